@@ -6,13 +6,18 @@ use anyhow::Result;
 
 use crate::step;
 
+/// The packages of the programs that a cluster consists of.
+const PROGRAMS: [&str; 5] = ["pi-cli", "pi-region", "pi-gateway", "pi-kubelet", "pi-dev"];
+
 /// Builds, starts the cluster through `pi-dev up`, and shows it at work through `pi-dev demo`.
 ///
 /// # Errors
 /// The build, the start or the demonstration failed.
 pub fn run(args: &[String]) -> Result<()> {
-    step::build(&["--bins"])?;
-    let pi_dev = step::bin_dir("debug")?.join("pi-dev");
+    step::tell_of_rocksdb();
+    let mut build = step::cargo(&["build", "--profile=quick", "--locked", "--bins"]);
+    step::run("build", build.args(PROGRAMS.map(|name| format!("--package={name}"))))?;
+    let pi_dev = step::bin_dir("quick")?.join("pi-dev");
     step::run("start the cluster", Command::new(&pi_dev).args(["up", "--detach"]).args(args))?;
     let dir: Vec<&String> = match args.iter().position(|arg| arg == "--dir") {
         Some(at) => args[at..].iter().take(2).collect(),

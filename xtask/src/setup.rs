@@ -10,6 +10,7 @@ use std::process::Command;
 
 use anyhow::{Result, bail};
 
+use self::Purpose::{Build, Demo, Test};
 use crate::step;
 
 /// Debian's package of a registry.
@@ -21,30 +22,43 @@ const SERVICES: [&str; 2] = [REGISTRY, PROMETHEUS];
 /// Debian's package of a container runtime, whose service does nothing while nobody asks.
 const RUNTIME: &str = "containerd";
 
+/// What a task does. Each purpose needs all that those before it need.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Purpose {
+    /// It compiles the programs.
+    Build,
+    /// It runs the demonstration, too.
+    Demo,
+    /// It runs tests.
+    Test,
+}
+
 struct Need {
+    purpose: Purpose,
     what: &'static str,
     package: &'static str,
     present: fn() -> bool,
 }
 
 const NEEDS: &[Need] = &[
-    Need { what: "a C++ compiler (g++)", package: "g++", present: || step::on_path("g++") },
-    Need { what: "ccache", package: "ccache", present: || step::on_path("ccache") },
-    Need { what: "libclang", package: "libclang-dev", present: libclang },
-    Need { what: "docker-registry", package: REGISTRY, present: || step::on_path(REGISTRY) },
-    Need { what: "skopeo", package: "skopeo", present: || step::on_path("skopeo") },
-    Need { what: "podman", package: "podman", present: || step::on_path("podman") },
-    Need { what: "containerd", package: RUNTIME, present: || step::on_path(RUNTIME) },
-    Need { what: "prometheus", package: PROMETHEUS, present: || step::on_path(PROMETHEUS) },
-    Need { what: "xfs_io", package: "xfsprogs", present: || is_program("xfs_io") },
+    Need { purpose: Build, what: "a C++ compiler (g++)", package: "g++", present: || step::on_path("g++") },
+    Need { purpose: Build, what: "ccache", package: "ccache", present: || step::on_path("ccache") },
+    Need { purpose: Build, what: "libclang", package: "libclang-dev", present: libclang },
+    Need { purpose: Demo, what: "docker-registry", package: REGISTRY, present: || step::on_path(REGISTRY) },
+    Need { purpose: Test, what: "skopeo", package: "skopeo", present: || step::on_path("skopeo") },
+    Need { purpose: Test, what: "podman", package: "podman", present: || step::on_path("podman") },
+    Need { purpose: Test, what: "containerd", package: RUNTIME, present: || step::on_path(RUNTIME) },
+    Need { purpose: Test, what: "prometheus", package: PROMETHEUS, present: || step::on_path(PROMETHEUS) },
+    Need { purpose: Test, what: "xfs_io", package: "xfsprogs", present: || is_program("xfs_io") },
 ];
 
 /// Installs what is missing, or says how.
 ///
 /// # Errors
 /// Something is missing and cannot be installed here; the message has the line to run.
-pub fn run() -> Result<()> {
-    let missing: Vec<&Need> = NEEDS.iter().filter(|need| !(need.present)()).collect();
+pub fn run(purpose: Purpose) -> Result<()> {
+    let needs = NEEDS.iter().filter(|need| need.purpose <= purpose);
+    let missing: Vec<&Need> = needs.filter(|need| !(need.present)()).collect();
     if missing.is_empty() {
         return Ok(());
     }
@@ -78,7 +92,7 @@ pub fn run() -> Result<()> {
         let mut disable = Command::new("systemctl");
         step::run("stop the packages' services", disable.args(["disable", "--now"]).args(&services))?;
     }
-    match NEEDS.iter().find(|need| !(need.present)()) {
+    match missing.iter().find(|need| !(need.present)()) {
         Some(need) => bail!("{} is still missing after installing {}", need.what, need.package),
         None => Ok(()),
     }

@@ -3,9 +3,13 @@
 use std::path::PathBuf;
 use std::process::Command;
 use std::sync::Once;
-use std::time::Instant;
+use std::sync::mpsc::{RecvTimeoutError, sync_channel};
+use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
+
+/// How often a long step reports that it still runs.
+const PROGRESS_EVERY: Duration = Duration::from_secs(60);
 
 /// The workspace's root. Asked for at run time: checkouts that share a target directory share this binary too.
 pub fn root() -> PathBuf {
@@ -24,8 +28,16 @@ pub fn cargo(args: &[&str]) -> Command {
 pub fn run(what: &str, command: &mut Command) -> Result<()> {
     eprintln!("\n==> {what}");
     let begun = Instant::now();
-    let status =
-        command.status().with_context(|| format!("{what}: cannot start {:?}", command.get_program()))?;
+    let status = std::thread::scope(|scope| {
+        let (_running, ended) = sync_channel::<()>(0);
+        scope.spawn(move || {
+            while ended.recv_timeout(PROGRESS_EVERY) == Err(RecvTimeoutError::Timeout) {
+                eprintln!("    {what}: {} min so far", begun.elapsed().as_secs() / 60);
+            }
+        });
+        command.status()
+    });
+    let status = status.with_context(|| format!("{what}: cannot start {:?}", command.get_program()))?;
     let seconds = begun.elapsed().as_secs_f64();
     if !status.success() {
         bail!("{what} failed after {seconds:.1} s ({status}); the command was\n  {}", shown(command));
@@ -38,7 +50,7 @@ pub fn run(what: &str, command: &mut Command) -> Result<()> {
 pub fn tell_of_rocksdb() {
     static TOLD: Once = Once::new();
     TOLD.call_once(|| {
-        eprintln!("\nThe first build on a machine compiles RocksDB: about 6 minutes on two cores.");
+        eprintln!("\nThe first build on a machine compiles RocksDB (librocksdb-sys): cargo waits for it for some minutes.");
     });
 }
 
@@ -57,7 +69,7 @@ pub fn output(command: &mut Command) -> Result<Vec<u8>> {
     Ok(output.stdout)
 }
 
-/// Where cargo puts what it builds for `profile` ("debug" or "release").
+/// Where cargo puts what it builds for `profile` ("debug", "quick" or "release").
 pub fn bin_dir(profile: &str) -> Result<PathBuf> {
     let metadata = output(&mut cargo(&["metadata", "--format-version=1", "--no-deps"]))?;
     let metadata: serde_json::Value = serde_json::from_slice(&metadata)?;
