@@ -11,7 +11,7 @@ use pi_net::monitor;
 use pi_registry::reference;
 use pi_runtime::backoff::{self, Backoff};
 use pi_runtime::config::{Problem, Problems, Settings};
-use pi_runtime::telemetry::Format;
+use pi_runtime::telemetry::Log;
 use pi_types::credential::NodeName;
 use pi_types::limits::MACHINE_PODS_MAX;
 use pi_types::{ClusterName, RegionName};
@@ -35,7 +35,8 @@ pub struct Config {
     pub node_name: NodeName,
     /// Gateways, `host:port`, used in turn.
     pub gateways: Vec<String>,
-    /// Where monitoring reads `/metrics`, `/livez` and `/readyz`, in plain HTTP: `IP:port` on loopback; empty: nowhere.
+    /// Where monitoring reads `/metrics`, `/livez` and `/readyz`: `IP:port`; empty: nowhere. Beyond loopback it
+    /// needs `[monitor]`.
     #[serde(default = "monitor_listen")]
     pub monitor_listen: String,
     /// Where images and the lock against a second kubelet are.
@@ -67,6 +68,9 @@ pub struct Config {
     /// Logging.
     #[serde(default)]
     pub log: Log,
+    /// Monitoring from other machines.
+    #[serde(default)]
+    pub monitor: monitor::Config,
 }
 
 /// How pull secrets are fetched. What the stream tells needs none of it.
@@ -108,14 +112,6 @@ pub struct Pull {
     /// Registries, `host:port` as in an image's name, that are asked in plain HTTP: anybody on the way can read passwords.
     /// Also their token servers and storage. Not for a container runtime's pulls.
     pub insecure_registries: Vec<String>,
-}
-
-/// See [`Config::log`].
-#[derive(Clone, Debug, Default, Serialize, Deserialize)]
-#[serde(deny_unknown_fields, default)]
-pub struct Log {
-    /// `text` or `json`. What is logged is in the environment variable `PI_LOG`.
-    pub format: Format,
 }
 
 impl Default for Secrets {
@@ -187,7 +183,8 @@ impl Settings for Config {
             }
             (Some(_), false) | (None, true) => {}
         }
-        problems.keep(monitor::address(&self.monitor_listen));
+        problems.keep(monitor::address(&self.monitor_listen, &self.monitor));
+        self.log.check(&mut problems);
         problems.absolute("data_dir", &self.data_dir);
         problems.absolute("credential", &self.credential);
         self.ca.iter().for_each(|path| problems.absolute("ca", path));

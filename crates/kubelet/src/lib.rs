@@ -56,7 +56,7 @@ const DRAIN: Duration = Duration::from_secs(5);
 pub async fn run(config: Config, shutdown: Shutdown) -> anyhow::Result<()> {
     config.check()?;
     let client = client(&config)?;
-    let monitor_listener = monitor::bind(monitor::address(&config.monitor_listen)?).await?;
+    let monitor_listener = monitor::bind(monitor::address(&config.monitor_listen, &config.monitor)?).await?;
     std::fs::create_dir_all(&config.data_dir)
         .with_context(|| format!("key `data_dir`: cannot make {}", config.data_dir.display()))?;
     let instance = Arc::new(Instance::begin(&config.data_dir)?);
@@ -82,6 +82,7 @@ pub async fn run(config: Config, shutdown: Shutdown) -> anyhow::Result<()> {
     supervisor.spawn("stream", follow);
     supervisor.spawn("agent", agent.run(shutdown));
     tracing::info!(region = %config.region, node_name = %config.node_name, "serving");
+    pi_runtime::notify::ready();
     let stopped = supervisor.run(DRAIN).await.context("the kubelet stopped");
     // Nothing acts any more, and whoever comes next need not wait.
     if let Err(error) = instance.end() {

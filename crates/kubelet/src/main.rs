@@ -6,7 +6,7 @@ use anyhow::Context;
 use clap::Parser;
 use pi_kubelet::config::{Config, ENV_PREFIX};
 use pi_runtime::config::Source;
-use pi_runtime::{config, process, shutdown, telemetry};
+use pi_runtime::{config, process, reload, shutdown, telemetry};
 
 /// Pulls the images of the pods that are bound to this machine, with the secrets that they name.
 #[derive(Parser)]
@@ -30,15 +30,17 @@ fn main() -> ExitCode {
 }
 
 fn run(arguments: Arguments) -> anyhow::Result<()> {
-    let mut config: Config = arguments.source.load(ENV_PREFIX)?;
-    config.cri = arguments.cri.or(config.cri);
+    let Arguments { source, cri } = arguments;
+    let dump_config = source.dump_config;
+    let load = move || source.load(ENV_PREFIX).map(|it: Config| Config { cri: cri.clone().or(it.cri), ..it });
+    let config = load()?;
     config.check()?;
-    if arguments.source.dump_config {
+    if dump_config {
         print!("{}", config::dump(&config));
         return Ok(());
     }
     process::harden()?;
-    telemetry::init("pi-kubelet", config.log.format)?;
+    let level = telemetry::init("pi-kubelet", &config.log)?;
     process::warn_of_root();
     // The one that everything else here uses, for what speaks to registries.
     if rustls::crypto::aws_lc_rs::default_provider().install_default().is_err() {
@@ -47,6 +49,7 @@ fn run(arguments: Arguments) -> anyhow::Result<()> {
     let runtime = pi_runtime::build(Some(1)).context("starting the runtime")?;
     runtime.block_on(async {
         let shutdown = shutdown::on_signals().context("installing signal handlers")?;
+        reload::on_hangup(&config, &["log.level"], load, move |new| level.set(&new.log))?;
         pi_kubelet::run(config, shutdown).await
     })
 }

@@ -99,6 +99,22 @@ impl Security {
         }
     }
 
+    /// Why the certificate files cannot be used, while those that were loaded before stay in use.
+    #[must_use]
+    pub fn failure(&self) -> Option<String> {
+        match self {
+            Self::Tls(material) => material.failure(),
+            Self::Plaintext => None,
+        }
+    }
+
+    /// Whether this process's own certificate has expired, so that new connections fail.
+    #[must_use]
+    pub fn has_expired(&self) -> bool {
+        let Self::Tls(material) = self else { return false };
+        material.not_after_ms().is_some_and(|end_ms| end_ms < jiff::Timestamp::now().as_millisecond())
+    }
+
     /// Who this process is to its peers; `None` in plaintext, or by a certificate that names no peer.
     #[must_use]
     pub fn identity(&self) -> Option<PeerIdentity> {

@@ -37,6 +37,7 @@ pub async fn follow(security: Security, stop: Shutdown) -> Result<(), Infallible
         tokio::select! {
             () = &mut stopped => return Ok(()),
             () = tokio::time::sleep(LOOK_EVERY) => {}
+            () = pi_runtime::reload::requested() => {}
         }
         let looked_at = material.clone();
         // Off the threads that serve: the files may lie on a slow file system.
@@ -52,11 +53,11 @@ pub async fn follow(security: Security, stop: Shutdown) -> Result<(), Infallible
                 tracing::info!(valid_until, valid_until_ms, "new certificates are in use");
             }
             Err(error) => {
-                let text = with_causes(&error);
-                // Once for each cause: while files are being replaced, a look in between finds halves.
-                if failure.as_ref() != Some(&text) {
-                    tracing::warn!(error = text, "new certificates cannot be used; the old ones stay");
-                    failure = Some(text);
+                // Once for each kind of error. The texts differ from poll to poll if they name an age.
+                let kind = std::mem::discriminant(&error);
+                if failure.replace(kind) != Some(kind) {
+                    let error = material.failure();
+                    tracing::warn!(error, "new certificates cannot be used; the old ones stay");
                 }
             }
         }
@@ -86,14 +87,4 @@ fn tell_end(material: &Material) -> bool {
         }
     }
     near
-}
-
-fn with_causes(error: &dyn std::error::Error) -> String {
-    let mut text = error.to_string();
-    let mut next = error.source();
-    while let Some(source) = next {
-        text = format!("{text}: {source}");
-        next = source.source();
-    }
-    text
 }

@@ -36,7 +36,8 @@ const EXPECTED: &str = "IP:port on this machine's loopback, such as 127.0.0.1:43
 const SEND_WITHIN: Duration = Duration::from_secs(10);
 /// How long a process that stops waits for the last ones to be sent.
 const STOP_WITHIN: Duration = Duration::from_secs(1);
-const TRACEPARENT: &str = "traceparent";
+/// The headers of W3C Trace Context.
+pub const HEADERS: [&str; 2] = ["traceparent", "tracestate"];
 
 /// The section `[traces]` of a server's configuration.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -185,23 +186,25 @@ fn is_uuid(text: &str) -> bool {
     text.len() == 36 && text.bytes().all(|byte| byte.is_ascii_hexdigit() || byte == b'-')
 }
 
-/// `traceparent` among the headers of a request, and none of the others.
+/// [`HEADERS`] among the headers of a request, and none of the others.
 struct Headers<T>(T);
 
 impl Extractor for Headers<&mut HeaderMap> {
     fn get(&self, key: &str) -> Option<&str> {
-        if key == TRACEPARENT { self.0.get(TRACEPARENT)?.to_str().ok() } else { None }
+        if HEADERS.contains(&key) { self.0.get(key)?.to_str().ok() } else { None }
     }
 
     fn keys(&self) -> Vec<&str> {
-        vec![TRACEPARENT]
+        HEADERS.to_vec()
     }
 }
 
 impl Injector for Headers<&mut HeaderMap> {
     fn set(&mut self, key: &str, value: String) {
-        if let (true, Ok(value)) = (key == TRACEPARENT, HeaderValue::try_from(value)) {
-            self.0.insert(TRACEPARENT, value);
+        // `tracestate` passes unchanged.
+        let [parent, _] = HEADERS;
+        if let (true, Ok(value)) = (key == parent, HeaderValue::try_from(value)) {
+            self.0.insert(parent, value);
         }
     }
 }
@@ -261,9 +264,9 @@ mod tests {
         let traces = config.start("test", &[]).unwrap().unwrap();
         let mut headers = HeaderMap::new();
         let trace = "0af7651916cd43dd8448eb211c80319c";
-        headers.insert(TRACEPARENT, format!("00-{trace}-b7ad6b7169203331-01").parse().unwrap());
+        headers.insert("traceparent", format!("00-{trace}-b7ad6b7169203331-01").parse().unwrap());
         let traced = traces.begin("/pi.x.v1.X/Do", "eu", "id", &mut headers);
-        let passed_on = headers[TRACEPARENT].to_str().unwrap().to_owned();
+        let passed_on = headers["traceparent"].to_str().unwrap().to_owned();
         assert!(passed_on.starts_with(&format!("00-{trace}-")) && passed_on.ends_with("-01"), "{passed_on}");
         assert!(!passed_on.contains("b7ad6b7169203331"), "the next one's parent is this span: {passed_on}");
         assert!(traced.during(async { Context::current().span().span_context().is_sampled() }).await);
@@ -271,7 +274,7 @@ mod tests {
         // Of those who say nothing, none is traced here, and nobody behind decides otherwise.
         let mut headers = HeaderMap::new();
         drop(traces.begin("/pi.x.v1.X/Do", "eu", "id", &mut headers));
-        assert!(headers[TRACEPARENT].to_str().unwrap().ends_with("-00"));
+        assert!(headers["traceparent"].to_str().unwrap().ends_with("-00"));
         assert!(is_uuid("01890a5d-ac96-774b-bcce-b302099a8057") && !is_uuid("hunter2"));
         traces.stop().await;
     }

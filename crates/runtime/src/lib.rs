@@ -5,13 +5,15 @@
 //! logged is left to the crates that use this one.
 //!
 //! **Invariant:** nothing here reads a process global except at the edge functions that say so (`config::load`,
-//! `telemetry::init`, `shutdown::on_signals`); everything below them takes its sources as arguments.
+//! `telemetry::init`, `shutdown::on_signals`, `reload`, `notify`); everything below them takes its sources as arguments.
 
 pub mod backoff;
 pub mod config;
+pub mod notify;
 pub mod places;
 pub mod process;
 pub mod rate;
+pub mod reload;
 pub mod shutdown;
 pub mod tasks;
 pub mod telemetry;

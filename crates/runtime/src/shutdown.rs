@@ -68,6 +68,7 @@ pub fn on_signals() -> std::io::Result<Shutdown> {
                 std::process::exit(EXIT_IMPATIENT);
             }
             tracing::info!(signal = name, "shutting down");
+            crate::notify::stopping();
             token.trigger();
         }
     });

@@ -6,7 +6,12 @@
 use std::io::IsTerminal;
 
 use serde::{Deserialize, Serialize};
-use tracing_subscriber::EnvFilter;
+use tracing_subscriber::filter::LevelFilter;
+use tracing_subscriber::layer::SubscriberExt as _;
+use tracing_subscriber::util::SubscriberInitExt as _;
+use tracing_subscriber::{EnvFilter, Registry, fmt, reload};
+
+use crate::config::{Problem, Problems};
 
 /// The environment variable with the filter, in the syntax of `tracing_subscriber::EnvFilter`; the default is [`DEFAULT_FILTER`].
 pub const FILTER_ENV: &str = "PI_LOG";
@@ -15,6 +20,55 @@ pub const FILTER_ENV: &str = "PI_LOG";
 /// second under load; `pi-transport` says it once.
 pub const DEFAULT_FILTER: &str = "info,openraft=warn,openraft::core::heartbeat=error,openraft::replication=error,\
                                   openraft::engine::handler::replication_handler=error";
+
+/// The section `[log]` of a server's configuration.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct Log {
+    /// The form of log lines.
+    pub format: Format,
+    /// What is logged. SIGHUP applies a change. Default: the environment variable `PI_LOG`, or "info".
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub level: Option<String>,
+}
+
+impl Log {
+    /// Checks the level.
+    pub fn check(&self, problems: &mut Problems) {
+        let Some(level) = &self.level else { return };
+        // The parser would take a misspelt level for a module's name, and log nothing.
+        let is_known =
+            |part: &str| part.contains('=') || !part.is_empty() && part.parse::<LevelFilter>().is_ok();
+        if !level.split(',').all(is_known) || self.filter().is_err() {
+            let expected = "error, warn, info, debug, trace, or a filter such as `info,pi_raft=debug`";
+            problems.push(Problem::found("log.level", level, expected));
+        }
+    }
+
+    fn filter(&self) -> Result<EnvFilter, Error> {
+        filter(match self.level.as_deref() {
+            // Only our own crates: the libraries would log every frame.
+            Some(level @ ("info" | "debug" | "trace")) => Some(format!("{DEFAULT_FILTER},pi_={level}")),
+            Some("warn") => Some(DEFAULT_FILTER.replacen("info", "warn", 1)),
+            Some(other) => Some(other.to_owned()),
+            None => std::env::var(FILTER_ENV).ok(),
+        })
+    }
+}
+
+/// Changes what a running process logs.
+pub struct Level(reload::Handle<EnvFilter, Registry>);
+
+impl Level {
+    /// Applies the level of a checked section.
+    pub fn set(&self, log: &Log) {
+        match log.filter() {
+            // Fails only if the subscriber is gone, and a global one never is.
+            Ok(filter) => _ = self.0.reload(filter),
+            Err(error) => tracing::error!(%error, "the log level stays as it is"),
+        }
+    }
+}
 
 /// The form of log lines.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -49,20 +103,18 @@ pub enum Error {
 ///
 /// # Errors
 /// `PI_LOG` does not parse, or logging is already set up.
-pub fn init(service: &'static str, format: Format) -> Result<(), Error> {
-    let filter = filter(std::env::var(FILTER_ENV).ok())?;
-    let builder = tracing_subscriber::fmt()
-        .with_env_filter(filter)
-        .with_writer(std::io::stderr)
-        .with_ansi(std::io::stderr().is_terminal());
-    let set = match format {
-        Format::Text => builder.try_init(),
-        Format::Json => builder.json().flatten_event(true).try_init(),
+pub fn init(service: &'static str, log: &Log) -> Result<Level, Error> {
+    let (filter, level) = reload::Layer::new(log.filter()?);
+    let filtered = Registry::default().with(filter);
+    let lines = fmt::layer().with_writer(std::io::stderr).with_ansi(std::io::stderr().is_terminal());
+    let set = match log.format {
+        Format::Text => filtered.with(lines).try_init(),
+        Format::Json => filtered.with(lines.json().flatten_event(true)).try_init(),
     };
     set.map_err(|_| Error::AlreadySet)?;
     install_panic_hook(service);
     tracing::info!(service, version = env!("CARGO_PKG_VERSION"), pid = std::process::id(), "starting");
-    Ok(())
+    Ok(Level(level))
 }
 
 fn filter(found: Option<String>) -> Result<EnvFilter, Error> {

@@ -10,7 +10,7 @@ use anyhow::{Context, Result};
 use parking_lot::Mutex;
 use pi_auth::InsecurePolicy;
 use pi_raft::Threads;
-use pi_region::config::{Checked, Config, Limits, Log, Raft};
+use pi_region::config::{Checked, Config, Limits, Raft};
 use pi_region::node;
 use pi_runtime::shutdown::Shutdown;
 use pi_seal::config::OpenError;
@@ -99,6 +99,7 @@ impl Machine {
             client_listen: self.client_address(),
             raft_listen: self.raft_address(),
             monitor_listen: String::new(),
+            monitor: Default::default(),
             client_address: None,
             raft_address: None,
             insecure_plaintext: true,
@@ -115,7 +116,7 @@ impl Machine {
             audit: pi_region::audit::config::Config { enabled: false, ..Default::default() },
             backup: Default::default(),
             traces: Default::default(),
-            log: Log::default(),
+            log: Default::default(),
         };
         let checked = config.check()?;
         Ok(Checked { clock: seeded::clock(self.clock), threads: Threads::Inline, open_kms, ..checked })
@@ -131,6 +132,7 @@ pub async fn gateway(address: Ipv4Addr, regions: Vec<(RegionName, Vec<String>)>)
     let config = Config {
         listen: (address, GATEWAY_PORT).into(),
         monitor_listen: String::new(),
+        monitor: Default::default(),
         worker_threads: 1,
         reflection: Reflection::Off,
         insecure_plaintext: true,

@@ -95,7 +95,7 @@ fn one(arguments: &Arguments, seed: u64) -> Result<bool> {
     }
     if std::env::var_os("PI_LOG").is_some() {
         // By a thread of its own: the keys of this one's hash maps are drawn when it makes the first, and must come from the seed.
-        let init = || pi_runtime::telemetry::init("pi-sim", pi_runtime::telemetry::Format::Text);
+        let init = || pi_runtime::telemetry::init("pi-sim", &Default::default()).map(drop);
         thread::scope(|scope| scope.spawn(init).join()).map_err(|_| anyhow!("logs could not begin"))??;
     }
     let plan = Plan {

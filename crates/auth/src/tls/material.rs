@@ -71,6 +71,8 @@ pub struct Material {
     current: ArcSwap<Loaded>,
     /// Of the files that `current` came from; also keeps two reloads apart.
     stamps: Mutex<Vec<Stamp>>,
+    /// Why the last poll failed.
+    failure: Mutex<Option<String>>,
 }
 
 /// Replaced as a whole.
@@ -119,6 +121,7 @@ impl Material {
             provider,
             current: ArcSwap::from_pointee(loaded),
             stamps: Mutex::new(stamps),
+            failure: Mutex::default(),
         }))
     }
 
@@ -135,6 +138,7 @@ impl Material {
             provider,
             current: ArcSwap::from_pointee(Loaded { trust: Some(trust), own: None }),
             stamps: Mutex::new(Vec::new()),
+            failure: Mutex::default(),
         }))
     }
 
@@ -145,6 +149,21 @@ impl Material {
     /// The new files cannot be used, half-written for instance; what was loaded before stays in use, and the next poll
     /// tries again. A certificate with another identity is refused: that takes a restart.
     pub fn poll(&self) -> Result<Reload, Error> {
+        let polled = self.reload_if_changed();
+        *self.failure.lock() = polled.as_ref().err().map(|error| {
+            let chain = std::iter::successors(Some::<&dyn std::error::Error>(error), |it| it.source());
+            chain.map(ToString::to_string).collect::<Vec<_>>().join(": ")
+        });
+        polled
+    }
+
+    /// Why the files could not be used at the last poll. The process would not start with them.
+    #[must_use]
+    pub fn failure(&self) -> Option<String> {
+        self.failure.lock().clone()
+    }
+
+    fn reload_if_changed(&self) -> Result<Reload, Error> {
         let mut seen = self.stamps.lock();
         let now = stamps(&self.paths)?;
         if *seen == now {

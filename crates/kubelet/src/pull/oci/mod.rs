@@ -95,7 +95,10 @@ impl Oci {
         });
         Ok(Self {
             dir,
-            connections: connections.context("key `pull.registry_ca`")?,
+            connections: connections.context(match settings.registry_ca {
+                Some(_) => "key `pull.registry_ca`",
+                None => "cannot verify registries: install the package ca-certificates",
+            })?,
             bytes_max: settings.image_bytes_max,
             patience: Duration::from_millis(settings.progress_timeout_ms),
             index: Mutex::new(()),

@@ -1,0 +1,70 @@
+//! SIGHUP: a server reads its configuration again, and applies what can change without a restart.
+//!
+//! **Invariant:** a reload never ends the process, and an invalid configuration changes nothing.
+
+use std::collections::BTreeSet;
+
+use tokio::signal::unix::{SignalKind, signal};
+use tokio::sync::Notify;
+use toml::Value;
+
+use crate::config::{Error, Settings};
+
+static REQUESTED: Notify = Notify::const_new();
+
+/// Resolves at the next SIGHUP, for tasks that follow files of their own, such as certificates.
+pub async fn requested() {
+    REQUESTED.notified().await;
+}
+
+/// At each SIGHUP, calls `load` and passes a valid configuration to `apply`. `live` names the keys
+/// that `apply` takes over. Other keys that differ from `started` are logged as needing a restart.
+///
+/// Must be called within a runtime.
+///
+/// # Errors
+/// The signal handler could not be installed.
+pub fn on_hangup<T: Settings>(
+    started: &T,
+    live: &'static [&'static str],
+    load: impl Fn() -> Result<T, Error> + Send + 'static,
+    apply: impl Fn(&T) + Send + 'static,
+) -> std::io::Result<()> {
+    let mut hangup = signal(SignalKind::hangup())?;
+    let started = values(started);
+    tokio::spawn(async move {
+        while hangup.recv().await.is_some() {
+            REQUESTED.notify_waiters();
+            match load() {
+                Ok(config) => {
+                    apply(&config);
+                    tracing::info!(applied = live.join(", "), "configuration reloaded");
+                    let now = values(&config);
+                    let changed = started.symmetric_difference(&now).map(|(key, _)| key.as_str());
+                    let keys: BTreeSet<_> = changed.filter(|key| !live.contains(key)).collect();
+                    if !keys.is_empty() {
+                        tracing::warn!(?keys, "these changed settings need a restart");
+                    }
+                }
+                Err(error) => {
+                    tracing::error!(%error, "the configuration is invalid; the running one stays in use");
+                }
+            }
+        }
+    });
+    Ok(())
+}
+
+/// Every value of a configuration, with its dotted key.
+fn values(config: &impl Settings) -> BTreeSet<(String, String)> {
+    fn below(key: &str, value: &Value) -> Vec<(String, String)> {
+        match value {
+            Value::Table(table) => {
+                table.iter().flat_map(|(name, it)| below(&format!("{key}.{name}"), it)).collect()
+            }
+            Value::Array(items) => items.iter().flat_map(|item| below(key, item)).collect(),
+            value => vec![(key.trim_start_matches('.').to_owned(), value.to_string())],
+        }
+    }
+    Value::try_from(config).iter().flat_map(|all| below("", all)).collect()
+}
