@@ -70,6 +70,12 @@ fn main() -> anyhow::Result<()> {
     std::fs::write(Path::new(&out).join("reads.rs"), format!("&{reads:?}"))
         .context("writing the list of reads")?;
 
+    let public = set.file.iter().filter(|file| is_public(file.package()));
+    let services =
+        public.flat_map(|file| file.service.iter().map(|it| format!("{}.{}", file.package(), it.name())));
+    std::fs::write(Path::new(&out).join("services.rs"), format!("&{:?}", services.collect::<Vec<_>>()))
+        .context("writing the list of public services")?;
+
     std::fs::write(Path::new(&out).join("unary.rs"), unary(&set))
         .context("writing the list of unary methods")?;
 
@@ -83,12 +89,15 @@ fn main() -> anyhow::Result<()> {
     Ok(())
 }
 
+/// Whether clients may call a package's services through a gateway.
+fn is_public(package: &str) -> bool {
+    package.starts_with("pi.") && package != "pi.raft.v1"
+}
+
 /// Source for `src/unary.rs`: the unary methods of each service for users.
 fn unary(set: &FileDescriptorSet) -> String {
     let mut source = String::new();
-    for file in
-        set.file.iter().filter(|file| file.package().starts_with("pi.") && file.package() != "pi.raft.v1")
-    {
+    for file in set.file.iter().filter(|file| is_public(file.package())) {
         let module = file.package().trim_start_matches("pi.").replace('.', "::");
         for service in &file.service {
             let (name, snake) = (service.name(), snake_case(service.name()));

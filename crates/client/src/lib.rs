@@ -251,6 +251,12 @@ calls! {
     /// Operators: makes a node ready to be stopped.
     mutation drain_node = "drain node", MembersClient.drain_node(
         admin::DrainNodeRequest) -> admin::DrainNodeResponse;
+    /// Operators: puts a drained node back into service.
+    mutation undrain_node = "undrain node", MembersClient.undrain_node(
+        admin::UndrainNodeRequest) -> admin::UndrainNodeResponse;
+    /// Operators: records a member's new addresses.
+    mutation move_node = "move node", MembersClient.move_node(
+        admin::MoveNodeRequest) -> admin::MoveNodeResponse;
     /// Operators: lets a region's log hold what only the present version reads.
     mutation finalize_upgrade = "finalize upgrade", MembersClient.finalize_upgrade(
         admin::FinalizeUpgradeRequest) -> admin::FinalizeUpgradeResponse;

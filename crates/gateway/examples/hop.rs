@@ -45,7 +45,7 @@ impl Routing for Node {
             leader_id: 1,
             term: 1,
             membership_index: 1,
-            group: Default::default(),
+            ..Default::default()
         }))
     }
 }

@@ -10,7 +10,7 @@ use std::path::PathBuf;
 use pi_net::config::{Files, Mode};
 use pi_net::{monitor, trace};
 use pi_runtime::config::{Problem, Problems, Settings};
-use pi_runtime::telemetry::Format;
+use pi_runtime::telemetry::Log;
 use pi_types::RegionName;
 use serde::{Deserialize, Serialize};
 
@@ -23,7 +23,8 @@ pub const ENV_PREFIX: &str = "PI_GATEWAY";
 pub struct Config {
     /// Address for users.
     pub listen: SocketAddr,
-    /// Where monitoring reads `/metrics`, `/livez` and `/readyz`, in plain HTTP: `IP:port` on loopback; empty: nowhere.
+    /// Where monitoring reads `/metrics`, `/livez` and `/readyz`: `IP:port`; empty: nowhere. Beyond loopback it
+    /// needs `[monitor]`.
     #[serde(default = "monitor_listen")]
     pub monitor_listen: String,
     /// Worker threads; 1 is the current-thread runtime, which did best on small machines.
@@ -53,6 +54,9 @@ pub struct Config {
     /// Logging.
     #[serde(default)]
     pub log: Log,
+    /// Monitoring from other machines.
+    #[serde(default)]
+    pub monitor: monitor::Config,
 }
 
 /// PEM files, read at start and again when they change.
@@ -82,7 +86,7 @@ pub struct Region {
     /// Its name, which clients put into field 1 of every request.
     pub name: RegionName,
     /// `host:port` of the client listeners of some of its nodes, to find the others by. Membership itself is never
-    /// configured here: the region is asked for it.
+    /// configured here: the region is asked for it. SIGHUP applies a change.
     pub seeds: Vec<String>,
 }
 
@@ -125,6 +129,9 @@ pub struct Limits {
     pub deadline_max_ms: u64,
     /// Milliseconds that open requests are given to end after the request to stop.
     pub drain_ms: u64,
+    /// Milliseconds for which the gateway still accepts connections after SIGTERM, while it reports
+    /// that it is not ready. Set it to the time that your load balancer needs to notice.
+    pub stop_delay_ms: u64,
 }
 
 /// How nodes are reached and when they are given up.
@@ -149,6 +156,9 @@ pub struct Nodes {
     /// Milliseconds of silence after which a connection is tested by a ping, and after which an unanswered ping means
     /// that it is gone.
     pub keepalive_ms: u64,
+    /// With "any-region" the gateway is ready while a region answers. With "every-region" each one
+    /// must also have answered once since the start, so that a rollout with outdated seeds stops.
+    pub ready_needs: ReadyNeeds,
 }
 
 /// See [`Config::reflection`].
@@ -162,12 +172,14 @@ pub enum Reflection {
     Off,
 }
 
-/// See [`Config::log`].
-#[derive(Clone, Debug, Default, Serialize, Deserialize)]
-#[serde(deny_unknown_fields, default)]
-pub struct Log {
-    /// `text` or `json`. What is logged is in the environment variable `PI_LOG`.
-    pub format: Format,
+/// See [`Nodes::ready_needs`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum ReadyNeeds {
+    /// One region answers.
+    AnyRegion,
+    /// One region answers, and each has answered once since the start.
+    EveryRegion,
 }
 
 impl Default for Limits {
@@ -188,6 +200,7 @@ impl Default for Limits {
             deadline_default_ms: 10_000,
             deadline_max_ms: 60_000,
             drain_ms: 10_000,
+            stop_delay_ms: 0,
         }
     }
 }
@@ -202,6 +215,7 @@ impl Default for Nodes {
             refresh_ms: 1_000,
             refresh_without_leader_ms: 100,
             keepalive_ms: 5_000,
+            ready_needs: ReadyNeeds::AnyRegion,
         }
     }
 }
@@ -231,7 +245,8 @@ impl Settings for Config {
     fn problems(&self) -> Problems {
         let mut problems = Problems::default();
         problems.keep(self.mode());
-        problems.keep(monitor::address(&self.monitor_listen));
+        problems.keep(monitor::address(&self.monitor_listen, &self.monitor));
+        self.log.check(&mut problems);
         self.tls.iter().for_each(|tls| tls.check(&mut problems));
         check_regions(&self.regions, &mut problems);
         problems.within("worker_threads", self.worker_threads as u64, 1..=MOST);
@@ -327,6 +342,7 @@ impl Limits {
             problems.within(key, value, 0..=1_000_000);
         }
         problems.within("limits.header_bytes_max", self.header_bytes_max.into(), 4_096..=1_048_576);
+        problems.within("limits.stop_delay_ms", self.stop_delay_ms, 0..=600_000);
     }
 }
 

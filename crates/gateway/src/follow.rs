@@ -187,9 +187,16 @@ impl<'a> Summary<'a> {
 }
 
 /// What one node says of the region; `None` when it does not answer or belongs to another region.
-async fn ask(region: &Region, node: Arc<Node>) -> (Arc<Node>, Option<GetMembersResponse>) {
+pub(crate) async fn ask(region: &Region, node: Arc<Node>) -> (Arc<Node>, Option<GetMembersResponse>) {
     static PATH: PathAndQuery = PathAndQuery::from_static("/pi.raft.v1.Routing/GetMembers");
-    let request = GetMembersRequest { region: region.name.clone(), out_of_reach: region.out_of_reach() };
+    let seeds = region.seeds();
+    // With two good seeds, a restarted gateway finds the region even while a node is down.
+    let is_urgent = seeds.configured.len() < seeds.outdated.len() + 2;
+    let request = GetMembersRequest {
+        region: region.name.clone(),
+        out_of_reach: region.out_of_reach(),
+        outdated_seeds: if is_urgent { seeds.outdated } else { Vec::new() },
+    };
     let answer = read_message(&node, &PATH, grpc_headers(), frame::encode(&request));
     let answer = tokio::time::timeout(ASK_TIMEOUT, answer).await.ok().flatten();
     let members = answer.and_then(|message| GetMembersResponse::decode(message).ok());

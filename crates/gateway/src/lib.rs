@@ -23,6 +23,7 @@ mod refusal;
 mod region;
 mod relay;
 mod secure;
+mod seeds;
 mod server;
 mod service;
 mod source;
@@ -34,11 +35,11 @@ use std::time::Duration;
 use anyhow::Context;
 use http::Uri;
 use pi_net::{Listener, monitor};
+use pi_proto::methods::{PUBLIC_SERVICES, is_public};
 use pi_proto::status::unknown_method;
 use pi_runtime::shutdown::Shutdown;
 use pi_runtime::tasks::Supervisor;
 use prost::Message;
-use tokio::net::TcpListener;
 use tonic::service::Routes;
 use tonic_health::ServingStatus;
 use tonic_health::server::HealthReporter;
@@ -49,16 +50,6 @@ use region::Region;
 use secure::Secured;
 use service::Gateway;
 
-/// The services whose health is told beside that of the whole process (the empty name).
-const SERVICES: [&str; 5] = [
-    "pi.secrets.v1.Secrets",
-    "pi.pods.v1.Pods",
-    "pi.nodes.v1.Nodes",
-    "pi.regions.v1.Regions",
-    "pi.admin.v1.Admin",
-];
-/// Packages that reflection shows.
-const REFLECTED: [&str; 5] = ["pi.secrets.v1", "pi.pods.v1", "pi.nodes.v1", "pi.regions.v1", "pi.admin.v1"];
 /// Between health turning to not-serving and the first refusal, so that those who look can stay away.
 const HEALTH_LEAD: Duration = Duration::from_millis(100);
 /// On top of the drain time, for the tasks themselves to end.
@@ -67,7 +58,8 @@ const DRAIN_MARGIN: Duration = Duration::from_secs(1);
 /// A gateway that has its address but does not serve yet.
 pub struct Server {
     listener: Listener,
-    monitor_listener: Option<TcpListener>,
+    monitor_listener: Option<monitor::Listener>,
+    regions: Vec<Arc<Region>>,
     address: SocketAddr,
     config: Arc<Config>,
     secured: Secured,
@@ -85,8 +77,24 @@ impl Server {
             .await
             .with_context(|| format!("key `listen`: cannot listen on {}", config.listen))?;
         let address = listener.local_addr().context("the listener has no address")?;
-        let monitor_listener = monitor::bind(monitor::address(&config.monitor_listen)?).await?;
-        Ok(Self { listener, monitor_listener, address, config: Arc::new(config), secured })
+        let monitor_listener =
+            monitor::bind(monitor::address(&config.monitor_listen, &config.monitor)?).await?;
+        let regions =
+            config.regions.iter().map(|it| Region::new(it, &config, secured.dialer(&it.name)).map(Arc::new));
+        let regions = regions.collect::<Result<_, _>>()?;
+        Ok(Self { listener, monitor_listener, regions, address, config: Arc::new(config), secured })
+    }
+
+    /// Returns a function that gives the running gateway the seeds of a reloaded configuration.
+    pub fn seed_setter(&self) -> impl Fn(&Config) + Send + use<> {
+        let regions = self.regions.clone();
+        move |config| {
+            for new in &config.regions {
+                if let Some(region) = regions.iter().find(|region| region.name == new.name.as_str()) {
+                    region.set_seeds(&new.seeds);
+                }
+            }
+        }
     }
 
     /// Where clients reach it; tells the port when port 0 was configured.
@@ -95,25 +103,20 @@ impl Server {
         self.address
     }
 
-    /// Serves until `shutdown`: then health says not-serving, no new request is taken, open ones end within the drain
-    /// time, and this returns.
+    /// Serves until `shutdown`: then health says not-serving, new requests are taken for
+    /// `limits.stop_delay_ms` more, open ones end within the drain time, and this returns.
     ///
     /// # Errors
     /// A task failed.
     pub async fn run(self, shutdown: Shutdown) -> anyhow::Result<()> {
-        let Self { listener, monitor_listener, address, config, secured } = self;
+        let Self { listener, monitor_listener, regions, address, config, secured } = self;
         // Follows `shutdown` after health has told.
         let draining = Shutdown::new();
         let (reporter, local) = local_services(&config).await?;
-        let regions = config
-            .regions
-            .iter()
-            .map(|region| anyhow::Ok(Arc::new(Region::new(region, &config, secured.dialer(&region.name))?)));
-        let regions: Vec<_> = regions.collect::<Result<_, _>>()?;
         let users = secured.users()?;
         let cluster = secured.cluster_name();
         let material: Vec<_> = secured.into_material().collect();
-        let page = Arc::new(Page::new(&regions, &material, shutdown.clone()));
+        let page = Arc::new(Page::new(&regions, &material, config.nodes.ready_needs, shutdown.clone()));
         let (known, requests) = (regions.iter().cloned(), page.requests());
         let traces = config.traces.start("pi-gateway", &[]).context("[traces]")?;
         let gateway = Arc::new(Gateway::new(
@@ -128,6 +131,7 @@ impl Server {
 
         let mut supervisor = Supervisor::new(shutdown.clone());
         for region in regions {
+            supervisor.spawn("seeds", seeds::check(Arc::clone(&region), draining.clone()));
             supervisor.spawn("region", follow::follow(region, config.nodes.clone(), draining.clone()));
         }
         let limits = config.limits.clone();
@@ -136,16 +140,18 @@ impl Server {
         for security in material {
             supervisor.spawn("certificates", pi_net::reload::follow(security, draining.clone()));
         }
+        let stop_delay = Duration::from_millis(config.limits.stop_delay_ms).max(HEALTH_LEAD);
         supervisor.spawn("health", async move {
             shutdown.requested().await;
             report(&reporter, ServingStatus::NotServing).await;
-            tokio::time::sleep(HEALTH_LEAD).await;
+            tokio::time::sleep(stop_delay).await;
             end_watches(reporter).await;
             draining.trigger();
             anyhow::Ok(())
         });
         tracing::info!(%address, regions = config.regions.len(), "serving");
-        let drain = Duration::from_millis(config.limits.drain_ms) + HEALTH_LEAD + DRAIN_MARGIN;
+        pi_runtime::notify::ready();
+        let drain = Duration::from_millis(config.limits.drain_ms) + stop_delay + DRAIN_MARGIN;
         let ended = supervisor.run(drain).await.context("the gateway stopped");
         if let Some(traces) = traces {
             traces.stop().await;
@@ -176,14 +182,14 @@ async fn local_services(config: &Config) -> anyhow::Result<(HealthReporter, Rout
 
 async fn report(reporter: &HealthReporter, status: ServingStatus) {
     reporter.set_service_status("", status).await;
-    for service in SERVICES {
+    for service in PUBLIC_SERVICES {
         reporter.set_service_status(service, status).await;
     }
 }
 
 /// Ends the streams of those who watch our health. They know by now, and would hold the drain up to its last moment.
 async fn end_watches(mut reporter: HealthReporter) {
-    for service in SERVICES.iter().chain([&""]) {
+    for service in PUBLIC_SERVICES.iter().chain([&""]) {
         reporter.clear_service_status(service).await;
     }
 }
@@ -194,7 +200,7 @@ fn public_descriptors() -> anyhow::Result<Vec<u8>> {
         .context("the compiled-in descriptors do not decode")?;
     set.file.retain(|file| {
         let package = file.package();
-        REFLECTED.contains(&package) || package.starts_with("google.")
+        is_public(package) || package.starts_with("google.")
     });
     Ok(set.encode_to_vec())
 }

@@ -7,7 +7,7 @@ use clap::Parser;
 use pi_gateway::Server;
 use pi_gateway::config::{Config, ENV_PREFIX};
 use pi_runtime::config::Source;
-use pi_runtime::{config, process, shutdown, telemetry};
+use pi_runtime::{config, process, reload, shutdown, telemetry};
 
 /// See the one of `pi-region`.
 #[global_allocator]
@@ -39,11 +39,17 @@ fn run(arguments: Arguments) -> anyhow::Result<()> {
         return Ok(());
     }
     process::harden()?;
-    telemetry::init("pi-gateway", config.log.format)?;
+    let level = telemetry::init("pi-gateway", &config.log)?;
     process::warn_of_root();
     let runtime = pi_runtime::build(Some(config.worker_threads)).context("starting the runtime")?;
     runtime.block_on(async {
         let shutdown = shutdown::on_signals().context("installing signal handlers")?;
-        Server::bind(config).await?.run(shutdown).await
+        let server = Server::bind(config.clone()).await?;
+        let (load, set_seeds) = (move || arguments.source.load(ENV_PREFIX), server.seed_setter());
+        reload::on_hangup(&config, &["log.level", "regions.seeds"], load, move |new| {
+            level.set(&new.log);
+            set_seeds(new);
+        })?;
+        server.run(shutdown).await
     })
 }

@@ -17,6 +17,7 @@ use prometheus_client::registry::{Registry, Unit};
 use tonic::{Code, Status};
 
 use crate::body::Body;
+use crate::config::ReadyNeeds;
 use crate::region::Region;
 
 const PREFIX: &str = "pi_gateway";
@@ -30,12 +31,18 @@ pub(crate) struct Page {
     requests: Arc<Requests>,
     regions: Vec<Arc<Region>>,
     material: Vec<Security>,
+    ready_needs: ReadyNeeds,
     shutdown: Shutdown,
 }
 
 impl Page {
     /// `material`: all of the gateway's certificates.
-    pub(crate) fn new(regions: &[Arc<Region>], material: &[Security], shutdown: Shutdown) -> Self {
+    pub(crate) fn new(
+        regions: &[Arc<Region>],
+        material: &[Security],
+        ready_needs: ReadyNeeds,
+        shutdown: Shutdown,
+    ) -> Self {
         let mut counted = Registry::with_prefix(PREFIX);
         let names = regions.iter().map(|region| region.name.clone());
         let requests = Requests::new(&mut counted, "region", names);
@@ -44,7 +51,18 @@ impl Page {
             "The gateway's version",
             Info::new([("version", env!("CARGO_PKG_VERSION"))]),
         );
-        Self { counted, requests, regions: regions.to_vec(), material: material.to_vec(), shutdown }
+        Self {
+            counted,
+            requests,
+            regions: regions.to_vec(),
+            material: material.to_vec(),
+            ready_needs,
+            shutdown,
+        }
+    }
+
+    fn files_fail(&self) -> bool {
+        self.material.iter().any(|security| security.failure().is_some())
     }
 
     /// Where requests are counted.
@@ -71,7 +89,11 @@ impl Monitored for Page {
 
     fn measure(&self) -> Result<Registry, String> {
         let mut now = Registry::with_prefix(PREFIX);
-        let gauges: [(&str, &str, Reading); 5] = [
+        let gauges: [(&str, &str, Reading); 7] = [
+            ("region_seeds", "Configured seeds of the region", |it| it.seeds().configured.len()),
+            ("region_seeds_outdated", "Configured seeds that lead to no member of the region", |it| {
+                it.seeds().outdated.len()
+            }),
             ("region_reachable", "1 while a node of the region answers", |it| it.reachable().into()),
             ("region_available", "1 while the region's leader is known and answers", |it| {
                 it.available().into()
@@ -111,18 +133,37 @@ impl Monitored for Page {
             Unit::Seconds,
             ConstGauge::new(end_ms / 1_000),
         );
+        let help = "1 while the certificate files cannot be used; the gateway would not start with them";
+        now.register("certificate_files_failing", help, ConstGauge::new(i64::from(self.files_fail())));
         Ok(now)
     }
 
     fn checks(&self) -> Vec<Check> {
-        let stopping = Found::Unready("the gateway is stopping");
-        let running = Check::new("running", !self.shutdown.is_requested(), stopping);
-        // Another gateway would not reach a region that is away, and this one still serves the others.
+        let expired = self.material.iter().any(Security::has_expired);
+        let any_answers = self.regions.iter().any(|region| region.was_found() && region.reachable());
+        let own = [
+            Check::new("running", !self.shutdown.is_requested(), Found::Unready("the gateway is stopping")),
+            Check::new("certificate", !expired, Found::Unready("it has expired; replace its files")),
+            Check::new(
+                "certificate files",
+                !self.files_fail(),
+                Found::Noted("they cannot be used; see the log"),
+            ),
+            Check::new("regions", any_answers, Found::Unready("no region answers")),
+        ];
         let regions = self.regions.iter().map(|region| {
-            let why =
-                if region.reachable() { "it has no leader at present" } else { "none of its nodes answers" };
-            Check::new(format!("region {}", region.name), region.available(), Found::Noted(why))
+            const NOT_FOUND: &str = "no seed has answered since the start; check `seeds`";
+            // A region that is down is down for every gateway, and this one still serves the others.
+            let found = match self.ready_needs {
+                ReadyNeeds::EveryRegion if !region.was_found() => Found::Unready(NOT_FOUND),
+                _ if !region.was_found() => Found::Noted(NOT_FOUND),
+                _ if !region.reachable() => Found::Noted("none of its nodes answers"),
+                _ if !region.available() => Found::Noted("it has no leader at present"),
+                _ if !region.seeds().outdated.is_empty() => Found::Noted("seeds are outdated; see the log"),
+                _ => Found::Well,
+            };
+            Check { name: format!("region {}", region.name), found }
         });
-        [running].into_iter().chain(regions).collect()
+        own.into_iter().chain(regions).collect()
     }
 }

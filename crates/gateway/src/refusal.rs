@@ -4,11 +4,12 @@
 
 use std::time::Duration;
 
-use http::{HeaderMap, HeaderValue, Response};
+use http::{HeaderMap, HeaderValue, Response, StatusCode};
 use pi_proto::frame;
 use pi_proto::reason;
 use pi_proto::status::{StatusBuilder, status};
 use pi_runtime::rate::Exceeded;
+use tonic::metadata::MetadataValue;
 use tonic::{Code, Status};
 
 use crate::body::Body;
@@ -37,8 +38,18 @@ pub(crate) fn trailers(status: &Status) -> HeaderMap {
     headers
 }
 
+/// HTTP 415, as gRPC requires: other HTTP clients would take a gRPC error's 200 for success.
+pub(crate) fn not_grpc() -> Response<Body> {
+    let mut response = response(&invalid("content-type", "expected a POST with application/grpc"));
+    *response.status_mut() = StatusCode::UNSUPPORTED_MEDIA_TYPE;
+    response
+}
+
 pub(crate) fn compressed(error: &frame::Error) -> Status {
-    status(Code::Unimplemented, reason::INVALID_ARGUMENT, error.to_string(), &[]).build()
+    let text = format!("{error}; accepted encodings: identity");
+    let mut refused = status(Code::Unimplemented, reason::INVALID_ARGUMENT, text, &[]).build();
+    refused.metadata_mut().insert("grpc-accept-encoding", MetadataValue::from_static("identity"));
+    refused
 }
 
 pub(crate) fn invalid(field: &str, description: &str) -> Status {

@@ -25,10 +25,18 @@ use crate::secure::Dialer;
 /// A node that does not answer for so long, while others do, is reported to them: it may lead a region that no client reaches.
 const OUT_OF_REACH_AFTER: Duration = Duration::from_secs(3);
 
+/// The addresses at which the gateway looks for a region when it knows no member that answers.
+#[derive(Clone)]
+pub(crate) struct Seeds {
+    pub(crate) configured: Vec<String>,
+    /// The configured ones that lead to no member.
+    pub(crate) outdated: Vec<String>,
+}
+
 /// One region.
 pub(crate) struct Region {
     pub(crate) name: String,
-    seeds: Vec<String>,
+    seeds: Mutex<Seeds>,
     options: LinkOptions,
     dialer: Dialer,
     /// To seeds, whose node ids are not known: any node of this region.
@@ -44,6 +52,8 @@ pub(crate) struct Region {
     led: AtomicBool,
     /// False once no node has answered for a while; then requests are refused without trying.
     reachable: AtomicBool,
+    /// Whether a node has answered since the gateway started.
+    found: AtomicBool,
     /// The members that did not answer the last look, and since when.
     silent: Mutex<BTreeMap<u64, Instant>>,
     turn: AtomicUsize,
@@ -72,7 +82,7 @@ impl Region {
         let nodes = configured.seeds.iter().filter_map(|seed| Node::new(0, seed, &any_node, options));
         Ok(Self {
             name: configured.name.to_string(),
-            seeds: configured.seeds.clone(),
+            seeds: Mutex::new(Seeds { configured: configured.seeds.clone(), outdated: Vec::new() }),
             options,
             dialer,
             nodes: ArcSwap::from_pointee(nodes.map(Arc::new).collect()),
@@ -81,6 +91,7 @@ impl Region {
             leaders: Leaders::default(),
             led: AtomicBool::new(false),
             reachable: AtomicBool::new(true),
+            found: AtomicBool::new(false),
             silent: Mutex::default(),
             turn: AtomicUsize::new(0),
             wake: Notify::new(),
@@ -101,6 +112,34 @@ impl Region {
     /// False once no node has answered for a while.
     pub(crate) fn reachable(&self) -> bool {
         self.reachable.load(Ordering::Relaxed)
+    }
+
+    /// Whether a node has answered since the gateway started.
+    pub(crate) fn was_found(&self) -> bool {
+        self.found.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn seeds(&self) -> Seeds {
+        self.seeds.lock().clone()
+    }
+
+    pub(crate) fn set_seeds(&self, configured: &[String]) {
+        let mut seeds = self.seeds.lock();
+        seeds.configured = configured.to_vec();
+        seeds.outdated.retain(|seed| configured.contains(seed));
+    }
+
+    pub(crate) fn set_outdated_seeds(&self, outdated: &[String]) {
+        let before = std::mem::replace(&mut self.seeds.lock().outdated, outdated.to_vec());
+        if !outdated.is_empty() && before != outdated {
+            let members: Vec<_> = self.nodes.load().iter().map(|node| node.address.clone()).collect();
+            tracing::warn!(
+                region = self.name,
+                ?outdated,
+                ?members,
+                "seeds lead to no member: put the members into `seeds`, and reload the gateway"
+            );
+        }
     }
 
     /// The members that have not answered for a while.
@@ -132,7 +171,8 @@ impl Region {
 
     /// The seeds that are not among `nodes`.
     pub(crate) fn other_seeds(&self, nodes: &[Arc<Node>]) -> Vec<Arc<Node>> {
-        let missing = self.seeds.iter().filter(|seed| nodes.iter().all(|node| node.address != **seed));
+        let configured = self.seeds().configured;
+        let missing = configured.iter().filter(|seed| nodes.iter().all(|node| node.address != **seed));
         let seeds = missing.filter_map(|seed| Node::new(0, seed, &self.any_node, self.options));
         seeds.map(Arc::new).collect()
     }
@@ -219,6 +259,7 @@ impl Region {
     }
 
     pub(crate) fn set_reachable(&self, reachable: bool) {
+        self.found.fetch_or(reachable, Ordering::Relaxed);
         if self.reachable.swap(reachable, Ordering::Relaxed) != reachable {
             if reachable {
                 tracing::info!(region = self.name, "region answers again");

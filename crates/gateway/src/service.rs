@@ -47,11 +47,7 @@ use crate::source::{Source, Sources};
 pub(crate) const GRPC_TIMEOUT: HeaderName = HeaderName::from_static(pi_proto::timeout::HEADER);
 const AUTHORIZATION_NAME: HeaderName = HeaderName::from_static(AUTHORIZATION);
 const REQUEST_ID_NAME: HeaderName = HeaderName::from_static(REQUEST_ID);
-const TRACEPARENT: HeaderName = HeaderName::from_static("traceparent");
 
-/// Packages whose methods are forwarded, and nothing else: `/pi.<audience>.v1.`.
-const PUBLIC_PACKAGES: [&str; 5] =
-    ["/pi.secrets.v1.", "/pi.pods.v1.", "/pi.nodes.v1.", "/pi.regions.v1.", "/pi.admin.v1."];
 /// Answered by the gateway.
 const LIST_REGIONS: &str = "/pi.regions.v1.Regions/ListRegions";
 /// Answered by the gateway's own services.
@@ -62,7 +58,7 @@ const DEADLINE_LEAD: Duration = Duration::from_millis(100);
 
 /// The headers of every request of the gateway.
 pub(crate) fn grpc_headers() -> HeaderMap {
-    // Room for the four that may come with a client's request.
+    // Room for those that may come with a client's request.
     let mut headers = HeaderMap::with_capacity(8);
     headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/grpc"));
     headers.insert(TE, HeaderValue::from_static("trailers"));
@@ -139,7 +135,10 @@ impl Gateway {
         source: Source,
     ) -> Result<Response<Body>, Infallible> {
         let path = request.uri().path();
-        let answer = if path != LIST_REGIONS && starts_with_any(path, &PUBLIC_PACKAGES) {
+        if !is_grpc(&request) {
+            return Ok(refusal::not_grpc());
+        }
+        let answer = if path != LIST_REGIONS && package(path).is_some_and(pi_proto::methods::is_public) {
             self.pass_on(request, source).await
         } else {
             // Boxed: what is rare would else be part of every request's future, which is moved several times.
@@ -159,7 +158,7 @@ impl Gateway {
         if path == LIST_REGIONS {
             return Ok(self.list_regions());
         }
-        if starts_with_any(path, &LOCAL_PACKAGES) {
+        if LOCAL_PACKAGES.iter().any(|package| path.starts_with(package)) {
             let place = self.sources.local_stream(source)?;
             let Ok(response) = self.local.clone().oneshot(*request).await;
             return Ok(response.map(|body| Body::local(body, place)));
@@ -189,7 +188,6 @@ impl Gateway {
     }
 
     async fn forward(&self, request: Box<Request<Incoming>>) -> Result<Response<Body>, Status> {
-        check_grpc(&request)?;
         let too_many = |_| refusal::gateway_overloaded("requests", self.requests_max);
         let _room = self.requests.try_acquire().map_err(too_many)?;
         let (http::request::Parts { uri, headers, .. }, body) = request.into_parts();
@@ -282,8 +280,11 @@ impl Gateway {
         let regions = self.regions.values();
         let regions = regions
             .map(|region| regions::Region { name: region.name.clone(), available: region.available() });
-        let answer =
-            regions::ListRegionsResponse { regions: regions.collect(), cluster: self.cluster.clone() };
+        let answer = regions::ListRegionsResponse {
+            regions: regions.collect(),
+            cluster: self.cluster.clone(),
+            gateway_version: env!("CARGO_PKG_VERSION").to_owned(),
+        };
         let mut trailers = HeaderMap::with_capacity(1);
         trailers.insert("grpc-status", HeaderValue::from_static("0"));
         let data = Frame::data(frame::encode(&answer));
@@ -293,8 +294,10 @@ impl Gateway {
     }
 }
 
-fn starts_with_any(path: &str, packages: &[&str]) -> bool {
-    packages.iter().any(|package| path.starts_with(package))
+/// The package in `/package.Service/Method`.
+fn package(path: &str) -> Option<&str> {
+    let (service, _) = path.strip_prefix('/')?.split_once('/')?;
+    service.rsplit_once('.').map(|(package, _)| package)
 }
 
 fn parse_timeout(value: &HeaderValue) -> Result<Duration, Status> {
@@ -302,16 +305,12 @@ fn parse_timeout(value: &HeaderValue) -> Result<Duration, Status> {
         .ok_or_else(|| refusal::invalid("grpc-timeout", "expected up to 8 digits and one of H M S m u n"))
 }
 
-fn check_grpc(request: &Request<Incoming>) -> Result<(), Status> {
+fn is_grpc(request: &Request<Incoming>) -> bool {
     let content_type = request.headers().get(CONTENT_TYPE).map(HeaderValue::as_bytes).unwrap_or_default();
     // "application/grpc+proto" and parameters are fine; "application/grpc-web" is another protocol.
     let plain = content_type.strip_prefix(b"application/grpc");
-    if request.method() == Method::POST
+    request.method() == Method::POST
         && plain.is_some_and(|rest| matches!(rest.first(), None | Some(b'+' | b';')))
-    {
-        return Ok(());
-    }
-    Err(refusal::invalid("content-type", "expected a POST with application/grpc"))
 }
 
 /// The headers for the node: ours, and of the client's the few that are allowed. `grpc-timeout` is added for each
@@ -327,8 +326,10 @@ fn pass_headers(mut from: HeaderMap) -> HeaderMap {
     if let Some(address) = from.remove(pi_proto::metadata::CLIENT_ADDRESS) {
         headers.insert(pi_proto::metadata::CLIENT_ADDRESS, address);
     }
-    if let Some(parent) = from.remove(&TRACEPARENT) {
-        headers.insert(TRACEPARENT, parent);
+    for name in pi_net::trace::HEADERS {
+        for value in from.get_all(name) {
+            headers.append(name, value.clone());
+        }
     }
     headers
 }

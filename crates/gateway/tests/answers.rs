@@ -137,7 +137,7 @@ async fn nodes<const N: usize>() -> [Node; N] {
         leader_id: 1,
         term: 1,
         membership_index: 1,
-        group: Default::default(),
+        ..Default::default()
     };
     all.iter().for_each(|node| node.state.lock().unwrap().members = members.clone());
     all.try_into().unwrap_or_else(|_| unreachable!("N were started"))

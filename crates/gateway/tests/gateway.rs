@@ -203,9 +203,13 @@ async fn only_allowed_metadata_goes_on_and_a_request_id_is_stamped_where_there_i
     let gateway = Gateway::before(&[&node]).await;
     let mut raw = gateway.raw().await;
     let mut request = Request::new(create("eu", "a"));
-    for (key, value) in
-        [("authorization", "Bearer x"), ("traceparent", "00-1-2-01"), ("x-evil", "1"), ("pi-leader", "9")]
-    {
+    for (key, value) in [
+        ("authorization", "Bearer x"),
+        ("traceparent", "00-1-2-01"),
+        ("tracestate", "a=1"),
+        ("x-evil", "1"),
+        ("pi-leader", "9"),
+    ] {
         request.metadata_mut().insert(key, value.parse().unwrap());
     }
     request.set_timeout(Duration::from_secs(5));
@@ -217,7 +221,7 @@ async fn only_allowed_metadata_goes_on_and_a_request_id_is_stamped_where_there_i
     let [first, second] = &node.seen()[..] else { panic!("two calls") };
     let mut keys: Vec<_> = first.metadata.keys().map(String::as_str).collect();
     keys.retain(|key| !matches!(*key, "content-type" | "te"));
-    assert_eq!(keys, ["authorization", "grpc-timeout", "pi-request-id", "traceparent"]);
+    assert_eq!(keys, ["authorization", "grpc-timeout", "pi-request-id", "traceparent", "tracestate"]);
     assert!(first.request_id().parse::<pi_types::RequestId>().is_ok(), "{first:?}");
     assert_eq!(second.request_id(), "0190163d-8694-739b-aea5-966c26f8ad91");
     assert!(!second.metadata.contains_key("grpc-timeout"), "the client set none");

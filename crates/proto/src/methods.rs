@@ -3,6 +3,15 @@
 /// Paths of methods that `/proto` marks with `idempotency_level = NO_SIDE_EFFECTS`, in order.
 const READS: &[&str] = include!(concat!(env!("OUT_DIR"), "/reads.rs"));
 
+/// Every service for clients, as `package.Service`. Forwarding, health and reflection go by this list.
+pub const PUBLIC_SERVICES: &[&str] = include!(concat!(env!("OUT_DIR"), "/services.rs"));
+
+/// Whether a package, such as `pi.secrets.v1`, is for clients.
+#[must_use]
+pub fn is_public(package: &str) -> bool {
+    PUBLIC_SERVICES.iter().any(|service| service.rsplit_once('.').is_some_and(|(of, _)| of == package))
+}
+
 /// Whether a method changes nothing, so that an attempt without an answer leaves no question behind. `path` is
 /// `/package.Service/Method`; of one that this build does not know, the answer is no.
 #[must_use]

@@ -69,6 +69,8 @@ pub const CREDENTIAL_EXISTS: &str = "CREDENTIAL_EXISTS";
 pub const CREDENTIAL_NOT_FOUND: &str = "CREDENTIAL_NOT_FOUND";
 /// The region keeps as many credentials as it may.
 pub const CREDENTIALS_FULL: &str = "CREDENTIALS_FULL";
+/// The credential is that of the region's last enabled operator.
+pub const LAST_OPERATOR: &str = "LAST_OPERATOR";
 /// The region's group was formed before.
 pub const ALREADY_BOOTSTRAPPED: &str = "ALREADY_BOOTSTRAPPED";
 /// The region's group was not formed yet.
@@ -87,6 +89,8 @@ pub const STORAGE_FULL: &str = "STORAGE_FULL";
 pub const PAYLOAD_UNREADABLE: &str = "PAYLOAD_UNREADABLE";
 /// Between nodes: the request was meant for another cluster, region or node.
 pub const WRONG_PEER: &str = "WRONG_PEER";
+/// Between nodes: the sender was removed from the region.
+pub const NODE_REMOVED: &str = "NODE_REMOVED";
 /// Between nodes: a member came back under its id with another data directory.
 pub const OTHER_STORE: &str = "OTHER_STORE";
 /// Between nodes: the two belong to different lives of the region's group; one is left from before a restore or a recovery.

@@ -137,6 +137,7 @@ impl Fake {
             term: index,
             membership_index: index,
             group: Default::default(),
+            node_id: self.id,
         };
     }
 

@@ -1,0 +1,51 @@
+//! Finds configured seeds that lead to no member of their region.
+//!
+//! A running gateway follows the members, but after a restart it knows only its seeds. Outdated
+//! ones are therefore logged, counted in a metric, and reported to the region, which raises an alarm.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::future::join_all;
+use pi_runtime::shutdown::Shutdown;
+
+use crate::follow::ask;
+use crate::region::Region;
+
+const CHECK_EVERY: Duration = Duration::from_secs(2);
+/// A seed must fail so many checks in a row. They take longer than noticing that a member is down.
+const FAILED_CHECKS: u32 = 3;
+
+/// Checks the seeds of `region` until shutdown.
+pub(crate) async fn check(region: Arc<Region>, shutdown: Shutdown) -> anyhow::Result<()> {
+    let (mut suspects, mut checks) = (Vec::new(), 0_u32);
+    loop {
+        tokio::select! {
+            () = shutdown.requested() => return Ok(()),
+            () = tokio::time::sleep(CHECK_EVERY) => {}
+        }
+        // While a member is down, a seed that does not answer may be another name of that member.
+        if !region.available() || !region.out_of_reach().is_empty() {
+            checks = 0;
+            continue;
+        }
+        let found = without_member(&region).await;
+        checks = if found == suspects { checks.saturating_add(1) } else { 1 };
+        suspects = found;
+        if suspects.is_empty() || checks >= FAILED_CHECKS {
+            region.set_outdated_seeds(&suspects);
+        }
+    }
+}
+
+/// The seeds at which no member answers. Comparing addresses is not enough, because a seed may be a
+/// DNS name or a load balancer.
+async fn without_member(region: &Region) -> Vec<String> {
+    let members = region.known_nodes();
+    // Nodes of an earlier version answer with id 0.
+    let is_member = |id| id == 0 || members.iter().any(|member| member.id == id);
+    let answers = join_all(region.other_seeds(&members).into_iter().map(|seed| ask(region, seed))).await;
+    let outdated =
+        answers.iter().filter(|(_, answer)| !answer.as_ref().is_some_and(|it| is_member(it.node_id)));
+    outdated.map(|(seed, _)| seed.address.clone()).collect()
+}
