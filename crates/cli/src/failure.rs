@@ -14,10 +14,12 @@ pub const EXIT_ERROR: u8 = 1;
 pub const EXIT_USAGE: u8 = 2;
 /// Exit code: some of it was done (some regions, names or documents), some was not.
 pub const EXIT_PARTIAL: u8 = 3;
-/// Exit code: a region has alarms.
+/// Exit code: a region has an alarm that is a failure.
 pub const EXIT_ALARMED: u8 = 4;
 /// Exit code: a change may or may not have been made. The error prints the command that completes it.
 pub const EXIT_UNKNOWN: u8 = 5;
+/// Exit code: regions have alarms, and all of them are warnings.
+pub const EXIT_WARNED: u8 = 6;
 
 /// Why a command, or its part in one region, did not do what was asked.
 #[derive(Debug, thiserror::Error)]
@@ -58,12 +60,12 @@ pub enum Failure {
         /// Of how many of these the outcome is unknown.
         unknown: usize,
     },
-    /// What was asked for was shown, and not all is as it should be.
-    #[error("{alarms} alarm(s)")]
-    Alarmed {
-        /// How many.
-        alarms: usize,
-    },
+    /// The status was shown, and has a failure.
+    #[error("a region has a failure")]
+    Alarmed,
+    /// The status was shown, and has warnings only.
+    #[error("a region has a warning")]
+    Warned,
 }
 
 impl From<pi_client::KeyFileError> for Failure {
@@ -122,14 +124,15 @@ impl Failure {
             }
             Failure::Counted { done: 0, .. } => EXIT_ERROR,
             Failure::Counted { .. } => EXIT_PARTIAL,
-            Failure::Alarmed { .. } => EXIT_ALARMED,
+            Failure::Alarmed => EXIT_ALARMED,
+            Failure::Warned => EXIT_WARNED,
         }
     }
 
     /// True when nothing more is to be printed: it was printed already, or the reader of our output went away.
     pub fn silent(&self) -> bool {
         match self {
-            Failure::Counted { .. } | Failure::Alarmed { .. } => true,
+            Failure::Counted { .. } | Failure::Alarmed | Failure::Warned => true,
             Failure::Output(cause) => cause.kind() == std::io::ErrorKind::BrokenPipe,
             Failure::Usage(_) | Failure::Local(_) | Failure::Service { .. } | Failure::At { .. } => false,
         }

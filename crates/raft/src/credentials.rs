@@ -14,7 +14,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use parking_lot::RwLock;
 use pi_state::query::{self, CredentialsQuery};
 use pi_state::{Fatal, Read};
-use pi_types::credential::{AccessKeyId, CredentialRecord};
+use pi_types::credential::{AccessKeyId, CredentialRecord, Grant};
 
 /// Credentials read at once when all are.
 const PAGE: usize = 1_000;
@@ -37,6 +37,14 @@ impl Credentials {
     #[must_use]
     pub fn get(&self, id: &AccessKeyId) -> Option<Arc<CredentialRecord>> {
         self.records.read().get(id).map(Arc::clone)
+    }
+
+    /// The access keys of the operators that are not disabled.
+    #[must_use]
+    pub fn enabled_operators(&self) -> Vec<AccessKeyId> {
+        let records = self.records.read();
+        let operators = records.values().filter(|it| it.grant == Grant::Operator && !it.disabled);
+        operators.map(|record| record.access_key_id).collect()
     }
 
     /// The present moment; `None` while a change is on its way.

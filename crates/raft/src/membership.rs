@@ -33,8 +33,8 @@ pub enum Change {
     Demote(NodeId),
     /// A learner is no member any more.
     Leave(NodeId),
-    /// A member's store is known from now on: it was not when the group was founded.
-    Recognise(NodeId, Member),
+    /// A member has new addresses, or its store has become known.
+    Update(NodeId, Member),
     /// Ends a change of voters that was interrupted between its two entries.
     Settle,
 }
@@ -105,8 +105,9 @@ fn members(change: Change) -> ChangeMembers<NodeId, Member> {
             ChangeMembers::RemoveVoters(instead_of.into_iter().collect()),
         ]),
         Change::Demote(node) => ChangeMembers::RemoveVoters(BTreeSet::from([node])),
-        // openraft warns of it for addresses: two nodes may then answer to one id. Nothing but the store differs here.
-        Change::Recognise(node, member) => ChangeMembers::SetNodes(BTreeMap::from([(node, member)])),
+        // openraft warns that two nodes could then answer to one id. Here only the node with the
+        // member's store answers, whatever the address.
+        Change::Update(node, member) => ChangeMembers::SetNodes(BTreeMap::from([(node, member)])),
         Change::Leave(node) => ChangeMembers::RemoveNodes(BTreeSet::from([node])),
         Change::Settle => ChangeMembers::AddVoterIds(BTreeSet::new()),
     }

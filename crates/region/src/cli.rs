@@ -6,7 +6,7 @@ use std::time::Duration;
 use anyhow::Context as _;
 use clap::{Parser, Subcommand};
 use pi_runtime::config::Source;
-use pi_runtime::{config, process, shutdown, telemetry};
+use pi_runtime::{config, process, reload, shutdown, telemetry};
 
 use crate::audit;
 use crate::backup;
@@ -64,9 +64,8 @@ pub fn main() -> ExitCode {
 }
 
 fn run(cli: Cli) -> anyhow::Result<()> {
-    let (source, task): (_, fn(Checked) -> anyhow::Result<()>) = match &cli.command {
-        Command::Init(source) => (source, |config| node::init(&config)),
-        Command::Serve(source) => (source, serve),
+    let source = match &cli.command {
+        Command::Init(source) | Command::Serve(source) => source,
         Command::Audit(command) => {
             process::harden()?;
             return audit::command::run(command);
@@ -84,9 +83,12 @@ fn run(cli: Cli) -> anyhow::Result<()> {
     }
     let checked = loaded.check()?;
     process::harden()?;
-    telemetry::init("pi-region", checked.plain.log.format)?;
+    let level = telemetry::init("pi-region", &checked.plain.log)?;
     process::warn_of_root();
-    task(checked)
+    match cli.command {
+        Command::Serve(source) => serve(checked, source, level),
+        _ => node::init(&checked),
+    }
 }
 
 /// Runs what ends with a text.
@@ -96,10 +98,12 @@ fn say(work: impl FnOnce() -> anyhow::Result<String>) -> anyhow::Result<()> {
     Ok(())
 }
 
-fn serve(config: Checked) -> anyhow::Result<()> {
+fn serve(config: Checked, source: Source, level: telemetry::Level) -> anyhow::Result<()> {
     let runtime = pi_runtime::build(config.plain.worker_threads).context("starting the runtime")?;
     let ended = runtime.block_on(async {
         let shutdown = shutdown::on_signals().context("installing signal handlers")?;
+        let load = move || source.load(ENV_PREFIX);
+        reload::on_hangup(&config.plain, &["log.level"], load, move |new| level.set(&new.log))?;
         node::serve(config, shutdown).await
     });
     // A thread that hangs in a disk, a backup's for example, must not keep the process.

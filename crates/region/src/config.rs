@@ -2,6 +2,7 @@
 //!
 //! Where values come from (file, environment, `--set`) is `pi-runtime`'s business.
 
+use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -12,7 +13,7 @@ use pi_net::config::{Files, Mode};
 use pi_net::{monitor, trace};
 use pi_raft::Threads;
 use pi_runtime::config::{Problem, Problems, Settings};
-use pi_runtime::telemetry;
+use pi_runtime::telemetry::Log;
 use pi_seal::Kms;
 use pi_seal::config::OpenError;
 use pi_types::{ClusterName, RegionName};
@@ -40,7 +41,8 @@ pub struct Config {
     pub client_listen: String,
     /// Where the region's other nodes connect: `IP:port`.
     pub raft_listen: String,
-    /// Where monitoring reads `/metrics`, `/livez` and `/readyz`, in plain HTTP: `IP:port` on loopback; empty: nowhere.
+    /// Where monitoring reads `/metrics`, `/livez` and `/readyz`: `IP:port`; empty: nowhere. Beyond loopback it
+    /// needs `[monitor]`.
     #[serde(default = "monitor_listen")]
     pub monitor_listen: String,
     /// `host:port` under which gateways reach `client_listen`. Default: `client_listen`, unless that is a wildcard.
@@ -95,6 +97,9 @@ pub struct Config {
     /// The process's log.
     #[serde(default)]
     pub log: Log,
+    /// Monitoring from other machines.
+    #[serde(default)]
+    pub monitor: monitor::Config,
 }
 
 /// The public half of an operator's credential. Whichever node leads stores it in the region, once; there it can be
@@ -122,6 +127,9 @@ pub struct Raft {
     pub snapshot_every: u64,
     /// This many entries behind the snapshot stay in the log for followers that are briefly away.
     pub keep_logs: u64,
+    /// For a region whose nodes have moved and do not find each other: the new `raft_address` of each,
+    /// as "ID=host:port". The leader records them; then the setting can go.
+    pub moved: Vec<String>,
 }
 
 impl Default for Raft {
@@ -132,6 +140,7 @@ impl Default for Raft {
             election_max_ms: 600,
             snapshot_every: 200_000,
             keep_logs: 20_000,
+            moved: Vec::new(),
         }
     }
 }
@@ -187,14 +196,6 @@ impl Default for Limits {
     }
 }
 
-/// The process's log.
-#[derive(Clone, Debug, Default, Serialize, Deserialize)]
-#[serde(default, deny_unknown_fields)]
-pub struct Log {
-    /// "text" or "json". What is logged is chosen by the environment variable `PI_LOG` (default "info", less of openraft).
-    pub format: telemetry::Format,
-}
-
 fn yes() -> bool {
     true
 }
@@ -222,7 +223,9 @@ pub struct Checked {
     /// Bind address of the Raft listener.
     pub raft_listen: SocketAddr,
     /// Bind address of what monitoring reads; `None`: there is no such listener.
-    pub monitor_listen: Option<SocketAddr>,
+    pub monitor_listen: Option<monitor::Address>,
+    /// The new Raft addresses of members that have moved, by id.
+    pub moved: BTreeMap<u64, String>,
     /// How both listeners speak.
     pub mode: Mode,
     /// What gateways are told.
@@ -287,7 +290,9 @@ impl Config {
         }
         problems.absolute("data_dir", &self.data_dir);
         let addresses = self.check_addresses(&mut problems);
-        let monitor_listen = problems.keep(monitor::address(&self.monitor_listen));
+        let monitor_listen = problems.keep(monitor::address(&self.monitor_listen, &self.monitor));
+        self.log.check(&mut problems);
+        let moved = self.raft.moved.iter().filter_map(|entry| problems.keep(moved(entry))).collect();
         let operator = self.operator.as_ref().and_then(|operator| operator.check(&mut problems));
         let seal = check_seal(self.seal.as_ref(), &mut problems);
         self.raft.check(&mut problems);
@@ -310,6 +315,7 @@ impl Config {
             client_listen: addresses.client_listen,
             raft_listen: addresses.raft_listen,
             monitor_listen: monitor_listen.flatten(),
+            moved,
             mode: addresses.mode,
             client_address: addresses.client_address,
             raft_address: addresses.raft_address,
@@ -393,6 +399,13 @@ fn listen(key: &'static str, text: &str) -> Result<SocketAddr, Problem> {
     text.parse().map_err(|_| Problem::found(key, text, "IP:port, such as 127.0.0.1:7101"))
 }
 
+/// An entry of `raft.moved`.
+fn moved(entry: &str) -> Result<(u64, String), Problem> {
+    let parts = entry.split_once('=').filter(|(_, address)| address::is_reachable(address));
+    let read = parts.and_then(|(id, address)| Some((id.parse().ok()?, address.to_owned())));
+    read.ok_or_else(|| Problem::found("raft.moved", entry, "ID=host:port, such as 2=10.1.0.2:7102"))
+}
+
 fn check_seal(section: Option<&pi_seal::Config>, problems: &mut Problems) -> Option<pi_seal::Config> {
     let Some(seal) = section else {
         problems.push(Problem::new("seal", NO_SEAL));
@@ -418,7 +431,7 @@ impl OperatorKey {
 
 impl Raft {
     fn check(&self, problems: &mut Problems) {
-        let Self { heartbeat_ms, election_min_ms, election_max_ms, snapshot_every, keep_logs: _ } = self;
+        let Self { heartbeat_ms, election_min_ms, election_max_ms, snapshot_every, .. } = self;
         problems.within("raft.heartbeat_ms", *heartbeat_ms, 10..=10_000);
         // Two heartbeats may be lost without an election.
         if *election_min_ms < heartbeat_ms.saturating_mul(3) {

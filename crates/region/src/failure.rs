@@ -13,7 +13,7 @@ use pi_raft::{NodeId, ProposeError, ReadError};
 use pi_runtime::rate::Exceeded;
 use pi_seal::OpenError;
 use pi_state::{Fatal, KubeletMeta, Reject};
-use pi_types::credential::NodeName;
+use pi_types::credential::{AccessKeyId, NodeName};
 use pi_types::docker_config::ImageName;
 use pi_types::{Invalid, Namespace, PodName, SecretName};
 
@@ -102,6 +102,9 @@ pub enum Failure {
     /// A step of a change of members, or of who leads, that is not taken.
     #[error("not done to the members: {0}")]
     Members(#[from] Refusal),
+    /// The credential that was to be disabled or deleted is that of the last enabled operator.
+    #[error("last operator")]
+    LastOperator(AccessKeyId),
     /// The feed no longer holds what follows the resume token.
     #[error("watch too old")]
     WatchTooOld {

@@ -26,6 +26,8 @@ use tonic::{Code, Status};
 
 use crate::disk::Disk;
 use crate::expiry::Expiry;
+use crate::members::alarms::Name;
+use crate::members::survey::Survey;
 use crate::sealing::counted::{Counted, OPERATIONS};
 use crate::services::{Identity, Node};
 
@@ -46,6 +48,8 @@ pub struct Metrics {
     pub totals: Mutex<Totals>,
     /// Whose credentials end, as last counted.
     pub expiry: Mutex<Expiry>,
+    /// How the region was when this node last asked its peers.
+    pub survey: Mutex<Survey>,
 }
 
 impl Metrics {
@@ -58,15 +62,23 @@ impl Metrics {
         for reason in [reason::QUOTA_EXCEEDED, reason::POD_QUOTA_EXCEEDED] {
             drop(refusals.get_or_create(&[("reason", reason.to_owned())]));
         }
-        let help =
-            "Refused requests by reason, as in docs/reference/errors.md: quotas, limits, and all others";
+        let help = "Refused requests by reason, as in /usr/share/doc/pi-secrets/reference/errors.md: quotas, limits, and all others";
         registry.register("refusals", help, Family::clone(&refusals));
         registry.register("build", "The node's version", Info::new([("version", env!("CARGO_PKG_VERSION"))]));
         count_replica(&mut registry, replica);
         let operations = OPERATIONS.map(str::to_owned);
         let kms = Requests::new(registry.sub_registry_with_prefix("kms"), "operation", operations);
         let (totals, expiry) = (Mutex::default(), Mutex::default());
-        Self { registry, requests, refusals, kms, leaders: Leaders::default(), totals, expiry }
+        Self {
+            registry,
+            requests,
+            refusals,
+            kms,
+            leaders: Leaders::default(),
+            totals,
+            expiry,
+            survey: Mutex::default(),
+        }
     }
 
     /// Counts what a KMS is asked.
@@ -165,12 +177,18 @@ impl<S: Store> Monitored for Page<S> {
         room(&mut now, &node.disk);
         security(&mut now, &status);
         peers(&mut now, node, &status);
+        alarms(&mut now, node, &status);
         Ok(now)
     }
 
     fn checks(&self) -> Vec<Check> {
         let node = &self.0;
+        let survey = node.metrics.survey.lock().clone();
+        let security = node.own.security();
         let led = match node.replica.leader() {
+            _ if survey.count(Name::NoQuorum) > 0 => {
+                Found::Unready("most of the region's voters do not answer")
+            }
             None => Found::Unready("none is known; was the region formed, and do most of its nodes run?"),
             Some(id) if id == node.identity.node_id && !node.confirmed.within(CONFIRMED_WITHIN) => {
                 Found::Unready("this node takes itself for it, and no majority confirms that")
@@ -180,14 +198,29 @@ impl<S: Store> Monitored for Page<S> {
         let recorded = !matches!(node.audit.trail().status().state, pi_audit::State::Failing { .. });
         vec![
             Check::new("running", !node.shutdown.is_requested(), Found::Unready("the node is stopping")),
-            Check::new("in service", !node.is_drained(), Found::Unready("the node is drained; restart it")),
+            Check::new(
+                "in service",
+                !node.is_drained(),
+                Found::Unready("the node is drained; restart or undrain it"),
+            ),
+            Check { name: "member".to_owned(), found: membership(node) },
+            Check::new(
+                "certificate",
+                !security.has_expired(),
+                Found::Unready("it has expired; replace its files"),
+            ),
+            Check::new(
+                "certificate files",
+                security.failure().is_none(),
+                Found::Noted("they cannot be used; see the log"),
+            ),
             Check { name: "leader".to_owned(), found: led },
             // A full disk goes on to serve what is there, and no other node of a region of full disks is better off.
             Check::new(
                 "disk",
                 !node.disk.is_short() && node.disk.full().is_none(),
                 Found::Noted(
-                    "it is full, or so many of the region's are that it does not grow (docs/operating/bad-days.md)",
+                    "it is full, or so many of the region's are that it does not grow (/usr/share/doc/pi-secrets/operating/bad-days.md)",
                 ),
             ),
             // A region whose KMS is down still lists and deletes: its nodes stay in service.
@@ -195,21 +228,63 @@ impl<S: Store> Monitored for Page<S> {
                 "payloads sealed",
                 node.sealing.can_seal(),
                 Found::Noted(
-                    "nothing is created or updated while the KMS is unwell (docs/operating/sealing.md)",
+                    "nothing is created or updated while the KMS is unwell (/usr/share/doc/pi-secrets/operating/sealing.md)",
                 ),
             ),
             Check::new(
                 "payloads open",
                 node.sealing.can_open(),
-                Found::Noted("not while the KMS is unwell or a seed is missing (docs/operating/sealing.md)"),
+                Found::Noted(
+                    "not while the KMS is unwell or a seed is missing (/usr/share/doc/pi-secrets/operating/sealing.md)",
+                ),
             ),
             Check::new(
                 "audit trail",
                 recorded,
-                Found::Noted("it cannot be written, and no payload leaves (docs/operating/audit.md)"),
+                Found::Noted(
+                    "it cannot be written, and no payload leaves (/usr/share/doc/pi-secrets/operating/audit.md)",
+                ),
             ),
         ]
     }
+}
+
+fn membership<S: Store>(node: &Node<S>) -> Found {
+    if node.metrics.survey.lock().removed {
+        Found::Unready("the node was removed from its region; stop it")
+    } else if node.replica.members().nodes.contains_key(&node.identity.node_id) {
+        Found::Well
+    } else {
+        Found::Unready("the node belongs to no region yet: `pi cluster form`, or `pi cluster add-node`")
+    }
+}
+
+/// What alert rules need beside the node's own numbers.
+fn alarms<S: Store>(now: &mut Registry, node: &Node<S>, status: &StatusResponse) {
+    let (survey, alarms) = (node.metrics.survey.lock().clone(), Family::<Labels<1>, Gauge>::default());
+    for name in Name::ALL {
+        alarms.get_or_create(&[("alarm", name.as_str().to_owned())]).set(survey.count(*name) as i64);
+    }
+    now.register("alarms", "Alarms of `pi cluster status` by name, as this node sees its region", alarms);
+    for (name, help, value) in [
+        (
+            "member",
+            "1 while the node belongs to a formed region and was not removed",
+            membership(node) == Found::Well,
+        ),
+        ("backup_failing", "1 while the node's scheduled backup fails", !status.backup_failure.is_empty()),
+        (
+            "certificate_files_failing",
+            "1 while the certificate files cannot be used; the node would not start with them",
+            !status.certificate_failure.is_empty(),
+        ),
+    ] {
+        now.register(name, help, gauge(value.into()));
+    }
+    let help = "Time between two scheduled backups; 0 without a schedule";
+    now.register_with_unit("backup_interval", help, Unit::Seconds, gauge(node.backups.every_s()));
+    let help = "Audit records that were not forwarded yet; 0 without forwarding";
+    now.register("audit_forward_pending_records", help, gauge(node.audit.forward_pending()));
 }
 
 /// Numbers of ours are below 2^63; a file system that says otherwise has enough.
@@ -262,7 +337,11 @@ fn raft(now: &mut Registry, status: &StatusResponse) {
         ("raft_snapshot_index", "The last entry in the current snapshot", status.snapshot_index),
         ("raft_purged_index", "The last entry removed from the log", status.purged_index),
         ("revision", "The region's revision, as far as the node has applied it", status.revision),
-        ("drained", "1 once an operator has drained the node, until it is restarted", status.drained.into()),
+        (
+            "drained",
+            "1 once an operator has drained the node, until it is restarted or undrained",
+            status.drained.into(),
+        ),
     ] {
         now.register(name, help, gauge(value));
     }

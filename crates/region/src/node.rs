@@ -51,13 +51,16 @@ const PROBE_EVERY: Duration = Duration::from_millis(500);
 const PROBE_TIMEOUT: Duration = Duration::from_millis(1_000);
 /// How long gateways are given to see NOT_SERVING before connections close.
 const HEALTH_LEAD: Duration = Duration::from_millis(100);
-/// Every name that health is asked by.
-const SERVICES: [&str; 4] = ["", server::HEALTH_SECRETS, server::HEALTH_CREATE, server::HEALTH_ACCESS];
 /// How much longer than its own drain time a task may take before it counts as stuck.
 const STUCK_AFTER: Duration = Duration::from_secs(5);
 
 /// Formats the data directory for this node. Refuses one that is not empty.
 pub fn init(config: &Checked) -> anyhow::Result<()> {
+    // The marker names cluster, region and node for good, so a mismatch must be found before it is
+    // written. A certificate that is not issued yet is checked by `serve`.
+    if matches!(&config.mode, Mode::Tls(files) if files.certificate.exists()) {
+        load_certificates(config)?;
+    }
     let marker = Marker::new(&config.cluster, &config.region, config.node_id);
     RocksStore::format(&config.data_dir, &marker)
         .with_context(|| format!("formatting data_dir {}", config.data_dir.display()))?;
@@ -83,7 +86,7 @@ pub async fn run<S: Store>(config: Checked, store: Arc<S>, shutdown: Shutdown) -
     let kms = (config.open_kms)(&config.seal).context("[seal]")?;
     let client_listener = server::bind(config.client_listen).await?;
     let raft_listener = pi_transport::listen(&config.raft_listen.to_string()).await.context("raft_listen")?;
-    let monitor_listener = monitor::bind(config.monitor_listen).await?;
+    let monitor_listener = monitor::bind(config.monitor_listen.clone()).await?;
     let peer = peer_identity(&config, &*store);
     let network = Network::new(peer.clone(), security.clone(), config.threads);
     let replica = start_replica(&config, Arc::clone(&store), network.clone()).await?;
@@ -97,7 +100,7 @@ pub async fn run<S: Store>(config: Checked, store: Arc<S>, shutdown: Shutdown) -
         identity,
         replica: replica.clone(),
         store: store.id(),
-        own: Own::new(security.clone(), config.client_address.clone()),
+        own: Own::new(security.clone(), &config),
         disk: Disk::new(&config.plain.disk),
         network: network.clone(),
         clock: Clock::new(config.clock),
@@ -107,7 +110,7 @@ pub async fn run<S: Store>(config: Checked, store: Arc<S>, shutdown: Shutdown) -
         identities,
         operator,
         audit: crate::audit::config::start(&config)?,
-        backups: Backups::default(),
+        backups: Backups::new(&config.plain.backup),
         watches: Watches::new(&config.plain.limits),
         heartbeats: Heartbeats::default(),
         limits: config.plain.limits.clone(),
@@ -130,6 +133,9 @@ pub async fn run<S: Store>(config: Checked, store: Arc<S>, shutdown: Shutdown) -
         "client listener",
         server::serve(client_listener, security.clone(), cluster, limits, routes, stop),
     );
+    if monitor_listener.is_some() {
+        tasks.spawn("survey", members::survey::run(Arc::clone(&node), shutdown.clone()));
+    }
     let page = Arc::new(Page(Arc::clone(&node)));
     tasks.spawn("monitoring", monitor::serve(monitor_listener, page, close.clone()));
     let service = RaftService::new(peer, replica.raft().clone(), store, fatal, config.threads);
@@ -151,6 +157,7 @@ pub async fn run<S: Store>(config: Checked, store: Arc<S>, shutdown: Shutdown) -
     tasks.spawn("totals", totals::run(Arc::clone(&node), shutdown.clone()));
     tasks.spawn("expiry", expiry::run(Arc::clone(&node), shutdown.clone()));
     tasks.spawn("members", members::watch::run(Arc::clone(&node), shutdown.clone()));
+    tasks.spawn("moves", members::moves::run(Arc::clone(&node), config.moved.clone(), shutdown.clone()));
     let backups = schedule::run(Arc::clone(&node), config.plain.backup.clone(), shutdown.clone());
     tasks.spawn("backups", backups);
     tasks.spawn("disk", disk::watch::run(Arc::clone(&node), shutdown.clone()));
@@ -160,6 +167,7 @@ pub async fn run<S: Store>(config: Checked, store: Arc<S>, shutdown: Shutdown) -
         client = %config.client_listen, raft = %config.raft_listen, region = %config.region,
         node_id = config.node_id, "serving"
     );
+    pi_runtime::notify::ready();
     // Each task keeps its own time to end; this is for one that does not.
     let drain =
         HEALTH_LEAD + HANDING_OVER_MAX + Duration::from_millis(config.plain.limits.drain_ms) + STUCK_AFTER;
@@ -255,9 +263,10 @@ async fn report_health<S: Store>(
     let mut serving = false;
     let mut drained = false;
     while !shutdown.is_requested() {
-        if node.is_drained() && !std::mem::replace(&mut drained, true) {
-            // Its stop follows: who looks at the process stays away from it, as on the stop itself.
-            reporter.set_service_status("", ServingStatus::NotServing).await;
+        if node.is_drained() != drained {
+            drained = !drained;
+            let status = if drained { ServingStatus::NotServing } else { ServingStatus::Serving };
+            reporter.set_service_status("", status).await;
         }
         node.metrics.leaders.saw(node.replica.leader().unwrap_or_default());
         let leads = || node.replica.leader() == Some(node.identity.node_id);
@@ -274,7 +283,9 @@ async fn report_health<S: Store>(
         if now != serving {
             serving = now;
             let status = if now { ServingStatus::Serving } else { ServingStatus::NotServing };
-            reporter.set_service_status(server::HEALTH_SECRETS, status).await;
+            for service in pi_proto::methods::PUBLIC_SERVICES {
+                reporter.set_service_status(service, status).await;
+            }
             tracing::info!(serving, "can serve linearizable requests");
         }
         tokio::select! {
@@ -282,7 +293,8 @@ async fn report_health<S: Store>(
             () = shutdown.requested() => break,
         }
     }
-    for service in SERVICES {
+    let services = [vec![""], server::health_names()].concat();
+    for service in &services {
         reporter.set_service_status(service, ServingStatus::NotServing).await;
     }
     tokio::time::sleep(HEALTH_LEAD).await;
@@ -291,7 +303,7 @@ async fn report_health<S: Store>(
         tracing::warn!(%failure, "leadership was not handed over");
     }
     // Ends the streams of those who watch health. They know by now, and would hold the drain up to its last moment.
-    for service in SERVICES {
+    for service in services {
         reporter.clear_service_status(service).await;
     }
     close.trigger();

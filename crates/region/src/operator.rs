@@ -37,6 +37,9 @@ pub struct Operator {
     pending: watch::Sender<bool>,
     /// Whether this node belonged to no group when it started.
     pristine: bool,
+    /// Held while a credential is disabled or deleted, so that two operators who do that to
+    /// themselves concurrently cannot each count on the other one to remain.
+    pub(crate) revoking: tokio::sync::Mutex<()>,
 }
 
 impl Operator {
@@ -54,7 +57,7 @@ impl Operator {
             })
         });
         let pending = watch::Sender::new(record.is_some());
-        Self { record, pending, pristine }
+        Self { record, pending, pristine, revoking: tokio::sync::Mutex::default() }
     }
 
     /// None is configured.

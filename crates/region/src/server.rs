@@ -12,6 +12,7 @@ use pi_proto::admin::v1::admin_server::AdminServer;
 use pi_proto::admin::v1::credentials_server::CredentialsServer;
 use pi_proto::admin::v1::keys_server::KeysServer;
 use pi_proto::admin::v1::members_server::MembersServer;
+use pi_proto::methods::PUBLIC_SERVICES;
 use pi_proto::nodes::v1::nodes_server::NodesServer;
 use pi_proto::pods::v1::pods_server::PodsServer;
 use pi_proto::raft::v1::routing_server::RoutingServer;
@@ -46,8 +47,6 @@ use crate::services::relay::Target;
 use crate::services::routing::RoutingService;
 use crate::services::secrets::SecretsService;
 
-/// The health service's name for "can serve linearizable requests now".
-pub const HEALTH_SECRETS: &str = "pi.secrets.v1.Secrets";
 /// The health service's name for "takes payloads": not while they cannot be sealed.
 pub const HEALTH_CREATE: &str = "pi.secrets.v1.Secrets/Create";
 /// The health service's name for "gives payloads away": not while their audit trail cannot be written, or they cannot be
@@ -94,12 +93,18 @@ pub async fn bind(address: SocketAddr) -> Result<Listener, Error> {
     Listener::bind(address).await.map_err(|source| Error::Bind { address, source })
 }
 
+/// The names that health knows beside the empty one, which is the process. A service is healthy
+/// while the node can serve linearizable requests.
+pub fn health_names() -> Vec<&'static str> {
+    [PUBLIC_SERVICES, &[HEALTH_CREATE, HEALTH_ACCESS]].concat()
+}
+
 /// A health reporter with every service not serving but the process itself, and the service that answers from it.
 pub async fn health() -> (HealthReporter, impl Fn(Routes) -> Routes) {
     let (reporter, service) = tonic_health::server::health_reporter();
-    reporter.set_service_status(HEALTH_SECRETS, ServingStatus::NotServing).await;
-    reporter.set_service_status(HEALTH_CREATE, ServingStatus::NotServing).await;
-    reporter.set_service_status(HEALTH_ACCESS, ServingStatus::NotServing).await;
+    for name in health_names() {
+        reporter.set_service_status(name, ServingStatus::NotServing).await;
+    }
     (reporter, move |routes: Routes| routes.add_service(service.clone()))
 }
 

@@ -58,6 +58,7 @@ pub fn to_status(failure: &Failure, scene: &Scene) -> Status {
         | Failure::SlowWatcher
         | Failure::WatchDeadline => watch(failure, scene),
         Failure::Members(refusal) => members::refused(refusal, scene),
+        Failure::LastOperator(key) => security::last_operator(key, scene),
         Failure::NoMachine => pods::no_machine(scene),
         Failure::MachineTaken(taken) => pods::machine_taken(taken, scene),
         Failure::MachineAlive { silent, grace } => pods::machine_alive(*silent, *grace, scene),
@@ -282,7 +283,7 @@ fn request_id(reject: &Reject, scene: &Scene) -> Status {
             let text = format!(
                 "{}: made {} ago by region {region}'s time, the limit is {}. If you repeated a request, an earlier attempt may \
                  have succeeded: check first (`pi secret list -A -r {region}`), then try again with a new id. If the request \
-                 was new, the region's time is ahead{}: tell an operator (docs/operating/clocks.md)",
+                 was new, the region's time is ahead{}: tell an operator (/usr/share/doc/pi-secrets/operating/clocks.md)",
                 metadata::REQUEST_ID,
                 span(*age_ms),
                 span(REQUEST_AGE_MS_MAX),
@@ -461,7 +462,7 @@ fn shutting_down(scene: &Scene) -> Status {
 fn audit_unavailable(scene: &Scene) -> Status {
     let text = format!(
         "this node of region {} cannot put accesses on record, so it gives no payload away; get, list and delete \
-         work; try again, and tell an operator (docs/operating/audit.md)",
+         work; try again, and tell an operator (/usr/share/doc/pi-secrets/operating/audit.md)",
         scene.region
     );
     error_at(scene, Code::Unavailable, reason::AUDIT_UNAVAILABLE, text).retry_after(RETRY_OVERLOADED).build()

@@ -88,6 +88,8 @@ revised! {
     admin::RemoveNodeResponse: |_it| None;
     admin::TransferLeaderResponse: |_it| None;
     admin::DrainNodeResponse: |_it| None;
+    admin::UndrainNodeResponse: |_it| None;
+    admin::MoveNodeResponse: |_it| None;
     admin::FinalizeUpgradeResponse: |_it| None;
 }
 

@@ -36,6 +36,8 @@ pub(crate) enum Purpose {
     Heartbeat,
     /// Snapshots.
     Snapshot,
+    /// Looking for a peer at an address that is not known to be its own. Never redirected.
+    Probe,
 }
 
 /// The open connections of this node.
@@ -50,6 +52,8 @@ pub(crate) struct Channels {
 struct State {
     open: HashMap<(NodeId, Purpose), Open>,
     opened: u64,
+    /// The addresses of peers that have moved. They replace those that callers name.
+    moved: HashMap<NodeId, String>,
     /// Whose connection for what failed and has not worked since, and the causes told so far: once each, where openraft
     /// would say every try.
     away: HashMap<(NodeId, Purpose), Vec<String>>,
@@ -94,10 +98,18 @@ impl Channels {
             .connect_with_connector_lazy(connector))
     }
 
+    /// Makes further connections to `peer` at `address`.
+    pub(crate) fn redirect(&self, peer: NodeId, address: &str) {
+        self.state.lock().moved.insert(peer, address.to_owned());
+    }
+
     /// The connection to `peer` for `purpose`; a new one when there is none or the peer's address changed.
     pub(crate) fn lease(&self, peer: NodeId, purpose: Purpose, address: &str) -> Result<Lease, Error> {
         let key = (peer, purpose);
         let mut state = self.state.lock();
+        let state = &mut *state;
+        let moved = state.moved.get(&peer).filter(|_| purpose != Purpose::Probe);
+        let address = moved.map_or(address, String::as_str);
         if let Some(open) = state.open.get(&key)
             && open.address == address
         {

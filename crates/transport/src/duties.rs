@@ -31,8 +31,11 @@ pub trait Duties: Send + Sync + 'static {
     /// What its machine's clock shows, in milliseconds since the Unix epoch.
     fn clock_ms(&self) -> i64;
 
-    /// Makes it ready to be stopped; it stays so until it is restarted.
+    /// Makes it ready to be stopped; it stays so until it is restarted or undrained.
     fn drain(&self);
+
+    /// Puts it back into service.
+    fn undrain(&self);
 
     /// Whether its disk has room for what another node sends.
     ///
@@ -87,6 +90,18 @@ impl Network {
         })
         .await
         .map(|pb::DrainResponse {}| ())
+    }
+
+    /// Puts a drained peer back into service.
+    ///
+    /// # Errors
+    /// It did not answer within `limit`, or refused.
+    pub async fn undrain(&self, target: NodeId, member: &Member, limit: Duration) -> Result<(), Silence> {
+        self.ask(target, member, limit, |mut client, peer| async move {
+            client.undrain(pb::DrainRequest { peer: Some(peer) }).await
+        })
+        .await
+        .map(drop)
     }
 
     async fn ask<T, F>(

@@ -20,6 +20,9 @@ pub enum Error {
     /// The request is meant for another node, or comes from one that cannot be a peer.
     #[error("wrong peer: {0}")]
     WrongPeer(String),
+    /// The request comes from a node that was removed.
+    #[error("node {0} was removed from this region; stop its process and destroy its key")]
+    Removed(NodeId),
     /// The request is from, or for, a member that came back with another store: what it acknowledged is gone.
     #[error("wrong peer: {0}")]
     OtherStore(String),
@@ -126,6 +129,7 @@ impl Error {
         let (code, reason) = match &self {
             Self::WrongPeer(_) => (Code::FailedPrecondition, reason::WRONG_PEER),
             Self::OtherStore(_) => (Code::FailedPrecondition, reason::OTHER_STORE),
+            Self::Removed(_) => (Code::FailedPrecondition, reason::NODE_REMOVED),
             Self::OtherGroup(_) => (Code::FailedPrecondition, reason::OTHER_GROUP),
             Self::Malformed { .. } | Self::Frames(_) | Self::EntryTooLarge { .. } => {
                 (Code::InvalidArgument, reason::INVALID_ARGUMENT)

@@ -110,10 +110,20 @@ impl Network {
     /// # Errors
     /// Why it did not answer, or refused, in words.
     pub async fn identify(&self, target: NodeId, member: &Member) -> Result<Identified, String> {
-        let answer = self.ask_who(target, member).await?;
-        let store = StoreId::from_wire(&answer.store).ok_or("it answered with a malformed store id")?;
-        let pb::IdentifyResponse { formed, client_address, log_format, .. } = answer;
-        Ok(Identified { store, formed, client_address, log_format })
+        self.ask_who(target, member, Purpose::Append).await?.try_into()
+    }
+
+    /// Identifies a peer at a new address, without disturbing the connections to its present one.
+    ///
+    /// # Errors
+    /// As [`Self::identify`].
+    pub async fn probe(&self, target: NodeId, member: &Member) -> Result<Identified, String> {
+        self.ask_who(target, member, Purpose::Probe).await?.try_into()
+    }
+
+    /// Calls a peer at `address` from here on, whichever address openraft has for it.
+    pub fn redirect(&self, target: NodeId, address: &str) {
+        self.channels.redirect(target, address);
     }
 
     /// What a member's clock shows, in milliseconds since the Unix epoch; of some moment while this ran. `None` from a version
@@ -122,12 +132,17 @@ impl Network {
     /// # Errors
     /// As [`Self::identify`].
     pub async fn time_ms(&self, target: NodeId, member: &Member) -> Result<Option<i64>, String> {
-        let answer = self.ask_who(target, member).await?;
+        let answer = self.ask_who(target, member, Purpose::Append).await?;
         Ok(Some(answer.time_ms).filter(|time_ms| *time_ms != 0))
     }
 
-    async fn ask_who(&self, target: NodeId, member: &Member) -> Result<pb::IdentifyResponse, String> {
-        let client = self.client(target, member, Purpose::Append);
+    async fn ask_who(
+        &self,
+        target: NodeId,
+        member: &Member,
+        purpose: Purpose,
+    ) -> Result<pb::IdentifyResponse, String> {
+        let client = self.client(target, member, purpose);
         let request = Request::new(pb::IdentifyRequest { peer: Some(client.peer()) });
         let call = |mut raft: RaftClient<Channel>| async move { raft.identify(request).await };
         let answer = client.call(RPCTypes::Vote, IDENTIFY_TIMEOUT, call).await;
@@ -146,6 +161,16 @@ pub struct Identified {
     pub client_address: String,
     /// The latest format of commands that its software reads; 0 from one that does not say.
     pub log_format: u32,
+}
+
+impl TryFrom<pb::IdentifyResponse> for Identified {
+    type Error = String;
+
+    fn try_from(answer: pb::IdentifyResponse) -> Result<Self, String> {
+        let store = StoreId::from_wire(&answer.store).ok_or("it answered with a malformed store id")?;
+        let pb::IdentifyResponse { formed, client_address, log_format, .. } = answer;
+        Ok(Self { store, formed, client_address, log_format })
+    }
 }
 
 impl RaftNetworkFactory<TypeConfig> for Network {
@@ -412,7 +437,9 @@ impl RaftNetworkV2<TypeConfig> for PeerClient {
         match self.purpose {
             Purpose::Append => Box::pin(self.open_stream(input, option)),
             // openraft makes a stream of each heartbeat; ours lasts longer: see `Exchanges`.
-            Purpose::Heartbeat | Purpose::Snapshot => stream_append_sequential(self, input, option),
+            Purpose::Heartbeat | Purpose::Snapshot | Purpose::Probe => {
+                stream_append_sequential(self, input, option)
+            }
         }
     }
 

@@ -138,6 +138,25 @@ impl<S: Store> RaftService<S> {
         answer.map(Response::new).map_err(|error| self.refuse(error))
     }
 
+    /// Drains or undrains this node for a member. A node that waits to join is a peer, but may not.
+    fn for_member(
+        &self,
+        request: &Request<pb::DrainRequest>,
+        act: impl FnOnce(&dyn Duties),
+    ) -> Result<Response<pb::DrainResponse>, Status> {
+        let is_member = |from| {
+            let metrics = self.node.raft.metrics();
+            let found = metrics.borrow_watched().membership_config.membership().get_node(&from).is_some();
+            let refused =
+                || Error::WrongPeer(format!("node {from} is no member of this region and may drain nobody"));
+            found.then_some(()).ok_or_else(refused)
+        };
+        self.for_peer(request.get_ref().peer.as_ref(), &certificate(request), is_member, |duties| {
+            act(duties);
+            Ok(pb::DrainResponse {})
+        })
+    }
+
     /// Ends running streams and refuses new ones.
     pub(crate) fn close(&self) {
         self.node.closing.trigger();
@@ -193,6 +212,7 @@ impl<S: Store> RaftService<S> {
         match &error {
             Error::Storage { .. } => self.node.fatal.trip(with_source(&error)),
             Error::WrongPeer(_)
+            | Error::Removed(_)
             | Error::OtherStore(_)
             | Error::OtherGroup(_)
             | Error::Malformed { .. }
@@ -289,9 +309,7 @@ impl<S: Store> Node<S> {
         }
         let left = pi_raft::has_left(&*self.store, node);
         if left.map_err(|source| Error::Storage { doing: "looking up the ids of former nodes", source })? {
-            return Err(Error::WrongPeer(format!(
-                "node {node} was removed from this region; stop its process and destroy its key"
-            )));
+            return Err(Error::Removed(node));
         }
         Ok(StoreId::UNKNOWN)
     }
@@ -521,20 +539,14 @@ impl<S: Store> Raft for RaftService<S> {
     }
 
     async fn drain(&self, request: Request<pb::DrainRequest>) -> Result<Response<pb::DrainResponse>, Status> {
-        let certificate = certificate(&request);
-        // Who waits to join is a peer already, and drains nobody.
-        let is_member = |from| {
-            let metrics = self.node.raft.metrics();
-            let now = metrics.borrow_watched();
-            let found = now.membership_config.membership().nodes().any(|(id, _)| *id == from);
-            let refused =
-                || Error::WrongPeer(format!("node {from} is no member of this region and may drain nobody"));
-            found.then_some(()).ok_or_else(refused)
-        };
-        self.for_peer(request.get_ref().peer.as_ref(), &certificate, is_member, |duties| {
-            duties.drain();
-            Ok(pb::DrainResponse {})
-        })
+        self.for_member(&request, |duties| duties.drain())
+    }
+
+    async fn undrain(
+        &self,
+        request: Request<pb::DrainRequest>,
+    ) -> Result<Response<pb::DrainResponse>, Status> {
+        self.for_member(&request, |duties| duties.undrain())
     }
 
     async fn install_snapshot(

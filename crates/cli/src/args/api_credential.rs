@@ -23,14 +23,14 @@ pub enum ApiCredentialCommand {
     #[command(visible_alias = "ls")]
     List(ApiCredentialListArgs),
     /// Refuse everything that is signed with an API credential, at once
-    Disable(AccessKeys),
+    Disable(RevokeArgs),
     /// Accept a disabled API credential again
     Enable(AccessKeys),
     /// Replace the roles of a tenant's API credential
     SetRoles(ApiCredentialRolesArgs),
     /// Forget an API credential
     #[command(visible_alias = "rm")]
-    Delete(AccessKeys),
+    Delete(RevokeArgs),
 }
 
 const CREATE_EXAMPLES: &str = "\
@@ -100,6 +100,17 @@ pub struct AccessKeys {
     /// Access keys
     #[arg(value_name = "ACCESS_KEY", required = true, value_parser = access_key)]
     pub access_keys: Vec<AccessKeyId>,
+}
+
+/// `pi credential disable` and `pi credential delete`.
+#[derive(Debug, Args)]
+pub struct RevokeArgs {
+    /// Which.
+    #[command(flatten)]
+    pub keys: AccessKeys,
+    /// Even if no enabled operator is left; a new one then takes a restart of the nodes
+    #[arg(long)]
+    pub force: bool,
 }
 
 fn access_key(text: &str) -> Result<AccessKeyId, String> {

@@ -5,8 +5,8 @@ use std::path::PathBuf;
 use clap::{Args, Subcommand};
 
 use super::{
-    AddNodeArgs, ClusterStatusArgs, DrainArgs, FormArgs, Format, RemoveNodeArgs, ReplaceNodeArgs,
-    SetQuotaArgs, TransferLeaderArgs, formats,
+    AddNodeArgs, ClusterStatusArgs, DrainArgs, FormArgs, Format, MoveNodeArgs, RemoveNodeArgs,
+    ReplaceNodeArgs, SetQuotaArgs, TransferLeaderArgs, formats,
 };
 
 /// `pi cluster …`.
@@ -14,8 +14,8 @@ use super::{
 pub enum ClusterCommand {
     /// Show every node of a region, how many failures it survives, and what to do about what is wrong
     ///
-    /// Also when nodes, or a majority of them, are away: whoever answers asks the others. Exit code 4 when there are alarms;
-    /// docs/reference/alarms.md explains each.
+    /// Works while most nodes are down, too. Exit code 4 if an alarm is a failure, 6 if all alarms are
+    /// warnings; /usr/share/doc/pi-secrets/reference/alarms.md explains each.
     Status(ClusterStatusArgs),
     /// Form a new region of its first nodes, once
     ///
@@ -33,10 +33,21 @@ pub enum ClusterCommand {
     ReplaceNode(ReplaceNodeArgs),
     /// Remove a node from a region
     RemoveNode(RemoveNodeArgs),
+    /// Record the new addresses of a node, which keeps its id and its data
+    ///
+    /// First restart the node with the new addresses in its configuration. Move one node at a time; for
+    /// a region whose nodes have all moved, see /usr/share/doc/pi-secrets/operating/scaling.md.
+    MoveNode(MoveNodeArgs),
     /// Hand leadership of a region to another node, without an election
     TransferLeader(TransferLeaderArgs),
     /// Make a node ready to be restarted: it gives up leadership and takes none until its process was restarted
     Drain(DrainArgs),
+    /// Put a drained node back into service without a restart
+    Undrain {
+        /// The drained node
+        #[arg(value_name = "ID")]
+        node: u64,
+    },
     /// Upgrade a region's nodes
     ///
     /// Node by node: 'drain', restart it with the new version, wait for 'status'. Then 'finalize'.

@@ -12,6 +12,9 @@ pub struct ClusterStatusArgs {
     /// Output format: json or yaml
     #[arg(short = 'o', long, value_name = "FORMAT", value_parser = formats([Format::Json, Format::Yaml]))]
     pub output: Option<Format>,
+    /// Exit with 0 instead of 6 if all alarms are warnings; for loops that wait for a region
+    #[arg(long)]
+    pub ignore_warnings: bool,
 }
 
 /// `pi cluster form`.
@@ -86,6 +89,20 @@ pub struct RemoveNodeArgs {
     #[arg(value_name = "ID")]
     pub node: u64,
     /// Check what comes next, and change nothing
+    #[arg(long)]
+    pub dry_run: bool,
+}
+
+/// `pi cluster move-node`.
+#[derive(Debug, Args)]
+pub struct MoveNodeArgs {
+    /// The node that has moved
+    #[arg(value_name = "ID")]
+    pub node: u64,
+    /// Where the region's other nodes reach it: its raft_address, host:port
+    #[arg(long, value_name = "ADDRESS")]
+    pub address: String,
+    /// Check that the node is there, and change nothing
     #[arg(long)]
     pub dry_run: bool,
 }

@@ -30,10 +30,11 @@ pub(super) async fn run(
     match command {
         ApiCredentialCommand::Create(args) => create(args, global, host).await,
         ApiCredentialCommand::List(args) => list(&args, global, host).await,
-        ApiCredentialCommand::Disable(keys) => {
+        ApiCredentialCommand::Disable(args) => {
+            let (keys, force) = (args.keys, args.force);
             let (service, targets) = connect(global, host).await?;
             let service = &service;
-            let work = |region, key| async move { service.disable_credential(&region, &key).await };
+            let work = |region, key| async move { service.disable_credential(&region, &key, force).await };
             change(&keys, &targets, "disabled", is_kubelets, host, work).await
         }
         ApiCredentialCommand::Enable(keys) => {
@@ -48,10 +49,11 @@ pub(super) async fn run(
             let work = |region, key| async move { service.set_credential_roles(&region, &key, role).await };
             change(&args.keys, &targets, &format!("has roles {role}"), is_kubelets, host, work).await
         }
-        ApiCredentialCommand::Delete(keys) => {
+        ApiCredentialCommand::Delete(args) => {
+            let (keys, force) = (args.keys, args.force);
             let (service, targets) = connect(global, host).await?;
             let service = &service;
-            let work = |region, key| async move { service.delete_credential(&region, &key).await };
+            let work = |region, key| async move { service.delete_credential(&region, &key, force).await };
             // So that a deletion that some regions missed can be repeated to its end.
             change(&keys, &targets, "deleted", |_| true, host, work).await
         }

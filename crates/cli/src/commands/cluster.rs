@@ -35,6 +35,8 @@ pub(super) async fn run(
             members::transfer_leader(&args, &service, &targets, host).await
         }
         ClusterCommand::Drain(args) => members::drain(&args, &service, &targets, host).await,
+        ClusterCommand::Undrain { node } => members::undrain(node, &service, &targets, host).await,
+        ClusterCommand::MoveNode(args) => members::move_node(&args, &service, &targets, host).await,
         ClusterCommand::Upgrade(UpgradeCommand::Finalize(args)) => {
             members::finalize_upgrade(&args, &service, &targets, host).await
         }

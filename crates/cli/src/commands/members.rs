@@ -10,8 +10,8 @@ use serde_json::json;
 
 use super::print_value;
 use crate::args::{
-    AddNodeArgs, ClusterStatusArgs, DrainArgs, FinalizeArgs, FormArgs, RemoveNodeArgs, ReplaceNodeArgs,
-    TransferLeaderArgs,
+    AddNodeArgs, ClusterStatusArgs, DrainArgs, FinalizeArgs, FormArgs, MoveNodeArgs, RemoveNodeArgs,
+    ReplaceNodeArgs, TransferLeaderArgs,
 };
 use crate::failure::Failure;
 use crate::fanout::{self, Targets, labelled};
@@ -46,8 +46,11 @@ pub(super) async fn status(
         }
     }
     tally.outcome()?;
-    let alarms = regions.iter().map(|region| region.alarms.len()).sum();
-    if alarms == 0 { Ok(()) } else { Err(Failure::Alarmed { alarms }) }
+    let alarms: Vec<_> = regions.iter().flat_map(|region| &region.alarms).collect();
+    if alarms.iter().any(|alarm| !alarm.warning) {
+        return Err(Failure::Alarmed);
+    }
+    if alarms.is_empty() || args.ignore_warnings { Ok(()) } else { Err(Failure::Warned) }
 }
 
 fn text(region: &RegionView, now_ms: i64) -> String {
@@ -79,7 +82,8 @@ fn text(region: &RegionView, now_ms: i64) -> String {
     }
     text += &table.render();
     for alarm in &region.alarms {
-        text += &format!("\n{}: {}\n  → {}\n", alarm.name, alarm.text, typed::connected(&alarm.remedy));
+        let kind = if alarm.warning { " (warning)" } else { "" };
+        text += &format!("\n{}: {}{kind}\n  → {}\n", alarm.name, alarm.text, typed::connected(&alarm.remedy));
     }
     text
 }
@@ -162,7 +166,7 @@ fn value(region: &RegionView) -> serde_json::Value {
     let alarms: Vec<_> = region
         .alarms
         .iter()
-        .map(|it| json!({"name": it.name, "node": it.node, "text": it.text, "remedy": it.remedy}))
+        .map(|it| json!({"name": it.name, "node": it.node, "text": it.text, "remedy": it.remedy, "warning": it.warning}))
         .collect();
     json!({
         "region": region.region.as_str(),
@@ -287,6 +291,34 @@ pub(super) async fn drain(
     host.note(
         "note: restart its process now (`systemctl restart pi-region`); until then it takes no leadership",
     );
+    Ok(())
+}
+
+/// Puts a drained node back into service.
+pub(super) async fn undrain(
+    node: u64,
+    service: &Service,
+    targets: &Targets,
+    host: &mut Host,
+) -> Result<(), Failure> {
+    service.undrain_node(one_region(targets)?, node).await?;
+    host.print(format!("node/{node} undrained\n"))
+}
+
+/// Records a node's new addresses.
+pub(super) async fn move_node(
+    args: &MoveNodeArgs,
+    service: &Service,
+    targets: &Targets,
+    host: &mut Host,
+) -> Result<(), Failure> {
+    let MoveNodeArgs { node, address, dry_run } = args;
+    let client_address = service.move_node(one_region(targets)?, *node, address, Mode::of(dry_run)).await?;
+    if *dry_run {
+        return host.print(format!("node/{node} would move to {address} (dry run)\n"));
+    }
+    host.print(format!("node/{node} moved to {address}\n"))?;
+    host.note(&format!("note: gateways reach it at {client_address}; update `seeds` in their configuration"));
     Ok(())
 }
 

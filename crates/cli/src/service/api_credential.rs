@@ -91,8 +91,9 @@ impl Service {
         &self,
         region: &RegionName,
         access_key: &AccessKeyId,
+        force: bool,
     ) -> Result<ApiCredentialView, Failure> {
-        self.set_credential_disabled(region, access_key, true).await
+        self.set_credential_disabled(region, access_key, true, force).await
     }
 
     /// Has a region accept a disabled credential again.
@@ -101,7 +102,7 @@ impl Service {
         region: &RegionName,
         access_key: &AccessKeyId,
     ) -> Result<ApiCredentialView, Failure> {
-        self.set_credential_disabled(region, access_key, false).await
+        self.set_credential_disabled(region, access_key, false, false).await
     }
 
     async fn set_credential_disabled(
@@ -109,14 +110,16 @@ impl Service {
         region: &RegionName,
         access_key: &AccessKeyId,
         disabled: bool,
+        force: bool,
     ) -> Result<ApiCredentialView, Failure> {
         let request = admin::SetCredentialDisabledRequest {
             region: region.to_string(),
             access_key_id: access_key.to_string(),
             disabled,
+            force,
         };
         let verb = if disabled { "disable" } else { "enable" };
-        let again = Completion::Repeat(format!("pi credential {verb} {access_key}"));
+        let again = repeat(verb, access_key, force);
         answered(
             self.change(region, again, |options| self.client.set_credential_disabled(request, options))
                 .await?
@@ -149,12 +152,14 @@ impl Service {
         &self,
         region: &RegionName,
         access_key: &AccessKeyId,
+        force: bool,
     ) -> Result<ApiCredentialView, Failure> {
         let request = admin::DeleteCredentialRequest {
             region: region.to_string(),
             access_key_id: access_key.to_string(),
+            force,
         };
-        let again = Completion::Repeat(format!("pi credential delete {access_key}"));
+        let again = repeat("delete", access_key, force);
         answered(
             self.change(region, again, |options| self.client.delete_credential(request, options))
                 .await?
@@ -213,4 +218,9 @@ fn view(credential: admin::Credential) -> ApiCredentialView {
         disabled: credential.disabled,
         create_time_ms: credential.create_time_ms,
     }
+}
+
+/// The command that completes a change of one credential.
+fn repeat(verb: &str, access_key: &AccessKeyId, force: bool) -> Completion {
+    Completion::Repeat(format!("pi credential {verb} {access_key}{}", if force { " --force" } else { "" }))
 }

@@ -81,6 +81,8 @@ pub struct AlarmView {
     pub text: String,
     /// What to do next.
     pub remedy: String,
+    /// Whether it can wait.
+    pub warning: bool,
 }
 
 /// How far a change of members is.
@@ -232,6 +234,28 @@ impl Service {
             .log_format)
     }
 
+    /// Records a node's new addresses. Returns the one for clients.
+    pub async fn move_node(
+        &self,
+        region: &RegionName,
+        node_id: u64,
+        address: &str,
+        mode: Mode,
+    ) -> Result<String, Failure> {
+        let (raft_address, validate_only) = (address.to_owned(), mode.validate_only());
+        let request =
+            admin::MoveNodeRequest { region: region.to_string(), node_id, raft_address, validate_only };
+        let moved = self.change(region, Completion::Typed, |options| self.client.move_node(request, options));
+        Ok(moved.await?.member.unwrap_or_default().client_address)
+    }
+
+    /// Puts a drained node back into service.
+    pub async fn undrain_node(&self, region: &RegionName, node_id: u64) -> Result<(), Failure> {
+        let request = admin::UndrainNodeRequest { region: region.to_string(), node_id };
+        self.change(region, Completion::Typed, |options| self.client.undrain_node(request, options)).await?;
+        Ok(())
+    }
+
     /// Makes a node ready to be stopped. Returns who leads.
     pub async fn drain_node(&self, region: &RegionName, node_id: u64, mode: Mode) -> Result<u64, Failure> {
         let request = admin::DrainNodeRequest {
@@ -274,5 +298,11 @@ fn status(status: admin::StatusResponse) -> NodeStatus {
 }
 
 fn alarm(alarm: admin::Alarm) -> AlarmView {
-    AlarmView { name: alarm.name, node: alarm.node_id, text: alarm.text, remedy: alarm.remedy }
+    AlarmView {
+        name: alarm.name,
+        node: alarm.node_id,
+        text: alarm.text,
+        remedy: alarm.remedy,
+        warning: alarm.warning,
+    }
 }

@@ -83,6 +83,7 @@ impl Members for Fake {
             answer.nodes[1].status = None;
             answer.nodes[1].silence = "connection refused".into();
             answer.alarms = vec![Alarm {
+                warning: false,
                 name: "NODE_SILENT".into(),
                 node_id: 2,
                 text: "node 2 does not answer: connection refused".into(),
@@ -124,6 +125,17 @@ impl Members for Fake {
         request: Request<TransferLeaderRequest>,
     ) -> Result<Response<TransferLeaderResponse>, Status> {
         Ok(Response::new(TransferLeaderResponse { leader_id: request.get_ref().node_id.max(2) }))
+    }
+
+    async fn undrain_node(
+        &self,
+        _: Request<UndrainNodeRequest>,
+    ) -> Result<Response<UndrainNodeResponse>, Status> {
+        Err(Status::unimplemented("tested against real nodes"))
+    }
+
+    async fn move_node(&self, _: Request<MoveNodeRequest>) -> Result<Response<MoveNodeResponse>, Status> {
+        Err(Status::unimplemented("tested against real nodes"))
     }
 
     async fn drain_node(&self, _: Request<DrainNodeRequest>) -> Result<Response<DrainNodeResponse>, Status> {

@@ -18,6 +18,7 @@ use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::Duration;
 
 use anyhow::ensure;
+use parking_lot::Mutex;
 use pi_raft::store::Store;
 use pi_raft::{Member, NodeId};
 use pi_runtime::process;
@@ -36,15 +37,32 @@ pub struct Backups {
     /// Each pins a moment of the state and reads all of it.
     place: Arc<Semaphore>,
     last_ms: AtomicI64,
-}
-
-impl Default for Backups {
-    fn default() -> Self {
-        Self { place: Arc::new(Semaphore::new(1)), last_ms: AtomicI64::new(0) }
-    }
+    every_s: u64,
+    failure: Mutex<String>,
 }
 
 impl Backups {
+    /// For a node with this schedule.
+    pub fn new(config: &schedule::Config) -> Self {
+        let every_s = if config.dir.is_some() { config.every_s } else { 0 };
+        Self {
+            place: Arc::new(Semaphore::new(1)),
+            last_ms: AtomicI64::new(0),
+            every_s,
+            failure: Mutex::default(),
+        }
+    }
+
+    /// Seconds between two scheduled backups; 0 without a schedule.
+    pub fn every_s(&self) -> u64 {
+        self.every_s
+    }
+
+    /// Why the last attempt at a scheduled backup failed; empty if it did not.
+    pub fn failure(&self) -> String {
+        self.failure.lock().clone()
+    }
+
     /// The place for one backup, until it is dropped.
     ///
     /// # Errors

@@ -149,7 +149,8 @@ fn judge(me: &Survivor, others: &[Survivor]) -> anyhow::Result<()> {
     ensure!(
         Strength::of(&me.voters, &left).missing > 0,
         "nodes {left:?} are a majority of the voters {:?}: nothing is lost. Start them (`pi-region serve`), and replace the others \
-         (`pi cluster replace-node`)",
+         (`pi cluster replace-node`). If their addresses have changed, list the new ones in `raft.moved` of each \
+         (/usr/share/doc/pi-secrets/operating/scaling.md)",
         me.voters
     );
     for other in others {

@@ -64,17 +64,17 @@ pub async fn run<S: Store>(node: Arc<Node<S>>, config: Config, shutdown: Shutdow
         return Ok(());
     };
     let look_every = LOOK_EVERY.min(Duration::from_secs(config.every_s));
-    let mut told = String::new();
+    let backups = &node.backups;
     while !shutdown.is_requested() {
         let (node, dir, config) = (Arc::clone(&node), dir.clone(), config.clone());
         let threads = node.threads;
         let done = threads.blocking(move || Ok(take_if_due(&node, &dir, &config))).await?;
         let cause = done.err().map(|error| format!("{error:#}")).unwrap_or_default();
         // Each cause once, until it is another one: it comes again with every look.
-        if !cause.is_empty() && cause != told && !shutdown.is_requested() {
+        if !cause.is_empty() && cause != backups.failure() && !shutdown.is_requested() {
             tracing::error!(cause, "no backup could be taken; trying on");
         }
-        told = cause;
+        *backups.failure.lock() = cause;
         tokio::select! {
             () = tokio::time::sleep(look_every) => {}
             () = shutdown.requested() => {}

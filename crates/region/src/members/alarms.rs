@@ -75,11 +75,33 @@ names! {
     UnfitToLead = "UNFIT_TO_LEAD",
     /// The nodes' clocks show different times.
     ClocksDiffer = "CLOCKS_DIFFER",
+    /// The leader refuses changes for a reason that lies with the region.
+    ChangesRefused = "CHANGES_REFUSED",
+    /// A node's scheduled backup fails.
+    BackupFails = "BACKUP_FAILS",
+    /// A node's certificate files cannot be used, so it would not start again.
+    CertificateUnreadable = "CERTIFICATE_UNREADABLE",
+    /// A gateway could lose the region in a restart.
+    SeedsOutdated = "SEEDS_OUTDATED",
+}
+
+impl Name {
+    /// Whether it can wait: the region serves, and all voters do their part.
+    #[must_use]
+    pub const fn is_warning(self) -> bool {
+        use Name::*;
+        matches!(
+            self,
+            NoRedundancy | NoVote | DiskLow | CertificateEnds | ClocksDiffer | BackupFails | SeedsOutdated
+        )
+    }
 }
 
 /// All alarms of a region: first those of the region as a whole, then each node's.
 pub fn alarms(seen: &Inspection, region: &str) -> Vec<Alarm> {
     let mut all = of_region(seen, region);
+    all.extend(of_changes(seen));
+    all.extend(of_seeds(seen, region));
     let up = seen.answering().map(|(id, _)| id).collect();
     let decides = Strength::of(&seen.members.voter_sets, &up).missing == 0;
     for node in &seen.nodes {
@@ -101,6 +123,7 @@ pub fn alarms(seen: &Inspection, region: &str) -> Vec<Alarm> {
                 let behind = seen.behind(id).unwrap_or_default();
                 all.extend(of_disk(status.disk_free_bytes, seen.room, id, region));
                 all.extend(of_status(status, id, behind, region, seen.now_ms));
+                all.extend(of_files(status, id));
                 all.extend(of_fitness(seen, id, region));
             }
         }
@@ -109,7 +132,7 @@ pub fn alarms(seen: &Inspection, region: &str) -> Vec<Alarm> {
 }
 
 fn alarm(name: Name, node_id: NodeId, text: String, remedy: impl Into<String>) -> Alarm {
-    Alarm { name: name.as_str().to_owned(), node_id, text, remedy: remedy.into() }
+    Alarm { name: name.as_str().to_owned(), node_id, text, remedy: remedy.into(), warning: name.is_warning() }
 }
 
 fn of_region(seen: &Inspection, region: &str) -> Vec<Alarm> {
@@ -130,7 +153,7 @@ fn of_region(seen: &Inspection, region: &str) -> Vec<Alarm> {
             ),
             format!(
                 "start {} of them on their own data directories. Never run `pi-region init` for one of them: that loses what it \
-                 acknowledged. If most of their disks are lost for good: `pi-region recover` (docs/operating/backups.md)",
+                 acknowledged. If most of their disks are lost for good: `pi-region recover` (/usr/share/doc/pi-secrets/operating/backups.md)",
                 strength.missing
             ),
         ));
@@ -159,7 +182,8 @@ fn of_region(seen: &Inspection, region: &str) -> Vec<Alarm> {
                 full.nodes.len(),
                 full.voters
             ),
-            "make room on them; it goes on by itself (docs/operating/bad-days.md)".to_owned(),
+            "make room on them; it goes on by itself (/usr/share/doc/pi-secrets/operating/bad-days.md)"
+                .to_owned(),
         ));
     }
     let seals: Vec<_> = seen.answering().filter_map(|(_, status)| status.seal.as_ref()).collect();
@@ -172,7 +196,7 @@ fn of_region(seen: &Inspection, region: &str) -> Vec<Alarm> {
             all.push(of_region(
                 Name::PayloadsRefused,
                 format!("no node can {able} payloads: every {what} is refused"),
-                "mend the KMS or the nodes' key files; it goes on by itself (docs/operating/sealing.md)"
+                "mend the KMS or the nodes' key files; it goes on by itself (/usr/share/doc/pi-secrets/operating/sealing.md)"
                     .to_owned(),
             ));
         }
@@ -182,7 +206,7 @@ fn of_region(seen: &Inspection, region: &str) -> Vec<Alarm> {
             Name::ClocksDiffer,
             text,
             "compare each machine's clock with a trusted time source before you set any: most of them may be wrong \
-             (docs/operating/clocks.md)"
+             (/usr/share/doc/pi-secrets/operating/clocks.md)"
                 .to_owned(),
         )
     }));
@@ -194,6 +218,45 @@ fn of_region(seen: &Inspection, region: &str) -> Vec<Alarm> {
         ));
     }
     all
+}
+
+fn of_changes(seen: &Inspection) -> Option<Alarm> {
+    let cause = &seen.status(seen.leader()?.0)?.changes_refused;
+    let remedy = "remove the cause (/usr/share/doc/pi-secrets/reference/alarms.md); the alarm ends with the next accepted change";
+    (!cause.is_empty())
+        .then(|| alarm(Name::ChangesRefused, 0, format!("the last change failed: {cause}"), remedy))
+}
+
+fn of_seeds(seen: &Inspection, region: &str) -> Vec<Alarm> {
+    let reports: BTreeSet<_> = seen.answering().flat_map(|(_, status)| &status.outdated_seeds).collect();
+    let members: Vec<_> = seen.members.nodes.values().map(|member| &member.client_address).collect();
+    let of_gateway = |report| {
+        let text = format!("{report}; it may not find the region after a restart");
+        let remedy =
+            format!("set seeds = {members:?} for {region} there, then `systemctl reload pi-gateway`");
+        alarm(Name::SeedsOutdated, 0, text, remedy)
+    };
+    reports.into_iter().map(of_gateway).collect()
+}
+
+fn of_files(status: &StatusResponse, id: NodeId) -> impl Iterator<Item = Alarm> {
+    let all = [
+        (
+            Name::CertificateUnreadable,
+            "cannot use its certificate files, and would not start again",
+            &status.certificate_failure,
+            "correct the files, their owner or their mode before a restart (/usr/share/doc/pi-secrets/operating/keys-and-certificates.md)",
+        ),
+        (
+            Name::BackupFails,
+            "cannot take its scheduled backup",
+            &status.backup_failure,
+            "make backup.dir writable for the node, or make room there; it retries by itself (/usr/share/doc/pi-secrets/operating/backups.md)",
+        ),
+    ];
+    let failing = all.into_iter().filter(|(_, _, cause, _)| !cause.is_empty());
+    failing
+        .map(move |(name, what, cause, remedy)| alarm(name, id, format!("node {id} {what}: {cause}"), remedy))
 }
 
 /// Each node's clock beside the earliest, where they differ by more than they may.
@@ -232,7 +295,7 @@ fn of_silence(silence: &Silence, id: NodeId, region: &str, decides: bool) -> Ala
         Some(reason::OTHER_STORE) => Some(format!("put its own data directory back, or {replace}")),
         // Asked of a node that is left from before itself, the answer names it.
         Some(reason::OTHER_GROUP) => Some(
-            "stop the one that is left from before, and let it join anew (docs/operating/backups.md)"
+            "stop the one that is left from before, and let it join anew (/usr/share/doc/pi-secrets/operating/backups.md)"
                 .to_owned(),
         ),
         _ => None,
@@ -246,7 +309,10 @@ fn of_silence(silence: &Silence, id: NodeId, region: &str, decides: bool) -> Ala
         format!("node {id} does not answer: {}", silence.text),
         // Members change by a majority's decision alone.
         if decides {
-            format!("start it (`systemctl start pi-region`); if its disk or machine is lost, {replace}")
+            format!(
+                "start it (`systemctl start pi-region`); if its disk or machine is lost, {replace}; if it has a new address, \
+                     `pi cluster move-node {id} --address ADDRESS -r {region}`"
+            )
         } else {
             "start it (`systemctl start pi-region`)".to_owned()
         },
@@ -266,7 +332,7 @@ fn of_disk(free: u64, room: Levels, id: NodeId, region: &str) -> Option<Alarm> {
         return None;
     };
     let remedy = format!(
-        "make room, or move it: `pi cluster replace-node {id} -r {region}` (docs/operating/bad-days.md)"
+        "make room, or move it: `pi cluster replace-node {id} -r {region}` (/usr/share/doc/pi-secrets/operating/bad-days.md)"
     );
     Some(alarm(name, id, text, remedy))
 }
@@ -302,7 +368,9 @@ fn of_status(status: &StatusResponse, id: NodeId, behind: u64, region: &str, now
         push(
             Name::Drained,
             format!("node {id} is drained: it takes no leadership"),
-            "restart its process (`systemctl restart pi-region`)".into(),
+            format!(
+                "restart its process (`systemctl restart pi-region`), or `pi cluster undrain {id} -r {region}`"
+            ),
         );
     }
     let left_ms = status.certificate_end_ms.saturating_sub(now_ms);
@@ -317,7 +385,7 @@ fn of_status(status: &StatusResponse, id: NodeId, behind: u64, region: &str, now
             format!("a certificate of node {id}, or its authority's, {ends}"),
             format!(
                 "`pi-region cert node --region {region} --node-id {id} …`, and move the files over the old ones \
-                 (docs/operating/keys-and-certificates.md)"
+                 (/usr/share/doc/pi-secrets/operating/keys-and-certificates.md)"
             ),
         );
     }
@@ -325,7 +393,7 @@ fn of_status(status: &StatusResponse, id: NodeId, behind: u64, region: &str, now
         push(
             Name::AuditFails,
             format!("node {id} cannot write its audit trail, and gives no payload away: {}", audit.cause),
-            "make room on its disk, or mend it (docs/operating/audit.md)".into(),
+            "make room on its disk, or mend it (/usr/share/doc/pi-secrets/operating/audit.md)".into(),
         );
     }
     if let Some(seal) = status.seal.as_ref().filter(|seal| seal.state != "healthy" || !seal.opens) {
@@ -340,7 +408,7 @@ fn of_status(status: &StatusResponse, id: NodeId, behind: u64, region: &str, now
                 )
             },
             format!(
-                "repair its KMS or key file (docs/operating/sealing.md); if it leads: `pi cluster transfer-leader -r {region}`"
+                "repair its KMS or key file (/usr/share/doc/pi-secrets/operating/sealing.md); if it leads: `pi cluster transfer-leader -r {region}`"
             ),
         );
     }

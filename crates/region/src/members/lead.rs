@@ -49,7 +49,7 @@ pub fn successor(seen: &Inspection, wanted: Option<NodeId>) -> Result<NodeId, Re
     match (seen.status(wanted), seen.behind(wanted)) {
         (None, _) | (_, None) => refuse(format!("node {wanted} does not answer: {}", seen.silence(wanted))),
         (Some(status), _) if status.drained => {
-            refuse(format!("node {wanted} is drained; restart its process, or choose another one"))
+            refuse(format!("node {wanted} is drained; restart or undrain it, or choose another one"))
         }
         (_, Some(behind)) if behind > CAUGHT_UP => {
             refuse(format!("node {wanted} lacks {behind} log entries; ask again when it has caught up"))

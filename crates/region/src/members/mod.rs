@@ -8,9 +8,12 @@
 pub mod alarms;
 pub mod fitness;
 pub mod lead;
+pub mod moves;
 pub mod plan;
 pub mod quorum;
 pub mod reach;
+pub mod refused;
+pub mod survey;
 #[cfg(test)]
 mod tests;
 pub mod watch;
@@ -27,6 +30,7 @@ use pi_raft::{Member, Members, NodeId};
 use pi_transport::{Duties, Sent, Silence};
 use tokio::sync::watch as signal;
 
+use crate::config::Checked;
 use crate::disk::Levels;
 use crate::services::Node;
 
@@ -41,17 +45,30 @@ pub struct Own {
     security: Security,
     /// `host:port` of its client listener.
     client_address: String,
+    /// `host:port` of its Raft listener.
+    raft_address: String,
     /// Whether an operator has drained it.
     drained: signal::Sender<bool>,
     /// Which other nodes gateways do not reach.
-    pub out_of_reach: reach::Reports,
+    pub out_of_reach: reach::Reports<NodeId>,
+    /// Which gateways have too few good seeds, in words.
+    pub outdated_seeds: reach::Reports<String>,
+    /// Why it refuses changes.
+    pub refused: refused::Refused,
 }
 
 impl Own {
     /// Of a node that was just started, hence is not drained.
-    pub fn new(security: Security, client_address: String) -> Self {
-        let (drained, out_of_reach) = (signal::Sender::new(false), reach::Reports::default());
-        Self { security, client_address, drained, out_of_reach }
+    pub fn new(security: Security, config: &Checked) -> Self {
+        Self {
+            security,
+            client_address: config.client_address.clone(),
+            raft_address: config.raft_address.clone(),
+            drained: signal::Sender::new(false),
+            out_of_reach: reach::Reports::default(),
+            outdated_seeds: reach::Reports::default(),
+            refused: refused::Refused::default(),
+        }
     }
 
     /// Its certificates.
@@ -172,7 +189,14 @@ impl<S: Store> Node<S> {
     /// Gives up leadership and takes none until the process is restarted; see [`watch`].
     pub fn set_drained(&self) {
         if !self.own.drained.send_replace(true) {
-            tracing::info!("drained: this node takes no leadership until it is restarted");
+            tracing::info!("drained: this node takes no leadership until it is restarted or undrained");
+        }
+    }
+
+    /// Lets a drained node lead again.
+    pub fn undrain(&self) {
+        if self.own.drained.send_replace(false) {
+            tracing::info!("undrained: this node is back in service");
         }
     }
 }
@@ -199,6 +223,10 @@ impl<S: Store> Duties for ForPeers<S> {
 
     fn drain(&self) {
         self.0.set_drained();
+    }
+
+    fn undrain(&self) {
+        self.0.undrain();
     }
 
     fn has_room(&self, sent: Sent) -> Result<(), String> {

@@ -18,22 +18,28 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long a report counts. Gateways repeat it every second, and a node that came back should soon be free to lead.
 const REPORTED_FOR: Duration = Duration::from_millis(2_500);
 
-/// Which nodes gateways do not reach, by their own word.
+/// Distinct reports that are kept.
+const REPORTS_MAX: usize = 64;
+
+/// What gateways keep reporting, such as the nodes that they do not reach.
 #[derive(Debug, Default)]
-pub struct Reports(Mutex<BTreeMap<NodeId, Instant>>);
+pub struct Reports<T>(Mutex<BTreeMap<T, Instant>>);
 
-impl Reports {
-    /// Notes that a gateway does not reach these nodes.
-    pub fn note(&self, nodes: &[NodeId]) {
-        let now = Instant::now();
-        self.0.lock().extend(nodes.iter().map(|id| (*id, now)));
-    }
-
-    /// The nodes that a gateway did not reach lately.
-    pub fn lately(&self) -> Vec<NodeId> {
+impl<T: Clone + Ord> Reports<T> {
+    /// Notes a gateway's reports.
+    pub fn note(&self, reports: &[T]) {
         let mut reported = self.0.lock();
         reported.retain(|_, at| at.elapsed() < REPORTED_FOR);
-        reported.keys().copied().collect()
+        reported.extend(reports.iter().map(|report| (report.clone(), Instant::now())));
+        while reported.len() > REPORTS_MAX {
+            reported.pop_last();
+        }
+    }
+
+    /// The reports that still count.
+    pub fn lately(&self) -> Vec<T> {
+        let reported = self.0.lock();
+        reported.iter().filter(|(_, at)| at.elapsed() < REPORTED_FOR).map(|(it, _)| it.clone()).collect()
     }
 }
 

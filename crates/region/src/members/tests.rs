@@ -96,7 +96,12 @@ fn each_thing_that_is_wrong_has_its_alarm_and_a_region_in_good_order_has_none() 
     });
     let clock =
         |ahead_ms: i64| all(&|id, status| status.clock_ms = NOW_MS + if id == 2 { ahead_ms } else { 0 });
-    let table: [(Inspection, &[&str]); 25] = [
+    let table: [(Inspection, &[&str]); 30] = [
+        (all(&|_, status| status.changes_refused = "too slow".into()), &["CHANGES_REFUSED 0"]),
+        (with(|follower| follower.changes_refused = "too slow".into()), &[]),
+        (all(&|_, status| status.outdated_seeds = vec!["gateway a".into()]), &["SEEDS_OUTDATED 0"]),
+        (with(|status| status.backup_failure = "no room".into()), &["BACKUP_FAILS 2"]),
+        (with(|status| status.certificate_failure = "no key".into()), &["CERTIFICATE_UNREADABLE 2"]),
         (three(), &[]),
         (silent(None), &["NODE_SILENT 2"]),
         (silent(Some(reason::OTHER_STORE)), &["DATA_LOST 2"]),
@@ -158,6 +163,11 @@ fn the_reference_page_has_a_row_for_every_alarm_and_no_other() {
     let page = include_str!("../../../../docs/reference/alarms.md");
     let rows: Vec<_> = page.lines().filter_map(|line| line.strip_prefix("| `")?.split('`').next()).collect();
     assert_eq!(rows, Name::ALL.iter().map(|name| name.as_str()).collect::<Vec<_>>());
+    for name in Name::ALL {
+        let row =
+            format!("| `{}` | {} |", name.as_str(), if name.is_warning() { "warning" } else { "failure" });
+        assert!(page.contains(&row), "{row}");
+    }
 }
 
 #[test]

@@ -51,10 +51,11 @@ async fn inspect<S: Store>(node: &Node<S>) {
             // A node that just started may not have opened the region's seed yet: a second look tells.
             if is_hindered && was_hindered && gave_way.is_none_or(|at| at.elapsed() >= GIVE_WAY_EVERY) {
                 gave_way = Some(Instant::now());
-                tell(node.give_way(&seen).await.map_err(|failure| failure.to_string()), &mut told);
+                log_once(node.give_way(&seen).await.map_err(|failure| failure.to_string()), &mut told);
             }
         } else {
             disks.forget(&node.disk);
+            node.own.refused.clear();
         }
         was_hindered = is_hindered;
         tokio::time::sleep(INSPECT_EVERY).await;
@@ -74,7 +75,7 @@ async fn keep<S: Store>(node: &Node<S>, shutdown: &Shutdown) {
                 done = node.stop_leading().await.map_err(|failure| failure.to_string());
             }
             done = done.and(settle(node, &mut unsettled).await).and(recognise(node).await);
-            tell(done, &mut told);
+            log_once(done, &mut told);
         }
         tokio::select! {
             () = tokio::time::sleep(LOOK_EVERY) => {}
@@ -86,7 +87,7 @@ async fn keep<S: Store>(node: &Node<S>, shutdown: &Shutdown) {
 }
 
 /// Each failure once, until it is another one: it comes again with every look.
-fn tell(done: Result<(), String>, told: &mut String) {
+pub(super) fn log_once(done: Result<(), String>, told: &mut String) {
     let cause = done.err().unwrap_or_default();
     if !cause.is_empty() && cause != *told {
         tracing::warn!(cause, "the region's members are not as they should be; trying on");
@@ -104,7 +105,7 @@ async fn recognise<S: Store>(node: &Node<S>) -> Result<(), String> {
             // It may not have been started yet.
             Ok(_) | Err(_) => continue,
         };
-        let change = Change::Recognise(*id, Member { store, ..member.clone() });
+        let change = Change::Update(*id, Member { store, ..member.clone() });
         let deadline = Instant::now() + SETTLE_TIMEOUT;
         let noted = node.replica.change_members(change, members.membership_index, deadline).await;
         // With the next one the members are others: the next look goes on.

@@ -30,8 +30,10 @@ use crate::call::Call;
 use crate::failure::Failure;
 use crate::validate::Fields;
 
-/// How long forming the region waits for the configured operator to be stored.
-const OPERATOR_WAIT: Duration = Duration::from_secs(2);
+/// How long forming the region waits for the configured operator to be stored, and for the first seed.
+const FORMED_WAIT: Duration = Duration::from_secs(2);
+/// How often it asks the nodes whether they have that seed.
+const SEED_CHECK_EVERY: Duration = Duration::from_millis(50);
 /// More first members than any region should have.
 const MEMBERS_MAX: usize = 9;
 
@@ -129,10 +131,20 @@ impl<S: Store> Node<S> {
             })?;
             tracing::info!(region = %self.identity.region, "region formed");
             // So that the configured operator's next request is not an unknown one's. Without a majority it takes longer.
-            self.operator.stored(call.deadline.min(Instant::now() + OPERATOR_WAIT)).await;
+            let until = call.deadline.min(Instant::now() + FORMED_WAIT);
+            self.operator.stored(until).await;
+            // Until then `pi cluster status` would show alarms about sealing.
+            _ = tokio::time::timeout_at(until.into(), self.all_have_a_seed()).await;
             Ok(BootstrapResponse {})
         };
         call.carry_out(formed).await
+    }
+
+    async fn all_have_a_seed(&self) {
+        let has_seed = |status: &StatusResponse| status.seal.as_ref().is_some_and(|it| it.seals && it.opens);
+        while !self.inspect().await.answering().all(|(_, status)| has_seed(status)) {
+            tokio::time::sleep(SEED_CHECK_EVERY).await;
+        }
     }
 
     /// Learns which store each first member has, so that the membership can name it: a member that comes back with
@@ -224,6 +236,10 @@ impl<S: Store> Node<S> {
             region_log_format: self.replica.log_format(),
             clock_ms: self.clock.shown_ms(),
             out_of_reach: self.own.out_of_reach.lately(),
+            certificate_failure: self.own.security().failure().unwrap_or_default(),
+            backup_failure: self.backups.failure(),
+            changes_refused: self.own.refused.cause().unwrap_or_default(),
+            outdated_seeds: self.own.outdated_seeds.lately(),
         })
     }
 }

@@ -13,9 +13,10 @@ use pi_proto::admin::v1::{
 use pi_raft::store::Store;
 use pi_state::query::CredentialsQuery;
 use pi_state::{CommandKind, Outcome, query};
-use pi_types::credential::CredentialRecord;
+use pi_types::credential::{AccessKeyId, CredentialRecord};
 use pi_types::{PrincipalName, TenantId};
 use serde_json::{Value, json};
+use tokio::sync::MutexGuard;
 use tonic::{Request, Response, Status};
 
 use super::{Node, repeated};
@@ -93,6 +94,9 @@ impl<S: Store> Node<S> {
         call.about_credential(&access_key_id);
         let change = if request.disabled { "disabled" } else { "enabled" };
         call.sets(json!({ "change": change }));
+        let is_guarded = request.disabled && !request.force;
+        let _revoking =
+            if is_guarded { Some(self.keep_an_operator(call, access_key_id).await?) } else { None };
         let kind = CommandKind::SetCredentialDisabled { access_key_id, disabled: request.disabled };
         let credential = self.set_credential(call, change, kind, |_| true).await?;
         Ok(SetCredentialDisabledResponse { credential: Some(credential) })
@@ -111,6 +115,20 @@ impl<S: Store> Node<S> {
             |it: &CredentialRecord| matches!(&it.grant, Grant::Tenant { roles: set, .. } if *set == roles);
         let credential = self.set_credential(call, "roles", kind, is_asked).await?;
         Ok(SetCredentialRolesResponse { credential: Some(credential) })
+    }
+
+    /// Refuses to revoke the last enabled operator. The caller holds the guard until its change is done.
+    async fn keep_an_operator(
+        &self,
+        call: &Call,
+        revoked: AccessKeyId,
+    ) -> Result<MutexGuard<'_, ()>, Failure> {
+        let revoking = self.operator.revoking.lock().await;
+        drop(self.view_for(call, Freshness::Linearizable).await?);
+        if self.replica.credentials().enabled_operators() == [revoked] {
+            return Err(Failure::LastOperator(revoked));
+        }
+        Ok(revoking)
     }
 
     /// Changes a credential. `is_asked` tells whether the answered one is as the request wants it: the
@@ -142,6 +160,8 @@ impl<S: Store> Node<S> {
     ) -> Result<DeleteCredentialResponse, Failure> {
         let access_key_id = validate::access_key(&request.access_key_id)?;
         call.about_credential(&access_key_id);
+        let _revoking =
+            if request.force { None } else { Some(self.keep_an_operator(call, access_key_id).await?) };
         let kind = CommandKind::DeleteCredential { access_key_id };
         let response = self.propose(call, self.region_command(call, kind)?).await?;
         match response.outcome {

@@ -26,7 +26,6 @@ use crate::members::alarms::alarms;
 use crate::members::lead::successor;
 use crate::members::plan::{self, Next, Refusal};
 use crate::members::quorum::Strength;
-use crate::members::reach::Unreached;
 use crate::members::{ASK_TIMEOUT, Inspected, Inspection};
 use crate::validate::Freshness;
 
@@ -34,6 +33,14 @@ use crate::validate::Freshness;
 const MOVED_PAUSE: Duration = Duration::from_millis(100);
 /// How often it is looked whether a drained leader has handed over.
 const LOOK_EVERY: Duration = Duration::from_millis(10);
+
+/// The node that a change of members may add.
+#[derive(Clone, Copy, Default)]
+struct Newcomer<'a> {
+    id: NodeId,
+    address: &'a str,
+    replaces: Option<NodeId>,
+}
 
 /// The service.
 pub struct MembersService<S: Store>(pub Arc<Node<S>>);
@@ -83,6 +90,20 @@ impl<S: Store> Members for MembersService<S> {
         unary!(self, request, Action::ChangeMembership, drain_node)
     }
 
+    async fn undrain_node(
+        &self,
+        request: Request<wire::UndrainNodeRequest>,
+    ) -> Result<Response<wire::UndrainNodeResponse>, Status> {
+        unary!(self, request, Action::ChangeMembership, undrain_node)
+    }
+
+    async fn move_node(
+        &self,
+        request: Request<wire::MoveNodeRequest>,
+    ) -> Result<Response<wire::MoveNodeResponse>, Status> {
+        unary!(self, request, Action::ChangeMembership, move_node)
+    }
+
     async fn finalize_upgrade(
         &self,
         request: Request<wire::FinalizeUpgradeRequest>,
@@ -125,7 +146,7 @@ impl<S: Store> Node<S> {
         // The command says up to when requests may be forgotten.
         if let Some(by) = self.clock.differ_by() {
             let why = format!(
-                "the clocks of its nodes differ by {} s; find out which are wrong and set them (docs/operating/clocks.md), then \
+                "the clocks of its nodes differ by {} s; find out which are wrong and set them (/usr/share/doc/pi-secrets/operating/clocks.md), then \
                  finalize the upgrade",
                 by.as_secs()
             );
@@ -180,7 +201,7 @@ impl<S: Store> Node<S> {
         }
         call.sets(json!({ "node": id, "address": request.raft_address, "replaces": replaces }));
         let plan = |seen: &Inspection| plan::add(seen, id, replaces);
-        let new = (id, request.raft_address.as_str());
+        let new = Newcomer { id, address: &request.raft_address, replaces };
         let change = self.step(call, request.validate_only, plan, new).await?;
         Ok(wire::AddNodeResponse { change: Some(change) })
     }
@@ -203,17 +224,17 @@ impl<S: Store> Node<S> {
             }
         }
         let plan = |seen: &Inspection| plan::remove(seen, request.node_id);
-        let change = self.step(call, request.validate_only, plan, (request.node_id, "")).await?;
+        let change = self.step(call, request.validate_only, plan, Newcomer::default()).await?;
         Ok(wire::RemoveNodeResponse { change: Some(change) })
     }
 
-    /// Takes the next step of a plan, or only checks it. `new` is the node that may join, and its address.
+    /// Takes the next step of a plan, or only checks it.
     async fn step(
         &self,
         call: &mut Call,
         validate_only: bool,
         plan: impl Fn(&Inspection) -> Result<Next, Refusal>,
-        new: (NodeId, &str),
+        new: Newcomer<'_>,
     ) -> Result<wire::MemberChange, Failure> {
         loop {
             // Proves that this node leads, and that the caller still may.
@@ -243,20 +264,15 @@ impl<S: Store> Node<S> {
                 seen.members = self.replica.members();
             }
             let done = !validate_only && plan(&seen) == Ok(Next::Done);
-            return Ok(told(next, new.0, done, &seen));
+            return Ok(told(next, new.id, done, &seen));
         }
     }
 
     /// What the group is asked for a step; `None` where it is asked nothing.
-    async fn change_of(
-        &self,
-        call: &Call,
-        next: Next,
-        new: (NodeId, &str),
-    ) -> Result<Option<Change>, Failure> {
+    async fn change_of(&self, call: &Call, next: Next, new: Newcomer<'_>) -> Result<Option<Change>, Failure> {
         Ok(Some(match next {
-            Next::Join => Change::Join(new.0, self.newcomer(call, new.0, new.1).await?),
-            Next::Promote { instead_of } => Change::Promote { node: new.0, instead_of },
+            Next::Join => Change::Join(new.id, self.newcomer(call, new).await?),
+            Next::Promote { instead_of } => Change::Promote { node: new.id, instead_of },
             Next::Demote(node) => Change::Demote(node),
             Next::Leave(node) => Change::Leave(node),
             Next::Settle => Change::Settle,
@@ -265,7 +281,8 @@ impl<S: Store> Node<S> {
     }
 
     /// Makes sure that a node may become a member: its id was given out for it, it is there with its own certificate, and new.
-    async fn newcomer(&self, call: &Call, id: NodeId, address: &str) -> Result<Member, Failure> {
+    async fn newcomer(&self, call: &Call, new: Newcomer<'_>) -> Result<Member, Failure> {
+        let Newcomer { id, address, replaces } = new;
         let region = &self.identity.region;
         if !is_reachable(address) {
             let why = "must be host:port of the new node's Raft listener, as the others reach it";
@@ -307,21 +324,19 @@ impl<S: Store> Node<S> {
                  its own (`pi cluster add-node -r {region}`)"
             ));
         }
-        let taken =
-            |member: &&Member| [&member.raft_address, &member.client_address].contains(&&who.client_address);
-        if let Some(other) = self.replica.members().nodes.values().find(taken) {
+        let taken = |(other, member): &(NodeId, Member)| {
+            Some(*other) != replaces
+                && [&member.raft_address, &member.client_address].contains(&&who.client_address)
+        };
+        if let Some((other, _)) = self.replica.members().nodes.into_iter().find(taken) {
             return not_ready(format!(
-                "node {id} says that clients reach it at {}, which is a member's address ({}); correct its client_address",
-                who.client_address, other.raft_address
-            ));
-        }
-        // Where nothing answers, gateways may get through all the same. They are heard before it gets a vote.
-        if let Err(Unreached::Elsewhere(why)) = self.reaches(id, &who.client_address).await {
-            return not_ready(format!(
-                "node {id} says that clients reach it at {}, and it is not there: {why}; correct its client_address",
+                "node {id} says that clients reach it at {}, which is a member's address (node {other}); correct its \
+                 client_address, or let it take that node's place: `pi cluster replace-node {other} --with {id} --address \
+                 {address} -r {region}`",
                 who.client_address
             ));
         }
+        self.check_client_address(id, &who.client_address).await.map_err(Refusal::NotReady)?;
         Ok(Member { client_address: who.client_address, store: who.store, ..member })
     }
 
@@ -353,10 +368,7 @@ impl<S: Store> Node<S> {
         let (me, id) = (self.identity.node_id, request.node_id);
         call.sets(json!({ "node": id }));
         let seen = self.inspect().await;
-        let Some(member) = seen.members.nodes.get(&id) else {
-            let why = format!("{id} is no member of this region; `pi cluster status` shows them");
-            return Err(Failure::invalid("node_id", why));
-        };
+        let member = self.member(&seen.members, id)?;
         plan::stop(&seen, id)?;
         let next = if id == me { Some(successor(&seen, None)?) } else { None };
         if request.validate_only {
@@ -382,6 +394,60 @@ impl<S: Store> Node<S> {
             }
         };
         call.carry_out(handed_over).await
+    }
+
+    async fn undrain_node(
+        &self,
+        call: &mut Call,
+        request: wire::UndrainNodeRequest,
+    ) -> Result<wire::UndrainNodeResponse, Failure> {
+        drop(self.view_for(call, Freshness::Linearizable).await?);
+        let (members, id) = (self.replica.members(), request.node_id);
+        call.sets(json!({ "node": id, "drained": false }));
+        if id == self.identity.node_id {
+            self.undrain();
+        } else {
+            let undrained =
+                call.carry_out(self.network.undrain(id, self.member(&members, id)?, ASK_TIMEOUT)).await;
+            undrained.map_err(|why| {
+                Refusal::NotReady(format!("node {id} was not undrained: {why}; restart it instead"))
+            })?;
+        }
+        Ok(wire::UndrainNodeResponse {})
+    }
+
+    async fn move_node(
+        &self,
+        call: &mut Call,
+        request: wire::MoveNodeRequest,
+    ) -> Result<wire::MoveNodeResponse, Failure> {
+        let (id, address) = (request.node_id, &request.raft_address);
+        if !is_reachable(address) {
+            return Err(Failure::invalid("raft_address", "must be host:port that the other nodes reach"));
+        }
+        call.sets(json!({ "node": id, "moved_to": address }));
+        drop(self.view_for(call, Freshness::Linearizable).await?);
+        let members = self.replica.members();
+        let member = self.member(&members, id)?;
+        let moved = self.find_moved(id, member, address).await.map_err(Refusal::NotReady)?;
+        call.validate_only = request.validate_only || moved == *member;
+        if !call.validate_only {
+            self.network.redirect(id, address);
+            let change = Change::Update(id, moved.clone());
+            call.carry_out(self.replica.change_members(change, members.membership_index, call.deadline))
+                .await?;
+        }
+        Ok(wire::MoveNodeResponse { member: Some(wire_member(id, &moved)) })
+    }
+
+    fn member<'a>(&self, members: &'a pi_raft::Members, id: NodeId) -> Result<&'a Member, Failure> {
+        members.nodes.get(&id).ok_or_else(|| {
+            let region = &self.identity.region;
+            Failure::invalid(
+                "node_id",
+                format!("{id} is no member of this region; `pi cluster status -r {region}` shows them"),
+            )
+        })
     }
 }
 

@@ -310,12 +310,18 @@ impl<S: Store> Node<S> {
     /// Proposes and waits for the answer; a refusal of the state machine is a failure here.
     pub async fn propose(&self, call: &Call, command: Command) -> Result<Response, Failure> {
         self.check_room(&command)?;
-        let result = call.carry_out(self.replica.propose(command, call.deadline)).await;
-        let response = result.map_err(|error| self.not_proposed(error))?;
-        match response.outcome {
-            Outcome::Rejected(reject) => Err(Failure::Rejected(reject)),
-            _ => Ok(response),
-        }
+        let id_age_ms = command.time_ms.saturating_sub(command.request_id.time_ms());
+        let had = call.deadline.saturating_duration_since(Instant::now());
+        let failure = match call.carry_out(self.replica.propose(command, call.deadline)).await {
+            Err(error) => self.not_proposed(error),
+            Ok(Response { outcome: Outcome::Rejected(reject), .. }) => Failure::Rejected(reject),
+            Ok(response) => {
+                self.own.refused.clear();
+                return Ok(response);
+            }
+        };
+        self.own.refused.note(&failure, id_age_ms, had);
+        Err(failure)
     }
 
     /// Refuses what the region's disks have no room for. What was done before gets its first answer all the same.

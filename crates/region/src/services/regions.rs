@@ -32,7 +32,11 @@ impl<S: Store> Regions for RegionsService<S> {
         let available = self.0.replica.members().leader.is_some();
         let name = self.0.identity.region.to_string();
         let cluster = self.0.identity.cluster.to_string();
-        Ok(Response::new(ListRegionsResponse { regions: vec![Region { name, available }], cluster }))
+        Ok(Response::new(ListRegionsResponse {
+            regions: vec![Region { name, available }],
+            cluster,
+            gateway_version: String::new(),
+        }))
     }
 
     async fn get_region(
@@ -95,6 +99,7 @@ impl<S: Store> Node<S> {
             healthy: !freshness.is_stale() && members.leader.is_some(),
             revision,
             stale: freshness.is_stale(),
+            version: env!("CARGO_PKG_VERSION").to_owned(),
         })
     }
 }

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use pi_net::{ConnectInfo, PeerIdentity};
 use pi_proto::raft::v1::routing_server::Routing;
 use pi_proto::raft::v1::{GetMembersRequest, GetMembersResponse, Node as WireNode, RelayRequests};
 use pi_raft::store::Store;
@@ -46,8 +47,13 @@ impl<S: Store> Routing for RoutingService<S> {
             .map_err(|failure| to_status(&failure, &scene))?;
         // Only gateways get here: the listener asks for their certificate.
         self.node.own.out_of_reach.note(&request.get_ref().out_of_reach);
+        self.node.own.outdated_seeds.note(outdated_seeds(&request).as_slice());
         let members = self.node.replica.members();
-        let nodes = members.nodes.iter().map(|(id, member)| WireNode {
+        // While a node is replaced on its own machine, the address belongs to the newer one.
+        let current = members.nodes.iter().filter(|(id, member)| {
+            !members.nodes.iter().any(|(other, it)| other > *id && it.client_address == member.client_address)
+        });
+        let nodes = current.map(|(id, member)| WireNode {
             id: *id,
             raft_address: member.raft_address.clone(),
             client_address: member.client_address.clone(),
@@ -65,6 +71,18 @@ impl<S: Store> Routing for RoutingService<S> {
             term: members.term,
             membership_index: members.membership_index,
             group: self.node.group().to_wire(),
+            node_id: own,
         }))
     }
+}
+
+/// A gateway's report of outdated seeds, in words for an operator.
+fn outdated_seeds(request: &Request<GetMembersRequest>) -> Option<String> {
+    let seeds = Some(request.get_ref().outdated_seeds.join(", ")).filter(|seeds| !seeds.is_empty())?;
+    let gateway = match request.extensions().get::<ConnectInfo>().and_then(|info| info.peer.as_deref()) {
+        Some(PeerIdentity::Gateway { name, .. }) => format!("gateway {name}"),
+        _ => "a gateway".to_owned(),
+    };
+    // Cut, because it is kept in memory and sent with every status.
+    Some(format!("{gateway} has seeds that lead to no member: {seeds:.1000}"))
 }

@@ -94,7 +94,9 @@ pub(super) fn seal_unavailable(cause: &str, scene: &Scene) -> Status {
              work. Try again later, and tell an operator: `pi cluster status -r {region}` shows the cause"
         )
     } else {
-        format!("region {region} cannot use its keys: {cause}. What to do: docs/operating/sealing.md")
+        format!(
+            "region {region} cannot use its keys: {cause}. What to do: /usr/share/doc/pi-secrets/operating/sealing.md"
+        )
     };
     error_at(scene, Code::Unavailable, reason::SEAL_UNAVAILABLE, text).retry_after(RETRY_OVERLOADED).build()
 }
@@ -165,4 +167,15 @@ pub(super) fn managed(reject: &Reject, scene: &Scene) -> Status {
             error_at(scene, Code::Aborted, reason::PRECONDITION_FAILED, text).build()
         }
     }
+}
+
+/// The refusal to leave a region without an operator.
+pub(super) fn last_operator(key: &pi_auth::AccessKeyId, scene: &Scene) -> Status {
+    let region = &scene.region;
+    let text = format!(
+        "{key} is the last enabled operator of region {region}; nothing was changed. Create another one first: `pi credential \
+         create NAME --operator --output FILE -r {region}`. Or add --force: a new operator then takes a restart of the nodes \
+         (/usr/share/doc/pi-secrets/operating/api-credentials.md)"
+    );
+    error_at(scene, Code::FailedPrecondition, reason::LAST_OPERATOR, text).build()
 }

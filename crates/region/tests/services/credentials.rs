@@ -48,6 +48,7 @@ async fn holder(node: &Harness, operator: &Holder, tenant: &str, roles: &[Role])
 
 async fn set_disabled(node: &Harness, operator: &Holder, holder: &Holder, disabled: bool) -> Credential {
     let request = SetCredentialDisabledRequest {
+        force: true,
         region: REGION.into(),
         access_key_id: holder.id.to_string(),
         disabled,
@@ -66,7 +67,8 @@ async fn set_roles(node: &Harness, operator: &Holder, holder: &Holder, roles: &[
 }
 
 async fn delete(node: &Harness, operator: &Holder, holder: &Holder) -> Result<Credential, Status> {
-    let request = DeleteCredentialRequest { region: REGION.into(), access_key_id: holder.id.to_string() };
+    let request =
+        DeleteCredentialRequest { region: REGION.into(), access_key_id: holder.id.to_string(), force: true };
     let answer = node.credentials().delete_credential(operator.sign(request)).await?;
     Ok(answer.into_inner().credential.unwrap())
 }

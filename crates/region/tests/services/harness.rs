@@ -19,7 +19,7 @@ use pi_proto::secrets::v1::{CreateRequest, CreateResponse, Secret};
 use pi_proto::status::{Details, decode};
 use pi_raft::StoreId;
 use pi_region::audit;
-use pi_region::config::{Checked, Config, Limits, Log, OperatorKey, Raft};
+use pi_region::config::{Checked, Config, Limits, OperatorKey, Raft};
 use pi_region::node;
 use pi_runtime::shutdown::Shutdown;
 use pi_seal::kms::key_file::create_key_file;
@@ -305,6 +305,7 @@ pub fn config(dir: &Path, id: u64, limits: Limits) -> Config {
         client_listen: free_address(),
         raft_listen: free_address(),
         monitor_listen: String::new(),
+        monitor: Default::default(),
         client_address: None,
         raft_address: None,
         insecure_plaintext: true,
@@ -319,7 +320,7 @@ pub fn config(dir: &Path, id: u64, limits: Limits) -> Config {
         disk: Default::default(),
         // Small segments: each is reserved as a whole.
         audit: audit(),
-        log: Log::default(),
+        log: Default::default(),
     }
 }
 

@@ -186,6 +186,7 @@ async fn a_region_whose_majority_is_lost_for_good_goes_on_from_the_survivor_with
     let refused = pi_region(ahead, &["recover", "--accept-loss", "--survivor", &lines[0]]);
     assert!(refused.code == 1 && refused.err.contains("are a majority"), "{refused:?}");
     wipe(behind);
+    let begun = Instant::now();
     print!("{}", done(ahead, &["recover", "--accept-loss"]));
     cluster.start(Role::Region, US, survivor).unwrap();
     let serves = || async {
@@ -193,6 +194,7 @@ async fn a_region_whose_majority_is_lost_for_good_goes_on_from_the_survivor_with
         ran.out.contains(&format!("leader node {survivor}")).then_some(())
     };
     eventually("the region serves with one node", serves).await.unwrap();
+    println!("recover to serving: {:.0?}", begun.elapsed());
     history.verify().await.unwrap();
     println!("{} writes acknowledged, 0 lost", history.acknowledged());
 

@@ -73,6 +73,7 @@ async fn grant(cluster: &TestCluster, keys: &Keys, tenant: &str, roles: &[admin:
 
 async fn set_disabled(cluster: &TestCluster, keys: &Keys, disabled: bool) {
     let request = admin::SetCredentialDisabledRequest {
+        force: false,
         access_key_id: keys.access_key_id.to_string(),
         disabled,
         ..admin::SetCredentialDisabledRequest::default()

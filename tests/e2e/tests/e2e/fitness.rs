@@ -5,32 +5,20 @@ use std::process::Command;
 use std::time::{Duration, Instant};
 
 use pi_dev::{Role, bin_dir};
-use pi_e2e::{Pi, TestCluster, US, one_region};
+use pi_e2e::{Load, Pi, TestCluster, US, eventually, one_region};
+
+use super::readiness::alarm;
+use super::scale::{finish, healthy};
+use super::signals::edit;
 
 /// Far above what it takes: a few seconds.
 const PATIENCE: Duration = Duration::from_secs(60);
 
 /// Starts a node again with something else in its configuration.
-async fn restart_with(cluster: &mut TestCluster, node: u64, change: impl FnOnce(String) -> String) {
+async fn restart_with(cluster: &mut TestCluster, node: u64, change: impl FnOnce(&str) -> String) {
     cluster.kill(Role::Region, US, node).await.unwrap();
-    let path = cluster.process(Role::Region, US, node).config();
-    fs::write(&path, change(fs::read_to_string(&path).unwrap())).unwrap();
+    edit(cluster.process(Role::Region, US, node), change);
     cluster.start(Role::Region, US, node).unwrap();
-}
-
-/// Waits until `pi cluster status` has this alarm, and returns its text.
-async fn alarm(pi: &Pi, name: &str, node: u64) -> String {
-    let begun = Instant::now();
-    loop {
-        let ran = pi.run(&["cluster", "status", "-r", US, "-o", "json"]).await.unwrap();
-        let status: serde_json::Value = serde_json::from_str(&ran.out).unwrap_or_default();
-        let alarms = status["regions"][0]["alarms"].as_array().cloned().unwrap_or_default();
-        if let Some(found) = alarms.iter().find(|it| it["name"] == name && it["node"] == node) {
-            return found["text"].as_str().unwrap().to_owned();
-        }
-        assert!(begun.elapsed() < PATIENCE, "no {name} of node {node}: {ran:?}");
-        tokio::time::sleep(Duration::from_millis(200)).await;
-    }
 }
 
 /// Waits until another node leads, and secrets are created and read through it.
@@ -62,12 +50,12 @@ async fn a_node_with_another_key_file_does_not_go_on_leading() {
     assert!(make.args(["seal", "key-file"]).arg(&wrong).output().unwrap().status.success());
     // It also wins every election.
     restart_with(&mut cluster, node, |config| {
-        let right = cluster_key(&config);
+        let right = cluster_key(config);
         let config = config.replace(&right, &wrong.display().to_string());
         format!("{config}\n[raft]\nelection_min_ms = 300\nelection_max_ms = 310\n")
     })
     .await;
-    let why = alarm(&pi, "UNFIT_TO_LEAD", node).await;
+    let why = alarm(&pi, "UNFIT_TO_LEAD", node).await["text"].to_string();
     assert!(why.contains("it cannot open payloads"), "{why}");
     served_by_another(&cluster, node, "second").await;
 
@@ -77,6 +65,39 @@ async fn a_node_with_another_key_file_does_not_go_on_leading() {
     let leader = cluster.await_leader(US).await.unwrap();
     cluster.kill(Role::Region, US, leader).await.unwrap();
     served_by_another(&cluster, node.parse().unwrap(), "third").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_seed_is_rotated_and_a_lost_key_file_replaced_under_load() {
+    let shape = |spec: &mut pi_dev::Spec| {
+        one_region(spec);
+        spec.region_settings
+            .extend(["poll_ms", "poll_failing_ms"].map(|key| (format!("seal.{key}"), "200".into())));
+    };
+    let mut cluster = TestCluster::start("lost-key", shape).await.unwrap();
+    let pi = Pi::configured(cluster.dir());
+    let load = Load::start(&cluster, US, 4).await.unwrap();
+    load.progress(100).await.unwrap();
+    pi.ok(&["cluster", "rotate-key", "-r", US]).await;
+    finish("rotate the seed", load).await;
+
+    let keys = || async { pi.ok(&["cluster", "keys", "-r", US]).await.out };
+    let old = keys().await.split_whitespace().last().unwrap().to_owned();
+    let load = Load::start(&cluster, US, 4).await.unwrap();
+    let file = cluster_key(&fs::read_to_string(cluster.process(Role::Region, US, 1).config()).unwrap());
+    fs::remove_file(&file).unwrap();
+    alarm(&pi, "SEAL_FAILS", 1).await;
+    let mut make = Command::new(bin_dir().unwrap().join("pi-region"));
+    assert!(make.args(["seal", "key-file", &file]).output().unwrap().status.success());
+    eventually("the seeds have the new key", || async { (!keys().await.contains(&old)).then_some(()) })
+        .await
+        .unwrap();
+    for node in 1..=3 {
+        cluster.stop(Role::Region, US, node).await.unwrap();
+        cluster.start(Role::Region, US, node).unwrap();
+        healthy(&pi, &[1, 2, 3]).await;
+    }
+    finish("replace a lost key file, and restart every node", load).await;
 }
 
 /// The path of the key file in a node's configuration.
@@ -100,7 +121,7 @@ async fn a_leader_that_no_gateway_reaches_lets_another_one_lead() {
         format!("{config}\n[raft]\nelection_min_ms = 300\nelection_max_ms = 310\n")
     })
     .await;
-    let why = alarm(&pi, "UNFIT_TO_LEAD", node).await;
+    let why = alarm(&pi, "UNFIT_TO_LEAD", node).await["text"].to_string();
     assert!(why.contains("gateways do not reach it at its client address"), "{why}");
     let leader = cluster.await_leader(US).await.unwrap();
     cluster.kill(Role::Region, US, leader).await.unwrap();

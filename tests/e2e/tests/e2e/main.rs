@@ -1,5 +1,6 @@
 //! The whole of Pi Secrets as real processes: one test binary, so that it links once and its tests share a cluster.
 
+mod addresses;
 mod audit;
 mod backup;
 mod bad_days;
@@ -14,18 +15,21 @@ mod lifecycle;
 mod limits;
 mod malformed;
 mod monitoring;
+mod operators;
 mod plugins;
 mod pods;
 mod program;
 mod prometheus;
 mod pulls;
 mod python;
+mod readiness;
 mod regions;
 mod registry;
 mod retries;
 mod scale;
 mod sealing;
 mod settings;
+mod signals;
 mod size;
 mod snapshots;
 mod sync;

@@ -172,6 +172,17 @@ async fn broken_frames_and_headers_are_refused_and_harm_nobody() {
     for (what, body) in &bodies {
         is_our_refusal(&connection.call(&Call { body: body.clone(), ..ok.clone() }).await, what);
     }
+    let refused = connection
+        .call(&Call { body: bodies[3].1.clone(), ..ok.clone() }.header("grpc-encoding", "gzip"))
+        .await;
+    let Answer::Status(refused) = refused else { panic!("{refused:?}") };
+    assert_eq!(refused.metadata().get("grpc-accept-encoding").unwrap(), "identity");
+    for path in [list, "/pi.regions.v1.Regions/ListRegions", "/grpc.health.v1.Health/Check", "/"] {
+        for other in ["application/json", "application/grpc-web", ""] {
+            let answer = connection.call(&Call::new(path, &tenant, &[]).header("content-type", other)).await;
+            assert!(matches!(answer, Answer::Http(415)), "{path}, {other}: {answer:?}");
+        }
+    }
     // A node leaves frames to tonic, which is more lenient; that it goes on is what counts.
     let node = Connection::open(&cluster, &cluster.process(Role::Region, US, 1).address).await.unwrap();
     for (_, body) in &bodies {

@@ -14,7 +14,7 @@ pub async fn get(process: &Process, path: &str) -> Option<(u16, String)> {
 }
 
 /// Waits until a process answers with this status and these words.
-async fn answers(process: &Process, path: &str, status: u16, words: &str) -> String {
+pub async fn answers(process: &Process, path: &str, status: u16, words: &str) -> String {
     let what = format!("{} answers {path} with {status} and {words:?}", process.name());
     let fits =
         || async { get(process, path).await.filter(|(code, text)| *code == status && text.contains(words)) };
@@ -146,12 +146,32 @@ async fn monitoring_in_plain_http_is_refused_beyond_loopback() {
     assert!(said.contains("key `monitor_listen`: found 0.0.0.0:7104") && said.contains("loopback"), "{said}");
 }
 
+#[tokio::test]
+async fn gateways_and_nodes_report_the_health_of_every_public_service() {
+    use tonic_health::pb::{HealthCheckRequest, health_client::HealthClient};
+
+    let services = pi_proto::methods::PUBLIC_SERVICES;
+    assert!(
+        services.contains(&"pi.admin.v1.Members") && !services.contains(&"pi.raft.v1.Raft"),
+        "{services:?}"
+    );
+    let cluster = pi_e2e::shared().await.unwrap();
+    for process in [cluster.process(Role::Gateway, "", 1), cluster.process(Role::Region, US, 1)] {
+        let channel = pi_e2e::channel(pi_e2e::connector(&cluster).unwrap(), &process.address).await.unwrap();
+        let mut health = HealthClient::new(channel);
+        for service in services {
+            let known = health.check(HealthCheckRequest { service: (*service).to_owned() }).await;
+            assert!(known.is_ok(), "{}, {service}: {known:?}", process.name());
+        }
+    }
+}
+
 #[test]
 fn alerts_and_dashboard_ask_for_metrics_that_exist() {
     let listed = reference("pi_");
     let listed: BTreeSet<&str> = listed.iter().filter_map(|row| row.split('`').nth(1)).collect();
     let mut asked = 0;
-    for file in ["alerts.yml", "dashboard.json"] {
+    for file in ["alerts.yml", "alerts-central.yml", "dashboard.json"] {
         let text = read(&format!("deploy/prometheus/{file}"));
         let words = text.split(|c: char| !c.is_ascii_alphanumeric() && c != '_');
         for word in words

@@ -14,7 +14,7 @@ use pi_e2e::{
 use serde_json::Value;
 
 /// What `pi cluster status` says of the region, and its exit code.
-async fn status(pi: &Pi) -> (Value, i32) {
+pub async fn status(pi: &Pi) -> (Value, i32) {
     let ran = pi.run(&["cluster", "status", "-r", US, "-o", "json"]).await.unwrap();
     let mut all: Value = serde_json::from_str(&ran.out).unwrap_or_else(|error| panic!("{error}: {ran:?}"));
     // None, while the region is away.
@@ -22,7 +22,7 @@ async fn status(pi: &Pi) -> (Value, i32) {
 }
 
 /// Waits until the region has no alarm and these voters.
-async fn healthy(pi: &Pi, voters: &[u64]) {
+pub async fn healthy(pi: &Pi, voters: &[u64]) {
     let well = || async {
         let (region, code) = status(pi).await;
         let nodes = region["nodes"].as_array()?;
@@ -30,6 +30,15 @@ async fn healthy(pi: &Pi, voters: &[u64]) {
         (code == 0 && region["healthy"] == true && ids == voters).then_some(())
     };
     eventually(&format!("{US} has voters {voters:?} and no alarm"), well).await.unwrap();
+}
+
+/// Ends a load, checks that no acknowledged write is lost, and prints the operation's figures.
+pub async fn finish(operation: &str, load: Load) {
+    load.progress(20).await.unwrap();
+    let history = load.stop().await.unwrap();
+    history.verify().await.unwrap();
+    let (writes, gap) = (history.acknowledged(), history.longest_gap());
+    println!("{operation}: {writes} writes acknowledged, 0 lost; longest write gap {gap:.0?}");
 }
 
 async fn add(cluster: &mut TestCluster, pi: &Pi) -> u64 {
@@ -54,7 +63,7 @@ async fn a_region_grows_from_3_nodes_to_5_and_shrinks_to_3_others_without_a_fail
     assert_eq!(region["failureTolerance"], 2);
     load.progress(100).await.unwrap();
 
-    // The two oldest go, whoever leads; the gateway's configuration names nothing but them and node 3.
+    // The two oldest go, even if one of them leads.
     for node in [1, 2] {
         let removed = pi.ok(&["cluster", "remove-node", &node.to_string(), "-r", US]).await;
         assert_eq!(removed.out, format!("node/{node} removed\n"));

@@ -1,0 +1,128 @@
+//! Members whose addresses change.
+//!
+//! Addresses are part of the membership, so changing one takes a majority (`pi cluster move-node`).
+//! If most nodes have moved there is none. They then find each other by `raft.moved` in their
+//! configuration and elect a leader, which records the new addresses.
+//!
+//! **Invariant:** a peer's new address is used only after that peer answered there, with its own
+//! certificate and the store that it joined with. A wrong address cannot give an id a second vote.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use pi_raft::store::Store;
+use pi_raft::{Change, Member, NodeId};
+use pi_runtime::shutdown::Shutdown;
+
+use super::reach::Unreached;
+use super::watch::log_once;
+use crate::services::Node;
+
+const CHECK_EVERY: Duration = Duration::from_millis(250);
+/// How long recording an address may take.
+const RECORD_TIMEOUT: Duration = Duration::from_secs(5);
+
+impl<S: Store> Node<S> {
+    /// Verifies that a member runs at `raft_address`, and returns it with both of its new addresses.
+    ///
+    /// # Errors
+    /// Why it was not found, and what the operator can do.
+    pub async fn find_moved(
+        &self,
+        id: NodeId,
+        member: &Member,
+        raft_address: &str,
+    ) -> Result<Member, String> {
+        let mut moved = Member { raft_address: raft_address.to_owned(), ..member.clone() };
+        let remedy = "set the new addresses in its configuration and restart it first";
+        moved.client_address = if id != self.identity.node_id {
+            let found = self.network.probe(id, &moved).await;
+            found
+                .map_err(|why| format!("node {id} does not answer at {raft_address}: {why}; {remedy}"))?
+                .client_address
+        } else if raft_address == self.own.raft_address {
+            self.own.client_address.clone()
+        } else {
+            return Err(format!(
+                "node {id} has raft_address {}, not {raft_address}; {remedy}",
+                self.own.raft_address
+            ));
+        };
+        self.check_client_address(id, &moved.client_address).await?;
+        Ok(moved)
+    }
+
+    /// Refuses a client address at which the node is certainly not. No answer at all is accepted: a
+    /// firewall between the nodes causes that, too, while gateways may pass.
+    ///
+    /// # Errors
+    /// What was found there, and what the operator can do.
+    pub async fn check_client_address(&self, id: NodeId, address: &str) -> Result<(), String> {
+        match self.reaches(id, address).await {
+            Ok(()) | Err(Unreached::Silent) => Ok(()),
+            Err(Unreached::Elsewhere(why)) => Err(format!(
+                "node {id} says that clients reach it at {address}, and it is not there: {why}; correct its client_address"
+            )),
+        }
+    }
+}
+
+/// Keeps the network's addresses current until shutdown. `moved` is `raft.moved`.
+///
+/// # Errors
+/// None: failures are logged and retried.
+pub async fn run<S: Store>(
+    node: Arc<Node<S>>,
+    moved: BTreeMap<NodeId, String>,
+    shutdown: Shutdown,
+) -> anyhow::Result<()> {
+    let searches = futures::future::join_all(moved.iter().map(|(id, address)| search(&node, *id, address)));
+    tokio::select! {
+        _ = futures::future::join(follow_membership(&node), searches) => {}
+        () = shutdown.requested() => {}
+    }
+    Ok(())
+}
+
+/// Passes changed addresses to the network: openraft keeps using those that its streams began with.
+async fn follow_membership<S: Store>(node: &Node<S>) {
+    let mut before = node.replica.members().nodes;
+    loop {
+        tokio::time::sleep(CHECK_EVERY).await;
+        let now = node.replica.members().nodes;
+        for (id, member) in &now {
+            if before.get(id).is_some_and(|old| old.raft_address != member.raft_address) {
+                node.network.redirect(*id, &member.raft_address);
+            }
+        }
+        before = now;
+    }
+}
+
+/// Looks for one member at its configured address, until the membership has that address.
+async fn search<S: Store>(node: &Node<S>, id: NodeId, address: &str) {
+    let mut logged = String::new();
+    loop {
+        let members = node.replica.members();
+        if let Some(member) = members.nodes.get(&id) {
+            let found = node.find_moved(id, member, address).await;
+            if found.as_ref() == Ok(member) {
+                tracing::info!(node = id, address, "the new address is recorded; it can go from raft.moved");
+                return;
+            }
+            let recorded = async {
+                let change = Change::Update(id, found?);
+                node.network.redirect(id, address);
+                if members.leader == Some(node.identity.node_id) {
+                    let deadline = Instant::now() + RECORD_TIMEOUT;
+                    // Members change one at a time. If another search came first, the next round retries.
+                    _ = node.replica.change_members(change, members.membership_index, deadline).await;
+                }
+                Ok(())
+            };
+            log_once(recorded.await.map_err(|why: String| format!("raft.moved: {why}")), &mut logged);
+        }
+        tokio::time::sleep(CHECK_EVERY).await;
+    }
+}

@@ -1,0 +1,137 @@
+//! Addresses that change under load: one node moves, all move, a new node takes the address of an
+//! old one, and a gateway's seeds become outdated.
+
+use pi_dev::{Process, Role};
+use pi_e2e::{Load, Pi, TestCluster, US, eventually, one_region, pi_region};
+
+use super::monitoring::answers;
+use super::readiness::alarm;
+use super::scale::{finish, healthy, status};
+use super::signals::{edit, reload};
+
+/// The same port on another address of loopback.
+fn elsewhere(address: &str) -> String {
+    address.replace("127.0.0.1", "127.0.0.2")
+}
+
+fn gateway(cluster: &TestCluster) -> &Process {
+    cluster.process(Role::Gateway, "", 1)
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn nodes_move_one_by_one_and_the_gateway_warns_of_its_seeds() {
+    let mut cluster = TestCluster::start("move", one_region).await.unwrap();
+    let pi = Pi::configured(cluster.dir());
+    let load = Load::start(&cluster, US, 4).await.unwrap();
+    // The leader moves last: until then it must replicate to new addresses within its term.
+    let leader = cluster.await_leader(US).await.unwrap();
+    for node in [leader % 3 + 1, (leader + 1) % 3 + 1, leader] {
+        let (id, address) =
+            (node.to_string(), elsewhere(&cluster.process(Role::Region, US, node).raft_address));
+        let command = ["cluster", "move-node", &id, "--address", &address, "-r", US];
+        let early = pi.ends(&command, 1).await;
+        assert!(early.err.contains("restart it first"), "{early:?}");
+
+        cluster.stop(Role::Region, US, node).await.unwrap();
+        edit(cluster.process(Role::Region, US, node), elsewhere);
+        cluster.start(Role::Region, US, node).unwrap();
+        let check = [&command[..], &["--dry-run"]].concat();
+        eventually("the node runs", || async { pi.run(&check).await.ok().filter(|ran| ran.code == 0) })
+            .await
+            .unwrap();
+        alarm(&pi, "NODE_SILENT", node).await;
+        let other = (node % 3 + 1).to_string();
+        pi.ends(&["cluster", "move-node", &other, "--address", &address, "-r", US], 1).await;
+
+        for _ in 0..2 {
+            assert_eq!(pi.ok(&command).await.out, format!("node/{node} moved to {address}\n"));
+        }
+        let back = || async { matches!(status(&pi).await.1, 0 | 6).then_some(()) };
+        eventually("the region has no failure", back).await.unwrap();
+        load.progress(50).await.unwrap();
+    }
+    finish("move three nodes, one by one", load).await;
+
+    let outdated = format!("pi_gateway_region_seeds_outdated{{region=\"{US}\"}}");
+    answers(gateway(&cluster), "/metrics", 200, &format!("{outdated} 3\n")).await;
+    let raised = alarm(&pi, "SEEDS_OUTDATED", 0).await;
+    assert!(raised["remedy"].as_str().unwrap().contains("seeds = [\"127.0.0.2:"), "{raised}");
+    pi.ends(&["cluster", "status", "-r", US], 6).await;
+    pi.ok(&["cluster", "status", "-r", US, "--ignore-warnings"]).await;
+
+    // Restarted with these seeds it is not ready, so that a rollout stops.
+    cluster.stop(Role::Gateway, "", 1).await.unwrap();
+    cluster.start(Role::Gateway, "", 1).unwrap();
+    answers(gateway(&cluster), "/readyz", 503, "no seed has answered since the start").await;
+    move_seeds(gateway(&cluster)).await;
+    answers(gateway(&cluster), "/readyz", 200, "ready").await;
+    healthy(&pi, &[1, 2, 3]).await;
+}
+
+async fn move_seeds(gateway: &Process) {
+    edit(gateway, |config| {
+        let (own, seeds) = config.split_once("seeds").unwrap();
+        format!("{own}seeds{}", elsewhere(seeds))
+    });
+    reload(gateway, "configuration reloaded").await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_region_whose_nodes_all_moved_comes_back_with_every_write() {
+    let mut cluster = TestCluster::start("all-moved", one_region).await.unwrap();
+    let pi = Pi::configured(cluster.dir());
+    let load = Load::start(&cluster, US, 4).await.unwrap();
+    load.progress(100).await.unwrap();
+    let moved = [1, 2, 3]
+        .map(|id| format!("{id}={}", elsewhere(&cluster.process(Role::Region, US, id).raft_address)));
+    let setting = format!("\n[raft]\nmoved = {moved:?}\n");
+    for node in 1..=3 {
+        cluster.kill(Role::Region, US, node).await.unwrap();
+        edit(cluster.process(Role::Region, US, node), |config| elsewhere(config) + &setting);
+    }
+    let survivor = pi_region(cluster.process(Role::Region, US, 1), &["recover"]).out;
+    let refused = pi_region(cluster.process(Role::Region, US, 2), &["recover", "--survivor", &survivor]);
+    assert!(refused.err.contains("`raft.moved`"), "{refused:?}");
+    (1..=3).for_each(|node| cluster.start(Role::Region, US, node).unwrap());
+    move_seeds(gateway(&cluster)).await;
+    load.progress(100).await.unwrap();
+    let recorded = || async { (!status(&pi).await.0.to_string().contains("127.0.0.1")).then_some(()) };
+    eventually("all addresses are recorded", recorded).await.unwrap();
+    finish("move all nodes together", load).await;
+
+    // The setting is not needed again.
+    for node in 1..=3 {
+        cluster.stop(Role::Region, US, node).await.unwrap();
+        edit(cluster.process(Role::Region, US, node), |config| config.replace(&setting, ""));
+    }
+    (1..=3).for_each(|node| cluster.start(Role::Region, US, node).unwrap());
+    healthy(&pi, &[1, 2, 3]).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_node_is_replaced_by_one_with_a_new_disk_at_the_same_addresses() {
+    let mut cluster = TestCluster::start("new-disk", one_region).await.unwrap();
+    let pi = Pi::configured(cluster.dir());
+    let load = Load::start(&cluster, US, 4).await.unwrap();
+    load.progress(100).await.unwrap();
+    cluster.kill(Role::Region, US, 2).await.unwrap();
+    assert_eq!(cluster.new_node(US).await.unwrap(), 4);
+    cluster.stop(Role::Region, US, 4).await.unwrap();
+    let [old, new] = [2, 4].map(|node| cluster.process(Role::Region, US, node).clone());
+    edit(&new, |config| {
+        config.replace(&new.address, &old.address).replace(&new.raft_address, &old.raft_address)
+    });
+    cluster.start(Role::Region, US, 4).unwrap();
+    answers(&new, "/readyz", 503, "[-] member: the node belongs to no region yet").await;
+    // The gateway's complaint about the old node must not count against the new one.
+    answers(gateway(&cluster), "/metrics", 200, &format!("nodes_out_of_reach{{region=\"{US}\"}} 1")).await;
+
+    let replace = ["cluster", "replace-node", "2", "--with", "4", "--address", &old.raft_address, "-r", US];
+    let beside = pi.ends(&["cluster", "add-node", "4", "--address", &old.raft_address, "-r", US], 1).await;
+    assert!(beside.err.contains(&replace.join(" ")), "{beside:?}");
+    assert_eq!(pi.ok(&replace).await.out, "node/2 replaced by node/4\n");
+    healthy(&pi, &[1, 3, 4]).await;
+    pi.ok(&["cluster", "transfer-leader", "--to", "4", "-r", US]).await;
+    load.progress(100).await.unwrap();
+    finish("replace a disk", load).await;
+}

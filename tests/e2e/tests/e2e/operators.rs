@@ -1,0 +1,46 @@
+//! A region keeps its last operator unless forced, and has a way back if it was forced.
+
+use pi_dev::Role;
+use pi_e2e::{Pi, TestCluster, US, eventually, one_region};
+
+use super::signals::edit;
+
+#[tokio::test]
+async fn the_last_operator_goes_only_by_force_and_a_configured_one_takes_its_place() {
+    let mut cluster = TestCluster::start("last-operator", one_region).await.unwrap();
+    let pi = Pi::configured(cluster.dir());
+    let config = std::fs::read_to_string(cluster.process(Role::Region, US, 1).config()).unwrap();
+    let config: toml::Table = config.parse().unwrap();
+    let last = config["operator"]["access_key_id"].as_str().unwrap();
+    let file = |name: &str| cluster.dir().join(name).to_str().unwrap().to_owned();
+    let (second, rescue) = (file("second.yaml"), file("rescue.yaml"));
+
+    // A second operator can be disabled, and then does not count.
+    pi.ok(&["credential", "create", "second", "--operator", "--output", &second]).await;
+    let second = std::fs::read_to_string(second).unwrap();
+    pi.ok(&["credential", "disable", &second[second.find("PIAK").unwrap()..][..last.len()]]).await;
+    for verb in ["disable", "delete"] {
+        let refused = pi.ends(&["credential", verb, last], 1).await;
+        assert!(
+            refused.err.contains("last enabled operator") && refused.err.contains("--force"),
+            "{refused:?}"
+        );
+    }
+    pi.ok(&["credential", "disable", last, "--force"]).await;
+    pi.ends(&["credential", "enable", last], 1).await;
+
+    let section =
+        pi.ok(&["credential", "create", "rescue", "--operator", "--offline", "--output", &rescue]).await;
+    for node in 1..=3 {
+        edit(cluster.process(Role::Region, US, node), |config| {
+            let mut config: toml::Table = config.parse().unwrap();
+            config.extend(section.out.parse::<toml::Table>().unwrap());
+            config.to_string()
+        });
+        cluster.stop(Role::Region, US, node).await.unwrap();
+        cluster.start(Role::Region, US, node).unwrap();
+    }
+    pi.ok(&["config", "set-credentials", "operator", "--from-file", &rescue]).await;
+    let enabled = || async { pi.run(&["credential", "enable", last]).await.ok().filter(|ran| ran.code == 0) };
+    eventually("the new operator enables the old one", enabled).await.unwrap();
+}
