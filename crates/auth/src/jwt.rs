@@ -1,15 +1,15 @@
 //! Short-lived tokens: a client signs them with its secret key, a region verifies them with the public half.
 //!
-//! A token is a JWT (RFC 7519) signed with EdDSA over Ed25519 (RFC 8037). Header: `alg` EdDSA, `typ` JWT, `kid` the access
-//! key. Claims: `aud` `<cluster>/<region>`, `iat`, `exp` at most 5 minutes later, `jti` optional. Nothing else is
-//! accepted, so that no claim that a newer client means to restrict itself by is ignored.
+//! A token is a JWT (RFC 7519) signed with EdDSA over Ed25519 (RFC 8037); `docs/api.md` lists its
+//! members. Unknown claims are ignored, as the standard requires. A future claim that restricts a
+//! token must therefore come with a `crit` header, which this version refuses.
 //!
 //! The codec is ours, on aws-lc-rs and serde_json, which the workspace has anyway: the crate `jsonwebtoken` would add
 //! its own key and algorithm zoo and reads the system's clock, which tests and the simulation must set. The subset is
-//! small because it is strict: one algorithm, one form of each claim.
+//! small: one algorithm, and keys from the region's records alone.
 //!
 //! The token is what it proves for its life, not the connection nor a request: one that is stolen works until it
-//! expires, in the one region that it names. That is why it is short-lived, travels in TLS alone, and is never logged.
+//! expires, in the regions that it names. That is why it is short-lived, travels in TLS alone, and is never logged.
 
 mod cache;
 mod codec;

@@ -20,6 +20,7 @@ pub(super) struct Proof {
     /// The key that verified it.
     pub(super) public_key: PublicKey,
     pub(super) issued_s: i64,
+    pub(super) begins_s: i64,
     pub(super) expires_s: i64,
 }
 
@@ -71,7 +72,13 @@ mod tests {
 
     fn proof(expires_s: i64) -> Proof {
         let access_key_id = "PIAKAAAAAAAAAAAAAAAAAAAA".parse().unwrap();
-        Proof { access_key_id, public_key: PublicKey::from_bytes([1; 32]), issued_s: 0, expires_s }
+        Proof {
+            access_key_id,
+            public_key: PublicKey::from_bytes([1; 32]),
+            issued_s: 0,
+            begins_s: 0,
+            expires_s,
+        }
     }
 
     #[test]

@@ -1,54 +1,38 @@
 //! The bytes of a token.
 //!
-//! Responsible for form alone: three parts of strict base64url, JSON objects with exactly our members. Whether the
+//! Responsible for form alone: three parts of strict base64url, JSON objects without duplicate members. Whether the
 //! signature is right and the claims hold, the verifier decides.
 
-use std::borrow::Cow;
+use std::collections::BTreeMap;
+use std::fmt;
 
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use serde::{Deserialize, Serialize};
+use serde::de::{Deserializer as _, Error as _, MapAccess, Visitor};
+use serde_json::{Value, json};
 
 use super::{Audience, Error, TOKEN_BYTES_MAX};
 use crate::AccessKeyId;
 
 /// The one algorithm.
 pub(super) const ALGORITHM: &str = "EdDSA";
+/// The fully specified name of the same algorithm. Older regions refuse it, so it is only read.
+const ALGORITHM_ALIAS: &str = "Ed25519";
 /// Of Ed25519.
 const SIGNATURE_BYTES: usize = 64;
-/// Enough for a UUID or 32 bytes in base64.
-const JTI_BYTES_MAX: usize = 64;
+/// Header members that change how a token must be processed, or that bring a key of their own.
+const REFUSED_HEADERS: [&str; 8] = ["crit", "b64", "enc", "zip", "jwk", "jku", "x5c", "x5u"];
+/// Values of `typ`, in any case. Others mark a token that was made for another purpose.
+const TYPES: [&str; 2] = ["JWT", "application/jwt"];
 
-/// `deny_unknown_fields` refuses `crit`, `jwk`, `x5c` and whatever else would have to be understood; serde refuses
-/// members that come twice.
-#[derive(Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-struct Header<'a> {
-    #[serde(borrow)]
-    alg: Cow<'a, str>,
-    #[serde(borrow, default, skip_serializing_if = "Option::is_none")]
-    typ: Option<Cow<'a, str>>,
-    #[serde(borrow)]
-    kid: Cow<'a, str>,
-}
-
-/// What a token says. `iat` and `exp` in seconds since 1970.
-#[derive(Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-struct RawClaims<'a> {
-    #[serde(borrow)]
-    aud: Cow<'a, str>,
-    iat: i64,
-    exp: i64,
-    #[serde(borrow, default, skip_serializing_if = "Option::is_none")]
-    jti: Option<Cow<'a, str>>,
-}
-
-/// The claims that matter.
+/// The claims that matter. Times are seconds since 1970.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Claims {
+    /// The verifier's own region if the token names it, else the first region that it names.
     pub(super) audience: Audience,
     pub(super) issued_s: i64,
+    /// The later of `iat` and `nbf`.
+    pub(super) begins_s: i64,
     pub(super) expires_s: i64,
 }
 
@@ -62,15 +46,14 @@ pub(super) struct Unverified<'a> {
 }
 
 /// Header and claims in base64url with the dot between them: what is to be signed.
-pub(super) fn message(access_key_id: &AccessKeyId, claims: &Claims) -> String {
-    let header =
-        Header { alg: ALGORITHM.into(), typ: Some("JWT".into()), kid: access_key_id.as_str().into() };
-    let claims = RawClaims {
-        aud: claims.audience.to_string().into(),
-        iat: claims.issued_s,
-        exp: claims.expires_s,
-        jti: None,
-    };
+pub(super) fn message(
+    access_key_id: &AccessKeyId,
+    audience: &Audience,
+    issued_s: i64,
+    expires_s: i64,
+) -> String {
+    let header = json!({ "alg": ALGORITHM, "typ": "JWT", "kid": access_key_id.as_str() });
+    let claims = json!({ "aud": audience.to_string(), "iat": issued_s, "exp": expires_s });
     format!("{}.{}", encode(&header), encode(&claims))
 }
 
@@ -91,51 +74,89 @@ pub(super) fn parse(token: &str) -> Result<Unverified<'_>, Error> {
     }
     let (message, signature) = token.rsplit_once('.').ok_or(Error::Malformed)?;
     let (header, claims) = message.split_once('.').ok_or(Error::Malformed)?;
-    let header = decode(header)?;
+    let header = object(header)?;
+    let text = |name: &str| header.get(name).and_then(Value::as_str).ok_or(Error::Malformed);
     // The algorithm first and alone: a token of another one has other members, and its sender deserves to learn why.
-    let algorithm: Algorithm = serde_json::from_slice(&header).map_err(|_| Error::Malformed)?;
-    if algorithm.alg != ALGORITHM {
+    if ![ALGORITHM, ALGORITHM_ALIAS].contains(&text("alg")?) {
         return Err(Error::WrongAlgorithm);
     }
-    let header: Header = serde_json::from_slice(&header).map_err(|_| Error::Malformed)?;
-    if header.typ.is_some_and(|typ| !typ.eq_ignore_ascii_case("JWT")) {
+    let is_jwt = header.get("typ").is_none_or(Value::is_null)
+        || text("typ").is_ok_and(|typ| TYPES.iter().any(|known| typ.eq_ignore_ascii_case(known)));
+    if !is_jwt || REFUSED_HEADERS.iter().any(|name| header.contains_key(*name)) {
         return Err(Error::Malformed);
     }
     Ok(Unverified {
-        access_key_id: header.kid.parse().map_err(|_| Error::Malformed)?,
+        access_key_id: text("kid")?.parse().map_err(|_| Error::Malformed)?,
         message: message.as_bytes(),
         signature: decode(signature)?.try_into().map_err(|_| Error::Malformed)?,
         claims,
     })
 }
 
-#[derive(Deserialize)]
-struct Algorithm<'a> {
-    #[serde(borrow)]
-    alg: Cow<'a, str>,
-}
-
 impl Unverified<'_> {
     /// Reads the claims; to be called when the signature is proven.
     ///
     /// # Errors
-    /// `Malformed`.
-    pub(super) fn claims(&self) -> Result<Claims, Error> {
-        let bytes = decode(self.claims)?;
-        let raw: RawClaims = serde_json::from_slice(&bytes).map_err(|_| Error::Malformed)?;
-        if raw.jti.is_some_and(|jti| jti.len() > JTI_BYTES_MAX) {
-            return Err(Error::Malformed);
-        }
-        Ok(Claims {
-            audience: raw.aud.parse().map_err(|_| Error::Malformed)?,
-            issued_s: raw.iat,
-            expires_s: raw.exp,
-        })
+    /// `Malformed`, `InvalidClaim`.
+    pub(super) fn claims(&self, here: &Audience) -> Result<Claims, Error> {
+        let claims = object(self.claims)?;
+        let date = |name: &'static str| {
+            let invalid = Error::InvalidClaim { name, expected: "a number of seconds since 1970" };
+            claims.get(name).and_then(seconds).ok_or(invalid)
+        };
+        let invalid = Error::InvalidClaim { name: "aud", expected: "CLUSTER/REGION, or an array with it" };
+        let audience = claims.get("aud").and_then(|aud| audience(aud, here)).ok_or(invalid)?;
+        let (issued_s, expires_s) = (date("iat")?, date("exp")?);
+        let begins_s = if claims.contains_key("nbf") { date("nbf")?.max(issued_s) } else { issued_s };
+        Ok(Claims { audience, issued_s, begins_s, expires_s })
     }
 }
 
-fn encode(value: &impl Serialize) -> String {
-    URL_SAFE_NO_PAD.encode(serde_json::to_vec(value).expect("strings and numbers are JSON"))
+/// See [`Claims::audience`]. Audiences of other services are skipped.
+fn audience(aud: &Value, here: &Audience) -> Option<Audience> {
+    let all = aud.as_array().map_or(std::slice::from_ref(aud), Vec::as_slice);
+    let texts: Vec<&str> = all.iter().map(Value::as_str).collect::<Option<_>>()?;
+    let mut regions = texts.iter().filter_map(|text| text.parse::<Audience>().ok());
+    regions.clone().find(|region| region == here).or_else(|| regions.next())
+}
+
+/// A date in whole seconds. Rounded down like the verifier's clock, so no token expires later.
+fn seconds(date: &Value) -> Option<i64> {
+    date.as_i64().or_else(|| date.as_f64().filter(|s| s.abs() < i64::MAX as f64).map(|s| s.floor() as i64))
+}
+
+/// Decodes a part that is one JSON object.
+fn object(part: &str) -> Result<BTreeMap<String, Value>, Error> {
+    let bytes = decode(part)?;
+    let mut json = serde_json::Deserializer::from_slice(&bytes);
+    let members = (&mut json).deserialize_map(UniqueMembers).map_err(|_| Error::Malformed)?;
+    json.end().map_err(|_| Error::Malformed)?;
+    Ok(members)
+}
+
+/// Refuses duplicate members: signer and verifier could disagree about which one counts.
+struct UniqueMembers;
+
+impl<'de> Visitor<'de> for UniqueMembers {
+    type Value = BTreeMap<String, Value>;
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("an object")
+    }
+
+    fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Self::Value, A::Error> {
+        let mut members = BTreeMap::new();
+        while let Some((name, value)) = map.next_entry()? {
+            if members.insert(name, value).is_some() {
+                return Err(A::Error::custom("duplicate member"));
+            }
+        }
+        Ok(members)
+    }
+}
+
+fn encode(value: &Value) -> String {
+    URL_SAFE_NO_PAD.encode(value.to_string())
 }
 
 /// Strict: no padding, no whitespace, no stray bits in the last character.

@@ -18,6 +18,14 @@ pub enum Error {
         "malformed credential: expected `authorization: Bearer <token>` with a token signed for this region"
     )]
     Malformed,
+    /// Well signed, but a claim is missing or has the wrong form.
+    #[error("the token's claim `{name}` is missing or invalid: expected {expected}")]
+    InvalidClaim {
+        /// The claim.
+        name: &'static str,
+        /// Its valid form.
+        expected: &'static str,
+    },
     /// Longer than [`TOKEN_BYTES_MAX`].
     #[error("the token is longer than {TOKEN_BYTES_MAX} bytes")]
     TooLong,
@@ -57,7 +65,7 @@ pub enum Error {
     /// Issued in the future, beyond what clocks may differ.
     #[error("the token begins in {ahead_s} s; clocks may differ by {SKEW_S_MAX} s")]
     NotYetValid {
-        /// Seconds until `iat`.
+        /// Seconds until `iat` or `nbf`, whichever is later.
         ahead_s: i64,
     },
 }
@@ -75,7 +83,7 @@ impl Error {
     pub const fn cause(&self) -> &'static str {
         match self {
             Self::Missing => "missing",
-            Self::Malformed => "malformed",
+            Self::Malformed | Self::InvalidClaim { .. } => "malformed",
             Self::TooLong => "too_long",
             Self::WrongAlgorithm => "wrong_algorithm",
             Self::UnknownKey => "unknown_key",

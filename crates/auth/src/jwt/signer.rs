@@ -6,7 +6,7 @@ use aws_lc_rs::signature::Ed25519KeyPair;
 use http::HeaderValue;
 use parking_lot::Mutex;
 
-use super::codec::{self, Claims};
+use super::codec;
 use super::{Audience, LIFETIME_S_MAX};
 use crate::{AccessKeyId, SecretKey, Token, bearer};
 
@@ -67,8 +67,7 @@ impl Signer {
     pub fn sign(&self, audience: &Audience, now_ms: i64) -> Token {
         let issued_s = now_ms.div_euclid(1_000);
         let expires_s = issued_s + LIFETIME_S_MAX;
-        let claims = Claims { audience: audience.clone(), issued_s, expires_s };
-        let message = codec::message(&self.access_key_id, &claims);
+        let message = codec::message(&self.access_key_id, audience, issued_s, expires_s);
         let signature = self.pair.sign(message.as_bytes());
         let token = codec::finish(message, signature.as_ref());
         Token::new(token).expect("base64url and dots are visible ASCII, and names are bounded")

@@ -118,11 +118,18 @@ fn the_header_must_be_a_bearer_token() {
 }
 
 #[test]
-fn headers_are_taken_in_one_form_and_with_one_algorithm() {
+fn standard_headers_are_accepted_with_one_algorithm() {
     let world = World::new();
     for (header, expected) in [
         (r#"{"alg":"EdDSA","typ":"JWT","kid":"KID"}"#, "ok"),
         (r#"{"alg":"EdDSA","kid":"KID"}"#, "ok"),
+        (r#"{"alg":"Ed25519","kid":"KID"}"#, "ok"),
+        (r#"{"alg":"Ed448","kid":"KID"}"#, "wrong_algorithm"),
+        (r#"{"alg":"EdDSA","kid":"KID","typ":"application/JWT","x5t":"a","own":{}}"#, "ok"),
+        (r#"{"alg":"EdDSA","kid":"KID","typ":null}"#, "ok"),
+        (r#"{"alg":"EdDSA","kid":"KID","typ":1}"#, "malformed"),
+        (r#"{"alg":"EdDSA","kid":"KID","crit":null}"#, "malformed"),
+        (r#"{"alg":"EdDSA","kid":"KID","b64":false}"#, "malformed"),
         (r#"{"alg":"none","kid":"KID"}"#, "wrong_algorithm"),
         (r#"{"alg":"None","kid":"KID"}"#, "wrong_algorithm"),
         (r#"{"alg":"HS256","kid":"KID"}"#, "wrong_algorithm"),
@@ -151,16 +158,16 @@ fn headers_are_taken_in_one_form_and_with_one_algorithm() {
 }
 
 #[test]
-fn claims_are_taken_in_one_form() {
+fn standard_claims_are_accepted_and_invalid_ones_refused() {
     let world = World::new();
     let times = format!(r#""iat":{NOW_S},"exp":{}"#, NOW_S + 300);
     for (claims, expected) in [
         (format!(r#"{{"aud":"prod/us-central1",{times}}}"#), "ok"),
         (format!(r#"{{"aud":"prod/us-central1",{times},"jti":"one"}}"#), "ok"),
-        (format!(r#"{{"aud":"prod/us-central1",{times},"jti":"{}"}}"#, "x".repeat(65)), "malformed"),
-        (format!(r#"{{"aud":["prod/us-central1"],{times}}}"#), "malformed"),
-        (format!(r#"{{"aud":"prod/us-central1",{times},"nbf":0}}"#), "malformed"),
-        (format!(r#"{{"aud":"prod/us-central1",{times},"sub":"root"}}"#), "malformed"),
+        (format!(r#"{{"aud":"prod/us-central1",{times},"jti":"{}"}}"#, "x".repeat(65)), "ok"),
+        (format!(r#"{{"aud":["prod/us-central1"],{times}}}"#), "ok"),
+        (format!(r#"{{"aud":"prod/us-central1",{times},"nbf":0}}"#), "ok"),
+        (format!(r#"{{"aud":"prod/us-central1",{times},"sub":"root"}}"#), "ok"),
         (format!(r#"{{{times}}}"#), "malformed"),
         (format!(r#"{{"aud":"prod",{times}}}"#), "malformed"),
         (format!(r#"{{"aud":"prod/us-central1/x",{times}}}"#), "malformed"),
@@ -168,14 +175,37 @@ fn claims_are_taken_in_one_form() {
         (r#"{"aud":"prod/us-central1","exp":1795000300}"#.to_owned(), "malformed"),
         (r#"{"aud":"prod/us-central1","iat":1795000000}"#.to_owned(), "malformed"),
         (r#"{"aud":"prod/us-central1","iat":1795000000,"exp":"1795000300"}"#.to_owned(), "malformed"),
-        (r#"{"aud":"prod/us-central1","iat":1795000000.5,"exp":1795000300}"#.to_owned(), "malformed"),
+        (r#"{"aud":"prod/us-central1","iat":1795000000.5,"exp":1795000300}"#.to_owned(), "ok"),
         (r#"{"aud":"prod/us-central1","iat":1795000000,"exp":1e99}"#.to_owned(), "malformed"),
         (r#"{"aud":"prod/us-central1","iat":1795000000,"exp":99999999999999999999}"#.to_owned(), "malformed"),
+        (format!(r#"{{"aud":["vault","prod/eu-west1","prod/us-central1"],{times}}}"#), "ok"),
+        (format!(r#"{{"aud":["vault","prod/eu-west1"],{times}}}"#), "wrong_audience"),
+        (format!(r#"{{"aud":[],{times}}}"#), "malformed"),
+        (format!(r#"{{"aud":["prod/us-central1",1],{times}}}"#), "malformed"),
+        (format!(r#"{{"aud":[["prod/us-central1"]],{times}}}"#), "malformed"),
+        (format!(r#"{{"aud":"prod/us-central1",{times},"exp":1795000001}}"#), "malformed"),
+        (format!(r#"{{"aud":"prod/us-central1",{times},"nbf":"0"}}"#), "malformed"),
+        (r#"["prod/us-central1",1795000000,1795000300]"#.to_owned(), "malformed"),
         ("{}".to_owned(), "malformed"),
         (String::new(), "malformed"),
     ] {
         assert_eq!(world.cause_of(&claims), expected, "{claims}");
     }
+}
+
+#[test]
+fn fractions_and_nbf_never_extend_a_token_also_when_it_is_cached() {
+    let world = World::new();
+    let token = |times: &str| world.with_claims(&format!(r#"{{"aud":"prod/us-central1",{times}}}"#));
+    let late = token(r#""iat":1795000000.9,"nbf":1.7950001e9,"exp":1795000300.9"#);
+    let at = |seconds: i64| cause(&world.verifier.verify_token(&late, (NOW_S + seconds) * 1_000));
+    assert_eq!([69, 70, 69, 329, 330].map(at), ["not_yet_valid", "ok", "not_yet_valid", "ok", "expired"]);
+    let early = token(r#""iat":1795000100,"nbf":0,"exp":1795000200"#);
+    assert_eq!(cause(&world.verify(&early)), "not_yet_valid");
+    let long = token(r#""iat":1795000000.5,"nbf":1795000010,"exp":1795000301.5"#);
+    assert_eq!(cause(&world.verify(&long)), "wrong_lifetime");
+    let error = world.verify(&token(r#""exp":1795000300"#)).unwrap_err().to_string();
+    assert!(error.contains("claim `iat` is missing"), "{error}");
 }
 
 #[test]

@@ -86,7 +86,7 @@ impl<C: Credentials> Verifier<C> {
             return Ok(verified);
         }
         let (proof, record) = self.prove(token)?;
-        check_times(proof.issued_s, proof.expires_s, now_s)?;
+        check_times(&proof, now_s)?;
         let expires_s = proof.expires_s;
         self.cache.lock().insert(hash, proof);
         Ok(Verified { record, expires_s })
@@ -102,7 +102,7 @@ impl<C: Credentials> Verifier<C> {
         if record.disabled {
             return Err(Error::Disabled);
         }
-        check_times(proof.issued_s, proof.expires_s, now_s)?;
+        check_times(proof, now_s)?;
         Ok(Some(Verified { record, expires_s: proof.expires_s }))
     }
 
@@ -116,7 +116,7 @@ impl<C: Credentials> Verifier<C> {
         if record.disabled {
             return Err(Error::Disabled);
         }
-        let Claims { audience, issued_s, expires_s } = unverified.claims()?;
+        let Claims { audience, issued_s, begins_s, expires_s } = unverified.claims(&self.here)?;
         if audience != self.here {
             return Err(Error::WrongAudience {
                 token: Box::new(audience),
@@ -127,6 +127,7 @@ impl<C: Credentials> Verifier<C> {
             access_key_id: unverified.access_key_id,
             public_key: record.public_key,
             issued_s,
+            begins_s,
             expires_s,
         };
         Ok((proof, record))
@@ -134,12 +135,13 @@ impl<C: Credentials> Verifier<C> {
 }
 
 /// Saturating, because the numbers are the caller's.
-fn check_times(issued_s: i64, expires_s: i64, now_s: i64) -> Result<(), Error> {
+fn check_times(proof: &Proof, now_s: i64) -> Result<(), Error> {
+    let Proof { issued_s, begins_s, expires_s, .. } = *proof;
     let lifetime_s = expires_s.saturating_sub(issued_s);
     if !(1..=LIFETIME_S_MAX).contains(&lifetime_s) {
         return Err(Error::WrongLifetime { lifetime_s });
     }
-    let ahead_s = issued_s.saturating_sub(now_s);
+    let ahead_s = begins_s.saturating_sub(now_s);
     if ahead_s > SKEW_S_MAX {
         return Err(Error::NotYetValid { ahead_s });
     }
