@@ -103,7 +103,9 @@ fn a_file_of_another_user_is_refused_with_the_command() {
     }
     let error = error(&path);
     assert!(matches!(error, Error::Owner { owner: 12_345, .. }), "{error}");
-    assert!(error.to_string().contains("chown"), "{error}");
+    let text = error.to_string();
+    assert!(text.contains("sudo -u '#12345'") && !text.contains("chown"), "{text}");
+    assert!(Error::Owner { path, owner: 0, user: 999 }.to_string().contains("chown 999 "));
 }
 
 #[test]

@@ -38,8 +38,11 @@ pub enum Error {
         /// Its permission bits.
         mode: u32,
     },
-    /// Another user owns it and can open it to others.
-    #[error("{path}: belongs to user {owner}, and this process runs as user {user}: chown {user} {path}")]
+    /// Another user owns it: this process cannot read it, or that user could open it to others.
+    #[error(
+        "{path}: belongs to user {owner}, and this process runs as user {user}. {advice}",
+        advice = owner_advice(path, *owner, *user)
+    )]
     Owner {
         /// Which file.
         path: PathBuf,
@@ -60,6 +63,16 @@ pub enum Error {
         /// Which file.
         path: PathBuf,
     },
+}
+
+/// A service needs its files to stay its own, so root is never advised to take one over.
+fn owner_advice(path: &Path, owner: u32, user: u32) -> String {
+    let as_owner = format!("run the command as the owner: `sudo -u '#{owner}' COMMAND`");
+    if user == 0 {
+        format!("If a service uses the file, {as_owner}. Otherwise use a copy that root owns")
+    } else {
+        format!("If the service runs as user {user}: `chown {user} {}`. Otherwise {as_owner}", path.display())
+    }
 }
 
 /// Reads a file that anybody may read: certificates.
@@ -119,7 +132,15 @@ pub fn create_private(path: &Path, bytes: &[u8]) -> Result<(), Error> {
 }
 
 fn open(path: &Path) -> Result<(File, std::fs::Metadata), Error> {
-    let file = File::open(path).map_err(|source| io_error(path, "read", source))?;
+    let file = File::open(path).map_err(|source| {
+        let user = rustix::process::geteuid().as_raw();
+        match path.metadata() {
+            Ok(found) if source.kind() == io::ErrorKind::PermissionDenied && found.uid() != user => {
+                Error::Owner { path: path.to_owned(), owner: found.uid(), user }
+            }
+            _ => io_error(path, "read", source),
+        }
+    })?;
     let metadata = file.metadata().map_err(|source| io_error(path, "read", source))?;
     if !metadata.is_file() || metadata.len() > FILE_BYTES_MAX {
         return Err(Error::NotRegular { path: path.to_owned() });
@@ -159,6 +180,14 @@ mod tests {
         }
         std::fs::set_permissions(&path, PermissionsExt::from_mode(0o400)).unwrap();
         assert!(read_private(&path).is_ok());
+    }
+
+    #[test]
+    fn root_is_advised_to_run_as_the_owner_and_a_service_to_own_its_file() {
+        let text = |owner, user| Error::Owner { path: "/key".into(), owner, user }.to_string();
+        let root = text(999, 0);
+        assert!(root.contains("sudo -u '#999'") && !root.contains("chown"), "{root}");
+        assert!(text(0, 999).contains("chown 999 /key"));
     }
 
     #[test]

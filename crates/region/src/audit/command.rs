@@ -19,6 +19,7 @@ pub enum Command {
     /// Prints the heads that this node's store holds, of all nodes. For `verify --heads` elsewhere.
     Heads(Heads),
     /// Prints the name under which a secret's records are found when names are hashed.
+    /// Run it as the node's user.
     Name(Name),
     /// Makes the key that secrets' names are hashed with, for `names_key` in `[audit]`: with one for all nodes of a region,
     /// one hash finds a secret's records on all of them.
@@ -193,7 +194,8 @@ fn names_key(command: &NamesKey) -> anyhow::Result<()> {
     super::config::make_key(&command.path)?;
     let path = std::path::absolute(&command.path).context("naming the key file")?;
     println!(
-        "copy the file to every node of the region and name it in their configuration:\n\n[audit]\nnames_key = \"{}\"",
+        "copy the file to every node of the region, make the node's user its owner, and name it in \
+         their configuration:\n\n[audit]\nnames_key = \"{}\"",
         path.display()
     );
     Ok(())

@@ -30,7 +30,8 @@ impl Seal {
         let path = std::path::absolute(path).context("naming the key file")?;
         let path = path.display();
         Ok(format!(
-            "key {key_id} is in {path}; copy the file to every node of the region and name it in their configuration:\n\n\
+            "key {key_id} is in {path}; copy the file to every node of the region, make the node's user \
+             its owner, and name it in their configuration:\n\n\
              [seal]\nprovider = \"key-file\"\npath = \"{path}\"\n"
         ))
     }

@@ -86,7 +86,8 @@ pub enum Error {
     },
     /// Another user owns it, and could change it.
     #[error(
-        "the key file {path} belongs to user {owner}, this program runs as user {user}; run: chown {user} {path}",
+        "the key file {path} belongs to user {owner}, this program runs as user {user}. {advice}",
+        advice = owner_advice(path, *owner, *user),
         path = path.display()
     )]
     Owner {
@@ -107,6 +108,16 @@ pub enum Error {
         /// What is wrong, without the line's content.
         why: &'static str,
     },
+}
+
+/// A service needs its files to stay its own, so root is never advised to take one over.
+fn owner_advice(path: &Path, owner: u32, user: u32) -> String {
+    let as_owner = format!("run the command as the owner: `sudo -u '#{owner}' COMMAND`");
+    if user == 0 {
+        format!("If a service uses the file, {as_owner}. Otherwise use a copy that root owns")
+    } else {
+        format!("If the service runs as user {user}: `chown {user} {}`. Otherwise {as_owner}", path.display())
+    }
 }
 
 /// Makes a key file with one new key, readable by its owner only. Returns the key's id.
@@ -273,7 +284,11 @@ impl Keys {
         // Not blocking, so that a pipe in the file's place is an error and not a hang. Checked once it is open, so that
         // what was checked is what is read.
         let flags = OFlags::RDONLY | OFlags::NONBLOCK | OFlags::CLOEXEC;
-        let file = rustix::fs::open(path, flags, Mode::empty()).map_err(|e| io(e.into()))?;
+        let file = rustix::fs::open(path, flags, Mode::empty()).map_err(|errno| {
+            // A wrong owner is the usual cause of "permission denied", and its error has the remedy.
+            let found = path.metadata().ok().filter(|_| errno == rustix::io::Errno::ACCESS);
+            found.and_then(|found| check(path, &found).err()).unwrap_or_else(|| io(errno.into()))
+        })?;
         let file = File::from(file);
         check(path, &file.metadata().map_err(io)?)?;
 
