@@ -144,6 +144,11 @@ impl Health {
         }
     }
 
+    /// The configured intervals.
+    pub fn windows(&self) -> Windows {
+        self.windows
+    }
+
     /// How long to wait, from `now`, before the next poll.
     pub fn next_poll(&self, now: Instant) -> Duration {
         let interval = if self.failure.is_none() { self.windows.poll } else { self.windows.poll_failing };

@@ -42,6 +42,21 @@ enum Trouble {
     Unreadable(SeedId),
     #[error("the state cannot be read")]
     State,
+    #[error(
+        "the KMS reports key {status} in Status but used key {encrypt} in Encrypt, so the seeds keep \
+         their key. If this lasts, check the plugin's configuration"
+    )]
+    KeysDiffer { status: String, encrypt: String },
+    /// An earlier attempt failed for this reason, and the next one is not due yet.
+    #[error("{0}")]
+    Paused(String),
+}
+
+/// The pause after a failed attempt to wrap the seeds again. The seeds stay usable meanwhile, and
+/// a KMS may charge for each call.
+struct Pause {
+    until: tokio::time::Instant,
+    cause: String,
 }
 
 /// Polls the KMS whenever it is time, and logs when its state changes.
@@ -68,13 +83,14 @@ pub async fn run<S: Store>(node: Arc<Node<S>>, shutdown: Shutdown) -> anyhow::Re
     let mut seeds = node.replica.seeds_changed();
     let mut keys = node.sealing.monitor().key_ids();
     let mut retired = BTreeMap::new();
+    let mut pause = None;
     let mut told = (None, None);
     while !shutdown.is_requested() {
         seeds.mark_unchanged();
         keys.mark_unchanged();
         let look = async {
             let trouble = open(&node, &mut retired).await.err().map(|trouble| trouble.to_string());
-            (trouble, lead(&node).await)
+            (trouble, lead(&node, &mut pause).await)
         };
         let (trouble, led) = tokio::select! {
             found = look => found,
@@ -158,7 +174,7 @@ async fn open<S: Store>(node: &Node<S>, retired: &mut BTreeMap<SeedId, Instant>)
 }
 
 /// What only the leader does: the first seed, and wrapping with the KMS's present key. How long until the next look.
-async fn lead<S: Store>(node: &Node<S>) -> Result<Duration, Trouble> {
+async fn lead<S: Store>(node: &Node<S>, pause: &mut Option<Pause>) -> Result<Duration, Trouble> {
     let stored = stored(node)?;
     let leads = node.replica.leader() == Some(node.identity.node_id);
     let monitor = node.sealing.monitor();
@@ -171,33 +187,38 @@ async fn lead<S: Store>(node: &Node<S>) -> Result<Duration, Trouble> {
     }
     let polled = monitor.key_ids().borrow().clone();
     let Some(polled) = polled.filter(|_| leads && monitor.may_write().is_ok()) else { return Ok(IDLE) };
-    let (mut wait, mut trouble) = (IDLE, None);
+    let mut trouble = None;
     for seed in &stored.seeds {
         if decode(seed)?.key_id == polled {
             continue;
         }
+        if let Some(pause) = pause.as_ref().filter(|pause| tokio::time::Instant::now() < pause.until) {
+            return Err(Trouble::Paused(pause.cause.clone()));
+        }
         // One that fails keeps no other from it.
-        match wrap_again(node, seed).await {
-            Ok(true) => {}
-            Ok(false) => wait = RETRY_AFTER,
-            Err(error) => {
-                trouble.get_or_insert(error);
-            }
+        if let Err(error) = wrap_again(node, seed).await {
+            trouble.get_or_insert(error);
         }
     }
-    trouble.map_or(Ok(wait), Err)
+    let Some(trouble) = trouble else { return Ok(IDLE) };
+    let interval = match trouble {
+        Trouble::KeysDiffer { .. } => monitor.windows().poll,
+        _ => monitor.windows().poll_failing,
+    };
+    *pause = Some(Pause { until: tokio::time::Instant::now() + interval, cause: trouble.to_string() });
+    Err(trouble)
 }
 
-/// Wraps a seed with the KMS's present key, and stores that. False when it is to be looked at again later.
+/// Wraps a seed with the KMS's present key, and stores that.
 ///
 /// The KMS is asked anew which key that is: by an older answer, a node that is behind would wrap with a key that is about to
 /// be taken away. A provider that wraps with another key than it names would have this repeated without end.
-async fn wrap_again<S: Store>(node: &Node<S>, seed: &Seed) -> Result<bool, Trouble> {
+async fn wrap_again<S: Store>(node: &Node<S>, seed: &Seed) -> Result<(), Trouble> {
     let wrapped = decode(seed)?;
     let monitor = node.sealing.monitor();
     let present = monitor.poll().await?.key_id;
     if wrapped.key_id == present {
-        return Ok(true);
+        return Ok(());
     }
     let opened = match node.sealing.keyring().get(seed.id) {
         // Also when the key that wrapped it is gone.
@@ -206,12 +227,7 @@ async fn wrap_again<S: Store>(node: &Node<S>, seed: &Seed) -> Result<bool, Troub
     };
     let again = kms::wrap_seed(monitor.kms(), &opened, wrapped.created_ms).await?;
     if again.key_id != present {
-        tracing::warn!(
-            present,
-            wrapped_with = again.key_id,
-            "the KMS wraps with another key than its status names"
-        );
-        return Ok(false);
+        return Err(Trouble::KeysDiffer { status: present, encrypt: again.key_id });
     }
     tracing::info!(
         seed = %seed.id, from = wrapped.key_id, to = again.key_id, "a seed is wrapped with the KMS's present key"
@@ -219,7 +235,7 @@ async fn wrap_again<S: Store>(node: &Node<S>, seed: &Seed) -> Result<bool, Troub
     // Of a seed that was retired meanwhile, this is refused: it is not the active one.
     let put = CommandKind::PutSeed { seed_id: seed.id, wrapped: encode(&again), expect_active: seed.id };
     propose(node, put).await;
-    Ok(true)
+    Ok(())
 }
 
 /// A command that makes a seed, drawn and wrapped now, the active one, if `expect_active` still is.

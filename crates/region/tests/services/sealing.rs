@@ -476,6 +476,33 @@ async fn a_silent_plugin_ends_writes_first_and_reads_much_later_and_health_says_
 }
 
 #[tokio::test]
+async fn a_plugin_whose_status_and_encrypt_disagree_is_asked_at_its_poll_interval() {
+    let dir = tempfile::tempdir().unwrap();
+    let plugin = FakePlugin::start(&dir.path().join("kms.sock"));
+    plugin.behave(|plugin| plugin.status_key = Some("key-2".to_owned()));
+    let seal = pi_seal::Config { poll_ms: 2_500, ..pi_seal::Config::kms_v2(plugin.endpoint()) };
+    let node = Harness::start_sealing_by(seal).await;
+    node.create("db").await.unwrap();
+    cause_of_seal(&node, "key key-2 in Status but used key key-1 in Encrypt").await;
+    let mut before = 0;
+    plugin.behave(|plugin| before = plugin.encrypted_at.len());
+    let pause = retry("ask again", || async {
+        let mut calls = Vec::new();
+        plugin.behave(|plugin| calls.clone_from(&plugin.encrypted_at));
+        calls.get(before).map(|next| *next - calls[before - 1]).ok_or("not yet")
+    })
+    .await;
+    assert!(pause >= Duration::from_millis(2_500), "{pause:?}");
+
+    plugin.behave(|plugin| plugin.keys.insert(0, "key-2".to_owned()));
+    retry("wrap with the new key", || async {
+        (rotation(&node).await.seeds[0].key_id == "key-2").then_some(()).ok_or("the old key")
+    })
+    .await;
+    assert!(opens(&node, REGION, "acme", "default", "db").await);
+}
+
+#[tokio::test]
 async fn only_operators_rotate_and_a_seed_that_is_none_is_refused() {
     let node = Harness::start().await;
     let request = || RotateKeyRequest { region: REGION.into(), ..RotateKeyRequest::default() };

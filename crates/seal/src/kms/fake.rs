@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use aws_lc_rs::digest;
 use parking_lot::Mutex;
@@ -26,6 +26,10 @@ use super::wire::{
 pub struct Behaviour {
     /// Ids of the keys it holds; the first wraps.
     pub keys: Vec<String>,
+    /// Of a status: this key id, whichever key wraps.
+    pub status_key: Option<String>,
+    /// When Encrypt was called.
+    pub encrypted_at: Vec<Instant>,
     /// Of a status: its version.
     pub version: String,
     /// Of a status: its health.
@@ -61,6 +65,8 @@ impl Default for Behaviour {
     fn default() -> Self {
         Self {
             keys: vec!["key-1".to_owned()],
+            status_key: None,
+            encrypted_at: Vec::new(),
             version: "v2".to_owned(),
             healthz: "ok".to_owned(),
             delay: Duration::ZERO,
@@ -141,12 +147,13 @@ impl Service {
 #[tonic::async_trait]
 impl KeyManagementService for Service {
     async fn status(&self, _: Request<StatusRequest>) -> Result<Response<StatusResponse>, Status> {
-        let Behaviour { version, healthz, keys, .. } = self.behaviour().await?;
-        let key_id = keys.into_iter().next().unwrap_or_default();
+        let Behaviour { version, healthz, keys, status_key, .. } = self.behaviour().await?;
+        let key_id = status_key.or(keys.into_iter().next()).unwrap_or_default();
         Ok(Response::new(StatusResponse { version, healthz, key_id }))
     }
 
     async fn encrypt(&self, request: Request<EncryptRequest>) -> Result<Response<EncryptResponse>, Status> {
+        self.0.lock().encrypted_at.push(Instant::now());
         let behaviour = self.behaviour().await?;
         let plaintext = request.into_inner().plaintext;
         let key_id = behaviour.keys.first().cloned().unwrap_or_default();

@@ -30,6 +30,11 @@ impl Monitor {
         self.kms.as_ref()
     }
 
+    /// The configured intervals.
+    pub fn windows(&self) -> Windows {
+        self.health.lock().windows()
+    }
+
     /// Polls once, now. A node does so before it opens its seeds at the start.
     ///
     /// # Errors
