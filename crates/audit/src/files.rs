@@ -5,20 +5,23 @@
 //! | `audit-<number of its first record>.jsonl` | a segment: records, one a line; the last one is open |
 //! | `reserve` | room for the next segment, taken from the file system in advance |
 //! | `cut-….bytes` | whole lines that were no valid records and were cut off at a start, kept for whoever investigates |
+//! | `forwarded` | the cursor of [`crate::forward`] |
 //! | `LOCK` | held while a process writes |
 //!
 //! Room is taken by `fallocate` without making the file longer: what lies in a segment is text to its end, and a full
-//! disk is met when the reserve is made, while a whole segment is still free, not when an access waits.
+//! disk is met when the reserve is made, while room is still left, not when an access waits.
+//! The open segment and the reserve each hold at least twice the trail's size, from 4 MiB up to a
+//! whole segment, so that a trail that is hardly used takes little.
 //!
 //! [`Sink`] is what the writer needs of all this, so that tests can put failures in between.
 
 use std::fs::{self, DirBuilder, File, OpenOptions, TryLockError};
 use std::io::{self, BufRead, BufReader};
-use std::os::unix::fs::{DirBuilderExt, FileExt, OpenOptionsExt, PermissionsExt};
+use std::os::unix::fs::{DirBuilderExt, FileExt, MetadataExt, OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
-use rustix::fs::{FallocateFlags, fallocate};
+use rustix::fs::{FallocateFlags, fallocate, fstatvfs};
 use rustix::io::Errno;
 
 use crate::chain::{Head, Link};
@@ -29,6 +32,8 @@ const SUFFIX: &str = ".jsonl";
 const RESERVE: &str = "reserve";
 const FILE_MODE: u32 = 0o600;
 const DIR_MODE: u32 = 0o700;
+/// The room of each of an empty trail's two files: about 9,000 records.
+const ROOM_BYTES_MIN: u64 = 4 * 1024 * 1024;
 
 /// A segment as it lies on the disk.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -121,17 +126,17 @@ pub trait Sink: Send + 'static {
     /// The system's. Some of the lines may be there; [`Sink::open`] puts that right.
     fn append(&mut self, batch: &Batch) -> io::Result<bool>;
 
-    /// Makes the reserve if there is none.
+    /// Makes the reserve if there is none, and takes more room as the trail grows.
     ///
     /// # Errors
     /// The system's. Writing goes on until the open segment is full.
     fn reserve(&mut self) -> io::Result<()>;
 
-    /// What retention lets go now.
+    /// What retention lets go now, of the records up to number `through_max`.
     ///
     /// # Errors
     /// The system's.
-    fn expired(&mut self, now: SystemTime) -> io::Result<Option<Removal>>;
+    fn expired(&mut self, now: SystemTime, through_max: u64) -> io::Result<Option<Removal>>;
 
     /// Deletes it.
     ///
@@ -147,12 +152,48 @@ pub struct Files {
     lock: Option<File>,
     open: Option<OpenSegment>,
     /// The reserve, empty, its room taken.
-    reserve: Option<File>,
+    reserve: Option<Allocated>,
+    /// The trail's bytes when it was opened, and those written since.
+    written: u64,
+}
+
+/// A file, and how many bytes of it the file system has allocated.
+#[derive(Debug)]
+struct Allocated {
+    file: File,
+    room: u64,
+}
+
+impl Allocated {
+    /// Opens or creates a file. It keeps the room it has: a full disk might not give it again.
+    fn open(path: &Path, options: &Options) -> io::Result<Self> {
+        let file = private().open(path)?;
+        // Rounded down, because the count includes blocks of the file system's own bookkeeping.
+        let room = (file.metadata()?.blocks() * 512) & !0xffff;
+        Ok(Self { file, room: room.min(options.segment_bytes) })
+    }
+
+    fn grow(&mut self, room: u64, options: &Options) -> io::Result<()> {
+        if room <= self.room {
+            return Ok(());
+        }
+        // Checked first, because a failed `fallocate` may keep all the room that was left.
+        let disk = fstatvfs(&self.file)?;
+        let needed = (room - self.room).saturating_add(options.leave_free_bytes);
+        if disk.f_blocks > 0 && disk.f_bavail.saturating_mul(disk.f_frsize) < needed {
+            let text = format!("less than {} MiB are free on its disk", needed.div_ceil(1 << 20));
+            return Err(io::Error::new(io::ErrorKind::StorageFull, text));
+        }
+        take_room(&self.file, room)?;
+        self.file.sync_all()?;
+        self.room = room;
+        Ok(())
+    }
 }
 
 #[derive(Debug)]
 struct OpenSegment {
-    file: File,
+    space: Allocated,
     bytes: u64,
     begun: SystemTime,
 }
@@ -161,7 +202,7 @@ impl Files {
     /// Nothing is touched before [`Sink::open`].
     #[must_use]
     pub fn new(options: Options) -> Self {
-        Self { options, lock: None, open: None, reserve: None }
+        Self { options, lock: None, open: None, reserve: None, written: 0 }
     }
 
     fn prepare_dir(&mut self) -> io::Result<()> {
@@ -205,8 +246,10 @@ impl Files {
                 continue;
             };
             if !rest.is_empty() {
-                let file = OpenOptions::new().write(true).open(&segment.path)?;
+                let Allocated { file, room } = Allocated::open(&segment.path, &self.options)?;
                 file.set_len(valid as u64)?;
+                // Cutting frees the room behind the end, too. If it is gone, `reserve` reports that.
+                _ = take_room(&file, room);
                 file.sync_all()?;
             }
             return Ok((head, Some(Segment { bytes: valid as u64, ..segment }), cut));
@@ -233,29 +276,35 @@ impl Files {
 
     /// Makes the reserve the open segment.
     fn rotate(&mut self, first: u64) -> io::Result<()> {
-        self.reserve()?;
+        // A reserve that could not grow is still used.
+        self.reserve().or_else(|error| if self.has_reserve() { Ok(()) } else { Err(error) })?;
         let path = segment_path(&self.options.dir, first);
         if path.exists() {
             let text = format!("{} exists, and is not continued", path.display());
             return Err(io::Error::new(io::ErrorKind::AlreadyExists, text));
         }
         fs::rename(self.options.dir.join(RESERVE), path)?;
-        let file = self.reserve.take().ok_or_else(|| io::Error::other("there is no reserve"))?;
+        let space = self.reserve.take().ok_or_else(|| io::Error::other("there is no reserve"))?;
         File::open(&self.options.dir)?.sync_all()?;
-        if let Some(closed) = self.open.replace(OpenSegment { file, bytes: 0, begun: SystemTime::now() }) {
+        if let Some(closed) = self.open.replace(OpenSegment { space, bytes: 0, begun: SystemTime::now() }) {
             // Gives back the room behind its end; without that it is only wasted.
-            if let Err(error) = closed.file.set_len(closed.bytes) {
+            if let Err(error) = closed.space.file.set_len(closed.bytes) {
                 tracing::warn!(%error, "a closed audit segment keeps its unused room");
             }
         }
         Ok(())
     }
 
+    fn has_reserve(&self) -> bool {
+        self.reserve.as_ref().is_some_and(|reserve| reserve.room > 0)
+    }
+
     /// Whether the open segment takes another line of so many bytes.
     fn has_room(&self, bytes: u64) -> bool {
         self.open.as_ref().is_some_and(|open| {
             let aged = open.begun.elapsed().unwrap_or_default() >= self.options.segment_age;
-            open.bytes + bytes <= self.options.segment_bytes && (!aged || open.bytes == 0)
+            // Without a reserve, an old segment is continued: closing it would refuse accesses.
+            open.bytes + bytes <= open.space.room && (!aged || open.bytes == 0 || !self.has_reserve())
         })
     }
 }
@@ -270,16 +319,18 @@ impl Sink for Files {
                 format!("record {} is no longer there; the last one is {}", known.sequence, head.sequence);
             return Err(io::Error::new(io::ErrorKind::InvalidData, text));
         }
+        self.written = segments(&self.options.dir)?.iter().map(|segment| segment.bytes).sum();
         match segment {
             None => self.rotate(head.sequence + 1)?,
             Some(segment) => {
-                let file = private().open(&segment.path)?;
-                take_room(&file, self.options.segment_bytes)?;
+                let space = Allocated::open(&segment.path, &self.options)?;
                 // What a process before this one wrote and did not sync is built upon from here on.
-                file.sync_all()?;
-                let metadata = file.metadata()?;
+                space.file.sync_all()?;
+                let metadata = space.file.metadata()?;
                 let begun = metadata.created().or_else(|_| metadata.modified())?;
-                self.open = Some(OpenSegment { file, bytes: segment.bytes, begun });
+                self.open = Some(OpenSegment { space, bytes: segment.bytes, begun });
+                // On a full disk the trail opens with the room it has. The writer reports the rest.
+                _ = self.reserve();
             }
         }
         File::open(&self.options.dir)?.sync_all()?;
@@ -294,14 +345,15 @@ impl Sink for Files {
                 rotated = true;
             }
             let open = self.open.as_mut().ok_or_else(|| io::Error::other("the audit trail is not open"))?;
-            let room = self.options.segment_bytes.saturating_sub(open.bytes);
+            let room = open.space.room.saturating_sub(open.bytes);
             let fit = batch.ends[next..].iter().take_while(|end| (**end - from) as u64 <= room).count();
             // A line longer than a segment cannot be: see `options::SEGMENT_BYTES` and `chain::LINE_BYTES_MAX`.
             next += fit.max(1);
             let lines = &batch.lines[from..batch.ends[next - 1]];
-            open.file.write_all_at(lines, open.bytes)?;
-            open.file.sync_data()?;
+            open.space.file.write_all_at(lines, open.bytes)?;
+            open.space.file.sync_data()?;
             open.bytes += lines.len() as u64;
+            self.written += lines.len() as u64;
             from = batch.ends[next - 1];
         }
         Ok(rotated)
@@ -309,15 +361,19 @@ impl Sink for Files {
 
     fn reserve(&mut self) -> io::Result<()> {
         if self.reserve.is_none() {
-            let file = private().truncate(true).open(self.options.dir.join(RESERVE))?;
-            take_room(&file, self.options.segment_bytes)?;
-            file.sync_all()?;
-            self.reserve = Some(file);
+            let mut reserve = Allocated::open(&self.options.dir.join(RESERVE), &self.options)?;
+            if reserve.file.metadata()?.len() > 0 {
+                reserve.file.set_len(0)?;
+                reserve.room = 0;
+            }
+            self.reserve = Some(reserve);
         }
-        Ok(())
+        let room = (2 * self.written).next_power_of_two().max(ROOM_BYTES_MIN).min(self.options.segment_bytes);
+        let open = self.open.iter_mut().map(|open| &mut open.space);
+        open.chain(&mut self.reserve).try_for_each(|space| space.grow(room, &self.options))
     }
 
-    fn expired(&mut self, now: SystemTime) -> io::Result<Option<Removal>> {
+    fn expired(&mut self, now: SystemTime, through_max: u64) -> io::Result<Option<Removal>> {
         let mut kept: std::collections::VecDeque<_> = segments(&self.options.dir)?.into();
         let mut total: u64 = kept.iter().map(|segment| segment.bytes).sum();
         let mut removal = None;
@@ -328,7 +384,7 @@ impl Sink for Files {
                 .is_some_and(|age| now.duration_since(kept[0].modified).unwrap_or_default() > age);
             let too_many = self.options.keep_segments.is_some_and(|keep| kept.len() as u64 - 1 > keep);
             let too_much = self.options.keep_bytes.is_some_and(|keep| total > keep);
-            if !(aged || too_many || too_much) {
+            if !(aged || too_many || too_much) || kept[1].first.saturating_sub(1) > through_max {
                 break;
             }
             // Without a record behind it, nothing would say what its last one was.
@@ -350,7 +406,7 @@ impl Sink for Files {
 }
 
 /// Opens for reading and writing, makes it when it is missing, for the owner alone.
-fn private() -> OpenOptions {
+pub(crate) fn private() -> OpenOptions {
     let mut options = OpenOptions::new();
     options.read(true).write(true).create(true).truncate(false).mode(FILE_MODE);
     options

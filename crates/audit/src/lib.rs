@@ -6,6 +6,7 @@
 //! | how records are linked | [`chain`] |
 //! | where they lie, how room is kept for them, what is deleted | [`files`] |
 //! | who writes, what is waited for, what happens when the disk fails | [`writer`] |
+//! | how records reach stdout, syslog or a socket | [`forward`] |
 //! | how a trail is proven | [`verify()`] |
 //!
 //! What holds:
@@ -22,6 +23,7 @@
 
 pub mod chain;
 pub mod files;
+pub mod forward;
 pub mod names;
 pub mod options;
 pub mod record;

@@ -3,6 +3,8 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
+use crate::forward::Forward;
+
 /// Bounds of [`Options::segment_bytes`]: room for some hundred records; what a scan at start reads in a second.
 pub const SEGMENT_BYTES: std::ops::RangeInclusive<u64> = 256 * 1024..=256 * 1024 * 1024;
 
@@ -11,7 +13,7 @@ pub const SEGMENT_BYTES: std::ops::RangeInclusive<u64> = 256 * 1024..=256 * 1024
 pub struct Options {
     /// The directory; made with mode 0700 when it is missing.
     pub dir: PathBuf,
-    /// A segment (a file) holds at most so many bytes; within [`SEGMENT_BYTES`]. As much is reserved for the next one.
+    /// A segment (a file) holds at most so many bytes; within [`SEGMENT_BYTES`].
     pub segment_bytes: u64,
     /// A segment is closed when its first record is so old, if not before.
     pub segment_age: Duration,
@@ -28,6 +30,10 @@ pub struct Options {
     pub denials_per_second_max: u32,
     /// How often a failed trail is tried again, and housekeeping done.
     pub retry_every: Duration,
+    /// The trail takes no room that would leave fewer bytes free on its disk.
+    pub leave_free_bytes: u64,
+    /// Where records are also sent.
+    pub forward: Option<Forward>,
 }
 
 impl Options {
@@ -44,6 +50,8 @@ impl Options {
             queue_records_max: 16_384,
             denials_per_second_max: 100,
             retry_every: Duration::from_secs(1),
+            leave_free_bytes: 0,
+            forward: None,
         }
     }
 }

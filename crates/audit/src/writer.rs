@@ -23,6 +23,7 @@ use tokio::sync::oneshot;
 
 use crate::chain::Head;
 use crate::files::{Batch, Files, Opened, Sink};
+use crate::forward::{Forwarder, Progress};
 use crate::options::Options;
 use crate::record::{Body, Event, Resource};
 use crate::throttle::Throttle;
@@ -80,7 +81,7 @@ pub struct Status {
     pub state: State,
     /// The last record on the disk.
     pub head: Head,
-    /// Why there is no reserve; the trail fails when the open segment is full.
+    /// Why no more room can be reserved; the trail fails when it has used what it holds.
     pub no_reserve: Option<String>,
     /// How often the disk was asked to sync.
     pub syncs: u64,
@@ -96,6 +97,7 @@ struct Shared {
     queue: SyncSender<Item>,
     board: Arc<Board>,
     writer: Thread,
+    forwarder: Option<Forwarder>,
 }
 
 impl Shared {
@@ -120,6 +122,7 @@ struct Board {
     refused: AtomicU64,
     /// Of strangers, and of callers who are known: the noise of the ones must not hide the others.
     denials: [Throttle; 2],
+    progress: Arc<Progress>,
 }
 
 /// Who was denied something.
@@ -169,14 +172,16 @@ impl Audit {
             lost: AtomicU64::new(0),
             refused: AtomicU64::new(0),
             denials: [(); 2].map(|()| Throttle::new(options.denials_per_second_max)),
+            progress: Arc::default(),
         });
         let mut writer = Writer::new(sink, options, origin, Arc::clone(&board));
         // Before anybody asks: whether it works is known from the first request on.
         writer.begin();
+        let forwarder = Forwarder::start(&writer.options, &board.progress)?;
         let thread =
             std::thread::Builder::new().name("audit".to_owned()).spawn(move || writer.run(&items))?;
         let writer = thread.thread().clone();
-        Ok(Self { shared: Some(Arc::new(Shared { queue, board, writer })) })
+        Ok(Self { shared: Some(Arc::new(Shared { queue, board, writer, forwarder })) })
     }
 
     /// Records something that has happened. Never waits; what finds no room is counted instead.
@@ -223,6 +228,13 @@ impl Audit {
         }
     }
 
+    /// The number of records on the disk that are not forwarded yet; 0 if forwarding is off.
+    #[must_use]
+    pub fn forward_pending(&self) -> u64 {
+        let forwarding = self.shared.as_ref().filter(|shared| shared.forwarder.is_some());
+        forwarding.map_or(0, |shared| shared.board.progress.pending())
+    }
+
     /// Writes what is queued, says in the trail that it ends here, and ends the writer. Later records are dropped.
     pub async fn stop(&self) {
         let Some(shared) = &self.shared else { return };
@@ -232,6 +244,9 @@ impl Audit {
         let sent = tokio::task::spawn_blocking(move || queue.send(Item::Stop { stopped }).is_ok());
         if sent.await.unwrap_or(false) {
             _ = done.await;
+        }
+        if let Some(forwarder) = &shared.forwarder {
+            forwarder.stop().await;
         }
     }
 }
@@ -470,8 +485,8 @@ impl<S: Sink> Writer<S> {
             match &missing {
                 Some(cause) => tracing::error!(
                     cause,
-                    "no room can be reserved for the audit trail: accesses will be refused when the open segment \
-                     is full; make room on its disk"
+                    "no room can be reserved for the audit trail: accesses will be refused when the reserved room \
+                     is used up; make room on its disk"
                 ),
                 None => tracing::info!("room for the audit trail is reserved again"),
             }
@@ -481,7 +496,11 @@ impl<S: Sink> Writer<S> {
 
     /// Says what goes, then lets it go: so that a trail without its beginning can be told from one that was cut.
     fn retain(&mut self) -> io::Result<()> {
-        let Some(removal) = self.sink.expired(SystemTime::now())? else { return Ok(()) };
+        let through_max = match &self.options.forward {
+            Some(forward) if forward.holds_retention => self.board.progress.forwarded.load(Ordering::Acquire),
+            _ => u64::MAX,
+        };
+        let Some(removal) = self.sink.expired(SystemTime::now(), through_max)? else { return Ok(()) };
         let through = removal.through;
         let detail = json!({ "through": through.sequence, "hash": through.hash.to_string() });
         let body = self.own("audit_retention", &detail);
@@ -500,6 +519,7 @@ impl<S: Sink> Writer<S> {
             return;
         }
         self.head = head;
+        self.board.progress.synced.store(head.sequence, Ordering::Release);
         let mut status = self.board.status.lock();
         status.head = head;
         status.syncs += 1;

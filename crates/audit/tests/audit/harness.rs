@@ -153,8 +153,8 @@ impl Sink for Faulty {
         self.files.reserve()
     }
 
-    fn expired(&mut self, now: SystemTime) -> io::Result<Option<Removal>> {
-        self.files.expired(now)
+    fn expired(&mut self, now: SystemTime, through_max: u64) -> io::Result<Option<Removal>> {
+        self.files.expired(now, through_max)
     }
 
     fn remove(&mut self, removal: &Removal) -> io::Result<()> {

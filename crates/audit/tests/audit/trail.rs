@@ -390,6 +390,37 @@ async fn a_full_disk_is_met_with_a_whole_segment_left() {
     verify(&dir, &[]).unwrap();
 }
 
+#[tokio::test]
+async fn the_reserved_room_grows_with_the_trail_up_to_two_segments() {
+    let dir = tempfile::tempdir().unwrap();
+    let audit = start(Options { segment_bytes: 12 << 20, ..options(dir.path()) });
+    let files = [pi_audit::files::segment_path(dir.path(), 1), dir.path().join("reserve")];
+    let mib = |path: &Path| std::os::unix::fs::MetadataExt::blocks(&path.metadata().unwrap()) / 2_048;
+    for expected in [4, 8, 12] {
+        until("room is taken", || files.iter().all(|path| mib(path) == expected)).await;
+        (0..6_000).for_each(|at| audit.record(body(at)));
+        audit.record_flushed(body(0)).await.unwrap();
+    }
+    audit.stop().await;
+    assert_eq!(verify(dir.path(), &[]).unwrap().segments, 1);
+}
+
+#[tokio::test]
+async fn a_trail_that_may_take_no_more_room_restarts_and_uses_all_that_it_holds() {
+    let dir = tempfile::tempdir().unwrap();
+    start(options(dir.path())).stop().await;
+    let audit = start(Options { segment_bytes: 64 << 20, leave_free_bytes: u64::MAX, ..options(dir.path()) });
+    assert!(audit.status().no_reserve.unwrap().contains("MiB are free on its disk"));
+    let mut written = 0;
+    while audit.record_flushed(body(written)).await.is_ok() {
+        written += 1;
+        assert!(written < 1_300, "more than two files of 256 KiB");
+    }
+    assert!(written > 1_000, "{written}");
+    audit.stop().await;
+    assert_eq!(verify(dir.path(), &[]).unwrap().segments, 2);
+}
+
 /// A tmpfs of 2 MiB.
 struct SmallDisk(tempfile::TempDir);
 

@@ -1,9 +1,11 @@
 //! The section `[audit]` of a node's configuration, and starting the trail as it says.
 
+use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::Context as _;
+use pi_audit::forward::{Forward, InvalidTarget};
 use pi_audit::options::SEGMENT_BYTES;
 use pi_audit::{NameKey, Names, Options, Origin};
 use pi_auth::tls::files;
@@ -34,7 +36,7 @@ pub struct Config {
     /// records on all of them by one hash.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub names_key: Option<PathBuf>,
-    /// Bytes of a segment. As much again is reserved for the next one.
+    /// Bytes of a segment. The room that is reserved grows with the trail, up to two segments.
     pub segment_bytes: u64,
     /// A segment is closed after so many hours, if it is not full before.
     pub segment_hours: u64,
@@ -48,6 +50,12 @@ pub struct Config {
     pub anchor_every_s: u64,
     /// Denials recorded per second; what is above is counted.
     pub denials_per_second_max: u32,
+    /// A receiver on this machine that also gets every record; empty: none. Requests never wait
+    /// for it.
+    pub forward_to: String,
+    /// Whether segments are kept beyond the other limits until their records are forwarded. A
+    /// receiver that stays down then fills the disk.
+    pub keep_until_forwarded: bool,
 }
 
 /// How secrets are named in the trail.
@@ -75,6 +83,8 @@ impl Default for Config {
             keep_segments: 0,
             anchor_every_s: 60,
             denials_per_second_max: options.denials_per_second_max,
+            forward_to: String::new(),
+            keep_until_forwarded: false,
         }
     }
 }
@@ -94,6 +104,22 @@ impl Config {
         problems.within("audit.keep_segments", self.keep_segments, 0..=1_000_000);
         problems.within("audit.anchor_every_s", self.anchor_every_s, 1..=86_400);
         problems.within("audit.denials_per_second_max", self.denials_per_second_max.into(), 1..=1_000_000);
+        match self.forward() {
+            Err(expected) => problems.push(Problem::found("audit.forward_to", &self.forward_to, expected)),
+            Ok(None) if self.keep_until_forwarded => {
+                let expected = "false, or a receiver in audit.forward_to";
+                let problem = Problem::found("audit.keep_until_forwarded", true, expected);
+                problems.push(problem.against("audit.forward_to"));
+            }
+            Ok(_) => {}
+        }
+    }
+
+    fn forward(&self) -> Result<Option<Forward>, InvalidTarget> {
+        if self.forward_to.is_empty() {
+            return Ok(None);
+        }
+        Ok(Some(Forward { target: self.forward_to.parse()?, holds_retention: self.keep_until_forwarded }))
     }
 
     /// The trail's directory.
@@ -156,7 +182,16 @@ pub fn start(config: &Checked) -> anyhow::Result<Recorder> {
     }
     let dir = section.dir(&config.data_dir);
     let origin = Origin { region: region.to_owned(), node };
-    let trail = pi_audit::Audit::start(section.options(dir), origin).context("starting the audit trail")?;
+    // On a shared disk, the trail must not take the room that the store released for deletions.
+    let device =
+        |path: &Path| path.ancestors().find_map(|path| path.metadata().ok()).map(|found| found.dev());
+    let for_store = 2 * crate::disk::Levels::new(config.plain.disk.floor_bytes, 0).last();
+    let options = Options {
+        leave_free_bytes: if device(&dir) == device(&config.data_dir) { for_store } else { 0 },
+        forward: section.forward().context("audit.forward_to")?,
+        ..section.options(dir)
+    };
+    let trail = pi_audit::Audit::start(options, origin).context("starting the audit trail")?;
     section.make_missing_key(&config.data_dir)?;
     let names = section.names(&config.data_dir)?;
     Ok(Recorder::new(trail, names, region, node))
@@ -197,6 +232,19 @@ fn read_key(path: &Path) -> anyhow::Result<NameKey> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn an_invalid_receiver_and_retention_that_waits_for_no_receiver_are_refused() {
+        for (to, refused) in
+            [("stdout", None), ("stderr", Some("audit.forward_to")), ("", Some("audit.keep_until_forwarded"))]
+        {
+            let config =
+                Config { forward_to: to.to_owned(), keep_until_forwarded: true, ..Config::default() };
+            let mut problems = Problems::default();
+            config.check(&mut problems);
+            assert_eq!(problems.iter().next().map(|problem| problem.key()), refused);
+        }
+    }
 
     #[test]
     fn the_key_of_names_is_made_once_for_the_owner_alone_and_read_again() {

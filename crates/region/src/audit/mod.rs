@@ -156,6 +156,12 @@ impl Recorder {
         &self.0.trail
     }
 
+    /// The number of records that are not forwarded yet; 0 if forwarding is off.
+    #[must_use]
+    pub fn forward_pending(&self) -> u64 {
+        self.0.trail.forward_pending()
+    }
+
     /// Before the answer of a request that was carried out leaves.
     ///
     /// # Errors

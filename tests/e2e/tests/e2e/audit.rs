@@ -126,3 +126,23 @@ async fn what_an_operator_did_to_a_credential_is_on_record() {
         );
     }
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_node_forwards_its_whole_trail_to_stdout() {
+    let shape = |spec: &mut pi_dev::Spec| {
+        one_region(spec);
+        spec.nodes = 1;
+        spec.region_settings.push(("audit.forward_to".to_owned(), "\"stdout\"".to_owned()));
+    };
+    let mut cluster = TestCluster::start("forward", shape).await.unwrap();
+    let pi = Pi::configured(cluster.dir());
+    pi.ok(&["credential", "create", "alice", "--tenant=acme", "--role=write", "-r", US]).await;
+    cluster.stop(Role::Region, US, 1).await.unwrap();
+    let output = std::fs::read_to_string(cluster.process(Role::Region, US, 1).log()).unwrap();
+    let printed = output.lines().filter(|line| line.starts_with("{\"seq\":"));
+    let printed: Vec<Value> = printed.map(|line| serde_json::from_str(line).unwrap()).collect();
+    let mut stored = records(&cluster, |_| true);
+    stored.sort_by_key(|record| record["seq"].as_u64());
+    assert_eq!(printed, stored);
+    assert!(printed.iter().any(|record| record["detail"]["holder"] == "alice"));
+}

@@ -1,0 +1,72 @@
+//! Reads consecutive records from the segments while the writer appends and retention deletes.
+
+use std::fs::File;
+use std::io::{self, BufRead as _, BufReader, Read as _, Seek as _, SeekFrom};
+use std::path::Path;
+
+use crate::chain::{Head, LINE_BYTES_MAX, Link};
+use crate::files::{Segment, segments};
+
+/// A batch ends at this size. Bounds memory, and what is repeated after a failed delivery.
+const BATCH_BYTES: usize = 256 * 1024;
+
+/// The place behind a record.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Position {
+    pub(super) head: Head,
+    /// The segment's first record and an offset in it, if known. Saves searching the segment.
+    at: Option<(u64, u64)>,
+}
+
+impl Position {
+    pub(super) const fn behind(head: Head) -> Self {
+        Self { head, at: None }
+    }
+}
+
+/// One or more records without a gap.
+pub(super) struct Records {
+    pub(super) start: Position,
+    pub(super) end: Position,
+    pub(super) lines: Vec<u8>,
+}
+
+/// The next records behind `from`, up to number `synced`. Skips deleted and damaged ones.
+pub(super) fn read(dir: &Path, from: Position, synced: u64) -> io::Result<Option<Records>> {
+    let all = segments(dir)?;
+    let begun = all.partition_point(|segment| segment.first.saturating_sub(1) <= from.head.sequence);
+    let rest = &all[begun.saturating_sub(1)..];
+    rest.iter().find_map(|segment| read_segment(segment, from, synced).transpose()).transpose()
+}
+
+fn read_segment(segment: &Segment, from: Position, synced: u64) -> io::Result<Option<Records>> {
+    let mut offset = from.at.filter(|(first, _)| *first == segment.first).map_or(0, |(_, offset)| offset);
+    let mut file = BufReader::new(File::open(&segment.path)?);
+    file.seek(SeekFrom::Start(offset))?;
+    let position = |sequence, hash, offset| Position {
+        head: Head { sequence, hash },
+        at: Some((segment.first, offset)),
+    };
+    let (mut found, mut line) = (None, Vec::new());
+    loop {
+        line.clear();
+        let begin = offset;
+        offset += (&mut file).take(LINE_BYTES_MAX as u64).read_until(b'\n', &mut line)? as u64;
+        if line.is_empty() {
+            return Ok(found);
+        }
+        let link = line.strip_suffix(b"\n").and_then(|line| Link::read(line).ok());
+        let wanted = |link: &Link| link.sequence > from.head.sequence && link.sequence <= synced;
+        let Some(link) = link.filter(wanted) else { continue };
+        let start = position(link.sequence - 1, link.prev, begin);
+        let records = found.get_or_insert_with(|| Records { start, end: start, lines: Vec::new() });
+        if records.end.head != start.head {
+            return Ok(found);
+        }
+        records.lines.extend_from_slice(&line);
+        records.end = position(link.sequence, link.hash, offset);
+        if link.sequence == synced || records.lines.len() >= BATCH_BYTES {
+            return Ok(found);
+        }
+    }
+}

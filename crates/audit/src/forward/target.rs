@@ -1,0 +1,123 @@
+//! The receivers of forwarded records, and when a record counts as delivered to each.
+
+use std::fs::File;
+use std::io::{self, Read, Write};
+use std::net::{Shutdown, SocketAddr, TcpStream};
+use std::os::fd::AsFd as _;
+use std::os::unix::net::{self, UnixDatagram, UnixStream};
+use std::path::PathBuf;
+use std::str::FromStr;
+use std::time::Duration;
+
+/// How long the receiver on a stream socket may stall before the batch is sent again.
+const TIMEOUT: Duration = Duration::from_secs(30);
+/// Facility `authpriv` (10), severity `info` (6).
+const SYSLOG_PRIORITY: u8 = 10 * 8 + 6;
+
+/// A receiver on this machine. Records travel unencrypted.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Target {
+    /// Standard output, one record a line. Delivered: written to it.
+    Stdout,
+    /// A syslog daemon's datagram socket, one record a message. Delivered: queued on the socket.
+    Syslog(PathBuf),
+    /// A Unix stream socket, one connection a batch. Delivered: the receiver read all and closed.
+    Unix(PathBuf),
+    /// A loopback address, one connection a batch. Delivered: the receiver read all and closed.
+    Tcp(SocketAddr),
+}
+
+/// The text names no [`Target`]. Displays what was expected.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum InvalidTarget {
+    /// It has none of the known forms.
+    #[error("`stdout`, `syslog`, `syslog:///PATH`, `unix:///PATH` or `tcp://127.0.0.1:PORT`")]
+    Form,
+    /// No socket can have this path.
+    #[error("an absolute socket path of at most 107 bytes, as in `unix:///run/audit.sock`")]
+    Path,
+    /// The address may be another machine's.
+    #[error("a loopback address, because records are not encrypted. Run a log shipper on this machine")]
+    Remote,
+}
+
+impl FromStr for Target {
+    type Err = InvalidTarget;
+
+    fn from_str(text: &str) -> Result<Self, InvalidTarget> {
+        let socket = |path: &str| {
+            let valid = path.starts_with('/') && net::SocketAddr::from_pathname(path).is_ok();
+            valid.then(|| PathBuf::from(path)).ok_or(InvalidTarget::Path)
+        };
+        match text.split_once("://") {
+            None if text == "stdout" => Ok(Self::Stdout),
+            None if text == "syslog" => Ok(Self::Syslog("/dev/log".into())),
+            Some(("syslog", path)) => socket(path).map(Self::Syslog),
+            Some(("unix", path)) => socket(path).map(Self::Unix),
+            Some(("tcp", address)) => match address.parse::<SocketAddr>() {
+                Ok(address) if !address.ip().is_loopback() => Err(InvalidTarget::Remote),
+                Ok(address) if address.port() != 0 => Ok(Self::Tcp(address)),
+                _ => Err(InvalidTarget::Form),
+            },
+            _ => Err(InvalidTarget::Form),
+        }
+    }
+}
+
+impl Target {
+    /// Delivers whole lines, and may block without limit. After an error, some may have arrived.
+    pub(super) fn deliver(&self, lines: &[u8]) -> io::Result<()> {
+        let mut each = lines.split_inclusive(|byte| *byte == b'\n');
+        match self {
+            Self::Stdout => {
+                // A descriptor of its own, so that a blocked write does not hold the lock of stdout.
+                let mut out = File::from(io::stdout().as_fd().try_clone_to_owned()?);
+                // One write a line, so that a log that shares the pipe falls between records.
+                each.try_for_each(|line| out.write_all(line))
+            }
+            Self::Syslog(path) => {
+                let socket = UnixDatagram::unbound()?;
+                socket.connect(path)?;
+                let header = format!("<{SYSLOG_PRIORITY}>pi-audit[{}]: ", std::process::id());
+                each.try_for_each(|line| {
+                    socket.send(&[header.as_bytes(), line.trim_ascii_end()].concat()).map(drop)
+                })
+            }
+            Self::Unix(path) => {
+                let stream = UnixStream::connect(path)?;
+                stream.set_write_timeout(Some(TIMEOUT))?;
+                stream.set_read_timeout(Some(TIMEOUT))?;
+                send_and_await_close(&stream, lines, || stream.shutdown(Shutdown::Write))?;
+                stream.take_error()?.map_or(Ok(()), Err)
+            }
+            Self::Tcp(address) => {
+                let stream = TcpStream::connect_timeout(address, TIMEOUT)?;
+                // Without a listener, Linux can connect a loopback socket to itself.
+                if stream.local_addr()? == *address {
+                    return Err(io::ErrorKind::ConnectionRefused.into());
+                }
+                stream.set_write_timeout(Some(TIMEOUT))?;
+                stream.set_read_timeout(Some(TIMEOUT))?;
+                send_and_await_close(&stream, lines, || stream.shutdown(Shutdown::Write))?;
+                stream.take_error()?.map_or(Ok(()), Err)
+            }
+        }
+    }
+}
+
+/// The receiver's close is the acknowledgement: if it leaves bytes unread, the kernel resets the
+/// connection instead.
+fn send_and_await_close(
+    mut stream: impl Read + Write,
+    lines: &[u8],
+    end_writing: impl FnOnce() -> io::Result<()>,
+) -> io::Result<()> {
+    let sent = stream.write_all(lines).and_then(|()| end_writing());
+    match sent.and_then(|()| io::copy(&mut stream, &mut io::sink())) {
+        Err(error) if error.kind() == io::ErrorKind::WouldBlock => Err(io::Error::other(format!(
+            "the receiver did not read to the end and close the connection within {} s",
+            TIMEOUT.as_secs()
+        ))),
+        result => result.map(drop),
+    }
+}
