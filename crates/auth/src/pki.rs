@@ -13,22 +13,24 @@ use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
-use pi_types::ClusterName;
+use pi_types::{ClusterName, PrincipalName};
 use rcgen::{
     BasicConstraints, CertificateParams, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair,
     KeyUsagePurpose, SanType,
 };
-use rustls::RootCertStore;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use zeroize::{Zeroize, Zeroizing};
 
-use crate::tls::{Pair, PeerIdentity, dates, files};
+use crate::tls::{Pair, PeerIdentity, Scraper, dates, files, parse_name};
 
 /// The CA's certificate, to be given to every process.
 pub const CA_CERTIFICATE_FILE: &str = "ca.crt";
 /// The CA's key.
 pub const CA_KEY_FILE: &str = "ca.key";
+/// The name by which scrapers verify monitoring listeners, whatever their addresses. No client
+/// can dial it, so a certificate with only this name cannot pass for a gateway's.
+pub const MONITOR_NAME: &str = "pi-monitor.invalid";
 /// Ten years: replacing an authority is work on every machine.
 const CA_DAYS: u32 = 3_650;
 /// Certificates begin this much in the past, for machines whose clocks are late.
@@ -58,6 +60,12 @@ pub enum Error {
     /// Neither a DNS name nor an IP address.
     #[error("{name:?} is neither a DNS name nor an IP address (no port, no scheme)")]
     Name {
+        /// What was given.
+        name: String,
+    },
+    /// The name of a scraper or monitoring listener is invalid.
+    #[error("invalid name {name:?}: use a short name of letters, digits, `.`, `_` and `-`")]
+    Holder {
         /// What was given.
         name: String,
     },
@@ -183,21 +191,59 @@ pub fn issue(
     if identity.cluster() != &ca.cluster {
         return Err(Error::OtherCluster { ca: ca.cluster.clone(), wanted: identity.cluster().clone() });
     }
+    let purposes = [ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
+    sign(ca, &common_name(identity), uri(&identity.to_string())?, names, &purposes, validity)
+}
+
+/// Issues a client certificate that monitoring listeners accept, and no other listener.
+///
+/// # Errors
+/// An invalid name or validity; or `ca.crt` and `ca.key` do not belong together.
+pub fn issue_scraper(ca: &Ca, name: &str, validity: Validity) -> Result<Issued, Error> {
+    let scraper = Scraper { cluster: ca.cluster.clone(), name: holder(name)? };
+    let purposes = [ExtendedKeyUsagePurpose::ClientAuth];
+    sign(ca, &format!("scraper {name}"), uri(&scraper.to_string())?, &[], &purposes, validity)
+}
+
+/// Issues a server certificate for [`MONITOR_NAME`] and `names`, without a peer's identity.
+///
+/// # Errors
+/// An invalid name or validity; or `ca.crt` and `ca.key` do not belong together.
+pub fn issue_monitor(ca: &Ca, name: &str, names: &[String], validity: Validity) -> Result<Issued, Error> {
+    let common_name = format!("monitor {}", holder(name)?);
+    let purposes = [ExtendedKeyUsagePurpose::ServerAuth];
+    sign(ca, &common_name, subject_alt_name(MONITOR_NAME)?, names, &purposes, validity)
+}
+
+fn holder(name: &str) -> Result<PrincipalName, Error> {
+    parse_name(name).map_err(|_| Error::Holder { name: name.to_owned() })
+}
+
+fn sign(
+    ca: &Ca,
+    common_name: &str,
+    subject: SanType,
+    names: &[String],
+    purposes: &[ExtendedKeyUsagePurpose],
+    validity: Validity,
+) -> Result<Issued, Error> {
     let mut params = CertificateParams::default();
-    params.distinguished_name.push(DnType::CommonName, common_name(identity));
-    params.subject_alt_names = vec![uri(&identity.to_string())?];
+    // X.509 allows 64 characters.
+    params.distinguished_name.push(DnType::CommonName, common_name.chars().take(64).collect::<String>());
+    params.subject_alt_names = vec![subject];
     for name in names {
         params.subject_alt_names.push(subject_alt_name(name)?);
     }
     params.is_ca = IsCa::ExplicitNoCa;
     params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
-    params.extended_key_usages =
-        vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
+    params.extended_key_usages = purposes.to_vec();
     params.use_authority_key_identifier_extension = true;
     validity.apply(&mut params)?;
     let key = Key::generate()?;
     let certificate = params.signed_by(&key, &ca.issuer).map_err(Error::Crypto)?;
-    check(ca, certificate.der(), validity)?;
+    let serves = purposes.contains(&ExtendedKeyUsagePurpose::ServerAuth);
+    let usage = if serves { webpki::KeyUsage::server_auth() } else { webpki::KeyUsage::client_auth() };
+    check(ca, certificate.der(), usage, validity)?;
     Ok(Issued { certificate_pem: certificate.pem(), key_pem: key.to_pem() })
 }
 
@@ -273,13 +319,12 @@ fn ca_params(cluster: &ClusterName, key: &Key) -> Result<CertificateParams, Erro
     Ok(params)
 }
 
-/// For people: at most 64 characters, which is X.509's bound.
+/// For people.
 fn common_name(identity: &PeerIdentity) -> String {
-    let name = match identity {
+    match identity {
         PeerIdentity::Node { region, id, .. } => format!("node {id} of {region}"),
         PeerIdentity::Gateway { name, .. } => format!("gateway {name}"),
-    };
-    name.chars().take(64).collect()
+    }
 }
 
 fn uri(text: &str) -> Result<SanType, Error> {
@@ -304,12 +349,16 @@ fn cluster_of(certificate: &CertificateDer<'_>) -> Option<ClusterName> {
 }
 
 /// That peers will accept it: a key of another CA would be found out here.
-fn check(ca: &Ca, leaf: &CertificateDer<'_>, validity: Validity) -> Result<(), Error> {
+fn check(
+    ca: &Ca,
+    leaf: &CertificateDer<'_>,
+    usage: webpki::KeyUsage,
+    validity: Validity,
+) -> Result<(), Error> {
     let not_ours = || Error::NotOurs { path: ca.path.clone() };
-    let mut roots = RootCertStore::empty();
-    roots.add(ca.certificate.clone()).map_err(|_| not_ours())?;
+    let roots = [webpki::anchor_from_trusted_cert(&ca.certificate).map_err(|_| not_ours())?];
     let algorithms = rustls::crypto::aws_lc_rs::default_provider().signature_verification_algorithms;
-    let parsed = rustls::server::ParsedCertificate::try_from(leaf).map_err(|_| not_ours())?;
+    let parsed = webpki::EndEntityCert::try_from(leaf).map_err(|_| not_ours())?;
     let last = validity.not_after.duration_since(SystemTime::UNIX_EPOCH).map_err(|_| Error::Validity)?;
     // The check of a chain looks at no authority's dates.
     let (_, ca_not_after_ms) = dates(&ca.certificate).ok_or_else(not_ours)?;
@@ -317,8 +366,8 @@ fn check(ca: &Ca, leaf: &CertificateDer<'_>, validity: Validity) -> Result<(), E
         return Err(Error::Outlives { path: ca.path.clone() });
     }
     let last = UnixTime::since_unix_epoch(last);
-    rustls::client::verify_server_cert_signed_by_trust_anchor(&parsed, &roots, &[], last, algorithms.all)
-        .map_err(|_| not_ours())
+    parsed.verify_for_usage(algorithms.all, &roots, &[], last, usage, None, None).map_err(|_| not_ours())?;
+    Ok(())
 }
 
 #[cfg(test)]

@@ -25,14 +25,17 @@ use std::sync::Arc;
 use rustls::client::Resumption;
 use rustls::pki_types::ServerName;
 use rustls::server::NoServerSessionStorage;
+use rustls::server::danger::ClientCertVerifier;
 use rustls::{ClientConfig, ServerConfig};
 
 pub use identity::{Expected, IdentityError, PeerIdentity};
 #[cfg(feature = "pki")]
+pub(crate) use identity::{Scraper, parse_name};
+#[cfg(feature = "pki")]
 pub(crate) use material::dates;
 pub use material::{Material, Pair, Paths, Reload};
 
-use verify::{NamedServers, PeerClients, PeerServers, Resolver};
+use verify::{NamedServers, PeerClients, PeerServers, Resolver, Scrapers};
 
 /// What both sides speak.
 const ALPN: &[u8] = b"h2";
@@ -151,25 +154,44 @@ pub fn peer_server_name() -> ServerName<'static> {
 /// # Errors
 /// [`Error::NotConfigured`] without a certificate, or without a CA when clients are asked for theirs.
 pub fn server_config(material: &Arc<Material>, clients: ClientAuth) -> Result<Arc<ServerConfig>, Error> {
-    need(material.current().own.is_some(), "a certificate and its key")?;
-    let builder = ServerConfig::builder_with_provider(material.provider().clone())
-        .with_protocol_versions(&[&rustls::version::TLS13])
-        .map_err(Error::Config)?;
     let (expected, mandatory) = match clients {
         ClientAuth::Required(expected) => (Some(expected), true),
         ClientAuth::Optional(expected) => (Some(expected), false),
         ClientAuth::None => (None, false),
     };
-    let builder = match expected {
-        Some(expected) => {
+    let verifier = expected.map(|expected| PeerClients { material: material.clone(), expected, mandatory });
+    server_config_with(material, verifier, ALPN)
+}
+
+/// The configuration of a monitoring listener, for HTTP/1.1. Clients may present no certificate.
+/// A connection that has a client certificate is that of a scraper (`pi://<cluster>/scraper/…`):
+/// any other fails the handshake. Without a CA in the material, no certificate is requested.
+///
+/// # Errors
+/// [`Error::NotConfigured`] without a certificate.
+pub fn monitor_config(material: &Arc<Material>) -> Result<Arc<ServerConfig>, Error> {
+    let verifier = material.current().trust.is_some().then(|| Scrapers { material: material.clone() });
+    server_config_with(material, verifier, b"http/1.1")
+}
+
+fn server_config_with(
+    material: &Arc<Material>,
+    verifier: Option<impl ClientCertVerifier + 'static>,
+    protocol: &[u8],
+) -> Result<Arc<ServerConfig>, Error> {
+    need(material.current().own.is_some(), "a certificate and its key")?;
+    let builder = ServerConfig::builder_with_provider(material.provider().clone())
+        .with_protocol_versions(&[&rustls::version::TLS13])
+        .map_err(Error::Config)?;
+    let builder = match verifier {
+        Some(verifier) => {
             need(material.current().trust.is_some(), "the certificate of a CA (ca)")?;
-            let verifier = PeerClients { material: material.clone(), expected, mandatory };
             builder.with_client_cert_verifier(Arc::new(verifier))
         }
         None => builder.with_no_client_auth(),
     };
     let mut config = builder.with_cert_resolver(Arc::new(Resolver(material.clone())));
-    config.alpn_protocols = vec![ALPN.to_vec()];
+    config.alpn_protocols = vec![protocol.to_vec()];
     config.session_storage = Arc::new(NoServerSessionStorage {});
     config.send_tls13_tickets = 0;
     Ok(Arc::new(config))

@@ -44,6 +44,25 @@ pub(crate) enum Cert {
         #[command(flatten)]
         issue: Issue,
     },
+    /// Issues the certificate with which Prometheus reads metrics: `scraper-<name>.crt` and `.key`.
+    /// It gives access to nothing else.
+    #[command(mut_arg("names", |names| names.hide(true)))]
+    Scraper {
+        /// The scraper's name: letters, digits, `.`, `_` and `-`.
+        #[arg(long, value_name = "NAME")]
+        name: String,
+        #[command(flatten)]
+        issue: Issue,
+    },
+    /// Issues the certificate with which a kubelet serves metrics: `monitor-<name>.crt` and `.key`.
+    /// Nodes and gateways can use their own certificates instead.
+    Monitor {
+        /// The machine's name: letters, digits, `.`, `_` and `-`.
+        #[arg(long, value_name = "NAME")]
+        name: String,
+        #[command(flatten)]
+        issue: Issue,
+    },
 }
 
 #[derive(Debug, Args)]
@@ -79,6 +98,22 @@ impl Cert {
                             tls.user_certificate.\n";
                 Ok(if issue.names.is_empty() { format!("{told}{hint}") } else { told })
             }
+            Self::Scraper { name, issue } => {
+                anyhow::ensure!(issue.names.is_empty(), "a scraper is not a server: leave out --san");
+                let issued = pki::issue_scraper(&issue.open()?, name, issue.validity())?;
+                let keys = ["tls_config.cert_file of Prometheus", "tls_config.key_file"];
+                issue.write(&issued, &format!("scraper-{name}"), &format!("scraper {name}"), keys)
+            }
+            Self::Monitor { name, issue } => {
+                let issued = pki::issue_monitor(&issue.open()?, name, &issue.names, issue.validity())?;
+                let holder = format!("the monitoring listener of {name}");
+                issue.write(
+                    &issued,
+                    &format!("monitor-{name}"),
+                    &holder,
+                    ["monitor.certificate", "monitor.key"],
+                )
+            }
         }
     }
 }
@@ -96,15 +131,36 @@ fn make_ca(cluster: &ClusterName, dir: &Path) -> anyhow::Result<String> {
 
 impl Issue {
     fn run(&self, stem: &str, uri: impl FnOnce(&ClusterName) -> String) -> anyhow::Result<String> {
-        let ca = Ca::open(&self.ca).with_context(|| {
-            format!("opening the authority in {} (see: pi-region cert ca)", self.ca.display())
-        })?;
+        let ca = self.open()?;
         let uri = uri(ca.cluster());
         let identity: PeerIdentity = uri.parse().with_context(|| format!("{uri} cannot be a peer"))?;
-        let issued = pki::issue(&ca, &identity, &self.names, Validity::days(SystemTime::now(), self.days))?;
+        // With this name, the certificate also serves the monitoring listener.
+        let names = [&self.names[..], &[pki::MONITOR_NAME.to_owned()]].concat();
+        let issued = pki::issue(&ca, &identity, &names, self.validity())?;
+        self.write(&issued, stem, &uri, ["tls.certificate", "tls.key"])
+    }
+
+    fn open(&self) -> anyhow::Result<Ca> {
+        Ca::open(&self.ca).with_context(|| {
+            format!("opening the authority in {} (see: pi-region cert ca)", self.ca.display())
+        })
+    }
+
+    fn validity(&self) -> Validity {
+        Validity::days(SystemTime::now(), self.days)
+    }
+
+    /// Writes both files. The returned text lists each with the setting that takes it.
+    fn write(
+        &self,
+        issued: &pki::Issued,
+        stem: &str,
+        holder: &str,
+        [certificate, key]: [&str; 2],
+    ) -> anyhow::Result<String> {
         let pair = issued.write(&self.out, stem)?;
         Ok(format!(
-            "Issued to {identity}, for {} days:\n  {}   tls.certificate\n  {}   tls.key\n",
+            "Issued to {holder}, for {} days:\n  {}   {certificate}\n  {}   {key}\n",
             self.days,
             pair.certificate.display(),
             pair.key.display()
@@ -156,6 +212,9 @@ mod tests {
         run("ca --cluster prod --dir DIR/ca", dir).unwrap();
         assert!(told("ca --cluster prod --dir DIR/ca").contains("never overwritten"));
         assert!(told("node --region us --node-id 0 --ca DIR/ca --out DIR/pki").contains("/node/0"));
+        assert!(told("scraper --name a/b --ca DIR/ca --out DIR/pki").contains("invalid name"));
+        assert!(told("monitor --name ../b --ca DIR/ca --out DIR/pki").contains("invalid name"));
+        assert!(told("scraper --name s --san h --ca DIR/ca --out DIR/pki").contains("leave out --san"));
         assert!(told("gateway --name a/b --ca DIR/ca --out DIR/pki").contains("/gateway/a/b"));
         assert!(told("gateway --name g --san http://h --ca DIR/ca --out DIR/pki").contains("http://h"));
         assert!(told("gateway --name g --days 9999 --ca DIR/ca --out DIR/pki").contains("fewer days"));

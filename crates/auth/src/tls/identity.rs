@@ -68,13 +68,7 @@ impl PeerIdentity {
     /// # Errors
     /// Not exactly one URI of ours.
     pub fn of_certificate(certificate: &CertificateDer<'_>) -> Result<Self, IdentityError> {
-        let parsed = webpki::EndEntityCert::try_from(certificate).map_err(|_| IdentityError::Unreadable)?;
-        let mut ours = parsed.valid_uri_names().filter(|uri| uri.starts_with(SCHEME));
-        let uri = ours.next().ok_or(IdentityError::None)?;
-        if ours.next().is_some() {
-            return Err(IdentityError::Several);
-        }
-        uri.parse()
+        read_uri(certificate)?.parse()
     }
 
     /// The identity of the other side of a finished handshake; `None` when it showed no certificate or one without
@@ -129,6 +123,53 @@ impl FromStr for PeerIdentity {
     }
 }
 
+/// A client that reads metrics: `pi://<cluster>/scraper/<name>`. It is deliberately not a
+/// [`PeerIdentity`], so no listener for peers can accept it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Scraper {
+    /// The cluster.
+    pub cluster: ClusterName,
+    /// Letters, digits, `.`, `_` and `-`.
+    pub name: PrincipalName,
+}
+
+impl Scraper {
+    /// Checks that a verified certificate is a scraper's, and of `cluster` if one is given.
+    pub(super) fn check(
+        certificate: &CertificateDer<'_>,
+        cluster: Option<&ClusterName>,
+    ) -> Result<(), IdentityError> {
+        let got = match read_uri(certificate) {
+            Err(IdentityError::None) => "a certificate without such a URI".to_owned(),
+            uri => uri?,
+        };
+        if Self::parse(&got).is_some_and(|scraper| cluster.is_none_or(|own| *own == scraper.cluster)) {
+            return Ok(());
+        }
+        let cluster = cluster.map_or("<any>", ClusterName::as_str);
+        Err(IdentityError::Other { wanted: format!("{SCHEME}{cluster}/scraper/<any>"), got })
+    }
+
+    fn parse(uri: &str) -> Option<Self> {
+        let (cluster, name) = uri.strip_prefix(SCHEME)?.split_once("/scraper/")?;
+        Some(Self { cluster: cluster.parse().ok()?, name: parse_name(name).ok()? })
+    }
+}
+
+impl fmt::Display for Scraper {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{SCHEME}{}/scraper/{}", self.cluster, self.name)
+    }
+}
+
+/// The certificate's only `pi://` URI.
+fn read_uri(certificate: &CertificateDer<'_>) -> Result<String, IdentityError> {
+    let parsed = webpki::EndEntityCert::try_from(certificate).map_err(|_| IdentityError::Unreadable)?;
+    let mut ours = parsed.valid_uri_names().filter(|uri| uri.starts_with(SCHEME));
+    let uri = ours.next().ok_or(IdentityError::None)?;
+    if ours.next().is_some() { Err(IdentityError::Several) } else { Ok(uri.to_owned()) }
+}
+
 /// One form for each id, so that equal identities are equal texts.
 fn parse_id(text: &str) -> Result<u64, IdentityError> {
     let canonical = !text.starts_with('0') && text.bytes().all(|byte| byte.is_ascii_digit());
@@ -137,7 +178,7 @@ fn parse_id(text: &str) -> Result<u64, IdentityError> {
 }
 
 /// A subset of principal names that needs no escapes in a URI.
-fn parse_name(text: &str) -> Result<PrincipalName, IdentityError> {
+pub(crate) fn parse_name(text: &str) -> Result<PrincipalName, IdentityError> {
     let plain = text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"._-".contains(&byte));
     if !plain {
         return Err(IdentityError::Malformed);

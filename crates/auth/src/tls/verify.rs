@@ -18,6 +18,7 @@ use rustls::{
     CertificateError, DigitallySignedStruct, DistinguishedName, Error, OtherError, SignatureScheme,
 };
 
+use super::identity::Scraper;
 use super::material::{Material, Trust};
 use super::{Expected, IdentityError, PeerIdentity};
 
@@ -108,6 +109,36 @@ impl ClientCertVerifier for PeerClients {
     verify_signatures!();
 }
 
+/// Verifies clients of a monitoring listener: a scraper's certificate, or none.
+pub(super) struct Scrapers {
+    pub(super) material: Arc<Material>,
+}
+
+impl ClientCertVerifier for Scrapers {
+    fn client_auth_mandatory(&self) -> bool {
+        false
+    }
+
+    fn root_hint_subjects(&self) -> &[DistinguishedName] {
+        &[]
+    }
+
+    fn verify_client_cert(
+        &self,
+        end_entity: &CertificateDer<'_>,
+        intermediates: &[CertificateDer<'_>],
+        now: UnixTime,
+    ) -> Result<ClientCertVerified, Error> {
+        let material = self.material.current();
+        let verified = trust(&material.trust)?.clients.verify_client_cert(end_entity, intermediates, now)?;
+        let own = self.material.identity();
+        Scraper::check(end_entity, own.as_ref().map(PeerIdentity::cluster)).map_err(refusal)?;
+        Ok(verified)
+    }
+
+    verify_signatures!();
+}
+
 /// Verifies servers that are peers.
 pub(super) struct PeerServers {
     pub(super) material: Arc<Material>,
@@ -166,9 +197,11 @@ fn trust(trust: &Option<Trust>) -> Result<&Trust, Error> {
 
 /// The error travels to the log of the side that refuses; the other side sees an alert alone.
 fn check_identity(certificate: &CertificateDer<'_>, expected: &Expected) -> Result<(), Error> {
-    PeerIdentity::of_certificate(certificate)
-        .and_then(|identity| expected.check(&identity))
-        .map_err(|error| CertificateError::Other(OtherError(Arc::new(Readable(error)))).into())
+    PeerIdentity::of_certificate(certificate).and_then(|identity| expected.check(&identity)).map_err(refusal)
+}
+
+fn refusal(error: IdentityError) -> Error {
+    CertificateError::Other(OtherError(Arc::new(Readable(error)))).into()
 }
 
 /// rustls prints the `Debug` of what it does not know; this one is for people.
@@ -199,4 +232,4 @@ macro_rules! debug_by_name {
 }
 
 // rustls wants it; there is nothing in them to show, and keys to hide.
-debug_by_name!(Resolver, PeerClients, PeerServers, NamedServers);
+debug_by_name!(Resolver, PeerClients, PeerServers, NamedServers, Scrapers);
