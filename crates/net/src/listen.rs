@@ -110,7 +110,7 @@ pub fn incoming(
 }
 
 /// Adds what the likely mistake is where the cause alone does not say it.
-fn explain(error: io::Error) -> io::Error {
+pub(crate) fn explain(error: io::Error) -> io::Error {
     match cause(&error) {
         Some(rustls::Error::InvalidMessage(_)) => {
             io::Error::new(error.kind(), format!("the client speaks no TLS ({error})"))
@@ -120,17 +120,17 @@ fn explain(error: io::Error) -> io::Error {
 }
 
 /// Tells who is refused, and does not fill the log with it.
-struct Refused {
+pub(crate) struct Refused {
     listener: &'static str,
     state: Mutex<(Option<Instant>, u64)>,
 }
 
 impl Refused {
-    const fn new(listener: &'static str) -> Self {
+    pub(crate) const fn new(listener: &'static str) -> Self {
         Self { listener, state: Mutex::new((None, 0)) }
     }
 
-    fn tell(&self, remote: Option<SocketAddr>, error: &io::Error) {
+    pub(crate) fn tell(&self, remote: Option<SocketAddr>, error: &io::Error) {
         let listener = self.listener;
         // Probes connect and leave; that is no refusal.
         if matches!(error.kind(), io::ErrorKind::UnexpectedEof | io::ErrorKind::ConnectionReset) {

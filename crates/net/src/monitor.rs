@@ -1,44 +1,53 @@
-//! What monitoring reads of a process: `/livez`, `/readyz` and `/metrics`, in plain HTTP on a listener of its own.
+//! What monitoring reads of a process: `/livez`, `/readyz` and `/metrics`, on a listener of its own.
 //!
 //! Responsible for the listener, its bounds and the form of the answers. What there is to tell, a process says by
 //! [`Monitored`]; what it counts as it happens is in [`count`].
 //!
-//! **Invariant:** this listener is on loopback, like everything in plaintext, and changes nothing.
+//! **Invariant:** this listener changes nothing. It is on loopback, or uses TLS, or the operator
+//! has set `monitor.insecure_plaintext`.
+//! **Invariant:** over TLS, a client without a scraper's certificate or a token learns only
+//! whether the process is alive and ready, which is what a Kubernetes probe needs.
 //! **Invariant:** no text of a caller's is in an answer: checks are constants, and labels have values that are known from the
 //! code or the configuration. So nothing secret is in it, no tenant is named, and there are only so many time series.
 
+mod config;
 pub mod count;
+mod guard;
+#[cfg(test)]
+mod tests;
 
+use std::collections::HashMap;
 use std::convert::Infallible;
 use std::fmt;
 use std::io;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use http::header::{ALLOW, CONTENT_TYPE};
-use http::{HeaderValue, Method, Request, Response, StatusCode};
+use http::header::{ALLOW, CONTENT_TYPE, WWW_AUTHENTICATE};
+use http::{HeaderMap, HeaderValue, Method, Request, Response, StatusCode};
 use http_body_util::Full;
 use hyper::body::Incoming;
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
-use pi_runtime::config::Problems;
 use pi_runtime::shutdown::Shutdown;
 use prometheus_client::encoding::text::{encode_eof, encode_registry};
 use prometheus_client::registry::Registry;
+use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream};
-use tokio::task::JoinSet;
+use tokio::task::{AbortHandle, JoinSet};
 
-use crate::config::loopback;
+pub use config::{Address, Config, address};
+use guard::Guard;
 
 /// The key of the address in every server's configuration.
 const KEY: &str = "monitor_listen";
-const EXPECTED: &str =
-    "IP:port on this machine's loopback, such as 127.0.0.1:7103, because it speaks no TLS; or \"\" for none";
-/// Whoever monitors asks one thing at a time. More wait to be accepted.
-const CONNECTIONS_MAX: usize = 16;
+/// Maximum number of open connections. A further one closes an old one, see [`make_room`].
+const CONNECTIONS_MAX: usize = 64;
+/// Maximum size of a request's line and headers.
+const HEAD_BYTES_MAX: usize = 32 * 1024;
 /// A connection is for one request, and answered from memory.
 const CONNECTION_TIME_MAX: Duration = Duration::from_secs(10);
 /// After a failure to accept, such as no file descriptors left.
@@ -100,27 +109,39 @@ impl fmt::Display for Check {
     }
 }
 
-/// Reads `monitor_listen`: an address on loopback, or empty for no such listener.
-///
-/// # Errors
-/// It is something else.
-pub fn address(text: &str) -> Result<Option<SocketAddr>, Problems> {
-    loopback(KEY, text, EXPECTED)
+/// A bound address, with its certificates and tokens.
+pub struct Listener {
+    socket: TcpListener,
+    /// `None` for plain HTTP.
+    guard: Option<Arc<Guard>>,
+}
+
+impl fmt::Debug for Listener {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Listener").field("socket", &self.socket).finish_non_exhaustive()
+    }
 }
 
 /// Takes the address, apart from serving, so that a taken one fails before anything else starts. Says where it is: the
 /// configuration may leave the port to the system (0).
 ///
 /// # Errors
-/// The address is taken.
-pub async fn bind(address: Option<SocketAddr>) -> io::Result<Option<TcpListener>> {
-    let Some(address) = address else { return Ok(None) };
-    let listener = TcpListener::bind(address).await.map_err(|error| {
+/// The address is taken, or a file of `[monitor]` cannot be used.
+pub async fn bind(address: Option<Address>) -> io::Result<Option<Listener>> {
+    let Some(Address { socket: address, tls }) = address else { return Ok(None) };
+    let guard = tls.map(Guard::load).transpose().map_err(io::Error::other)?.map(Arc::new);
+    let socket = TcpListener::bind(address).await.map_err(|error| {
         let why = "does another process have it? Choose another port, or \"\" for none";
         io::Error::new(error.kind(), format!("{KEY} {address} cannot be bound ({error}); {why}"))
     })?;
-    tracing::info!("monitoring on http://{}/metrics", listener.local_addr()?);
-    Ok(Some(listener))
+    if guard.is_none() && !address.ip().to_canonical().is_loopback() {
+        tracing::warn!(
+            "monitor.insecure_plaintext = true: every client that reaches {address} can read the metrics"
+        );
+    }
+    let scheme = if guard.is_some() { "https" } else { "http" };
+    tracing::info!("monitoring on {scheme}://{}/metrics", socket.local_addr()?);
+    Ok(Some(Listener { socket, guard }))
 }
 
 /// Answers until `stop` is requested; without a listener, waits for that.
@@ -128,26 +149,40 @@ pub async fn bind(address: Option<SocketAddr>) -> io::Result<Option<TcpListener>
 /// # Errors
 /// None: what fails is tried again.
 pub async fn serve(
-    listener: Option<TcpListener>,
+    listener: Option<Listener>,
     process: Arc<dyn Monitored>,
     stop: Shutdown,
 ) -> io::Result<()> {
-    let stopped = stop.requested();
-    tokio::pin!(stopped);
     let Some(listener) = listener else {
-        stopped.await;
+        stop.requested().await;
         return Ok(());
     };
-    let mut connections = JoinSet::new();
+    let until_stopped = async {
+        match &listener.guard {
+            Some(guard) => guard.follow(stop).await,
+            None => stop.requested().await,
+        }
+    };
+    tokio::select! {
+        () = until_stopped => Ok(()),
+        never = accept(&listener, process) => match never {},
+    }
+}
+
+async fn accept(listener: &Listener, process: Arc<dyn Monitored>) -> Infallible {
+    let mut tasks = JoinSet::new();
+    let mut open = Vec::new();
     loop {
         let accepted = tokio::select! {
-            () = &mut stopped => return Ok(()),
-            Some(_) = connections.join_next(), if !connections.is_empty() => continue,
-            accepted = listener.accept(), if connections.len() < CONNECTIONS_MAX => accepted,
+            Some(_) = tasks.join_next(), if !tasks.is_empty() => continue,
+            // Above the limit, a task was aborted and is about to close its socket.
+            accepted = listener.socket.accept(), if tasks.len() <= CONNECTIONS_MAX => accepted,
         };
         match accepted {
-            Ok((stream, _)) => {
-                connections.spawn(connection(stream, Arc::clone(&process)));
+            Ok((stream, remote)) => {
+                make_room(&mut open);
+                let served = connection(stream, remote, listener.guard.clone(), Arc::clone(&process));
+                open.push((remote.ip(), tasks.spawn(tokio::time::timeout(CONNECTION_TIME_MAX, served))));
             }
             Err(error) => {
                 tracing::warn!(listener = KEY, %error, "cannot accept a connection");
@@ -157,17 +192,52 @@ pub async fn serve(
     }
 }
 
-async fn connection(stream: TcpStream, process: Arc<dyn Monitored>) {
-    let service = service_fn(move |request: Request<Incoming>| {
-        let answer = answer(&request, &*process);
-        async move { Ok::<_, Infallible>(answer) }
-    });
-    let served = http1::Builder::new().keep_alive(false).serve_connection(TokioIo::new(stream), service);
-    // Whoever asks and leaves, or never asks, is nobody's trouble.
-    let _ = tokio::time::timeout(CONNECTION_TIME_MAX, served).await;
+/// At the limit, closes the oldest connection of the address that has the most. If new connections
+/// waited instead, idle clients could make probes fail. `open` is sorted oldest first.
+fn make_room(open: &mut Vec<(IpAddr, AbortHandle)>) {
+    open.retain(|(_, task)| !task.is_finished());
+    if open.len() < CONNECTIONS_MAX {
+        return;
+    }
+    let mut counts = HashMap::<IpAddr, usize>::new();
+    for (address, _) in open.iter() {
+        *counts.entry(*address).or_default() += 1;
+    }
+    let most = counts.values().max();
+    if let Some(oldest) = open.iter().position(|(address, _)| counts.get(address) == most) {
+        open.remove(oldest).1.abort();
+    }
 }
 
-fn answer<B>(request: &Request<B>, process: &dyn Monitored) -> Response<Full<Bytes>> {
+async fn connection(
+    stream: TcpStream,
+    remote: SocketAddr,
+    guard: Option<Arc<Guard>>,
+    process: Arc<dyn Monitored>,
+) {
+    let Some(guard) = guard else { return respond(stream, process, |_| true).await };
+    let Some(stream) = guard.handshake(stream, remote).await else { return };
+    // The handshake accepts no other certificate than a scraper's.
+    let is_scraper = stream.get_ref().1.peer_certificates().is_some_and(|chain| !chain.is_empty());
+    respond(stream, process, move |headers| is_scraper || guard.has_token(headers)).await;
+}
+
+async fn respond(
+    stream: impl AsyncRead + AsyncWrite + Unpin,
+    process: Arc<dyn Monitored>,
+    authorized: impl Fn(&HeaderMap) -> bool,
+) {
+    let service = service_fn(move |request: Request<Incoming>| {
+        let answer = answer(&request, &*process, authorized(request.headers()));
+        std::future::ready(Ok::<_, Infallible>(answer))
+    });
+    let mut http = http1::Builder::new();
+    http.keep_alive(false).max_buf_size(HEAD_BYTES_MAX);
+    // A client that disconnects or sends no HTTP is not worth a log line.
+    let _ = http.serve_connection(TokioIo::new(stream), service).await;
+}
+
+fn answer<B>(request: &Request<B>, process: &dyn Monitored, authorized: bool) -> Response<Full<Bytes>> {
     if !matches!(*request.method(), Method::GET | Method::HEAD) {
         let mut refused =
             text(StatusCode::METHOD_NOT_ALLOWED, "there is nothing to change here\n".to_owned());
@@ -179,7 +249,14 @@ fn answer<B>(request: &Request<B>, process: &dyn Monitored) -> Response<Full<Byt
         "/livez" => text(StatusCode::OK, "ok\n".to_owned()),
         "/readyz" => {
             let mut parameters = request.uri().query().unwrap_or_default().split('&');
-            readiness(&process.checks(), parameters.any(|name| name.starts_with("verbose")))
+            readiness(&process.checks(), parameters.any(|name| name.starts_with("verbose")), authorized)
+        }
+        "/metrics" if !authorized => {
+            let why = "metrics need a scraper's certificate (monitor.ca) or a valid bearer token \
+                       (monitor.token_file): /usr/share/doc/pi-secrets/operating/observing.md\n";
+            let mut refused = text(StatusCode::UNAUTHORIZED, why.to_owned());
+            refused.headers_mut().insert(WWW_AUTHENTICATE, HeaderValue::from_static("Bearer"));
+            refused
         }
         "/metrics" => match metrics(process) {
             Ok(told) => {
@@ -196,10 +273,10 @@ fn answer<B>(request: &Request<B>, process: &dyn Monitored) -> Response<Full<Byt
     }
 }
 
-fn readiness(checks: &[Check], verbose: bool) -> Response<Full<Bytes>> {
+fn readiness(checks: &[Check], verbose: bool, authorized: bool) -> Response<Full<Bytes>> {
     let ready = !checks.iter().any(|check| matches!(check.found, Found::Unready(_)));
     let mut told = String::new();
-    if verbose || !ready {
+    if authorized && (verbose || !ready) {
         told.extend(checks.iter().map(|check| format!("{check}\n")));
     }
     let (status, verdict) =

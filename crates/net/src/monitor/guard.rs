@@ -1,0 +1,123 @@
+//! Authentication at a monitoring listener with TLS: the handshake, bearer tokens, and reloading
+//! their files. What a client may read is decided in [`super`].
+
+use std::convert::Infallible;
+use std::net::SocketAddr;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+use http::HeaderMap;
+use http::header::AUTHORIZATION;
+use parking_lot::Mutex;
+use pi_auth::Token;
+use pi_auth::tls::{self, Material, files};
+use pi_runtime::shutdown::Shutdown;
+use subtle::ConstantTimeEq as _;
+use tokio::net::TcpStream;
+use tokio_rustls::TlsAcceptor;
+use tokio_rustls::server::TlsStream;
+
+use super::KEY;
+use super::config::Tls;
+use crate::listen::{Refused, explain};
+use crate::{Security, reload};
+
+/// Attempts are not rate limited, so a token must be too long to guess.
+const TOKEN_BYTES_MIN: usize = 32;
+/// Interval between reads of the token file; the same as for certificates.
+const READ_EVERY: Duration = Duration::from_secs(3);
+
+/// A file of `[monitor]` cannot be used. Never quotes a token.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum Error {
+    #[error("the certificates of [monitor] cannot be used")]
+    Certificates(#[from] tls::Error),
+    #[error("monitor.token_file cannot be used")]
+    TokenFile(#[from] files::Error),
+    #[error(
+        "monitor.token_file {path}: expected one token a line, each of at least {TOKEN_BYTES_MIN} visible ASCII \
+         characters without spaces. To make one: head -c 32 /dev/urandom | base64"
+    )]
+    Tokens { path: PathBuf },
+}
+
+pub(super) struct Guard {
+    material: Arc<Material>,
+    acceptor: TlsAcceptor,
+    token_file: Option<PathBuf>,
+    tokens: Mutex<Vec<Token>>,
+    refused: Refused,
+}
+
+impl Guard {
+    pub(super) fn load(Tls { paths, token_file }: Tls) -> Result<Self, Error> {
+        let material = Material::load(paths)?;
+        let acceptor = TlsAcceptor::from(tls::monitor_config(&material)?);
+        let tokens = token_file.as_deref().map(read_tokens).transpose()?.unwrap_or_default();
+        Ok(Self { material, acceptor, token_file, tokens: Mutex::new(tokens), refused: Refused::new(KEY) })
+    }
+
+    /// Logs why a handshake fails. The caller sets the deadline.
+    pub(super) async fn handshake(
+        &self,
+        stream: TcpStream,
+        remote: SocketAddr,
+    ) -> Option<TlsStream<TcpStream>> {
+        let accepted = self.acceptor.accept(stream).await;
+        accepted.map_err(|error| self.refused.tell(Some(remote), &explain(error))).ok()
+    }
+
+    /// Whether a request carries one of the tokens.
+    pub(super) fn has_token(&self, headers: &HeaderMap) -> bool {
+        let value = headers.get(AUTHORIZATION).and_then(|value| value.to_str().ok()?.split_once(' '));
+        let Some((scheme, sent)) = value else { return false };
+        let is_sent = |token: &Token| bool::from(token.expose().as_bytes().ct_eq(sent.trim().as_bytes()));
+        scheme.eq_ignore_ascii_case("bearer") && self.tokens.lock().iter().any(is_sent)
+    }
+
+    /// Reloads certificates and tokens until `stop`.
+    pub(super) async fn follow(&self, stop: Shutdown) {
+        tokio::select! {
+            _ = reload::follow(Security::Tls(self.material.clone()), stop) => {}
+            never = self.follow_tokens() => match never {},
+        }
+    }
+
+    async fn follow_tokens(&self) -> Infallible {
+        let Some(path) = &self.token_file else { return std::future::pending().await };
+        let mut logged = None;
+        loop {
+            _ = tokio::time::timeout(READ_EVERY, pi_runtime::reload::requested()).await;
+            let path = path.clone();
+            let Ok(read) = tokio::task::spawn_blocking(move || read_tokens(&path)).await else { continue };
+            let failure = read.as_ref().err().map(Error::to_string);
+            // Unlike a certificate, a token is not kept: an operator who empties or deletes the
+            // file means to revoke it, and failing scrapes report any other cause.
+            let tokens = read.unwrap_or_else(|error| {
+                if logged != failure {
+                    tracing::warn!(
+                        error = &error as &dyn std::error::Error,
+                        "no monitoring token is accepted"
+                    );
+                }
+                Vec::new()
+            });
+            logged = failure;
+            let mut current = self.tokens.lock();
+            if !tokens.is_empty() && !current.iter().map(Token::expose).eq(tokens.iter().map(Token::expose)) {
+                tracing::info!(count = tokens.len(), "new monitoring tokens are in use");
+            }
+            *current = tokens;
+        }
+    }
+}
+
+fn read_tokens(path: &Path) -> Result<Vec<Token>, Error> {
+    let bytes = files::read_private(path)?;
+    let lines =
+        str::from_utf8(&bytes).unwrap_or_default().lines().map(str::trim).filter(|line| !line.is_empty());
+    let token = |line: &str| Token::new(line.to_owned()).ok().filter(|_| line.len() >= TOKEN_BYTES_MIN);
+    let tokens: Option<Vec<_>> = lines.map(token).collect();
+    tokens.filter(|tokens| !tokens.is_empty()).ok_or_else(|| Error::Tokens { path: path.to_owned() })
+}
