@@ -16,32 +16,6 @@ tests:
               action: "systemctl status pi-region; pi cluster status"
   - interval: 1m
     input_series:
-      - { series: 'pi_region_raft_leads{region="us",node="1",instance="1",job="pi-region"}', values: "0x10" }
-      - { series: 'pi_region_raft_leads{region="us",node="2",instance="2",job="pi-region"}', values: "0x10" }
-    alert_rule_test:
-      - eval_time: 1m
-        alertname: PiRegionWithoutLeader
-        exp_alerts:
-          - exp_labels: { region: "us", severity: "page" }
-            exp_annotations:
-              summary: "us has no leader: it takes no writes and serves no current reads"
-              action: "pi cluster status -r us"
-  - interval: 1m
-    input_series:
-      - { series: 'pi_region_raft_members{region="us",node="1",instance="1",job="pi-region",kind="voter"}', values: "3x10" }
-      - { series: 'pi_region_raft_members{region="us",node="2",instance="2",job="pi-region",kind="voter"}', values: "3x10" }
-      - { series: 'pi_region_raft_term{region="us",node="1",instance="1",job="pi-region"}', values: "7x10" }
-      - { series: 'pi_region_raft_term{region="us",node="2",instance="2",job="pi-region"}', values: "7x10" }
-    alert_rule_test:
-      - eval_time: 6m
-        alertname: PiRegionNodeMissing
-        exp_alerts:
-          - exp_labels: { region: "us", severity: "ticket" }
-            exp_annotations:
-              summary: "us has voters that do not tell how they are: it may stop with the next failure"
-              action: "pi cluster status -r us"
-  - interval: 1m
-    input_series:
       - { series: 'pi_region_clock_peer_ahead_seconds{region="us",node="1",peer="2",instance="1",job="pi-region"}', values: "86400x10" }
       - { series: 'pi_region_clock_peer_ahead_seconds{region="us",node="2",peer="1",instance="2",job="pi-region"}', values: "-86400x10" }
       - { series: 'pi_region_clock_peer_ahead_seconds{region="us",node="1",peer="3",instance="1",job="pi-region"}', values: "1x10" }
@@ -52,7 +26,7 @@ tests:
           - exp_labels: { instance: "1", job: "pi-region", node: "1", peer: "2", region: "us", severity: "page" }
             exp_annotations:
               summary: "in us, the clock of node 2 is 86400 s ahead of that of node 1"
-              action: "compare both with a trusted time source before you set one; docs/operating/clocks.md"
+              action: "compare both with a trusted time source before you set one; /usr/share/doc/pi-secrets/operating/clocks.md"
   - interval: 1m
     input_series:
       - { series: 'pi_region_peer_out_of_reach{region="us",node="1",peer="2",instance="1",job="pi-region"}', values: "1x10" }
@@ -79,19 +53,6 @@ tests:
               action: "compare the nodes' logs and disks"
   - interval: 1m
     input_series:
-      - { series: 'pi_region_raft_last_log_index{region="us",node="1",instance="1",job="pi-region"}', values: "50000x10" }
-      - { series: 'pi_region_raft_applied_index{region="us",node="1",instance="1",job="pi-region"}', values: "50000x10" }
-      - { series: 'pi_region_raft_applied_index{region="us",node="2",instance="2",job="pi-region"}', values: "20000x10" }
-    alert_rule_test:
-      - eval_time: 6m
-        alertname: PiRegionNodeBehind
-        exp_alerts:
-          - exp_labels: { instance: "2", job: "pi-region", node: "2", region: "us", severity: "ticket" }
-            exp_annotations:
-              summary: "node 2 of us lacks 30000 log entries"
-              action: "look at its disk and network"
-  - interval: 1m
-    input_series:
       - { series: 'pi_region_raft_append_duration_seconds_bucket{region="us",node="1",instance="1",job="pi-region",le="0.256"}', values: "0+10x20" }
       - { series: 'pi_region_raft_append_duration_seconds_bucket{region="us",node="1",instance="1",job="pi-region",le="0.512"}', values: "0+60x20" }
       - { series: 'pi_region_raft_append_duration_seconds_bucket{region="us",node="1",instance="1",job="pi-region",le="+Inf"}', values: "0+60x20" }
@@ -113,7 +74,7 @@ tests:
           - exp_labels: { instance: "1", job: "pi-region", node: "1", region: "us", severity: "page" }
             exp_annotations:
               summary: "the disks of most nodes of us are full: it refuses creates and updates"
-              action: "make room; docs/operating/bad-days.md"
+              action: "make room; /usr/share/doc/pi-secrets/operating/bad-days.md"
   - interval: 1m
     input_series:
       - { series: 'pi_region_disk_free_bytes{region="us",node="1",instance="1",job="pi-region"}', values: "536870912x10" }
@@ -147,7 +108,7 @@ tests:
           - exp_labels: { instance: "1", job: "pi-region", node: "1", region: "us", severity: "page" }
             exp_annotations:
               summary: "node 1 of us cannot write its audit trail, and gives no payload away"
-              action: "docs/operating/audit.md"
+              action: "/usr/share/doc/pi-secrets/operating/audit.md"
   - interval: 1m
     input_series:
       - { series: 'pi_region_seal_healthy{region="us",node="1",instance="1",job="pi-region"}', values: "0x10" }
@@ -158,7 +119,7 @@ tests:
           - exp_labels: { instance: "1", job: "pi-region", node: "1", region: "us", severity: "page" }
             exp_annotations:
               summary: "the KMS of node 1 of us is unwell: payloads are refused now or soon"
-              action: "docs/operating/sealing.md"
+              action: "/usr/share/doc/pi-secrets/operating/sealing.md"
   - interval: 1m
     input_series:
       - { series: 'pi_region_drained{region="us",node="1",instance="1",job="pi-region"}', values: "1x40" }
@@ -168,8 +129,8 @@ tests:
         exp_alerts:
           - exp_labels: { instance: "1", job: "pi-region", node: "1", region: "us", severity: "ticket" }
             exp_annotations:
-              summary: "node 1 of us was drained and never restarted"
-              action: "systemctl restart pi-region"
+              summary: "node 1 of us is still drained"
+              action: "pi cluster undrain 1 -r us"
   - interval: 1m
     input_series:
       - { series: 'pi_gateway_region_available{region="us",instance="gw",job="pi-gateway"}', values: "0x10" }
@@ -203,19 +164,7 @@ tests:
           - exp_labels: { instance: "m1", job: "pi-kubelet", severity: "ticket" }
             exp_annotations:
               summary: "the kubelet on m1 is not acknowledged by its region: it pulls nothing"
-              action: "docs/operating/kubelets.md"
-  - interval: 1h
-    input_series:
-      - { series: 'pi_region_backup_last_timestamp_seconds{region="us",node="1"}', values: "60x60" }
-      - { series: 'pi_region_backup_last_timestamp_seconds{region="us",node="2"}', values: "0x60" }
-    alert_rule_test:
-      - eval_time: 49h
-        alertname: PiBackupOld
-        exp_alerts:
-          - exp_labels: { node: "1", region: "us", severity: "ticket" }
-            exp_annotations:
-              summary: "the last good backup by us/1 is 2d 0h 59m 0s old"
-              action: "its log says why; docs/operating/backups.md"
+              action: "/usr/share/doc/pi-secrets/operating/kubelets.md"
   - interval: 1m
     input_series:
       - { series: 'pi_region_secrets_expiring{region="us",node="1",instance="1",job="pi-region"}', values: "3x10" }
@@ -242,4 +191,206 @@ tests:
           - exp_labels: { instance: "1", job: "pi-region", node: "1", region: "us", severity: "ticket" }
             exp_annotations:
               summary: "a certificate of pi-region on 1, or its authority's, ends in 9d 23h 59m 0s"
-              action: "docs/operating/keys-and-certificates.md"
+              action: "/usr/share/doc/pi-secrets/operating/keys-and-certificates.md"
+  - name: a healthy follower, seen alone
+    interval: 1m
+    input_series:
+      - { series: 'up{job="pi-region",instance="2"}', values: "1x90" }
+      - { series: 'pi_region_member{region="us",node="2"}', values: "1x90" }
+      - { series: 'pi_region_raft_leads{region="us",node="2"}', values: "0x90" }
+      - { series: 'pi_region_raft_members{region="us",node="2",kind="voter"}', values: "3x90" }
+      - { series: 'pi_region_alarms{region="us",node="2",alarm="NO_QUORUM"}', values: "0x90" }
+      - { series: 'pi_region_alarms{region="us",node="2",alarm="NODE_SILENT"}', values: "0x90" }
+    promql_expr_test:
+      - { expr: 'ALERTS{alertstate="firing"}', eval_time: 50m, exp_samples: [] }
+  - name: a node that waits to be added
+    interval: 1m
+    input_series:
+      - { series: 'pi_region_member{region="us",node="1"}', values: "0x90" }
+      - { series: 'pi_region_raft_leads{region="us",node="1"}', values: "0x90" }
+      - { series: 'pi_region_seal_opens{region="us",node="1"}', values: "0x90" }
+      - { series: 'pi_region_backup_last_timestamp_seconds{region="us",node="1"}', values: "0x90" }
+      - { series: 'pi_region_backup_interval_seconds{region="us",node="1"}', values: "60x90" }
+    promql_expr_test:
+      - { expr: 'ALERTS{alertstate="firing"}', eval_time: 50m, exp_samples: [] }
+  - name: a node without quorum pages, unless the leader is scraped too
+    interval: 1m
+    input_series:
+      - { series: 'pi_region_alarms{region="us",node="1",alarm="NO_QUORUM"}', values: "1x90" }
+      - { series: 'pi_region_raft_leads{region="us",node="1"}', values: "0x90" }
+      - { series: 'pi_region_alarms{region="eu",node="1",alarm="NO_QUORUM"}', values: "1x90" }
+      - { series: 'pi_region_raft_leads{region="eu",node="2"}', values: "1x90" }
+    alert_rule_test:
+      - eval_time: 15s
+        alertname: PiRegionWithoutLeader
+      - eval_time: 1m
+        alertname: PiRegionWithoutLeader
+        exp_alerts:
+          - exp_labels: { region: "us", severity: "page" }
+            exp_annotations:
+              summary: "the scraped nodes of us find no leader: they take no writes and serve no current reads"
+              action: "pi cluster status -r us"
+  - name: one node reports the alarms of its whole region
+    interval: 1m
+    input_series:
+      - { series: 'pi_region_alarms{region="us",node="1",alarm="NODE_SILENT"}', values: "1x90" }
+      - { series: 'pi_region_alarms{region="us",node="1",alarm="NODE_BEHIND"}', values: "1x90" }
+      - { series: 'pi_region_alarms{region="us",node="1",alarm="CHANGES_REFUSED"}', values: "1x90" }
+      - { series: 'pi_region_alarms{region="us",node="1",alarm="OF_A_LATER_VERSION"}', values: "1x90" }
+      - { series: 'pi_region_alarms{region="us",node="1",alarm="STATES_DIFFER"}', values: "1 0x30" }
+    alert_rule_test:
+      - eval_time: 4m
+        alertname: PiRegionNodeMissing
+      - eval_time: 6m
+        alertname: PiRegionNodeMissing
+        exp_alerts:
+          - exp_labels: { region: "us", severity: "ticket" }
+            exp_annotations:
+              summary: "a node of us does not answer its peers: the region may stop with the next failure"
+              action: "pi cluster status -r us"
+      - eval_time: 6m
+        alertname: PiRegionNodeBehind
+        exp_alerts:
+          - exp_labels: { region: "us", severity: "ticket" }
+            exp_annotations:
+              summary: "a node of us lacks more than 10000 log entries"
+              action: "pi cluster status -r us names it; look at its disk and network"
+      - eval_time: 6m
+        alertname: PiRegionChangesRefused
+        exp_alerts:
+          - exp_labels: { region: "us", severity: "page" }
+            exp_annotations:
+              summary: "us refuses changes for a reason that callers cannot fix"
+              action: "pi cluster status -r us"
+      - eval_time: 6m
+        alertname: PiRegionStatesDiffer
+        exp_alerts:
+          - exp_labels: { region: "us", severity: "page" }
+            exp_annotations:
+              summary: "two nodes of us hold different states at the same log entry"
+              action: "pi cluster status -r us; keep copies of both data directories"
+      - eval_time: 16m
+        alertname: PiRegionAlarm
+        exp_alerts:
+          - exp_labels: { region: "us", alarm: "OF_A_LATER_VERSION", severity: "ticket" }
+            exp_annotations:
+              summary: "us has the alarm OF_A_LATER_VERSION"
+              action: "pi cluster status -r us"
+  - name: three nodes that report the same alarm cause one alert
+    interval: 1m
+    input_series:
+      - { series: 'pi_region_alarms{region="us",node="1",alarm="NO_LEADER"}', values: "1x90" }
+      - { series: 'pi_region_alarms{region="us",node="2",alarm="NO_LEADER"}', values: "1x90" }
+      - { series: 'pi_region_alarms{region="us",node="3",alarm="NO_LEADER"}', values: "1x90" }
+    alert_rule_test:
+      - eval_time: 1m
+        alertname: PiRegionWithoutLeader
+        exp_alerts:
+          - exp_labels: { region: "us", severity: "page" }
+            exp_annotations:
+              summary: "the scraped nodes of us find no leader: they take no writes and serve no current reads"
+              action: "pi cluster status -r us"
+  - name: a removed node is left running
+    interval: 1m
+    input_series:
+      - { series: 'pi_region_member{region="us",node="1"}', values: "0x90" }
+      - { series: 'pi_region_backup_last_timestamp_seconds{region="us",node="1"}', values: "0x90" }
+      - { series: 'pi_region_backup_interval_seconds{region="us",node="1"}', values: "60x90" }
+    alert_rule_test:
+      - eval_time: 61m
+        alertname: PiRegionNodeNotMember
+        exp_alerts:
+          - exp_labels: { region: "us", node: "1", severity: "ticket" }
+            exp_annotations:
+              summary: "node 1 runs, but is not a member of us"
+              action: "pi cluster form or pi cluster add-node; if the node was removed, stop it"
+      - eval_time: 61m
+        alertname: PiBackupMissing
+  - name: backups never succeeded (1), stopped (2), are not scheduled (3), are not due (4)
+    interval: 1m
+    input_series:
+      - { series: 'pi_region_backup_failing{region="us",node="1"}', values: "1x90" }
+      - { series: 'pi_region_backup_last_timestamp_seconds{region="us",node="1"}', values: "0x90" }
+      - { series: 'pi_region_backup_interval_seconds{region="us",node="1"}', values: "600x90" }
+      - { series: 'pi_region_backup_last_timestamp_seconds{region="us",node="2"}', values: "60x90" }
+      - { series: 'pi_region_backup_interval_seconds{region="us",node="2"}', values: "600x90" }
+      - { series: 'pi_region_backup_last_timestamp_seconds{region="us",node="3"}', values: "0x90" }
+      - { series: 'pi_region_backup_interval_seconds{region="us",node="3"}', values: "0x90" }
+      - { series: 'pi_region_backup_last_timestamp_seconds{region="us",node="4"}', values: "60x90" }
+      - { series: 'pi_region_backup_interval_seconds{region="us",node="4"}', values: "21600x90" }
+    alert_rule_test:
+      - eval_time: 11m
+        alertname: PiBackupFailing
+        exp_alerts:
+          - exp_labels: { region: "us", node: "1", severity: "ticket" }
+            exp_annotations:
+              summary: "the scheduled backup by us/1 fails"
+              action: "the node's log has the cause; /usr/share/doc/pi-secrets/operating/backups.md"
+      - eval_time: 61m
+        alertname: PiBackupMissing
+        exp_alerts:
+          - exp_labels: { region: "us", node: "1", severity: "ticket" }
+            exp_annotations:
+              summary: "us/1 has a backup schedule, but no good backup"
+              action: "the node's log has the cause; /usr/share/doc/pi-secrets/operating/backups.md"
+      - eval_time: 61m
+        alertname: PiBackupOld
+        exp_alerts:
+          - exp_labels: { region: "us", node: "2", severity: "ticket" }
+            exp_annotations:
+              summary: "the last good backup by us/2 is 1h 0m 0s old"
+              action: "the node's log has the cause; /usr/share/doc/pi-secrets/operating/backups.md"
+  - name: audit forwarding is stuck (1), or only busy (2)
+    interval: 1m
+    input_series:
+      - { series: 'pi_region_audit_forward_pending_records{region="us",node="1"}', values: "7x90" }
+      - { series: 'pi_region_audit_forward_pending_records{region="us",node="2"}', values: "9 3 5 9 3 5 9 3 5 9 3 5 9 3 5 9 3 5" }
+    alert_rule_test:
+      - eval_time: 16m
+        alertname: PiRegionAuditNotForwarded
+        exp_alerts:
+          - exp_labels: { region: "us", node: "1", severity: "ticket" }
+            exp_annotations:
+              summary: "node 1 of us has 7 audit records that are not forwarded"
+              action: "check the receiver; /usr/share/doc/pi-secrets/operating/audit.md"
+  - name: none, some and all seeds are outdated
+    interval: 1m
+    input_series:
+      - { series: 'pi_gateway_region_seeds{region="us",instance="a"}', values: "3x90" }
+      - { series: 'pi_gateway_region_seeds_outdated{region="us",instance="a"}', values: "0x90" }
+      - { series: 'pi_gateway_region_seeds{region="us",instance="b"}', values: "3x90" }
+      - { series: 'pi_gateway_region_seeds_outdated{region="us",instance="b"}', values: "1x90" }
+      - { series: 'pi_gateway_region_seeds{region="us",instance="c"}', values: "3x90" }
+      - { series: 'pi_gateway_region_seeds_outdated{region="us",instance="c"}', values: "3x90" }
+    alert_rule_test:
+      - eval_time: 16m
+        alertname: PiGatewaySeedsOutdated
+        exp_alerts:
+          - exp_labels: { region: "us", instance: "b", severity: "ticket" }
+            exp_annotations:
+              summary: "1 seed(s) of the gateway on b lead to no member of us"
+              action: "put the addresses of pi cluster status -r us into the gateway's seeds"
+      - eval_time: 16m
+        alertname: PiGatewaySeedsAllOutdated
+        exp_alerts:
+          - exp_labels: { region: "us", instance: "c", severity: "page" }
+            exp_annotations:
+              summary: "no seed of the gateway on c leads to us: a restart cuts it off"
+              action: "put the addresses of pi cluster status -r us into the gateway's seeds"
+  - name: certificate files cannot be read
+    interval: 1m
+    input_series:
+      - { series: 'pi_region_certificate_files_failing{job="pi-region",instance="a"}', values: "1x10" }
+      - { series: 'pi_gateway_certificate_files_failing{job="pi-gateway",instance="a"}', values: "1x10" }
+    alert_rule_test:
+      - eval_time: 6m
+        alertname: PiCertificateUnreadable
+        exp_alerts:
+          - exp_labels: { job: "pi-region", instance: "a", severity: "ticket" }
+            exp_annotations:
+              summary: "pi-region on a cannot use its certificate files: it would not start again"
+              action: "its log names the file; /usr/share/doc/pi-secrets/operating/keys-and-certificates.md"
+          - exp_labels: { job: "pi-gateway", instance: "a", severity: "ticket" }
+            exp_annotations:
+              summary: "pi-gateway on a cannot use its certificate files: it would not start again"
+              action: "its log names the file; /usr/share/doc/pi-secrets/operating/keys-and-certificates.md"

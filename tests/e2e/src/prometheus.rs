@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result, ensure};
-use pi_dev::{Cluster, Role, eventually};
+use pi_dev::{Process, Role, eventually};
 use serde_json::Value;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
@@ -39,32 +39,23 @@ impl Prometheus {
             .then_some("prometheus is not installed (cargo xtask setup)")
     }
 
-    /// Starts one on the configuration in `deploy`, whose addresses are replaced by those of a cluster's processes.
+    /// Starts one with the text of a configuration in `deploy`, whose targets are replaced by
+    /// `processes`. It scrapes and evaluates each second, and alerts fire without their delay.
     ///
     /// # Errors
-    /// The configuration names no address to replace, or it does not start.
-    pub async fn start(deploy: &Path, cluster: &Cluster) -> Result<Self> {
+    /// The configuration lacks something to replace, or Prometheus does not start.
+    pub async fn start(deploy: &Path, config: &str, processes: &[&Process]) -> Result<Self> {
         let dir = tempfile::Builder::new().prefix("pi-e2e-prometheus-").tempdir()?;
         let file = |name: &str| dir.path().join(name).display().to_string();
-        let mut config = std::fs::read_to_string(deploy.join("prometheus.yml"))?;
-        for (role, deployed) in [
-            (Role::Region, "127.0.0.1:7103"),
-            (Role::Gateway, "127.0.0.1:7104"),
-            (Role::Kubelet, "127.0.0.1:7105"),
-        ] {
-            let of_role = cluster.processes().iter().filter(|process| process.role == role);
-            let addresses: Vec<_> = of_role.filter_map(|process| process.monitor()).collect();
-            config = replace(
-                &config,
-                &format!("{deployed:?}"),
-                &format!("{addresses:?}").replace(['[', ']'], ""),
-            )?;
+        let mut config = with_targets(config, processes)?;
+        for interval in ["scrape_interval", "evaluation_interval"] {
+            config = replace(&config, &format!("{interval}: 15s"), &format!("{interval}: 1s"))?;
         }
-        std::fs::write(
-            file("prometheus.yml"),
-            replace(&config, "scrape_interval: 15s", "scrape_interval: 1s")?,
-        )?;
-        std::fs::copy(deploy.join("alerts.yml"), file("alerts.yml"))?;
+        std::fs::write(file("prometheus.yml"), config)?;
+        for name in ["alerts.yml", "alerts-central.yml"] {
+            let rules = std::fs::read_to_string(deploy.join(name))?;
+            std::fs::write(file(name), replace(&rules, "  for: ", "  # for: ")?)?;
+        }
         let arguments = [
             format!("--config.file={}", file("prometheus.yml")),
             format!("--storage.tsdb.path={}", file("data")),
@@ -114,8 +105,27 @@ impl Prometheus {
     }
 }
 
+/// Replaces every list of targets, so that no example address is ever scraped.
+fn with_targets(config: &str, processes: &[&Process]) -> Result<String> {
+    let ports = [(Role::Region, ":7103"), (Role::Gateway, ":7104"), (Role::Kubelet, ":7105")];
+    let lines = config.lines().map(|line| {
+        let Some((indent, examples)) = line.split_once("targets: ") else { return Ok(format!("{line}\n")) };
+        let (role, _) = ports.iter().find(|(_, port)| examples.contains(port)).context("unknown targets")?;
+        let of_role = processes.iter().filter(|process| process.role == *role);
+        let addresses: Option<Vec<_>> = of_role.map(|process| monitor(process)).collect();
+        Ok(format!("{indent}targets: {:?}\n", addresses.context("a process logged no monitoring address")?))
+    });
+    lines.collect()
+}
+
+/// The address of a monitoring listener, with or without TLS.
+fn monitor(process: &Process) -> Option<String> {
+    let log = std::fs::read_to_string(process.log()).ok()?;
+    log.rsplit_once("monitoring on http")?.1.split('/').nth(2).map(str::to_owned)
+}
+
 fn replace(text: &str, from: &str, to: &str) -> Result<String> {
-    ensure!(text.contains(from), "deploy/prometheus/prometheus.yml has no {from}");
+    ensure!(text.contains(from), "a file of deploy/prometheus has no {from}");
     Ok(text.replace(from, to))
 }
 

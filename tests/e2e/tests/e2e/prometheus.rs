@@ -1,11 +1,13 @@
 //! The dashboard and the alerts of `deploy/prometheus`, asked of a real Prometheus that reads a running cluster.
 
+use std::fs;
+use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
 use pi_client::{CallOptions, Client, secrets};
-use pi_dev::{Role, Spec};
-use pi_e2e::{Prometheus, Series, US, eventually, payload};
+use pi_dev::{Process, Role, Spec, bin_dir};
+use pi_e2e::{Prometheus, Series, TestCluster, US, eventually, one_region, payload};
 use serde_json::Value;
 
 use super::kubelet::Stage;
@@ -14,7 +16,8 @@ use super::monitoring::{read, root};
 /// What Grafana puts in place of its variables. Its interval is longer than this test.
 const VARIABLES: [(&str, &str); 2] = [("$__rate_interval", "5m"), ("$region", ".*")];
 /// Alerts whose condition may hold on a healthy cluster, and why they wake nobody then.
-const MAY_HOLD: [(&str, &str); 2] = [
+const MAY_HOLD: [(&str, &str); 3] = [
+    ("PiRegionLeaderUnsteady", "other tests can starve a leader of CPU"),
     ("PiRegionDiskFills", "a trend over seconds means nothing, and it must last an hour"),
     ("PiRegionDiskSlow", "other tests are at this disk, and it must last ten minutes"),
 ];
@@ -85,16 +88,55 @@ fn selectors(expression: &str) -> Vec<&str> {
     starts.map(|at| &expression[at..at + ends(&expression[at..])]).collect()
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn every_panel_shows_a_running_cluster_and_alerts_tell_a_healthy_one_from_one_that_is_not() {
-    if let Some(why) = Prometheus::is_missing() {
-        println!("SKIPPED: {why}");
-        return;
+/// Makes an authority and the certificates for monitoring in `dir`, as the guide does.
+fn make_certificates(dir: &Path) {
+    for line in [
+        "cert ca --cluster pi --dir .",
+        "cert monitor --name m1 --ca . --out .",
+        "cert scraper --name prometheus --ca . --out .",
+    ] {
+        run(&bin_dir().unwrap().join("pi-region"), line, dir);
     }
-    let mut stage = Stage::set_with("prometheus", hurry).await;
-    let prometheus = Prometheus::start(&root().join("deploy/prometheus"), &stage.cluster).await.unwrap();
-    let read_once = || async { (prometheus.query("up == 1").await.unwrap().len() == 5).then_some(()) };
-    eventually("all processes are read", read_once).await.unwrap();
+}
+
+fn run(program: &Path, line: &str, dir: &Path) {
+    let output = Command::new(program).args(line.split(' ')).current_dir(dir).output().unwrap();
+    let printed = [output.stdout, output.stderr].concat();
+    assert!(output.status.success(), "{line}: {}", String::from_utf8_lossy(&printed));
+}
+
+/// The configuration of a central Prometheus whose certificates are in `dir`.
+fn central_config(dir: &Path) -> String {
+    read("deploy/prometheus/prometheus-central.yml").replace("_file: ", &format!("_file: {}/", dir.display()))
+}
+
+/// Starts a Prometheus, and waits until `up` has this value for all `processes`.
+async fn scraping(config: &str, processes: &[&Process], up: u8) -> Prometheus {
+    let prometheus = Prometheus::start(&root().join("deploy/prometheus"), config, processes).await.unwrap();
+    holds(&prometheus, &format!("count(up == {up}) == {}", processes.len())).await;
+    prometheus
+}
+
+async fn holds(prometheus: &Prometheus, expression: &str) {
+    let found = || async { prometheus.query(expression).await.unwrap().pop() };
+    eventually(expression, found).await.unwrap();
+}
+
+async fn fires(prometheus: &Prometheus, name: &str) {
+    holds(prometheus, &format!("ALERTS{{alertname={name:?},alertstate=\"firing\"}}")).await;
+}
+
+/// Waits until the condition of each alert is false, except for those in `expected`.
+async fn is_quiet(prometheus: &Prometheus, expected: &[&str]) {
+    for (name, expression) in prometheus.alerts().await.unwrap() {
+        if !expected.contains(&name.as_str()) && !MAY_HOLD.iter().any(|(it, _)| *it == name) {
+            // A failed scrape would make most conditions false.
+            holds(prometheus, &format!("absent({expression}) and on () pi_region_member == 1")).await;
+        }
+    }
+}
+
+async fn every_panel_shows_something(prometheus: &Prometheus, stage: &Stage) {
     stage.create_secret("regcred", stage.payload(&stage.password)).await;
     let digest = stage.registry.push("team/app", "v1", 10_000).await.unwrap();
     stage.create_pod("app", "team/app", &["regcred"]).await;
@@ -113,52 +155,133 @@ async fn every_panel_shows_a_running_cluster_and_alerts_tell_a_healthy_one_from_
             panic!("{error}: {expression} is {:?}", prometheus.query(expression).await.unwrap());
         }
     }
-    let alerts = prometheus.alerts().await.unwrap();
-    println!("{} expressions of panels and {} alerts", panels.len(), alerts.len());
-    assert!(panels.len() > 20 && alerts.len() > 10);
-    for (name, expression) in alerts.iter().filter(|(name, _)| !MAY_HOLD.iter().any(|(it, _)| it == name)) {
-        let holds = prometheus.query(expression).await.unwrap();
-        assert!(holds.is_empty(), "{name} holds on a healthy cluster: {expression} is {holds:?}");
+    assert!(panels.len() > 20);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_central_prometheus_scrapes_over_tls_fills_every_panel_and_alerts_only_on_a_broken_region() {
+    if let Some(why) = Prometheus::is_missing() {
+        println!("SKIPPED: {why}");
+        return;
     }
+    let keys = tempfile::tempdir().unwrap();
+    make_certificates(keys.path());
+    let token = keys.path().join("token");
+    pi_auth::tls::files::create_private(&token, format!("{}\n", uuid::Uuid::new_v4()).as_bytes()).unwrap();
+    let files = [
+        ("ca", "ca.crt"),
+        ("certificate", "monitor-m1.crt"),
+        ("key", "monitor-m1.key"),
+        ("token_file", "token"),
+    ];
+    let tls =
+        files.map(|(key, file)| (format!("monitor.{key}"), keys.path().join(file).display().to_string()));
+    let shape = |spec: &mut Spec| {
+        hurry(spec);
+        for settings in [&mut spec.region_settings, &mut spec.gateway_settings, &mut spec.kubelet_settings] {
+            settings.extend(tls.clone());
+        }
+    };
+    let mut stage = Stage::set_with("prometheus", shape).await;
+    let config = central_config(keys.path());
+    let anonymous = config.replace("cert_file:", "#").replace("key_file:", "#");
+    let bearer = format!("scheme: https\n    authorization: {{credentials_file: {}}}", token.display());
+    let bearer = anonymous.replace("scheme: https", &bearer);
+    let all: Vec<_> = stage.cluster.processes().iter().collect();
+    let some: Vec<_> = all.iter().copied().filter(|it| it.role != Role::Region || it.node != 3).collect();
+    let (prometheus, (), ()) = tokio::join!(
+        scraping(&config, &all, 1),
+        async { fires(&scraping(&bearer, &some, 1).await, "PiRegionNodeNotScraped").await },
+        async { fires(&scraping(&anonymous, &all, 0).await, "PiNoNodeScraped").await },
+    );
+    every_panel_shows_something(&prometheus, &stage).await;
+    is_quiet(&prometheus, &[]).await;
 
     let leader = stage.cluster.await_leader(US).await.unwrap();
     for node in (1..=3).filter(|node| *node != leader) {
         stage.cluster.kill(Role::Region, US, node).await.unwrap();
     }
     for name in PROVOKED {
-        let (_, expression) = alerts.iter().find(|(it, _)| it == name).expect("there is such an alert");
-        let holds = || async {
+        let firing = || async {
             let options = CallOptions { deadline: Some(Duration::from_secs(3)), ..CallOptions::default() };
-            _ = stage.client.list(secrets::ListRequest::default(), options).await;
-            (!prometheus.query(expression).await.unwrap().is_empty()).then_some(())
+            let found = prometheus.query(&format!("ALERTS{{alertname={name:?}}}")).await.unwrap().pop();
+            if found.is_none() {
+                _ = stage.client.list(secrets::ListRequest::default(), options).await;
+            }
+            found
         };
-        eventually(&format!("{name} holds without a majority: {expression}"), holds).await.unwrap();
+        eventually(&format!("{name} fires without a majority"), firing).await.unwrap();
     }
-    // Those of the other alerts, too: what no process tells would never wake anybody.
-    for (name, expression) in &alerts {
-        for selector in selectors(expression) {
-            let told = prometheus.query(selector).await.unwrap();
-            assert!(!told.is_empty(), "{name}: nothing is {selector}");
+    // An alert on a series that no process exports would never fire.
+    for (_, expression) in prometheus.alerts().await.unwrap() {
+        for selector in selectors(&expression) {
+            holds(&prometheus, &format!("last_over_time({selector}[10m])")).await;
         }
     }
 }
 
-/// With made-up series for each, `alerts.test.yml`; what it says of them is compared, too.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_prometheus_on_each_machine_alerts_only_on_a_broken_region() {
+    if let Some(why) = Prometheus::is_missing() {
+        println!("SKIPPED: {why}");
+        return;
+    }
+    // A file in place of the directory: no backup succeeds until it is removed.
+    let dir = tempfile::tempdir().unwrap();
+    let backups = dir.path().join("backups");
+    fs::write(&backups, "").unwrap();
+    let shape = |spec: &mut Spec| {
+        one_region(spec);
+        spec.region_settings.push(("backup.dir".to_owned(), backups.display().to_string()));
+    };
+    let mut cluster = TestCluster::start("prometheus-each", shape).await.unwrap();
+    let config = read("deploy/prometheus/prometheus.yml");
+    let leader = cluster.await_leader(US).await.unwrap();
+    let (follower, third) = (leader % 3 + 1, (leader + 1) % 3 + 1);
+    let machines = [leader, follower].map(|node| [cluster.process(Role::Region, US, node)]);
+    let both = futures::future::join_all(machines.iter().map(|machine| scraping(&config, machine, 1))).await;
+    for prometheus in &both {
+        fires(prometheus, "PiBackupFailing").await;
+        fires(prometheus, "PiBackupMissing").await;
+    }
+    fs::remove_file(&backups).unwrap();
+    for prometheus in &both {
+        is_quiet(prometheus, &[]).await;
+    }
+
+    cluster.kill(Role::Region, US, third).await.unwrap();
+    for prometheus in &both {
+        fires(prometheus, "PiRegionNodeMissing").await;
+        is_quiet(prometheus, &["PiRegionNodeMissing", "PiRegionNodeOutOfReach", "PiRegionAlarm"]).await;
+    }
+
+    cluster.kill(Role::Region, US, leader).await.unwrap();
+    let stem = cluster.process(Role::Region, US, follower).name().replace('/', "-");
+    fs::remove_file(cluster.ca().unwrap().with_file_name(format!("{stem}.key"))).unwrap();
+    fires(&both[0], "PiProcessDown").await;
+    fires(&both[1], "PiRegionWithoutLeader").await;
+    fires(&both[1], "PiCertificateUnreadable").await;
+}
+
+/// Runs the `*.test.yml` files, which have made-up series for each alert and compare its text.
 #[test]
 fn every_alert_comes_when_it_should_and_names_the_next_command() {
     if let Some(why) = Prometheus::is_missing() {
         println!("SKIPPED: {why}");
         return;
     }
-    for arguments in [["check", "config", "prometheus.yml"], ["test", "rules", "alerts.test.yml"]] {
-        let mut promtool = Command::new("promtool");
-        let output = promtool.args(arguments).current_dir(root().join("deploy/prometheus")).output().unwrap();
-        let said =
-            [output.stdout, output.stderr].map(|said| String::from_utf8_lossy(&said).into_owned()).concat();
-        assert!(output.status.success(), "promtool {}: {said}", arguments.join(" "));
+    for line in [
+        "check config prometheus.yml",
+        "check config --syntax-only prometheus-central.yml",
+        "test rules alerts.test.yml alerts-central.test.yml",
+    ] {
+        run(Path::new("promtool"), line, &root().join("deploy/prometheus"));
     }
-    let (alerts, tests) = (read("deploy/prometheus/alerts.yml"), read("deploy/prometheus/alerts.test.yml"));
-    let names = alerts.lines().filter_map(|line| line.trim().strip_prefix("- alert: "));
-    let untested: Vec<_> = names.filter(|name| !tests.contains(&format!("alertname: {name}\n"))).collect();
-    assert!(untested.is_empty(), "deploy/prometheus/alerts.test.yml has nothing about {untested:?}");
+    for stem in ["deploy/prometheus/alerts", "deploy/prometheus/alerts-central"] {
+        let (alerts, tests) = (read(&format!("{stem}.yml")), read(&format!("{stem}.test.yml")));
+        let names = alerts.lines().filter_map(|line| line.trim().strip_prefix("- alert: "));
+        let untested: Vec<_> =
+            names.filter(|name| !tests.contains(&format!("alertname: {name}\n"))).collect();
+        assert!(untested.is_empty(), "{stem}.test.yml has nothing about {untested:?}");
+    }
 }

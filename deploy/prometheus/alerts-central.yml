@@ -1,0 +1,24 @@
+# In addition to alerts.yml, for a Prometheus that scrapes all nodes of its regions: gaps in the
+# monitoring itself. With a Prometheus on each machine these would fire on a healthy region.
+groups:
+  - name: pi-central
+    rules:
+      - alert: PiRegionNodeNotScraped
+        # Typical after a node was added or replaced. For a node that is down: PiRegionNodeMissing.
+        expr: >-
+          max by (region) (pi_region_raft_members{kind="voter"}
+          unless on (region, node) pi_region_member == 0)
+          > count by (region) (pi_region_member == 1)
+          unless on (region) pi_region_alarms{alarm=~"NODE_SILENT|DATA_LOST"} > 0
+        for: 15m
+        labels: { severity: ticket }
+        annotations:
+          summary: "a voter of {{ $labels.region }} runs, but Prometheus does not scrape it"
+          action: "compare the targets of Prometheus with pi cluster status -r {{ $labels.region }}"
+      - alert: PiNoNodeScraped
+        expr: absent(up{job="pi-region"} == 1)
+        for: 5m
+        labels: { severity: page }
+        annotations:
+          summary: "Prometheus scrapes no node: all are down, or their alerts cannot fire"
+          action: "pi cluster status; the targets page of Prometheus; has the scraper's certificate expired?"
