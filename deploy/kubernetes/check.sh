@@ -1,21 +1,24 @@
 #!/bin/sh
 # Runs the containers of a node's pod in Docker, with the users, permissions and files that Kubernetes would give them: keys are laid
 # out, the disk is formatted, the node serves, takes up a new certificate, and refuses a disk that was lost. Called by ../check.sh.
+# A gateway's pod runs beside it; both are probed and scraped from outside their containers.
 #
 # Usage: PI_BIN_DIR=DIRECTORY_OF_PROGRAMS check.sh EMPTY_DIRECTORY
 set -eu
 
+command -v curl >/dev/null || { echo "SKIPPED kubernetes, its containers: no curl here"; exit 0; }
 here=$(cd "$(dirname "$0")" && pwd)
 name="pi-check-$$"
 work=$1
-mkdir -p "$work/run" "$work/data"
+mkdir -p "$work/run" "$work/data" "$work/gateway-run"
 cd "$work"
 
 clean() {
     code=$?
     trap - EXIT
     [ "$code" = 0 ] || docker logs --tail 20 "$name-node" >&2 || true
-    docker rm --force --volumes "$name-node" "$name-keys" >/dev/null 2>&1 || true
+    docker rm --force --volumes "$name-node" "$name-keys" "$name-gateway" >/dev/null 2>&1 || true
+    docker network rm "$name" >/dev/null 2>&1 || true
     docker rmi "pi-secrets:$name" "pi-secrets-setup:$name" >/dev/null 2>&1 || true
     exit "$code"
 }
@@ -37,10 +40,37 @@ logs() {
     done
 }
 
-# container PROGRAM… : as the pods' security contexts have it.
+# answers STATUS CURL_ARGUMENT…: waits for this HTTP status, for a minute at most.
+answers() {
+    status=$1 tries=0
+    shift
+    until [ "$(curl --silent --noproxy '*' --max-time 5 --output answer --write-out '%{http_code}' "$@")" = "$status" ]; do
+        tries=$((tries + 1))
+        [ "$tries" -lt 60 ] || fail "never answered $status: $*"
+        sleep 1
+    done
+}
+
+# probe STATUS ADDRESS/PATH: like Kubernetes, which sends no certificate and verifies none.
+probe() {
+    answers "$1" --insecure "https://$2"
+}
+
+# scrape ADDRESS: like Prometheus with monitoring.yaml.
+scrape() {
+    answers 200 --cacert ca/ca.crt --cert scraper/scraper-prometheus.crt --key scraper/scraper-prometheus.key \
+        --connect-to "::$1" https://pi-monitor.invalid/metrics
+    probe 401 "$1/metrics"
+}
+
+# confined PROGRAM… : as the pods' security contexts have it.
+confined() {
+    docker run --user 65532:65532 --read-only --cap-drop ALL --security-opt no-new-privileges --network "$name" "$@"
+}
+
+# container PROGRAM… : in the node's pod.
 container() {
-    docker run --user 65532:65532 --read-only --cap-drop ALL --security-opt no-new-privileges --network none \
-        -v "$work/run:/run/pi" -v "$work/data:/data" "$@"
+    confined -v "$work/run:/run/pi" -v "$work/data:/data" "$@"
 }
 
 # of_node docker's options: with what the containers `prepare` and `keys` have besides.
@@ -56,11 +86,15 @@ as_secret() {
 }
 
 sh "$here/../image/build.sh" "$PI_BIN_DIR" "$name" >build.log 2>&1 || fail "$(cat build.log)"
-"${PYTHON:-python3}" "$here/validate.py" --write-config-maps "$work" "$here/common.yaml" "$here/region.yaml"
+"${PYTHON:-python3}" "$here/validate.py" --write-config-maps "$work" "$here/common.yaml" "$here/region.yaml" \
+    "$here/gateway.yaml" "$here/kubelet.yaml"
+PI_KUBELET_NODE_NAME=m1 "$PI_BIN_DIR/pi-kubelet" --config pi-kubelet/pi-kubelet.toml --dump-config >/dev/null
 {
     "$PI_BIN_DIR/pi-region" cert ca --cluster pi --dir ca
     "$PI_BIN_DIR/pi-region" cert node --region us-central1 --node-id 1 --ca ca --out keys
     "$PI_BIN_DIR/pi-region" cert node --region us-central1 --node-id 1 --ca ca --out renewed
+    "$PI_BIN_DIR/pi-region" cert gateway --name gw --san 127.0.0.1 --ca ca --out gateway-run
+    "$PI_BIN_DIR/pi-region" cert scraper --name prometheus --ca ca --out scraper
     "$PI_BIN_DIR/pi-region" seal key-file keys/seal.keys
 } >made.log
 "$PI_BIN_DIR/pi" credential create root --operator --offline --output root.yaml >keys/operator.toml 2>>made.log
@@ -69,15 +103,51 @@ as_secret keys/* renewed/*
 chmod 0755 keys
 chown 0:65532 run data
 chmod 2775 run data
+cp ca/ca.crt gateway-run/
+chown -R 65532:65532 gateway-run
+
+docker network create "$name" >/dev/null
+confined --detach --name "$name-gateway" -p 127.0.0.1::7100 -p 127.0.0.1::7104 --dns 127.0.0.1 \
+    -v "$work/gateway-run:/run/pi" -v "$work/pi-gateway:/config:ro" \
+    --entrypoint /usr/bin/pi-gateway "pi-secrets:$name" --config /config/pi-gateway.toml >/dev/null
+gateway=$(docker port "$name-gateway" 7104)
+probe 200 "$gateway/livez"
+probe 503 "$gateway/readyz"
+scrape "$gateway"
 
 of_node --rm "pi-secrets-setup:$name" /scripts/node.sh prepare >prepare.log 2>&1 || fail "$(cat prepare.log)"
-container --detach --name "$name-node" "pi-secrets:$name" serve --config /run/pi/pi-region.toml >/dev/null
+host=pi-us-central1-0.pi-us-central1.pi.svc
+container --detach --name "$name-node" --network-alias "$host" -p 127.0.0.1::7103 \
+    "pi-secrets:$name" serve --config /run/pi/pi-region.toml >/dev/null
 of_node --detach --name "$name-keys" "pi-secrets-setup:$name" /scripts/node.sh follow >/dev/null
 logs '"serving"'
+node=$(docker port "$name-node" 7103)
+probe 503 "$node/readyz"
+scrape "$node"
+# The Service routes only to ready gateways, so an unformed node must be enough to make one ready.
+probe 200 "$gateway/readyz"
+export PI_CONFIG="$work/config"
+{
+    "$PI_BIN_DIR/pi" config set-cluster pi --server "$(docker port "$name-gateway" 7100)" \
+        --certificate-authority "$work/ca/ca.crt" &&
+        "$PI_BIN_DIR/pi" config set-credentials root --from-file root.yaml &&
+        "$PI_BIN_DIR/pi" config set-context operator --cluster pi --user root &&
+        "$PI_BIN_DIR/pi" config use-context operator --operator &&
+        "$PI_BIN_DIR/pi" cluster form -r us-central1 --node "1=$host:7102,$host:7101"
+} >form.log 2>&1 || fail "$(cat form.log)"
+probe 200 "$node/readyz"
+echo "  kubernetes: probes and scrapes work over TLS, and the region is formed through a ready gateway"
+
 mv renewed/* keys/
 logs 'new certificates are in use'
 
 docker rm --force "$name-node" >/dev/null
+probe 503 "$gateway/readyz"
+probe 200 "$gateway/livez"
+# As through `kubectl port-forward`: a gateway that is not ready still reports on the region.
+"$PI_BIN_DIR/pi" cluster status -r us-central1 --server "$(docker port "$name-gateway" 7100)" \
+    --certificate-authority ca/ca.crt >status.log 2>&1 || true
+grep -q 'region us-central1 is down' status.log || fail "$(cat status.log)"
 rm -r data/pi-region
 echo >pi-us-central1/format
 of_node --rm "pi-secrets-setup:$name" /scripts/node.sh prepare >prepare.log 2>&1 || fail "$(cat prepare.log)"

@@ -46,12 +46,17 @@ data:
     data_dir = "/data/pi-region"
     client_listen = "0.0.0.0:7101"
     raft_listen = "0.0.0.0:7102"
+    monitor_listen = "0.0.0.0:7103"
     client_address = "$host:7101"
     raft_address = "$host:7102"
     END
         cat /config/pi-region.toml
         cat <<END
     [tls]
+    ca = "/run/pi/ca.crt"
+    certificate = "/run/pi/$REGION-$id.crt"
+    key = "/run/pi/$REGION-$id.key"
+    [monitor]
     ca = "/run/pi/ca.crt"
     certificate = "/run/pi/$REGION-$id.crt"
     key = "/run/pi/$REGION-$id.key"

@@ -7,10 +7,21 @@ metadata:
 data:
   pi-gateway.toml: |
     listen = "0.0.0.0:7100"
+    monitor_listen = "0.0.0.0:7104"
     [tls]
     ca = "/run/pi/ca.crt"
     certificate = "/run/pi/gateway-gw.crt"
     key = "/run/pi/gateway-gw.key"
+    [monitor]
+    ca = "/run/pi/ca.crt"
+    certificate = "/run/pi/gateway-gw.crt"
+    key = "/run/pi/gateway-gw.key"
+    [limits]
+    # Load balancers keep sending connections for some seconds after SIGTERM.
+    stop_delay_ms = 10000
+    [nodes]
+    # A rollout with outdated seeds stalls, and the old gateways keep serving.
+    ready_needs = "every-region"
     [log]
     format = "json"
     [[regions]]
@@ -51,7 +62,7 @@ spec:
     spec:
       automountServiceAccountToken: false
       enableServiceLinks: false
-      # Requests under way end first (limits.drain_ms, 10 s).
+      # More than limits.stop_delay_ms (10 s) and limits.drain_ms (10 s) together.
       terminationGracePeriodSeconds: 30
       securityContext:
         runAsNonRoot: true
@@ -87,10 +98,16 @@ spec:
           args: [--config, /config/pi-gateway.toml]
           ports:
             - {name: grpc, containerPort: 7100}
-          # No liveness probe: see region.yaml. A region that is away makes no gateway unready: it serves the others.
+            - {name: monitor, containerPort: 7104}
           readinessProbe:
-            tcpSocket: {port: grpc}
+            httpGet: {path: /readyz, port: monitor, scheme: HTTPS}
             periodSeconds: 2
+            timeoutSeconds: 2
+          # Does not depend on regions or certificates: only a process that hangs is restarted.
+          livenessProbe:
+            httpGet: {path: /livez, port: monitor, scheme: HTTPS}
+            timeoutSeconds: 5
+            failureThreshold: 6
           securityContext: *closed
           resources:
             requests: {cpu: 250m, memory: 128Mi}
@@ -135,6 +152,11 @@ spec:
   policyTypes: [Ingress, Egress]
   ingress:
     - ports: [{port: 7100}]
+    # Prometheus. Probes come from the pod's own machine, which no policy blocks.
+    - from:
+        - namespaceSelector:
+            matchLabels: {pi-monitoring: "true"}
+      ports: [{port: 7104}]
   egress:
     - to:
         - podSelector:

@@ -22,6 +22,11 @@ data:
     credential = "/etc/pi-kubelet/kubelet.yaml"
     ca = "/etc/pi-kubelet/ca.crt"
     cri = "unix:///run/containerd/containerd.sock"
+    monitor_listen = "0.0.0.0:7105"
+    [monitor]
+    # A kubelet has no certificate, and its metrics are counts of pods and pulls. The NetworkPolicy
+    # below admits only Prometheus. For TLS instead: `pi-region cert monitor`.
+    insecure_plaintext = true
     [log]
     format = "json"
 ---
@@ -44,11 +49,16 @@ spec:
       nodeSelector: {pi-kubelet: "true"}
       terminationGracePeriodSeconds: 30
       containers:
-        # Without a probe: it ends when it cannot go on, and its monitor listens on the pod's loopback alone.
         - name: kubelet
           image: pi-secrets:dev
           command: [/usr/bin/pi-kubelet]
           args: [--config, /config/pi-kubelet.toml]
+          ports:
+            - {name: monitor, containerPort: 7105}
+          # A rollout stalls if the region does not acknowledge the new kubelets.
+          readinessProbe:
+            httpGet: {path: /readyz, port: monitor}
+            timeoutSeconds: 3
           env:
             # The name that its credential was made for.
             - name: PI_KUBELET_NODE_NAME
@@ -86,6 +96,12 @@ metadata:
 spec:
   podSelector: {}
   policyTypes: [Ingress, Egress]
+  ingress:
+    # Prometheus. Probes come from the pod's own machine, which no policy blocks.
+    - from:
+        - namespaceSelector:
+            matchLabels: {pi-monitoring: "true"}
+      ports: [{port: 7105}]
   egress:
     - to:
         - namespaceSelector:

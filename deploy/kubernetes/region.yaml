@@ -20,7 +20,8 @@ data:
     [log]
     format = "json"
 ---
-# Names for the nodes, also for those that are not ready: they find each other by them.
+# Names for the nodes, also for those that are not ready. No node is ready before `pi cluster form`
+# or without a quorum, and peers and gateways must find it then, too.
 apiVersion: v1
 kind: Service
 metadata:
@@ -109,11 +110,13 @@ spec:
           ports:
             - {name: client, containerPort: 7101}
             - {name: raft, containerPort: 7102}
-          # No liveness probe, on purpose: a node that cannot go on ends by itself, and a restart mends neither a KMS that is away nor a
-          # region without a leader. Ready means that it listens, and did for half a minute, in which it catches up; Kubernetes' gRPC
-          # probes speak no TLS.
+            - {name: monitor, containerPort: 7103}
+          # No liveness probe: a node that cannot continue exits by itself, and may take long to
+          # open its disk. Readiness routes no traffic here, it drives the disruption budget: a node
+          # counts once it has been a member with a leader for half a minute, time to catch up.
           readinessProbe:
-            tcpSocket: {port: client}
+            httpGet: {path: /readyz, port: monitor, scheme: HTTPS}
+            timeoutSeconds: 3
             periodSeconds: 5
             successThreshold: 6
             failureThreshold: 2
@@ -176,6 +179,11 @@ spec:
             matchLabels: {app: pi-region, region: us-central1}
       # The second one when a region is formed or gets a node: whether clients will reach it.
       ports: [{port: 7102}, {port: 7101}]
+    # Prometheus. Probes come from the pod's own machine, which no policy blocks.
+    - from:
+        - namespaceSelector:
+            matchLabels: {pi-monitoring: "true"}
+      ports: [{port: 7103}]
   egress:
     - to: *peers
       ports: [{port: 7102}, {port: 7101}]
