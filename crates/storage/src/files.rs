@@ -109,20 +109,22 @@ pub(crate) fn free_bytes(dir: &Path) -> Result<u64> {
 }
 
 /// Makes a file take exactly so many bytes of its file system; 0 removes it.
+/// If it cannot grow, it keeps its size.
 pub(crate) fn take_room(path: &Path, bytes: u64) -> Result<()> {
     if bytes == 0 {
         return remove_file(path);
     }
     let file = OpenOptions::new().create(true).truncate(false).write(true).open(path);
     let file = file.map_err(at("create", path))?;
-    if file.metadata().map_err(at("look at", path))?.len() >= bytes {
+    let before = file.metadata().map_err(at("look at", path))?.len();
+    if before >= bytes {
         return file.set_len(bytes).map_err(at("shorten", path));
     }
     match fallocate(&file, FallocateFlags::empty(), 0, bytes) {
         Ok(()) => Ok(()),
         Err(errno) => {
             // What it got of it would be missing elsewhere, and nobody would know.
-            remove_file(path)?;
+            file.set_len(before).map_err(at("shorten", path))?;
             if errno == Errno::OPNOTSUPP {
                 tracing::warn!(
                     "the file system of data_dir cannot reserve room; a node may not start while it is full"

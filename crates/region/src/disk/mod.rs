@@ -9,9 +9,9 @@
 //! | on so many nodes that the others are no majority | the leader refuses what makes the region larger, before it is proposed ([`grows`]) |
 //! | altogether, on a node ([`Levels::last`]) | it takes no entries from others, and lags, until there is room |
 //!
-//! Besides, each node holds half a floor's worth of its disk unused ([`Levels::reserve`]). The one half of that it gives back to itself
-//! when something else has filled the disk: deletions need some. The other half is for its next start, which needs more
-//! (`pi-storage` gives it back then).
+//! Besides, each node holds some of its disk unused: more as its store grows, up to half a floor
+//! ([`Levels::reserve`]). It releases one part when something else has filled the disk, because
+//! deletions need room. The other part is for its next start (`pi-storage` releases it then).
 //!
 //! [`watch`] looks and acts; everything that is decided is a function here.
 
@@ -33,13 +33,17 @@ use tokio::sync::watch as signal;
 use crate::members::quorum::Strength;
 
 const MIB: u64 = 1 << 20;
+/// Each part of the reserve grows in steps of this size.
+const RESERVE_STEP: u64 = 4 * MIB;
+/// RocksDB allocates 22 MiB for a new write-ahead log and manifest at a start.
+const START_BYTES: u64 = 24 * MIB;
 
 /// Room on the disk of `data_dir`; the same on every node of the region.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Config {
     /// With less room than this, in bytes, a disk counts as full. Or than the state's files have, if that is more: merging them
-    /// takes as much again. Half of it is reserved, and what a node's next start needs comes out of that.
+    /// takes as much again. The node reserves up to half of it, for deletions and its next start.
     pub floor_bytes: u64,
 }
 
@@ -87,16 +91,27 @@ impl Levels {
         self.configured / 16
     }
 
-    /// How much to hold unused, with `free` beside the `held` that is already.
-    pub const fn reserve(self, free: u64, held: u64) -> u64 {
-        let (whole, half) = (self.configured / 2, self.configured / 4);
+    /// The reserve for deletions in a store of `stored` bytes. Released, it must lift the disk
+    /// above [`Self::last`], with room to rewrite all that is stored and to log its deletion.
+    fn for_deletions(self, stored: u64) -> u64 {
+        let work = (stored.saturating_mul(2) / RESERVE_STEP + 2).saturating_mul(RESERVE_STEP);
+        self.last().saturating_add(work).min(self.configured / 4)
+    }
+
+    /// How much to hold unused for a store of `stored` bytes, with `free` beside what is `held`.
+    pub fn reserve(self, stored: u64, free: u64, held: u64) -> u64 {
+        let for_deletions = self.for_deletions(stored);
+        let for_start = (for_deletions + START_BYTES).min(self.configured / 4);
+        let whole = for_deletions + for_start;
         let all = free.saturating_add(held);
-        let gives_back = free < self.last() && held > half;
-        let takes = held < half && all >= half.saturating_add(2 * self.last());
-        if all >= whole.saturating_add(self.clear()) {
+        let gives_back = free < self.last() && held > for_start;
+        let takes = held < for_start && all >= for_start.saturating_add(2 * self.last());
+        // A follower's store also grows below the floor, and its reserve must keep up.
+        let keeps_up = held > for_start && all >= whole.saturating_add(2 * self.last());
+        if keeps_up || all >= whole.saturating_add(self.clear()) {
             whole
         } else if gives_back || takes {
-            half
+            for_start
         } else {
             held
         }

@@ -14,7 +14,7 @@ fn levels() -> Levels {
 fn a_reserve_is_taken_when_there_is_room_and_given_back_by_halves() {
     // In MiB: free, held, and what to hold then.
     let table = [
-        ("a new node on an empty disk", 10_000, 0, 256),
+        ("a start on a disk with room", 10_000, 0, 256),
         ("nothing changes", 9_744, 256, 256),
         ("with it the disk would count as full: what the next start needs comes first", 700, 0, 128),
         ("there is room again", 800, 128, 256),
@@ -25,17 +25,31 @@ fn a_reserve_is_taken_when_there_is_room_and_given_back_by_halves() {
         ("started on a full disk that has some room", 200, 0, 128),
     ];
     for (what, free, held, expected) in table {
-        assert_eq!(levels().reserve(free * MIB, held * MIB) / MIB, expected, "{what}");
+        assert_eq!(levels().reserve(FLOOR, free * MIB, held * MIB) / MIB, expected, "{what}");
     }
+}
+
+#[test]
+fn the_reserve_grows_with_the_store_and_each_part_is_enough_for_a_full_disk() {
+    let whole = |stored: u64| levels().reserve(stored * MIB, 10_000 * MIB, 0);
+    assert_eq!([0, 1, 10, 44, 9_000].map(|stored| whole(stored) / MIB), [104, 104, 144, 256, 256]);
+    for stored in 0..=44 {
+        let kept = levels().reserve(stored * MIB, 0, whole(stored));
+        let needed = levels().last() + 2 * stored * MIB;
+        assert!(kept > needed && whole(stored) - kept > needed, "{stored} MiB");
+    }
+    assert_eq!(levels().reserve(10 * MIB, 300 * MIB, whole(0)), whole(10), "also below the floor");
 }
 
 #[test]
 fn taking_and_giving_back_comes_to_rest() {
     for all in (0..2_048).step_by(7) {
-        for start in [0, 128, 256] {
+        for (stored, start) in
+            [0, 10, 512].into_iter().flat_map(|stored| [0, 64, 104, 128, 256].map(|held| (stored, held)))
+        {
             let (mut held, mut steps) = (start.min(all), 0);
             loop {
-                let next = levels().reserve((all - held) * MIB, held * MIB) / MIB;
+                let next = levels().reserve(stored * MIB, (all - held) * MIB, held * MIB) / MIB;
                 if next == held {
                     break;
                 }

@@ -47,7 +47,8 @@ fn look<S: Store>(store: &S, configured: u64, held: u64) -> std::io::Result<(u64
     let stats = store.stats()?;
     let levels = Levels::new(configured, stats.state_file_bytes.max(stats.log_file_bytes));
     let free = store.free_bytes()?;
-    let wanted = levels.reserve(free, held);
+    let stored = stats.state_file_bytes + stats.log_file_bytes + stats.memtable_bytes;
+    let wanted = levels.reserve(stored, free, held);
     if wanted == held {
         return Ok((free, levels, held));
     }
@@ -55,7 +56,7 @@ fn look<S: Store>(store: &S, configured: u64, held: u64) -> std::io::Result<(u64
         Ok(()) => wanted,
         Err(error) => {
             tracing::debug!(%error, wanted, "no room can be reserved now");
-            0
+            held
         }
     };
     Ok((store.free_bytes()?, levels, held))

@@ -61,8 +61,8 @@ fn a_store_opens_on_a_full_disk_by_its_reserve_with_all_that_was_acknowledged() 
     store.reserve(32 * MIB).unwrap();
     assert_eq!((before - free_bytes(disk.path()).unwrap(), reserved()), (32 * MIB, 32 * MIB));
     store.reserve(1 << 40).unwrap_err();
-    assert_eq!(reserved(), 0, "what cannot be had whole is not kept in part");
-    store.reserve(32 * MIB).unwrap();
+    let taken = before - free_bytes(disk.path()).unwrap();
+    assert_eq!((taken, reserved()), (32 * MIB, 32 * MIB), "a reserve that cannot grow stays as it is");
     append(&store, 1, 0..=999);
     disk.fill();
     append(&store, 1, 1_000..=1_099);

@@ -14,7 +14,7 @@ use serde_json::Value;
 
 use crate::monitoring::{get, read};
 
-/// Each node's disk. With a floor of 64 MiB (`pi-dev`'s), 40 MiB of records and logs and 32 in reserve.
+/// Each node's disk. With a floor of 64 MiB (`pi-dev`'s), 40 MiB of records and logs and up to 32 in reserve.
 const DISK_MIB: u64 = 288;
 
 /// A region whose nodes have a small disk each; `None`, and why, where no disk can be mounted. The disks come first, to go last.
@@ -161,6 +161,55 @@ async fn full_disks_stop_growth_alone_survive_restarts_and_end_by_themselves() {
         history.failed()
     );
     assert!(history.refused_for_want_of_room() > 0);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_empty_node_takes_under_140_mib_and_still_deletes_and_restarts_on_a_full_disk() {
+    if let Some(why) = SmallDisk::is_missing() {
+        println!("skipped: {why}");
+        return;
+    }
+    let production_defaults = |spec: &mut pi_dev::Spec| {
+        one_region(spec);
+        spec.nodes = 1;
+        for (key, mib) in [("disk.floor_bytes", 512_u64), ("audit.segment_bytes", 64)] {
+            spec.region_settings.push((key.to_owned(), (mib << 20).to_string()));
+        }
+    };
+    let mut started = TestCluster::start("small-reserve", production_defaults).await.unwrap();
+    started.stop(Role::Region, US, 1).await.unwrap();
+    let disk = SmallDisk::under(started.process(Role::Region, US, 1), 1_024).unwrap();
+    // Declared after the disk, so that it is dropped first.
+    let mut cluster = started;
+    cluster.start(Role::Region, US, 1).unwrap();
+    cluster.await_leader(US).await.unwrap();
+    let client = cluster.client(&tenant("small"), US).await.unwrap();
+    for name in ["s-0", "s-1"] {
+        client.create(create(name), CallOptions::default()).await.unwrap();
+    }
+    let data = cluster.process(Role::Region, US, 1).dir.join("data");
+    let du = std::process::Command::new("du").arg("-sm").arg(data).output().unwrap().stdout;
+    let mib: u64 = String::from_utf8(du).unwrap().split('\t').next().unwrap().parse().unwrap();
+    println!("an empty node takes {mib} MiB");
+    assert!((104..140).contains(&mib), "{mib} MiB");
+
+    // Paused, so that the filler cannot also take what the node releases.
+    cluster.process(Role::Region, US, 1).signal(Signal::STOP).unwrap();
+    disk.fill().unwrap();
+    cluster.process(Role::Region, US, 1).signal(Signal::CONT).unwrap();
+    let released = || async { (disk.free().unwrap() > 32 << 20).then_some(()) };
+    eventually("the node releases a part of its reserve", released).await.unwrap();
+    refused(&client).await;
+    reads_and_deletes(&client, "s-0").await;
+
+    // The worst case: a clean stop frees what RocksDB allocated, and the filler takes that, too.
+    cluster.stop(Role::Region, US, 1).await.unwrap();
+    disk.fill().unwrap();
+    cluster.start(Role::Region, US, 1).unwrap();
+    cluster.await_leader(US).await.unwrap();
+    refused(&client).await;
+    reads_and_deletes(&client, "s-1").await;
+    assert!(disk.free().unwrap() > 32 << 20, "further deletes have room");
 }
 
 /// Waits until a node's process has ended, and returns its last words.
