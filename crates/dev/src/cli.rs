@@ -1,6 +1,6 @@
 //! The command line of `pi-dev`.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use anyhow::{Context, Result, bail};
@@ -8,8 +8,9 @@ use clap::{Parser, Subcommand, ValueEnum};
 use pi_types::RegionName;
 
 use crate::cluster::Cluster;
-use crate::process::{Process, Role, bin_dir};
+use crate::process::{Process, Role, bin_dir, require};
 use crate::spec::Spec;
+use crate::wait::Progress;
 use crate::{demo, files};
 
 /// A whole Pi Secrets cluster on this machine: real processes, for development, tests and demonstrations.
@@ -22,31 +23,14 @@ struct Arguments {
 
 #[derive(Subcommand)]
 enum Task {
-    /// Starts a cluster, or what died of one started before in the same directory, and waits until it serves.
+    /// Starts a cluster, or the stopped processes of an existing one, and waits until it serves.
+    ///
+    /// The directory remembers the options of its cluster: a second `up` needs only --dir.
     Up {
         #[command(flatten)]
         dir: Dir,
-        /// A region; repeat for several. Default: us-central1 and eu-west1.
-        #[arg(long = "region", value_name = "NAME")]
-        regions: Vec<RegionName>,
-        /// Nodes of each region, 1 to 7.
-        #[arg(long, default_value_t = 3, value_name = "N")]
-        nodes: u64,
-        /// Gateways, 1 to 10.
-        #[arg(long, default_value_t = 1, value_name = "N")]
-        gateways: usize,
-        /// Kubelets of each region, 0 to 10; an existing cluster can get more. Default: 1, or as many as there are.
-        #[arg(long, value_name = "N")]
-        kubelets: Option<u64>,
-        /// First of the ports used on 127.0.0.1; 0 looks for a free range.
-        #[arg(long, default_value_t = 7400, value_name = "BASE")]
-        port: u16,
-        /// Speaks in the clear, without certificates: to compare, and to look at what travels.
-        #[arg(long)]
-        insecure_plaintext: bool,
-        /// Accepts, beside signed tokens, those that only claim (insecure:TENANT).
-        #[arg(long)]
-        insecure_tokens: bool,
+        #[command(flatten)]
+        shape: Shape,
         /// Returns when the cluster serves; without it, Ctrl-C stops a cluster that was not running before.
         #[arg(long)]
         detach: bool,
@@ -96,6 +80,52 @@ struct Dir {
     dir: Option<PathBuf>,
 }
 
+#[derive(clap::Args)]
+struct Shape {
+    /// A region; repeat for several. Default: us-central1 and eu-west1.
+    #[arg(long = "region", value_name = "NAME")]
+    regions: Vec<RegionName>,
+    /// Nodes of each region, 1 to 7. Default: 3.
+    #[arg(long, value_name = "N")]
+    nodes: Option<u64>,
+    /// Gateways, 1 to 10. Default: 1.
+    #[arg(long, value_name = "N")]
+    gateways: Option<usize>,
+    /// Kubelets of each region, 0 to 10; an existing cluster can get more. Default: 1.
+    #[arg(long, value_name = "N")]
+    kubelets: Option<u64>,
+    /// First of the ports used on 127.0.0.1; 0 looks for a free range. Default: 7400.
+    #[arg(long, value_name = "BASE")]
+    port: Option<u16>,
+    /// Uses no TLS, for comparisons and packet captures.
+    #[arg(long)]
+    insecure_plaintext: bool,
+    /// Also accepts unsigned tokens (insecure:TENANT).
+    #[arg(long)]
+    insecure_tokens: bool,
+}
+
+impl Shape {
+    /// Options that are left out come from the cluster in `dir`, or from the defaults for a new one.
+    fn spec(self, dir: PathBuf) -> Spec {
+        let base = match Cluster::open(&dir) {
+            Ok(cluster) => cluster.spec().clone(),
+            // `Cluster::up` reports a directory that cannot be read.
+            Err(_) => Spec { base_port: 7400, ..Spec::new(dir) },
+        };
+        Spec {
+            regions: if self.regions.is_empty() { base.regions } else { self.regions },
+            nodes: self.nodes.unwrap_or(base.nodes),
+            gateways: self.gateways.unwrap_or(base.gateways),
+            kubelets: self.kubelets.unwrap_or(base.kubelets),
+            base_port: self.port.unwrap_or(base.base_port),
+            insecure_plaintext: self.insecure_plaintext || base.insecure_plaintext,
+            insecure_tokens: self.insecure_tokens || base.insecure_tokens,
+            ..base
+        }
+    }
+}
+
 #[derive(Clone, Copy, ValueEnum)]
 enum Output {
     Table,
@@ -127,44 +157,20 @@ fn run(arguments: Arguments) -> Result<()> {
     let runtime = pi_runtime::build(Some(1))?;
     runtime.block_on(async {
         match arguments.command {
-            Task::Up {
-                dir,
-                regions,
-                nodes,
-                gateways,
-                kubelets,
-                port,
-                insecure_plaintext,
-                insecure_tokens,
-                detach,
-            } => {
-                let mut spec = Spec {
-                    nodes,
-                    gateways,
-                    base_port: port,
-                    insecure_plaintext,
-                    insecure_tokens,
-                    ..Spec::new(dir.path()?)
-                };
-                if !regions.is_empty() {
-                    spec.regions = regions;
-                }
-                let before = || Cluster::open(&spec.dir).ok().map(|cluster| cluster.spec().kubelets);
-                if let Some(kubelets) = kubelets.or_else(before) {
-                    spec.kubelets = kubelets;
-                }
-                up(spec, if detach { Then::Return } else { Then::Wait }).await
+            Task::Up { dir, shape, detach } => {
+                up(shape.spec(dir.path()?), if detach { Then::Return } else { Then::Wait }).await
             }
             Task::Status { dir, output } => status(&Cluster::open(&dir.path()?)?, output).await,
             Task::Down { dir } => {
                 let mut cluster = Cluster::open(&dir.path()?)?;
-                cluster.down().await?;
+                down(&mut cluster).await?;
                 println!("Stopped. The data stays in {}.", cluster.spec().dir.display());
                 Ok(())
             }
             Task::AddNode { dir, region } => {
                 let mut cluster = Cluster::open(&dir.path()?)?;
-                let node = cluster.new_node(region.as_str()).await?;
+                let progress = Progress::new(&format!("waiting for a new node of {region} to start"));
+                let node = progress.during(cluster.new_node(region.as_str())).await?;
                 let address = &cluster.process(Role::Region, region.as_str(), node).raft_address;
                 println!(
                     "Node {node} runs. To make it a member:\n  pi cluster add-node {node} --address {address} -r {region}"
@@ -192,9 +198,13 @@ enum Then {
 }
 
 async fn up(spec: Spec, then: Then) -> Result<()> {
+    let mut servers = vec![Role::Region.program(), Role::Gateway.program()];
+    servers.extend((spec.kubelets > 0).then_some(Role::Kubelet.program()));
+    require(&servers)?;
     let was_running =
         Cluster::open(&spec.dir).is_ok_and(|cluster| cluster.processes().iter().any(Process::alive));
-    let mut cluster = Cluster::up(spec, &mut |what| eprintln!("  {what}")).await?;
+    let progress = Progress::new("starting the cluster");
+    let mut cluster = progress.during(Cluster::up(spec, &mut |step| progress.begin(step))).await?;
     tell_use(&cluster)?;
     if matches!(then, Then::Wait) && was_running {
         // Whoever started it may be using it: it is not this terminal's to stop.
@@ -202,24 +212,37 @@ async fn up(spec: Spec, then: Then) -> Result<()> {
     } else if matches!(then, Then::Wait) {
         println!("Ctrl-C stops the cluster; its data stays.");
         pi_runtime::shutdown::on_signals()?.requested().await;
-        cluster.down().await?;
+        down(&mut cluster).await?;
     }
     Ok(())
 }
 
-/// Says how the cluster is used and stopped.
+async fn down(cluster: &mut Cluster) -> Result<()> {
+    Progress::new("waiting for the servers to finish their requests and stop").during(cluster.down()).await
+}
+
+/// Prints how the cluster is used and stopped. The indented lines can be pasted into a shell.
 fn tell_use(cluster: &Cluster) -> Result<()> {
-    let dir = cluster.spec().dir.display().to_string();
+    let dir = quoted(&cluster.spec().dir);
+    let programs = quoted(&std::path::absolute(bin_dir()?)?);
     println!("\nThe cluster serves at {}. To use it:\n", cluster.gateways().join(", "));
-    println!("  export PATH=\"{}:$PATH\" PI_CONFIG=\"{dir}/config\"", bin_dir()?.display());
-    println!("  pi secret create my-secret --docker-server=registry.example.com --docker-username=bob \\");
-    println!("    --docker-password-stdin");
+    println!("  export PATH={programs}:\"$PATH\" PI_CONFIG={dir}/config");
+    println!("  echo not-a-real-password | pi secret create my-secret \\");
+    println!("    --docker-server=registry.example.com --docker-username=bob --docker-password-stdin");
     println!("  pi secret list\n  pi info\n");
-    println!(
-        "You are tenant {}. Status: pi-dev status --dir {dir}   Stop: pi-dev down --dir {dir}",
-        files::TENANT
-    );
+    println!("You are tenant {}.", files::TENANT);
+    println!("Status: pi-dev status --dir {dir}\nStop:   pi-dev down --dir {dir}");
+    if let Err(missing) = require(&["pi"]) {
+        eprintln!("warning: {missing}");
+    }
     Ok(())
+}
+
+/// A path as one word of a shell.
+fn quoted(path: &Path) -> String {
+    let text = path.display().to_string();
+    let is_plain = text.chars().all(|it| it.is_ascii_alphanumeric() || "/._-".contains(it));
+    if is_plain { text } else { format!("'{}'", text.replace('\'', r"'\''")) }
 }
 
 async fn status(cluster: &Cluster, output: Output) -> Result<()> {
@@ -242,7 +265,7 @@ async fn status(cluster: &Cluster, output: Output) -> Result<()> {
     if !is_running {
         bail!(
             "no process is running; start the cluster with: pi-dev up --dir {}",
-            cluster.spec().dir.display()
+            quoted(&cluster.spec().dir)
         );
     }
     Ok(())

@@ -74,9 +74,9 @@ impl Cluster {
             cluster.state.bootstrapped = true;
             cluster.state.save()?;
         }
-        progress("waiting until every region serves");
-        cluster.regions_serve().await?;
+        cluster.regions_serve(progress).await?;
         if !cluster.state.tenant_known {
+            progress(&format!("creating the credential of tenant {TENANT}"));
             cluster.tenant_keys(TENANT).await?;
             cluster.state.tenant_known = true;
             cluster.state.save()?;
@@ -114,8 +114,8 @@ impl Cluster {
             self.state.save()?;
         }
         self.start_what_is_not_running(&[Role::Kubelet], progress)?;
-        progress("waiting until every machine is ready");
         for kubelet in self.state.processes.iter().filter(|p| p.role == Role::Kubelet) {
+            progress(&format!("waiting for {} to register its machine", kubelet.name()));
             self.await_machine(kubelet).await?;
         }
         Ok(())
@@ -438,7 +438,7 @@ impl Cluster {
     /// # Errors
     /// A process ended, or time is up.
     pub async fn ready(&self) -> Result<()> {
-        self.regions_serve().await?;
+        self.regions_serve(&mut |_| {}).await?;
         for kubelet in self.state.processes.iter().filter(|p| p.role == Role::Kubelet && p.alive()) {
             self.await_machine(kubelet).await?;
         }
@@ -483,10 +483,11 @@ impl Cluster {
         }
     }
 
-    async fn regions_serve(&self) -> Result<()> {
+    async fn regions_serve(&self, progress: &mut (dyn FnMut(&str) + Send)) -> Result<()> {
         let until = Instant::now() + READY_WITHIN;
-        for gateway in self.gateways() {
-            for region in &self.state.spec.regions {
+        for region in &self.state.spec.regions {
+            progress(&format!("waiting for the leader of {region} to answer through the gateway"));
+            for gateway in self.gateways() {
                 let credential = Some(self.operator_keys()?.credential());
                 let probe = self.client_with(vec![gateway.clone()], credential, region.as_str())?;
                 loop {
@@ -531,7 +532,8 @@ fn load_or_create(mut spec: Spec, progress: &mut (dyn FnMut(&str) + Send)) -> Re
         let before = &state.spec;
         ensure!(
             before.regions == spec.regions && before.nodes == spec.nodes && before.gateways == spec.gateways,
-            "{} holds a cluster of {} node(s) in each of {} with {} gateway(s); use another --dir for another one",
+            "{} holds a cluster of {} node(s) in each of {} with {} gateway(s). To start it, leave out --region, \
+             --nodes and --gateways. For a different cluster, use another --dir",
             spec.dir.display(),
             before.nodes,
             before.regions.iter().map(RegionName::as_str).collect::<Vec<_>>().join(", "),
@@ -558,6 +560,9 @@ fn load_or_create(mut spec: Spec, progress: &mut (dyn FnMut(&str) + Send)) -> Re
         }
         if spec.base_port != 0 && spec.base_port != state.spec.base_port {
             progress(&format!("the cluster keeps its ports, from {} on", state.spec.base_port));
+        }
+        if spec.insecure_tokens && !state.spec.insecure_tokens {
+            progress("--insecure-tokens is ignored: the cluster was created without it");
         }
         return Ok(state);
     }
@@ -596,7 +601,9 @@ fn choose_ports(spec: &mut Spec) -> Result<()> {
         return spec.choose_base_port();
     }
     match spec.ports().into_iter().find(|port| !is_free(*port)) {
-        Some(port) => bail!("port {port} is taken; choose another range with --port"),
+        Some(port) => {
+            bail!("port {port} is taken; choose another range with --port, or a free one with --port 0")
+        }
         None => Ok(()),
     }
 }

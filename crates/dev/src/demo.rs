@@ -10,8 +10,9 @@ use anyhow::{Result, ensure};
 use crate::cluster::Cluster;
 use crate::credentials::Keys;
 use crate::files::registry_pki;
-use crate::process::binary;
+use crate::process::{Process, binary};
 use crate::registry::Registry;
+use crate::wait::Progress;
 
 /// A tenant of its own, so that what a user of the cluster did is not in the way.
 const TENANT: &str = "demo";
@@ -36,10 +37,14 @@ impl Demo<'_> {
     /// Runs a command that changes nothing until `expect` is in what it prints, and prints that.
     async fn await_shown(&self, args: &[&str], expect: &str) -> Result<()> {
         let until = Instant::now() + PATIENCE;
-        while !self.run(args, 0)?.contains(expect) {
-            ensure!(Instant::now() < until, "`{expect}` does not show in `pi {}`", args.join(" "));
-            tokio::time::sleep(Duration::from_millis(20)).await;
-        }
+        let shown = async {
+            while !self.run(args, 0)?.contains(expect) {
+                ensure!(Instant::now() < until, "`{expect}` does not show in `pi {}`", args.join(" "));
+                tokio::time::sleep(Duration::from_millis(20)).await;
+            }
+            Ok(())
+        };
+        Progress::new(&format!("waiting for the status {expect}")).during(shown).await?;
         self.show(args, 0, expect)
     }
 
@@ -47,7 +52,8 @@ impl Demo<'_> {
     async fn pull(&self, cluster: &Cluster, region: &str) -> Result<()> {
         let password = uuid::Uuid::new_v4().to_string();
         let pki = registry_pki(&cluster.spec().dir);
-        let registry = Registry::start_with(Some(pki), &[("bob", &password)]).await?;
+        let progress = Progress::new("waiting for docker-registry to start");
+        let registry = progress.during(Registry::start_with(Some(pki), &[("bob", &password)])).await?;
         registry.push("demo/app", "v1", 100_000).await?;
         println!(
             "\nA pod whose image is private waits for its secret, and is pulled as soon as that is there:"
@@ -69,6 +75,8 @@ impl Demo<'_> {
 
     fn run(&self, args: &[&str], code: i32) -> Result<String> {
         let mut pi = Command::new(binary("pi")?);
+        // The user's PI_SERVER or PI_TOKEN would send these commands, deletions too, elsewhere.
+        pi.env_clear();
         pi.args(args).env("PI_CONFIG", self.config);
         pi.env("PI_ACCESS_KEY", self.keys.access_key_id.as_str());
         pi.env("PI_SECRET_KEY", self.keys.secret_key.to_text().as_str());
@@ -89,6 +97,11 @@ impl Demo<'_> {
 /// nothing of it.
 pub(crate) async fn run(cluster: &Cluster) -> Result<()> {
     let dir = &cluster.spec().dir;
+    ensure!(
+        cluster.processes().iter().any(Process::alive),
+        "the cluster is not running. Start it with: pi-dev up --detach --dir {}",
+        dir.display()
+    );
     let demo = Demo { config: &dir.join("config"), keys: cluster.tenant_keys(TENANT).await? };
     let regions: Vec<&str> = cluster.spec().regions.iter().map(pi_types::RegionName::as_str).collect();
     let all = regions.join(",");
@@ -118,7 +131,14 @@ pub(crate) async fn run(cluster: &Cluster) -> Result<()> {
         ".dockerconfigjson",
     )?;
 
-    if cluster.spec().kubelets > 0 {
+    if cluster.spec().kubelets == 0 {
+        println!("\nSkipped: the pull of a private image. It needs a kubelet: pi-dev up --kubelets 1");
+    } else if !Registry::is_installed() {
+        println!(
+            "\nSkipped: the pull of a private image. It needs the program docker-registry. On Debian:\n  \
+             sudo apt-get install docker-registry && sudo systemctl disable --now docker-registry"
+        );
+    } else {
         demo.pull(cluster, region).await?;
         demo.run(&["delete", "pods/app", "secrets/regcred", "--region", region], 0)?;
     }

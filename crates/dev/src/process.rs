@@ -194,11 +194,28 @@ pub fn bin_dir() -> Result<PathBuf> {
 }
 
 pub(crate) fn binary(name: &str) -> Result<PathBuf> {
-    let path = bin_dir()?.join(name);
-    if !path.is_file() {
-        bail!("{} is not there; build it with: cargo build --workspace --bins", path.display());
+    require(&[name])?;
+    Ok(bin_dir()?.join(name))
+}
+
+/// Fails if programs are missing in [`bin_dir`], with the command that installs all of them.
+pub(crate) fn require(names: &[&str]) -> Result<()> {
+    let dir = bin_dir()?;
+    let missing: Vec<&str> = names.iter().copied().filter(|name| !dir.join(name).is_file()).collect();
+    if missing.is_empty() {
+        return Ok(());
     }
-    Ok(path)
+    let packages: Vec<&str> =
+        missing.iter().map(|&name| if name == "pi" { "pi-cli" } else { name }).collect();
+    bail!(
+        "cannot find {} in {}. Do one of these:\n  \
+         install from the repository:  cargo install --locked --git URL {}\n  \
+         build in a checkout:          cargo xtask dev\n  \
+         use another directory:        export PI_BIN_DIR=DIR",
+        missing.join(", "),
+        dir.display(),
+        packages.join(" ")
+    )
 }
 
 /// Holds a cluster's directory for as long as it lives, against a second `up` at the same time.

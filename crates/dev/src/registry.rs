@@ -94,6 +94,12 @@ pub struct Answer {
 }
 
 impl Registry {
+    /// Whether `docker-registry` is on the PATH.
+    pub(crate) fn is_installed() -> bool {
+        let path = std::env::var_os("PATH").unwrap_or_default();
+        std::env::split_paths(&path).any(|dir| dir.join("docker-registry").is_file())
+    }
+
     /// Starts one with these users, each of whom may pull and push everything.
     ///
     /// # Errors
@@ -338,7 +344,7 @@ impl Registry {
                 return Ok(());
             }
             if has_ended(pid) || Instant::now() >= until {
-                bail!("docker-registry does not start (install it with: cargo xtask setup): {new}");
+                bail!("docker-registry does not start (it is in Debian's package of that name): {new}");
             }
             tokio::time::sleep(Duration::from_millis(5)).await;
         }

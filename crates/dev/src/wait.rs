@@ -1,8 +1,9 @@
-//! Waiting for what becomes true by itself.
+//! Waiting for what becomes true by itself, and showing the user what a slow step waits for.
 
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, bail};
+use tokio::sync::watch;
 
 /// How long a condition is awaited before a test fails. Far longer than anything takes on an idle machine: two busy
 /// cores are the least the suite must pass on.
@@ -25,5 +26,38 @@ where
             bail!("{what}: not within {PATIENCE:?}");
         }
         tokio::time::sleep(Duration::from_millis(20)).await;
+    }
+}
+
+/// Interval between the lines about a step that has not finished.
+const REMIND_EVERY: Duration = Duration::from_secs(3);
+
+/// The current step of a command, and when it began.
+pub(crate) struct Progress(watch::Sender<(String, Instant)>);
+
+impl Progress {
+    /// The first step is printed only if it takes long.
+    pub(crate) fn new(step: &str) -> Self {
+        Self(watch::Sender::new((step.to_owned(), Instant::now())))
+    }
+
+    /// Prints the next step.
+    pub(crate) fn begin(&self, step: &str) {
+        eprintln!("  {step}");
+        self.0.send_replace((step.to_owned(), Instant::now()));
+    }
+
+    /// Runs `work`, and repeats the current step on standard error while it takes long.
+    pub(crate) async fn during<T>(&self, work: impl Future<Output = T>) -> T {
+        let mut work = std::pin::pin!(work);
+        loop {
+            if let Ok(done) = tokio::time::timeout(REMIND_EVERY, &mut work).await {
+                return done;
+            }
+            let (step, begun) = self.0.borrow().clone();
+            if let seconds @ 2.. = begun.elapsed().as_secs() {
+                eprintln!("  still {step} ({seconds} s)");
+            }
+        }
     }
 }

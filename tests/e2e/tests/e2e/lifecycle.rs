@@ -14,6 +14,7 @@ use pi_e2e::{
 use pi_net::Connector;
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
+use tokio::io::{AsyncBufReadExt, BufReader};
 use tonic_health::pb::HealthCheckRequest;
 use tonic_health::pb::health_check_response::ServingStatus;
 use tonic_health::pb::health_client::HealthClient;
@@ -285,7 +286,10 @@ async fn a_second_up_resumes_what_died_and_leaves_the_rest_alone() {
     let between = processes(dir).await;
     assert_eq!(between.iter().filter(|p| p["pid"].is_null()).count(), 2);
 
-    let up = ["up", "--region", US, "--detach"];
+    let other = pi_dev(dir, &["up", "--nodes", "5", "--detach"]).await.unwrap_err().to_string();
+    assert!(other.contains("3 node(s)") && other.contains("leave out"), "{other}");
+    // The default is two regions: the directory remembers that this cluster has one.
+    let up = ["up", "--detach"];
     let printed = pi_dev(dir, &up).await.unwrap();
     assert!(printed.contains("PI_CONFIG="), "{printed}");
     let after = processes(dir).await;
@@ -322,4 +326,38 @@ async fn pi_dev_does_not_mind_that_nobody_takes_what_it_prints() {
     status.arg("status").arg("--dir").arg(&cluster.spec().dir).stdin(Stdio::null()).stdout(full);
     let ran = tokio::task::spawn_blocking(move || status.output()).await.unwrap().unwrap();
     assert!(ran.status.success(), "{}", String::from_utf8_lossy(&ran.stderr));
+}
+
+#[tokio::test]
+async fn up_names_what_it_waits_for_and_prints_commands_that_work_when_pasted() {
+    let cluster = TestCluster::start("pasted", one_region).await.unwrap();
+    let programs = cluster.dir().join("bob's $programs");
+    std::os::unix::fs::symlink(bin_dir().unwrap(), &programs).unwrap();
+    let gateway = cluster.process(Role::Gateway, "", 1);
+    gateway.signal(Signal::STOP).unwrap();
+    let mut up = tokio::process::Command::new(programs.join("pi-dev"));
+    up.args(["up", "--detach", "--dir"]).arg(cluster.dir()).env("PI_BIN_DIR", &programs);
+    let mut up = up.stdout(Stdio::piped()).stderr(Stdio::piped()).kill_on_drop(true).spawn().unwrap();
+    let mut steps = BufReader::new(up.stderr.take().unwrap()).lines();
+    let reminder = "still waiting for the leader of us-central1";
+    while !steps.next_line().await.unwrap().expect("a reminder").contains(reminder) {}
+    gateway.signal(Signal::CONT).unwrap();
+
+    let printed = String::from_utf8(up.wait_with_output().await.unwrap().stdout).unwrap();
+    let pasted: Vec<&str> = printed.lines().filter(|line| line.starts_with("  ")).collect();
+    let ran = Command::new("/bin/sh").env_clear().arg("-ec").arg(pasted.join("\n")).output().unwrap();
+    let out = String::from_utf8_lossy(&ran.stdout);
+    assert!(ran.status.success() && out.contains("secret: 1/8"), "{printed}{ran:?}");
+}
+
+#[test]
+fn up_names_all_missing_programs_before_it_writes_anything() {
+    let empty = tempfile::tempdir().unwrap();
+    let dir = empty.path().join("cluster");
+    let mut up = Command::new(bin_dir().unwrap().join("pi-dev"));
+    let ran = up.args(["up", "--dir"]).arg(&dir).env("PI_BIN_DIR", empty.path()).output().unwrap();
+    let error = String::from_utf8_lossy(&ran.stderr);
+    assert_eq!(ran.status.code(), Some(1));
+    assert!(error.contains("--git URL pi-region pi-gateway pi-kubelet"), "{error}");
+    assert!(!dir.exists());
 }
