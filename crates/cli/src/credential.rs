@@ -150,7 +150,8 @@ fn read_password(
 ) -> Result<Zeroizing<String>, Failure> {
     let refused = |place: &str, why: &NotText| Failure::local(format!("the password from {place}: {why}"));
     let read = |place: &str, bytes: &[u8]| text::password(bytes).map_err(|why| refused(place, &why));
-    if args.docker_password_stdin {
+    // A terminal would wait without a prompt and echo the password: it gets the prompt below.
+    if args.docker_password_stdin && !host.interactive() {
         return read("standard input", &host.read_stdin(SECRET_INPUT_BYTES_MAX)?);
     }
     if let Some(path) = &args.docker_password_file {

@@ -83,6 +83,9 @@ impl Host {
 
     /// All of standard input, at most `bytes_max` bytes.
     pub fn read_stdin(&mut self, bytes_max: u64) -> Result<Zeroizing<Vec<u8>>, Failure> {
+        if self.stdin_is_terminal {
+            self.note("note: reading from the terminal, which shows what you type. End with Ctrl-D");
+        }
         read_bounded(&mut self.stdin, bytes_max, "standard input")
     }
 

@@ -8,6 +8,7 @@ mod cluster;
 mod machine;
 mod members;
 mod pod;
+mod version;
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -99,7 +99,7 @@ pub enum ConfigCommand {
 pub struct SetCredentialsArgs {
     /// Name of the user
     pub name: String,
-    /// Read the secret key from standard input; one newline at the end is dropped
+    /// Read the secret key from standard input; one newline at the end is dropped. A terminal gets a prompt
     #[arg(long)]
     pub secret_key_stdin: bool,
     /// Take access key and secret key from a file that 'pi credential create --output' wrote

@@ -36,8 +36,8 @@ pub use ignored::{IgnoredInChanges, IgnoredInDeletions, IgnoredInReads};
 pub use integrate::{IntegrateArgs, KUBELET_FILE, KUBELET_PLUGINS, Puller};
 pub use machine::{MachineCommand, MachineDeleteArgs, MachineListArgs, SetQuotaArgs};
 pub use members::{
-    AddNodeArgs, ClusterStatusArgs, DrainArgs, FirstNode, FormArgs, RemoveNodeArgs, ReplaceNodeArgs,
-    TransferLeaderArgs,
+    AddNodeArgs, ClusterStatusArgs, DrainArgs, FirstNode, FormArgs, MoveNodeArgs, RemoveNodeArgs,
+    ReplaceNodeArgs, TransferLeaderArgs,
 };
 pub use parse::{own_words, parse, respell};
 pub use pod::{
@@ -188,11 +188,32 @@ pub enum Command {
         /// The shell
         shell: clap_complete::Shell,
     },
-    /// Print the version of pi
-    Version,
-    /// Print docs/reference/cli.md
+    /// Show the versions of pi, the gateway and the regions, and whether they fit
+    ///
+    /// They fit if pi is not newer than the servers, and the gateway is not newer than the regions. The
+    /// third number of a version does not count. Asks one node of each region, or of those that -r names.
+    /// The exit code is 0 also if a server does not answer or does not fit: scripts read "fit" in -o json.
+    Version(VersionArgs),
+    /// Print the reference of all commands, in Markdown
     #[command(hide = true)]
     InternalDocs,
+    /// Write the man pages
+    #[command(hide = true)]
+    InternalMan {
+        /// An existing directory
+        dir: PathBuf,
+    },
+}
+
+/// `pi version`.
+#[derive(Debug, Args)]
+pub struct VersionArgs {
+    /// Show only the version of pi, and connect to no server
+    #[arg(long)]
+    pub client: bool,
+    /// Output format: json or yaml
+    #[arg(short = 'o', long, value_name = "FORMAT", value_parser = formats([Format::Json, Format::Yaml]))]
+    pub output: Option<Format>,
 }
 
 /// `pi region …`.

@@ -175,7 +175,7 @@ pub struct CredentialArgs {
     /// prompt on a terminal)
     #[arg(long, value_name = "PASSWORD", group = "password", allow_hyphen_values = true)]
     pub docker_password: Option<Hidden>,
-    /// Read the password from standard input; one newline at the end is dropped
+    /// Read the password from standard input; one newline at the end is dropped. A terminal gets a prompt
     #[arg(long, group = "password")]
     pub docker_password_stdin: bool,
     /// Read the password from a file; one newline at the end is dropped

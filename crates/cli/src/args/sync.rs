@@ -63,7 +63,7 @@ Examples:
   pi sync --kubeconfig ~/.kube/config --namespaces prod,test --service-accounts default
   pi sync --kubeconfig ~/.kube/config --namespaces shared:team-a,shared:team-b
 
-As a Deployment: deploy/kubernetes/sync.yaml";
+As a Deployment: /usr/share/doc/pi-secrets/deploy/kubernetes/sync.yaml";
 
 #[cfg(test)]
 mod tests {

@@ -284,18 +284,18 @@ fn read_keys(
             return Err(Failure::usage("--secret-key does not go with --secret-key-stdin: give one of them"));
         }
         (Some(secret_key), false) => secret_key.clone(),
-        (None, true) => {
+        (None, true) if !host.interactive() => {
             let bytes = host.read_stdin(SECRET_INPUT_BYTES_MAX)?;
             let text = pi_types::text::read(&bytes)
                 .map_err(|why| Failure::local(format!("the secret key on standard input {why}")))?;
             Hidden::new(text.trim())
         }
-        (None, false) if host.interactive() => {
+        (None, _) if host.interactive() => {
             let typed = rpassword::prompt_password(format!("Secret key of {access_key}: "))
                 .map_err(|cause| Failure::local(format!("cannot ask for the secret key: {cause}")))?;
             Hidden::new(typed)
         }
-        (None, false) => {
+        (None, _) => {
             return Err(Failure::usage(
                 "the secret key is missing: give it on standard input with --secret-key-stdin; on a terminal it is asked for",
             ));

@@ -18,8 +18,9 @@ Standard output carries data; notes, warnings and errors go to standard error.
 | 1 | error: nothing was done |
 | 2 | wrong usage: nothing was tried |
 | 3 | done in part: some regions, names or documents failed; standard error says which |
-| 4 | `pi cluster status`: a region has alarms |
+| 4 | `pi cluster status`: a region has an alarm that is a failure |
 | 5 | outcome unknown: no answer came, or the command was interrupted; the error prints the command that completes the change |
+| 6 | `pi cluster status`: all alarms are warnings; 0 with `--ignore-warnings` |
 
 Secrets are regional. `--region a,b` and `--all-regions` act on each region separately and at the same time, and every
 line names its region: `us-central1: secret/my-secret created`.
@@ -115,7 +116,7 @@ mention at all.
 ";
 
 /// An example for each command, by its path.
-const EXAMPLES: &[(&str, &str)] = &[
+pub(super) const EXAMPLES: &[(&str, &str)] = &[
     (
         "pod create",
         "pi pod create foo --image=registry.example.com/team/app:v1 --image-pull-secrets=my-secret\npod/foo created",
@@ -270,7 +271,7 @@ const EXAMPLES: &[(&str, &str)] = &[
         "pi integrate docker\nnote: add this to ~/.docker/config.json of each user who runs docker; …\n{\n    \"credHelpers\": {\n        \"registry.example.com\": \"pi\"\n    }\n}",
     ),
     ("completion", "source <(pi completion bash)"),
-    ("version", "pi version\npi 0.1.0"),
+    ("version", "pi version\npi 0.1.0\ngateway 0.1.0\nregion us-central1 0.1.0\nThe versions fit."),
 ];
 
 /// The whole page.

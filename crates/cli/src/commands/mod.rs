@@ -12,6 +12,7 @@ mod docs;
 mod integrate;
 mod label;
 mod machine;
+mod man;
 mod members;
 mod pod;
 mod read;
@@ -20,6 +21,7 @@ mod show;
 mod sync;
 mod update;
 mod verify;
+mod version;
 mod watch;
 
 use std::collections::BTreeMap;
@@ -100,7 +102,8 @@ pub async fn run(cli: Cli, host: &mut Host) -> Result<(), Failure> {
         Command::Integrate(args) => integrate::run(&args, global, host).await,
         Command::Sync(args) => sync::run(&args, global, host).await,
         Command::Completion { shell } => completion(shell, host),
-        Command::Version => host.print(format!("pi {}\n", env!("CARGO_PKG_VERSION"))),
+        Command::Version(args) => version::run(&args, global, host).await,
+        Command::InternalMan { dir } => man::write(&dir),
         Command::InternalDocs => host.print(docs::reference()),
     }
 }

@@ -35,6 +35,8 @@ pub struct Fake {
     pub forgets_changes: Arc<AtomicBool>,
     /// Whether a request came that is never answered: the creation of `hangs`.
     pub hanging: Arc<AtomicBool>,
+    /// The versions that the gateway and the regions report.
+    pub versions: Arc<Mutex<(&'static str, &'static str)>>,
     revision: Arc<Mutex<u64>>,
     names: Vec<String>,
     pub address: SocketAddr,
@@ -53,6 +55,7 @@ impl Fake {
             steps: Arc::default(),
             forgets_changes: Arc::default(),
             hanging: Arc::default(),
+            versions: Arc::default(),
             revision: Arc::new(Mutex::new(0)),
             names: names.iter().map(|it| (*it).to_owned()).collect(),
             address: listener.local_addr().unwrap(),
@@ -356,6 +359,7 @@ impl Regions for Fake {
             |name: &String| regions::Region { name: name.clone(), available: state.contains_key(name) };
         Ok(Response::new(regions::ListRegionsResponse {
             regions: self.names.iter().map(entry).collect(),
+            gateway_version: self.versions.lock().unwrap().0.to_owned(),
             cluster: "dev".to_owned(),
         }))
     }
@@ -377,6 +381,7 @@ impl Regions for Fake {
                 secrets_used: stored.len() as u32,
                 secrets_quota: QUOTA as u32,
                 healthy: true,
+                version: self.versions.lock().unwrap().1.to_owned(),
                 ..regions::GetRegionResponse::default()
             })
         })

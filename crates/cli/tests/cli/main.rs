@@ -11,3 +11,5 @@ mod input;
 mod members;
 mod offline;
 mod service;
+mod terminal;
+mod version;

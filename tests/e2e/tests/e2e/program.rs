@@ -148,3 +148,14 @@ async fn pi_watch_prints_changes_as_they_happen() {
     };
     tokio::time::timeout(pi_e2e::PATIENCE, read).await.expect("both changes are printed");
 }
+
+#[tokio::test]
+async fn a_tenant_sees_the_versions_of_the_gateway_and_all_regions() {
+    let cluster = shared().await.unwrap();
+    let pi = Pi::of(&cluster, &tenant("version")).await.unwrap();
+    let own = env!("CARGO_PKG_VERSION");
+    assert_eq!(
+        pi.ok(&["version", "--request-timeout=30s"]).await.out,
+        format!("pi {own}\ngateway {own}\nregion {EU} {own}\nregion {US} {own}\nThe versions fit.\n")
+    );
+}

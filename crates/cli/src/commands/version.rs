@@ -1,0 +1,156 @@
+//! `pi version`: the versions of `pi`, the gateway and the regions, and whether they are in the order
+//! that `docs/operating/restarting.md` requires.
+//!
+//! Scripts run it to see whether `pi` is installed, so an unreachable server is only a warning.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use serde_json::{Value, json};
+
+use super::{print_value, settings};
+use crate::args::{GlobalArgs, Timeout, VersionArgs};
+use crate::failure::Failure;
+use crate::fanout::{self, Targets};
+use crate::host::Host;
+use crate::service::Service;
+use crate::settings::Side;
+
+const OWN: &str = env!("CARGO_PKG_VERSION");
+/// Shorter than for other reads: the command is also run without a network.
+const TIMEOUT: Timeout = Timeout(Duration::from_secs(2));
+
+/// The servers' versions. `None`: no answer. Empty: the server is too old to report its version.
+#[derive(Default)]
+struct Servers {
+    gateway: Option<String>,
+    regions: BTreeMap<String, Option<String>>,
+}
+
+pub(super) async fn run(args: &VersionArgs, global: &GlobalArgs, host: &mut Host) -> Result<(), Failure> {
+    if args.output.is_none() {
+        host.print(format!("pi {OWN}\n"))?;
+    }
+    let mut servers = Servers::default();
+    if !args.client {
+        match servers.ask(global, host).await {
+            Ok(()) => {}
+            Err(usage @ Failure::Usage(_)) => return Err(usage),
+            Err(failure) => {
+                let whose = if servers.gateway.is_some() { "regions" } else { "servers" };
+                host.warn(&format!("the versions of the {whose} are unknown: {failure}"));
+            }
+        }
+    }
+    match args.output {
+        Some(format) => print_value(servers.value(), format, host),
+        None => host.print(servers.text()),
+    }
+}
+
+impl Servers {
+    /// Keeps the answers that arrived before an error.
+    async fn ask(&mut self, global: &GlobalArgs, host: &mut Host) -> Result<(), Failure> {
+        let global =
+            GlobalArgs { request_timeout: global.request_timeout.or(Some(TIMEOUT)), ..global.clone() };
+        let settings = settings(&global, Side::Tenant, host)?;
+        if settings.endpoints().is_err() {
+            host.note("note: no server is configured, so this is only the version of pi");
+            return Ok(());
+        }
+        let mut service = Service::anonymous(&settings)?;
+        let (gateway, regions) = fanout::waited(host, "the gateway", service.gateway_version()).await?;
+        self.gateway = Some(gateway);
+        let targets = if global.region.is_empty() {
+            Targets { regions, named: true }
+        } else {
+            Targets::resolve(&settings, None)?
+        };
+        self.regions = targets.regions.iter().map(|region| (region.to_string(), None)).collect();
+        let service = &service.with_credential(&settings)?;
+        let ask = |region| async move { service.region_version(&region).await };
+        fanout::each(&targets, host, ask, |host, region, answer| {
+            let version = answer.inspect_err(|failure| host.warn(&format!("{region}: {failure}")));
+            self.regions.insert(region.to_string(), version.ok());
+            Ok(())
+        })
+        .await
+    }
+
+    /// A sentence for each server that is older than a program that calls it.
+    fn problems(&self) -> Vec<String> {
+        let (own, gateway) = (release(Some(OWN)), release(self.gateway.as_deref()));
+        let mut problems = Vec::new();
+        for (name, version) in &self.regions {
+            let region = release(version.as_deref());
+            if region.is_some() && region < own.max(gateway) {
+                let caller = if region < gateway { "the gateway" } else { "pi" };
+                problems.push(format!("region {name} is older than {caller}"));
+            }
+        }
+        if gateway.is_some() && gateway < own {
+            problems.push("the gateway is older than pi".to_owned());
+        }
+        problems
+    }
+
+    /// `None` if the known versions fit and others are unknown.
+    fn fit(&self) -> Option<bool> {
+        if !self.problems().is_empty() {
+            return Some(false);
+        }
+        self.regions
+            .values()
+            .chain([&self.gateway])
+            .all(|it| release(it.as_deref()).is_some())
+            .then_some(true)
+    }
+
+    fn value(&self) -> Value {
+        json!({
+            "client": OWN,
+            "gateway": self.gateway,
+            "regions": self.regions,
+            "fit": self.fit(),
+            "problems": self.problems(),
+        })
+    }
+
+    fn text(&self) -> String {
+        if self.gateway.is_none() {
+            return String::new();
+        }
+        let mut text = format!("gateway {}\n", shown(self.gateway.as_deref()));
+        for (name, version) in &self.regions {
+            text += &format!("region {name} {}\n", shown(version.as_deref()));
+        }
+        match self.fit() {
+            Some(true) => text + "The versions fit.\n",
+            None => text + "The known versions fit.\n",
+            Some(false) => format!(
+                "{text}The versions do not fit: {}.\n\
+                 An older server refuses requests that it does not know. Upgrade nodes first, then gateways, then pi:\n\
+                 /usr/share/doc/pi-secrets/operating/restarting.md\n",
+                self.problems().join("; ")
+            ),
+        }
+    }
+}
+
+fn shown(version: Option<&str>) -> String {
+    match version {
+        None => "<unknown>".to_owned(),
+        Some("") => "<too old to report its version>".to_owned(),
+        Some(version) => version.escape_debug().to_string(),
+    }
+}
+
+/// The major and minor number. A server that reports no version is older than all that do.
+fn release(version: Option<&str>) -> Option<(u64, u64)> {
+    let version = version?;
+    if version.is_empty() {
+        return Some((0, 0));
+    }
+    let mut numbers = version.split('.').map(str::parse::<u64>);
+    Some((numbers.next()?.ok()?, numbers.next()?.ok()?))
+}
