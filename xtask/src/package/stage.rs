@@ -1,0 +1,130 @@
+//! The files of each package, laid out as below `/usr`.
+
+use std::fs;
+use std::path::Path;
+use std::process::Command;
+
+use anyhow::{Context, Result, ensure};
+
+use super::{VERSION, git, text, write};
+use crate::step;
+
+const DOCUMENTS: &str = "share/doc/pi-secrets";
+const UNITS: &str = "lib/systemd/system";
+const ZSH: &str = "share/zsh/vendor-completions";
+/// Programs that have a systemd unit, with the summary for their man page.
+const SERVERS: [(&str, &str); 3] = [
+    ("pi-region", "node of a Pi Secrets region"),
+    ("pi-gateway", "route requests to Pi Secrets regions"),
+    ("pi-kubelet", "pull the images of a machine's pods"),
+];
+const PLUGINS: [(&str, &str); 2] = [
+    ("docker-credential-pi", "credential helper for Docker and Podman"),
+    ("pi-credential-provider", "credential provider for Kubernetes nodes"),
+];
+
+/// The package `pi`. It has the manual, because `pi` prints messages that name its pages.
+pub fn client(programs: &Path, usr: &Path) -> Result<()> {
+    program(programs, usr, "pi")?;
+    for (name, summary) in PLUGINS {
+        program(programs, usr, name)?;
+        help_page(usr, name, 1, summary, "pulling.md")?;
+    }
+    let pi = || Command::new(usr.join("bin/pi"));
+    step::output(pi().arg("internal-man").arg(usr.join("share/man/man1")))?;
+    compress_man_pages(usr)?;
+
+    let completion = |shell| text(pi().args(["completion", shell])).map(|script| script + "\n");
+    write(&usr.join("share/bash-completion/completions/pi"), completion("bash")?)?;
+    write(&usr.join("share/fish/vendor_completions.d/pi.fish"), completion("fish")?)?;
+    // zsh loads the file at the first Tab. The script only registers a function, so call that, too.
+    write(&usr.join(ZSH).join("_pi"), completion("zsh")? + "$_comps[pi] \"$@\"\n")?;
+
+    copy("LICENSE", &usr.join("share/doc/pi/copyright"))?;
+    documents(usr, &["README.md", "CHANGELOG.md", "CONTRIBUTING.md", "LICENSE", "docs", "proto/pi"])?;
+    documents(usr, &["deploy/README.md", "deploy/kubernetes"])
+}
+
+/// The package `pi-secrets`. It has no file in `/etc` or `/var`, so dpkg never changes one there.
+pub fn servers(programs: &Path, usr: &Path) -> Result<()> {
+    for (name, summary) in SERVERS {
+        program(programs, usr, name)?;
+        help_page(usr, name, 8, summary, "reference/servers.md")?;
+        copy(&format!("deploy/systemd/{name}.service"), &usr.join(format!("{UNITS}/{name}.service")))?;
+    }
+    program(programs, usr, "pi-dev")?;
+    help_page(usr, "pi-dev", 1, "run a Pi Secrets cluster on one machine", "reference/servers.md")?;
+    compress_man_pages(usr)?;
+    copy("deploy/systemd/pi-secrets.sysusers.conf", &usr.join("lib/sysusers.d/pi-secrets.conf"))?;
+    copy("LICENSE", &usr.join(DOCUMENTS).join("copyright"))?;
+    documents(usr, &["deploy/config", "deploy/prometheus", "deploy/compose", "deploy/image"])
+}
+
+/// Changes what differs between `/usr` and `/usr/local`.
+pub fn adapt_to_usr_local(tree: &Path) -> Result<()> {
+    for (name, _) in SERVERS {
+        let unit = tree.join(format!("{UNITS}/{name}.service"));
+        write(&unit, fs::read_to_string(&unit)?.replace("=/usr/bin/pi-", "=/usr/local/bin/pi-"))?;
+    }
+    Ok(fs::rename(tree.join(ZSH), tree.join("share/zsh/site-functions"))?)
+}
+
+fn program(programs: &Path, usr: &Path, name: &str) -> Result<()> {
+    let built = programs.join(name);
+    ensure!(built.is_file(), "{} does not exist. Leave out --bin-dir to build all programs", built.display());
+    fs::create_dir_all(usr.join("bin"))?;
+    // Function names stay, for backtraces and profiles.
+    step::output(
+        Command::new("strip").args(["--strip-debug", "-o"]).arg(usr.join("bin").join(name)).arg(built),
+    )?;
+    Ok(())
+}
+
+/// Writes a man page that consists of the program's `--help` and the name of a document.
+fn help_page(usr: &Path, name: &str, section: u8, summary: &str, document: &str) -> Result<()> {
+    let help = text(Command::new(usr.join("bin").join(name)).arg("--help").env_clear().env("COLUMNS", "72"))?;
+    let help = help.replace('\\', r"\e").replace('-', r"\-").replace('\'', r"\(aq").replace('\n', "\n\\&");
+    let page = format!(
+        ".TH {name} {section} \"\" \"{name} {VERSION}\" \"Pi Secrets\"\n\
+         .SH NAME\n{name} \\- {summary}\n\
+         .SH DESCRIPTION\n.nf\n{help}\n.fi\n\
+         .SH SEE ALSO\npi(1), /usr/{DOCUMENTS}/{document}\n"
+    );
+    write(&usr.join(format!("share/man/man{section}/{name}.{section}")), page)
+}
+
+fn compress_man_pages(usr: &Path) -> Result<()> {
+    step::output(Command::new("gzip").args(["-9", "--no-name", "-r"]).arg(usr.join("share/man"))).map(drop)
+}
+
+/// Copies only files that git tracks: a Compose stack that was started leaves keys in `deploy/`.
+fn documents(usr: &Path, paths: &[&str]) -> Result<()> {
+    let is_test =
+        |file: &str| ["/check.sh", "/validate.py", ".test.yml"].iter().any(|end| file.ends_with(end));
+    let tracked = git(&[&["ls-files", "-z", "--"], paths].concat())?;
+    for file in tracked.split_terminator('\0').filter(|file| !is_test(file)) {
+        let installed = usr.join(DOCUMENTS).join(file.strip_prefix("docs/").unwrap_or(file));
+        copy(file, &installed)?;
+        if file.ends_with(".md") {
+            write(&installed, relinked(file, &fs::read_to_string(&installed)?))?;
+        }
+    }
+    Ok(())
+}
+
+/// Corrects links into and out of `docs/`, whose contents are installed beside the README.
+fn relinked(file: &str, page: &str) -> String {
+    let up = |levels: usize| format!("]({}", "../".repeat(levels));
+    let depth = file.matches('/').count();
+    if file.starts_with("docs/") {
+        page.replace(&up(depth), &up(depth - 1))
+    } else {
+        page.replace(&(up(depth) + "docs/"), &up(depth))
+    }
+}
+
+/// Copies a file of the checkout with its mode.
+fn copy(file: &str, to: &Path) -> Result<()> {
+    to.parent().map_or(Ok(()), fs::create_dir_all)?;
+    fs::copy(step::root().join(file), to).map(drop).with_context(|| format!("cannot copy {file}"))
+}
