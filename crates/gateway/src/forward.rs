@@ -39,8 +39,8 @@ use crate::service::GRPC_TIMEOUT;
 
 /// While a request has no answer, how often to look whether another node has become leader, or the region is gone.
 const LOOK_INTERVAL: Duration = Duration::from_millis(50);
-/// A node that was not asked as the leader refuses at once, unless it forms the region.
-const FOLLOWER_ANSWERS_WITHIN: Duration = Duration::from_secs(1);
+/// Forming a region elects a leader while the request runs, and a repetition would be refused.
+const BOOTSTRAP: &str = "/pi.admin.v1.Admin/Bootstrap";
 /// Without room for streams, how long an answer that began may remain unfinished. A node sends the trailers of a unary
 /// answer together with its message; a quiet stream should not hold a place among requests for long.
 const TRAILERS_WAIT: Duration = Duration::from_secs(2);
@@ -249,7 +249,6 @@ async fn attempt(region: &Arc<Region>, node: &Node, call: &Call, policy: &Policy
             headers.insert(GRPC_TIMEOUT, value);
         }
     }
-    let (began, led) = (Instant::now(), region.leader() == node.id);
     let answering = first_frames(region, node, call, headers, policy);
     tokio::pin!(answering);
     loop {
@@ -262,8 +261,7 @@ async fn attempt(region: &Arc<Region>, node: &Node, call: &Call, policy: &Policy
             Err(_) => {}
         }
         let leader = region.leader();
-        let gives_up = led || began.elapsed() >= FOLLOWER_ANSWERS_WITHIN;
-        if leader != 0 && leader != node.id && gives_up {
+        if leader != 0 && leader != node.id && call.path != BOOTSTRAP {
             return Attempt::Broken(format!("node {} took longer than it led", node.address));
         }
         if !region.reachable() {
