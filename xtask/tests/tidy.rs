@@ -309,6 +309,27 @@ fn paths_in_documents_exist() {
 }
 
 #[test]
+fn messages_name_documents_that_an_installed_machine_has() {
+    let mut wrong = Vec::new();
+    for (path, text) in
+        sources().iter().filter(|(path, _)| path.starts_with("crates/") && !path.contains("tests"))
+    {
+        for line in text.lines().take_while(|line| *line != "mod tests {") {
+            // Comments on the options of `pi` are its help.
+            let is_printed =
+                !line.trim().starts_with("//") || path.contains("/args/") && line.contains("///");
+            let mut pages =
+                line.split("/usr/share/doc/pi-secrets/").skip(1).filter_map(|it| it.split_once(".md"));
+            let is_missing = pages.any(|(page, _)| !root().join(format!("docs/{page}.md")).exists());
+            if is_missing || is_printed && line.contains("docs/") && !line.contains("<!--") {
+                wrong.push(format!("{path}: {}", line.trim()));
+            }
+        }
+    }
+    report("messages name pages below /usr/share/doc/pi-secrets/", wrong);
+}
+
+#[test]
 fn an_overview_that_is_referred_to_exists() {
     let refers = |text: &str| text.lines().take(20).any(|line| line.contains("`OVERVIEW.md`"));
     let missing = sources().into_iter().filter(|(path, text)| path.ends_with("src/lib.rs") && refers(text));

@@ -41,7 +41,7 @@ pub enum Error {
     /// Stored data does not make sense. A node must not go on with it, nor start again under its id.
     #[error(
         "{place} is damaged: {why}; this node's data cannot be trusted: keep the directory for inspection, and put a new \
-         node in its place (`pi cluster replace-node`, docs/operating/scaling.md)"
+         node in its place (`pi cluster replace-node`, /usr/share/doc/pi-secrets/operating/scaling.md)"
     )]
     Corrupt {
         /// Where: a file, a key, a log index.
@@ -53,7 +53,7 @@ pub enum Error {
     #[error(
         "{path} records {recorded}, but the database comes back with {found}: acknowledged data is lost, and voting on \
          could lose the region's; keep the directory, and put a new node in its place (`pi cluster replace-node`, \
-         docs/operating/scaling.md)"
+         /usr/share/doc/pi-secrets/operating/scaling.md)"
     )]
     BelowHighWater {
         /// The high-water file.
@@ -68,7 +68,7 @@ pub enum Error {
     #[error(
         "{path} is damaged: it has a hole behind byte {offset}, in a part that had been synced, so the disk \
          lost data that this node acknowledged. Nothing was changed. The node must not vote again: keep the \
-         directory, and put a new node in its place (`pi cluster replace-node`, docs/operating/scaling.md)"
+         directory, and put a new node in its place (`pi cluster replace-node`, /usr/share/doc/pi-secrets/operating/scaling.md)"
     )]
     LostSynced {
         /// The write-ahead log.
@@ -104,18 +104,18 @@ pub enum Error {
 const REMEDIES: [(&str, &str); 4] = [
     (
         "No space left on device",
-        "; the disk is full: make room on it and start the node again, nothing is lost (docs/operating/bad-days.md)",
+        "; the disk is full: make room on it and start the node again, nothing is lost (/usr/share/doc/pi-secrets/operating/bad-days.md)",
     ),
     ("Read-only file system", DISK_FAILS),
     ("Input/output error", DISK_FAILS),
     (
         "Corruption: ",
         "; it is damaged, and this node's data cannot be trusted: keep the directory for inspection, and put a new node in its place \
-         (`pi cluster replace-node`, docs/operating/scaling.md)",
+         (`pi cluster replace-node`, /usr/share/doc/pi-secrets/operating/scaling.md)",
     ),
 ];
 const DISK_FAILS: &str = "; the disk takes no writes: mend it and start the node again, or put a new node in its place \
-                          (`pi cluster replace-node`, docs/operating/bad-days.md)";
+                          (`pi cluster replace-node`, /usr/share/doc/pi-secrets/operating/bad-days.md)";
 
 fn remedy(source: &dyn Display) -> &'static str {
     let said = source.to_string();

@@ -94,7 +94,7 @@ pub enum Error {
     /// Something beside the marker belongs to another store.
     #[error(
         "{path} belongs to store {found}, the marker names {expected}: files of two data directories are mixed; put a new \
-         node in its place (`pi cluster replace-node`, docs/operating/scaling.md)"
+         node in its place (`pi cluster replace-node`, /usr/share/doc/pi-secrets/operating/scaling.md)"
     )]
     Mixed {
         /// What belongs elsewhere.
