@@ -158,7 +158,7 @@ async fn a_new_node_joins_catches_up_and_votes_and_its_id_is_never_used_again() 
     for node in &nodes {
         retry("refuse the removed node", || async {
             let refused = identify_as(4, node).await;
-            if refused.as_deref() == Some("WRONG_PEER") { Ok(()) } else { Err(refused) }
+            if refused.as_deref() == Some("NODE_REMOVED") { Ok(()) } else { Err(refused) }
         })
         .await;
     }

@@ -98,9 +98,14 @@ mod fixture {
         }
 
         pub(super) fn copy_of(path: &Path) -> Dir {
-            let dir = tempfile::tempdir().unwrap();
-            copy_tree(path, dir.path());
-            Dir { dir }
+            // A running RocksDB replaces files in the background. No crash leaves half of that.
+            loop {
+                let (dir, before) = (tempfile::tempdir().unwrap(), sizes(&path.join("db")));
+                copy_tree(path, dir.path());
+                if before == sizes(&path.join("db")) {
+                    return Dir { dir };
+                }
+            }
         }
 
         /// The write-ahead logs and data files of the database, in order of their numbers.
@@ -113,6 +118,11 @@ mod fixture {
             files.sort();
             files
         }
+    }
+
+    fn sizes(dir: &Path) -> Vec<(PathBuf, Option<u64>)> {
+        let files = std::fs::read_dir(dir).into_iter().flatten().flatten();
+        files.map(|file| (file.path(), file.metadata().ok().map(|it| it.len()))).collect()
     }
 
     fn copy_tree(from: &Path, to: &Path) {

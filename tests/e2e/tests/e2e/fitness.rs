@@ -21,6 +21,12 @@ async fn restart_with(cluster: &mut TestCluster, node: u64, change: impl FnOnce(
     cluster.start(Role::Region, US, node).unwrap();
 }
 
+/// Waits until a node is unfit to lead for this reason. Right after its start it has other ones.
+async fn unfit(pi: &Pi, node: u64, why: &str) {
+    let named = || async { alarm(pi, "UNFIT_TO_LEAD", node).await["text"].as_str()?.find(why) };
+    eventually(why, named).await.unwrap();
+}
+
 /// Waits until another node leads, and secrets are created and read through it.
 async fn served_by_another(cluster: &TestCluster, node: u64, name: &str) {
     let tenant = Pi::configured(cluster.dir());
@@ -55,8 +61,7 @@ async fn a_node_with_another_key_file_does_not_go_on_leading() {
         format!("{config}\n[raft]\nelection_min_ms = 300\nelection_max_ms = 310\n")
     })
     .await;
-    let why = alarm(&pi, "UNFIT_TO_LEAD", node).await["text"].to_string();
-    assert!(why.contains("it cannot open payloads"), "{why}");
+    unfit(&pi, node, "it cannot open payloads").await;
     served_by_another(&cluster, node, "second").await;
 
     let node = node.to_string();
@@ -121,8 +126,7 @@ async fn a_leader_that_no_gateway_reaches_lets_another_one_lead() {
         format!("{config}\n[raft]\nelection_min_ms = 300\nelection_max_ms = 310\n")
     })
     .await;
-    let why = alarm(&pi, "UNFIT_TO_LEAD", node).await["text"].to_string();
-    assert!(why.contains("gateways do not reach it at its client address"), "{why}");
+    unfit(&pi, node, "gateways do not reach it at its client address").await;
     let leader = cluster.await_leader(US).await.unwrap();
     cluster.kill(Role::Region, US, leader).await.unwrap();
     served_by_another(&cluster, node, "served").await;

@@ -23,16 +23,17 @@ both: `PI_GATEWAY_LIMITS__DRAIN_MS=500`, `--set limits.drain_ms=500`. `--dump-co
 value that cannot be, ends the start, and all that is wrong is told at once.
 
 Settings without a default are needed; in a section that may be absent, they are needed when it is there. Changes take a restart, but for
-the content of certificate files.
+the content of certificate files, and for `log.level` and a gateway's `seeds`, which SIGHUP applies.
 ";
 /// Types that are written as text in a file.
-const TEXTS: [&str; 10] = [
+const TEXTS: [&str; 11] = [
     "ClusterName",
     "Format",
     "InsecurePolicy",
     "NamesAre",
     "NodeName",
     "Provider",
+    "ReadyNeeds",
     "Reflection",
     "RegionName",
     "SocketAddr",
@@ -76,7 +77,8 @@ const PROGRAMS: [Program; 3] = [
             ("audit", "crates/region/src/audit/config.rs", "Config"),
             ("backup", "crates/region/src/backup/schedule.rs", "Config"),
             ("traces", "crates/net/src/trace.rs", "Config"),
-            ("log", "crates/region/src/config.rs", "Log"),
+            ("log", "crates/runtime/src/telemetry.rs", "Log"),
+            ("monitor", "crates/net/src/monitor/config.rs", "Config"),
         ],
     },
     Program {
@@ -94,7 +96,8 @@ const PROGRAMS: [Program; 3] = [
             ("limits", "crates/gateway/src/config.rs", "Limits"),
             ("nodes", "crates/gateway/src/config.rs", "Nodes"),
             ("traces", "crates/net/src/trace.rs", "Config"),
-            ("log", "crates/gateway/src/config.rs", "Log"),
+            ("log", "crates/runtime/src/telemetry.rs", "Log"),
+            ("monitor", "crates/net/src/monitor/config.rs", "Config"),
         ],
     },
     Program {
@@ -113,7 +116,8 @@ const PROGRAMS: [Program; 3] = [
             ("", "crates/kubelet/src/config.rs", "Config"),
             ("secrets", "crates/kubelet/src/config.rs", "Secrets"),
             ("pull", "crates/kubelet/src/config.rs", "Pull"),
-            ("log", "crates/kubelet/src/config.rs", "Log"),
+            ("log", "crates/runtime/src/telemetry.rs", "Log"),
+            ("monitor", "crates/net/src/monitor/config.rs", "Config"),
         ],
     },
 ];
