@@ -245,7 +245,7 @@ impl State {
         )
     }
 
-    fn gateway_config(&self, gateway: &Process) -> String {
+    pub(crate) fn gateway_config(&self, gateway: &Process) -> String {
         let mut text = format!("listen = \"{}\"\n{}", gateway.address, self.tls_config(gateway));
         for region in &self.spec.regions {
             let seeds: Vec<String> = self

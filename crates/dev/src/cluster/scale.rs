@@ -67,6 +67,11 @@ impl Cluster {
         let dir = self.process(Role::Region, region, node).dir.clone();
         self.state.processes.retain(|process| !is_it(process));
         self.state.save()?;
+        // The node may have been a seed.
+        for gateway in self.state.processes.iter().filter(|process| process.role == Role::Gateway) {
+            std::fs::write(gateway.config(), self.state.gateway_config(gateway))?;
+            gateway.signal(rustix::process::Signal::HUP)?;
+        }
         std::fs::remove_dir_all(&dir).with_context(|| format!("cannot remove {}", dir.display()))
     }
 }
