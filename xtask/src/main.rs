@@ -5,6 +5,7 @@ mod bench;
 mod chaos;
 mod dev;
 mod fuzz;
+mod package;
 mod setup;
 mod sim;
 mod step;
@@ -12,6 +13,8 @@ mod test;
 mod verify;
 
 use std::process::ExitCode;
+
+use setup::Purpose::{Build, Demo, Test};
 
 const USAGE: &str = "\
 Usage: cargo xtask <TASK>
@@ -22,6 +25,8 @@ Tasks:
   test [FILTER]       verify, build and run every test
   verify              read-only checks: format, lints, licences and sources of dependencies
   fix                 format and apply the lints' suggestions
+  package [--out DIR] [--bin-dir DIR]
+                      release build, then Debian packages and a tarball (docs/install.md)
   bench [-- ARGS…]    release build, then the benchmark against etcd (docs/benchmarks.md)
   fuzz [TARGET] [--seconds N] [--seed N]
                       feed decoders with mutated input; findings go to tests/fuzz/corpus
@@ -29,24 +34,25 @@ Tasks:
                       a cluster under load and faults, every answer checked (docs/testing.md)
   sim [--seeds N] [--first-seed S] [--planted BUG]
                       simulated worlds, one a seed, every answer checked (docs/testing.md)
-  setup               install what the build needs (Debian, as root), or say what to install
+  setup               install what all tasks need (Debian, as root), or say what to install
 
-Each task runs `setup` first. Set CARGO_TARGET_DIR to keep the build outside the checkout.";
+Each task first installs what it needs. Set CARGO_TARGET_DIR to keep the build outside the checkout.";
 
 fn main() -> ExitCode {
     let mut args = std::env::args().skip(1);
     let task = args.next().unwrap_or_default();
     let rest: Vec<String> = args.filter(|arg| arg != "--").collect();
     let done = match task.as_str() {
-        "dev" => setup::run().and_then(|()| dev::run(&rest)),
-        "test" => setup::run().and_then(|()| test::run(&rest)),
-        "verify" => setup::run().and_then(|()| verify::run()),
-        "fix" => setup::run().and_then(|()| verify::fix()),
-        "bench" => setup::run().and_then(|()| bench::run(&rest)),
-        "fuzz" => setup::run().and_then(|()| fuzz::run(&rest)),
-        "chaos" => setup::run().and_then(|()| chaos::run(&rest)),
-        "sim" => setup::run().and_then(|()| sim::run(&rest)),
-        "setup" => setup::run(),
+        "dev" => setup::run(Demo).and_then(|()| dev::run(&rest)),
+        "test" => setup::run(Test).and_then(|()| test::run(&rest)),
+        "verify" => setup::run(Build).and_then(|()| verify::run()),
+        "fix" => setup::run(Build).and_then(|()| verify::fix()),
+        "package" => setup::run(Build).and_then(|()| package::run(&rest)),
+        "bench" => setup::run(Build).and_then(|()| bench::run(&rest)),
+        "fuzz" => setup::run(Build).and_then(|()| fuzz::run(&rest)),
+        "chaos" => setup::run(Test).and_then(|()| chaos::run(&rest)),
+        "sim" => setup::run(Build).and_then(|()| sim::run(&rest)),
+        "setup" => setup::run(Test),
         "" | "help" | "-h" | "--help" => {
             println!("{USAGE}");
             return ExitCode::SUCCESS;

@@ -178,6 +178,11 @@ pub(super) const EXAMPLES: &[(&str, &str)] = &[
     ),
     ("cluster transfer-leader", "pi cluster transfer-leader --to 3 -r us-central1\nnode/3 leads"),
     ("cluster drain", "pi cluster drain 1 -r us-central1\nnode/1 drained; node/3 leads"),
+    ("cluster undrain", "pi cluster undrain 1 -r us-central1\nnode/1 undrained"),
+    (
+        "cluster move-node",
+        "pi cluster move-node 2 --address 10.1.0.2:7102 -r us-central1\nnode/2 moved to 10.1.0.2:7102",
+    ),
     (
         "cluster upgrade finalize",
         "pi cluster upgrade finalize -r us-central1\nregion/us-central1 upgraded: log format 5",
