@@ -45,7 +45,7 @@ check_systemd() {
         sed "s#=/usr/bin/pi-#=$programs/pi-#" "$unit" >"$work/units/$(basename "$unit")"
     done
     # It warns of unknown settings and ends with 0.
-    said=$(systemd-analyze verify "$work"/units/*.service 2>&1) || fail "$said"
+    said=$(systemd-analyze verify --man=no "$work"/units/*.service 2>&1) || fail "$said"
     [ -z "$said" ] || fail "$said"
     for unit in "$work"/units/*.service; do
         # Exposure of 2.0 of 10 at most.

@@ -1,13 +1,13 @@
 #!/bin/bash
-# Runs every command of docs/operating/production.md on six machines: containers with systemd, in a network of their own that has
-# no way out. They share this machine's /usr, which needs systemd and Debian's package `prometheus`. It takes two minutes, and
-# removes everything that it made.
+# Runs every command of docs/operating/production.md on six machines: Debian containers with
+# systemd, in a network of their own that has no way out. Then it reloads, ends, upgrades and
+# removes servers there. It takes five minutes, and removes its containers.
 #
-# Usage: PI_BIN_DIR=DIRECTORY_OF_PROGRAMS check.sh     (as root)
+# Usage: check.sh DIRECTORY_OF_PACKAGES     (as root; needs Docker and mmdebstrap)
 set -euo pipefail
 
 here=$(cd "$(dirname "$0")" && pwd)
-programs=$(cd "${PI_BIN_DIR:?names the directory of the built programs, target/debug say}" && pwd)
+packages=$(cd "${1:?usage: check.sh DIRECTORY_OF_PACKAGES, as made by cargo xtask package}" && pwd)
 name="pi-guide-$$"
 work=$(mktemp -d)
 
@@ -28,31 +28,25 @@ clean() {
 trap clean EXIT
 trap 'exit 130' INT TERM
 
-# An empty system. Each machine has its own changes to /usr.
-mkdir -p "$work"/root/{proc,sys,dev,run,tmp,root,usr,own,var/lib,var/log,var/backups,etc/systemd/system,etc/default,etc/prometheus,etc/ssl/certs}
-for link in bin sbin lib lib64; do [ ! -L "/$link" ] || ln -s "$(readlink "/$link")" "$work/root/$link"; done
-cp -a /etc/{passwd,group,nsswitch.conf,ld.so.cache,os-release,pam.d,security} "$work/root/etc/"
-cp -a /etc/default/prometheus "$work/root/etc/default/"
-cp -L /etc/ssl/certs/ca-certificates.crt "$work/root/etc/ssl/certs/"
-: >"$work/root/etc/machine-id"
-# Units for hardware, which containers do not have.
-for unit in getty.target console-getty.service dbus.service dbus.socket systemd-{logind,modules-load,networkd,remount-fs,resolved,sysctl,timesyncd,udev-trigger,udevd}.service; do
-    ln -s /dev/null "$work/root/etc/systemd/system/$unit"
-done
-tar -C "$work/root" -c . | docker import - "$name" >/dev/null
+# The machines cannot download Prometheus, so the image has it.
+"$here/../debian/image.sh" "$name" systemd,ca-certificates,prometheus
 docker network create --internal --subnet 10.0.0.0/24 --gateway 10.0.0.254 "$name" >/dev/null
 
 machine() { # ADDRESS
     docker run --detach --name "$name-$1" --network "$name" --ip "$1" --cap-add SYS_ADMIN --security-opt seccomp=unconfined \
         --security-opt apparmor=unconfined --cgroupns private --env container=docker --stop-signal SIGRTMIN+3 \
-        --tmpfs /run:exec --tmpfs /tmp:exec --tmpfs /own:exec --volume /var/lib --volume /usr:/usr:ro "$name" /usr/bin/sh -c '
-            mkdir /own/upper /own/work
-            mount -t overlay -o lowerdir=/usr,upperdir=/own/upper,workdir=/own/work overlay /usr
+        --add-host pi.example.com:10.0.0.4 --add-host m1.example.com:10.0.0.5 \
+        --tmpfs /run:exec --tmpfs /tmp:exec --volume /var/lib "$name" /usr/bin/sh -c '
+            systemd-machine-id-setup
+            systemctl disable prometheus
+            # Units for hardware and the kernel, which containers do not own.
+            systemctl mask getty.target console-getty.service timers.target
+            for unit in binfmt logind modules-load networkd pstore remount-fs sysctl; do systemctl mask systemd-$unit; done
             exec /lib/systemd/systemd --unit=multi-user.target' >/dev/null
 }
 for address in 10.0.0.{1..6}; do machine "$address"; done
 
-# What the page's commands call: ssh and scp reach the containers, and nothing is built or downloaded.
+# What the page's commands call: ssh and scp reach the containers.
 container() { # root@HOST
     case $1 in *@m1.example.com) echo "$name-10.0.0.5" ;; *@monitor.example.com) echo "$name-10.0.0.6" ;; *) echo "$name-${1#*@}" ;; esac
 }
@@ -62,8 +56,7 @@ ssh() {
         ssh "$@" </dev/null
         return
     fi
-    docker exec --interactive "$(container "$1")" \
-        bash -c "apt-get() { install -d -o prometheus /var/lib/prometheus/metrics2; }; ${*:2}"
+    docker exec --interactive "$(container "$1")" bash -c "${*:2}"
 }
 scp() {
     [ "$1" != -r ] || shift
@@ -77,26 +70,23 @@ scp() {
         fi
     done
 }
-cargo() { :; }
+# The operator's machine is this one: its packages are only extracted.
+sudo() { # apt-get install --yes PACKAGE…
+    for package in "${@:4}"; do dpkg-deb --extract "$package" "$work"; done
+}
+export PATH=$work/usr/bin:$PATH
+unset "${!PI_@}"
 
-# The operator's checkout and home.
-mkdir -p "$work"/{home,checkout/target/release}
-for program in pi pi-region pi-gateway pi-kubelet; do
-    # Without what debuggers need, which is most of it.
-    strip -o "$work/checkout/target/release/$program" "$programs/$program"
-done
-tar -C "$here/../.." -c README.md CHANGELOG.md docs deploy/README.md deploy/{config,prometheus,systemd} | tar -C "$work/checkout" -x
+mkdir "$work/home"
 # The gateway's name, which this machine does not know, is replaced by an address.
 awk '/^```sh$/ {on = 1; next} /^```$/ {on = 0} on' "$here/../../docs/operating/production.md" |
-    sed 's/pi\.example\.com/10.0.0.4/g' >"$work/commands"
+    sed "s/pi\.example\.com/10.0.0.4/g; s# /usr/share/doc/# $work/usr/share/doc/#g" >"$work/commands"
 
 follow() {
     set +e
     trap 'echo "$BASH_COMMAND" >>"$work/failed"' ERR
     export HOME=$work/home
-    cd "$work/checkout" || exit
-    git init --quiet && git add README.md CHANGELOG.md docs deploy &&
-        git -c user.name=check -c user.email=check@example.com commit --quiet --message check
+    cd "$packages" || exit
     # shellcheck disable=SC1091
     source "$work/commands"
 }
@@ -107,8 +97,39 @@ if [ -s "$work/failed" ]; then
     cat "$work/failed" >&2
     exit 1
 fi
-for expected in 'survives the failure of 1 node' 'm1.example.com *Ready' '^regcred ' '{region="us-central1"} => 3 ' 'pibackup: good'; do
+for expected in 'survives the failure of 1 node' 'm1.example.com *Ready' '^regcred ' 'pibackup: good' \
+    '"pi-region"} => 3 ' '"pi-gateway"} => 1 ' '"pi-kubelet"} => 1 '; do
     grep -q "$expected" "$work/log" || { echo "the guide never showed: $expected" >&2; exit 1; }
 done
 ! grep 'alertstate="firing"' "$work/log" || { echo "an alert fires on a healthy region" >&2; exit 1; }
 echo "ok: the guide leads to a region that serves, is monitored and has backups"
+
+for server in 10.0.0.1:pi-region 10.0.0.4:pi-gateway 10.0.0.5:pi-kubelet; do
+    ssh "root@${server%:*}" "unit=${server#*:} timeout 300 bash -eu" <<'END'
+trap 'echo "FAILED for $unit: $BASH_COMMAND" >&2' ERR
+pid() { systemctl show --property MainPID --value $unit; }
+# The package has started neither of the other two servers.
+[ "$(systemctl is-active pi-region pi-gateway pi-kubelet | grep -c '^inactive')" = 2 ]
+
+first=$(pid)
+printf '\n[log]\nlevel = "debug"\n' >>/etc/$unit.toml
+systemctl reload $unit
+until journalctl --unit $unit | grep -q DEBUG; do sleep 1; done
+# dpkg runs the same scripts as in an upgrade.
+dpkg --install /root/pi-secrets_*.deb | grep "$unit runs the previous version"
+[ "$(pid)" = "$first" ]
+
+# A server is restarted after exit code 0, too.
+kill -TERM "$first"
+until [ "$(pid)" != "$first" ] && systemctl is-active --quiet $unit; do sleep 1; done
+
+dpkg --purge pi-secrets >/dev/null
+[ "$(pid)" = 0 ]
+[ -z "$(find /etc/systemd -name 'pi-*')" ]
+dpkg --install /root/pi-secrets_*.deb >/dev/null
+[ "$(pid)" = 0 ]
+systemctl start $unit
+END
+done
+pi --config "$work/home/pi-keys/alice.yaml" secret get regcred --reveal | grep not-a-real-password >/dev/null
+echo "ok: servers reload, are restarted, outlast an upgrade, and find their data after a removal"
