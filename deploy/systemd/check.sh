@@ -114,7 +114,7 @@ pid() { systemctl show --property MainPID --value $unit; }
 first=$(pid)
 printf '\n[log]\nlevel = "debug"\n' >>/etc/$unit.toml
 systemctl reload $unit
-until journalctl --unit $unit | grep -q DEBUG; do sleep 1; done
+until journalctl --unit $unit | grep -q 'configuration reloaded.*log.level'; do sleep 1; done
 # dpkg runs the same scripts as in an upgrade.
 dpkg --install /root/pi-secrets_*.deb | grep "$unit runs the previous version"
 [ "$(pid)" = "$first" ]
