@@ -186,9 +186,9 @@ impl<S: Store> Monitored for Page<S> {
         let survey = node.metrics.survey.lock().clone();
         let security = node.own.security();
         let led = match node.replica.leader() {
-            _ if survey.count(Name::NoQuorum) > 0 => {
-                Found::Unready("most of the region's voters do not answer")
-            }
+            _ if survey.count(Name::NoQuorum) > 0 => Found::Unready(
+                "most of the region's voters do not answer; start them, or set raft.moved if they have moved",
+            ),
             None => Found::Unready("none is known; was the region formed, and do most of its nodes run?"),
             Some(id) if id == node.identity.node_id && !node.confirmed.within(CONFIRMED_WITHIN) => {
                 Found::Unready("this node takes itself for it, and no majority confirms that")
@@ -228,7 +228,7 @@ impl<S: Store> Monitored for Page<S> {
                 "payloads sealed",
                 node.sealing.can_seal(),
                 Found::Noted(
-                    "nothing is created or updated while the KMS is unwell (/usr/share/doc/pi-secrets/operating/sealing.md)",
+                    "nothing is created or updated while the KMS is unwell or a seed is missing (/usr/share/doc/pi-secrets/operating/sealing.md)",
                 ),
             ),
             Check::new(
@@ -255,7 +255,10 @@ fn membership<S: Store>(node: &Node<S>) -> Found {
     } else if node.replica.members().nodes.contains_key(&node.identity.node_id) {
         Found::Well
     } else {
-        Found::Unready("the node belongs to no region yet: `pi cluster form`, or `pi cluster add-node`")
+        Found::Unready(
+            "the node belongs to no region yet: `pi cluster add-node`; if it lost its disk, `pi cluster replace-node`; \
+             only for a new region, `pi cluster form`",
+        )
     }
 }
 

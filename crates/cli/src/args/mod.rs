@@ -63,7 +63,8 @@ pub use verify::SecretVerifyArgs;
                   PI_INSECURE_PLAINTEXT), which overrides the \
                   configuration file ~/.pi/config (or --config, or PI_CONFIG).\n\
                   Exit codes: 0 done, 1 error, 2 wrong usage, 3 done in part (some regions, names or documents), 4 alarms \
-                  (pi cluster status), 5 outcome unknown (the error prints the command that completes it)."
+                  (pi cluster status), 5 outcome unknown (the error prints the command that completes it), 6 only \
+                  warnings (pi cluster status)."
 )]
 pub struct Cli {
     /// Options that every command takes.

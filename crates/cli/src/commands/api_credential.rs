@@ -251,7 +251,7 @@ fn hand_out_offline(
     }
     if new.grant == Grant::Operator {
         let (access_key, public_key) = (new.access_key, new.public_key());
-        host.note("note: for the configuration of every node (pi-region), before its region is formed:");
+        host.note("note: for the configuration of every node (pi-region):");
         host.print(format!("[operator]\naccess_key_id = \"{access_key}\"\npublic_key = \"{public_key}\"\n"))?;
     }
     Ok(())

@@ -153,7 +153,8 @@ fn of_region(seen: &Inspection, region: &str) -> Vec<Alarm> {
             ),
             format!(
                 "start {} of them on their own data directories. Never run `pi-region init` for one of them: that loses what it \
-                 acknowledged. If most of their disks are lost for good: `pi-region recover` (/usr/share/doc/pi-secrets/operating/backups.md)",
+                 acknowledged. If they have new addresses: `raft.moved` (/usr/share/doc/pi-secrets/operating/scaling.md). If most \
+                 of their disks are lost for good: `pi-region recover` (/usr/share/doc/pi-secrets/operating/backups.md)",
                 strength.missing
             ),
         ));
@@ -224,7 +225,7 @@ fn of_changes(seen: &Inspection) -> Option<Alarm> {
     let cause = &seen.status(seen.leader()?.0)?.changes_refused;
     let remedy = "remove the cause (/usr/share/doc/pi-secrets/reference/alarms.md); the alarm ends with the next accepted change";
     (!cause.is_empty())
-        .then(|| alarm(Name::ChangesRefused, 0, format!("the last change failed: {cause}"), remedy))
+        .then(|| alarm(Name::ChangesRefused, 0, format!("the last changes failed: {cause}"), remedy))
 }
 
 fn of_seeds(seen: &Inspection, region: &str) -> Vec<Alarm> {

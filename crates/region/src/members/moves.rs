@@ -5,7 +5,8 @@
 //! configuration and elect a leader, which records the new addresses.
 //!
 //! **Invariant:** a peer's new address is used only after that peer answered there, with its own
-//! certificate and the store that it joined with. A wrong address cannot give an id a second vote.
+//! certificate and the store that it joined with. A copy of a node has both, and is refused only
+//! while the original answers.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -35,7 +36,8 @@ impl<S: Store> Node<S> {
         raft_address: &str,
     ) -> Result<Member, String> {
         let mut moved = Member { raft_address: raft_address.to_owned(), ..member.clone() };
-        let remedy = "set the new addresses in its configuration and restart it first";
+        let remedy = "name its Raft address, not the one for clients. If the address is right, set it in the node's \
+                      configuration and restart it first";
         moved.client_address = if id != self.identity.node_id {
             let found = self.network.probe(id, &moved).await;
             found
@@ -49,8 +51,25 @@ impl<S: Store> Node<S> {
                 self.own.raft_address
             ));
         };
-        self.check_client_address(id, &moved.client_address).await?;
+        // The old address may be another name of the same process, which reports the same client address.
+        if member.raft_address != raft_address
+            && let Ok(original) = self.network.probe(id, member).await
+            && original.client_address != moved.client_address
+        {
+            return Err(format!(
+                "node {id} still runs at {}, so the one at {raft_address} is a copy that may lack acknowledged writes; stop \
+                 both, copy the data directory again, and start only the new one",
+                member.raft_address
+            ));
+        }
         Ok(moved)
+    }
+
+    /// Calls a member at the address in the membership, after a move that may not have been recorded.
+    fn use_recorded_address(&self, id: NodeId) {
+        if let Some(member) = self.replica.members().nodes.get(&id) {
+            self.network.redirect(id, &member.raft_address);
+        }
     }
 
     /// Refuses a client address at which the node is certainly not. No answer at all is accepted: a
@@ -112,9 +131,11 @@ async fn search<S: Store>(node: &Node<S>, id: NodeId, address: &str) {
                 return;
             }
             let recorded = async {
-                let change = Change::Update(id, found?);
+                let moved = found.inspect_err(|_| node.use_recorded_address(id))?;
                 node.network.redirect(id, address);
                 if members.leader == Some(node.identity.node_id) {
+                    node.check_client_address(id, &moved.client_address).await?;
+                    let change = Change::Update(id, moved);
                     let deadline = Instant::now() + RECORD_TIMEOUT;
                     // Members change one at a time. If another search came first, the next round retries.
                     _ = node.replica.change_members(change, members.membership_index, deadline).await;

@@ -19,9 +19,12 @@ const FRESH_MS: i64 = 60_000;
 /// A proposal that had so long and failed is not the fault of its caller's deadline.
 const AMPLE_TIME: Duration = Duration::from_secs(2);
 
-/// The latest such refusal.
+/// Fewer refusals in a row are no reason to page an operator.
+const IN_A_ROW_MIN: u64 = 3;
+
+/// Time and cause of the latest such refusal, and how many there were in a row.
 #[derive(Debug, Default)]
-pub struct Refused(Mutex<Option<(Instant, String)>>);
+pub struct Refused(Mutex<Option<(Instant, String, u64)>>);
 
 impl Refused {
     /// Notes that a change was accepted.
@@ -48,12 +51,15 @@ impl Refused {
             }
             _ => return,
         };
-        *self.0.lock() = Some((Instant::now(), cause));
+        let mut latest = self.0.lock();
+        let before = latest.as_ref().map_or(0, |(_, _, count)| *count);
+        *latest = Some((Instant::now(), cause, before + 1));
     }
 
     /// Why changes are refused; `None` if they are not.
     pub fn cause(&self) -> Option<String> {
-        self.0.lock().clone().filter(|(at, _)| at.elapsed() < COUNTS_FOR).map(|(_, cause)| cause)
+        let (at, cause, count) = self.0.lock().clone()?;
+        (count >= IN_A_ROW_MIN && at.elapsed() < COUNTS_FOR).then_some(cause)
     }
 }
 
@@ -74,7 +80,10 @@ mod tests {
             (Failure::Rejected(Reject::RequestReused), 5, 10, false),
         ] {
             let refused = Refused::default();
-            refused.note(&failure, id_age_ms, Duration::from_secs(had_s));
+            for _ in 0..3 {
+                assert_eq!(refused.cause(), None);
+                refused.note(&failure, id_age_ms, Duration::from_secs(had_s));
+            }
             assert_eq!(refused.cause().is_some(), counts, "{failure:?}, {id_age_ms} ms old, {had_s} s");
             refused.clear();
             assert_eq!(refused.cause(), None);

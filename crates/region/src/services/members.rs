@@ -430,12 +430,23 @@ impl<S: Store> Node<S> {
         let members = self.replica.members();
         let member = self.member(&members, id)?;
         let moved = self.find_moved(id, member, address).await.map_err(Refusal::NotReady)?;
+        if let Some((other, _)) = members
+            .nodes
+            .iter()
+            .find(|(other, it)| **other != id && it.client_address == moved.client_address)
+        {
+            return Err(Failure::Members(Refusal::NotReady(format!(
+                "{} is the client address of node {other}; move that node first, or `pi cluster remove-node {other} -r {}`",
+                moved.client_address, self.identity.region
+            ))));
+        }
+        self.check_client_address(id, &moved.client_address).await.map_err(Refusal::NotReady)?;
         call.validate_only = request.validate_only || moved == *member;
         if !call.validate_only {
-            self.network.redirect(id, address);
             let change = Change::Update(id, moved.clone());
             call.carry_out(self.replica.change_members(change, members.membership_index, call.deadline))
                 .await?;
+            self.network.redirect(id, address);
         }
         Ok(wire::MoveNodeResponse { member: Some(wire_member(id, &moved)) })
     }

@@ -50,8 +50,12 @@ impl<S: Store> Routing for RoutingService<S> {
         self.node.own.outdated_seeds.note(outdated_seeds(&request).as_slice());
         let members = self.node.replica.members();
         // While a node is replaced on its own machine, the address belongs to the newer one.
+        let rank = |id: &u64| (members.leader == Some(*id), *id);
         let current = members.nodes.iter().filter(|(id, member)| {
-            !members.nodes.iter().any(|(other, it)| other > *id && it.client_address == member.client_address)
+            !members
+                .nodes
+                .iter()
+                .any(|(other, it)| rank(other) > rank(id) && it.client_address == member.client_address)
         });
         let nodes = current.map(|(id, member)| WireNode {
             id: *id,

@@ -19,7 +19,8 @@ pub(super) fn refused(refusal: &Refusal, scene: &Scene) -> Status {
                 Some(first) => {
                     let all: Vec<_> = unfit.iter().map(ToString::to_string).collect();
                     format!(
-                        "first bring back node {}, or replace it: `pi cluster replace-node {first} -r {region}`",
+                        "first bring back node {}, or replace it: `pi cluster replace-node {first} -r {region}`; if it is only \
+                         drained: `pi cluster undrain {first} -r {region}`",
                         all.join(" and ")
                     )
                 }

@@ -3,6 +3,7 @@
 
 use pi_dev::{Process, Role};
 use pi_e2e::{Load, Pi, TestCluster, US, eventually, one_region, pi_region};
+use tokio::process::Command;
 
 use super::monitoring::answers;
 use super::readiness::alarm;
@@ -68,6 +69,42 @@ async fn nodes_move_one_by_one_and_the_gateway_warns_of_its_seeds() {
     healthy(&pi, &[1, 2, 3]).await;
 }
 
+#[tokio::test]
+async fn a_node_does_not_move_to_a_copy_of_itself_while_it_runs() {
+    let mut cluster = TestCluster::start("copy", one_region).await.unwrap();
+    let (pi, node) = (Pi::configured(cluster.dir()), cluster.process(Role::Region, US, 2).clone());
+    cluster.stop(Role::Region, US, 2).await.unwrap();
+    let dir = tempfile::tempdir().unwrap();
+    assert!(
+        Command::new("cp")
+            .arg("-a")
+            .arg(node.dir.join("data"))
+            .arg(dir.path())
+            .status()
+            .await
+            .unwrap()
+            .success()
+    );
+    let config = dir.path().join("config.toml");
+    std::fs::write(&config, elsewhere(&std::fs::read_to_string(node.config()).unwrap())).unwrap();
+    cluster.start(Role::Region, US, 2).unwrap();
+    healthy(&pi, &[1, 2, 3]).await;
+    let mut copy = Command::new(pi_dev::bin_dir().unwrap().join("pi-region"));
+    copy.args(["serve", "--set=monitor_listen=", "--config"])
+        .arg(config)
+        .env("PI_REGION_DATA_DIR", dir.path().join("data"));
+    let _copy = copy.stderr(std::process::Stdio::null()).kill_on_drop(true).spawn().unwrap();
+    let address = elsewhere(&node.raft_address);
+    let refused = || async {
+        pi.ok(&["cluster", "transfer-leader", "--to", "1", "-r", US]).await;
+        pi.ends(&["cluster", "move-node", "2", "--address", &address, "-r", US], 1)
+            .await
+            .err
+            .find("is a copy")
+    };
+    eventually("the copy runs, and is refused", refused).await.unwrap();
+}
+
 async fn move_seeds(gateway: &Process) {
     edit(gateway, |config| {
         let (own, seeds) = config.split_once("seeds").unwrap();
@@ -95,7 +132,9 @@ async fn a_region_whose_nodes_all_moved_comes_back_with_every_write() {
     (1..=3).for_each(|node| cluster.start(Role::Region, US, node).unwrap());
     move_seeds(gateway(&cluster)).await;
     load.progress(100).await.unwrap();
-    let recorded = || async { (!status(&pi).await.0.to_string().contains("127.0.0.1")).then_some(()) };
+    let recorded = || async {
+        (status(&pi).await.0.to_string().matches("Address\":\"127.0.0.2").count() == 6).then_some(())
+    };
     eventually("all addresses are recorded", recorded).await.unwrap();
     finish("move all nodes together", load).await;
 
