@@ -4,6 +4,7 @@
 //! once per machine, not once per profile or checkout (`.cargo/c++`). docker-registry holds the images that tests and
 //! the demonstration pull; containerd, skopeo and podman pull some of them; prometheus is asked what the dashboard and the alerts ask.
 //! xfs_io cuts the power of a file system (`tests/chaos`).
+//! On Debian, dpkg-dev makes the packages, and mmdebstrap an empty system to install them in.
 
 use std::path::Path;
 use std::process::Command;
@@ -47,6 +48,18 @@ const NEEDS: &[Need] = &[
     Need { purpose: Demo, what: "docker-registry", package: REGISTRY, present: || step::on_path(REGISTRY) },
     Need { purpose: Test, what: "skopeo", package: "skopeo", present: || step::on_path("skopeo") },
     Need { purpose: Test, what: "podman", package: "podman", present: || step::on_path("podman") },
+    Need {
+        purpose: Test,
+        what: "mmdebstrap",
+        package: "mmdebstrap",
+        present: || !step::on_path("dpkg") || step::on_path("mmdebstrap"),
+    },
+    Need {
+        purpose: Test,
+        what: "dpkg-shlibdeps",
+        package: "dpkg-dev",
+        present: || !step::on_path("dpkg") || step::on_path("dpkg-shlibdeps"),
+    },
     Need { purpose: Test, what: "containerd", package: RUNTIME, present: || step::on_path(RUNTIME) },
     Need { purpose: Test, what: "prometheus", package: PROMETHEUS, present: || step::on_path(PROMETHEUS) },
     Need { purpose: Test, what: "xfs_io", package: "xfsprogs", present: || is_program("xfs_io") },
