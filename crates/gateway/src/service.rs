@@ -135,10 +135,9 @@ impl Gateway {
         source: Source,
     ) -> Result<Response<Body>, Infallible> {
         let path = request.uri().path();
-        if !is_grpc(&request) {
-            return Ok(refusal::not_grpc());
-        }
-        let answer = if path != LIST_REGIONS && package(path).is_some_and(pi_proto::methods::is_public) {
+        let answer = if !is_grpc(&request) {
+            self.sources.public(source).map(|()| refusal::not_grpc())
+        } else if path != LIST_REGIONS && package(path).is_some_and(pi_proto::methods::is_public) {
             self.pass_on(request, source).await
         } else {
             // Boxed: what is rare would else be part of every request's future, which is moved several times.

@@ -292,3 +292,24 @@ fn noise(random: &mut StdRng) -> Vec<u8> {
     }
     bytes
 }
+
+#[tokio::test]
+async fn requests_that_are_not_grpc_count_against_the_rate_limit_of_their_address() {
+    let shape = |spec: &mut pi_dev::Spec| {
+        pi_e2e::one_region(spec);
+        spec.gateway_settings.push(("limits.public_per_address_per_s".into(), "10".into()));
+    };
+    let cluster = pi_e2e::TestCluster::start("not-grpc", shape).await.unwrap();
+    let connection = Connection::open(&cluster, &cluster.gateways()[0]).await.unwrap();
+    let call = Call::new("/", "acme", &[]).header("content-type", "text/plain");
+    let call = Call { body: Bytes::new(), ..call };
+    for _ in 0..2_000 {
+        let answer = connection.call(&call).await;
+        if !matches!(answer, Answer::Http(415)) {
+            let reason = answer.details().and_then(|details| details.reason);
+            assert_eq!(reason.as_deref(), Some("RATE_LIMITED"), "{answer:?}");
+            return;
+        }
+    }
+    panic!("2,000 requests were answered, ten times the burst");
+}
