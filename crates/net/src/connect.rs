@@ -139,6 +139,30 @@ impl Refused {
     }
 }
 
+/// A disagreement about TLS that shows only at the first request, after connecting has succeeded.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Mismatch {
+    /// The server answered plaintext with a TLS alert.
+    ExpectsTls,
+    /// The server accepts only clients with a certificate.
+    CertificateRequired,
+}
+
+impl Mismatch {
+    /// Looks for one among the causes of a failed request. `plaintext` describes the client.
+    pub fn of(error: &(dyn std::error::Error + 'static), plaintext: bool) -> Option<Self> {
+        let mut chain = pi_runtime::causes::chain(error);
+        if plaintext {
+            // HTTP/2 reads the first bytes of the alert as the length of a frame.
+            let reason = chain.find_map(|cause| cause.downcast_ref::<h2::Error>()?.reason());
+            return (reason == Some(h2::Reason::FRAME_SIZE_ERROR)).then_some(Self::ExpectsTls);
+        }
+        // h2 keeps only the text of an IO error, so the alert cannot be found by its type.
+        let alert = rustls::Error::AlertReceived(rustls::AlertDescription::CertificateRequired).to_string();
+        chain.any(|cause| cause.to_string() == alert).then_some(Self::CertificateRequired)
+    }
+}
+
 /// A failed handshake, with the likely mistake where the cause alone does not name it.
 fn explain(error: io::Error) -> io::Error {
     let Some(cause) = cause(&error) else {

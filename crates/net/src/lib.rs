@@ -27,7 +27,7 @@ use std::sync::Arc;
 use pi_auth::tls::{self, Material};
 use tokio_rustls::{TlsAcceptor, TlsConnector};
 
-pub use connect::{Connector, Refused, is_loopback_host};
+pub use connect::{Connector, Mismatch, Refused, is_loopback_host};
 pub use listen::{Acceptor, incoming};
 pub use pi_auth::tls::{ClientAuth, Error, Expected, Pair, Paths, PeerIdentity, ServerAuth};
 pub use socket::{Listener, Socket};

@@ -8,15 +8,19 @@
 //! `telemetry::init`, `shutdown::on_signals`, `reload`, `notify`); everything below them takes its sources as arguments.
 
 pub mod backoff;
+pub mod causes;
 pub mod config;
+pub mod files;
 pub mod notify;
 pub mod places;
 pub mod process;
 pub mod rate;
 pub mod reload;
+pub mod server;
 pub mod shutdown;
 pub mod tasks;
 pub mod telemetry;
+pub mod time;
 
 /// Builds the Tokio runtime of a process.
 ///

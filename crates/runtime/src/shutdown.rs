@@ -2,6 +2,8 @@
 //!
 //! Responsible for turning signals into that wish. What a task does to stop in order is its own business.
 
+use std::time::Duration;
+
 use tokio::signal::unix::{SignalKind, signal};
 use tokio_util::sync::CancellationToken;
 
@@ -39,6 +41,16 @@ impl Shutdown {
     /// Resolves when the request is made; at once when it already was. Owned, so that it can move into a server.
     pub fn requested(&self) -> impl Future<Output = ()> + Send + 'static {
         self.0.clone().cancelled_owned()
+    }
+
+    /// Runs `work` to its end, or drops it and returns `None` when shutdown is requested.
+    pub async fn run<T>(&self, work: impl Future<Output = T>) -> Option<T> {
+        self.0.run_until_cancelled(work).await
+    }
+
+    /// Sleeps and returns true, or returns false as soon as shutdown is requested.
+    pub async fn sleep(&self, duration: Duration) -> bool {
+        self.run(tokio::time::sleep(duration)).await.is_some()
     }
 }
 

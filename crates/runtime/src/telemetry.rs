@@ -4,6 +4,7 @@
 //! because a panic message may quote any value, the panic hook writes the place and never the message.
 
 use std::io::IsTerminal;
+use std::time::{Duration, Instant};
 
 use serde::{Deserialize, Serialize};
 use tracing_subscriber::filter::LevelFilter;
@@ -79,6 +80,25 @@ pub enum Format {
     Text,
     /// One JSON object per line.
     Json,
+}
+
+/// Limits a log line that clients can cause to one a second.
+#[derive(Debug, Default)]
+pub struct LogThrottle {
+    logged_at: Option<Instant>,
+    skipped: u64,
+}
+
+impl LogThrottle {
+    /// If the line may be logged now, returns how many were skipped since the last one.
+    pub fn allow(&mut self) -> Option<u64> {
+        if self.logged_at.is_some_and(|at| at.elapsed() < Duration::from_secs(1)) {
+            self.skipped += 1;
+            return None;
+        }
+        self.logged_at = Some(Instant::now());
+        Some(std::mem::take(&mut self.skipped))
+    }
 }
 
 /// Why logging could not be set up.
