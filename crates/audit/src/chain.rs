@@ -33,7 +33,6 @@ impl Hash {
     }
 
     /// Reads 64 hexadecimal digits, lower case.
-    #[must_use]
     pub fn from_hex(digits: &[u8]) -> Option<Self> {
         if digits.len() != HEX || digits.iter().any(u8::is_ascii_uppercase) {
             return None;
@@ -81,9 +80,7 @@ impl Head {
     }
 
     /// Takes the next line (without newline), when it is the next one.
-    ///
-    /// # Errors
-    /// See [`BadLine`]; the head stays.
+    /// After an error, the head is unchanged.
     pub fn follow(&mut self, line: &[u8]) -> Result<(), BadLine> {
         let link = Link::read(line)?;
         let expected = self.sequence + 1;
@@ -143,9 +140,6 @@ pub enum BadLine {
 
 impl Link {
     /// Reads a line (without newline) and checks its own hash.
-    ///
-    /// # Errors
-    /// [`BadLine::Malformed`] or [`BadLine::Hash`].
     pub fn read(line: &[u8]) -> Result<Self, BadLine> {
         Self::split(line).ok_or(BadLine::Malformed).and_then(|(link, hashed)| {
             if Hash::of(hashed) == link.hash {

@@ -49,9 +49,6 @@ pub struct Segment {
 }
 
 /// The segments of a directory in the order of their records.
-///
-/// # Errors
-/// The directory cannot be read.
 pub fn segments(dir: &Path) -> io::Result<Vec<Segment>> {
     let mut found = Vec::new();
     for entry in fs::read_dir(dir)? {
@@ -68,7 +65,6 @@ pub fn segments(dir: &Path) -> io::Result<Vec<Segment>> {
 }
 
 /// The path of the segment that begins with this record.
-#[must_use]
 pub fn segment_path(dir: &Path, first: u64) -> PathBuf {
     dir.join(format!("{PREFIX}{first:020}{SUFFIX}"))
 }
@@ -115,33 +111,21 @@ pub struct Removal {
 pub trait Sink: Send + 'static {
     /// Opens the trail and finds its end. With `known`, records behind that one are cut off too: they were written but
     /// never acknowledged, and what a failed sync left of them is anybody's guess.
-    ///
-    /// # Errors
-    /// The system's; the trail cannot be written now.
     fn open(&mut self, known: Option<Head>) -> io::Result<Opened>;
 
     /// Writes lines and syncs them. Answers whether a segment was begun for them.
-    ///
-    /// # Errors
-    /// The system's. Some of the lines may be there; [`Sink::open`] puts that right.
+    /// After an error, some lines may be on disk; [`Sink::open`] cuts them off.
     fn append(&mut self, batch: &Batch) -> io::Result<bool>;
 
     /// Makes the reserve if there is none, and takes more room as the trail grows.
-    ///
-    /// # Errors
-    /// The system's. Writing goes on until the open segment is full.
+    /// After an error, writing continues until the open segment is full.
     fn reserve(&mut self) -> io::Result<()>;
 
     /// What retention lets go now, of the records up to number `through_max`.
-    ///
-    /// # Errors
-    /// The system's.
     fn expired(&mut self, now: SystemTime, through_max: u64) -> io::Result<Option<Removal>>;
 
     /// Deletes it.
-    ///
-    /// # Errors
-    /// The system's; some files may be gone.
+    /// After an error, some files may be gone.
     fn remove(&mut self, removal: &Removal) -> io::Result<()>;
 }
 
@@ -200,7 +184,6 @@ struct OpenSegment {
 
 impl Files {
     /// Nothing is touched before [`Sink::open`].
-    #[must_use]
     pub fn new(options: Options) -> Self {
         Self { options, lock: None, open: None, reserve: None, written: 0 }
     }

@@ -17,7 +17,6 @@ impl NameKey {
     pub const BYTES: usize = 32;
 
     /// Takes over a key.
-    #[must_use]
     pub fn new(key: Zeroizing<[u8; 32]>) -> Self {
         Self(key)
     }
@@ -34,7 +33,6 @@ pub enum Names {
 
 impl Names {
     /// The hashed name, such as `h:5d3f…` with 32 hexadecimal digits; `None` when names are in the clear.
-    #[must_use]
     pub fn hashed(&self, tenant: &str, namespace: &str, name: &str) -> Option<String> {
         let Self::Hashed(key) = self else { return None };
         let mut hasher = blake3::Hasher::new_keyed(&key.0);

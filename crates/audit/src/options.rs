@@ -38,7 +38,6 @@ pub struct Options {
 
 impl Options {
     /// The defaults, in this directory.
-    #[must_use]
     pub fn new(dir: PathBuf) -> Self {
         Self {
             dir,

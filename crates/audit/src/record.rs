@@ -81,7 +81,6 @@ pub struct Body(Vec<u8>);
 
 impl Body {
     /// Its bytes.
-    #[must_use]
     pub fn as_bytes(&self) -> &[u8] {
         &self.0
     }
@@ -89,7 +88,6 @@ impl Body {
 
 impl Event<'_> {
     /// Formats.
-    #[must_use]
     pub fn body(&self) -> Body {
         let body = self.format();
         if body.len() <= BODY_BYTES_MAX {

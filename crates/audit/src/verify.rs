@@ -41,7 +41,6 @@ struct AnchorLine {
 
 impl Anchor {
     /// The line that [`Anchor::read`] reads.
-    #[must_use]
     pub fn line(&self) -> String {
         let Head { sequence, hash } = self.head;
         let line =
@@ -50,9 +49,6 @@ impl Anchor {
     }
 
     /// Reads a line.
-    ///
-    /// # Errors
-    /// What is wrong with it.
     pub fn read(line: &str) -> Result<Self, String> {
         let line: AnchorLine = serde_json::from_str(line).map_err(|error| error.to_string())?;
         let hash = Hash::from_hex(line.hash.as_bytes());
@@ -87,7 +83,6 @@ pub struct Report {
 
 impl Report {
     /// Records that are proven by the chain alone.
-    #[must_use]
     pub fn unanchored(&self) -> u64 {
         self.head.sequence.saturating_sub(self.anchored.max(self.first.saturating_sub(1)))
     }
@@ -206,9 +201,6 @@ struct Walk<'a> {
 }
 
 /// Verifies the trail in `dir`. Anchors of other nodes are passed over.
-///
-/// # Errors
-/// The first thing that is broken.
 pub fn verify(dir: &Path, anchors: &[Anchor]) -> Result<Report, Broken> {
     let report = Report {
         node: 0,

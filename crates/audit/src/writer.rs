@@ -144,24 +144,17 @@ enum Item {
 
 impl Audit {
     /// No trail: every record is dropped, and nobody refused.
-    #[must_use]
     pub fn off() -> Self {
         Self { shared: None }
     }
 
     /// Opens the trail and starts its writer. A trail that cannot be opened is failing, and tried again.
-    ///
-    /// # Errors
-    /// The system has no thread left.
     pub fn start(options: Options, origin: Origin) -> io::Result<Self> {
         let files = Files::new(options.clone());
         Self::start_on(files, options, origin)
     }
 
     /// [`Audit::start`] on another sink.
-    ///
-    /// # Errors
-    /// The system has no thread left.
     pub fn start_on<S: Sink>(sink: S, options: Options, origin: Origin) -> io::Result<Self> {
         let (queue, items) = sync_channel(options.queue_records_max);
         let status = Status { state: State::Working, head: Head::GENESIS, no_reserve: None, syncs: 0 };
@@ -202,9 +195,7 @@ impl Audit {
     }
 
     /// Records, and waits until the record is on the disk.
-    ///
-    /// # Errors
-    /// It is not: what it states must not happen.
+    /// After an error, the caller must not do what the record states.
     pub async fn record_flushed(&self, body: Body) -> Result<(), Unavailable> {
         let Some(shared) = &self.shared else { return Ok(()) };
         if shared.board.failing.load(Ordering::Acquire) {
@@ -220,7 +211,6 @@ impl Audit {
     }
 
     /// How the trail is.
-    #[must_use]
     pub fn status(&self) -> Status {
         match &self.shared {
             Some(shared) => shared.board.status.lock().clone(),
@@ -229,7 +219,6 @@ impl Audit {
     }
 
     /// The number of records on the disk that are not forwarded yet; 0 if forwarding is off.
-    #[must_use]
     pub fn forward_pending(&self) -> u64 {
         let forwarding = self.shared.as_ref().filter(|shared| shared.forwarder.is_some());
         forwarding.map_or(0, |shared| shared.board.progress.pending())

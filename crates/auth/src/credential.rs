@@ -42,9 +42,6 @@ pub struct NoRandomness;
 
 impl SecretKey {
     /// Reads the text form.
-    ///
-    /// # Errors
-    /// Another prefix, length or alphabet, or a last character with bits that mean nothing.
     pub fn parse(text: &str) -> Result<Self, InvalidSecretKey> {
         let encoded = text.strip_prefix(SECRET_PREFIX).ok_or(InvalidSecretKey)?;
         let mut seed = Box::new(Zeroizing::new([0_u8; KEY_BYTES]));
@@ -55,7 +52,6 @@ impl SecretKey {
     }
 
     /// The text form, to show once and to write into a file of mode 0600; do not log it.
-    #[must_use]
     pub fn to_text(&self) -> Zeroizing<String> {
         // Sized before, so that growing leaves no copies behind.
         let mut text = Zeroizing::new(String::with_capacity(SECRET_PREFIX.len() + 44));
@@ -65,7 +61,6 @@ impl SecretKey {
     }
 
     /// The half that a region stores.
-    #[must_use]
     pub fn public_key(&self) -> PublicKey {
         let pair = self.key_pair();
         let bytes = pair.public_key().as_ref().try_into();
@@ -85,9 +80,6 @@ impl SecretKey {
 }
 
 /// Draws a credential: a new access key and its secret key.
-///
-/// # Errors
-/// [`NoRandomness`].
 pub fn generate() -> Result<(AccessKeyId, SecretKey), NoRandomness> {
     let mut random = [0_u8; 20];
     OsRng.try_fill_bytes(&mut random).map_err(|_| NoRandomness)?;

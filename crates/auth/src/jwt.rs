@@ -37,7 +37,6 @@ pub const SKEW_S_MAX: i64 = 30;
 pub const TOKEN_BYTES_MAX: usize = 2_048;
 
 /// The access key that a request's `authorization` metadata names, of which nothing is proven: for the record of a refusal.
-#[must_use]
 pub fn shown_key(header: &str) -> Option<AccessKeyId> {
     Some(codec::parse(crate::strip_bearer(header).ok()?).ok()?.access_key_id)
 }

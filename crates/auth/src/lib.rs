@@ -85,7 +85,6 @@ pub enum Error {
 
 impl Error {
     /// One stable word for audit, logs and metrics, as [`jwt::Error::cause`].
-    #[must_use]
     pub const fn cause(&self) -> &'static str {
         match self {
             Self::Missing => "missing",
@@ -99,9 +98,6 @@ impl Error {
 /// Identifies a caller from the value of its `authorization` metadata and the address its connection comes from.
 ///
 /// The peer of a request that came through a gateway is the gateway. An unknown peer (`None`) is not loopback.
-///
-/// # Errors
-/// See [`Error`].
 pub fn verify(
     header: Option<&str>,
     peer: Option<IpAddr>,
@@ -128,7 +124,6 @@ pub fn verify(
 
 /// Whether the value of the `authorization` metadata is a token that only claims, whatever it claims: [`verify`] judges it,
 /// and [`jwt::Verifier`] all others.
-#[must_use]
 pub fn claims_only(header: &str) -> bool {
     strip_bearer(header)
         .is_ok_and(|token| token.starts_with(INSECURE_TENANT) || token.starts_with(INSECURE_OPERATOR))

@@ -94,7 +94,6 @@ pub struct Validity {
 
 impl Validity {
     /// So many days from now; it begins an hour ago.
-    #[must_use]
     pub fn days(now: SystemTime, days: u32) -> Self {
         Self { not_before: now - BACKDATED, not_after: now + DAY * days }
     }
@@ -130,9 +129,7 @@ pub struct Issued {
 }
 
 /// Makes a CA for a cluster: `ca.crt` and `ca.key` in `dir`, which is made when absent (mode 0700).
-///
-/// # Errors
-/// One of the files exists, or cannot be written; nothing is left behind then.
+/// Fails, and leaves nothing behind, if one of the files exists or cannot be written.
 pub fn create_ca(dir: &Path, cluster: &ClusterName, now: SystemTime) -> Result<Ca, Error> {
     let key = Key::generate()?;
     let mut params = ca_params(cluster, &key)?;
@@ -145,9 +142,6 @@ pub fn create_ca(dir: &Path, cluster: &ClusterName, now: SystemTime) -> Result<C
 
 impl Ca {
     /// Opens the CA in `dir`.
-    ///
-    /// # Errors
-    /// Its files are missing, open to others, or not of a CA made here.
     pub fn open(dir: &Path) -> Result<Self, Error> {
         let path = dir.join(CA_CERTIFICATE_FILE);
         let not_ours = || Error::NotOurs { path: path.clone() };
@@ -164,13 +158,11 @@ impl Ca {
     }
 
     /// The cluster whose peers it vouches for.
-    #[must_use]
     pub const fn cluster(&self) -> &ClusterName {
         &self.cluster
     }
 
     /// Its certificate's file.
-    #[must_use]
     pub fn certificate_path(&self) -> &Path {
         &self.path
     }
@@ -178,10 +170,6 @@ impl Ca {
 
 /// Issues a certificate for a node or a gateway, for use as server and as client. `names`, DNS names (`*.` in front is
 /// possible) and IP addresses, matter to users of a gateway alone: peers look at the identity.
-///
-/// # Errors
-/// An identity of another cluster, a name that is none, a validity that is none; or `ca.crt` and `ca.key` do not belong
-/// together.
 pub fn issue(
     ca: &Ca,
     identity: &PeerIdentity,
@@ -196,9 +184,6 @@ pub fn issue(
 }
 
 /// Issues a client certificate that monitoring listeners accept, and no other listener.
-///
-/// # Errors
-/// An invalid name or validity; or `ca.crt` and `ca.key` do not belong together.
 pub fn issue_scraper(ca: &Ca, name: &str, validity: Validity) -> Result<Issued, Error> {
     let scraper = Scraper { cluster: ca.cluster.clone(), name: holder(name)? };
     let purposes = [ExtendedKeyUsagePurpose::ClientAuth];
@@ -206,9 +191,6 @@ pub fn issue_scraper(ca: &Ca, name: &str, validity: Validity) -> Result<Issued, 
 }
 
 /// Issues a server certificate for [`MONITOR_NAME`] and `names`, without a peer's identity.
-///
-/// # Errors
-/// An invalid name or validity; or `ca.crt` and `ca.key` do not belong together.
 pub fn issue_monitor(ca: &Ca, name: &str, names: &[String], validity: Validity) -> Result<Issued, Error> {
     let common_name = format!("monitor {}", holder(name)?);
     let purposes = [ExtendedKeyUsagePurpose::ServerAuth];
@@ -249,9 +231,7 @@ fn sign(
 
 impl Issued {
     /// Writes `<stem>.crt` and `<stem>.key` into `dir`, which is made when absent (mode 0700).
-    ///
-    /// # Errors
-    /// One of the files exists, or cannot be written; nothing is left behind then.
+    /// Fails, and leaves nothing behind, if one of the files exists or cannot be written.
     pub fn write(&self, dir: &Path, stem: &str) -> Result<Pair, Error> {
         self.write_as(dir, &format!("{stem}.crt"), &format!("{stem}.key"))
     }

@@ -144,15 +144,11 @@ pub enum Error {
 }
 
 /// The name to give to a connector for a peer. It is not sent and not checked; rustls wants one.
-#[must_use]
 pub fn peer_server_name() -> ServerName<'static> {
     ServerName::try_from("peer.pi.invalid").expect("a DNS name")
 }
 
 /// A server's configuration. It follows reloads of the material.
-///
-/// # Errors
-/// [`Error::NotConfigured`] without a certificate, or without a CA when clients are asked for theirs.
 pub fn server_config(material: &Arc<Material>, clients: ClientAuth) -> Result<Arc<ServerConfig>, Error> {
     let (expected, mandatory) = match clients {
         ClientAuth::Required(expected) => (Some(expected), true),
@@ -166,9 +162,6 @@ pub fn server_config(material: &Arc<Material>, clients: ClientAuth) -> Result<Ar
 /// The configuration of a monitoring listener, for HTTP/1.1. Clients may present no certificate.
 /// A connection that has a client certificate is that of a scraper (`pi://<cluster>/scraper/…`):
 /// any other fails the handshake. Without a CA in the material, no certificate is requested.
-///
-/// # Errors
-/// [`Error::NotConfigured`] without a certificate.
 pub fn monitor_config(material: &Arc<Material>) -> Result<Arc<ServerConfig>, Error> {
     let verifier = material.current().trust.is_some().then(|| Scrapers { material: material.clone() });
     server_config_with(material, verifier, b"http/1.1")
@@ -198,9 +191,6 @@ fn server_config_with(
 }
 
 /// A client's configuration. It follows reloads of the material.
-///
-/// # Errors
-/// [`Error::NotConfigured`] without a CA, or without a certificate towards a peer.
 pub fn client_config(material: &Arc<Material>, servers: ServerAuth) -> Result<Arc<ClientConfig>, Error> {
     need(material.current().trust.is_some(), "the certificate of a CA (ca)")?;
     let is_peer = matches!(servers, ServerAuth::Peer(_));

@@ -20,9 +20,6 @@ pub struct InvalidToken;
 
 impl Token {
     /// Takes over the text.
-    ///
-    /// # Errors
-    /// Empty, too long, or characters that a header cannot carry. The error does not quote it.
     pub fn new(text: String) -> Result<Self, InvalidToken> {
         let text = Zeroizing::new(text);
         let visible = text.bytes().all(|byte| byte.is_ascii_graphic());
@@ -34,7 +31,6 @@ impl Token {
     }
 
     /// The text itself, for building credentials; do not log it.
-    #[must_use]
     pub fn expose(&self) -> &str {
         &self.0
     }
@@ -42,7 +38,6 @@ impl Token {
 
 /// The value of the `authorization` metadata, marked sensitive so that no layer prints it and HTTP/2 never puts it into
 /// its compression table.
-#[must_use]
 pub fn bearer(token: &Token) -> HeaderValue {
     let text = Zeroizing::new(format!("Bearer {}", token.expose()));
     let mut value = HeaderValue::from_str(&text).expect("a token is visible ASCII: Token::new checked it");

@@ -37,9 +37,6 @@ const TLS: &str = "[tls] with ca, certificate and key (make them with `pi-region
                    development on one machine";
 
 /// Holds the keys `tls` and `insecure_plaintext`, and the addresses listened on, against each other.
-///
-/// # Errors
-/// All that cannot be.
 pub fn check(
     files: Option<&Files>,
     insecure_plaintext: bool,
@@ -66,9 +63,6 @@ pub fn check(
 }
 
 /// An address on this machine's loopback, for what is spoken in plaintext; empty text for none.
-///
-/// # Errors
-/// It is something else than `expected`.
 pub fn loopback(key: &'static str, text: &str, expected: &str) -> Result<Option<SocketAddr>, Problems> {
     if text.is_empty() {
         return Ok(None);
@@ -79,9 +73,6 @@ pub fn loopback(key: &'static str, text: &str, expected: &str) -> Result<Option<
 
 impl Mode {
     /// Reads the files; says so aloud where there are none.
-    ///
-    /// # Errors
-    /// See [`Error`]; each names the file.
     pub fn load(&self) -> Result<Security, Error> {
         match self {
             Self::Tls(files) => Security::load(Paths::peer(&files.ca, &files.certificate, &files.key)),

@@ -40,16 +40,12 @@ impl Connector {
     }
 
     /// Whether its connections are encrypted.
-    #[must_use]
     pub const fn is_tls(&self) -> bool {
         self.tls.is_some()
     }
 
     /// Connects to `host:port`.
-    ///
-    /// # Errors
-    /// Nobody listens there; the host's name cannot be resolved; it is not who was expected; it is not on loopback and
-    /// this is plaintext.
+    /// Fails if the server is not the expected one, or if plaintext would leave loopback.
     pub async fn connect(&self, address: &str) -> io::Result<Stream> {
         let socket = Socket::connect(address).await.map_err(unreachable)?;
         socket.set_nodelay()?;
@@ -106,7 +102,6 @@ fn host(address: &str) -> &str {
 }
 
 /// Whether `host:port` names this machine's loopback, as far as the text says: an address of it, or `localhost`.
-#[must_use]
 pub fn is_loopback_host(address: &str) -> bool {
     let host = host(address);
     host == "localhost" || host.parse::<IpAddr>().is_ok_and(|ip| ip.to_canonical().is_loopback())
@@ -131,7 +126,6 @@ pub struct Refused(String);
 
 impl Refused {
     /// Whether it is among the causes of an error.
-    #[must_use]
     pub fn is_cause(error: &(dyn std::error::Error + 'static)) -> bool {
         std::iter::successors(Some(error), |error| error.source())
             .filter_map(|error| error.downcast_ref::<io::Error>()?.get_ref())

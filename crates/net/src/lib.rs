@@ -44,25 +44,16 @@ pub enum Security {
 
 impl Security {
     /// Reads the files.
-    ///
-    /// # Errors
-    /// See [`Error`]; each names the file.
     pub fn load(paths: Paths) -> Result<Self, Error> {
         Material::load(paths).map(Self::Tls)
     }
 
     /// Trusts the authorities of a PEM text.
-    ///
-    /// # Errors
-    /// The text holds no certificate that can be used.
     pub fn of_authorities(pem: &[u8]) -> Result<Self, Error> {
         Material::of_authorities(pem).map(Self::Tls)
     }
 
     /// For a listener.
-    ///
-    /// # Errors
-    /// The material lacks what `clients` needs.
     pub fn acceptor(&self, clients: ClientAuth) -> Result<Acceptor, Error> {
         Ok(Acceptor::new(match self {
             Self::Tls(material) => Some(TlsAcceptor::from(tls::server_config(material, clients)?)),
@@ -71,9 +62,6 @@ impl Security {
     }
 
     /// For connections to servers of one kind.
-    ///
-    /// # Errors
-    /// The material lacks what `servers` needs.
     pub fn connector(&self, servers: ServerAuth) -> Result<Connector, Error> {
         let by_name = servers == ServerAuth::Name;
         Ok(Connector::new(
@@ -89,7 +77,6 @@ impl Security {
 
     /// When this process's certificate or a trusted authority's ends, whichever is first, in milliseconds since 1970; `None` in
     /// plaintext.
-    #[must_use]
     pub fn end_ms(&self) -> Option<i64> {
         match self {
             Self::Tls(material) => {
@@ -100,7 +87,6 @@ impl Security {
     }
 
     /// Why the certificate files cannot be used, while those that were loaded before stay in use.
-    #[must_use]
     pub fn failure(&self) -> Option<String> {
         match self {
             Self::Tls(material) => material.failure(),
@@ -109,14 +95,12 @@ impl Security {
     }
 
     /// Whether this process's own certificate has expired, so that new connections fail.
-    #[must_use]
     pub fn has_expired(&self) -> bool {
         let Self::Tls(material) = self else { return false };
         material.not_after_ms().is_some_and(|end_ms| end_ms < jiff::Timestamp::now().as_millisecond())
     }
 
     /// Who this process is to its peers; `None` in plaintext, or by a certificate that names no peer.
-    #[must_use]
     pub fn identity(&self) -> Option<PeerIdentity> {
         match self {
             Self::Tls(material) => material.identity(),

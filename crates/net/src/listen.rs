@@ -39,9 +39,7 @@ impl Acceptor {
     }
 
     /// Takes a socket through its handshake, within five seconds.
-    ///
-    /// # Errors
-    /// The client is not who was expected, speaks no TLS, or is silent; in plaintext, it is not on loopback.
+    /// Refuses a client that is not an expected one, and plaintext from another machine.
     pub async fn accept(&self, socket: Socket) -> io::Result<Stream> {
         socket.set_nodelay()?;
         let Some(tls) = &self.tls else {

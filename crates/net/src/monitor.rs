@@ -63,9 +63,7 @@ pub trait Monitored: Send + Sync + 'static {
     fn counted(&self) -> &Registry;
 
     /// What holds now, read for this one answer.
-    ///
-    /// # Errors
-    /// It cannot be read; the text is for the log.
+    /// The text of an error is for the log.
     fn measure(&self) -> Result<Registry, String>;
 
     /// What there is to say about being ready, read for this one answer.
@@ -124,9 +122,6 @@ impl fmt::Debug for Listener {
 
 /// Takes the address, apart from serving, so that a taken one fails before anything else starts. Says where it is: the
 /// configuration may leave the port to the system (0).
-///
-/// # Errors
-/// The address is taken, or a file of `[monitor]` cannot be used.
 pub async fn bind(address: Option<Address>) -> io::Result<Option<Listener>> {
     let Some(Address { socket: address, tls }) = address else { return Ok(None) };
     let guard = tls.map(Guard::load).transpose().map_err(io::Error::other)?.map(Arc::new);
@@ -145,9 +140,6 @@ pub async fn bind(address: Option<Address>) -> io::Result<Option<Listener>> {
 }
 
 /// Answers until `stop` is requested; without a listener, waits for that.
-///
-/// # Errors
-/// None: what fails is tried again.
 pub async fn serve(
     listener: Option<Listener>,
     process: Arc<dyn Monitored>,

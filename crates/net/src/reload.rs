@@ -18,9 +18,7 @@ const WARN_BEFORE: Duration = Duration::from_secs(21 * 86_400);
 const TELL_EVERY: Duration = Duration::from_secs(86_400);
 
 /// Follows the files of `security` until `stop`; a task for a supervisor. In plaintext it only waits.
-///
-/// # Errors
-/// None: files that cannot be used are told in the log, and what was loaded stays in use.
+/// Files that cannot be used are logged, and the loaded ones stay in use.
 pub async fn follow(security: Security, stop: Shutdown) -> Result<(), Infallible> {
     let Security::Tls(material) = security else {
         stop.requested().await;

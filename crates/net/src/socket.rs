@@ -65,15 +65,11 @@ pub enum Listener {
 
 impl Socket {
     /// One of a [`Network`].
-    #[must_use]
     pub fn simulated(bytes: Box<dyn Bytes>, remote: SocketAddr) -> Self {
         Self::Simulated(BufReader::new(bytes), remote)
     }
 
     /// Connects to `host:port`.
-    ///
-    /// # Errors
-    /// Nobody listens there, or the host's name cannot be resolved.
     pub async fn connect(address: &str) -> io::Result<Self> {
         match SIMULATED.get() {
             None => TcpStream::connect(address).await.map(Self::Kernel),
@@ -90,9 +86,6 @@ impl Socket {
     }
 
     /// The other side's address.
-    ///
-    /// # Errors
-    /// It has gone.
     pub fn peer_addr(&self) -> io::Result<SocketAddr> {
         match self {
             Self::Kernel(socket) => socket.peer_addr(),
@@ -101,9 +94,6 @@ impl Socket {
     }
 
     /// Waits until the other side has sent something, and leaves it there to be read. `false`: it has gone without.
-    ///
-    /// # Errors
-    /// The connection broke.
     pub async fn has_begun(&mut self) -> io::Result<bool> {
         match self {
             Self::Kernel(socket) => socket.peek(&mut [0]).await.map(|bytes| bytes > 0),
@@ -120,9 +110,6 @@ impl From<TcpStream> for Socket {
 
 impl Listener {
     /// Takes an address.
-    ///
-    /// # Errors
-    /// It is taken, or not this machine's.
     pub async fn bind(address: impl ToSocketAddrs) -> io::Result<Self> {
         let Some(network) = SIMULATED.get() else {
             return TcpListener::bind(address).await.map(Self::Kernel);
@@ -132,9 +119,6 @@ impl Listener {
     }
 
     /// The address, with the port that the system chose where none was named.
-    ///
-    /// # Errors
-    /// The system does not tell.
     pub fn local_addr(&self) -> io::Result<SocketAddr> {
         match self {
             Self::Kernel(listener) => listener.local_addr(),
@@ -143,9 +127,6 @@ impl Listener {
     }
 
     /// The next connection and where it comes from.
-    ///
-    /// # Errors
-    /// The system has no room for it.
     pub async fn accept(&self) -> io::Result<(Socket, SocketAddr)> {
         match self {
             Self::Kernel(listener) => {

@@ -68,13 +68,11 @@ impl Stream {
     }
 
     /// The other side.
-    #[must_use]
     pub const fn info(&self) -> &ConnectInfo {
         &self.info
     }
 
     /// Whether the connection is encrypted.
-    #[must_use]
     pub const fn is_tls(&self) -> bool {
         matches!(self.bytes, Bytes::Tls(_))
     }

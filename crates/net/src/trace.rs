@@ -65,9 +65,6 @@ impl Config {
     }
 
     /// Begins to trace, if there is a collector; once a process, within its runtime. `place` says which process this is.
-    ///
-    /// # Errors
-    /// The section was not checked, or the library does not take it.
     pub fn start(
         &self,
         service: &'static str,

@@ -41,9 +41,7 @@ struct Wire {
 impl Backoff {
     /// Delays start at `initial`, grow by `factor` and stop growing at `max`. Each is shortened by a random part of up
     /// to `jitter` (0 = none, 1 = anything down to zero), so that callers that failed together do not return together.
-    ///
-    /// # Errors
-    /// A value is outside the bounds named at the type.
+    /// Fails if a value breaks an invariant of the type.
     pub fn new(initial: Duration, max: Duration, factor: f64, jitter: f64) -> Result<Self, Invalid> {
         let check =
             |holds: bool, field, expected| if holds { Ok(()) } else { Err(Invalid { field, expected }) };

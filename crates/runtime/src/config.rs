@@ -34,18 +34,12 @@ pub struct Source {
 
 impl Source {
     /// [`load`]s from there.
-    ///
-    /// # Errors
-    /// See [`Error`].
     pub fn load<T: Settings>(&self, env_prefix: &str) -> Result<T, Error> {
         load(self.config.as_deref(), env_prefix, &self.overrides)
     }
 }
 
 /// Reads the value of `--set`.
-///
-/// # Errors
-/// There is no `=`.
 pub fn key_value(text: &str) -> Result<(String, String), String> {
     let (key, value) = text.split_once('=').ok_or_else(|| format!("found `{text}`, expected KEY=VALUE"))?;
     Ok((key.to_owned(), value.to_owned()))
@@ -93,9 +87,6 @@ pub enum Error {
 ///
 /// Values from the environment and from flags are read as TOML and, where they are not TOML, as strings:
 /// `--set listen=127.0.0.1:7000`, `--set limits.streams=100`, `--set 'regions=[{name="a", seeds=["b:1"]}]'`.
-///
-/// # Errors
-/// See [`Error`].
 pub fn load<T: Settings>(
     path: Option<&Path>,
     env_prefix: &str,
@@ -108,9 +99,6 @@ pub fn load<T: Settings>(
 }
 
 /// [`load`] with every source injected: the file's name and text, and the environment.
-///
-/// # Errors
-/// See [`Error`].
 pub fn from_sources<T: Settings>(
     file: Option<(&Path, &str)>,
     env_prefix: &str,

@@ -27,9 +27,6 @@ pub mod time;
 /// `worker_threads` of `Some(1)` gives the current-thread scheduler, which measured best on small machines (no
 /// cross-thread wake-ups: a create cost a fifth less CPU); `None` gives half of the machine's cores, at least 1: a server
 /// that writes has threads of its own beside the runtime's.
-///
-/// # Errors
-/// The operating system refused threads or an event queue.
 pub fn build(worker_threads: Option<usize>) -> std::io::Result<tokio::runtime::Runtime> {
     let count = worker_threads
         .unwrap_or_else(|| std::thread::available_parallelism().map_or(1, |cores| cores.get() / 2));

@@ -22,13 +22,11 @@ pub struct Place<K: Eq + Hash>(Option<(Taken<K>, K)>);
 
 impl<K: Clone + Eq + Hash> Places<K> {
     /// At most `max` for each; 0: unlimited.
-    #[must_use]
     pub fn new(max: usize) -> Self {
         Self { max, taken: Arc::default() }
     }
 
     /// The limit.
-    #[must_use]
     pub const fn max(&self) -> usize {
         self.max
     }

@@ -23,9 +23,6 @@ pub struct Error {
 /// memory, and makes files of this process readable for its user alone.
 ///
 /// Once per process, before threads are started and files made.
-///
-/// # Errors
-/// See [`Error`].
 pub fn harden() -> Result<(), Error> {
     let failed = |measure| move |source| Error { measure, source };
     setrlimit(Resource::Core, Rlimit { current: Some(0), maximum: Some(0) })
@@ -48,9 +45,6 @@ pub fn warn_of_root() {
 
 /// Whether a file or directory belongs to the user that this process runs as. What another user writes there, its owner may not be
 /// able to open.
-///
-/// # Errors
-/// It is not there, or cannot be looked at.
 pub fn owns(path: &Path) -> std::io::Result<bool> {
     use std::os::unix::fs::MetadataExt as _;
     Ok(std::fs::metadata(path)?.uid() == rustix::process::geteuid().as_raw())

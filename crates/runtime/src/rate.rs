@@ -60,7 +60,6 @@ pub struct Exceeded {
 impl<K: Copy + Eq + Hash> RateLimit<K> {
     /// At most `per_s` times a second for each in the long run, and `burst` at once. 0 a second: unlimited. Buckets are
     /// kept for about `kept_max` at once.
-    #[must_use]
     pub fn new(per_s: u32, burst: u32, kept_max: usize) -> Self {
         let rate = (per_s > 0).then(|| {
             let cost_ns = 1_000_000_000 / u64::from(per_s);
@@ -72,15 +71,11 @@ impl<K: Copy + Eq + Hash> RateLimit<K> {
     }
 
     /// No limit.
-    #[must_use]
     pub fn off() -> Self {
         Self::new(0, 0, 0)
     }
 
     /// Takes a turn.
-    ///
-    /// # Errors
-    /// There is none, for as long as is told.
     pub fn take(&self, who: &K) -> Result<(), Exceeded> {
         self.take_at(who, self.started.elapsed())
     }

@@ -21,9 +21,6 @@ pub async fn requested() {
 /// that `apply` takes over. Other keys that differ from `started` are logged as needing a restart.
 ///
 /// Must be called within a runtime.
-///
-/// # Errors
-/// The signal handler could not be installed.
 pub fn on_hangup<T: Settings>(
     started: &T,
     live: &'static [&'static str],

@@ -16,13 +16,11 @@ pub struct Shutdown(CancellationToken);
 
 impl Shutdown {
     /// A token that nobody has triggered.
-    #[must_use]
     pub fn new() -> Self {
         Self::default()
     }
 
     /// A token that follows this one but can be triggered on its own, for parts that stop at different moments.
-    #[must_use]
     pub fn child(&self) -> Self {
         Self(self.0.child_token())
     }
@@ -33,7 +31,6 @@ impl Shutdown {
     }
 
     /// True once the request was made.
-    #[must_use]
     pub fn is_requested(&self) -> bool {
         self.0.is_cancelled()
     }
@@ -57,9 +54,6 @@ impl Shutdown {
 /// A token that SIGTERM and SIGINT trigger. A second signal ends the process at once with code 130.
 ///
 /// Must be called within a runtime.
-///
-/// # Errors
-/// The signal handlers could not be installed.
 pub fn on_signals() -> std::io::Result<Shutdown> {
     let mut terminate = signal(SignalKind::terminate())?;
     let mut interrupt = signal(SignalKind::interrupt())?;

@@ -54,13 +54,11 @@ pub struct Supervisor {
 
 impl Supervisor {
     /// Tasks are stopped through `shutdown`, which this also triggers when one of them fails.
-    #[must_use]
     pub fn new(shutdown: Shutdown) -> Self {
         Self { shutdown, tasks: JoinSet::new(), names: HashMap::new() }
     }
 
     /// The token the tasks are to watch.
-    #[must_use]
     pub fn shutdown(&self) -> &Shutdown {
         &self.shutdown
     }
@@ -76,9 +74,7 @@ impl Supervisor {
     }
 
     /// Waits until all tasks ended, and after the request to stop no longer than `drain`.
-    ///
-    /// # Errors
-    /// The first failure; the process should end with a code other than 0.
+    /// Returns the first failure, after which the process should exit with a code other than 0.
     pub async fn run(mut self, drain: Duration) -> Result<(), Error> {
         let mut first_error = None;
         let requested = self.shutdown.requested();

@@ -120,9 +120,6 @@ pub enum Error {
 }
 
 /// Starts logging to stderr and installs the panic hook. Once per process, first thing in `main`.
-///
-/// # Errors
-/// `PI_LOG` does not parse, or logging is already set up.
 pub fn init(service: &'static str, log: &Log) -> Result<Level, Error> {
     let (filter, level) = reload::Layer::new(log.filter()?);
     let filtered = Registry::default().with(filter);

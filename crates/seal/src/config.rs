@@ -99,9 +99,6 @@ impl Config {
     }
 
     /// Checks what can be checked without the provider.
-    ///
-    /// # Errors
-    /// The first of [`Self::problems`].
     pub fn check(&self) -> Result<(), Invalid> {
         self.problems().into_iter().next().map_or(Ok(()), Err)
     }
@@ -164,9 +161,6 @@ impl Config {
 
     /// Opens the provider: reads and checks the key file; a plugin is first connected when it is called. Needs a tokio
     /// runtime, and blocks for as long as reading a small file takes.
-    ///
-    /// # Errors
-    /// See [`OpenError`].
     pub fn open(&self) -> Result<Arc<dyn Kms>, OpenError> {
         self.check()?;
         match (self.provider, &self.path, &self.endpoint) {

@@ -156,17 +156,11 @@ impl Health {
     }
 
     /// Whether payloads may be sealed.
-    ///
-    /// # Errors
-    /// [`Unavailable::Write`].
     pub fn may_write(&self, now: Instant) -> Result<(), Unavailable> {
         self.within(now, self.windows.write).map_err(Unavailable::Write)
     }
 
     /// Whether payloads may be opened.
-    ///
-    /// # Errors
-    /// [`Unavailable::Read`].
     pub fn may_read(&self, now: Instant) -> Result<(), Unavailable> {
         self.within(now, self.windows.read).map_err(Unavailable::Read)
     }

@@ -43,9 +43,7 @@ impl Keyring {
     }
 
     /// Seals with this seed from now on.
-    ///
-    /// # Errors
-    /// [`OpenError::UnknownSeed`] when it was not inserted; the active seed is then the same as before.
+    /// Fails, and changes nothing, if the seed was not inserted.
     pub fn activate(&mut self, seed_id: SeedId) -> Result<(), OpenError> {
         if !self.seeds.contains_key(&seed_id) {
             return Err(OpenError::UnknownSeed { seed_id });
@@ -88,9 +86,6 @@ impl Keyring {
     }
 
     /// Seals a payload for one context with the active seed; [`envelope::OVERHEAD_BYTES`] longer than the plaintext.
-    ///
-    /// # Errors
-    /// See [`SealError`].
     pub fn seal(&self, context: &SealContext<'_>, plaintext: &[u8]) -> Result<Vec<u8>, SealError> {
         let active = self.active.and_then(|id| self.seeds.get(&id).map(|seed| (id, seed)));
         let (id, seed) = active.ok_or(SealError::NoActiveSeed)?;
@@ -98,9 +93,6 @@ impl Keyring {
     }
 
     /// Opens what [`Keyring::seal`] made for the same context, with whichever seed of this keyring it names.
-    ///
-    /// # Errors
-    /// See [`OpenError`].
     pub fn open(&self, context: &SealContext<'_>, sealed: &[u8]) -> Result<Zeroizing<Vec<u8>>, OpenError> {
         let parts = Parts::of(sealed)?;
         let seed_id = parts.seed_id;
@@ -110,9 +102,6 @@ impl Keyring {
 }
 
 /// The seed that a sealed payload names: what a re-seal compares. The payload may still not open.
-///
-/// # Errors
-/// [`OpenError::UnknownVersion`], or [`OpenError::DoesNotOpen`] when it is too short to be one.
 pub fn seed_id_of(sealed: &[u8]) -> Result<SeedId, OpenError> {
     Parts::of(sealed).map(|parts| parts.seed_id)
 }

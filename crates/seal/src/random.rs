@@ -9,9 +9,7 @@ use rand::rngs::OsRng;
 /// tests and simulation alone.
 pub trait Random: Send + Sync + 'static {
     /// Fills `bytes`.
-    ///
-    /// # Errors
-    /// [`NoRandomness`]; `bytes` are then worth nothing.
+    /// After an error, they must not be used.
     fn fill(&self, bytes: &mut [u8]) -> Result<(), NoRandomness>;
 }
 

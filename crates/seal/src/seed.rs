@@ -25,9 +25,6 @@ pub struct Seed(Box<Zeroizing<[u8; SEED_BYTES]>>);
 
 impl Seed {
     /// Draws a new seed.
-    ///
-    /// # Errors
-    /// [`NoRandomness`].
     pub fn generate(random: &dyn Random) -> Result<Self, NoRandomness> {
         let mut seed = Box::new(Zeroizing::new([0; SEED_BYTES]));
         random.fill(seed.as_mut_slice())?;

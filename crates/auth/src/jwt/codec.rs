@@ -65,9 +65,6 @@ pub(super) fn finish(mut message: String, signature: &[u8]) -> String {
 }
 
 /// Reads form, algorithm and access key.
-///
-/// # Errors
-/// `TooLong`, `Malformed`, `WrongAlgorithm`.
 pub(super) fn parse(token: &str) -> Result<Unverified<'_>, Error> {
     if token.len() > TOKEN_BYTES_MAX {
         return Err(Error::TooLong);
@@ -95,9 +92,6 @@ pub(super) fn parse(token: &str) -> Result<Unverified<'_>, Error> {
 
 impl Unverified<'_> {
     /// Reads the claims; to be called when the signature is proven.
-    ///
-    /// # Errors
-    /// `Malformed`, `InvalidClaim`.
     pub(super) fn claims(&self, here: &Audience) -> Result<Claims, Error> {
         let claims = object(self.claims)?;
         let date = |name: &'static str| {

@@ -73,13 +73,11 @@ pub enum Error {
 impl Error {
     /// True where it depends on the credential's record, and not on the token and the clock alone: another record, or one
     /// where there was none, may let the same token in.
-    #[must_use]
     pub const fn is_by_record(&self) -> bool {
         matches!(self, Self::UnknownKey | Self::BadSignature | Self::Disabled)
     }
 
     /// One stable word for audit, logs and metrics; not for the caller.
-    #[must_use]
     pub const fn cause(&self) -> &'static str {
         match self {
             Self::Missing => "missing",

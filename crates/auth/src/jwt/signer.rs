@@ -30,20 +30,17 @@ struct Fresh {
 
 impl Signer {
     /// Takes over a credential.
-    #[must_use]
     pub fn new(access_key_id: AccessKeyId, secret_key: &SecretKey) -> Self {
         Self { access_key_id, pair: secret_key.key_pair(), tokens: Mutex::default() }
     }
 
     /// Whose tokens these are.
-    #[must_use]
     pub const fn access_key_id(&self) -> &AccessKeyId {
         &self.access_key_id
     }
 
     /// The value of the `authorization` metadata for a request to this region, marked sensitive. Signed at most once in
     /// 3 minutes for each region; otherwise the cost is a look-up and the clone of a shared buffer.
-    #[must_use]
     pub fn authorization(&self, audience: &Audience, now_ms: i64) -> HeaderValue {
         let now_s = now_ms.div_euclid(1_000);
         let mut tokens = self.tokens.lock();
@@ -63,7 +60,6 @@ impl Signer {
     }
 
     /// A new token, of the longest life, not kept.
-    #[must_use]
     pub fn sign(&self, audience: &Audience, now_ms: i64) -> Token {
         let issued_s = now_ms.div_euclid(1_000);
         let expires_s = issued_s + LIFETIME_S_MAX;

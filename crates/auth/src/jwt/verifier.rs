@@ -49,7 +49,6 @@ impl<C: Credentials> Verifier<C> {
 
     /// A verifier for this region, with records from there. It remembers between `cached_tokens` and twice as many
     /// tokens; 0 remembers none.
-    #[must_use]
     pub fn new(here: Audience, credentials: C, cached_tokens: usize) -> Self {
         Self { here, credentials, cache: Mutex::new(Cache::new(cached_tokens)) }
     }
@@ -60,9 +59,6 @@ impl<C: Credentials> Verifier<C> {
     }
 
     /// Verifies the value of the `authorization` metadata.
-    ///
-    /// # Errors
-    /// See [`Error`]; UNAUTHENTICATED in every case.
     pub fn verify(&self, header: Option<&str>, now_ms: i64) -> Result<Verified, Error> {
         let header = header.ok_or(Error::Missing)?;
         let token = crate::strip_bearer(header).map_err(|_| Error::Malformed)?;
@@ -70,9 +66,6 @@ impl<C: Credentials> Verifier<C> {
     }
 
     /// The same for a token without its scheme.
-    ///
-    /// # Errors
-    /// See [`Error`].
     pub fn verify_token(&self, token: &str, now_ms: i64) -> Result<Verified, Error> {
         if token.len() > TOKEN_BYTES_MAX {
             return Err(Error::TooLong);

@@ -76,9 +76,6 @@ fn owner_advice(path: &Path, owner: u32, user: u32) -> String {
 }
 
 /// Reads a file that anybody may read: certificates.
-///
-/// # Errors
-/// See [`Error`].
 pub fn read_public(path: &Path) -> Result<Vec<u8>, Error> {
     let (mut file, _) = open(path)?;
     let mut bytes = Vec::new();
@@ -87,9 +84,6 @@ pub fn read_public(path: &Path) -> Result<Vec<u8>, Error> {
 }
 
 /// Reads a file that only this process's user (or root) may read: keys.
-///
-/// # Errors
-/// See [`Error`].
 pub fn read_private(path: &Path) -> Result<Zeroizing<Vec<u8>>, Error> {
     // Checked on the open file, so that nothing is exchanged between check and use.
     let (mut file, metadata) = open(path)?;
@@ -109,9 +103,6 @@ pub fn read_private(path: &Path) -> Result<Zeroizing<Vec<u8>>, Error> {
 }
 
 /// Makes a file of mode 0600, whatever the umask, and syncs it.
-///
-/// # Errors
-/// [`Error::Exists`] when there is one; it is not touched.
 pub fn create_private(path: &Path, bytes: &[u8]) -> Result<(), Error> {
     let mut file =
         OpenOptions::new().write(true).create_new(true).mode(PRIVATE_MODE).open(path).map_err(|source| {

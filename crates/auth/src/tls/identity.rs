@@ -64,22 +64,18 @@ pub enum IdentityError {
 
 impl PeerIdentity {
     /// Reads the identity out of a certificate whose chain was verified.
-    ///
-    /// # Errors
-    /// Not exactly one URI of ours.
+    /// Fails unless it has exactly one `pi://` URI.
     pub fn of_certificate(certificate: &CertificateDer<'_>) -> Result<Self, IdentityError> {
         read_uri(certificate)?.parse()
     }
 
     /// The identity of the other side of a finished handshake; `None` when it showed no certificate or one without
     /// identity. With a config that requires peers, it is always there, and verified.
-    #[must_use]
     pub fn of_connection(connection: &rustls::CommonState) -> Option<Self> {
         Self::of_certificate(connection.peer_certificates()?.first()?).ok()
     }
 
     /// The cluster.
-    #[must_use]
     pub const fn cluster(&self) -> &ClusterName {
         match self {
             Self::Node { cluster, .. } | Self::Gateway { cluster, .. } => cluster,
@@ -87,9 +83,6 @@ impl PeerIdentity {
     }
 
     /// Whether this is that very node; for checking the ids inside each RPC against the connection.
-    ///
-    /// # Errors
-    /// [`IdentityError::Other`], naming both.
     pub fn expect_node(
         &self,
         cluster: &ClusterName,
@@ -230,27 +223,21 @@ pub enum Expected {
 
 impl Expected {
     /// [`Self::Node`].
-    #[must_use]
     pub fn node(cluster: &ClusterName, region: &RegionName, id: u64) -> Self {
         Self::Node { cluster: cluster.clone(), region: region.clone(), id }
     }
 
     /// [`Self::NodeOf`].
-    #[must_use]
     pub fn node_of(cluster: &ClusterName, region: &RegionName) -> Self {
         Self::NodeOf { cluster: cluster.clone(), region: region.clone() }
     }
 
     /// [`Self::Gateway`].
-    #[must_use]
     pub fn gateway(cluster: &ClusterName) -> Self {
         Self::Gateway { cluster: cluster.clone() }
     }
 
     /// Holds a peer against this.
-    ///
-    /// # Errors
-    /// [`IdentityError::Other`], naming both.
     pub fn check(&self, peer: &PeerIdentity) -> Result<(), IdentityError> {
         let accepted = match (self, peer) {
             (Self::Node { cluster, region, id }, PeerIdentity::Node { cluster: c, region: r, id: i }) => {

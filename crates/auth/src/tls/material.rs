@@ -43,7 +43,6 @@ pub struct Pair {
 
 impl Paths {
     /// The three files of a peer.
-    #[must_use]
     pub fn peer(ca: &Path, certificate: &Path, key: &Path) -> Self {
         let pair = Pair { certificate: certificate.to_owned(), key: key.to_owned() };
         Self { ca: Some(ca.to_owned()), pair: Some(pair) }
@@ -108,9 +107,6 @@ struct Stamp {
 
 impl Material {
     /// Reads and checks the files.
-    ///
-    /// # Errors
-    /// See [`Error`]; each names the file.
     pub fn load(paths: Paths) -> Result<Arc<Self>, Error> {
         let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
         // Before reading: a change in between is then seen by the next poll.
@@ -126,9 +122,6 @@ impl Material {
     }
 
     /// Takes authorities as PEM text, for clients whose configuration contains them.
-    ///
-    /// # Errors
-    /// The text holds no certificate that can be used.
     pub fn of_authorities(pem: &[u8]) -> Result<Arc<Self>, Error> {
         let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
         let path = Path::new("certificate-authority-data");
@@ -144,10 +137,8 @@ impl Material {
 
     /// Looks whether a file changed, and takes over the new material for new connections. Blocks on the file system,
     /// briefly.
-    ///
-    /// # Errors
-    /// The new files cannot be used, half-written for instance; what was loaded before stays in use, and the next poll
-    /// tries again. A certificate with another identity is refused: that takes a restart.
+    /// If the new files cannot be used, the loaded ones stay in use and the next poll retries.
+    /// A certificate with another identity is refused: that needs a restart.
     pub fn poll(&self) -> Result<Reload, Error> {
         let polled = self.reload_if_changed();
         *self.failure.lock() = polled.as_ref().err().map(|error| {
@@ -158,7 +149,6 @@ impl Material {
     }
 
     /// Why the files could not be used at the last poll. The process would not start with them.
-    #[must_use]
     pub fn failure(&self) -> Option<String> {
         self.failure.lock().clone()
     }
@@ -181,19 +171,16 @@ impl Material {
     }
 
     /// Who this side is to its peers; `None` without a certificate, or with one that names no peer.
-    #[must_use]
     pub fn identity(&self) -> Option<PeerIdentity> {
         self.current.load().own.as_ref()?.identity.clone()
     }
 
     /// When this side's certificate expires, in milliseconds since 1970.
-    #[must_use]
     pub fn not_after_ms(&self) -> Option<i64> {
         self.current.load().own.as_ref().map(|own| own.not_after_ms)
     }
 
     /// When the first of the authorities expires, in milliseconds since 1970.
-    #[must_use]
     pub fn ca_not_after_ms(&self) -> Option<i64> {
         self.current.load().trust.as_ref().map(|trust| trust.not_after_ms)
     }

@@ -49,9 +49,6 @@ pub(super) struct Tls {
 }
 
 /// Checks `monitor_listen` together with `[monitor]`. An empty address means no listener.
-///
-/// # Errors
-/// Every setting that is invalid, missing or contradicts another.
 pub fn address(monitor_listen: &str, config: &Config) -> Result<Option<Address>, Problems> {
     if monitor_listen.is_empty() {
         return Ok(None);

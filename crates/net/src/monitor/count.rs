@@ -148,7 +148,6 @@ impl Leaders {
     }
 
     /// How often so far.
-    #[must_use]
     pub fn changes(&self) -> u64 {
         self.changes.load(Ordering::Relaxed)
     }

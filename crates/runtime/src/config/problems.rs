@@ -36,7 +36,6 @@ impl Problem {
     }
 
     /// The setting's dotted path.
-    #[must_use]
     pub fn key(&self) -> &str {
         &self.key
     }
@@ -106,15 +105,11 @@ impl Problems {
     }
 
     /// Whether nothing is wrong.
-    #[must_use]
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
     /// Nothing, if nothing is wrong.
-    ///
-    /// # Errors
-    /// All of them.
     pub fn finish(self) -> Result<(), Self> {
         if self.is_empty() { Ok(()) } else { Err(self) }
     }

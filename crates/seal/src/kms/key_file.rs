@@ -121,9 +121,6 @@ fn owner_advice(path: &Path, owner: u32, user: u32) -> String {
 }
 
 /// Makes a key file with one new key, readable by its owner only. Returns the key's id.
-///
-/// # Errors
-/// [`Error::Exists`] when there is one already; [`Error::Io`].
 pub fn create_key_file(path: &Path) -> Result<String, super::Error> {
     let (line, key_id) = new_key()?;
     let mut text = Zeroizing::new(String::with_capacity(FILE_BYTES_MAX));
@@ -176,9 +173,6 @@ pub struct KeyFile {
 
 impl KeyFile {
     /// Reads and checks the file.
-    ///
-    /// # Errors
-    /// See [`enum@Error`].
     pub fn open(path: &Path) -> Result<Self, Error> {
         let keys = Arc::new(Keys::read(path)?);
         Ok(Self { path: path.to_owned(), keys: RwLock::new(keys) })

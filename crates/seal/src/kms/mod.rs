@@ -144,9 +144,6 @@ pub enum Error {
 ///
 /// `created_ms` is the time now. The wrapped seed is unwrapped again before it is handed out: once payloads are sealed
 /// with a seed that no one can unwrap, they are lost.
-///
-/// # Errors
-/// See [`Error`].
 pub async fn new_seed(
     kms: &dyn Kms,
     random: &dyn Random,
@@ -159,9 +156,6 @@ pub async fn new_seed(
 
 /// Wraps a seed with the provider's present key, and makes sure that it unwraps: for a new seed, and again for an old
 /// one when the provider rotated its key.
-///
-/// # Errors
-/// See [`Error`].
 pub async fn wrap_seed(kms: &dyn Kms, seed: &Seed, created_ms: i64) -> Result<WrappedSeed, Error> {
     let Wrapped { key_id, ciphertext, annotations } = kms.wrap(seed).await?;
     let provider = kms.name().to_owned();
@@ -171,10 +165,7 @@ pub async fn wrap_seed(kms: &dyn Kms, seed: &Seed, created_ms: i64) -> Result<Wr
 }
 
 /// Unwraps a seed and checks that it is the one.
-///
-/// # Errors
-/// See [`Error`]. What the provider answered is never used when it is another seed: payloads sealed with it would open
-/// nowhere else.
+/// Payloads sealed with a wrong seed would open on no other node.
 pub async fn unwrap_seed(kms: &dyn Kms, wrapped: &WrappedSeed) -> Result<Seed, Error> {
     if wrapped.provider != kms.name() {
         return Err(Error::WrongProvider {

@@ -36,9 +36,6 @@ impl Monitor {
     }
 
     /// Polls once, now. A node does so before it opens its seeds at the start.
-    ///
-    /// # Errors
-    /// See [`Error`]; the failure is noted before it is returned.
     pub async fn poll(&self) -> Result<Status, Error> {
         let status = self.kms.status().await;
         let change = self.health.lock().record(now(), &status);
@@ -67,17 +64,11 @@ impl Monitor {
     }
 
     /// See [`Health::may_write`].
-    ///
-    /// # Errors
-    /// [`Unavailable::Write`].
     pub fn may_write(&self) -> Result<(), Unavailable> {
         self.health.lock().may_write(now())
     }
 
     /// See [`Health::may_read`].
-    ///
-    /// # Errors
-    /// [`Unavailable::Read`].
     pub fn may_read(&self) -> Result<(), Unavailable> {
         self.health.lock().may_read(now())
     }

@@ -40,9 +40,6 @@ impl Plugin {
     ///
     /// Abstract sockets (`unix:///@name`) are refused: they have no permissions, so that any program on the machine
     /// could be the plugin.
-    ///
-    /// # Errors
-    /// [`Error::Endpoint`].
     pub fn new(endpoint: &str, timeout: Duration) -> Result<Self, Error> {
         let wrong = |why| Error::Endpoint { endpoint: endpoint.to_owned(), why };
         check_endpoint(endpoint).map_err(wrong)?;
