@@ -3,7 +3,6 @@
 
 pub use pi_types::authorize::{Action, Caller, Decision, NoPods, Pods, Resource, decide, decide_here};
 
-use crate::tls::PeerIdentity;
 use crate::{Principal, Roles};
 
 impl From<&Principal> for Caller {
@@ -18,26 +17,12 @@ impl From<&Principal> for Caller {
     }
 }
 
-impl From<&PeerIdentity> for Caller {
-    /// The cluster was checked when the connection was made.
-    fn from(peer: &PeerIdentity) -> Self {
-        match peer {
-            PeerIdentity::Node { region, id, .. } => Self::Node { region: region.clone(), id: *id },
-            PeerIdentity::Gateway { name, .. } => Self::Gateway { name: name.clone() },
-        }
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
 
     #[test]
-    fn peers_and_insecure_principals_become_the_callers_that_they_are() {
-        let gateway: PeerIdentity = "pi://prod/gateway/gw-1".parse().unwrap();
-        assert_eq!(Caller::from(&gateway), Caller::Gateway { name: "gw-1".parse().unwrap() });
-        let node: PeerIdentity = "pi://prod/region/us-central1/node/2".parse().unwrap();
-        assert_eq!(Caller::from(&node), Caller::Node { region: "us-central1".parse().unwrap(), id: 2 });
+    fn insecure_principals_become_callers() {
         let (tenant, name) = ("acme".parse().unwrap(), "insecure".parse().unwrap());
         let principal = Principal::Tenant { tenant, name };
         assert!(matches!(Caller::from(&principal), Caller::Tenant { roles: Roles::ALL, .. }));

@@ -1,23 +1,19 @@
-//! The half of an API credential that is its holder's alone: the secret key. And drawing both halves, and verifying
-//! with the public one.
+//! The secret key of an API credential, and the generation of new credentials.
 //!
 //! Responsible for keeping the secret half out of sight. What a region keeps of a credential is `pi-types`'
-//! ([`pi_types::credential`], all of which is found here too).
+//! ([`pi_types::credential`]).
 //!
 //! **Invariant:** a [`SecretKey`] has no `Debug`, `Display`, `Serialize` or `==`, and is wiped when dropped; no error
 //! quotes one. The region never has it: it stores the public half.
 
-use aws_lc_rs::signature::{ED25519, Ed25519KeyPair, KeyPair, UnparsedPublicKey};
+use aws_lc_rs::signature::{Ed25519KeyPair, KeyPair};
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use rand::TryRngCore as _;
 use rand::rngs::OsRng;
 use zeroize::Zeroizing;
 
-pub use pi_types::credential::{
-    AccessKeyId, CredentialRecord, Grant, InvalidAccessKeyId, InvalidNodeName, InvalidPublicKey, NodeName,
-    PublicKey,
-};
+use crate::{AccessKeyId, PublicKey};
 
 /// How a secret key begins, so that scanners of repositories and logs can find one that got lost.
 const SECRET_PREFIX: &str = "pisk_";
@@ -71,24 +67,15 @@ impl SecretKey {
     pub(crate) fn key_pair(&self) -> Ed25519KeyPair {
         Ed25519KeyPair::from_seed_unchecked(self.0.as_slice()).expect("any 32 bytes are a seed of Ed25519")
     }
-
-    fn generate() -> Result<Self, NoRandomness> {
-        let mut seed = Box::new(Zeroizing::new([0_u8; KEY_BYTES]));
-        OsRng.try_fill_bytes(seed.as_mut_slice()).map_err(|_| NoRandomness)?;
-        Ok(Self(seed))
-    }
 }
 
 /// Draws a credential: a new access key and its secret key.
 pub fn generate() -> Result<(AccessKeyId, SecretKey), NoRandomness> {
     let mut random = [0_u8; 20];
     OsRng.try_fill_bytes(&mut random).map_err(|_| NoRandomness)?;
-    Ok((AccessKeyId::from_random(random), SecretKey::generate()?))
-}
-
-/// Whether this key's other half signed the message.
-pub(crate) fn verifies(key: &PublicKey, message: &[u8], signature: &[u8]) -> bool {
-    UnparsedPublicKey::new(&ED25519, key.as_bytes()).verify(message, signature).is_ok()
+    let mut seed = Box::new(Zeroizing::new([0_u8; KEY_BYTES]));
+    OsRng.try_fill_bytes(seed.as_mut_slice()).map_err(|_| NoRandomness)?;
+    Ok((AccessKeyId::from_random(random), SecretKey(seed)))
 }
 
 #[cfg(test)]

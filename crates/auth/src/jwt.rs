@@ -38,7 +38,7 @@ pub const TOKEN_BYTES_MAX: usize = 2_048;
 
 /// The access key that a request's `authorization` metadata names, of which nothing is proven: for the record of a refusal.
 pub fn shown_key(header: &str) -> Option<AccessKeyId> {
-    Some(codec::parse(crate::strip_bearer(header).ok()?).ok()?.access_key_id)
+    Some(codec::parse(crate::strip_bearer(header)?).ok()?.access_key_id)
 }
 
 /// Where a token is valid: one region of one cluster. Text: `<cluster>/<region>`.
@@ -60,10 +60,10 @@ impl FromStr for Audience {
 
     fn from_str(text: &str) -> Result<Self, InvalidAudience> {
         let (cluster, region) = text.split_once('/').ok_or(InvalidAudience)?;
-        Ok(Self {
-            cluster: cluster.parse().map_err(|_| InvalidAudience)?,
-            region: region.parse().map_err(|_| InvalidAudience)?,
-        })
+        let (Ok(cluster), Ok(region)) = (cluster.parse(), region.parse()) else {
+            return Err(InvalidAudience);
+        };
+        Ok(Self { cluster, region })
     }
 }
 

@@ -25,8 +25,8 @@ use std::net::IpAddr;
 use pi_types::{PrincipalName, TenantId};
 use serde::{Deserialize, Serialize};
 
-pub use credential::{AccessKeyId, CredentialRecord, Grant, NodeName, PublicKey, SecretKey};
-pub use pi_types::credential::{InvalidRoles, Role, Roles};
+pub use credential::SecretKey;
+pub use pi_types::credential::{AccessKeyId, CredentialRecord, Grant, NodeName, PublicKey, Role, Roles};
 pub use token::{Token, bearer};
 
 /// Prefix of an insecure token for a tenant: `insecure:<tenant>`.
@@ -103,7 +103,7 @@ pub fn verify(
     peer: Option<IpAddr>,
     policy: &InsecurePolicy,
 ) -> Result<Principal, Error> {
-    let token = strip_bearer(header.ok_or(Error::Missing)?)?;
+    let token = strip_bearer(header.ok_or(Error::Missing)?).ok_or(Error::Malformed)?;
     // The operator's prefix is not a case of the tenant's: a tenant cannot name itself into an operator.
     let principal = if let Some(name) = token.strip_prefix(INSECURE_OPERATOR) {
         Principal::Operator { name: name.parse().map_err(|_| Error::Malformed)? }
@@ -115,9 +115,11 @@ pub fn verify(
     } else {
         return Err(Error::Malformed);
     };
+    // A dual-stack listener reports IPv4 peers as `::ffff:127.0.0.1`.
+    let is_loopback = peer.is_some_and(|peer| peer.to_canonical().is_loopback());
     match policy {
         InsecurePolicy::Refuse => Err(Error::InsecureRefused),
-        InsecurePolicy::LoopbackOnly if peer.is_some_and(is_loopback) => Ok(principal),
+        InsecurePolicy::LoopbackOnly if is_loopback => Ok(principal),
         InsecurePolicy::LoopbackOnly => Err(Error::NotLoopback),
     }
 }
@@ -126,22 +128,13 @@ pub fn verify(
 /// and [`jwt::Verifier`] all others.
 pub fn claims_only(header: &str) -> bool {
     strip_bearer(header)
-        .is_ok_and(|token| token.starts_with(INSECURE_TENANT) || token.starts_with(INSECURE_OPERATOR))
+        .is_some_and(|token| token.starts_with(INSECURE_TENANT) || token.starts_with(INSECURE_OPERATOR))
 }
 
 /// The scheme is case-insensitive (RFC 9110, section 11.1).
-fn strip_bearer(header: &str) -> Result<&str, Error> {
-    let (scheme, token) = header.split_once(' ').ok_or(Error::Malformed)?;
-    if scheme.eq_ignore_ascii_case("bearer") {
-        Ok(token.trim_start_matches(' '))
-    } else {
-        Err(Error::Malformed)
-    }
-}
-
-/// A dual-stack listener reports IPv4 peers as `::ffff:127.0.0.1`.
-fn is_loopback(address: IpAddr) -> bool {
-    address.to_canonical().is_loopback()
+fn strip_bearer(header: &str) -> Option<&str> {
+    let (scheme, token) = header.split_once(' ')?;
+    scheme.eq_ignore_ascii_case("bearer").then(|| token.trim_start_matches(' '))
 }
 
 #[cfg(test)]

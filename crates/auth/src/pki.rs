@@ -13,16 +13,16 @@ use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
+use pi_runtime::files;
 use pi_types::{ClusterName, PrincipalName};
-use rcgen::{
-    BasicConstraints, CertificateParams, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair,
-    KeyUsagePurpose, SanType,
-};
+use rcgen::ExtendedKeyUsagePurpose::{self, ClientAuth, ServerAuth};
+use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, Issuer, KeyPair, KeyUsagePurpose, SanType};
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
-use zeroize::{Zeroize, Zeroizing};
+use webpki::KeyUsage;
+use zeroize::Zeroizing;
 
-use crate::tls::{Pair, PeerIdentity, Scraper, dates, files, parse_name};
+use crate::tls::{Pair, PeerIdentity, dates, parse_name};
 
 /// The CA's certificate, to be given to every process.
 pub const CA_CERTIFICATE_FILE: &str = "ca.crt";
@@ -43,12 +43,9 @@ pub enum Error {
     /// A file cannot be read or written, or is there already.
     #[error(transparent)]
     File(#[from] files::Error),
-    /// Its files do not hold a CA of ours.
-    #[error("{path}: holds no certificate authority made by `pi-region cert` or `pi-dev`")]
-    NotOurs {
-        /// Which file.
-        path: PathBuf,
-    },
+    /// The file is not part of a CA that this module made.
+    #[error("{0}: holds no certificate authority made by `pi-region cert` or `pi-dev`")]
+    NotOurs(PathBuf),
     /// A certificate for another cluster.
     #[error("this authority is of cluster {ca}: it issues nothing for cluster {wanted}")]
     OtherCluster {
@@ -58,29 +55,20 @@ pub enum Error {
         wanted: ClusterName,
     },
     /// Neither a DNS name nor an IP address.
-    #[error("{name:?} is neither a DNS name nor an IP address (no port, no scheme)")]
-    Name {
-        /// What was given.
-        name: String,
-    },
+    #[error("{0:?} is neither a DNS name nor an IP address (no port, no scheme)")]
+    Name(String),
     /// The name of a scraper or monitoring listener is invalid.
-    #[error("invalid name {name:?}: use a short name of letters, digits, `.`, `_` and `-`")]
-    Holder {
-        /// What was given.
-        name: String,
-    },
+    #[error("invalid name {0:?}: use a short name of letters, digits, `.`, `_` and `-`")]
+    Holder(String),
     /// Ends before it begins, or outlives what can be written.
     #[error("a certificate must end after it begins, and before the year 9999")]
     Validity,
     /// It would still be valid when its issuer no longer is.
-    #[error("the certificate would outlive its authority {path}: choose fewer days, or make a new authority")]
-    Outlives {
-        /// The authority's certificate.
-        path: PathBuf,
-    },
+    #[error("the certificate would outlive its authority {0}: choose fewer days, or make a new authority")]
+    Outlives(PathBuf),
     /// Making keys or signing failed.
     #[error("the certificate could not be made")]
-    Crypto(#[source] rcgen::Error),
+    Crypto(#[from] rcgen::Error),
 }
 
 /// From when until when a certificate is valid.
@@ -114,11 +102,8 @@ pub struct Ca {
     cluster: ClusterName,
     certificate: CertificateDer<'static>,
     path: PathBuf,
-    issuer: Issuer<'static, Key>,
+    key: Zeroizing<KeyPair>,
 }
-
-/// Wipes rcgen's copy of the key in the end.
-struct Key(KeyPair);
 
 /// A new certificate and its key.
 pub struct Issued {
@@ -131,12 +116,10 @@ pub struct Issued {
 /// Makes a CA for a cluster: `ca.crt` and `ca.key` in `dir`, which is made when absent (mode 0700).
 /// Fails, and leaves nothing behind, if one of the files exists or cannot be written.
 pub fn create_ca(dir: &Path, cluster: &ClusterName, now: SystemTime) -> Result<Ca, Error> {
-    let key = Key::generate()?;
+    let key = generate_key()?;
     let mut params = ca_params(cluster, &key)?;
     Validity::days(now, CA_DAYS).apply(&mut params)?;
-    let certificate = params.self_signed(&key).map_err(Error::Crypto)?;
-    let issued = Issued { certificate_pem: certificate.pem(), key_pem: key.to_pem() };
-    issued.write_as(dir, CA_CERTIFICATE_FILE, CA_KEY_FILE)?;
+    Issued::new(&params.self_signed(&*key)?, &key).write(dir, "ca")?;
     Ca::open(dir)
 }
 
@@ -144,17 +127,14 @@ impl Ca {
     /// Opens the CA in `dir`.
     pub fn open(dir: &Path) -> Result<Self, Error> {
         let path = dir.join(CA_CERTIFICATE_FILE);
-        let not_ours = || Error::NotOurs { path: path.clone() };
+        let not_ours = || Error::NotOurs(path.clone());
         let pem = files::read_public(&path)?;
         let certificate = CertificateDer::from_pem_slice(&pem).map_err(|_| not_ours())?;
         let cluster = cluster_of(&certificate).ok_or_else(not_ours)?;
         let key_path = dir.join(CA_KEY_FILE);
         let key_pem = files::read_private(&key_path)?;
-        let key_text = str::from_utf8(&key_pem).map_err(|_| Error::NotOurs { path: key_path.clone() })?;
-        let key = KeyPair::from_pem(key_text).map_err(|_| Error::NotOurs { path: key_path })?;
-        let key = Key(key);
-        let issuer = Issuer::new(ca_params(&cluster, &key)?, key);
-        Ok(Self { cluster, certificate, path, issuer })
+        let key = str::from_utf8(&key_pem).ok().and_then(|pem| KeyPair::from_pem(pem).ok());
+        Ok(Self { cluster, certificate, path, key: Zeroizing::new(key.ok_or(Error::NotOurs(key_path))?) })
     }
 
     /// The cluster whose peers it vouches for.
@@ -170,35 +150,32 @@ impl Ca {
 
 /// Issues a certificate for a node or a gateway, for use as server and as client. `names`, DNS names (`*.` in front is
 /// possible) and IP addresses, matter to users of a gateway alone: peers look at the identity.
-pub fn issue(
-    ca: &Ca,
-    identity: &PeerIdentity,
-    names: &[String],
-    validity: Validity,
-) -> Result<Issued, Error> {
-    if identity.cluster() != &ca.cluster {
-        return Err(Error::OtherCluster { ca: ca.cluster.clone(), wanted: identity.cluster().clone() });
+pub fn issue(ca: &Ca, peer: &PeerIdentity, names: &[String], validity: Validity) -> Result<Issued, Error> {
+    if peer.cluster() != &ca.cluster {
+        return Err(Error::OtherCluster { ca: ca.cluster.clone(), wanted: peer.cluster().clone() });
     }
-    let purposes = [ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
-    sign(ca, &common_name(identity), uri(&identity.to_string())?, names, &purposes, validity)
+    let common_name = match peer {
+        PeerIdentity::Node { region, id, .. } => format!("node {id} of {region}"),
+        PeerIdentity::Gateway { name, .. } => format!("gateway {name}"),
+    };
+    let uri = SanType::URI(peer.to_string().try_into()?);
+    sign(ca, &common_name, uri, names, &[ServerAuth, ClientAuth], validity)
 }
 
 /// Issues a client certificate that monitoring listeners accept, and no other listener.
 pub fn issue_scraper(ca: &Ca, name: &str, validity: Validity) -> Result<Issued, Error> {
-    let scraper = Scraper { cluster: ca.cluster.clone(), name: holder(name)? };
-    let purposes = [ExtendedKeyUsagePurpose::ClientAuth];
-    sign(ca, &format!("scraper {name}"), uri(&scraper.to_string())?, &[], &purposes, validity)
+    let uri = SanType::URI(format!("pi://{}/scraper/{}", ca.cluster, holder(name)?).try_into()?);
+    sign(ca, &format!("scraper {name}"), uri, &[], &[ClientAuth], validity)
 }
 
 /// Issues a server certificate for [`MONITOR_NAME`] and `names`, without a peer's identity.
 pub fn issue_monitor(ca: &Ca, name: &str, names: &[String], validity: Validity) -> Result<Issued, Error> {
     let common_name = format!("monitor {}", holder(name)?);
-    let purposes = [ExtendedKeyUsagePurpose::ServerAuth];
-    sign(ca, &common_name, subject_alt_name(MONITOR_NAME)?, names, &purposes, validity)
+    sign(ca, &common_name, subject_alt_name(MONITOR_NAME)?, names, &[ServerAuth], validity)
 }
 
 fn holder(name: &str) -> Result<PrincipalName, Error> {
-    parse_name(name).map_err(|_| Error::Holder { name: name.to_owned() })
+    parse_name(name).ok_or_else(|| Error::Holder(name.to_owned()))
 }
 
 fn sign(
@@ -221,98 +198,57 @@ fn sign(
     params.extended_key_usages = purposes.to_vec();
     params.use_authority_key_identifier_extension = true;
     validity.apply(&mut params)?;
-    let key = Key::generate()?;
-    let certificate = params.signed_by(&key, &ca.issuer).map_err(Error::Crypto)?;
-    let serves = purposes.contains(&ExtendedKeyUsagePurpose::ServerAuth);
-    let usage = if serves { webpki::KeyUsage::server_auth() } else { webpki::KeyUsage::client_auth() };
+    let key = generate_key()?;
+    let issuer = Issuer::new(ca_params(&ca.cluster, &ca.key)?, &*ca.key);
+    let certificate = params.signed_by(&*key, &issuer)?;
+    let usage =
+        if purposes.contains(&ServerAuth) { KeyUsage::server_auth() } else { KeyUsage::client_auth() };
     check(ca, certificate.der(), usage, validity)?;
-    Ok(Issued { certificate_pem: certificate.pem(), key_pem: key.to_pem() })
+    Ok(Issued::new(&certificate, &key))
 }
 
 impl Issued {
+    fn new(certificate: &rcgen::Certificate, key: &KeyPair) -> Self {
+        Self { certificate_pem: certificate.pem(), key_pem: Zeroizing::new(key.serialize_pem()) }
+    }
+
     /// Writes `<stem>.crt` and `<stem>.key` into `dir`, which is made when absent (mode 0700).
     /// Fails, and leaves nothing behind, if one of the files exists or cannot be written.
     pub fn write(&self, dir: &Path, stem: &str) -> Result<Pair, Error> {
-        self.write_as(dir, &format!("{stem}.crt"), &format!("{stem}.key"))
-    }
-
-    fn write_as(&self, dir: &Path, certificate: &str, key: &str) -> Result<Pair, Error> {
-        let made = DirBuilder::new().recursive(true).mode(0o700).create(dir);
-        made.map_err(|source| files::io_error(dir, "create", source))?;
-        let pair = Pair { certificate: dir.join(certificate), key: dir.join(key) };
-        files::create_private(&pair.certificate, self.certificate_pem.as_bytes())?;
-        if let Err(error) = files::create_private(&pair.key, self.key_pem.as_bytes()) {
-            // Ours, made a moment ago, and worth nothing without its key.
-            _ = std::fs::remove_file(&pair.certificate);
-            return Err(error.into());
-        }
+        DirBuilder::new().recursive(true).mode(0o700).create(dir).map_err(files::Error::io(dir, "create"))?;
+        let pair =
+            Pair { certificate: dir.join(format!("{stem}.crt")), key: dir.join(format!("{stem}.key")) };
+        files::create_key(&pair.certificate, self.certificate_pem.as_bytes())?;
+        // The new certificate is useless without its key.
+        files::create_key(&pair.key, self.key_pem.as_bytes())
+            .inspect_err(|_| _ = std::fs::remove_file(&pair.certificate))?;
         Ok(pair)
     }
 }
 
-impl Key {
-    fn generate() -> Result<Self, Error> {
-        KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).map(Self).map_err(Error::Crypto)
-    }
-
-    fn to_pem(&self) -> Zeroizing<String> {
-        Zeroizing::new(self.0.serialize_pem())
-    }
+fn generate_key() -> Result<Zeroizing<KeyPair>, rcgen::Error> {
+    KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).map(Zeroizing::new)
 }
 
-impl Drop for Key {
-    fn drop(&mut self) {
-        self.0.zeroize();
-    }
-}
-
-impl rcgen::PublicKeyData for Key {
-    fn der_bytes(&self) -> &[u8] {
-        self.0.der_bytes()
-    }
-
-    fn algorithm(&self) -> &'static rcgen::SignatureAlgorithm {
-        self.0.algorithm()
-    }
-}
-
-impl rcgen::SigningKey for Key {
-    fn sign(&self, message: &[u8]) -> Result<Vec<u8>, rcgen::Error> {
-        self.0.sign(message)
-    }
-}
-
-/// Follows from cluster and key, so that [`Ca::open`] finds the issuer's name again; and names no other CA, so that one
-/// is not taken for its successor.
-fn ca_params(cluster: &ClusterName, key: &Key) -> Result<CertificateParams, Error> {
+/// The name derives from cluster and key, so that a reopened CA has the same name and its successor
+/// a different one.
+fn ca_params(cluster: &ClusterName, key: &KeyPair) -> Result<CertificateParams, Error> {
     let mut params = CertificateParams::default();
     params.distinguished_name = rcgen::DistinguishedName::new();
     params.distinguished_name.push(DnType::OrganizationName, "Pi Secrets");
     params.distinguished_name.push(DnType::OrganizationalUnitName, cluster.as_str());
-    let public = aws_lc_rs::digest::digest(&aws_lc_rs::digest::SHA256, key.0.public_key_raw());
+    let public = aws_lc_rs::digest::digest(&aws_lc_rs::digest::SHA256, key.public_key_raw());
     let start = public.as_ref().first_chunk::<8>().expect("SHA-256 has 32 bytes");
     let name = format!("Pi Secrets CA {:016x}", u64::from_be_bytes(*start));
     params.distinguished_name.push(DnType::CommonName, name);
-    params.subject_alt_names = vec![uri(&format!("pi://{cluster}/ca"))?];
+    params.subject_alt_names = vec![SanType::URI(format!("pi://{cluster}/ca").try_into()?)];
     params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
     params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
     Ok(params)
 }
 
-/// For people.
-fn common_name(identity: &PeerIdentity) -> String {
-    match identity {
-        PeerIdentity::Node { region, id, .. } => format!("node {id} of {region}"),
-        PeerIdentity::Gateway { name, .. } => format!("gateway {name}"),
-    }
-}
-
-fn uri(text: &str) -> Result<SanType, Error> {
-    Ok(SanType::URI(text.try_into().map_err(Error::Crypto)?))
-}
-
 fn subject_alt_name(name: &str) -> Result<SanType, Error> {
-    let invalid = || Error::Name { name: name.to_owned() };
+    let invalid = || Error::Name(name.to_owned());
     if let Ok(address) = name.parse::<IpAddr>() {
         return Ok(SanType::IpAddress(address));
     }
@@ -329,13 +265,8 @@ fn cluster_of(certificate: &CertificateDer<'_>) -> Option<ClusterName> {
 }
 
 /// That peers will accept it: a key of another CA would be found out here.
-fn check(
-    ca: &Ca,
-    leaf: &CertificateDer<'_>,
-    usage: webpki::KeyUsage,
-    validity: Validity,
-) -> Result<(), Error> {
-    let not_ours = || Error::NotOurs { path: ca.path.clone() };
+fn check(ca: &Ca, leaf: &CertificateDer<'_>, usage: KeyUsage, validity: Validity) -> Result<(), Error> {
+    let not_ours = || Error::NotOurs(ca.path.clone());
     let roots = [webpki::anchor_from_trusted_cert(&ca.certificate).map_err(|_| not_ours())?];
     let algorithms = rustls::crypto::aws_lc_rs::default_provider().signature_verification_algorithms;
     let parsed = webpki::EndEntityCert::try_from(leaf).map_err(|_| not_ours())?;
@@ -343,7 +274,7 @@ fn check(
     // The check of a chain looks at no authority's dates.
     let (_, ca_not_after_ms) = dates(&ca.certificate).ok_or_else(not_ours)?;
     if last.as_millis() > u128::try_from(ca_not_after_ms).unwrap_or_default() {
-        return Err(Error::Outlives { path: ca.path.clone() });
+        return Err(Error::Outlives(ca.path.clone()));
     }
     let last = UnixTime::since_unix_epoch(last);
     parsed.verify_for_usage(algorithms.all, &roots, &[], last, usage, None, None).map_err(|_| not_ours())?;

@@ -12,7 +12,6 @@
 //! Absent on purpose: revocation lists. A node or gateway whose key got lost is cut off by replacing the authority (load
 //! the bundle of both, issue anew, load the new one alone), a node also by removing it from its group.
 
-pub mod files;
 mod identity;
 mod material;
 #[cfg(test)]
@@ -20,33 +19,33 @@ mod tests;
 mod verify;
 
 use std::path::PathBuf;
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 
 use rustls::client::Resumption;
+use rustls::crypto::{CryptoProvider, aws_lc_rs};
 use rustls::pki_types::ServerName;
 use rustls::server::NoServerSessionStorage;
-use rustls::server::danger::ClientCertVerifier;
 use rustls::{ClientConfig, ServerConfig};
 
 pub use identity::{Expected, IdentityError, PeerIdentity};
-#[cfg(feature = "pki")]
-pub(crate) use identity::{Scraper, parse_name};
-#[cfg(feature = "pki")]
-pub(crate) use material::dates;
 pub use material::{Material, Pair, Paths, Reload};
-
-use verify::{NamedServers, PeerClients, PeerServers, Resolver, Scrapers};
+pub use pi_runtime::files;
+use verify::{Clients, Verifier};
+#[cfg(feature = "pki")]
+pub(crate) use {identity::parse_name, material::dates};
 
 /// What both sides speak.
 const ALPN: &[u8] = b"h2";
+const NO_CA: Error = Error::NotConfigured("the certificate of a CA (ca)");
+const NO_CERTIFICATE: Error = Error::NotConfigured("a certificate and its key");
+
+static PROVIDER: LazyLock<Arc<CryptoProvider>> = LazyLock::new(|| Arc::new(aws_lc_rs::default_provider()));
 
 /// Whose certificate a server asks for.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ClientAuth {
     /// Clients must show a certificate of an expected peer: listeners of nodes.
     Required(Expected),
-    /// Clients may show none; who shows one must be an expected peer. [`PeerIdentity::of_connection`] tells which.
-    Optional(Expected),
     /// Nobody is asked: a gateway's listener for users.
     None,
 }
@@ -67,77 +66,33 @@ pub enum Error {
     /// A file cannot be read, or others can read it.
     #[error(transparent)]
     File(#[from] files::Error),
-    /// No PEM block of that kind, or a broken one.
-    #[error("{path}: contains no readable PEM block of kind {what}")]
-    NoPem {
-        /// Which file.
-        path: PathBuf,
-        /// The kind.
-        what: &'static str,
-    },
-    /// Certificate or key that rustls does not take.
-    #[error("{path}: cannot be used")]
-    Unusable {
-        /// Which file.
-        path: PathBuf,
-        /// Why.
-        #[source]
-        source: rustls::Error,
-    },
-    /// The key is another certificate's.
-    #[error("{certificate} and {key} do not belong together")]
-    KeyMismatch {
-        /// The chain.
-        certificate: PathBuf,
-        /// The key.
-        key: PathBuf,
-    },
-    /// The certificate expired.
-    #[error("{path}: the certificate expired {ago_s} s ago: issue a new one")]
-    Expired {
-        /// Which file.
-        path: PathBuf,
-        /// Seconds since.
-        ago_s: i64,
-    },
-    /// The certificate begins in the future.
-    #[error("{path}: the certificate is valid in {ahead_s} s only: check this machine's clock")]
-    NotYetValid {
-        /// Which file.
-        path: PathBuf,
-        /// Seconds until.
-        ahead_s: i64,
-    },
-    /// Its URIs contradict each other or cannot be read.
-    #[error("{path}: the certificate names no peer")]
-    Identity {
-        /// Which file.
-        path: PathBuf,
-        /// Why.
-        #[source]
-        source: IdentityError,
-    },
-    /// A reload with the certificate of somebody else.
-    #[error("{path}: the new certificate is another peer's; the old one stays in use until a restart")]
-    IdentityChanged {
-        /// Which file.
-        path: PathBuf,
-    },
-    /// Own certificate and CA file do not fit: no peer would accept it.
-    #[error("{path}: the certificate does not come from an authority in the CA file")]
-    NotOfCa {
-        /// Which file.
-        path: PathBuf,
-        /// What the check of the chain said.
-        #[source]
-        source: Option<rustls::Error>,
-    },
-    /// The configuration needs a file that is not configured.
-    #[error("TLS needs {what}, and none is configured")]
-    NotConfigured {
-        /// What is missing.
-        what: &'static str,
-    },
+    /// The file has no PEM block of this kind, or a broken one.
+    #[error("{0}: contains no readable PEM block of kind {1}")]
+    NoPem(PathBuf, &'static str),
+    /// rustls refuses the certificate or key.
+    #[error("{0}: cannot be used")]
+    Unusable(PathBuf, #[source] rustls::Error),
+    /// The key belongs to another certificate.
+    #[error("{} and {} do not belong together", .0.certificate.display(), .0.key.display())]
+    KeyMismatch(Pair),
+    /// The certificate expired this many seconds ago.
+    #[error("{0}: the certificate expired {1} s ago: issue a new one")]
+    Expired(PathBuf, i64),
+    /// The certificate becomes valid in this many seconds.
+    #[error("{0}: the certificate is valid in {1} s only: check this machine's clock")]
+    NotYetValid(PathBuf, i64),
+    /// The certificate's URIs contradict each other or cannot be read.
+    #[error("{0}: the certificate names no peer")]
+    Identity(PathBuf, #[source] IdentityError),
+    /// A reload found the certificate of another peer.
+    #[error("{0}: the new certificate is another peer's; the old one stays in use until a restart")]
+    IdentityChanged(PathBuf),
+    /// No peer would accept this process's certificate.
+    #[error("{0}: the certificate does not come from an authority in the CA file")]
+    NotOfCa(PathBuf, #[source] rustls::Error),
+    /// A required file is not configured.
+    #[error("TLS needs {0}, and none is configured")]
+    NotConfigured(&'static str),
     /// rustls refused the combination.
     #[error("TLS cannot be configured")]
     Config(#[source] rustls::Error),
@@ -150,40 +105,34 @@ pub fn peer_server_name() -> ServerName<'static> {
 
 /// A server's configuration. It follows reloads of the material.
 pub fn server_config(material: &Arc<Material>, clients: ClientAuth) -> Result<Arc<ServerConfig>, Error> {
-    let (expected, mandatory) = match clients {
-        ClientAuth::Required(expected) => (Some(expected), true),
-        ClientAuth::Optional(expected) => (Some(expected), false),
-        ClientAuth::None => (None, false),
-    };
-    let verifier = expected.map(|expected| PeerClients { material: material.clone(), expected, mandatory });
-    server_config_with(material, verifier, ALPN)
+    match clients {
+        ClientAuth::Required(expected) => server_config_with(material, Some(Clients::Peers(expected)), ALPN),
+        ClientAuth::None => server_config_with(material, None, ALPN),
+    }
 }
 
 /// The configuration of a monitoring listener, for HTTP/1.1. Clients may present no certificate.
 /// A connection that has a client certificate is that of a scraper (`pi://<cluster>/scraper/…`):
 /// any other fails the handshake. Without a CA in the material, no certificate is requested.
 pub fn monitor_config(material: &Arc<Material>) -> Result<Arc<ServerConfig>, Error> {
-    let verifier = material.current().trust.is_some().then(|| Scrapers { material: material.clone() });
-    server_config_with(material, verifier, b"http/1.1")
+    server_config_with(material, material.trust().map(|_| Clients::Scrapers), b"http/1.1")
 }
 
 fn server_config_with(
     material: &Arc<Material>,
-    verifier: Option<impl ClientCertVerifier + 'static>,
+    clients: Option<Clients>,
     protocol: &[u8],
 ) -> Result<Arc<ServerConfig>, Error> {
-    need(material.current().own.is_some(), "a certificate and its key")?;
-    let builder = ServerConfig::builder_with_provider(material.provider().clone())
+    material.key().ok_or(NO_CERTIFICATE)?;
+    let builder = ServerConfig::builder_with_provider(PROVIDER.clone())
         .with_protocol_versions(&[&rustls::version::TLS13])
         .map_err(Error::Config)?;
-    let builder = match verifier {
-        Some(verifier) => {
-            need(material.current().trust.is_some(), "the certificate of a CA (ca)")?;
-            builder.with_client_cert_verifier(Arc::new(verifier))
-        }
+    let builder = match clients.map(|accepts| Verifier { material: material.clone(), accepts }) {
+        Some(_) if material.trust().is_none() => return Err(NO_CA),
+        Some(verifier) => builder.with_client_cert_verifier(Arc::new(verifier)),
         None => builder.with_no_client_auth(),
     };
-    let mut config = builder.with_cert_resolver(Arc::new(Resolver(material.clone())));
+    let mut config = builder.with_cert_resolver(material.clone());
     config.alpn_protocols = vec![protocol.to_vec()];
     config.session_storage = Arc::new(NoServerSessionStorage {});
     config.send_tls13_tickets = 0;
@@ -192,27 +141,19 @@ fn server_config_with(
 
 /// A client's configuration. It follows reloads of the material.
 pub fn client_config(material: &Arc<Material>, servers: ServerAuth) -> Result<Arc<ClientConfig>, Error> {
-    need(material.current().trust.is_some(), "the certificate of a CA (ca)")?;
+    material.trust().ok_or(NO_CA)?;
     let is_peer = matches!(servers, ServerAuth::Peer(_));
-    need(!is_peer || material.current().own.is_some(), "a certificate and its key")?;
-    let builder = ClientConfig::builder_with_provider(material.provider().clone())
+    if is_peer && material.key().is_none() {
+        return Err(NO_CERTIFICATE);
+    }
+    let mut config = ClientConfig::builder_with_provider(PROVIDER.clone())
         .with_protocol_versions(&[&rustls::version::TLS13])
         .map_err(Error::Config)?
-        .dangerous();
-    let builder = match servers {
-        ServerAuth::Peer(expected) => builder
-            .with_custom_certificate_verifier(Arc::new(PeerServers { material: material.clone(), expected })),
-        ServerAuth::Name => {
-            builder.with_custom_certificate_verifier(Arc::new(NamedServers { material: material.clone() }))
-        }
-    };
-    let mut config = builder.with_client_cert_resolver(Arc::new(Resolver(material.clone())));
+        .dangerous()
+        .with_custom_certificate_verifier(Arc::new(Verifier { material: material.clone(), accepts: servers }))
+        .with_client_cert_resolver(material.clone());
     config.alpn_protocols = vec![ALPN.to_vec()];
     config.resumption = Resumption::disabled();
     config.enable_sni = !is_peer;
     Ok(Arc::new(config))
-}
-
-fn need(there: bool, what: &'static str) -> Result<(), Error> {
-    if there { Ok(()) } else { Err(Error::NotConfigured { what }) }
 }

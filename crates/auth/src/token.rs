@@ -23,11 +23,8 @@ impl Token {
     pub fn new(text: String) -> Result<Self, InvalidToken> {
         let text = Zeroizing::new(text);
         let visible = text.bytes().all(|byte| byte.is_ascii_graphic());
-        if visible && (1..=TOKEN_BYTES_MAX).contains(&text.len()) {
-            Ok(Self(text))
-        } else {
-            Err(InvalidToken)
-        }
+        let fits = (1..=TOKEN_BYTES_MAX).contains(&text.len());
+        if visible && fits { Ok(Self(text)) } else { Err(InvalidToken) }
     }
 
     /// The text itself, for building credentials; do not log it.

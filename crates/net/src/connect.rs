@@ -8,7 +8,8 @@ use std::task::{Context, Poll};
 use futures::future::BoxFuture;
 use http::Uri;
 use hyper_util::rt::TokioIo;
-use pi_auth::tls::{Material, peer_server_name};
+use pi_auth::tls::{self, Material, ServerAuth, peer_server_name};
+use pi_runtime::causes;
 use rustls::pki_types::ServerName;
 use tokio_rustls::{TlsConnector, TlsStream};
 use tower::Service;
@@ -19,24 +20,23 @@ use crate::{Socket, Stream};
 /// deadline of its own: the caller's covers the handshake as well.
 #[derive(Clone)]
 pub struct Connector {
-    tls: Option<TlsConnector>,
+    tls: Option<(TlsConnector, Arc<Material>)>,
     /// Whether the server is to be known by the name that was dialled.
     by_name: bool,
-    /// Looked at for new files before each connection, where no task does.
-    looked_at: Option<Arc<Material>>,
-    material: Option<Arc<Material>>,
+    reloads: bool,
 }
 
 impl Connector {
-    pub(crate) fn new(tls: Option<(TlsConnector, Arc<Material>)>, by_name: bool) -> Self {
-        let (tls, material) = tls.unzip();
-        Self { tls, by_name, looked_at: None, material }
+    pub(crate) fn new(material: Option<&Arc<Material>>, servers: ServerAuth) -> Result<Self, tls::Error> {
+        let by_name = servers == ServerAuth::Name;
+        let config = material.map(|material| tls::client_config(material, servers)).transpose()?;
+        Ok(Self { tls: config.map(TlsConnector::from).zip(material.cloned()), by_name, reloads: false })
     }
 
     /// Makes it look for new certificates before each connection; for processes without [`crate::reload::follow`].
     #[must_use]
     pub fn reloading(self) -> Self {
-        Self { looked_at: self.material.clone(), ..self }
+        Self { reloads: true, ..self }
     }
 
     /// Whether its connections are encrypted.
@@ -48,25 +48,18 @@ impl Connector {
     /// Fails if the server is not the expected one, or if plaintext would leave loopback.
     pub async fn connect(&self, address: &str) -> io::Result<Stream> {
         let socket = Socket::connect(address).await.map_err(unreachable)?;
-        socket.set_nodelay()?;
-        let Some(tls) = &self.tls else {
-            if !socket.peer_addr()?.ip().to_canonical().is_loopback() {
-                return Err(io::Error::new(
-                    io::ErrorKind::PermissionDenied,
-                    format!(
-                        "{address} is not on this machine, and plaintext does not leave it: configure TLS"
-                    ),
-                ));
-            }
-            return Ok(Stream::plain(socket));
+        let (remote, io) = (socket.peer_addr(), socket.into_io()?);
+        let Some((tls, material)) = &self.tls else {
+            let refusal = "is not on this machine, and plaintext does not leave it: configure TLS";
+            return Stream::plain(io, remote?, &format!("{address} {refusal}"));
         };
-        if let Some(material) = &self.looked_at {
+        if self.reloads {
             // Files that cannot be used leave what there was; whoever replaced them sees it by the old ones' end.
             _ = material.poll();
         }
         let name = if self.by_name { server_name(address)? } else { peer_server_name() };
-        let stream = tls.connect(name, socket).await.map_err(explain)?;
-        Ok(Stream::tls(TlsStream::Client(stream)))
+        let stream = tls.connect(name, io).await.map_err(explain)?;
+        Ok(Stream::tls(TlsStream::Client(stream), remote.ok()))
     }
 }
 
@@ -127,7 +120,7 @@ pub struct Refused(String);
 impl Refused {
     /// Whether it is among the causes of an error.
     pub fn is_cause(error: &(dyn std::error::Error + 'static)) -> bool {
-        std::iter::successors(Some(error), |error| error.source())
+        causes::chain(error)
             .filter_map(|error| error.downcast_ref::<io::Error>()?.get_ref())
             .any(|inner| inner.is::<Self>())
     }
@@ -145,7 +138,7 @@ pub enum Mismatch {
 impl Mismatch {
     /// Looks for one among the causes of a failed request. `plaintext` describes the client.
     pub fn of(error: &(dyn std::error::Error + 'static), plaintext: bool) -> Option<Self> {
-        let mut chain = pi_runtime::causes::chain(error);
+        let mut chain = causes::chain(error);
         if plaintext {
             // HTTP/2 reads the first bytes of the alert as the length of a frame.
             let reason = chain.find_map(|cause| cause.downcast_ref::<h2::Error>()?.reason());

@@ -25,7 +25,8 @@ pub mod trace;
 use std::sync::Arc;
 
 use pi_auth::tls::{self, Material};
-use tokio_rustls::{TlsAcceptor, TlsConnector};
+use pi_runtime::time::now_ms;
+use tokio_rustls::TlsAcceptor;
 
 pub use connect::{Connector, Mismatch, Refused, is_loopback_host};
 pub use listen::{Acceptor, incoming};
@@ -34,7 +35,7 @@ pub use socket::{Listener, Socket};
 pub use stream::{ConnectInfo, Stream};
 
 /// How a process speaks to others.
-#[derive(Clone)]
+#[derive(Clone, Debug)]
 pub enum Security {
     /// By its certificates.
     Tls(Arc<Material>),
@@ -55,66 +56,41 @@ impl Security {
 
     /// For a listener.
     pub fn acceptor(&self, clients: ClientAuth) -> Result<Acceptor, Error> {
-        Ok(Acceptor::new(match self {
-            Self::Tls(material) => Some(TlsAcceptor::from(tls::server_config(material, clients)?)),
-            Self::Plaintext => None,
-        }))
+        let config = self.material().map(|material| tls::server_config(material, clients)).transpose()?;
+        Ok(Acceptor { tls: config.map(TlsAcceptor::from) })
     }
 
     /// For connections to servers of one kind.
     pub fn connector(&self, servers: ServerAuth) -> Result<Connector, Error> {
-        let by_name = servers == ServerAuth::Name;
-        Ok(Connector::new(
-            match self {
-                Self::Tls(material) => {
-                    Some((TlsConnector::from(tls::client_config(material, servers)?), material.clone()))
-                }
-                Self::Plaintext => None,
-            },
-            by_name,
-        ))
+        Connector::new(self.material(), servers)
     }
 
     /// When this process's certificate or a trusted authority's ends, whichever is first, in milliseconds since 1970; `None` in
     /// plaintext.
     pub fn end_ms(&self) -> Option<i64> {
-        match self {
-            Self::Tls(material) => {
-                material.not_after_ms().into_iter().chain(material.ca_not_after_ms()).min()
-            }
-            Self::Plaintext => None,
-        }
+        let material = self.material()?;
+        material.not_after_ms().into_iter().chain(material.ca_not_after_ms()).min()
     }
 
     /// Why the certificate files cannot be used, while those that were loaded before stay in use.
     pub fn failure(&self) -> Option<String> {
-        match self {
-            Self::Tls(material) => material.failure(),
-            Self::Plaintext => None,
-        }
+        self.material()?.failure()
     }
 
     /// Whether this process's own certificate has expired, so that new connections fail.
     pub fn has_expired(&self) -> bool {
-        let Self::Tls(material) = self else { return false };
-        material.not_after_ms().is_some_and(|end_ms| end_ms < jiff::Timestamp::now().as_millisecond())
+        self.material().and_then(|material| material.not_after_ms()).is_some_and(|end_ms| end_ms < now_ms())
     }
 
     /// Who this process is to its peers; `None` in plaintext, or by a certificate that names no peer.
     pub fn identity(&self) -> Option<PeerIdentity> {
+        self.material()?.identity()
+    }
+
+    fn material(&self) -> Option<&Arc<Material>> {
         match self {
-            Self::Tls(material) => material.identity(),
+            Self::Tls(material) => Some(material),
             Self::Plaintext => None,
         }
-    }
-}
-
-/// Shows which, and nothing of the material.
-impl std::fmt::Debug for Security {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str(match self {
-            Self::Tls(_) => "Tls",
-            Self::Plaintext => "Plaintext",
-        })
     }
 }

@@ -5,11 +5,12 @@ use std::future::ready;
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use futures::StreamExt as _;
 use parking_lot::Mutex;
 use pi_runtime::places::Places;
+use pi_runtime::telemetry::LogThrottle;
 use tokio_rustls::{TlsAcceptor, TlsStream};
 
 use crate::connect::cause;
@@ -24,42 +25,26 @@ const HANDSHAKES_MAX: usize = 1_024;
 pub(crate) const CONNECTIONS_PER_ADDRESS_MAX: usize = 128;
 /// After a failure to accept, such as no file descriptors left.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
-/// Refused connections are told at most this often: whoever is refused tries again.
-const TELL_EVERY: Duration = Duration::from_secs(1);
 
 /// The server's side of handshakes. Cheap to clone.
 #[derive(Clone)]
 pub struct Acceptor {
-    tls: Option<TlsAcceptor>,
+    pub(crate) tls: Option<TlsAcceptor>,
 }
 
 impl Acceptor {
-    pub(crate) const fn new(tls: Option<TlsAcceptor>) -> Self {
-        Self { tls }
-    }
-
     /// Takes a socket through its handshake, within five seconds.
     /// Refuses a client that is not an expected one, and plaintext from another machine.
     pub async fn accept(&self, socket: Socket) -> io::Result<Stream> {
-        socket.set_nodelay()?;
+        let (remote, io) = (socket.peer_addr(), socket.into_io()?);
         let Some(tls) = &self.tls else {
-            // The configuration allows no other listener; deny all the same.
-            if !socket.peer_addr()?.ip().to_canonical().is_loopback() {
-                return Err(io::Error::new(
-                    io::ErrorKind::PermissionDenied,
-                    "plaintext from another machine",
-                ));
-            }
-            return Ok(Stream::plain(socket));
+            return Stream::plain(io, remote?, "plaintext from another machine");
         };
-        match tokio::time::timeout(HANDSHAKE_TIMEOUT, tls.accept(socket)).await {
-            Ok(Ok(stream)) => Ok(Stream::tls(TlsStream::Server(stream))),
-            Ok(Err(error)) => Err(explain(error)),
-            Err(_) => Err(io::Error::new(
-                io::ErrorKind::TimedOut,
-                format!("the handshake did not end within {HANDSHAKE_TIMEOUT:?}"),
-            )),
-        }
+        let Ok(accepted) = tokio::time::timeout(HANDSHAKE_TIMEOUT, tls.accept(io)).await else {
+            let text = format!("the handshake did not end within {HANDSHAKE_TIMEOUT:?}");
+            return Err(io::Error::new(io::ErrorKind::TimedOut, text));
+        };
+        Ok(Stream::tls(TlsStream::Server(accepted.map_err(explain)?), remote.ok()))
     }
 }
 
@@ -71,20 +56,11 @@ pub fn incoming(
     acceptor: Acceptor,
     name: &'static str,
 ) -> impl futures::Stream<Item = Result<Stream, Infallible>> + Send {
-    let refused = Arc::new(Refused::new(name));
+    let refused = Arc::new(RefusalLog::default());
     let places = Places::new(CONNECTIONS_PER_ADDRESS_MAX);
     listener
         .incoming(keepalive)
-        .filter_map(move |socket| async move {
-            match socket {
-                Ok(socket) => Some(socket),
-                Err(error) => {
-                    tracing::warn!(listener = name, %error, "cannot accept a connection");
-                    tokio::time::sleep(ACCEPT_PAUSE).await;
-                    None
-                }
-            }
-        })
+        .filter_map(move |socket| or_pause(name, socket))
         .map(move |socket| {
             let (acceptor, refused) = (acceptor.clone(), refused.clone());
             let remote = socket.peer_addr().ok();
@@ -93,18 +69,26 @@ pub fn incoming(
             async move {
                 let accepted = match place? {
                     Some(place) => acceptor.accept(socket).await.map(|stream| stream.holding(place)),
-                    None => Err(io::Error::new(
-                        io::ErrorKind::QuotaExceeded,
-                        format!(
-                            "it has {CONNECTIONS_PER_ADDRESS_MAX} connections here, the limit for one address"
-                        ),
-                    )),
+                    None => {
+                        let max = CONNECTIONS_PER_ADDRESS_MAX;
+                        let text = format!("it has {max} connections here, the limit for one address");
+                        Err(io::Error::new(io::ErrorKind::QuotaExceeded, text))
+                    }
                 };
-                accepted.map_err(|error| refused.tell(remote, &error)).ok()
+                accepted.map_err(|error| refused.log(name, remote, &error)).ok()
             }
         })
         .buffer_unordered(HANDSHAKES_MAX)
         .filter_map(|accepted| ready(accepted.map(Ok)))
+}
+
+/// Logs a failure to accept and pauses, so that the caller's loop does not spin.
+pub(crate) async fn or_pause<T>(listener: &str, accepted: io::Result<T>) -> Option<T> {
+    if let Err(error) = &accepted {
+        tracing::warn!(listener, %error, "cannot accept a connection");
+        tokio::time::sleep(ACCEPT_PAUSE).await;
+    }
+    accepted.ok()
 }
 
 /// Adds what the likely mistake is where the cause alone does not say it.
@@ -117,32 +101,17 @@ pub(crate) fn explain(error: io::Error) -> io::Error {
     }
 }
 
-/// Tells who is refused, and does not fill the log with it.
-pub(crate) struct Refused {
-    listener: &'static str,
-    state: Mutex<(Option<Instant>, u64)>,
-}
+/// Logs the connections that one listener refuses. Throttled, because refused clients retry.
+#[derive(Default)]
+pub(crate) struct RefusalLog(Mutex<LogThrottle>);
 
-impl Refused {
-    pub(crate) const fn new(listener: &'static str) -> Self {
-        Self { listener, state: Mutex::new((None, 0)) }
-    }
-
-    pub(crate) fn tell(&self, remote: Option<SocketAddr>, error: &io::Error) {
-        let listener = self.listener;
+impl RefusalLog {
+    pub(crate) fn log(&self, listener: &str, remote: Option<SocketAddr>, error: &io::Error) {
         // Probes connect and leave; that is no refusal.
         if matches!(error.kind(), io::ErrorKind::UnexpectedEof | io::ErrorKind::ConnectionReset) {
             tracing::debug!(listener, ?remote, %error, "a client left during the handshake");
-            return;
+        } else if let Some(others) = self.0.lock().allow() {
+            tracing::warn!(listener, ?remote, %error, others, "refused a connection");
         }
-        let mut state = self.state.lock();
-        let (told, untold) = &mut *state;
-        if told.is_some_and(|at| at.elapsed() < TELL_EVERY) {
-            *untold += 1;
-            return;
-        }
-        let others = std::mem::take(untold);
-        *told = Some(Instant::now());
-        tracing::warn!(listener, ?remote, %error, others, "refused a connection");
     }
 }

@@ -25,6 +25,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures::future::join;
 use http::header::{ALLOW, CONTENT_TYPE, WWW_AUTHENTICATE};
 use http::{HeaderMap, HeaderValue, Method, Request, Response, StatusCode};
 use http_body_util::Full;
@@ -33,7 +34,7 @@ use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
 use pi_runtime::shutdown::Shutdown;
-use prometheus_client::encoding::text::{encode_eof, encode_registry};
+use prometheus_client::encoding::text::{encode, encode_registry};
 use prometheus_client::registry::Registry;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream};
@@ -41,6 +42,8 @@ use tokio::task::{AbortHandle, JoinSet};
 
 pub use config::{Address, Config, address};
 use guard::Guard;
+
+use crate::listen::or_pause;
 
 /// The key of the address in every server's configuration.
 const KEY: &str = "monitor_listen";
@@ -50,8 +53,6 @@ const CONNECTIONS_MAX: usize = 64;
 const HEAD_BYTES_MAX: usize = 32 * 1024;
 /// A connection is for one request, and answered from memory.
 const CONNECTION_TIME_MAX: Duration = Duration::from_secs(10);
-/// After a failure to accept, such as no file descriptors left.
-const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 /// What [`encode_registry`] writes.
 const OPEN_METRICS: HeaderValue =
     HeaderValue::from_static("application/openmetrics-text; version=1.0.0; charset=utf-8");
@@ -114,12 +115,6 @@ pub struct Listener {
     guard: Option<Arc<Guard>>,
 }
 
-impl fmt::Debug for Listener {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Listener").field("socket", &self.socket).finish_non_exhaustive()
-    }
-}
-
 /// Takes the address, apart from serving, so that a taken one fails before anything else starts. Says where it is: the
 /// configuration may leave the port to the system (0).
 pub async fn bind(address: Option<Address>) -> io::Result<Option<Listener>> {
@@ -145,23 +140,17 @@ pub async fn serve(
     process: Arc<dyn Monitored>,
     stop: Shutdown,
 ) -> io::Result<()> {
-    let Some(listener) = listener else {
-        stop.requested().await;
-        return Ok(());
-    };
-    let until_stopped = async {
-        match &listener.guard {
-            Some(guard) => guard.follow(stop).await,
-            None => stop.requested().await,
+    match &listener {
+        Some(listener @ Listener { guard: Some(guard), .. }) => {
+            stop.run(join(guard.follow(), accept(listener, process))).await;
         }
-    };
-    tokio::select! {
-        () = until_stopped => Ok(()),
-        never = accept(&listener, process) => match never {},
+        Some(listener) => _ = stop.run(accept(listener, process)).await,
+        None => stop.requested().await,
     }
+    Ok(())
 }
 
-async fn accept(listener: &Listener, process: Arc<dyn Monitored>) -> Infallible {
+async fn accept(listener: &Listener, process: Arc<dyn Monitored>) {
     let mut tasks = JoinSet::new();
     let mut open = Vec::new();
     loop {
@@ -170,17 +159,10 @@ async fn accept(listener: &Listener, process: Arc<dyn Monitored>) -> Infallible 
             // Above the limit, a task was aborted and is about to close its socket.
             accepted = listener.socket.accept(), if tasks.len() <= CONNECTIONS_MAX => accepted,
         };
-        match accepted {
-            Ok((stream, remote)) => {
-                make_room(&mut open);
-                let served = connection(stream, remote, listener.guard.clone(), Arc::clone(&process));
-                open.push((remote.ip(), tasks.spawn(tokio::time::timeout(CONNECTION_TIME_MAX, served))));
-            }
-            Err(error) => {
-                tracing::warn!(listener = KEY, %error, "cannot accept a connection");
-                tokio::time::sleep(ACCEPT_PAUSE).await;
-            }
-        }
+        let Some((stream, remote)) = or_pause(KEY, accepted).await else { continue };
+        make_room(&mut open);
+        let served = connection(stream, remote, listener.guard.clone(), Arc::clone(&process));
+        open.push((remote.ip(), tasks.spawn(tokio::time::timeout(CONNECTION_TIME_MAX, served))));
     }
 }
 
@@ -231,14 +213,13 @@ async fn respond(
 
 fn answer<B>(request: &Request<B>, process: &dyn Monitored, authorized: bool) -> Response<Full<Bytes>> {
     if !matches!(*request.method(), Method::GET | Method::HEAD) {
-        let mut refused =
-            text(StatusCode::METHOD_NOT_ALLOWED, "there is nothing to change here\n".to_owned());
+        let mut refused = text(StatusCode::METHOD_NOT_ALLOWED, "there is nothing to change here\n");
         refused.headers_mut().insert(ALLOW, HeaderValue::from_static("GET, HEAD"));
         return refused;
     }
     match request.uri().path() {
         // That it answers is the answer.
-        "/livez" => text(StatusCode::OK, "ok\n".to_owned()),
+        "/livez" => text(StatusCode::OK, "ok\n"),
         "/readyz" => {
             let mut parameters = request.uri().query().unwrap_or_default().split('&');
             readiness(&process.checks(), parameters.any(|name| name.starts_with("verbose")), authorized)
@@ -246,7 +227,7 @@ fn answer<B>(request: &Request<B>, process: &dyn Monitored, authorized: bool) ->
         "/metrics" if !authorized => {
             let why = "metrics need a scraper's certificate (monitor.ca) or a valid bearer token \
                        (monitor.token_file): /usr/share/doc/pi-secrets/operating/observing.md\n";
-            let mut refused = text(StatusCode::UNAUTHORIZED, why.to_owned());
+            let mut refused = text(StatusCode::UNAUTHORIZED, why);
             refused.headers_mut().insert(WWW_AUTHENTICATE, HeaderValue::from_static("Bearer"));
             refused
         }
@@ -258,10 +239,10 @@ fn answer<B>(request: &Request<B>, process: &dyn Monitored, authorized: bool) ->
             }
             Err(error) => {
                 tracing::warn!(error, "metrics cannot be read");
-                text(StatusCode::INTERNAL_SERVER_ERROR, "metrics cannot be read; see the log\n".to_owned())
+                text(StatusCode::INTERNAL_SERVER_ERROR, "metrics cannot be read; see the log\n")
             }
         },
-        _ => text(StatusCode::NOT_FOUND, "here are /livez, /readyz?verbose and /metrics\n".to_owned()),
+        _ => text(StatusCode::NOT_FOUND, "here are /livez, /readyz?verbose and /metrics\n"),
     }
 }
 
@@ -279,14 +260,14 @@ fn readiness(checks: &[Check], verbose: bool, authorized: bool) -> Response<Full
 fn metrics(process: &dyn Monitored) -> Result<String, String> {
     let now = process.measure()?;
     let mut told = String::new();
-    let written = encode_registry(&mut told, process.counted())
-        .and_then(|()| encode_registry(&mut told, &now))
-        .and_then(|()| encode_eof(&mut told));
-    written.map(|()| told).map_err(|error| error.to_string())
+    encode_registry(&mut told, process.counted())
+        .and_then(|()| encode(&mut told, &now))
+        .map_err(|error| error.to_string())?;
+    Ok(told)
 }
 
-fn text(status: StatusCode, text: String) -> Response<Full<Bytes>> {
-    let mut response = Response::new(Full::from(text));
+fn text(status: StatusCode, text: impl Into<Bytes>) -> Response<Full<Bytes>> {
+    let mut response = Response::new(Full::new(text.into()));
     *response.status_mut() = status;
     response.headers_mut().insert(CONTENT_TYPE, TEXT);
     response

@@ -1,57 +1,53 @@
-//! New certificates without a restart: looks at the files every few seconds, and tells how it went.
+//! Takes over new certificates without a restart, and warns before certificates expire.
 //!
-//! New connections use the new certificate; those that there are go on with the old one.
+//! Open connections keep the certificate that they started with.
 
 use std::convert::Infallible;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::sync::Arc;
+use std::time::Duration;
 
 use jiff::Timestamp;
 use pi_auth::tls::{Material, Reload};
 use pi_runtime::shutdown::Shutdown;
+use pi_runtime::time::now_ms;
 
 use crate::Security;
 
-/// How often the files are looked at.
-const LOOK_EVERY: Duration = Duration::from_secs(3);
-/// From this long before a certificate's end on, its coming is told once a day.
-const WARN_BEFORE: Duration = Duration::from_secs(21 * 86_400);
-const TELL_EVERY: Duration = Duration::from_secs(86_400);
+const POLL_EVERY: Duration = Duration::from_secs(3);
+const DAY_MS: i64 = 86_400_000;
+/// A certificate with fewer days left causes one warning a day.
+const WARN_DAYS: i64 = 21;
 
-/// Follows the files of `security` until `stop`; a task for a supervisor. In plaintext it only waits.
+/// A supervised task that reloads the files of `security` until `stop`. In plaintext it only waits.
 /// Files that cannot be used are logged, and the loaded ones stay in use.
 pub async fn follow(security: Security, stop: Shutdown) -> Result<(), Infallible> {
-    let Security::Tls(material) = security else {
-        stop.requested().await;
-        return Ok(());
-    };
-    let stopped = stop.requested();
-    tokio::pin!(stopped);
-    let mut failure = None;
-    let mut told = None;
+    match &security {
+        Security::Tls(material) => _ = stop.run(follow_files(material)).await,
+        Security::Plaintext => stop.requested().await,
+    }
+    Ok(())
+}
+
+pub(crate) async fn follow_files(material: &Arc<Material>) {
+    let (mut failure, mut warn_at_ms) = (None, 0);
     loop {
-        if due(told) {
-            told = tell_end(&material).then(SystemTime::now);
+        if now_ms() >= warn_at_ms && warn_of_expiry(material) {
+            warn_at_ms = now_ms() + DAY_MS;
         }
-        tokio::select! {
-            () = &mut stopped => return Ok(()),
-            () = tokio::time::sleep(LOOK_EVERY) => {}
-            () = pi_runtime::reload::requested() => {}
-        }
-        let looked_at = material.clone();
-        // Off the threads that serve: the files may lie on a slow file system.
-        let Ok(result) = tokio::task::spawn_blocking(move || looked_at.poll()).await else { continue };
-        match result {
-            Ok(Reload::Unchanged) => {}
-            Ok(Reload::Reloaded) => {
-                failure = None;
-                told = None;
+        next_poll().await;
+        let polled = material.clone();
+        // The files may be on a slow file system.
+        match tokio::task::spawn_blocking(move || polled.poll()).await {
+            Ok(Ok(Reload::Unchanged)) | Err(_) => {}
+            Ok(Ok(Reload::Reloaded)) => {
+                (failure, warn_at_ms) = (None, 0);
                 let valid_until_ms = material.not_after_ms();
                 let valid_until = valid_until_ms.and_then(|ms| Timestamp::from_millisecond(ms).ok());
                 let valid_until = valid_until.map(tracing::field::display);
                 tracing::info!(valid_until, valid_until_ms, "new certificates are in use");
             }
-            Err(error) => {
-                // Once for each kind of error. The texts differ from poll to poll if they name an age.
+            Ok(Err(error)) => {
+                // Once for each kind of error: a text that names an age differs at every poll.
                 let kind = std::mem::discriminant(&error);
                 if failure.replace(kind) != Some(kind) {
                     let error = material.failure();
@@ -62,27 +58,25 @@ pub async fn follow(security: Security, stop: Shutdown) -> Result<(), Infallible
     }
 }
 
-fn due(told: Option<SystemTime>) -> bool {
-    told.is_none_or(|at| at.elapsed().is_ok_and(|since| since >= TELL_EVERY))
+/// Waits until files are due to be read again, or for SIGHUP.
+pub(crate) async fn next_poll() {
+    _ = tokio::time::timeout(POLL_EVERY, pi_runtime::reload::requested()).await;
 }
 
-/// Says when an end is near. Returns whether it is.
-fn tell_end(material: &Material) -> bool {
-    let now_ms = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_millis();
-    let mut near = false;
-    for (what, end_ms) in
-        [("this process's certificate", material.not_after_ms()), ("a CA", material.ca_not_after_ms())]
-    {
-        let Some(end_ms) = end_ms.and_then(|end_ms| u128::try_from(end_ms).ok()) else { continue };
-        let left_ms = end_ms.saturating_sub(now_ms);
-        if left_ms == 0 {
+/// Logs each certificate that has expired or soon will. Returns whether there was one.
+fn warn_of_expiry(material: &Material) -> bool {
+    let ends =
+        [("this process's certificate", material.not_after_ms()), ("a CA", material.ca_not_after_ms())];
+    let mut warned = false;
+    for (what, end_ms) in ends {
+        let Some(left_ms) = end_ms.map(|end_ms| end_ms - now_ms()) else { continue };
+        let days_left = left_ms / DAY_MS;
+        if left_ms <= 0 {
             tracing::error!(what, "has expired: no new connection will be accepted until it is replaced");
-            near = true;
-        } else if left_ms < WARN_BEFORE.as_millis() {
-            let days_left = left_ms / 86_400_000;
-            tracing::warn!(what, days_left, "expires soon: issue a new one and replace the files");
-            near = true;
+        } else if days_left < WARN_DAYS {
+            tracing::warn!(what, %days_left, "expires soon: issue a new one and replace the files");
         }
+        warned |= days_left < WARN_DAYS;
     }
-    near
+    warned
 }

@@ -6,16 +6,15 @@
 use std::fmt::{self, Debug};
 use std::io;
 use std::net::SocketAddr;
-use std::pin::Pin;
 use std::sync::OnceLock;
-use std::task::{Context, Poll};
 use std::time::Duration;
 
 use futures::future::BoxFuture;
 use futures::stream::BoxStream;
 use futures::{StreamExt as _, TryStreamExt as _};
-use tokio::io::{AsyncBufReadExt as _, AsyncRead, AsyncWrite, BufReader, ReadBuf};
+use tokio::io::{AsyncBufReadExt as _, AsyncRead, AsyncWrite, BufReader};
 use tokio::net::{TcpListener, TcpStream, ToSocketAddrs, lookup_host};
+use tokio_util::either::Either;
 use tonic::transport::server::TcpIncoming;
 
 /// A network that takes the kernel's place.
@@ -55,6 +54,9 @@ pub enum Socket {
     Simulated(BufReader<Box<dyn Bytes>>, SocketAddr),
 }
 
+/// The bytes of a [`Socket`].
+pub(crate) type Io = Either<TcpStream, BufReader<Box<dyn Bytes>>>;
+
 /// Where connections arrive.
 pub enum Listener {
     /// The kernel's.
@@ -77,16 +79,15 @@ impl Socket {
         }
     }
 
-    /// Has what is written sent at once.
-    pub(crate) fn set_nodelay(&self) -> io::Result<()> {
+    /// Prepares the socket for reading and writing. Writes are sent without delay.
+    pub(crate) fn into_io(self) -> io::Result<Io> {
         match self {
-            Self::Kernel(socket) => socket.set_nodelay(true),
-            Self::Simulated(..) => Ok(()),
+            Self::Kernel(socket) => socket.set_nodelay(true).map(|()| Either::Left(socket)),
+            Self::Simulated(bytes, _) => Ok(Either::Right(bytes)),
         }
     }
 
-    /// The other side's address.
-    pub fn peer_addr(&self) -> io::Result<SocketAddr> {
+    pub(crate) fn peer_addr(&self) -> io::Result<SocketAddr> {
         match self {
             Self::Kernel(socket) => socket.peer_addr(),
             Self::Simulated(_, remote) => Ok(*remote),
@@ -129,9 +130,7 @@ impl Listener {
     /// The next connection and where it comes from.
     pub async fn accept(&self) -> io::Result<(Socket, SocketAddr)> {
         match self {
-            Self::Kernel(listener) => {
-                listener.accept().await.map(|(socket, remote)| (Socket::Kernel(socket), remote))
-            }
+            Self::Kernel(listener) => listener.accept().await.map(|(socket, remote)| (socket.into(), remote)),
             Self::Simulated(listener) => listener.accept().await,
         }
     }
@@ -160,55 +159,5 @@ impl Debug for Listener {
 impl From<TcpListener> for Listener {
     fn from(listener: TcpListener) -> Self {
         Self::Kernel(listener)
-    }
-}
-
-impl AsyncRead for Socket {
-    fn poll_read(self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
-        match self.get_mut() {
-            Self::Kernel(socket) => Pin::new(socket).poll_read(cx, buf),
-            Self::Simulated(bytes, _) => Pin::new(bytes).poll_read(cx, buf),
-        }
-    }
-}
-
-impl AsyncWrite for Socket {
-    fn poll_write(self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &[u8]) -> Poll<io::Result<usize>> {
-        match self.get_mut() {
-            Self::Kernel(socket) => Pin::new(socket).poll_write(cx, buf),
-            Self::Simulated(bytes, _) => Pin::new(bytes).poll_write(cx, buf),
-        }
-    }
-
-    fn poll_write_vectored(
-        self: Pin<&mut Self>,
-        cx: &mut Context<'_>,
-        bufs: &[io::IoSlice<'_>],
-    ) -> Poll<io::Result<usize>> {
-        match self.get_mut() {
-            Self::Kernel(socket) => Pin::new(socket).poll_write_vectored(cx, bufs),
-            Self::Simulated(bytes, _) => Pin::new(bytes).poll_write_vectored(cx, bufs),
-        }
-    }
-
-    fn is_write_vectored(&self) -> bool {
-        match self {
-            Self::Kernel(socket) => socket.is_write_vectored(),
-            Self::Simulated(bytes, _) => bytes.is_write_vectored(),
-        }
-    }
-
-    fn poll_flush(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        match self.get_mut() {
-            Self::Kernel(socket) => Pin::new(socket).poll_flush(cx),
-            Self::Simulated(bytes, _) => Pin::new(bytes).poll_flush(cx),
-        }
-    }
-
-    fn poll_shutdown(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        match self.get_mut() {
-            Self::Kernel(socket) => Pin::new(socket).poll_shutdown(cx),
-            Self::Simulated(bytes, _) => Pin::new(bytes).poll_shutdown(cx),
-        }
     }
 }

@@ -10,9 +10,10 @@ use pi_auth::tls::PeerIdentity;
 use pi_runtime::places::Place;
 use tokio::io::{AsyncRead, AsyncWrite, BufWriter, ReadBuf};
 use tokio_rustls::TlsStream;
+use tokio_util::either::Either;
 use tonic::transport::server::Connected;
 
-use crate::Socket;
+use crate::socket::Io;
 
 /// The other side of a connection. In the extensions of every request that tonic serves on it.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -32,37 +33,29 @@ const WRITE_BUFFER_BYTES: usize = 32 * 1024;
 /// system call each, where it copies up to 1,024 bytes otherwise and writes what is ready together.
 #[derive(Debug)]
 pub struct Stream {
-    bytes: Bytes,
+    bytes: BufWriter<Either<Box<TlsStream<Io>>, Io>>,
     info: ConnectInfo,
     /// Among the connections of its address, where those are counted.
     _place: Option<Place<IpAddr>>,
 }
 
-#[derive(Debug)]
-enum Bytes {
-    Tls(Box<BufWriter<TlsStream<Socket>>>),
-    Plain(BufWriter<Socket>),
-}
-
 impl Stream {
-    pub(crate) fn tls(stream: TlsStream<Socket>) -> Self {
-        let (socket, state) = stream.get_ref();
-        let peer = PeerIdentity::of_connection(state).map(Arc::new);
-        let info = ConnectInfo { remote: socket.peer_addr().ok(), peer };
-        Self {
-            bytes: Bytes::Tls(Box::new(BufWriter::with_capacity(WRITE_BUFFER_BYTES, stream))),
-            info,
-            _place: None,
+    pub(crate) fn tls(stream: TlsStream<Io>, remote: Option<SocketAddr>) -> Self {
+        let peer = PeerIdentity::of_connection(stream.get_ref().1).map(Arc::new);
+        let bytes = BufWriter::with_capacity(WRITE_BUFFER_BYTES, Either::Left(Box::new(stream)));
+        Self { bytes, info: ConnectInfo { remote, peer }, _place: None }
+    }
+
+    /// Fails with the text `refusal` unless the other side is on loopback, whatever is configured.
+    pub(crate) fn plain(io: Io, remote: SocketAddr, refusal: &str) -> io::Result<Self> {
+        if !remote.ip().to_canonical().is_loopback() {
+            return Err(io::Error::new(io::ErrorKind::PermissionDenied, refusal));
         }
+        let bytes = BufWriter::with_capacity(WRITE_BUFFER_BYTES, Either::Right(io));
+        Ok(Self { bytes, info: ConnectInfo { remote: Some(remote), peer: None }, _place: None })
     }
 
-    pub(crate) fn plain(socket: Socket) -> Self {
-        let info = ConnectInfo { remote: socket.peer_addr().ok(), peer: None };
-        let socket = BufWriter::with_capacity(WRITE_BUFFER_BYTES, socket);
-        Self { bytes: Bytes::Plain(socket), info, _place: None }
-    }
-
-    /// The same, with a place that it gives back when it ends.
+    /// Keeps `place` until the connection ends.
     pub(crate) fn holding(self, place: Place<IpAddr>) -> Self {
         Self { _place: Some(place), ..self }
     }
@@ -72,9 +65,9 @@ impl Stream {
         &self.info
     }
 
-    /// Whether the connection is encrypted.
-    pub const fn is_tls(&self) -> bool {
-        matches!(self.bytes, Bytes::Tls(_))
+    #[cfg(test)]
+    pub(crate) fn is_tls(&self) -> bool {
+        matches!(self.bytes.get_ref(), Either::Left(_))
     }
 }
 
@@ -87,37 +80,21 @@ impl Connected for Stream {
 }
 
 impl AsyncRead for Stream {
-    fn poll_read(
-        mut self: Pin<&mut Self>,
-        cx: &mut Context<'_>,
-        buf: &mut ReadBuf<'_>,
-    ) -> Poll<io::Result<()>> {
-        match &mut self.bytes {
-            Bytes::Tls(stream) => Pin::new(stream).poll_read(cx, buf),
-            Bytes::Plain(stream) => Pin::new(stream).poll_read(cx, buf),
-        }
+    fn poll_read(self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.get_mut().bytes).poll_read(cx, buf)
     }
 }
 
 impl AsyncWrite for Stream {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &[u8]) -> Poll<io::Result<usize>> {
-        match &mut self.bytes {
-            Bytes::Tls(stream) => Pin::new(stream).poll_write(cx, buf),
-            Bytes::Plain(stream) => Pin::new(stream).poll_write(cx, buf),
-        }
+        Pin::new(&mut self.bytes).poll_write(cx, buf)
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        match &mut self.bytes {
-            Bytes::Tls(stream) => Pin::new(stream).poll_flush(cx),
-            Bytes::Plain(stream) => Pin::new(stream).poll_flush(cx),
-        }
+        Pin::new(&mut self.bytes).poll_flush(cx)
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        match &mut self.bytes {
-            Bytes::Tls(stream) => Pin::new(stream).poll_shutdown(cx),
-            Bytes::Plain(stream) => Pin::new(stream).poll_shutdown(cx),
-        }
+        Pin::new(&mut self.bytes).poll_shutdown(cx)
     }
 }

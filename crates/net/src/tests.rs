@@ -11,6 +11,8 @@ use pi_runtime::shutdown::Shutdown;
 use tempfile::TempDir;
 use tokio::io::{AsyncReadExt as _, AsyncWrite as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
+use tonic::transport::Endpoint;
+use tower::ServiceExt as _;
 
 use super::*;
 
@@ -164,6 +166,30 @@ async fn tls_and_plaintext_do_not_meet_and_say_why() {
     let told = exchange(&secure, &address).await.map(drop).unwrap_err().to_string();
     assert!(told.contains("does it speak plaintext?"), "{told}");
     exchange(&plain, &in_the_clear).await.unwrap();
+}
+
+/// How a gRPC request to a server that requires client certificates fails.
+async fn failed_request(server: &Security, client: &Security) -> tonic::Status {
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let endpoint = Endpoint::from_shared(format!("http://{}", listener.local_addr().unwrap())).unwrap();
+    let acceptor = server.acceptor(ClientAuth::Required(nodes())).unwrap().tls.unwrap();
+    // The socket stays open, so that no reset overtakes the alert.
+    let serve = async { acceptor.accept(listener.accept().await.unwrap().0).into_fallible().await };
+    let channel = endpoint.connect_with_connector_lazy(client.connector(ServerAuth::Name).unwrap());
+    let (_socket, answer) = tokio::join!(serve, channel.oneshot(http::Request::default()));
+    tonic::Status::from_error(answer.unwrap_err().into())
+}
+
+#[tokio::test]
+async fn a_mismatch_is_found_in_the_error_of_the_first_request() {
+    let shop = Shop::new();
+    let node = shop.peer("node", NODE);
+    let status = failed_request(&node, &Security::Plaintext).await;
+    assert_eq!(Mismatch::of(&status, true), Some(Mismatch::ExpectsTls), "{status:?}");
+    assert_eq!(Mismatch::of(&status, false), None);
+    let status = failed_request(&node, &shop.user()).await;
+    assert_eq!(Mismatch::of(&status, false), Some(Mismatch::CertificateRequired), "{status:?}");
+    assert_eq!(Mismatch::of(&status, true), None);
 }
 
 #[tokio::test]

@@ -11,6 +11,7 @@ use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use anyhow::{Context as _, Result};
 use http::{HeaderMap, HeaderValue};
 use opentelemetry::propagation::{Extractor, Injector, TextMapPropagator as _};
 use opentelemetry::trace::{
@@ -65,24 +66,19 @@ impl Config {
     }
 
     /// Begins to trace, if there is a collector; once a process, within its runtime. `place` says which process this is.
-    pub fn start(
-        &self,
-        service: &'static str,
-        place: &[(&'static str, String)],
-    ) -> Result<Option<Traces>, Error> {
+    pub fn start(&self, service: &'static str, place: &[(&'static str, String)]) -> Result<Option<Traces>> {
         let Some(collector) = loopback(KEY, &self.collector, EXPECTED)? else { return Ok(None) };
-        let endpoint = Endpoint::from_shared(format!("http://{collector}"))?.timeout(SEND_WITHIN);
+        let endpoint =
+            Endpoint::from_shared(format!("http://{collector}")).context(format!("key `{KEY}`"))?;
         let connector = Security::Plaintext.connector(ServerAuth::Name)?;
-        let exporter = SpanExporter::builder()
-            .with_tonic()
-            .with_channel(endpoint.connect_with_connector_lazy(connector))
-            .build()?;
+        let channel = endpoint.timeout(SEND_WITHIN).connect_with_connector_lazy(connector);
+        let exporter = SpanExporter::builder().with_tonic().with_channel(channel);
+        let exporter = exporter.build().context("traces cannot be exported")?;
         let place = place.iter().map(|(name, value)| KeyValue::new(*name, value.clone()));
+        let resource = Resource::builder_empty().with_service_name(service).with_attributes(place).build();
         let provider = SdkTracerProvider::builder()
             .with_sampler(Sampler::ParentBased(Box::new(Sampler::TraceIdRatioBased(self.ratio))))
-            .with_resource(
-                Resource::builder_empty().with_service_name(service).with_attributes(place).build(),
-            )
+            .with_resource(resource)
             .with_batch_exporter(Exporter { exporter, collector, failing: AtomicBool::new(false) })
             .build();
         // For spans of those who know no process.
@@ -90,23 +86,6 @@ impl Config {
         tracing::info!(%collector, ratio = self.ratio, "requests are traced");
         Ok(Some(Traces { tracer: provider.tracer(service), provider }))
     }
-}
-
-/// Why requests cannot be traced.
-#[derive(Debug, thiserror::Error)]
-pub enum Error {
-    /// The section does not hold.
-    #[error(transparent)]
-    Config(#[from] Problems),
-    /// The collector's address is none.
-    #[error("key `{KEY}`")]
-    Address(#[from] tonic::transport::Error),
-    /// No connection can be made in plaintext.
-    #[error("key `{KEY}`")]
-    Connector(#[from] crate::Error),
-    /// The library refuses.
-    #[error("traces cannot be exported")]
-    Exporter(#[from] opentelemetry_otlp::ExporterBuildError),
 }
 
 /// Makes spans. Cheap to clone.
@@ -124,15 +103,12 @@ impl Traces {
         let propagator = TraceContextPropagator::new();
         let parent = propagator.extract_with_context(&Context::new(), &Headers(&mut *headers));
         let id = headers.get(request_id).and_then(|id| id.to_str().ok()).filter(|id| is_uuid(id));
-        let method = path.trim_start_matches('/').to_owned();
-        let attributes = [
-            ("rpc.system", "grpc".to_owned()),
-            ("rpc.method", method.clone()),
-            ("pi.region", region.to_owned()),
-        ];
-        let attributes = attributes.into_iter().chain(id.map(|id| ("pi.request_id", id.to_owned())));
-        let span = self.tracer.span_builder(method).with_kind(SpanKind::Server);
-        let span = span.with_attributes(attributes.map(|(name, value)| KeyValue::new(name, value)));
+        let method = path.trim_start_matches('/');
+        let attributes = [("rpc.system", "grpc"), ("rpc.method", method), ("pi.region", region)];
+        let attributes = attributes.into_iter().chain(id.map(|id| ("pi.request_id", id)));
+        let span = self.tracer.span_builder(method.to_owned()).with_kind(SpanKind::Server);
+        let span =
+            span.with_attributes(attributes.map(|(name, value)| KeyValue::new(name, value.to_owned())));
         let context = parent.with_span(span.start_with_context(&self.tracer, &parent));
         propagator.inject_context(&context, &mut Headers(headers));
         Traced(context)
@@ -160,18 +136,11 @@ impl Traced {
 
     /// The request was answered with this code.
     pub fn end(self, code: Code) {
+        use Code::{DataLoss, DeadlineExceeded, Internal, Unavailable, Unimplemented, Unknown};
         let span = self.0.span();
         span.set_attribute(KeyValue::new("rpc.grpc.status_code", i64::from(code as i32)));
         // Those that are not their callers' mistakes, as OpenTelemetry counts them.
-        if matches!(
-            code,
-            Code::Unknown
-                | Code::DeadlineExceeded
-                | Code::Unimplemented
-                | Code::Internal
-                | Code::Unavailable
-                | Code::DataLoss
-        ) {
+        if matches!(code, Unknown | DeadlineExceeded | Unimplemented | Internal | Unavailable | DataLoss) {
             span.set_status(Status::error(format!("{code:?}")));
         }
         span.end();

@@ -6,13 +6,11 @@
 use std::time::Duration;
 
 use rand::Rng;
-use serde::{Deserialize, Serialize};
 
 /// A validated retry policy.
 ///
 /// Invariants: `0 < initial <= max`, `1 <= factor <= 10`, `0 <= jitter <= 1`.
-#[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
-#[serde(try_from = "Wire", into = "Wire")]
+#[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Backoff {
     initial: Duration,
     max: Duration,
@@ -26,16 +24,6 @@ pub struct Backoff {
 pub struct Invalid {
     field: &'static str,
     expected: &'static str,
-}
-
-/// The form in a configuration file.
-#[derive(Clone, Copy, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-struct Wire {
-    initial_ms: u64,
-    max_ms: u64,
-    factor: f64,
-    jitter: f64,
 }
 
 impl Backoff {
@@ -63,28 +51,6 @@ impl Backoff {
 impl Default for Backoff {
     fn default() -> Self {
         Self { initial: Duration::from_millis(20), max: Duration::from_secs(2), factor: 2.0, jitter: 0.5 }
-    }
-}
-
-impl TryFrom<Wire> for Backoff {
-    type Error = Invalid;
-
-    fn try_from(wire: Wire) -> Result<Self, Invalid> {
-        let (initial, max) = (Duration::from_millis(wire.initial_ms), Duration::from_millis(wire.max_ms));
-        Self::new(initial, max, wire.factor, wire.jitter)
-    }
-}
-
-impl From<Backoff> for Wire {
-    fn from(policy: Backoff) -> Self {
-        // `max` is at most one hour, so both fit.
-        let ms = |duration: Duration| u64::try_from(duration.as_millis()).unwrap_or(u64::MAX);
-        Self {
-            initial_ms: ms(policy.initial),
-            max_ms: ms(policy.max),
-            factor: policy.factor,
-            jitter: policy.jitter,
-        }
     }
 }
 

@@ -7,6 +7,7 @@
 mod problems;
 
 use std::collections::BTreeMap;
+use std::fs;
 use std::path::{Path, PathBuf};
 
 use serde::Serialize;
@@ -60,23 +61,11 @@ pub trait Settings: DeserializeOwned + Serialize {
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     /// The file cannot be read.
-    #[error("{path}: cannot be read: {reason}", path = path.display())]
-    Unreadable {
-        /// The file.
-        path: PathBuf,
-        /// What the operating system says.
-        reason: std::io::Error,
-    },
-    /// The file is not TOML.
-    #[error("{path}: line {line}: {reason}", path = path.display())]
-    Syntax {
-        /// The file.
-        path: PathBuf,
-        /// Counted from 1.
-        line: usize,
-        /// What was found and what was expected.
-        reason: String,
-    },
+    #[error("{0}: cannot be read: {1}")]
+    Unreadable(PathBuf, std::io::Error),
+    /// The file is not TOML. Lines count from 1.
+    #[error("{0}: line {1}: {2}")]
+    Syntax(PathBuf, usize, String),
     /// Keys are unknown or missing, or hold what they cannot.
     #[error(transparent)]
     Settings(#[from] Problems),
@@ -94,8 +83,9 @@ pub fn load<T: Settings>(
 ) -> Result<T, Error> {
     // A variable that is not Unicode cannot be one of ours.
     let env = std::env::vars_os().filter_map(|(k, v)| Some((k.into_string().ok()?, v.into_string().ok()?)));
-    let text = path.map(|path| read(path).map(|text| (path, text))).transpose()?;
-    from_sources(text.as_ref().map(|(path, text)| (*path, text.as_str())), env_prefix, env, overrides)
+    let read = |path: &Path| fs::read_to_string(path).map_err(|error| Error::Unreadable(path.into(), error));
+    let text = path.map(read).transpose()?;
+    from_sources(path.zip(text.as_deref()), env_prefix, env, overrides)
 }
 
 /// [`load`] with every source injected: the file's name and text, and the environment.
@@ -105,13 +95,9 @@ pub fn from_sources<T: Settings>(
     env: impl Iterator<Item = (String, String)>,
     overrides: &[(String, String)],
 ) -> Result<T, Error> {
-    let mut merged = Merged {
-        table: Table::new(),
-        origins: BTreeMap::new(),
-        file: file.map_or_else(|| "no --config".to_owned(), |(path, _)| path.display().to_string()),
-        problems: Problems::default(),
-    };
+    let mut merged = Merged { file: "no --config".to_owned(), ..Merged::default() };
     if let Some((path, text)) = file {
+        merged.file = path.display().to_string();
         merged.table = text.parse().map_err(|error| syntax(path, text, &error))?;
     }
     let prefix = format!("{env_prefix}_");
@@ -132,35 +118,26 @@ pub fn dump<T: Serialize>(config: &T) -> String {
     toml::to_string_pretty(config).unwrap_or_else(|error| format!("# cannot be shown as TOML: {error}\n"))
 }
 
-fn read(path: &Path) -> Result<String, Error> {
-    std::fs::read_to_string(path).map_err(|reason| Error::Unreadable { path: path.to_owned(), reason })
-}
-
 fn syntax(path: &Path, text: &str, error: &toml::de::Error) -> Error {
     let before = error.span().and_then(|span| text.get(..span.start)).unwrap_or_default();
-    Error::Syntax {
-        path: path.to_owned(),
-        line: before.matches('\n').count() + 1,
-        reason: error.message().to_owned(),
-    }
+    Error::Syntax(path.to_owned(), before.matches('\n').count() + 1, error.message().to_owned())
 }
 
 /// The sources laid over each other, and where each overridden key came from.
+#[derive(Default)]
 struct Merged {
     table: Table,
     origins: BTreeMap<String, String>,
     file: String,
-    /// So far.
     problems: Problems,
 }
 
 impl Merged {
     fn set(&mut self, key: &str, text: &str, origin: String) {
-        if let Err(reason) = insert(&mut self.table, key, parse_value(text)) {
-            self.problems.push(Problem::new(key, reason).from(origin));
-            return;
+        match insert(&mut self.table, key, parse_value(text)) {
+            Ok(()) => _ = self.origins.insert(key.to_owned(), origin),
+            Err(reason) => self.problems.push(Problem { origin, ..Problem::new(key, reason) }),
         }
-        self.origins.insert(key.to_owned(), origin);
     }
 
     /// The settings, or all that is wrong with them. Where a key cannot be read, the example's value takes its place, so that
@@ -173,24 +150,24 @@ impl Merged {
                 Ok(settings) => break Some(settings),
                 Err(error) => error,
             };
-            let (problem, mut path) = unreadable(&error);
+            let (problem, mut path) = unreadable::<T>(&error);
             let key = problem.key().to_owned();
             let instead = example::<T>(&path);
             let is_new = !told.contains(&key);
             if is_new {
-                self.tell(problem.or_such_as(instead.as_ref()));
+                self.tell(problem);
                 told.push(key);
             }
             // An element that the example has none for goes with its list: without it, the next would have its place.
             while instead.is_none() && matches!(path.last(), Some(Segment::Seq { .. })) {
                 path.pop();
             }
-            if !is_new || self.problems.len() >= TOLD_MAX || !replace(&mut values, &path, instead) {
+            if !is_new || self.problems.0.len() >= TOLD_MAX || !replace(&mut values, &path, instead) {
                 break None;
             }
         };
         let held = read.as_ref().map(T::problems).unwrap_or_default();
-        for problem in held.into_iter().filter(|problem| !told.iter().any(|key| problem.comes_of(key))) {
+        for problem in held.0.into_iter().filter(|problem| !told.iter().any(|key| problem.comes_of(key))) {
             self.tell(problem);
         }
         match read {
@@ -204,7 +181,7 @@ impl Merged {
         // An override may have set the whole section in which the key lies.
         let set_by = self.origins.iter().rev().find(|(set, _)| within(problem.key(), set));
         let origin = set_by.map_or(self.file.clone(), |(_, origin)| origin.clone());
-        self.problems.push(problem.from(origin));
+        self.problems.push(Problem { origin, ..problem });
     }
 }
 
@@ -224,11 +201,11 @@ fn insert(mut table: &mut Table, key: &str, value: Value) -> Result<(), &'static
 }
 
 /// What could not be read, and where it is.
-fn unreadable(error: &serde_path_to_error::Error<toml::de::Error>) -> (Problem, Vec<Segment>) {
+fn unreadable<T: Settings>(error: &serde_path_to_error::Error<toml::de::Error>) -> (Problem, Vec<Segment>) {
     let place = |step: &&Segment| matches!(step, Segment::Map { .. } | Segment::Seq { .. });
     let mut path: Vec<Segment> = error.path().iter().filter(place).cloned().collect();
     let reason = error.inner().message();
-    // Of a missing key, serde gives the path of the section that it is missing in.
+    // serde reports a missing key only as text, and with the path of its section.
     let missing = reason.strip_prefix("missing field `").and_then(|rest| rest.strip_suffix('`'));
     path.extend(missing.map(|key| Segment::Map { key: key.to_owned() }));
     let key = path.iter().fold(String::new(), |text, step| match step {
@@ -237,7 +214,12 @@ fn unreadable(error: &serde_path_to_error::Error<toml::de::Error>) -> (Problem, 
         Segment::Map { key } => format!("{text}.{key}"),
         Segment::Enum { .. } | Segment::Unknown => text,
     });
-    (Problem::new(key, if missing.is_some() { "missing" } else { reason }), path)
+    let reason = match (missing, example::<T>(&path)) {
+        (Some(name), Some(value)) => format!("missing, such as {name} = {value}"),
+        (Some(_), None) => "missing".to_owned(),
+        (None, _) => reason.to_owned(),
+    };
+    (Problem::new(key, reason), path)
 }
 
 /// What the example has at a place. Its lists have one element, which stands for all.
@@ -271,14 +253,9 @@ fn replace(at: &mut Value, path: &[Segment], value: Option<Value>) -> bool {
 }
 
 fn parse_value(text: &str) -> Value {
-    let document = format!("value = {text}");
-    match document.parse::<Table>() {
-        // More than one key means that the text smuggled in a line break; then it is a plain string.
-        Ok(mut table) if table.len() == 1 => {
-            table.remove("value").unwrap_or_else(|| Value::String(text.to_owned()))
-        }
-        _ => Value::String(text.to_owned()),
-    }
+    // A second key can only come from a line break in the text, which is then a plain string.
+    let table = format!("value = {text}").parse::<Table>().ok().filter(|table| table.len() == 1);
+    table.and_then(|mut table| table.remove("value")).unwrap_or_else(|| text.into())
 }
 
 #[cfg(test)]

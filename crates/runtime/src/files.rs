@@ -1,9 +1,96 @@
-//! Files that hold keys, and syncing of directories.
+//! Files that hold keys and certificates. A key is read only if other users cannot read it.
+//!
+//! Every check looks at the open file, so the file cannot be swapped between check and use.
 
-use std::fs::{self, File, Permissions};
-use std::io::{self, Write as _};
-use std::os::unix::fs::{OpenOptionsExt as _, PermissionsExt as _};
-use std::path::Path;
+use std::fs::{self, File, Metadata, Permissions};
+use std::io::{self, Read as _, Write as _};
+use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _, PermissionsExt as _};
+use std::path::{Path, PathBuf};
+
+use rustix::fs::{Mode, OFlags};
+use rustix::io::Errno;
+use zeroize::Zeroizing;
+
+/// More than any chain, bundle or key, so that a wrong path does not fill the memory.
+const FILE_BYTES_MAX: u64 = 4 * 1024 * 1024;
+
+/// Why the file at a path cannot be used.
+#[derive(Debug, thiserror::Error)]
+pub enum Error {
+    /// The operating system refused this action.
+    #[error("{0}: cannot {1}")]
+    Io(PathBuf, &'static str, #[source] io::Error),
+    /// Its permission bits give other users access.
+    #[error(
+        "{0}: has mode {1:04o}, and a file with keys must not be open to group or others: chmod 0600 {0}"
+    )]
+    Mode(PathBuf, u32),
+    /// This process cannot read it, or its owner could give others access.
+    #[error(transparent)]
+    Owner(#[from] WrongOwner),
+    /// It is a directory, pipe or device, or too long.
+    #[error("{0}: must be a regular file of at most {FILE_BYTES_MAX} bytes")]
+    NotRegular(PathBuf),
+    /// It exists already, and may hold the only copy of a key.
+    #[error("{0}: exists, and is never overwritten: move it away first")]
+    Exists(PathBuf),
+}
+
+/// A file belongs to another user.
+#[derive(Debug, thiserror::Error)]
+#[error("{path}: belongs to user {owner}, and this process runs as user {user}. {}", self.advice())]
+pub struct WrongOwner {
+    /// The file.
+    pub path: PathBuf,
+    /// The id of its owner.
+    pub owner: u32,
+    /// The id that this process runs as.
+    pub user: u32,
+}
+
+impl WrongOwner {
+    /// What to do. A service must keep owning its files, so root is never advised to take one over.
+    pub fn advice(&self) -> String {
+        let (path, user) = (self.path.display(), self.user);
+        let as_owner = format!("run the command as the owner: `sudo -u '#{}' COMMAND`", self.owner);
+        match user {
+            0 => format!("If a service uses the file, {as_owner}. Otherwise use a copy that root owns"),
+            _ => format!("If the service runs as user {user}: `chown {user} {path}`. Otherwise {as_owner}"),
+        }
+    }
+}
+
+impl Error {
+    /// For `map_err`: adds the path and the action to an error of the operating system.
+    pub fn io(path: &Path, action: &'static str) -> impl Fn(io::Error) -> Self {
+        move |source| Self::Io(path.to_owned(), action, source)
+    }
+}
+
+/// Reads a file that every user may read, such as a certificate.
+pub fn read_public(path: &Path) -> Result<Vec<u8>, Error> {
+    let mut bytes = Vec::new();
+    open(path, FILE_BYTES_MAX)?.0.read_to_end(&mut bytes).map_err(Error::io(path, "read"))?;
+    Ok(bytes)
+}
+
+/// Reads a file that only its owner can access. The owner must be this process's user, or root.
+pub fn read_private(path: &Path) -> Result<Zeroizing<Vec<u8>>, Error> {
+    let (file, metadata) = open(path, FILE_BYTES_MAX)?;
+    check_mode(path, &metadata)?;
+    if metadata.uid() != 0 {
+        check_owner(path, &metadata)?;
+    }
+    read_secret(file, metadata.len()).map_err(Error::io(path, "read"))
+}
+
+/// Reads the first `bytes_max` bytes of a file that this process's user owns and alone can access.
+pub fn read_owned(path: &Path, bytes_max: u64) -> Result<Zeroizing<Vec<u8>>, Error> {
+    let (file, metadata) = open(path, u64::MAX)?;
+    check_owner(path, &metadata)?;
+    check_mode(path, &metadata)?;
+    read_secret(file.take(bytes_max), bytes_max).map_err(Error::io(path, "read"))
+}
 
 /// Writes and syncs a new file that only its owner can ever read. Never replaces a file.
 pub fn create_private(path: &Path, bytes: &[u8]) -> io::Result<()> {
@@ -16,7 +103,108 @@ pub fn create_private(path: &Path, bytes: &[u8]) -> io::Result<()> {
         .inspect_err(|_| _ = fs::remove_file(path))
 }
 
+/// [`create_private`], with an error that names the file.
+pub fn create_key(path: &Path, bytes: &[u8]) -> Result<(), Error> {
+    create_private(path, bytes).map_err(|source| match source.kind() {
+        io::ErrorKind::AlreadyExists => Error::Exists(path.to_owned()),
+        _ => Error::Io(path.to_owned(), "create", source),
+    })
+}
+
 /// Makes the creation, renaming and removal of a directory's files durable.
 pub fn sync_dir(dir: &Path) -> io::Result<()> {
     File::open(dir)?.sync_all()
+}
+
+fn open(path: &Path, bytes_max: u64) -> Result<(File, Metadata), Error> {
+    // Without NONBLOCK, opening a pipe would hang.
+    let opened = rustix::fs::open(path, OFlags::RDONLY | OFlags::NONBLOCK | OFlags::CLOEXEC, Mode::empty());
+    // A wrong owner is the usual cause of "permission denied", and its error has the remedy.
+    if let (Err(Errno::ACCESS | Errno::PERM), Ok(metadata)) = (&opened, path.metadata()) {
+        check_owner(path, &metadata)?;
+    }
+    let file = File::from(opened.map_err(io::Error::from).map_err(Error::io(path, "read"))?);
+    let metadata = file.metadata().map_err(Error::io(path, "read"))?;
+    if !metadata.is_file() || metadata.len() > bytes_max {
+        return Err(Error::NotRegular(path.to_owned()));
+    }
+    Ok((file, metadata))
+}
+
+/// The owner's own bits do not matter: 0400 and 0700 are accepted.
+fn check_mode(path: &Path, metadata: &Metadata) -> Result<(), Error> {
+    let mode = metadata.mode() & 0o7777;
+    if mode & 0o077 == 0 { Ok(()) } else { Err(Error::Mode(path.to_owned(), mode)) }
+}
+
+fn check_owner(path: &Path, metadata: &Metadata) -> Result<(), WrongOwner> {
+    let (owner, user) = (metadata.uid(), rustix::process::geteuid().as_raw());
+    if owner == user { Ok(()) } else { Err(WrongOwner { path: path.to_owned(), owner, user }) }
+}
+
+fn read_secret(mut file: impl io::Read, size: u64) -> io::Result<Zeroizing<Vec<u8>>> {
+    // One spare byte, so that reading to the end never grows the buffer and leaves a copy.
+    let mut bytes = Zeroizing::new(Vec::with_capacity(size as usize + 1));
+    file.read_to_end(&mut bytes)?;
+    Ok(bytes)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_private_file_is_made_for_the_owner_alone_and_never_overwritten() {
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("key");
+        create_private(&path, b"one").unwrap();
+        assert_eq!(std::fs::metadata(&path).unwrap().permissions().mode() & 0o7777, 0o600);
+        assert!(matches!(create_key(&path, b"two"), Err(Error::Exists { .. })));
+        assert_eq!(read_private(&path).unwrap().as_slice(), b"one");
+    }
+
+    #[test]
+    fn a_private_file_that_others_can_read_is_refused_with_the_command_that_helps() {
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("key");
+        create_private(&path, b"one").unwrap();
+        for mode in [0o640, 0o604, 0o660, 0o610, 0o644, 0o666] {
+            std::fs::set_permissions(&path, Permissions::from_mode(mode)).unwrap();
+            let Err(error) = read_private(&path) else { panic!("mode {mode:o} was accepted") };
+            let error = error.to_string();
+            assert!(error.contains(&format!("{mode:04o}")) && error.contains("chmod 0600"), "{error}");
+            assert!(read_public(&path).is_ok());
+        }
+        std::fs::set_permissions(&path, Permissions::from_mode(0o400)).unwrap();
+        assert!(read_private(&path).is_ok());
+    }
+
+    #[test]
+    fn root_is_advised_to_run_as_the_owner_and_a_service_to_own_its_file() {
+        let text = |owner, user| WrongOwner { path: "/key".into(), owner, user }.to_string();
+        let root = text(999, 0);
+        assert!(root.contains("sudo -u '#999'") && !root.contains("chown"), "{root}");
+        assert!(text(0, 999).contains("chown 999 /key"));
+    }
+
+    #[test]
+    fn a_file_of_another_user_is_refused_by_both_readers() {
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("key");
+        create_private(&path, b"one").unwrap();
+        assert_eq!(read_owned(&path, 2).unwrap().as_slice(), b"on");
+        // Only root can give a file away.
+        if std::os::unix::fs::chown(&path, Some(12_345), None).is_ok() {
+            assert!(matches!(read_private(&path), Err(Error::Owner(_))));
+            assert!(matches!(read_owned(&path, 2), Err(Error::Owner(_))));
+        }
+    }
+
+    #[test]
+    fn what_is_no_regular_file_is_not_read() {
+        let directory = tempfile::tempdir().unwrap();
+        assert!(matches!(read_public(directory.path()), Err(Error::NotRegular { .. })));
+        assert!(matches!(read_private(Path::new("/dev/null")), Err(Error::NotRegular { .. })));
+        assert!(matches!(read_private(&directory.path().join("absent")), Err(Error::Io { .. })));
+    }
 }

@@ -1,11 +1,11 @@
-//! Plumbing without business meaning: configuration sources, hardening of the process, logs, signals, supervised tasks,
-//! backoff, rates, places.
+//! Plumbing without business meaning: configuration sources, hardening of the process, key files,
+//! logs, signals, supervised tasks, backoff, and limits on rates and concurrency.
 //!
 //! Responsible for doing each of these in one way for every binary. What a setting means, what is retried and what is
 //! logged is left to the crates that use this one.
 //!
-//! **Invariant:** nothing here reads a process global except at the edge functions that say so (`config::load`,
-//! `telemetry::init`, `shutdown::on_signals`, `reload`, `notify`); everything below them takes its sources as arguments.
+//! **Invariant:** only edge functions read the environment or signals (`config::load`, `server`,
+//! `telemetry::init`, `shutdown::on_signals`, `reload`, `notify`). Others take them as arguments.
 
 pub mod backoff;
 pub mod causes;
@@ -30,12 +30,8 @@ pub mod time;
 pub fn build(worker_threads: Option<usize>) -> std::io::Result<tokio::runtime::Runtime> {
     let count = worker_threads
         .unwrap_or_else(|| std::thread::available_parallelism().map_or(1, |cores| cores.get() / 2));
-    let mut builder = if count <= 1 {
-        tokio::runtime::Builder::new_current_thread()
-    } else {
-        let mut builder = tokio::runtime::Builder::new_multi_thread();
-        builder.worker_threads(count);
-        builder
-    };
-    builder.enable_all().build()
+    match count {
+        0 | 1 => tokio::runtime::Builder::new_current_thread().enable_all().build(),
+        _ => tokio::runtime::Builder::new_multi_thread().worker_threads(count).enable_all().build(),
+    }
 }

@@ -11,12 +11,7 @@ pub fn ready() {
     report("READY=1");
 }
 
-/// Reports that the server has begun to stop.
-pub(crate) fn stopping() {
-    report("STOPPING=1");
-}
-
-fn report(state: &str) {
+pub(crate) fn report(state: &str) {
     let Some(socket) = std::env::var_os("NOTIFY_SOCKET").filter(|socket| !socket.is_empty()) else { return };
     if let Err(error) = send(&socket, state) {
         tracing::warn!(%error, state, "cannot notify the service manager at NOTIFY_SOCKET");

@@ -2,7 +2,6 @@
 //! dropped, and who has none is not remembered.
 
 use std::collections::HashMap;
-use std::fmt;
 use std::hash::Hash;
 use std::sync::Arc;
 
@@ -18,6 +17,7 @@ pub struct Places<K> {
 type Taken<K> = Arc<Mutex<HashMap<K, usize>>>;
 
 /// One of them.
+#[derive(Debug)]
 pub struct Place<K: Eq + Hash>(Option<(Taken<K>, K)>);
 
 impl<K: Clone + Eq + Hash> Places<K> {
@@ -57,12 +57,6 @@ impl<K: Eq + Hash> Drop for Place<K> {
                 taken.remove(&who);
             }
         }
-    }
-}
-
-impl<K: Eq + Hash> fmt::Debug for Place<K> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("Place")
     }
 }
 

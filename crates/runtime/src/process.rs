@@ -1,7 +1,7 @@
 //! What a process that handles secrets does to itself before anything else: no core dumps, no debugger of the same user,
 //! files for its own user alone.
 //!
-//! Not done here: permissions of key files (`pi_auth::tls::files`), and what the service manager does better
+//! Not done here: permissions of key files ([`crate::files`]), and what the service manager does better
 //! (`deploy/`): another user, a read-only root, no new privileges.
 
 use std::path::Path;
@@ -12,19 +12,15 @@ use rustix::process::{DumpableBehavior, Resource, Rlimit, set_dumpable_behavior,
 
 /// A measure failed; the process must not go on without it.
 #[derive(Debug, thiserror::Error)]
-#[error("cannot {measure}")]
-pub struct Error {
-    measure: &'static str,
-    #[source]
-    source: Errno,
-}
+#[error("cannot {0}")]
+pub struct Error(&'static str, #[source] Errno);
 
 /// Turns core dumps off (they would hold payloads and keys), keeps other processes of the same user out of this one's
 /// memory, and makes files of this process readable for its user alone.
 ///
 /// Once per process, before threads are started and files made.
 pub fn harden() -> Result<(), Error> {
-    let failed = |measure| move |source| Error { measure, source };
+    let failed = |measure| move |source| Error(measure, source);
     setrlimit(Resource::Core, Rlimit { current: Some(0), maximum: Some(0) })
         .map_err(failed("turn core dumps off"))?;
     // A core dump through a pipe (systemd-coredump) passes over the limit above; this stops that one too.

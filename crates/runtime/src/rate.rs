@@ -20,22 +20,17 @@ const SWEEP_EVERY_NS: u64 = 100_000_000;
 
 /// See the module.
 pub struct RateLimit<K> {
-    /// `None`: unlimited.
-    rate: Option<Rate>,
+    /// 0 means unlimited.
+    per_s: u32,
+    /// How far one request moves the time at which its bucket is full.
+    cost_ns: u64,
+    /// How far that time may be in the future.
+    depth_ns: u64,
     started: Instant,
     hasher: RandomState,
     shards: Vec<Mutex<Shard<K>>>,
     /// Of one shard.
     kept_max: usize,
-}
-
-#[derive(Clone, Copy)]
-struct Rate {
-    per_s: u32,
-    /// What one request costs, in nanoseconds.
-    cost_ns: u64,
-    /// How far ahead of now a bucket's moment may be, in nanoseconds.
-    depth_ns: u64,
 }
 
 struct Shard<K> {
@@ -61,13 +56,21 @@ impl<K: Copy + Eq + Hash> RateLimit<K> {
     /// At most `per_s` times a second for each in the long run, and `burst` at once. 0 a second: unlimited. Buckets are
     /// kept for about `kept_max` at once.
     pub fn new(per_s: u32, burst: u32, kept_max: usize) -> Self {
-        let rate = (per_s > 0).then(|| {
-            let cost_ns = 1_000_000_000 / u64::from(per_s);
-            Rate { per_s, cost_ns, depth_ns: cost_ns * u64::from(burst.max(1)) }
-        });
-        let shards = (0..SHARDS).map(|_| Mutex::default()).collect();
+        let cost_ns = 1_000_000_000 / u64::from(per_s.max(1));
+        let depth_ns = cost_ns * u64::from(burst.max(1));
+        let empty =
+            || Shard { full_at_ns: HashMap::new(), others_full_at_ns: 0, sweep_at: 0, swept_at_ns: 0 };
+        let shards = (0..SHARDS).map(|_| Mutex::new(empty())).collect();
         let kept_max = kept_max.div_ceil(SHARDS).max(1);
-        Self { rate, started: Instant::now(), hasher: RandomState::new(), shards, kept_max }
+        Self {
+            per_s,
+            cost_ns,
+            depth_ns,
+            started: Instant::now(),
+            hasher: RandomState::new(),
+            shards,
+            kept_max,
+        }
     }
 
     /// No limit.
@@ -81,16 +84,18 @@ impl<K: Copy + Eq + Hash> RateLimit<K> {
     }
 
     fn take_at(&self, who: &K, now: Duration) -> Result<(), Exceeded> {
-        let Some(rate) = self.rate else { return Ok(()) };
+        if self.per_s == 0 {
+            return Ok(());
+        }
         let now_ns = u64::try_from(now.as_nanos()).unwrap_or(u64::MAX);
         let at = usize::try_from(self.hasher.hash_one(who) % SHARDS as u64).unwrap_or_default();
         let mut shard = self.shards[at].lock();
         shard.sweep(now_ns, self.kept_max);
         let bucket = shard.bucket(who, self.kept_max);
-        let next_ns = (*bucket).max(now_ns).saturating_add(rate.cost_ns);
-        let over_ns = next_ns.saturating_sub(now_ns.saturating_add(rate.depth_ns));
+        let next_ns = (*bucket).max(now_ns).saturating_add(self.cost_ns);
+        let over_ns = next_ns.saturating_sub(now_ns.saturating_add(self.depth_ns));
         if over_ns > 0 {
-            return Err(Exceeded { per_s: rate.per_s, retry_after: Duration::from_nanos(over_ns) });
+            return Err(Exceeded { per_s: self.per_s, retry_after: Duration::from_nanos(over_ns) });
         }
         *bucket = next_ns;
         Ok(())
@@ -99,13 +104,6 @@ impl<K: Copy + Eq + Hash> RateLimit<K> {
     #[cfg(test)]
     fn kept(&self) -> usize {
         self.shards.iter().map(|shard| shard.lock().full_at_ns.len()).sum()
-    }
-}
-
-// Derived, it would ask it of `K`.
-impl<K> Default for Shard<K> {
-    fn default() -> Self {
-        Self { full_at_ns: HashMap::new(), others_full_at_ns: 0, sweep_at: 0, swept_at_ns: 0 }
     }
 }
 

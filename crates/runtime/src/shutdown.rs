@@ -67,14 +67,11 @@ pub fn on_signals() -> std::io::Result<Shutdown> {
             };
             if token.is_requested() {
                 tracing::warn!(signal = name, "second signal: ending at once");
-                #[expect(
-                    clippy::disallowed_methods,
-                    reason = "whoever asks twice does not want to wait for an orderly end"
-                )]
+                #[expect(clippy::disallowed_methods, reason = "the user does not want to wait")]
                 std::process::exit(EXIT_IMPATIENT);
             }
             tracing::info!(signal = name, "shutting down");
-            crate::notify::stopping();
+            crate::notify::report("STOPPING=1");
             token.trigger();
         }
     });
@@ -94,5 +91,15 @@ mod tests {
         shutdown.trigger();
         clone.requested().await;
         assert!(clone.is_requested());
+    }
+
+    #[tokio::test]
+    async fn a_request_interrupts_a_sleep_and_prevents_later_work() {
+        let shutdown = Shutdown::new();
+        assert!(shutdown.sleep(Duration::ZERO).await);
+        let (slept, ()) =
+            tokio::join!(shutdown.sleep(Duration::from_secs(600)), async { shutdown.trigger() });
+        assert!(!slept);
+        assert_eq!(shutdown.run(async {}).await, None);
     }
 }

@@ -10,38 +10,21 @@ use tokio::task::{Id, JoinError, JoinSet};
 
 use crate::shutdown::Shutdown;
 
-/// Why the supervised tasks ended otherwise than by request.
+/// Why the supervised tasks did not stop in order. Each variant names the task.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     /// A task returned an error.
-    #[error("task {task} failed")]
-    Failed {
-        /// Its name.
-        task: &'static str,
-        /// What it returned.
-        #[source]
-        source: anyhow::Error,
-    },
+    #[error("task {0} failed")]
+    Failed(&'static str, #[source] anyhow::Error),
     /// A task panicked; the panic hook has logged where.
-    #[error("task {task} panicked")]
-    Panicked {
-        /// Its name.
-        task: &'static str,
-    },
-    /// A task ended although nobody had asked for it.
-    #[error("task {task} ended although the process goes on")]
-    EndedEarly {
-        /// Its name.
-        task: &'static str,
-    },
+    #[error("task {0} panicked")]
+    Panicked(&'static str),
+    /// A task ended before shutdown was requested.
+    #[error("task {0} ended although the process goes on")]
+    EndedEarly(&'static str),
     /// Tasks did not end within the drain time and were dropped.
-    #[error("tasks did not end within {drain:?} after the request to stop: {tasks}")]
-    Stuck {
-        /// Their names, comma-separated.
-        tasks: String,
-        /// How long they were given.
-        drain: Duration,
-    },
+    #[error("tasks did not end within {1:?} after the request to stop: {0}")]
+    Stuck(String, Duration),
 }
 
 /// Owns the tasks of a process.
@@ -58,11 +41,6 @@ impl Supervisor {
         Self { shutdown, tasks: JoinSet::new(), names: HashMap::new() }
     }
 
-    /// The token the tasks are to watch.
-    pub fn shutdown(&self) -> &Shutdown {
-        &self.shutdown
-    }
-
     /// Starts a task that must run until shutdown is requested: that it ends before is a failure of the process. Work
     /// that ends by itself belongs into a plain `tokio::spawn`.
     pub fn spawn<E>(&mut self, name: &'static str, task: impl Future<Output = Result<(), E>> + Send + 'static)
@@ -77,20 +55,9 @@ impl Supervisor {
     /// Returns the first failure, after which the process should exit with a code other than 0.
     pub async fn run(mut self, drain: Duration) -> Result<(), Error> {
         let mut first_error = None;
-        let requested = self.shutdown.requested();
-        tokio::pin!(requested);
-        loop {
-            tokio::select! {
-                biased;
-                () = &mut requested => break,
-                ended = self.tasks.join_next_with_id() => match ended {
-                    None => return Ok(()),
-                    Some(ended) => {
-                        first_error = self.judge(ended);
-                        self.shutdown.trigger();
-                    }
-                },
-            }
+        if let Some(Some(ended)) = self.shutdown.run(self.tasks.join_next_with_id()).await {
+            first_error = self.judge(ended);
+            self.shutdown.trigger();
         }
         let drained = tokio::time::timeout(drain, async {
             while let Some(ended) = self.tasks.join_next_with_id().await {
@@ -101,23 +68,20 @@ impl Supervisor {
         if drained.await.is_err() && first_error.is_none() {
             let mut tasks: Vec<_> = self.names.values().copied().collect();
             tasks.sort_unstable();
-            first_error = Some(Error::Stuck { tasks: tasks.join(", "), drain });
+            first_error = Some(Error::Stuck(tasks.join(", "), drain));
         }
         first_error.map_or(Ok(()), Err)
     }
 
     /// What the end of a task means.
     fn judge(&mut self, ended: Result<(Id, anyhow::Result<()>), JoinError>) -> Option<Error> {
-        let (id, result) = match ended {
-            Ok((id, result)) => (id, Some(result)),
-            Err(error) => (error.id(), None),
-        };
+        let id = ended.as_ref().map_or_else(JoinError::id, |(id, _)| *id);
         let task = self.names.remove(&id).unwrap_or("unnamed");
-        let error = match result {
-            None => Error::Panicked { task },
-            Some(Err(source)) => Error::Failed { task, source },
-            Some(Ok(())) if self.shutdown.is_requested() => return None,
-            Some(Ok(())) => Error::EndedEarly { task },
+        let error = match ended {
+            Err(_) => Error::Panicked(task),
+            Ok((_, Err(source))) => Error::Failed(task, source),
+            Ok(_) if self.shutdown.is_requested() => return None,
+            Ok(_) => Error::EndedEarly(task),
         };
         tracing::error!(task, error = %error, "a supervised task ended the process");
         Some(error)
@@ -141,7 +105,7 @@ mod tests {
     #[tokio::test]
     async fn a_request_to_stop_ends_without_error() {
         let mut supervisor = Supervisor::new(Shutdown::new());
-        let shutdown = supervisor.shutdown().clone();
+        let shutdown = supervisor.shutdown.clone();
         supervisor.spawn("a", until(&shutdown));
         shutdown.trigger();
         supervisor.run(DRAIN).await.unwrap();
@@ -150,11 +114,11 @@ mod tests {
     #[tokio::test]
     async fn a_failing_task_stops_the_others_and_is_reported() {
         let mut supervisor = Supervisor::new(Shutdown::new());
-        let shutdown = supervisor.shutdown().clone();
+        let shutdown = supervisor.shutdown.clone();
         supervisor.spawn("good", until(&shutdown));
         supervisor.spawn("bad", async { Err(anyhow::anyhow!("disk gone")) });
         let error = supervisor.run(DRAIN).await.unwrap_err();
-        assert!(matches!(error, Error::Failed { task: "bad", .. }), "{error}");
+        assert!(matches!(error, Error::Failed("bad", ..)), "{error}");
         assert!(shutdown.is_requested());
     }
 
@@ -162,17 +126,17 @@ mod tests {
     async fn a_panic_and_an_early_end_are_failures() {
         let mut supervisor = Supervisor::new(Shutdown::new());
         supervisor.spawn("panics", async { if true { panic!("boom") } else { anyhow::Ok(()) } });
-        assert!(matches!(supervisor.run(DRAIN).await, Err(Error::Panicked { task: "panics" })));
+        assert!(matches!(supervisor.run(DRAIN).await, Err(Error::Panicked("panics"))));
         let mut supervisor = Supervisor::new(Shutdown::new());
         supervisor.spawn("ends", async { anyhow::Ok(()) });
-        assert!(matches!(supervisor.run(DRAIN).await, Err(Error::EndedEarly { task: "ends" })));
+        assert!(matches!(supervisor.run(DRAIN).await, Err(Error::EndedEarly("ends"))));
     }
 
     #[tokio::test]
     async fn a_task_that_ignores_the_request_is_named() {
         let mut supervisor = Supervisor::new(Shutdown::new());
         supervisor.spawn("deaf", std::future::pending::<anyhow::Result<()>>());
-        supervisor.shutdown().trigger();
+        supervisor.shutdown.trigger();
         let error = supervisor.run(Duration::from_millis(20)).await.unwrap_err();
         assert!(error.to_string().contains("deaf"), "{error}");
     }

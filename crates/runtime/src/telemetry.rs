@@ -6,6 +6,7 @@
 use std::io::IsTerminal;
 use std::time::{Duration, Instant};
 
+use anyhow::anyhow;
 use serde::{Deserialize, Serialize};
 use tracing_subscriber::filter::LevelFilter;
 use tracing_subscriber::layer::SubscriberExt as _;
@@ -15,11 +16,11 @@ use tracing_subscriber::{EnvFilter, Registry, fmt, reload};
 use crate::config::{Problem, Problems};
 
 /// The environment variable with the filter, in the syntax of `tracing_subscriber::EnvFilter`; the default is [`DEFAULT_FILTER`].
-pub const FILTER_ENV: &str = "PI_LOG";
+const FILTER_ENV: &str = "PI_LOG";
 /// What is logged unless `PI_LOG` says otherwise. openraft tells its inner life at `info`; what an operator needs of it
 /// (leaders, terms, snapshots) our own crates say. Of a peer that is away it warns at every try, hundreds of times a
 /// second under load; `pi-transport` says it once.
-pub const DEFAULT_FILTER: &str = "info,openraft=warn,openraft::core::heartbeat=error,openraft::replication=error,\
+const DEFAULT_FILTER: &str = "info,openraft=warn,openraft::core::heartbeat=error,openraft::replication=error,\
                                   openraft::engine::handler::replication_handler=error";
 
 /// The section `[log]` of a server's configuration.
@@ -29,7 +30,6 @@ pub struct Log {
     /// The form of log lines.
     pub format: Format,
     /// What is logged. SIGHUP applies a change. Default: the environment variable `PI_LOG`, or "info".
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub level: Option<String>,
 }
 
@@ -46,7 +46,7 @@ impl Log {
         }
     }
 
-    fn filter(&self) -> Result<EnvFilter, Error> {
+    fn filter(&self) -> anyhow::Result<EnvFilter> {
         filter(match self.level.as_deref() {
             // Only our own crates: the libraries would log every frame.
             Some(level @ ("info" | "debug" | "trace")) => Some(format!("{DEFAULT_FILTER},pi_={level}")),
@@ -101,26 +101,8 @@ impl LogThrottle {
     }
 }
 
-/// Why logging could not be set up.
-#[derive(Debug, thiserror::Error)]
-pub enum Error {
-    /// The filter does not parse.
-    #[error(
-        "{FILTER_ENV}: found `{found}`, expected a filter such as `info` or `warn,pi_raft=debug`: {reason}"
-    )]
-    Filter {
-        /// What the variable holds.
-        found: String,
-        /// What the parser says.
-        reason: String,
-    },
-    /// Somebody else has set up logging in this process.
-    #[error("logging is already set up in this process")]
-    AlreadySet,
-}
-
 /// Starts logging to stderr and installs the panic hook. Once per process, first thing in `main`.
-pub fn init(service: &'static str, log: &Log) -> Result<Level, Error> {
+pub fn init(service: &'static str, log: &Log) -> anyhow::Result<Level> {
     let (filter, level) = reload::Layer::new(log.filter()?);
     let filtered = Registry::default().with(filter);
     let lines = fmt::layer().with_writer(std::io::stderr).with_ansi(std::io::stderr().is_terminal());
@@ -128,15 +110,16 @@ pub fn init(service: &'static str, log: &Log) -> Result<Level, Error> {
         Format::Text => filtered.with(lines).try_init(),
         Format::Json => filtered.with(lines.json().flatten_event(true)).try_init(),
     };
-    set.map_err(|_| Error::AlreadySet)?;
+    set.map_err(|_| anyhow!("logging is already set up in this process"))?;
     install_panic_hook(service);
     tracing::info!(service, version = env!("CARGO_PKG_VERSION"), pid = std::process::id(), "starting");
     Ok(Level(level))
 }
 
-fn filter(found: Option<String>) -> Result<EnvFilter, Error> {
+fn filter(found: Option<String>) -> anyhow::Result<EnvFilter> {
     let found = found.filter(|filter| !filter.is_empty()).unwrap_or_else(|| DEFAULT_FILTER.to_owned());
-    EnvFilter::try_new(&found).map_err(|error| Error::Filter { found, reason: error.to_string() })
+    let expected = "expected a filter such as `info` or `warn,pi_raft=debug`";
+    EnvFilter::try_new(&found).map_err(|error| anyhow!("{FILTER_ENV}: found `{found}`, {expected}: {error}"))
 }
 
 /// Replaces the default hook, which prints the panic's message, and ends the process: a node that lost a task to a

@@ -107,38 +107,30 @@ impl Config {
     pub fn problems(&self) -> Vec<Invalid> {
         let mut problems = Vec::new();
         let mut wrong = |key, why: String| problems.push(Invalid { key, why });
-        let (given, needed, name) = match self.provider {
-            Provider::KeyFile => {
-                (("endpoint", self.endpoint.is_some()), ("path", self.path.is_none()), "key-file")
-            }
-            Provider::KmsV2 => {
-                (("path", self.path.is_some()), ("endpoint", self.endpoint.is_none()), "kms-v2")
-            }
+        let (path, endpoint) = (("path", self.path.is_some()), ("endpoint", self.endpoint.is_some()));
+        let (name, needed, what, unused) = match self.provider {
+            Provider::KeyFile => ("key-file", path, "the path of a key file", endpoint),
+            Provider::KmsV2 => ("kms-v2", endpoint, "unix:///path/of/the/socket", path),
         };
-        if let (key, true) = needed {
-            let what = if key == "path" { "the path of a key file" } else { "unix:///path/of/the/socket" };
+        if let (key, false) = needed {
             wrong(key, format!("missing; provider \"{name}\" needs {what}"));
         }
-        if let (key, true) = given {
+        if let (key, true) = unused {
             wrong(key, format!("given, but provider \"{name}\" has none; remove it"));
         }
-        for (key, value) in [
-            ("timeout_ms", self.timeout_ms),
-            ("poll_ms", self.poll_ms),
-            ("poll_failing_ms", self.poll_failing_ms),
-        ] {
+        let Self { timeout_ms: timeout, poll_ms: poll, poll_failing_ms: failing, .. } = *self;
+        for (key, value) in [("timeout_ms", timeout), ("poll_ms", poll), ("poll_failing_ms", failing)] {
             if value == 0 {
                 wrong(key, "found 0, expected at least 1".to_owned());
             }
         }
         // A node that waits for its KMS must still be able to stop.
-        if self.timeout_ms > TIMEOUT_MS_MAX {
-            let found = self.timeout_ms;
-            wrong("timeout_ms", format!("found {found}, expected at most {TIMEOUT_MS_MAX}"));
+        if timeout > TIMEOUT_MS_MAX {
+            wrong("timeout_ms", format!("found {timeout}, expected at most {TIMEOUT_MS_MAX}"));
         }
         // Else a healthy provider would run out of its window between two polls.
         let (write, read) = (self.write_window_ms, self.read_window_ms);
-        let least = self.poll_ms.saturating_add(self.timeout_ms);
+        let least = poll.saturating_add(timeout);
         if write <= least {
             let why = format!("found {write}, expected more than poll_ms + timeout_ms = {least}");
             wrong("write_window_ms", why);
@@ -163,21 +155,27 @@ impl Config {
     /// runtime, and blocks for as long as reading a small file takes.
     pub fn open(&self) -> Result<Arc<dyn Kms>, OpenError> {
         self.check()?;
-        match (self.provider, &self.path, &self.endpoint) {
-            (Provider::KeyFile, Some(path), _) => {
-                Ok(Arc::new(KeyFile::open(path).map_err(kms::Error::from)?))
+        Ok(match (&self.path, &self.endpoint) {
+            (Some(path), None) => Arc::new(KeyFile::open(path).map_err(kms::Error::from)?),
+            (None, Some(endpoint)) => {
+                Arc::new(Plugin::new(endpoint, Duration::from_millis(self.timeout_ms))?)
             }
-            (Provider::KmsV2, _, Some(endpoint)) => {
-                Ok(Arc::new(Plugin::new(endpoint, Duration::from_millis(self.timeout_ms))?))
-            }
-            (Provider::KeyFile | Provider::KmsV2, _, _) => unreachable!("checked above"),
-        }
+            _ => unreachable!("`check` allows only the provider's own key"),
+        })
+    }
+}
+
+/// Kubernetes' polling and write window, and a day to repair a KMS before pods stop starting.
+impl Default for Windows {
+    fn default() -> Self {
+        Config::of(Provider::KmsV2).windows()
     }
 }
 
 /// The longest that a call of a plugin may take.
-pub const TIMEOUT_MS_MAX: u64 = 30_000;
+const TIMEOUT_MS_MAX: u64 = 30_000;
 
+/// The default of Kubernetes' API server.
 fn timeout_ms() -> u64 {
     3_000
 }

@@ -11,7 +11,7 @@
 //!
 //! Which seed to use is the keyring's choice.
 
-use aws_lc_rs::aead::{AES_256_GCM, Aad, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
+use aws_lc_rs::aead::{AES_256_GCM, Aad, LessSafeKey, NONCE_LEN, Nonce, Tag, UnboundKey};
 use pi_types::limits::SEAL_OVERHEAD_BYTES_MAX;
 use zeroize::Zeroizing;
 
@@ -24,8 +24,10 @@ pub const VERSION: u8 = 1;
 
 pub(crate) const INFO_BYTES: usize = 32;
 const SEED_ID_BYTES: usize = 16;
-const TAG_BYTES: usize = 16;
-const KEY_BYTES: usize = 32;
+pub(crate) const TAG_BYTES: usize = 16;
+pub(crate) const KEY_BYTES: usize = 32;
+
+type Plain = Zeroizing<Vec<u8>>;
 
 /// A sealed payload is exactly this much longer than its plaintext.
 pub const OVERHEAD_BYTES: usize = 1 + SEED_ID_BYTES + INFO_BYTES + NONCE_LEN + TAG_BYTES;
@@ -84,6 +86,12 @@ impl<'a> Parts<'a> {
         }
         Ok(Self { seed_id: SeedId::from_bytes(*seed_id), info, nonce, ciphertext_and_tag })
     }
+
+    /// Opens the payload with the seed that it names.
+    pub(crate) fn open(&self, seed: &Seed, context: &SealContext<'_>) -> Result<Plain, OpenError> {
+        decrypt(&key(seed, self.info), *self.nonce, &context.associated_data(), self.ciphertext_and_tag)
+            .ok_or(OpenError::DoesNotOpen)
+    }
 }
 
 /// Seals with a seed and its id, [`Seed::id`], which the caller has at hand.
@@ -105,42 +113,34 @@ pub(crate) fn seal(
     sealed.extend_from_slice(&nonce);
     let head = sealed.len();
     sealed.extend_from_slice(plaintext);
-    let tag = key(seed, &info)
-        .seal_in_place_separate_tag(
-            Nonce::assume_unique_for_key(nonce),
-            Aad::from(context.associated_data()),
-            &mut sealed[head..],
-        )
-        .expect("AES-256-GCM seals anything below 64 GiB");
+    let tag = encrypt(&key(seed, &info), nonce, &context.associated_data(), &mut sealed[head..]);
     sealed.extend_from_slice(tag.as_ref());
     debug_assert_eq!(sealed.len(), OVERHEAD_BYTES + plaintext.len(), "the overhead is constant");
     Ok(sealed)
 }
 
-/// Opens with the seed that the parts name.
-pub(crate) fn open(
-    seed: &Seed,
-    context: &SealContext<'_>,
-    parts: &Parts<'_>,
-) -> Result<Zeroizing<Vec<u8>>, OpenError> {
-    // Deciphered in place, so wiped from the start: a failed open may leave half-made plaintext.
-    let mut buffer = Zeroizing::new(parts.ciphertext_and_tag.to_vec());
-    let bytes = key(seed, parts.info)
-        .open_in_place(
-            Nonce::assume_unique_for_key(*parts.nonce),
-            Aad::from(context.associated_data()),
-            &mut buffer,
-        )
-        .map_err(|_| OpenError::DoesNotOpen)?
-        .len();
-    buffer.truncate(bytes);
-    Ok(buffer)
-}
-
 fn key(seed: &Seed, info: &[u8; INFO_BYTES]) -> LessSafeKey {
     let mut key = Zeroizing::new([0; KEY_BYTES]);
     seed.expand(info, key.as_mut_slice());
-    LessSafeKey::new(
-        UnboundKey::new(&AES_256_GCM, key.as_slice()).expect("a key of AES-256 has 32 bytes, as this one"),
-    )
+    cipher(&key)
+}
+
+pub(crate) fn cipher(key: &[u8; KEY_BYTES]) -> LessSafeKey {
+    LessSafeKey::new(UnboundKey::new(&AES_256_GCM, key).expect("a key of AES-256 has 32 bytes"))
+}
+
+/// Encrypts `text` in place. The tag also authenticates `data`.
+pub(crate) fn encrypt(key: &LessSafeKey, nonce: [u8; NONCE_LEN], data: &[u8], text: &mut [u8]) -> Tag {
+    key.seal_in_place_separate_tag(Nonce::assume_unique_for_key(nonce), Aad::from(data), text)
+        .expect("AES-256-GCM seals anything below 64 GiB")
+}
+
+/// Decrypts `text`, which ends with its tag.
+pub(crate) fn decrypt(key: &LessSafeKey, nonce: [u8; NONCE_LEN], data: &[u8], text: &[u8]) -> Option<Plain> {
+    // Wiped from the start: a failed decryption may leave part of the plaintext in it.
+    let mut buffer = Zeroizing::new(text.to_vec());
+    let bytes =
+        key.open_in_place(Nonce::assume_unique_for_key(nonce), Aad::from(data), &mut buffer).ok()?.len();
+    buffer.truncate(bytes);
+    Some(buffer)
 }

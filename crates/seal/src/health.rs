@@ -4,7 +4,6 @@
 //! Writes end first: data sealed under a key that is gone may never open again. Time is passed in; polling is the
 //! monitor's (`kms::monitor`).
 
-use std::fmt;
 use std::time::{Duration, Instant};
 
 use crate::kms::{Error, Status};
@@ -20,18 +19,6 @@ pub struct Windows {
     pub write: Duration,
     /// Reads end this long after the last good status.
     pub read: Duration,
-}
-
-/// Kubernetes' polling and write window; a day to mend a KMS before pods stop starting.
-impl Default for Windows {
-    fn default() -> Self {
-        Self {
-            poll: Duration::from_secs(60),
-            poll_failing: Duration::from_secs(10),
-            write: Duration::from_secs(3 * 60),
-            read: Duration::from_secs(24 * 60 * 60),
-        }
-    }
 }
 
 /// What a KMS's last answers allow.
@@ -64,55 +51,16 @@ impl State {
 pub enum Unavailable {
     /// Sealing.
     #[error("payloads are not sealed at present: {0}")]
-    Write(Cause),
+    Write(String),
     /// Opening.
     #[error("payloads are not opened at present: {0}")]
-    Read(Cause),
-}
-
-/// Why, and what to do.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Cause {
-    /// How long ago the last good status was; `None` when there was none since the start.
-    pub silent_for: Option<Duration>,
-    /// The window that ended.
-    pub window: Duration,
-    /// What the last poll met.
-    pub reason: String,
-}
-
-impl fmt::Display for Cause {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let window = seconds(self.window);
-        match self.silent_for {
-            Some(silent) => write!(
-                f,
-                "the KMS was last well {} ago, the limit is {window}; {}; mend the KMS, it is tried again by itself",
-                seconds(silent),
-                self.reason
-            ),
-            None => write!(
-                f,
-                "the KMS was not well since this node started; {}; mend the KMS, it is tried again by itself",
-                self.reason
-            ),
-        }
-    }
-}
-
-/// The provider rotated its key: the region's seeds are to be wrapped again.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct KeyChange {
-    /// The key before; `None` at the first good status.
-    pub from: Option<String>,
-    /// The key that wraps now.
-    pub to: String,
+    Read(String),
 }
 
 /// What a KMS's polls have shown.
 #[derive(Clone, Debug)]
-pub struct Health {
-    windows: Windows,
+pub(crate) struct Health {
+    pub(crate) windows: Windows,
     polled: Option<Instant>,
     good: Option<Instant>,
     /// Why the last poll was not good.
@@ -126,27 +74,13 @@ impl Health {
         Self { windows, polled: None, good: None, failure: None, key_id: None }
     }
 
-    /// Notes what a poll that ended `now` met. Tells when the key is another than at the last good poll.
-    pub fn record(&mut self, now: Instant, poll: &Result<Status, Error>) -> Option<KeyChange> {
+    /// Records a poll that ended `now`. Returns the provider's key if it has changed.
+    pub fn record(&mut self, now: Instant, poll: &Result<Status, Error>) -> Option<String> {
         self.polled = Some(now);
-        match poll {
-            Ok(status) => {
-                self.good = Some(now);
-                self.failure = None;
-                let to = status.key_id.clone();
-                let from = self.key_id.replace(to.clone());
-                (from.as_ref() != Some(&to)).then_some(KeyChange { from, to })
-            }
-            Err(error) => {
-                self.failure = Some(error.to_string());
-                None
-            }
-        }
-    }
-
-    /// The configured intervals.
-    pub fn windows(&self) -> Windows {
-        self.windows
+        self.failure = poll.as_ref().err().map(Error::to_string);
+        let key_id = &poll.as_ref().ok()?.key_id;
+        self.good = Some(now);
+        (self.key_id.replace(key_id.clone()) != self.key_id).then(|| key_id.clone())
     }
 
     /// How long to wait, from `now`, before the next poll.
@@ -178,48 +112,37 @@ impl Health {
     /// One line for readiness, with the reason and what ends when. Liveness must not look here: a restart mends no KMS,
     /// and a node that restarts meanwhile cannot open its seeds.
     pub fn describe(&self, now: Instant) -> String {
-        let reason = self.reason();
-        let left =
-            |window: Duration| seconds(window.saturating_sub(self.silent_for(now).unwrap_or_default()));
+        let (reason, silent) = (self.reason(), self.silent_for(now).unwrap_or_default());
+        let writes = self.windows.write.saturating_sub(silent).as_secs();
+        let reads = self.windows.read.saturating_sub(silent).as_secs();
         match self.state(now) {
             State::Healthy => format!("KMS healthy, key {}", self.key_id.as_deref().unwrap_or("unknown")),
-            State::Failing => format!(
-                "KMS failing; writes end in {}, reads in {}: {reason}",
-                left(self.windows.write),
-                left(self.windows.read)
-            ),
-            State::ReadOnly => {
-                format!("KMS failing; writes have ended, reads end in {}: {reason}", left(self.windows.read))
-            }
+            State::Failing => format!("KMS failing; writes end in {writes} s, reads in {reads} s: {reason}"),
+            State::ReadOnly => format!("KMS failing; writes have ended, reads end in {reads} s: {reason}"),
             State::Stopped => format!("KMS failing; reads and writes have ended: {reason}"),
         }
     }
 
-    /// The provider's key at the last good poll.
-    pub fn key_id(&self) -> Option<&str> {
-        self.key_id.as_deref()
-    }
-
-    fn within(&self, now: Instant, window: Duration) -> Result<(), Cause> {
-        match self.silent_for(now) {
-            Some(silent) if silent < window => Ok(()),
-            silent_for => Err(Cause { silent_for, window, reason: self.reason() }),
-        }
+    fn within(&self, now: Instant, window: Duration) -> Result<(), String> {
+        let when = match self.silent_for(now) {
+            Some(silent) if silent < window => return Ok(()),
+            Some(silent) => {
+                format!("last well {} s ago, the limit is {} s", silent.as_secs(), window.as_secs())
+            }
+            None => "not well since this node started".to_owned(),
+        };
+        Err(format!("the KMS was {when}; {}; mend the KMS, it is tried again by itself", self.reason()))
     }
 
     fn silent_for(&self, now: Instant) -> Option<Duration> {
         self.good.map(|good| now.saturating_duration_since(good))
     }
 
-    fn reason(&self) -> String {
-        match (&self.failure, self.polled) {
-            (Some(failure), _) => failure.clone(),
-            (None, Some(_)) => "it is not being polled".to_owned(),
-            (None, None) => "it was not polled yet".to_owned(),
-        }
+    fn reason(&self) -> &str {
+        let unpolled = if self.polled.is_some() { "it is not being polled" } else { "it was not polled yet" };
+        self.failure.as_deref().unwrap_or(unpolled)
     }
 }
 
-fn seconds(duration: Duration) -> String {
-    format!("{} s", duration.as_secs())
-}
+#[cfg(test)]
+mod tests;

@@ -55,9 +55,7 @@ impl Keyring {
     /// Forgets a seed: what is sealed with it does not open any more. Forgetting the active one leaves none active.
     pub fn remove(&mut self, seed_id: SeedId) {
         self.seeds.remove(&seed_id);
-        if self.active == Some(seed_id) {
-            self.active = None;
-        }
+        self.active.take_if(|active| *active == seed_id);
     }
 
     /// Seals with none from now on; what was sealed still opens.
@@ -96,8 +94,7 @@ impl Keyring {
     pub fn open(&self, context: &SealContext<'_>, sealed: &[u8]) -> Result<Zeroizing<Vec<u8>>, OpenError> {
         let parts = Parts::of(sealed)?;
         let seed_id = parts.seed_id;
-        let seed = self.seeds.get(&seed_id).ok_or(OpenError::UnknownSeed { seed_id })?;
-        envelope::open(seed, context, &parts)
+        parts.open(self.seeds.get(&seed_id).ok_or(OpenError::UnknownSeed { seed_id })?, context)
     }
 }
 

@@ -18,13 +18,13 @@
 //! one, nor any plaintext.
 
 pub mod config;
-pub mod context;
+mod context;
 pub mod envelope;
 pub mod health;
-pub mod keyring;
+mod keyring;
 pub mod kms;
-pub mod random;
-pub mod seed;
+mod random;
+mod seed;
 
 pub use config::Config;
 pub use context::SealContext;

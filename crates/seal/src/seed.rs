@@ -69,16 +69,8 @@ impl Seed {
     }
 }
 
-/// Bytes of a wrapped seed's ciphertext, at most (KMS v2).
-pub const CIPHERTEXT_BYTES_MAX: usize = 1_024;
-/// Bytes of a KMS key's id, at most (KMS v2).
-pub const KEY_ID_BYTES_MAX: usize = 1_024;
-/// Bytes of the keys and values of a wrapped seed's annotations together, at most (KMS v2).
-pub const ANNOTATIONS_BYTES_MAX: usize = 32 * 1_024;
-
 /// A seed as the replicated state stores it: wrapped by a KMS, so in logs, snapshots and backups it opens nothing.
-///
-/// Within [`CIPHERTEXT_BYTES_MAX`], [`KEY_ID_BYTES_MAX`] and [`ANNOTATIONS_BYTES_MAX`] as the providers here make it.
+/// Its fields are within the size limits of KMS v2.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct WrappedSeed {
     /// Of the seed within; checked when it is unwrapped.

@@ -12,6 +12,7 @@ use std::path::{Path, PathBuf};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use common::{golden, hex};
+use pi_runtime::files::{self, WrongOwner};
 use pi_seal::kms::key_file::{Error, FILE_BYTES_MAX, KEYS_MAX, KeyFile, create_key_file};
 use pi_seal::kms::{self, new_seed, unwrap_seed, wrap_seed};
 use pi_seal::{Kms as _, Seed, SeedId, SystemRandom, WrappedSeed};
@@ -68,7 +69,7 @@ fn a_file_is_never_overwritten_and_two_files_have_two_keys() {
     assert_ne!(create_key_file(&two).unwrap(), id);
     let before = fs::read(&one).unwrap();
     let error = create_key_file(&one).unwrap_err();
-    assert!(matches!(error, kms::Error::KeyFile(Error::Exists { .. })), "{error}");
+    assert!(matches!(error, kms::Error::KeyFile(Error::File(files::Error::Exists(..)))), "{error}");
     assert_eq!(fs::read(&one).unwrap(), before);
 }
 
@@ -79,7 +80,7 @@ fn a_file_that_others_can_reach_is_refused_with_its_mode_and_the_command() {
     for mode in [0o640, 0o604, 0o620, 0o601, 0o660, 0o644, 0o666, 0o777] {
         fs::set_permissions(&path, Permissions::from_mode(mode)).unwrap();
         let error = error(&path);
-        assert!(matches!(error, Error::Mode { mode: found, .. } if found == mode));
+        assert!(matches!(error, Error::File(files::Error::Mode(_, found)) if found == mode));
         let text = error.to_string();
         for part in
             [&path.display().to_string(), &format!("{mode:04o}"), &format!("chmod 600 {}", path.display())]
@@ -102,23 +103,26 @@ fn a_file_of_another_user_is_refused_with_the_command() {
         return;
     }
     let error = error(&path);
-    assert!(matches!(error, Error::Owner { owner: 12_345, .. }), "{error}");
+    assert!(matches!(error, Error::File(files::Error::Owner(WrongOwner { owner: 12_345, .. }))), "{error}");
     let text = error.to_string();
     assert!(text.contains("sudo -u '#12345'") && !text.contains("chown"), "{text}");
-    assert!(Error::Owner { path, owner: 0, user: 999 }.to_string().contains("chown 999 "));
+    assert!(Error::File(WrongOwner { path, owner: 0, user: 999 }.into()).to_string().contains("chown 999 "));
 }
 
 #[test]
 fn only_a_regular_file_is_read_and_nothing_blocks() {
     let directory = directory();
-    assert!(matches!(error(directory.path()), Error::NotAFile { .. }));
+    assert!(matches!(error(directory.path()), Error::File(files::Error::NotRegular(..))));
     let pipe = directory.path().join("pipe");
     let made = std::process::Command::new("mkfifo").arg("-m").arg("600").arg(&pipe).status().unwrap();
     assert!(made.success());
-    assert!(matches!(error(&pipe), Error::NotAFile { .. }));
+    assert!(matches!(error(&pipe), Error::File(files::Error::NotRegular(..))));
 
     let absent = error(&directory.path().join("absent"));
-    assert!(matches!(absent, Error::Io { .. }) && absent.to_string().contains("absent"), "{absent}");
+    assert!(
+        matches!(absent, Error::File(files::Error::Io(..))) && absent.to_string().contains("absent"),
+        "{absent}"
+    );
 
     // Kubernetes and secret stores mount files through links; what counts is the file at the end.
     let link = directory.path().join("link");
@@ -150,7 +154,7 @@ fn content_that_is_not_keys_is_refused_with_its_line_and_never_quoted() {
     for (what, text, expected) in cases {
         write(&path, &text, 0o600);
         let error = error(&path);
-        assert!(matches!(error, Error::Content { line, .. } if line == expected), "{what}: {error}");
+        assert!(matches!(error, Error::Content(_, line, _) if line == expected), "{what}: {error}");
         let shown = format!("{error} {error:?}");
         for secret in text.lines().filter(|line| line.len() > 15 && !line.starts_with("pi-secrets")) {
             assert!(!shown.contains(secret), "{what}: {shown}");

@@ -8,6 +8,7 @@
 
 use std::collections::HashMap;
 
+use super::codec::Times;
 use crate::{AccessKeyId, PublicKey};
 
 /// SHA-256 of a token.
@@ -19,9 +20,7 @@ pub(super) struct Proof {
     pub(super) access_key_id: AccessKeyId,
     /// The key that verified it.
     pub(super) public_key: PublicKey,
-    pub(super) issued_s: i64,
-    pub(super) begins_s: i64,
-    pub(super) expires_s: i64,
+    pub(super) times: Times,
 }
 
 pub(super) struct Cache {
@@ -75,9 +74,7 @@ mod tests {
         Proof {
             access_key_id,
             public_key: PublicKey::from_bytes([1; 32]),
-            issued_s: 0,
-            begins_s: 0,
-            expires_s,
+            times: Times { issued_s: 0, begins_s: 0, expires_s },
         }
     }
 

@@ -1,17 +1,17 @@
-//! The bytes of a token.
+//! The bytes of a token: three parts of strict base64url, with JSON objects that repeat no member.
 //!
-//! Responsible for form alone: three parts of strict base64url, JSON objects without duplicate members. Whether the
-//! signature is right and the claims hold, the verifier decides.
+//! The verifier decides whether the signature and the times are valid.
 
 use std::collections::BTreeMap;
 use std::fmt;
 
+use aws_lc_rs::signature::Ed25519KeyPair;
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use serde::de::{Deserializer as _, Error as _, MapAccess, Visitor};
 use serde_json::{Value, json};
 
-use super::{Audience, Error, TOKEN_BYTES_MAX};
+use super::{Audience, Error, LIFETIME_S_MAX, TOKEN_BYTES_MAX};
 use crate::AccessKeyId;
 
 /// The one algorithm.
@@ -25,11 +25,9 @@ const REFUSED_HEADERS: [&str; 8] = ["crit", "b64", "enc", "zip", "jwk", "jku", "
 /// Values of `typ`, in any case. Others mark a token that was made for another purpose.
 const TYPES: [&str; 2] = ["JWT", "application/jwt"];
 
-/// The claims that matter. Times are seconds since 1970.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Claims {
-    /// The verifier's own region if the token names it, else the first region that it names.
-    pub(super) audience: Audience,
+/// A token's times, in seconds since 1970.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Times {
     pub(super) issued_s: i64,
     /// The later of `iat` and `nbf`.
     pub(super) begins_s: i64,
@@ -45,23 +43,15 @@ pub(super) struct Unverified<'a> {
     claims: &'a str,
 }
 
-/// Header and claims in base64url with the dot between them: what is to be signed.
-pub(super) fn message(
-    access_key_id: &AccessKeyId,
-    audience: &Audience,
-    issued_s: i64,
-    expires_s: i64,
-) -> String {
-    let header = json!({ "alg": ALGORITHM, "typ": "JWT", "kid": access_key_id.as_str() });
-    let claims = json!({ "aud": audience.to_string(), "iat": issued_s, "exp": expires_s });
-    format!("{}.{}", encode(&header), encode(&claims))
-}
-
-/// Appends the signature.
-pub(super) fn finish(mut message: String, signature: &[u8]) -> String {
-    message.push('.');
-    URL_SAFE_NO_PAD.encode_string(signature, &mut message);
-    message
+/// Makes a token of the longest lifetime.
+pub(super) fn sign(id: &AccessKeyId, key: &Ed25519KeyPair, audience: &Audience, now_s: i64) -> String {
+    let header = json!({ "alg": ALGORITHM, "typ": "JWT", "kid": id.as_str() });
+    let claims = json!({ "aud": audience.to_string(), "iat": now_s, "exp": now_s + LIFETIME_S_MAX });
+    let mut token = [header, claims].map(|part| URL_SAFE_NO_PAD.encode(part.to_string())).join(".");
+    let signature = key.sign(token.as_bytes());
+    token.push('.');
+    URL_SAFE_NO_PAD.encode_string(signature, &mut token);
+    token
 }
 
 /// Reads form, algorithm and access key.
@@ -91,8 +81,8 @@ pub(super) fn parse(token: &str) -> Result<Unverified<'_>, Error> {
 }
 
 impl Unverified<'_> {
-    /// Reads the claims; to be called when the signature is proven.
-    pub(super) fn claims(&self, here: &Audience) -> Result<Claims, Error> {
+    /// Reads the claims, and checks that they name `here`. Call it after verifying the signature.
+    pub(super) fn claims(&self, here: &Audience) -> Result<Times, Error> {
         let claims = object(self.claims)?;
         let date = |name: &'static str| {
             let invalid = Error::InvalidClaim { name, expected: "a number of seconds since 1970" };
@@ -102,11 +92,14 @@ impl Unverified<'_> {
         let audience = claims.get("aud").and_then(|aud| audience(aud, here)).ok_or(invalid)?;
         let (issued_s, expires_s) = (date("iat")?, date("exp")?);
         let begins_s = if claims.contains_key("nbf") { date("nbf")?.max(issued_s) } else { issued_s };
-        Ok(Claims { audience, issued_s, begins_s, expires_s })
+        if audience != *here {
+            return Err(Error::WrongAudience { token: Box::new(audience), here: Box::new(here.clone()) });
+        }
+        Ok(Times { issued_s, begins_s, expires_s })
     }
 }
 
-/// See [`Claims::audience`]. Audiences of other services are skipped.
+/// `here` if the claim names it, else its first region. Audiences of other services are skipped.
 fn audience(aud: &Value, here: &Audience) -> Option<Audience> {
     let all = aud.as_array().map_or(std::slice::from_ref(aud), Vec::as_slice);
     let texts: Vec<&str> = all.iter().map(Value::as_str).collect::<Option<_>>()?;
@@ -147,10 +140,6 @@ impl<'de> Visitor<'de> for UniqueMembers {
         }
         Ok(members)
     }
-}
-
-fn encode(value: &Value) -> String {
-    URL_SAFE_NO_PAD.encode(value.to_string())
 }
 
 /// Strict: no padding, no whitespace, no stray bits in the last character.

@@ -34,22 +34,15 @@ impl Signer {
         Self { access_key_id, pair: secret_key.key_pair(), tokens: Mutex::default() }
     }
 
-    /// Whose tokens these are.
-    pub const fn access_key_id(&self) -> &AccessKeyId {
-        &self.access_key_id
-    }
-
     /// The value of the `authorization` metadata for a request to this region, marked sensitive. Signed at most once in
     /// 3 minutes for each region; otherwise the cost is a look-up and the clone of a shared buffer.
     pub fn authorization(&self, audience: &Audience, now_ms: i64) -> HeaderValue {
         let now_s = now_ms.div_euclid(1_000);
         let mut tokens = self.tokens.lock();
-        if let Some(fresh) = tokens.get(audience) {
-            // A clock that was set back makes a token one from the future, which regions refuse.
-            let age_s = now_s - fresh.issued_s;
-            if (0..RENEW_AFTER_S).contains(&age_s) {
-                return fresh.value.clone();
-            }
+        // After the clock was set back the age is negative, and regions would refuse the token.
+        let is_fresh = |token: &&Fresh| (0..RENEW_AFTER_S).contains(&(now_s - token.issued_s));
+        if let Some(token) = tokens.get(audience).filter(is_fresh) {
+            return token.value.clone();
         }
         let value = bearer(&self.sign(audience, now_ms));
         if tokens.len() >= AUDIENCES_MAX {
@@ -61,11 +54,7 @@ impl Signer {
 
     /// A new token, of the longest life, not kept.
     pub fn sign(&self, audience: &Audience, now_ms: i64) -> Token {
-        let issued_s = now_ms.div_euclid(1_000);
-        let expires_s = issued_s + LIFETIME_S_MAX;
-        let message = codec::message(&self.access_key_id, audience, issued_s, expires_s);
-        let signature = self.pair.sign(message.as_bytes());
-        let token = codec::finish(message, signature.as_ref());
+        let token = codec::sign(&self.access_key_id, &self.pair, audience, now_ms.div_euclid(1_000));
         Token::new(token).expect("base64url and dots are visible ASCII, and names are bounded")
     }
 

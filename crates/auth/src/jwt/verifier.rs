@@ -7,24 +7,19 @@
 
 use std::sync::Arc;
 
+use aws_lc_rs::signature::{ED25519, UnparsedPublicKey};
 use parking_lot::Mutex;
 
 use super::cache::{Cache, Proof};
-use super::codec::{self, Claims};
+use super::codec::{self, Times};
 use super::{Audience, Error, LIFETIME_S_MAX, SKEW_S_MAX, TOKEN_BYTES_MAX};
-use crate::{AccessKeyId, CredentialRecord, credential};
+use crate::{AccessKeyId, CredentialRecord};
 
 /// Where the verifier finds records: the region's replicated state, as far as this node applied it. Called on every
 /// request, so it must be fast and must not block.
 pub trait Credentials: Send + Sync + 'static {
     /// The record now, or `None` when there is none. Never an older one than was returned before.
     fn lookup(&self, access_key_id: &AccessKeyId) -> Option<Arc<CredentialRecord>>;
-}
-
-impl<C: Credentials + ?Sized> Credentials for Arc<C> {
-    fn lookup(&self, access_key_id: &AccessKeyId) -> Option<Arc<CredentialRecord>> {
-        (**self).lookup(access_key_id)
-    }
 }
 
 /// A caller who proved a credential.
@@ -60,76 +55,43 @@ impl<C: Credentials> Verifier<C> {
 
     /// Verifies the value of the `authorization` metadata.
     pub fn verify(&self, header: Option<&str>, now_ms: i64) -> Result<Verified, Error> {
-        let header = header.ok_or(Error::Missing)?;
-        let token = crate::strip_bearer(header).map_err(|_| Error::Malformed)?;
+        let token = crate::strip_bearer(header.ok_or(Error::Missing)?).ok_or(Error::Malformed)?;
         self.verify_token(token, now_ms)
     }
 
-    /// The same for a token without its scheme.
-    pub fn verify_token(&self, token: &str, now_ms: i64) -> Result<Verified, Error> {
+    pub(super) fn verify_token(&self, token: &str, now_ms: i64) -> Result<Verified, Error> {
         if token.len() > TOKEN_BYTES_MAX {
             return Err(Error::TooLong);
         }
         let now_s = now_ms.div_euclid(1_000);
         let hash = hash(token);
-        let seen = self.cache.lock().get(&hash);
-        if let Some(proof) = seen
-            && let Some(verified) = self.still_proven(&proof, now_s)?
-        {
-            return Ok(verified);
+        let cached = self.cache.lock().get(&hash);
+        if let Some(Proof { access_key_id, public_key, times }) = cached {
+            let record = self.credentials.lookup(&access_key_id).ok_or(Error::UnknownKey)?;
+            // If the credential has another key now, the cached signature check proves nothing.
+            if record.public_key == public_key {
+                return if record.disabled { Err(Error::Disabled) } else { admit(record, times, now_s) };
+            }
         }
-        let (proof, record) = self.prove(token)?;
-        check_times(&proof, now_s)?;
-        let expires_s = proof.expires_s;
+        let token = codec::parse(token)?;
+        let record = self.credentials.lookup(&token.access_key_id).ok_or(Error::UnknownKey)?;
+        UnparsedPublicKey::new(&ED25519, record.public_key.as_bytes())
+            .verify(token.message, &token.signature)
+            .map_err(|_| Error::BadSignature)?;
+        if record.disabled {
+            return Err(Error::Disabled);
+        }
+        let times = token.claims(&self.here)?;
+        let proof = Proof { access_key_id: token.access_key_id, public_key: record.public_key, times };
+        let verified = admit(record, times, now_s)?;
         self.cache.lock().insert(hash, proof);
-        Ok(Verified { record, expires_s })
-    }
-
-    /// What must hold anew for a token whose signature was verified before. `None` when the credential has another key
-    /// now, so that the signature proves nothing.
-    fn still_proven(&self, proof: &Proof, now_s: i64) -> Result<Option<Verified>, Error> {
-        let record = self.credentials.lookup(&proof.access_key_id).ok_or(Error::UnknownKey)?;
-        if record.public_key != proof.public_key {
-            return Ok(None);
-        }
-        if record.disabled {
-            return Err(Error::Disabled);
-        }
-        check_times(proof, now_s)?;
-        Ok(Some(Verified { record, expires_s: proof.expires_s }))
-    }
-
-    /// Everything about a token but its times.
-    fn prove(&self, token: &str) -> Result<(Proof, Arc<CredentialRecord>), Error> {
-        let unverified = codec::parse(token)?;
-        let record = self.credentials.lookup(&unverified.access_key_id).ok_or(Error::UnknownKey)?;
-        if !credential::verifies(&record.public_key, unverified.message, &unverified.signature) {
-            return Err(Error::BadSignature);
-        }
-        if record.disabled {
-            return Err(Error::Disabled);
-        }
-        let Claims { audience, issued_s, begins_s, expires_s } = unverified.claims(&self.here)?;
-        if audience != self.here {
-            return Err(Error::WrongAudience {
-                token: Box::new(audience),
-                here: Box::new(self.here.clone()),
-            });
-        }
-        let proof = Proof {
-            access_key_id: unverified.access_key_id,
-            public_key: record.public_key,
-            issued_s,
-            begins_s,
-            expires_s,
-        };
-        Ok((proof, record))
+        Ok(verified)
     }
 }
 
-/// Saturating, because the numbers are the caller's.
-fn check_times(proof: &Proof, now_s: i64) -> Result<(), Error> {
-    let Proof { issued_s, begins_s, expires_s, .. } = *proof;
+/// The last check, that of the times. The arithmetic saturates because the caller chose them.
+fn admit(record: Arc<CredentialRecord>, times: Times, now_s: i64) -> Result<Verified, Error> {
+    let Times { issued_s, begins_s, expires_s } = times;
     let lifetime_s = expires_s.saturating_sub(issued_s);
     if !(1..=LIFETIME_S_MAX).contains(&lifetime_s) {
         return Err(Error::WrongLifetime { lifetime_s });
@@ -142,7 +104,7 @@ fn check_times(proof: &Proof, now_s: i64) -> Result<(), Error> {
     if ago_s >= SKEW_S_MAX {
         return Err(Error::Expired { ago_s });
     }
-    Ok(())
+    Ok(Verified { record, expires_s })
 }
 
 pub(super) fn hash(token: &str) -> [u8; 32] {

@@ -75,7 +75,7 @@ fn what_is_no_ca_of_ours_is_refused() {
     std::fs::write(dir.join(CA_CERTIFICATE_FILE), "nonsense").unwrap();
     assert!(matches!(Ca::open(dir), Err(Error::NotOurs { .. })));
     std::fs::set_permissions(other.path().join(CA_KEY_FILE), PermissionsExt::from_mode(0o640)).unwrap();
-    assert!(matches!(Ca::open(other.path()), Err(Error::File(files::Error::Open { .. }))));
+    assert!(matches!(Ca::open(other.path()), Err(Error::File(files::Error::Mode(..)))));
 }
 
 #[test]

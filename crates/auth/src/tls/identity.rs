@@ -36,7 +36,7 @@ pub enum PeerIdentity {
 }
 
 /// The certificate names no peer, or several.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[derive(Clone, PartialEq, Eq, thiserror::Error)]
 pub enum IdentityError {
     /// The URI is not of ours.
     #[error(
@@ -97,62 +97,44 @@ impl FromStr for PeerIdentity {
     type Err = IdentityError;
 
     fn from_str(uri: &str) -> Result<Self, IdentityError> {
-        let path = uri.strip_prefix(SCHEME).ok_or(IdentityError::Malformed)?;
-        let mut parts = path.split('/');
-        let mut next = || parts.next().ok_or(IdentityError::Malformed);
-        let cluster = next()?.parse().map_err(|_| IdentityError::Malformed)?;
-        let identity = match next()? {
-            "region" => {
-                let region = next()?.parse().map_err(|_| IdentityError::Malformed)?;
-                if next()? != "node" {
-                    return Err(IdentityError::Malformed);
-                }
-                Self::Node { cluster, region, id: parse_id(next()?)? }
-            }
-            "gateway" => Self::Gateway { cluster, name: parse_name(next()?)? },
-            _ => return Err(IdentityError::Malformed),
-        };
-        if parts.next().is_some() { Err(IdentityError::Malformed) } else { Ok(identity) }
+        parse_peer(uri).ok_or(IdentityError::Malformed)
     }
 }
 
-/// A client that reads metrics: `pi://<cluster>/scraper/<name>`. It is deliberately not a
-/// [`PeerIdentity`], so no listener for peers can accept it.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Scraper {
-    /// The cluster.
-    pub cluster: ClusterName,
-    /// Letters, digits, `.`, `_` and `-`.
-    pub name: PrincipalName,
-}
-
-impl Scraper {
-    /// Checks that a verified certificate is a scraper's, and of `cluster` if one is given.
-    pub(super) fn check(
-        certificate: &CertificateDer<'_>,
-        cluster: Option<&ClusterName>,
-    ) -> Result<(), IdentityError> {
-        let got = match read_uri(certificate) {
-            Err(IdentityError::None) => "a certificate without such a URI".to_owned(),
-            uri => uri?,
-        };
-        if Self::parse(&got).is_some_and(|scraper| cluster.is_none_or(|own| *own == scraper.cluster)) {
-            return Ok(());
+fn parse_peer(uri: &str) -> Option<PeerIdentity> {
+    let (cluster, path) = split_uri(uri)?;
+    match path.split('/').collect::<Vec<_>>()[..] {
+        ["region", region, "node", id] => {
+            Some(PeerIdentity::Node { cluster, region: region.parse().ok()?, id: parse_id(id)? })
         }
-        let cluster = cluster.map_or("<any>", ClusterName::as_str);
-        Err(IdentityError::Other { wanted: format!("{SCHEME}{cluster}/scraper/<any>"), got })
-    }
-
-    fn parse(uri: &str) -> Option<Self> {
-        let (cluster, name) = uri.strip_prefix(SCHEME)?.split_once("/scraper/")?;
-        Some(Self { cluster: cluster.parse().ok()?, name: parse_name(name).ok()? })
+        ["gateway", name] => Some(PeerIdentity::Gateway { cluster, name: parse_name(name)? }),
+        _ => None,
     }
 }
 
-impl fmt::Display for Scraper {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{SCHEME}{}/scraper/{}", self.cluster, self.name)
+/// Checks that a verified certificate names a scraper of metrics, `pi://<cluster>/scraper/<name>`,
+/// in the cluster of `us`. A scraper is not a [`PeerIdentity`], so no peer can accept it.
+pub(super) fn check_scraper(
+    leaf: &CertificateDer<'_>,
+    us: Option<&PeerIdentity>,
+) -> Result<(), IdentityError> {
+    let got = match read_uri(leaf) {
+        Err(IdentityError::None) => "a certificate without such a URI".to_owned(),
+        uri => uri?,
+    };
+    if let Some((cluster, path)) = split_uri(&got)
+        && path.strip_prefix("scraper/").and_then(parse_name).is_some()
+        && us.is_none_or(|us| *us.cluster() == cluster)
+    {
+        return Ok(());
     }
+    let cluster = us.map_or("<any>", |us| us.cluster().as_str());
+    Err(IdentityError::Other { wanted: format!("{SCHEME}{cluster}/scraper/<any>"), got })
+}
+
+fn split_uri(uri: &str) -> Option<(ClusterName, &str)> {
+    let (cluster, path) = uri.strip_prefix(SCHEME)?.split_once('/')?;
+    Some((cluster.parse().ok()?, path))
 }
 
 /// The certificate's only `pi://` URI.
@@ -164,19 +146,15 @@ fn read_uri(certificate: &CertificateDer<'_>) -> Result<String, IdentityError> {
 }
 
 /// One form for each id, so that equal identities are equal texts.
-fn parse_id(text: &str) -> Result<u64, IdentityError> {
+fn parse_id(text: &str) -> Option<u64> {
     let canonical = !text.starts_with('0') && text.bytes().all(|byte| byte.is_ascii_digit());
-    let id = text.parse().map_err(|_| IdentityError::Malformed)?;
-    if canonical && id <= NODE_ID_MAX { Ok(id) } else { Err(IdentityError::Malformed) }
+    text.parse().ok().filter(|id| canonical && *id <= NODE_ID_MAX)
 }
 
 /// A subset of principal names that needs no escapes in a URI.
-pub(crate) fn parse_name(text: &str) -> Result<PrincipalName, IdentityError> {
+pub(crate) fn parse_name(text: &str) -> Option<PrincipalName> {
     let plain = text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"._-".contains(&byte));
-    if !plain {
-        return Err(IdentityError::Malformed);
-    }
-    text.parse().map_err(|_| IdentityError::Malformed)
+    text.parse().ok().filter(|_| plain)
 }
 
 impl fmt::Display for PeerIdentity {
@@ -191,73 +169,39 @@ impl fmt::Display for PeerIdentity {
 /// Which peers are accepted, besides having a certificate of the CA.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Expected {
-    /// This node: for connections to a member of a group.
-    Node {
-        /// The cluster.
-        cluster: ClusterName,
-        /// The region.
-        region: RegionName,
-        /// The node.
-        id: u64,
-    },
-    /// Any node of one region: a Raft listener, and a gateway that knows a seed address only.
-    NodeOf {
-        /// The cluster.
-        cluster: ClusterName,
-        /// The region.
-        region: RegionName,
-    },
-    /// Any gateway of the cluster: a node's listener for clients.
-    Gateway {
-        /// The cluster.
-        cluster: ClusterName,
-    },
-    /// Any gateway of the cluster or node of the region: a listener that serves both.
-    GatewayOrNodeOf {
-        /// The cluster.
-        cluster: ClusterName,
-        /// The region.
-        region: RegionName,
-    },
+    /// The node with this id: for connections to a member of a group.
+    Node(ClusterName, RegionName, u64),
+    /// Any node of one region: for a Raft listener, and a gateway that knows only a seed address.
+    NodeOf(ClusterName, RegionName),
+    /// Any gateway of the cluster: for a node's client listener.
+    Gateway(ClusterName),
 }
 
 impl Expected {
     /// [`Self::Node`].
     pub fn node(cluster: &ClusterName, region: &RegionName, id: u64) -> Self {
-        Self::Node { cluster: cluster.clone(), region: region.clone(), id }
+        Self::Node(cluster.clone(), region.clone(), id)
     }
 
     /// [`Self::NodeOf`].
     pub fn node_of(cluster: &ClusterName, region: &RegionName) -> Self {
-        Self::NodeOf { cluster: cluster.clone(), region: region.clone() }
+        Self::NodeOf(cluster.clone(), region.clone())
     }
 
     /// [`Self::Gateway`].
     pub fn gateway(cluster: &ClusterName) -> Self {
-        Self::Gateway { cluster: cluster.clone() }
+        Self::Gateway(cluster.clone())
     }
 
-    /// Holds a peer against this.
-    pub fn check(&self, peer: &PeerIdentity) -> Result<(), IdentityError> {
-        let accepted = match (self, peer) {
-            (Self::Node { cluster, region, id }, PeerIdentity::Node { cluster: c, region: r, id: i }) => {
-                (cluster, region, id) == (c, r, i)
+    pub(super) fn check(&self, peer: &PeerIdentity) -> Result<(), IdentityError> {
+        use PeerIdentity::{Gateway, Node};
+        match (self, peer) {
+            (Self::Node(c, r, i), Node { cluster, region, id }) if (c, r, i) == (cluster, region, id) => {
+                Ok(())
             }
-            (
-                Self::NodeOf { cluster, region } | Self::GatewayOrNodeOf { cluster, region },
-                PeerIdentity::Node { cluster: c, region: r, .. },
-            ) => (cluster, region) == (c, r),
-            (
-                Self::Gateway { cluster } | Self::GatewayOrNodeOf { cluster, .. },
-                PeerIdentity::Gateway { cluster: c, .. },
-            ) => cluster == c,
-            (Self::Node { .. } | Self::NodeOf { .. }, PeerIdentity::Gateway { .. })
-            | (Self::Gateway { .. }, PeerIdentity::Node { .. }) => false,
-        };
-        if accepted {
-            Ok(())
-        } else {
-            Err(IdentityError::Other { wanted: self.to_string(), got: peer.to_string() })
+            (Self::NodeOf(c, r), Node { cluster, region, .. }) if (c, r) == (cluster, region) => Ok(()),
+            (Self::Gateway(c), Gateway { cluster, .. }) if c == cluster => Ok(()),
+            _ => Err(IdentityError::Other { wanted: self.to_string(), got: peer.to_string() }),
         }
     }
 }
@@ -265,12 +209,9 @@ impl Expected {
 impl fmt::Display for Expected {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Node { cluster, region, id } => write!(f, "{SCHEME}{cluster}/region/{region}/node/{id}"),
-            Self::NodeOf { cluster, region } => write!(f, "{SCHEME}{cluster}/region/{region}/node/<any>"),
-            Self::Gateway { cluster } => write!(f, "{SCHEME}{cluster}/gateway/<any>"),
-            Self::GatewayOrNodeOf { cluster, region } => {
-                write!(f, "{SCHEME}{cluster}/gateway/<any> or …/region/{region}/node/<any>")
-            }
+            Self::Node(cluster, region, id) => write!(f, "{SCHEME}{cluster}/region/{region}/node/{id}"),
+            Self::NodeOf(cluster, region) => write!(f, "{SCHEME}{cluster}/region/{region}/node/<any>"),
+            Self::Gateway(cluster) => write!(f, "{SCHEME}{cluster}/gateway/<any>"),
         }
     }
 }
@@ -330,15 +271,14 @@ mod tests {
             Expected::node(&cluster, &region, 2),
             Expected::node_of(&cluster, &region),
             Expected::gateway(&cluster),
-            Expected::GatewayOrNodeOf { cluster, region },
         ];
         let table = [
-            (NODE, "y y - y"),
-            ("pi://prod/region/us-central1/node/3", "- y - y"),
-            ("pi://prod/region/eu-west1/node/2", "- - - -"),
-            ("pi://test/region/us-central1/node/2", "- - - -"),
-            (GATEWAY, "- - y y"),
-            ("pi://test/gateway/gw-1", "- - - -"),
+            (NODE, "y y -"),
+            ("pi://prod/region/us-central1/node/3", "- y -"),
+            ("pi://prod/region/eu-west1/node/2", "- - -"),
+            ("pi://test/region/us-central1/node/2", "- - -"),
+            (GATEWAY, "- - y"),
+            ("pi://test/gateway/gw-1", "- - -"),
         ];
         for (uri, row) in table {
             let peer: PeerIdentity = uri.parse().unwrap();

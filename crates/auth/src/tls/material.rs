@@ -3,25 +3,25 @@
 //! Responsible for having material that belongs together at every moment. A reload that fails leaves what there was.
 //! When to look is the caller's: [`Material::poll`] costs three `stat` calls, so once in some seconds is right.
 
+use std::fmt;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use arc_swap::ArcSwap;
 use parking_lot::Mutex;
-use rustls::client::WebPkiServerVerifier;
-use rustls::crypto::CryptoProvider;
+use pi_runtime::{causes, files, time};
+use rustls::client::{WebPkiServerVerifier, verify_server_cert_signed_by_trust_anchor};
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, UnixTime};
-use rustls::server::WebPkiClientVerifier;
 use rustls::server::danger::ClientCertVerifier;
+use rustls::server::{ParsedCertificate, WebPkiClientVerifier};
 use rustls::sign::CertifiedKey;
 use rustls::{CertificateError, RootCertStore};
 use x509_cert::der::Decode;
 use zeroize::Zeroize;
 
-use super::{Error, PeerIdentity, files};
+use super::{Error, IdentityError, PROVIDER, PeerIdentity};
 
 /// Where the PEM files are.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -48,9 +48,20 @@ impl Paths {
         Self { ca: Some(ca.to_owned()), pair: Some(pair) }
     }
 
-    fn all(&self) -> impl Iterator<Item = &Path> {
+    fn stamps(&self) -> Result<Vec<Stamp>, Error> {
+        let stamp = |path: &PathBuf| {
+            let file = path.metadata().map_err(files::Error::io(path, "read"))?;
+            let times = [file.mtime(), file.mtime_nsec(), file.ctime(), file.ctime_nsec()];
+            Ok(([file.dev(), file.ino(), file.size()], times))
+        };
         let pair = self.pair.iter().flat_map(|pair| [&pair.certificate, &pair.key]);
-        self.ca.iter().chain(pair).map(PathBuf::as_path)
+        self.ca.iter().chain(pair).map(stamp).collect()
+    }
+
+    fn load(&self) -> Result<Loaded, Error> {
+        let trust = self.ca.as_ref().map(|path| Trust::new(path, &files::read_public(path)?)).transpose()?;
+        let local = self.pair.as_ref().map(|pair| Local::load(pair, trust.as_deref())).transpose()?;
+        Ok(Loaded { trust, local })
     }
 }
 
@@ -63,10 +74,10 @@ pub enum Reload {
     Reloaded,
 }
 
-/// Loaded material. The configurations made from it follow its reloads. No `Debug`.
+/// Loaded material. The configurations made from it follow its reloads.
+#[derive(Default)]
 pub struct Material {
     paths: Paths,
-    provider: Arc<CryptoProvider>,
     current: ArcSwap<Loaded>,
     /// Of the files that `current` came from; also keeps two reloads apart.
     stamps: Mutex<Vec<Stamp>>,
@@ -75,9 +86,10 @@ pub struct Material {
 }
 
 /// Replaced as a whole.
-pub(super) struct Loaded {
-    pub(super) trust: Option<Trust>,
-    pub(super) own: Option<Own>,
+#[derive(Default)]
+struct Loaded {
+    trust: Option<Arc<Trust>>,
+    local: Option<Local>,
 }
 
 /// The authorities, in the forms in which rustls asks for them.
@@ -88,50 +100,31 @@ pub(super) struct Trust {
     not_after_ms: i64,
 }
 
-/// What this side shows.
-pub(super) struct Own {
-    pub(super) key: Arc<CertifiedKey>,
+/// This process's certificate.
+struct Local {
+    key: Arc<CertifiedKey>,
     identity: Option<PeerIdentity>,
     not_after_ms: i64,
 }
 
-/// What changes when a file is written in place, renamed over, or a symbolic link is turned (as Kubernetes does).
-#[derive(Clone, Debug, PartialEq, Eq)]
-struct Stamp {
-    device: u64,
-    inode: u64,
-    size: u64,
-    modified: (i64, i64),
-    changed: (i64, i64),
-}
+/// Changes when a file is written or replaced, also through a symbolic link as Kubernetes does.
+type Stamp = ([u64; 3], [i64; 4]);
 
 impl Material {
     /// Reads and checks the files.
     pub fn load(paths: Paths) -> Result<Arc<Self>, Error> {
-        let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
-        // Before reading: a change in between is then seen by the next poll.
-        let stamps = stamps(&paths)?;
-        let loaded = load(&paths, &provider)?;
-        Ok(Arc::new(Self {
-            paths,
-            provider,
-            current: ArcSwap::from_pointee(loaded),
-            stamps: Mutex::new(stamps),
-            failure: Mutex::default(),
-        }))
+        // Taken before reading, so that the next poll notices a change in between.
+        let stamps = Mutex::new(paths.stamps()?);
+        let current = ArcSwap::from_pointee(paths.load()?);
+        Ok(Arc::new(Self { paths, current, stamps, failure: Mutex::default() }))
     }
 
     /// Takes authorities as PEM text, for clients whose configuration contains them.
     pub fn of_authorities(pem: &[u8]) -> Result<Arc<Self>, Error> {
-        let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
-        let path = Path::new("certificate-authority-data");
-        let trust = trust_in(path, certificates(path, pem)?, &provider)?;
+        let trust = Some(Trust::new(Path::new("certificate-authority-data"), pem)?);
         Ok(Arc::new(Self {
-            paths: Paths::default(),
-            provider,
-            current: ArcSwap::from_pointee(Loaded { trust: Some(trust), own: None }),
-            stamps: Mutex::new(Vec::new()),
-            failure: Mutex::default(),
+            current: ArcSwap::from_pointee(Loaded { trust, local: None }),
+            ..Self::default()
         }))
     }
 
@@ -141,10 +134,7 @@ impl Material {
     /// A certificate with another identity is refused: that needs a restart.
     pub fn poll(&self) -> Result<Reload, Error> {
         let polled = self.reload_if_changed();
-        *self.failure.lock() = polled.as_ref().err().map(|error| {
-            let chain = std::iter::successors(Some::<&dyn std::error::Error>(error), |it| it.source());
-            chain.map(ToString::to_string).collect::<Vec<_>>().join(": ")
-        });
+        *self.failure.lock() = polled.as_ref().err().map(|error| causes::text(error));
         polled
     }
 
@@ -155,15 +145,14 @@ impl Material {
 
     fn reload_if_changed(&self) -> Result<Reload, Error> {
         let mut seen = self.stamps.lock();
-        let now = stamps(&self.paths)?;
+        let now = self.paths.stamps()?;
         if *seen == now {
             return Ok(Reload::Unchanged);
         }
-        let loaded = load(&self.paths, &self.provider)?;
-        let identity = loaded.own.as_ref().and_then(|own| own.identity.clone());
-        if identity != self.identity() {
+        let loaded = self.paths.load()?;
+        if loaded.local.as_ref().and_then(|local| local.identity.clone()) != self.identity() {
             let path = self.paths.pair.as_ref().map(|pair| pair.certificate.clone()).unwrap_or_default();
-            return Err(Error::IdentityChanged { path });
+            return Err(Error::IdentityChanged(path));
         }
         self.current.store(Arc::new(loaded));
         *seen = now;
@@ -172,12 +161,12 @@ impl Material {
 
     /// Who this side is to its peers; `None` without a certificate, or with one that names no peer.
     pub fn identity(&self) -> Option<PeerIdentity> {
-        self.current.load().own.as_ref()?.identity.clone()
+        self.current.load().local.as_ref()?.identity.clone()
     }
 
     /// When this side's certificate expires, in milliseconds since 1970.
     pub fn not_after_ms(&self) -> Option<i64> {
-        self.current.load().own.as_ref().map(|own| own.not_after_ms)
+        self.current.load().local.as_ref().map(|local| local.not_after_ms)
     }
 
     /// When the first of the authorities expires, in milliseconds since 1970.
@@ -185,149 +174,107 @@ impl Material {
         self.current.load().trust.as_ref().map(|trust| trust.not_after_ms)
     }
 
-    pub(super) fn current(&self) -> arc_swap::Guard<Arc<Loaded>> {
-        self.current.load()
+    pub(super) fn trust(&self) -> Option<Arc<Trust>> {
+        self.current.load().trust.clone()
     }
 
-    pub(super) const fn provider(&self) -> &Arc<CryptoProvider> {
-        &self.provider
+    pub(super) fn key(&self) -> Option<Arc<CertifiedKey>> {
+        self.current.load().local.as_ref().map(|local| local.key.clone())
     }
 }
 
-fn stamps(paths: &Paths) -> Result<Vec<Stamp>, Error> {
-    paths.all().map(stamp).collect()
-}
-
-fn stamp(path: &Path) -> Result<Stamp, Error> {
-    let metadata = std::fs::metadata(path).map_err(|source| files::io_error(path, "read", source))?;
-    Ok(Stamp {
-        device: metadata.dev(),
-        inode: metadata.ino(),
-        size: metadata.size(),
-        modified: (metadata.mtime(), metadata.mtime_nsec()),
-        changed: (metadata.ctime(), metadata.ctime_nsec()),
-    })
-}
-
-fn load(paths: &Paths, provider: &Arc<CryptoProvider>) -> Result<Loaded, Error> {
-    let trust = |path: &PathBuf| trust_in(path, read_certificates(path)?, provider);
-    let trust = paths.ca.as_ref().map(trust).transpose()?;
-    let own = paths.pair.as_ref().map(|pair| load_own(pair, provider)).transpose()?;
-    if let (Some(trust), Some(own), Some(pair)) = (&trust, &own, &paths.pair) {
-        check_issuer(trust, own, &pair.certificate, provider)?;
+/// rustls requires `Debug`. This one shows no key.
+impl fmt::Debug for Material {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Material")
     }
-    Ok(Loaded { trust, own })
 }
 
-/// webpki does not look at the dates of authorities, so expired ones are left out here; a bundle may hold some.
-fn trust_in(
-    path: &Path,
-    authorities: Vec<CertificateDer<'static>>,
-    provider: &Arc<CryptoProvider>,
-) -> Result<Trust, Error> {
-    let mut roots = RootCertStore::empty();
-    let mut not_after_ms = i64::MAX;
-    let mut expired = None;
-    for certificate in authorities {
-        match check_dates(path, &certificate) {
-            Ok(end_ms) => not_after_ms = not_after_ms.min(end_ms),
-            Err(error @ (Error::Expired { .. } | Error::NotYetValid { .. })) => {
-                expired = Some(error);
-                continue;
+impl Trust {
+    /// Skips the expired authorities of a bundle, because webpki does not check their dates.
+    fn new(path: &Path, pem: &[u8]) -> Result<Arc<Self>, Error> {
+        let (mut roots, mut not_after_ms, mut skipped) = (RootCertStore::empty(), i64::MAX, None);
+        for certificate in certificates(path, pem)? {
+            match check_dates(path, &certificate) {
+                Err(error @ (Error::Expired(..) | Error::NotYetValid(..))) => skipped = Some(error),
+                end_ms => {
+                    not_after_ms = not_after_ms.min(end_ms?);
+                    roots.add(certificate).map_err(|error| Error::Unusable(path.into(), error))?;
+                }
             }
-            Err(error) => return Err(error),
         }
-        roots.add(certificate).map_err(|source| unusable(path, source))?;
+        if let Some(error) = skipped.filter(|_| roots.is_empty()) {
+            return Err(error);
+        }
+        let roots = Arc::new(roots);
+        let clients = WebPkiClientVerifier::builder_with_provider(roots.clone(), PROVIDER.clone()).build();
+        let servers = WebPkiServerVerifier::builder_with_provider(roots.clone(), PROVIDER.clone()).build();
+        let unusable = |error| Error::Unusable(path.into(), rustls::Error::General(format!("{error}")));
+        let (clients, servers) = (clients.map_err(unusable)?, servers.map_err(unusable)?);
+        Ok(Arc::new(Self { roots, clients, servers, not_after_ms }))
     }
-    if let (true, Some(error)) = (roots.is_empty(), expired) {
-        return Err(error);
+
+    /// Verifies issuer, dates and purpose of a server's certificate, but none of its names.
+    pub(super) fn verify_server_chain(
+        &self,
+        leaf: &CertificateDer<'_>,
+        intermediates: &[CertificateDer<'_>],
+        now: UnixTime,
+    ) -> Result<(), rustls::Error> {
+        let leaf = ParsedCertificate::try_from(leaf)?;
+        let algorithms = PROVIDER.signature_verification_algorithms.all;
+        verify_server_cert_signed_by_trust_anchor(&leaf, &self.roots, intermediates, now, algorithms)
     }
-    let roots = Arc::new(roots);
-    let clients = WebPkiClientVerifier::builder_with_provider(roots.clone(), provider.clone())
-        .build()
-        .map_err(|source| unusable(path, rustls::Error::General(source.to_string())))?;
-    let servers = WebPkiServerVerifier::builder_with_provider(roots.clone(), provider.clone())
-        .build()
-        .map_err(|source| unusable(path, rustls::Error::General(source.to_string())))?;
-    Ok(Trust { roots, clients, servers, not_after_ms })
 }
 
-fn load_own(pair: &Pair, provider: &Arc<CryptoProvider>) -> Result<Own, Error> {
-    let chain = read_certificates(&pair.certificate)?;
-    let leaf =
-        chain.first().ok_or_else(|| Error::NoPem { path: pair.certificate.clone(), what: "CERTIFICATE" })?;
-    let not_after_ms = check_dates(&pair.certificate, leaf)?;
-    let identity = match PeerIdentity::of_certificate(leaf) {
-        Ok(identity) => Some(identity),
-        Err(super::IdentityError::None) => None,
-        Err(source) => return Err(Error::Identity { path: pair.certificate.clone(), source }),
-    };
-    let pem = files::read_private(&pair.key)?;
-    let mut der = PrivateKeyDer::from_pem_slice(&pem)
-        .map_err(|_| Error::NoPem { path: pair.key.clone(), what: "PRIVATE KEY" })?;
-    let signing = provider.key_provider.load_private_key(der.clone_key());
-    der.zeroize();
-    let key = CertifiedKey::new(chain, signing.map_err(|source| unusable(&pair.key, source))?);
-    key.keys_match()
-        .map_err(|_| Error::KeyMismatch { certificate: pair.certificate.clone(), key: pair.key.clone() })?;
-    Ok(Own { key: Arc::new(key), identity, not_after_ms })
-}
-
-/// That this side's certificate comes from the authority it expects of others: better found out here than by every peer.
-fn check_issuer(trust: &Trust, own: &Own, path: &Path, provider: &CryptoProvider) -> Result<(), Error> {
-    let (leaf, intermediates) = own.key.cert.split_first().expect("load_own refuses an empty chain");
-    let now = UnixTime::now();
-    let parsed =
-        rustls::server::ParsedCertificate::try_from(leaf).map_err(|source| unusable(path, source))?;
-    let as_server = rustls::client::verify_server_cert_signed_by_trust_anchor(
-        &parsed,
-        &trust.roots,
-        intermediates,
-        now,
-        provider.signature_verification_algorithms.all,
-    );
-    // A certificate may be for clients alone.
-    if as_server.is_ok() || trust.clients.verify_client_cert(leaf, intermediates, now).is_ok() {
-        return Ok(());
+impl Local {
+    fn load(pair: &Pair, trust: Option<&Trust>) -> Result<Self, Error> {
+        let path = &pair.certificate;
+        let chain = certificates(path, &files::read_public(path)?)?;
+        let (leaf, intermediates) = chain.split_first().expect("`certificates` returns at least one");
+        let not_after_ms = check_dates(path, leaf)?;
+        let identity = match PeerIdentity::of_certificate(leaf) {
+            Err(IdentityError::None) => None,
+            identity => Some(identity.map_err(|error| Error::Identity(path.clone(), error))?),
+        };
+        let mut der = PrivateKeyDer::from_pem_slice(&files::read_private(&pair.key)?)
+            .map_err(|_| Error::NoPem(pair.key.clone(), "PRIVATE KEY"))?;
+        let signing = PROVIDER.key_provider.load_private_key(der.clone_key());
+        der.zeroize();
+        let signing = signing.map_err(|error| Error::Unusable(pair.key.clone(), error))?;
+        let key = CertifiedKey::new(chain.clone(), signing);
+        key.keys_match().map_err(|_| Error::KeyMismatch(pair.clone()))?;
+        // A wrong issuer is reported here, not by every peer. A certificate may be only a client's.
+        if let Some(trust) = trust
+            && let Err(error) = trust.verify_server_chain(leaf, intermediates, UnixTime::now())
+            && trust.clients.verify_client_cert(leaf, intermediates, UnixTime::now()).is_err()
+        {
+            return Err(Error::NotOfCa(path.clone(), error));
+        }
+        Ok(Self { key: Arc::new(key), identity, not_after_ms })
     }
-    Err(Error::NotOfCa { path: path.to_owned(), source: as_server.err() })
 }
 
+/// Checks that a certificate is valid now, and returns when it expires.
 fn check_dates(path: &Path, certificate: &CertificateDer<'_>) -> Result<i64, Error> {
-    let (not_before_ms, not_after_ms) =
-        dates(certificate).ok_or_else(|| unusable(path, CertificateError::BadEncoding.into()))?;
-    let now_ms = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, millis);
-    if now_ms > not_after_ms {
-        return Err(Error::Expired { path: path.to_owned(), ago_s: (now_ms - not_after_ms) / 1_000 });
+    let (path, now_ms) = (path.to_owned(), time::now_ms());
+    match dates(certificate) {
+        None => Err(Error::Unusable(path, CertificateError::BadEncoding.into())),
+        Some((_, end_ms)) if now_ms > end_ms => Err(Error::Expired(path, (now_ms - end_ms) / 1_000)),
+        Some((from_ms, _)) if now_ms < from_ms => Err(Error::NotYetValid(path, (from_ms - now_ms) / 1_000)),
+        Some((_, end_ms)) => Ok(end_ms),
     }
-    if now_ms < not_before_ms {
-        return Err(Error::NotYetValid { path: path.to_owned(), ahead_s: (not_before_ms - now_ms) / 1_000 });
-    }
-    Ok(not_after_ms)
 }
 
-/// First and last moment of a certificate, in milliseconds since 1970. `None` for what is no certificate.
+/// When a certificate becomes valid and when it expires, in milliseconds since 1970.
 pub(crate) fn dates(certificate: &CertificateDer<'_>) -> Option<(i64, i64)> {
     let parsed = x509_cert::Certificate::from_der(certificate).ok()?;
     let validity = parsed.tbs_certificate().validity();
-    Some((millis(validity.not_before.to_unix_duration()), millis(validity.not_after.to_unix_duration())))
-}
-
-fn millis(since_epoch: Duration) -> i64 {
-    i64::try_from(since_epoch.as_millis()).unwrap_or(i64::MAX)
-}
-
-fn read_certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, Error> {
-    certificates(path, &files::read_public(path)?)
+    let ms = |time: x509_cert::time::Time| i64::try_from(time.to_unix_duration().as_millis()).ok();
+    ms(validity.not_before).zip(ms(validity.not_after))
 }
 
 fn certificates(path: &Path, pem: &[u8]) -> Result<Vec<CertificateDer<'static>>, Error> {
-    let none = || Error::NoPem { path: path.to_owned(), what: "CERTIFICATE" };
-    let certificates: Vec<_> =
-        CertificateDer::pem_slice_iter(pem).collect::<Result<_, _>>().map_err(|_| none())?;
-    if certificates.is_empty() { Err(none()) } else { Ok(certificates) }
-}
-
-fn unusable(path: &Path, source: rustls::Error) -> Error {
-    Error::Unusable { path: path.to_owned(), source }
+    let all: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(pem).collect();
+    all.ok().filter(|all| !all.is_empty()).ok_or_else(|| Error::NoPem(path.into(), "CERTIFICATE"))
 }

@@ -163,9 +163,7 @@ async fn peers_of_one_cluster_know_each_other() {
     let gateway = shop.peer("gateway", GATEWAY);
     meet(&one, nodes(), &two, node(1)).await.both_accept(Some(NODE_2), Some(NODE_1));
     meet(&one, gateways(), &gateway, nodes()).await.both_accept(Some(GATEWAY), Some(NODE_1));
-    let both = Expected::GatewayOrNodeOf { cluster: "prod".parse().unwrap(), region: "us".parse().unwrap() };
-    meet(&one, both.clone(), &gateway, node(1)).await.both_accept(Some(GATEWAY), Some(NODE_1));
-    meet(&one, both, &two, node(1)).await.both_accept(Some(NODE_2), Some(NODE_1));
+    meet(&one, gateways(), &gateway, node(1)).await.both_accept(Some(GATEWAY), Some(NODE_1));
 }
 
 #[tokio::test]
@@ -188,8 +186,6 @@ async fn a_node_refuses_clients_that_are_not_who_it_expects() {
 async fn a_client_refuses_servers_that_are_not_who_it_expects() {
     let shop = Shop::new();
     let two = shop.peer("two", NODE_2);
-    let anybody =
-        Expected::GatewayOrNodeOf { cluster: "prod".parse().unwrap(), region: "us".parse().unwrap() };
     for (stem, uri, expected) in [
         ("region", "pi://prod/region/eu/node/1", node(1)),
         ("region-any", "pi://prod/region/eu/node/1", nodes()),
@@ -199,7 +195,7 @@ async fn a_client_refuses_servers_that_are_not_who_it_expects() {
         ("node", NODE_1, gateways()),
     ] {
         let server = shop.peer(stem, uri);
-        let outcome = meet(&server, anybody.clone(), &two, expected.clone()).await;
+        let outcome = meet(&server, nodes(), &two, expected.clone()).await;
         outcome.client_refuses(&format!("expected {expected}, but the peer is {uri}"));
     }
 }
@@ -224,8 +220,8 @@ fn client_with(trusts: &Shop, shows: &pki::Issued) -> Arc<ClientConfig> {
     let material = trusts.user();
     let chain = vec![CertificateDer::from_pem_slice(shows.certificate_pem.as_bytes()).unwrap()];
     let key = PrivateKeyDer::from_pem_slice(shows.key_pem.as_bytes()).unwrap();
-    let verifier = PeerServers { material: material.clone(), expected: nodes() };
-    let config = ClientConfig::builder_with_provider(material.provider().clone())
+    let verifier = Verifier { material, accepts: ServerAuth::Peer(nodes()) };
+    let config = ClientConfig::builder_with_provider(PROVIDER.clone())
         .with_protocol_versions(&[&rustls::version::TLS13])
         .unwrap()
         .dangerous()
@@ -248,20 +244,13 @@ async fn an_expired_certificate_is_refused() {
 }
 
 #[tokio::test]
-async fn without_a_certificate_nobody_gets_in_unless_it_is_optional() {
+async fn a_client_without_a_certificate_is_refused() {
     let shop = Shop::new();
     let (one, user) = (shop.peer("one", NODE_1), shop.user());
     let client = client_config(&user, ServerAuth::Name).unwrap();
     let name = || ServerName::try_from("localhost").unwrap();
     let required = server_config(&one, ClientAuth::Required(nodes())).unwrap();
     handshake_as(required, client.clone(), name()).await.server_refuses("peer sent no certificates");
-    let optional = server_config(&one, ClientAuth::Optional(gateways())).unwrap();
-    handshake_as(optional.clone(), client, name()).await.both_accept(None, Some(NODE_1));
-    // Optional is not careless: who shows one must be the right one.
-    let two = client_config(&shop.peer("two", NODE_2), ServerAuth::Peer(node(1))).unwrap();
-    handshake(optional.clone(), two).await.server_refuses("expected");
-    let gateway = client_config(&shop.peer("gateway", GATEWAY), ServerAuth::Peer(node(1))).unwrap();
-    handshake(optional, gateway).await.both_accept(Some(GATEWAY), Some(NODE_1));
 }
 
 #[tokio::test]
@@ -298,8 +287,8 @@ async fn tls_1_2_is_refused_on_both_sides() {
     let shop = Shop::new();
     let one = shop.peer("one", NODE_1);
     let server = server_config(&one, ClientAuth::None).unwrap();
-    let roots = one.current().trust.as_ref().unwrap().roots.clone();
-    let old_client = ClientConfig::builder_with_provider(one.provider().clone())
+    let roots = one.trust().unwrap().roots.clone();
+    let old_client = ClientConfig::builder_with_provider(PROVIDER.clone())
         .with_protocol_versions(&[&rustls::version::TLS12])
         .unwrap()
         .with_root_certificates(roots)
@@ -307,11 +296,11 @@ async fn tls_1_2_is_refused_on_both_sides() {
     let name = ServerName::try_from("localhost").unwrap();
     let outcome = handshake_as(server, Arc::new(old_client), name.clone()).await;
     outcome.server_refuses("Tls12NotOfferedOrEnabled");
-    let old_server = ServerConfig::builder_with_provider(one.provider().clone())
+    let old_server = ServerConfig::builder_with_provider(PROVIDER.clone())
         .with_protocol_versions(&[&rustls::version::TLS12])
         .unwrap()
         .with_no_client_auth()
-        .with_cert_resolver(Arc::new(Resolver(one.clone())));
+        .with_cert_resolver(one.clone());
     let client = client_config(&shop.user(), ServerAuth::Name).unwrap();
     let outcome = handshake_as(Arc::new(old_server), client, name).await;
     assert!(outcome.server.is_err() && outcome.client.is_err(), "{outcome:?}");
@@ -424,27 +413,27 @@ fn material_that_no_peer_would_accept_is_refused_at_start_naming_the_file() {
     let (shop, other) = (Shop::new(), Shop::new());
     let good = shop.paths("good", NODE_1);
     let pair = good.pair.clone().unwrap();
-    let refusal = |paths: Paths| Material::load(paths).err().expect("must be refused");
+    let refusal = |paths: Paths| Material::load(paths).expect_err("must be refused");
     let with_pair = |pair: Pair| Paths { ca: good.ca.clone(), pair: Some(pair) };
     let strange = other.issue(NODE_1, days(1)).write(shop.dir.path(), "strange").unwrap();
     assert!(matches!(refusal(with_pair(strange.clone())), Error::NotOfCa { .. }));
     let mixed = Pair { key: strange.key, ..pair.clone() };
     assert!(matches!(refusal(with_pair(mixed)), Error::KeyMismatch { .. }));
     let swapped = Pair { certificate: pair.key.clone(), key: pair.key.clone() };
-    assert!(matches!(refusal(with_pair(swapped)), Error::NoPem { what: "CERTIFICATE", .. }));
+    assert!(matches!(refusal(with_pair(swapped)), Error::NoPem(_, "CERTIFICATE")));
     let no_key = Pair { key: pair.certificate.clone(), ..pair.clone() };
-    assert!(matches!(refusal(with_pair(no_key)), Error::NoPem { what: "PRIVATE KEY", .. }));
+    assert!(matches!(refusal(with_pair(no_key)), Error::NoPem(_, "PRIVATE KEY")));
     let now = SystemTime::now();
     let minute = Duration::from_secs(60);
     let past = Validity { not_before: now - 10 * minute, not_after: now - minute };
     let expired = shop.issue(NODE_1, past).write(shop.dir.path(), "expired").unwrap();
-    assert!(matches!(refusal(with_pair(expired)), Error::Expired { ago_s: 59..=120, .. }));
+    assert!(matches!(refusal(with_pair(expired)), Error::Expired(_, 59..=120)));
     let future = Validity { not_before: now + minute, not_after: now + 2 * minute };
     let early = shop.issue(NODE_1, future).write(shop.dir.path(), "early").unwrap();
     assert!(matches!(refusal(with_pair(early)), Error::NotYetValid { .. }));
     std::fs::set_permissions(&pair.key, PermissionsExt::from_mode(0o644)).unwrap();
     let open = refusal(good.clone());
-    assert!(matches!(open, Error::File(files::Error::Open { mode: 0o644, .. })));
+    assert!(matches!(open, Error::File(files::Error::Mode(_, 0o644))));
     assert!(open.to_string().contains("good.key"), "{open}");
 }
 
@@ -470,6 +459,6 @@ fn configurations_print_no_keys() {
     let server = server_config(&one, ClientAuth::Required(nodes())).unwrap();
     let client = client_config(&one, ServerAuth::Peer(node(1))).unwrap();
     let printed = format!("{server:?}{client:?}");
-    assert!(printed.contains("Resolver") && printed.len() < 20_000, "{} bytes", printed.len());
+    assert!(printed.contains("Material") && printed.len() < 20_000, "{} bytes", printed.len());
     assert!(!printed.to_lowercase().contains("private"), "{printed}");
 }

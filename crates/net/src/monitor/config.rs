@@ -19,16 +19,12 @@ const LOOPBACK: &str = "a loopback address such as 127.0.0.1:7103. To serve othe
 #[serde(default, deny_unknown_fields)]
 pub struct Config {
     /// The listener's certificate, PEM. Turns TLS on; needs `key`, and `ca` or `token_file`.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub certificate: Option<PathBuf>,
     /// The certificate's key; mode 0600.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub key: Option<PathBuf>,
     /// Authorities whose scraper certificates may read metrics. Must include that of `certificate`.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub ca: Option<PathBuf>,
     /// Bearer tokens that may read metrics, one a line, at least 32 characters each; mode 0600.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub token_file: Option<PathBuf>,
     /// Allows plain HTTP without authentication on a `monitor_listen` that is not loopback.
     pub insecure_plaintext: bool,
@@ -70,20 +66,13 @@ impl Config {
     fn tls(&self) -> Result<Option<Tls>, Problems> {
         let required = [("monitor.certificate", &self.certificate), ("monitor.key", &self.key)];
         let clients = [("monitor.ca", &self.ca), ("monitor.token_file", &self.token_file)];
-        let given: Vec<_> = required
-            .into_iter()
-            .chain(clients)
-            .filter_map(|(key, path)| Some((key, path.as_ref()?)))
-            .collect();
+        let all = required.into_iter().chain(clients);
+        let given: Vec<_> = all.filter_map(|(key, path)| Some((key, path.as_ref()?))).collect();
         let Some(&(first, _)) = given.first() else { return Ok(None) };
         if self.insecure_plaintext {
             let expected = "one of the two: certificates and tokens are used with TLS only";
-            return Err(Problem::found(
-                "monitor.insecure_plaintext",
-                format!("true beside {first}"),
-                expected,
-            )
-            .into());
+            let found = format!("true beside {first}");
+            return Err(Problem::found("monitor.insecure_plaintext", found, expected).into());
         }
         let mut problems = Problems::default();
         for (key, path) in given {
@@ -99,11 +88,8 @@ impl Config {
             problems.push(Problem::found("monitor.ca", "nothing", expected));
         }
         problems.finish()?;
-        let pair = self
-            .certificate
-            .clone()
-            .zip(self.key.clone())
-            .map(|(certificate, key)| Pair { certificate, key });
-        Ok(Some(Tls { paths: Paths { ca: self.ca.clone(), pair }, token_file: self.token_file.clone() }))
+        let Self { certificate, key, ca, token_file, .. } = self.clone();
+        let pair = certificate.zip(key).map(|(certificate, key)| Pair { certificate, key });
+        Ok(Some(Tls { paths: Paths { ca, pair }, token_file }))
     }
 }

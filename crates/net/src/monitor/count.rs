@@ -6,7 +6,7 @@
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
@@ -71,17 +71,10 @@ impl Requests {
         let histogram: fn() -> Histogram = || Histogram::new(SECONDS);
         let counts = Family::default();
         let durations = Family::new_with_constructor(histogram);
-        registry.register(
-            "requests",
-            format!("Requests by {label} and gRPC code; CANCELLED: the caller left"),
-            Family::clone(&counts),
-        );
-        registry.register_with_unit(
-            "request_duration",
-            format!("Time until the answer, or a stream's first part, by {label}"),
-            Unit::Seconds,
-            Family::clone(&durations),
-        );
+        let help = format!("Requests by {label} and gRPC code; CANCELLED: the caller left");
+        registry.register("requests", help, Family::clone(&counts));
+        let help = format!("Time until the answer, or a stream's first part, by {label}");
+        registry.register_with_unit("request_duration", help, Unit::Seconds, Family::clone(&durations));
         let values = values.into_iter().chain([OTHER.to_owned()]);
         let kinds: Vec<_> = values.map(|value| Kind { value, ..Kind::default() }).collect();
         let places = kinds.iter().enumerate().map(|(at, kind)| (kind.value.clone(), at)).collect();
@@ -93,18 +86,6 @@ impl Requests {
     pub fn begin(self: &Arc<Self>, value: &str) -> Running {
         let kind = self.places.get(value).copied().unwrap_or(self.kinds.len() - 1);
         Running { requests: Arc::clone(self), kind, begun: Instant::now(), code: Code::Cancelled }
-    }
-
-    fn count(&self, kind: usize, code: Code, took: Duration) {
-        let Kind { value, codes, duration } = &self.kinds[kind];
-        let of_value = || (self.label, value.clone());
-        let at = code as usize;
-        let count = codes[at]
-            .get_or_init(|| self.counts.get_or_create_owned(&[of_value(), ("code", CODES[at].to_owned())]));
-        count.inc();
-        duration
-            .get_or_init(|| self.durations.get_or_create_owned(&[of_value()]))
-            .observe(took.as_secs_f64());
     }
 }
 
@@ -126,7 +107,12 @@ impl Running {
 
 impl Drop for Running {
     fn drop(&mut self) {
-        self.requests.count(self.kind, self.code, self.begun.elapsed());
+        let Requests { label, counts, durations, kinds, .. } = &*self.requests;
+        let Kind { value, codes, duration } = &kinds[self.kind];
+        let (code, seconds) = (self.code as usize, self.begun.elapsed().as_secs_f64());
+        let labels = || [(*label, value.clone()), ("code", CODES[code].to_owned())];
+        codes[code].get_or_init(|| counts.get_or_create_owned(&labels())).inc();
+        duration.get_or_init(|| durations.get_or_create_owned(&[(*label, value.clone())])).observe(seconds);
     }
 }
 

@@ -1,18 +1,16 @@
 //! Authentication at a monitoring listener with TLS: the handshake, bearer tokens, and reloading
 //! their files. What a client may read is decided in [`super`].
 
-use std::convert::Infallible;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::time::Duration;
 
 use http::HeaderMap;
 use http::header::AUTHORIZATION;
 use parking_lot::Mutex;
 use pi_auth::Token;
-use pi_auth::tls::{self, Material, files};
-use pi_runtime::shutdown::Shutdown;
+use pi_auth::tls::{self, Material};
+use pi_runtime::files;
 use subtle::ConstantTimeEq as _;
 use tokio::net::TcpStream;
 use tokio_rustls::TlsAcceptor;
@@ -20,13 +18,11 @@ use tokio_rustls::server::TlsStream;
 
 use super::KEY;
 use super::config::Tls;
-use crate::listen::{Refused, explain};
-use crate::{Security, reload};
+use crate::listen::{RefusalLog, explain};
+use crate::reload;
 
 /// Attempts are not rate limited, so a token must be too long to guess.
 const TOKEN_BYTES_MIN: usize = 32;
-/// Interval between reads of the token file; the same as for certificates.
-const READ_EVERY: Duration = Duration::from_secs(3);
 
 /// A file of `[monitor]` cannot be used. Never quotes a token.
 #[derive(Debug, thiserror::Error)]
@@ -47,7 +43,7 @@ pub(super) struct Guard {
     acceptor: TlsAcceptor,
     token_file: Option<PathBuf>,
     tokens: Mutex<Vec<Token>>,
-    refused: Refused,
+    refused: RefusalLog,
 }
 
 impl Guard {
@@ -55,17 +51,13 @@ impl Guard {
         let material = Material::load(paths)?;
         let acceptor = TlsAcceptor::from(tls::monitor_config(&material)?);
         let tokens = token_file.as_deref().map(read_tokens).transpose()?.unwrap_or_default();
-        Ok(Self { material, acceptor, token_file, tokens: Mutex::new(tokens), refused: Refused::new(KEY) })
+        Ok(Self { material, acceptor, token_file, tokens: tokens.into(), refused: RefusalLog::default() })
     }
 
     /// Logs why a handshake fails. The caller sets the deadline.
-    pub(super) async fn handshake(
-        &self,
-        stream: TcpStream,
-        remote: SocketAddr,
-    ) -> Option<TlsStream<TcpStream>> {
-        let accepted = self.acceptor.accept(stream).await;
-        accepted.map_err(|error| self.refused.tell(Some(remote), &explain(error))).ok()
+    pub(super) async fn handshake(&self, tcp: TcpStream, remote: SocketAddr) -> Option<TlsStream<TcpStream>> {
+        let accepted = self.acceptor.accept(tcp).await;
+        accepted.map_err(|error| self.refused.log(KEY, Some(remote), &explain(error))).ok()
     }
 
     /// Whether a request carries one of the tokens.
@@ -76,19 +68,16 @@ impl Guard {
         scheme.eq_ignore_ascii_case("bearer") && self.tokens.lock().iter().any(is_sent)
     }
 
-    /// Reloads certificates and tokens until `stop`.
-    pub(super) async fn follow(&self, stop: Shutdown) {
-        tokio::select! {
-            _ = reload::follow(Security::Tls(self.material.clone()), stop) => {}
-            never = self.follow_tokens() => match never {},
-        }
+    /// Reloads certificates and tokens. Never returns.
+    pub(super) async fn follow(&self) {
+        tokio::join!(reload::follow_files(&self.material), self.follow_tokens());
     }
 
-    async fn follow_tokens(&self) -> Infallible {
-        let Some(path) = &self.token_file else { return std::future::pending().await };
+    async fn follow_tokens(&self) {
+        let Some(path) = &self.token_file else { return };
         let mut logged = None;
         loop {
-            _ = tokio::time::timeout(READ_EVERY, pi_runtime::reload::requested()).await;
+            reload::next_poll().await;
             let path = path.clone();
             let Ok(read) = tokio::task::spawn_blocking(move || read_tokens(&path)).await else { continue };
             let failure = read.as_ref().err().map(Error::to_string);
@@ -96,10 +85,8 @@ impl Guard {
             // file means to revoke it, and failing scrapes report any other cause.
             let tokens = read.unwrap_or_else(|error| {
                 if logged != failure {
-                    tracing::warn!(
-                        error = &error as &dyn std::error::Error,
-                        "no monitoring token is accepted"
-                    );
+                    let error: &dyn std::error::Error = &error;
+                    tracing::warn!(error, "no monitoring token is accepted");
                 }
                 Vec::new()
             });

@@ -4,7 +4,8 @@ use std::path::Path;
 use std::time::SystemTime;
 
 use pi_auth::pki::{self, Ca, Issued, Validity};
-use pi_auth::tls::{self, ClientAuth, Expected, Material, Paths, files};
+use pi_auth::tls::{self, ClientAuth, Expected, Material, Paths};
+use pi_runtime::files;
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
@@ -193,14 +194,18 @@ async fn certificates_for_monitoring_open_no_listener_for_peers() {
     let site = Site::new("prod");
     let [ca, certificate, key] = ["ca.crt", "node.crt", "node.key"].map(|name| site.dir.path().join(name));
     let material = Material::load(Paths::peer(&ca, &certificate, &key)).unwrap();
-    let widest =
-        Expected::GatewayOrNodeOf { cluster: "prod".parse().unwrap(), region: "us".parse().unwrap() };
-    let acceptor = TlsAcceptor::from(tls::server_config(&material, ClientAuth::Optional(widest)).unwrap());
-    for (certificate, expected) in [
-        (site.peer("gateway/gw"), true),
-        (site.scraper(), false),
-        (pki::issue_monitor(&site.ca, "m1", &[], day()).unwrap(), false),
+    let (cluster, region) = ("prod".parse().unwrap(), "us".parse().unwrap());
+    let (gateways, nodes) = (Expected::gateway(&cluster), Expected::node_of(&cluster, &region));
+    let monitor = || pki::issue_monitor(&site.ca, "m1", &[], day()).unwrap();
+    for (peers, certificate, expected) in [
+        (&gateways, site.peer("gateway/gw"), true),
+        (&gateways, site.scraper(), false),
+        (&gateways, monitor(), false),
+        (&nodes, site.scraper(), false),
+        (&nodes, monitor(), false),
     ] {
+        let config = tls::server_config(&material, ClientAuth::Required(peers.clone())).unwrap();
+        let acceptor = TlsAcceptor::from(config);
         let (near, far) = tokio::io::duplex(64 * 1024);
         let client = site.client(Some(&certificate));
         let (_open, accepted) =
@@ -231,7 +236,7 @@ async fn a_weak_token_prevents_the_start_and_is_not_quoted() {
     let site = Site::new("prod");
     for text in ["", "hunter2\n", &format!("{TOKEN}\nhunter2"), &format!("{TOKEN} hunter2")] {
         site.put("token", text);
-        let error = site.bind().await.unwrap_err().to_string();
+        let error = site.bind().await.map(drop).unwrap_err().to_string();
         assert!(error.contains("at least 32") && !error.contains("hunter2"), "{error}");
     }
 }

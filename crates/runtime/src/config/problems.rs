@@ -10,12 +10,12 @@ pub(super) const TOLD_MAX: usize = 50;
 /// A setting that is missing, or cannot be as it is.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Problem {
-    key: String,
-    reason: String,
+    pub(super) key: String,
+    pub(super) reason: String,
     /// The file, environment variable or flag that it comes from; empty until the loader says so.
-    origin: String,
+    pub(super) origin: String,
     /// Another key that it is held against.
-    against: Option<&'static str>,
+    pub(super) against: Option<&'static str>,
 }
 
 impl Problem {
@@ -40,19 +40,6 @@ impl Problem {
         &self.key
     }
 
-    /// Shows what a missing key may look like, where an example has it.
-    pub(super) fn or_such_as(mut self, value: Option<&toml::Value>) -> Self {
-        if let (true, Some(value)) = (self.reason == "missing", value) {
-            let name = self.key.rsplit('.').next().unwrap_or_default();
-            self.reason = format!("missing, such as {name} = {value}");
-        }
-        self
-    }
-
-    pub(super) fn from(self, origin: String) -> Self {
-        Self { origin, ..self }
-    }
-
     /// Whether it comes of `key`, which was told before and has an example's value since.
     pub(super) fn comes_of(&self, key: &str) -> bool {
         let key = without_indexes(key);
@@ -75,7 +62,7 @@ impl fmt::Display for Problem {
 
 /// All that is wrong with a program's settings; one is told on one line, several on a line each.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Problems(Vec<Problem>);
+pub struct Problems(pub(super) Vec<Problem>);
 
 impl Problems {
     /// Adds one.
@@ -117,10 +104,6 @@ impl Problems {
     /// One after the other.
     pub fn iter(&self) -> impl Iterator<Item = &Problem> {
         self.0.iter()
-    }
-
-    pub(super) fn len(&self) -> usize {
-        self.0.len()
     }
 }
 

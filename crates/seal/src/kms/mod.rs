@@ -1,6 +1,6 @@
 //! Key management: what wraps a region's seeds, and unwraps them on each node.
 //!
-//! Two providers: [`key_file`], a file on the node, and [`plugin`], a Kubernetes KMS v2 plugin over a unix socket. A
+//! Two providers: [`key_file`], a file on the node, and `plugin`, a Kubernetes KMS v2 plugin over a unix socket. A
 //! provider is asked when a node starts, when the region's seeds change, and once a minute for its status; never for a
 //! payload. How long its last good answer counts is `health`'s question.
 //!
@@ -10,10 +10,11 @@
 pub mod fake;
 pub mod key_file;
 pub mod monitor;
-pub mod plugin;
+pub(crate) mod plugin;
 mod wire;
 
 use std::collections::BTreeMap;
+use std::path::PathBuf;
 
 use crate::random::{NoRandomness, Random};
 use crate::seed::{Seed, SeedId, WrappedSeed};
@@ -68,73 +69,33 @@ pub enum Error {
         /// What happened.
         why: String,
     },
-    /// It answered that it cannot serve. Worth trying again.
-    #[error("KMS `{provider}` at {endpoint} reports that it is not healthy: {why}")]
-    Unhealthy {
-        /// [`Kms::name`].
-        provider: &'static str,
-        /// The socket or file.
-        endpoint: String,
-        /// Its own words.
-        why: String,
-    },
-    /// It answered against the protocol. Nothing of the answer was used.
-    #[error("KMS `{provider}` at {endpoint} gave an answer that KMS v2 does not allow: {why}")]
-    Invalid {
-        /// [`Kms::name`].
-        provider: &'static str,
-        /// The socket or file.
-        endpoint: String,
-        /// What is wrong with it.
-        why: String,
-    },
+    /// The plugin at this endpoint reports that it cannot serve. Worth retrying.
+    #[error("KMS `kms-v2` at {0} reports that it is not healthy: {1}")]
+    Unhealthy(String, String),
+    /// The plugin at this endpoint broke the protocol. Nothing of its answer was used.
+    #[error("KMS `kms-v2` at {0} gave an answer that KMS v2 does not allow: {1}")]
+    Invalid(String, String),
     /// The seed was wrapped by another kind of provider than this node is configured with.
     #[error(
-        "seed {seed_id} was wrapped by KMS `{wrapped_by}`, but this node is configured with `{configured}`: set \
-         seal.provider = \"{wrapped_by}\""
+        "seed {0} was wrapped by KMS `{1}`, but this node is configured with `{2}`: set \
+         seal.provider = \"{1}\""
     )]
-    WrongProvider {
-        /// The seed.
-        seed_id: SeedId,
-        /// Who wrapped it.
-        wrapped_by: String,
-        /// Who was asked.
-        configured: &'static str,
-    },
-    /// The key that wrapped the seed is not at hand.
+    WrongProvider(SeedId, String, &'static str),
+    /// The key file lacks the key that wrapped the seed.
     #[error(
-        "seed {seed_id} was wrapped with key {key_id}, which {endpoint} does not hold: put that key back (a rotated key \
+        "seed {0} was wrapped with key {1}, which {2} does not hold: put that key back (a rotated key \
          must stay until no seed is wrapped with it)"
     )]
-    UnknownKey {
-        /// The seed.
-        seed_id: SeedId,
-        /// The key that wrapped it.
-        key_id: String,
-        /// The socket or file.
-        endpoint: String,
-    },
-    /// What came out is not the seed that went in: the wrapped seed was changed, or the provider is not the one.
-    #[error(
-        "seed {seed_id} does not unwrap with key {key_id}: the wrapped seed was changed, or the key is another"
-    )]
-    DoesNotUnwrap {
-        /// The seed.
-        seed_id: SeedId,
-        /// The key that should have unwrapped it.
-        key_id: String,
-    },
+    UnknownKey(SeedId, String, PathBuf),
+    /// Unwrapping failed, or returned another seed.
+    #[error("seed {0} does not unwrap with key {1}: the wrapped seed was changed, or the key is another")]
+    DoesNotUnwrap(SeedId, String),
     /// The key file cannot be used.
     #[error(transparent)]
     KeyFile(#[from] key_file::Error),
-    /// The configured endpoint is none.
-    #[error("seal.endpoint {endpoint:?} {why}; expected unix:///absolute/path/of/the/socket")]
-    Endpoint {
-        /// As configured.
-        endpoint: String,
-        /// What is wrong with it.
-        why: &'static str,
-    },
+    /// The configured endpoint is invalid.
+    #[error("seal.endpoint {0:?} {1}; expected unix:///absolute/path/of/the/socket")]
+    Endpoint(String, &'static str),
     /// See [`NoRandomness`].
     #[error(transparent)]
     NoRandomness(#[from] NoRandomness),
@@ -142,15 +103,10 @@ pub enum Error {
 
 /// Draws a seed and wraps it: what a region does at its birth and when it rotates its seed.
 ///
-/// `created_ms` is the time now. The wrapped seed is unwrapped again before it is handed out: once payloads are sealed
-/// with a seed that no one can unwrap, they are lost.
-pub async fn new_seed(
-    kms: &dyn Kms,
-    random: &dyn Random,
-    created_ms: i64,
-) -> Result<(Seed, WrappedSeed), Error> {
+/// The seed is unwrapped once as a test: payloads under a seed that does not unwrap would be lost.
+pub async fn new_seed(kms: &dyn Kms, random: &dyn Random, now_ms: i64) -> Result<(Seed, WrappedSeed), Error> {
     let seed = Seed::generate(random)?;
-    let wrapped = wrap_seed(kms, &seed, created_ms).await?;
+    let wrapped = wrap_seed(kms, &seed, now_ms).await?;
     Ok((seed, wrapped))
 }
 
@@ -168,15 +124,11 @@ pub async fn wrap_seed(kms: &dyn Kms, seed: &Seed, created_ms: i64) -> Result<Wr
 /// Payloads sealed with a wrong seed would open on no other node.
 pub async fn unwrap_seed(kms: &dyn Kms, wrapped: &WrappedSeed) -> Result<Seed, Error> {
     if wrapped.provider != kms.name() {
-        return Err(Error::WrongProvider {
-            seed_id: wrapped.seed_id,
-            wrapped_by: wrapped.provider.clone(),
-            configured: kms.name(),
-        });
+        return Err(Error::WrongProvider(wrapped.seed_id, wrapped.provider.clone(), kms.name()));
     }
     let seed = kms.unwrap(wrapped).await?;
     if seed.id() != wrapped.seed_id {
-        return Err(Error::DoesNotUnwrap { seed_id: wrapped.seed_id, key_id: wrapped.key_id.clone() });
+        return Err(Error::DoesNotUnwrap(wrapped.seed_id, wrapped.key_id.clone()));
     }
     Ok(seed)
 }

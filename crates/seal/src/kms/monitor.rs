@@ -1,4 +1,4 @@
-//! Polls a provider and keeps its [`Health`] for whoever seals and opens.
+//! Polls a provider and keeps its health, which decides whether payloads may be sealed and opened.
 //!
 //! What follows from a rotated key (wrapping the seeds again) is the node's business; it is told through
 //! [`Monitor::key_ids`].
@@ -32,15 +32,15 @@ impl Monitor {
 
     /// The configured intervals.
     pub fn windows(&self) -> Windows {
-        self.health.lock().windows()
+        self.health.lock().windows
     }
 
     /// Polls once, now. A node does so before it opens its seeds at the start.
     pub async fn poll(&self) -> Result<Status, Error> {
         let status = self.kms.status().await;
-        let change = self.health.lock().record(now(), &status);
-        if let Some(change) = change {
-            self.key_ids.send_replace(Some(change.to));
+        let changed = self.health.lock().record(now(), &status);
+        if changed.is_some() {
+            self.key_ids.send_replace(changed);
         }
         status
     }
@@ -56,24 +56,23 @@ impl Monitor {
             // The failure, if any, is in the description.
             _ = self.poll().await;
             let (state, line) = self.describe();
-            if reported != Some(state) {
+            if reported.replace(state) != Some(state) {
                 report(state, &line);
-                reported = Some(state);
             }
         }
     }
 
-    /// See [`Health::may_write`].
+    /// Whether payloads may be sealed now.
     pub fn may_write(&self) -> Result<(), Unavailable> {
         self.health.lock().may_write(now())
     }
 
-    /// See [`Health::may_read`].
+    /// Whether payloads may be opened now.
     pub fn may_read(&self) -> Result<(), Unavailable> {
         self.health.lock().may_read(now())
     }
 
-    /// The state and its line for readiness, [`Health::describe`].
+    /// The state, and a line for readiness reports.
     pub fn describe(&self) -> (State, String) {
         let (health, now) = (self.health.lock(), now());
         (health.state(now), health.describe(now))

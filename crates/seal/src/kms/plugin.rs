@@ -13,14 +13,15 @@ use zeroize::Zeroizing;
 use super::wire::key_management_service_client::KeyManagementServiceClient;
 use super::wire::{DecryptRequest, EncryptRequest, StatusRequest};
 use super::{Error, Kms, Status, Wrapped};
-use crate::seed::{ANNOTATIONS_BYTES_MAX, CIPHERTEXT_BYTES_MAX, KEY_ID_BYTES_MAX, Seed, WrappedSeed};
+use crate::seed::{Seed, WrappedSeed};
 
 /// [`Kms::name`] of this provider.
-pub const NAME: &str = "kms-v2";
+const NAME: &str = "kms-v2";
 
-/// How long a call may take unless configured otherwise: the API server's default.
-pub const TIMEOUT_DEFAULT: Duration = Duration::from_secs(3);
-
+// The limits of KMS v2. That of annotations covers their keys and values together.
+const CIPHERTEXT_BYTES_MAX: usize = 1_024;
+const KEY_ID_BYTES_MAX: usize = 1_024;
+const ANNOTATIONS_BYTES_MAX: usize = 32 * 1_024;
 /// The largest answer read: annotations, ciphertext and key id at their limits fit twice.
 const MESSAGE_BYTES_MAX: usize = 2 * (ANNOTATIONS_BYTES_MAX + CIPHERTEXT_BYTES_MAX + KEY_ID_BYTES_MAX);
 /// Versions of the protocol that are the same to us.
@@ -41,7 +42,7 @@ impl Plugin {
     /// Abstract sockets (`unix:///@name`) are refused: they have no permissions, so that any program on the machine
     /// could be the plugin.
     pub fn new(endpoint: &str, timeout: Duration) -> Result<Self, Error> {
-        let wrong = |why| Error::Endpoint { endpoint: endpoint.to_owned(), why };
+        let wrong = |why| Error::Endpoint(endpoint.to_owned(), why);
         check_endpoint(endpoint).map_err(wrong)?;
         let channel = Endpoint::from_shared(endpoint.to_owned())
             .map_err(|_| wrong("is not an endpoint"))?
@@ -66,19 +67,16 @@ impl Plugin {
         words: Words,
         call: impl Future<Output = Result<Response<T>, tonic::Status>>,
     ) -> Result<T, Error> {
-        match tokio::time::timeout(self.timeout, call).await {
-            Ok(Ok(answer)) => Ok(answer.into_inner()),
-            Ok(Err(status)) => Err(self.unavailable(refusal(words, &status))),
-            Err(_) => Err(self.unavailable(format!("no answer within {} ms", self.timeout.as_millis()))),
-        }
+        let why = match tokio::time::timeout(self.timeout, call).await {
+            Ok(Ok(answer)) => return Ok(answer.into_inner()),
+            Ok(Err(status)) => refusal(words, &status),
+            Err(_) => format!("no answer within {} ms", self.timeout.as_millis()),
+        };
+        Err(Error::Unavailable { provider: NAME, endpoint: self.endpoint.clone(), why })
     }
 
-    fn unavailable(&self, why: String) -> Error {
-        Error::Unavailable { provider: NAME, endpoint: self.endpoint.clone(), why }
-    }
-
-    fn invalid(&self, why: impl Into<String>) -> Error {
-        Error::Invalid { provider: NAME, endpoint: self.endpoint.clone(), why: why.into() }
+    fn invalid(&self, why: String) -> Error {
+        Error::Invalid(self.endpoint.clone(), why)
     }
 }
 
@@ -97,9 +95,9 @@ impl Kms for Plugin {
         }
         if answer.healthz != "ok" {
             let why = format!("healthz is {:?}, expected \"ok\"", words(&answer.healthz));
-            return Err(Error::Unhealthy { provider: NAME, endpoint: self.endpoint.clone(), why });
+            return Err(Error::Unhealthy(self.endpoint.clone(), why));
         }
-        check_key_id(&answer.key_id).map_err(|why| self.invalid(why))?;
+        check_size("key_id", answer.key_id.len(), KEY_ID_BYTES_MAX).map_err(|why| self.invalid(why))?;
         Ok(Status { key_id: answer.key_id, version: answer.version })
     }
 
@@ -115,12 +113,8 @@ impl Kms for Plugin {
 
     async fn unwrap(&self, wrapped: &WrappedSeed) -> Result<Seed, Error> {
         let mut client = self.client.clone();
-        let request = DecryptRequest {
-            ciphertext: wrapped.ciphertext.clone(),
-            uid: call_id(),
-            key_id: wrapped.key_id.clone(),
-            annotations: wrapped.annotations.clone(),
-        };
+        let WrappedSeed { ciphertext, key_id, annotations, .. } = wrapped.clone();
+        let request = DecryptRequest { ciphertext, uid: call_id(), key_id, annotations };
         let answer = self.call(Words::Quoted, client.decrypt(self.request(request))).await?;
         let plaintext = Zeroizing::new(answer.plaintext);
         let bytes = plaintext.len();
@@ -130,39 +124,27 @@ impl Kms for Plugin {
 }
 
 fn check_endpoint(endpoint: &str) -> Result<(), &'static str> {
-    let Some(path) = endpoint.strip_prefix("unix://") else {
-        return Err("is not a unix socket");
-    };
-    if path.starts_with("/@") || path.starts_with('@') {
-        return Err(
-            "is an abstract socket, which any program on this machine can open in the plugin's place",
-        );
+    match endpoint.strip_prefix("unix://") {
+        None => Err("is not a unix socket"),
+        Some(path) if path.starts_with("/@") || path.starts_with('@') => {
+            Err("is an abstract socket, which any program on this machine can open in the plugin's place")
+        }
+        Some(path) if !path.starts_with('/') || path == "/" => Err("has no absolute path"),
+        Some(_) => Ok(()),
     }
-    if !path.starts_with('/') || path == "/" {
-        return Err("has no absolute path");
-    }
-    Ok(())
 }
 
-fn check_key_id(key_id: &str) -> Result<(), String> {
-    match key_id.len() {
-        0 => Err("key_id is empty".to_owned()),
-        bytes if bytes > KEY_ID_BYTES_MAX => {
-            Err(format!("key_id has {bytes} bytes, the limit is {KEY_ID_BYTES_MAX}"))
-        }
+fn check_size(field: &str, bytes: usize, bytes_max: usize) -> Result<(), String> {
+    match bytes {
+        0 => Err(format!("{field} is empty")),
+        _ if bytes > bytes_max => Err(format!("{field} has {bytes} bytes, the limit is {bytes_max}")),
         _ => Ok(()),
     }
 }
 
 fn check_wrapped(wrapped: &Wrapped, seed: &Seed) -> Result<(), String> {
-    check_key_id(&wrapped.key_id)?;
-    match wrapped.ciphertext.len() {
-        0 => return Err("ciphertext is empty".to_owned()),
-        bytes if bytes > CIPHERTEXT_BYTES_MAX => {
-            return Err(format!("ciphertext has {bytes} bytes, the limit is {CIPHERTEXT_BYTES_MAX}"));
-        }
-        _ => {}
-    }
+    check_size("key_id", wrapped.key_id.len(), KEY_ID_BYTES_MAX)?;
+    check_size("ciphertext", wrapped.ciphertext.len(), CIPHERTEXT_BYTES_MAX)?;
     // Not in the API server's checks: a plugin that does not encrypt would put the seed into log, snapshots and backups.
     let parts = [wrapped.ciphertext.as_slice(), wrapped.key_id.as_bytes()];
     let mut clear = parts.into_iter().chain(wrapped.annotations.values().map(Vec::as_slice));
@@ -177,13 +159,9 @@ fn check_annotations(annotations: &BTreeMap<String, Vec<u8>>) -> Result<(), Stri
     if bytes > ANNOTATIONS_BYTES_MAX {
         return Err(format!("annotations have {bytes} bytes, the limit is {ANNOTATIONS_BYTES_MAX}"));
     }
-    match annotations.keys().find(|key| !is_domain_name(key)) {
-        Some(key) => Err(format!(
-            "annotation {:?} is not a fully qualified domain name such as version.kms.example.com",
-            words(key)
-        )),
-        None => Ok(()),
-    }
+    let invalid = annotations.keys().find(|key| !is_domain_name(key));
+    let expected = "a fully qualified domain name such as version.kms.example.com";
+    invalid.map_or(Ok(()), |key| Err(format!("annotation {:?} is not {expected}", words(key))))
 }
 
 /// A fully qualified domain name as Kubernetes checks it: at least two DNS labels; a dot may end it.
@@ -207,23 +185,14 @@ enum Words {
 
 fn refusal(passed_on: Words, status: &tonic::Status) -> String {
     let code = status.code();
-    match passed_on {
-        // The transport's own message says no more than "transport error"; its cause says what to do.
-        _ if cause(status).is_some() => cause(status).unwrap_or_default(),
-        Words::Quoted if !status.message().is_empty() => format!("{code:?}: {}", words(status.message())),
-        Words::Quoted => format!("{code:?}"),
-        Words::Withheld => format!("{code:?}; the plugin's log may say why"),
+    let innermost = pi_runtime::causes::chain(status).last();
+    match (innermost.and_then(|cause| cause.downcast_ref::<std::io::Error>()), passed_on) {
+        // The status says only "transport error". Its cause is, for example, a missing socket.
+        (Some(cause), _) if code == Code::Unavailable => cause.to_string(),
+        (_, Words::Quoted) if status.message().is_empty() => format!("{code:?}"),
+        (_, Words::Quoted) => format!("{code:?}: {}", words(status.message())),
+        (_, Words::Withheld) => format!("{code:?}; the plugin's log may say why"),
     }
-}
-
-/// The operating system's error at the end of a transport error, for instance that the socket does not exist.
-fn cause(status: &tonic::Status) -> Option<String> {
-    let mut at: &dyn std::error::Error = status;
-    while let Some(source) = at.source() {
-        at = source;
-    }
-    let io = at.downcast_ref::<std::io::Error>()?;
-    (status.code() == Code::Unavailable).then(|| io.to_string())
 }
 
 /// A plugin's own words, on one line and of bounded length.

@@ -26,7 +26,7 @@ fn socket(directory: &tempfile::TempDir) -> PathBuf {
 fn harness() -> Harness {
     let directory = tempfile::tempdir().unwrap();
     let fake = FakePlugin::start(&socket(&directory));
-    let plugin = Plugin::new(&fake.endpoint(), TIMEOUT_DEFAULT).unwrap();
+    let plugin = Plugin::new(&fake.endpoint(), Duration::from_secs(30)).unwrap();
     Harness { directory, fake, plugin }
 }
 

@@ -1,9 +1,6 @@
 //! For how long a silent KMS is put up with: tables over time.
 
-use std::time::{Duration, Instant};
-
-use pi_seal::health::{Health, KeyChange, State, Unavailable, Windows};
-use pi_seal::kms::{Error, Status};
+use super::*;
 
 fn good(key_id: &str) -> Result<Status, Error> {
     Ok(Status { key_id: key_id.to_owned(), version: "v2".to_owned() })
@@ -133,14 +130,12 @@ fn an_error_tells_cause_limit_value_and_what_to_do() {
 fn a_rotated_key_is_told_once() {
     let start = Instant::now();
     let mut health = Health::new(Windows::default());
-    let change =
-        |from: Option<&str>, to: &str| Some(KeyChange { from: from.map(str::to_owned), to: to.to_owned() });
-    assert_eq!(health.record(start, &good("a")), change(None, "a"));
+    assert_eq!(health.record(start, &good("a")), Some("a".to_owned()));
     assert_eq!(health.record(start, &good("a")), None);
     assert_eq!(health.record(start, &bad()), None);
     assert_eq!(health.record(start, &good("a")), None);
-    assert_eq!(health.record(start, &good("b")), change(Some("a"), "b"));
-    assert_eq!(health.key_id(), Some("b"));
+    assert_eq!(health.record(start, &good("b")), Some("b".to_owned()));
+    assert_eq!(health.key_id.as_deref(), Some("b"));
 }
 
 #[test]
