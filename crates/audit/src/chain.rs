@@ -10,14 +10,12 @@
 //! readers can disagree about a canonical form. It is not keyed: whoever can write the files can also hash. What keeps
 //! such a one from rewriting the trail are the heads committed in the region's log.
 
-use std::io::Write as _;
+use std::io::{self, BufRead, Read as _, Write as _};
 
 /// The hash of a line, 32 bytes.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Hash(pub [u8; 32]);
 
-/// What stands in the first line's `prev`.
-const NOTHING: Hash = Hash([0; 32]);
 /// Hexadecimal digits of a hash.
 const HEX: usize = 64;
 const PREV: &[u8] = b",\"prev\":\"";
@@ -48,7 +46,7 @@ impl std::fmt::Display for Hash {
 }
 
 /// The last record of a chain: its number and hash.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Head {
     /// The record's number; 0 before the first.
     pub sequence: u64,
@@ -58,7 +56,7 @@ pub struct Head {
 
 impl Head {
     /// Before the first record.
-    pub const GENESIS: Head = Head { sequence: 0, hash: NOTHING };
+    pub const GENESIS: Head = Head { sequence: 0, hash: Hash([0; 32]) };
 
     /// Appends `body` (a JSON object with at least one member) to `lines` as the next line, newline included, and becomes
     /// its head.
@@ -88,9 +86,9 @@ impl Head {
             return Err(BadLine::Sequence { found: link.sequence, expected });
         }
         if link.prev != self.hash {
-            return Err(BadLine::Prev { sequence: link.sequence });
+            return Err(BadLine::Prev(link.sequence));
         }
-        *self = Self { sequence: link.sequence, hash: link.hash };
+        *self = link.head();
         Ok(())
     }
 }
@@ -117,11 +115,8 @@ pub enum BadLine {
     #[error("is not an audit record")]
     Malformed,
     /// Its hash is not that of its bytes.
-    #[error("was changed: its hash is not that of its content (record {sequence})")]
-    Hash {
-        /// What it says its number is.
-        sequence: u64,
-    },
+    #[error("was changed: its hash is not that of its content (record {0})")]
+    Hash(u64),
     /// Its number is not the next.
     #[error("is record {found}, and record {expected} belongs here")]
     Sequence {
@@ -131,44 +126,45 @@ pub enum BadLine {
         expected: u64,
     },
     /// It does not follow the line before.
-    #[error("does not follow the record before it: its `prev` is another hash (record {sequence})")]
-    Prev {
-        /// Its number.
-        sequence: u64,
-    },
+    #[error("does not follow the record before it: its `prev` is another hash (record {0})")]
+    Prev(u64),
 }
 
 impl Link {
     /// Reads a line (without newline) and checks its own hash.
     pub fn read(line: &[u8]) -> Result<Self, BadLine> {
-        Self::split(line).ok_or(BadLine::Malformed).and_then(|(link, hashed)| {
-            if Hash::of(hashed) == link.hash {
-                Ok(link)
-            } else {
-                Err(BadLine::Hash { sequence: link.sequence })
-            }
-        })
+        let (link, hashed) = Self::split(line).ok_or(BadLine::Malformed)?;
+        if Hash::of(hashed) == link.hash { Ok(link) } else { Err(BadLine::Hash(link.sequence)) }
+    }
+
+    /// Reads the next line into `line`. Returns its link if it is a whole, valid record.
+    pub(crate) fn read_next(file: &mut impl BufRead, line: &mut Vec<u8>) -> io::Result<Option<Self>> {
+        line.clear();
+        file.take(LINE_BYTES_MAX as u64).read_until(b'\n', line)?;
+        Ok(line.strip_suffix(b"\n").and_then(|line| Self::read(line).ok()))
+    }
+
+    /// The chain's head before this line. Reading refuses the number 0.
+    pub(crate) fn before(&self) -> Head {
+        Head { sequence: self.sequence - 1, hash: self.prev }
+    }
+
+    pub(crate) fn head(&self) -> Head {
+        Head { sequence: self.sequence, hash: self.hash }
     }
 
     fn split(line: &[u8]) -> Option<(Self, &[u8])> {
         if line.len() >= LINE_BYTES_MAX {
             return None;
         }
-        let rest = line.strip_suffix(END)?;
-        let (rest, hash) = rest.split_at_checked(rest.len().checked_sub(HEX)?)?;
+        let (rest, hash) = line.strip_suffix(END)?.split_last_chunk::<HEX>()?;
         let hashed = rest.strip_suffix(HASH)?;
-        let (rest, prev) = hashed.split_at_checked(hashed.len().checked_sub(HEX)?)?;
+        let (rest, prev) = hashed.split_last_chunk::<HEX>()?;
         let rest = rest.strip_suffix(PREV)?.strip_prefix(b"{\"seq\":")?;
-        let digits = rest.split(|byte| *byte == b',').next()?;
-        // One number, one way to write it.
-        let canonical = digits.first().is_some_and(|first| (b'1'..=b'9').contains(first))
-            && digits.iter().all(u8::is_ascii_digit);
-        if !canonical || digits.len() == rest.len() {
-            return None;
-        }
-        let sequence = std::str::from_utf8(digits).ok()?.parse().ok()?;
-        let link = Self { sequence, prev: Hash::from_hex(prev)?, hash: Hash::from_hex(hash)? };
-        Some((link, hashed))
+        let digits = str::from_utf8(&rest[..rest.iter().position(|byte| *byte == b',')?]).ok()?;
+        // Each number has one spelling: `parse` would accept a plus sign and leading zeros.
+        let sequence = digits.parse().ok().filter(|_| !digits.starts_with(['+', '0']))?;
+        Some((Self { sequence, prev: Hash::from_hex(prev)?, hash: Hash::from_hex(hash)? }, hashed))
     }
 }
 

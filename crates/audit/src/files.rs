@@ -16,11 +16,12 @@
 //! [`Sink`] is what the writer needs of all this, so that tests can put failures in between.
 
 use std::fs::{self, DirBuilder, File, OpenOptions, TryLockError};
-use std::io::{self, BufRead, BufReader};
+use std::io::{self, BufReader};
 use std::os::unix::fs::{DirBuilderExt, FileExt, MetadataExt, OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
+use pi_runtime::files::{create_private, sync_dir};
 use rustix::fs::{FallocateFlags, fallocate, fstatvfs};
 use rustix::io::Errno;
 
@@ -81,21 +82,14 @@ pub struct Batch {
 }
 
 /// What a trail was found to be when it was opened.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct Opened {
     /// Its last record.
     pub head: Head,
-    /// What was cut off behind that.
-    pub cut: Option<Cut>,
-}
-
-/// Bytes behind the last valid record that were cut off.
-#[derive(Debug)]
-pub struct Cut {
-    /// How many.
-    pub bytes: u64,
-    /// Where they are kept, when there were whole lines among them: a torn write leaves none, as a rule.
-    pub kept: Option<PathBuf>,
+    /// How many bytes after that record were cut off.
+    pub cut_bytes: u64,
+    /// Where those bytes are kept, if they included whole lines. A torn write rarely does.
+    pub cut_kept_in: Option<PathBuf>,
 }
 
 /// Segments that retention lets go.
@@ -210,19 +204,16 @@ impl Files {
     }
 
     /// Finds the last valid record, and cuts off what is behind it.
-    fn find_end(&self, known: Option<Head>) -> io::Result<(Head, Option<Segment>, Option<Cut>)> {
-        let mut cut: Option<Cut> = None;
+    fn find_end(&self, known: Option<Head>) -> io::Result<(Opened, Option<Segment>)> {
+        let mut opened = Opened::default();
         for segment in segments(&self.options.dir)?.into_iter().rev() {
             let bytes = fs::read(&segment.path)?;
             let (head, valid) = valid_part(&bytes, segment.first, known);
             let rest = &bytes[valid..];
-            if !rest.is_empty() {
-                // What was never acknowledged is ours to throw away; what was found at a start may be evidence.
-                let keep = known.is_none() && rest.contains(&b'\n');
-                let kept = if keep { Some(self.keep(&segment, valid, rest)?) } else { None };
-                let (bytes, before) = (rest.len() as u64, cut.take());
-                let kept = kept.or(before.as_ref().and_then(|cut| cut.kept.clone()));
-                cut = Some(Cut { bytes: bytes + before.map_or(0, |cut| cut.bytes), kept });
+            opened.cut_bytes += rest.len() as u64;
+            // Unacknowledged records can be discarded, but lines found at a start may be evidence.
+            if known.is_none() && rest.contains(&b'\n') {
+                opened.cut_kept_in = Some(self.keep(&segment, valid, rest)?);
             }
             let Some(head) = head else {
                 fs::remove_file(&segment.path)?;
@@ -235,23 +226,18 @@ impl Files {
                 _ = take_room(&file, room);
                 file.sync_all()?;
             }
-            return Ok((head, Some(Segment { bytes: valid as u64, ..segment }), cut));
+            return Ok((Opened { head, ..opened }, Some(Segment { bytes: valid as u64, ..segment })));
         }
-        Ok((Head::GENESIS, None, cut))
+        Ok((opened, None))
     }
 
     fn keep(&self, segment: &Segment, at: usize, bytes: &[u8]) -> io::Result<PathBuf> {
         // The same place may be cut more than once; nothing is overwritten.
         for attempt in 0.. {
             let path = self.options.dir.join(format!("cut-{:020}-{at}-{attempt}.bytes", segment.first));
-            match private().create_new(true).open(&path) {
-                Ok(file) => {
-                    file.write_all_at(bytes, 0)?;
-                    file.sync_all()?;
-                    return Ok(path);
-                }
+            match create_private(&path, bytes) {
                 Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {}
-                Err(error) => return Err(error),
+                created => return created.map(|()| path),
             }
         }
         unreachable!("the loop above ends only by returning")
@@ -268,7 +254,7 @@ impl Files {
         }
         fs::rename(self.options.dir.join(RESERVE), path)?;
         let space = self.reserve.take().ok_or_else(|| io::Error::other("there is no reserve"))?;
-        File::open(&self.options.dir)?.sync_all()?;
+        sync_dir(&self.options.dir)?;
         if let Some(closed) = self.open.replace(OpenSegment { space, bytes: 0, begun: SystemTime::now() }) {
             // Gives back the room behind its end; without that it is only wasted.
             if let Err(error) = closed.space.file.set_len(closed.bytes) {
@@ -296,7 +282,7 @@ impl Sink for Files {
     fn open(&mut self, known: Option<Head>) -> io::Result<Opened> {
         (self.open, self.reserve) = (None, None);
         self.prepare_dir()?;
-        let (head, segment, cut) = self.find_end(known)?;
+        let (opened @ Opened { head, .. }, segment) = self.find_end(known)?;
         if let Some(known) = known.filter(|known| *known != head) {
             let text =
                 format!("record {} is no longer there; the last one is {}", known.sequence, head.sequence);
@@ -316,8 +302,8 @@ impl Sink for Files {
                 _ = self.reserve();
             }
         }
-        File::open(&self.options.dir)?.sync_all()?;
-        Ok(Opened { head, cut })
+        sync_dir(&self.options.dir)?;
+        Ok(opened)
     }
 
     fn append(&mut self, batch: &Batch) -> io::Result<bool> {
@@ -357,34 +343,31 @@ impl Sink for Files {
     }
 
     fn expired(&mut self, now: SystemTime, through_max: u64) -> io::Result<Option<Removal>> {
-        let mut kept: std::collections::VecDeque<_> = segments(&self.options.dir)?.into();
-        let mut total: u64 = kept.iter().map(|segment| segment.bytes).sum();
-        let mut removal = None;
-        while kept.len() > 1 {
-            let aged = self
-                .options
-                .keep_age
-                .is_some_and(|age| now.duration_since(kept[0].modified).unwrap_or_default() > age);
-            let too_many = self.options.keep_segments.is_some_and(|keep| kept.len() as u64 - 1 > keep);
-            let too_much = self.options.keep_bytes.is_some_and(|keep| total > keep);
-            if !(aged || too_many || too_much) || kept[1].first.saturating_sub(1) > through_max {
+        let Options { dir, keep_age, keep_segments, keep_bytes, .. } = &self.options;
+        let all = segments(dir)?;
+        let mut total: u64 = all.iter().map(|segment| segment.bytes).sum();
+        let (mut through, mut files) = (None, Vec::new());
+        for (oldest, next) in all.iter().zip(all.iter().skip(1)) {
+            let too_old =
+                keep_age.is_some_and(|age| now.duration_since(oldest.modified).unwrap_or_default() > age);
+            let too_many = keep_segments.is_some_and(|keep| (all.len() - files.len() - 1) as u64 > keep);
+            let too_large = keep_bytes.is_some_and(|keep| total > keep);
+            if !(too_old || too_many || too_large) || next.first.saturating_sub(1) > through_max {
                 break;
             }
-            // Without a record behind it, nothing would say what its last one was.
-            let Some(link) = first_link(&kept[1].path)? else { break };
-            let Some(oldest) = kept.pop_front() else { break };
+            // The first record that stays names the last one that is deleted.
+            let mut next = BufReader::new(File::open(&next.path)?);
+            let Some(link) = Link::read_next(&mut next, &mut Vec::new())? else { break };
             total -= oldest.bytes;
-            let through = Head { sequence: link.sequence.saturating_sub(1), hash: link.prev };
-            let removal = removal.get_or_insert_with(|| Removal { through, files: Vec::new() });
-            removal.through = through;
-            removal.files.push(oldest.path);
+            through = Some(link.before());
+            files.push(oldest.path.clone());
         }
-        Ok(removal)
+        Ok(through.map(|through| Removal { through, files }))
     }
 
     fn remove(&mut self, removal: &Removal) -> io::Result<()> {
         removal.files.iter().try_for_each(fs::remove_file)?;
-        File::open(&self.options.dir)?.sync_all()
+        sync_dir(&self.options.dir)
     }
 }
 
@@ -413,29 +396,14 @@ fn take_room(file: &File, bytes: u64) -> io::Result<()> {
 fn valid_part(bytes: &[u8], first: u64, known: Option<Head>) -> (Option<Head>, usize) {
     let (mut head, mut valid) = (None, 0);
     for line in bytes.split_inclusive(|byte| *byte == b'\n') {
-        let Some(line) = line.strip_suffix(b"\n") else { break };
-        let next = match head {
-            // Whether it follows the segment before is for `verify` to say.
-            None => Link::read(line)
-                .ok()
-                .filter(|link| link.sequence == first)
-                .map(|link| Head { sequence: link.sequence, hash: link.hash }),
-            Some(mut head) => Head::follow(&mut head, line).ok().map(|()| head),
-        };
-        let Some(next) = next else { break };
-        if known.is_some_and(|known| next.sequence > known.sequence) {
+        let Some(Ok(link)) = line.strip_suffix(b"\n").map(Link::read) else { break };
+        // Only `verify` checks that the first record follows the previous segment.
+        let follows = head.map_or(link.sequence == first, |head| link.before() == head);
+        if !follows || known.is_some_and(|known| link.sequence > known.sequence) {
             break;
         }
-        head = Some(next);
-        valid += line.len() + 1;
+        head = Some(link.head());
+        valid += line.len();
     }
     (head, valid)
-}
-
-/// The place of a segment's first record; `None` when it has none.
-fn first_link(path: &Path) -> io::Result<Option<Link>> {
-    let mut line = Vec::new();
-    let limit = crate::chain::LINE_BYTES_MAX as u64;
-    BufReader::new(io::Read::take(File::open(path)?, limit)).read_until(b'\n', &mut line)?;
-    Ok(line.strip_suffix(b"\n").and_then(|line| Link::read(line).ok()))
 }

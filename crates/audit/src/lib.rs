@@ -35,5 +35,5 @@ pub use chain::{Hash, Head};
 pub use names::{NameKey, Names};
 pub use options::Options;
 pub use record::{Body, Event, Resource};
-pub use verify::{Anchor, Broken, Report, verify};
+pub use verify::{Anchor, Broken, Fault, Report, verify};
 pub use writer::{Audit, Denied, Origin, State, Status, Unavailable};

@@ -14,7 +14,7 @@ const BODY_BYTES_MAX: usize = 8 * 1024;
 const BODY_BYTES_USUAL: usize = 384;
 
 /// One event. Absent members are left out of the JSON.
-#[derive(Clone, Copy, Debug, Serialize)]
+#[derive(Clone, Copy, Debug, Default, Serialize)]
 pub struct Event<'a> {
     /// Milliseconds since the Unix epoch; shown as RFC 3339 in UTC.
     #[serde(rename = "time", serialize_with = "rfc3339")]

@@ -42,9 +42,8 @@ struct AnchorLine {
 impl Anchor {
     /// The line that [`Anchor::read`] reads.
     pub fn line(&self) -> String {
-        let Head { sequence, hash } = self.head;
-        let line =
-            AnchorLine { node: self.node, seq: sequence, hash: hash.to_string(), time_ms: self.time_ms };
+        let Self { node, head, time_ms } = *self;
+        let line = AnchorLine { node, seq: head.sequence, hash: head.hash.to_string(), time_ms };
         serde_json::to_string(&line).expect("numbers and a string are JSON")
     }
 
@@ -59,7 +58,7 @@ impl Anchor {
 }
 
 /// What a whole trail proves.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Report {
     /// The node whose trail it is; 0 when there are no records.
     pub node: u64,
@@ -88,100 +87,62 @@ impl Report {
     }
 }
 
-/// Why a trail proves nothing: where it is broken first.
+/// The first place at which a trail is broken.
 #[derive(Debug, thiserror::Error)]
-pub enum Broken {
-    /// No segment is there: another directory, or all of it is gone.
-    #[error("{path}: no audit trail is here: expected segments, as in the node's data_dir/audit", path = path.display())]
-    NoTrail {
-        /// The directory.
-        path: PathBuf,
-    },
-    /// A line is not the one that belongs there.
-    #[error("{path}: line {line}: {bad}", path = path.display())]
-    Line {
-        /// The segment.
-        path: PathBuf,
-        /// Counted from 1.
-        line: u64,
-        /// What is wrong.
-        bad: BadLine,
-    },
-    /// A line is of another node, or of another region, than the first.
-    #[error("{path}: line {line}: is a record of node {found}, in the trail of node {expected}", path = path.display())]
-    Node {
-        /// The segment.
-        path: PathBuf,
-        /// Counted from 1.
-        line: u64,
-        /// Whose it is.
-        found: u64,
-        /// Whose it should be.
-        expected: u64,
-    },
-    /// A segment's name and content differ.
-    #[error("{path}: begins with record {found}, its name says {named}: a segment was renamed", path = path.display())]
-    Name {
-        /// The segment.
-        path: PathBuf,
-        /// Its first record.
-        found: u64,
-        /// What its name says.
-        named: u64,
-    },
-    /// The first records are missing, and no record of retention says so.
-    #[error(
-        "{path}: line 1: the trail begins with record {first}, and no record of retention says that what was before \
-         it was let go: segments were removed", path = path.display()
-    )]
-    Beginning {
-        /// The first segment.
-        path: PathBuf,
-        /// Its first record.
-        first: u64,
-    },
-    /// The trail ends before a record that the region's log names.
-    #[error(
-        "{place}: the trail ends with record {last}, and the region's log has record {anchored} of node {node}: records \
-         were cut off at the end"
-    )]
-    End {
-        /// The last segment and line, or the directory.
-        place: String,
-        /// The last record.
-        last: u64,
-        /// The record of the log.
-        anchored: u64,
-        /// The node.
-        node: u64,
-    },
-    /// The region's log has another hash for a record.
-    #[error(
-        "{path}: line {line}: record {sequence} is not the one that was committed in the region's log: the trail was \
-         rewritten", path = path.display()
-    )]
-    Anchor {
-        /// The segment.
-        path: PathBuf,
-        /// Counted from 1.
-        line: u64,
-        /// The record.
-        sequence: u64,
-    },
-    /// The trail cannot be read.
-    #[error("{path}: cannot be read", path = path.display())]
-    Io {
-        /// What.
-        path: PathBuf,
-        /// Why.
-        #[source]
-        source: io::Error,
-    },
+#[error("{path}: {}{fault}", line.map(|line| format!("line {line}: ")).unwrap_or_default())]
+pub struct Broken {
+    /// The segment, or the directory.
+    pub path: PathBuf,
+    /// Counted from 1; `None` if the fault concerns the whole file.
+    pub line: Option<u64>,
+    /// What is wrong there.
+    pub fault: Fault,
 }
 
-/// What is read of a record beyond its place. Members not named here may be anything.
+/// How a trail is broken.
+#[derive(Debug, thiserror::Error)]
+pub enum Fault {
+    /// The directory is the wrong one, or all segments were removed.
+    #[error("no audit trail is here: expected segments, as in the node's data_dir/audit")]
+    NoTrail,
+    /// The line does not continue the chain.
+    #[error(transparent)]
+    Line(#[from] BadLine),
+    /// The record names another node than the first record does.
+    #[error("is a record of node {0}, in the trail of node {1}")]
+    Node(u64, u64),
+    /// A segment's first record differs from the number in its name.
+    #[error("begins with record {0}, its name says {1}: a segment was renamed")]
+    Name(u64, u64),
+    /// The first records are missing, and retention did not delete them.
+    #[error(
+        "the trail begins with record {0}, and no record of retention says that what was before it was let \
+         go: segments were removed"
+    )]
+    Beginning(u64),
+    /// The trail ends before an anchor.
+    #[error(
+        "the trail ends with record {0}, and the region's log has record {anchored} of node {node}: records \
+         were cut off at the end", anchored = .1.head.sequence, node = .1.node
+    )]
+    End(u64, Anchor),
+    /// An anchor has another hash for the record.
+    #[error("record {0} is not the one that was committed in the region's log: the trail was rewritten")]
+    Anchor(u64),
+    /// The operating system refused.
+    #[error("cannot be read: {0}")]
+    Io(io::Error),
+}
+
+impl Fault {
+    fn at(self, path: &Path, line: Option<u64>) -> Broken {
+        Broken { path: path.to_owned(), line, fault: self }
+    }
+}
+
+/// The members of a record that verification reads. Others may have any value.
 #[derive(Deserialize)]
-struct Told {
+struct Record {
     time: String,
     node: u64,
     action: String,
@@ -190,174 +151,132 @@ struct Told {
 }
 
 /// A walk over a trail.
+#[derive(Default)]
 struct Walk<'a> {
     anchors: &'a [Anchor],
     report: Report,
-    /// What retention let go, as its records say: the last record and its hash.
-    let_go: Vec<(u64, Option<Hash>)>,
-    /// What the first record follows.
-    before_first: Option<Hash>,
-    place: Option<(PathBuf, u64)>,
+    /// Number and hash of the last deleted record, from each record of retention.
+    deleted: Vec<(u64, Option<Hash>)>,
+    /// The head before the first record that is present.
+    start: Head,
+    /// Segment and line of the last record.
+    last: Option<(&'a Path, u64)>,
 }
 
-/// Verifies the trail in `dir`. Anchors of other nodes are passed over.
+/// Verifies the trail in `dir`. Anchors of other nodes are ignored.
 pub fn verify(dir: &Path, anchors: &[Anchor]) -> Result<Report, Broken> {
-    let report = Report {
-        node: 0,
-        segments: 0,
-        records: 0,
-        first: 0,
-        head: Head::GENESIS,
-        anchored: 0,
-        unanchored_since: None,
-        torn_bytes: 0,
-        notes: Vec::new(),
-    };
-    let mut walk = Walk { anchors, report, let_go: Vec::new(), before_first: None, place: None };
-    let found = segments(dir).map_err(|source| Broken::Io { path: dir.to_owned(), source })?;
-    if found.is_empty() && anchors.is_empty() {
-        return Err(Broken::NoTrail { path: dir.to_owned() });
+    let all = segments(dir).map_err(|error| Fault::Io(error).at(dir, None))?;
+    if all.is_empty() && anchors.is_empty() {
+        return Err(Fault::NoTrail.at(dir, None));
     }
-    let last = found.len().saturating_sub(1);
-    let first_path = found.first().map(|segment| segment.path.clone());
-    for (at, segment) in found.into_iter().enumerate() {
-        walk.report.segments += 1;
-        walk.segment(&segment.path, segment.first, at == last)?;
+    let mut walk = Walk { anchors, ..Walk::default() };
+    for (at, segment) in all.iter().enumerate() {
+        walk.segment(&segment.path, segment.first, at + 1 == all.len())?;
     }
-    walk.finish(dir, first_path)
+    let Walk { report, deleted, start, last, .. } = walk;
+    // After a crash, records that retention meant to delete may still be present.
+    let explained = start == Head::GENESIS
+        || deleted.contains(&(start.sequence, Some(start.hash)))
+        || deleted.iter().any(|(through, _)| *through > start.sequence);
+    if !explained {
+        return Err(Fault::Beginning(report.first).at(all.first().map_or(dir, |first| &first.path), Some(1)));
+    }
+    let of_node = anchors.iter().filter(|anchor| report.node == 0 || anchor.node == report.node);
+    let latest = of_node.max_by_key(|anchor| anchor.head.sequence);
+    if let Some(anchor) = latest.filter(|anchor| anchor.head.sequence > report.head.sequence) {
+        let (path, line) = last.unzip();
+        return Err(Fault::End(report.head.sequence, *anchor).at(path.unwrap_or(dir), line));
+    }
+    Ok(Report { segments: all.len() as u64, ..report })
 }
 
-impl Walk<'_> {
-    fn segment(&mut self, path: &Path, named: u64, is_last: bool) -> Result<(), Broken> {
-        let io = |source| Broken::Io { path: path.to_owned(), source };
+impl<'a> Walk<'a> {
+    fn segment(&mut self, path: &'a Path, named: u64, is_last: bool) -> Result<(), Broken> {
+        let io = |error| Fault::Io(error).at(path, None);
         let mut reader = BufReader::with_capacity(256 * 1024, File::open(path).map_err(io)?);
         let mut line = Vec::new();
         for at in 1.. {
             line.clear();
-            let limit = LINE_BYTES_MAX as u64 + 1;
-            let read = reader.by_ref().take(limit).read_until(b'\n', &mut line).map_err(io)?;
-            if read == 0 {
-                return Ok(());
-            }
-            let bad = |bad| Broken::Line { path: path.to_owned(), line: at, bad };
+            reader.by_ref().take(LINE_BYTES_MAX as u64 + 1).read_until(b'\n', &mut line).map_err(io)?;
             let Some(content) = line.strip_suffix(b"\n") else {
-                if is_last && read < LINE_BYTES_MAX {
-                    self.report.torn_bytes = read as u64;
-                    return Ok(());
+                // Only the last segment may end within a line.
+                if line.is_empty() || is_last && line.len() < LINE_BYTES_MAX {
+                    self.report.torn_bytes = line.len() as u64;
+                    break;
                 }
-                return Err(bad(BadLine::Malformed));
+                return Err(Fault::Line(BadLine::Malformed).at(path, Some(at)));
             };
             if at == 1 {
-                let link = Link::read(content).map_err(bad)?;
+                let link = Link::read(content).map_err(|bad| Fault::Line(bad).at(path, Some(at)))?;
                 if link.sequence != named {
-                    return Err(Broken::Name { path: path.to_owned(), found: link.sequence, named });
+                    return Err(Fault::Name(link.sequence, named).at(path, None));
+                }
+                if self.last.is_none() {
+                    self.start = link.before();
+                    (self.report.first, self.report.head) = (named, self.start);
                 }
             }
-            self.line(path, at, content)?;
+            self.line(content).map_err(|fault| fault.at(path, Some(at)))?;
+            self.last = Some((path, at));
         }
         Ok(())
     }
 
-    fn line(&mut self, path: &Path, at: u64, content: &[u8]) -> Result<(), Broken> {
-        let bad = |bad| Broken::Line { path: path.to_owned(), line: at, bad };
-        if self.before_first.is_none() {
-            let link = Link::read(content).map_err(bad)?;
-            self.report.head = Head { sequence: link.sequence - 1, hash: link.prev };
-            self.report.first = link.sequence;
-            self.before_first = Some(link.prev);
+    fn line(&mut self, content: &[u8]) -> Result<(), Fault> {
+        let report = &mut self.report;
+        report.head.follow(content)?;
+        report.records += 1;
+        let Head { sequence, hash } = report.head;
+        let record: Record = serde_json::from_slice(content).map_err(|_| BadLine::Malformed)?;
+        if report.node != 0 && report.node != record.node {
+            return Err(Fault::Node(record.node, report.node));
         }
-        self.report.head.follow(content).map_err(bad)?;
-        self.report.records += 1;
-        let head = self.report.head;
-        let told: Told = serde_json::from_slice(content).map_err(|_| bad(BadLine::Malformed))?;
-        if self.report.node == 0 {
-            self.report.node = told.node;
-        }
-        if self.report.node != told.node {
-            let (path, expected) = (path.to_owned(), self.report.node);
-            return Err(Broken::Node { path, line: at, found: told.node, expected });
-        }
-        let mut anchored = false;
-        for anchor in self.anchors.iter().filter(|a| a.node == told.node && a.head.sequence == head.sequence)
+        report.node = record.node;
+        report.unanchored_since.get_or_insert_with(|| record.time.clone());
+        for anchor in self.anchors.iter().filter(|it| it.node == record.node && it.head.sequence == sequence)
         {
-            if anchor.head.hash != head.hash {
-                return Err(Broken::Anchor { path: path.to_owned(), line: at, sequence: head.sequence });
+            if anchor.head.hash != hash {
+                return Err(Fault::Anchor(sequence));
             }
-            anchored = true;
+            (report.anchored, report.unanchored_since) = (sequence, None);
         }
-        if anchored {
-            (self.report.anchored, self.report.unanchored_since) = (head.sequence, None);
-        } else if self.report.unanchored_since.is_none() {
-            self.report.unanchored_since = Some(told.time.clone());
-        }
-        self.place = Some((path.to_owned(), at));
-        self.hear(&told);
+        self.note(&record);
         Ok(())
     }
 
-    /// Notes what the trail says of itself.
-    fn hear(&mut self, told: &Told) {
-        let (sequence, detail) = (self.report.head.sequence, &told.detail);
+    /// Collects what records report about the trail itself.
+    fn note(&mut self, Record { time, action, detail, .. }: &Record) {
+        let sequence = self.report.head.sequence;
         let number = |name: &str| detail[name].as_u64().unwrap_or(0);
-        let mut note =
-            |text: String| self.report.notes.push(format!("record {sequence}, {}: {text}", told.time));
-        match told.action.as_str() {
+        let mut note = |text: String| self.report.notes.push(format!("record {sequence}, {time}: {text}"));
+        match action.as_str() {
             "audit_started" | "audit_recovered" => {
-                if number("cut_bytes") > 0 {
+                if let bytes @ 1.. = number("cut_bytes") {
                     let kept = detail["cut_kept_in"].as_str();
-                    let kept =
-                        kept.map_or_else(|| "a torn write".to_owned(), |path| format!("kept in {path}"));
-                    note(format!(
-                        "{} bytes behind the record before were cut off ({kept})",
-                        number("cut_bytes")
-                    ));
+                    let kept = kept.map_or("a torn write".to_owned(), |path| format!("kept in {path}"));
+                    note(format!("{bytes} bytes behind the record before were cut off ({kept})"));
                 }
                 if !detail["failing_since_ms"].is_null() {
-                    let refused = number("accesses_refused");
+                    let count = number("accesses_refused");
                     note(format!(
-                        "the trail could not be written for a while; {refused} accesses were refused"
+                        "the trail could not be written for a while; {count} accesses were refused"
                     ));
                 }
             }
-            "audit_differs_from_anchor" => {
-                note(format!(
-                    "the region's log had record {} of this trail, and it was not there: it was cut, replaced or rewritten",
-                    number("sequence")
-                ));
-            }
+            "audit_differs_from_anchor" => note(format!(
+                "the region's log had record {} of this trail, and it was not there: it was cut, replaced \
+                 or rewritten",
+                number("sequence")
+            )),
             "audit_lost" => note(format!("{} records were dropped", number("records"))),
             "denials_suppressed" => {
                 note(format!("{} denials were not recorded one by one", number("records")))
             }
             "audit_retention" => {
                 let hash = detail["hash"].as_str().and_then(|hash| Hash::from_hex(hash.as_bytes()));
-                self.let_go.push((number("through"), hash));
+                self.deleted.push((number("through"), hash));
             }
             _ => {}
         }
-    }
-
-    fn finish(self, dir: &Path, first_path: Option<PathBuf>) -> Result<Report, Broken> {
-        let Report { first, head, node, .. } = self.report;
-        let explained = first <= 1 && self.before_first.is_none_or(|prev| prev == Head::GENESIS.hash)
-            || self.let_go.iter().any(|(through, hash)| {
-                // What a record of retention allows to be missing may still be there, when a crash came between.
-                *through >= first || *through + 1 == first && *hash == self.before_first
-            });
-        if !explained {
-            return Err(Broken::Beginning { path: first_path.unwrap_or_else(|| dir.to_owned()), first });
-        }
-        let of_node = self.anchors.iter().filter(|anchor| node == 0 || anchor.node == node);
-        if let Some(anchor) =
-            of_node.filter(|anchor| anchor.head.sequence > head.sequence).max_by_key(|a| a.head.sequence)
-        {
-            let place = self.place.map_or_else(
-                || dir.display().to_string(),
-                |(path, line)| format!("{}: line {line}", path.display()),
-            );
-            let (last, anchored, node) = (head.sequence, anchor.head.sequence, anchor.node);
-            return Err(Broken::End { place, last, anchored, node });
-        }
-        Ok(self.report)
     }
 }

@@ -9,15 +9,15 @@
 //! the rest is counted), and every [`Options::retry_every`] the trail is opened anew and cut back to the last record that
 //! was acknowledged. When that works, what was kept is written behind a record that says what was missed.
 
-use std::collections::VecDeque;
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering, fence};
 use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, TryRecvError, sync_channel};
 use std::thread::Thread;
-use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, Instant, SystemTime};
 
 use parking_lot::Mutex;
+use pi_runtime::time::now_ms;
 use serde_json::json;
 use tokio::sync::oneshot;
 
@@ -25,7 +25,7 @@ use crate::chain::Head;
 use crate::files::{Batch, Files, Opened, Sink};
 use crate::forward::{Forwarder, Progress};
 use crate::options::Options;
-use crate::record::{Body, Event, Resource};
+use crate::record::{Body, Event};
 use crate::throttle::Throttle;
 
 /// Records written and synced together at most: bounds how long the first of them waits for the last.
@@ -59,9 +59,10 @@ pub struct Unavailable {
 }
 
 /// Whether records can be written.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub enum State {
     /// There is no trail, by configuration.
+    #[default]
     Off,
     /// They can.
     Working,
@@ -75,7 +76,7 @@ pub enum State {
 }
 
 /// How the trail is.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Status {
     /// Whether records can be written.
     pub state: State,
@@ -98,20 +99,11 @@ struct Shared {
     board: Arc<Board>,
     writer: Thread,
     forwarder: Option<Forwarder>,
+    denials_per_s: u32,
 }
 
-impl Shared {
-    /// Ends the writer's rest, for what was just queued and is waited for.
-    fn wake(&self) {
-        // Pairs with the fence in `rest`: either the writer finds what was queued, or this finds it resting.
-        fence(Ordering::SeqCst);
-        if self.board.resting.load(Ordering::Relaxed) {
-            self.writer.unpark();
-        }
-    }
-}
-
-/// What the writer shows, and what the handles count.
+/// The state that the writer and the handles share.
+#[derive(Default)]
 struct Board {
     status: Mutex<Status>,
     /// The same as in `status`, for the way of every access.
@@ -121,7 +113,7 @@ struct Board {
     lost: AtomicU64,
     refused: AtomicU64,
     /// Of strangers, and of callers who are known: the noise of the ones must not hide the others.
-    denials: [Throttle; 2],
+    denials: [Mutex<Throttle>; 2],
     progress: Arc<Progress>,
 }
 
@@ -134,12 +126,16 @@ pub enum Denied {
     Caller,
 }
 
-/// Who waits for a record to be on the disk.
-type Waiter = Option<oneshot::Sender<Result<(), Unavailable>>>;
+/// A record, and where to answer if a caller waits until it is on disk.
+type Pending = (Body, Option<oneshot::Sender<Result<(), Unavailable>>>);
+/// Where to answer when the writer has stopped.
+type Stop = oneshot::Sender<()>;
+
+type Queue = Receiver<Item>;
 
 enum Item {
-    Record { body: Body, flushed: Waiter },
-    Stop { stopped: oneshot::Sender<()> },
+    Record(Pending),
+    Stop(Stop),
 }
 
 impl Audit {
@@ -150,37 +146,37 @@ impl Audit {
 
     /// Opens the trail and starts its writer. A trail that cannot be opened is failing, and tried again.
     pub fn start(options: Options, origin: Origin) -> io::Result<Self> {
-        let files = Files::new(options.clone());
-        Self::start_on(files, options, origin)
+        Self::start_on(Files::new(options.clone()), options, origin)
     }
 
     /// [`Audit::start`] on another sink.
     pub fn start_on<S: Sink>(sink: S, options: Options, origin: Origin) -> io::Result<Self> {
         let (queue, items) = sync_channel(options.queue_records_max);
-        let status = Status { state: State::Working, head: Head::GENESIS, no_reserve: None, syncs: 0 };
-        let board = Arc::new(Board {
-            status: Mutex::new(status),
-            failing: AtomicBool::new(false),
-            resting: AtomicBool::new(false),
-            lost: AtomicU64::new(0),
-            refused: AtomicU64::new(0),
-            denials: [(); 2].map(|()| Throttle::new(options.denials_per_second_max)),
-            progress: Arc::default(),
-        });
-        let mut writer = Writer::new(sink, options, origin, Arc::clone(&board));
+        let (board, denials_per_s) = (Arc::<Board>::default(), options.denials_per_second_max);
+        let mut writer = Writer {
+            sink,
+            options,
+            origin,
+            board: Arc::clone(&board),
+            head: None,
+            backlog: Vec::new(),
+            retry_at: Instant::now(),
+            retention_at: Instant::now(),
+            counts_at: Instant::now(),
+            batch: Batch::default(),
+        };
         // Before anybody asks: whether it works is known from the first request on.
         writer.begin();
         let forwarder = Forwarder::start(&writer.options, &board.progress)?;
-        let thread =
-            std::thread::Builder::new().name("audit".to_owned()).spawn(move || writer.run(&items))?;
-        let writer = thread.thread().clone();
-        Ok(Self { shared: Some(Arc::new(Shared { queue, board, writer, forwarder })) })
+        let thread = std::thread::Builder::new().name("audit".to_owned());
+        let writer = thread.spawn(move || writer.run(&items))?.thread().clone();
+        Ok(Self { shared: Some(Arc::new(Shared { queue, board, writer, forwarder, denials_per_s })) })
     }
 
     /// Records something that has happened. Never waits; what finds no room is counted instead.
     pub fn record(&self, body: Body) {
         let Some(shared) = &self.shared else { return };
-        if shared.queue.try_send(Item::Record { body, flushed: None }).is_err() {
+        if shared.queue.try_send(Item::Record((body, None))).is_err() {
             shared.board.lost.fetch_add(1, Ordering::Relaxed);
         }
     }
@@ -189,7 +185,7 @@ impl Audit {
     /// is needed.
     pub fn record_denial(&self, of: Denied, body: impl FnOnce() -> Body) {
         let Some(shared) = &self.shared else { return };
-        if shared.board.denials[of as usize].pass(Instant::now()) {
+        if shared.board.denials[of as usize].lock().pass(Instant::now(), shared.denials_per_s) {
             self.record(body());
         }
     }
@@ -202,20 +198,21 @@ impl Audit {
             return Err(shared.board.refuse());
         }
         let (flushed, done) = oneshot::channel();
-        if shared.queue.try_send(Item::Record { body, flushed: Some(flushed) }).is_err() {
+        if shared.queue.try_send(Item::Record((body, Some(flushed)))).is_err() {
             shared.board.refused.fetch_add(1, Ordering::Relaxed);
             return Err(Unavailable { cause: "more records wait for the disk than may".to_owned() });
         }
-        shared.wake();
+        // Pairs with the fence in `gather`: the writer finds the record, or this finds it resting.
+        fence(Ordering::SeqCst);
+        if shared.board.resting.load(Ordering::Relaxed) {
+            shared.writer.unpark();
+        }
         done.await.unwrap_or_else(|_| Err(Unavailable { cause: "the audit trail was closed".to_owned() }))
     }
 
     /// How the trail is.
     pub fn status(&self) -> Status {
-        match &self.shared {
-            Some(shared) => shared.board.status.lock().clone(),
-            None => Status { state: State::Off, head: Head::GENESIS, no_reserve: None, syncs: 0 },
-        }
+        self.shared.as_ref().map(|shared| shared.board.status.lock().clone()).unwrap_or_default()
     }
 
     /// The number of records on the disk that are not forwarded yet; 0 if forwarding is off.
@@ -230,7 +227,7 @@ impl Audit {
         let queue = shared.queue.clone();
         let (stopped, done) = oneshot::channel();
         // The queue may be full: then this waits for room, off the runtime's threads.
-        let sent = tokio::task::spawn_blocking(move || queue.send(Item::Stop { stopped }).is_ok());
+        let sent = tokio::task::spawn_blocking(move || queue.send(Item::Stop(stopped)).is_ok());
         if sent.await.unwrap_or(false) {
             _ = done.await;
         }
@@ -243,11 +240,13 @@ impl Audit {
 impl Board {
     fn refuse(&self) -> Unavailable {
         self.refused.fetch_add(1, Ordering::Relaxed);
-        let cause = match &self.status.lock().state {
-            State::Failing { cause, .. } => cause.clone(),
-            _ => "it has just failed".to_owned(),
-        };
-        Unavailable { cause }
+        Unavailable { cause: self.failure().map_or_else(|| "it has just failed".to_owned(), |(_, why)| why) }
+    }
+
+    /// Since when the trail has been failing, and why.
+    fn failure(&self) -> Option<(i64, String)> {
+        let State::Failing { since_ms, cause } = self.status.lock().state.clone() else { return None };
+        Some((since_ms, cause))
     }
 }
 
@@ -256,12 +255,10 @@ struct Writer<S> {
     options: Options,
     origin: Origin,
     board: Arc<Board>,
-    /// The last record on the disk.
-    head: Head,
-    /// Whether the trail was ever open: until then its head is not known.
-    known: bool,
+    /// The last record on disk; `None` until the trail has been opened once.
+    head: Option<Head>,
     /// Records that are written before any other.
-    backlog: VecDeque<Body>,
+    backlog: Vec<Body>,
     retry_at: Instant,
     retention_at: Instant,
     counts_at: Instant,
@@ -269,32 +266,13 @@ struct Writer<S> {
 }
 
 impl<S: Sink> Writer<S> {
-    fn new(sink: S, options: Options, origin: Origin, board: Arc<Board>) -> Self {
-        let now = Instant::now();
-        Self {
-            sink,
-            options,
-            origin,
-            board,
-            head: Head::GENESIS,
-            known: false,
-            backlog: VecDeque::new(),
-            retry_at: now,
-            retention_at: now,
-            counts_at: now,
-            batch: Batch::default(),
-        }
-    }
-
-    fn run(mut self, items: &Receiver<Item>) {
+    fn run(mut self, items: &Queue) {
         let mut batch = Vec::new();
         let mut pace = Pace::new(Instant::now());
         loop {
             let stopped = match items.recv_timeout(self.options.retry_every) {
                 Ok(item) => {
-                    let until = pace.next();
-                    let stopped =
-                        take(item, &mut batch, items).or_else(|| self.rest(until, &mut batch, items));
+                    let stopped = self.gather(item, pace.next(), &mut batch, items);
                     pace.sync(Instant::now(), waiting(&batch));
                     stopped
                 }
@@ -313,15 +291,10 @@ impl<S: Sink> Writer<S> {
         }
     }
 
-    /// Lets more records gather: until `until` where somebody waits, for as long as [`REST`] where nobody does.
-    fn rest(
-        &self,
-        until: Instant,
-        batch: &mut Vec<(Body, Waiter)>,
-        items: &Receiver<Item>,
-    ) -> Option<oneshot::Sender<()>> {
+    /// Collects a batch: until `until` if a caller waits for it, and for [`REST`] otherwise.
+    fn gather(&self, first: Item, until: Instant, batch: &mut Vec<Pending>, items: &Queue) -> Option<Stop> {
+        let mut stopped = take(first, batch, items);
         let rested = Instant::now() + REST;
-        let mut stopped = None;
         while stopped.is_none() && batch.len() < BATCH_RECORDS_MAX {
             let is_waited_for = waiting(batch) > 0;
             let end = if is_waited_for { until } else { rested };
@@ -329,14 +302,10 @@ impl<S: Sink> Writer<S> {
             fence(Ordering::SeqCst);
             match items.try_recv() {
                 Ok(item) => stopped = take(item, batch, items),
-                Err(TryRecvError::Disconnected) => break,
-                Err(TryRecvError::Empty) => {
-                    let left = end.saturating_duration_since(Instant::now());
-                    if left.is_zero() {
-                        break;
-                    }
-                    std::thread::park_timeout(left);
+                Err(TryRecvError::Empty) if Instant::now() < end => {
+                    std::thread::park_timeout(end.saturating_duration_since(Instant::now()));
                 }
+                Err(_) => break,
             }
         }
         self.board.resting.store(false, Ordering::Relaxed);
@@ -356,19 +325,14 @@ impl<S: Sink> Writer<S> {
 
     /// Opens the trail and says in it how that went. What waited follows.
     fn open(&mut self) -> io::Result<()> {
-        let Opened { head, cut } = self.sink.open(self.known.then_some(self.head))?;
-        let begins = !self.known;
-        (self.head, self.known) = (head, true);
-        let cut_bytes = cut.as_ref().map_or(0, |cut| cut.bytes);
-        let kept = cut.and_then(|cut| cut.kept).map(|path| path.display().to_string());
+        let Opened { head, cut_bytes, cut_kept_in } = self.sink.open(self.head)?;
+        let action = if self.head.replace(head).is_none() { "audit_started" } else { "audit_recovered" };
+        let kept = cut_kept_in.map(|path| path.display().to_string());
         if cut_bytes > 0 {
             let after = head.sequence;
             tracing::warn!(cut_bytes, kept, after, "bytes behind the last audit record were cut off");
         }
-        let since_ms = match &self.board.status.lock().state {
-            State::Failing { since_ms, .. } => Some(*since_ms),
-            _ => None,
-        };
+        let since_ms = self.board.failure().map(|(since_ms, _)| since_ms);
         let refused = self.board.refused.load(Ordering::Relaxed);
         let detail = json!({
             "version": env!("CARGO_PKG_VERSION"),
@@ -377,16 +341,13 @@ impl<S: Sink> Writer<S> {
             "failing_since_ms": since_ms,
             "accesses_refused": refused,
         });
-        let opening = self.own(if begins { "audit_started" } else { "audit_recovered" }, &detail);
+        let opening = self.own(action, &detail);
         self.note_counts();
-        let bodies = std::iter::once(&opening).chain(&self.backlog);
-        let (head, _) = append(&mut self.sink, &mut self.batch, self.head, bodies)?;
-        self.backlog.clear();
+        let head = self.append(Some(&opening), &[])?.sequence;
         self.board.refused.fetch_sub(refused, Ordering::Relaxed);
         if since_ms.is_some() {
-            tracing::info!(head = head.sequence, accesses_refused = refused, "the audit trail works again");
+            tracing::info!(head, accesses_refused = refused, "the audit trail works again");
         }
-        self.advance(head);
         self.board.status.lock().state = State::Working;
         self.board.failing.store(false, Ordering::Release);
         self.reserve();
@@ -395,7 +356,7 @@ impl<S: Sink> Writer<S> {
     }
 
     /// Writes a batch and answers those who wait for it.
-    fn write(&mut self, batch: &mut Vec<(Body, Waiter)>) {
+    fn write(&mut self, batch: &mut Vec<Pending>) {
         let now = Instant::now();
         if self.is_failing() && now >= self.retry_at {
             self.begin();
@@ -407,33 +368,49 @@ impl<S: Sink> Writer<S> {
             self.counts_at = now + Duration::from_secs(1);
             self.note_counts();
         }
-        let bodies = self.backlog.iter().chain(batch.iter().map(|(body, _)| body));
-        match append(&mut self.sink, &mut self.batch, self.head, bodies) {
-            Ok((head, rotated)) => {
-                self.backlog.clear();
-                self.advance(head);
-                if rotated {
-                    self.retention_at = now;
-                }
-                for (_, flushed) in batch.drain(..) {
-                    // Who no longer waits has met a deadline.
-                    _ = flushed.map(|flushed| flushed.send(Ok(())));
-                }
-            }
-            Err(error) => {
-                self.fail(&error);
-                self.put_aside(batch);
-            }
+        if let Err(error) = self.append(None, batch) {
+            self.fail(&error);
+            return self.put_aside(batch);
+        }
+        for flushed in batch.drain(..).filter_map(|(_, flushed)| flushed) {
+            // The caller may have timed out.
+            _ = flushed.send(Ok(()));
         }
     }
 
+    /// Chains, writes and syncs `first`, the backlog and `rest`, in that order. Returns the head.
+    fn append(&mut self, first: Option<&Body>, rest: &[Pending]) -> io::Result<Head> {
+        let mut head = self.head.expect("a trail that was never opened is failing, and is not written");
+        self.batch.first = head.sequence + 1;
+        self.batch.lines.clear();
+        self.batch.ends.clear();
+        for body in first.into_iter().chain(&self.backlog).chain(rest.iter().map(|(body, _)| body)) {
+            head.append(body.as_bytes(), &mut self.batch.lines);
+            self.batch.ends.push(self.batch.lines.len());
+        }
+        if self.batch.ends.is_empty() {
+            return Ok(head);
+        }
+        let rotated = self.sink.append(&self.batch)?;
+        if rotated {
+            self.retention_at = Instant::now();
+        }
+        self.backlog.clear();
+        self.head = Some(head);
+        self.board.progress.synced.store(head.sequence, Ordering::Release);
+        let mut status = self.board.status.lock();
+        status.head = head;
+        status.syncs += 1;
+        Ok(head)
+    }
+
     /// Refuses those who wait, keeps the other records.
-    fn put_aside(&mut self, batch: &mut Vec<(Body, Waiter)>) {
+    fn put_aside(&mut self, batch: &mut Vec<Pending>) {
         for (body, flushed) in batch.drain(..) {
             if let Some(flushed) = flushed {
                 _ = flushed.send(Err(self.board.refuse()));
             } else if self.backlog.len() < BACKLOG_RECORDS_MAX {
-                self.backlog.push_back(body);
+                self.backlog.push(body);
             } else {
                 self.board.lost.fetch_add(1, Ordering::Relaxed);
             }
@@ -443,12 +420,11 @@ impl<S: Sink> Writer<S> {
     /// Turns what was dropped into records that say how much.
     fn note_counts(&mut self) {
         let lost = self.board.lost.swap(0, Ordering::Relaxed);
-        let suppressed = self.board.denials.iter().map(Throttle::take_suppressed).sum();
+        let suppressed = self.board.denials.iter().map(|denials| denials.lock().take_suppressed()).sum();
         for (action, count) in [("audit_lost", lost), ("denials_suppressed", suppressed)] {
             if count > 0 {
                 tracing::warn!(action, count, "audit records were dropped");
-                let body = self.own(action, &json!({ "records": count }));
-                self.backlog.push_back(body);
+                self.backlog.push(self.own(action, &json!({ "records": count })));
             }
         }
     }
@@ -460,10 +436,10 @@ impl<S: Sink> Writer<S> {
         }
         self.reserve();
         if Instant::now() >= self.retention_at {
-            self.retention_at = Instant::now() + RETENTION_EVERY;
             if let Err(error) = self.retain() {
                 tracing::error!(%error, "old audit segments cannot be deleted");
             }
+            self.retention_at = Instant::now() + RETENTION_EVERY;
         }
     }
 
@@ -493,46 +469,22 @@ impl<S: Sink> Writer<S> {
         let through = removal.through;
         let detail = json!({ "through": through.sequence, "hash": through.hash.to_string() });
         let body = self.own("audit_retention", &detail);
-        match append(&mut self.sink, &mut self.batch, self.head, std::iter::once(&body)) {
-            Ok((head, _)) => self.advance(head),
-            Err(error) => {
-                self.fail(&error);
-                return Err(error);
-            }
-        }
+        self.append(Some(&body), &[]).inspect_err(|error| self.fail(error))?;
         self.sink.remove(&removal)
-    }
-
-    fn advance(&mut self, head: Head) {
-        if head == self.head {
-            return;
-        }
-        self.head = head;
-        self.board.progress.synced.store(head.sequence, Ordering::Release);
-        let mut status = self.board.status.lock();
-        status.head = head;
-        status.syncs += 1;
     }
 
     fn fail(&mut self, error: &io::Error) {
         self.retry_at = Instant::now() + self.options.retry_every;
-        let cause = error.to_string();
-        let mut status = self.board.status.lock();
-        let since_ms = match &status.state {
-            State::Failing { since_ms, cause: before } if *before == cause => *since_ms,
-            State::Failing { since_ms, .. } => {
-                tracing::error!(cause, "the audit trail still fails");
-                *since_ms
+        let (cause, before) = (error.to_string(), self.board.failure());
+        match &before {
+            Some((_, before)) if *before == cause => {}
+            Some(_) => tracing::error!(cause, "the audit trail still fails"),
+            None => {
+                tracing::error!(cause, "the audit trail cannot be written: accesses are refused until it can")
             }
-            _ => {
-                tracing::error!(
-                    cause,
-                    "the audit trail cannot be written: accesses are refused until it can"
-                );
-                now_ms()
-            }
-        };
-        status.state = State::Failing { since_ms, cause };
+        }
+        let since_ms = before.map_or_else(now_ms, |(since_ms, _)| since_ms);
+        self.board.status.lock().state = State::Failing { since_ms, cause };
         self.board.failing.store(true, Ordering::Release);
     }
 
@@ -543,11 +495,9 @@ impl<S: Sink> Writer<S> {
             return;
         }
         self.note_counts();
-        let body = self.own("audit_stopped", &serde_json::Value::Null);
-        let bodies = self.backlog.iter().chain(std::iter::once(&body));
-        match append(&mut self.sink, &mut self.batch, self.head, bodies) {
-            Ok((head, _)) => self.advance(head),
-            Err(error) => tracing::error!(%error, "the end of the audit trail was not written"),
+        self.backlog.push(self.own("audit_stopped", &serde_json::Value::Null));
+        if let Err(error) = self.append(None, &[]) {
+            tracing::error!(%error, "the end of the audit trail was not written");
         }
     }
 
@@ -559,12 +509,9 @@ impl<S: Sink> Writer<S> {
             node: self.origin.node,
             principal: Some("system"),
             action,
-            resource: Resource::default(),
             outcome: "OK",
-            request_id: None,
-            revision: None,
-            peer: None,
             detail: Some(detail).filter(|detail| !detail.is_null()),
+            ..Event::default()
         };
         event.body()
     }
@@ -602,44 +549,19 @@ impl Pace {
 }
 
 /// How many wait for a batch.
-fn waiting(batch: &[(Body, Waiter)]) -> usize {
+fn waiting(batch: &[Pending]) -> usize {
     batch.iter().filter(|(_, waiter)| waiter.is_some()).count()
 }
 
 /// Takes all that is queued; returns whom to tell when it ends with a request to stop.
-fn take(first: Item, batch: &mut Vec<(Body, Waiter)>, items: &Receiver<Item>) -> Option<oneshot::Sender<()>> {
-    let mut next = Some(first);
-    while let Some(item) = next {
+fn take(first: Item, batch: &mut Vec<Pending>, items: &Queue) -> Option<Stop> {
+    for item in std::iter::once(first).chain(items.try_iter()).take(BATCH_RECORDS_MAX - batch.len()) {
         match item {
-            Item::Record { body, flushed } => batch.push((body, flushed)),
-            Item::Stop { stopped } => return Some(stopped),
+            Item::Record(record) => batch.push(record),
+            Item::Stop(stopped) => return Some(stopped),
         }
-        next = if batch.len() < BATCH_RECORDS_MAX { items.try_recv().ok() } else { None };
     }
     None
-}
-
-/// Chains records behind `head`, writes and syncs them. Returns the new head, and whether a segment was begun.
-fn append<'a, S: Sink>(
-    sink: &mut S,
-    batch: &mut Batch,
-    mut head: Head,
-    bodies: impl Iterator<Item = &'a Body>,
-) -> io::Result<(Head, bool)> {
-    batch.first = head.sequence + 1;
-    batch.lines.clear();
-    batch.ends.clear();
-    for body in bodies {
-        head.append(body.as_bytes(), &mut batch.lines);
-        batch.ends.push(batch.lines.len());
-    }
-    let rotated = !batch.ends.is_empty() && sink.append(batch)?;
-    Ok((head, rotated))
-}
-
-fn now_ms() -> i64 {
-    let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-    i64::try_from(since.as_millis()).unwrap_or(i64::MAX)
 }
 
 #[cfg(test)]

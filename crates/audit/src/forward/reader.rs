@@ -1,10 +1,10 @@
 //! Reads consecutive records from the segments while the writer appends and retention deletes.
 
 use std::fs::File;
-use std::io::{self, BufRead as _, BufReader, Read as _, Seek as _, SeekFrom};
+use std::io::{self, BufReader, Seek as _, SeekFrom};
 use std::path::Path;
 
-use crate::chain::{Head, LINE_BYTES_MAX, Link};
+use crate::chain::{Head, Link};
 use crate::files::{Segment, segments};
 
 /// A batch ends at this size. Bounds memory, and what is repeated after a failed delivery.
@@ -43,28 +43,23 @@ fn read_segment(segment: &Segment, from: Position, synced: u64) -> io::Result<Op
     let mut offset = from.at.filter(|(first, _)| *first == segment.first).map_or(0, |(_, offset)| offset);
     let mut file = BufReader::new(File::open(&segment.path)?);
     file.seek(SeekFrom::Start(offset))?;
-    let position = |sequence, hash, offset| Position {
-        head: Head { sequence, hash },
-        at: Some((segment.first, offset)),
-    };
+    let position = |head, offset| Position { head, at: Some((segment.first, offset)) };
     let (mut found, mut line) = (None, Vec::new());
     loop {
-        line.clear();
-        let begin = offset;
-        offset += (&mut file).take(LINE_BYTES_MAX as u64).read_until(b'\n', &mut line)? as u64;
+        let (begin, link) = (offset, Link::read_next(&mut file, &mut line)?);
+        offset += line.len() as u64;
         if line.is_empty() {
             return Ok(found);
         }
-        let link = line.strip_suffix(b"\n").and_then(|line| Link::read(line).ok());
         let wanted = |link: &Link| link.sequence > from.head.sequence && link.sequence <= synced;
         let Some(link) = link.filter(wanted) else { continue };
-        let start = position(link.sequence - 1, link.prev, begin);
+        let start = position(link.before(), begin);
         let records = found.get_or_insert_with(|| Records { start, end: start, lines: Vec::new() });
         if records.end.head != start.head {
             return Ok(found);
         }
         records.lines.extend_from_slice(&line);
-        records.end = position(link.sequence, link.hash, offset);
+        records.end = position(link.head(), offset);
         if link.sequence == synced || records.lines.len() >= BATCH_BYTES {
             return Ok(found);
         }

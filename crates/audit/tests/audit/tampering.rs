@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 
 use crate::harness::*;
 use pi_audit::files::{segment_path, segments};
-use pi_audit::{Anchor, Broken, Head, Report, verify};
+use pi_audit::{Anchor, Broken, Fault, Head, Report, verify};
 
 /// A trail of several segments, and its anchor at about three quarters.
 struct Trail {
@@ -88,22 +88,22 @@ const TABLE: &[Tamper] = &[
     (
         "a line is cut out",
         |trail| trail.edit(1, |lines| _ = lines.remove(7)),
-        |broken| matches!(broken, Broken::Line { line: 8, .. }),
+        |broken| matches!(broken, Broken { line: Some(8), fault: Fault::Line(_), .. }),
     ),
     (
         "the first line of a segment is cut out",
         |trail| trail.edit(1, |lines| _ = lines.remove(0)),
-        |broken| matches!(broken, Broken::Name { .. }),
+        |broken| matches!(broken.fault, Fault::Name(..)),
     ),
     (
         "the last line of a segment is cut out",
         |trail| trail.edit(0, |lines| _ = lines.pop()),
-        |broken| matches!(broken, Broken::Line { line: 1, .. }),
+        |broken| matches!(broken, Broken { line: Some(1), fault: Fault::Line(_), .. }),
     ),
     (
         "a byte is changed",
         |trail| trail.edit(0, |lines| lines[3] = lines[3].replace("acme", "evil")),
-        |broken| matches!(broken, Broken::Line { line: 4, .. }),
+        |broken| matches!(broken, Broken { line: Some(4), fault: Fault::Line(_), .. }),
     ),
     (
         "a byte of the hash is changed",
@@ -114,47 +114,47 @@ const TABLE: &[Tamper] = &[
                 lines[3].replace_range(digit..=digit, other);
             });
         },
-        |broken| matches!(broken, Broken::Line { line: 4, .. }),
+        |broken| matches!(broken, Broken { line: Some(4), fault: Fault::Line(_), .. }),
     ),
     (
         "two lines change places",
         |trail| trail.edit(2, |lines| lines.swap(4, 5)),
-        |broken| matches!(broken, Broken::Line { line: 5, .. }),
+        |broken| matches!(broken, Broken { line: Some(5), fault: Fault::Line(_), .. }),
     ),
     (
         "a line is repeated",
         |trail| trail.edit(2, |lines| lines.insert(5, lines[4].clone())),
-        |broken| matches!(broken, Broken::Line { line: 6, .. }),
+        |broken| matches!(broken, Broken { line: Some(6), fault: Fault::Line(_), .. }),
     ),
     (
         "an empty line is put in",
         |trail| trail.edit(0, |lines| lines.insert(5, String::new())),
-        |broken| matches!(broken, Broken::Line { line: 6, .. }),
+        |broken| matches!(broken, Broken { line: Some(6), fault: Fault::Line(_), .. }),
     ),
     (
         "a segment in the middle is removed",
         |trail| std::fs::remove_file(&trail.segments()[1]).unwrap(),
-        |broken| matches!(broken, Broken::Line { line: 1, .. }),
+        |broken| matches!(broken, Broken { line: Some(1), fault: Fault::Line(_), .. }),
     ),
     (
         "the first segment is removed",
         |trail| std::fs::remove_file(&trail.segments()[0]).unwrap(),
-        |broken| matches!(broken, Broken::Beginning { .. }),
+        |broken| matches!(broken.fault, Fault::Beginning(..)),
     ),
     (
         "the last segments are removed",
         |trail| trail.segments()[1..].iter().for_each(|path| std::fs::remove_file(path).unwrap()),
-        |broken| matches!(broken, Broken::End { .. }),
+        |broken| matches!(broken.fault, Fault::End(..)),
     ),
     (
         "everything is removed",
         |trail| trail.segments().iter().for_each(|path| std::fs::remove_file(path).unwrap()),
-        |broken| matches!(broken, Broken::End { last: 0, .. }),
+        |broken| matches!(broken.fault, Fault::End(0, _)),
     ),
     (
         "a segment is renamed",
         |trail| std::fs::rename(&trail.segments()[0], segment_path(trail.dir.path(), 2)).unwrap(),
-        |broken| matches!(broken, Broken::Name { .. }),
+        |broken| matches!(broken.fault, Fault::Name(..)),
     ),
     (
         "the tail is cut off in front of the anchor",
@@ -165,7 +165,7 @@ const TABLE: &[Tamper] = &[
             }
             trail.edit(0, |lines| lines.truncate(10));
         },
-        |broken| matches!(broken, Broken::End { last: 10, .. }),
+        |broken| matches!(broken.fault, Fault::End(10, _)),
     ),
     (
         "a forged line is put behind the end",
@@ -173,7 +173,7 @@ const TABLE: &[Tamper] = &[
             let last = trail.segments().len() - 1;
             trail.edit(last, |lines| lines.push(lines[0].clone()));
         },
-        |broken| matches!(broken, Broken::Line { .. }),
+        |broken| matches!(broken.fault, Fault::Line(..)),
     ),
     (
         "a line that is no record is put behind the end",
@@ -181,7 +181,7 @@ const TABLE: &[Tamper] = &[
             let last = trail.segments().len() - 1;
             trail.edit(last, |lines| lines.push("{}".to_owned()));
         },
-        |broken| matches!(broken, Broken::Line { .. }),
+        |broken| matches!(broken.fault, Fault::Line(..)),
     ),
     (
         "everything is rewritten by one who can hash",
@@ -199,7 +199,7 @@ const TABLE: &[Tamper] = &[
             let text: String = lines.iter().map(|line| format!("{line}\n")).collect();
             std::fs::write(segment_path(trail.dir.path(), 1), text).unwrap();
         },
-        |broken| matches!(broken, Broken::Anchor { .. }),
+        |broken| matches!(broken.fault, Fault::Anchor(..)),
     ),
     (
         "a forged record of retention excuses a removed segment with another hash",
@@ -220,7 +220,7 @@ const TABLE: &[Tamper] = &[
             });
             std::fs::remove_file(&paths[0]).unwrap();
         },
-        |broken| matches!(broken, Broken::Beginning { .. }),
+        |broken| matches!(broken.fault, Fault::Beginning(..)),
     ),
     (
         "records of another node are put behind the end",
@@ -232,7 +232,7 @@ const TABLE: &[Tamper] = &[
                 forge(lines, at);
             });
         },
-        |broken| matches!(broken, Broken::Node { found: 2, expected: 1, .. }),
+        |broken| matches!(broken.fault, Fault::Node(2, 1)),
     ),
 ];
 

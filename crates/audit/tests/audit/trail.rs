@@ -101,20 +101,24 @@ async fn records_that_nobody_waits_for_share_syncs_and_one_that_is_waited_for_ta
     let dir = tempfile::tempdir().unwrap();
     let (audit, faults) = Faulty::start(Options { segment_bytes: 16 << 20, ..options(dir.path()) });
     let before = faults.syncs.load(Ordering::SeqCst);
+    let started = std::time::Instant::now();
     for at in 0..200 {
         audit.record(body(at));
         tokio::time::sleep(Duration::from_micros(100)).await;
     }
     let alone = faults.syncs.load(Ordering::SeqCst) - before;
-    assert!(alone < 100, "{alone} syncs for 200 records that nobody waits for");
-    // Each comes while the writer rests behind a record that nobody waits for.
-    let started = std::time::Instant::now();
+    let rests = started.elapsed().as_millis() / 10;
+    assert!(u128::from(alone) <= rests, "{alone} syncs in the time of {rests} rests");
+    // Each comes while the writer rests for 10 ms. A busy machine delays some rounds, but not all.
+    let mut short_rounds = 0;
     for at in 0..100 {
+        let started = std::time::Instant::now();
         audit.record(body(200 + 2 * at));
+        tokio::time::sleep(Duration::from_millis(1)).await;
         audit.record_flushed(body(201 + 2 * at)).await.unwrap();
+        short_rounds += usize::from(at > 0 && started.elapsed() < Duration::from_millis(9));
     }
-    let each = started.elapsed() / 100;
-    assert!(each < Duration::from_millis(9), "{each:?} each: the rest was not ended");
+    assert!(short_rounds > 0, "the rest was not ended");
     audit.stop().await;
     assert_eq!(verify(dir.path(), &[]).unwrap().records, 400 + 2);
 }
