@@ -91,12 +91,12 @@ pub struct Status {
 /// A node's audit trail. Cheap to clone; the last clone that goes ends the writer.
 #[derive(Clone)]
 pub struct Audit {
-    shared: Option<Arc<Shared>>,
+    handle: Option<Arc<Handle>>,
 }
 
-struct Shared {
+struct Handle {
     queue: SyncSender<Item>,
-    board: Arc<Board>,
+    shared: Arc<Shared>,
     writer: Thread,
     forwarder: Option<Forwarder>,
     denials_per_s: u32,
@@ -104,7 +104,7 @@ struct Shared {
 
 /// The state that the writer and the handles share.
 #[derive(Default)]
-struct Board {
+struct Shared {
     status: Mutex<Status>,
     /// The same as in `status`, for the way of every access.
     failing: AtomicBool,
@@ -141,7 +141,7 @@ enum Item {
 impl Audit {
     /// No trail: every record is dropped, and nobody refused.
     pub fn off() -> Self {
-        Self { shared: None }
+        Self { handle: None }
     }
 
     /// Opens the trail and starts its writer. A trail that cannot be opened is failing, and tried again.
@@ -152,12 +152,12 @@ impl Audit {
     /// [`Audit::start`] on another sink.
     pub fn start_on<S: Sink>(sink: S, options: Options, origin: Origin) -> io::Result<Self> {
         let (queue, items) = sync_channel(options.queue_records_max);
-        let (board, denials_per_s) = (Arc::<Board>::default(), options.denials_per_second_max);
+        let (shared, denials_per_s) = (Arc::<Shared>::default(), options.denials_per_second_max);
         let mut writer = Writer {
             sink,
             options,
             origin,
-            board: Arc::clone(&board),
+            shared: Arc::clone(&shared),
             head: None,
             backlog: Vec::new(),
             retry_at: Instant::now(),
@@ -167,25 +167,25 @@ impl Audit {
         };
         // Before anybody asks: whether it works is known from the first request on.
         writer.begin();
-        let forwarder = Forwarder::start(&writer.options, &board.progress)?;
+        let forwarder = Forwarder::start(&writer.options, &shared.progress)?;
         let thread = std::thread::Builder::new().name("audit".to_owned());
         let writer = thread.spawn(move || writer.run(&items))?.thread().clone();
-        Ok(Self { shared: Some(Arc::new(Shared { queue, board, writer, forwarder, denials_per_s })) })
+        Ok(Self { handle: Some(Arc::new(Handle { queue, shared, writer, forwarder, denials_per_s })) })
     }
 
     /// Records something that has happened. Never waits; what finds no room is counted instead.
     pub fn record(&self, body: Body) {
-        let Some(shared) = &self.shared else { return };
-        if shared.queue.try_send(Item::Record((body, None))).is_err() {
-            shared.board.lost.fetch_add(1, Ordering::Relaxed);
+        let Some(handle) = &self.handle else { return };
+        if handle.queue.try_send(Item::Record((body, None))).is_err() {
+            handle.shared.lost.fetch_add(1, Ordering::Relaxed);
         }
     }
 
     /// [`Audit::record`] for what anybody can cause: bounded per second, the rest is counted. The body is made only when it
     /// is needed.
     pub fn record_denial(&self, of: Denied, body: impl FnOnce() -> Body) {
-        let Some(shared) = &self.shared else { return };
-        if shared.board.denials[of as usize].lock().pass(Instant::now(), shared.denials_per_s) {
+        let Some(handle) = &self.handle else { return };
+        if handle.shared.denials[of as usize].lock().pass(Instant::now(), handle.denials_per_s) {
             self.record(body());
         }
     }
@@ -193,51 +193,51 @@ impl Audit {
     /// Records, and waits until the record is on the disk.
     /// After an error, the caller must not do what the record states.
     pub async fn record_flushed(&self, body: Body) -> Result<(), Unavailable> {
-        let Some(shared) = &self.shared else { return Ok(()) };
-        if shared.board.failing.load(Ordering::Acquire) {
-            return Err(shared.board.refuse());
+        let Some(handle) = &self.handle else { return Ok(()) };
+        if handle.shared.failing.load(Ordering::Acquire) {
+            return Err(handle.shared.refuse());
         }
         let (flushed, done) = oneshot::channel();
-        if shared.queue.try_send(Item::Record((body, Some(flushed)))).is_err() {
-            shared.board.refused.fetch_add(1, Ordering::Relaxed);
+        if handle.queue.try_send(Item::Record((body, Some(flushed)))).is_err() {
+            handle.shared.refused.fetch_add(1, Ordering::Relaxed);
             return Err(Unavailable { cause: "more records wait for the disk than may".to_owned() });
         }
         // Pairs with the fence in `gather`: the writer finds the record, or this finds it resting.
         fence(Ordering::SeqCst);
-        if shared.board.resting.load(Ordering::Relaxed) {
-            shared.writer.unpark();
+        if handle.shared.resting.load(Ordering::Relaxed) {
+            handle.writer.unpark();
         }
         done.await.unwrap_or_else(|_| Err(Unavailable { cause: "the audit trail was closed".to_owned() }))
     }
 
     /// How the trail is.
     pub fn status(&self) -> Status {
-        self.shared.as_ref().map(|shared| shared.board.status.lock().clone()).unwrap_or_default()
+        self.handle.as_ref().map(|handle| handle.shared.status.lock().clone()).unwrap_or_default()
     }
 
     /// The number of records on the disk that are not forwarded yet; 0 if forwarding is off.
     pub fn forward_pending(&self) -> u64 {
-        let forwarding = self.shared.as_ref().filter(|shared| shared.forwarder.is_some());
-        forwarding.map_or(0, |shared| shared.board.progress.pending())
+        let forwarding = self.handle.as_ref().filter(|handle| handle.forwarder.is_some());
+        forwarding.map_or(0, |handle| handle.shared.progress.pending())
     }
 
     /// Writes what is queued, says in the trail that it ends here, and ends the writer. Later records are dropped.
     pub async fn stop(&self) {
-        let Some(shared) = &self.shared else { return };
-        let queue = shared.queue.clone();
+        let Some(handle) = &self.handle else { return };
+        let queue = handle.queue.clone();
         let (stopped, done) = oneshot::channel();
         // The queue may be full: then this waits for room, off the runtime's threads.
         let sent = tokio::task::spawn_blocking(move || queue.send(Item::Stop(stopped)).is_ok());
         if sent.await.unwrap_or(false) {
             _ = done.await;
         }
-        if let Some(forwarder) = &shared.forwarder {
+        if let Some(forwarder) = &handle.forwarder {
             forwarder.stop().await;
         }
     }
 }
 
-impl Board {
+impl Shared {
     fn refuse(&self) -> Unavailable {
         self.refused.fetch_add(1, Ordering::Relaxed);
         Unavailable { cause: self.failure().map_or_else(|| "it has just failed".to_owned(), |(_, why)| why) }
@@ -254,7 +254,7 @@ struct Writer<S> {
     sink: S,
     options: Options,
     origin: Origin,
-    board: Arc<Board>,
+    shared: Arc<Shared>,
     /// The last record on disk; `None` until the trail has been opened once.
     head: Option<Head>,
     /// Records that are written before any other.
@@ -287,7 +287,7 @@ impl<S: Sink> Writer<S> {
                 _ = stopped.send(());
                 return;
             }
-            self.keep_up();
+            self.maintain();
         }
     }
 
@@ -298,7 +298,7 @@ impl<S: Sink> Writer<S> {
         while stopped.is_none() && batch.len() < BATCH_RECORDS_MAX {
             let is_waited_for = waiting(batch) > 0;
             let end = if is_waited_for { until } else { rested };
-            self.board.resting.store(!is_waited_for, Ordering::Relaxed);
+            self.shared.resting.store(!is_waited_for, Ordering::Relaxed);
             fence(Ordering::SeqCst);
             match items.try_recv() {
                 Ok(item) => stopped = take(item, batch, items),
@@ -308,12 +308,12 @@ impl<S: Sink> Writer<S> {
                 Err(_) => break,
             }
         }
-        self.board.resting.store(false, Ordering::Relaxed);
+        self.shared.resting.store(false, Ordering::Relaxed);
         stopped
     }
 
     fn is_failing(&self) -> bool {
-        self.board.failing.load(Ordering::Relaxed)
+        self.shared.failing.load(Ordering::Relaxed)
     }
 
     /// Opens the trail, or notes why not.
@@ -332,8 +332,8 @@ impl<S: Sink> Writer<S> {
             let after = head.sequence;
             tracing::warn!(cut_bytes, kept, after, "bytes behind the last audit record were cut off");
         }
-        let since_ms = self.board.failure().map(|(since_ms, _)| since_ms);
-        let refused = self.board.refused.load(Ordering::Relaxed);
+        let since_ms = self.shared.failure().map(|(since_ms, _)| since_ms);
+        let refused = self.shared.refused.load(Ordering::Relaxed);
         let detail = json!({
             "version": env!("CARGO_PKG_VERSION"),
             "cut_bytes": cut_bytes,
@@ -341,15 +341,15 @@ impl<S: Sink> Writer<S> {
             "failing_since_ms": since_ms,
             "accesses_refused": refused,
         });
-        let opening = self.own(action, &detail);
+        let opening = self.system_record(action, &detail);
         self.note_counts();
         let head = self.append(Some(&opening), &[])?.sequence;
-        self.board.refused.fetch_sub(refused, Ordering::Relaxed);
+        self.shared.refused.fetch_sub(refused, Ordering::Relaxed);
         if since_ms.is_some() {
             tracing::info!(head, accesses_refused = refused, "the audit trail works again");
         }
-        self.board.status.lock().state = State::Working;
-        self.board.failing.store(false, Ordering::Release);
+        self.shared.status.lock().state = State::Working;
+        self.shared.failing.store(false, Ordering::Release);
         self.reserve();
         self.retention_at = Instant::now();
         Ok(())
@@ -362,7 +362,7 @@ impl<S: Sink> Writer<S> {
             self.begin();
         }
         if self.is_failing() {
-            return self.put_aside(batch);
+            return self.defer(batch);
         }
         if now >= self.counts_at {
             self.counts_at = now + Duration::from_secs(1);
@@ -370,7 +370,7 @@ impl<S: Sink> Writer<S> {
         }
         if let Err(error) = self.append(None, batch) {
             self.fail(&error);
-            return self.put_aside(batch);
+            return self.defer(batch);
         }
         for flushed in batch.drain(..).filter_map(|(_, flushed)| flushed) {
             // The caller may have timed out.
@@ -397,40 +397,40 @@ impl<S: Sink> Writer<S> {
         }
         self.backlog.clear();
         self.head = Some(head);
-        self.board.progress.synced.store(head.sequence, Ordering::Release);
-        let mut status = self.board.status.lock();
+        self.shared.progress.synced.store(head.sequence, Ordering::Release);
+        let mut status = self.shared.status.lock();
         status.head = head;
         status.syncs += 1;
         Ok(head)
     }
 
     /// Refuses those who wait, keeps the other records.
-    fn put_aside(&mut self, batch: &mut Vec<Pending>) {
+    fn defer(&mut self, batch: &mut Vec<Pending>) {
         for (body, flushed) in batch.drain(..) {
             if let Some(flushed) = flushed {
-                _ = flushed.send(Err(self.board.refuse()));
+                _ = flushed.send(Err(self.shared.refuse()));
             } else if self.backlog.len() < BACKLOG_RECORDS_MAX {
                 self.backlog.push(body);
             } else {
-                self.board.lost.fetch_add(1, Ordering::Relaxed);
+                self.shared.lost.fetch_add(1, Ordering::Relaxed);
             }
         }
     }
 
     /// Turns what was dropped into records that say how much.
     fn note_counts(&mut self) {
-        let lost = self.board.lost.swap(0, Ordering::Relaxed);
-        let suppressed = self.board.denials.iter().map(|denials| denials.lock().take_suppressed()).sum();
+        let lost = self.shared.lost.swap(0, Ordering::Relaxed);
+        let suppressed = self.shared.denials.iter().map(|denials| denials.lock().take_suppressed()).sum();
         for (action, count) in [("audit_lost", lost), ("denials_suppressed", suppressed)] {
             if count > 0 {
                 tracing::warn!(action, count, "audit records were dropped");
-                self.backlog.push(self.own(action, &json!({ "records": count })));
+                self.backlog.push(self.system_record(action, &json!({ "records": count })));
             }
         }
     }
 
     /// What is due while nothing is written.
-    fn keep_up(&mut self) {
+    fn maintain(&mut self) {
         if self.is_failing() {
             return;
         }
@@ -445,7 +445,7 @@ impl<S: Sink> Writer<S> {
 
     fn reserve(&mut self) {
         let missing = self.sink.reserve().err().map(|error| error.to_string());
-        let mut status = self.board.status.lock();
+        let mut status = self.shared.status.lock();
         if status.no_reserve != missing {
             match &missing {
                 Some(cause) => tracing::error!(
@@ -462,20 +462,22 @@ impl<S: Sink> Writer<S> {
     /// Says what goes, then lets it go: so that a trail without its beginning can be told from one that was cut.
     fn retain(&mut self) -> io::Result<()> {
         let through_max = match &self.options.forward {
-            Some(forward) if forward.holds_retention => self.board.progress.forwarded.load(Ordering::Acquire),
+            Some(forward) if forward.holds_retention => {
+                self.shared.progress.forwarded.load(Ordering::Acquire)
+            }
             _ => u64::MAX,
         };
         let Some(removal) = self.sink.expired(SystemTime::now(), through_max)? else { return Ok(()) };
         let through = removal.through;
         let detail = json!({ "through": through.sequence, "hash": through.hash.to_string() });
-        let body = self.own("audit_retention", &detail);
+        let body = self.system_record("audit_retention", &detail);
         self.append(Some(&body), &[]).inspect_err(|error| self.fail(error))?;
         self.sink.remove(&removal)
     }
 
     fn fail(&mut self, error: &io::Error) {
         self.retry_at = Instant::now() + self.options.retry_every;
-        let (cause, before) = (error.to_string(), self.board.failure());
+        let (cause, before) = (error.to_string(), self.shared.failure());
         match &before {
             Some((_, before)) if *before == cause => {}
             Some(_) => tracing::error!(cause, "the audit trail still fails"),
@@ -484,8 +486,8 @@ impl<S: Sink> Writer<S> {
             }
         }
         let since_ms = before.map_or_else(now_ms, |(since_ms, _)| since_ms);
-        self.board.status.lock().state = State::Failing { since_ms, cause };
-        self.board.failing.store(true, Ordering::Release);
+        self.shared.status.lock().state = State::Failing { since_ms, cause };
+        self.shared.failing.store(true, Ordering::Release);
     }
 
     fn end(&mut self) {
@@ -495,14 +497,14 @@ impl<S: Sink> Writer<S> {
             return;
         }
         self.note_counts();
-        self.backlog.push(self.own("audit_stopped", &serde_json::Value::Null));
+        self.backlog.push(self.system_record("audit_stopped", &serde_json::Value::Null));
         if let Err(error) = self.append(None, &[]) {
             tracing::error!(%error, "the end of the audit trail was not written");
         }
     }
 
     /// A record about the trail itself.
-    fn own(&self, action: &'static str, detail: &serde_json::Value) -> Body {
+    fn system_record(&self, action: &'static str, detail: &serde_json::Value) -> Body {
         let event = Event {
             time_ms: now_ms(),
             region: &self.origin.region,

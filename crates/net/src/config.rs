@@ -106,16 +106,19 @@ mod tests {
             assert_eq!(check(None, true, &at(address)), Ok(Mode::Plaintext), "{address}");
         }
         for address in ["0.0.0.0:1", "[::]:1", "192.0.2.1:1", "[2001:db8::1]:1"] {
-            let told = check(None, true, &at(address)).unwrap_err().to_string();
-            assert!(told.starts_with(&format!("key `listen`: found {address}")), "{told}");
-            assert!(told.contains("loopback") && told.contains("configure [tls]"), "{told}");
+            let message = check(None, true, &at(address)).unwrap_err().to_string();
+            assert!(message.starts_with(&format!("key `listen`: found {address}")), "{message}");
+            assert!(message.contains("loopback") && message.contains("configure [tls]"), "{message}");
         }
     }
 
     #[test]
     fn one_of_the_two_must_be_said() {
-        let told = check(None, false, &at("127.0.0.1:1")).unwrap_err().to_string();
-        assert!(told.contains("pi-region cert") && told.contains("insecure_plaintext = true"), "{told}");
+        let message = check(None, false, &at("127.0.0.1:1")).unwrap_err().to_string();
+        assert!(
+            message.contains("pi-region cert") && message.contains("insecure_plaintext = true"),
+            "{message}"
+        );
         let keys = |files: &Files, insecure| {
             let problems = check(Some(files), insecure, &at("127.0.0.1:1")).unwrap_err();
             problems.iter().map(|problem| problem.key().to_owned()).collect::<Vec<_>>()

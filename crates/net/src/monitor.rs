@@ -232,8 +232,8 @@ fn answer<B>(request: &Request<B>, process: &dyn Monitored, authorized: bool) ->
             refused
         }
         "/metrics" => match metrics(process) {
-            Ok(told) => {
-                let mut answer = text(StatusCode::OK, told);
+            Ok(body) => {
+                let mut answer = text(StatusCode::OK, body);
                 answer.headers_mut().insert(CONTENT_TYPE, OPEN_METRICS);
                 answer
             }
@@ -248,22 +248,22 @@ fn answer<B>(request: &Request<B>, process: &dyn Monitored, authorized: bool) ->
 
 fn readiness(checks: &[Check], verbose: bool, authorized: bool) -> Response<Full<Bytes>> {
     let ready = !checks.iter().any(|check| matches!(check.found, Found::Unready(_)));
-    let mut told = String::new();
+    let mut body = String::new();
     if authorized && (verbose || !ready) {
-        told.extend(checks.iter().map(|check| format!("{check}\n")));
+        body.extend(checks.iter().map(|check| format!("{check}\n")));
     }
     let (status, verdict) =
         if ready { (StatusCode::OK, "ready\n") } else { (StatusCode::SERVICE_UNAVAILABLE, "not ready\n") };
-    text(status, told + verdict)
+    text(status, body + verdict)
 }
 
 fn metrics(process: &dyn Monitored) -> Result<String, String> {
     let now = process.measure()?;
-    let mut told = String::new();
-    encode_registry(&mut told, process.counted())
-        .and_then(|()| encode(&mut told, &now))
+    let mut body = String::new();
+    encode_registry(&mut body, process.counted())
+        .and_then(|()| encode(&mut body, &now))
         .map_err(|error| error.to_string())?;
-    Ok(told)
+    Ok(body)
 }
 
 fn text(status: StatusCode, text: impl Into<Bytes>) -> Response<Full<Bytes>> {

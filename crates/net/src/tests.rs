@@ -19,12 +19,12 @@ use super::*;
 const TIMEOUT: Duration = Duration::from_secs(20);
 
 /// A CA, and what it issued, in a directory.
-struct Shop {
+struct Authority {
     dir: TempDir,
     ca: Ca,
 }
 
-impl Shop {
+impl Authority {
     fn new() -> Self {
         let dir = tempfile::tempdir().unwrap();
         let ca = pki::create_ca(dir.path(), &"c".parse().unwrap(), SystemTime::now()).unwrap();
@@ -97,8 +97,8 @@ const NODE: &str = "pi://c/region/r/node/1";
 
 #[tokio::test]
 async fn each_side_knows_the_other() {
-    let shop = Shop::new();
-    let node = shop.peer("node", NODE);
+    let authority = Authority::new();
+    let node = authority.peer("node", NODE);
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap().to_string();
     let acceptor = node.acceptor(ClientAuth::Required(nodes())).unwrap();
@@ -116,9 +116,9 @@ async fn each_side_knows_the_other() {
 
 #[tokio::test]
 async fn a_user_knows_a_server_by_the_name_it_dialled() {
-    let shop = Shop::new();
-    let address = echo(&shop.peer("gateway", "pi://c/gateway/g"), ClientAuth::None).await;
-    let connector = shop.user().connector(ServerAuth::Name).unwrap();
+    let authority = Authority::new();
+    let address = echo(&authority.peer("gateway", "pi://c/gateway/g"), ClientAuth::None).await;
+    let connector = authority.user().connector(ServerAuth::Name).unwrap();
     exchange(&connector, &address).await.unwrap();
     let port = address.rsplit_once(':').unwrap().1;
     exchange(&connector, &format!("localhost:{port}")).await.unwrap();
@@ -126,15 +126,15 @@ async fn a_user_knows_a_server_by_the_name_it_dialled() {
     let error = exchange(&connector, &format!("127.0.0.2:{port}")).await.map(drop);
     // Nobody listens there unless the listener is on every address of loopback.
     assert!(error.is_err());
-    let stranger = Shop::new().user().connector(ServerAuth::Name).unwrap();
-    let told = exchange(&stranger, &address).await.map(drop).unwrap_err().to_string();
-    assert!(told.contains("comes from no authority that is trusted here"), "{told}");
+    let stranger = Authority::new().user().connector(ServerAuth::Name).unwrap();
+    let message = exchange(&stranger, &address).await.map(drop).unwrap_err().to_string();
+    assert!(message.contains("comes from no authority that is trusted here"), "{message}");
 }
 
 #[tokio::test]
 async fn tls_and_plaintext_do_not_meet_and_say_why() {
-    let shop = Shop::new();
-    let node = shop.peer("node", NODE);
+    let authority = Authority::new();
+    let node = authority.peer("node", NODE);
     let in_tls = echo(&node, ClientAuth::Required(nodes())).await;
     let in_the_clear = echo(&Security::Plaintext, ClientAuth::None).await;
     let plain = Security::Plaintext.connector(ServerAuth::Name).unwrap();
@@ -150,9 +150,9 @@ async fn tls_and_plaintext_do_not_meet_and_say_why() {
     let acceptor = node.acceptor(ClientAuth::Required(nodes())).unwrap();
     let mut speaker = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
     speaker.write_all(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n").await.unwrap();
-    let told =
+    let message =
         acceptor.accept(listener.accept().await.unwrap().0.into()).await.map(drop).unwrap_err().to_string();
-    assert!(told.contains("speaks no TLS"), "{told}");
+    assert!(message.contains("speaks no TLS"), "{message}");
 
     let http2 = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = http2.local_addr().unwrap().to_string();
@@ -163,8 +163,8 @@ async fn tls_and_plaintext_do_not_meet_and_say_why() {
         socket.read_to_end(&mut Vec::new()).await.ok();
     });
     let secure = node.connector(ServerAuth::Peer(nodes())).unwrap();
-    let told = exchange(&secure, &address).await.map(drop).unwrap_err().to_string();
-    assert!(told.contains("does it speak plaintext?"), "{told}");
+    let message = exchange(&secure, &address).await.map(drop).unwrap_err().to_string();
+    assert!(message.contains("does it speak plaintext?"), "{message}");
     exchange(&plain, &in_the_clear).await.unwrap();
 }
 
@@ -182,20 +182,20 @@ async fn failed_request(server: &Security, client: &Security) -> tonic::Status {
 
 #[tokio::test]
 async fn a_mismatch_is_found_in_the_error_of_the_first_request() {
-    let shop = Shop::new();
-    let node = shop.peer("node", NODE);
+    let authority = Authority::new();
+    let node = authority.peer("node", NODE);
     let status = failed_request(&node, &Security::Plaintext).await;
     assert_eq!(Mismatch::of(&status, true), Some(Mismatch::ExpectsTls), "{status:?}");
     assert_eq!(Mismatch::of(&status, false), None);
-    let status = failed_request(&node, &shop.user()).await;
+    let status = failed_request(&node, &authority.user()).await;
     assert_eq!(Mismatch::of(&status, false), Some(Mismatch::CertificateRequired), "{status:?}");
     assert_eq!(Mismatch::of(&status, true), None);
 }
 
 #[tokio::test]
 async fn a_client_that_is_silent_delays_nobody() {
-    let shop = Shop::new();
-    let node = shop.peer("node", NODE);
+    let authority = Authority::new();
+    let node = authority.peer("node", NODE);
     let address = echo(&node, ClientAuth::Required(nodes())).await;
     let connector = node.connector(ServerAuth::Peer(nodes())).unwrap();
     let mut silent = Vec::new();
@@ -218,8 +218,8 @@ fn records(bytes: &[u8]) -> usize {
 
 #[tokio::test]
 async fn what_is_written_before_a_flush_is_one_record() {
-    let shop = Shop::new();
-    let node = shop.peer("node", NODE);
+    let authority = Authority::new();
+    let node = authority.peer("node", NODE);
     let target = echo(&node, ClientAuth::Required(nodes())).await;
     let relay = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = relay.local_addr().unwrap().to_string();
@@ -264,17 +264,17 @@ fn replace(dir: &Path, stem: &str, issued: &Issued) {
 
 #[tokio::test]
 async fn new_files_are_shown_to_new_connections_and_old_ones_go_on() {
-    let shop = Shop::new();
-    let server = shop.peer("server", NODE);
+    let authority = Authority::new();
+    let server = authority.peer("server", NODE);
     let address = echo(&server, ClientAuth::Required(nodes())).await;
     let (Security::Tls(material), stop) = (server.clone(), Shutdown::new()) else { unreachable!() };
     let task = tokio::spawn(reload::follow(server, stop.clone()));
-    let connector = shop.peer("client", NODE).connector(ServerAuth::Peer(nodes())).unwrap();
+    let connector = authority.peer("client", NODE).connector(ServerAuth::Peer(nodes())).unwrap();
     let mut old = exchange(&connector, &address).await.unwrap();
     let end = material.not_after_ms().unwrap();
     let validity = Validity::days(SystemTime::now(), 300);
-    let issued = pki::issue(&shop.ca, &NODE.parse().unwrap(), &[], validity).unwrap();
-    replace(shop.dir.path(), "server", &issued);
+    let issued = pki::issue(&authority.ca, &NODE.parse().unwrap(), &[], validity).unwrap();
+    replace(authority.dir.path(), "server", &issued);
     let until = tokio::time::Instant::now() + TIMEOUT;
     while material.not_after_ms() == Some(end) {
         assert!(tokio::time::Instant::now() < until, "the new certificate is not in use");
@@ -290,16 +290,16 @@ async fn new_files_are_shown_to_new_connections_and_old_ones_go_on() {
 
 #[tokio::test]
 async fn a_connector_of_a_process_without_the_task_looks_by_itself() {
-    let shop = Shop::new();
-    let address = echo(&shop.peer("gateway", "pi://c/gateway/g"), ClientAuth::None).await;
-    let ca = shop.dir.path().join("trusted.crt");
-    let other = Shop::new();
+    let authority = Authority::new();
+    let address = echo(&authority.peer("gateway", "pi://c/gateway/g"), ClientAuth::None).await;
+    let ca = authority.dir.path().join("trusted.crt");
+    let other = Authority::new();
     std::fs::copy(other.ca.certificate_path(), &ca).unwrap();
     let security = Security::load(Paths { ca: Some(ca.clone()), pair: None }).unwrap();
     let connector = security.connector(ServerAuth::Name).unwrap().reloading();
     exchange(&connector, &address).await.map(drop).unwrap_err();
     let next = ca.with_extension("next");
-    std::fs::copy(shop.ca.certificate_path(), &next).unwrap();
+    std::fs::copy(authority.ca.certificate_path(), &next).unwrap();
     std::fs::rename(next, &ca).unwrap();
     exchange(&connector, &address).await.unwrap();
 }

@@ -209,18 +209,18 @@ mod tests {
 
     #[test]
     fn a_collector_is_on_this_machine_and_a_ratio_is_a_share() {
-        let told = |collector: &str, ratio| {
+        let message = |collector: &str, ratio| {
             let mut problems = Problems::default();
             Config { collector: collector.to_owned(), ratio }.check(&mut problems);
             problems.finish().err().map(|problems| problems.to_string())
         };
-        assert_eq!(told("", 0.0), None);
-        assert_eq!(told("127.0.0.1:4317", 1.0), None);
+        assert_eq!(message("", 0.0), None);
+        assert_eq!(message("127.0.0.1:4317", 1.0), None);
         assert!(
-            told("192.0.2.1:4317", 1.0).unwrap().contains("key `traces.collector`: found 192.0.2.1:4317")
+            message("192.0.2.1:4317", 1.0).unwrap().contains("key `traces.collector`: found 192.0.2.1:4317")
         );
         for ratio in [-0.1, 1.1, f64::NAN] {
-            assert!(told("", ratio).unwrap().contains("expected 0 to 1"), "{ratio}");
+            assert!(message("", ratio).unwrap().contains("expected 0 to 1"), "{ratio}");
         }
     }
 

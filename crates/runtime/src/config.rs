@@ -16,7 +16,7 @@ use serde_path_to_error::Segment;
 use toml::{Table, Value};
 
 pub use problems::{Problem, Problems};
-use problems::{TOLD_MAX, within};
+use problems::{REPORTED_MAX, within};
 
 /// Where a server's configuration comes from, as its command line says it. Later sources win: file, environment, `--set`.
 #[derive(Clone, Debug, Default, clap::Args)]
@@ -144,7 +144,8 @@ impl Merged {
     /// the rest can be looked at; of what does not hold then, only what does not come of that is told.
     fn read<T: Settings>(mut self) -> Result<T, Problems> {
         let mut values = Value::Table(std::mem::take(&mut self.table));
-        let mut told: Vec<String> = self.problems.iter().map(|problem| problem.key().to_owned()).collect();
+        let mut reported: Vec<String> =
+            self.problems.iter().map(|problem| problem.key().to_owned()).collect();
         let read = loop {
             let error = match serde_path_to_error::deserialize::<_, T>(values.clone()) {
                 Ok(settings) => break Some(settings),
@@ -153,22 +154,24 @@ impl Merged {
             let (problem, mut path) = unreadable::<T>(&error);
             let key = problem.key().to_owned();
             let instead = example::<T>(&path);
-            let is_new = !told.contains(&key);
+            let is_new = !reported.contains(&key);
             if is_new {
-                self.tell(problem);
-                told.push(key);
+                self.report(problem);
+                reported.push(key);
             }
             // An element that the example has none for goes with its list: without it, the next would have its place.
             while instead.is_none() && matches!(path.last(), Some(Segment::Seq { .. })) {
                 path.pop();
             }
-            if !is_new || self.problems.0.len() >= TOLD_MAX || !replace(&mut values, &path, instead) {
+            if !is_new || self.problems.0.len() >= REPORTED_MAX || !replace(&mut values, &path, instead) {
                 break None;
             }
         };
-        let held = read.as_ref().map(T::problems).unwrap_or_default();
-        for problem in held.0.into_iter().filter(|problem| !told.iter().any(|key| problem.comes_of(key))) {
-            self.tell(problem);
+        let found = read.as_ref().map(T::problems).unwrap_or_default();
+        for problem in
+            found.0.into_iter().filter(|problem| !reported.iter().any(|key| problem.is_caused_by(key)))
+        {
+            self.report(problem);
         }
         match read {
             Some(settings) if self.problems.is_empty() => Ok(settings),
@@ -177,7 +180,7 @@ impl Merged {
     }
 
     /// Adds a problem, with the source that its key has its value from.
-    fn tell(&mut self, problem: Problem) {
+    fn report(&mut self, problem: Problem) {
         // An override may have set the whole section in which the key lies.
         let set_by = self.origins.iter().rev().find(|(set, _)| within(problem.key(), set));
         let origin = set_by.map_or(self.file.clone(), |(_, origin)| origin.clone());
@@ -346,9 +349,9 @@ mod tests {
         let file = "listne = 'a:1'\n[limits]\nstream = 1\nnames = [1, 2]\n";
         let error =
             sample(file, &[("PI_TEST_LIMITS__STREAMS", "10")], &[("limits.names.x", "1")]).unwrap_err();
-        let told: Vec<_> = error.lines().collect();
-        assert_eq!(told[0], "6 settings are missing or cannot be as they are:");
-        for (line, expected) in told[1..].iter().zip([
+        let reported: Vec<_> = error.lines().collect();
+        assert_eq!(reported[0], "6 settings are missing or cannot be as they are:");
+        for (line, expected) in reported[1..].iter().zip([
             "  flag --set limits.names.x: key `limits.names.x`: expected a section on the way, found a value",
             "  pi.toml: key `limits.names[0]`: invalid type: integer `1`, expected a string",
             "  pi.toml: key `limits.stream`: unknown field `stream`, expected `streams` or `names`",
@@ -375,7 +378,7 @@ mod tests {
     fn a_file_of_another_kind_is_not_told_in_full() {
         let file: String = (0..1_000).map(|key| format!("key{key} = 1\n")).collect();
         let error = sample(&file, &[], &[]).unwrap_err();
-        assert_eq!(error.lines().count(), TOLD_MAX + 1);
+        assert_eq!(error.lines().count(), REPORTED_MAX + 1);
     }
 
     #[test]

@@ -33,28 +33,28 @@ impl<K: Clone + Eq + Hash> Places<K> {
 
     /// Takes one, if there is one left.
     #[must_use]
-    pub fn take(&self, who: K) -> Option<Place<K>> {
+    pub fn take(&self, key: K) -> Option<Place<K>> {
         if self.max == 0 {
             return Some(Place(None));
         }
         let mut taken = self.taken.lock();
-        let count = taken.entry(who.clone()).or_default();
+        let count = taken.entry(key.clone()).or_default();
         if *count >= self.max {
             return None;
         }
         *count += 1;
-        Some(Place(Some((Arc::clone(&self.taken), who))))
+        Some(Place(Some((Arc::clone(&self.taken), key))))
     }
 }
 
 impl<K: Eq + Hash> Drop for Place<K> {
     fn drop(&mut self) {
-        let Some((taken, who)) = self.0.take() else { return };
+        let Some((taken, key)) = self.0.take() else { return };
         let mut taken = taken.lock();
-        if let Some(count) = taken.get_mut(&who) {
+        if let Some(count) = taken.get_mut(&key) {
             *count -= 1;
             if *count == 0 {
-                taken.remove(&who);
+                taken.remove(&key);
             }
         }
     }

@@ -1,8 +1,8 @@
 //! What a process that handles secrets does to itself before anything else: no core dumps, no debugger of the same user,
 //! files for its own user alone.
 //!
-//! Not done here: permissions of key files ([`crate::files`]), and what the service manager does better
-//! (`deploy/`): another user, a read-only root, no new privileges.
+//! Not done here: permissions of key files ([`crate::files`]), and what the service manager
+//! does better (`deploy/`): another user, a read-only root, no new privileges.
 
 use std::path::Path;
 

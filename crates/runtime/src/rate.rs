@@ -79,19 +79,19 @@ impl<K: Copy + Eq + Hash> RateLimit<K> {
     }
 
     /// Takes a turn.
-    pub fn take(&self, who: &K) -> Result<(), Exceeded> {
-        self.take_at(who, self.started.elapsed())
+    pub fn take(&self, key: &K) -> Result<(), Exceeded> {
+        self.take_at(key, self.started.elapsed())
     }
 
-    fn take_at(&self, who: &K, now: Duration) -> Result<(), Exceeded> {
+    fn take_at(&self, key: &K, now: Duration) -> Result<(), Exceeded> {
         if self.per_s == 0 {
             return Ok(());
         }
         let now_ns = u64::try_from(now.as_nanos()).unwrap_or(u64::MAX);
-        let at = usize::try_from(self.hasher.hash_one(who) % SHARDS as u64).unwrap_or_default();
+        let at = usize::try_from(self.hasher.hash_one(key) % SHARDS as u64).unwrap_or_default();
         let mut shard = self.shards[at].lock();
         shard.sweep(now_ns, self.kept_max);
-        let bucket = shard.bucket(who, self.kept_max);
+        let bucket = shard.bucket(key, self.kept_max);
         let next_ns = (*bucket).max(now_ns).saturating_add(self.cost_ns);
         let over_ns = next_ns.saturating_sub(now_ns.saturating_add(self.depth_ns));
         if over_ns > 0 {
@@ -118,11 +118,11 @@ impl<K: Copy + Eq + Hash> Shard<K> {
         }
     }
 
-    fn bucket(&mut self, who: &K, kept_max: usize) -> &mut u64 {
-        if self.full_at_ns.len() >= kept_max && !self.full_at_ns.contains_key(who) {
+    fn bucket(&mut self, key: &K, kept_max: usize) -> &mut u64 {
+        if self.full_at_ns.len() >= kept_max && !self.full_at_ns.contains_key(key) {
             return &mut self.others_full_at_ns;
         }
-        self.full_at_ns.entry(*who).or_default()
+        self.full_at_ns.entry(*key).or_default()
     }
 }
 
@@ -175,7 +175,7 @@ mod tests {
     fn beyond_the_room_all_others_share_one_bucket_and_nothing_grows() {
         let limit = RateLimit::new(10, 5, 160);
         let let_through =
-            |from: u32, now| (from..from + 100_000).filter(|who| limit.take_at(who, now).is_ok()).count();
+            |from: u32, now| (from..from + 100_000).filter(|key| limit.take_at(key, now).is_ok()).count();
         // One turn for each that found room; of the others, five of each shard.
         assert_eq!(let_through(0, Duration::ZERO), 160 + SHARDS * 5);
         assert_eq!(limit.kept(), 160);
@@ -188,8 +188,8 @@ mod tests {
     fn who_is_known_keeps_its_own_bucket_while_others_find_no_room() {
         let limit = RateLimit::new(10, 5, SHARDS);
         assert_eq!(wait_ms(limit.take_at(&0, Duration::ZERO)), 0);
-        for who in 1..100_000 {
-            let _ = limit.take_at(&who, Duration::ZERO);
+        for key in 1..100_000 {
+            let _ = limit.take_at(&key, Duration::ZERO);
         }
         for _ in 0..4 {
             assert_eq!(wait_ms(limit.take_at(&0, Duration::ZERO)), 0);

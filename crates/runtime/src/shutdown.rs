@@ -8,7 +8,7 @@ use tokio::signal::unix::{SignalKind, signal};
 use tokio_util::sync::CancellationToken;
 
 /// Exit code when a second signal cuts the orderly shutdown short: 128 + SIGINT, as shells report it.
-const EXIT_IMPATIENT: i32 = 130;
+const EXIT_SECOND_SIGNAL: i32 = 130;
 
 /// A cheap, cloneable token. All clones see one request; a request is never taken back.
 #[derive(Clone, Debug, Default)]
@@ -68,7 +68,7 @@ pub fn on_signals() -> std::io::Result<Shutdown> {
             if token.is_requested() {
                 tracing::warn!(signal = name, "second signal: ending at once");
                 #[expect(clippy::disallowed_methods, reason = "the user does not want to wait")]
-                std::process::exit(EXIT_IMPATIENT);
+                std::process::exit(EXIT_SECOND_SIGNAL);
             }
             tracing::info!(signal = name, "shutting down");
             crate::notify::report("STOPPING=1");

@@ -56,12 +56,12 @@ impl Supervisor {
     pub async fn run(mut self, drain: Duration) -> Result<(), Error> {
         let mut first_error = None;
         if let Some(Some(ended)) = self.shutdown.run(self.tasks.join_next_with_id()).await {
-            first_error = self.judge(ended);
+            first_error = self.failure_of(ended);
             self.shutdown.trigger();
         }
         let drained = tokio::time::timeout(drain, async {
             while let Some(ended) = self.tasks.join_next_with_id().await {
-                let error = self.judge(ended);
+                let error = self.failure_of(ended);
                 first_error = first_error.take().or(error);
             }
         });
@@ -74,7 +74,7 @@ impl Supervisor {
     }
 
     /// What the end of a task means.
-    fn judge(&mut self, ended: Result<(Id, anyhow::Result<()>), JoinError>) -> Option<Error> {
+    fn failure_of(&mut self, ended: Result<(Id, anyhow::Result<()>), JoinError>) -> Option<Error> {
         let id = ended.as_ref().map_or_else(JoinError::id, |(id, _)| *id);
         let task = self.names.remove(&id).unwrap_or("unnamed");
         let error = match ended {

@@ -277,6 +277,6 @@ fn an_anchor_in_a_file_reads_back_and_anything_else_is_refused() {
 fn a_directory_without_a_trail_is_no_whole_one() {
     let dir = tempfile::tempdir().unwrap();
     std::fs::write(dir.path().join("notes.txt"), "not a segment").unwrap();
-    let told = verify(dir.path(), &[]).unwrap_err().to_string();
-    assert!(told.contains("no audit trail is here"), "{told}");
+    let message = verify(dir.path(), &[]).unwrap_err().to_string();
+    assert!(message.contains("no audit trail is here"), "{message}");
 }

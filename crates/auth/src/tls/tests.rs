@@ -21,12 +21,12 @@ const GATEWAY: &str = "pi://prod/gateway/gw-1";
 const TIMEOUT: Duration = Duration::from_secs(10);
 
 /// CAs and certificates in a directory of their own.
-struct Shop {
+struct Authority {
     dir: TempDir,
     ca: Ca,
 }
 
-impl Shop {
+impl Authority {
     fn new() -> Self {
         Self::of("prod")
     }
@@ -158,9 +158,9 @@ async fn meet(
 
 #[tokio::test]
 async fn peers_of_one_cluster_know_each_other() {
-    let shop = Shop::new();
-    let (one, two) = (shop.peer("one", NODE_1), shop.peer("two", NODE_2));
-    let gateway = shop.peer("gateway", GATEWAY);
+    let authority = Authority::new();
+    let (one, two) = (authority.peer("one", NODE_1), authority.peer("two", NODE_2));
+    let gateway = authority.peer("gateway", GATEWAY);
     meet(&one, nodes(), &two, node(1)).await.both_accept(Some(NODE_2), Some(NODE_1));
     meet(&one, gateways(), &gateway, nodes()).await.both_accept(Some(GATEWAY), Some(NODE_1));
     meet(&one, gateways(), &gateway, node(1)).await.both_accept(Some(GATEWAY), Some(NODE_1));
@@ -168,15 +168,15 @@ async fn peers_of_one_cluster_know_each_other() {
 
 #[tokio::test]
 async fn a_node_refuses_clients_that_are_not_who_it_expects() {
-    let shop = Shop::new();
-    let one = shop.peer("one", NODE_1);
+    let authority = Authority::new();
+    let one = authority.peer("one", NODE_1);
     for (stem, uri, expected) in [
         ("region", "pi://prod/region/eu/node/2", nodes()),
         ("gateway", GATEWAY, nodes()),
         ("node", NODE_2, gateways()),
         ("third", "pi://prod/region/us/node/3", node(2)),
     ] {
-        let client = shop.peer(stem, uri);
+        let client = authority.peer(stem, uri);
         let outcome = meet(&one, expected.clone(), &client, node(1)).await;
         outcome.server_refuses(&format!("expected {expected}, but the peer is {uri}"));
     }
@@ -184,8 +184,8 @@ async fn a_node_refuses_clients_that_are_not_who_it_expects() {
 
 #[tokio::test]
 async fn a_client_refuses_servers_that_are_not_who_it_expects() {
-    let shop = Shop::new();
-    let two = shop.peer("two", NODE_2);
+    let authority = Authority::new();
+    let two = authority.peer("two", NODE_2);
     for (stem, uri, expected) in [
         ("region", "pi://prod/region/eu/node/1", node(1)),
         ("region-any", "pi://prod/region/eu/node/1", nodes()),
@@ -194,7 +194,7 @@ async fn a_client_refuses_servers_that_are_not_who_it_expects() {
         ("gateway", GATEWAY, nodes()),
         ("node", NODE_1, gateways()),
     ] {
-        let server = shop.peer(stem, uri);
+        let server = authority.peer(stem, uri);
         let outcome = meet(&server, nodes(), &two, expected.clone()).await;
         outcome.client_refuses(&format!("expected {expected}, but the peer is {uri}"));
     }
@@ -202,19 +202,19 @@ async fn a_client_refuses_servers_that_are_not_who_it_expects() {
 
 #[tokio::test]
 async fn certificates_of_another_authority_are_refused_by_both_sides() {
-    let (shop, impostor) = (Shop::new(), Shop::new());
-    let (one, two) = (shop.peer("one", NODE_1), shop.peer("two", NODE_2));
+    let (authority, impostor) = (Authority::new(), Authority::new());
+    let (one, two) = (authority.peer("one", NODE_1), authority.peer("two", NODE_2));
     let (false_one, false_two) = (impostor.peer("one", NODE_1), impostor.peer("two", NODE_2));
     meet(&false_one, nodes(), &two, node(1)).await.client_refuses("UnknownIssuer");
     // A client that trusts the server and shows the certificate of the impostor.
-    let mixed = client_with(&shop, &impostor.issue(NODE_2, days(1)));
+    let mixed = client_with(&authority, &impostor.issue(NODE_2, days(1)));
     let server = server_config(&one, ClientAuth::Required(nodes())).unwrap();
     handshake(server, mixed).await.server_refuses("UnknownIssuer");
     meet(&one, nodes(), &false_two, node(1)).await.client_refuses("UnknownIssuer");
 }
 
 /// A client without our checks of its own certificate.
-fn client_with(trusts: &Shop, shows: &pki::Issued) -> Arc<ClientConfig> {
+fn client_with(trusts: &Authority, shows: &pki::Issued) -> Arc<ClientConfig> {
     use rustls::pki_types::pem::PemObject;
     use rustls::pki_types::{CertificateDer, PrivateKeyDer};
     let material = trusts.user();
@@ -234,19 +234,21 @@ fn client_with(trusts: &Shop, shows: &pki::Issued) -> Arc<ClientConfig> {
 
 #[tokio::test]
 async fn an_expired_certificate_is_refused() {
-    let shop = Shop::new();
-    let one = shop.peer("one", NODE_1);
+    let authority = Authority::new();
+    let one = authority.peer("one", NODE_1);
     let now = SystemTime::now();
     let minute = Duration::from_secs(60);
     let past = Validity { not_before: now - 10 * minute, not_after: now - minute };
     let server = server_config(&one, ClientAuth::Required(nodes())).unwrap();
-    handshake(server, client_with(&shop, &shop.issue(NODE_2, past))).await.server_refuses("expired");
+    handshake(server, client_with(&authority, &authority.issue(NODE_2, past)))
+        .await
+        .server_refuses("expired");
 }
 
 #[tokio::test]
 async fn a_client_without_a_certificate_is_refused() {
-    let shop = Shop::new();
-    let (one, user) = (shop.peer("one", NODE_1), shop.user());
+    let authority = Authority::new();
+    let (one, user) = (authority.peer("one", NODE_1), authority.user());
     let client = client_config(&user, ServerAuth::Name).unwrap();
     let name = || ServerName::try_from("localhost").unwrap();
     let required = server_config(&one, ClientAuth::Required(nodes())).unwrap();
@@ -255,24 +257,24 @@ async fn a_client_without_a_certificate_is_refused() {
 
 #[tokio::test]
 async fn a_user_verifies_a_gateway_by_its_name_or_address() {
-    let shop = Shop::new();
-    let server = server_config(&shop.peer("gateway", GATEWAY), ClientAuth::None).unwrap();
-    let client = client_config(&shop.user(), ServerAuth::Name).unwrap();
+    let authority = Authority::new();
+    let server = server_config(&authority.peer("gateway", GATEWAY), ClientAuth::None).unwrap();
+    let client = client_config(&authority.user(), ServerAuth::Name).unwrap();
     for name in ["localhost", "127.0.0.1"] {
         let name = ServerName::try_from(name).unwrap();
         handshake_as(server.clone(), client.clone(), name).await.both_accept(None, Some(GATEWAY));
     }
     let other = ServerName::try_from("gateway.example").unwrap();
     handshake_as(server.clone(), client, other).await.client_refuses("not valid for name");
-    let stranger = client_config(&Shop::new().user(), ServerAuth::Name).unwrap();
+    let stranger = client_config(&Authority::new().user(), ServerAuth::Name).unwrap();
     let name = ServerName::try_from("localhost").unwrap();
     handshake_as(server, stranger, name).await.client_refuses("UnknownIssuer");
 }
 
 #[tokio::test]
 async fn a_plaintext_client_is_refused() {
-    let shop = Shop::new();
-    let server = server_config(&shop.peer("one", NODE_1), ClientAuth::Required(nodes())).unwrap();
+    let authority = Authority::new();
+    let server = server_config(&authority.peer("one", NODE_1), ClientAuth::Required(nodes())).unwrap();
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let mut client = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
     client.write_all(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n").await.unwrap();
@@ -284,8 +286,8 @@ async fn a_plaintext_client_is_refused() {
 
 #[tokio::test]
 async fn tls_1_2_is_refused_on_both_sides() {
-    let shop = Shop::new();
-    let one = shop.peer("one", NODE_1);
+    let authority = Authority::new();
+    let one = authority.peer("one", NODE_1);
     let server = server_config(&one, ClientAuth::None).unwrap();
     let roots = one.trust().unwrap().roots.clone();
     let old_client = ClientConfig::builder_with_provider(PROVIDER.clone())
@@ -301,7 +303,7 @@ async fn tls_1_2_is_refused_on_both_sides() {
         .unwrap()
         .with_no_client_auth()
         .with_cert_resolver(one.clone());
-    let client = client_config(&shop.user(), ServerAuth::Name).unwrap();
+    let client = client_config(&authority.user(), ServerAuth::Name).unwrap();
     let outcome = handshake_as(Arc::new(old_server), client, name).await;
     assert!(outcome.server.is_err() && outcome.client.is_err(), "{outcome:?}");
 }
@@ -320,16 +322,16 @@ fn replace(paths: &Paths, issued: &pki::Issued) {
 
 #[tokio::test]
 async fn a_reload_shows_the_new_certificate_without_a_new_configuration() {
-    let shop = Shop::new();
-    let paths = shop.paths("one", NODE_1);
+    let authority = Authority::new();
+    let paths = authority.paths("one", NODE_1);
     let one = Material::load(paths.clone()).unwrap();
     let server = server_config(&one, ClientAuth::Required(nodes())).unwrap();
-    let client = client_config(&shop.peer("two", NODE_2), ServerAuth::Peer(node(1))).unwrap();
+    let client = client_config(&authority.peer("two", NODE_2), ServerAuth::Peer(node(1))).unwrap();
     let before = leaf_seen(&server, &client).await;
     assert_eq!(one.poll().unwrap(), Reload::Unchanged);
     assert_eq!(leaf_seen(&server, &client).await, before);
 
-    replace(&paths, &shop.issue(NODE_1, days(90)));
+    replace(&paths, &authority.issue(NODE_1, days(90)));
     assert_eq!(leaf_seen(&server, &client).await, before, "nobody looked yet");
     let old_end = one.not_after_ms().unwrap();
     assert_eq!(one.poll().unwrap(), Reload::Reloaded);
@@ -353,9 +355,9 @@ async fn leaf_seen(server: &Arc<ServerConfig>, client: &Arc<ClientConfig>) -> Ve
 
 #[tokio::test]
 async fn an_authority_is_replaced_through_a_bundle_of_both() {
-    let (old, new) = (Shop::new(), Shop::new());
+    let (old, new) = (Authority::new(), Authority::new());
     let bundle = old.dir.path().join("bundle.crt");
-    let pem = |shop: &Shop| std::fs::read_to_string(shop.ca.certificate_path()).unwrap();
+    let pem = |authority: &Authority| std::fs::read_to_string(authority.ca.certificate_path()).unwrap();
     let trust = |text: String| {
         let next = bundle.with_extension("next");
         std::fs::write(&next, text).unwrap();
@@ -386,13 +388,13 @@ async fn an_authority_is_replaced_through_a_bundle_of_both() {
 
 #[test]
 fn a_reload_that_fails_changes_nothing_and_is_tried_again() {
-    let shop = Shop::new();
-    let paths = shop.paths("one", NODE_1);
+    let authority = Authority::new();
+    let paths = authority.paths("one", NODE_1);
     let one = Material::load(paths.clone()).unwrap();
     let end = one.not_after_ms();
     let certificate = &paths.pair.as_ref().unwrap().certificate;
     // The new certificate is there, its key not yet.
-    let issued = shop.issue(NODE_1, days(90));
+    let issued = authority.issue(NODE_1, days(90));
     std::fs::write(certificate, &issued.certificate_pem).unwrap();
     assert!(matches!(one.poll(), Err(Error::KeyMismatch { .. })));
     assert!(matches!(one.poll(), Err(Error::KeyMismatch { .. })), "it must not be taken as seen");
@@ -402,7 +404,7 @@ fn a_reload_that_fails_changes_nothing_and_is_tried_again() {
     replace(&paths, &issued);
     assert_eq!(one.poll().unwrap(), Reload::Reloaded);
     assert_ne!(one.not_after_ms(), end);
-    replace(&paths, &shop.issue(NODE_2, days(90)));
+    replace(&paths, &authority.issue(NODE_2, days(90)));
     assert!(matches!(one.poll(), Err(Error::IdentityChanged { .. })));
     assert_eq!(one.identity().unwrap().to_string(), NODE_1);
 }
@@ -410,12 +412,12 @@ fn a_reload_that_fails_changes_nothing_and_is_tried_again() {
 #[test]
 fn material_that_no_peer_would_accept_is_refused_at_start_naming_the_file() {
     use std::os::unix::fs::PermissionsExt;
-    let (shop, other) = (Shop::new(), Shop::new());
-    let good = shop.paths("good", NODE_1);
+    let (authority, other) = (Authority::new(), Authority::new());
+    let good = authority.paths("good", NODE_1);
     let pair = good.pair.clone().unwrap();
     let refusal = |paths: Paths| Material::load(paths).expect_err("must be refused");
     let with_pair = |pair: Pair| Paths { ca: good.ca.clone(), pair: Some(pair) };
-    let strange = other.issue(NODE_1, days(1)).write(shop.dir.path(), "strange").unwrap();
+    let strange = other.issue(NODE_1, days(1)).write(authority.dir.path(), "strange").unwrap();
     assert!(matches!(refusal(with_pair(strange.clone())), Error::NotOfCa { .. }));
     let mixed = Pair { key: strange.key, ..pair.clone() };
     assert!(matches!(refusal(with_pair(mixed)), Error::KeyMismatch { .. }));
@@ -426,10 +428,10 @@ fn material_that_no_peer_would_accept_is_refused_at_start_naming_the_file() {
     let now = SystemTime::now();
     let minute = Duration::from_secs(60);
     let past = Validity { not_before: now - 10 * minute, not_after: now - minute };
-    let expired = shop.issue(NODE_1, past).write(shop.dir.path(), "expired").unwrap();
+    let expired = authority.issue(NODE_1, past).write(authority.dir.path(), "expired").unwrap();
     assert!(matches!(refusal(with_pair(expired)), Error::Expired(_, 59..=120)));
     let future = Validity { not_before: now + minute, not_after: now + 2 * minute };
-    let early = shop.issue(NODE_1, future).write(shop.dir.path(), "early").unwrap();
+    let early = authority.issue(NODE_1, future).write(authority.dir.path(), "early").unwrap();
     assert!(matches!(refusal(with_pair(early)), Error::NotYetValid { .. }));
     std::fs::set_permissions(&pair.key, PermissionsExt::from_mode(0o644)).unwrap();
     let open = refusal(good.clone());
@@ -439,11 +441,11 @@ fn material_that_no_peer_would_accept_is_refused_at_start_naming_the_file() {
 
 #[test]
 fn a_configuration_that_needs_an_absent_file_says_which() {
-    let shop = Shop::new();
-    let user = shop.user();
+    let authority = Authority::new();
+    let user = authority.user();
     assert!(matches!(server_config(&user, ClientAuth::None), Err(Error::NotConfigured { .. })));
     assert!(matches!(client_config(&user, ServerAuth::Peer(node(1))), Err(Error::NotConfigured { .. })));
-    let pair = shop.issue(GATEWAY, days(1)).write(shop.dir.path(), "gateway").unwrap();
+    let pair = authority.issue(GATEWAY, days(1)).write(authority.dir.path(), "gateway").unwrap();
     let shown = Material::load(Paths { ca: None, pair: Some(pair) }).unwrap();
     assert!(server_config(&shown, ClientAuth::None).is_ok());
     assert!(matches!(server_config(&shown, ClientAuth::Required(nodes())), Err(Error::NotConfigured { .. })));
@@ -454,8 +456,8 @@ fn a_configuration_that_needs_an_absent_file_says_which() {
 
 #[test]
 fn configurations_print_no_keys() {
-    let shop = Shop::new();
-    let one = shop.peer("one", NODE_1);
+    let authority = Authority::new();
+    let one = authority.peer("one", NODE_1);
     let server = server_config(&one, ClientAuth::Required(nodes())).unwrap();
     let client = client_config(&one, ServerAuth::Peer(node(1))).unwrap();
     let printed = format!("{server:?}{client:?}");

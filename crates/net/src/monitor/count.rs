@@ -48,14 +48,14 @@ pub struct Requests {
     label: &'static str,
     counts: Family<Labels<2>, Counter>,
     durations: Family<Labels<1>, Histogram>,
-    places: HashMap<String, usize>,
+    indexes: HashMap<String, usize>,
     /// One for each value of the label, then one for all others.
-    kinds: Vec<Kind>,
+    kinds: Vec<Series>,
 }
 
 /// The time series of one value, as far as they exist.
 #[derive(Debug, Default)]
-struct Kind {
+struct Series {
     value: String,
     codes: [OnceLock<Counter>; CODES.len()],
     duration: OnceLock<Histogram>,
@@ -76,15 +76,15 @@ impl Requests {
         let help = format!("Time until the answer, or a stream's first part, by {label}");
         registry.register_with_unit("request_duration", help, Unit::Seconds, Family::clone(&durations));
         let values = values.into_iter().chain([OTHER.to_owned()]);
-        let kinds: Vec<_> = values.map(|value| Kind { value, ..Kind::default() }).collect();
-        let places = kinds.iter().enumerate().map(|(at, kind)| (kind.value.clone(), at)).collect();
-        Arc::new(Self { label, counts, durations, places, kinds })
+        let kinds: Vec<_> = values.map(|value| Series { value, ..Series::default() }).collect();
+        let indexes = kinds.iter().enumerate().map(|(at, kind)| (kind.value.clone(), at)).collect();
+        Arc::new(Self { label, counts, durations, indexes, kinds })
     }
 
     /// A request begins.
     #[must_use]
     pub fn begin(self: &Arc<Self>, value: &str) -> Running {
-        let kind = self.places.get(value).copied().unwrap_or(self.kinds.len() - 1);
+        let kind = self.indexes.get(value).copied().unwrap_or(self.kinds.len() - 1);
         Running { requests: Arc::clone(self), kind, begun: Instant::now(), code: Code::Cancelled }
     }
 }
@@ -108,7 +108,7 @@ impl Running {
 impl Drop for Running {
     fn drop(&mut self) {
         let Requests { label, counts, durations, kinds, .. } = &*self.requests;
-        let Kind { value, codes, duration } = &kinds[self.kind];
+        let Series { value, codes, duration } = &kinds[self.kind];
         let (code, seconds) = (self.code as usize, self.begun.elapsed().as_secs_f64());
         let labels = || [(*label, value.clone()), ("code", CODES[code].to_owned())];
         codes[code].get_or_init(|| counts.get_or_create_owned(&labels())).inc();

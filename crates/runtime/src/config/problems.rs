@@ -5,7 +5,7 @@ use std::ops::RangeInclusive;
 use std::path::Path;
 
 /// Problems told at most; a file of another kind altogether would have thousands.
-pub(super) const TOLD_MAX: usize = 50;
+pub(super) const REPORTED_MAX: usize = 50;
 
 /// A setting that is missing, or cannot be as it is.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -41,7 +41,7 @@ impl Problem {
     }
 
     /// Whether it comes of `key`, which was told before and has an example's value since.
-    pub(super) fn comes_of(&self, key: &str) -> bool {
+    pub(super) fn is_caused_by(&self, key: &str) -> bool {
         let key = without_indexes(key);
         let touches = |other: &str| {
             let other = without_indexes(other);
@@ -133,7 +133,7 @@ impl fmt::Display for Problems {
         match &self.0[..] {
             [one] => one.fmt(f),
             all => {
-                let more = if all.len() < TOLD_MAX { "" } else { " or more" };
+                let more = if all.len() < REPORTED_MAX { "" } else { " or more" };
                 write!(f, "{}{more} settings are missing or cannot be as they are:", all.len())?;
                 all.iter().try_for_each(|problem| write!(f, "\n  {problem}"))
             }
@@ -176,9 +176,9 @@ mod tests {
     #[test]
     fn what_comes_of_a_wrong_setting_is_known_by_either_key() {
         let name = Problem::new("regions.name", "twice");
-        assert!(name.comes_of("regions[3].name") && name.comes_of("regions"));
-        assert!(!name.comes_of("regions[3].seeds") && !name.comes_of("region"));
+        assert!(name.is_caused_by("regions[3].name") && name.is_caused_by("regions"));
+        assert!(!name.is_caused_by("regions[3].seeds") && !name.is_caused_by("region"));
         let least = Problem::new("raft.election_min_ms", "too short").against("raft.heartbeat_ms");
-        assert!(least.comes_of("raft.heartbeat_ms") && !least.comes_of("raft.keep_logs"));
+        assert!(least.is_caused_by("raft.heartbeat_ms") && !least.is_caused_by("raft.keep_logs"));
     }
 }

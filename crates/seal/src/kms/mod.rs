@@ -1,8 +1,8 @@
 //! Key management: what wraps a region's seeds, and unwraps them on each node.
 //!
-//! Two providers: [`key_file`], a file on the node, and `plugin`, a Kubernetes KMS v2 plugin over a unix socket. A
-//! provider is asked when a node starts, when the region's seeds change, and once a minute for its status; never for a
-//! payload. How long its last good answer counts is `health`'s question.
+//! There are two providers: a [`key_file`] on the node, and a Kubernetes KMS v2 plugin on a unix
+//! socket. A node calls its provider at the start, when the region's seeds change, and once a
+//! minute for its status, but never for a payload. `health` decides how long a good status counts.
 //!
 //! **Invariant:** no error of this module shows a seed or a key.
 

@@ -27,7 +27,7 @@ const MESSAGE_BYTES_MAX: usize = 2 * (ANNOTATIONS_BYTES_MAX + CIPHERTEXT_BYTES_M
 /// Versions of the protocol that are the same to us.
 const VERSIONS: [&str; 2] = ["v2", "v2beta1"];
 /// So much of a plugin's own words is passed on, in characters.
-const WORDS_MAX: usize = 200;
+const EXCERPT_CHARS_MAX: usize = 200;
 
 /// A plugin's socket. Connected when first needed, and again after it broke.
 pub struct Plugin {
@@ -64,12 +64,12 @@ impl Plugin {
     /// One call under the timeout, which covers connecting too.
     async fn call<T>(
         &self,
-        words: Words,
+        text: ErrorText,
         call: impl Future<Output = Result<Response<T>, tonic::Status>>,
     ) -> Result<T, Error> {
         let why = match tokio::time::timeout(self.timeout, call).await {
             Ok(Ok(answer)) => return Ok(answer.into_inner()),
-            Ok(Err(status)) => refusal(words, &status),
+            Ok(Err(status)) => refusal(text, &status),
             Err(_) => format!("no answer within {} ms", self.timeout.as_millis()),
         };
         Err(Error::Unavailable { provider: NAME, endpoint: self.endpoint.clone(), why })
@@ -88,13 +88,13 @@ impl Kms for Plugin {
 
     async fn status(&self) -> Result<Status, Error> {
         let mut client = self.client.clone();
-        let answer = self.call(Words::Quoted, client.status(self.request(StatusRequest {}))).await?;
+        let answer = self.call(ErrorText::Quoted, client.status(self.request(StatusRequest {}))).await?;
         if !VERSIONS.contains(&answer.version.as_str()) {
-            let found = words(&answer.version);
+            let found = excerpt(&answer.version);
             return Err(self.invalid(format!("version is {found:?}, expected \"v2\" or \"v2beta1\"")));
         }
         if answer.healthz != "ok" {
-            let why = format!("healthz is {:?}, expected \"ok\"", words(&answer.healthz));
+            let why = format!("healthz is {:?}, expected \"ok\"", excerpt(&answer.healthz));
             return Err(Error::Unhealthy(self.endpoint.clone(), why));
         }
         check_size("key_id", answer.key_id.len(), KEY_ID_BYTES_MAX).map_err(|why| self.invalid(why))?;
@@ -104,7 +104,7 @@ impl Kms for Plugin {
     async fn wrap(&self, seed: &Seed) -> Result<Wrapped, Error> {
         let mut client = self.client.clone();
         let request = EncryptRequest { plaintext: seed.expose().to_vec(), uid: call_id() };
-        let answer = self.call(Words::Withheld, client.encrypt(self.request(request))).await?;
+        let answer = self.call(ErrorText::Withheld, client.encrypt(self.request(request))).await?;
         let wrapped =
             Wrapped { key_id: answer.key_id, ciphertext: answer.ciphertext, annotations: answer.annotations };
         check_wrapped(&wrapped, seed).map_err(|why| self.invalid(why))?;
@@ -115,7 +115,7 @@ impl Kms for Plugin {
         let mut client = self.client.clone();
         let WrappedSeed { ciphertext, key_id, annotations, .. } = wrapped.clone();
         let request = DecryptRequest { ciphertext, uid: call_id(), key_id, annotations };
-        let answer = self.call(Words::Quoted, client.decrypt(self.request(request))).await?;
+        let answer = self.call(ErrorText::Quoted, client.decrypt(self.request(request))).await?;
         let plaintext = Zeroizing::new(answer.plaintext);
         let bytes = plaintext.len();
         Seed::from_bytes(&plaintext)
@@ -161,7 +161,7 @@ fn check_annotations(annotations: &BTreeMap<String, Vec<u8>>) -> Result<(), Stri
     }
     let invalid = annotations.keys().find(|key| !is_domain_name(key));
     let expected = "a fully qualified domain name such as version.kms.example.com";
-    invalid.map_or(Ok(()), |key| Err(format!("annotation {:?} is not {expected}", words(key))))
+    invalid.map_or(Ok(()), |key| Err(format!("annotation {:?} is not {expected}", excerpt(key))))
 }
 
 /// A fully qualified domain name as Kubernetes checks it: at least two DNS labels; a dot may end it.
@@ -178,26 +178,26 @@ fn is_domain_name(name: &str) -> bool {
 
 /// Whether a plugin's own words may be passed on. One that was handed a seed could quote it.
 #[derive(Clone, Copy)]
-enum Words {
+enum ErrorText {
     Quoted,
     Withheld,
 }
 
-fn refusal(passed_on: Words, status: &tonic::Status) -> String {
+fn refusal(text: ErrorText, status: &tonic::Status) -> String {
     let code = status.code();
     let innermost = pi_runtime::causes::chain(status).last();
-    match (innermost.and_then(|cause| cause.downcast_ref::<std::io::Error>()), passed_on) {
+    match (innermost.and_then(|cause| cause.downcast_ref::<std::io::Error>()), text) {
         // The status says only "transport error". Its cause is, for example, a missing socket.
         (Some(cause), _) if code == Code::Unavailable => cause.to_string(),
-        (_, Words::Quoted) if status.message().is_empty() => format!("{code:?}"),
-        (_, Words::Quoted) => format!("{code:?}: {}", words(status.message())),
-        (_, Words::Withheld) => format!("{code:?}; the plugin's log may say why"),
+        (_, ErrorText::Quoted) if status.message().is_empty() => format!("{code:?}"),
+        (_, ErrorText::Quoted) => format!("{code:?}: {}", excerpt(status.message())),
+        (_, ErrorText::Withheld) => format!("{code:?}; the plugin's log may say why"),
     }
 }
 
 /// A plugin's own words, on one line and of bounded length.
-fn words(text: &str) -> String {
-    text.chars().take(WORDS_MAX).map(|c| if c.is_control() { ' ' } else { c }).collect()
+fn excerpt(text: &str) -> String {
+    text.chars().take(EXCERPT_CHARS_MAX).map(|c| if c.is_control() { ' ' } else { c }).collect()
 }
 
 /// Names one call in the plugin's log.

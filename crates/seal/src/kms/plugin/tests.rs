@@ -251,6 +251,6 @@ fn annotation_keys_are_fully_qualified_domain_names() {
 
 #[test]
 fn a_plugins_words_are_one_bounded_line() {
-    assert_eq!(words("a\nb\u{1b}[31m"), "a b [31m");
-    assert_eq!(words(&"é".repeat(1_000)).chars().count(), WORDS_MAX);
+    assert_eq!(excerpt("a\nb\u{1b}[31m"), "a b [31m");
+    assert_eq!(excerpt(&"é".repeat(1_000)).chars().count(), EXCERPT_CHARS_MAX);
 }
