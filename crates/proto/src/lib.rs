@@ -8,6 +8,7 @@ pub mod fields;
 pub mod frame;
 pub mod metadata;
 pub mod methods;
+mod pod_status;
 #[cfg(feature = "testing")]
 pub mod raw;
 pub mod reason;
