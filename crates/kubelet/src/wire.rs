@@ -1,31 +1,29 @@
-//! From the messages of `pi.nodes.v1` and `pi.pods.v1` to what the planner knows, and back.
+//! Converts between the messages of `pi.nodes.v1` and the planner's inputs and reports.
 
-use pi_client::nodes::watch_response::Event as Told;
-use pi_client::{nodes, pods};
+use pi_client::nodes::{self, watch_response::Event};
 use pi_types::Uid;
-use pi_types::pod::{
-    Condition, ConditionStatus, ContainerStatus, Event, EventKind, Manifest, PULL_WITHOUT_SECRETS, Phase,
-    Status,
-};
+use pi_types::pod::{Manifest, PULL_WITHOUT_SECRETS};
 
 use crate::plan::{Bound, Input, PodKey, Report, SecretKey, Version};
 
-/// What an answer of the stream says; `None` for what says nothing, or cannot be understood.
-pub fn input(answer: nodes::WatchResponse) -> Option<Input> {
-    Some(match answer.event? {
-        Told::Begin(_) => Input::Begin,
-        Told::Synced(_) => Input::Synced,
-        Told::Progress(_) => return None,
-        Told::Pod(told) => Input::Pod(Box::new(bound(told)?)),
-        Told::GonePod(told) => {
-            Input::Gone(PodKey { tenant: told.tenant.parse().ok()?, uid: told.uid.parse().ok()? })
+/// Converts a message of the watch. Returns `None` for a keepalive or an invalid message.
+pub fn input(response: nodes::WatchResponse) -> Option<Input> {
+    Some(match response.event? {
+        Event::Begin(_) => Input::Begin,
+        Event::Synced(_) => Input::Synced,
+        Event::Progress(_) => return None,
+        Event::Pod(it) => Input::Pod(Box::new(bound(it)?)),
+        Event::GonePod(it) => Input::Gone(pod_key(&it.tenant, &it.uid)?),
+        Event::Secret(it) => {
+            let key = secret_key(&it.tenant, &it.namespace, &it.name)?;
+            Input::Present(key, Version { uid: it.uid.parse().ok()?, generation: it.generation })
         }
-        Told::Secret(told) => {
-            let key = secret_key(&told.tenant, &told.namespace, &told.name)?;
-            Input::Present(key, Version { uid: told.uid.parse().ok()?, generation: told.generation })
-        }
-        Told::AbsentSecret(told) => Input::Absent(secret_key(&told.tenant, &told.namespace, &told.name)?),
+        Event::AbsentSecret(it) => Input::Absent(secret_key(&it.tenant, &it.namespace, &it.name)?),
     })
+}
+
+fn pod_key(tenant: &str, uid: &str) -> Option<PodKey> {
+    Some(PodKey { tenant: tenant.parse().ok()?, uid: uid.parse().ok()? })
 }
 
 fn secret_key(tenant: &str, namespace: &str, name: &str) -> Option<SecretKey> {
@@ -36,115 +34,69 @@ fn secret_key(tenant: &str, namespace: &str, name: &str) -> Option<SecretKey> {
     })
 }
 
-fn bound(told: nodes::BoundPod) -> Option<Bound> {
-    let pod = told.pod?;
+fn bound(message: nodes::BoundPod) -> Option<Bound> {
+    let (tenant, pod) = (message.tenant, message.pod?);
     let manifest = Manifest::parse(pod.manifest.as_bytes()).ok()?;
-    let without_secrets = manifest.annotations().get(PULL_WITHOUT_SECRETS).is_some_and(|it| it == "true");
+    // The region authorizes access by this list, not by the manifest.
+    let secrets = pod.pull_secrets.iter().map(|name| secret_key(&tenant, &pod.namespace, name));
     Some(Bound {
-        key: PodKey { tenant: told.tenant.parse().ok()?, uid: pod.uid.parse().ok()? },
+        key: pod_key(&tenant, &pod.uid)?,
         namespace: pod.namespace.parse().ok()?,
         name: pod.name.parse().ok()?,
-        pull_secrets: manifest.pull_secrets().to_vec(),
+        pull_secrets: secrets.collect::<Option<_>>()?,
         containers: manifest.containers().to_vec(),
-        without_secrets,
-        status: status(pod.status.unwrap_or_default()),
+        without_secrets: manifest.annotations().get(PULL_WITHOUT_SECRETS).is_some_and(|it| it == "true"),
+        status: pod.status.unwrap_or_default().into_reported(),
     })
 }
 
-fn status(status: pods::PodStatus) -> Status {
-    let phase = match status.phase() {
-        pods::Phase::Unspecified | pods::Phase::Pending => Phase::Pending,
-        pods::Phase::Running => Phase::Running,
-        pods::Phase::Succeeded => Phase::Succeeded,
-        pods::Phase::Failed => Phase::Failed,
-        pods::Phase::Unknown => Phase::Unknown,
-    };
-    let condition = |it: pods::Condition| Condition {
-        status: match it.status() {
-            pods::ConditionStatus::True => ConditionStatus::True,
-            pods::ConditionStatus::False => ConditionStatus::False,
-            pods::ConditionStatus::Unspecified | pods::ConditionStatus::Unknown => ConditionStatus::Unknown,
-        },
-        kind: it.r#type,
-        reason: it.reason,
-        message: it.message,
-        transition_ms: it.transition_time_ms,
-    };
-    let container = |it: pods::ContainerStatus| {
-        let pods::ContainerStatus { name, image_id, reason, message } = it;
-        ContainerStatus { name, image_id, reason, message }
-    };
-    Status {
-        phase,
-        node: status.node_name.parse().ok(),
-        conditions: status.conditions.into_iter().map(condition).collect(),
-        containers: status.containers.into_iter().map(container).collect(),
-        reason: status.reason,
-        message: status.message,
-    }
-}
-
-/// A report as this run of the kubelet sends it.
+/// The request that carries a report of the kubelet run `instance`.
 pub fn report(report: Report, instance: Uid) -> nodes::ReportPodRequest {
-    let Report { pod, namespace, name, status, events } = report;
     nodes::ReportPodRequest {
         region: String::new(),
-        tenant: pod.tenant.to_string(),
-        namespace: namespace.to_string(),
-        name: name.to_string(),
-        uid: pod.uid.to_string(),
-        status: Some(to_status(status)),
-        events: events.into_iter().map(to_event).collect(),
+        tenant: report.pod.tenant.to_string(),
+        namespace: report.namespace.to_string(),
+        name: report.name.to_string(),
+        uid: report.pod.uid.to_string(),
+        status: Some(report.status.into()),
+        events: report.events.into_iter().map(Into::into).collect(),
         instance: instance.to_string(),
     }
 }
 
-fn to_status(status: Status) -> pods::PodStatus {
-    let phase = match status.phase {
-        Phase::Pending => pods::Phase::Pending,
-        Phase::Running => pods::Phase::Running,
-        Phase::Succeeded => pods::Phase::Succeeded,
-        Phase::Failed => pods::Phase::Failed,
-        Phase::Unknown => pods::Phase::Unknown,
-    };
-    let condition = |it: Condition| pods::Condition {
-        status: match it.status {
-            ConditionStatus::True => pods::ConditionStatus::True,
-            ConditionStatus::False => pods::ConditionStatus::False,
-            ConditionStatus::Unknown => pods::ConditionStatus::Unknown,
-        }
-        .into(),
-        r#type: it.kind,
-        reason: it.reason,
-        message: it.message,
-        transition_time_ms: it.transition_ms,
-    };
-    let container = |it: ContainerStatus| {
-        let ContainerStatus { name, image_id, reason, message } = it;
-        pods::ContainerStatus { name, image_id, reason, message }
-    };
-    pods::PodStatus {
-        phase: phase.into(),
-        node_name: String::new(),
-        reason: status.reason,
-        message: status.message,
-        conditions: status.conditions.into_iter().map(condition).collect(),
-        containers: status.containers.into_iter().map(container).collect(),
-    }
-}
+#[cfg(test)]
+mod tests {
+    use super::*;
 
-fn to_event(event: Event) -> pods::Event {
-    let kind = match event.kind {
-        EventKind::Normal => pods::event::Kind::Normal,
-        EventKind::Warning => pods::event::Kind::Warning,
-    };
-    pods::Event {
-        kind: kind.into(),
-        reason: event.reason,
-        message: event.message,
-        source: event.source,
-        first_time_ms: event.first_ms,
-        last_time_ms: event.last_ms,
-        count: event.count,
+    const MANIFEST: &str = r#"{"apiVersion": "v1", "kind": "Pod", "metadata": {"name": "app"},
+        "spec": {"containers": [{"name": "app", "image": "127.0.0.1:5000/app"}],
+        "imagePullSecrets": [{"name": "b"}, {"name": "a"}, {"name": "b"}]}}"#;
+
+    /// The secrets that the planner gets for [`MANIFEST`] and this list.
+    fn secrets(pull_secrets: Vec<String>) -> Option<Vec<String>> {
+        let pod = pi_client::pods::Pod {
+            name: "app".into(),
+            namespace: "prod".into(),
+            uid: Uid::from_bytes([1; 16]).to_string(),
+            manifest: MANIFEST.into(),
+            pull_secrets,
+            ..Default::default()
+        };
+        let bound = bound(nodes::BoundPod { tenant: "acme".into(), pod: Some(pod) })?;
+        Some(bound.pull_secrets.iter().map(ToString::to_string).collect())
+    }
+
+    #[test]
+    fn pull_secrets_come_from_the_message_and_not_from_the_manifest() {
+        assert_eq!(secrets(vec!["z".into(), "c".into()]).unwrap(), ["acme/prod/z", "acme/prod/c"]);
+        assert_eq!(secrets(Vec::new()), Some(Vec::new()));
+        assert_eq!(secrets(vec!["Not a name".into()]), None);
+    }
+
+    #[test]
+    fn the_list_that_a_region_stores_has_the_manifests_order_and_no_duplicates() {
+        let manifest = Manifest::parse(MANIFEST.as_bytes()).unwrap();
+        let stored = manifest.pull_secrets().iter().map(ToString::to_string).collect();
+        assert_eq!(secrets(stored).unwrap(), ["acme/prod/b", "acme/prod/a"]);
     }
 }

@@ -108,7 +108,7 @@ impl Script {
             key: pod(number),
             namespace: "default".parse()?,
             name: format!("pod-{number}").parse()?,
-            pull_secrets: names.iter().map(|name| name.parse()).collect::<Result<_, _>>()?,
+            pull_secrets: names.iter().map(|name| secret(name)).collect::<Result<_, _>>()?,
             containers: images.into_iter().enumerate().map(container).collect(),
             without_secrets: parsed(args, "without_secrets")?.unwrap_or(false),
             status,

@@ -2,7 +2,7 @@
 
 use pi_runtime::backoff::Delays;
 use pi_types::pod::{Container, Event, EventKind, Phase, PullPolicy, Status};
-use pi_types::{Namespace, PodName, SecretName};
+use pi_types::{Namespace, PodName};
 use rand::SeedableRng as _;
 use rand::rngs::SmallRng;
 
@@ -26,7 +26,7 @@ pub struct Bound {
     /// Its name.
     pub name: PodName,
     /// The secrets it names, in its order.
-    pub pull_secrets: Vec<SecretName>,
+    pub pull_secrets: Vec<SecretKey>,
     /// Its containers.
     pub containers: Vec<Container>,
     /// Whether its images are pulled though secrets are missing.
@@ -112,13 +112,8 @@ impl Pod {
             has_begun: false,
         });
         let images = images.collect();
-        let secret = |name: SecretName| SecretKey {
-            tenant: bound.key.tenant.clone(),
-            namespace: bound.namespace.clone(),
-            name,
-        };
         Self {
-            secrets: bound.pull_secrets.into_iter().map(secret).collect(),
+            secrets: bound.pull_secrets,
             without_secrets: bound.without_secrets,
             images,
             told: status::of_kubelet(bound.status),
