@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result, ensure};
 use clap::{Parser, Subcommand, ValueEnum};
 use pi_types::RegionName;
 
@@ -134,70 +134,49 @@ enum Output {
 
 impl Dir {
     fn path(self) -> Result<PathBuf> {
-        match self.dir {
-            Some(dir) => Ok(dir),
-            None => Ok(PathBuf::from(std::env::var_os("HOME").context("HOME is not set; use --dir")?)
-                .join(".pi-dev")),
-        }
+        let default = || Some(Path::new(&std::env::var_os("HOME")?).join(".pi-dev"));
+        self.dir.or_else(default).context("HOME is not set; use --dir")
     }
 }
 
 /// Runs `pi-dev`.
 pub fn main() -> ExitCode {
-    match run(Arguments::parse()) {
-        Ok(()) => ExitCode::SUCCESS,
-        Err(error) => {
-            eprintln!("error: {error:#}");
-            ExitCode::FAILURE
+    let task = Arguments::parse().command;
+    let runtime = pi_runtime::build(Some(1)).map_err(Into::into);
+    pi_runtime::server::exit_code("error", runtime.and_then(|runtime| runtime.block_on(run(task))))
+}
+
+async fn run(task: Task) -> Result<()> {
+    match task {
+        Task::Up { dir, shape, detach } => up(shape.spec(dir.path()?), detach).await?,
+        Task::Status { dir, output } => status(&Cluster::open(&dir.path()?)?, output).await?,
+        Task::Down { dir } => {
+            let mut cluster = Cluster::open(&dir.path()?)?;
+            down(&mut cluster).await?;
+            println!("Stopped. The data stays in {}.", cluster.spec().dir.display());
+        }
+        Task::AddNode { dir, region } => {
+            let mut cluster = Cluster::open(&dir.path()?)?;
+            let progress = Progress::new(&format!("waiting for a new node of {region} to start"));
+            let node = progress.during(cluster.new_node(region.as_str())).await?;
+            let address = &cluster.process(Role::Region, region.as_str(), node).raft_address;
+            println!("Node {node} runs. To make it a member:");
+            println!("  pi cluster add-node {node} --address {address} -r {region}");
+        }
+        Task::DropNode { dir, region, node } => {
+            Cluster::open(&dir.path()?)?.drop_node(region.as_str(), node).await?;
+            println!("Node {node} of {region} is gone, with its data.");
+        }
+        Task::Demo { dir } => {
+            let cluster = Cluster::open(&dir.path()?)?;
+            demo::run(&cluster).await?;
+            tell_use(&cluster)?;
         }
     }
+    Ok(())
 }
 
-fn run(arguments: Arguments) -> Result<()> {
-    let runtime = pi_runtime::build(Some(1))?;
-    runtime.block_on(async {
-        match arguments.command {
-            Task::Up { dir, shape, detach } => {
-                up(shape.spec(dir.path()?), if detach { Then::Return } else { Then::Wait }).await
-            }
-            Task::Status { dir, output } => status(&Cluster::open(&dir.path()?)?, output).await,
-            Task::Down { dir } => {
-                let mut cluster = Cluster::open(&dir.path()?)?;
-                down(&mut cluster).await?;
-                println!("Stopped. The data stays in {}.", cluster.spec().dir.display());
-                Ok(())
-            }
-            Task::AddNode { dir, region } => {
-                let mut cluster = Cluster::open(&dir.path()?)?;
-                let progress = Progress::new(&format!("waiting for a new node of {region} to start"));
-                let node = progress.during(cluster.new_node(region.as_str())).await?;
-                let address = &cluster.process(Role::Region, region.as_str(), node).raft_address;
-                println!(
-                    "Node {node} runs. To make it a member:\n  pi cluster add-node {node} --address {address} -r {region}"
-                );
-                Ok(())
-            }
-            Task::DropNode { dir, region, node } => {
-                Cluster::open(&dir.path()?)?.drop_node(region.as_str(), node).await?;
-                println!("Node {node} of {region} is gone, with its data.");
-                Ok(())
-            }
-            Task::Demo { dir } => {
-                let cluster = Cluster::open(&dir.path()?)?;
-                demo::run(&cluster).await?;
-                tell_use(&cluster)
-            }
-        }
-    })
-}
-
-/// What `up` does once the cluster serves.
-enum Then {
-    Return,
-    Wait,
-}
-
-async fn up(spec: Spec, then: Then) -> Result<()> {
+async fn up(spec: Spec, detach: bool) -> Result<()> {
     let mut servers = vec![Role::Region.program(), Role::Gateway.program()];
     servers.extend((spec.kubelets > 0).then_some(Role::Kubelet.program()));
     require(&servers)?;
@@ -206,10 +185,10 @@ async fn up(spec: Spec, then: Then) -> Result<()> {
     let progress = Progress::new("starting the cluster");
     let mut cluster = progress.during(Cluster::up(spec, &mut |step| progress.begin(step))).await?;
     tell_use(&cluster)?;
-    if matches!(then, Then::Wait) && was_running {
+    if !detach && was_running {
         // Whoever started it may be using it: it is not this terminal's to stop.
         println!("It was running before, and keeps running without this terminal.");
-    } else if matches!(then, Then::Wait) {
+    } else if !detach {
         println!("Ctrl-C stops the cluster; its data stays.");
         pi_runtime::shutdown::on_signals()?.requested().await;
         down(&mut cluster).await?;
@@ -262,11 +241,7 @@ async fn status(cluster: &Cluster, output: Output) -> Result<()> {
             }
         }
     }
-    if !is_running {
-        bail!(
-            "no process is running; start the cluster with: pi-dev up --dir {}",
-            quoted(&cluster.spec().dir)
-        );
-    }
+    let dir = quoted(&cluster.spec().dir);
+    ensure!(is_running, "no process is running; start the cluster with: pi-dev up --dir {dir}");
     Ok(())
 }

@@ -31,19 +31,12 @@ pub struct Keys {
 
 impl Keys {
     /// A new credential's keys.
-    ///
-    /// # Errors
-    /// The operating system gives no randomness.
     pub fn generate() -> Result<Self> {
         let (access_key_id, secret_key) = pi_auth::credential::generate()?;
         Ok(Self { access_key_id, secret_key })
     }
 
     /// What a client signs with.
-    ///
-    /// # Panics
-    /// Never: the cluster's name is a constant.
-    #[must_use]
     pub fn credential(&self) -> Credential {
         let signer = Arc::new(Signer::new(self.access_key_id, &self.secret_key));
         Credential::Signer { signer, cluster: CLUSTER.parse().expect("the cluster's name is a label") }
@@ -51,17 +44,8 @@ impl Keys {
 
     /// The lines of a `user` in the configuration of `pi`.
     pub(crate) fn user_config(&self) -> Zeroizing<String> {
-        Zeroizing::new(format!(
-            "    access-key: {}\n    secret-key: {}\n",
-            self.access_key_id,
-            self.secret_key.to_text().as_str()
-        ))
-    }
-
-    /// The section of a node's configuration that names its first operator.
-    pub(crate) fn operator_config(&self) -> String {
-        let public_key = self.secret_key.public_key();
-        format!("\n[operator]\naccess_key_id = \"{}\"\npublic_key = \"{public_key}\"\n", self.access_key_id)
+        let (access, secret) = (self.access_key_id, self.secret_key.to_text());
+        Zeroizing::new(format!("    access-key: {access}\n    secret-key: {}\n", secret.as_str()))
     }
 }
 
@@ -71,26 +55,17 @@ fn file(dir: &Path, name: &str) -> PathBuf {
 }
 
 /// The operator's keys; `None` for a cluster of a version that made none.
-///
-/// # Errors
-/// The file cannot be read.
 pub(crate) fn operator(dir: &Path) -> Result<Option<Keys>> {
     let path = file(dir, "operator");
     if path.exists() { read(&path).map(Some) } else { Ok(None) }
 }
 
 /// The operator's keys, made where there are none.
-///
-/// # Errors
-/// The file cannot be read or written.
 pub(crate) fn make_operator(dir: &Path) -> Result<Keys> {
     read_or_make(&file(dir, "operator"), Grant::Operator)
 }
 
 /// The keys of a tenant's admin, made where there are none. Regions are not told.
-///
-/// # Errors
-/// The file cannot be read or written, or the tenant's name is none.
 pub(crate) fn make_tenant(dir: &Path, tenant: &str) -> Result<Keys> {
     let grant = Grant::Tenant { tenant: tenant.parse()?, roles: "admin".parse()? };
     read_or_make(&file(dir, &format!("tenant-{tenant}")), grant)
@@ -102,9 +77,6 @@ pub(crate) fn kubelet_file(dir: &Path, machine: &str) -> PathBuf {
 }
 
 /// The keys of the kubelet on a machine, made where there are none. Its region is not told.
-///
-/// # Errors
-/// The file cannot be read or written, or a name is none.
 pub(crate) fn make_kubelet(dir: &Path, machine: &str, region: &str) -> Result<Keys> {
     let grant = Grant::Kubelet { node_name: machine.parse()?, region: region.parse()? };
     read_or_make(&kubelet_file(dir, machine), grant)

@@ -1,22 +1,16 @@
 //! The files of a cluster: `cluster.json`, each process's configuration, and the user's `config` for `pi`. Its
 //! certificates are `pki.rs`'s.
 
-use std::fmt::Write as _;
 use std::fs;
-use std::io::Write as _;
-use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
-use std::process::Command;
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result};
 use serde::{Deserialize, Serialize};
 use zeroize::Zeroizing;
 
-use crate::credentials::{self, Keys};
-use crate::pki;
-use crate::process::{Process, Role, binary};
-use crate::registry;
+use crate::process::{Process, Role, run_offline};
 use crate::spec::{NODE_PORTS_MAX, Spec, is_free};
+use crate::{credentials, pki, registry};
 
 /// The cluster's name in every configuration.
 pub(crate) const CLUSTER: &str = "pi-dev";
@@ -43,9 +37,8 @@ impl State {
     pub(crate) fn load(dir: &Path) -> Result<Option<Self>> {
         let path = dir.join("cluster.json");
         let text = match fs::read(&path) {
-            Ok(text) => text,
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(None),
-            Err(error) => return Err(error).with_context(|| format!("cannot read {}", path.display())),
+            text => text.with_context(|| format!("cannot read {}", path.display()))?,
         };
         let mut state: Self = serde_json::from_slice(&text).with_context(|| {
             format!("{} does not look like pi-dev's; remove the directory", path.display())
@@ -65,49 +58,31 @@ impl State {
     pub(crate) fn create(spec: Spec) -> Result<Self> {
         let mut processes = Vec::new();
         for (at, region) in spec.regions.iter().enumerate() {
-            for node in 1..=spec.nodes {
-                let (client, raft) = spec.node_ports(at, node);
-                processes.push(Process {
-                    role: Role::Region,
-                    region: region.to_string(),
-                    node,
-                    address: format!("127.0.0.1:{client}"),
-                    raft_address: format!("127.0.0.1:{raft}"),
-                    dir: spec.dir.join(region.as_str()).join(node.to_string()),
-                    pid: None,
-                    program: spec.region_program.clone(),
-                    started: None,
-                });
-            }
+            processes
+                .extend((1..=spec.nodes).map(|id| node(&spec, region.as_str(), id, spec.node_ports(at, id))));
         }
-        for gateway in 0..spec.gateways {
-            let number = gateway + 1;
-            processes.push(Process {
-                role: Role::Gateway,
-                region: String::new(),
-                node: number as u64,
-                address: format!("127.0.0.1:{}", spec.gateway_port(gateway)),
-                raft_address: String::new(),
-                dir: spec.dir.join("gateway").join(number.to_string()),
-                pid: None,
-                program: spec.gateway_program.clone(),
-                started: None,
-            });
+        for (number, port) in (1..).zip(spec.base_port..).take(spec.gateways) {
+            processes
+                .push(Process { address: address(port), ..Process::new(&spec, Role::Gateway, "", number) });
         }
         let mut state = Self { spec, processes, bootstrapped: false, tenant_known: false, kubelets_known: 0 };
-        for process in &state.processes {
-            fs::create_dir_all(&process.dir)?;
-        }
         state.secure()?;
         state.write_configs()?;
         state.add_kubelets(state.spec.kubelets)?;
         Ok(state)
     }
 
+    pub fn with_role(&self, role: Role) -> impl Iterator<Item = &Process> {
+        self.processes.iter().filter(move |process| process.role == role)
+    }
+
+    pub fn nodes(&self, region: &str) -> Vec<&Process> {
+        self.with_role(Role::Region).filter(|node| node.region == region).collect()
+    }
+
     /// How many kubelets each region has.
-    pub(crate) fn kubelets(&self) -> u64 {
-        let numbers = self.processes.iter().filter(|p| p.role == Role::Kubelet).map(|p| p.node);
-        numbers.max().unwrap_or(0)
+    pub fn kubelets(&self) -> u64 {
+        self.with_role(Role::Kubelet).map(|kubelet| kubelet.node).max().unwrap_or(0)
     }
 
     /// Lays out what each region lacks to so many kubelets, and writes their configuration. It lacks them when it is new, when
@@ -116,20 +91,8 @@ impl State {
         let first = self.kubelets() + 1;
         for region in self.spec.regions.clone() {
             for number in first..=kubelets {
-                let mut kubelet = Process {
-                    role: Role::Kubelet,
-                    region: region.to_string(),
-                    node: number,
-                    address: String::new(),
-                    raft_address: String::new(),
-                    dir: PathBuf::new(),
-                    pid: None,
-                    program: None,
-                    started: None,
-                };
-                kubelet.dir = self.spec.dir.join(kubelet.name());
-                fs::create_dir_all(&kubelet.dir)?;
-                fs::write(kubelet.config(), self.kubelet_config(&kubelet)?)?;
+                let kubelet = Process::new(&self.spec, Role::Kubelet, region.as_str(), number);
+                self.write_config(&kubelet)?;
                 self.processes.push(kubelet);
             }
         }
@@ -147,29 +110,19 @@ impl State {
             pki::ensure(&self.spec.dir, &self.processes)?;
         }
         for region in &self.spec.regions {
-            let region = region.as_str();
-            let files = [
-                (self.seal_keys(region), ["seal", "key-file"]),
-                (self.names_key(region), ["audit", "names-key"]),
-            ];
-            for (file, command) in files.into_iter().filter(|(file, _)| !file.exists()) {
+            let files = ["seal key-file", "audit names-key"].into_iter().zip(self.key_files(region.as_str()));
+            for (command, file) in files.filter(|(_, file)| !file.exists()) {
                 is_first = true;
-                let made = Command::new(binary("pi-region")?).args(command).arg(&file).output()?;
-                let said = String::from_utf8_lossy(&made.stderr).into_owned();
-                ensure!(made.status.success(), "pi-region {} failed for {region}: {said}", command.join(" "));
+                run_offline(command, &[file.as_ref()], region.as_str())?;
             }
         }
         if is_first { self.write_configs() } else { Ok(()) }
     }
 
-    /// The file with the keys that a region's seeds are wrapped with, one for all of its nodes.
-    fn seal_keys(&self, region: &str) -> PathBuf {
-        self.spec.dir.join("keys").join(format!("seal-{region}"))
-    }
-
-    /// The key under which all nodes of a region name secrets in their audit trails.
-    fn names_key(&self, region: &str) -> PathBuf {
-        self.spec.dir.join("keys").join(format!("audit-names-{region}.key"))
+    /// The keys that a region's nodes share: for wrapping seeds, and for names in the audit trail.
+    fn key_files(&self, region: &str) -> [PathBuf; 2] {
+        let keys = self.spec.dir.join("keys");
+        [keys.join(format!("seal-{region}")), keys.join(format!("audit-names-{region}.key"))]
     }
 
     /// The certificate of the authority that everybody's comes from; `None` in plaintext.
@@ -178,83 +131,72 @@ impl State {
     }
 
     fn write_configs(&self) -> Result<()> {
-        let operator = credentials::make_operator(&self.spec.dir)?;
-        let tenant = credentials::make_tenant(&self.spec.dir, TENANT)?;
-        for process in &self.processes {
-            let text = match process.role {
-                Role::Region => self.node_config(process, &operator),
-                Role::Gateway => self.gateway_config(process),
-                Role::Kubelet => self.kubelet_config(process)?,
-            };
-            fs::write(process.config(), text)?;
-        }
-        self.write_user_config(&operator, &tenant)
+        self.processes.iter().try_for_each(|process| self.write_config(process))?;
+        self.write_user_config()
+    }
+
+    pub fn write_config(&self, process: &Process) -> Result<()> {
+        let text = match process.role {
+            Role::Region => self.node_config(process)?,
+            Role::Gateway => self.gateway_config(process),
+            Role::Kubelet => self.kubelet_config(process)?,
+        };
+        fs::create_dir_all(&process.dir)?;
+        Ok(fs::write(process.config(), text)?)
     }
 
     /// Lays out one more node of a region, with its configuration and certificate, on ports that none of the region's has.
-    pub(crate) fn new_node(&self, region: &str, node: u64) -> Result<Process> {
+    pub(crate) fn new_node(&self, region: &str, id: u64) -> Result<Process> {
         let at = self.spec.regions.iter().position(|it| it.as_str() == region);
         let at = at.with_context(|| format!("the cluster has no region {region}"))?;
-        let taken = |port: u16| {
-            let address = format!("127.0.0.1:{port}");
-            !is_free(port + self.spec.behind)
-                || self.processes.iter().any(|process| process.address == address)
-        };
-        let mut slots = (1..=NODE_PORTS_MAX).map(|slot| self.spec.node_ports(at, slot));
-        let (client, raft) = slots.find(|(client, _)| !taken(*client)).with_context(|| {
-            format!("{region} has {NODE_PORTS_MAX} nodes, as many as there are ports for")
-        })?;
-        let process = Process {
-            role: Role::Region,
-            region: region.to_owned(),
-            node,
-            address: format!("127.0.0.1:{client}"),
-            raft_address: format!("127.0.0.1:{raft}"),
-            dir: self.spec.dir.join(region).join(node.to_string()),
-            pid: None,
-            program: self.spec.region_program.clone(),
-            started: None,
-        };
-        fs::create_dir_all(&process.dir)?;
+        let is_assigned = |port| self.processes.iter().any(|process| process.address == address(port));
+        let ports = (1..=NODE_PORTS_MAX)
+            .map(|slot| self.spec.node_ports(at, slot))
+            .find(|(client, _)| is_free(client + self.spec.behind) && !is_assigned(*client))
+            .with_context(|| {
+                format!("{region} has {NODE_PORTS_MAX} nodes, as many as there are ports for")
+            })?;
+        let process = node(&self.spec, region, id, ports);
         if self.ca().is_some() {
             pki::ensure(&self.spec.dir, std::slice::from_ref(&process))?;
         }
-        let operator = credentials::make_operator(&self.spec.dir)?;
-        fs::write(process.config(), self.node_config(&process, &operator))?;
+        self.write_config(&process)?;
         Ok(process)
     }
 
-    fn node_config(&self, node: &Process, operator: &Keys) -> String {
-        let seal = format!(
-            "\n[seal]\nprovider = \"key-file\"\npath = \"{}\"\n",
-            self.seal_keys(&node.region).display()
-        );
-        let sections = self.tls_config(node) + &operator.operator_config() + &seal;
-        region_config(node, &self.spec, &sections, &self.names_key(&node.region))
+    fn node_config(&self, process: &Process) -> Result<String> {
+        let Process { region, node, address, raft_address, dir, .. } = process;
+        let (client_listen, raft_listen) = (self.spec.listen(address)?, self.spec.listen(raft_address)?);
+        let tokens = if self.spec.insecure_tokens { "insecure_tokens = \"loopback-only\"\n" } else { "" };
+        let (dir, tls) = (dir.display(), self.tls_config(process));
+        let operator = credentials::make_operator(&self.spec.dir)?;
+        let (access_key, public_key) = (operator.access_key_id, operator.secret_key.public_key());
+        let [seal_keys, names_key] = self.key_files(region).map(|file| file.display().to_string());
+        Ok(format!(
+            "cluster = \"{CLUSTER}\"\nregion = \"{region}\"\nnode_id = {node}\ndata_dir = \"{dir}/data\"\n\
+             client_listen = \"{client_listen}\"\nraft_listen = \"{raft_listen}\"\n\
+             client_address = \"{address}\"\nraft_address = \"{raft_address}\"\n{tokens}{tls}\n\
+             [operator]\naccess_key_id = \"{access_key}\"\npublic_key = \"{public_key}\"\n\n\
+             [seal]\nprovider = \"key-file\"\npath = \"{seal_keys}\"\n\n\
+             # Half of this is reserved on each node.\n[disk]\nfloor_bytes = 67108864\n\
+             # Room for two of these is reserved, too.\n[audit]\nsegment_bytes = 8388608\n\
+             names_key = \"{names_key}\"\n"
+        ))
     }
 
     /// The lines of a process's configuration about TLS.
     fn tls_config(&self, process: &Process) -> String {
         let Some(ca) = self.ca() else { return "insecure_plaintext = true\n".to_owned() };
-        let pair = pki::pair(&self.spec.dir, process);
-        format!(
-            "\n[tls]\nca = \"{}\"\ncertificate = \"{}\"\nkey = \"{}\"\n",
-            ca.display(),
-            pair.certificate.display(),
-            pair.key.display()
-        )
+        let pair = pki::pair(&self.spec.dir, &process.name());
+        let (ca, certificate, key) = (ca.display(), pair.certificate.display(), pair.key.display());
+        format!("\n[tls]\nca = \"{ca}\"\ncertificate = \"{certificate}\"\nkey = \"{key}\"\n")
     }
 
-    pub(crate) fn gateway_config(&self, gateway: &Process) -> String {
+    fn gateway_config(&self, gateway: &Process) -> String {
         let mut text = format!("listen = \"{}\"\n{}", gateway.address, self.tls_config(gateway));
         for region in &self.spec.regions {
-            let seeds: Vec<String> = self
-                .processes
-                .iter()
-                .filter(|process| process.role == Role::Region && process.region == region.as_str())
-                .map(|process| format!("\"{}\"", process.address))
-                .collect();
-            let _ = write!(text, "\n[[regions]]\nname = \"{region}\"\nseeds = [{}]\n", seeds.join(", "));
+            let seeds: Vec<_> = self.nodes(region.as_str()).iter().map(|node| &node.address).collect();
+            text += &format!("\n[[regions]]\nname = \"{region}\"\nseeds = {seeds:?}\n");
         }
         text
     }
@@ -263,7 +205,6 @@ impl State {
     fn kubelet_config(&self, kubelet: &Process) -> Result<String> {
         let machine = kubelet.machine().context("a kubelet has a machine")?;
         credentials::make_kubelet(&self.spec.dir, &machine, &kubelet.region)?;
-        let gateways: Vec<String> = self.gateways().iter().map(|address| format!("\"{address}\"")).collect();
         let security = match self.ca() {
             Some(ca) => format!("ca = \"{}\"", ca.display()),
             None => "insecure_plaintext = true".to_owned(),
@@ -275,10 +216,10 @@ impl State {
         }
         Ok(format!(
             "cluster = \"{CLUSTER}\"\nregion = \"{region}\"\nnode_name = \"{machine}\"\n\
-             gateways = [{gateways}]\ndata_dir = \"{data}\"\ncredential = \"{credential}\"\n{security}\n\n\
+             gateways = {gateways:?}\ndata_dir = \"{data}\"\ncredential = \"{credential}\"\n{security}\n\n\
              [pull]\nregistry_ca = \"{registry_ca}\"\n",
             region = kubelet.region,
-            gateways = gateways.join(", "),
+            gateways = self.gateways(),
             data = kubelet.dir.join("data").display(),
             credential = credentials::kubelet_file(&self.spec.dir, &machine).display(),
             registry_ca = registry_ca.display(),
@@ -287,12 +228,12 @@ impl State {
 
     /// The addresses of all gateways.
     pub(crate) fn gateways(&self) -> Vec<String> {
-        self.processes.iter().filter(|p| p.role == Role::Gateway).map(|p| p.address.clone()).collect()
+        self.with_role(Role::Gateway).map(|p| p.address.clone()).collect()
     }
 
     /// `DIR/config`, which `PI_CONFIG` may name: context `tenant`, current, and context `operator`, which
     /// operators' commands use.
-    fn write_user_config(&self, operator: &Keys, tenant: &Keys) -> Result<()> {
+    fn write_user_config(&self) -> Result<()> {
         let server = self.gateways().join(",");
         let region = &self.spec.regions[0];
         let security = match self.ca() {
@@ -307,13 +248,13 @@ impl State {
              - name: operator\n  context:\n    cluster: {CLUSTER}\n    user: operator\n    region: {region}\n\
              users:\n\
              - name: tenant\n  user:\n{tenant}- name: operator\n  user:\n{operator}",
-            tenant = tenant.user_config().as_str(),
-            operator = operator.user_config().as_str(),
+            tenant = credentials::make_tenant(&self.spec.dir, TENANT)?.user_config().as_str(),
+            operator = credentials::make_operator(&self.spec.dir)?.user_config().as_str(),
         ));
         let path = self.spec.dir.join("config");
         let _ = fs::remove_file(&path);
-        let mut file = fs::OpenOptions::new().write(true).create_new(true).mode(0o600).open(&path)?;
-        file.write_all(text.as_bytes()).with_context(|| format!("cannot write {}", path.display()))
+        pi_runtime::files::create_private(&path, text.as_bytes())
+            .with_context(|| format!("cannot write {}", path.display()))
     }
 }
 
@@ -322,24 +263,13 @@ pub(crate) fn registry_pki(dir: &Path) -> PathBuf {
     dir.join("registry-pki")
 }
 
-fn region_config(node: &Process, spec: &Spec, sections: &str, names_key: &Path) -> String {
-    let tokens = if spec.insecure_tokens { "insecure_tokens = \"loopback-only\"\n" } else { "" };
-    format!(
-        "cluster = \"{CLUSTER}\"\nregion = \"{region}\"\nnode_id = {id}\ndata_dir = \"{data}\"\n\
-         client_listen = \"{client_listen}\"\nraft_listen = \"{raft_listen}\"\n\
-         client_address = \"{client}\"\nraft_address = \"{raft}\"\n{tokens}{sections}\n\
-         # Half of this is reserved on each node.\n[disk]\nfloor_bytes = 67108864\n\
-         # Room for two of these is reserved, too.\n[audit]\nsegment_bytes = 8388608\n\
-         names_key = \"{names_key}\"\n",
-        region = node.region,
-        id = node.node,
-        data = node.dir.join("data").display(),
-        client_listen = spec.listen(&node.address),
-        raft_listen = spec.listen(&node.raft_address),
-        client = node.address,
-        raft = node.raft_address,
-        names_key = names_key.display(),
-    )
+fn node(spec: &Spec, region: &str, id: u64, (client, raft): (u16, u16)) -> Process {
+    let process = Process::new(spec, Role::Region, region, id);
+    Process { address: address(client), raft_address: address(raft), ..process }
+}
+
+fn address(port: u16) -> String {
+    format!("127.0.0.1:{port}")
 }
 
 #[cfg(test)]
@@ -348,18 +278,11 @@ mod tests {
 
     /// A cluster of one gateway, as far as kubelets look at it. `spec` lies in `dir`.
     fn state(spec: Spec) -> State {
-        let gateway = |number: u64| Process {
-            role: Role::Gateway,
-            region: String::new(),
-            node: number,
-            address: format!("127.0.0.1:{}", 20_000 + number - 1),
-            raft_address: String::new(),
-            dir: spec.dir.join("gateway").join(number.to_string()),
-            pid: None,
-            program: None,
-            started: None,
+        let gateway = |number, port| Process {
+            address: address(port),
+            ..Process::new(&spec, Role::Gateway, "", number)
         };
-        let processes = vec![gateway(1), gateway(2)];
+        let processes = vec![gateway(1, 20_000), gateway(2, 20_001)];
         State { spec, processes, bootstrapped: true, tenant_known: true, kubelets_known: 0 }
     }
 

@@ -6,9 +6,14 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result, bail, ensure};
 use rustix::process::{Pid, Signal, kill_process};
 use serde::{Deserialize, Serialize};
+
+use crate::spec::Spec;
+
+/// How long a process may take to exit.
+const END_WITHIN: Duration = Duration::from_secs(15);
 
 /// What a process is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -24,7 +29,6 @@ pub enum Role {
 
 impl Role {
     /// The name of its binary.
-    #[must_use]
     pub const fn program(self) -> &'static str {
         match self {
             Self::Region => "pi-region",
@@ -59,6 +63,20 @@ pub struct Process {
 }
 
 impl Process {
+    /// A process that has not been started and has no addresses yet.
+    pub(crate) fn new(spec: &Spec, role: Role, region: &str, node: u64) -> Self {
+        let program = match role {
+            Role::Region => spec.region_program.clone(),
+            Role::Gateway => spec.gateway_program.clone(),
+            Role::Kubelet => None,
+        };
+        let (region, address, raft_address) = (region.to_owned(), String::new(), String::new());
+        let (dir, pid, started) = (spec.dir.clone(), None, None);
+        let mut process = Self { role, region, node, address, raft_address, dir, pid, program, started };
+        process.dir.push(process.name());
+        process
+    }
+
     /// How people call it: `us-central1/2`, `gateway/1`, `us-central1/kubelet`; a region's further kubelets have a number.
     pub fn name(&self) -> String {
         match (self.role, self.node) {
@@ -70,7 +88,6 @@ impl Process {
     }
 
     /// The name of the machine that a kubelet runs on, as its region knows it: `us-central1-1`. `None` for others.
-    #[must_use]
     pub fn machine(&self) -> Option<String> {
         (self.role == Role::Kubelet).then(|| format!("{}-{}", self.region, self.node))
     }
@@ -86,7 +103,6 @@ impl Process {
     }
 
     /// `127.0.0.1:port` where it tells how it is, in plain HTTP (`/metrics`); `None` before it listens.
-    #[must_use]
     pub fn monitor(&self) -> Option<String> {
         let log = std::fs::read_to_string(self.log()).ok()?;
         let (_, last) = log.rsplit_once("monitoring on http://")?;
@@ -98,17 +114,28 @@ impl Process {
         matches!((self.pid, self.started), (Some(pid), Some(started)) if start_ticks(pid) == Some(started))
     }
 
-    /// Starts it. Its output is appended to [`Process::log`]; what that is, `filter` says where it is not empty.
-    pub(crate) fn spawn(&mut self, settings: &[(String, String)], filter: &str) -> Result<()> {
+    /// Starts the process. Its output is appended to [`Process::log`].
+    pub(crate) fn spawn(&mut self, spec: &Spec) -> Result<()> {
         let log = OpenOptions::new().create(true).append(true).open(self.log())?;
-        let mut command = self.command(settings)?;
-        if !filter.is_empty() {
-            command.env("PI_LOG", filter);
+        let program = self.program.clone().map_or_else(|| binary(self.role.program()), Ok)?;
+        let (subcommand, settings) = match self.role {
+            Role::Region => (Some("serve"), &spec.region_settings),
+            Role::Gateway => (None, &spec.gateway_settings),
+            Role::Kubelet => (None, &spec.kubelet_settings),
+        };
+        let mut command = Command::new(&program);
+        command.args(subcommand).arg("--config").arg(self.config());
+        // A free port lets several clusters run here. It is a flag, because older files lack it.
+        command.args(["--set", "monitor_listen=127.0.0.1:0"]);
+        for (key, value) in settings {
+            command.arg("--set").arg(format!("{key}={value}"));
+        }
+        if !spec.log.is_empty() {
+            command.env("PI_LOG", &spec.log);
         }
         // A group of its own: a Ctrl-C in the terminal reaches pi-dev, which stops the processes in order.
         command.stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log).process_group(0);
-        let mut child =
-            command.spawn().with_context(|| format!("cannot start {:?}", command.get_program()))?;
+        let mut child = command.spawn().with_context(|| format!("cannot start {program:?}"))?;
         self.pid = Some(child.id());
         self.started = start_ticks(child.id());
         // Reaps it whenever it ends, so that it never stays a zombie while we live.
@@ -116,45 +143,36 @@ impl Process {
         Ok(())
     }
 
-    fn command(&self, settings: &[(String, String)]) -> Result<Command> {
-        let mut command = Command::new(match &self.program {
-            Some(program) => program.clone(),
-            None => binary(self.role.program())?,
-        });
-        if self.role == Role::Region {
-            command.arg("serve");
-        }
-        command.arg("--config").arg(self.config());
-        // As many clusters as like may run here. Not in the file: those of earlier versions have no such line.
-        command.args(["--set", "monitor_listen=127.0.0.1:0"]);
-        for (key, value) in settings {
-            command.arg("--set").arg(format!("{key}={value}"));
-        }
-        Ok(command)
-    }
-
     /// Sends it a signal; nothing when it is not running.
-    ///
-    /// # Errors
-    /// The kernel refuses.
     pub fn signal(&self, signal: Signal) -> Result<()> {
-        let Some(pid) = self.pid.filter(|_| self.alive()).and_then(|pid| Pid::from_raw(pid.try_into().ok()?))
-        else {
-            return Ok(());
-        };
+        let pid = self.pid.filter(|_| self.alive()).and_then(|pid| Pid::from_raw(pid.try_into().ok()?));
+        let Some(pid) = pid else { return Ok(()) };
         kill_process(pid, signal).with_context(|| format!("cannot send {signal:?} to {}", self.name()))
     }
 
-    /// Waits until it is gone.
-    pub(crate) async fn gone(&self, within: Duration) -> bool {
-        let until = Instant::now() + within;
-        while self.alive() {
-            if Instant::now() >= until {
-                return false;
-            }
+    /// Waits for the process to exit. Returns false if it does not.
+    pub(crate) async fn exited(&self) -> bool {
+        let until = Instant::now() + END_WITHIN;
+        while self.alive() && Instant::now() < until {
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
-        true
+        !self.alive()
+    }
+
+    pub(crate) async fn kill(&self) -> Result<()> {
+        self.signal(Signal::KILL)?;
+        ensure!(self.exited().await, "{} does not die", self.name());
+        Ok(())
+    }
+
+    /// An error message: the process's name, its `problem`, and the end of its log.
+    pub(crate) fn failure(&self, problem: &str) -> String {
+        format!(
+            "{} {problem}. Its last words ({}):\n{}",
+            self.name(),
+            self.log().display(),
+            self.last_words()
+        )
     }
 
     /// The last lines it printed, for an error message.
@@ -173,16 +191,10 @@ fn start_ticks(pid: u32) -> Option<u64> {
     let mut fields = stat.rsplit_once(')')?.1.split_whitespace();
     let zombie = fields.next()? == "Z";
     let threads: u32 = fields.nth(16)?.parse().ok()?;
-    if zombie && threads <= 1 {
-        return None;
-    }
-    fields.nth(1)?.parse().ok()
+    if zombie && threads <= 1 { None } else { fields.nth(1)?.parse().ok() }
 }
 
 /// Where our binaries are: `PI_BIN_DIR`, or beside this program.
-///
-/// # Errors
-/// This program's own place cannot be told.
 pub fn bin_dir() -> Result<PathBuf> {
     if let Some(dir) = std::env::var_os("PI_BIN_DIR") {
         return Ok(dir.into());
@@ -196,6 +208,14 @@ pub fn bin_dir() -> Result<PathBuf> {
 pub(crate) fn binary(name: &str) -> Result<PathBuf> {
     require(&[name])?;
     Ok(bin_dir()?.join(name))
+}
+
+/// Runs an offline command of `pi-region`. An error names `subject`.
+pub fn run_offline(command: &str, args: &[&std::ffi::OsStr], subject: &str) -> Result<()> {
+    let output = Command::new(binary("pi-region")?).args(command.split(' ')).args(args).output()?;
+    let stderr = String::from_utf8_lossy(&output.stderr);
+    ensure!(output.status.success(), "pi-region {command} failed for {subject}: {stderr}");
+    Ok(())
 }
 
 /// Fails if programs are missing in [`bin_dir`], with the command that installs all of them.

@@ -17,19 +17,19 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, ChildStdin, Command, Stdio};
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Mutex, PoisonError};
-use std::time::{Duration, Instant, SystemTime};
+use std::time::{Instant, SystemTime};
 
-use anyhow::{Context, Result, bail, ensure};
+use anyhow::{Context, Result, ensure};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::{Bytes, BytesMut};
 use http::{HeaderMap, HeaderValue, Method, StatusCode, Uri, header};
-use pi_auth::pki::{CA_CERTIFICATE_FILE, Ca, Validity, create_ca, issue};
+use pi_auth::pki::{CA_CERTIFICATE_FILE, Validity, issue};
 use pi_net::{Connector, Paths, Security, ServerAuth};
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::json;
 
-use crate::wait::{PATIENCE, eventually};
+use crate::wait::{PATIENCE, eventually, pause};
 use image::{Image, digest};
 pub use requests::Request;
 
@@ -100,10 +100,8 @@ impl Registry {
         std::env::split_paths(&path).any(|dir| dir.join("docker-registry").is_file())
     }
 
-    /// Starts one with these users, each of whom may pull and push everything.
-    ///
-    /// # Errors
-    /// There is no `docker-registry`, or it does not start; a password has more than the 71 bytes that bcrypt looks at.
+    /// Starts one with these users, each of whom may pull and push everything. Needs the program
+    /// `docker-registry`. Passwords may have at most 71 bytes, which is bcrypt's limit.
     pub async fn start(users: &[(&str, &str)]) -> Result<Self> {
         Self::start_with(None, users).await
     }
@@ -114,16 +112,9 @@ impl Registry {
         let address = format!("127.0.0.1:{}", free_port()?);
         let pki = pki.unwrap_or_else(|| dir.join("pki"));
         let ca = authority(&pki)?;
-        let security = Security::load(Paths { ca: Some(ca), pair: None })?;
-        let mut registry = Self {
-            address,
-            connector: security.connector(ServerAuth::Name)?,
-            users: Mutex::default(),
-            password: uuid::Uuid::new_v4().to_string(),
-            process: None,
-            dir,
-            pki,
-        };
+        let connector = Security::load(Paths { ca: Some(ca), pair: None })?.connector(ServerAuth::Name)?;
+        let (hashes, password) = (Mutex::default(), uuid::Uuid::new_v4().to_string());
+        let mut registry = Self { dir, pki, address, connector, users: hashes, password, process: None };
         registry.set_password(PUSHER, &registry.password)?;
         for (user, password) in users {
             registry.set_password(user, password)?;
@@ -134,34 +125,27 @@ impl Registry {
     }
 
     /// `127.0.0.1:PORT`, as it stands in front of an image's name; the same after a restart.
-    #[must_use]
     pub fn address(&self) -> &str {
         &self.address
     }
 
     /// The certificate of the authority that its own comes from, in PEM.
-    #[must_use]
     pub fn ca(&self) -> PathBuf {
         self.pki.join(CA_CERTIFICATE_FILE)
     }
 
     /// What a pod writes as `image`.
-    #[must_use]
     pub fn reference(&self, repository: &str, tag: &str) -> String {
         format!("{}/{repository}:{tag}", self.address)
     }
 
     /// What a secret holds for this registry.
-    #[must_use]
     pub fn payload(&self, user: &str, password: &str) -> Vec<u8> {
         let entry = json!({"username": user, "password": password});
         json!({"auths": {&self.address: entry}}).to_string().into_bytes()
     }
 
     /// Adds a user, or gives it another password. It holds for the next request.
-    ///
-    /// # Errors
-    /// The file cannot be written; the password is too long for bcrypt.
     pub fn set_password(&self, user: &str, password: &str) -> Result<()> {
         ensure!(!user.contains(':'), "{user}: a user's name has no colon");
         let hash = bcrypt::non_truncating_hash(password, BCRYPT_COST)?;
@@ -169,9 +153,6 @@ impl Registry {
     }
 
     /// Removes a user.
-    ///
-    /// # Errors
-    /// The file cannot be written.
     pub fn remove_user(&self, user: &str) -> Result<()> {
         self.change_users(|users| _ = users.remove(user))
     }
@@ -189,9 +170,6 @@ impl Registry {
     }
 
     /// Makes up an image of one file with so many bytes, which nothing compresses, and pushes it. The digest is its manifest's.
-    ///
-    /// # Errors
-    /// The registry is not there, or refuses.
     pub async fn push(&self, repository: &str, tag: &str, layer_bytes: usize) -> Result<String> {
         let image = Image::new(image::architecture(), layer_bytes)?;
         self.push_blobs(repository, &image).await?;
@@ -199,22 +177,20 @@ impl Registry {
     }
 
     /// The same for several architectures, under one tag.
-    ///
-    /// # Errors
-    /// As [`Self::push`].
     pub async fn push_index(&self, repository: &str, tag: &str, layer_bytes: usize) -> Result<Index> {
         let (mut manifests, mut descriptors) = (BTreeMap::new(), Vec::new());
         for architecture in ARCHITECTURES {
             let image = Image::new(architecture, layer_bytes)?;
             self.push_blobs(repository, &image).await?;
-            let bytes = image.manifest.len();
-            let its = digest(&image.manifest);
-            self.push_manifest(repository, &its, image::MANIFEST, image.manifest).await?;
-            descriptors.push(image::platform(architecture, &its, bytes));
-            manifests.insert(architecture.to_owned(), its);
+            let mut descriptor = image::descriptor(image::MANIFEST, &image.manifest);
+            descriptor["platform"] = json!({"architecture": architecture, "os": "linux"});
+            descriptors.push(descriptor);
+            let name = digest(&image.manifest);
+            self.push_manifest(repository, &name, image::MANIFEST, image.manifest).await?;
+            manifests.insert(architecture.to_owned(), name);
         }
-        let index = image::index(&descriptors);
-        let digest = self.push_manifest(repository, tag, image::INDEX, index).await?;
+        let index = json!({"schemaVersion": 2, "mediaType": image::INDEX, "manifests": descriptors});
+        let digest = self.push_manifest(repository, tag, image::INDEX, index.to_string().into()).await?;
         Ok(Index { digest, manifests })
     }
 
@@ -231,16 +207,9 @@ impl Registry {
         Ok(())
     }
 
-    async fn push_manifest(
-        &self,
-        repository: &str,
-        name: &str,
-        kind: &str,
-        manifest: Vec<u8>,
-    ) -> Result<String> {
-        let digest = digest(&manifest);
-        let path = format!("/v2/{repository}/manifests/{name}");
-        self.push_one(Method::PUT, &path, Some(kind), manifest).await?;
+    async fn push_manifest(&self, repository: &str, name: &str, kind: &str, json: Vec<u8>) -> Result<String> {
+        let digest = digest(&json);
+        self.push_one(Method::PUT, &format!("/v2/{repository}/manifests/{name}"), Some(kind), json).await?;
         Ok(digest)
     }
 
@@ -251,37 +220,37 @@ impl Registry {
         kind: Option<&str>,
         body: Vec<u8>,
     ) -> Result<Answer> {
-        let mut headers = headers_of(Some((PUSHER, &self.password)))?;
-        headers.insert(header::USER_AGENT, HeaderValue::from_static(PUSHER));
-        if let Some(kind) = kind {
-            headers.insert(header::CONTENT_TYPE, HeaderValue::from_str(kind)?);
-        }
         let what = format!("{method} {path}");
-        let answer = self.exchange(method, path, headers, body.into()).await?;
+        let mut request = self.request(path, Some((PUSHER, &self.password)))?;
+        if let Some(kind) = kind {
+            request = request.header(header::CONTENT_TYPE, kind);
+        }
+        let answer =
+            self.send(request.method(method).header(header::USER_AGENT, PUSHER), body.into()).await?;
         ensure!(answer.status.is_success(), "{what}: {answer:?}");
         Ok(answer)
     }
 
     /// Asks for a manifest, a blob or anything else, with or without a credential.
-    ///
-    /// # Errors
-    /// The registry is not there, or breaks off.
     pub async fn get(&self, path: &str, credential: Option<(&str, &str)>) -> Result<Answer> {
-        let mut headers = headers_of(credential)?;
-        for kind in [image::MANIFEST, image::INDEX] {
-            headers.append(header::ACCEPT, HeaderValue::from_static(kind));
-        }
-        self.exchange(Method::GET, path, headers, Bytes::new()).await
+        let request = self.request(path, credential)?.header(header::ACCEPT, image::MANIFEST);
+        self.send(request.header(header::ACCEPT, image::INDEX), Bytes::new()).await
     }
 
-    async fn exchange(&self, method: Method, path: &str, headers: HeaderMap, body: Bytes) -> Result<Answer> {
-        let uri = format!("https://{}{path}", self.address);
-        let mut request = http::Request::builder().method(method).uri(uri).body(())?;
-        *request.headers_mut() = headers;
+    fn request(&self, path: &str, credential: Option<(&str, &str)>) -> Result<http::request::Builder> {
+        let request = http::Request::get(format!("https://{}{path}", self.address));
+        let Some((user, password)) = credential else { return Ok(request) };
+        let mut basic: HeaderValue =
+            format!("Basic {}", STANDARD.encode(format!("{user}:{password}"))).parse()?;
+        basic.set_sensitive(true);
+        Ok(request.header(header::AUTHORIZATION, basic))
+    }
+
+    async fn send(&self, request: http::request::Builder, body: Bytes) -> Result<Answer> {
         let stream = self.connector.connect(&self.address).await.context("connecting to the registry")?;
         let (send, connection) = h2::client::handshake(stream).await?;
         let connection = tokio::spawn(connection);
-        let (response, mut sent) = send.ready().await?.send_request(request, body.is_empty())?;
+        let (response, mut sent) = send.ready().await?.send_request(request.body(())?, body.is_empty())?;
         if !body.is_empty() {
             // The whole body at once: h2 queues it and sends as the window opens.
             sent.send_data(body, true)?;
@@ -299,23 +268,14 @@ impl Registry {
 
     /// What was asked of the registry since its first start, in the order in which it was, but for what [`Self::push`] asked.
     /// Requests that are not answered yet are among them from the moment the password was found right.
-    ///
-    /// # Errors
-    /// The log cannot be read.
     pub fn requests(&self) -> Result<Vec<Request>> {
         Ok(requests::read(&fs::read_to_string(self.log())?, PUSHER))
     }
 
     /// Waits for the first request for anything of a repository, and says when the registry took it up: good to a few
     /// milliseconds, on the clock of this machine. A question for `/v2/` alone is none.
-    ///
-    /// # Errors
-    /// There is none within 30 s.
     pub async fn first_request(&self, repository: &str) -> Result<Request> {
-        let look = || async {
-            let mut requests = self.requests().ok()?.into_iter();
-            requests.find(|request| request.is_for(repository))
-        };
+        let look = || async { self.requests().ok()?.into_iter().find(|request| request.is_for(repository)) };
         eventually(&format!("a request for {repository}"), look).await
     }
 
@@ -328,14 +288,10 @@ impl Registry {
     }
 
     /// Starts it after a [`Self::stop`], at the same address.
-    ///
-    /// # Errors
-    /// It runs already, or does not start.
     pub async fn start_again(&mut self) -> Result<()> {
         ensure!(self.process.is_none(), "the registry runs");
         let before = fs::metadata(self.log()).map_or(0, |log| log.len());
-        let process = self.process.insert(spawn(&self.dir)?);
-        let pid = process.pid;
+        let pid = self.process.insert(spawn(&self.dir)?).pid;
         let until = Instant::now() + PATIENCE;
         loop {
             let log = fs::read(self.log()).unwrap_or_default();
@@ -343,19 +299,17 @@ impl Registry {
             if new.contains("listening on ") {
                 return Ok(());
             }
-            if has_ended(pid) || Instant::now() >= until {
-                bail!("docker-registry does not start (it is in Debian's package of that name): {new}");
-            }
-            tokio::time::sleep(Duration::from_millis(5)).await;
+            let may_start = !has_ended(pid) && pause(until).await;
+            ensure!(
+                may_start,
+                "docker-registry does not start (it is in Debian's package of that name): {new}"
+            );
         }
     }
 
     /// Makes it hang: connections open, and nothing is answered, nor more sent of what was begun.
-    ///
-    /// # Errors
-    /// It does not run.
     pub async fn hang(&self) -> Result<()> {
-        self.signal(Signal::STOP)?;
+        kill_process(self.pid()?, Signal::STOP)?;
         let tasks = format!("/proc/{}/task", self.pid()?.as_raw_nonzero());
         // The signal stops one thread after the other.
         let hangs = || async {
@@ -366,15 +320,8 @@ impl Registry {
     }
 
     /// Ends a [`Self::hang`].
-    ///
-    /// # Errors
-    /// It does not run.
     pub fn go_on(&self) -> Result<()> {
-        self.signal(Signal::CONT)
-    }
-
-    fn signal(&self, signal: Signal) -> Result<()> {
-        Ok(kill_process(self.pid()?, signal)?)
+        Ok(kill_process(self.pid()?, Signal::CONT)?)
     }
 
     fn pid(&self) -> Result<Pid> {
@@ -415,17 +362,6 @@ impl Drop for Registry {
     }
 }
 
-fn headers_of(credential: Option<(&str, &str)>) -> Result<HeaderMap> {
-    let mut headers = HeaderMap::new();
-    if let Some((user, password)) = credential {
-        let basic = format!("Basic {}", STANDARD.encode(format!("{user}:{password}")));
-        let mut basic = HeaderValue::from_str(&basic)?;
-        basic.set_sensitive(true);
-        headers.insert(header::AUTHORIZATION, basic);
-    }
-    Ok(headers)
-}
-
 fn spawn(dir: &Path) -> Result<Process> {
     let mut shell = Command::new("sh")
         .args(["-c", SHELL, "sh", "docker-registry"])
@@ -462,29 +398,22 @@ fn state_of(task: &Path) -> Option<char> {
 /// Below the ports of clusters (`pi_dev::Spec::choose_base_port`) and those that the kernel takes: it stays free between two starts.
 fn free_port() -> Result<u16> {
     static NEXT: AtomicU32 = AtomicU32::new(0);
-    for _ in 0..1_000 {
-        let port = 19_000 + (std::process::id() * 7 + NEXT.fetch_add(1, Ordering::Relaxed)) % 1_000;
-        let port = u16::try_from(port)?;
-        if std::net::TcpListener::bind(("127.0.0.1", port)).is_ok() {
-            return Ok(port);
-        }
-    }
-    bail!("no free port between 19000 and 20000")
+    let next = |_| 19_000 + ((std::process::id() * 7 + NEXT.fetch_add(1, Ordering::Relaxed)) % 1_000) as u16;
+    let free = (0..1_000).map(next).find(|port| crate::spec::is_free(*port));
+    free.context("no free port between 19000 and 20000")
 }
 
 /// An authority of its own in `pki`, made where there is none, and what it issues to the registry, anew. The identity in that,
 /// which our processes have, is nothing to a registry's clients, and none of our processes knows this authority. Returns the
 /// authority's file.
 pub(crate) fn authority(pki: &Path) -> Result<PathBuf> {
-    let now = SystemTime::now();
-    let is_there = pki.join(CA_CERTIFICATE_FILE).exists();
-    let authority = if is_there { Ca::open(pki)? } else { create_ca(pki, &"registry".parse()?, now)? };
+    let authority = crate::pki::authority(pki, "registry")?;
     let names = ["127.0.0.1", "localhost"].map(str::to_owned);
     let identity = "pi://registry/gateway/registry".parse()?;
     for file in ["registry.crt", "registry.key"] {
         _ = fs::remove_file(pki.join(file));
     }
-    issue(&authority, &identity, &names, Validity::days(now, 1))?.write(pki, "registry")?;
+    issue(&authority, &identity, &names, Validity::days(SystemTime::now(), 1))?.write(pki, "registry")?;
     Ok(authority.certificate_path().to_path_buf())
 }
 

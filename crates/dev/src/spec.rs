@@ -29,7 +29,7 @@ pub(crate) fn is_free(port: u16) -> bool {
 }
 
 /// What a cluster consists of.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Spec {
     /// Holds everything: configuration, data, logs. Not written to `cluster.json`: a directory may be moved.
     #[serde(skip)]
@@ -81,55 +81,29 @@ impl Spec {
             nodes: 3,
             gateways: 1,
             kubelets: kubelets_default(),
-            base_port: 0,
-            insecure_plaintext: false,
-            insecure_tokens: false,
-            behind: 0,
-            log: String::new(),
-            region_program: None,
-            gateway_program: None,
-            region_settings: Vec::new(),
-            gateway_settings: Vec::new(),
-            kubelet_settings: Vec::new(),
+            ..Self::default()
         }
     }
 
     pub(crate) fn check(&self) -> Result<()> {
+        let (Self { nodes, gateways, kubelets, .. }, regions) = (self, self.regions.len());
+        ensure!((1..=NODES_MAX).contains(nodes), "--nodes is {nodes}, expected 1 to {NODES_MAX}");
         ensure!(
-            (1..=NODES_MAX).contains(&self.nodes),
-            "--nodes is {}, expected 1 to {NODES_MAX}",
-            self.nodes
+            (1..=GATEWAYS_MAX).contains(gateways),
+            "{gateways} gateways asked for, expected 1 to {GATEWAYS_MAX}"
         );
+        ensure!(*kubelets <= KUBELETS_MAX, "--kubelets is {kubelets}, expected 0 to {KUBELETS_MAX}");
         ensure!(
-            (1..=GATEWAYS_MAX).contains(&self.gateways),
-            "{} gateways asked for, expected 1 to {GATEWAYS_MAX}",
-            self.gateways
-        );
-        ensure!(
-            self.kubelets <= KUBELETS_MAX,
-            "--kubelets is {}, expected 0 to {KUBELETS_MAX}",
-            self.kubelets
-        );
-        ensure!(
-            (1..=REGIONS_MAX).contains(&self.regions.len()),
-            "{} regions asked for, expected 1 to {REGIONS_MAX}",
-            self.regions.len()
+            (1..=REGIONS_MAX).contains(&regions),
+            "{regions} regions asked for, expected 1 to {REGIONS_MAX}"
         );
         for (at, region) in self.regions.iter().enumerate() {
-            if self.regions[..at].contains(region) {
-                bail!("region {region} is named twice");
-            }
+            ensure!(!self.regions[..at].contains(region), "region {region} is named twice");
         }
         Ok(())
     }
 
-    /// The port of a gateway, counted from 0.
-    pub(crate) fn gateway_port(&self, gateway: usize) -> u16 {
-        self.base_port + u16::try_from(gateway).unwrap_or(0)
-    }
-
     /// The ports by which a node is known: for clients, for the other nodes. Regions count from 0, nodes from 1.
-    #[must_use]
     pub fn node_ports(&self, region: usize, node: u64) -> (u16, u16) {
         let region = u16::try_from(region).unwrap_or(0);
         let node = u16::try_from(node).unwrap_or(0);
@@ -139,29 +113,20 @@ impl Spec {
 
     /// Every port the cluster listens on.
     pub(crate) fn ports(&self) -> Vec<u16> {
-        let gateways = (0..self.gateways).map(|gateway| self.gateway_port(gateway));
-        let nodes = (0..self.regions.len()).flat_map(|region| {
-            (1..=self.nodes).flat_map(move |node| {
-                let (client, raft) = self.node_ports(region, node);
-                [client + self.behind, raft + self.behind]
-            })
-        });
-        gateways.chain(nodes).collect()
+        let regions = 0..self.regions.len();
+        let nodes = regions.flat_map(|at| (1..=self.nodes).map(move |node| self.node_ports(at, node)));
+        let nodes = nodes.flat_map(|(client, raft)| [client + self.behind, raft + self.behind]);
+        (self.base_port..).take(self.gateways).chain(nodes).collect()
     }
 
     /// Where a node listens that is known by this address.
-    pub(crate) fn listen(&self, known: &str) -> String {
-        match known.parse::<SocketAddr>() {
-            Ok(known) => SocketAddr::new(known.ip(), known.port() + self.behind).to_string(),
-            Err(_) => known.to_owned(),
-        }
+    pub(crate) fn listen(&self, known: &str) -> Result<SocketAddr> {
+        let known: SocketAddr = known.parse()?;
+        Ok(SocketAddr::new(known.ip(), known.port() + self.behind))
     }
 
     /// Finds a base whose ports are all free, those by which nodes are known included. Bases lie below the range the kernel
     /// takes outgoing ports from (32768 on), so that a connection cannot take one before its process does.
-    ///
-    /// # Errors
-    /// There is none.
     pub fn choose_base_port(&mut self) -> Result<()> {
         // Clusters that one process starts at the same time, as tests do, must not look at the same block.
         static NEXT: AtomicU32 = AtomicU32::new(0);

@@ -2,31 +2,32 @@
 
 use std::time::{Duration, Instant};
 
-use anyhow::{Result, bail};
+use anyhow::{Result, ensure};
 use tokio::sync::watch;
 
 /// How long a condition is awaited before a test fails. Far longer than anything takes on an idle machine: two busy
 /// cores are the least the suite must pass on.
 pub const PATIENCE: Duration = Duration::from_secs(30);
 
-/// Waits for a condition; the error names it. `look` answers `None` while it does not hold.
-///
-/// # Errors
-/// It does not hold within [`PATIENCE`].
+/// Polls `look` until it returns a value. Fails after [`PATIENCE`] with an error that names `what`.
 pub async fn eventually<T, F>(what: &str, mut look: impl FnMut() -> F) -> Result<T>
 where
     F: Future<Output = Option<T>>,
 {
     let until = Instant::now() + PATIENCE;
     loop {
-        if let Some(found) = look().await {
-            return Ok(found);
+        match look().await {
+            Some(found) => return Ok(found),
+            None => ensure!(pause(until).await, "{what}: not within {PATIENCE:?}"),
         }
-        if Instant::now() >= until {
-            bail!("{what}: not within {PATIENCE:?}");
-        }
-        tokio::time::sleep(Duration::from_millis(20)).await;
     }
+}
+
+/// Sleeps between two polls. Returns false if the deadline had already passed.
+pub async fn pause(deadline: Instant) -> bool {
+    let is_in_time = Instant::now() < deadline;
+    tokio::time::sleep(Duration::from_millis(20)).await;
+    is_in_time
 }
 
 /// Interval between the lines about a step that has not finished.

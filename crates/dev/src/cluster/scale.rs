@@ -9,21 +9,17 @@ use std::time::Instant;
 use anyhow::{Context, Result, ensure};
 use pi_client::{CallOptions, admin};
 
-use super::{Cluster, LOOK_EVERY, READY_WITHIN, ended, format_data};
-use crate::process::{Lock, Process, Role};
+use super::{Cluster, READY_WITHIN, format_data};
+use crate::process::{Lock, Role};
+use crate::wait::pause;
 
 impl Cluster {
     /// The ids of a region's nodes that there are processes for, running or not.
-    #[must_use]
     pub fn nodes(&self, region: &str) -> Vec<u64> {
-        let nodes = self.state.processes.iter().filter(|p| p.role == Role::Region && p.region == region);
-        nodes.map(|process| process.node).collect()
+        self.state.nodes(region).iter().map(|process| process.node).collect()
     }
 
     /// Starts one more node, with an id that its region gives out and an empty disk. It is no member until `pi cluster add-node`.
-    ///
-    /// # Errors
-    /// The region does not answer, has no ports left, or the node does not come up.
     pub async fn new_node(&mut self, region: &str) -> Result<u64> {
         let request = admin::ReserveNodeRequest { region: region.to_owned(), validate_only: false };
         let node = self.operator(region)?.reserve_node(request, CallOptions::default()).await?.node_id;
@@ -38,17 +34,13 @@ impl Cluster {
         let until = Instant::now() + READY_WITHIN;
         while let Err(error) = self.node_status(region, node).await {
             let process = self.process(Role::Region, region, node);
-            ensure!(process.alive(), ended(process));
-            ensure!(Instant::now() < until, "{} does not answer: {error:#}", process.name());
-            tokio::time::sleep(LOOK_EVERY).await;
+            ensure!(process.alive(), process.failure("ended"));
+            ensure!(pause(until).await, "{} does not answer: {error:#}", process.name());
         }
         Ok(node)
     }
 
     /// Has a node started from another build from now on, or from the one beside this program.
-    ///
-    /// # Errors
-    /// The cluster's file cannot be written.
     pub fn use_program(&mut self, region: &str, node: u64, program: Option<PathBuf>) -> Result<()> {
         let at = self.find(Role::Region, region, node);
         self.state.processes[at].program = program;
@@ -56,20 +48,15 @@ impl Cluster {
     }
 
     /// Ends a node's process and removes all that it had. For one that is no member any more, or whose machine shall be lost.
-    ///
-    /// # Errors
-    /// There is no such node, or it does not end.
     pub async fn drop_node(&mut self, region: &str, node: u64) -> Result<()> {
-        let is_it = |p: &Process| p.role == Role::Region && p.region == region && p.node == node;
-        ensure!(self.state.processes.iter().any(is_it), "the cluster has no node {region}/{node}");
+        ensure!(self.nodes(region).contains(&node), "the cluster has no node {region}/{node}");
         self.kill(Role::Region, region, node).await?;
         let _lock = Lock::take(&self.state.spec.dir)?;
-        let dir = self.process(Role::Region, region, node).dir.clone();
-        self.state.processes.retain(|process| !is_it(process));
+        let dir = self.state.processes.remove(self.find(Role::Region, region, node)).dir;
         self.state.save()?;
         // The node may have been a seed.
-        for gateway in self.state.processes.iter().filter(|process| process.role == Role::Gateway) {
-            std::fs::write(gateway.config(), self.state.gateway_config(gateway))?;
+        for gateway in self.state.with_role(Role::Gateway) {
+            self.state.write_config(gateway)?;
             gateway.signal(rustix::process::Signal::HUP)?;
         }
         std::fs::remove_dir_all(&dir).with_context(|| format!("cannot remove {}", dir.display()))

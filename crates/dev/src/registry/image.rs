@@ -43,22 +43,11 @@ impl Image {
         let manifest = json!({
             "schemaVersion": 2,
             "mediaType": MANIFEST,
-            "config": descriptor(CONFIG, &digest(&config), config.len()),
-            "layers": layers.iter().map(|layer| descriptor(LAYER, &digest(layer), layer.len())).collect::<Vec<_>>(),
+            "config": descriptor(CONFIG, &config),
+            "layers": layers.iter().map(|layer| descriptor(LAYER, layer)).collect::<Vec<_>>(),
         });
         Ok(Self { config, layers, manifest: manifest.to_string().into_bytes() })
     }
-}
-
-/// One architecture's manifest, as an index names it.
-pub(super) fn platform(architecture: &str, digest: &str, bytes: usize) -> Value {
-    let mut manifest = descriptor(MANIFEST, digest, bytes);
-    manifest["platform"] = json!({"architecture": architecture, "os": "linux"});
-    manifest
-}
-
-pub(super) fn index(manifests: &[Value]) -> Vec<u8> {
-    json!({"schemaVersion": 2, "mediaType": INDEX, "manifests": manifests}).to_string().into_bytes()
 }
 
 /// This machine's, by Go's name, which images use.
@@ -76,8 +65,8 @@ pub(super) fn digest(bytes: &[u8]) -> String {
     format!("sha256:{hex}")
 }
 
-fn descriptor(kind: &str, digest: &str, bytes: usize) -> Value {
-    json!({"mediaType": kind, "digest": digest, "size": bytes})
+pub(super) fn descriptor(kind: &str, content: &[u8]) -> Value {
+    json!({"mediaType": kind, "digest": digest(content), "size": content.len()})
 }
 
 fn tar_of(name: &str, content: &[u8]) -> Result<Vec<u8>> {

@@ -26,8 +26,7 @@ pub struct Request {
 
 impl Request {
     /// Whether it asked for anything of a repository.
-    #[must_use]
-    pub fn is_for(&self, repository: &str) -> bool {
+    pub(super) fn is_for(&self, repository: &str) -> bool {
         let rest = self.path.strip_prefix("/v2/").and_then(|rest| rest.strip_prefix(repository));
         rest.is_some_and(|rest| rest.starts_with('/'))
     }
@@ -37,55 +36,33 @@ impl Request {
 pub(super) fn read(log: &str, but_for: &str) -> Vec<Request> {
     let mut requests: Vec<Request> = Vec::new();
     let mut by_id: HashMap<String, usize> = HashMap::new();
-    for line in log.lines() {
-        let Some(line) = Line::read(line) else { continue };
-        let agent = line.text("http.request.useragent").unwrap_or_default();
-        if agent == but_for {
-            continue;
-        }
-        let Some((id, time)) = line.text("http.request.id").zip(line.time()) else { continue };
-        let at = *by_id.entry(id.to_owned()).or_insert_with(|| {
-            let text = |name| line.text(name).unwrap_or_default().to_owned();
+    // Skips what is not JSON: a line that is still being written, or a panic of the registry.
+    for line in log.lines().filter_map(|line| serde_json::from_str::<Value>(line).ok()) {
+        let text = |name: &str| line[name].as_str().unwrap_or_default().to_owned();
+        let (id, agent) = (text("http.request.id"), text("http.request.useragent"));
+        let time = text("time").parse::<Timestamp>().ok().and_then(|time| SystemTime::try_from(time).ok());
+        let Some(time) = time.filter(|_| !id.is_empty() && agent != but_for) else { continue };
+        let at = *by_id.entry(id).or_insert_with(|| {
             let (method, path) = (text("http.request.method"), text("http.request.uri"));
-            requests.push(Request { method, path, agent: agent.to_owned(), status: None, began: time });
+            requests.push(Request { method, path, agent, status: None, began: time });
             requests.len() - 1
         });
-        let request = &mut requests[at];
-        if let Some((status, took)) = line.answer() {
-            request.status = Some(status);
-            request.began = time - took;
-        } else if line.text("msg").is_some_and(|text| text.starts_with("error authorizing context")) {
-            // The answer to it is not logged.
-            request.status = Some(StatusCode::UNAUTHORIZED);
+        if let Some((status, took)) = response(&line) {
+            (requests[at].status, requests[at].began) = (Some(status), time - took);
+        } else if text("msg").starts_with("error authorizing context") {
+            // The registry does not log this response.
+            requests[at].status = Some(StatusCode::UNAUTHORIZED);
         }
     }
     requests.sort_by_key(|request| request.began);
     requests
 }
 
-/// A line of the log.
-struct Line(Value);
-
-impl Line {
-    /// `None` for what is none: a line that is just being written, a panic of the registry.
-    fn read(line: &str) -> Option<Self> {
-        serde_json::from_str(line).ok().map(Self)
-    }
-
-    fn text(&self, name: &str) -> Option<&str> {
-        self.0.get(name)?.as_str()
-    }
-
-    fn time(&self) -> Option<SystemTime> {
-        self.text("time")?.parse::<Timestamp>().ok()?.try_into().ok()
-    }
-
-    /// Status and duration, in the line that ends a request.
-    fn answer(&self) -> Option<(StatusCode, Duration)> {
-        let status = self.0.get("http.response.status")?.as_u64()?;
-        let took: SignedDuration = self.text("http.response.duration")?.parse().ok()?;
-        Some((StatusCode::from_u16(status.try_into().ok()?).ok()?, took.try_into().ok()?))
-    }
+/// The status and the duration, if the line ends a request.
+fn response(line: &Value) -> Option<(StatusCode, Duration)> {
+    let status = line["http.response.status"].as_u64()?;
+    let took: SignedDuration = line["http.response.duration"].as_str()?.parse().ok()?;
+    Some((StatusCode::from_u16(status.try_into().ok()?).ok()?, took.try_into().ok()?))
 }
 
 #[cfg(test)]
@@ -136,7 +113,7 @@ panic: not JSON
         ];
         for (form, nanos) in forms {
             let line = format!(r#"{{"http.response.status": 200, "http.response.duration": "{form}"}}"#);
-            let (_, took) = Line::read(&line).unwrap().answer().unwrap();
+            let (_, took) = response(&line.parse().unwrap()).unwrap();
             assert_eq!(took, Duration::from_nanos(nanos), "{form}");
         }
     }
