@@ -193,8 +193,7 @@ impl Settings for Config {
             // As it stands in an image's name.
             if registry.contains('/') || reference::parse(&format!("{registry}/a")).is_none() {
                 let expected = "\"host:port\" as in an image's name";
-                let found = format!("`{registry}`");
-                problems.push(Problem::found("pull.insecure_registries", found, expected));
+                problems.push(Problem::found("pull.insecure_registries", format!("`{registry}`"), expected));
             }
         }
         for (key, value, max) in [
@@ -211,50 +210,30 @@ impl Settings for Config {
         ] {
             problems.within(key, value, 1..=max);
         }
-        for (key, initial, max_key, max) in [
-            (
-                "secrets.retry_initial_ms",
-                self.secrets.retry_initial_ms,
-                "secrets.retry_max_ms",
-                self.secrets.retry_max_ms,
-            ),
-            (
-                "pull.retry_initial_ms",
-                self.pull.retry_initial_ms,
-                "pull.retry_max_ms",
-                self.pull.retry_max_ms,
-            ),
-        ] {
-            if initial > max {
-                let expected = format!("at most {max_key} ({max})");
-                problems.push(Problem::found(key, initial, expected).against(max_key));
+        let mut at_most = |key, value: u64, max_key, max| {
+            if value > max {
+                problems
+                    .push(Problem::found(key, value, format!("at most {max_key} ({max})")).against(max_key));
             }
-        }
+        };
+        let Secrets { retry_initial_ms, retry_max_ms, .. } = self.secrets;
+        at_most("secrets.retry_initial_ms", retry_initial_ms, "secrets.retry_max_ms", retry_max_ms);
+        let Pull { retry_initial_ms, retry_max_ms, .. } = self.pull;
+        at_most("pull.retry_initial_ms", retry_initial_ms, "pull.retry_max_ms", retry_max_ms);
         problems
     }
 }
 
 impl Config {
-    /// Checks what types alone do not say.
-    ///
-    /// # Errors
-    /// All that does not hold.
-    pub fn check(&self) -> Result<(), Problems> {
-        self.problems().finish()
-    }
-
-    /// When what failed is tried again.
-    ///
-    /// # Errors
-    /// None of a configuration that was checked.
+    /// The delays between retries. Cannot fail for a configuration that was loaded.
     pub fn policy(&self) -> Result<Policy, backoff::Invalid> {
         let backoff = |initial_ms, max_ms, jitter| {
             Backoff::new(Duration::from_millis(initial_ms), Duration::from_millis(max_ms), 2.0, jitter)
         };
-        let secrets = backoff(self.secrets.retry_initial_ms, self.secrets.retry_max_ms, 0.5)?;
+        let region = backoff(self.secrets.retry_initial_ms, self.secrets.retry_max_ms, 0.5)?;
         // A kubelet's has no jitter.
         let images = backoff(self.pull.retry_initial_ms, self.pull.retry_max_ms, 0.0)?;
-        Ok(Policy { secrets, images, reports: secrets })
+        Ok(Policy { region, images })
     }
 }
 

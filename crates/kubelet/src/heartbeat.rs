@@ -1,141 +1,101 @@
-//! Announcing the machine, and saying that it lives.
+//! Registers the machine, sends heartbeats, and renews the kubelet's lease.
 //!
-//! Responsible for one fact: until when the region has acknowledged this kubelet lately enough for it to act. That is three
-//! quarters of the region's grace after the last beat that was answered was sent, so that a kubelet stops before its region
-//! takes the machine for lost, or lets another one act for it.
+//! The lease lasts three quarters of the region's grace period, counted from the sending of the
+//! last answered heartbeat. So the kubelet stops before the region considers the machine lost, or
+//! lets another kubelet act for it.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use pi_client::{CallOptions, Client, Error, nodes, reason};
+use pi_client::{CallOptions, Error, nodes, reason};
 use pi_runtime::backoff::Backoff;
-use pi_runtime::shutdown::Shutdown;
 use rand::SeedableRng as _;
 use rand::rngs::SmallRng;
-use tokio::sync::watch;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, sleep_until};
 
-use crate::config::Config;
-use crate::instance::Instance;
+use crate::context::{Context, is_new_error};
 
-/// The least and the most time that one call is given.
+/// Bounds of a heartbeat's deadline.
 const CALL_MIN: Duration = Duration::from_secs(1);
 const CALL_MAX: Duration = Duration::from_secs(10);
-/// Between two tries to announce the machine at first, and at most: another kubelet may have ended meanwhile.
-const ANNOUNCE_AFTER: Duration = Duration::from_secs(1);
-const ANNOUNCE_AFTER_MAX: Duration = Duration::from_secs(5);
+/// Delays between attempts to register. They stay short, because another kubelet may stop any time.
+const RETRY_MIN: Duration = Duration::from_secs(1);
+const RETRY_MAX: Duration = Duration::from_secs(5);
 
-/// Until when the kubelet may act; `None` before the region knew it, and while another one acts for the machine.
-pub type Until = Option<Instant>;
-
-/// Announces and beats until the kubelet stops.
-///
-/// # Errors
-/// Never.
-pub async fn keep(
-    client: Client,
-    config: Config,
-    instance: Arc<Instance>,
-    until: watch::Sender<Until>,
-    shutdown: Shutdown,
-) -> anyhow::Result<()> {
-    let mut beats = Beats { client, config, instance, until, said: None };
-    tokio::select! {
-        () = beats.run() => {}
-        () = shutdown.requested() => {}
+/// Never returns.
+pub async fn run(context: Arc<Context>) -> anyhow::Result<()> {
+    let Context { config, client, instance, .. } = &*context;
+    let mut delays = Backoff::new(RETRY_MIN, RETRY_MAX, 2.0, 0.5)?.iter(SmallRng::from_os_rng());
+    let mut last_error = None;
+    loop {
+        let request = nodes::RegisterRequest {
+            region: String::new(),
+            node_name: config.node_name.to_string(),
+            labels: config.labels.clone(),
+            pods_max: config.pods_max,
+            instance: instance.id.to_string(),
+            ended: instance.ended().iter().map(ToString::to_string).collect(),
+            place: instance.place.clone(),
+            version: env!("CARGO_PKG_VERSION").to_owned(),
+        };
+        match client.register_machine(request, CallOptions::default()).await {
+            Ok(answer) => {
+                last_error = None;
+                delays.reset();
+                tracing::info!(node_name = %config.node_name, "the region knows this machine");
+                if let Err(error) = instance.registered() {
+                    tracing::warn!(%error, "the lock file cannot be written");
+                }
+                let interval = Duration::from_millis(answer.heartbeat_ms.max(1).into());
+                send_heartbeats(&context, interval, &mut last_error).await;
+            }
+            Err(error) => {
+                failed(&context, &error, &mut last_error);
+                sleep(delays.next_delay()).await;
+            }
+        }
     }
-    Ok(())
 }
 
-struct Beats {
-    client: Client,
-    config: Config,
-    instance: Arc<Instance>,
-    until: watch::Sender<Until>,
-    /// The last trouble that was logged.
-    said: Option<String>,
+/// Returns when the region no longer knows the machine, or another kubelet acts for it.
+async fn send_heartbeats(context: &Context, mut interval: Duration, last_error: &mut Option<String>) {
+    let (node_name, instance) = (context.config.node_name.to_string(), context.instance.id.to_string());
+    let request = nodes::HeartbeatRequest { region: String::new(), node_name, instance };
+    loop {
+        let sent = Instant::now();
+        let deadline = Some(interval.clamp(CALL_MIN, CALL_MAX));
+        match context.client.heartbeat(request.clone(), CallOptions { deadline, ..Default::default() }).await
+        {
+            Ok(answer) => {
+                interval = Duration::from_millis(answer.heartbeat_ms.max(1).into());
+                let grace = Duration::from_millis(answer.grace_ms.into());
+                context.lease.send_replace(Some(sent + grace * 3 / 4));
+                if last_error.take().is_some() {
+                    tracing::info!("the region answers again");
+                }
+            }
+            Err(error) => match error.reason() {
+                Some(reason::MACHINE_NOT_FOUND) => return,
+                Some(reason::MACHINE_TAKEN) => return failed(context, &error, last_error),
+                _ => failed(context, &error, last_error),
+            },
+        }
+        sleep_until(sent + interval).await;
+    }
 }
 
-impl Beats {
-    async fn run(&mut self) {
-        loop {
-            let every = self.register().await;
-            self.beat(every).await;
-        }
+/// Logs a failed call, and ends the lease if another kubelet acts for the machine.
+fn failed(context: &Context, error: &Error, last_error: &mut Option<String>) {
+    if error.reason() == Some(reason::MACHINE_TAKEN) {
+        context.lease.send_replace(None);
     }
-
-    /// Announces the machine; returns how often to beat.
-    async fn register(&mut self) -> Duration {
-        let policy = Backoff::new(ANNOUNCE_AFTER, ANNOUNCE_AFTER_MAX, 2.0, 0.5).unwrap_or_default();
-        let mut delays = policy.iter(SmallRng::from_os_rng());
-        loop {
-            let request = nodes::RegisterRequest {
-                region: String::new(),
-                node_name: self.config.node_name.to_string(),
-                labels: self.config.labels.clone(),
-                pods_max: self.config.pods_max,
-                instance: self.instance.id.to_string(),
-                ended: self.instance.ended().iter().map(ToString::to_string).collect(),
-                place: self.instance.place.clone(),
-                version: env!("CARGO_PKG_VERSION").to_owned(),
-            };
-            match self.client.register_machine(request, CallOptions::default()).await {
-                Ok(answer) => {
-                    self.said = None;
-                    tracing::info!(node_name = %self.config.node_name, "the region knows this machine");
-                    if let Err(error) = self.instance.taken() {
-                        tracing::warn!(%error, "the lock file cannot be written");
-                    }
-                    return Duration::from_millis(answer.heartbeat_ms.max(1).into());
-                }
-                Err(error) => self.trouble(&error),
-            }
-            sleep(delays.next_delay()).await;
-        }
-    }
-
-    /// Beats until the region does not know the machine, or has another kubelet act for it.
-    async fn beat(&mut self, mut every: Duration) {
-        loop {
-            let sent = Instant::now();
-            let request = nodes::HeartbeatRequest {
-                region: String::new(),
-                node_name: self.config.node_name.to_string(),
-                instance: self.instance.id.to_string(),
-            };
-            let deadline = Some(every.clamp(CALL_MIN, CALL_MAX));
-            match self.client.heartbeat(request, CallOptions { deadline, ..CallOptions::default() }).await {
-                Ok(answer) => {
-                    every = Duration::from_millis(answer.heartbeat_ms.max(1).into());
-                    let grace = Duration::from_millis(answer.grace_ms.into());
-                    self.until.send_replace(Some(sent + grace * 3 / 4));
-                    if self.said.take().is_some() {
-                        tracing::info!("the region answers again");
-                    }
-                }
-                Err(error) if error.reason() == Some(reason::MACHINE_NOT_FOUND) => return,
-                Err(error) if error.reason() == Some(reason::MACHINE_TAKEN) => return self.trouble(&error),
-                Err(error) => self.trouble(&error),
-            }
-            sleep((sent + every).saturating_duration_since(Instant::now())).await;
-        }
-    }
-
-    /// Logs what is wrong, once for each kind of trouble; and stops acting where another kubelet does.
-    fn trouble(&mut self, error: &Error) {
-        if error.reason() == Some(reason::MACHINE_TAKEN) {
-            self.until.send_replace(None);
-        }
-        let kind = error.reason().map_or_else(|| format!("{:?}", error.code()), str::to_owned);
-        if self.said.as_ref() != Some(&kind) {
-            tracing::warn!(%error, "the region does not acknowledge this kubelet");
-            if error.reason() == Some(reason::UNAUTHENTICATED) {
-                tracing::warn!(
-                    credential = %self.config.credential.display(),
-                    "an operator sees with `pi credential list` what became of the credential, and replaces the file"
-                );
-            }
-            self.said = Some(kind);
+    if is_new_error(last_error, error) {
+        tracing::warn!(%error, "the region does not acknowledge this kubelet");
+        if error.reason() == Some(reason::UNAUTHENTICATED) {
+            tracing::warn!(
+                credential = %context.config.credential.display(),
+                "an operator sees with `pi credential list` what became of the credential, and replaces the file"
+            );
         }
     }
 }

@@ -26,7 +26,6 @@ const ENDED: &str = "ended";
 
 /// This run; it has the lock for as long as it is there.
 pub struct Instance {
-    /// Names it.
     pub id: Uid,
     /// For operators: `HOST:DIRECTORY`.
     pub place: String,
@@ -38,10 +37,7 @@ pub struct Instance {
 }
 
 impl Instance {
-    /// Begins a run in a directory.
-    ///
-    /// # Errors
-    /// Another one runs there, or its file cannot be used.
+    /// Locks a directory for a new run. Fails if another kubelet runs there.
     pub fn begin(dir: &Path) -> anyhow::Result<Self> {
         let path = dir.join("lock");
         let file = OpenOptions::new().read(true).write(true).create(true).truncate(false).open(&path);
@@ -72,25 +68,19 @@ impl Instance {
     }
 
     /// The runs that have certainly ended, one of which the region may take for the one that acts.
-    #[must_use]
     pub fn ended(&self) -> Vec<Uid> {
         self.runs().iter().filter(|run| **run != self.id).copied().collect()
     }
 
-    /// The region took this run for the one that acts: the earlier ones are past.
-    ///
-    /// # Errors
-    /// The file cannot be written. It then names more than it need.
-    pub fn taken(&self) -> io::Result<()> {
+    /// Forgets the earlier runs after the region has accepted this one. A failure is harmless: the
+    /// file then names more runs than necessary.
+    pub fn registered(&self) -> io::Result<()> {
         let mut runs = self.runs();
         *runs = vec![self.id];
         self.write(&self.here, &runs)
     }
 
-    /// This run does nothing any more. Also for who finds the directory on another machine, or after a reboot.
-    ///
-    /// # Errors
-    /// The file cannot be written: who comes next there has to wait.
+    /// Records an orderly end, so that the next run need not wait even on another machine or boot.
     pub fn end(&self) -> io::Result<()> {
         self.write(ENDED, &self.runs())?;
         self.file.sync_all()
@@ -100,9 +90,7 @@ impl Instance {
     /// nothing that was not true.
     fn write(&self, place: &str, runs: &[Uid]) -> io::Result<()> {
         let mut text = format!("{place}\n");
-        for run in runs {
-            text.push_str(&format!("{run}\n"));
-        }
+        text.extend(runs.iter().map(|run| format!("{run}\n")));
         self.file.write_all_at(text.as_bytes(), 0)?;
         self.file.set_len(text.len() as u64)
     }
@@ -111,12 +99,8 @@ impl Instance {
 /// The runs that a file names, if who holds its lock here knows that they have ended.
 fn ended(before: &str, here: &str) -> Vec<Uid> {
     let mut lines = before.lines();
-    match lines.next() {
-        Some(place) if place == ENDED || place == here => {
-            lines.filter_map(|line| line.parse().ok()).take(RUNS_MAX).collect()
-        }
-        Some(_) | None => Vec::new(),
-    }
+    let have_ended = lines.next().is_some_and(|place| place == ENDED || place == here);
+    if have_ended { lines.filter_map(|line| line.parse().ok()).take(RUNS_MAX).collect() } else { Vec::new() }
 }
 
 /// Where a lock lies. A machine that does not say when it was booted gives a place that is nowhere else.
@@ -150,7 +134,7 @@ mod tests {
         });
         let third = Instance::begin(dir.path()).unwrap();
         assert_eq!(third.ended(), [one, two]);
-        third.taken().unwrap();
+        third.registered().unwrap();
         assert_eq!(third.ended(), []);
         let three = third.id;
         drop(third);

@@ -2,11 +2,10 @@
 
 use std::process::ExitCode;
 
-use anyhow::Context;
 use clap::Parser;
 use pi_kubelet::config::{Config, ENV_PREFIX};
-use pi_runtime::config::Source;
-use pi_runtime::{config, process, reload, shutdown, telemetry};
+use pi_runtime::config::{self, Source};
+use pi_runtime::{reload, server};
 
 /// Pulls the images of the pods that are bound to this machine, with the secrets that they name.
 #[derive(Parser)]
@@ -20,35 +19,19 @@ struct Arguments {
 }
 
 fn main() -> ExitCode {
-    match run(Arguments::parse()) {
-        Ok(()) => ExitCode::SUCCESS,
-        Err(error) => {
-            eprintln!("pi-kubelet: {error:#}");
-            ExitCode::FAILURE
-        }
-    }
+    server::exit_code("pi-kubelet", run(Arguments::parse()))
 }
 
-fn run(arguments: Arguments) -> anyhow::Result<()> {
-    let Arguments { source, cri } = arguments;
+fn run(Arguments { source, cri }: Arguments) -> anyhow::Result<()> {
     let dump_config = source.dump_config;
     let load = move || source.load(ENV_PREFIX).map(|it: Config| Config { cri: cri.clone().or(it.cri), ..it });
     let config = load()?;
-    config.check()?;
     if dump_config {
         print!("{}", config::dump(&config));
         return Ok(());
     }
-    process::harden()?;
-    let level = telemetry::init("pi-kubelet", &config.log)?;
-    process::warn_of_root();
-    // The one that everything else here uses, for what speaks to registries.
-    if rustls::crypto::aws_lc_rs::default_provider().install_default().is_err() {
-        anyhow::bail!("another cryptography provider is installed in this process");
-    }
-    let runtime = pi_runtime::build(Some(1)).context("starting the runtime")?;
-    runtime.block_on(async {
-        let shutdown = shutdown::on_signals().context("installing signal handlers")?;
+    let level = server::prepare("pi-kubelet", &config.log)?;
+    server::run(Some(1), async |shutdown| {
         reload::on_hangup(&config, &["log.level"], load, move |new| level.set(&new.log))?;
         pi_kubelet::run(config, shutdown).await
     })

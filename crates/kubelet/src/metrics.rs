@@ -2,7 +2,6 @@
 //!
 //! `docs/reference/metrics.md` lists every metric; an end-to-end test holds it against a running kubelet.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use pi_net::monitor::count::Labels;
@@ -18,58 +17,42 @@ use prometheus_client::registry::{Registry, Unit};
 use crate::plan::{PullFailure, Pulled};
 
 /// What the agent keeps up to date.
-#[derive(Debug)]
-pub(crate) struct Metrics {
+pub struct Metrics {
     registry: Registry,
+    shutdown: Shutdown,
     pulls: Family<Labels<1>, Counter>,
     durations: Histogram,
-    pub(crate) pods: Gauge,
-    pub(crate) pods_waiting: Gauge,
-    pub(crate) watching: Gauge,
-    pub(crate) acting: Gauge,
+    pub pods: Gauge,
+    pub pods_waiting: Gauge,
+    pub watching: Gauge,
+    pub acting: Gauge,
 }
 
 impl Metrics {
-    pub(crate) fn new() -> Self {
+    pub fn new(shutdown: Shutdown) -> Self {
         let mut registry = Registry::with_prefix("pi_kubelet");
         let pulls = Family::<Labels<1>, Counter>::default();
-        let (pods, pods_waiting) = (Gauge::default(), Gauge::default());
-        let (watching, acting) = (Gauge::default(), Gauge::default());
         let help =
             "Pulls by outcome: pulled, present (nothing to pull), or the pod's reason, such as ErrImagePull";
-        registry.register("pulls", help, Family::clone(&pulls));
+        registry.register("pulls", help, pulls.clone());
+        // The series starts at 0, so that the first pull shows as an increase.
+        drop(pulls.get_or_create(&[("outcome", "pulled".to_owned())]));
         // From a small image on a fast network to half an hour.
         let durations = Histogram::new(exponential_buckets(0.1, 2.0, 15));
-        registry.register_with_unit(
-            "pull_duration",
-            "Time of the pulls that brought an image",
-            Unit::Seconds,
-            Histogram::clone(&durations),
-        );
-        // So that the first one is a change, and not the beginning.
-        drop(pulls.get_or_create(&[("outcome", "pulled".to_owned())]));
-        for (name, help, gauge) in [
-            ("pods", "Pods bound to the machine", &pods),
-            ("pods_waiting", "Those of them that wait for a pull secret", &pods_waiting),
-            ("watching", "1 while the region tells of every change", &watching),
-            (
-                "acting",
-                "1 while the region acknowledges the kubelet; else it neither pulls nor reports",
-                &acting,
-            ),
-        ] {
-            registry.register(name, help, Gauge::clone(gauge));
-        }
-        registry.register(
-            "build",
-            "The kubelet's version",
-            Info::new([("version", env!("CARGO_PKG_VERSION"))]),
-        );
-        Self { registry, pulls, durations, pods, pods_waiting, watching, acting }
+        let help = "Time of the pulls that brought an image";
+        registry.register_with_unit("pull_duration", help, Unit::Seconds, durations.clone());
+        let [pods, pods_waiting, watching, acting]: [Gauge; 4] = Default::default();
+        registry.register("pods", "Pods bound to the machine", pods.clone());
+        registry.register("pods_waiting", "Those of them that wait for a pull secret", pods_waiting.clone());
+        registry.register("watching", "1 while the region tells of every change", watching.clone());
+        let help = "1 while the region acknowledges the kubelet; else it neither pulls nor reports";
+        registry.register("acting", help, acting.clone());
+        let version = Info::new([("version", env!("CARGO_PKG_VERSION"))]);
+        registry.register("build", "The kubelet's version", version);
+        Self { registry, shutdown, pulls, durations, pods, pods_waiting, watching, acting }
     }
 
-    /// An image is here, or is not.
-    pub(crate) fn pulled(&self, result: &Result<Pulled, PullFailure>) {
+    pub fn pulled(&self, result: &Result<Pulled, PullFailure>) {
         let outcome = match result {
             Ok(Pulled { took_ms: Some(took_ms), .. }) => {
                 self.durations.observe(Duration::from_millis(*took_ms).as_secs_f64());
@@ -82,15 +65,9 @@ impl Metrics {
     }
 }
 
-/// What monitoring reads of a kubelet.
-pub(crate) struct Page {
-    pub(crate) metrics: Arc<Metrics>,
-    pub(crate) shutdown: Shutdown,
-}
-
-impl Monitored for Page {
+impl Monitored for Metrics {
     fn counted(&self) -> &Registry {
-        &self.metrics.registry
+        &self.registry
     }
 
     fn measure(&self) -> Result<Registry, String> {
@@ -101,12 +78,8 @@ impl Monitored for Page {
         let unheard = "the region does not acknowledge this kubelet; is a gateway reached, and does another one act here?";
         vec![
             Check::new("running", !self.shutdown.is_requested(), Found::Unready("the kubelet is stopping")),
-            Check::new("acknowledged", self.metrics.acting.get() == 1, Found::Unready(unheard)),
-            Check::new(
-                "watching",
-                self.metrics.watching.get() == 1,
-                Found::Noted("the stream of pods is broken"),
-            ),
+            Check::new("acknowledged", self.acting.get() == 1, Found::Unready(unheard)),
+            Check::new("watching", self.watching.get() == 1, Found::Noted("the stream of pods is broken")),
         ]
     }
 }

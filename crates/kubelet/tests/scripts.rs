@@ -19,7 +19,8 @@ use std::time::Duration;
 
 use goldenscript::{ArgumentConsumer, Command, Context};
 use pi_kubelet::plan::{
-    Action, Bound, Cause, Input, Planner, PodKey, Policy, PullFailure, Pulled, SecretKey, Unreported, Version,
+    Action, Bound, Cause, Input, Planner, PodKey, Policy, Pull, PullFailure, Pulled, SecretKey, Unreported,
+    Version,
 };
 use pi_runtime::backoff::Backoff;
 use pi_types::Uid;
@@ -44,7 +45,7 @@ fn planner() -> Planner {
     let backoff = |first, max| {
         Backoff::new(Duration::from_secs(first), Duration::from_secs(max), 2.0, 0.0).expect("a valid policy")
     };
-    let policy = Policy { secrets: backoff(1, 300), images: backoff(10, 300), reports: backoff(1, 300) };
+    let policy = Policy { region: backoff(1, 300), images: backoff(10, 300) };
     Planner::new("eu".parse().expect("a region"), "m1".to_owned(), policy, 1)
 }
 
@@ -249,7 +250,7 @@ fn show(out: &mut String, action: Action) -> Result<(), std::fmt::Error> {
     match action {
         Action::Fetch(key, _, pod) => writeln!(out, "fetch {key} for pod {}", number(pod)),
         Action::Forget(key) => writeln!(out, "forget {key}"),
-        Action::Check { pod, container, image, image_id } => {
+        Action::Check(Pull { pod, container, image, .. }, image_id) => {
             writeln!(out, "check pod {} container {container}: {image} is {image_id}", number(pod.uid))
         }
         Action::Pull(pull) => {

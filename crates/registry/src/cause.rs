@@ -34,43 +34,25 @@ pub enum Cause {
 impl Cause {
     /// The cause, and what to check. `server` is the server as a reader of the message knows it.
     pub fn describe(self, server: &str) -> String {
+        let connect = |why| format!("cannot connect to {server}: {why}");
+        let certificate = |why| format!("the certificate of {server} {why}");
         match self {
-            Self::ConnectionRefused => {
-                format!(
-                    "cannot connect to {server}: connection refused. Is it running, and is the port right?"
-                )
-            }
-            Self::UnknownHost => {
-                format!(
-                    "cannot connect to {server}: unknown host name. Check its spelling and this machine's DNS"
-                )
-            }
-            Self::NoRoute => {
-                format!("cannot connect to {server}: no route to it. Check this machine's network")
-            }
-            Self::NoAnswer => {
-                format!("cannot connect to {server}: no answer. Check the port and the firewalls in between")
-            }
+            Self::ConnectionRefused => connect("connection refused. Is it running, and is the port right?"),
+            Self::UnknownHost => connect("unknown host name. Check its spelling and this machine's DNS"),
+            Self::NoRoute => connect("no route to it. Check this machine's network"),
+            Self::NoAnswer => connect("no answer. Check the port and the firewalls in between"),
             Self::PlainHttp => format!("{server} speaks plain HTTP, not TLS"),
             Self::HandshakeClosed => {
                 format!("{server} closed the connection during the TLS handshake. It may speak plain HTTP")
             }
-            Self::Handshake => {
-                format!(
-                    "the TLS handshake with {server} failed: no common version, or it wants a client certificate"
-                )
-            }
-            Self::UnknownAuthority => format!("the certificate of {server} is from an unknown authority"),
-            Self::Expired => format!("the certificate of {server} has expired. Renew it there"),
-            Self::NotYetValid => {
-                format!("the certificate of {server} is not valid yet. Check the clock of this machine")
-            }
-            Self::WrongName => {
-                format!(
-                    "the certificate of {server} is for another host name. It needs one that has this name"
-                )
-            }
-            Self::InvalidCertificate => format!("the certificate of {server} is invalid"),
+            Self::Handshake => format!(
+                "the TLS handshake with {server} failed: no common version, or it wants a client certificate"
+            ),
+            Self::UnknownAuthority => certificate("is from an unknown authority"),
+            Self::Expired => certificate("has expired. Renew it there"),
+            Self::NotYetValid => certificate("is not valid yet. Check the clock of this machine"),
+            Self::WrongName => certificate("is for another host name. It needs one that has this name"),
+            Self::InvalidCertificate => certificate("is invalid"),
             Self::Broken => format!("{server} closed the connection before its answer was complete"),
         }
     }

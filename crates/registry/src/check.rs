@@ -1,12 +1,9 @@
 //! Tries a login: whether its registry takes it, and lets it pull.
 
 use pi_types::docker_config::Entry;
-use reqwest::{Method, Response};
+use reqwest::Method;
 
-use crate::connections::Connections;
-use crate::failure::Failure;
-use crate::refused::Refused;
-use crate::session::{MANIFESTS, Session};
+use crate::{Connections, MANIFESTS, Refused, Session};
 
 /// What is to be pulled.
 #[derive(Clone, Copy, Debug)]
@@ -28,9 +25,6 @@ pub enum Checked {
 
 /// Asks a registry, by its name in images, whether a login works, and whether it may pull what is
 /// wanted. Downloads nothing.
-///
-/// # Errors
-/// It does not work, or the registry cannot be asked.
 pub async fn check(
     connections: &Connections,
     registry: &str,
@@ -38,29 +32,17 @@ pub async fn check(
     login: &Entry,
 ) -> Result<Checked, Refused> {
     let session = Session::new(connections, registry, wanted.map(|it| it.repository), Some(login))?;
-    let answer = match wanted {
-        None => session.ask(Method::GET, &session.registry().base, "*/*", 0).await,
-        Some(wanted) => pull(&session, wanted).await,
+    let (method, url, accept) = match wanted.map(|it| it.version) {
+        None => (Method::GET, session.base.clone(), "*/*"),
+        Some(None) => (Method::GET, session.url("tags/list?n=1")?, "application/json"),
+        // Unlike GET, HEAD does not count against Docker Hub's rate limit.
+        Some(Some(version)) => (Method::HEAD, session.url(&format!("manifests/{version}"))?, MANIFESTS),
     };
-    answer.map_err(|failure| failure.refused)?;
-    Ok(if session.is_logged_in().await { Checked::Accepted } else { Checked::NotNeeded })
-}
-
-async fn pull(session: &Session<'_>, wanted: Wanted<'_>) -> Result<Response, Failure> {
-    let Wanted { repository, version } = wanted;
-    let (path, accept) = match version {
-        Some(version) => (format!("{repository}/manifests/{version}"), MANIFESTS),
-        None => (format!("{repository}/tags/list?n=1"), "application/json"),
-    };
-    let url = session.registry().base.join(&path);
-    let url = url.map_err(|_| Failure::never(format!("{repository} is no valid name of a repository")))?;
-    // Getting a manifest counts against Docker Hub's limit, and this does not.
-    let method = if version.is_some() { Method::HEAD } else { Method::GET };
-    match session.ask(method, &url, accept, 0).await {
-        // Some registries know no HEAD.
-        Err(Failure { refused: Refused::Status(405 | 501), .. }) => {
-            session.ask(Method::GET, &url, accept, 0).await
-        }
-        answer => answer,
+    let mut result = session.request(method, &url, accept, 0).await;
+    // Some registries do not support HEAD.
+    if wanted.is_some() && result.as_ref().is_err_and(|it| matches!(it.refused, Refused::Status(405 | 501))) {
+        result = session.request(Method::GET, &url, accept, 0).await;
     }
+    result.map_err(|failure| failure.refused)?;
+    Ok(if session.auth.into_inner().header.is_some() { Checked::Accepted } else { Checked::NotNeeded })
 }

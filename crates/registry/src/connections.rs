@@ -1,34 +1,21 @@
 //! Connections to registries, to their token servers, and to the storage that they redirect to.
 //!
-//! Responsible for who may be asked, and how: over TLS, or in plain HTTP where the operator allows
-//! it; by which certificates a server is known; through which proxy; and that a login stays with
-//! whom it is for.
+//! This file decides which certificates are trusted and which proxy is used.
 
 use std::time::Duration;
 
-use reqwest::header::{AUTHORIZATION, HeaderMap, LOCATION};
 use reqwest::redirect::Policy;
-use reqwest::{Client, ClientBuilder, Method, NoProxy, Proxy, Request, Response, Url};
+use reqwest::{Client, ClientBuilder, NoProxy, Proxy, Request, Response};
 
-use crate::certificate;
-use crate::failure::{self, Failure};
+use crate::{Cause, certificate, failure};
 
-/// Docker Hub's name in images, and the servers that its images and tokens come from.
-const HUB: &str = "docker.io";
-const HUB_API: &str = "registry-1.docker.io";
-const HUB_TOKENS: &str = "auth.docker.io";
 /// How soon a connection is probed whose other side says nothing, how often, and how many probes
 /// may be lost. What is slow to answer is waited for; what is gone is noticed.
 const PROBE_AFTER: Duration = Duration::from_secs(30);
 const PROBE_EVERY: Duration = Duration::from_secs(10);
 const PROBES: u32 = 3;
-/// Redirects that are followed for one request.
-const REDIRECTS_MAX: usize = 5;
 /// This machine itself, which no proxy reaches: as in Go, and so in docker and containerd.
 const LOOPBACK: &str = "localhost,127.0.0.0/8,::1";
-
-/// Makes the proxy for a kind of address, such as `https://`.
-type MakeProxy = fn(String) -> reqwest::Result<Proxy>;
 
 /// Whom a program trusts when it asks registries.
 #[derive(Clone, Debug)]
@@ -77,48 +64,11 @@ pub struct Connections {
     client: Client,
     /// Knows them by the certificates of [`Settings::ca`] alone, also by their own.
     listed: Option<Client>,
-    insecure: Vec<String>,
-    token_servers: TokenServers,
-    options: Options,
-}
-
-/// The registry that an image is pulled from.
-pub struct Registry {
-    /// As in the image's name; Docker Hub's is `docker.io`.
-    pub name: String,
-    /// Where its API is.
-    pub base: Url,
-    pub(crate) options: Options,
-}
-
-/// Which server a request is for.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Peer {
-    /// The registry itself.
-    Registry,
-    /// The server that the registry sends to for tokens.
-    TokenServer,
-    /// The server that the registry redirects to for an image's parts.
-    Storage,
-}
-
-impl Registry {
-    /// The name of a server in a message. The names of the others are the registry's words, so they
-    /// are not passed on.
-    pub(crate) fn named(&self, peer: Peer) -> String {
-        match peer {
-            Peer::Registry => self.name.clone(),
-            Peer::TokenServer => format!("the token server of {}", self.name),
-            Peer::Storage => format!("the storage that {} redirects to", self.name),
-        }
-    }
+    pub(crate) settings: Settings,
 }
 
 impl Connections {
-    /// Asks nobody yet.
-    ///
-    /// # Errors
-    /// The certificates cannot be read.
+    /// Connects to nothing yet. Fails if the certificates cannot be read.
     pub fn new(settings: Settings) -> anyhow::Result<Self> {
         // A process that has chosen one already keeps it.
         let _ = rustls::crypto::aws_lc_rs::default_provider().install_default();
@@ -128,105 +78,18 @@ impl Connections {
         let listed =
             listed.map(|tls| client(&settings).tls_backend_preconfigured(tls).build()).transpose()?;
         let client = client(&settings).tls_certs_merge(extra).build()?;
-        let Settings { insecure, token_servers, options, .. } = settings;
-        Ok(Self { client, listed, insecure, token_servers, options })
+        Ok(Self { client, listed, settings })
     }
 
-    /// Where a registry is, by its name in an image.
-    pub fn registry(&self, name: &str) -> Option<Registry> {
-        // Docker Hub's API has another name than its images.
-        let host = if name == HUB { HUB_API } else { name };
-        let scheme = if self.insecure.iter().any(|it| it == name) { "http" } else { "https" };
-        let base = Url::parse(&format!("{scheme}://{host}/v2/")).ok()?;
-        Some(Registry { name: name.to_owned(), base, options: self.options })
+    pub(crate) fn is_insecure(&self, server: &str) -> bool {
+        self.settings.insecure.iter().any(|it| it == server)
     }
 
-    /// Whether a server that a registry names may be asked: in plain HTTP only if the operator
-    /// allows it for the server, or for the registry. Whoever can change what such a registry
-    /// answers can also ask for the login directly, so nothing is lost there. For a registry that
-    /// speaks TLS all would be.
-    pub(crate) fn may_ask(&self, registry: &Registry, url: &Url) -> bool {
-        let is_allowed = || {
-            let (Some(host), Some(port)) = (url.host_str(), url.port_or_known_default()) else {
-                return false;
-            };
-            self.insecure.iter().any(|it| it == host || *it == format!("{host}:{port}"))
-        };
-        match url.scheme() {
-            "https" => true,
-            "http" => registry.base.scheme() == "http" || is_allowed(),
-            _ => false,
-        }
-    }
-
-    /// Whether a login may be sent to a server that a registry names for tokens.
-    ///
-    /// # Errors
-    /// Why not, and what helps.
-    pub(crate) fn may_log_in(&self, registry: &Registry, realm: &Url) -> Result<(), String> {
-        let server = registry.named(Peer::TokenServer);
-        if !self.may_ask(registry, realm) {
-            return Err(format!(
-                "{server} speaks plain HTTP, so no login is sent there. Configure an https:// realm at the registry, or \
-                 add the HOST:PORT of its realm to {}",
-                self.options.insecure
-            ));
-        }
-        let TokenServers::Listed { hosts, option } = &self.token_servers else { return Ok(()) };
-        let (host, own) = (realm.host_str().unwrap_or_default(), registry.base.host_str());
-        let is_hub = own == Some(HUB_API) && host == HUB_TOKENS;
-        if is_hub || own == Some(host) || hosts.iter().any(|it| it == host) {
-            return Ok(());
-        }
-        Err(format!(
-            "{server} is on another host, so no login is sent there. `curl -sI {}` shows its address as `realm`. If it is \
-             right, add its host to {option}",
-            registry.base
-        ))
-    }
-
-    /// Sends a request and follows redirects. The answer may be one without success.
-    pub(crate) async fn send(
-        &self,
-        registry: &Registry,
-        mut peer: Peer,
-        method: Method,
-        mut url: Url,
-        mut headers: HeaderMap,
-    ) -> Result<Response, Failure> {
-        for _ in 0..=REDIRECTS_MAX {
-            let mut request = Request::new(method.clone(), url.clone());
-            request.headers_mut().clone_from(&headers);
-            let answer =
-                self.execute(request).await.map_err(|error| Failure::of_error(&error, registry, peer))?;
-            let location = answer.headers().get(LOCATION).filter(|_| answer.status().is_redirection());
-            let Some(next) = location.and_then(|it| url.join(it.to_str().ok()?).ok()) else {
-                return Ok(answer);
-            };
-            if !self.may_ask(registry, &next) {
-                return Err(Failure::never(format!(
-                    "{} redirects to a server that speaks plain HTTP. Configure https:// there, or add its HOST:PORT to \
-                     {}",
-                    registry.named(peer),
-                    self.options.insecure
-                )));
-            }
-            if next.origin() != url.origin() {
-                headers.remove(AUTHORIZATION);
-                if peer == Peer::Registry {
-                    peer = Peer::Storage;
-                }
-            }
-            url = next;
-        }
-        Err(Failure::never(format!("{} redirects more than {REDIRECTS_MAX} times", registry.named(peer))))
-    }
-
-    async fn execute(&self, request: Request) -> reqwest::Result<Response> {
+    pub(crate) async fn execute(&self, request: Request) -> reqwest::Result<Response> {
         let again = self.listed.as_ref().zip(request.try_clone());
         match (self.client.execute(request).await, again) {
             // Nothing was sent: the handshake failed.
-            (Err(error), Some((listed, request))) if failure::is_unknown_authority(&error) => {
+            (Err(error), Some((listed, request))) if failure::cause(&error) == Cause::UnknownAuthority => {
                 listed.execute(request).await
             }
             (sent, _) => sent,
@@ -234,29 +97,8 @@ impl Connections {
     }
 }
 
-/// A whole body of at most so many bytes.
-///
-/// # Errors
-/// It is longer, or breaks off.
-pub async fn body(
-    mut answer: Response,
-    bytes_max: usize,
-    registry: &Registry,
-    peer: Peer,
-) -> Result<Vec<u8>, Failure> {
-    let mut body = Vec::new();
-    while let Some(bytes) = answer.chunk().await.map_err(|error| Failure::of_error(&error, registry, peer))? {
-        if body.len() + bytes.len() > bytes_max {
-            let server = registry.named(peer);
-            return Err(Failure::never(format!("{server} sent an answer longer than {bytes_max} bytes")));
-        }
-        body.extend_from_slice(&bytes);
-    }
-    Ok(body)
-}
-
 fn client(settings: &Settings) -> ClientBuilder {
-    let mut client = Client::builder()
+    let client = Client::builder()
         .https_only(settings.insecure.is_empty())
         .redirect(Policy::none())
         .connect_timeout(settings.connect_timeout)
@@ -264,18 +106,15 @@ fn client(settings: &Settings) -> ClientBuilder {
         .tcp_keepalive_interval(PROBE_EVERY)
         .tcp_keepalive_retries(PROBES)
         .user_agent(format!("{}/{}", settings.agent, env!("CARGO_PKG_VERSION")));
-    for proxy in proxies(|name| std::env::var(name).ok()) {
-        client = client.proxy(proxy);
-    }
-    // Those alone: by itself reqwest would also use them for this machine.
-    client
+    // Set explicitly, because by default reqwest would also use them for this machine.
+    proxies(|name| std::env::var(name).ok()).into_iter().fold(client, ClientBuilder::proxy)
 }
 
 /// The proxies of the environment.
 fn proxies(variable: impl Fn(&str) -> Option<String>) -> Vec<Proxy> {
     let find = |name: &str| variable(name).or_else(|| variable(&name.to_lowercase()));
     let direct = format!("{LOOPBACK},{}", find("NO_PROXY").unwrap_or_default());
-    let kinds: [(&str, MakeProxy); 3] =
+    let kinds: [(_, fn(String) -> _); 3] =
         [("HTTPS_PROXY", Proxy::https), ("HTTP_PROXY", Proxy::http), ("ALL_PROXY", Proxy::all)];
     let found = kinds.into_iter().filter_map(|(name, proxy)| {
         let address = find(name).filter(|it| !it.is_empty())?;
@@ -294,17 +133,18 @@ pub(crate) mod tests {
 
     use super::*;
 
-    /// What messages say in tests.
-    pub(crate) const OPTIONS: Options = Options { insecure: "--insecure", ca: "the file of --ca" };
+    pub(crate) fn session<'a>(connections: &'a Connections, registry: &'a str) -> crate::Session<'a> {
+        crate::Session::new(connections, registry, None, None).unwrap()
+    }
 
-    fn settings() -> Settings {
+    pub(crate) fn settings() -> Settings {
         Settings {
             agent: "test",
             connect_timeout: Duration::from_secs(5),
             ca: None,
             insecure: vec!["[::1]:5000".to_owned()],
             token_servers: TokenServers::Any,
-            options: OPTIONS,
+            options: Options { insecure: "--insecure", ca: "the file of --ca" },
         }
     }
 
@@ -324,17 +164,16 @@ pub(crate) mod tests {
             ("r.test", "https://auth.docker.io/token", false),
         ] {
             let (name, realm) = (registry, realm.parse().unwrap());
-            let registry = listed.registry(name).unwrap();
-            let told = listed.may_log_in(&registry, &realm);
+            let told = session(&listed, name).may_log_in(&realm);
             assert_eq!(told.is_ok(), is_allowed, "{name} {realm}: {told:?}");
-            assert!(any.may_log_in(&registry, &realm).is_ok());
+            assert!(session(&any, name).may_log_in(&realm).is_ok());
             if let Err(why) = told {
                 assert!(why.contains("is on another host") && why.ends_with("--token-servers"), "{why}");
                 assert!(!why.contains("evil"), "the registry's words are not passed on: {why}");
             }
         }
         let plain = "http://r.test/token".parse().unwrap();
-        let why = any.may_log_in(&any.registry("r.test").unwrap(), &plain).unwrap_err();
+        let why = session(&any, "r.test").may_log_in(&plain).unwrap_err();
         assert!(why.contains("speaks plain HTTP"), "{why}");
     }
 
@@ -346,7 +185,7 @@ pub(crate) mod tests {
             ("r.example.com:5000", "https://r.example.com:5000/v2/"),
             ("[::1]:5000", "http://[::1]:5000/v2/"),
         ] {
-            assert_eq!(connections.registry(name).unwrap().base.as_str(), base);
+            assert_eq!(session(&connections, name).base.as_str(), base);
         }
     }
 

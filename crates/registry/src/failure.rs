@@ -7,14 +7,35 @@ use std::error::Error;
 use std::io;
 use std::time::Duration;
 
-use reqwest::Response;
 use reqwest::header::{HeaderMap, RETRY_AFTER};
+use reqwest::{Response, StatusCode};
 use rustls::CertificateError;
 
-use crate::cause::Cause;
-use crate::connections::{Peer, Registry};
-use crate::refused::{self, Refused};
-use crate::{certificate, time};
+use crate::{Cause, Peer, Session, certificate, time};
+
+/// Why one attempt failed.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Refused {
+    /// The registry answered with this HTTP status.
+    Status(u16),
+    /// A failure that another login may avoid.
+    Unclear(String),
+    /// A failure that is the same for every login.
+    Failed(String),
+}
+
+impl Refused {
+    /// [`Self::Failed`] with a fixed message.
+    pub fn failed(why: &str) -> Self {
+        Self::Failed(why.to_owned())
+    }
+}
+
+/// A status as Go programs write it: `401 Unauthorized`.
+pub fn status(code: u16) -> String {
+    let name = StatusCode::from_u16(code).ok().and_then(|it| it.canonical_reason());
+    name.map_or_else(|| format!("HTTP status {code}"), |name| format!("{code} {name}"))
+}
 
 /// One request that failed.
 #[derive(Debug)]
@@ -22,12 +43,12 @@ pub struct Failure {
     /// Why.
     pub refused: Refused,
     /// Whether another try may succeed.
-    pub again: Again,
+    pub retry: Retry,
 }
 
 /// Whether the same request may succeed soon.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Again {
+pub enum Retry {
     /// It would fail the same way.
     Never,
     /// Only if the registry answered before: then it is being restarted, and not absent.
@@ -38,66 +59,56 @@ pub enum Again {
     After(Duration),
 }
 
-impl Failure {
-    /// A failure that neither another login nor another try changes.
-    #[must_use]
-    pub fn never(why: impl Into<String>) -> Self {
-        Self { refused: Refused::Failed(why.into()), again: Again::Never }
+impl From<Refused> for Failure {
+    fn from(refused: Refused) -> Self {
+        Self { refused, retry: Retry::Never }
     }
+}
 
-    /// An answer without success.
-    pub(crate) fn of_answer(answer: &Response, registry: &Registry, peer: Peer) -> Self {
-        let code = answer.status().as_u16();
-        let again = match code {
-            408 | 429 | 500 | 502..=504 => {
-                let after = retry_after(answer.headers());
-                after.map_or(Again::Soon, Again::After)
-            }
-            _ => Again::Never,
+impl Session<'_> {
+    /// Explains a response whose status is not a success.
+    pub(crate) fn refusal(&self, response: &Response, peer: Peer) -> Failure {
+        let code = response.status().as_u16();
+        let retry = match code {
+            408 | 429 | 500 | 502..=504 => retry_after(response.headers()).map_or(Retry::Soon, Retry::After),
+            _ => Retry::Never,
         };
+        let answered = format!("{} answered {}", self.name(peer), status(code));
         let refused = match (code, peer) {
-            (400, Peer::Registry) if registry.base.scheme() == "http" => Refused::Failed(format!(
-                "{} answered {} to plain HTTP. If it speaks TLS, remove it from {}",
-                registry.name,
-                refused::status(code),
-                registry.options.insecure
-            )),
-            // Whether a login is right, the token server says for the registry.
+            (400, Peer::Registry) if self.base.scheme() == "http" => {
+                let option = self.connections.settings.options.insecure;
+                Refused::Failed(format!(
+                    "{answered} to plain HTTP. If it speaks TLS, remove it from {option}"
+                ))
+            }
+            // The token server checks logins on behalf of the registry.
             (_, Peer::Registry) | (401 | 403 | 429, Peer::TokenServer) => Refused::Status(code),
-            _ => Refused::Unclear(format!("{} answered {}", registry.named(peer), refused::status(code))),
+            _ => Refused::Unclear(answered),
         };
-        Self { refused, again }
+        Failure { refused, retry }
     }
 
-    /// A request without a whole answer.
-    #[must_use]
-    pub fn of_error(error: &reqwest::Error, registry: &Registry, peer: Peer) -> Self {
-        let cause = cause(error);
-        let again = match cause {
-            Cause::Broken => Again::Soon,
-            Cause::ConnectionRefused
-            | Cause::UnknownHost
-            | Cause::NoRoute
-            | Cause::NoAnswer
-            | Cause::HandshakeClosed => Again::IfReached,
-            _ => Again::Never,
+    /// Explains a request that got no complete response.
+    pub fn failure(&self, error: &reqwest::Error, peer: Peer) -> Failure {
+        let (cause, options) = (cause(error), self.connections.settings.options);
+        let retry = match cause {
+            Cause::Broken => Retry::Soon,
+            Cause::ConnectionRefused | Cause::UnknownHost | Cause::NoRoute => Retry::IfReached,
+            Cause::NoAnswer | Cause::HandshakeClosed => Retry::IfReached,
+            _ => Retry::Never,
         };
-        let server = registry.named(peer);
-        let address = match peer {
-            Peer::Registry => format!("\"{}\"", registry.name),
-            Peer::TokenServer | Peer::Storage => "its HOST:PORT".to_owned(),
-        };
-        let why = cause.describe(&server);
+        let server = self.name(peer);
         let remedy = match cause {
             Cause::PlainHttp | Cause::HandshakeClosed => {
-                format!(". To allow that, add {address} to {}", registry.options.insecure)
+                let address = if peer == Peer::Registry { &format!("\"{server}\"") } else { "its HOST:PORT" };
+                format!(". To allow that, add {address} to {}", options.insecure)
             }
             Cause::UnknownAuthority => {
-                format!(". Add the authority, or the certificate itself, to {}", registry.options.ca)
+                format!(". Add the authority, or the certificate itself, to {}", options.ca)
             }
             _ => String::new(),
         };
-        Self { refused: Refused::Failed(why + &remedy), again }
+        Failure { refused: Refused::Failed(cause.describe(&server) + &remedy), retry }
     }
 }
 
@@ -110,23 +121,17 @@ fn retry_after(headers: &HeaderMap) -> Option<Duration> {
     Some(time::between(time::now(headers), time::parse(value)?))
 }
 
-fn cause(error: &reqwest::Error) -> Cause {
+pub fn cause(error: &reqwest::Error) -> Cause {
     let causes = || std::iter::successors(Some(error as &(dyn Error + 'static)), |error| inner(*error));
     if let Some(tls) = causes().find_map(|error| error.downcast_ref::<rustls::Error>()) {
         return of_tls(tls);
     }
-    if !error.is_connect() {
-        return Cause::Broken;
-    }
-    if error.is_dns() {
-        return Cause::UnknownHost;
-    }
-    if error.is_timeout() {
-        return Cause::NoAnswer;
-    }
     let kinds = causes().filter_map(|error| error.downcast_ref::<io::Error>()).map(io::Error::kind);
-    // The innermost knows best.
+    // The innermost IO error is the most precise.
     match kinds.last() {
+        _ if !error.is_connect() => Cause::Broken,
+        _ if error.is_dns() => Cause::UnknownHost,
+        _ if error.is_timeout() => Cause::NoAnswer,
         Some(io::ErrorKind::ConnectionRefused) => Cause::ConnectionRefused,
         Some(io::ErrorKind::HostUnreachable | io::ErrorKind::NetworkUnreachable) => Cause::NoRoute,
         Some(io::ErrorKind::UnexpectedEof | io::ErrorKind::ConnectionReset | io::ErrorKind::BrokenPipe) => {
@@ -160,18 +165,12 @@ fn of_tls(error: &rustls::Error) -> Cause {
     }
 }
 
-/// Whether a server was refused for want of an authority, so that its certificate may be listed
-/// itself.
-pub(crate) fn is_unknown_authority(error: &reqwest::Error) -> bool {
-    cause(error) == Cause::UnknownAuthority
-}
-
 #[cfg(test)]
 mod tests {
     use reqwest::dns::{Name, Resolve, Resolving};
 
     use super::*;
-    use crate::connections::tests::OPTIONS;
+    use crate::connections::tests::{session, settings};
 
     /// DNS without any name, and without a question to a server.
     struct NoNames;
@@ -184,14 +183,13 @@ mod tests {
 
     #[tokio::test]
     async fn an_unknown_host_name_is_told() {
-        let _ = rustls::crypto::aws_lc_rs::default_provider().install_default();
+        let connections = crate::Connections::new(settings()).unwrap();
+        let session = session(&connections, "registry.test");
         let client = reqwest::Client::builder().no_proxy().dns_resolver(NoNames).build().unwrap();
-        let base: reqwest::Url = "https://registry.test/v2/".parse().unwrap();
-        let error = client.get(base.clone()).send().await.unwrap_err();
-        let registry = Registry { name: "registry.test".to_owned(), base, options: OPTIONS };
-        let failure = Failure::of_error(&error, &registry, Peer::Registry);
+        let error = client.get(session.base.clone()).send().await.unwrap_err();
+        let failure = session.failure(&error, Peer::Registry);
         let Refused::Failed(why) = failure.refused else { panic!("{failure:?}") };
         assert!(why.starts_with("cannot connect to registry.test: unknown host name"), "{why}");
-        assert_eq!(failure.again, Again::IfReached);
+        assert_eq!(failure.retry, Retry::IfReached);
     }
 }

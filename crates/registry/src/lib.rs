@@ -1,7 +1,7 @@
 //! Asks container registries: connections, TLS, logins and tokens, and why a request failed.
 //!
 //! The kubelet pulls images with it, and `pi secret verify` has a credential tried ([`check`]).
-//! [`Connections`] knows which servers may be asked and how they prove who they are, [`Session`]
+//! [`Connections`] holds the HTTP clients with their certificates and proxies, [`Session`]
 //! makes the requests of one login, [`Failure`] says what went wrong.
 //!
 //! **Invariant:** a login goes to the registry that it is for, and to the server that this registry
@@ -10,7 +10,7 @@
 //! **Invariant:** nothing that a registry says in words is passed on: it was sent the credential and
 //! may say it back.
 
-mod access;
+mod auth;
 mod cause;
 mod certificate;
 mod challenge;
@@ -18,13 +18,11 @@ mod check;
 mod connections;
 mod failure;
 pub mod reference;
-mod refused;
 mod session;
 mod time;
 
 pub use cause::Cause;
 pub use check::{Checked, Wanted, check};
-pub use connections::{Connections, Options, Peer, Registry, Settings, TokenServers, body};
-pub use failure::{Again, Failure};
-pub use refused::{Refused, status};
-pub use session::{MANIFESTS, Session};
+pub use connections::{Connections, Options, Settings, TokenServers};
+pub use failure::{Failure, Refused, Retry, status};
+pub use session::{MANIFESTS, Peer, Session};

@@ -11,7 +11,6 @@ use oci_spec::distribution::Reference;
 const STAND_IN: &str = "ipv6.invalid";
 
 /// Parses the `image` of a container; `None` if it is invalid.
-#[must_use]
 pub fn parse(image: &str) -> Option<Reference> {
     let Some((registry, rest)) = image.split_once('/').filter(|(first, _)| first.starts_with('[')) else {
         return image.parse().ok();

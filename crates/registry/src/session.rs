@@ -1,138 +1,193 @@
-//! Requests to one registry with one login, or without any.
+//! Requests to one registry, with one login or none.
 //!
-//! What the registry demands is found out by the first request.
+//! This file decides which servers may be contacted, and follows redirects so that a login stays
+//! with its registry. `auth.rs` answers challenges, and `failure.rs` explains failures.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use pi_types::docker_config::Entry;
-use reqwest::header::{ACCEPT, AUTHORIZATION, HeaderMap, HeaderValue, RANGE, WWW_AUTHENTICATE};
-use reqwest::{Method, Response, StatusCode, Url};
+use reqwest::header::{ACCEPT, AUTHORIZATION, HeaderMap, HeaderValue, LOCATION, RANGE, WWW_AUTHENTICATE};
+use reqwest::{Method, Request, Response, StatusCode, Url};
+use tokio::sync::Mutex;
 
-use crate::access::Access;
-use crate::connections::{Connections, Peer, Registry};
-use crate::failure::Failure;
-use crate::refused::Refused;
+use crate::{Connections, Failure, Refused, auth, challenge};
 
-/// The manifests that are asked for, as `Accept` names them: an image's, and an index of several.
+/// The `Accept` header for manifests: of an image, or an index of several.
 pub const MANIFESTS: &str = "application/vnd.oci.image.index.v1+json, application/vnd.docker.distribution.manifest.list.v2+json, \
     application/vnd.oci.image.manifest.v1+json, application/vnd.docker.distribution.manifest.v2+json";
+/// The server behind the name `docker.io`.
+pub const HUB_API: &str = "registry-1.docker.io";
+/// Maximum number of redirects for one request.
+const REDIRECTS_MAX: usize = 5;
 
-/// See the module. No `Debug`: it holds a password.
+/// Requests to one registry, with one login or none. No `Debug`: it holds a password.
 pub struct Session<'a> {
-    connections: &'a Connections,
-    registry: Registry,
-    access: Access<'a>,
-    /// Whether the registry has answered.
+    pub(crate) connections: &'a Connections,
+    /// As in an image's name.
+    pub(crate) registry: &'a str,
+    /// The root of the registry's API.
+    pub(crate) base: Url,
+    pub(crate) repository: Option<&'a str>,
+    pub(crate) credential: Option<&'a Entry>,
+    pub(crate) auth: Mutex<auth::State>,
     is_reached: AtomicBool,
 }
 
+/// Which server a request goes to.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Peer {
+    /// The registry itself.
+    Registry,
+    /// The server that issues the registry's tokens.
+    TokenServer,
+    /// The server that the registry redirects downloads to.
+    Storage,
+}
+
 impl<'a> Session<'a> {
-    /// With the registry of this name, as it stands in an image; `repository` is what is to be
-    /// pulled from, if anything. Asks nothing yet.
-    ///
-    /// # Errors
-    /// This is no name of a registry.
+    /// Sends nothing yet. Without a repository, the session can only check the login.
     pub fn new(
         connections: &'a Connections,
-        registry: &str,
-        repository: Option<&str>,
+        registry: &'a str,
+        repository: Option<&'a str>,
         credential: Option<&'a Entry>,
     ) -> Result<Self, Refused> {
-        let found = connections.registry(registry);
-        let registry =
-            found.ok_or_else(|| Refused::Failed(format!("{registry} is no valid name of a registry")))?;
-        let access = Access::new(credential, repository);
-        Ok(Self { connections, registry, access, is_reached: AtomicBool::new(false) })
+        let host = if registry == "docker.io" { HUB_API } else { registry };
+        let scheme = if connections.is_insecure(registry) { "http" } else { "https" };
+        let base = Url::parse(&format!("{scheme}://{host}/v2/"))
+            .map_err(|_| Refused::Failed(format!("{registry} is no valid name of a registry")))?;
+        let (auth, is_reached) = (Mutex::default(), AtomicBool::new(false));
+        Ok(Self { connections, registry, base, repository, credential, auth, is_reached })
     }
 
-    /// The registry.
-    #[must_use]
-    pub fn registry(&self) -> &Registry {
-        &self.registry
+    /// The URL of a path in the repository, such as `manifests/latest`.
+    pub fn url(&self, path: &str) -> Result<Url, Refused> {
+        let repository = self.repository.unwrap_or_default();
+        let url = self.base.join(&format!("{repository}/{path}"));
+        url.map_err(|_| Refused::Failed(format!("{repository} is no valid name of a repository")))
     }
 
-    /// Whether a server that the registry names may be asked.
-    #[must_use]
-    pub fn may_ask(&self, url: &Url) -> bool {
-        self.connections.may_ask(&self.registry, url)
+    /// Whether a server that the registry names may be contacted. Plain HTTP must be allowed for
+    /// that server, or for the registry: an attacker who can change the responses of a plain
+    /// registry can also ask for the login directly.
+    pub fn is_allowed(&self, url: &Url) -> bool {
+        let is_listed = url.host_str().zip(url.port_or_known_default()).is_some_and(|(host, port)| {
+            self.connections.is_insecure(host) || self.connections.is_insecure(&format!("{host}:{port}"))
+        });
+        url.scheme() == "https" || url.scheme() == "http" && (self.base.scheme() == "http" || is_listed)
     }
 
-    /// Whether the registry has answered.
+    /// Whether the registry has responded in this session.
     pub fn is_reached(&self) -> bool {
         self.is_reached.load(Ordering::Relaxed)
     }
 
-    /// Whether the registry demanded something before it answered.
-    pub async fn is_logged_in(&self) -> bool {
-        self.access.is_shown().await
-    }
-
-    /// Which server an address belongs to.
-    #[must_use]
+    /// Which server a URL belongs to.
     pub fn peer(&self, url: &Url) -> Peer {
-        if url.origin() == self.registry.base.origin() { Peer::Registry } else { Peer::Storage }
+        if url.origin() == self.base.origin() { Peer::Registry } else { Peer::Storage }
     }
 
-    /// Makes one request, for the bytes beginning at `from`, and returns an answer of success. A
-    /// login goes to the registry alone.
-    ///
-    /// # Errors
-    /// The server cannot be asked, or answers without success.
-    pub async fn ask(
+    /// Names a server in a message. Other hosts' names come from the registry, so they are omitted.
+    pub(crate) fn name(&self, peer: Peer) -> String {
+        match peer {
+            Peer::Registry => self.registry.to_owned(),
+            Peer::TokenServer => format!("the token server of {}", self.registry),
+            Peer::Storage => format!("the storage that {} redirects to", self.registry),
+        }
+    }
+
+    /// Requests the bytes from offset `from`, and logs in if the registry demands it. Every status
+    /// other than success is a failure.
+    pub async fn request(
         &self,
         method: Method,
         url: &Url,
         accept: &'static str,
         from: u64,
     ) -> Result<Response, Failure> {
-        let (connections, registry) = (self.connections, &self.registry);
-        let mut is_renewed = false;
+        let mut is_repeated = false;
         loop {
             let mut headers = HeaderMap::from_iter([(ACCEPT, HeaderValue::from_static(accept))]);
             if from > 0 {
-                let range = HeaderValue::from_str(&format!("bytes={from}-"));
-                headers.extend(range.ok().map(|range| (RANGE, range)));
+                headers.extend(HeaderValue::from_str(&format!("bytes={from}-")).map(|range| (RANGE, range)));
             }
-            let shown = match self.peer(url) {
-                Peer::Registry => self.access.header(connections, registry).await?,
-                _ => None,
-            };
-            headers.extend(shown.clone().map(|it| (AUTHORIZATION, it)));
-            let answer =
-                connections.send(registry, self.peer(url), method.clone(), url.clone(), headers).await?;
+            let sent = if self.peer(url) == Peer::Registry { self.authorization().await? } else { None };
+            headers.extend(sent.clone().map(|it| (AUTHORIZATION, it)));
+            let response = self.send(self.peer(url), method.clone(), url.clone(), headers).await?;
             self.is_reached.store(true, Ordering::Relaxed);
-            if answer.status().is_success() {
-                return Ok(answer);
+            if response.status().is_success() {
+                return Ok(response);
             }
-            let peer = self.peer(answer.url());
-            let demand = match answer.status() {
-                _ if peer != Peer::Registry || is_renewed => None,
-                StatusCode::UNAUTHORIZED if answer.headers().contains_key(WWW_AUTHENTICATE) => {
-                    Some(answer.headers().clone())
-                }
-                StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN | StatusCode::NOT_FOUND
-                    if shown.is_none() =>
-                {
-                    self.demand().await?
-                }
-                _ => None,
-            };
-            is_renewed = match demand {
-                Some(demand) => self.access.answer(connections, registry, &demand, shown.as_ref()).await?,
-                None => false,
-            };
-            if !is_renewed {
-                return Err(Failure::of_answer(&answer, registry, peer));
+            let peer = self.peer(response.url());
+            if peer != Peer::Registry || is_repeated || !self.log_in(&response, sent).await? {
+                return Err(self.refusal(&response, peer));
             }
+            is_repeated = true;
         }
     }
 
-    /// What the registry demands for its API as a whole, if anything. Some hide private images from
-    /// requests that show nothing, and demand a login here alone, where docker asks first.
-    async fn demand(&self) -> Result<Option<HeaderMap>, Failure> {
-        let (registry, url) = (&self.registry, self.registry.base.clone());
-        let answer =
-            self.connections.send(registry, Peer::Registry, Method::GET, url, HeaderMap::new()).await?;
-        Ok((answer.status() == StatusCode::UNAUTHORIZED).then(|| answer.headers().clone()))
+    /// Handles a refused request with the authorization `sent`. Returns whether to repeat it.
+    async fn log_in(&self, response: &Response, sent: Option<HeaderValue>) -> Result<bool, Failure> {
+        let challenges = match response.status().as_u16() {
+            401 if response.headers().contains_key(WWW_AUTHENTICATE) => challenge::of(response.headers()),
+            // Some registries hide private images from anonymous requests. They send a challenge
+            // only for the root of the API, which docker requests first.
+            401 | 403 | 404 if sent.is_none() => {
+                let root =
+                    self.send(Peer::Registry, Method::GET, self.base.clone(), HeaderMap::new()).await?;
+                if root.status() != StatusCode::UNAUTHORIZED {
+                    return Ok(false);
+                }
+                challenge::of(root.headers())
+            }
+            _ => return Ok(false),
+        };
+        self.answer(challenges, sent).await
+    }
+
+    /// Sends a request and follows redirects. The response may have any status.
+    pub(crate) async fn send(
+        &self,
+        mut peer: Peer,
+        method: Method,
+        mut url: Url,
+        mut headers: HeaderMap,
+    ) -> Result<Response, Failure> {
+        for _ in 0..=REDIRECTS_MAX {
+            let mut request = Request::new(method.clone(), url.clone());
+            request.headers_mut().clone_from(&headers);
+            let response = self.connections.execute(request).await.map_err(|it| self.failure(&it, peer))?;
+            let location = response.headers().get(LOCATION).filter(|_| response.status().is_redirection());
+            let Some(next) = location.and_then(|it| url.join(it.to_str().ok()?).ok()) else {
+                return Ok(response);
+            };
+            if !self.is_allowed(&next) {
+                let (server, option) = (self.name(peer), self.connections.settings.options.insecure);
+                let remedy = format!("Configure https:// there, or add its HOST:PORT to {option}");
+                let why = format!("{server} redirects to a server that speaks plain HTTP. {remedy}");
+                return Err(Refused::Failed(why).into());
+            }
+            if next.origin() != url.origin() {
+                headers.remove(AUTHORIZATION);
+                if peer == Peer::Registry {
+                    peer = Peer::Storage;
+                }
+            }
+            url = next;
+        }
+        Err(Refused::Failed(format!("{} redirects more than {REDIRECTS_MAX} times", self.name(peer))).into())
+    }
+
+    /// Reads a whole body of at most `limit` bytes.
+    pub async fn body(&self, mut response: Response, limit: usize, peer: Peer) -> Result<Vec<u8>, Failure> {
+        let mut body = Vec::new();
+        while let Some(bytes) = response.chunk().await.map_err(|error| self.failure(&error, peer))? {
+            if body.len() + bytes.len() > limit {
+                let why = format!("{} sent an answer longer than {limit} bytes", self.name(peer));
+                return Err(Refused::Failed(why).into());
+            }
+            body.extend_from_slice(&bytes);
+        }
+        Ok(body)
     }
 }

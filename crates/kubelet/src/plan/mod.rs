@@ -16,7 +16,8 @@ mod status;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
-use pi_runtime::backoff::Backoff;
+use pi_runtime::backoff::{Backoff, Delays};
+use pi_runtime::time::millis;
 use pi_types::pod::{Event, PullPolicy, Status};
 use pi_types::{Namespace, PodName, RegionName, SecretName, TenantId, Uid};
 use rand::SeedableRng as _;
@@ -105,7 +106,7 @@ pub const ERR_IMAGE_PULL: &str = "ErrImagePull";
 /// A failure that does not: the manifest would have to be another.
 pub const INVALID_IMAGE_NAME: &str = "InvalidImageName";
 
-/// Why an image is not there.
+/// Why a pull failed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PullFailure {
     /// Kubernetes' word: [`ERR_IMAGE_PULL`], `ErrImageNeverPull`, [`INVALID_IMAGE_NAME`].
@@ -114,7 +115,14 @@ pub struct PullFailure {
     pub message: String,
 }
 
-/// Why a report was not taken.
+impl PullFailure {
+    /// A failure after which the pull is retried.
+    pub fn new(message: impl Into<String>) -> Self {
+        Self { reason: ERR_IMAGE_PULL, message: message.into() }
+    }
+}
+
+/// Why the region did not accept a report.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Unreported {
     /// Nobody took it: again later.
@@ -132,23 +140,14 @@ pub enum Action {
     Fetch(SecretKey, u64, Uid),
     /// Wipe the payload of a secret.
     Forget(SecretKey),
-    /// See whether an image that was pulled for a container, before the kubelet was started, is still here.
-    Check {
-        /// For which pod.
-        pod: PodKey,
-        /// Which of its containers.
-        container: usize,
-        /// What.
-        image: String,
-        /// Its digest.
-        image_id: String,
-    },
+    /// Check that the image with this digest, which an earlier run pulled, is still here.
+    Check(Pull, String),
     /// Pull an image.
-    Pull(Box<Pull>),
+    Pull(Pull),
     /// End the pulls and the report of a pod, unanswered.
     Abandon(PodKey),
     /// Tell the region what became of a pod.
-    Report(Box<Report>),
+    Report(Report),
 }
 
 /// See [`Action::Pull`].
@@ -184,12 +183,10 @@ pub struct Report {
 /// How long to wait between tries.
 #[derive(Clone, Debug)]
 pub struct Policy {
-    /// For a secret that cannot be fetched.
-    pub secrets: Backoff,
-    /// For an image that cannot be pulled.
+    /// For fetches and reports.
+    pub region: Backoff,
+    /// For pulls.
     pub images: Backoff,
-    /// For a report that is not taken.
-    pub reports: Backoff,
 }
 
 /// What waits for a time.
@@ -200,54 +197,68 @@ enum Timer {
     Report(PodKey),
 }
 
-/// What a kubelet knows, and what follows from it.
-pub struct Planner {
-    region: RegionName,
-    machine: String,
+/// The current time and the pending retries.
+struct Timers {
+    now_ms: u64,
+    queue: BTreeSet<(u64, Timer)>,
     policy: Policy,
     rng: SmallRng,
+}
+
+/// The growing delays of one operation that keeps failing. `None` before its first failure.
+type Retries = Option<Delays<SmallRng>>;
+
+impl Timers {
+    /// Sets a timer for the next delay, and returns when it is due.
+    fn retry(&mut self, retries: &mut Retries, timer: Timer) -> u64 {
+        let backoff = if matches!(timer, Timer::Image(..)) { self.policy.images } else { self.policy.region };
+        let delays = retries.get_or_insert_with(|| backoff.iter(SmallRng::from_rng(&mut self.rng)));
+        let due_ms = self.now_ms.saturating_add(millis(delays.next_delay()));
+        self.queue.insert((due_ms, timer));
+        due_ms
+    }
+
+    fn pop_due(&mut self) -> Option<(u64, Timer)> {
+        if self.queue.first()?.0 <= self.now_ms { self.queue.pop_first() } else { None }
+    }
+}
+
+/// The state of a machine's pods and secrets, and the decisions that follow from it.
+pub struct Planner {
+    machine: status::Machine,
     pods: BTreeMap<PodKey, Pod>,
     secrets: BTreeMap<SecretKey, Secret>,
-    timers: BTreeSet<(u64, Timer)>,
-    /// What was told since the stream began; `None` while nothing is being told anew.
-    told: Option<BTreeSet<PodKey>>,
-    /// How many fetches there were.
+    timers: Timers,
+    /// Between [`Input::Begin`] and [`Input::Synced`]: the pods that the stream has listed.
+    listed: Option<BTreeSet<PodKey>>,
+    /// The number of the latest fetch.
     fetches: u64,
     broken: bool,
     acting: bool,
-    now_ms: u64,
     actions: Vec<Action>,
 }
 
 impl Planner {
-    /// Knows nothing yet, and must not act yet.
-    #[must_use]
+    /// A planner without pods. It does not act before [`Input::Acting`] allows it.
     pub fn new(region: RegionName, machine: String, policy: Policy, seed: u64) -> Self {
         Self {
-            region,
-            machine,
-            policy,
-            rng: SmallRng::seed_from_u64(seed),
+            machine: status::Machine { region, name: machine },
             pods: BTreeMap::new(),
             secrets: BTreeMap::new(),
-            timers: BTreeSet::new(),
-            told: None,
+            timers: Timers { now_ms: 0, queue: BTreeSet::new(), policy, rng: SmallRng::seed_from_u64(seed) },
+            listed: None,
             fetches: 0,
             broken: true,
             acting: false,
-            now_ms: 0,
             actions: Vec::new(),
         }
     }
 
-    /// Takes in what was learnt at this time, in milliseconds since 1970, and says what is to be done about it.
+    /// Handles an input and the timers that are due at `now_ms`, in milliseconds since 1970.
     pub fn step(&mut self, now_ms: u64, input: Input) -> Vec<Action> {
-        self.now_ms = self.now_ms.max(now_ms);
+        self.timers.now_ms = self.timers.now_ms.max(now_ms);
         match input {
-            Input::Begin => {
-                self.told = Some(BTreeSet::new());
-                self.broken = false;
-            }
+            Input::Begin => (self.listed, self.broken) = (Some(BTreeSet::new()), false),
             Input::Synced => self.synced(),
             Input::Broken => self.stream_broke(),
             Input::Pod(bound) => self.bound(*bound),
@@ -259,94 +270,54 @@ impl Planner {
             Input::Began(key, container) => self.began(&key, container),
             Input::Pulled(key, container, result) => self.pulled(&key, container, result),
             Input::Reported(key, result) => self.reported(&key, result),
-            Input::Acting(acting) => self.may_act(acting),
+            Input::Acting(acting) => self.set_acting(acting),
             Input::Tick => {}
         }
-        self.ring();
+        while let Some((due_ms, timer)) = self.timers.pop_due() {
+            match timer {
+                Timer::Secret(key) => self.secret_is_due(&key),
+                Timer::Image(key, container) => self.pull_is_due(&key, container, due_ms),
+                Timer::Report(key) => self.report_is_due(&key),
+            }
+        }
         std::mem::take(&mut self.actions)
     }
 
-    /// When something is due though nothing is learnt, in milliseconds since 1970.
-    #[must_use]
+    /// When the next timer is due, in milliseconds since 1970.
     pub fn due_ms(&self) -> Option<u64> {
-        self.timers.first().map(|(due_ms, _)| *due_ms)
+        self.timers.queue.first().map(|(due_ms, _)| *due_ms)
     }
 
     /// How many pods are bound, and how many of them wait for a secret.
-    #[must_use]
     pub fn counts(&self) -> (usize, usize) {
-        let waiting = self.pods.values().filter(|pod| !self.missing(pod).is_empty()).count();
-        (self.pods.len(), waiting)
+        let waiting = self.pods.values().filter(|pod| !pod.missing(&self.secrets).is_empty());
+        (self.pods.len(), waiting.count())
     }
 
     fn synced(&mut self) {
-        let Some(told) = self.told.take() else { return };
-        let gone: Vec<PodKey> = self.pods.keys().filter(|key| !told.contains(key)).cloned().collect();
-        for key in gone {
-            self.gone(&key);
-        }
+        let Some(listed) = self.listed.take() else { return };
+        let gone: Vec<PodKey> = self.pods.keys().filter(|key| !listed.contains(key)).cloned().collect();
+        gone.iter().for_each(|key| self.gone(key));
     }
 
     fn stream_broke(&mut self) {
-        self.told = None;
-        if std::mem::replace(&mut self.broken, true) {
-            return;
-        }
-        // Nobody tells what becomes of them now.
-        let unfinished: Vec<SecretKey> = self.secrets.keys().cloned().collect();
-        for key in unfinished {
-            if self.is_wanted(&key) {
-                self.retry_secret(&key);
+        self.listed = None;
+        if !std::mem::replace(&mut self.broken, true) {
+            // Without the stream, only polling shows that a secret has changed.
+            for (key, secret) in self.secrets.iter_mut().filter(|(_, it)| it.is_wanted(&self.pods)) {
+                secret.retry(key, &mut self.timers);
             }
         }
     }
 
-    fn may_act(&mut self, acting: bool) {
-        if std::mem::replace(&mut self.acting, acting) == acting {
-            return;
-        }
-        let keys: Vec<PodKey> = self.pods.keys().cloned().collect();
-        for key in keys {
-            if !acting
-                && let Some(pod) = self.pods.get_mut(&key)
-                && (pod.stop_pulls() | pod.stop_report())
-            {
-                self.actions.push(Action::Abandon(key.clone()));
+    fn set_acting(&mut self, acting: bool) {
+        match (std::mem::replace(&mut self.acting, acting), acting) {
+            (true, false) => self.actions.extend(self.pods.values_mut().filter_map(Pod::abandon)),
+            (false, true) => {
+                let keys: Vec<PodKey> = self.pods.keys().cloned().collect();
+                keys.iter().for_each(|key| self.reconcile(key));
             }
-            self.settle(&key);
+            _ => {}
         }
-    }
-
-    /// Does what is due.
-    fn ring(&mut self) {
-        while let Some((due_ms, timer)) = self.timers.first().cloned() {
-            if due_ms > self.now_ms {
-                return;
-            }
-            self.timers.pop_first();
-            match timer {
-                Timer::Secret(key) => self.secret_is_due(&key),
-                Timer::Image(key, container) => {
-                    if let Some(pod) = self.pods.get_mut(&key) {
-                        pod.wake(container, due_ms);
-                    }
-                    self.settle(&key);
-                }
-                Timer::Report(key) => {
-                    if let Some(pod) = self.pods.get_mut(&key) {
-                        pod.report_is_due();
-                    }
-                    self.settle(&key);
-                }
-            }
-        }
-    }
-
-    fn set_timer(&mut self, due_ms: u64, timer: Timer) {
-        self.timers.insert((due_ms, timer));
-    }
-
-    fn cancel_timer(&mut self, due_ms: u64, timer: Timer) {
-        self.timers.remove(&(due_ms, timer));
     }
 }

@@ -1,208 +1,157 @@
-//! Pulling an image: which credentials are tried, in which order, and what is said when none does.
+//! Pulls an image: tries each matching credential of the pod's secrets, in a kubelet's order.
 //!
-//! Responsible for what is the same whoever pulls: a kubelet's matching of credentials (`pi_types`'
-//! keyring), every match in turn, each failure kept with where its credential comes from. [`oci`]
-//! pulls by itself; [`cri`] has the machine's container runtime pull.
-//!
-//! **Invariant:** no text made here, or passed on, holds a credential, or anything that a registry
-//! said in its own words: it was sent the credential and may say it back.
+//! **Invariant:** no message contains a credential, or any text from a registry: the registry was
+//! sent the credential and may echo it.
 
 pub mod cri;
 pub mod oci;
 mod refused;
 
-use std::collections::BTreeMap;
-use std::fmt::Write as _;
 use std::sync::Arc;
 use std::time::Instant;
 
-use futures::future::BoxFuture;
+use anyhow::Context as _;
 use oci_spec::distribution::Reference;
-pub use pi_registry::Refused;
-use pi_registry::reference;
+use pi_registry::{Refused, reference};
+use pi_runtime::time::millis;
 use pi_types::TenantId;
 use pi_types::docker_config::{Entry, Keyring};
 use pi_types::pod::PullPolicy;
-use serde::Deserialize;
-use serde::de::IgnoredAny;
+use zeroize::Zeroizing;
 
-use crate::plan::{ERR_IMAGE_PULL, INVALID_IMAGE_NAME, PullFailure, Pulled};
-use crate::secrets::Held;
+use crate::config::Config;
+use crate::plan::{INVALID_IMAGE_NAME, PullFailure, Pulled, SecretKey, Version};
+use refused::Login;
 
-use refused::{Login, message};
-
-/// Failures that a message lists; more are counted.
+/// Maximum number of failures or secrets that a message lists.
 const LISTED_MAX: usize = 8;
 
-/// One image to pull.
-pub struct Order {
-    /// For whom.
-    pub tenant: TenantId,
-    /// What, as the manifest names it.
-    pub image: String,
-    /// Whether what is there will do.
-    pub policy: PullPolicy,
-    /// Whose credentials are tried.
-    pub secrets: Vec<Arc<Held>>,
-    /// How many secrets the pod names beside those.
-    pub missing: usize,
+/// A fetched pull secret. It has no `Debug`, stays in memory, and is wiped when dropped.
+pub struct Secret {
+    /// Its name.
+    pub key: SecretKey,
+    /// The version of the payload.
+    pub version: Version,
+    /// Its `.dockerconfigjson`.
+    pub payload: Zeroizing<Vec<u8>>,
 }
 
-/// An image that is there.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Found {
-    /// Its digest.
-    pub image_id: String,
-    /// Its size; 0 where that is not known.
-    pub bytes: u64,
-}
-
-/// Who pulls.
-pub trait Puller: Send + Sync {
-    /// Looks whether an image is there for a tenant.
-    fn find<'a>(&'a self, tenant: &'a TenantId, image: &'a str) -> BoxFuture<'a, Option<Found>>;
-
-    /// Whether what is there is there for every tenant, so that being there proves nothing.
-    fn is_shared(&self) -> bool {
-        false
-    }
-
-    /// Pulls with one credential, or with none.
-    fn attempt<'a>(
-        &'a self,
-        tenant: &'a TenantId,
-        image: &'a str,
-        reference: &'a Reference,
-        credential: Option<&'a Entry>,
-    ) -> BoxFuture<'a, Result<Found, Refused>>;
-}
-
-fn reference_of(image: &str) -> Result<Reference, PullFailure> {
-    reference::parse(image).ok_or_else(|| PullFailure {
-        reason: INVALID_IMAGE_NAME,
-        message: "the image's name cannot be parsed: expected [REGISTRY[:PORT]/]REPOSITORY[:TAG][@DIGEST]"
-            .to_owned(),
-    })
-}
-
-/// What comes of a pull for which no registry is asked: the image is there and will do, it must be
-/// there, or its name is none. `None`: it is to be pulled.
-pub async fn look(
-    puller: &dyn Puller,
-    tenant: &TenantId,
-    image: &str,
+/// An image that a tenant's pod needs.
+pub struct Image {
+    tenant: TenantId,
+    /// As written in the pod's manifest.
+    pub name: String,
+    reference: Reference,
     policy: PullPolicy,
-) -> Option<Result<Pulled, PullFailure>> {
-    if let Err(failure) = reference_of(image) {
-        return Some(Err(failure));
-    }
-    if policy != PullPolicy::Always
-        && !puller.is_shared()
-        && let Some(found) = puller.find(tenant, image).await
-    {
-        return Some(Ok(Pulled { image_id: found.image_id, bytes: found.bytes, took_ms: None }));
-    }
-    (policy == PullPolicy::Never).then(|| {
-        Err(PullFailure {
-            reason: "ErrImageNeverPull",
-            message: if puller.is_shared() {
-                "imagePullPolicy Never does not work with a container runtime: its images are shared by all tenants, and \
-                 only a pull proves that this pod may have one. Use IfNotPresent"
-                    .to_owned()
-            } else {
-                format!("Container image \"{image}\" is not present with pull policy of Never")
-            },
-        })
-    })
 }
 
-/// Pulls an image, if it is not there or must be pulled all the same.
-///
-/// # Errors
-/// What was tried, and why each failed.
-pub async fn pull(puller: &dyn Puller, order: &Order) -> Result<Pulled, PullFailure> {
-    let Order { tenant, image, policy, secrets, .. } = order;
-    if let Some(result) = look(puller, tenant, image, *policy).await {
-        return result;
-    }
-    let reference = reference_of(image)?;
-    let started = Instant::now();
-    let keyring = Keyring::parse(secrets.iter().map(|held| held.payload.as_slice()));
-    let keyring =
-        keyring.map_err(|_| failure("a secret of the pod is no valid .dockerconfigjson".to_owned()))?;
-    // As it stands in keys: short names are Docker Hub's.
-    let repository = format!("{}/{}", reference.registry(), reference.repository());
-    let credentials = keyring.lookup(&repository);
-    let took = |found: Found| {
-        let took_ms = u64::try_from(started.elapsed().as_millis()).unwrap_or(u64::MAX);
-        Pulled { image_id: found.image_id, bytes: found.bytes, took_ms: Some(took_ms) }
-    };
-    if credentials.is_empty() {
-        let found = puller.attempt(tenant, image, &reference, None).await;
-        let login = Login::Anonymous(why_anonymous(order, &reference));
-        return found.map(took).map_err(|refused| failure(message(&refused, &reference, &login)));
-    }
-    let mut tried = Vec::new();
-    for credential in credentials {
-        let refused = match puller.attempt(tenant, image, &reference, Some(credential)).await {
-            Ok(found) => return Ok(took(found)),
-            Err(refused) => refused,
-        };
-        tracing::debug!(%tenant, image, registry_key = credential.registry_key, ?refused, "attempt failed");
-        tried.push(message(&refused, &reference, &Login::Of(name_of(credential, secrets))));
-        if matches!(refused, Refused::Failed(_)) {
-            break;
+impl Image {
+    /// Fails with [`INVALID_IMAGE_NAME`].
+    pub fn parse(tenant: TenantId, name: String, policy: PullPolicy) -> Result<Self, PullFailure> {
+        let why = "the image's name cannot be parsed: expected [REGISTRY[:PORT]/]REPOSITORY[:TAG][@DIGEST]";
+        match reference::parse(&name) {
+            Some(reference) => Ok(Self { tenant, name, reference, policy }),
+            None => Err(PullFailure { reason: INVALID_IMAGE_NAME, message: why.to_owned() }),
         }
     }
-    Err(failure(listed(&tried)))
 }
 
-fn failure(message: String) -> PullFailure {
-    PullFailure { reason: ERR_IMAGE_PULL, message }
+/// The two ways to pull.
+pub enum Puller {
+    /// The kubelet downloads images itself, separately for each tenant.
+    Oci(oci::Oci),
+    /// The container runtime pulls. All tenants share its images.
+    Cri(cri::Cri),
 }
 
-/// Where a login stands: which secret, which content of it, under which key.
-fn name_of(credential: &Entry, secrets: &[Arc<Held>]) -> String {
-    let held = &secrets[credential.payload];
-    let (namespace, name, generation) = (&held.key.namespace, &held.key.name, held.version.generation);
-    let key = &credential.registry_key;
-    format!("the login in secret {namespace}/{name} (generation {generation}, registry key \"{key}\")")
-}
-
-/// Why no login was used.
-fn why_anonymous(order: &Order, reference: &Reference) -> String {
-    let Order { secrets, missing, .. } = order;
-    let registry = reference.registry();
-    // A login for one path of a registry is none for the others.
-    let server = match secrets.iter().any(|held| names_registry(held, registry)) {
-        true => format!("{registry}/{}", reference.repository()),
-        false => registry.to_owned(),
-    };
-    let names: Vec<String> =
-        secrets.iter().take(LISTED_MAX).map(|it| format!("{}/{}", it.key.namespace, it.key.name)).collect();
-    let why = match names.as_slice() {
-        [] if *missing == 0 => "the pod names no secret in imagePullSecrets".to_owned(),
-        [] => "the pod's secrets do not exist yet".to_owned(),
-        [name] => format!("secret {name} has no login for {server}"),
-        names => format!("secrets {} have no login for {server}", names.join(", ")),
-    };
-    format!("{why}, so the pull was anonymous")
-}
-
-/// Whether a secret has a key for this registry, for whatever path.
-fn names_registry(held: &Held, registry: &str) -> bool {
-    #[derive(Deserialize)]
-    struct Keys {
-        auths: BTreeMap<String, IgnoredAny>,
+impl Puller {
+    pub(crate) async fn new(config: &Config) -> anyhow::Result<Self> {
+        if let Some(endpoint) = &config.cri {
+            return cri::Cri::new(endpoint).map(Self::Cri);
+        }
+        let dir = config.data_dir.join("images");
+        oci::sweep(&dir).await.with_context(|| format!("cannot clean up {}", dir.display()))?;
+        oci::Oci::new(dir, &config.pull).map(Self::Oci)
     }
-    let keys = serde_json::from_slice::<Keys>(&held.payload);
-    keys.is_ok_and(|it| it.auths.keys().any(|key| key.contains(registry)))
-}
 
-fn listed(tried: &[String]) -> String {
-    let mut text = tried.iter().take(LISTED_MAX).cloned().collect::<Vec<_>>().join("; ");
-    if tried.len() > LISTED_MAX {
-        let _ = write!(text, "; and {} more", tried.len() - LISTED_MAX);
+    /// Looks for an image on this machine, by name or digest.
+    pub async fn find(&self, tenant: &TenantId, image: &str) -> Option<Pulled> {
+        match self {
+            Self::Oci(oci) => oci.find(tenant, image).await,
+            Self::Cri(cri) => cri.find(image).await,
+        }
     }
-    text
+
+    /// Returns the local image if the pull policy accepts it, and `None` if it must be pulled.
+    pub async fn present(&self, image: &Image) -> Result<Option<Pulled>, PullFailure> {
+        let Image { tenant, name, policy, .. } = image;
+        let found = match self {
+            Self::Oci(oci) if *policy != PullPolicy::Always => oci.find(tenant, name).await,
+            _ => None,
+        };
+        if found.is_some() || *policy != PullPolicy::Never {
+            return Ok(found);
+        }
+        let message = match self {
+            Self::Oci(_) => format!("Container image \"{name}\" is not present with pull policy of Never"),
+            Self::Cri(_) => "imagePullPolicy Never does not work with a container runtime: its images are \
+                shared by all tenants, and only a pull proves that this pod may have one. Use IfNotPresent"
+                .to_owned(),
+        };
+        Err(PullFailure { reason: "ErrImageNeverPull", message })
+    }
+
+    /// Pulls an image unless it is present. The pod names `missing` more secrets than `secrets`.
+    pub async fn pull(
+        &self,
+        image: &Image,
+        secrets: &[Arc<Secret>],
+        missing: usize,
+    ) -> Result<Pulled, PullFailure> {
+        // Another pod's pull may have brought the image while this one waited.
+        if let Some(present) = self.present(image).await? {
+            return Ok(present);
+        }
+        let Image { tenant, name, reference, .. } = image;
+        let started = Instant::now();
+        let timed = |pulled| Pulled { took_ms: Some(millis(started.elapsed())), ..pulled };
+        let keyring = Keyring::parse(secrets.iter().map(|secret| secret.payload.as_slice()))
+            .map_err(|_| PullFailure::new("a secret of the pod is no valid .dockerconfigjson"))?;
+        // Keys match the full name, in which short names belong to Docker Hub.
+        let repository = format!("{}/{}", reference.registry(), reference.repository());
+        let credentials = keyring.lookup(&repository);
+        if credentials.is_empty() {
+            return self.attempt(image, None).await.map(timed).map_err(|refused| {
+                // If there is a login for another path of the registry, the message names the path.
+                let is_known = keyring.entries().any(|it| it.registry_key.contains(reference.registry()));
+                let server = if is_known { &repository } else { reference.registry() };
+                PullFailure::new(Login::anonymous(secrets, missing, server).message(&refused, reference))
+            });
+        }
+        let mut failures = Vec::new();
+        for entry in credentials {
+            let refused = match self.attempt(image, Some(entry)).await {
+                Ok(pulled) => return Ok(timed(pulled)),
+                Err(refused) => refused,
+            };
+            let registry_key = &entry.registry_key;
+            tracing::debug!(%tenant, image = name, registry_key, ?refused, "attempt failed");
+            failures.push(Login::of(&secrets[entry.payload], registry_key).message(&refused, reference));
+            if matches!(refused, Refused::Failed(_)) {
+                break;
+            }
+        }
+        if failures.len() > LISTED_MAX {
+            let more = failures.split_off(LISTED_MAX).len();
+            failures.push(format!("and {more} more"));
+        }
+        Err(PullFailure::new(failures.join("; ")))
+    }
+
+    async fn attempt(&self, image: &Image, credential: Option<&Entry>) -> Result<Pulled, Refused> {
+        match self {
+            Self::Oci(oci) => oci.pull(image, credential).await,
+            Self::Cri(cri) => cri.pull(image, credential).await,
+        }
+    }
 }

@@ -1,69 +1,77 @@
 //! The message of a failed attempt: what the registry answered, whose login it was, and what helps.
 //!
-//! Nothing in it is in the registry's own words, and nothing in it differs between two equal
-//! failures: a pod's message changes only when its cause does.
+//! It contains no text from the registry, and equal failures give equal messages. So a pod's
+//! message changes only when the cause does.
+
+use std::sync::Arc;
 
 use oci_spec::distribution::Reference;
 use pi_registry::{Refused, status};
 
-/// What an image was asked for with.
-pub(super) enum Login {
-    /// The login of this secret, in words: `the login in secret default/hub (…)`.
+use super::{LISTED_MAX, Secret};
+
+/// The login of an attempt, as a phrase for the message.
+pub enum Login {
     Of(String),
-    /// None, and why: `secret default/hub has no login for r.example.com, so the pull was
-    /// anonymous`.
     Anonymous(String),
 }
 
-/// What a pod's owner reads.
-pub(super) fn message(refused: &Refused, reference: &Reference, login: &Login) -> String {
-    let code = match refused {
-        Refused::Failed(why) => return why.clone(),
-        Refused::Unclear(why) => {
-            return match login {
-                Login::Of(login) => format!("{why} (tried with {login})"),
-                Login::Anonymous(why_none) => format!("{why}; {why_none}"),
-            };
+impl Login {
+    pub fn of(secret: &Secret, key: &str) -> Self {
+        let (name, generation) = (name(secret), secret.version.generation);
+        Self::Of(format!("the login in secret {name} (generation {generation}, registry key \"{key}\")"))
+    }
+
+    /// Explains why none of the pod's secrets was used for `server`.
+    pub fn anonymous(secrets: &[Arc<Secret>], missing: usize, server: &str) -> Self {
+        let names: Vec<String> = secrets.iter().take(LISTED_MAX).map(|secret| name(secret)).collect();
+        let why = match names.as_slice() {
+            [] if missing == 0 => "the pod names no secret in imagePullSecrets".to_owned(),
+            [] => "the pod's secrets do not exist yet".to_owned(),
+            [name] => format!("secret {name} has no login for {server}"),
+            names => format!("secrets {} have no login for {server}", names.join(", ")),
+        };
+        Self::Anonymous(format!("{why}, so the pull was anonymous"))
+    }
+
+    pub fn message(&self, refused: &Refused, reference: &Reference) -> String {
+        match (refused, self) {
+            (Refused::Failed(why), _) => why.clone(),
+            (Refused::Unclear(why), Self::Of(login)) => format!("{why} (tried with {login})"),
+            (Refused::Unclear(why), Self::Anonymous(why_none)) => format!("{why}; {why_none}"),
+            (Refused::Status(code), _) => format!("{}: {}", status(*code), self.explain(*code, reference)),
         }
-        Refused::Status(code) => *code,
-    };
-    let (registry, repository) = (reference.registry(), reference.repository());
-    let status = status(code);
-    match (code, login) {
-        (401, Login::Of(login)) => format!(
-            "{status}: {registry} rejected {login}. Check its password, and whether its user may pull {repository}"
-        ),
-        (403, Login::Of(login)) => {
-            format!("{status}: {registry} does not let {login} pull {repository}")
+    }
+
+    fn explain(&self, code: u16, reference: &Reference) -> String {
+        let (registry, repository) = (reference.registry(), reference.repository());
+        let no_image = match (reference.digest(), reference.tag()) {
+            (Some(digest), _) => format!("{registry} has no image {repository}@{digest}"),
+            (None, Some(tag)) => format!("{registry} has no image {repository}:{tag}"),
+            (None, None) => format!("{registry} has no image {repository}"),
+        };
+        match (code, self) {
+            (401, Self::Of(login)) => format!(
+                "{registry} rejected {login}. Check its password, and whether its user may pull {repository}"
+            ),
+            (403, Self::Of(login)) => format!("{registry} does not let {login} pull {repository}"),
+            (401 | 403, Self::Anonymous(why)) => why.clone(),
+            (404, Self::Of(login)) => format!("{no_image}, or hides it from {login}. Check name and tag"),
+            (404, Self::Anonymous(why)) => {
+                format!("{no_image}, or hides it. Check name and tag. If it is private: {why}")
+            }
+            (429, Self::Of(login)) => format!("{registry} limits how often {login} may pull"),
+            (429, Self::Anonymous(why)) => {
+                format!("{registry} limits anonymous pulls, a login may raise the limit; {why}")
+            }
+            (500.., _) => {
+                format!("{registry} cannot serve {repository} at the moment. The pull is tried again")
+            }
+            _ => format!("{registry} refused the request for {repository}"),
         }
-        (401 | 403, Login::Anonymous(why)) => format!("{status}: {why}"),
-        (404, Login::Of(login)) => {
-            let image = image(reference);
-            format!("{status}: {registry} has no image {image}, or hides it from {login}. Check name and tag")
-        }
-        (404, Login::Anonymous(why)) => {
-            let image = image(reference);
-            format!(
-                "{status}: {registry} has no image {image}, or hides it. Check name and tag. If it is private: {why}"
-            )
-        }
-        (429, Login::Of(login)) => format!("{status}: {registry} limits how often {login} may pull"),
-        (429, Login::Anonymous(why)) => {
-            format!("{status}: {registry} limits anonymous pulls, a login may raise the limit; {why}")
-        }
-        (500.., _) => {
-            format!("{status}: {registry} cannot serve {repository} at the moment. The pull is tried again")
-        }
-        _ => format!("{status}: {registry} refused the request for {repository}"),
     }
 }
 
-/// The image without its registry.
-fn image(reference: &Reference) -> String {
-    let repository = reference.repository();
-    match (reference.digest(), reference.tag()) {
-        (Some(digest), _) => format!("{repository}@{digest}"),
-        (None, Some(tag)) => format!("{repository}:{tag}"),
-        (None, None) => repository.to_owned(),
-    }
+fn name(secret: &Secret) -> String {
+    format!("{}/{}", secret.key.namespace, secret.key.name)
 }

@@ -5,19 +5,17 @@
 //! an image that one tenant's credential opened would be another's. It is therefore pulled for each
 //! container, and a pod whose policy is `Never` gets none; the runtime fetches no layer twice.
 
-mod told;
+mod errors;
 pub mod wire;
 
 use std::time::Duration;
 
-use futures::future::BoxFuture;
-use oci_spec::distribution::Reference;
-use pi_types::TenantId;
+use pi_registry::Refused;
 use pi_types::docker_config::Entry;
 use tonic::transport::{Channel, Endpoint};
-use tonic::{Request, Status};
 
-use super::{Found, Puller, Refused};
+use super::Image;
+use crate::plan::Pulled;
 use wire::image_service_client::ImageServiceClient;
 use wire::{AuthConfig, ImageSpec, ImageStatusRequest, PullImageRequest};
 
@@ -31,9 +29,6 @@ pub struct Cri {
 
 impl Cri {
     /// For an endpoint `unix:///absolute/path`. A tokio runtime must be present.
-    ///
-    /// # Errors
-    /// It is none.
     pub fn new(endpoint: &str) -> anyhow::Result<Self> {
         let path = endpoint.strip_prefix("unix://").filter(|path| path.starts_with('/') && path.len() > 1);
         anyhow::ensure!(path.is_some(), "key `cri`: found `{endpoint}`, expected unix:///absolute/path");
@@ -42,33 +37,15 @@ impl Cri {
         Ok(Self { client: ImageServiceClient::new(channel) })
     }
 
-    async fn status(&self, image: &str) -> Result<Option<wire::Image>, Status> {
+    pub(super) async fn find(&self, image: &str) -> Option<Pulled> {
         let image = Some(ImageSpec { image: image.to_owned(), ..ImageSpec::default() });
-        let mut request = Request::new(ImageStatusRequest { image, verbose: false });
+        let mut request = tonic::Request::new(ImageStatusRequest { image, verbose: false });
         request.set_timeout(STATUS_TIMEOUT);
-        Ok(self.client.clone().image_status(request).await?.into_inner().image)
-    }
-}
-
-impl Puller for Cri {
-    fn find<'a>(&'a self, _tenant: &'a TenantId, image: &'a str) -> BoxFuture<'a, Option<Found>> {
-        Box::pin(async move {
-            let found = self.status(image).await.ok()??;
-            Some(Found { image_id: found.id, bytes: found.size })
-        })
+        let found = self.client.clone().image_status(request).await.ok()?.into_inner().image?;
+        Some(Pulled { image_id: found.id, bytes: found.size, took_ms: None })
     }
 
-    fn is_shared(&self) -> bool {
-        true
-    }
-
-    fn attempt<'a>(
-        &'a self,
-        _tenant: &'a TenantId,
-        image: &'a str,
-        reference: &'a Reference,
-        credential: Option<&'a Entry>,
-    ) -> BoxFuture<'a, Result<Found, Refused>> {
+    pub(super) async fn pull(&self, image: &Image, credential: Option<&Entry>) -> Result<Pulled, Refused> {
         let auth = credential.map(|it| AuthConfig {
             username: it.username().to_owned(),
             password: it.password().to_owned(),
@@ -76,18 +53,11 @@ impl Puller for Cri {
             // which host an image's registry resolves to is the runtime's own business.
             ..AuthConfig::default()
         });
-        Box::pin(async move {
-            let spec = ImageSpec {
-                image: reference.whole(),
-                user_specified_image: image.to_owned(),
-                ..ImageSpec::default()
-            };
-            let request = PullImageRequest { image: Some(spec), auth };
-            let answer = self.client.clone().pull_image(request).await;
-            let answer = answer.map_err(|status| told::refused(&status, reference))?;
-            let image_id = answer.into_inner().image_ref;
-            let found = self.status(&image_id).await.ok().flatten();
-            Ok(Found { image_id, bytes: found.map_or(0, |it| it.size) })
-        })
+        let (reference, user_specified_image) = (&image.reference, image.name.clone());
+        let spec = ImageSpec { image: reference.whole(), user_specified_image, ..ImageSpec::default() };
+        let response = self.client.clone().pull_image(PullImageRequest { image: Some(spec), auth }).await;
+        let image_id = response.map_err(|status| errors::refused(&status, reference))?.into_inner().image_ref;
+        let bytes = self.find(&image_id).await.map_or(0, |found| found.bytes);
+        Ok(Pulled { image_id, bytes, took_ms: None })
     }
 }

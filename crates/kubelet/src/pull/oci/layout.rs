@@ -1,7 +1,7 @@
 //! An OCI image layout on disk: `oci-layout`, `index.json`, `blobs/ALGORITHM/HEX`.
 //!
-//! **Invariant:** a file has its name only when all of it is there: it is written beside, synced,
-//! and renamed.
+//! **Invariant:** a file has its name only when it is complete. It is written under a temporary
+//! name, synced, and renamed.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -9,32 +9,59 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use serde::{Deserialize, Serialize};
+use serde_json::json;
+use tokio::fs;
 use tokio::io::AsyncWriteExt as _;
 
-use super::OCI_INDEX;
 use super::digest::is_digest;
-use super::manifest::{Blob, Manifest};
-use super::registry::MANIFEST_BYTES_MAX;
-use crate::pull::Found;
+use crate::plan::Pulled;
 
-/// Where an image's name stands in an index (OCI image specification, annotations).
+/// Maximum size of a manifest, as in most registries.
+pub const MANIFEST_BYTES_MAX: usize = 4 * 1024 * 1024;
+const OCI_INDEX: &str = "application/vnd.oci.image.index.v1+json";
+const OCI_MANIFEST: &str = "application/vnd.oci.image.manifest.v1+json";
+/// The annotation that holds an image's name in an index.
 const REF_NAME: &str = "org.opencontainers.image.ref.name";
-/// Ending of a file that is not all there.
+/// The extension of an incomplete file.
 const PART: &str = "part";
 
-/// `index.json` of a layout.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+/// The part of an image's manifest that a pull needs.
+#[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
-struct Index {
-    schema_version: u8,
-    media_type: String,
-    manifests: Vec<Indexed>,
+pub struct Manifest {
+    media_type: Option<String>,
+    pub config: Blob,
+    pub layers: Vec<Blob>,
 }
 
-/// One image of a layout.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+/// One file of an image.
+#[derive(Deserialize)]
+pub struct Blob {
+    pub digest: String,
+    pub size: u64,
+    /// Other sources, for layers that registries may not distribute.
+    pub urls: Option<Vec<String>>,
+}
+
+impl Manifest {
+    pub fn blobs(&self) -> impl Iterator<Item = &Blob> {
+        std::iter::once(&self.config).chain(&self.layers)
+    }
+
+    pub fn image_bytes(&self) -> u64 {
+        self.blobs().map(|blob| blob.size).fold(0, u64::saturating_add)
+    }
+}
+
+/// The content of `index.json`.
+#[derive(Default, Deserialize)]
+struct Index {
+    manifests: Vec<IndexEntry>,
+}
+
+#[derive(Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-struct Indexed {
+struct IndexEntry {
     media_type: String,
     digest: String,
     size: u64,
@@ -42,165 +69,139 @@ struct Indexed {
     annotations: BTreeMap<String, String>,
 }
 
-impl Default for Index {
-    fn default() -> Self {
-        Self { schema_version: 2, media_type: OCI_INDEX.to_owned(), manifests: Vec::new() }
-    }
-}
-
-/// See the module.
-pub(super) struct Layout {
-    pub(super) dir: PathBuf,
+/// The images of one tenant.
+pub struct Layout {
+    pub dir: PathBuf,
 }
 
 impl Layout {
-    pub(super) async fn open(dir: &Path) -> io::Result<Self> {
-        for algorithm in ["sha256", "sha512"] {
-            tokio::fs::create_dir_all(dir.join("blobs").join(algorithm)).await?;
+    /// Creates the directories and the marker file if they are missing.
+    pub async fn create(&self) -> io::Result<()> {
+        for dir in ["blobs/sha256", "blobs/sha512"] {
+            fs::create_dir_all(self.dir.join(dir)).await?;
         }
-        let marker = dir.join("oci-layout");
-        if !tokio::fs::try_exists(&marker).await? {
-            tokio::fs::write(&marker, br#"{"imageLayoutVersion":"1.0.0"}"#).await?;
+        let marker = self.dir.join("oci-layout");
+        if !fs::try_exists(&marker).await? {
+            fs::write(&marker, br#"{"imageLayoutVersion":"1.0.0"}"#).await?;
         }
-        Ok(Self { dir: dir.to_owned() })
+        Ok(())
     }
 
-    /// Where a blob is; `None` for what is no digest, so that no manifest names a file elsewhere.
-    pub(super) fn place(&self, digest: &str) -> Option<PathBuf> {
-        let (algorithm, hex) = digest.split_once(':').filter(|_| is_digest(digest))?;
-        Some(self.dir.join("blobs").join(algorithm).join(hex))
+    /// A blob's path. `None` for an invalid digest, so that no manifest can name a file elsewhere.
+    pub fn path(&self, digest: &str) -> Option<PathBuf> {
+        is_digest(digest).then(|| self.dir.join("blobs").join(digest.replace(':', "/")))
     }
 
-    /// Writes a blob whose digest was checked.
-    pub(super) async fn write_blob(&self, digest: &str, bytes: &[u8]) -> io::Result<()> {
-        let place = self.place(digest).ok_or_else(|| io::Error::other("the manifest's digest is none"))?;
-        write(&place, bytes).await
+    /// Writes a blob whose digest the caller has checked.
+    pub async fn write_blob(&self, digest: &str, bytes: &[u8]) -> io::Result<()> {
+        let path = self.path(digest).ok_or_else(|| io::Error::other("the manifest's digest is none"))?;
+        write(path, bytes).await
     }
 
-    /// One that cannot be read is none: images are then pulled again.
+    /// A damaged index counts as empty, so its images are pulled again.
     async fn index(&self) -> io::Result<Index> {
-        match tokio::fs::read(self.dir.join("index.json")).await {
-            Ok(bytes) => Ok(serde_json::from_slice(&bytes).unwrap_or_else(|error| {
-                tracing::warn!(dir = %self.dir.display(), %error, "the index of images is damaged; it is begun anew");
+        match fs::read(self.dir.join("index.json")).await {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Index::default()),
+            bytes => Ok(serde_json::from_slice(&bytes?).unwrap_or_else(|error| {
+                let dir = self.dir.display();
+                tracing::warn!(%dir, %error, "the index of images is damaged; it is begun anew");
                 Index::default()
             })),
-            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Index::default()),
-            Err(error) => Err(error),
         }
     }
 
-    /// Puts an image into the index, in place of the one that had its name. One at a time.
-    pub(super) async fn add(&self, image: &str, media_type: &str, digest: &str, size: u64) -> io::Result<()> {
-        let mut index = self.index().await?;
-        index.manifests.retain(|it| it.annotations.get(REF_NAME).is_none_or(|name| name != image));
-        index.manifests.push(Indexed {
-            media_type: media_type.to_owned(),
-            digest: digest.to_owned(),
-            size,
-            annotations: BTreeMap::from([(REF_NAME.to_owned(), image.to_owned())]),
-        });
-        write(&self.dir.join("index.json"), &serde_json::to_vec(&index)?).await
+    /// Adds or replaces an image in the index. `blob` holds its manifest. Calls must not overlap.
+    pub async fn add(&self, image: &str, manifest: Manifest, blob: &Blob) -> io::Result<()> {
+        let mut manifests = self.index().await?.manifests;
+        manifests.retain(|it| it.annotations.get(REF_NAME).is_none_or(|name| name != image));
+        let media_type = manifest.media_type.unwrap_or_else(|| OCI_MANIFEST.to_owned());
+        let annotations = BTreeMap::from([(REF_NAME.to_owned(), image.to_owned())]);
+        manifests.push(IndexEntry { media_type, digest: blob.digest.clone(), size: blob.size, annotations });
+        let index = json!({"schemaVersion": 2, "mediaType": OCI_INDEX, "manifests": manifests});
+        write(self.dir.join("index.json"), &serde_json::to_vec(&index)?).await
     }
 
-    /// The image of this name, or digest, if all of it is there.
-    pub(super) async fn find(&self, image: &str) -> Option<Found> {
-        let index = self.index().await.ok()?;
-        let is_it = |it: &&Indexed| {
-            it.digest == image || it.annotations.get(REF_NAME).is_some_and(|name| name == image)
-        };
-        let indexed = index.manifests.iter().find(is_it)?;
-        let bytes = self.read(&indexed.digest).await?;
-        let manifest: Manifest = serde_json::from_slice(&bytes).ok()?;
-        let mut total = 0;
+    /// The image with this name or digest, if it is complete.
+    pub async fn find(&self, image: &str) -> Option<Pulled> {
+        let is_named = |it: &IndexEntry| it.annotations.get(REF_NAME).is_some_and(|name| name == image);
+        let mut entries = self.index().await.ok()?.manifests.into_iter();
+        let image_id = entries.find(|it| it.digest == image || is_named(it))?.digest;
+        let manifest: Manifest = serde_json::from_slice(&self.read(&image_id).await?).ok()?;
         for blob in manifest.blobs() {
             if !self.has(blob).await {
                 return None;
             }
-            total += blob.size;
         }
-        Some(Found { image_id: indexed.digest.clone(), bytes: total })
+        Some(Pulled { image_id, bytes: manifest.image_bytes(), took_ms: None })
     }
 
-    /// A manifest or a configuration, as it is on disk; `None` if it is not there, or longer than
-    /// those are.
-    pub(super) async fn read(&self, digest: &str) -> Option<Vec<u8>> {
-        let place = self.place(digest)?;
-        let found = tokio::fs::metadata(&place).await.ok()?;
-        if found.len() > MANIFEST_BYTES_MAX as u64 {
-            return None;
-        }
-        tokio::fs::read(place).await.ok()
+    /// Reads a manifest or a configuration. `None` if it is missing or too large to be one.
+    pub async fn read(&self, digest: &str) -> Option<Vec<u8>> {
+        let path = self.path(digest)?;
+        let is_small = fs::metadata(&path).await.ok()?.len() <= MANIFEST_BYTES_MAX as u64;
+        if is_small { fs::read(path).await.ok() } else { None }
     }
 
-    /// Whether all of a blob is there.
-    pub(super) async fn has(&self, blob: &Blob) -> bool {
-        let Some(place) = self.place(&blob.digest) else { return false };
-        tokio::fs::metadata(place).await.is_ok_and(|found| found.len() == blob.size)
-    }
-
-    /// Removes what pulls left behind that were cut off.
-    async fn sweep(&self) -> io::Result<()> {
-        for dir in [self.dir.clone(), self.dir.join("blobs/sha256"), self.dir.join("blobs/sha512")] {
-            let mut files = tokio::fs::read_dir(dir).await?;
-            while let Some(file) = files.next_entry().await? {
-                if file.path().extension().is_some_and(|it| it == PART) {
-                    tokio::fs::remove_file(file.path()).await?;
-                }
-            }
-        }
-        Ok(())
+    pub async fn has(&self, blob: &Blob) -> bool {
+        let Some(path) = self.path(&blob.digest) else { return false };
+        fs::metadata(path).await.is_ok_and(|found| found.len() == blob.size)
     }
 }
 
-/// Writes a file beside its place and puts it there.
-async fn write(place: &Path, bytes: &[u8]) -> io::Result<()> {
-    let part = Part::new(place);
-    let mut file = part.create().await?;
-    file.write_all(bytes).await?;
-    file.sync_all().await?;
-    part.keep(place).await
+async fn write(path: PathBuf, bytes: &[u8]) -> io::Result<()> {
+    let mut part = PartFile::create(path).await?;
+    part.file.write_all(bytes).await?;
+    part.commit().await
 }
 
-/// A file that is being written; removed unless it is kept.
-pub(super) struct Part(PathBuf);
+/// A file that is being written under a unique temporary name. Removed unless it is committed.
+pub struct PartFile {
+    pub file: fs::File,
+    temporary: Temporary,
+    path: PathBuf,
+}
 
-impl Part {
-    /// Beside `place`, under a name that no other has.
-    pub(super) fn new(place: &Path) -> Self {
+impl PartFile {
+    pub async fn create(path: PathBuf) -> io::Result<Self> {
         static NEXT: AtomicU64 = AtomicU64::new(0);
-        let mut name = place.as_os_str().to_owned();
-        name.push(format!(".{}.{PART}", NEXT.fetch_add(1, Ordering::Relaxed)));
-        Self(name.into())
+        let number = NEXT.fetch_add(1, Ordering::Relaxed);
+        let temporary = Temporary(path.with_added_extension(format!("{number}.{PART}")));
+        Ok(Self { file: fs::File::create(&temporary.0).await?, temporary, path })
     }
 
-    pub(super) async fn create(&self) -> io::Result<tokio::fs::File> {
-        tokio::fs::File::create(&self.0).await
-    }
-
-    pub(super) async fn keep(self, place: &Path) -> io::Result<()> {
-        tokio::fs::rename(&self.0, place).await
+    pub async fn commit(mut self) -> io::Result<()> {
+        // Only a flush returns the error of the last write.
+        self.file.flush().await?;
+        self.file.sync_all().await?;
+        fs::rename(&self.temporary.0, &self.path).await
     }
 }
 
-impl Drop for Part {
+struct Temporary(PathBuf);
+
+impl Drop for Temporary {
     fn drop(&mut self) {
-        // Not there any more once it was kept.
+        // After a commit there is nothing to remove.
         let _ = std::fs::remove_file(&self.0);
     }
 }
 
-/// Removes what an earlier process left half done in the layouts in `dir`.
-///
-/// # Errors
-/// A file cannot be removed.
+/// Removes the incomplete files that an earlier process left in the layouts under `dir`.
 pub async fn sweep(dir: &Path) -> io::Result<()> {
-    let mut tenants = match tokio::fs::read_dir(dir).await {
-        Ok(tenants) => tenants,
+    let mut tenants = match fs::read_dir(dir).await {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
-        Err(error) => return Err(error),
+        tenants => tenants?,
     };
     while let Some(tenant) = tenants.next_entry().await? {
-        Layout::open(&tenant.path()).await?.sweep().await?;
+        Layout { dir: tenant.path() }.create().await?;
+        for dir in ["", "blobs/sha256", "blobs/sha512"] {
+            let mut files = fs::read_dir(tenant.path().join(dir)).await?;
+            while let Some(file) = files.next_entry().await? {
+                if file.path().extension().is_some_and(|it| it == PART) {
+                    fs::remove_file(file.path()).await?;
+                }
+            }
+        }
     }
     Ok(())
 }

@@ -1,48 +1,27 @@
-//! Finds an image's manifest: the one for this machine, where there is an index of several.
+//! Finds an image's manifest. If the image is an index, that is the one for this machine.
 //!
-//! Manifests are kept like the other files of images. So a tag that has not changed costs one
-//! request, which does not count against Docker Hub's limit.
+//! Manifests are stored like other blobs. So an unchanged tag costs one request, which does not
+//! count against Docker Hub's rate limit.
 
 use oci_spec::distribution::Reference;
 use pi_registry::Refused;
 use serde::Deserialize;
 
 use super::digest::{digest, is_digest};
-use super::layout::Layout;
+use super::download::{Download, disk_error, wrong_digest};
+use super::layout::{Blob, MANIFEST_BYTES_MAX, Manifest};
 use super::platform::Platform;
-use super::registry::{MANIFEST_BYTES_MAX, Repository};
-use super::{another_digest, fetch, local};
 
-/// How deep an index may be in others.
+/// Maximum nesting of indexes.
 const DEPTH_MAX: u8 = 4;
-/// Manifests that are read for one image at most.
+/// Maximum number of manifests that are read for one image.
 const READ_MAX: usize = 32;
 
-/// The part of a manifest that is needed: an image's, or an index.
 #[derive(Deserialize)]
 #[serde(untagged)]
-enum Described {
+enum Document {
     Index { manifests: Vec<Entry> },
     Image(Manifest),
-}
-
-/// An image's manifest.
-#[derive(Deserialize)]
-#[serde(rename_all = "camelCase")]
-pub(super) struct Manifest {
-    pub(super) media_type: Option<String>,
-    config: Blob,
-    pub(super) layers: Vec<Blob>,
-}
-
-/// One of the files of an image.
-#[derive(Clone, Deserialize)]
-pub(super) struct Blob {
-    pub(super) digest: String,
-    pub(super) size: u64,
-    /// Where else it is.
-    #[serde(default)]
-    pub(super) urls: Option<Vec<String>>,
 }
 
 /// One entry of an index.
@@ -52,122 +31,81 @@ struct Entry {
     platform: Option<Platform>,
 }
 
-/// A manifest that may lead to the image.
-struct Candidate {
-    digest: String,
-    /// In how many indexes it is.
-    depth: u8,
-    /// Whether its platform is known to be right. What no index describes is taken as it is.
-    is_ours: bool,
-}
-
-/// What was found.
-pub(super) struct Chosen {
-    pub(super) manifest: Manifest,
-    pub(super) digest: String,
-    /// The size of the manifest itself.
-    pub(super) bytes: u64,
-}
-
-impl Manifest {
-    /// Configuration and layers.
-    pub(super) fn blobs(&self) -> impl Iterator<Item = &Blob> {
-        std::iter::once(&self.config).chain(&self.layers)
-    }
-}
-
-/// Finds the manifest of an image. The registry is always asked whether the login may have it.
-pub(super) async fn choose(
-    repository: &Repository<'_>,
-    layout: &Layout,
-    reference: &Reference,
-) -> Result<Chosen, Refused> {
-    let named = reference.digest().or(reference.tag()).unwrap_or("latest");
-    let told = repository.digest_of(named).await?;
-    let digest = match reference.digest().map(str::to_owned).or(told) {
+/// Returns the manifest and the blob that holds it. Always contacts the registry, which checks that
+/// the login may pull the image.
+pub async fn choose(download: &Download<'_>, reference: &Reference) -> Result<(Manifest, Blob), Refused> {
+    let registry = reference.registry();
+    let version = reference.digest().or(reference.tag()).unwrap_or("latest");
+    let current = download.digest_of(version).await?;
+    let digest = match reference.digest().map(str::to_owned).or(current) {
         Some(digest) => digest,
         None => {
-            let bytes = repository.manifest(named).await?;
+            let bytes = download.manifest(version).await?;
             let digest = digest(&bytes, "");
-            keep(layout, &digest, &bytes).await?;
+            download.layout.write_blob(&digest, &bytes).await.map_err(disk_error)?;
             digest
         }
     };
-    let mut candidates = vec![Candidate { digest, depth: 0, is_ours: true }];
+    // A stack of entries, each with the number of indexes around it.
+    let mut candidates = vec![(Entry { digest, platform: None }, 0)];
     for _ in 0..READ_MAX {
-        let Some(Candidate { digest, depth, is_ours }) = candidates.pop() else {
-            let name = &repository.session.registry().name;
-            return Err(failed(format!("{name} has the image for other platforms, not for this machine's")));
+        let Some((Entry { digest, platform }, depth)) = candidates.pop() else {
+            let why = format!("{registry} has the image for other platforms, not for this machine's");
+            return Err(Refused::Failed(why));
         };
-        let bytes = read(repository, layout, &digest).await?;
-        match serde_json::from_slice(&bytes) {
-            Ok(Described::Image(manifest)) => {
-                if is_ours || runs_here(repository, layout, &manifest.config).await? {
-                    return Ok(Chosen { manifest, digest, bytes: bytes.len() as u64 });
+        let bytes = read(download, &digest).await?;
+        let document = serde_json::from_slice(&bytes).map_err(|_| {
+            let why = "it is neither an OCI image nor one of Docker's schema 2";
+            Refused::Failed(format!("the manifest from {registry} cannot be read: {why}"))
+        })?;
+        match document {
+            Document::Image(manifest) => {
+                // An image outside any index is accepted as it is, and `ranked` checks platforms.
+                if depth == 0 || platform.is_some() || runs_here(download, &manifest.config).await? {
+                    return Ok((manifest, Blob { digest, size: bytes.len() as u64, urls: None }));
                 }
             }
-            Ok(Described::Index { .. }) if depth == DEPTH_MAX => {
-                return Err(failed(format!("the image has more than {DEPTH_MAX} indexes in each other")));
+            Document::Index { .. } if depth == DEPTH_MAX => {
+                let why = format!("the image has more than {DEPTH_MAX} indexes in each other");
+                return Err(Refused::Failed(why));
             }
-            Ok(Described::Index { manifests }) => candidates.extend(ranked(manifests, depth + 1)),
-            Err(_) => {
-                let name = &repository.session.registry().name;
-                return Err(failed(format!(
-                    "the manifest from {name} cannot be read: it is neither an OCI image nor one of Docker's schema 2"
-                )));
-            }
+            Document::Index { manifests } => candidates.extend(ranked(manifests).map(|it| (it, depth + 1))),
         }
     }
-    Err(failed(format!("the image has more than {READ_MAX} manifests that may be for this machine")))
+    Err(Refused::Failed(format!("the image has more than {READ_MAX} manifests that may be for this machine")))
 }
 
-/// The entries of an index that may run here, the best last; those that do not name a platform come
-/// first, for they must be looked into.
-fn ranked(entries: Vec<Entry>, depth: u8) -> impl Iterator<Item = Candidate> {
-    let rank = |entry: &Entry| match &entry.platform {
-        Some(platform) => platform.rank(),
-        None => Some(usize::MAX),
-    };
+/// The entries that may run here, the best last. Those without a platform rank worst, because only
+/// their configuration shows where they run.
+fn ranked(entries: Vec<Entry>) -> impl Iterator<Item = Entry> {
+    let rank = |entry: &Entry| entry.platform.as_ref().map_or(Some(usize::MAX), Platform::rank);
     let mut ranked: Vec<_> = entries.into_iter().filter_map(|entry| Some((rank(&entry)?, entry))).collect();
     ranked.sort_by_key(|(rank, _)| *rank);
-    ranked.into_iter().rev().map(move |(_, entry)| Candidate {
-        is_ours: entry.platform.is_some(),
-        digest: entry.digest,
-        depth,
-    })
+    ranked.into_iter().rev().map(|(_, entry)| entry)
 }
 
-/// Whether an image is for this machine, by its configuration.
-async fn runs_here(repository: &Repository<'_>, layout: &Layout, config: &Blob) -> Result<bool, Refused> {
+/// Whether an image's configuration names a platform that runs here.
+async fn runs_here(download: &Download<'_>, config: &Blob) -> Result<bool, Refused> {
     if config.size > MANIFEST_BYTES_MAX as u64 {
         return Ok(false);
     }
-    fetch(repository, layout, config).await?;
-    let bytes = layout.read(&config.digest).await.unwrap_or_default();
-    let platform: Platform = serde_json::from_slice(&bytes).unwrap_or_default();
-    Ok(platform.rank().is_some())
+    download.blob(config).await?;
+    let bytes = download.layout.read(&config.digest).await.unwrap_or_default();
+    Ok(serde_json::from_slice(&bytes).is_ok_and(|platform: Platform| platform.rank().is_some()))
 }
 
-/// A manifest by its digest: the one that is here, or the registry's.
-async fn read(repository: &Repository<'_>, layout: &Layout, wanted: &str) -> Result<Vec<u8>, Refused> {
+/// Reads a manifest by digest from the disk, or else from the registry.
+async fn read(download: &Download<'_>, wanted: &str) -> Result<Vec<u8>, Refused> {
     if !is_digest(wanted) {
-        return Err(failed("the image's index has an invalid digest".to_owned()));
+        return Err(Refused::failed("the image's index has an invalid digest"));
     }
-    if let Some(bytes) = layout.read(wanted).await.filter(|bytes| digest(bytes, wanted) == wanted) {
+    if let Some(bytes) = download.layout.read(wanted).await.filter(|bytes| digest(bytes, wanted) == wanted) {
         return Ok(bytes);
     }
-    let bytes = repository.manifest(wanted).await?;
+    let bytes = download.manifest(wanted).await?;
     if digest(&bytes, wanted) != wanted {
-        return Err(another_digest());
+        return Err(wrong_digest());
     }
-    keep(layout, wanted, &bytes).await?;
+    download.layout.write_blob(wanted, &bytes).await.map_err(disk_error)?;
     Ok(bytes)
-}
-
-async fn keep(layout: &Layout, digest: &str, bytes: &[u8]) -> Result<(), Refused> {
-    layout.write_blob(digest, bytes).await.map_err(|error| local(&error))
-}
-
-fn failed(why: String) -> Refused {
-    Refused::Failed(why)
 }

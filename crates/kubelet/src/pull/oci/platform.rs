@@ -4,13 +4,10 @@
 use serde::Deserialize;
 
 /// The platform that an index or an image's configuration names.
-#[derive(Clone, Debug, Default, Deserialize)]
-pub(super) struct Platform {
-    #[serde(default)]
+#[derive(Deserialize)]
+pub struct Platform {
     os: Option<String>,
-    #[serde(default)]
     architecture: Option<String>,
-    #[serde(default)]
     variant: Option<String>,
 }
 
@@ -22,7 +19,7 @@ const ARM: [&str; 4] = ["v8", "v7", "v6", "v5"];
 
 impl Platform {
     /// How well this machine runs it, 0 best; `None` if it does not.
-    pub(super) fn rank(&self) -> Option<usize> {
+    pub fn rank(&self) -> Option<usize> {
         let os = if cfg!(target_os = "macos") { "darwin" } else { std::env::consts::OS };
         if self.os.as_deref() != Some(os) {
             return None;
@@ -46,31 +43,22 @@ impl Platform {
 }
 
 /// What runs on an architecture, by Rust's name of it (`std::env::consts::ARCH`): the best first.
-fn runnable(architecture: &str, is_little: bool, arm: impl Fn() -> &'static str) -> Vec<Machine> {
+fn runnable(architecture: &'static str, is_little: bool, arm: impl Fn() -> &'static str) -> Vec<Machine> {
     let by_order = |little, big| vec![(if is_little { little } else { big }, "")];
+    let arm_from = |best| ARM.into_iter().skip_while(move |it| *it != best).map(|it| ("arm", it));
     match architecture {
         "x86_64" => vec![("amd64", ""), ("386", "")],
         "x86" => vec![("386", "")],
-        "aarch64" if is_little => {
-            let mut all = vec![("arm64", "")];
-            all.extend(ARM.map(|variant| ("arm", variant)));
-            all
-        }
+        "aarch64" if is_little => std::iter::once(("arm64", "")).chain(arm_from("v8")).collect(),
         "aarch64" => vec![("arm64be", "")],
-        "arm" if is_little => {
-            let ours = arm();
-            ARM.into_iter().skip_while(|variant| *variant != ours).map(|variant| ("arm", variant)).collect()
-        }
+        "arm" if is_little => arm_from(arm()).collect(),
         "arm" => vec![("armbe", "")],
         "powerpc" => vec![("ppc", "")],
         "powerpc64" => by_order("ppc64le", "ppc64"),
         "mips" | "mips32r6" => by_order("mipsle", "mips"),
         "mips64" | "mips64r6" => by_order("mips64le", "mips64"),
         "riscv32" => vec![("riscv", "")],
-        "riscv64" => vec![("riscv64", "")],
-        "s390x" => vec![("s390x", "")],
-        "sparc" => vec![("sparc", "")],
-        "sparc64" => vec![("sparc64", "")],
+        "riscv64" | "s390x" | "sparc" | "sparc64" => vec![(architecture, "")],
         "loongarch64" => vec![("loong64", "")],
         // Go has no name for the others (m68k, csky, hexagon, loongarch32), so no image can be for
         // them.

@@ -1,71 +1,63 @@
-//! How far a pull is: for the log, and to end a pull that stands still.
+//! The progress of a pull: logs it, and detects a stall.
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use pi_types::TenantId;
-use tokio::time::{Instant, sleep_until};
+use tokio::time::{Instant, sleep};
 
-/// How often the log says how far a pull is; a short one has no line.
+use crate::pull::Image;
+
+/// Interval between log lines. A shorter pull logs none.
 const LOG_EVERY: Duration = Duration::from_secs(10);
 
-/// See the module. Shared by the downloads of a pull.
-pub(super) struct Progress<'a> {
-    tenant: &'a TenantId,
-    image: &'a str,
+/// Shared by the concurrent downloads of a pull.
+pub struct Progress<'a> {
+    image: &'a Image,
     state: Mutex<State>,
 }
 
 struct State {
-    /// Bytes of the image that are here, and that it has.
     bytes: u64,
-    of: u64,
-    logged: Instant,
-    /// When something came last.
-    moved: Instant,
+    total: u64,
+    logged_at: Instant,
+    received_at: Instant,
 }
 
 impl<'a> Progress<'a> {
-    /// Begins.
-    pub(super) fn new(tenant: &'a TenantId, image: &'a str) -> Self {
+    pub fn new(image: &'a Image) -> Self {
         let now = Instant::now();
-        Self { tenant, image, state: Mutex::new(State { bytes: 0, of: 0, logged: now, moved: now }) }
+        Self { image, state: Mutex::new(State { bytes: 0, total: 0, logged_at: now, received_at: now }) }
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// How many bytes the image has.
-    pub(super) fn expect(&self, bytes: u64) {
-        self.state().of = bytes;
+    pub fn set_total(&self, bytes: u64) {
+        self.state().total = bytes;
     }
 
-    /// Something came from a server.
-    pub(super) fn moved(&self) {
-        self.state().moved = Instant::now();
+    /// Records that a server has responded.
+    pub fn touch(&self) {
+        self.state().received_at = Instant::now();
     }
 
-    /// More bytes of the image are here.
-    pub(super) fn add(&self, bytes: u64) {
+    pub fn add(&self, bytes: u64) {
         let mut state = self.state();
         state.bytes += bytes;
-        state.moved = Instant::now();
-        if state.logged.elapsed() >= LOG_EVERY {
-            state.logged = state.moved;
-            let (tenant, image, bytes, of) = (self.tenant, self.image, state.bytes, state.of);
-            tracing::info!(%tenant, image, bytes, of, "still pulling");
+        state.received_at = Instant::now();
+        if state.logged_at.elapsed() >= LOG_EVERY {
+            state.logged_at = state.received_at;
+            let Image { tenant, name, .. } = self.image;
+            tracing::info!(%tenant, image = name, bytes = state.bytes, of = state.total, "still pulling");
         }
     }
 
-    /// Returns when nothing came for so long.
-    pub(super) async fn stalled(&self, after: Duration) {
-        loop {
-            let due = self.state().moved + after;
-            if Instant::now() >= due {
-                return;
-            }
-            sleep_until(due).await;
+    /// Returns when nothing has arrived for `limit`.
+    pub async fn stalled(&self, limit: Duration) {
+        let idle = || self.state().received_at.elapsed();
+        while let Some(left) = limit.checked_sub(idle()) {
+            sleep(left).await;
         }
     }
 }

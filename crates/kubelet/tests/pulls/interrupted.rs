@@ -128,10 +128,9 @@ async fn busy_servers_are_asked_again_when_they_say() {
 #[tokio::test]
 async fn a_server_that_is_busy_for_long_ends_the_pull_with_its_status() {
     let server = Server::start(|_, _| Answer::status(429).with("retry-after", "3600")).await;
-    let started = Instant::now();
     let message = Machine::of(&server.address).fails(&server.address).await;
     assert!(message.starts_with("429 Too Many Requests"), "{message}");
-    assert!(started.elapsed() < Duration::from_secs(30), "an hour is not waited for");
+    assert_eq!(server.seen().len(), 1, "an hour is not waited for");
 
     let server = Server::start(|_, _| Answer::status(503)).await;
     let message = Machine::of(&server.address).fails(&server.address).await;

@@ -10,50 +10,32 @@ use tonic::{Code, Status};
 
 /// Phrases that stand for an HTTP status, in lower case. The first that is found counts: a refusal
 /// for want of a login often says "denied", too.
-const STATUSES: [(&str, u16); 25] = [
-    ("too many requests", 429),
-    ("toomanyrequests", 429),
-    ("401 unauthorized", 401),
-    ("(unauthorized)", 401),
+const STATUSES: [(u16, &[&str]); 10] = [
+    (429, &["too many requests", "toomanyrequests"]),
+    (401, &["401 unauthorized", "(unauthorized)"]),
     // containerd: "pull access denied, repository does not exist or may require authorization: …"
-    ("pull access denied", 401),
-    ("authorization failed", 401),
-    ("no basic auth credentials", 401),
+    (401, &["pull access denied", "authorization failed", "no basic auth credentials"]),
     // CRI-O: "unable to retrieve auth token: invalid username/password: …", "reading manifest …: …"
-    ("invalid username/password", 401),
-    ("authentication required", 401),
-    ("unauthorized:", 401),
-    ("403 forbidden", 403),
-    ("(forbidden)", 403),
-    ("access to the resource is denied", 403),
-    ("denied:", 403),
-    ("404 not found", 404),
-    ("manifest unknown", 404),
-    ("name unknown", 404),
-    ("repository name not known", 404),
-    ("500 internal server error", 500),
-    ("502 bad gateway", 502),
-    ("(bad gateway)", 502),
-    ("503 service unavailable", 503),
-    ("(service unavailable)", 503),
-    ("504 gateway timeout", 504),
-    ("(gateway timeout)", 504),
+    (401, &["invalid username/password", "authentication required", "unauthorized:"]),
+    (403, &["403 forbidden", "(forbidden)", "access to the resource is denied", "denied:"]),
+    (404, &["404 not found", "manifest unknown", "name unknown", "repository name not known"]),
+    (500, &["500 internal server error"]),
+    (502, &["502 bad gateway", "(bad gateway)"]),
+    (503, &["503 service unavailable", "(service unavailable)"]),
+    (504, &["504 gateway timeout", "(gateway timeout)"]),
 ];
 
 /// Phrases of Go's network and TLS libraries, which both runtimes pass on.
-const CAUSES: [(&str, Cause); 12] = [
-    ("server gave http response to https client", Cause::PlainHttp),
-    ("signed by unknown authority", Cause::UnknownAuthority),
-    ("certificate has expired", Cause::Expired),
-    ("certificate is valid for", Cause::WrongName),
-    ("certificate is not valid for", Cause::WrongName),
-    ("cannot validate certificate for", Cause::WrongName),
-    ("no such host", Cause::UnknownHost),
-    ("failure in name resolution", Cause::UnknownHost),
-    ("connection refused", Cause::ConnectionRefused),
-    ("no route to host", Cause::NoRoute),
-    ("i/o timeout", Cause::NoAnswer),
-    ("tls handshake timeout", Cause::NoAnswer),
+const CAUSES: [(Cause, &[&str]); 9] = [
+    (Cause::PlainHttp, &["server gave http response to https client"]),
+    (Cause::UnknownAuthority, &["signed by unknown authority"]),
+    (Cause::Expired, &["certificate has expired"]),
+    (Cause::WrongName, &["certificate is valid for", "certificate is not valid for"]),
+    (Cause::WrongName, &["cannot validate certificate for"]),
+    (Cause::UnknownHost, &["no such host", "failure in name resolution"]),
+    (Cause::ConnectionRefused, &["connection refused"]),
+    (Cause::NoRoute, &["no route to host"]),
+    (Cause::NoAnswer, &["i/o timeout", "tls handshake timeout"]),
 ];
 
 /// Why a runtime did not pull, in our words.
@@ -61,29 +43,28 @@ pub(super) fn refused(status: &Status, reference: &Reference) -> Refused {
     let registry = reference.registry();
     // An image may be named `denied`.
     let image = format!("{registry}/{}", reference.repository());
-    let told = status.message().to_lowercase().replace(&image, "");
-    let found = STATUSES.into_iter().find(|(phrase, _)| told.contains(phrase));
-    if let Some((_, code)) = found {
+    let text = status.message().to_lowercase().replace(&image, "");
+    let has_any = |phrases: &[&str]| phrases.iter().any(|phrase| text.contains(phrase));
+    if let Some((code, _)) = STATUSES.into_iter().find(|(_, phrases)| has_any(phrases)) {
         return Refused::Status(code);
     }
-    if let Some((_, cause)) = CAUSES.into_iter().find(|(phrase, _)| told.contains(phrase)) {
-        let cause = cause.describe(registry);
-        return Refused::Failed(format!(
-            "{cause}. The container runtime asked it, whose own configuration decides about registries"
-        ));
+    if let Some((cause, _)) = CAUSES.into_iter().find(|(_, phrases)| has_any(phrases)) {
+        let hint = "The container runtime asked it, whose own configuration decides about registries";
+        return Refused::Failed(format!("{}. {hint}", cause.describe(registry)));
     }
     match status.code() {
         Code::Unauthenticated => Refused::Status(401),
         Code::PermissionDenied => Refused::Status(403),
         Code::NotFound => Refused::Status(404),
-        Code::Unavailable => Refused::Failed(
-            "the container runtime does not answer. Is it running, and is `cri` in the kubelet's configuration its socket?"
-                .to_owned(),
+        Code::Unavailable => Refused::failed(
+            "the container runtime does not answer. Is it running, and is `cri` in the kubelet's configuration its socket?",
         ),
         Code::Unimplemented => {
-            Refused::Failed("the container runtime has no image service: it must offer CRI v1".to_owned())
+            Refused::failed("the container runtime has no image service: it must offer CRI v1")
         }
-        _ => Refused::Unclear("the container runtime cannot pull the image; its log has the cause".to_owned()),
+        _ => {
+            Refused::Unclear("the container runtime cannot pull the image; its log has the cause".to_owned())
+        }
     }
 }
 

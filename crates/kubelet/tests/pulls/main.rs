@@ -1,11 +1,12 @@
-//! Pulls from registries on 127.0.0.1 that behave as real ones do on ordinary days: tokens end,
-//! connections break, servers are busy, and certificates are what somebody made years ago.
+//! Pulls from mock registries on 127.0.0.1, and through a mock container runtime.
 
 mod access;
 mod causes;
+mod hostile;
 mod interrupted;
 mod manifests;
 mod mock;
+mod runtime;
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -13,8 +14,7 @@ use std::sync::Arc;
 use pi_kubelet::config::Pull;
 use pi_kubelet::plan::{PullFailure, Pulled, SecretKey, Version};
 use pi_kubelet::pull::oci::Oci;
-use pi_kubelet::pull::{Order, pull};
-use pi_kubelet::secrets::Held;
+use pi_kubelet::pull::{Image, Puller, Secret};
 use pi_types::pod::PullPolicy;
 use tempfile::TempDir;
 use zeroize::Zeroizing;
@@ -61,21 +61,17 @@ impl Machine {
         self.dir.path().join("images")
     }
 
+    fn puller(&self) -> Puller {
+        Puller::Oci(Oci::new(self.images(), &self.settings).unwrap())
+    }
+
     /// Pulls `app:1` from a registry, with the login in secret `default/hub`.
     async fn pull(&self, registry: &str) -> Result<Pulled, PullFailure> {
         self.pull_with(registry, vec![secret("hub", registry)]).await
     }
 
-    async fn pull_with(&self, registry: &str, secrets: Vec<Arc<Held>>) -> Result<Pulled, PullFailure> {
-        let puller = Oci::new(self.images(), &self.settings).unwrap();
-        let order = Order {
-            tenant: "acme".parse().unwrap(),
-            image: format!("{registry}/app:1"),
-            policy: PullPolicy::Always,
-            secrets,
-            missing: 0,
-        };
-        let result = pull(&puller, &order).await;
+    async fn pull_with(&self, registry: &str, secrets: Vec<Arc<Secret>>) -> Result<Pulled, PullFailure> {
+        let result = pull(&self.puller(), &format!("{registry}/app:1"), PullPolicy::Always, secrets).await;
         if let Err(failure) = &result {
             assert!(!failure.message.contains(PASSWORD), "{failure:?}");
             println!("{}", failure.message);
@@ -89,10 +85,24 @@ impl Machine {
     }
 }
 
-/// A secret with a login for one registry.
-fn secret(name: &str, registry: &str) -> Arc<Held> {
-    let payload = serde_json::json!({"auths": {registry: {"username": "bob", "password": PASSWORD}}});
-    Arc::new(Held {
+/// Pulls for the tenant `acme`.
+async fn pull(
+    puller: &Puller,
+    image: &str,
+    policy: PullPolicy,
+    secrets: Vec<Arc<Secret>>,
+) -> Result<Pulled, PullFailure> {
+    puller.pull(&Image::parse("acme".parse().unwrap(), image.to_owned(), policy)?, &secrets, 0).await
+}
+
+/// A secret with the right login for one registry.
+fn secret(name: &str, registry: &str) -> Arc<Secret> {
+    secret_with(name, registry, PASSWORD)
+}
+
+fn secret_with(name: &str, registry: &str, password: &str) -> Arc<Secret> {
+    let payload = serde_json::json!({"auths": {registry: {"username": "bob", "password": password}}});
+    Arc::new(Secret {
         key: SecretKey {
             tenant: "acme".parse().unwrap(),
             namespace: "default".parse().unwrap(),

@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use pi_registry::{Again, Failure, Refused};
+use pi_registry::{Failure, Refused, Retry};
 use pi_runtime::backoff::{Backoff, Delays};
 use rand::SeedableRng as _;
 use rand::rngs::SmallRng;
@@ -19,35 +19,25 @@ const PAUSE: Duration = Duration::from_millis(500);
 const PAUSE_MAX: Duration = Duration::from_secs(60);
 
 /// The tries of one request.
-pub(super) struct Tries {
+pub struct Retries {
     failed: u32,
     delays: Delays<SmallRng>,
 }
 
-impl Tries {
-    /// None has failed yet.
-    pub(super) fn new() -> Self {
+impl Retries {
+    pub fn new() -> Self {
         let backoff = Backoff::new(PAUSE, PAUSE_MAX, 2.0, 0.5).unwrap_or_default();
         Self { failed: 0, delays: backoff.iter(SmallRng::from_os_rng()) }
     }
 
-    /// Something new came: whatever fails now, fails for the first time.
-    pub(super) fn reset(&mut self) {
-        self.failed = 0;
-        self.delays.reset();
-    }
-
-    /// Waits until the request may be made again.
-    ///
-    /// # Errors
-    /// It must not, for this reason.
-    pub(super) async fn pause(&mut self, failure: Failure, is_reached: bool) -> Result<(), Refused> {
+    /// Waits until the request may be repeated, or returns the failure if it must not be.
+    pub async fn pause(&mut self, failure: Failure, is_reached: bool) -> Result<(), Refused> {
         self.failed += 1;
-        let pause = match failure.again {
-            Again::Never => None,
-            Again::IfReached if !is_reached => None,
-            Again::IfReached | Again::Soon => Some(self.delays.next_delay()),
-            Again::After(asked) => (asked <= PAUSE_MAX).then(|| asked.max(PAUSE / 2)),
+        let pause = match failure.retry {
+            Retry::Never => None,
+            Retry::IfReached if !is_reached => None,
+            Retry::IfReached | Retry::Soon => Some(self.delays.next_delay()),
+            Retry::After(asked) => (asked <= PAUSE_MAX).then(|| asked.max(PAUSE / 2)),
         };
         let Some(pause) = pause.filter(|_| self.failed < TRIES_MAX) else { return Err(failure.refused) };
         tracing::debug!(why = ?failure.refused, ?pause, "a request to a registry is repeated");

@@ -1,0 +1,160 @@
+//! Registries that send invalid content, endless responses, or the credential back.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+
+use pi_types::pod::PullPolicy;
+
+use super::mock::{Answer, Server};
+use super::{LOGIN, Machine, PASSWORD, pull, secret};
+
+/// Starts a registry with a status and a body for each path, and returns its address. It demands
+/// `token`, or else the login. `ECHO` in a body is replaced by the request with its credential.
+async fn registry(answers: BTreeMap<String, (u16, String)>, token: Option<&'static str>) -> String {
+    let server = Server::start(move |address, request| {
+        let (path, login) = (&request.path, request.header("authorization"));
+        match token {
+            None if login != LOGIN => Answer::status(401).with("www-authenticate", "Basic realm=\"r\""),
+            Some(token) if !path.starts_with("/token") && login != format!("Bearer {token}") => {
+                Answer::token_from(address)
+            }
+            _ => {
+                let (status, body) = answers.get(path).cloned().unwrap_or((404, "{}".to_owned()));
+                let body = body.replace("ECHO", &format!("GET {path} HTTP/1.1 authorization: {login}"));
+                let answer =
+                    Answer { status, ..Answer::body(body) }.with("www-authenticate", "Basic realm=\"r\"");
+                // A long pause prevents retries.
+                answer.with("retry-after", "3600")
+            }
+        }
+    });
+    server.await.address
+}
+
+fn manifest(config: &str, size: u64) -> String {
+    format!(
+        r#"{{"schemaVersion":2,"mediaType":"application/vnd.oci.image.manifest.v1+json","config":{{"mediaType":"application/vnd.oci.image.config.v1+json","digest":"{config}","size":{size}}},"layers":[]}}"#
+    )
+}
+
+/// SHA-256 of `{}`.
+const EMPTY: &str = "sha256:44136fa355b3678a1146ad16f7e8649e94fb4fc21fe77e8310c060f61caaff8a";
+
+fn answers(manifest: &str, config: &str, blob: &str) -> BTreeMap<String, (u16, String)> {
+    BTreeMap::from([
+        ("/v2/app/manifests/1".to_owned(), (200, manifest.to_owned())),
+        (format!("/v2/app/blobs/{config}"), (200, blob.to_owned())),
+    ])
+}
+
+#[tokio::test]
+async fn what_a_registry_serves_is_checked_and_only_what_is_whole_is_kept() {
+    let other = format!("sha256:{}", "0".repeat(64));
+    let outside = "sha256:../../../../outside";
+    for (manifest, config, blob, told) in [
+        (manifest(EMPTY, 2), EMPTY, "{}", None),
+        (manifest(EMPTY, 1), EMPTY, "{}", Some("longer than the manifest says")),
+        (manifest(&other, 2), other.as_str(), "{}", Some("another digest")),
+        (manifest(outside, 2), outside, "{}", Some("an invalid digest")),
+        (manifest(EMPTY, 2_000), EMPTY, "{}", Some("the limit is 1000")),
+        ("{}".to_owned(), EMPTY, "{}", Some("cannot be read")),
+        ("not json".to_owned(), EMPTY, "{}", Some("cannot be read")),
+    ] {
+        let address = registry(answers(&manifest, config, blob), None).await;
+        let mut machine = Machine::of(&address);
+        machine.settings.image_bytes_max = 1_000;
+        let (puller, dir) = (machine.puller(), &machine.dir);
+        let image = format!("{address}/app:1");
+        let secrets = vec![secret("a", &address)];
+        let result = pull(&puller, &image, PullPolicy::IfNotPresent, secrets).await;
+        let found = puller.find(&"acme".parse().unwrap(), &image).await;
+        match told {
+            None => {
+                let pulled = result.unwrap();
+                assert_eq!((pulled.bytes, pulled.took_ms.is_some()), (2, true));
+                assert_eq!(found.unwrap().image_id, pulled.image_id);
+                assert!(puller.find(&"acme".parse().unwrap(), &pulled.image_id).await.is_some());
+                assert!(puller.find(&"zeta".parse().unwrap(), &image).await.is_none(), "another tenant's");
+            }
+            Some(told) => {
+                let failure = result.unwrap_err();
+                assert!(failure.message.contains(told), "{told}: {failure:?}");
+                assert!(found.is_none());
+                assert!(!dir.path().join("outside").exists());
+            }
+        }
+        let parts = walk(dir.path()).into_iter().filter(|path| path.contains(".part")).count();
+        assert_eq!(parts, 0, "nothing half done is left");
+    }
+}
+
+#[tokio::test]
+async fn nothing_that_a_registry_says_is_passed_on() {
+    let echo = r#"{"errors":[{"code":"DENIED","message":"ECHO","detail":"ECHO"}]}"#;
+    for (status, body) in [
+        (401, "ECHO"),
+        (403, echo),
+        (404, echo),
+        (429, echo),
+        (500, "ECHO"),
+        (200, "ECHO"),
+        (200, r#"{"schemaVersion":"ECHO"}"#),
+        (403, r#"{"errors":[{"code":"ECHO"}]}"#),
+    ] {
+        let mut answers = answers("", EMPTY, "");
+        answers.insert("/v2/app/manifests/1".to_owned(), (status, body.to_owned()));
+        let address = registry(answers, None).await;
+        let failure = Machine::of(&address).pull(&address).await.unwrap_err();
+        let text = format!("{failure:?}");
+        // base64 of "bob:a-password", the beginning of what is sent.
+        for secret in [PASSWORD, "Ym9iOmEtcGFzc3dvcm", "Authorization", "authorization", "HTTP/1.1"] {
+            assert!(!text.contains(secret), "{status} {body}: {text}");
+        }
+        assert!(text.contains(&address), "{text}");
+    }
+}
+
+/// The most hostile token services: their registry is a tenant's choice, and the kubelet all tenants'.
+#[tokio::test]
+async fn a_token_is_got_and_one_that_is_none_ends_the_attempt_alone() {
+    let endless = "x".repeat(5 << 20);
+    for (token, told) in [
+        (r#"{"token":"abc"}"#.to_owned(), None),
+        (r#"{"access_token":"abc"}"#.to_owned(), None),
+        (r#"{"token":"a\nb"}"#.to_owned(), Some("gives no token")),
+        (r#"{"token":""}"#.to_owned(), Some("gives no token")),
+        (r#"{"token":7}"#.to_owned(), Some("gives no token")),
+        ("{}".to_owned(), Some("gives no token")),
+        (format!(r#"{{"token":"{endless}"}}"#), Some("longer than 65536 bytes")),
+    ] {
+        let mut answers = answers(&manifest(EMPTY, 2), EMPTY, "{}");
+        answers.insert("/token?scope=repository%3Aapp%3Apull&service=s".to_owned(), (200, token.clone()));
+        let address = registry(answers, Some("abc")).await;
+        let result = Machine::of(&address).pull(&address).await;
+        match (told, result) {
+            (None, Ok(pulled)) => assert_eq!(pulled.bytes, 2),
+            (Some(told), Err(failure)) => assert!(failure.message.contains(told), "{told}: {failure:?}"),
+            (_, result) => panic!("{}: {result:?}", &token[..token.len().min(40)]),
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_manifest_without_end_is_not_read_to_its_end() {
+    let mut answers = answers("", EMPTY, "{}");
+    answers.insert("/v2/app/manifests/1".to_owned(), (200, "x".repeat(5 << 20)));
+    let address = registry(answers, None).await;
+    let failure = Machine::of(&address).pull(&address).await.unwrap_err();
+    assert!(failure.message.contains("longer than 4194304 bytes"), "{failure:?}");
+}
+
+fn walk(dir: &Path) -> Vec<String> {
+    let mut found = Vec::new();
+    for entry in std::fs::read_dir(dir).into_iter().flatten().flatten() {
+        found.push(entry.path().display().to_string());
+        if entry.path().is_dir() {
+            found.extend(walk(&entry.path()));
+        }
+    }
+    found
+}

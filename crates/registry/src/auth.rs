@@ -1,0 +1,210 @@
+//! The `Authorization` header of a session's requests: nothing, a login, or a token.
+//!
+//! The registry's first answer says what it demands. A token is shared by all requests of the
+//! session, for they have one scope; it is renewed before its time is over, and after an answer of 401.
+
+use std::time::Duration;
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use pi_types::docker_config::Entry;
+use reqwest::header::{AUTHORIZATION, HeaderMap, HeaderValue};
+use reqwest::{Method, Url};
+use serde::{Deserialize, Deserializer};
+use serde_json::Value;
+use tokio::time::Instant;
+use zeroize::Zeroizing;
+
+use crate::challenge::Challenge;
+use crate::session::HUB_API;
+use crate::{Failure, Peer, Refused, Session, TokenServers, time};
+
+/// Docker Hub's token server.
+const HUB_TOKENS: &str = "auth.docker.io";
+/// The bytes of a token server's answer at most. A token is a header, and servers take headers of
+/// some kilobytes.
+const TOKEN_BYTES_MAX: usize = 64 * 1024;
+/// How long a token is valid whose server does not say so (distribution, token authentication).
+const LIFE_DEFAULT: Duration = Duration::from_secs(60);
+/// Longer than a pull takes.
+const LIFE_MAX: Duration = Duration::from_secs(86_400);
+/// How long before its end a token is renewed: so that it is valid when a request arrives. A
+/// quarter of its time, if that is less.
+const RENEW_BEFORE: Duration = Duration::from_secs(10);
+
+#[derive(Default)]
+pub struct State {
+    /// `None` until the registry demands a login or a token.
+    pub header: Option<HeaderValue>,
+    /// Where tokens come from, with scope and service in the query.
+    token_url: Option<Url>,
+    renew_at: Option<Instant>,
+}
+
+#[derive(Deserialize)]
+struct Token {
+    #[serde(default, deserialize_with = "wiped")]
+    token: Option<Zeroizing<String>>,
+    #[serde(default, deserialize_with = "wiped")]
+    access_token: Option<Zeroizing<String>>,
+    /// Seconds; some servers write them as text.
+    #[serde(default)]
+    expires_in: Value,
+    #[serde(default)]
+    issued_at: Value,
+}
+
+impl Session<'_> {
+    /// The header for the next request. Renews a token that is about to expire.
+    pub(crate) async fn authorization(&self) -> Result<Option<HeaderValue>, Failure> {
+        let mut state = self.auth.lock().await;
+        if state.renew_at.is_some_and(|at| Instant::now() >= at) {
+            self.renew(&mut state).await?;
+        }
+        Ok(state.header.clone())
+    }
+
+    /// Answers the challenges to a request with the header `sent`. Returns whether to repeat it.
+    pub(crate) async fn answer(
+        &self,
+        challenges: Vec<Challenge>,
+        sent: Option<HeaderValue>,
+    ) -> Result<bool, Failure> {
+        let mut state = self.auth.lock().await;
+        if state.header != sent {
+            // A concurrent request has logged in meanwhile.
+            return Ok(true);
+        }
+        // A registry that offers both schemes expects a token.
+        let mut first_refusal = None;
+        for challenge in challenges.iter().filter(|it| it.scheme == "bearer") {
+            let Some(realm) = challenge.param("realm").and_then(|it| Url::parse(it).ok()) else { continue };
+            if let Err(why) = self.may_log_in(&realm) {
+                first_refusal.get_or_insert(why);
+                continue;
+            }
+            state.token_url = Some(self.token_url(realm, challenge));
+            self.renew(&mut state).await?;
+            return Ok(true);
+        }
+        if !challenges.iter().any(|it| it.scheme == "basic") {
+            return first_refusal.map_or(Ok(false), |why| Err(Refused::Failed(why).into()));
+        }
+        let Some(credential) = self.credential else { return Ok(false) };
+        *state = State { header: Some(basic(credential)?), ..State::default() };
+        Ok(state.header != sent)
+    }
+
+    /// Whether the login may be sent to a token server. The error includes the remedy.
+    pub(crate) fn may_log_in(&self, realm: &Url) -> Result<(), String> {
+        let (server, base, settings) = (self.name(Peer::TokenServer), &self.base, &self.connections.settings);
+        if !self.is_allowed(realm) {
+            return Err(format!(
+                "{server} speaks plain HTTP, so no login is sent there. Configure an https:// realm at the \
+                 registry, or add the HOST:PORT of its realm to {}",
+                settings.options.insecure
+            ));
+        }
+        let TokenServers::Listed { hosts, option } = &settings.token_servers else { return Ok(()) };
+        let host = realm.host_str().unwrap_or_default();
+        let is_hub = base.host_str() == Some(HUB_API) && host == HUB_TOKENS;
+        if is_hub || base.host_str() == Some(host) || hosts.iter().any(|it| it == host) {
+            return Ok(());
+        }
+        Err(format!(
+            "{server} is on another host, so no login is sent there. `curl -sI {base}` shows its address as \
+             `realm`. If it is right, add its host to {option}"
+        ))
+    }
+
+    fn token_url(&self, mut realm: Url, challenge: &Challenge) -> Url {
+        let pull = self.repository.map(|name| format!("repository:{name}:pull"));
+        // The registry may want more scopes, such as the name behind an alias.
+        let others = challenge.param("scope").unwrap_or_default().split_whitespace();
+        for scope in pull.as_deref().into_iter().chain(others.filter(|it| Some(*it) != pull.as_deref())) {
+            realm.query_pairs_mut().append_pair("scope", scope);
+        }
+        if let Some(service) = challenge.param("service") {
+            realm.query_pairs_mut().append_pair("service", service);
+        }
+        realm
+    }
+
+    /// Gets a token, with the login or anonymously.
+    async fn renew(&self, state: &mut State) -> Result<(), Failure> {
+        let Some(url) = state.token_url.clone() else { return Ok(()) };
+        let login = self.credential.map(basic).transpose()?;
+        let headers = HeaderMap::from_iter(login.map(|it| (AUTHORIZATION, it)));
+        let asked = Instant::now();
+        let response = self.send(Peer::TokenServer, Method::GET, url, headers).await?;
+        if !response.status().is_success() {
+            return Err(self.refusal(&response, Peer::TokenServer));
+        }
+        let now = time::now(response.headers());
+        let no_token = || Refused::Unclear(format!("{} gives no token", self.name(Peer::TokenServer)));
+        let bytes = Zeroizing::new(self.body(response, TOKEN_BYTES_MAX, Peer::TokenServer).await?);
+        let answer: Token = serde_json::from_slice(&bytes).map_err(|_| no_token())?;
+        let life = answer.life(now);
+        let token = [answer.token, answer.access_token].into_iter().flatten().find(|it| !it.is_empty());
+        state.header = Some(token.and_then(|token| header("Bearer", &token)).ok_or_else(no_token)?);
+        state.renew_at = Some(asked + life - RENEW_BEFORE.min(life / 4));
+        Ok(())
+    }
+}
+
+impl Token {
+    /// How long it is valid from now on, by its server's clock.
+    fn life(&self, now: jiff::Timestamp) -> Duration {
+        let seconds = self.expires_in.as_f64().or_else(|| self.expires_in.as_str()?.parse().ok());
+        let life = seconds.filter(|it| *it > 0.0).map(Duration::try_from_secs_f64);
+        let life = life.map_or(LIFE_DEFAULT, |it| it.unwrap_or(LIFE_MAX).min(LIFE_MAX));
+        let issued = self.issued_at.as_str().and_then(time::parse);
+        let age = issued.map_or(Duration::ZERO, |issued| time::between(issued, now));
+        // One that is over already comes from a clock that is wrong.
+        if age < life { life - age } else { life }
+    }
+}
+
+/// Text that is wiped when it is dropped.
+fn wiped<'de, D: Deserializer<'de>>(from: D) -> Result<Option<Zeroizing<String>>, D::Error> {
+    Ok(Option::deserialize(from)?.map(Zeroizing::new))
+}
+
+fn basic(credential: &Entry) -> Result<HeaderValue, Refused> {
+    let both = Zeroizing::new(format!("{}:{}", credential.username(), credential.password()));
+    let encoded = Zeroizing::new(STANDARD.encode(both.as_bytes()));
+    header("Basic", &encoded).ok_or_else(|| Refused::failed("the login cannot be sent"))
+}
+
+/// A header that no log shows. `None` if the secret has characters that a header cannot hold.
+fn header(scheme: &str, secret: &str) -> Option<HeaderValue> {
+    let mut value = HeaderValue::from_str(&Zeroizing::new(format!("{scheme} {secret}"))).ok()?;
+    value.set_sensitive(true);
+    Some(value)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_tokens_time_is_what_its_server_says() {
+        let now = time::parse("Sun, 06 Nov 1994 08:49:37 GMT").unwrap();
+        for (answer, seconds) in [
+            (r#"{"expires_in":2}"#, 2),
+            (r#"{"expires_in":"300"}"#, 300),
+            ("{}", 60),
+            (r#"{"expires_in":0}"#, 60),
+            (r#"{"expires_in":null,"issued_at":null}"#, 60),
+            (r#"{"expires_in":1e300}"#, 86_400),
+            (r#"{"expires_in":300,"issued_at":"1994-11-06T08:48:37Z"}"#, 240),
+            (r#"{"issued_at":"1994-11-06T08:49:07.5+00:00"}"#, 30),
+            // Clocks that differ.
+            (r#"{"expires_in":300,"issued_at":"1994-11-06T09:00:00Z"}"#, 300),
+            (r#"{"expires_in":300,"issued_at":"1994-11-06T08:00:00Z"}"#, 300),
+        ] {
+            let token: Token = serde_json::from_str(answer).unwrap();
+            assert_eq!(token.life(now).as_secs(), seconds, "{answer}");
+        }
+    }
+}
