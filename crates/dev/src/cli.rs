@@ -170,7 +170,7 @@ async fn run(task: Task) -> Result<()> {
         Task::Demo { dir } => {
             let cluster = Cluster::open(&dir.path()?)?;
             demo::run(&cluster).await?;
-            tell_use(&cluster)?;
+            print_usage(&cluster)?;
         }
     }
     Ok(())
@@ -184,7 +184,7 @@ async fn up(spec: Spec, detach: bool) -> Result<()> {
         Cluster::open(&spec.dir).is_ok_and(|cluster| cluster.processes().iter().any(Process::alive));
     let progress = Progress::new("starting the cluster");
     let mut cluster = progress.during(Cluster::up(spec, &mut |step| progress.begin(step))).await?;
-    tell_use(&cluster)?;
+    print_usage(&cluster)?;
     if !detach && was_running {
         // Whoever started it may be using it: it is not this terminal's to stop.
         println!("It was running before, and keeps running without this terminal.");
@@ -201,7 +201,7 @@ async fn down(cluster: &mut Cluster) -> Result<()> {
 }
 
 /// Prints how the cluster is used and stopped. The indented lines can be pasted into a shell.
-fn tell_use(cluster: &Cluster) -> Result<()> {
+fn print_usage(cluster: &Cluster) -> Result<()> {
     let dir = quoted(&cluster.spec().dir);
     let programs = quoted(&std::path::absolute(bin_dir()?)?);
     println!("\nThe cluster serves at {}. To use it:\n", cluster.gateways().join(", "));

@@ -63,7 +63,7 @@ impl Cluster {
         };
         let operator = credentials::operator(&state.spec.dir)?;
         let mut cluster = Self { state, operator };
-        cluster.start_what_is_not_running(&[Role::Region, Role::Gateway], progress)?;
+        cluster.start_stopped(&[Role::Region, Role::Gateway], progress)?;
         if !cluster.state.bootstrapped {
             for region in cluster.state.spec.regions.clone() {
                 progress(&format!("forming {region}"));
@@ -72,7 +72,7 @@ impl Cluster {
             cluster.state.bootstrapped = true;
             cluster.state.save()?;
         }
-        cluster.regions_serve(progress).await?;
+        cluster.await_regions(progress).await?;
         if !cluster.state.tenant_known {
             progress(&format!("creating the credential of tenant {TENANT}"));
             cluster.tenant_keys(TENANT).await?;
@@ -83,7 +83,7 @@ impl Cluster {
         Ok(cluster)
     }
 
-    fn start_what_is_not_running(&mut self, roles: &[Role], progress: OnStep<'_>) -> Result<()> {
+    fn start_stopped(&mut self, roles: &[Role], progress: OnStep<'_>) -> Result<()> {
         for at in 0..self.state.processes.len() {
             let process = &self.state.processes[at];
             if roles.contains(&process.role) && !process.alive() {
@@ -103,12 +103,12 @@ impl Cluster {
                 let node_name = kubelet.machine().context("a kubelet has a machine")?;
                 let keys = credentials::make_kubelet(&self.state.spec.dir, &node_name, &kubelet.region)?;
                 let grant = WireGrant::Kubelet(admin::KubeletGrant { node_name });
-                self.tell(&kubelet.region, &keys, grant, &kubelet.name()).await?;
+                self.create_credential(&kubelet.region, &keys, grant, &kubelet.name()).await?;
             }
             self.state.kubelets_known = self.state.kubelets();
             self.state.save()?;
         }
-        self.start_what_is_not_running(&[Role::Kubelet], progress)?;
+        self.start_stopped(&[Role::Kubelet], progress)?;
         for kubelet in self.state.with_role(Role::Kubelet) {
             progress(&format!("waiting for {} to register its machine", kubelet.name()));
             self.await_machine(kubelet).await?;
@@ -187,7 +187,7 @@ impl Cluster {
     /// The same through some gateways or nodes.
     pub async fn client_through(&self, endpoints: Vec<String>, tenant: &str, region: &str) -> Result<Client> {
         let keys = credentials::make_tenant(&self.state.spec.dir, tenant)?;
-        self.tell_of_tenant(&keys, tenant, region).await?;
+        self.register_tenant(&keys, tenant, region).await?;
         self.client_with(endpoints, Some(keys.credential()), region)
     }
 
@@ -211,18 +211,24 @@ impl Cluster {
     pub async fn tenant_keys(&self, tenant: &str) -> Result<Keys> {
         let keys = credentials::make_tenant(&self.state.spec.dir, tenant)?;
         for region in &self.state.spec.regions {
-            self.tell_of_tenant(&keys, tenant, region.as_str()).await?;
+            self.register_tenant(&keys, tenant, region.as_str()).await?;
         }
         Ok(keys)
     }
 
-    async fn tell_of_tenant(&self, keys: &Keys, tenant: &str, region: &str) -> Result<()> {
+    async fn register_tenant(&self, keys: &Keys, tenant: &str, region: &str) -> Result<()> {
         let roles = vec![admin::Role::Admin as i32];
         let grant = WireGrant::Tenant(admin::TenantGrant { tenant: tenant.to_owned(), roles });
-        self.tell(region, keys, grant, tenant).await
+        self.create_credential(region, keys, grant, tenant).await
     }
 
-    async fn tell(&self, region: &str, keys: &Keys, grant: WireGrant, whose: &str) -> Result<()> {
+    async fn create_credential(
+        &self,
+        region: &str,
+        keys: &Keys,
+        grant: WireGrant,
+        whose: &str,
+    ) -> Result<()> {
         let request = admin::CreateCredentialRequest {
             region: region.to_owned(),
             access_key_id: keys.access_key_id.to_string(),
@@ -289,7 +295,7 @@ impl Cluster {
     pub async fn stop(&mut self, role: Role, region: &str, node: u64) -> Result<()> {
         let process = self.process(role, region, node);
         process.signal(Signal::TERM)?;
-        ensure!(process.exited().await, "{} does not end: {}", process.name(), process.last_words());
+        ensure!(process.exited().await, "{} does not end: {}", process.name(), process.log_tail());
         Ok(())
     }
 
@@ -347,7 +353,7 @@ impl Cluster {
     /// Waits until every gateway answers a linearizable read of every region, and until the machine of every kubelet that runs is
     /// listed as ready. A machine whose kubelet was killed a moment ago is still ready, and so is that of its successor at once.
     pub async fn ready(&self) -> Result<()> {
-        self.regions_serve(&mut |_| {}).await?;
+        self.await_regions(&mut |_| {}).await?;
         for kubelet in self.state.with_role(Role::Kubelet).filter(|it| it.alive()) {
             self.await_machine(kubelet).await?;
         }
@@ -385,7 +391,7 @@ impl Cluster {
         }
     }
 
-    async fn regions_serve(&self, progress: OnStep<'_>) -> Result<()> {
+    async fn await_regions(&self, progress: OnStep<'_>) -> Result<()> {
         let until = Instant::now() + READY_WITHIN;
         for region in &self.state.spec.regions {
             progress(&format!("waiting for the leader of {region} to answer through the gateway"));
@@ -435,7 +441,7 @@ fn resume(mut state: State, spec: &Spec, progress: OnStep<'_>) -> Result<State> 
         "{dir} holds a cluster of {kubelets} kubelet(s) in each region, which cannot become fewer: ask for \
          as many with --kubelets, or use another --dir"
     );
-    state.secure()?;
+    state.ensure_keys()?;
     if kubelets < spec.kubelets {
         state.add_kubelets(spec.kubelets)?;
         state.save()?;

@@ -66,7 +66,7 @@ impl State {
                 .push(Process { address: address(port), ..Process::new(&spec, Role::Gateway, "", number) });
         }
         let mut state = Self { spec, processes, bootstrapped: false, tenant_known: false, kubelets_known: 0 };
-        state.secure()?;
+        state.ensure_keys()?;
         state.write_configs()?;
         state.add_kubelets(state.spec.kubelets)?;
         Ok(state)
@@ -102,7 +102,7 @@ impl State {
 
     /// Makes keys that are missing, and certificates that are or are about to expire. A cluster of a version that made none
     /// gets its first, and configuration that names them.
-    pub(crate) fn secure(&self) -> Result<()> {
+    pub(crate) fn ensure_keys(&self) -> Result<()> {
         let mut is_first = credentials::operator(&self.spec.dir)?.is_none();
         credentials::make_operator(&self.spec.dir)?;
         if let Some(ca) = self.ca() {

@@ -167,16 +167,11 @@ impl Process {
 
     /// An error message: the process's name, its `problem`, and the end of its log.
     pub(crate) fn failure(&self, problem: &str) -> String {
-        format!(
-            "{} {problem}. Its last words ({}):\n{}",
-            self.name(),
-            self.log().display(),
-            self.last_words()
-        )
+        format!("{} {problem}. Its last words ({}):\n{}", self.name(), self.log().display(), self.log_tail())
     }
 
     /// The last lines it printed, for an error message.
-    pub(crate) fn last_words(&self) -> String {
+    pub(crate) fn log_tail(&self) -> String {
         let text = std::fs::read_to_string(self.log()).unwrap_or_default();
         let lines: Vec<&str> = text.lines().collect();
         lines[lines.len().saturating_sub(5)..].join("\n")

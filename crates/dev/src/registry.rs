@@ -69,7 +69,7 @@ pub struct Registry {
 struct Process {
     shell: Child,
     /// What the shell reads.
-    told: ChildStdin,
+    stdin: ChildStdin,
     /// The registry itself.
     pid: Pid,
 }
@@ -282,7 +282,7 @@ impl Registry {
     /// Ends it without warning. Images and users stay.
     pub fn stop(&mut self) {
         if let Some(mut process) = self.process.take() {
-            _ = process.told.write_all(b"stop\n");
+            _ = process.stdin.write_all(b"stop\n");
             _ = process.shell.wait();
         }
     }
@@ -376,11 +376,11 @@ fn spawn(dir: &Path) -> Result<Process> {
         .process_group(0)
         .spawn()
         .context("cannot start sh")?;
-    let told = shell.stdin.take().context("it is piped")?;
-    let mut said = String::new();
-    BufReader::new(shell.stdout.take().context("it is piped")?).read_line(&mut said)?;
-    let pid = said.trim().parse().ok().and_then(Pid::from_raw);
-    Ok(Process { shell, told, pid: pid.context("the shell says no process id")? })
+    let stdin = shell.stdin.take().context("it is piped")?;
+    let mut line = String::new();
+    BufReader::new(shell.stdout.take().context("it is piped")?).read_line(&mut line)?;
+    let pid = line.trim().parse().ok().and_then(Pid::from_raw);
+    Ok(Process { shell, stdin, pid: pid.context("the shell says no process id")? })
 }
 
 /// It is the shell's child, so its remains are there until the shell is told to end.
@@ -425,9 +425,9 @@ mod tests {
     #[tokio::test]
     async fn a_registry_whose_test_is_gone_ends_and_leaves_nothing() {
         let mut registry = Registry::start(&[]).await.unwrap();
-        let Process { mut shell, told, pid } = registry.process.take().unwrap();
+        let Process { mut shell, stdin, pid } = registry.process.take().unwrap();
         assert!(!has_ended(pid));
-        drop(told);
+        drop(stdin);
         shell.wait().unwrap();
         assert!(has_ended(pid));
         assert!(!registry.dir.exists());

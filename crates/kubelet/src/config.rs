@@ -253,8 +253,8 @@ mod tests {
     #[test]
     fn the_first_start_is_told_all_that_is_missing() {
         let loaded = pi_runtime::config::from_sources::<Config>(None, ENV_PREFIX, std::iter::empty(), &[]);
-        let told = loaded.unwrap_err().to_string();
-        assert!(told.starts_with("7 settings are missing"), "{told}");
+        let message = loaded.unwrap_err().to_string();
+        assert!(message.starts_with("7 settings are missing"), "{message}");
         let file = Some((std::path::Path::new("example"), Config::EXAMPLE));
         pi_runtime::config::from_sources::<Config>(file, ENV_PREFIX, std::iter::empty(), &[]).unwrap();
     }
@@ -277,7 +277,7 @@ mod tests {
 
     #[test]
     fn values_out_of_bounds_are_named_with_what_was_expected() {
-        for (key, value, told) in [
+        for (key, value, message) in [
             ("gateways", "[]", "key `gateways`: found none"),
             ("insecure_plaintext", "true", "key `insecure_plaintext`: found true beside `ca`"),
             ("data_dir", "d", "key `data_dir`: found d, expected an absolute path"),
@@ -298,7 +298,7 @@ mod tests {
             ("pull.unknown", "1", "unknown field"),
         ] {
             let error = config(&[(key, value)]).unwrap_err();
-            assert!(error.contains(told), "{error}");
+            assert!(error.contains(message), "{error}");
         }
     }
 }

@@ -31,7 +31,7 @@ pub struct Instance {
     pub place: String,
     file: File,
     /// Where the lock lies: of which boot of which machine, and which file there.
-    here: String,
+    lock_id: String,
     /// Those that the file names, this one at the end.
     runs: Mutex<Vec<Uid>>,
 }
@@ -52,14 +52,14 @@ impl Instance {
         let id = Uid::from_bytes(rand::random());
         let mut before = Vec::new();
         (&file).take(FILE_BYTES_MAX).read_to_end(&mut before)?;
-        let here = here(&file, id)?;
-        let mut runs = ended(&String::from_utf8_lossy(&before), &here);
+        let lock_id = lock_id(&file, id)?;
+        let mut runs = ended(&String::from_utf8_lossy(&before), &lock_id);
         runs.push(id);
         if runs.len() > RUNS_MAX {
             runs.remove(1);
         }
-        let this = Self { id, place, file, here, runs: Mutex::new(runs) };
-        this.write(&this.here, &this.runs())?;
+        let this = Self { id, place, file, lock_id, runs: Mutex::new(runs) };
+        this.write(&this.lock_id, &this.runs())?;
         Ok(this)
     }
 
@@ -77,7 +77,7 @@ impl Instance {
     pub fn registered(&self) -> io::Result<()> {
         let mut runs = self.runs();
         *runs = vec![self.id];
-        self.write(&self.here, &runs)
+        self.write(&self.lock_id, &runs)
     }
 
     /// Records an orderly end, so that the next run need not wait even on another machine or boot.
@@ -97,18 +97,18 @@ impl Instance {
 }
 
 /// The runs that a file names, if who holds its lock here knows that they have ended.
-fn ended(before: &str, here: &str) -> Vec<Uid> {
+fn ended(before: &str, lock_id: &str) -> Vec<Uid> {
     let mut lines = before.lines();
-    let have_ended = lines.next().is_some_and(|place| place == ENDED || place == here);
+    let have_ended = lines.next().is_some_and(|place| place == ENDED || place == lock_id);
     if have_ended { lines.filter_map(|line| line.parse().ok()).take(RUNS_MAX).collect() } else { Vec::new() }
 }
 
 /// Where a lock lies. A machine that does not say when it was booted gives a place that is nowhere else.
-fn here(file: &File, run: Uid) -> io::Result<String> {
+fn lock_id(file: &File, run: Uid) -> io::Result<String> {
     let boot = std::fs::read_to_string("/proc/sys/kernel/random/boot_id");
     let boot = boot.map_or_else(|_| run.to_string(), |boot| boot.trim().to_owned());
-    let lies = file.metadata()?;
-    Ok(format!("{boot} {}:{}", lies.dev(), lies.ino()))
+    let metadata = file.metadata()?;
+    Ok(format!("{boot} {}:{}", metadata.dev(), metadata.ino()))
 }
 
 fn place(dir: &Path) -> String {

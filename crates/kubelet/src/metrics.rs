@@ -75,10 +75,10 @@ impl Monitored for Metrics {
     }
 
     fn checks(&self) -> Vec<Check> {
-        let unheard = "the region does not acknowledge this kubelet; is a gateway reached, and does another one act here?";
+        let unacknowledged = "the region does not acknowledge this kubelet; is a gateway reached, and does another one act here?";
         vec![
             Check::new("running", !self.shutdown.is_requested(), Found::Unready("the kubelet is stopping")),
-            Check::new("acknowledged", self.acting.get() == 1, Found::Unready(unheard)),
+            Check::new("acknowledged", self.acting.get() == 1, Found::Unready(unacknowledged)),
             Check::new("watching", self.watching.get() == 1, Found::Noted("the stream of pods is broken")),
         ]
     }

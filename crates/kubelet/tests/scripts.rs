@@ -281,8 +281,8 @@ fn show(out: &mut String, action: Action) -> Result<(), std::fmt::Error> {
                 }
             }
             for it in &status.containers {
-                let told = format!("{} {} {} {}", it.name, it.image_id, it.reason, it.message);
-                writeln!(out, "  {}", told.split_whitespace().collect::<Vec<_>>().join(" "))?;
+                let line = format!("{} {} {} {}", it.name, it.image_id, it.reason, it.message);
+                writeln!(out, "  {}", line.split_whitespace().collect::<Vec<_>>().join(" "))?;
             }
             for it in &report.events {
                 it.check().expect("the region takes every event");

@@ -164,10 +164,10 @@ pub(crate) mod tests {
             ("r.test", "https://auth.docker.io/token", false),
         ] {
             let (name, realm) = (registry, realm.parse().unwrap());
-            let told = session(&listed, name).may_log_in(&realm);
-            assert_eq!(told.is_ok(), is_allowed, "{name} {realm}: {told:?}");
+            let result = session(&listed, name).may_log_in(&realm);
+            assert_eq!(result.is_ok(), is_allowed, "{name} {realm}: {result:?}");
             assert!(session(&any, name).may_log_in(&realm).is_ok());
-            if let Err(why) = told {
+            if let Err(why) = result {
                 assert!(why.contains("is on another host") && why.ends_with("--token-servers"), "{why}");
                 assert!(!why.contains("evil"), "the registry's words are not passed on: {why}");
             }

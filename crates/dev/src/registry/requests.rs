@@ -33,7 +33,7 @@ impl Request {
 }
 
 /// All requests of a log in the order in which they began, but for those of one user agent.
-pub(super) fn read(log: &str, but_for: &str) -> Vec<Request> {
+pub(super) fn read(log: &str, ignored_agent: &str) -> Vec<Request> {
     let mut requests: Vec<Request> = Vec::new();
     let mut by_id: HashMap<String, usize> = HashMap::new();
     // Skips what is not JSON: a line that is still being written, or a panic of the registry.
@@ -41,7 +41,7 @@ pub(super) fn read(log: &str, but_for: &str) -> Vec<Request> {
         let text = |name: &str| line[name].as_str().unwrap_or_default().to_owned();
         let (id, agent) = (text("http.request.id"), text("http.request.useragent"));
         let time = text("time").parse::<Timestamp>().ok().and_then(|time| SystemTime::try_from(time).ok());
-        let Some(time) = time.filter(|_| !id.is_empty() && agent != but_for) else { continue };
+        let Some(time) = time.filter(|_| !id.is_empty() && agent != ignored_agent) else { continue };
         let at = *by_id.entry(id).or_insert_with(|| {
             let (method, path) = (text("http.request.method"), text("http.request.uri"));
             requests.push(Request { method, path, agent, status: None, began: time });
@@ -82,14 +82,14 @@ panic: not JSON
     #[test]
     fn each_request_is_told_once_with_its_answer_and_the_time_it_began() {
         let requests = read(LOG, "pusher");
-        let told: Vec<_> = requests.iter().map(|r| (r.method.as_str(), r.path.as_str(), r.status)).collect();
+        let found: Vec<_> = requests.iter().map(|r| (r.method.as_str(), r.path.as_str(), r.status)).collect();
         let path = "/v2/a/b/manifests/v1";
         let expected = [
             ("GET", path, Some(StatusCode::UNAUTHORIZED)),
             ("GET", path, Some(StatusCode::NOT_FOUND)),
             ("HEAD", "/v2/", None),
         ];
-        assert_eq!(told, expected);
+        assert_eq!(found, expected);
         assert!(requests.iter().all(|request| request.agent == "curl/7.88.1"));
         let ended: Timestamp = "2026-11-24T18:56:46.65606877Z".parse().unwrap();
         let ended = SystemTime::try_from(ended).unwrap();

@@ -80,7 +80,7 @@ struct Fetching {
     /// Tells its answer from that of an earlier one, whose pod or secret went.
     number: u64,
     /// At which of the changes it was started.
-    asked: u64,
+    at_change: u64,
     /// For which pod.
     pod: PodKey,
 }
@@ -89,7 +89,7 @@ impl Secret {
     /// Why pods must wait for it; `None` where it is here.
     pub(super) fn missing(&self) -> Option<Cause> {
         match self.held {
-            Some((_, asked)) if asked == self.changes => None,
+            Some((_, at_change)) if at_change == self.changes => None,
             _ => Some(self.failure.unwrap_or(Cause::Pending)),
         }
     }
@@ -166,15 +166,17 @@ impl Planner {
 
     pub(super) fn fetched(&mut self, key: &SecretKey, number: u64, result: Result<Version, Cause>) {
         let Some(secret) = self.secrets.get_mut(key) else { return };
-        let Some(Fetching { asked, .. }) = secret.fetching.take_if(|it| it.number == number) else { return };
-        let is_outdated = asked != secret.changes;
+        let Some(Fetching { at_change, .. }) = secret.fetching.take_if(|it| it.number == number) else {
+            return;
+        };
+        let is_outdated = at_change != secret.changes;
         match result {
             // The secret was deleted during the fetch. The stream will show if it comes back.
             _ if is_outdated && secret.seen == Some(None) => self.lose(key),
             Ok(version) => {
                 let is_current = !is_outdated || secret.seen == Some(Some(version));
                 secret.is_new |= !secret.holds(version);
-                secret.held = Some((version, if is_current { secret.changes } else { asked }));
+                secret.held = Some((version, if is_current { secret.changes } else { at_change }));
                 secret.failure = None;
                 (secret.retries, secret.forbidden) = (None, 0);
                 if is_current {
@@ -230,7 +232,7 @@ impl Planner {
         let Some(pod) = secret.pods.iter().nth(turn).cloned() else { return };
         self.fetches += 1;
         self.actions.push(Action::Fetch(key.clone(), self.fetches, pod.uid));
-        secret.fetching = Some(Fetching { number: self.fetches, asked: secret.changes, pod });
+        secret.fetching = Some(Fetching { number: self.fetches, at_change: secret.changes, pod });
         secret.cancel_retry(key, &mut self.timers);
     }
 

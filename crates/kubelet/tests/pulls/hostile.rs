@@ -51,7 +51,7 @@ fn answers(manifest: &str, config: &str, blob: &str) -> BTreeMap<String, (u16, S
 async fn what_a_registry_serves_is_checked_and_only_what_is_whole_is_kept() {
     let other = format!("sha256:{}", "0".repeat(64));
     let outside = "sha256:../../../../outside";
-    for (manifest, config, blob, told) in [
+    for (manifest, config, blob, expected) in [
         (manifest(EMPTY, 2), EMPTY, "{}", None),
         (manifest(EMPTY, 1), EMPTY, "{}", Some("longer than the manifest says")),
         (manifest(&other, 2), other.as_str(), "{}", Some("another digest")),
@@ -68,7 +68,7 @@ async fn what_a_registry_serves_is_checked_and_only_what_is_whole_is_kept() {
         let secrets = vec![secret("a", &address)];
         let result = pull(&puller, &image, PullPolicy::IfNotPresent, secrets).await;
         let found = puller.find(&"acme".parse().unwrap(), &image).await;
-        match told {
+        match expected {
             None => {
                 let pulled = result.unwrap();
                 assert_eq!((pulled.bytes, pulled.took_ms.is_some()), (2, true));
@@ -76,9 +76,9 @@ async fn what_a_registry_serves_is_checked_and_only_what_is_whole_is_kept() {
                 assert!(puller.find(&"acme".parse().unwrap(), &pulled.image_id).await.is_some());
                 assert!(puller.find(&"zeta".parse().unwrap(), &image).await.is_none(), "another tenant's");
             }
-            Some(told) => {
+            Some(expected) => {
                 let failure = result.unwrap_err();
-                assert!(failure.message.contains(told), "{told}: {failure:?}");
+                assert!(failure.message.contains(expected), "{expected}: {failure:?}");
                 assert!(found.is_none());
                 assert!(!dir.path().join("outside").exists());
             }
@@ -118,7 +118,7 @@ async fn nothing_that_a_registry_says_is_passed_on() {
 #[tokio::test]
 async fn a_token_is_got_and_one_that_is_none_ends_the_attempt_alone() {
     let endless = "x".repeat(5 << 20);
-    for (token, told) in [
+    for (token, expected) in [
         (r#"{"token":"abc"}"#.to_owned(), None),
         (r#"{"access_token":"abc"}"#.to_owned(), None),
         (r#"{"token":"a\nb"}"#.to_owned(), Some("gives no token")),
@@ -131,9 +131,11 @@ async fn a_token_is_got_and_one_that_is_none_ends_the_attempt_alone() {
         answers.insert("/token?scope=repository%3Aapp%3Apull&service=s".to_owned(), (200, token.clone()));
         let address = registry(answers, Some("abc")).await;
         let result = Machine::of(&address).pull(&address).await;
-        match (told, result) {
+        match (expected, result) {
             (None, Ok(pulled)) => assert_eq!(pulled.bytes, 2),
-            (Some(told), Err(failure)) => assert!(failure.message.contains(told), "{told}: {failure:?}"),
+            (Some(expected), Err(failure)) => {
+                assert!(failure.message.contains(expected), "{expected}: {failure:?}")
+            }
             (_, result) => panic!("{}: {result:?}", &token[..token.len().min(40)]),
         }
     }
