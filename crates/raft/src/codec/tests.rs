@@ -1,5 +1,7 @@
 //! Every value comes back from its bytes, and no bytes are too strange.
 
+mod golden;
+
 use pi_types::limits::{
     ANNOTATIONS_BYTES_MAX, CLIENT_MESSAGE_BYTES_MAX, POD_MANIFEST_BYTES_MAX, POD_PULL_SECRETS_MAX,
 };
@@ -16,8 +18,23 @@ use pi_types::docker_config::Summary;
 use pi_types::pod::{Condition, ConditionStatus, ContainerStatus, Event, EventKind, Phase, Status};
 use pi_types::{Annotations, Labels, Namespace, RequestId, SecretName, SeedId, Uid};
 
-use super::command::{expect_revision_from_proto, kind_to_proto};
 use super::*;
+
+/// A node's command, with a tenant if its kind needs one.
+fn command_of(kind: CommandKind) -> Command {
+    Command {
+        time_ms: 1,
+        tenant: (!kind.is_regions()).then(|| "acme".parse().unwrap()),
+        principal: "op".parse().unwrap(),
+        caller: Caller::Node,
+        request_id: "019a0000-0000-7000-8000-000000000000".parse().unwrap(),
+        kind,
+    }
+}
+
+fn encoded(command: &Command) -> Bytes {
+    encode_command(command).0
+}
 
 fn log_id() -> impl Strategy<Value = LogId> {
     (any::<u64>(), any::<u64>()).prop_map(|(term, index)| LogId::new(term.into(), index))
@@ -337,10 +354,10 @@ proptest! {
 
     #[test]
     fn a_command_comes_back_from_its_bytes(command in command()) {
-        let bytes = encode_command(&command).0;
+        let bytes = encoded(&command);
         let decoded = decode_command(&bytes).unwrap();
         prop_assert_eq!(fingerprint(&decoded), fingerprint(&command));
-        prop_assert_eq!(encode_command(&decoded).0, bytes);
+        prop_assert_eq!(encoded(&decoded), bytes);
     }
 
     #[test]
@@ -377,7 +394,7 @@ proptest! {
 
     #[test]
     fn no_damage_makes_a_decoder_panic(entry in entry(), command in command(), at: prop::sample::Index, byte: u8) {
-        for whole in [encode_entry(&entry), encode_command(&command).0] {
+        for whole in [encode_entry(&entry), encoded(&command)] {
             let mut bytes = whole.to_vec();
             let at = at.index(bytes.len());
             bytes[at] = byte;
@@ -421,18 +438,10 @@ fn a_command_of_format_1_is_read_as_one_without_credential_or_seed() {
 
 #[test]
 fn what_is_the_regions_names_no_tenant_and_what_is_a_tenants_does() {
-    let seed_id = SeedId::from_bytes([1; 16]);
-    let command = Command {
-        time_ms: 1,
-        tenant: None,
-        principal: "op".parse().unwrap(),
-        caller: Caller::Node,
-        request_id: "019a0000-0000-7000-8000-000000000000".parse().unwrap(),
-        kind: CommandKind::RetireSeed { seed_id },
-    };
-    assert!(decode_command(&encode_command(&command).0).is_ok());
+    let command = command_of(CommandKind::RetireSeed { seed_id: SeedId::from_bytes([1; 16]) });
+    assert!(decode_command(&encoded(&command)).is_ok());
     let kind = CommandKind::SetQuota { secrets_max: Some(1), pods_max: None };
-    assert!(decode_command(&encode_command(&Command { kind, ..command }).0).is_err());
+    assert!(decode_command(&encoded(&Command { kind, ..command })).is_err());
 }
 
 #[test]
@@ -458,15 +467,8 @@ fn a_membership_that_cannot_be_is_refused() {
 
 #[test]
 fn an_operators_command_names_its_tenant_as_object() {
-    let command = Command {
-        time_ms: 1,
-        tenant: Some("acme".parse().unwrap()),
-        principal: "op".parse().unwrap(),
-        caller: Caller::Insecure,
-        request_id: "019a0000-0000-7000-8000-000000000000".parse().unwrap(),
-        kind: CommandKind::SetQuota { secrets_max: Some(9), pods_max: None },
-    };
-    let wire = pb::Command::decode(&encode_command(&command).0[..]).unwrap();
+    let command = command_of(CommandKind::SetQuota { secrets_max: Some(9), pods_max: None });
+    let wire = pb::Command::decode(&encoded(&command)[..]).unwrap();
     assert_eq!(wire.tenant, "");
     let forged = pb::Command { tenant: "acme".into(), ..wire };
     assert!(decode_command(&forged.encode_to_vec()).is_err());
@@ -480,8 +482,8 @@ fn a_wanted_revision_of_zero_does_not_become_none() {
         expect_uid: None,
         expect_revision: Some(0),
     };
-    let pb::command::Kind::DeleteSecret(delete) = kind_to_proto(&kind) else { panic!() };
-    assert_eq!(expect_revision_from_proto(delete.expect_revision), Some(u64::MAX));
+    let decoded = decode_command(&encoded(&command_of(kind))).unwrap();
+    assert!(matches!(decoded.kind, CommandKind::DeleteSecret { expect_revision: Some(u64::MAX), .. }));
 }
 
 #[test]
@@ -511,7 +513,7 @@ fn the_largest_command_leaves_room_in_a_clients_message() {
             },
         },
     };
-    let bytes = encode_command(&command).0.len();
+    let bytes = encoded(&command).len();
     assert!(bytes < CLIENT_MESSAGE_BYTES_MAX / 4, "{bytes} bytes");
     let around = encode_entry(&Entry {
         log_id: LogId::new(u64::MAX.into(), u64::MAX),
@@ -523,27 +525,17 @@ fn the_largest_command_leaves_room_in_a_clients_message() {
 /// So that a region whose nodes are upgraded one by one goes on until the first pod is created.
 #[test]
 fn commands_that_an_older_node_knows_are_written_as_it_reads_them() {
-    let of = |kind: CommandKind, tenant: Option<&str>| {
-        let command = Command {
-            time_ms: 1,
-            tenant: tenant.map(|tenant| tenant.parse().unwrap()),
-            principal: "op".parse().unwrap(),
-            caller: Caller::Node,
-            request_id: "019a0000-0000-7000-8000-000000000000".parse().unwrap(),
-            kind,
-        };
-        pb::Command::decode(&encode_command(&command).0[..]).unwrap().format
-    };
+    let of = |kind| pb::Command::decode(encoded(&command_of(kind))).unwrap().format;
     let quota = |pods_max| CommandKind::SetQuota { secrets_max: Some(1), pods_max };
-    assert_eq!(of(quota(None), Some("acme")), 2);
-    assert_eq!(of(quota(Some(1)), Some("acme")), 4);
+    assert_eq!(of(quota(None)), 2);
+    assert_eq!(of(quota(Some(1))), 4);
     let register = |kubelet| {
         let (node_name, labels) = ("m1".parse().unwrap(), Labels::default());
         CommandKind::RegisterMachine { node_name, labels, pods_max: 1, kubelet }
     };
-    assert_eq!(of(register(None), None), 3);
+    assert_eq!(of(register(None)), 3);
     let (instance, place, version) = (Uid::from_bytes([1; 16]), String::new(), String::new());
-    assert_eq!(of(register(Some(NewKubelet { instance, place, version, instead_of: None })), None), 4);
+    assert_eq!(of(register(Some(NewKubelet { instance, place, version, instead_of: None }))), 4);
     let create = |summary| CommandKind::CreateSecret {
         namespace: Namespace::default(),
         name: "n".parse().unwrap(),
@@ -558,16 +550,16 @@ fn commands_that_an_older_node_knows_are_written_as_it_reads_them() {
             summary,
         },
     };
-    assert_eq!(of(create(None), Some("acme")), 2);
-    assert_eq!(of(create(Some(Summary::default())), Some("acme")), 7);
+    assert_eq!(of(create(None)), 2);
+    assert_eq!(of(create(Some(Summary::default()))), 7);
     let access_key_id = AccessKeyId::from_random([0; 20]);
     let set_roles = |role| CommandKind::SetCredentialRoles { access_key_id, roles: Roles::NONE.with(role) };
-    assert_eq!(of(set_roles(Role::Accessor), None), 2);
-    assert_eq!(of(set_roles(Role::Puller), None), 7);
+    assert_eq!(of(set_roles(Role::Accessor)), 2);
+    assert_eq!(of(set_roles(Role::Puller)), 7);
     let grant = Grant::Tenant { tenant: "acme".parse().unwrap(), roles: Roles::NONE.with(Role::Puller) };
     let (public_key, principal) = (PublicKey::from_bytes([1; 32]), "ci".parse().unwrap());
     let put = CommandKind::PutCredential(NewCredential { access_key_id, public_key, principal, grant });
-    assert_eq!(of(put, None), 7);
+    assert_eq!(of(put), 7);
 }
 
 /// These bytes are from before there was a quota of pods; 0 took none of them.
@@ -607,6 +599,6 @@ fn the_largest_pod_fits_a_clients_message() {
             manifest: long('m', POD_MANIFEST_BYTES_MAX),
         })),
     };
-    let bytes = encode_command(&command).0.len();
+    let bytes = encoded(&command).len();
     assert!(bytes < CLIENT_MESSAGE_BYTES_MAX, "{bytes} bytes");
 }

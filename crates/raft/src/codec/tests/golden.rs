@@ -1,0 +1,164 @@
+//! The exact bytes of every kind of command. Existing logs hold them, so `golden.txt` only grows.
+//!
+//! Fields of the same type have different values here, so that swapping two changes the bytes.
+
+use super::*;
+
+fn parse<T: std::str::FromStr<Err: std::fmt::Debug>>(text: &str) -> T {
+    text.parse().unwrap()
+}
+
+fn map<T: TryFrom<BTreeMap<String, String>, Error: std::fmt::Debug>>(key: &str) -> T {
+    BTreeMap::from([(key.to_owned(), "v".to_owned())]).try_into().unwrap()
+}
+
+fn uid(byte: u8) -> Uid {
+    Uid::from_bytes([byte; 16])
+}
+
+fn seed(byte: u8) -> SeedId {
+    SeedId::from_bytes([byte; 16])
+}
+
+/// With `full`, every optional field is set; without, none is.
+fn secrets(full: bool) -> Vec<CommandKind> {
+    let payload = || SealedPayload {
+        sealed: b"sealed".to_vec(),
+        plaintext_bytes: 2,
+        uid: uid(1),
+        generation: 3,
+        seed_id: if full { seed(2) } else { SeedId::NONE },
+        summary: full.then(|| Summary::new(vec!["127.0.0.1:5000".into()], Some(4)).unwrap()),
+    };
+    let (expect_uid, expect_revision) = (full.then(|| uid(3)), full.then_some(5));
+    vec![
+        CommandKind::CreateSecret {
+            namespace: parse("ns"),
+            name: parse("db"),
+            labels: map("l"),
+            annotations: map("a"),
+            payload: payload(),
+        },
+        CommandKind::UpdateSecret {
+            namespace: parse("ns"),
+            name: parse("db"),
+            payload: full.then(payload),
+            equal_to: full.then(|| (uid(4), 6)),
+            labels: full.then(|| map("l")),
+            annotations: full.then(|| map("a")),
+            expect_uid,
+            expect_revision,
+        },
+        CommandKind::DeleteSecret { namespace: parse("ns"), name: parse("db"), expect_uid, expect_revision },
+        CommandKind::Reseal {
+            namespace: parse("ns"),
+            name: parse("db"),
+            expect_seed: seed(5),
+            payload: payload(),
+        },
+        CommandKind::SetQuota { secrets_max: Some(0), pods_max: full.then_some(7) },
+    ]
+}
+
+fn security() -> Vec<CommandKind> {
+    let access_key_id = AccessKeyId::from_random([1; 20]);
+    let put = |grant| {
+        let (public_key, principal) = (PublicKey::from_bytes([2; 32]), parse("ci"));
+        CommandKind::PutCredential(NewCredential { access_key_id, public_key, principal, grant })
+    };
+    vec![
+        put(Grant::Tenant { tenant: parse("other"), roles: Roles::NONE.with(Role::Accessor) }),
+        put(Grant::Tenant { tenant: parse("other"), roles: Roles::NONE.with(Role::Puller) }),
+        put(Grant::Kubelet { node_name: parse("m1"), region: parse("eu-west1") }),
+        put(Grant::Operator),
+        CommandKind::SetCredentialDisabled { access_key_id, disabled: true },
+        CommandKind::SetCredentialRoles { access_key_id, roles: Roles::NONE.with(Role::Accessor) },
+        CommandKind::SetCredentialRoles { access_key_id, roles: Roles::NONE.with(Role::Puller) },
+        CommandKind::DeleteCredential { access_key_id },
+        CommandKind::PutSeed { seed_id: seed(3), wrapped: WrappedSeed(vec![4]), expect_active: seed(5) },
+        CommandKind::RetireSeed { seed_id: seed(3) },
+        CommandKind::AuditHead { node_id: 6, sequence: 7, hash: [8; 32] },
+        CommandKind::ReserveNode { above: 9 },
+        CommandKind::RaiseFormat { format: 1 },
+        CommandKind::RaiseFormat { format: 6 },
+    ]
+}
+
+fn set_status(phase: Phase, status: ConditionStatus, kind: EventKind, instance: Option<Uid>) -> CommandKind {
+    let condition =
+        Condition { kind: "a".into(), status, reason: "b".into(), message: "c".into(), transition_ms: 0 };
+    let container =
+        ContainerStatus { name: "d".into(), image_id: "e".into(), reason: "f".into(), message: "g".into() };
+    let (conditions, containers) = (vec![condition], vec![container]);
+    let status =
+        Status { phase, node: None, reason: "h".into(), message: "i".into(), conditions, containers };
+    let (reason, message, source) = ("j".into(), "k".into(), "l".into());
+    let events = vec![Event { kind, reason, message, source, first_ms: 2, last_ms: 3, count: 4 }];
+    let report = Box::new(PodReport { instance, status, events });
+    CommandKind::SetPodStatus { namespace: parse("ns"), name: parse("web"), uid: uid(1), report }
+}
+
+fn pods() -> Vec<CommandKind> {
+    let place = |placement| CommandKind::PlacePod {
+        namespace: parse("ns"),
+        name: parse("web"),
+        uid: uid(1),
+        placement,
+    };
+    let register = |kubelet| CommandKind::RegisterMachine {
+        node_name: parse("m1"),
+        labels: map("l"),
+        pods_max: 2,
+        kubelet,
+    };
+    let kubelet =
+        NewKubelet { instance: uid(3), place: "p".into(), version: "1".into(), instead_of: Some(uid(4)) };
+    vec![
+        CommandKind::CreatePod(Box::new(NewPod {
+            uid: uid(1),
+            namespace: parse("ns"),
+            name: parse("web"),
+            labels: map("l"),
+            pull_secrets: vec![parse("db")],
+            node_selector: map("s"),
+            containers: 2,
+            manifest: "{}".into(),
+        })),
+        CommandKind::DeletePod { namespace: parse("ns"), name: parse("web"), expect_uid: Some(uid(1)) },
+        set_status(Phase::Pending, ConditionStatus::True, EventKind::Normal, None),
+        set_status(Phase::Running, ConditionStatus::False, EventKind::Warning, Some(uid(5))),
+        set_status(Phase::Succeeded, ConditionStatus::Unknown, EventKind::Normal, None),
+        set_status(Phase::Failed, ConditionStatus::True, EventKind::Normal, None),
+        set_status(Phase::Unknown, ConditionStatus::True, EventKind::Normal, None),
+        place(Placement::Bind(parse("m1"))),
+        place(Placement::Pending("why".into())),
+        place(Placement::Lost(parse("m1"))),
+        place(Placement::Released(parse("m1"))),
+        register(None),
+        register(Some(kubelet)),
+        CommandKind::DeleteMachine { node_name: parse("m1") },
+    ]
+}
+
+fn commands() -> impl Iterator<Item = Command> {
+    let callers = [Caller::Insecure, Caller::Node, Caller::Credential(AccessKeyId::from_random([0; 20]))];
+    let kinds = [secrets(false), secrets(true), security(), pods()].concat();
+    kinds
+        .into_iter()
+        .zip(callers.into_iter().cycle())
+        .map(|(kind, caller)| Command { caller, ..command_of(kind) })
+}
+
+#[test]
+fn every_command_keeps_its_bytes() {
+    let mut golden = include_str!("golden.txt").lines();
+    for command in commands() {
+        let bytes = encoded(&command);
+        let hex: String = bytes.iter().map(|byte| format!("{byte:02x}")).collect();
+        let name: String =
+            format!("{:?}", command.kind).chars().take_while(char::is_ascii_alphabetic).collect();
+        assert_eq!(Some(format!("{name} {hex}").as_str()), golden.next());
+        assert_eq!(fingerprint(&decode_command(&bytes).unwrap()), fingerprint(&command));
+    }
+    assert_eq!(golden.next(), None);
+}
