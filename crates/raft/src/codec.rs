@@ -10,11 +10,10 @@
 
 mod command;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use bytes::{Buf, Bytes};
-use pi_proto::raft::v1 as pb;
-use pi_types::Invalid;
+use pi_proto::raft::v1::{self as pb, entry::Payload};
 use prost::Message;
 
 use crate::types::{
@@ -22,25 +21,22 @@ use crate::types::{
     Vote,
 };
 
-pub use command::{
-    BASE_FORMAT, ENTRY_OVERHEAD_BYTES_MAX, command_format, decode_command, encode_command, format_of,
-};
+pub(crate) use command::{BASE_FORMAT, format_of};
+pub use command::{command_format, decode::decode_command, encode::encode_command};
+
+type Result<T, E = Error> = std::result::Result<T, E>;
 
 /// The format of entries and snapshot manifests that this build writes and reads.
 pub const FORMAT: u32 = 1;
+/// The most bytes that an entry adds to its payload: tags, lengths, format and log id.
+pub(crate) const ENTRY_OVERHEAD_BYTES_MAX: usize = 64;
 
 /// Why bytes are not what they should be. Never shows a payload.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     /// Not a protobuf message of the expected type.
-    #[error("not a valid {what}")]
-    Malformed {
-        /// What was expected.
-        what: &'static str,
-        /// What prost says.
-        #[source]
-        source: prost::DecodeError,
-    },
+    #[error("not a valid {0}")]
+    Malformed(&'static str, #[source] prost::DecodeError),
     /// A format that this build does not read.
     #[error("{what} has format {found}; this build reads format {read}: upgrade this node")]
     Format {
@@ -51,22 +47,12 @@ pub enum Error {
         /// The latest that this build reads.
         read: u32,
     },
-    /// A field that must be there is not.
-    #[error("{what} lacks {field}")]
-    Missing {
-        /// What it is.
-        what: &'static str,
-        /// The absent field.
-        field: &'static str,
-    },
-    /// A field has a value that no encoder writes.
-    #[error("{what}: {reason}")]
-    Value {
-        /// What it is.
-        what: &'static str,
-        /// What is wrong with it.
-        reason: String,
-    },
+    /// A message lacks a required field.
+    #[error("{0} lacks {1}")]
+    Missing(&'static str, &'static str),
+    /// A message has a value that no encoder writes.
+    #[error("{0}: {1}")]
+    Value(&'static str, String),
 }
 
 impl From<Error> for std::io::Error {
@@ -75,23 +61,21 @@ impl From<Error> for std::io::Error {
     }
 }
 
-fn malformed(what: &'static str) -> impl FnOnce(prost::DecodeError) -> Error {
-    move |source| Error::Malformed { what, source }
+fn decode<M: Message + Default>(what: &'static str, bytes: impl Buf) -> Result<M> {
+    M::decode(bytes).map_err(|source| Error::Malformed(what, source))
 }
 
-fn invalid(what: &'static str) -> impl Fn(Invalid) -> Error {
-    move |invalid| Error::Value { what, reason: invalid.to_string() }
+fn invalid(what: &'static str, reason: impl ToString) -> Error {
+    Error::Value(what, reason.to_string())
 }
 
-fn check_format(what: &'static str, found: u32) -> Result<(), Error> {
+fn check_format(what: &'static str, found: u32) -> Result<()> {
     if found == FORMAT { Ok(()) } else { Err(Error::Format { what, found, read: FORMAT }) }
 }
 
 /// Exactly `N` bytes.
-fn exactly<const N: usize>(what: &'static str, bytes: &[u8]) -> Result<[u8; N], Error> {
-    bytes
-        .try_into()
-        .map_err(|_| Error::Value { what, reason: format!("{} bytes instead of {N}", bytes.len()) })
+fn exactly<const N: usize>(what: &'static str, bytes: &[u8]) -> Result<[u8; N]> {
+    bytes.try_into().map_err(|_| invalid(what, format!("{} bytes instead of {N}", bytes.len())))
 }
 
 // === Log positions and votes ===
@@ -113,11 +97,7 @@ pub fn vote_to_proto(vote: &Vote) -> pb::Vote {
 
 /// From the wire.
 pub fn vote_from_proto(vote: &pb::Vote) -> Vote {
-    if vote.committed {
-        Vote::new_committed(vote.term, vote.node_id)
-    } else {
-        Vote::new(vote.term, vote.node_id)
-    }
+    Vote { committed: vote.committed, ..Vote::new(vote.term, vote.node_id) }
 }
 
 /// For the disk.
@@ -126,8 +106,8 @@ pub fn encode_vote(vote: &Vote) -> Bytes {
 }
 
 /// From the disk.
-pub fn decode_vote(bytes: &[u8]) -> Result<Vote, Error> {
-    Ok(vote_from_proto(&pb::Vote::decode(bytes).map_err(malformed("vote"))?))
+pub fn decode_vote(bytes: &[u8]) -> Result<Vote> {
+    Ok(vote_from_proto(&decode("vote", bytes)?))
 }
 
 /// For the disk.
@@ -136,75 +116,48 @@ pub fn encode_log_id(log_id: &LogId) -> Bytes {
 }
 
 /// From the disk.
-pub fn decode_log_id(bytes: &[u8]) -> Result<LogId, Error> {
-    Ok(log_id_from_proto(&pb::LogId::decode(bytes).map_err(malformed("log id"))?))
+pub fn decode_log_id(bytes: &[u8]) -> Result<LogId> {
+    Ok(log_id_from_proto(&decode("log id", bytes)?))
 }
 
 // === Membership ===
 
-/// To the wire.
-pub fn membership_to_proto(membership: &Membership) -> pb::Membership {
-    let configs = membership
-        .get_joint_config()
-        .iter()
-        .map(|voters| pb::VoterSet { node_ids: voters.iter().copied().collect() })
-        .collect();
-    let nodes = membership.nodes().map(|(id, member)| member_to_proto(*id, member)).collect();
-    pb::Membership { configs, nodes }
+fn membership_to_proto(membership: &Membership) -> pb::Membership {
+    let configs = membership.get_joint_config().iter();
+    let configs = configs.map(|voters| pb::VoterSet { node_ids: voters.iter().copied().collect() });
+    let nodes = membership.nodes().map(|(&id, member)| {
+        let Member { raft_address, client_address, store, log_format } = member.clone();
+        pb::Node { id, raft_address, client_address, store: store.to_wire(), log_format }
+    });
+    pb::Membership { configs: configs.collect(), nodes: nodes.collect() }
 }
 
-/// One member to the wire.
-pub fn member_to_proto(id: u64, member: &Member) -> pb::Node {
-    pb::Node {
-        id,
-        raft_address: member.raft_address.clone(),
-        client_address: member.client_address.clone(),
-        store: member.store.to_wire(),
-        log_format: member.log_format,
-    }
-}
-
-/// From the wire. Refuses a voter without an address, an empty voter set and a node named twice.
-pub fn membership_from_proto(membership: &pb::Membership) -> Result<Membership, Error> {
-    let refused = |reason: String| Error::Value { what: "membership", reason };
-    let configs: Vec<BTreeSet<u64>> =
-        membership.configs.iter().map(|voters| voters.node_ids.iter().copied().collect()).collect();
+/// Refuses a voter without an address, an empty voter set and a node named twice.
+fn membership_from_proto(membership: &pb::Membership) -> Result<Membership> {
+    let configs = membership.configs.iter().map(|voters| voters.node_ids.iter().copied().collect());
     let mut nodes = BTreeMap::new();
-    for node in &membership.nodes {
-        let store = StoreId::from_wire(&node.store).ok_or_else(|| {
-            refused(format!("node {} has a store id of {} bytes", node.id, node.store.len()))
-        })?;
-        let member = Member {
-            raft_address: node.raft_address.clone(),
-            client_address: node.client_address.clone(),
-            store,
-            log_format: node.log_format,
+    for pb::Node { id, raft_address, client_address, store, log_format } in membership.nodes.clone() {
+        let Some(store) = StoreId::from_wire(&store) else {
+            return Err(invalid("membership", format!("node {id} has a store id of {} bytes", store.len())));
         };
-        if nodes.insert(node.id, member).is_some() {
-            return Err(refused(format!("node {} is named twice", node.id)));
+        if nodes.insert(id, Member { raft_address, client_address, store, log_format }).is_some() {
+            return Err(invalid("membership", format!("node {id} is named twice")));
         }
     }
-    Membership::new(configs, nodes).map_err(|error| refused(error.to_string()))
+    Membership::new(configs.collect(), nodes).map_err(|error| invalid("membership", error))
 }
 
-/// To the wire.
-pub fn stored_membership_to_proto(stored: &StoredMembership) -> pb::StoredMembership {
+fn stored_membership_to_proto(stored: &StoredMembership) -> pb::StoredMembership {
     pb::StoredMembership {
         log_id: stored.log_id().as_ref().map(log_id_to_proto),
         membership: Some(membership_to_proto(stored.membership())),
     }
 }
 
-/// From the wire.
-pub fn stored_membership_from_proto(stored: &pb::StoredMembership) -> Result<StoredMembership, Error> {
-    let membership = stored
-        .membership
-        .as_ref()
-        .ok_or(Error::Missing { what: "stored membership", field: "membership" })?;
-    Ok(StoredMembership::new(
-        stored.log_id.as_ref().map(log_id_from_proto),
-        membership_from_proto(membership)?,
-    ))
+fn stored_membership_from_proto(stored: &pb::StoredMembership) -> Result<StoredMembership> {
+    let membership = stored.membership.as_ref().ok_or(Error::Missing("stored membership", "membership"))?;
+    let log_id = stored.log_id.as_ref().map(log_id_from_proto);
+    Ok(StoredMembership::new(log_id, membership_from_proto(membership)?))
 }
 
 /// For the disk.
@@ -213,10 +166,8 @@ pub fn encode_stored_membership(stored: &StoredMembership) -> Bytes {
 }
 
 /// From the disk.
-pub fn decode_stored_membership(bytes: &[u8]) -> Result<StoredMembership, Error> {
-    stored_membership_from_proto(
-        &pb::StoredMembership::decode(bytes).map_err(malformed("stored membership"))?,
-    )
+pub fn decode_stored_membership(bytes: &[u8]) -> Result<StoredMembership> {
+    stored_membership_from_proto(&decode("stored membership", bytes)?)
 }
 
 // === Snapshot metadata ===
@@ -253,11 +204,10 @@ pub fn snapshot_to_proto(manifest: &SnapshotManifest) -> pb::SnapshotMeta {
 }
 
 /// From the wire.
-pub fn snapshot_from_proto(snapshot: &pb::SnapshotMeta) -> Result<SnapshotManifest, Error> {
+pub fn snapshot_from_proto(snapshot: &pb::SnapshotMeta) -> Result<SnapshotManifest> {
     const WHAT: &str = "snapshot manifest";
     check_format(WHAT, snapshot.format)?;
-    let membership =
-        snapshot.membership.as_ref().ok_or(Error::Missing { what: WHAT, field: "membership" })?;
+    let membership = snapshot.membership.as_ref().ok_or(Error::Missing(WHAT, "membership"))?;
     Ok(SnapshotManifest {
         cluster: snapshot.cluster.clone(),
         region: snapshot.region.clone(),
@@ -276,32 +226,27 @@ pub fn snapshot_from_proto(snapshot: &pb::SnapshotMeta) -> Result<SnapshotManife
 /// For the disk and the wire.
 pub fn encode_entry(entry: &Entry) -> Bytes {
     let payload = match &entry.payload {
-        EntryPayload::Blank => pb::entry::Payload::Blank(pb::Blank {}),
-        EntryPayload::Normal(command) => pb::entry::Payload::Command(command.0.clone()),
-        EntryPayload::Membership(membership) => {
-            pb::entry::Payload::Membership(membership_to_proto(membership))
-        }
+        EntryPayload::Blank => Payload::Blank(pb::Blank {}),
+        EntryPayload::Normal(command) => Payload::Command(command.bytes.clone()),
+        EntryPayload::Membership(membership) => Payload::Membership(membership_to_proto(membership)),
     };
-    let entry =
-        pb::Entry { format: FORMAT, log_id: Some(log_id_to_proto(&entry.log_id)), payload: Some(payload) };
-    entry.encode_to_vec().into()
+    let log_id = Some(log_id_to_proto(&entry.log_id));
+    pb::Entry { format: FORMAT, log_id, payload: Some(payload) }.encode_to_vec().into()
 }
 
 /// From the disk or the wire. Given [`Bytes`], the command is a slice of them, not a copy; it is not decoded.
-pub fn decode_entry(bytes: impl Buf) -> Result<Entry, Error> {
+pub fn decode_entry(bytes: impl Buf) -> Result<Entry> {
     const WHAT: &str = "log entry";
-    let entry = pb::Entry::decode(bytes).map_err(malformed(WHAT))?;
+    let entry: pb::Entry = decode(WHAT, bytes)?;
     check_format(WHAT, entry.format)?;
-    let log_id = entry.log_id.as_ref().ok_or(Error::Missing { what: WHAT, field: "log_id" })?;
-    let payload = match entry.payload.ok_or(Error::Missing { what: WHAT, field: "payload" })? {
-        pb::entry::Payload::Blank(pb::Blank {}) => EntryPayload::Blank,
-        pb::entry::Payload::Command(command) => EntryPayload::Normal(EncodedCommand(command)),
-        pb::entry::Payload::Membership(membership) => {
-            EntryPayload::Membership(membership_from_proto(&membership)?)
-        }
+    let log_id = entry.log_id.as_ref().ok_or(Error::Missing(WHAT, "log_id"))?;
+    let payload = match entry.payload.ok_or(Error::Missing(WHAT, "payload"))? {
+        Payload::Blank(pb::Blank {}) => EntryPayload::Blank,
+        Payload::Command(command) => EntryPayload::Normal(EncodedCommand::new(command)),
+        Payload::Membership(membership) => EntryPayload::Membership(membership_from_proto(&membership)?),
     };
     Ok(Entry { log_id: log_id_from_proto(log_id), payload })
 }
 
 #[cfg(test)]
-mod tests;
+pub(crate) mod tests;

@@ -59,7 +59,7 @@ pub fn survey<S: Store>(store: &S) -> io::Result<Survey> {
         match entry.payload {
             EntryPayload::Membership(membership) => survey.membership = membership,
             EntryPayload::Normal(command) => {
-                survey.last_ms = survey.last_ms.max(codec::decode_command(&command.0)?.time_ms);
+                survey.last_ms = survey.last_ms.max(codec::decode_command(&command.bytes)?.time_ms);
             }
             EntryPayload::Blank => {}
         }

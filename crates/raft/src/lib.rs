@@ -19,13 +19,13 @@ pub mod log;
 pub mod machine;
 mod membership;
 mod options;
+mod proposal;
 mod reads;
 mod replica;
 mod status;
 pub mod store;
 mod threads;
 pub mod types;
-mod waits;
 
 pub use counts::Counts;
 pub use credentials::{Credentials, Settled};

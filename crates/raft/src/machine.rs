@@ -170,12 +170,10 @@ impl<S: Store> Machine<S> {
         for (entry, responder) in batch {
             let index = entry.log_id.index;
             let response = match entry.payload {
-                EntryPayload::Normal(command) => {
-                    let command = codec::decode_command(&command.0).map_err(|error| {
-                        fatal_error(pi_state::Fatal::Command { index, why: error.to_string() })
-                    })?;
-                    txn.apply(index, &command).map_err(fatal_error)?
-                }
+                EntryPayload::Normal(command) => command
+                    .with_decoded(|command| txn.apply(index, command))
+                    .unwrap_or_else(|error| Err(pi_state::Fatal::Command { index, why: error.to_string() }))
+                    .map_err(fatal_error)?,
                 EntryPayload::Blank => txn.skip(index).map_err(fatal_error)?,
                 EntryPayload::Membership(membership) => {
                     let ids: Vec<_> = membership.nodes().map(|(id, _)| *id).collect();

@@ -14,7 +14,7 @@ use openraft::errors::{ClientWriteError, InitializeError, RaftError};
 use openraft::network::{NetSnapshot, RaftNetworkFactory};
 use pi_state::{Command, CommandKind, Outcome, Read, Reject, Response};
 use pi_types::{ClusterName, RegionName, TenantId};
-use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
+use tokio::sync::{Semaphore, oneshot, watch};
 use tokio::time::{Duration, Instant};
 
 use crate::Group;
@@ -24,11 +24,12 @@ use crate::credentials::Credentials;
 use crate::fatal::{FatalSignal, chain};
 use crate::log::{LogStore, WriterEnded};
 use crate::machine::{Machine, Progress, SnapshotSource};
-use crate::options::{COMMAND_BYTES_MAX, InvalidOptions, Options};
+use crate::options::{InvalidOptions, Options};
+use crate::proposal::{Permits, Responder};
 use crate::reads::{ReadAhead, ReadError, Reads};
 use crate::status::{self, Members, Status};
 use crate::store::Store;
-use crate::types::{EncodedCommand, GroupId, Member, NodeId, Responder, TypeConfig};
+use crate::types::{EncodedCommand, GroupId, Member, NodeId, TypeConfig};
 
 /// How often openraft's own state is looked at: its death must end the process, and nothing announces it.
 const WATCHDOG_INTERVAL: Duration = Duration::from_millis(100);
@@ -195,8 +196,7 @@ impl<S: Store> Replica<S> {
 
     /// Proposes a command and waits for its answer until `deadline`.
     ///
-    /// A refusal by the state machine is an answer. A command larger than [`COMMAND_BYTES_MAX`] is refused without
-    /// being proposed.
+    /// A refusal is an answer. An oversized or undecodable command is refused without a log entry.
     pub async fn propose(
         &self,
         command: Command,
@@ -207,20 +207,19 @@ impl<S: Store> Replica<S> {
         if needed > allowed && !matches!(command.kind, CommandKind::RaiseFormat { .. }) {
             return Err(ProposeError::TooNew { needed, allowed });
         }
-        let encoded = codec::encode_command(&command);
-        if let Err(refusal) = check(&encoded) {
-            return Ok(self.refuse(refusal));
-        }
-        let room = self.room(encoded.0.len(), deadline)?;
+        let (encoded, decoded) = match EncodedCommand::checked(command) {
+            Ok(checked) => checked,
+            Err(reason) => return Ok(self.refuse(Reject::Invalid { field: "command".into(), reason })),
+        };
+        let permits = self.admit(encoded.bytes.len(), deadline).ok_or(ProposeError::Overloaded)?;
         if self.stopped() {
             return Err(ProposeError::Stopped);
         }
-        let (responder, answered) = Responder::new(room);
-        if let Err(fatal) = self.inner.group.client_write_ff(encoded, Some(responder)).await {
-            return Err(ProposeError::Unknown(format!(
-                "the group stopped while it was handed over: {fatal}"
-            )));
-        }
+        let (sender, answered) = oneshot::channel();
+        let responder = Responder::new(sender, permits, decoded);
+        self.inner.group.client_write_ff(encoded, Some(responder)).await.map_err(|fatal| {
+            ProposeError::Unknown(format!("the group stopped while it was handed over: {fatal}"))
+        })?;
         match tokio::time::timeout_at(deadline, answered).await {
             Ok(Ok(Ok(written))) => Ok(written.data),
             Ok(Ok(Err(error))) => Err(propose_error(error)),
@@ -394,35 +393,19 @@ impl<S: Store> Replica<S> {
         }
     }
 
-    /// Room for one more proposal, held until openraft is done with its entry.
-    fn room(&self, bytes: usize, deadline: Instant) -> Result<Vec<OwnedSemaphorePermit>, ProposeError> {
+    /// Permits for one more proposal; `None` if a limit is reached or the deadline has passed.
+    fn admit(&self, bytes: usize, deadline: Instant) -> Option<Permits> {
         if deadline <= Instant::now() {
-            return Err(ProposeError::Overloaded);
+            return None;
         }
-        // Checked at start: the greatest command fits u32.
-        let bytes = u32::try_from(bytes).unwrap_or(u32::MAX);
-        let count = Arc::clone(&self.inner.proposals).try_acquire_owned();
-        let count = count.map_err(|_| ProposeError::Overloaded)?;
-        let bytes = Arc::clone(&self.inner.proposal_bytes).try_acquire_many_owned(bytes);
-        Ok(vec![count, bytes.map_err(|_| ProposeError::Overloaded)?])
+        let take = |limit, permits| Semaphore::try_acquire_many_owned(Arc::clone(limit), permits).ok();
+        Some([take(&self.inner.proposals, 1)?, take(&self.inner.proposal_bytes, bytes.try_into().ok()?)?])
     }
 
     fn refuse(&self, reject: Reject) -> Response {
         let revision =
             pi_state::Header::read(&*self.inner.store.reader()).map_or(0, |header| header.revision);
         Response { revision, replayed: false, outcome: Outcome::Rejected(reject) }
-    }
-}
-
-/// What apply could not take must not reach the log, where it would stop every replica: too large, or not decodable.
-fn check(command: &EncodedCommand) -> Result<(), Reject> {
-    let refused = |reason: String| Err(Reject::Invalid { field: "command".into(), reason });
-    if command.0.len() > COMMAND_BYTES_MAX {
-        return refused(format!("{} bytes; at most {COMMAND_BYTES_MAX} are possible", command.0.len()));
-    }
-    match codec::decode_command(&command.0) {
-        Ok(_) => Ok(()),
-        Err(error) => refused(chain(&error)),
     }
 }
 

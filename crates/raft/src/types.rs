@@ -1,15 +1,14 @@
 //! The one place that says which openraft types we use.
 //!
-//! Standard Raft leader ids (one leader per term), `u64` node ids, commands as encoded bytes: a follower stores and
-//! forwards a command without decoding it, and it is decoded once, by apply.
+//! Leader ids are standard Raft's (one leader per term), node ids are `u64`, commands are bytes.
 
 use std::fmt;
 use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
-use tokio::sync::{OwnedSemaphorePermit, oneshot};
 
-use crate::waits::Waits;
+pub use crate::proposal::EncodedCommand;
+use crate::proposal::Responder;
 
 /// openraft's type configuration of a region's group.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -36,23 +35,6 @@ impl openraft::RaftTypeConfig for TypeConfig {
     where
         T: openraft::OptionalSend + 'static;
     type ErrorSource = openraft::impls::BoxedErrorSource;
-}
-
-/// A `pi.raft.v1.Command`, encoded. See [`crate::codec`].
-#[derive(Clone, PartialEq, Eq)]
-pub struct EncodedCommand(pub Bytes);
-
-impl fmt::Debug for EncodedCommand {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        // Never the content: it holds a payload, and though sealed it has no place in a log line.
-        write!(f, "EncodedCommand({} bytes)", self.0.len())
-    }
-}
-
-impl fmt::Display for EncodedCommand {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        fmt::Debug::fmt(self, f)
-    }
 }
 
 /// Where a node of the group is reached.
@@ -214,33 +196,3 @@ pub type Membership = openraft::Membership<NodeId, Member>;
 pub type StoredMembership = openraft::type_config::alias::StoredMembershipOf<TypeConfig>;
 /// A snapshot's metadata.
 pub type SnapshotMeta = openraft::type_config::alias::SnapshotMetaOf<TypeConfig>;
-
-/// Carries the outcome of one proposal from openraft to its proposer.
-///
-/// It also holds the proposal's share of what may be in flight: openraft drops a responder exactly when the entry is
-/// applied, discarded or refused, so a proposer that gave up waiting does not free room its entry still occupies.
-pub struct Responder<T> {
-    sender: oneshot::Sender<T>,
-    room: Vec<OwnedSemaphorePermit>,
-    waits: Option<Waits>,
-}
-
-impl<T: Send> Responder<T> {
-    /// A responder that holds `room` until it is answered or dropped, and the receiver of its answer.
-    pub fn new(room: Vec<OwnedSemaphorePermit>) -> (Self, oneshot::Receiver<T>) {
-        let (sender, receiver) = oneshot::channel();
-        (Self { sender, room, waits: Waits::begin() }, receiver)
-    }
-}
-
-impl<T: Send + 'static> openraft::raft::responder::Responder<TypeConfig, T> for Responder<T> {
-    fn on_commit(&mut self, _: LogId) {
-        self.waits.iter_mut().for_each(Waits::committed);
-    }
-
-    fn on_complete(self, result: T) {
-        drop((self.room, self.waits));
-        // The proposer may have stopped waiting; then nobody wants to know.
-        let _ = self.sender.send(result);
-    }
-}

@@ -49,7 +49,7 @@ fn open(store: &Arc<TestStore>) -> (LogStore<TestStore>, FatalSignal) {
 }
 
 fn entry(term: u64, index: u64, bytes: usize) -> Entry {
-    let payload = EntryPayload::Normal(EncodedCommand(Bytes::from(vec![index as u8; bytes])));
+    let payload = EntryPayload::Normal(EncodedCommand::new(Bytes::from(vec![index as u8; bytes])));
     Entry { log_id: LogId::new(term.into(), index), payload }
 }
 
@@ -183,7 +183,9 @@ async fn the_first_storage_error_is_final() {
 
 /// A committed command at an index from 1 (0 is the first membership), as openraft hands it over.
 fn command(index: u64, owner: &str) -> Entry {
-    let payload = EntryPayload::Normal(pi_raft::codec::encode_command(&common::set_quota(owner, 5)));
+    let payload = EntryPayload::Normal(EncodedCommand::new(pi_raft::codec::encode_command(
+        common::set_quota(owner, 5),
+    )));
     Entry { log_id: LogId::new(1.into(), index), payload }
 }
 

@@ -21,7 +21,7 @@ use pi_types::{Annotations, Labels, Namespace, RequestId, SecretName, SeedId, Ui
 use super::*;
 
 /// A node's command, with a tenant if its kind needs one.
-fn command_of(kind: CommandKind) -> Command {
+pub(crate) fn command_of(kind: CommandKind) -> Command {
     Command {
         time_ms: 1,
         tenant: (!kind.is_regions()).then(|| "acme".parse().unwrap()),
@@ -33,7 +33,7 @@ fn command_of(kind: CommandKind) -> Command {
 }
 
 fn encoded(command: &Command) -> Bytes {
-    encode_command(command).0
+    encode_command(command.clone())
 }
 
 fn log_id() -> impl Strategy<Value = LogId> {
@@ -71,7 +71,7 @@ fn stored_membership() -> impl Strategy<Value = StoredMembership> {
 fn entry() -> impl Strategy<Value = Entry> {
     let payload = prop_oneof![
         Just(EntryPayload::Blank),
-        vec(any::<u8>(), 0..200).prop_map(|bytes| EntryPayload::Normal(EncodedCommand(bytes.into()))),
+        vec(any::<u8>(), 0..200).prop_map(|bytes| EntryPayload::Normal(EncodedCommand::new(bytes.into()))),
         membership().prop_map(EntryPayload::Membership),
     ];
     (log_id(), payload).prop_map(|(log_id, payload)| Entry { log_id, payload })
@@ -517,7 +517,7 @@ fn the_largest_command_leaves_room_in_a_clients_message() {
     assert!(bytes < CLIENT_MESSAGE_BYTES_MAX / 4, "{bytes} bytes");
     let around = encode_entry(&Entry {
         log_id: LogId::new(u64::MAX.into(), u64::MAX),
-        payload: EntryPayload::Normal(encode_command(&command)),
+        payload: EntryPayload::Normal(EncodedCommand::new(encode_command(command))),
     });
     assert!(around.len() - bytes <= ENTRY_OVERHEAD_BYTES_MAX);
 }

@@ -219,7 +219,7 @@ pub(super) fn end_of(log_id: Option<LogId>) -> u64 {
 fn entry_bytes(entry: &Entry) -> usize {
     let payload = match &entry.payload {
         EntryPayload::Blank => 0,
-        EntryPayload::Normal(command) => command.0.len(),
+        EntryPayload::Normal(command) => command.bytes.len(),
         EntryPayload::Membership(_) => MEMBERSHIP_BYTES,
     };
     payload + ENTRY_OVERHEAD_BYTES_MAX

@@ -6,7 +6,7 @@ use super::*;
 use crate::types::EncodedCommand;
 
 fn entry(term: u64, index: u64) -> Entry {
-    let payload = EntryPayload::Normal(EncodedCommand(vec![0; 100].into()));
+    let payload = EntryPayload::Normal(EncodedCommand::new(vec![0; 100].into()));
     Entry { log_id: LogId::new(term.into(), index), payload }
 }
 
