@@ -18,6 +18,8 @@ pub struct Counts {
 
 impl Default for Counts {
     fn default() -> Self {
+        // From 1 ms to 4 s: a leader whose disk takes longer has lost its followers.
+        let durations = || Histogram::new(exponential_buckets(0.001, 2.0, 13));
         Self {
             appends: durations(),
             applies: durations(),
@@ -25,9 +27,4 @@ impl Default for Counts {
             snapshots_installed: Counter::default(),
         }
     }
-}
-
-/// From 1 ms to 4 s: a leader whose disk takes longer has lost its followers.
-fn durations() -> Histogram {
-    Histogram::new(exponential_buckets(0.001, 2.0, 13))
 }

@@ -34,13 +34,11 @@ pub struct Settled(u64);
 impl Credentials {
     /// A credential as this node knows it now; never an older one than was returned before, except when the node's state
     /// is replaced by a snapshot, which is newer as a whole.
-    #[must_use]
     pub fn get(&self, id: &AccessKeyId) -> Option<Arc<CredentialRecord>> {
         self.records.read().get(id).map(Arc::clone)
     }
 
     /// The access keys of the operators that are not disabled.
-    #[must_use]
     pub fn enabled_operators(&self) -> Vec<AccessKeyId> {
         let records = self.records.read();
         let operators = records.values().filter(|it| it.grant == Grant::Operator && !it.disabled);
@@ -48,7 +46,6 @@ impl Credentials {
     }
 
     /// The present moment; `None` while a change is on its way.
-    #[must_use]
     pub fn settled(&self) -> Option<Settled> {
         let changes = self.changes.load(Ordering::Acquire);
         changes.is_multiple_of(2).then_some(Settled(changes))
@@ -56,21 +53,8 @@ impl Credentials {
 
     /// Whether no credential has changed since: a view of the state that was taken in between holds those that were
     /// here all the while.
-    #[must_use]
     pub fn unchanged_since(&self, then: Settled) -> bool {
         self.changes.load(Ordering::Acquire) == then.0
-    }
-
-    /// How many there are.
-    #[must_use]
-    pub fn len(&self) -> usize {
-        self.records.read().len()
-    }
-
-    /// Whether there are none.
-    #[must_use]
-    pub fn is_empty(&self) -> bool {
-        self.records.read().is_empty()
     }
 
     /// Before the state changes in a credential. [`Credentials::load`] or [`Credentials::update`] follows; if none does,
@@ -87,15 +71,13 @@ impl Credentials {
     /// Replaces all by what a state holds.
     pub(crate) fn load(&self, state: &dyn Read) -> Result<(), Fatal> {
         let mut records = BTreeMap::new();
+        let mut more = true;
         let mut after = None;
-        loop {
+        while more {
             let query = CredentialsQuery { tenant: None, after: after.as_ref(), limit: PAGE };
-            let (page, more) = query::credentials(state, &query)?;
-            after = page.last().map(|record| record.access_key_id);
+            let (page, has_more) = query::credentials(state, &query)?;
+            (after, more) = (page.last().map(|record| record.access_key_id), has_more);
             records.extend(page.into_iter().map(|record| (record.access_key_id, Arc::new(record))));
-            if !more {
-                break;
-            }
         }
         *self.records.write() = records;
         self.have_changed();
@@ -167,7 +149,7 @@ mod tests {
         let credentials = Credentials::default();
         apply(&mut state, 1, (0..2 * PAGE + 1).map(put).collect());
         credentials.load(&state).unwrap();
-        assert_eq!(credentials.len(), 2 * PAGE + 1);
+        assert_eq!(credentials.records.read().len(), 2 * PAGE + 1);
         assert!(!credentials.get(&key(7)).unwrap().disabled);
 
         let disable = CommandKind::SetCredentialDisabled { access_key_id: key(7), disabled: true };
@@ -178,10 +160,10 @@ mod tests {
         assert!(credentials.get(&key(7)).unwrap().disabled);
         assert_eq!(credentials.get(&key(8)), None);
         assert!(credentials.get(&key(5_000)).is_some());
-        assert_eq!(credentials.len(), 2 * PAGE + 1);
+        assert_eq!(credentials.records.read().len(), 2 * PAGE + 1);
 
         credentials.load(&MemoryState::new()).unwrap();
-        assert!(credentials.is_empty());
+        assert!(credentials.records.read().is_empty());
     }
 
     #[test]

@@ -4,38 +4,23 @@
 //! meets one trips this signal, and the process ends with a non-zero exit code. Ending it is left to the binary, which
 //! waits on [`crate::Replica::fatal`].
 
-use std::fmt;
 use std::sync::Arc;
+use std::{fmt, io};
 
 use tokio::sync::watch;
 
 /// Why the node must stop; cheap to clone, all clones are one signal.
-#[derive(Clone)]
+#[derive(Clone, Debug, Default)]
 pub struct FatalSignal {
     reason: watch::Sender<Option<Arc<str>>>,
-}
-
-impl Default for FatalSignal {
-    fn default() -> Self {
-        Self { reason: watch::Sender::new(None) }
-    }
-}
-
-impl fmt::Debug for FatalSignal {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_tuple("FatalSignal").field(&self.tripped()).finish()
-    }
 }
 
 impl FatalSignal {
     /// Trips the signal. The first reason stays.
     pub fn trip(&self, reason: impl fmt::Display) {
-        let mut first = false;
-        self.reason.send_if_modified(|current| {
-            first = current.is_none();
-            if first {
-                *current = Some(reason.to_string().into());
-            }
+        let first = self.reason.send_if_modified(|current| {
+            let first = current.is_none();
+            current.get_or_insert_with(|| reason.to_string().into());
             first
         });
         if first {
@@ -48,32 +33,21 @@ impl FatalSignal {
         self.reason.borrow().clone()
     }
 
-    /// Whether it was tripped.
-    pub fn is_tripped(&self) -> bool {
-        self.reason.borrow().is_some()
+    /// Trips the signal if `result`, the outcome of `action`, is an error.
+    pub(crate) fn on_error<T>(&self, action: &str, result: io::Result<T>) -> io::Result<T> {
+        result.inspect_err(|error| self.trip(format!("could not {action}: {}", chain(error))))
     }
 
     /// Waits until tripped.
     pub async fn wait(&self) -> Arc<str> {
-        let mut receiver = self.reason.subscribe();
-        loop {
-            if let Some(reason) = receiver.borrow_and_update().clone() {
-                return reason;
-            }
-            // `self` holds a sender, so this cannot report a closed channel.
-            let _ = receiver.changed().await;
-        }
+        // `self` holds a sender, so the channel cannot close.
+        let _ = self.reason.subscribe().wait_for(Option::is_some).await;
+        self.tripped().expect("the signal is never reset")
     }
 }
 
 /// An error and everything it came from, on one line, for a log line or a stop reason.
 pub(crate) fn chain(error: &dyn std::error::Error) -> String {
-    let mut text = error.to_string();
-    let mut source = error.source();
-    while let Some(cause) = source {
-        text.push_str(": ");
-        text.push_str(&cause.to_string());
-        source = cause.source();
-    }
-    text
+    let causes = std::iter::successors(Some(error), |error| (*error).source());
+    causes.map(ToString::to_string).collect::<Vec<_>>().join(": ")
 }

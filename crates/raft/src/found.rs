@@ -7,7 +7,7 @@
 //! Left to the caller: that the store belongs to the new group *before* this begins (the former group's nodes must have no part in
 //! it), and that no node runs on it before this has ended.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
 
@@ -16,7 +16,7 @@ use crate::fatal::FatalSignal;
 use crate::machine::Machine;
 use crate::store::{LogRecord, Store};
 use crate::threads::Threads;
-use crate::types::{Entry, EntryPayload, LogId, Member, Membership, NodeId, Vote};
+use crate::types::{Entry, EntryPayload, LogId, Member, Membership, NodeId, Vote, end_of};
 
 /// Bytes of the log that are read at once.
 const READ_BYTES_MAX: usize = 4 * 1024 * 1024;
@@ -26,8 +26,6 @@ const READ_BYTES_MAX: usize = 4 * 1024 * 1024;
 pub struct Founded {
     /// The entry with the members: the last one.
     pub at: LogId,
-    /// Entries of the former group that were not applied yet.
-    pub applied: u64,
 }
 
 /// What a store holds, for whoever must choose between several.
@@ -44,9 +42,6 @@ pub struct Survey {
 }
 
 /// Looks, and changes nothing.
-///
-/// # Errors
-/// The store fails.
 pub fn survey<S: Store>(store: &S) -> io::Result<Survey> {
     let (applied, membership) = store.applied()?;
     let committed = applied.map_or(0, |log_id| log_id.index);
@@ -69,9 +64,7 @@ pub fn survey<S: Store>(store: &S) -> io::Result<Survey> {
 }
 
 /// Makes `members`, all of them voters, the new group of what `store` holds. `node_id` is the store's own node, and one of them.
-///
-/// # Errors
-/// The store fails, or holds nothing.
+/// Fails if the store is empty.
 pub fn found<S: Store>(
     store: &Arc<S>,
     node_id: NodeId,
@@ -85,10 +78,10 @@ pub fn found<S: Store>(
     {
         store.purge(applied)?;
     }
-    let applied = read_rest(&**store, from, |entry| machine.apply_unasked(vec![entry]))?;
+    read_rest(&**store, from, |entry| machine.apply_batch(vec![(entry, None)]))?;
     let last = store.log_bounds()?.last.ok_or_else(|| io::Error::other("the store holds no state"))?;
     let at = LogId::new(last.leader_id, last.index + 1);
-    let voters: BTreeSet<_> = members.keys().copied().collect();
+    let voters = members.keys().copied().collect();
     let membership = Membership::new(vec![voters], members).map_err(io::Error::other)?;
     // Terms go on from here. A node that has voted in that term, or a later one, has done enough.
     let term = *last.leader_id;
@@ -99,23 +92,21 @@ pub fn found<S: Store>(
     store.append(&[LogRecord { index: at.index, term, bytes: codec::encode_entry(&entry) }])?;
     machine.found(at, membership)?;
     store.purge(at)?;
-    Ok(Founded { at, applied })
+    Ok(Founded { at })
 }
 
-/// Visits what the log holds behind the applied position, and counts it.
+/// Visits the entries after the applied position.
 fn read_rest<S: Store>(
     store: &S,
     applied: Option<LogId>,
     mut visit: impl FnMut(Entry) -> io::Result<()>,
-) -> io::Result<u64> {
-    let Some(last) = store.log_bounds()?.last else { return Ok(0) };
-    let from = applied.map_or(0, |applied| applied.index + 1);
-    let mut next = from;
-    while next <= last.index {
-        for record in store.read_log(next, last.index + 1, READ_BYTES_MAX)? {
+) -> io::Result<()> {
+    let (mut next, end) = (end_of(applied), end_of(store.log_bounds()?.last));
+    while next < end {
+        for record in store.read_log(next, end, READ_BYTES_MAX)? {
             visit(codec::decode_entry(record.bytes)?)?;
             next += 1;
         }
     }
-    Ok(next - from)
+    Ok(())
 }

@@ -16,9 +16,9 @@ const SHARDS: usize = 16;
 /// A shard is swept when it has grown to this many channels, or to twice what the last sweep left.
 const SWEEP_MIN: usize = 64;
 
-/// See the module.
+#[derive(Default)]
 pub(crate) struct Hub {
-    shards: Vec<Mutex<Shard>>,
+    shards: [Mutex<Shard>; SHARDS],
 }
 
 #[derive(Default)]
@@ -28,10 +28,6 @@ struct Shard {
 }
 
 impl Hub {
-    pub(crate) fn new() -> Self {
-        Self { shards: (0..SHARDS).map(|_| Mutex::new(Shard::default())).collect() }
-    }
-
     /// A receiver that changes after each batch that changed something of `tenant`. Its first value is 0 or an earlier
     /// revision: read the state after calling this, then wait for changes, and none is missed.
     pub(crate) fn subscribe(&self, tenant: &TenantId) -> watch::Receiver<u64> {
@@ -39,10 +35,11 @@ impl Hub {
         if let Some(sender) = shard.channels.get(tenant) {
             return sender.subscribe();
         }
-        shard.sweep();
-        let (sender, receiver) = watch::channel(0);
-        shard.channels.insert(tenant.clone(), sender);
-        receiver
+        if shard.channels.len() >= shard.sweep_at.max(SWEEP_MIN) {
+            shard.channels.retain(|_, sender| sender.receiver_count() > 0);
+            shard.sweep_at = shard.channels.len() * 2;
+        }
+        shard.channels.entry(tenant.clone()).or_default().subscribe()
     }
 
     /// Wakes who watches one of `tenants`. Called after the change can be read.
@@ -70,25 +67,15 @@ impl Hub {
         tenant.hash(&mut hasher);
         &self.shards[hasher.finish() as usize % SHARDS]
     }
-
-    #[cfg(test)]
-    fn len(&self) -> usize {
-        self.shards.iter().map(|shard| shard.lock().channels.len()).sum()
-    }
-}
-
-impl Shard {
-    fn sweep(&mut self) {
-        if self.channels.len() >= self.sweep_at.max(SWEEP_MIN) {
-            self.channels.retain(|_, sender| sender.receiver_count() > 0);
-            self.sweep_at = self.channels.len() * 2;
-        }
-    }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    fn channels(hub: &Hub) -> usize {
+        hub.shards.iter().map(|shard| shard.lock().channels.len()).sum()
+    }
 
     fn tenant(number: usize) -> TenantId {
         format!("tenant-{number}").parse().unwrap()
@@ -96,7 +83,7 @@ mod tests {
 
     #[test]
     fn a_change_wakes_the_tenants_watchers_and_no_others() {
-        let hub = Hub::new();
+        let hub = Hub::default();
         let (mut one, mut two) = (hub.subscribe(&tenant(1)), hub.subscribe(&tenant(2)));
         hub.publish(&[tenant(1)], 7);
         assert!(one.has_changed().unwrap());
@@ -108,31 +95,31 @@ mod tests {
 
     #[test]
     fn a_second_watcher_shares_the_channel_and_starts_unchanged() {
-        let hub = Hub::new();
+        let hub = Hub::default();
         let _first = hub.subscribe(&tenant(1));
         hub.publish(&[tenant(1)], 3);
         let second = hub.subscribe(&tenant(1));
         assert_eq!(*second.borrow(), 3);
         assert!(!second.has_changed().unwrap());
-        assert_eq!(hub.len(), 1);
+        assert_eq!(channels(&hub), 1);
     }
 
     #[test]
     fn unwatched_channels_are_freed() {
-        let hub = Hub::new();
+        let hub = Hub::default();
         drop(hub.subscribe(&tenant(1)));
         hub.publish(&[tenant(1)], 1);
-        assert_eq!(hub.len(), 0, "freed by the next change");
+        assert_eq!(channels(&hub), 0, "freed by the next change");
 
         for number in 0..10_000 {
             drop(hub.subscribe(&tenant(number)));
         }
-        assert!(hub.len() <= SHARDS * SWEEP_MIN, "freed by sweeps: {}", hub.len());
+        assert!(channels(&hub) <= SHARDS * SWEEP_MIN, "freed by sweeps: {}", channels(&hub));
     }
 
     #[test]
     fn a_sweep_spares_the_watched() {
-        let hub = Hub::new();
+        let hub = Hub::default();
         let watched: Vec<_> = (0..2_000).map(|number| hub.subscribe(&tenant(number))).collect();
         for number in 2_000..10_000 {
             drop(hub.subscribe(&tenant(number)));

@@ -16,18 +16,18 @@
 mod tail;
 mod writer;
 
-use std::fmt::Debug;
 use std::io;
 use std::ops::{Bound, RangeBounds};
 use std::sync::Arc;
 
-use futures::Stream;
-use openraft::OptionalSend;
+use futures::{Stream, StreamExt, TryStreamExt, stream};
 use openraft::storage::{IOFlushed, LogState, RaftLogReader, RaftLogStorage};
+use parking_lot::Mutex;
+use pi_types::limits::APPEND_BYTES_MAX;
 use tokio::sync::{mpsc, oneshot, watch};
 
 use self::tail::{Segment, Tail};
-use self::writer::{Op, QUEUE_OPS_MAX};
+use self::writer::Op;
 use crate::codec;
 use crate::counts::Counts;
 use crate::fatal::FatalSignal;
@@ -45,13 +45,16 @@ const READ_ATTEMPTS_MAX: usize = 8;
 
 /// What openraft writes the log and the vote through.
 pub struct LogStore<S: Store> {
-    shared: Arc<Shared<S>>,
+    pub(crate) reader: Arc<LogReader<S>>,
     ops: mpsc::Sender<Op>,
 }
 
-/// What openraft reads the log through; cheap to clone.
+/// The stored log and its tail. openraft reads through it, and the log writer shares it.
 pub struct LogReader<S: Store> {
-    shared: Arc<Shared<S>>,
+    store: Arc<S>,
+    tail: Mutex<Tail>,
+    /// The node's state machine counts here too.
+    pub(crate) counts: Counts,
 }
 
 /// Resolves when the log writer has ended and let go of the store.
@@ -66,35 +69,13 @@ impl WriterEnded {
     }
 }
 
-struct Shared<S: Store> {
-    store: Arc<S>,
-    tail: Tail,
-    /// Bytes after which a read for replication stops, so that one append request stays within the message limit.
-    append_bytes_max: usize,
-    counts: Counts,
-}
-
 impl<S: Store> LogStore<S> {
     /// Loads the log's bounds and the vote, and starts the log writer.
-    ///
-    /// `append_bytes_max` bounds what [`RaftLogReader::limited_get_log_entries`] returns (one entry may exceed it).
-    pub fn open(
-        store: Arc<S>,
-        fatal: FatalSignal,
-        threads: Threads,
-        append_bytes_max: usize,
-    ) -> io::Result<(Self, WriterEnded)> {
-        let tail = Tail::new(store.log_bounds()?, store.read_vote()?);
-        let shared = Arc::new(Shared { store, tail, append_bytes_max, counts: Counts::default() });
-        let (ops, queue) = mpsc::channel(QUEUE_OPS_MAX);
-        let (alive, ended) = watch::channel(());
-        writer::start(Arc::clone(&shared), queue, fatal, threads, alive)?;
-        Ok((Self { shared, ops }, WriterEnded(ended)))
-    }
-
-    /// What the log writer counts; the state machine of the same node is to count there, too.
-    pub fn counts(&self) -> Counts {
-        self.shared.counts.clone()
+    pub fn open(store: Arc<S>, fatal: FatalSignal, threads: Threads) -> io::Result<(Self, WriterEnded)> {
+        let tail = Mutex::new(Tail::new(store.log_bounds()?, store.read_vote()?));
+        let reader = Arc::new(LogReader { store, tail, counts: Counts::default() });
+        let (ops, ended) = writer::start(Arc::clone(&reader), fatal, threads)?;
+        Ok((Self { reader, ops }, ended))
     }
 
     async fn send(&self, op: Op) -> io::Result<()> {
@@ -113,74 +94,69 @@ fn writer_gone() -> io::Error {
 }
 
 impl<S: Store> RaftLogStorage<TypeConfig> for LogStore<S> {
-    type LogReader = LogReader<S>;
+    type LogReader = Arc<LogReader<S>>;
 
-    async fn get_log_state(&mut self) -> Result<LogState<TypeConfig>, io::Error> {
-        let bounds = self.shared.tail.bounds();
+    async fn get_log_state(&mut self) -> io::Result<LogState<TypeConfig>> {
+        let bounds = self.reader.tail.lock().bounds.clone();
         Ok(LogState { last_purged_log_id: bounds.purged, last_log_id: bounds.last })
     }
 
     async fn get_log_reader(&mut self) -> Self::LogReader {
-        LogReader { shared: Arc::clone(&self.shared) }
+        Arc::clone(&self.reader)
     }
 
-    async fn save_vote(&mut self, vote: &Vote) -> Result<(), io::Error> {
-        let vote = *vote;
-        self.durably(|done| Op::Vote { vote, done }).await
+    async fn save_vote(&mut self, vote: &Vote) -> io::Result<()> {
+        self.durably(|done| Op::Vote { vote: *vote, done }).await
     }
 
-    async fn append<I>(&mut self, entries: I, callback: IOFlushed<TypeConfig>) -> Result<(), io::Error>
+    async fn append<I>(&mut self, entries: I, callback: IOFlushed<TypeConfig>) -> io::Result<()>
     where
-        I: IntoIterator<Item = Entry> + OptionalSend,
-        I::IntoIter: OptionalSend,
+        I: IntoIterator<Item = Entry>,
     {
         let entries: Vec<Entry> = entries.into_iter().collect();
-        self.shared.tail.append(&entries)?;
+        self.reader.tail.lock().append(&entries)?;
         self.send(Op::Append { entries, flushed: callback }).await
     }
 
-    async fn truncate_after(&mut self, last: Option<LogId>) -> Result<(), io::Error> {
-        self.shared.tail.truncate_after(last);
+    async fn truncate_after(&mut self, last: Option<LogId>) -> io::Result<()> {
+        self.reader.tail.lock().truncate_after(last);
         self.durably(|done| Op::Truncate { last, done }).await
     }
 
-    async fn purge(&mut self, upto: LogId) -> Result<(), io::Error> {
+    async fn purge(&mut self, upto: LogId) -> io::Result<()> {
         // The bounds move first, so that no reader looks for an entry that is about to go.
-        self.shared.tail.purge(upto);
+        self.reader.tail.lock().purge(upto);
         self.send(Op::Purge { upto }).await
     }
 }
 
-impl<S: Store> Shared<S> {
+impl<S: Store> LogReader<S> {
     /// Reads what the log holds of `start..end`, in order, stopping after the entry that exceeds `bytes_max`.
     ///
     /// Entries may be absent at the front (purged) and at the back (not appended, or truncated), never in between.
     fn read(&self, start: u64, end: u64, bytes_max: usize) -> io::Result<Vec<Entry>> {
         for _ in 0..READ_ATTEMPTS_MAX {
-            let segment = self.tail.segment(start, end, bytes_max);
-            match self.read_segment(&segment, bytes_max) {
-                Ok(entries) => return Ok(entries),
+            let segment = self.tail.lock().segment(start, end, bytes_max);
+            let epoch = segment.epoch;
+            match self.read_segment(segment, bytes_max) {
                 // What was to be read has just been purged or truncated: the bounds have moved, look again.
-                Err(_) if self.tail.epoch() != segment.epoch => {}
-                Err(error) => return Err(error),
+                Err(_) if self.tail.lock().epoch != epoch => {}
+                result => return result,
             }
         }
-        Err(io::Error::other(format!(
-            "the log moved during each of {READ_ATTEMPTS_MAX} reads of {start}..{end}"
-        )))
+        let reason = format!("the log moved during each of {READ_ATTEMPTS_MAX} reads of {start}..{end}");
+        Err(io::Error::other(reason))
     }
 
-    fn read_segment(&self, segment: &Segment, bytes_max: usize) -> io::Result<Vec<Entry>> {
+    fn read_segment(&self, segment: Segment, bytes_max: usize) -> io::Result<Vec<Entry>> {
         let mut entries = Vec::new();
         let mut bytes = 0;
         let mut next = segment.stored.start;
         while next < segment.stored.end && (bytes <= bytes_max || entries.is_empty()) {
             let records = self.store.read_log(next, segment.stored.end, bytes_max.saturating_sub(bytes))?;
             if records.is_empty() {
-                return Err(io::Error::new(
-                    io::ErrorKind::InvalidData,
-                    format!("log entry {next} is missing"),
-                ));
+                let reason = format!("log entry {next} is missing");
+                return Err(io::Error::new(io::ErrorKind::InvalidData, reason));
             }
             for record in records {
                 bytes += record.bytes.len();
@@ -189,7 +165,7 @@ impl<S: Store> Shared<S> {
             }
         }
         if next == segment.stored.end && (bytes <= bytes_max || entries.is_empty()) {
-            entries.extend(segment.tail.iter().cloned());
+            entries.extend(segment.tail);
         }
         Ok(entries)
     }
@@ -206,38 +182,36 @@ fn decode_record(record: &LogRecord, index: u64) -> io::Result<Entry> {
     Ok(entry)
 }
 
-impl<S: Store> Clone for LogReader<S> {
-    fn clone(&self) -> Self {
-        Self { shared: Arc::clone(&self.shared) }
-    }
-}
-
-impl<S: Store> RaftLogReader<TypeConfig> for LogReader<S> {
-    async fn entries_stream<RB>(
+impl<S: Store> RaftLogReader<TypeConfig> for Arc<LogReader<S>> {
+    async fn entries_stream<R: RangeBounds<u64>>(
         &mut self,
-        range: RB,
-    ) -> impl Stream<Item = Result<Entry, io::Error>> + OptionalSend
-    where
-        RB: RangeBounds<u64> + Clone + Debug + OptionalSend,
-    {
-        let (next, end) = half_open(&range);
-        futures::stream::iter(Chunks { reader: self.clone(), next, end, chunk: Vec::new().into_iter() })
+        range: R,
+    ) -> impl Stream<Item = io::Result<Entry>> + Send {
+        let (mut next, end) = half_open(&range);
+        let read_chunk = move || {
+            (next < end).then(|| {
+                let chunk_end = end.min(next.saturating_add(STREAM_ENTRIES_MAX));
+                let chunk = self.read(next, chunk_end, STREAM_BYTES_MAX);
+                // An error ends the stream. So does an empty chunk: the log has no more entries.
+                next = if let Ok([.., last]) = chunk.as_deref() { last.log_id.index + 1 } else { end };
+                chunk.map(|entries| stream::iter(entries).map(Ok))
+            })
+        };
+        stream::iter(std::iter::from_fn(read_chunk)).try_flatten()
     }
 
-    async fn try_get_log_entries<RB>(&mut self, range: RB) -> Result<Vec<Entry>, io::Error>
-    where
-        RB: RangeBounds<u64> + Clone + Debug + OptionalSend,
-    {
+    async fn try_get_log_entries<R: RangeBounds<u64>>(&mut self, range: R) -> io::Result<Vec<Entry>> {
         let (start, end) = half_open(&range);
-        self.shared.read(start, end, usize::MAX)
+        self.read(start, end, usize::MAX)
     }
 
-    async fn read_vote(&mut self) -> Result<Option<Vote>, io::Error> {
-        Ok(self.shared.tail.vote())
+    async fn read_vote(&mut self) -> io::Result<Option<Vote>> {
+        Ok(self.tail.lock().vote)
     }
 
-    async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> Result<Vec<Entry>, io::Error> {
-        self.shared.read(start, end, self.shared.append_bytes_max)
+    /// For replication: an append request must stay within the message limit.
+    async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> io::Result<Vec<Entry>> {
+        self.read(start, end, APPEND_BYTES_MAX)
     }
 }
 
@@ -253,38 +227,4 @@ fn half_open(range: &impl RangeBounds<u64>) -> (u64, u64) {
         Bound::Unbounded => u64::MAX,
     };
     (start, end)
-}
-
-/// Entries in order, read a bounded chunk at a time.
-struct Chunks<S: Store> {
-    reader: LogReader<S>,
-    next: u64,
-    end: u64,
-    chunk: std::vec::IntoIter<Entry>,
-}
-
-impl<S: Store> Iterator for Chunks<S> {
-    type Item = io::Result<Entry>;
-
-    fn next(&mut self) -> Option<Self::Item> {
-        if let Some(entry) = self.chunk.next() {
-            return Some(Ok(entry));
-        }
-        if self.next >= self.end {
-            return None;
-        }
-        let chunk_end = self.end.min(self.next.saturating_add(STREAM_ENTRIES_MAX));
-        match self.reader.shared.read(self.next, chunk_end, STREAM_BYTES_MAX) {
-            Ok(entries) => {
-                // Nothing there: the rest of the range is not in the log.
-                self.next = entries.last().map_or(self.end, |entry| entry.log_id.index + 1);
-                self.chunk = entries.into_iter();
-                self.chunk.next().map(Ok)
-            }
-            Err(error) => {
-                self.next = self.end;
-                Some(Err(error))
-            }
-        }
-    }
 }

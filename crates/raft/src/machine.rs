@@ -4,34 +4,31 @@
 //! atomic batch with the applied position and the membership, and only then published to verifiers of tokens, answered,
 //! and published to watchers.
 //!
-//! Snapshots: the view is frozen inside `try_create_snapshot_builder`, which openraft calls between two applies, so
+//! Snapshots: the view is frozen inside `get_snapshot_builder`, which openraft calls between two applies, so
 //! what it holds is exactly the state at the position it names; the slow part runs beside apply.
 //!
 //! A failure here stops the node. Deciding what a command does, and refusing what it may not, is left to `pi_state`.
 
-use std::fmt;
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 use std::time::Instant;
 
 use futures::{FutureExt, Stream, StreamExt};
-use openraft::OptionalSend;
 use openraft::storage::{EntryResponder, RaftSnapshotBuilder, RaftStateMachine, Snapshot};
-use pi_state::Txn;
+use pi_state::{Header, Txn};
 use pi_types::TenantId;
 use pi_types::credential::NodeName;
-use prometheus_client::metrics::counter::Counter;
 use tokio::sync::{broadcast, watch};
 
 use crate::codec;
 use crate::counts::Counts;
 use crate::credentials::Credentials;
-use crate::fatal::{FatalSignal, chain};
+use crate::fatal::FatalSignal;
 use crate::hub::Hub;
 use crate::store::{ReceivedSnapshot, StateView, Store};
 use crate::threads::Threads;
-use crate::types::{Entry, EntryPayload, LogId, Membership, SnapshotMeta, StoredMembership, TypeConfig};
+use crate::types::{EntryPayload, LogId, Membership, SnapshotMeta, StoredMembership, TypeConfig, end_of};
 
 /// Entries applied in one store transaction at most: bounds how long readers of the newest state and a snapshot wait.
 pub const APPLY_ENTRIES_MAX: usize = 256;
@@ -61,26 +58,16 @@ pub enum SnapshotSource {
     Received(ReceivedSnapshot),
 }
 
-impl fmt::Debug for SnapshotSource {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Sending(view) => f.debug_tuple("Sending").field(view.meta()).finish(),
-            Self::Received(received) => f.debug_tuple("Received").field(&received.meta).finish(),
-        }
-    }
-}
-
 type OpenraftSnapshot = openraft::type_config::alias::SnapshotOf<TypeConfig, SnapshotSource>;
 
-/// What the machine tells the rest of this crate; shared by its clones.
-#[derive(Clone)]
+/// What the machine publishes to the rest of this crate.
 pub(crate) struct Progress {
     /// The index after the last applied entry.
     pub(crate) applied_end: watch::Sender<u64>,
     /// The region's revision. It moves before `applied_end` does, and before anybody is answered.
-    pub(crate) revision: Arc<AtomicU64>,
+    pub(crate) revision: AtomicU64,
     /// Watchers of tenants.
-    pub(crate) hub: Arc<Hub>,
+    pub(crate) hub: Hub,
     /// The credentials of the applied state.
     pub(crate) credentials: Arc<Credentials>,
     /// Told what each batch touched, for who watches more than one tenant.
@@ -89,10 +76,9 @@ pub(crate) struct Progress {
     pub(crate) pods: watch::Sender<u64>,
     /// Counts changes of the seeds.
     pub(crate) seeds: watch::Sender<u64>,
-    /// What it counts.
     pub(crate) counts: Counts,
     /// The latest format of commands that the log may hold.
-    pub(crate) log_format: Arc<AtomicU32>,
+    pub(crate) log_format: AtomicU32,
     /// Tripped by the first failure.
     pub(crate) fatal: FatalSignal,
 }
@@ -101,14 +87,14 @@ impl Progress {
     pub(crate) fn new(fatal: FatalSignal, counts: Counts) -> Self {
         Self {
             applied_end: watch::Sender::new(0),
-            revision: Arc::default(),
-            hub: Arc::new(Hub::new()),
+            revision: AtomicU64::new(0),
+            hub: Hub::default(),
             credentials: Arc::default(),
             touched: broadcast::Sender::new(TOUCHED_MAX),
             pods: watch::Sender::new(0),
             seeds: watch::Sender::new(0),
             counts,
-            log_format: Arc::default(),
+            log_format: AtomicU32::new(0),
             fatal,
         }
     }
@@ -118,7 +104,7 @@ impl Progress {
 pub struct Machine<S: Store> {
     store: Arc<S>,
     threads: Threads,
-    progress: Progress,
+    pub(crate) progress: Arc<Progress>,
     applied: Option<LogId>,
     membership: StoredMembership,
     /// Of the present state; a new one when the state is replaced.
@@ -133,48 +119,42 @@ impl<S: Store> Machine<S> {
 
     pub(crate) fn with_progress(store: Arc<S>, progress: Progress, threads: Threads) -> io::Result<Self> {
         let (applied, membership) = store.applied()?;
-        progress.credentials.load(&*store.reader()).map_err(fatal_error)?;
-        let cache = pi_state::Cache::default();
+        progress.credentials.load(&*store.reader()).map_err(io::Error::other)?;
+        let (progress, cache) = (Arc::new(progress), pi_state::Cache::default());
         let machine = Self { store, threads, progress, applied, membership, cache };
-        machine.report_applied(&pi_state::Header::read(&*machine.store.reader()).map_err(fatal_error)?)?;
+        machine.report_applied(&Header::read(&*machine.store.reader()).map_err(io::Error::other)?)?;
         Ok(machine)
     }
 
     /// Tells how far the state is. Refuses one whose log may hold what this build does not read: it would stop in the midst
     /// of it.
-    fn report_applied(&self, header: &pi_state::Header) -> io::Result<()> {
+    fn report_applied(&self, header: &Header) -> io::Result<()> {
         let (found, read) = (header.log_format, codec::command_format());
         if found > read {
             return Err(codec::Error::Format { what: "the region's log", found, read }.into());
         }
         self.progress.log_format.store(found.max(codec::BASE_FORMAT), Ordering::Relaxed);
         self.progress.revision.store(header.revision, Ordering::Release);
-        let end = self.applied.map_or(0, |log_id| log_id.index + 1);
-        self.progress.applied_end.send_replace(end);
+        self.progress.applied_end.send_replace(end_of(self.applied));
         Ok(())
     }
 
     /// Applies one batch, commits it, and answers it.
-    fn apply_batch(&mut self, batch: Vec<EntryResponder<TypeConfig>>) -> io::Result<()> {
-        let Some((last, _)) = batch.last() else { return Ok(()) };
-        let applied = last.log_id;
-        assert!(
-            self.applied < batch.first().map(|(first, _)| first.log_id),
-            "entries are applied once, in order"
-        );
+    pub(crate) fn apply_batch(&mut self, batch: Vec<EntryResponder<TypeConfig>>) -> io::Result<()> {
+        let Some(applied) = batch.last().map(|(last, _)| last.log_id) else { return Ok(()) };
+        assert!(self.applied < Some(batch[0].0.log_id), "entries are applied once, in order");
 
         let begun = Instant::now();
         let reader = self.store.reader();
-        let mut txn = Txn::begin_with(&*reader, std::mem::take(&mut self.cache)).map_err(fatal_error)?;
+        let mut txn = Txn::begin_with(&*reader, std::mem::take(&mut self.cache)).map_err(io::Error::other)?;
         let mut answers = Vec::with_capacity(batch.len());
         for (entry, responder) in batch {
             let index = entry.log_id.index;
             let response = match entry.payload {
                 EntryPayload::Normal(command) => command
                     .with_decoded(|command| txn.apply(index, command))
-                    .unwrap_or_else(|error| Err(pi_state::Fatal::Command { index, why: error.to_string() }))
-                    .map_err(fatal_error)?,
-                EntryPayload::Blank => txn.skip(index).map_err(fatal_error)?,
+                    .unwrap_or_else(|error| Err(pi_state::Fatal::Command { index, why: error.to_string() })),
+                EntryPayload::Blank => txn.skip(index),
                 EntryPayload::Membership(membership) => {
                     let ids: Vec<_> = membership.nodes().map(|(id, _)| *id).collect();
                     if self.applied.is_none() && self.membership == StoredMembership::default() {
@@ -182,14 +162,13 @@ impl<S: Store> Machine<S> {
                         txn.begin_with_format(formats.min().unwrap_or_default());
                     }
                     self.membership = StoredMembership::new(Some(entry.log_id), membership);
-                    txn.members(index, ids).map_err(fatal_error)?
+                    txn.members(index, ids)
                 }
             };
-            if let Some(responder) = responder {
-                answers.push((responder, response));
-            }
+            let response = response.map_err(io::Error::other)?;
+            answers.extend(responder.map(|responder| (responder, response)));
         }
-        let done = txn.finish().map_err(fatal_error)?;
+        let done = txn.finish().map_err(io::Error::other)?;
         if !done.credentials.is_empty() {
             self.progress.credentials.about_to_change();
         }
@@ -198,7 +177,7 @@ impl<S: Store> Machine<S> {
 
         // Before the batch can be read and before anybody is answered: see `Credentials`.
         if !done.credentials.is_empty() {
-            self.progress.credentials.update(&*reader, &done.credentials).map_err(fatal_error)?;
+            self.progress.credentials.update(&*reader, &done.credentials).map_err(io::Error::other)?;
         }
         if done.seeds_changed {
             self.progress.seeds.send_modify(|changes| *changes += 1);
@@ -222,38 +201,13 @@ impl<S: Store> Machine<S> {
         Ok(())
     }
 
-    /// Applies entries that nobody waits for.
-    pub(crate) fn apply_unasked(&mut self, entries: Vec<Entry>) -> io::Result<()> {
-        self.apply_batch(entries.into_iter().map(|entry| (entry, None)).collect())
-    }
-
     /// Applies the membership entry that begins a new group.
-    pub(crate) fn found(&mut self, at: LogId, membership: Membership) -> io::Result<()> {
+    pub(crate) fn found(self, at: LogId, membership: Membership) -> io::Result<()> {
         let reader = self.store.reader();
-        let mut txn = Txn::begin(&*reader).map_err(fatal_error)?;
-        txn.found_group(at.index, membership.nodes().map(|(id, _)| *id)).map_err(fatal_error)?;
-        let done = txn.finish().map_err(fatal_error)?;
-        self.membership = StoredMembership::new(Some(at), membership);
-        self.store.commit(&done.ops, at, &self.membership)?;
-        self.applied = Some(at);
-        Ok(())
-    }
-
-    async fn apply_stream<Strm>(&mut self, mut entries: Strm) -> io::Result<()>
-    where
-        Strm: Stream<Item = Result<EntryResponder<TypeConfig>, io::Error>> + Unpin + OptionalSend,
-    {
-        while let Some(first) = entries.next().await {
-            let mut batch = vec![first?];
-            while batch.len() < APPLY_ENTRIES_MAX {
-                match entries.next().now_or_never() {
-                    Some(Some(item)) => batch.push(item?),
-                    Some(None) | None => break,
-                }
-            }
-            self.apply_batch(batch)?;
-        }
-        Ok(())
+        let mut txn = Txn::begin(&*reader).map_err(io::Error::other)?;
+        txn.found_group(at.index, membership.nodes().map(|(id, _)| *id)).map_err(io::Error::other)?;
+        let done = txn.finish().map_err(io::Error::other)?;
+        self.store.commit(&done.ops, at, &StoredMembership::new(Some(at), membership))
     }
 
     async fn install(&mut self, meta: &SnapshotMeta, snapshot: SnapshotSource) -> io::Result<()> {
@@ -266,11 +220,11 @@ impl<S: Store> Machine<S> {
         if applied != meta.last_log_id || membership != meta.last_membership {
             return Err(io::Error::other(format!("the store installed {applied:?} instead of {meta}")));
         }
-        self.progress.credentials.load(&*self.store.reader()).map_err(fatal_error)?;
+        self.progress.credentials.load(&*self.store.reader()).map_err(io::Error::other)?;
         self.progress.seeds.send_modify(|changes| *changes += 1);
         self.applied = applied;
         self.membership = membership;
-        let header = pi_state::Header::read(&*self.store.reader()).map_err(fatal_error)?;
+        let header = Header::read(&*self.store.reader()).map_err(io::Error::other)?;
         self.report_applied(&header)?;
         self.progress.hub.publish_all(header.revision);
         self.progress.pods.send_modify(|changes| *changes += 1);
@@ -278,93 +232,65 @@ impl<S: Store> Machine<S> {
         self.progress.counts.snapshots_installed.inc();
         Ok(())
     }
-
-    fn builder(&self) -> Builder<S> {
-        // Between two applies: this is what makes the view's content and position agree.
-        let view = self.store.freeze();
-        Builder {
-            store: Arc::clone(&self.store),
-            threads: self.threads,
-            taken: self.progress.counts.snapshots_taken.clone(),
-            fatal: self.progress.fatal.clone(),
-            view: Some(view),
-        }
-    }
-
-    fn trip<T>(&self, what: &str, result: io::Result<T>) -> io::Result<T> {
-        trip(&self.progress.fatal, what, result)
-    }
-}
-
-fn trip<T>(fatal: &FatalSignal, what: &str, result: io::Result<T>) -> io::Result<T> {
-    result.inspect_err(|error| fatal.trip(format!("could not {what}: {}", chain(error))))
-}
-
-fn fatal_error(error: pi_state::Fatal) -> io::Error {
-    io::Error::other(error)
 }
 
 /// Receives what is not received yet, installs it, and makes it the current snapshot.
 fn install_blocking<S: Store>(store: &S, meta: &SnapshotMeta, snapshot: SnapshotSource) -> io::Result<()> {
     let received = match snapshot {
         SnapshotSource::Received(received) => received,
-        SnapshotSource::Sending(view) => copy(store, &*view)?,
+        SnapshotSource::Sending(view) => {
+            // A view from this process is received like a peer's.
+            let (keys, digest) = view.totals()?;
+            let mut receiver = store.receive()?;
+            view.visit(&mut |key, value| receiver.put(key, value))?;
+            receiver.finish(view.meta().clone(), keys, digest)?
+        }
     };
     if received.meta != *meta {
         return Err(io::Error::other(format!("snapshot {} came with the metadata of {meta}", received.meta)));
     }
     store.install(received)?;
     // openraft expects what was installed to be the current snapshot.
-    let current = store.current()?;
-    if current.is_none_or(|view| view.meta() != meta) {
+    if store.current()?.is_none_or(|view| view.meta() != meta) {
         store.publish(store.freeze()?)?;
     }
     Ok(())
-}
-
-/// A view within this process, received as a peer's would be.
-fn copy<S: Store>(store: &S, view: &dyn StateView) -> io::Result<ReceivedSnapshot> {
-    let (keys, digest) = view.totals()?;
-    let mut receiver = store.receive()?;
-    view.visit(&mut |key, value| receiver.put(key, value))?;
-    receiver.finish(view.meta().clone(), keys, digest)
 }
 
 impl<S: Store> RaftStateMachine<TypeConfig> for Machine<S> {
     type SnapshotData = SnapshotSource;
     type SnapshotBuilder = Builder<S>;
 
-    async fn applied_state(&mut self) -> Result<(Option<LogId>, StoredMembership), io::Error> {
+    async fn applied_state(&mut self) -> io::Result<(Option<LogId>, StoredMembership)> {
         Ok((self.applied, self.membership.clone()))
     }
 
-    async fn apply<Strm>(&mut self, entries: Strm) -> Result<(), io::Error>
+    async fn apply<E>(&mut self, mut entries: E) -> io::Result<()>
     where
-        Strm: Stream<Item = Result<EntryResponder<TypeConfig>, io::Error>> + Unpin + OptionalSend,
+        E: Stream<Item = io::Result<EntryResponder<TypeConfig>>> + Unpin + Send,
     {
-        let result = self.apply_stream(entries).await;
-        self.trip("apply committed entries", result)
-    }
-
-    async fn try_create_snapshot_builder(&mut self, _force: bool) -> Option<Self::SnapshotBuilder> {
-        Some(self.builder())
+        while let Some(first) = entries.next().await {
+            let ready = (1..APPLY_ENTRIES_MAX).map_while(|_| entries.next().now_or_never().flatten());
+            let batch: io::Result<_> = std::iter::once(first).chain(ready).collect();
+            let result = batch.and_then(|batch| self.apply_batch(batch));
+            self.progress.fatal.on_error("apply committed entries", result)?;
+        }
+        Ok(())
     }
 
     async fn get_snapshot_builder(&mut self) -> Self::SnapshotBuilder {
-        self.builder()
+        // openraft calls this between two applies, so the view's content and position agree.
+        let view = Some(self.store.freeze());
+        Builder { store: self.store.clone(), threads: self.threads, progress: self.progress.clone(), view }
     }
 
-    async fn install_snapshot(
-        &mut self,
-        meta: &SnapshotMeta,
-        snapshot: SnapshotSource,
-    ) -> Result<(), io::Error> {
+    async fn install_snapshot(&mut self, meta: &SnapshotMeta, snapshot: SnapshotSource) -> io::Result<()> {
         let result = self.install(meta, snapshot).await;
-        self.trip("install a snapshot", result)
+        self.progress.fatal.on_error("install a snapshot", result)
     }
 
-    async fn get_current_snapshot(&mut self) -> Result<Option<OpenraftSnapshot>, io::Error> {
-        let current = self.trip("read the current snapshot", self.store.current())?;
+    async fn get_current_snapshot(&mut self) -> io::Result<Option<OpenraftSnapshot>> {
+        let current = self.progress.fatal.on_error("read the current snapshot", self.store.current())?;
         Ok(current
             .map(|view| Snapshot { meta: view.meta().clone(), snapshot: SnapshotSource::Sending(view) }))
     }
@@ -374,8 +300,7 @@ impl<S: Store> RaftStateMachine<TypeConfig> for Machine<S> {
 pub struct Builder<S: Store> {
     store: Arc<S>,
     threads: Threads,
-    taken: Counter,
-    fatal: FatalSignal,
+    progress: Arc<Progress>,
     /// `None` once built.
     view: Option<io::Result<Box<dyn StateView>>>,
 }
@@ -385,17 +310,14 @@ impl<S: Store> Builder<S> {
         let view = self.view.take().ok_or_else(|| io::Error::other("a builder builds one snapshot"))??;
         let meta = view.meta().clone();
         let store = Arc::clone(&self.store);
-        let publish = move || {
-            store.publish(view)?;
-            store.current()
-        };
-        let current = self.threads.blocking(publish).await?;
+        let current =
+            self.threads.blocking(move || store.publish(view).and_then(|()| store.current())).await?;
         let current = current.ok_or_else(|| io::Error::other("a published snapshot is not there"))?;
         // A snapshot installed meanwhile may be newer; openraft asks for the current one when it sends.
         if current.meta().last_log_id < meta.last_log_id {
             return Err(io::Error::other(format!("published {meta}, but the current snapshot is older")));
         }
-        self.taken.inc();
+        self.progress.counts.snapshots_taken.inc();
         Ok(Snapshot { meta, snapshot: SnapshotSource::Sending(current) })
     }
 }
@@ -403,8 +325,8 @@ impl<S: Store> Builder<S> {
 impl<S: Store> RaftSnapshotBuilder<TypeConfig> for Builder<S> {
     type SnapshotData = SnapshotSource;
 
-    async fn build_snapshot(&mut self) -> Result<OpenraftSnapshot, io::Error> {
+    async fn build_snapshot(&mut self) -> io::Result<OpenraftSnapshot> {
         let result = self.build().await;
-        trip(&self.fatal, "build a snapshot", result)
+        self.progress.fatal.on_error("build a snapshot", result)
     }
 }

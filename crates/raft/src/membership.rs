@@ -88,9 +88,6 @@ impl<S: Store> Replica<S> {
 }
 
 /// Whether an id that is no member's was one's before. Ids are used once: one that was given out and waits for no node had one.
-///
-/// # Errors
-/// The state cannot be read.
 pub fn has_left<S: Store>(store: &S, node: NodeId) -> io::Result<bool> {
     let ids = query::node_ids(&*store.reader()).map_err(io::Error::other)?;
     Ok(node <= ids.highest && !ids.reserved.contains(&node))

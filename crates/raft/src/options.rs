@@ -7,22 +7,21 @@ use openraft::{Config, SnapshotPolicy};
 use pi_types::limits::{APPEND_BYTES_MAX, CLIENT_MESSAGE_BYTES_MAX, PEER_MESSAGE_BYTES_MAX};
 
 use crate::codec::ENTRY_OVERHEAD_BYTES_MAX;
+use crate::replica::StartError;
 use crate::threads::Threads;
 
 /// A command's size in the log at most, in bytes: what a client may send is the larger of what becomes one.
-pub const COMMAND_BYTES_MAX: usize = CLIENT_MESSAGE_BYTES_MAX;
+pub(crate) const COMMAND_BYTES_MAX: usize = CLIENT_MESSAGE_BYTES_MAX;
+/// Maximum bytes of all pending proposals; more are refused as overload.
+pub(crate) const PROPOSAL_BYTES_MAX: usize = 64 * 1024 * 1024;
 
 // openraft has no byte cap and repeats a message that a peer refuses for ever: what a read for replication returns, one
 // entry over the cut included, must fit into a message between peers.
 const _: () = {
-    assert!(
-        COMMAND_BYTES_MAX + ENTRY_OVERHEAD_BYTES_MAX <= APPEND_BYTES_MAX,
-        "an entry fits an append request"
-    );
-    assert!(
-        APPEND_BYTES_MAX + COMMAND_BYTES_MAX + ENTRY_OVERHEAD_BYTES_MAX < PEER_MESSAGE_BYTES_MAX,
-        "an append request, cut after the entry that exceeds the limit, fits a message between peers"
-    );
+    let entry = COMMAND_BYTES_MAX + ENTRY_OVERHEAD_BYTES_MAX;
+    assert!(entry <= APPEND_BYTES_MAX, "an entry fits an append request");
+    assert!(APPEND_BYTES_MAX + entry < PEER_MESSAGE_BYTES_MAX, "an append request fits a peer message");
+    assert!(COMMAND_BYTES_MAX <= PROPOSAL_BYTES_MAX, "the largest command can be proposed");
 };
 
 /// When nodes send heartbeats and call elections, in milliseconds.
@@ -55,12 +54,8 @@ pub struct Options {
     pub snapshot_every: u64,
     /// Entries kept behind a snapshot, for followers that are a little behind.
     pub keep_logs: u64,
-    /// Entries of one append request at most; it is also cut by bytes.
-    pub append_entries_max: u64,
     /// Proposals that wait for their answer at most; more are refused as overload.
     pub proposals_max: usize,
-    /// Bytes of them at most.
-    pub proposal_bytes_max: usize,
     /// Reads that wait for a confirmation of leadership at most; more are refused at once.
     pub reads_max: usize,
     /// Whether to use threads; a simulation does not.
@@ -74,29 +69,16 @@ impl Default for Options {
             // A snapshot costs a flush; the log of this many small entries is about 100 MB.
             snapshot_every: 200_000,
             keep_logs: 20_000,
-            append_entries_max: 1_024,
             proposals_max: 8_192,
-            proposal_bytes_max: 64 * 1024 * 1024,
             reads_max: 16_384,
             threads: Threads::Real,
         }
     }
 }
 
-/// Why options cannot work.
-#[derive(Debug, thiserror::Error)]
-pub enum InvalidOptions {
-    /// Two times contradict each other, or a bound is zero.
-    #[error("raft options: {0}")]
-    Bound(&'static str),
-    /// openraft refuses the configuration.
-    #[error("raft options are refused")]
-    Openraft(#[source] openraft::ConfigError),
-}
-
 impl Options {
     /// Checks them and turns them into openraft's configuration.
-    pub(crate) fn config(&self, group: &str) -> Result<Config, InvalidOptions> {
+    pub(crate) fn config(&self, group: &str) -> Result<Config, StartError> {
         let Timing { heartbeat_ms, election_min_ms, election_max_ms, snapshot_ms } = self.timing;
         let bounds = [
             (heartbeat_ms > 0, "heartbeat_ms must be at least 1"),
@@ -104,17 +86,11 @@ impl Options {
             (election_max_ms > election_min_ms, "election_max_ms must be more than election_min_ms"),
             (snapshot_ms > 0, "snapshot_ms must be at least 1"),
             (self.snapshot_every > 0, "snapshot_every must be at least 1"),
-            (self.append_entries_max > 0, "append_entries_max must be at least 1"),
             (self.proposals_max > 0, "proposals_max must be at least 1"),
-            (
-                self.proposal_bytes_max >= COMMAND_BYTES_MAX,
-                "proposal_bytes_max must hold the largest command",
-            ),
-            (self.proposal_bytes_max <= u32::MAX as usize, "proposal_bytes_max must be below 4 GiB"),
             (self.reads_max > 0, "reads_max must be at least 1"),
         ];
         if let Some((_, why)) = bounds.into_iter().find(|(holds, _)| !holds) {
-            return Err(InvalidOptions::Bound(why));
+            return Err(StartError::Bound(why));
         }
         let config = Config {
             cluster_name: group.to_owned(),
@@ -122,7 +98,8 @@ impl Options {
             election_timeout_min: election_min_ms,
             election_timeout_max: election_max_ms,
             install_snapshot_timeout: snapshot_ms,
-            max_payload_entries: self.append_entries_max,
+            // An append request is also limited to `APPEND_BYTES_MAX`.
+            max_payload_entries: 1_024,
             snapshot_policy: SnapshotPolicy::LogsSinceLast(self.snapshot_every),
             max_in_snapshot_log_to_keep: self.keep_logs,
             // A follower that is further behind than this gets a snapshot even while its log still exists.
@@ -140,7 +117,7 @@ impl Options {
             allow_log_reversion: Some(false),
             ..Config::default()
         };
-        config.validate().map_err(InvalidOptions::Openraft)
+        config.validate().map_err(StartError::Openraft)
     }
 }
 

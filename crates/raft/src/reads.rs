@@ -11,11 +11,13 @@
 //! suspended clock breaks it too.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use futures::future::BoxFuture;
 use futures::stream::{FuturesUnordered, StreamExt};
 use openraft::ReadPolicy;
-use openraft::errors::{LinearizableReadError, RaftError};
+use openraft::errors::LinearizableReadError::{ForwardToLeader, QuorumNotEnough};
+use openraft::errors::RaftError;
 use pi_state::Read;
 use pi_types::planted::{self, Bug};
 use tokio::sync::{mpsc, oneshot, watch};
@@ -23,7 +25,7 @@ use tokio::time::Instant;
 
 use crate::Group;
 use crate::store::Store;
-use crate::types::{NodeId, TypeConfig};
+use crate::types::NodeId;
 
 /// Rounds under way at once at most. More than one hides the wait for the next round; many would be many messages.
 const ROUNDS_MAX: usize = 4;
@@ -50,25 +52,23 @@ pub enum ReadError {
 
 /// The end up to which entries must be applied before the reader may read.
 type Answer = Result<u64, ReadError>;
+type Reader = oneshot::Sender<Answer>;
 
 /// Where readers queue.
-#[derive(Clone)]
 pub(crate) struct Reads {
-    waiting: mpsc::Sender<oneshot::Sender<Answer>>,
+    waiting: mpsc::Sender<Reader>,
     applied_end: watch::Receiver<u64>,
+    /// Counts the rounds that have started.
+    pub(crate) rounds: Arc<AtomicU64>,
 }
 
 impl Reads {
-    /// Starts serving readers; ends when all handles are gone.
-    pub(crate) fn start<S: Store>(
-        group: Group<S>,
-        applied_end: watch::Receiver<u64>,
-        reads_max: usize,
-        started: impl Fn() + Send + 'static,
-    ) -> Self {
-        let (waiting, arrivals) = mpsc::channel(reads_max);
-        tokio::spawn(serve(group, arrivals, started));
-        Self { waiting, applied_end }
+    /// Serves up to `limit` waiting readers, until the result is dropped.
+    pub(crate) fn start<S: Store>(group: Group<S>, applied_end: watch::Receiver<u64>, limit: usize) -> Self {
+        let (waiting, arrivals) = mpsc::channel(limit);
+        let rounds = Arc::default();
+        tokio::spawn(serve(group, arrivals, Arc::clone(&rounds)));
+        Self { waiting, applied_end, rounds }
     }
 
     /// Waits until what this node has applied covers every write acknowledged before the call.
@@ -112,22 +112,12 @@ pub struct ReadAhead {
     /// The region's revision when it was taken, or a moment before; known without reading it.
     pub revision: u64,
     /// It holds all entries before this one.
-    end: u64,
-    answer: BoxFuture<'static, Answer>,
-    deadline: Instant,
+    pub(crate) end: u64,
+    pub(crate) answer: BoxFuture<'static, Answer>,
+    pub(crate) deadline: Instant,
 }
 
 impl ReadAhead {
-    pub(crate) fn new(
-        view: Arc<dyn Read + Send + Sync>,
-        revision: u64,
-        end: u64,
-        answer: impl Future<Output = Answer> + Send + 'static,
-        deadline: Instant,
-    ) -> Self {
-        Self { view, revision, end, answer: Box::pin(answer), deadline }
-    }
-
     /// Whether the view covers every write acknowledged before it was asked for. Nothing of it may be told before.
     pub async fn is_current(self) -> Result<bool, ReadError> {
         let answer = tokio::time::timeout_at(self.deadline, self.answer).await;
@@ -135,24 +125,17 @@ impl ReadAhead {
     }
 }
 
-async fn serve<S: Store>(
-    group: Group<S>,
-    mut arrivals: mpsc::Receiver<oneshot::Sender<Answer>>,
-    started: impl Fn() + Send + 'static,
-) {
-    let group = Arc::new(group);
-    let mut rounds: FuturesUnordered<BoxFuture<'static, ()>> = FuturesUnordered::new();
+async fn serve<S: Store>(group: Group<S>, mut arrivals: mpsc::Receiver<Reader>, started: Arc<AtomicU64>) {
+    let mut rounds = FuturesUnordered::new();
     loop {
         tokio::select! {
             first = arrivals.recv(), if rounds.len() < ROUNDS_MAX => {
                 let Some(first) = first else { break };
                 let mut readers = vec![first];
-                while let Ok(reader) = arrivals.try_recv() {
-                    readers.push(reader);
-                }
-                // Only now, after the last of them arrived, does the round start.
-                started();
-                rounds.push(Box::pin(round(Arc::clone(&group), readers)));
+                readers.extend(std::iter::from_fn(|| arrivals.try_recv().ok()));
+                // The round must start after its last reader arrived.
+                started.fetch_add(1, Ordering::Relaxed);
+                rounds.push(round(&group, readers));
             }
             Some(()) = rounds.next(), if !rounds.is_empty() => {}
         }
@@ -160,28 +143,18 @@ async fn serve<S: Store>(
     while rounds.next().await.is_some() {}
 }
 
-async fn round<S: Store>(group: Arc<Group<S>>, readers: Vec<oneshot::Sender<Answer>>) {
+async fn round<S: Store>(group: &Group<S>, readers: Vec<Reader>) {
     // Bounded by openraft: it answers at the latest when the leader's lease would have run out.
     let answer = match group.get_read_linearizer(ReadPolicy::ReadIndex).await {
         Ok(linearizer) => Ok(linearizer.read_log_id().index() + 1),
-        Err(error) => Err(read_error(error)),
+        Err(RaftError::APIError(ForwardToLeader(to))) => Err(ReadError::NotLeader { leader: to.leader_id }),
+        // This node may be cut off while another leads, so the reader should try elsewhere.
+        Err(RaftError::APIError(QuorumNotEnough(_))) => Err(ReadError::NotLeader { leader: None }),
+        Err(RaftError::Fatal(_)) => Err(ReadError::Stopped),
     };
     for reader in readers {
         // A reader that gave up is gone.
         let _ = reader.send(answer.clone());
-    }
-}
-
-fn read_error(error: RaftError<TypeConfig, LinearizableReadError<TypeConfig>>) -> ReadError {
-    match error {
-        RaftError::APIError(LinearizableReadError::ForwardToLeader(forward)) => {
-            ReadError::NotLeader { leader: forward.leader_id }
-        }
-        // It may be cut off while another leads: ask elsewhere.
-        RaftError::APIError(LinearizableReadError::QuorumNotEnough(_)) => {
-            ReadError::NotLeader { leader: None }
-        }
-        RaftError::Fatal(_) => ReadError::Stopped,
     }
 }
 
@@ -197,7 +170,8 @@ mod tests {
     async fn a_view_is_current_only_when_it_holds_all_that_was_committed_when_leadership_was_confirmed() {
         let ahead = |answer: BoxFuture<'static, Answer>| {
             let deadline = Instant::now() + std::time::Duration::from_secs(1);
-            ReadAhead::new(Arc::new(MemoryState::new()), 5, 7, answer, deadline).is_current()
+            ReadAhead { view: Arc::new(MemoryState::new()), revision: 5, end: 7, answer, deadline }
+                .is_current()
         };
         assert_eq!(ahead(Box::pin(ready(Ok(7)))).await, Ok(true));
         assert_eq!(ahead(Box::pin(ready(Ok(8)))).await, Ok(false));

@@ -4,9 +4,8 @@
 //! Left to others: who may ask, request ids and deadlines (`pi-region`), exactly-once (`pi-state`).
 
 use std::collections::BTreeMap;
-use std::future::Future;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use futures::FutureExt;
 use openraft::async_runtime::watch::WatchReceiver;
@@ -24,7 +23,7 @@ use crate::credentials::Credentials;
 use crate::fatal::{FatalSignal, chain};
 use crate::log::{LogStore, WriterEnded};
 use crate::machine::{Machine, Progress, SnapshotSource};
-use crate::options::{InvalidOptions, Options};
+use crate::options::{Options, PROPOSAL_BYTES_MAX};
 use crate::proposal::{Permits, Responder};
 use crate::reads::{ReadAhead, ReadError, Reads};
 use crate::status::{self, Members, Status};
@@ -67,13 +66,13 @@ pub enum ProposeError {
 /// Why a replica did not start.
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
-    /// Options that cannot work.
-    #[error(transparent)]
-    Options(#[from] InvalidOptions),
+    #[error("raft options: {0}")]
+    Bound(&'static str),
+    #[error("raft options are refused")]
+    Openraft(#[source] openraft::ConfigError),
     /// The store cannot be read, or contradicts itself.
     #[error("the store cannot be read")]
     Store(#[from] std::io::Error),
-    /// openraft does not start on what the store holds.
     #[error("the group does not start on what the store holds: {0}")]
     Group(String),
 }
@@ -107,19 +106,16 @@ impl<S: Store> Clone for Replica<S> {
 }
 
 struct Inner<S: Store> {
-    cluster: ClusterName,
-    region: RegionName,
     node_id: NodeId,
     store: Arc<S>,
     group: Group<S>,
     reads: Reads,
-    progress: Progress,
+    progress: Arc<Progress>,
     writer_ended: WriterEnded,
     /// Room for proposals, by count and by bytes.
     proposals: Arc<Semaphore>,
     proposals_max: usize,
     proposal_bytes: Arc<Semaphore>,
-    read_rounds: Arc<AtomicU64>,
     /// Set when the replica is shut down.
     stopping: AtomicBool,
 }
@@ -143,27 +139,15 @@ impl<S: Store> Replica<S> {
     {
         let config = Arc::new(options.config(&format!("{cluster}/{region}"))?);
         let fatal = FatalSignal::default();
-        let (log, writer_ended) = LogStore::open(
-            Arc::clone(&store),
-            fatal.clone(),
-            options.threads,
-            pi_types::limits::APPEND_BYTES_MAX,
-        )?;
-        let progress = Progress::new(fatal.clone(), log.counts());
-        let machine = Machine::with_progress(Arc::clone(&store), progress.clone(), options.threads)?;
-        let group = Group::new(node_id, config, network, log, machine)
-            .await
-            .map_err(|error| StartError::Group(chain(&error)))?;
+        let (log, writer_ended) = LogStore::open(Arc::clone(&store), fatal.clone(), options.threads)?;
+        let progress = Progress::new(fatal.clone(), log.reader.counts.clone());
+        let machine = Machine::with_progress(Arc::clone(&store), progress, options.threads)?;
+        let progress = Arc::clone(&machine.progress);
+        let group = Group::new(node_id, config, network, log, machine).await;
+        let group = group.map_err(|error| StartError::Group(chain(&error)))?;
         tokio::spawn(watch_openraft(group.clone(), fatal));
-        let read_rounds = Arc::new(AtomicU64::new(0));
-        let counter = Arc::clone(&read_rounds);
-        let count = move || {
-            counter.fetch_add(1, Ordering::Relaxed);
-        };
-        let reads = Reads::start(group.clone(), progress.applied_end.subscribe(), options.reads_max, count);
+        let reads = Reads::start(group.clone(), progress.applied_end.subscribe(), options.reads_max);
         let inner = Inner {
-            cluster,
-            region,
             node_id,
             store,
             group,
@@ -172,21 +156,10 @@ impl<S: Store> Replica<S> {
             writer_ended,
             proposals: Arc::new(Semaphore::new(options.proposals_max)),
             proposals_max: options.proposals_max,
-            proposal_bytes: Arc::new(Semaphore::new(options.proposal_bytes_max)),
-            read_rounds,
+            proposal_bytes: Arc::new(Semaphore::new(PROPOSAL_BYTES_MAX)),
             stopping: AtomicBool::new(false),
         };
         Ok(Self { inner: Arc::new(inner) })
-    }
-
-    /// The cluster this node was started for.
-    pub fn cluster(&self) -> &ClusterName {
-        &self.inner.cluster
-    }
-
-    /// The region this node was started for.
-    pub fn region(&self) -> &RegionName {
-        &self.inner.region
     }
 
     /// This node's id.
@@ -248,8 +221,8 @@ impl<S: Store> Replica<S> {
         // In this order: the revision holds all before the end, and the view all before the revision.
         let end = self.inner.reads.applied_end();
         let revision = self.inner.progress.revision.load(Ordering::Acquire);
-        let answer = self.inner.reads.ask().ok()?;
-        Some(ReadAhead::new(self.view()?, revision, end, answer, deadline.into()))
+        let answer = self.inner.reads.ask().ok()?.boxed();
+        Some(ReadAhead { view: self.view()?, revision, end, answer, deadline: deadline.into() })
     }
 
     /// A view of this node's own state, however old, fixed at one moment.
@@ -297,13 +270,11 @@ impl<S: Store> Replica<S> {
         if !members.contains_key(&node_id) {
             return Err(BootstrapError::NotAMember { node_id });
         }
-        match self.inner.store.join_group(GroupId::of(members.values())) {
+        let joined = self.inner.store.join_group(GroupId::of(members.values()));
+        match self.inner.progress.fatal.on_error("note the group", joined) {
             Ok(true) => {}
             Ok(false) => return Err(BootstrapError::AlreadyBootstrapped),
-            Err(error) => {
-                self.inner.progress.fatal.trip(format!("could not note the group: {}", chain(&error)));
-                return Err(BootstrapError::Stopped);
-            }
+            Err(_) => return Err(BootstrapError::Stopped),
         }
         self.inner.group.initialize(members).await.map_err(|error| match error {
             RaftError::APIError(InitializeError::NotAllowed(_)) => BootstrapError::AlreadyBootstrapped,
@@ -323,9 +294,7 @@ impl<S: Store> Replica<S> {
     }
 
     /// What this node knows of itself and the group.
-    ///
-    /// # Errors
-    /// The store cannot be read, or changed during every attempt to read it.
+    /// Fails if the store cannot be read, or changed during every attempt to read it.
     pub fn status(&self) -> std::io::Result<Status> {
         // Cloned: the store is read below, and a guard held meanwhile would block openraft (P20).
         let metrics = self.inner.group.metrics().borrow_watched().clone();
@@ -345,10 +314,7 @@ impl<S: Store> Replica<S> {
     /// Asks the leader, which must be this node, to hand leadership to `to`. Returns when the hand-over has begun;
     /// [`Replica::members`] tells when it is done.
     pub async fn transfer_leader(&self, to: NodeId) -> Result<(), ReadError> {
-        if self.inner.group.trigger().transfer_leader(to).await.is_err() {
-            return Err(ReadError::Stopped);
-        }
-        Ok(())
+        self.inner.group.trigger().transfer_leader(to).await.map_err(|_| ReadError::Stopped)
     }
 
     /// What this node's part counted since the start.
@@ -358,7 +324,7 @@ impl<S: Store> Replica<S> {
 
     /// How many rounds of confirming leadership reads have cost.
     pub fn read_rounds(&self) -> u64 {
-        self.inner.read_rounds.load(Ordering::Relaxed)
+        self.inner.reads.rounds.load(Ordering::Relaxed)
     }
 
     /// Resolves with the reason when the group has died on this node; the process must then end. Not by
@@ -380,17 +346,12 @@ impl<S: Store> Replica<S> {
     }
 
     fn stopped(&self) -> bool {
-        self.inner.progress.fatal.is_tripped() || self.inner.stopping.load(Ordering::Relaxed)
+        self.inner.progress.fatal.tripped().is_some() || self.inner.stopping.load(Ordering::Relaxed)
     }
 
     fn view(&self) -> Option<Arc<dyn Read + Send + Sync>> {
-        match self.inner.store.snapshot_reader() {
-            Ok(view) => Some(Arc::from(view)),
-            Err(error) => {
-                self.inner.progress.fatal.trip(format!("could not read the state: {}", chain(&error)));
-                None
-            }
-        }
+        let view = self.inner.store.snapshot_reader();
+        self.inner.progress.fatal.on_error("read the state", view).ok().map(Arc::from)
     }
 
     /// Permits for one more proposal; `None` if a limit is reached or the deadline has passed.
@@ -432,15 +393,11 @@ async fn watch_openraft<S: Store>(group: Group<S>, fatal: FatalSignal) {
         let running = metrics.borrow_watched().running_state.clone();
         match running {
             Ok(()) if matches!(metrics.changed().now_or_never(), Some(Err(_))) => {
-                fatal.trip("openraft has ended without saying why");
-                return;
+                return fatal.trip("openraft has ended without saying why");
             }
             Ok(()) => {}
             Err(openraft::errors::Fatal::Stopped) => return,
-            Err(error) => {
-                fatal.trip(format!("openraft has stopped: {}", chain(&error)));
-                return;
-            }
+            Err(error) => return fatal.trip(format!("openraft has stopped: {}", chain(&error))),
         }
     }
 }

@@ -40,18 +40,6 @@ impl Role {
     }
 }
 
-impl From<ServerState> for Role {
-    fn from(state: ServerState) -> Self {
-        match state {
-            ServerState::Leader => Self::Leader,
-            ServerState::Follower => Self::Follower,
-            ServerState::Candidate => Self::Candidate,
-            ServerState::Learner => Self::Learner,
-            ServerState::Shutdown => Self::Shutdown,
-        }
-    }
-}
-
 /// Members and leader as this node knows them; empty before the group is formed.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Members {
@@ -107,7 +95,13 @@ pub(crate) fn members(metrics: &RaftMetrics<TypeConfig>) -> Members {
 pub(crate) fn status<S: Store>(metrics: &RaftMetrics<TypeConfig>, store: &S) -> io::Result<Status> {
     let (applied_index, header) = applied_pair(store)?;
     Ok(Status {
-        role: metrics.state.into(),
+        role: match metrics.state {
+            ServerState::Leader => Role::Leader,
+            ServerState::Follower => Role::Follower,
+            ServerState::Candidate => Role::Candidate,
+            ServerState::Learner => Role::Learner,
+            ServerState::Shutdown => Role::Shutdown,
+        },
         members: members(metrics),
         last_log_index: metrics.last_log_index.unwrap_or(0),
         committed_index: metrics.local_committed.map_or(0, |log_id| log_id.index),

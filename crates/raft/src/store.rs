@@ -103,7 +103,7 @@ impl From<TotalsDiffer> for io::Error {
     }
 }
 
-/// A complete, checked snapshot on the side, ready to install; its files are removed when it is dropped uninstalled.
+/// A complete, checked snapshot on the side, ready to install; its files are removed when it is dropped.
 #[derive(Debug)]
 pub struct ReceivedSnapshot {
     /// What the snapshot covers.
@@ -116,9 +116,11 @@ pub struct ReceivedSnapshot {
 
 impl Drop for ReceivedSnapshot {
     fn drop(&mut self) {
-        // `install` takes the directory out. What cannot be removed now is removed when the store is next opened.
-        if let Some(dir) = self.dir.take() {
-            let _ = std::fs::remove_dir_all(dir);
+        if let Some(dir) = &self.dir
+            && let Err(error) = std::fs::remove_dir_all(dir)
+            && error.kind() != io::ErrorKind::NotFound
+        {
+            tracing::warn!(%error, dir = %dir.display(), "a received snapshot stays until the next start");
         }
     }
 }
@@ -201,8 +203,7 @@ pub trait Store: Send + Sync + 'static {
 
     /// Holds exactly so many bytes of the file system unused: fewer than before give back the rest. Whoever opens the store
     /// the next time gives back all of it first. Without effect where there is no file system, or none that can.
-    fn reserve(&self, bytes: u64) -> io::Result<()> {
-        let _ = bytes;
+    fn reserve(&self, _bytes: u64) -> io::Result<()> {
         Ok(())
     }
 

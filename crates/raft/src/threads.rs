@@ -18,9 +18,7 @@ pub enum Threads {
 
 impl Threads {
     /// Runs `work` to its end without blocking the runtime's workers (unless [`Threads::Inline`]).
-    ///
-    /// # Errors
-    /// Those of `work`; it panicked, or the runtime is ending.
+    /// Also fails if `work` panics or the runtime is shutting down.
     pub async fn blocking<T, F>(self, work: F) -> io::Result<T>
     where
         T: Send + 'static,

@@ -26,14 +26,8 @@ impl openraft::RaftTypeConfig for TypeConfig {
     type Payload = openraft::EntryPayload<EncodedCommand, u64, Member>;
     type Entry = openraft::Entry<<Self::LeaderId as openraft::vote::RaftLeaderId>::Committed, Self::Payload>;
     type AsyncRuntime = openraft::impls::TokioRuntime;
-    type Responder<T>
-        = Responder<T>
-    where
-        T: openraft::OptionalSend + 'static;
-    type Batch<T>
-        = openraft::impls::InlineBatch<T>
-    where
-        T: openraft::OptionalSend + 'static;
+    type Responder<T: openraft::OptionalSend + 'static> = Responder<T>;
+    type Batch<T: openraft::OptionalSend + 'static> = openraft::impls::InlineBatch<T>;
     type ErrorSource = openraft::impls::BoxedErrorSource;
 }
 
@@ -62,31 +56,26 @@ macro_rules! drawn_id {
             pub const UNKNOWN: Self = Self([0; 16]);
 
             /// From its bytes, those of a UUID.
-            #[must_use]
             pub const fn from_bytes(bytes: [u8; 16]) -> Self {
                 Self(bytes)
             }
 
             /// Its bytes.
-            #[must_use]
             pub const fn to_bytes(self) -> [u8; 16] {
                 self.0
             }
 
             /// From the wire: 16 bytes, or none when it is not known.
-            #[must_use]
             pub fn from_wire(bytes: &[u8]) -> Option<Self> {
                 if bytes.is_empty() { Some(Self::UNKNOWN) } else { bytes.try_into().ok().map(Self) }
             }
 
             /// To the wire.
-            #[must_use]
             pub fn to_wire(self) -> Bytes {
                 if self == Self::UNKNOWN { Bytes::new() } else { Bytes::copy_from_slice(&self.0) }
             }
 
             /// True when both are known and differ.
-            #[must_use]
             pub fn contradicts(self, other: Self) -> bool {
                 self != other && self != Self::UNKNOWN && other != Self::UNKNOWN
             }
@@ -103,14 +92,8 @@ macro_rules! drawn_id {
                 if *self == Self::UNKNOWN {
                     return f.write_str("unknown");
                 }
-                // As the marker writes it.
-                for (at, byte) in self.0.iter().enumerate() {
-                    if matches!(at, 4 | 6 | 8 | 10) {
-                        f.write_str("-")?;
-                    }
-                    write!(f, "{byte:02x}")?;
-                }
-                Ok(())
+                // As a UUID, like in the marker file.
+                write!(f, "{}", pi_types::Uid::from_bytes(self.0))
             }
         }
     };
@@ -134,7 +117,6 @@ drawn_id! {
 impl GroupId {
     /// That of a group which these members found. A function of their stores, so that two nodes that are told to found it at once,
     /// or one that is told twice, found the same.
-    #[must_use]
     pub fn of<'a>(members: impl IntoIterator<Item = &'a Member>) -> Self {
         let mut id = [0; 16];
         for member in members {
@@ -146,12 +128,11 @@ impl GroupId {
 }
 
 /// Which group a store belongs to, shared with whoever speaks for the node. It is learnt once, and then never another one.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Joined(Arc<OnceLock<GroupId>>);
 
 impl Joined {
     /// The group, [`GroupId::UNKNOWN`] before the store has joined one.
-    #[must_use]
     pub fn get(&self) -> GroupId {
         self.0.get().copied().unwrap_or(GroupId::UNKNOWN)
     }
@@ -165,20 +146,9 @@ impl Joined {
 
 impl From<GroupId> for Joined {
     fn from(group: GroupId) -> Self {
-        let joined = Self::default();
-        // Nothing was learnt before.
-        _ = joined.learn(group);
-        joined
+        if group == GroupId::UNKNOWN { Self::default() } else { Self(Arc::new(group.into())) }
     }
 }
-
-impl PartialEq for Joined {
-    fn eq(&self, other: &Self) -> bool {
-        self.get() == other.get()
-    }
-}
-
-impl Eq for Joined {}
 
 /// A node's id: allocated once per region, never reused.
 pub type NodeId = u64;
@@ -196,3 +166,8 @@ pub type Membership = openraft::Membership<NodeId, Member>;
 pub type StoredMembership = openraft::type_config::alias::StoredMembershipOf<TypeConfig>;
 /// A snapshot's metadata.
 pub type SnapshotMeta = openraft::type_config::alias::SnapshotMetaOf<TypeConfig>;
+
+/// The index after a position.
+pub(crate) fn end_of(log_id: Option<LogId>) -> u64 {
+    log_id.map_or(0, |log_id| log_id.index.saturating_add(1))
+}

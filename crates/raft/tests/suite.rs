@@ -17,8 +17,7 @@ use pi_raft::types::{EncodedCommand, Entry, EntryPayload, LogId, TypeConfig, Vot
 use pi_raft::{FatalSignal, Threads};
 use pi_storage::PurgeLimit;
 use pi_storage::memory::MemoryStore;
-
-const APPEND_BYTES_MAX: usize = 4 * 1024 * 1024;
+use pi_types::limits::APPEND_BYTES_MAX;
 
 struct Builder(Threads);
 
@@ -27,7 +26,7 @@ impl StoreBuilder<TypeConfig, LogStore<TestStore>, Machine<TestStore>> for Build
         // The suite purges what was never applied.
         let store = Arc::new(TestStore::over(MemoryStore::new().with_purge_limit(PurgeLimit::Unchecked)));
         let fatal = FatalSignal::default();
-        let (log, _) = LogStore::open(Arc::clone(&store), fatal.clone(), self.0, APPEND_BYTES_MAX).unwrap();
+        let (log, _) = LogStore::open(Arc::clone(&store), fatal.clone(), self.0).unwrap();
         Ok(((), log, Machine::open(store, fatal, self.0).unwrap()))
     }
 }
@@ -45,7 +44,7 @@ fn openrafts_suite_passes_on_one_thread() {
 
 fn open(store: &Arc<TestStore>) -> (LogStore<TestStore>, FatalSignal) {
     let fatal = FatalSignal::default();
-    (LogStore::open(Arc::clone(store), fatal.clone(), Threads::Real, APPEND_BYTES_MAX).unwrap().0, fatal)
+    (LogStore::open(Arc::clone(store), fatal.clone(), Threads::Real).unwrap().0, fatal)
 }
 
 fn entry(term: u64, index: u64, bytes: usize) -> Entry {
@@ -62,13 +61,14 @@ async fn append(log: &mut LogStore<TestStore>, entries: Vec<Entry>) -> std::io::
 #[tokio::test]
 async fn entries_are_readable_when_append_returns_and_without_the_store() {
     let store = Arc::new(TestStore::default());
-    store.sync_ms.store(200, Ordering::SeqCst);
+    store.stalled.store(true, Ordering::SeqCst);
     let (mut log, _) = open(&store);
     let mut reader = log.get_log_reader().await;
     let (sender, receiver) = TypeConfig::oneshot();
     log.append((0..10).map(|index| entry(1, index, 10)), IOFlushed::signal(sender)).await.unwrap();
     assert_eq!(store.entries.load(Ordering::SeqCst), 0, "nothing is durable yet");
     assert_eq!(reader.try_get_log_entries(3..20).await.unwrap().len(), 7);
+    store.stalled.store(false, Ordering::SeqCst);
     receiver.await.unwrap().unwrap();
     assert_eq!(
         reader.try_get_log_entries(3..20).await.unwrap(),
@@ -80,7 +80,7 @@ async fn entries_are_readable_when_append_returns_and_without_the_store() {
 #[tokio::test]
 async fn what_queues_during_a_sync_goes_into_one_append() {
     let store = Arc::new(TestStore::default());
-    store.sync_ms.store(100, Ordering::SeqCst);
+    store.stalled.store(true, Ordering::SeqCst);
     let (mut log, _) = open(&store);
     let mut waiting = Vec::new();
     for index in 0..100 {
@@ -88,6 +88,7 @@ async fn what_queues_during_a_sync_goes_into_one_append() {
         log.append([entry(1, index, 10)], IOFlushed::signal(sender)).await.unwrap();
         waiting.push(receiver);
     }
+    store.stalled.store(false, Ordering::SeqCst);
     for receiver in waiting {
         receiver.await.unwrap().unwrap();
     }
@@ -245,6 +246,7 @@ async fn a_read_that_a_purge_overtakes_starts_over() {
     let mut reader = log.lock().await.get_log_reader().await;
     let purge = Arc::clone(&log);
     let handle = tokio::runtime::Handle::current();
+    let purged = Arc::clone(&store);
     store.before_read(move || {
         let purge = Arc::clone(&purge);
         std::thread::scope(|scope| {
@@ -252,8 +254,9 @@ async fn a_read_that_a_purge_overtakes_starts_over() {
                 handle.block_on(async { purge.lock().await.purge(LogId::new(1.into(), 49)).await }).unwrap()
             });
         });
-        // The writer has done it as well.
-        std::thread::sleep(std::time::Duration::from_millis(100));
+        while purged.log_bounds().unwrap().purged.is_none() {
+            std::thread::yield_now();
+        }
     });
     let entries = reader.try_get_log_entries(10..100).await.unwrap();
     assert_eq!((entries[0].log_id.index, entries.len()), (50, 50));

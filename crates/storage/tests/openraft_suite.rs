@@ -13,8 +13,6 @@ use pi_storage::PurgeLimit;
 use pi_storage::marker::{Expect, Marker};
 use pi_storage::rocks::{Options, RocksStore};
 
-const APPEND_BYTES_MAX: usize = 4 * 1024 * 1024;
-
 /// Keeps the ends of all log writers, which close the databases on their own threads: the process may not end before
 /// them, or RocksDB's globals go first ("pthread lock: Invalid argument").
 struct Builder(Arc<Mutex<Vec<WriterEnded>>>);
@@ -31,8 +29,7 @@ impl StoreBuilder<TypeConfig, LogStore<RocksStore>, Machine<RocksStore>, tempfil
         let store =
             Arc::new(RocksStore::open(dir.path(), &Expect::new(&cluster, &region, 1), options).unwrap());
         let fatal = FatalSignal::default();
-        let (log, ended) =
-            LogStore::open(Arc::clone(&store), fatal.clone(), Threads::Real, APPEND_BYTES_MAX).unwrap();
+        let (log, ended) = LogStore::open(Arc::clone(&store), fatal.clone(), Threads::Real).unwrap();
         self.0.lock().unwrap().push(ended);
         Ok((dir, log, Machine::open(store, fatal, Threads::Real).unwrap()))
     }

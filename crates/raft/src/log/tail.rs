@@ -4,7 +4,7 @@
 //! and apply read almost only fresh entries: both are served from here. Old durable entries are dropped when there are
 //! too many.
 //!
-//! Invariants, held under one lock:
+//! Invariants:
 //! - The entries are consecutive and end with `last`.
 //! - Every entry of the log that is not durable is here; so what is not here can be read from the store.
 //! - `purged < first entry`, when there is one.
@@ -13,11 +13,9 @@ use std::collections::VecDeque;
 use std::io;
 use std::ops::Range;
 
-use parking_lot::Mutex;
-
 use crate::codec::ENTRY_OVERHEAD_BYTES_MAX;
 use crate::store::LogBounds;
-use crate::types::{Entry, EntryPayload, LogId, Vote};
+use crate::types::{Entry, EntryPayload, LogId, Vote, end_of};
 
 /// Durable entries kept at most, by count: more than all followers of a healthy group lag behind.
 const KEPT_ENTRIES_MAX: usize = 16_384;
@@ -26,20 +24,18 @@ const KEPT_BYTES_MAX: usize = 16 * 1024 * 1024;
 /// What a membership entry counts for; it is rare and small.
 const MEMBERSHIP_BYTES: usize = 1024;
 
-/// See the module.
-pub(super) struct Tail(Mutex<Inner>);
-
-struct Inner {
+pub(super) struct Tail {
     entries: VecDeque<Entry>,
     bytes: usize,
     /// Everything below this index is durable.
     durable_end: u64,
     /// The first index there may be: behind `purged`, or where an empty log began.
     start: u64,
-    bounds: LogBounds,
-    vote: Option<Vote>,
+    pub(super) bounds: LogBounds,
+    /// The last durable vote.
+    pub(super) vote: Option<Vote>,
     /// Counts purges and truncations, so that a reader notices that one overtook it.
-    epoch: u64,
+    pub(super) epoch: u64,
 }
 
 /// Where a range of the log is to be found.
@@ -55,108 +51,81 @@ pub(super) struct Segment {
 impl Tail {
     pub(super) fn new(bounds: LogBounds, vote: Option<Vote>) -> Self {
         let (start, durable_end) = (end_of(bounds.purged), end_of(bounds.last));
-        Self(Mutex::new(Inner {
-            entries: VecDeque::new(),
-            bytes: 0,
-            durable_end,
-            start,
-            bounds,
-            vote,
-            epoch: 0,
-        }))
-    }
-
-    pub(super) fn bounds(&self) -> LogBounds {
-        self.0.lock().bounds.clone()
-    }
-
-    pub(super) fn epoch(&self) -> u64 {
-        self.0.lock().epoch
-    }
-
-    /// The last durable vote.
-    pub(super) fn vote(&self) -> Option<Vote> {
-        self.0.lock().vote
-    }
-
-    pub(super) fn set_vote(&self, vote: Vote) {
-        self.0.lock().vote = Some(vote);
+        Self { entries: VecDeque::new(), bytes: 0, durable_end, start, bounds, vote, epoch: 0 }
     }
 
     /// Adds entries, which must follow the last one.
-    pub(super) fn append(&self, entries: &[Entry]) -> io::Result<()> {
-        let mut inner = self.0.lock();
+    pub(super) fn append(&mut self, entries: &[Entry]) -> io::Result<()> {
         for entry in entries {
             // An empty log may begin anywhere; after that there is no hole.
-            if inner.bounds.last.is_some() && entry.log_id.index != end_of(inner.bounds.last) {
-                let reason = format!("entry {} does not follow {:?}", entry.log_id, inner.bounds.last);
+            if self.bounds.last.is_some() && entry.log_id.index != end_of(self.bounds.last) {
+                let reason = format!("entry {} does not follow {:?}", entry.log_id, self.bounds.last);
                 return Err(io::Error::new(io::ErrorKind::InvalidInput, reason));
             }
-            if inner.bounds.last.is_none() {
-                inner.durable_end = entry.log_id.index;
-                inner.start = entry.log_id.index;
+            if self.bounds.last.is_none() {
+                self.durable_end = entry.log_id.index;
+                self.start = entry.log_id.index;
             }
-            inner.bounds.last = Some(entry.log_id);
-            inner.bytes += entry_bytes(entry);
-            inner.entries.push_back(entry.clone());
+            self.bounds.last = Some(entry.log_id);
+            self.bytes += entry_bytes(entry);
+            self.entries.push_back(entry.clone());
         }
-        inner.check();
+        self.check();
         Ok(())
     }
 
     /// Forgets what is behind `last`.
-    pub(super) fn truncate_after(&self, last: Option<LogId>) {
-        let mut inner = self.0.lock();
-        if end_of(last) >= end_of(inner.bounds.last) {
+    pub(super) fn truncate_after(&mut self, last: Option<LogId>) {
+        if end_of(last) >= end_of(self.bounds.last) {
             return;
         }
-        let end = end_of(last).max(end_of(inner.bounds.purged));
-        while inner.entries.back().is_some_and(|entry| entry.log_id.index >= end) {
-            inner.pop_back();
+        let end = end_of(last).max(end_of(self.bounds.purged));
+        while let Some(entry) = self.entries.pop_back_if(|entry| entry.log_id.index >= end) {
+            self.bytes -= entry_bytes(&entry);
         }
-        inner.bounds.last = last.max(inner.bounds.purged);
-        inner.epoch += 1;
-        inner.check();
+        self.bounds.last = last.max(self.bounds.purged);
+        self.epoch += 1;
+        self.check();
     }
 
     /// Forgets what is not behind `upto`, which may be beyond the last entry.
-    pub(super) fn purge(&self, upto: LogId) {
-        let mut inner = self.0.lock();
-        if end_of(Some(upto)) <= end_of(inner.bounds.purged) {
+    pub(super) fn purge(&mut self, upto: LogId) {
+        if end_of(Some(upto)) <= end_of(self.bounds.purged) {
             return;
         }
-        while inner.entries.front().is_some_and(|entry| entry.log_id.index <= upto.index) {
-            inner.pop_front();
+        while let Some(entry) = self.entries.pop_front_if(|entry| entry.log_id.index <= upto.index) {
+            self.bytes -= entry_bytes(&entry);
         }
-        inner.bounds.purged = Some(upto);
-        inner.start = end_of(Some(upto));
-        if end_of(inner.bounds.last) <= end_of(Some(upto)) {
-            inner.bounds.last = Some(upto);
+        self.bounds.purged = Some(upto);
+        self.start = end_of(Some(upto));
+        if end_of(self.bounds.last) <= end_of(Some(upto)) {
+            self.bounds.last = Some(upto);
         }
-        inner.durable_end = inner.durable_end.max(end_of(Some(upto)));
-        inner.epoch += 1;
-        inner.check();
+        self.durable_end = self.durable_end.max(end_of(Some(upto)));
+        self.epoch += 1;
+        self.check();
     }
 
-    /// The writer has made everything below `end` durable.
-    pub(super) fn durable(&self, end: u64) {
-        let mut inner = self.0.lock();
-        inner.durable_end = inner.durable_end.max(end);
-        inner.evict();
+    /// Notes that all entries below `end` are durable, and evicts the oldest if there are too many.
+    pub(super) fn durable(&mut self, end: u64) {
+        self.durable_end = self.durable_end.max(end);
+        while (self.entries.len() > KEPT_ENTRIES_MAX || self.bytes > KEPT_BYTES_MAX)
+            && let Some(entry) = self.entries.pop_front_if(|entry| entry.log_id.index < self.durable_end)
+        {
+            self.bytes -= entry_bytes(&entry);
+        }
     }
 
     /// The writer has removed everything at and behind `end`.
-    pub(super) fn truncated(&self, end: u64) {
-        let mut inner = self.0.lock();
-        inner.durable_end = inner.durable_end.min(end.max(end_of(inner.bounds.purged)));
+    pub(super) fn truncated(&mut self, end: u64) {
+        self.durable_end = self.durable_end.min(end.max(end_of(self.bounds.purged)));
     }
 
     /// Finds what the log holds of `start..end`; stops in memory after the entry that exceeds `bytes_max`.
     pub(super) fn segment(&self, start: u64, end: u64, bytes_max: usize) -> Segment {
-        let inner = self.0.lock();
-        let start = start.max(inner.start);
-        let end = end.min(end_of(inner.bounds.last)).max(start);
-        let memory_start = inner.entries.front().map_or(end, |entry| entry.log_id.index);
+        let start = start.max(self.start);
+        let end = end.min(end_of(self.bounds.last)).max(start);
+        let memory_start = self.entries.front().map_or(end, |entry| entry.log_id.index);
         let stored = start..memory_start.clamp(start, end);
         let mut tail = Vec::new();
         if stored.end < end {
@@ -164,7 +133,7 @@ impl Tail {
             let skip = (stored.end - memory_start) as usize;
             let count = (end - stored.end) as usize;
             let mut bytes = 0;
-            for entry in inner.entries.iter().skip(skip).take(count) {
+            for entry in self.entries.iter().skip(skip).take(count) {
                 bytes += entry_bytes(entry);
                 tail.push(entry.clone());
                 if bytes > bytes_max {
@@ -172,31 +141,7 @@ impl Tail {
                 }
             }
         }
-        Segment { stored, tail, epoch: inner.epoch }
-    }
-}
-
-impl Inner {
-    fn pop_front(&mut self) {
-        if let Some(entry) = self.entries.pop_front() {
-            self.bytes -= entry_bytes(&entry);
-        }
-    }
-
-    fn pop_back(&mut self) {
-        if let Some(entry) = self.entries.pop_back() {
-            self.bytes -= entry_bytes(&entry);
-        }
-    }
-
-    /// Drops the oldest durable entries while there are too many.
-    fn evict(&mut self) {
-        while self.entries.len() > KEPT_ENTRIES_MAX || self.bytes > KEPT_BYTES_MAX {
-            match self.entries.front() {
-                Some(entry) if entry.log_id.index < self.durable_end => self.pop_front(),
-                _ => break,
-            }
-        }
+        Segment { stored, tail, epoch: self.epoch }
     }
 
     /// The module's invariants.
@@ -209,11 +154,6 @@ impl Inner {
             assert!(first.log_id.index <= self.durable_end, "what is not durable is in the tail");
         }
     }
-}
-
-/// The index after a position.
-pub(super) fn end_of(log_id: Option<LogId>) -> u64 {
-    log_id.map_or(0, |log_id| log_id.index.saturating_add(1))
 }
 
 fn entry_bytes(entry: &Entry) -> usize {

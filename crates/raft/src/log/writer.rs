@@ -12,18 +12,15 @@ use std::time::Instant;
 use openraft::storage::IOFlushed;
 use tokio::sync::{mpsc, oneshot, watch};
 
-use super::Shared;
-use super::tail::end_of;
+use super::{LogReader, WriterEnded};
 use crate::codec;
 use crate::fatal::{FatalSignal, chain};
 use crate::store::{LogRecord, Store};
 use crate::threads::Threads;
-use crate::types::{Entry, LogId, TypeConfig, Vote};
+use crate::types::{Entry, LogId, TypeConfig, Vote, end_of};
 
 /// Operations queued at most; then `append` waits, which slows openraft down as it should.
-pub(super) const QUEUE_OPS_MAX: usize = 1_024;
-/// Operations taken from the queue at most before the disk is touched.
-const BATCH_OPS_MAX: usize = QUEUE_OPS_MAX;
+const QUEUE_OPS_MAX: usize = 1_024;
 /// Bytes after which a batch is written without looking for more.
 const BATCH_BYTES_MAX: usize = 8 * 1024 * 1024;
 
@@ -35,42 +32,33 @@ pub(super) enum Op {
     Purge { upto: LogId },
 }
 
-/// Starts the writer; it ends when the queue's senders are gone and then drops `alive`.
+/// Starts the writer, which ends when the returned sender is dropped.
 pub(super) fn start<S: Store>(
-    shared: Arc<Shared<S>>,
-    mut queue: mpsc::Receiver<Op>,
+    log: Arc<LogReader<S>>,
     fatal: FatalSignal,
     threads: Threads,
-    alive: watch::Sender<()>,
-) -> io::Result<()> {
-    let mut writer =
-        Writer { shared, fatal, records: Vec::new(), bytes: 0, flushed: Vec::new(), failed: None };
-    match threads {
-        Threads::Real => {
-            let run = move || {
-                while let Some(op) = queue.blocking_recv() {
-                    writer.batch(op, &mut queue);
-                }
-                drop(writer);
-                drop(alive);
-            };
-            std::thread::Builder::new().name("pi-log-writer".into()).spawn(run)?;
-        }
-        Threads::Inline => {
-            tokio::spawn(async move {
-                while let Some(op) = queue.recv().await {
-                    writer.batch(op, &mut queue);
-                }
-                drop(writer);
-                drop(alive);
-            });
-        }
+) -> io::Result<(mpsc::Sender<Op>, WriterEnded)> {
+    let (ops, mut queue) = mpsc::channel(QUEUE_OPS_MAX);
+    let (_alive, ended) = watch::channel(());
+    let mut writer = Writer { log, fatal, records: vec![], bytes: 0, flushed: vec![], failed: None, _alive };
+    if threads == Threads::Real {
+        std::thread::Builder::new().name("pi-log-writer".into()).spawn(move || {
+            while let Some(op) = queue.blocking_recv() {
+                writer.batch(op, &mut queue);
+            }
+        })?;
+    } else {
+        tokio::spawn(async move {
+            while let Some(op) = queue.recv().await {
+                writer.batch(op, &mut queue);
+            }
+        });
     }
-    Ok(())
+    Ok((ops, WriterEnded(ended)))
 }
 
 struct Writer<S: Store> {
-    shared: Arc<Shared<S>>,
+    log: Arc<LogReader<S>>,
     fatal: FatalSignal,
     /// Encoded, not yet written.
     records: Vec<LogRecord>,
@@ -78,17 +66,16 @@ struct Writer<S: Store> {
     /// To be told when `records` are durable.
     flushed: Vec<IOFlushed<TypeConfig>>,
     failed: Option<(io::ErrorKind, String)>,
+    /// Dropped last, so that [`WriterEnded`] resolves after the store is released.
+    _alive: watch::Sender<()>,
 }
 
 impl<S: Store> Writer<S> {
     /// Takes `first` and what else is queued, and writes all of it.
     fn batch(&mut self, first: Op, queue: &mut mpsc::Receiver<Op>) {
         self.take(first);
-        for _ in 1..BATCH_OPS_MAX {
-            match queue.try_recv() {
-                Ok(op) => self.take(op),
-                Err(_) => break,
-            }
+        for op in (1..QUEUE_OPS_MAX).map_while(|_| queue.try_recv().ok()) {
+            self.take(op);
         }
         self.flush();
         debug_assert!(self.records.is_empty() && self.flushed.is_empty(), "a batch leaves nothing behind");
@@ -100,19 +87,13 @@ impl<S: Store> Writer<S> {
             Op::Vote { vote, done } => {
                 self.flush();
                 let result = self.attempt("save the vote", |store| store.save_vote(&vote));
-                if result.is_ok() {
-                    self.shared.tail.set_vote(vote);
-                }
-                // openraft waits for it, unless it is being shut down.
-                let _ = done.send(result);
+                // openraft waits for the answer, unless it is shutting down.
+                let _ = done.send(result.map(|()| self.log.tail.lock().vote = Some(vote)));
             }
             Op::Truncate { last, done } => {
                 self.flush();
                 let result = self.attempt("truncate the log", |store| store.truncate_after(last));
-                if result.is_ok() {
-                    self.shared.tail.truncated(end_of(last));
-                }
-                let _ = done.send(result);
+                let _ = done.send(result.map(|()| self.log.tail.lock().truncated(end_of(last))));
             }
             Op::Purge { upto } => {
                 self.flush();
@@ -141,28 +122,24 @@ impl<S: Store> Writer<S> {
             return;
         }
         let records = std::mem::take(&mut self.records);
+        let begun = Instant::now();
         let result = match records.last() {
             None => self.failed_before(),
-            Some(last) => {
-                let end = last.index + 1;
-                let begun = Instant::now();
-                let result = self.attempt("append to the log", |store| store.append(&records));
-                if result.is_ok() {
-                    self.shared.counts.appends.observe(begun.elapsed().as_secs_f64());
-                    self.shared.tail.durable(end);
-                }
-                result
-            }
+            Some(last) => self.attempt("append to the log", |store| store.append(&records)).map(|()| {
+                self.log.counts.appends.observe(begun.elapsed().as_secs_f64());
+                self.log.tail.lock().durable(last.index + 1);
+            }),
         };
-        for flushed in std::mem::take(&mut self.flushed) {
-            flushed.io_completed(result.as_ref().copied().map_err(copy_of));
+        for flushed in self.flushed.drain(..) {
+            let copy = result.as_ref().copied().map_err(|error| io::Error::new(error.kind(), chain(error)));
+            flushed.io_completed(copy);
         }
     }
 
     /// Runs one store operation, unless an earlier one failed; the first failure trips the fatal signal.
     fn attempt(&mut self, what: &str, operation: impl FnOnce(&S) -> io::Result<()>) -> io::Result<()> {
         self.failed_before()?;
-        operation(&self.shared.store).inspect_err(|error| {
+        operation(&self.log.store).inspect_err(|error| {
             let reason = format!("could not {what}: {}", chain(error));
             self.fatal.trip(&reason);
             self.failed = Some((error.kind(), reason));
@@ -170,13 +147,6 @@ impl<S: Store> Writer<S> {
     }
 
     fn failed_before(&self) -> io::Result<()> {
-        match &self.failed {
-            None => Ok(()),
-            Some((kind, reason)) => Err(io::Error::new(*kind, reason.clone())),
-        }
+        self.failed.clone().map_or(Ok(()), |(kind, reason)| Err(io::Error::new(kind, reason)))
     }
-}
-
-fn copy_of(error: &io::Error) -> io::Error {
-    io::Error::new(error.kind(), chain(error))
 }

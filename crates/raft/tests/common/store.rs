@@ -26,6 +26,8 @@ pub struct TestStore {
     pub commits: AtomicU64,
     /// What a sync takes.
     pub sync_ms: AtomicU64,
+    /// Log writes wait while this is set.
+    pub stalled: AtomicBool,
     /// Every log write fails.
     pub broken: AtomicBool,
     /// Every state write fails.
@@ -46,6 +48,9 @@ impl TestStore {
     fn sync(&self) -> io::Result<()> {
         if self.broken.load(Ordering::SeqCst) {
             return Err(io::Error::other("injected failure"));
+        }
+        while self.stalled.load(Ordering::SeqCst) {
+            std::thread::sleep(Duration::from_millis(1));
         }
         let ms = self.sync_ms.load(Ordering::SeqCst);
         if ms > 0 {

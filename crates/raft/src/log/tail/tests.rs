@@ -42,7 +42,7 @@ struct Model {
 }
 
 impl Model {
-    fn run(&mut self, tail: &Tail, step: Step) {
+    fn run(&mut self, tail: &mut Tail, step: Step) {
         match step {
             Step::Append(count) => {
                 let entries: Vec<_> =
@@ -75,12 +75,12 @@ impl Model {
             }
             Step::Read(start, end, bytes_max) => self.read(tail, start, end, bytes_max),
         }
-        let bounds = tail.bounds();
+        let bounds = &tail.bounds;
         assert_eq!(bounds.purged, self.purged);
         assert_eq!(bounds.last, self.log.last().map(|entry| entry.log_id).or(self.purged));
     }
 
-    fn write(&mut self, tail: &Tail) {
+    fn write(&mut self, tail: &mut Tail) {
         self.stored = self.log.clone();
         tail.durable(self.next);
     }
@@ -106,10 +106,10 @@ impl Model {
 proptest! {
     #[test]
     fn what_is_not_in_memory_is_durable(steps in prop::collection::vec(step(), 1..60)) {
-        let tail = Tail::new(LogBounds::default(), None);
+        let mut tail = Tail::new(LogBounds::default(), None);
         let mut model = Model::default();
         for step in steps {
-            model.run(&tail, step);
+            model.run(&mut tail, step);
         }
         model.read(&tail, 0, u64::MAX, usize::MAX);
     }
@@ -117,7 +117,7 @@ proptest! {
 
 #[test]
 fn only_durable_entries_are_evicted() {
-    let tail = Tail::new(LogBounds::default(), None);
+    let mut tail = Tail::new(LogBounds::default(), None);
     let count = 2 * KEPT_ENTRIES_MAX as u64;
     tail.append(&(0..count).map(|index| entry(1, index)).collect::<Vec<_>>()).unwrap();
     tail.durable(100);
@@ -128,10 +128,10 @@ fn only_durable_entries_are_evicted() {
 
 #[test]
 fn purging_beyond_the_end_leaves_an_empty_log_that_goes_on_there() {
-    let tail = Tail::new(LogBounds::default(), None);
+    let mut tail = Tail::new(LogBounds::default(), None);
     tail.append(&[entry(1, 0), entry(1, 1)]).unwrap();
     tail.purge(LogId::new(2.into(), 20));
-    assert_eq!(tail.bounds().last, Some(LogId::new(2.into(), 20)));
+    assert_eq!(tail.bounds.last, Some(LogId::new(2.into(), 20)));
     assert!(tail.append(&[entry(2, 2)]).is_err());
     tail.append(&[entry(2, 21)]).unwrap();
     assert_eq!(tail.segment(0, 100, usize::MAX).tail, [entry(2, 21)]);
