@@ -3,22 +3,31 @@
 //! Unlike the digest in the state's header it covers the header too and depends on the order; it finds damage between
 //! disk and disk (a flipped bit, a lost or repeated pair), not tampering.
 
-use pi_raft::store::TotalsDiffer;
+use std::io;
+
+use pi_raft::store::{StateView, TotalsDiffer};
 use xxhash_rust::xxh3::Xxh3;
 
 use crate::error::{Error, Result};
 
+/// The number of pairs in a view, and their digest.
+pub(crate) fn totals(view: &impl StateView) -> io::Result<(u64, [u8; 16])> {
+    let mut digest = PairsDigest::default();
+    view.visit(&mut |key, value| {
+        digest.add(key, value);
+        Ok(())
+    })?;
+    Ok(digest.totals())
+}
+
 /// A running digest and count of pairs in key order.
+#[derive(Default)]
 pub(crate) struct PairsDigest {
     hash: Xxh3,
     keys: u64,
 }
 
 impl PairsDigest {
-    pub(crate) fn new() -> Self {
-        PairsDigest { hash: Xxh3::new(), keys: 0 }
-    }
-
     /// Takes the next pair. Lengths go in first, so that no byte can move from key to value unseen.
     pub(crate) fn add(&mut self, key: &[u8], value: &[u8]) {
         self.hash.update(&(key.len() as u64).to_be_bytes());
@@ -35,36 +44,28 @@ impl PairsDigest {
 }
 
 /// Checks a snapshot's stream as it comes: ascending keys, then count and digest.
+#[derive(Default)]
 pub(crate) struct StreamCheck {
     digest: PairsDigest,
     last_key: Option<Vec<u8>>,
 }
 
 impl StreamCheck {
-    pub(crate) fn new() -> Self {
-        StreamCheck { digest: PairsDigest::new(), last_key: None }
-    }
-
     pub(crate) fn add(&mut self, key: &[u8], value: &[u8]) -> Result<()> {
         if self.last_key.as_deref().is_some_and(|last| last >= key) {
-            return Err(Error::refused("a snapshot's keys must ascend"));
+            return Err(Error::Refused("a snapshot's keys must ascend".into()));
         }
         self.digest.add(key, value);
-        let last = self.last_key.get_or_insert_default();
-        last.clear();
-        last.extend_from_slice(key);
+        key.clone_into(self.last_key.get_or_insert_default());
         Ok(())
     }
 
-    pub(crate) fn finish(&self, keys: u64, digest: [u8; 16]) -> Result<()> {
-        let (found_keys, found_digest) = self.digest.totals();
-        if found_keys != keys {
-            return Err(TotalsDiffer::Keys { announced: keys, received: found_keys }.into());
+    pub(crate) fn finish(&self, keys: u64, digest: [u8; 16]) -> Result<(), TotalsDiffer> {
+        match self.digest.totals() {
+            (received, _) if received != keys => Err(TotalsDiffer::Keys { announced: keys, received }),
+            (_, received) if received != digest => Err(TotalsDiffer::Digest),
+            _ => Ok(()),
         }
-        if found_digest != digest {
-            return Err(TotalsDiffer::Digest.into());
-        }
-        Ok(())
     }
 }
 
@@ -73,7 +74,7 @@ mod tests {
     use super::PairsDigest;
 
     fn of(pairs: &[(&[u8], &[u8])]) -> (u64, [u8; 16]) {
-        let mut digest = PairsDigest::new();
+        let mut digest = PairsDigest::default();
         pairs.iter().for_each(|(key, value)| digest.add(key, value));
         digest.totals()
     }

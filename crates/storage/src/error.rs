@@ -1,106 +1,98 @@
 //! The errors of this crate, and how they cross the contract, which speaks `io::Error`.
 //!
-//! None of them is retried: the caller stops the process, for all but [`Error::Totals`] ([`pi_raft::store`], rule 4). Messages name the place, what
-//! is wrong and what to do; the cause below is in `source()` and printed once, at the edge.
+//! None is retried: the caller stops the process ([`pi_raft::store`], rule 4). A message names the
+//! place, the problem and the remedy. The cause is in `source()`.
 
 use std::fmt::Display;
 use std::io;
 use std::path::PathBuf;
 
-use pi_raft::store::TotalsDiffer;
+use pi_types::RegionName;
 
-/// Short for a result of this crate.
-pub type Result<T> = std::result::Result<T, Error>;
+pub type Result<T, E = Error> = std::result::Result<T, E>;
 
 /// What can go wrong in a store.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     /// A file operation failed.
     #[error("{path}: cannot {action}{}", remedy(.source))]
-    File {
-        /// What was tried, an infinitive without "to".
-        action: &'static str,
-        /// On which file or directory.
-        path: PathBuf,
-        /// What the system said.
-        #[source]
-        source: io::Error,
-    },
+    File { action: &'static str, path: PathBuf, source: io::Error },
     /// RocksDB refused or failed.
     #[cfg(feature = "rocksdb")]
     #[error("{path}: RocksDB cannot {action}{}", remedy(.source))]
-    Rocks {
-        /// What was tried, an infinitive without "to".
-        action: &'static str,
-        /// The database's directory.
-        path: PathBuf,
-        /// What RocksDB said.
-        #[source]
-        source: rocksdb::Error,
-    },
-    /// Stored data does not make sense. A node must not go on with it, nor start again under its id.
+    Rocks { action: &'static str, path: PathBuf, source: rocksdb::Error },
+    /// Stored data is invalid. The node must not run again under its id. `why` never quotes data.
     #[error(
         "{place} is damaged: {why}; this node's data cannot be trusted: keep the directory for inspection, and put a new \
          node in its place (`pi cluster replace-node`, /usr/share/doc/pi-secrets/operating/scaling.md)"
     )]
-    Corrupt {
-        /// Where: a file, a key, a log index.
-        place: String,
-        /// What is wrong, without any content.
-        why: String,
-    },
+    Corrupt { place: String, why: String },
     /// The database came back older than what this node had acknowledged.
     #[error(
         "{path} records {recorded}, but the database comes back with {found}: acknowledged data is lost, and voting on \
          could lose the region's; keep the directory, and put a new node in its place (`pi cluster replace-node`, \
          /usr/share/doc/pi-secrets/operating/scaling.md)"
     )]
-    BelowHighWater {
-        /// The high-water file.
-        path: PathBuf,
-        /// What had been acknowledged.
-        recorded: String,
-        /// What the database holds.
-        found: String,
-    },
+    BelowHighWater { path: PathBuf, recorded: String, found: String },
     /// The disk lost a part of the write-ahead log that had been synced.
-    #[cfg(feature = "rocksdb")]
     #[error(
         "{path} is damaged: it has a hole behind byte {offset}, in a part that had been synced, so the disk \
          lost data that this node acknowledged. Nothing was changed. The node must not vote again: keep the \
          directory, and put a new node in its place (`pi cluster replace-node`, /usr/share/doc/pi-secrets/operating/scaling.md)"
     )]
-    LostSynced {
-        /// The write-ahead log.
-        path: PathBuf,
-        /// Where the last whole record before the hole ends.
-        offset: u64,
-    },
+    LostSynced { path: PathBuf, offset: u64 },
     /// The call would break a promise of the contract; nothing was changed.
     #[error("refused: {0}")]
     Refused(String),
-    /// What the sender of a snapshot announced does not hold. Becomes itself as an [`io::Error`], for callers to find.
-    #[error(transparent)]
-    Totals(#[from] TotalsDiffer),
     /// An earlier write failed, so nothing more is written.
     #[error("a write failed earlier; this node writes nothing more and must be restarted")]
     Poisoned,
-    /// The data directory is not what was expected.
-    #[cfg(feature = "rocksdb")]
-    #[error(transparent)]
-    Marker(#[from] crate::marker::Error),
+    /// No marker: never formatted, wiped, or the wrong path.
+    #[error(
+        "{path} is missing: this directory holds no node's data. If node {node_id} ran before, what it acknowledged is lost \
+         with its disk, and it must not come back under its id: put a new node in its place, `pi cluster replace-node {node_id} \
+         -r {region}`. If it is new: `pi-region init --config FILE`"
+    )]
+    NoMarker { path: PathBuf, node_id: u64, region: RegionName },
+    /// The marker cannot be read.
+    #[error("{path} cannot be read ({why}); check the path and its permissions, and do not format over it")]
+    UnreadableMarker { path: PathBuf, why: String },
+    /// The marker is another's.
+    #[error(
+        "{path}: {field} is {found}, the configuration says {expected}; point data_dir at this node's own directory, or \
+         `pi-region init --config FILE` an empty one for a new node"
+    )]
+    ForeignMarker { path: PathBuf, field: &'static str, found: String, expected: String },
+    /// A data directory of another format version.
+    #[error(
+        "{path}: format version {found}, this build reads {read}; use the build that wrote it, or upgrade this one"
+    )]
+    Format { path: PathBuf, found: u32, read: u32 },
+    /// A new group was being founded on the directory, and was not finished.
+    #[error(
+        "{path}: `pi-region {work}` did not finish on this directory, and no node may run on it; {remedy}"
+    )]
+    Unfinished { path: PathBuf, work: &'static str, remedy: &'static str },
+    /// `format` was given a directory with something in it.
+    #[error(
+        "{path} is not empty (it contains {entry}). `pi-region init` and `restore` need an empty directory"
+    )]
+    NotEmpty { path: PathBuf, entry: String },
+    /// Something beside the marker belongs to another store.
+    #[error(
+        "{path} belongs to store {found}, the marker names {expected}: files of two data directories are mixed; put a new \
+         node in its place (`pi cluster replace-node`, /usr/share/doc/pi-secrets/operating/scaling.md)"
+    )]
+    Mixed { path: PathBuf, found: String, expected: String },
     /// Another process has the directory open.
-    #[cfg(feature = "rocksdb")]
     #[error(
         "{path} is locked: another process uses this data directory; stop it first (`fuser {path}` names it)"
     )]
-    Locked {
-        /// The lock file.
-        path: PathBuf,
-    },
+    Locked { path: PathBuf },
 }
 
-/// What the system's word for a failure begins or contains, and what an operator does about it.
+/// A part of a cause's message, and the operator's remedy. The text is matched because RocksDB
+/// reports the system's error only as text.
 const REMEDIES: [(&str, &str); 4] = [
     (
         "No space left on device",
@@ -118,43 +110,32 @@ const DISK_FAILS: &str = "; the disk takes no writes: mend it and start the node
                           (`pi cluster replace-node`, /usr/share/doc/pi-secrets/operating/bad-days.md)";
 
 fn remedy(source: &dyn Display) -> &'static str {
-    let said = source.to_string();
-    REMEDIES.iter().find(|(word, _)| said.contains(word)).map_or("", |(_, remedy)| remedy)
+    let message = source.to_string();
+    REMEDIES.iter().find(|(word, _)| message.contains(word)).map_or("", |(_, remedy)| remedy)
 }
 
+#[cfg(feature = "rocksdb")]
 impl Error {
-    /// A refused call.
-    pub(crate) fn refused(why: impl Into<String>) -> Self {
-        Error::Refused(why.into())
-    }
-
-    /// Damaged data.
-    #[cfg(feature = "rocksdb")]
-    pub(crate) fn corrupt(place: impl Into<String>, why: impl Into<String>) -> Self {
-        Error::Corrupt { place: place.into(), why: why.into() }
+    pub(crate) fn corrupt(place: impl Display, why: impl Display) -> Self {
+        Error::Corrupt { place: place.to_string(), why: why.to_string() }
     }
 }
 
 impl From<Error> for io::Error {
     fn from(error: Error) -> io::Error {
+        use io::ErrorKind::{InvalidData, InvalidInput, Other, ResourceBusy};
         let kind = match &error {
-            Error::Totals(differ) => return (*differ).into(),
             Error::File { source, .. } => source.kind(),
             #[cfg(feature = "rocksdb")]
-            Error::Rocks { source, .. } if source.kind() == rocksdb::ErrorKind::Corruption => {
-                io::ErrorKind::InvalidData
-            }
-            #[cfg(feature = "rocksdb")]
-            Error::Rocks { .. } => io::ErrorKind::Other,
-            Error::Corrupt { .. } | Error::BelowHighWater { .. } => io::ErrorKind::InvalidData,
-            #[cfg(feature = "rocksdb")]
-            Error::LostSynced { .. } => io::ErrorKind::InvalidData,
-            Error::Refused(_) => io::ErrorKind::InvalidInput,
-            Error::Poisoned => io::ErrorKind::Other,
-            #[cfg(feature = "rocksdb")]
-            Error::Marker(_) => io::ErrorKind::InvalidInput,
-            #[cfg(feature = "rocksdb")]
-            Error::Locked { .. } => io::ErrorKind::ResourceBusy,
+            Error::Rocks { source, .. } => match source.kind() {
+                rocksdb::ErrorKind::Corruption => InvalidData,
+                _ => Other,
+            },
+            Error::Corrupt { .. } | Error::BelowHighWater { .. } | Error::LostSynced { .. } => InvalidData,
+            Error::Poisoned => Other,
+            Error::Locked { .. } => ResourceBusy,
+            // A refused call, or the wrong directory.
+            _ => InvalidInput,
         };
         io::Error::new(kind, error)
     }

@@ -53,18 +53,26 @@ pub(crate) fn at<'a>(action: &'static str, path: &'a Path) -> impl FnOnce(io::Er
 }
 
 /// Takes the directory's lock, or says who should have it. It is freed when the file is dropped or the process dies.
-pub(crate) fn lock(layout: &Layout) -> Result<File> {
-    let file = OpenOptions::new()
-        .create(true)
-        .truncate(false)
-        .write(true)
-        .open(&layout.lock)
-        .map_err(at("open the lock file", &layout.lock))?;
+pub(crate) fn lock(path: &Path) -> Result<File> {
+    let file = open_or_create(path).map_err(at("open the lock file", path))?;
     match file.try_lock() {
         Ok(()) => Ok(file),
-        Err(TryLockError::WouldBlock) => Err(Error::Locked { path: layout.lock.clone() }),
-        Err(TryLockError::Error(source)) => Err(at("lock", &layout.lock)(source)),
+        Err(TryLockError::WouldBlock) => Err(Error::Locked { path: path.to_owned() }),
+        Err(TryLockError::Error(source)) => Err(at("lock", path)(source)),
     }
+}
+
+fn open_or_create(path: &Path) -> io::Result<File> {
+    OpenOptions::new().create(true).truncate(false).write(true).open(path)
+}
+
+pub(crate) fn is_absent(error: &io::Error) -> bool {
+    error.kind() == io::ErrorKind::NotFound
+}
+
+pub(crate) fn list(dir: &Path) -> Result<Vec<PathBuf>> {
+    let paths = fs::read_dir(dir).and_then(|entries| entries.map(|entry| Ok(entry?.path())).collect());
+    paths.map_err(at("list", dir))
 }
 
 /// Makes the entries of a directory durable.
@@ -89,7 +97,7 @@ pub(crate) fn write_atomically(path: &Path, content: &[u8]) -> Result<()> {
 /// Removes a directory and what is in it; fine when it is not there.
 pub(crate) fn remove_dir(dir: &Path) -> Result<()> {
     match fs::remove_dir_all(dir) {
-        Err(source) if source.kind() != io::ErrorKind::NotFound => Err(at("remove", dir)(source)),
+        Err(source) if !is_absent(&source) => Err(at("remove", dir)(source)),
         _ => Ok(()),
     }
 }
@@ -97,7 +105,7 @@ pub(crate) fn remove_dir(dir: &Path) -> Result<()> {
 /// Removes a file; fine when it is not there.
 pub(crate) fn remove_file(path: &Path) -> Result<()> {
     match fs::remove_file(path) {
-        Err(source) if source.kind() != io::ErrorKind::NotFound => Err(at("remove", path)(source)),
+        Err(source) if !is_absent(&source) => Err(at("remove", path)(source)),
         _ => Ok(()),
     }
 }
@@ -114,24 +122,17 @@ pub(crate) fn take_room(path: &Path, bytes: u64) -> Result<()> {
     if bytes == 0 {
         return remove_file(path);
     }
-    let file = OpenOptions::new().create(true).truncate(false).write(true).open(path);
-    let file = file.map_err(at("create", path))?;
+    let file = open_or_create(path).map_err(at("create", path))?;
     let before = file.metadata().map_err(at("look at", path))?.len();
     if before >= bytes {
         return file.set_len(bytes).map_err(at("shorten", path));
     }
-    match fallocate(&file, FallocateFlags::empty(), 0, bytes) {
-        Ok(()) => Ok(()),
-        Err(errno) => {
-            // What it got of it would be missing elsewhere, and nobody would know.
-            file.set_len(before).map_err(at("shorten", path))?;
-            if errno == Errno::OPNOTSUPP {
-                tracing::warn!(
-                    "the file system of data_dir cannot reserve room; a node may not start while it is full"
-                );
-                return Ok(());
-            }
-            Err(at("reserve room by", path)(errno.into()))
-        }
+    let Err(errno) = fallocate(&file, FallocateFlags::empty(), 0, bytes) else { return Ok(()) };
+    // Release a partial allocation: no caller would know that it holds that space.
+    file.set_len(before).map_err(at("shorten", path))?;
+    if errno != Errno::OPNOTSUPP {
+        return Err(at("reserve room by", path)(errno.into()));
     }
+    tracing::warn!("the file system of data_dir cannot reserve room; a node may not start while it is full");
+    Ok(())
 }

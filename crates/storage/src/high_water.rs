@@ -22,6 +22,7 @@ use std::os::unix::fs::FileExt;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
+use bytes::{Buf, BufMut};
 use pi_raft::types::{LogId, Vote};
 use uuid::Uuid;
 
@@ -65,9 +66,8 @@ impl HighWater {
     pub(crate) fn create(layout: &Layout, store: Uuid) -> Result<()> {
         let path = &layout.high_water;
         let file = OpenOptions::new().write(true).create_new(true).open(path).map_err(at("create", path))?;
-        let empty = Mark::default();
         for sequence in [0, 1] {
-            let slot = encode(store, sequence, &empty);
+            let slot = encode(store, sequence, &Mark::default());
             file.write_all_at(&slot, sequence * SLOT_STRIDE).map_err(at("write", path))?;
         }
         file.set_len(2 * SLOT_STRIDE).and_then(|()| file.sync_all()).map_err(at("sync", path))?;
@@ -88,33 +88,26 @@ impl HighWater {
                 newest = Some(found);
             }
         }
-        let (found, sequence, recorded) = newest.ok_or_else(|| {
-            Error::corrupt(path.display().to_string(), "neither of its two slots has a valid checksum")
-        })?;
+        let torn = || Error::corrupt(path.display(), "neither of its two slots has a valid checksum");
+        let (found, sequence, recorded) = newest.ok_or_else(torn)?;
         if found != store {
-            let (found, expected) = (found.to_string(), store.to_string());
-            return Err(crate::marker::Error::Mixed { path, found, expected }.into());
+            return Err(Error::Mixed { path, found: found.to_string(), expected: store.to_string() });
         }
-        let seen = recorded.last;
-        Ok(HighWater {
-            file,
-            path,
-            store,
-            sequence,
-            recorded,
-            seen,
-            entries_since: 0,
-            written_at: Instant::now(),
-        })
+        let (seen, written_at) = (recorded.last, Instant::now());
+        Ok(HighWater { file, path, store, sequence, recorded, seen, entries_since: 0, written_at })
     }
 
-    /// What is recorded.
-    pub(crate) fn recorded(&self) -> &Mark {
-        &self.recorded
+    pub(crate) fn recorded(&self) -> Mark {
+        self.recorded
     }
 
     /// The error of a database that comes back below what is recorded.
-    pub(crate) fn below(&self, recorded: String, found: String) -> Error {
+    pub(crate) fn below(&self, found: Mark) -> Error {
+        let describe = |mark: Mark| {
+            let vote = mark.vote.map_or_else(|| "none".to_owned(), |vote| vote.to_string());
+            format!("vote {vote} and log end {}", show(mark.last))
+        };
+        let (recorded, found) = (describe(self.recorded), describe(found));
         Error::BelowHighWater { path: self.path.clone(), recorded, found }
     }
 
@@ -142,19 +135,10 @@ impl HighWater {
     /// Lowers the recorded position to `last`, durably, before the database removes what is behind it.
     pub(crate) fn lower(&mut self, last: Option<LogId>) -> Result<()> {
         self.seen = last;
-        let behind = |recorded: &LogId| last.as_ref().is_none_or(|last| last.index < recorded.index);
-        if self.recorded.last.as_ref().is_some_and(behind) {
+        if last.map(|last| last.index) < self.recorded.last.map(|last| last.index) {
             self.write(Mark { last, ..self.recorded })?;
         }
         Ok(())
-    }
-
-    /// Records the acknowledged end of the log: for an orderly close.
-    pub(crate) fn settle(&mut self) -> Result<()> {
-        if self.recorded.last == self.seen {
-            return Ok(());
-        }
-        self.write(Mark { last: self.seen, ..self.recorded })
     }
 
     fn write(&mut self, mark: Mark) -> Result<()> {
@@ -172,57 +156,52 @@ impl HighWater {
 
 impl Drop for HighWater {
     fn drop(&mut self) {
-        // A failure leaves the file behind the log, which is always allowed.
-        if let Err(error) = self.settle() {
+        // An orderly close records the log's end. If that fails, the file lags, which is allowed.
+        if self.recorded.last != self.seen
+            && let Err(error) = self.write(Mark { last: self.seen, ..self.recorded })
+        {
             tracing::warn!(%error, "the high-water file stays behind the log");
         }
     }
 }
 
-fn encode(store: Uuid, sequence: u64, mark: &Mark) -> [u8; SLOT_BYTES] {
-    let mut slot = Vec::with_capacity(SLOT_BYTES);
-    slot.extend_from_slice(MAGIC);
-    slot.extend_from_slice(&sequence.to_be_bytes());
-    slot.extend_from_slice(store.as_bytes());
+fn encode(store: Uuid, sequence: u64, mark: &Mark) -> Vec<u8> {
+    let mut slot = MAGIC.to_vec();
+    slot.put_u64(sequence);
+    slot.put_u128(store.as_u128());
     let vote = mark.vote.map_or((0, 0, 0), |vote| {
         (1 + u8::from(vote.committed), vote.leader_id.term, vote.leader_id.voted_for)
     });
-    let last = mark.last.map_or((0, 0, 0), |last| (1, term(&last), last.index));
+    let last = mark.last.map_or((0, 0, 0), |last| (1, term(last), last.index));
     for (kind, first, second) in [vote, last] {
-        slot.push(kind);
-        slot.extend_from_slice(&u64::to_be_bytes(first));
-        slot.extend_from_slice(&u64::to_be_bytes(second));
+        slot.put_u8(kind);
+        slot.put_u64(first);
+        slot.put_u64(second);
     }
     slot.resize(SLOT_BYTES - 4, 0);
-    let crc = crc32c::crc32c(&slot);
-    slot.extend_from_slice(&crc.to_be_bytes());
-    slot.try_into().expect("the parts add up to SLOT_BYTES")
+    slot.put_u32(crc32c::crc32c(&slot));
+    slot
 }
 
 fn decode(slot: &[u8; SLOT_BYTES]) -> Option<(Uuid, u64, Mark)> {
     let (body, crc) = slot.split_at(SLOT_BYTES - 4);
-    if crc32c::crc32c(body).to_be_bytes() != *crc || &body[..8] != MAGIC {
+    if crc32c::crc32c(body).to_be_bytes() != *crc {
         return None;
     }
-    let number = |at: usize| u64::from_be_bytes(body[at..at + 8].try_into().expect("eight bytes"));
-    let vote = match body[32] {
-        0 => None,
-        1 => Some(Vote::new(number(33), number(41))),
-        2 => Some(Vote::new_committed(number(33), number(41))),
+    let mut body = body.strip_prefix(MAGIC)?;
+    let (sequence, store) = (body.get_u64(), Uuid::from_u128(body.get_u128()));
+    let vote = match (body.get_u8(), body.get_u64(), body.get_u64()) {
+        (0, ..) => None,
+        (1, term, node) => Some(Vote::new(term, node)),
+        (2, term, node) => Some(Vote::new_committed(term, node)),
         _ => return None,
     };
-    let last = match body[49] {
-        0 => None,
-        1 => Some(log_id(number(50), number(58))),
+    let last = match (body.get_u8(), body.get_u64(), body.get_u64()) {
+        (0, ..) => None,
+        (1, term, index) => Some(log_id(term, index)),
         _ => return None,
     };
-    let store = Uuid::from_bytes(body[16..32].try_into().expect("sixteen bytes"));
-    Some((store, number(8), Mark { vote, last }))
-}
-
-/// For messages.
-pub(crate) fn show_mark(vote: Option<&Vote>, last: Option<&LogId>) -> String {
-    format!("vote {} and log end {}", vote.map_or_else(|| "none".to_owned(), ToString::to_string), show(last))
+    Some((store, sequence, Mark { vote, last }))
 }
 
 #[cfg(test)]
@@ -244,7 +223,7 @@ mod tests {
         file.vote(Vote::new_committed(3, 2)).unwrap();
         file.appended(log_id(3, 9), 9).unwrap();
         let read = HighWater::open(&layout, store).unwrap();
-        assert_eq!(*read.recorded(), Mark { vote: Some(Vote::new_committed(3, 2)), last: None });
+        assert_eq!(read.recorded(), Mark { vote: Some(Vote::new_committed(3, 2)), last: None });
         file.appended(log_id(3, 9 + LAG_ENTRIES), LAG_ENTRIES).unwrap();
         let read = HighWater::open(&layout, store).unwrap();
         assert_eq!(read.recorded().last, Some(log_id(3, 9 + LAG_ENTRIES)));
@@ -286,6 +265,6 @@ mod tests {
     #[test]
     fn another_stores_file_is_refused() {
         let (_dir, layout, _) = fresh();
-        assert!(matches!(HighWater::open(&layout, Uuid::from_u128(8)), Err(Error::Marker(_))));
+        assert!(matches!(HighWater::open(&layout, Uuid::from_u128(8)), Err(Error::Mixed { .. })));
     }
 }

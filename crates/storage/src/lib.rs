@@ -27,5 +27,4 @@ pub mod rocks;
 #[cfg(test)]
 mod tests;
 
-pub use error::{Error, Result};
 pub use position::PurgeLimit;

@@ -4,107 +4,21 @@
 //! disk under an old node id would vote again in terms it has voted in, and could make the region forget what it
 //! acknowledged. So a missing or foreign marker is an error that names the way out, which is always a new node.
 
+use std::fmt::Display;
 use std::fs;
-use std::io;
-use std::path::{Path, PathBuf};
+use std::path::Path;
+use std::str::FromStr;
 
 use pi_raft::GroupId;
 use pi_types::{ClusterName, RegionName};
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
-use crate::error::Result as StorageResult;
-use crate::files::{Layout, write_atomically};
+use crate::error::{Error, Result};
+use crate::files::{Layout, is_absent, write_atomically};
 
 /// The layout of the data directory that this build writes and reads.
-pub const FORMAT: u32 = 3;
-
-/// Why a directory is not opened or formatted.
-#[derive(Debug, thiserror::Error)]
-pub enum Error {
-    /// No marker: never formatted, wiped, or the wrong path.
-    #[error(
-        "{path} is missing: this directory holds no node's data. If node {node_id} ran before, what it acknowledged is lost \
-         with its disk, and it must not come back under its id: put a new node in its place, `pi cluster replace-node {node_id} \
-         -r {region}`. If it is new: `pi-region init --config FILE`"
-    )]
-    Missing {
-        /// The marker file.
-        path: PathBuf,
-        /// The node that the configuration names.
-        node_id: u64,
-        /// Its region.
-        region: RegionName,
-    },
-    /// The marker cannot be read.
-    #[error("{path} cannot be read ({why}); check the path and its permissions, and do not format over it")]
-    Unreadable {
-        /// The marker file.
-        path: PathBuf,
-        /// What is wrong.
-        why: String,
-    },
-    /// The marker is another's.
-    #[error(
-        "{path}: {field} is {found}, the configuration says {expected}; point data_dir at this node's own directory, or \
-         `pi-region init --config FILE` an empty one for a new node"
-    )]
-    Mismatch {
-        /// The marker file.
-        path: PathBuf,
-        /// Which of its fields.
-        field: &'static str,
-        /// What the marker says.
-        found: String,
-        /// What the configuration says.
-        expected: String,
-    },
-    /// A data directory of another format version.
-    #[error(
-        "{path}: format version {found}, this build reads {FORMAT}; use the build that wrote it, or upgrade this one"
-    )]
-    Format {
-        /// The marker file.
-        path: PathBuf,
-        /// The version found.
-        found: u32,
-    },
-    /// A new group was being founded on the directory, and was not finished.
-    #[error(
-        "{path}: `pi-region {work}` did not finish on this directory, and no node may run on it; {remedy}"
-    )]
-    Unfinished {
-        /// The marker file.
-        path: PathBuf,
-        /// The command.
-        work: Founding,
-        /// What to do.
-        remedy: &'static str,
-    },
-    /// `format` was given a directory with something in it.
-    #[error(
-        "{path} is not empty (it contains {entry}). `pi-region init` and `restore` need an empty directory"
-    )]
-    NotEmpty {
-        /// The directory.
-        path: PathBuf,
-        /// The first thing found in it.
-        entry: String,
-    },
-    /// Something beside the marker belongs to another store.
-    #[error(
-        "{path} belongs to store {found}, the marker names {expected}: files of two data directories are mixed; put a new \
-         node in its place (`pi cluster replace-node`, /usr/share/doc/pi-secrets/operating/scaling.md)"
-    )]
-    Mixed {
-        /// What belongs elsewhere.
-        path: PathBuf,
-        /// The store it names.
-        found: String,
-        /// The marker's store.
-        expected: String,
-    },
-}
+const FORMAT: u32 = 3;
 
 /// Why a new group is founded on a directory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -116,30 +30,9 @@ pub enum Founding {
     Recover,
 }
 
-impl Founding {
-    fn remedy(self) -> &'static str {
-        match self {
-            Founding::Restore => "empty the directory and repeat it",
-            Founding::Recover => "repeat it",
-        }
-    }
-}
-
-/// The command's name.
-impl std::fmt::Display for Founding {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str(match self {
-            Founding::Restore => "restore",
-            Founding::Recover => "recover",
-        })
-    }
-}
-
 /// Whose data a directory holds.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Marker {
-    /// The layout's version, [`FORMAT`].
-    pub format: u32,
     /// The cluster.
     pub cluster: ClusterName,
     /// The region.
@@ -195,78 +88,65 @@ impl Marker {
     /// The marker of a new store, with a fresh store id.
     pub fn new(cluster: &ClusterName, region: &RegionName, node_id: u64) -> Self {
         let (cluster, region) = (cluster.clone(), region.clone());
-        let (store_uuid, group) = (Uuid::new_v4(), GroupId::UNKNOWN);
-        Marker { format: FORMAT, cluster, region, node_id, store_uuid, group, founding: None }
+        Self { cluster, region, node_id, store_uuid: Uuid::new_v4(), group: GroupId::UNKNOWN, founding: None }
     }
 
-    /// Reads a directory's marker without locking it. `expect`: whose it should be, for the error when there is none.
-    fn read(data_dir: &Path, expect: &Expect) -> Result<Marker, Error> {
+    /// Reads a directory's marker without locking it, and compares it with the configuration.
+    pub fn check(data_dir: &Path, expect: &Expect) -> Result<Marker> {
         let path = Layout::of(data_dir).marker;
+        let unreadable = |why: String| Error::UnreadableMarker { path: path.clone(), why };
         let text = match fs::read(&path) {
-            Ok(text) => text,
-            Err(error) if error.kind() == io::ErrorKind::NotFound => {
-                return Err(Error::Missing { path, node_id: expect.node_id, region: expect.region.clone() });
+            Err(error) if is_absent(&error) => {
+                return Err(Error::NoMarker { path, node_id: expect.node_id, region: expect.region.clone() });
             }
-            Err(error) => return Err(Error::Unreadable { path, why: error.to_string() }),
+            read => read.map_err(|error| unreadable(error.to_string()))?,
         };
-        let unreadable = |why: String| Error::Unreadable { path: path.clone(), why };
-        let version: Version =
-            serde_json::from_slice(&text).map_err(|error| unreadable(error.to_string()))?;
-        if version.format != FORMAT {
-            return Err(Error::Format { path, found: version.format });
+        let not_json = |error: serde_json::Error| unreadable(error.to_string());
+        let Version { format } = serde_json::from_slice(&text).map_err(not_json)?;
+        if format != FORMAT {
+            return Err(Error::Format { path, found: format, read: FORMAT });
         }
-        let written: Written =
-            serde_json::from_slice(&text).map_err(|error| unreadable(error.to_string()))?;
+        let marker = Self::parse(serde_json::from_slice(&text).map_err(not_json)?).map_err(unreadable)?;
+        let fields = [
+            ("cluster", marker.cluster.to_string(), expect.cluster.to_string()),
+            ("region", marker.region.to_string(), expect.region.to_string()),
+            ("node_id", marker.node_id.to_string(), expect.node_id.to_string()),
+        ];
+        match fields.into_iter().find(|(_, found, expected)| found != expected) {
+            Some((field, found, expected)) => Err(Error::ForeignMarker { path, field, found, expected }),
+            None => Ok(marker),
+        }
+    }
+
+    fn parse(written: Written) -> Result<Marker, String> {
+        fn field<T: FromStr<Err: Display>>(name: &str, text: &str) -> Result<T, String> {
+            text.parse().map_err(|error| format!("{name}: {error}"))
+        }
+        let group = written.group_id.map(|id| field::<Uuid>("group_id", &id)).transpose();
         Ok(Marker {
-            format: written.format,
-            cluster: written.cluster.parse().map_err(|error| unreadable(format!("cluster: {error}")))?,
-            region: written.region.parse().map_err(|error| unreadable(format!("region: {error}")))?,
+            cluster: field("cluster", &written.cluster)?,
+            region: field("region", &written.region)?,
             node_id: written.node_id,
-            store_uuid: written
-                .store_uuid
-                .parse()
-                .map_err(|error| unreadable(format!("store_uuid: {error}")))?,
-            group: match written.group_id {
-                None => GroupId::UNKNOWN,
-                Some(id) => {
-                    let id: Uuid = id.parse().map_err(|error| unreadable(format!("group_id: {error}")))?;
-                    GroupId::from_bytes(id.into_bytes())
-                }
-            },
+            store_uuid: field("store_uuid", &written.store_uuid)?,
+            group: group?.map_or(GroupId::UNKNOWN, |id| GroupId::from_bytes(id.into_bytes())),
             founding: written.founding,
         })
     }
 
-    /// Reads a directory's marker and compares it with what the configuration says.
-    pub fn check(data_dir: &Path, expect: &Expect) -> Result<Marker, Error> {
-        let marker = Marker::read(data_dir, expect)?;
-        let mismatch = |field, found: String, expected: String| {
-            Err(Error::Mismatch { path: Layout::of(data_dir).marker, field, found, expected })
+    /// Refuses a directory on which a restore or a recovery was interrupted.
+    pub(crate) fn check_finished(&self, layout: &Layout) -> Result<()> {
+        let (work, remedy) = match self.founding {
+            None => return Ok(()),
+            Some(Founding::Restore) => ("restore", "empty the directory and repeat it"),
+            Some(Founding::Recover) => ("recover", "repeat it"),
         };
-        if marker.cluster != expect.cluster {
-            return mismatch("cluster", marker.cluster.to_string(), expect.cluster.to_string());
-        }
-        if marker.region != expect.region {
-            return mismatch("region", marker.region.to_string(), expect.region.to_string());
-        }
-        if marker.node_id != expect.node_id {
-            return mismatch("node_id", marker.node_id.to_string(), expect.node_id.to_string());
-        }
-        Ok(marker)
-    }
-
-    /// Refuses what no node may run on.
-    pub(crate) fn check_finished(&self, layout: &Layout) -> Result<(), Error> {
-        match self.founding {
-            None => Ok(()),
-            Some(work) => Err(Error::Unfinished { path: layout.marker.clone(), work, remedy: work.remedy() }),
-        }
+        Err(Error::Unfinished { path: layout.marker.clone(), work, remedy })
     }
 
     /// Writes the marker durably.
-    pub(crate) fn write(&self, layout: &Layout) -> StorageResult<()> {
+    pub(crate) fn write(&self, layout: &Layout) -> Result<()> {
         let written = Written {
-            format: self.format,
+            format: FORMAT,
             cluster: self.cluster.to_string(),
             region: self.region.to_string(),
             node_id: self.node_id,
@@ -312,15 +192,21 @@ mod tests {
             assert!(message.contains(part), "{message} lacks {part}");
         }
         let other = Expect { region: "us-central1".parse().unwrap(), ..expect(3) };
-        assert!(matches!(Marker::check(dir.path(), &other), Err(Error::Mismatch { field: "region", .. })));
+        assert!(matches!(
+            Marker::check(dir.path(), &other),
+            Err(Error::ForeignMarker { field: "region", .. })
+        ));
         let other = Expect { cluster: "c2".parse().unwrap(), ..expect(3) };
-        assert!(matches!(Marker::check(dir.path(), &other), Err(Error::Mismatch { field: "cluster", .. })));
+        assert!(matches!(
+            Marker::check(dir.path(), &other),
+            Err(Error::ForeignMarker { field: "cluster", .. })
+        ));
     }
 
     #[test]
     fn a_missing_marker_is_never_an_invitation_to_format() {
         let dir = tempfile::tempdir().unwrap();
-        let message = Marker::read(dir.path(), &expect(3)).unwrap_err().to_string();
+        let message = Marker::check(dir.path(), &expect(3)).unwrap_err().to_string();
         for part in
             ["pi-region init", "must not come back under its id", "pi cluster replace-node 3 -r eu-west1"]
         {
@@ -333,10 +219,10 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let path = Layout::of(dir.path()).marker;
         fs::write(&path, r#"{"format":4,"more":"x"}"#).unwrap();
-        assert!(matches!(Marker::read(dir.path(), &expect(3)), Err(Error::Format { found: 4, .. })));
+        assert!(matches!(Marker::check(dir.path(), &expect(3)), Err(Error::Format { found: 4, .. })));
         fs::write(&path, r#"{"format":3,"cluster":"c1","region":"r1","node_id":1,"store_uuid":"67e55044-10b1-426f-9247-bb680e5fe0c8","x":1}"#).unwrap();
-        assert!(matches!(Marker::read(dir.path(), &expect(3)), Err(Error::Unreadable { .. })));
+        assert!(matches!(Marker::check(dir.path(), &expect(3)), Err(Error::UnreadableMarker { .. })));
         fs::write(&path, "").unwrap();
-        assert!(matches!(Marker::read(dir.path(), &expect(3)), Err(Error::Unreadable { .. })));
+        assert!(matches!(Marker::check(dir.path(), &expect(3)), Err(Error::UnreadableMarker { .. })));
     }
 }

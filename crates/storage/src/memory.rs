@@ -12,17 +12,13 @@ use parking_lot::RwLock;
 use pi_raft::store::{LogBounds, LogRecord, ReceivedSnapshot, StateReceiver, StateView, Store};
 use pi_raft::types::{GroupId, Joined, LogId, SnapshotMeta, StoreId, StoredMembership, Vote};
 use pi_state::memory::MemoryState;
-use pi_state::{Fatal, Ops, Read};
+use pi_state::{Fatal, Ops, Read, Visit};
 
-use crate::digest::{PairsDigest, StreamCheck};
-use crate::error::{Error, Result};
-use crate::position::{
-    PurgeLimit, check_advances, check_follows, check_install, check_range, check_vote, log_id, show,
-    supersedes, term,
-};
+use crate::digest::{self, StreamCheck};
+use crate::position::{self, PurgeLimit, log_id, term};
 
 /// A store in memory.
-#[derive(Debug, Default)]
+#[derive(Default)]
 pub struct MemoryStore {
     image: Arc<RwLock<Image>>,
     purge_limit: PurgeLimit,
@@ -71,25 +67,13 @@ impl MemoryStore {
 ///
 /// - `log` has no hole, and starts right behind `purged` when anything was purged.
 /// - `snapshot` covers at least `purged`.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Default)]
 struct Image {
     log: BTreeMap<u64, LogRecord>,
     purged: Option<LogId>,
     vote: Option<Vote>,
-    applied: Option<LogId>,
-    membership: StoredMembership,
-    state: Arc<MemoryState>,
-    snapshot: Option<Snapshot>,
-}
-
-/// The current snapshot.
-#[derive(Clone)]
-struct Snapshot(Arc<dyn StateView>);
-
-impl std::fmt::Debug for Snapshot {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "Snapshot({})", self.0.meta())
-    }
+    applied: View,
+    snapshot: Option<Arc<dyn StateView>>,
 }
 
 impl Image {
@@ -98,98 +82,16 @@ impl Image {
     }
 
     fn first(&self) -> u64 {
-        match (&self.purged, self.log.first_key_value()) {
-            (Some(purged), _) => purged.index + 1,
-            (None, Some((first, _))) => *first,
-            (None, None) => 0,
-        }
+        self.purged.map(|purged| purged.index + 1).or(self.log.keys().next().copied()).unwrap_or(0)
     }
 
-    fn append(&mut self, records: &[LogRecord]) -> Result<()> {
-        check_follows(self.last().as_ref(), records)?;
-        self.log.extend(records.iter().map(|record| (record.index, record.clone())));
-        Ok(())
-    }
-
-    fn truncate_after(&mut self, last: Option<LogId>) -> Result<()> {
-        let keep = last.map_or(self.first(), |last| last.index + 1);
-        if let Some(last) = &last {
-            self.check_known(last)?;
-        }
-        self.log.retain(|index, _| *index < keep);
-        Ok(())
-    }
-
-    /// Refuses a position that contradicts the log: purged, or of another term.
-    fn check_known(&self, id: &LogId) -> Result<()> {
-        let found = match self.log.get(&id.index) {
-            Some(record) => Some(record.term),
-            None if self.last().is_none_or(|last| last.index < id.index) => return Ok(()),
-            None => self.purged.filter(|purged| purged.index == id.index).map(|purged| term(&purged)),
-        };
-        if found == Some(term(id)) {
-            return Ok(());
-        }
-        Err(Error::refused(format!(
-            "position {} is not in the log, which ends at {}",
-            show(Some(id)),
-            show(self.last().as_ref())
-        )))
-    }
-
-    fn purge(&mut self, upto: LogId, limit: PurgeLimit) -> Result<()> {
-        if self.purged.is_some_and(|purged| upto.index <= purged.index) {
-            return Ok(());
-        }
-        limit.check(self.applied.as_ref(), &upto)?;
-        // A log that has another entry there is of another history: all of it goes.
-        let same_history = self.log.get(&upto.index).is_some_and(|record| record.term == term(&upto));
-        self.log.retain(|index, _| same_history && *index > upto.index);
-        self.purged = Some(upto);
-        Ok(())
-    }
-
-    fn read(&self, from: u64, to: u64, bytes_max: usize) -> Result<Vec<LogRecord>> {
-        if from >= to {
-            return Ok(Vec::new());
-        }
-        check_range(self.first(), self.last().as_ref(), from, to)?;
-        let mut records = Vec::new();
-        let mut bytes = 0;
-        for (expected, (index, record)) in (from..to).zip(self.log.range(from..to)) {
-            assert_eq!(expected, *index, "the log has a hole");
-            bytes += record.bytes.len();
-            if !records.is_empty() && bytes > bytes_max {
-                break;
-            }
-            records.push(record.clone());
-        }
-        Ok(records)
-    }
-
-    fn freeze(&self) -> View {
-        let meta = SnapshotMeta { last_log_id: self.applied, last_membership: self.membership.clone() };
-        View { meta, state: Arc::clone(&self.state) }
-    }
-
-    fn commit(&mut self, ops: &Ops, applied: LogId, membership: &StoredMembership) -> Result<()> {
-        check_advances(self.applied.as_ref(), &applied)?;
-        Arc::make_mut(&mut self.state).apply_ops(ops);
-        self.applied = Some(applied);
-        self.membership = membership.clone();
-        Ok(())
-    }
-
-    fn install(&mut self, mut snapshot: ReceivedSnapshot) -> Result<()> {
-        check_install(self.applied.as_ref(), &snapshot.meta)?;
-        self.state = Arc::new(std::mem::take(&mut snapshot.pairs).into_iter().collect());
-        self.applied = snapshot.meta.last_log_id;
-        self.membership = snapshot.meta.last_membership.clone();
-        self.snapshot = Some(Snapshot(Arc::new(self.freeze())));
-        Ok(())
+    fn holds(&self, id: LogId) -> bool {
+        self.log.get(&id.index).is_some_and(|record| record.term == term(id))
     }
 }
 
+/// The state at one applied position. Later commits do not change a clone.
+#[derive(Clone, Default)]
 struct View {
     meta: SnapshotMeta,
     state: Arc<MemoryState>,
@@ -201,9 +103,7 @@ impl StateView for View {
     }
 
     fn totals(&self) -> io::Result<(u64, [u8; 16])> {
-        let mut digest = PairsDigest::new();
-        self.state.pairs().for_each(|(key, value)| digest.add(key, value));
-        Ok(digest.totals())
+        digest::totals(self)
     }
 
     fn visit(&self, visit: &mut dyn FnMut(&[u8], &[u8]) -> io::Result<()>) -> io::Result<()> {
@@ -211,49 +111,32 @@ impl StateView for View {
     }
 }
 
+impl Read for View {
+    fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, Fatal> {
+        self.state.get(key)
+    }
+
+    fn scan(&self, from: &[u8], to: &[u8], visit: &mut Visit<'_>) -> Result<(), Fatal> {
+        self.state.scan(from, to, visit)
+    }
+}
+
 /// Reads the newest state.
 struct Live(Arc<RwLock<Image>>);
 
-impl Live {
-    /// The state as it is now; the lock is not held while it is read, for a visitor may read again.
-    fn state(&self) -> Arc<MemoryState> {
-        Arc::clone(&self.0.read().state)
-    }
-}
-
 impl Read for Live {
-    fn get(&self, key: &[u8]) -> std::result::Result<Option<Vec<u8>>, Fatal> {
-        self.0.read().state.get(key)
+    fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, Fatal> {
+        self.0.read().applied.get(key)
     }
 
-    fn scan(
-        &self,
-        from: &[u8],
-        to: &[u8],
-        visit: &mut pi_state::Visit<'_>,
-    ) -> std::result::Result<(), Fatal> {
-        self.state().scan(from, to, visit)
+    fn scan(&self, from: &[u8], to: &[u8], visit: &mut Visit<'_>) -> Result<(), Fatal> {
+        // Release the lock first, because the visitor may read again.
+        let state = Arc::clone(&self.0.read().applied.state);
+        state.scan(from, to, visit)
     }
 }
 
-/// Reads one state, whatever is committed meanwhile.
-struct Frozen(Arc<MemoryState>);
-
-impl Read for Frozen {
-    fn get(&self, key: &[u8]) -> std::result::Result<Option<Vec<u8>>, Fatal> {
-        self.0.get(key)
-    }
-
-    fn scan(
-        &self,
-        from: &[u8],
-        to: &[u8],
-        visit: &mut pi_state::Visit<'_>,
-    ) -> std::result::Result<(), Fatal> {
-        self.0.scan(from, to, visit)
-    }
-}
-
+#[derive(Default)]
 struct Receiver {
     check: StreamCheck,
     pairs: Vec<(Vec<u8>, Vec<u8>)>,
@@ -296,24 +179,52 @@ impl Store for MemoryStore {
     }
 
     fn append(&self, records: &[LogRecord]) -> io::Result<()> {
-        Ok(self.image.write().append(records)?)
+        let mut image = self.image.write();
+        position::check_follows(image.last(), records)?;
+        image.log.extend(records.iter().map(|record| (record.index, record.clone())));
+        Ok(())
     }
 
     fn truncate_after(&self, last: Option<LogId>) -> io::Result<()> {
-        Ok(self.image.write().truncate_after(last)?)
+        let mut image = self.image.write();
+        let is_reached = |id: &LogId| image.last().is_some_and(|end| id.index <= end.index);
+        if let Some(id) = last.filter(|id| is_reached(id) && !image.holds(*id) && last != image.purged) {
+            return Err(position::not_in_log(id, image.last()).into());
+        }
+        image.log.retain(|index, _| last.is_some_and(|last| *index <= last.index));
+        Ok(())
     }
 
     fn purge(&self, upto: LogId) -> io::Result<()> {
-        Ok(self.image.write().purge(upto, self.purge_limit)?)
+        let mut image = self.image.write();
+        if image.purged.is_none_or(|purged| purged.index < upto.index) {
+            self.purge_limit.check(image.applied.meta.last_log_id, upto)?;
+            // A log with another entry at that index has diverged, so all of it is removed.
+            let same_history = image.holds(upto);
+            image.log.retain(|index, _| same_history && *index > upto.index);
+            image.purged = Some(upto);
+        }
+        Ok(())
     }
 
     fn read_log(&self, from: u64, to: u64, bytes_max: usize) -> io::Result<Vec<LogRecord>> {
-        Ok(self.image.read().read(from, to, bytes_max)?)
+        if from >= to {
+            return Ok(Vec::new());
+        }
+        let image = self.image.read();
+        position::check_range(image.first(), image.last(), from, to)?;
+        let records = (from..to).map(|index| image.log.get(&index).expect("the log has no hole"));
+        let mut bytes = 0;
+        let fitting = records.take_while(|record| {
+            bytes += record.bytes.len();
+            record.index == from || bytes <= bytes_max
+        });
+        Ok(fitting.cloned().collect())
     }
 
     fn save_vote(&self, vote: &Vote) -> io::Result<()> {
         let mut image = self.image.write();
-        check_vote(image.vote.as_ref(), vote)?;
+        position::check_vote(image.vote, vote)?;
         image.vote = Some(*vote);
         Ok(())
     }
@@ -323,12 +234,16 @@ impl Store for MemoryStore {
     }
 
     fn applied(&self) -> io::Result<(Option<LogId>, StoredMembership)> {
-        let image = self.image.read();
-        Ok((image.applied, image.membership.clone()))
+        let meta = self.image.read().applied.meta.clone();
+        Ok((meta.last_log_id, meta.last_membership))
     }
 
     fn commit(&self, ops: &Ops, applied: LogId, membership: &StoredMembership) -> io::Result<()> {
-        Ok(self.image.write().commit(ops, applied, membership)?)
+        let View { meta, state } = &mut self.image.write().applied;
+        position::check_advances(meta.last_log_id, applied)?;
+        Arc::make_mut(state).apply_ops(ops);
+        *meta = SnapshotMeta { last_log_id: Some(applied), last_membership: membership.clone() };
+        Ok(())
     }
 
     fn reader(&self) -> Arc<dyn Read + Send + Sync> {
@@ -336,31 +251,36 @@ impl Store for MemoryStore {
     }
 
     fn snapshot_reader(&self) -> io::Result<Box<dyn Read + Send + Sync>> {
-        Ok(Box::new(Frozen(Arc::clone(&self.image.read().state))))
+        Ok(Box::new(self.image.read().applied.clone()))
     }
 
     fn freeze(&self) -> io::Result<Box<dyn StateView>> {
-        Ok(Box::new(self.image.read().freeze()))
+        Ok(Box::new(self.image.read().applied.clone()))
     }
 
     fn publish(&self, view: Box<dyn StateView>) -> io::Result<()> {
         let mut image = self.image.write();
-        if supersedes(image.snapshot.as_ref().map(|current| &*current.0), &*view) {
-            image.snapshot = Some(Snapshot(Arc::from(view)));
+        if position::supersedes(image.snapshot.as_deref(), &*view) {
+            image.snapshot = Some(Arc::from(view));
         }
         Ok(())
     }
 
     fn current(&self) -> io::Result<Option<Arc<dyn StateView>>> {
-        Ok(self.image.read().snapshot.as_ref().map(|current| Arc::clone(&current.0)))
+        Ok(self.image.read().snapshot.clone())
     }
 
     fn receive(&self) -> io::Result<Box<dyn StateReceiver>> {
-        Ok(Box::new(Receiver { check: StreamCheck::new(), pairs: Vec::new() }))
+        Ok(Box::new(Receiver::default()))
     }
 
-    fn install(&self, snapshot: ReceivedSnapshot) -> io::Result<()> {
-        Ok(self.image.write().install(snapshot)?)
+    fn install(&self, mut snapshot: ReceivedSnapshot) -> io::Result<()> {
+        let mut image = self.image.write();
+        position::check_install(image.applied.meta.last_log_id, &snapshot.meta)?;
+        let state = Arc::new(snapshot.pairs.drain(..).collect());
+        image.applied = View { meta: snapshot.meta.clone(), state };
+        image.snapshot = Some(Arc::new(image.applied.clone()));
+        Ok(())
     }
 
     fn free_bytes(&self) -> io::Result<u64> {

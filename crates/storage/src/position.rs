@@ -1,4 +1,4 @@
-//! What the contract says about positions, votes and snapshots, checked the same way by both implementations.
+//! The storage contract's rules for positions, votes and snapshots, shared by both implementations.
 
 use std::cmp::Ordering;
 
@@ -7,66 +7,60 @@ use pi_raft::types::{LogId, SnapshotMeta, Vote};
 
 use crate::error::{Error, Result};
 
-/// A log position from its parts.
 pub(crate) fn log_id(term: u64, index: u64) -> LogId {
     LogId::new(term.into(), index)
 }
 
-/// The term of a log position.
-pub(crate) fn term(id: &LogId) -> u64 {
+pub(crate) fn term(id: LogId) -> u64 {
     *id.leader_id
 }
 
-/// For messages: `term-index`, or `nothing`.
-pub(crate) fn show(id: Option<&LogId>) -> String {
-    id.map_or_else(|| "nothing".to_owned(), |id| format!("{}-{}", term(id), id.index))
+/// A position for messages: `term-index`, or `nothing`.
+pub(crate) fn show(id: impl Into<Option<LogId>>) -> String {
+    id.into().map_or_else(|| "nothing".to_owned(), |id| format!("{}-{}", term(id), id.index))
 }
 
-/// Checks that `records` continue a log that ends at `last` (`None`: an empty one that never held anything, which may
-/// start anywhere): indexes without a gap, terms that never fall.
-pub(crate) fn check_follows(last: Option<&LogId>, records: &[LogRecord]) -> Result<()> {
-    let mut before = last.copied();
-    for record in records {
-        if let Some(before) = &before {
-            if record.index != before.index + 1 {
-                return Err(Error::refused(format!(
-                    "record {} would not follow {}",
-                    record.index, before.index
-                )));
-            }
-            if record.term < term(before) {
-                return Err(Error::refused(format!(
-                    "record {} of term {} would follow one of term {}",
-                    record.index,
-                    record.term,
-                    term(before)
-                )));
-            }
+fn refuse(why: String) -> Result<()> {
+    Err(Error::Refused(why))
+}
+
+/// The error for a position that contradicts a log ending at `last`.
+pub(crate) fn not_in_log(id: LogId, last: Option<LogId>) -> Error {
+    Error::Refused(format!("position {} is not in the log, which ends at {}", show(id), show(last)))
+}
+
+/// Checks that `records` continue a log that ends at `last`: indexes have no gap and terms never
+/// fall. A log that never held a record (`None`) may start anywhere.
+pub(crate) fn check_follows(last: Option<LogId>, records: &[LogRecord]) -> Result<()> {
+    let mut previous = last.map(|last| (last.index, term(last)));
+    for &LogRecord { index, term, .. } in records {
+        let Some((last_index, last_term)) = previous.replace((index, term)) else { continue };
+        if index != last_index + 1 {
+            return refuse(format!("record {index} would not follow {last_index}"));
         }
-        before = Some(log_id(record.term, record.index));
+        if term < last_term {
+            return refuse(format!("record {index} of term {term} would follow one of term {last_term}"));
+        }
     }
     Ok(())
 }
 
-/// Checks that `next` may replace `saved`: a lower vote, or another node's in the same term, would be a second vote.
-pub(crate) fn check_vote(saved: Option<&Vote>, next: &Vote) -> Result<()> {
-    // Votes are ordered in part only: two nodes' votes in one term are neither lower nor higher.
-    let may_follow = |saved: &Vote| next.partial_cmp(saved).is_some_and(Ordering::is_ge);
+/// Refuses a lower vote, and one for another node in the same term: either would be a second vote.
+pub(crate) fn check_vote(saved: Option<Vote>, next: &Vote) -> Result<()> {
     match saved {
-        Some(saved) if !may_follow(saved) => {
-            Err(Error::refused(format!("vote {next} would replace {saved}, which is not lower")))
+        // Votes for two nodes in one term have no order.
+        Some(saved) if next.partial_cmp(&saved).is_none_or(Ordering::is_lt) => {
+            refuse(format!("vote {next} would replace {saved}, which is not lower"))
         }
         _ => Ok(()),
     }
 }
 
 /// Checks that `from..to` lies within a log whose records are `first..=last`.
-pub(crate) fn check_range(first: u64, last: Option<&LogId>, from: u64, to: u64) -> Result<()> {
+pub(crate) fn check_range(first: u64, last: Option<LogId>, from: u64, to: u64) -> Result<()> {
     let end = last.map_or(first, |last| last.index + 1);
     if from < first || to > end {
-        return Err(Error::refused(format!(
-            "records {from}..{to} were asked for, the log holds {first}..{end}"
-        )));
+        return refuse(format!("records {from}..{to} were asked for, the log holds {first}..{end}"));
     }
     Ok(())
 }
@@ -74,47 +68,41 @@ pub(crate) fn check_range(first: u64, last: Option<&LogId>, from: u64, to: u64) 
 /// How far a log may be purged.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum PurgeLimit {
-    /// Never behind the applied position: what the contract says.
+    /// Up to the applied position, as the contract requires.
     #[default]
     Applied,
-    /// Anywhere: for openraft's own storage suite, which purges what it never applied.
+    /// Anywhere: for openraft's storage suite, which purges entries that it never applied.
     Unchecked,
 }
 
 impl PurgeLimit {
-    /// Refuses to purge what the state does not hold yet.
-    pub(crate) fn check(self, applied: Option<&LogId>, upto: &LogId) -> Result<()> {
-        if self == PurgeLimit::Applied && applied.is_none_or(|applied| applied < upto) {
-            return Err(Error::refused(format!(
-                "purge up to {} while only {} is applied",
-                show(Some(upto)),
-                show(applied)
-            )));
+    /// Refuses to purge entries that are not applied yet.
+    pub(crate) fn check(self, applied: Option<LogId>, upto: LogId) -> Result<()> {
+        if self == PurgeLimit::Applied && applied < Some(upto) {
+            return refuse(format!("purge up to {} while only {} is applied", show(upto), show(applied)));
         }
         Ok(())
     }
 }
 
 /// Checks that a commit moves the applied position forward: an entry is applied once.
-pub(crate) fn check_advances(before: Option<&LogId>, applied: &LogId) -> Result<()> {
+pub(crate) fn check_advances(before: Option<LogId>, applied: LogId) -> Result<()> {
     if before.is_some_and(|before| before.index >= applied.index || term(before) > term(applied)) {
-        return Err(Error::refused(format!("commit at {} behind {}", show(Some(applied)), show(before))));
+        return refuse(format!("commit at {} behind {}", show(applied), show(before)));
     }
     Ok(())
 }
 
-/// Checks that a snapshot does not take the state back.
-pub(crate) fn check_install(applied: Option<&LogId>, meta: &SnapshotMeta) -> Result<()> {
-    let Some(covered) = &meta.last_log_id else {
-        return Err(Error::refused("a snapshot that covers nothing"));
-    };
-    if applied.is_some_and(|applied| applied > covered) {
-        return Err(Error::refused(format!("snapshot at {} behind {}", show(Some(covered)), show(applied))));
+/// Checks that a snapshot is not older than the state.
+pub(crate) fn check_install(applied: Option<LogId>, meta: &SnapshotMeta) -> Result<()> {
+    match meta.last_log_id {
+        None => refuse("a snapshot that covers nothing".into()),
+        last if applied > last => refuse(format!("snapshot at {} behind {}", show(last), show(applied))),
+        Some(_) => Ok(()),
     }
-    Ok(())
 }
 
-/// Whether a view may follow the current snapshot: an older one, frozen before an install, may not.
+/// Whether `view` may replace the current snapshot. One frozen before an install is too old.
 pub(crate) fn supersedes(current: Option<&dyn StateView>, view: &dyn StateView) -> bool {
     current.is_none_or(|current| current.meta().last_log_id <= view.meta().last_log_id)
 }

@@ -15,7 +15,7 @@
 //!
 //! A meta value is followed by the CRC-32C of its key and itself.
 
-use bytes::Bytes;
+use bytes::{Buf, Bytes};
 use pi_raft::store::LogRecord;
 
 use crate::error::{Error, Result};
@@ -23,7 +23,6 @@ use crate::error::{Error, Result};
 /// The stored format of a log record.
 const FORMAT: u8 = 1;
 const HEADER_BYTES: usize = 1 + 8 + 4 + 4;
-const CRC_BYTES: usize = 4;
 
 /// The chain value before the first record of a log that starts from nothing.
 pub(crate) const CHAIN_START: u32 = 0;
@@ -57,34 +56,31 @@ pub(crate) fn encode_log(record: &LogRecord, chain: u32, out: &mut Vec<u8>) -> u
 
 /// Reads the record stored under `key`, which must be `index`.
 pub(crate) fn decode_log(index: u64, key: &[u8], value: &[u8]) -> Result<Stored> {
-    let damaged = |why: String| Error::corrupt(format!("log record {index}"), why);
     if key != log_key(index) {
-        return Err(damaged(format!("it is missing; the next key is {}", hex(key))));
+        let key = Bytes::copy_from_slice(key);
+        return Err(damaged(index, &format!("it is missing; the next key is {key:x}")));
     }
-    let Some((header, entry)) = value.split_at_checked(HEADER_BYTES) else {
-        return Err(damaged(format!("{} bytes are too few", value.len())));
+    let Some((mut header, entry)) = value.split_at_checked(HEADER_BYTES) else {
+        return Err(damaged(index, &format!("{} bytes are too few", value.len())));
     };
-    if header[0] != FORMAT {
-        return Err(damaged(format!("format {}, this build reads {FORMAT}", header[0])));
+    let (format, term, chain, crc) = (header.get_u8(), header.get_u64(), header.get_u32(), header.get_u32());
+    if format != FORMAT {
+        return Err(damaged(index, &format!("format {format}, this build reads {FORMAT}")));
     }
-    let term = u64::from_be_bytes(header[1..9].try_into().expect("eight bytes"));
-    let chain = u32::from_be_bytes(header[9..13].try_into().expect("four bytes"));
-    let crc = u32::from_be_bytes(header[13..17].try_into().expect("four bytes"));
     if checksum(index, term, chain, entry) != crc {
-        return Err(damaged("its checksum does not match".to_owned()));
+        return Err(damaged(index, "its checksum does not match"));
     }
     Ok(Stored { record: LogRecord { index, term, bytes: Bytes::copy_from_slice(entry) }, chain, crc })
 }
 
-/// Checks that `stored` was written behind a record with checksum `before`.
+/// Checks that `stored` was written after a record with the checksum `before`.
 pub(crate) fn check_chain(before: u32, stored: &Stored) -> Result<()> {
-    if stored.chain == before {
-        return Ok(());
-    }
-    Err(Error::corrupt(
-        format!("log record {}", stored.record.index),
-        "it was written behind another record than the one before it",
-    ))
+    let why = "it was written behind another record than the one before it";
+    if stored.chain == before { Ok(()) } else { Err(damaged(stored.record.index, why)) }
+}
+
+pub(crate) fn damaged(index: u64, why: &str) -> Error {
+    Error::corrupt(format!("log record {index}"), why)
 }
 
 fn checksum(index: u64, term: u64, chain: u32, entry: &[u8]) -> u32 {
@@ -98,35 +94,22 @@ fn checksum(index: u64, term: u64, chain: u32, entry: &[u8]) -> u32 {
 
 /// A meta value with its checksum.
 pub(crate) fn encode_meta(key: &str, value: &[u8]) -> Vec<u8> {
-    let mut out = Vec::with_capacity(value.len() + CRC_BYTES);
-    out.extend_from_slice(value);
-    out.extend_from_slice(&meta_checksum(key, value).to_be_bytes());
-    out
+    [value, &meta_checksum(key, value)].concat()
 }
 
-/// The meta value in `stored`, checked.
-pub(crate) fn decode_meta<'a>(key: &str, stored: &'a [u8]) -> Result<&'a [u8]> {
-    let damaged = |why: &str| Error::corrupt(format!("meta record {key}"), why);
-    let at = stored.len().checked_sub(CRC_BYTES).ok_or_else(|| damaged("too short"))?;
-    let (value, crc) = stored.split_at(at);
-    if meta_checksum(key, value).to_be_bytes() != *crc {
-        return Err(damaged("its checksum does not match"));
-    }
-    Ok(value)
+/// Checks a stored meta value and removes its checksum.
+pub(crate) fn decode_meta<'a>(key: &str, stored: &'a [u8]) -> Result<&'a [u8], &'static str> {
+    let (value, crc) = stored.split_last_chunk().ok_or("too short")?;
+    if meta_checksum(key, value) == *crc { Ok(value) } else { Err("its checksum does not match") }
 }
 
 /// A number in a meta value.
-pub(crate) fn decode_u64(key: &str, value: &[u8]) -> Result<u64> {
-    let bytes = value.try_into().map_err(|_| Error::corrupt(format!("meta record {key}"), "not a number"))?;
-    Ok(u64::from_be_bytes(bytes))
+pub(crate) fn decode_u64(value: &[u8]) -> Result<u64, &'static str> {
+    value.try_into().map(u64::from_be_bytes).map_err(|_| "not a number")
 }
 
-fn meta_checksum(key: &str, value: &[u8]) -> u32 {
-    crc32c::crc32c_append(crc32c::crc32c(key.as_bytes()), value)
-}
-
-fn hex(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
+fn meta_checksum(key: &str, value: &[u8]) -> [u8; 4] {
+    crc32c::crc32c_append(crc32c::crc32c(key.as_bytes()), value).to_be_bytes()
 }
 
 #[cfg(test)]

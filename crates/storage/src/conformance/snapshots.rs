@@ -49,9 +49,12 @@ fn freeze_is_quick<S: Store>(store: &S) {
         let keys: Vec<&str> = keys.iter().map(String::as_str).collect();
         commit(store, index, &puts(&keys, &value));
     }
-    let begun = Instant::now();
-    let view = store.freeze().unwrap();
-    let took = begun.elapsed();
+    // The fastest attempt counts: a busy machine delays some, but copying the state delays all.
+    let attempts = (0..20).map(|_| {
+        let begun = Instant::now();
+        (store.freeze().unwrap(), begun.elapsed())
+    });
+    let (view, took) = attempts.min_by_key(|(_, took)| *took).unwrap();
     eprintln!("conformance: froze 8,000 keys (8 MB) in {took:?}");
     assert!(took < FREEZE_MAX, "{took:?}");
     assert_eq!(view.totals().unwrap().0, 8_000);
@@ -125,7 +128,7 @@ struct Scratch<'a> {
 
 impl Scratch<'_> {
     fn totals(&self) -> (u64, [u8; 16]) {
-        let mut digest = crate::digest::PairsDigest::new();
+        let mut digest = crate::digest::PairsDigest::default();
         self.entries.iter().for_each(|(key, value)| digest.add(key.as_bytes(), value.as_bytes()));
         digest.totals()
     }

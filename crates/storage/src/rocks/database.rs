@@ -1,33 +1,34 @@
 //! The open database: column families, meta values, the one way to write, and the reader of the newest state.
 
+use std::fmt::Display;
 use std::fs::File;
-use std::ops::ControlFlow;
+use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
-use parking_lot::RwLock;
-use pi_state::Fatal;
-use rocksdb::{
-    BoundColumnFamily, Cache, DBRawIteratorWithThreadMode, DBWithThreadMode, MultiThreaded, ReadOptions,
-    WriteBatch, WriteOptions,
-};
+use parking_lot::{RwLock, RwLockReadGuard};
+use pi_state::{Fatal, Read, Visit};
+use rocksdb::{BoundColumnFamily, DBRawIteratorWithThreadMode, ReadOptions, WriteBatch};
+use uuid::Uuid;
 
+use super::options::{META, Setup, state_name};
+use super::wal::put_synced;
 use crate::error::{Error, Result};
-use crate::failpoint;
 use crate::files::Layout;
-use crate::record::{decode_meta, encode_meta};
-use crate::rocks::options::{META, Options, state_name};
-use crate::rocks::pinned::{PinnedState, Pins};
-use crate::rocks::wal::put_synced;
+use crate::record::{decode_meta, decode_u64, encode_meta};
 
-/// RocksDB with column families that come and go.
-pub(crate) type Db = DBWithThreadMode<MultiThreaded>;
+/// The number of a new store's state.
+pub(super) const FIRST_STATE: u64 = 1;
+
+/// RocksDB in the mode that can add and drop column families while it is shared.
+pub(super) type Db = rocksdb::DBWithThreadMode<rocksdb::MultiThreaded>;
 /// A column family's handle; it stays usable while a view holds it, even after the family was dropped.
-pub(crate) type Family<'a> = Arc<BoundColumnFamily<'a>>;
+pub(super) type Family<'a> = Arc<BoundColumnFamily<'a>>;
+type Decode<T, E> = fn(&[u8]) -> Result<T, E>;
 
 /// Whether a write waits for the disk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Durability {
+pub(super) enum Durability {
     /// It survives a power cut when the call returns.
     Synced,
     /// It is in the same write-ahead log, so it survives when a later synced write does.
@@ -54,13 +55,10 @@ pub(crate) mod key {
 
 /// One open database, shared by the store, its readers and its views; closed, and the directory's lock freed, when the
 /// last of them is gone.
-pub(crate) struct Database {
-    pub(crate) db: Db,
-    /// What it was opened with; holds the counters.
-    pub(crate) db_options: rocksdb::Options,
-    pub(crate) layout: Layout,
-    pub(crate) options: Options,
-    pub(crate) cache: Cache,
+pub(super) struct Database {
+    pub(super) db: Db,
+    pub(super) setup: Setup,
+    pub(super) layout: Layout,
     /// The number of the current state. Locked while the pointer moves, so that nobody pairs the old family with the
     /// new meta values.
     state: RwLock<u64>,
@@ -68,114 +66,114 @@ pub(crate) struct Database {
     /// Up to which of RocksDB's sequence numbers everything is on the disk.
     synced: AtomicU64,
     /// Dropped last: nobody may open the directory before the database is closed.
-    _lock: File,
-}
-
-/// What [`open`](super::open) hands over.
-pub(crate) struct Opened {
-    pub(crate) db: Db,
-    /// What it was opened with; holds the counters.
-    pub(crate) db_options: rocksdb::Options,
-    pub(crate) layout: Layout,
-    pub(crate) options: Options,
-    pub(crate) cache: Cache,
-    pub(crate) state: u64,
-    pub(crate) lock: File,
+    _lock: Option<File>,
 }
 
 impl Database {
-    pub(crate) fn new(opened: Opened) -> Arc<Self> {
-        let Opened { db, db_options, layout, options, cache, state, lock } = opened;
-        let (state, poisoned) = (RwLock::new(state), AtomicBool::new(false));
+    pub(super) fn new(db: Db, setup: Setup, layout: &Layout, lock: Option<File>) -> Self {
+        let (state, poisoned) = (RwLock::new(FIRST_STATE), AtomicBool::new(false));
         // An open writes what it replayed to files.
         let synced = AtomicU64::new(db.latest_sequence_number());
-        Arc::new(Database { db, db_options, layout, options, cache, state, poisoned, synced, _lock: lock })
+        Database { db, setup, layout: layout.clone(), state, poisoned, synced, _lock: lock }
     }
 
-    /// Attaches what was tried to an error of RocksDB.
-    pub(crate) fn rocks(&self, action: &'static str) -> impl FnOnce(rocksdb::Error) -> Error + '_ {
-        move |source| Error::Rocks { action, path: self.layout.db.clone(), source }
+    /// Checks that an existing database belongs to `store`, and finds its current state.
+    pub(super) fn load(self, store: Uuid) -> Result<Self> {
+        let found = self.meta(key::STORE, |value| Ok::<_, Error>(Uuid::from_slice(value)))?;
+        let found = found.ok_or_else(|| damaged(key::STORE, "it is missing"))?;
+        if found != Ok(store) {
+            let found = found.map_or_else(|error| error.to_string(), |found| found.to_string());
+            return Err(Error::Mixed { path: self.layout.db.clone(), found, expected: store.to_string() });
+        }
+        let state = self.meta(key::STATE, decode_u64)?;
+        *self.state.write() = state.ok_or_else(|| damaged(key::STATE, "it is missing"))?;
+        self.state_family()?;
+        Ok(self)
     }
 
-    /// A column family that is always there.
-    pub(crate) fn family(&self, name: &str) -> Result<Family<'_>> {
-        family(&self.db, &self.layout, name)
+    /// Adds the action and this database's path to a RocksDB error.
+    pub(super) fn rocks(&self, action: &'static str) -> impl Fn(rocksdb::Error) -> Error + Copy {
+        rocks_at(action, &self.layout.db)
     }
 
-    /// The current state's column family. The lock is held only to look it up, so a reader may read again.
-    pub(crate) fn state_family(&self) -> Result<Family<'_>> {
-        let number = self.state.read_recursive();
+    pub(super) fn family(&self, name: &str) -> Result<Family<'_>> {
+        self.db.cf_handle(name).ok_or_else(|| {
+            Error::corrupt(self.layout.db.display(), format!("the column family {name} is missing"))
+        })
+    }
+
+    /// The current state's column family. Holds no lock afterwards, so a reader may read again.
+    pub(super) fn state_family(&self) -> Result<Family<'_>> {
+        let number = self.state_number();
         self.family(&state_name(*number))
     }
 
-    /// The number of the current state.
-    pub(crate) fn state_number(&self) -> u64 {
-        *self.state.read_recursive()
+    /// The number of the current state. No other state becomes current while the guard lives.
+    pub(super) fn state_number(&self) -> RwLockReadGuard<'_, u64> {
+        self.state.read_recursive()
     }
 
-    /// Moves to state `number` by `switch`, while no view is being made.
-    pub(crate) fn move_state(&self, number: u64, switch: impl FnOnce() -> Result<()>) -> Result<()> {
+    /// Durably writes the batch that makes state `number` current. No view is pinned meanwhile.
+    pub(super) fn switch_state(&self, number: u64, batch: WriteBatch) -> Result<()> {
         let mut state = self.state.write();
-        switch()?;
+        self.write("switch to the installed state", batch, Durability::Synced)?;
         *state = number;
         Ok(())
     }
 
     /// Writes a batch. After a failure nothing is written any more: what reached the disk is unknown, and a second
     /// sync that succeeds would prove nothing about the first.
-    pub(crate) fn write(
-        &self,
-        action: &'static str,
-        mut batch: WriteBatch,
-        durability: Durability,
-    ) -> Result<()> {
+    pub(super) fn write(&self, action: &'static str, mut batch: WriteBatch, mode: Durability) -> Result<()> {
         if self.poisoned.load(Ordering::Acquire) {
             return Err(Error::Poisoned);
         }
         put_synced(&mut batch, self.synced.load(Ordering::Acquire));
         // Synced in a step of its own: with `set_sync` RocksDB syncs inside its queue of writers, and the state's
         // batches, which need no sync, would wait behind every fsync of the log's.
-        let written = self.db.write_opt(batch, &WriteOptions::default()).map_err(self.rocks(action));
-        self.poison_on_error(written)?;
-        match durability {
+        self.poison_on_error(self.db.write(batch).map_err(self.rocks(action)))?;
+        match mode {
             Durability::Synced => self.sync(),
             Durability::Buffered => Ok(()),
         }
     }
 
     /// Makes everything written so far durable.
-    pub(crate) fn sync(&self) -> Result<()> {
+    pub(super) fn sync(&self) -> Result<()> {
         if self.poisoned.load(Ordering::Acquire) {
             return Err(Error::Poisoned);
         }
         // Read before the sync: what is written meanwhile may not be part of it.
         let written = self.db.latest_sequence_number();
-        let synced = self.db.flush_wal(true).map_err(self.rocks("sync the write-ahead log"));
-        self.poison_on_error(synced)?;
+        self.poison_on_error(self.db.flush_wal(true).map_err(self.rocks("sync the write-ahead log")))?;
         self.synced.fetch_max(written, Ordering::AcqRel);
         Ok(())
     }
 
     /// Lets a failed write be the last.
-    pub(crate) fn poison_on_error<T>(&self, result: Result<T>) -> Result<T> {
-        if result.is_err() {
-            self.poisoned.store(true, Ordering::Release);
-        }
-        result
+    pub(super) fn poison_on_error<T>(&self, result: Result<T>) -> Result<T> {
+        result.inspect_err(|_| self.poisoned.store(true, Ordering::Release))
     }
 
-    /// A meta value, checked.
-    pub(crate) fn meta(&self, key: &'static str) -> Result<Option<Vec<u8>>> {
-        read_meta(&self.db, &self.layout, key)
+    /// Reads the newest meta value, checks its checksum and decodes it.
+    pub(super) fn meta<T, E: Display>(&self, key: &str, decode: Decode<T, E>) -> Result<Option<T>> {
+        self.meta_at(&ReadOptions::default(), key, decode)
+    }
+
+    /// Reads, checks and decodes a meta value of the RocksDB snapshot that `options` names.
+    pub(super) fn meta_at<T, E: Display>(
+        &self,
+        options: &ReadOptions,
+        key: &str,
+        decode: Decode<T, E>,
+    ) -> Result<Option<T>> {
+        let stored = self.db.get_pinned_cf_opt(&self.family(META)?, key, options);
+        let Some(stored) = stored.map_err(self.rocks("read a meta value"))? else { return Ok(None) };
+        let value = decode_meta(key, &stored).map_err(|why| damaged(key, why))?;
+        decode(value).map(Some).map_err(|why| damaged(key, why))
     }
 
     /// Puts a meta value into a batch; `None` deletes it.
-    pub(crate) fn put_meta(
-        &self,
-        batch: &mut WriteBatch,
-        key: &'static str,
-        value: Option<&[u8]>,
-    ) -> Result<()> {
+    pub(super) fn put_meta(&self, batch: &mut WriteBatch, key: &str, value: Option<&[u8]>) -> Result<()> {
         let family = self.family(META)?;
         match value {
             Some(value) => batch.put_cf(&family, key, encode_meta(key, value)),
@@ -183,65 +181,28 @@ impl Database {
         }
         Ok(())
     }
-
-    /// Pins the state as it is now.
-    pub(crate) fn pin(self: &Arc<Self>) -> Result<PinnedState> {
-        let number = self.state.read_recursive();
-        PinnedState::try_new(Arc::clone(self), |database| {
-            Ok(Pins {
-                snapshot: database.db.snapshot(),
-                state: database.family(&state_name(*number))?,
-                meta: database.family(META)?,
-            })
-        })
-    }
-}
-
-/// A column family by name.
-pub(crate) fn family<'a>(db: &'a Db, layout: &Layout, name: &str) -> Result<Family<'a>> {
-    db.cf_handle(name).ok_or_else(|| {
-        Error::corrupt(layout.db.display().to_string(), format!("the column family {name} is missing"))
-    })
-}
-
-/// A meta value of a database, checked.
-pub(crate) fn read_meta(db: &Db, layout: &Layout, key: &'static str) -> Result<Option<Vec<u8>>> {
-    let stored = db.get_pinned_cf(&family(db, layout, META)?, key).map_err(|source| Error::Rocks {
-        action: "read a meta value",
-        path: layout.db.clone(),
-        source,
-    })?;
-    stored.map(|stored| Ok(decode_meta(key, &stored)?.to_vec())).transpose()
 }
 
 /// Reads the newest state.
-pub(crate) struct Live(pub(crate) Arc<Database>);
-
-impl pi_state::Read for Live {
-    fn get(&self, key: &[u8]) -> std::result::Result<Option<Vec<u8>>, Fatal> {
-        let state = self.0.state_family().map_err(|error| Fatal::Storage(Box::new(error)))?;
-        let value = self.0.db.get_pinned_cf(&state, key).map_err(|error| Fatal::Storage(Box::new(error)))?;
-        Ok(value.map(|value| value.to_vec()))
+impl Read for Database {
+    fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, Fatal> {
+        let state = self.state_family().map_err(fatal)?;
+        Ok(self.db.get_pinned_cf(&state, key).map_err(fatal)?.map(|value| value.to_vec()))
     }
 
-    fn scan(
-        &self,
-        from: &[u8],
-        to: &[u8],
-        visit: &mut pi_state::Visit<'_>,
-    ) -> std::result::Result<(), Fatal> {
-        let state = self.0.state_family().map_err(|error| Fatal::Storage(Box::new(error)))?;
-        scan(|options| self.0.db.raw_iterator_cf_opt(&state, options), from, to, visit)
+    fn scan(&self, from: &[u8], to: &[u8], visit: &mut Visit<'_>) -> Result<(), Fatal> {
+        let state = self.state_family().map_err(fatal)?;
+        scan(|options| self.db.raw_iterator_cf_opt(&state, options), from, to, visit)
     }
 }
 
 /// Visits `from <= key < to` of an iterator.
-pub(crate) fn scan<'a>(
+pub(super) fn scan<'a>(
     iterator: impl FnOnce(ReadOptions) -> DBRawIteratorWithThreadMode<'a, Db>,
     from: &[u8],
     to: &[u8],
-    visit: &mut pi_state::Visit<'_>,
-) -> std::result::Result<(), Fatal> {
+    visit: &mut Visit<'_>,
+) -> Result<(), Fatal> {
     if from >= to {
         return Ok(());
     }
@@ -250,19 +211,24 @@ pub(crate) fn scan<'a>(
     let mut pairs = iterator(options);
     pairs.seek(from);
     while let Some((key, value)) = pairs.item() {
-        if let ControlFlow::Break(()) = visit(key, value)? {
+        if visit(key, value)?.is_break() {
             return Ok(());
         }
         pairs.next();
     }
     // An iterator also ends where it cannot read on.
-    pairs.status().map_err(|error| Fatal::Storage(Box::new(error)))
+    pairs.status().map_err(fatal)
 }
 
-/// A write between two steps at which a crash test may end the process.
-pub(crate) fn between<T>(before: &str, after: &str, work: impl FnOnce() -> Result<T>) -> Result<T> {
-    failpoint::reach(before);
-    let done = work()?;
-    failpoint::reach(after);
-    Ok(done)
+pub(super) fn fatal(error: impl std::error::Error + Send + Sync + 'static) -> Fatal {
+    Fatal::Storage(Box::new(error))
+}
+
+/// Adds the action and the path to a RocksDB error.
+pub(super) fn rocks_at(action: &'static str, path: &Path) -> impl Fn(rocksdb::Error) -> Error + Copy {
+    move |source| Error::Rocks { action, path: path.to_owned(), source }
+}
+
+fn damaged(key: &str, why: impl Display) -> Error {
+    Error::corrupt(format!("meta record {key}"), why)
 }

@@ -4,160 +4,156 @@
 //! reserve given back, high-water file, holes in the write-ahead logs ([`super::wal`]), database, its
 //! identity, then what a crash left half done is removed.
 
-use std::fs;
+use std::fs::{self, File};
 use std::path::Path;
 use std::sync::Arc;
 
-use pi_raft::GroupId;
-use rocksdb::{Cache, WriteBatch, WriteOptions};
+use pi_raft::{GroupId, StoreId};
+use rocksdb::{WriteBatch, WriteOptions};
 use uuid::Uuid;
 
+use super::database::{Database, Db, FIRST_STATE, key, rocks_at};
+use super::options::{DEFAULT, LOG, META, Options, Setup, state_name};
+use super::{Log, RocksStore, State, wal};
 use crate::error::{Error, Result};
 use crate::failpoint;
-use crate::files::{Layout, at, lock, remove_dir, remove_file, sync_dir, write_atomically};
+use crate::files::{Layout, at, list, lock, remove_dir, remove_file, sync_dir, write_atomically};
 use crate::high_water::HighWater;
-use crate::marker::{self, Expect, Founding, Marker};
-use crate::record::{decode_u64, encode_meta};
-use crate::rocks::database::{Database, Db, Opened, family, key, read_meta};
-use crate::rocks::options::{self, LOG, META, Options, Presence, state_name};
-use crate::rocks::wal;
+use crate::marker::{Expect, Founding, Marker};
 
-/// The number of the state that a new store begins with.
-const FIRST_STATE: u64 = 1;
+impl RocksStore {
+    /// Creates a new node's store in an empty or absent directory. The marker is written last, so a
+    /// directory with a marker is complete. An interrupted `format` may be repeated.
+    ///
+    /// A node never calls this by itself: see [`crate::marker`].
+    pub fn format(data_dir: &Path, marker: &Marker) -> Result<()> {
+        fs::create_dir_all(data_dir).map_err(at("create", data_dir))?;
+        let layout = Layout::of(data_dir);
+        // Before the lock, so that a directory that is not ours is left exactly as it was.
+        check_empty(&layout)?;
+        let _lock = lock(&layout.lock)?;
+        check_empty(&layout)?;
 
-/// See [`super::RocksStore::format`].
-pub(crate) fn format(data_dir: &Path, marker: &Marker) -> Result<()> {
-    fs::create_dir_all(data_dir).map_err(at("create", data_dir))?;
-    let layout = Layout::of(data_dir);
-    // Before the lock, so that a directory that is not ours is left exactly as it was.
-    check_empty(&layout)?;
-    let _lock = lock(&layout)?;
-    check_empty(&layout)?;
+        write_atomically(&layout.formatting, b"pi-region init has not finished; repeat it\n")?;
+        failpoint::reach("format.begun");
+        // An interrupted format never wrote a marker, so what it left was never a node's data.
+        remove_dir(&layout.db)?;
+        remove_file(&layout.high_water)?;
+        create_database(&layout, marker.store_uuid)?;
+        HighWater::create(&layout, marker.store_uuid)?;
+        failpoint::reach("format.filled");
+        marker.write(&layout)?;
+        failpoint::reach("format.marked");
+        remove_file(&layout.formatting)?;
+        sync_dir(&layout.root)
+    }
 
-    write_atomically(&layout.formatting, b"pi-region init has not finished; repeat it\n")?;
-    failpoint::reach("format.begun");
-    // An interrupted format never wrote a marker, so what it left was never a node's data.
-    remove_dir(&layout.db)?;
-    remove_file(&layout.high_water)?;
-    create_database(&layout, marker.store_uuid)?;
-    HighWater::create(&layout, marker.store_uuid)?;
-    failpoint::reach("format.filled");
-    marker.write(&layout)?;
-    failpoint::reach("format.marked");
-    remove_file(&layout.formatting)?;
-    sync_dir(&layout.root)
+    /// Opens the store of the node that `expect` names, and cleans up after a crash. Refuses a
+    /// store that is another node's, is locked or damaged, or has lost acknowledged data.
+    pub fn open(data_dir: &Path, expect: &Expect, options: Options) -> Result<Self> {
+        let (layout, lock, marker) = claim(data_dir, expect)?;
+        marker.check_finished(&layout)?;
+        Self::open_locked(&layout, lock, marker, options)
+    }
+
+    /// Opens a store offline, to found a new group on its data. No node can open it until
+    /// [`RocksStore::founded`] is called. An interrupted founding may be repeated.
+    pub fn found(data_dir: &Path, expect: &Expect, group: GroupId, founding: Founding) -> Result<Self> {
+        let (layout, lock, marker) = claim(data_dir, expect)?;
+        // Before any other change: from now on this node and the former group refuse each other.
+        let marker = Marker { group, founding: Some(founding), ..marker };
+        marker.write(&layout)?;
+        Self::open_locked(&layout, lock, marker, Options::default())
+    }
+
+    /// Durably finishes [`RocksStore::found`], so that a node may run on the store.
+    pub fn founded(&self) -> Result<()> {
+        self.database.sync()?;
+        let mut marker = self.marker.lock();
+        marker.founding = None;
+        marker.write(&self.database.layout)
+    }
+
+    fn open_locked(layout: &Layout, lock: File, marker: Marker, options: Options) -> Result<Self> {
+        remove_file(&layout.formatting)?;
+        // RocksDB flushes its logs to files when it opens. On a full disk it needs this space.
+        remove_file(&layout.reserve)?;
+        let high_water = HighWater::open(layout, marker.store_uuid)?;
+        let database = Arc::new(open_database(layout, options, lock)?.load(marker.store_uuid)?);
+        remove_leftovers(&database)?;
+        let log = Log::open(Arc::clone(&database), high_water)?;
+        let state = State::open(Arc::clone(&database))?;
+        let limit = database.setup.options.purge_limit;
+        if log.bounds().purged.is_some_and(|purged| limit.check(state.position(), purged).is_err()) {
+            let why = "the log is purged behind the state's position";
+            return Err(Error::corrupt(layout.root.display(), why));
+        }
+        let (id, group) = (StoreId::from_bytes(marker.store_uuid.into_bytes()), marker.group.into());
+        Ok(RocksStore { state, log, database, id, group, marker: marker.into(), receivers: 0.into() })
+    }
 }
 
-/// Refuses a directory with anything in it but what an interrupted format, or a new file system, leaves.
+/// Locks the expected node's directory and reads its marker.
+fn claim(data_dir: &Path, expect: &Expect) -> Result<(Layout, File, Marker)> {
+    let layout = Layout::of(data_dir);
+    // The marker first: not even a lock file may appear in a directory that is not ours.
+    Marker::check(data_dir, expect)?;
+    let lock = lock(&layout.lock)?;
+    Ok((layout, lock, Marker::check(data_dir, expect)?))
+}
+
+/// Allows only the files that an interrupted format or a new file system leaves.
 fn check_empty(layout: &Layout) -> Result<()> {
-    let root = &layout.root;
     let interrupted = layout.formatting.exists() && !layout.marker.exists();
-    for entry in fs::read_dir(root).map_err(at("list", root))? {
-        let entry = entry.map_err(at("list", root))?.file_name();
-        let harmless = ["LOCK", "FORMATTING.tmp", "lost+found"].iter().any(|name| entry == *name);
-        let ours = ["FORMATTING", "db", "high-water", "marker.tmp"].iter().any(|name| entry == *name);
-        if !(harmless || interrupted && ours) {
-            let entry = entry.to_string_lossy().into_owned();
-            return Err(marker::Error::NotEmpty { path: root.clone(), entry }.into());
+    for path in list(&layout.root)? {
+        let entry = path.file_name().unwrap_or_default().to_string_lossy();
+        match &*entry {
+            "LOCK" | "FORMATTING.tmp" | "lost+found" => {}
+            "FORMATTING" | "db" | "high-water" | "marker.tmp" if interrupted => {}
+            _ => return Err(Error::NotEmpty { path: layout.root.clone(), entry: entry.into_owned() }),
         }
     }
     Ok(())
 }
 
 fn create_database(layout: &Layout, store: Uuid) -> Result<()> {
-    let rocks = |source| Error::Rocks { action: "create the database", path: layout.db.clone(), source };
-    let options = Options::default();
-    let cache = Cache::new_lru_cache(options.block_cache_bytes);
-    let names = [LOG.to_owned(), META.to_owned(), state_name(FIRST_STATE)];
-    let families = options::families(&options, &cache, names).map_err(rocks)?;
-    let db_options = options::database(&options, Presence::Create).map_err(rocks)?;
-    let db = Db::open_cf_descriptors(&db_options, &layout.db, families).map_err(rocks)?;
+    let rocks = rocks_at("create the database", &layout.db);
+    let mut setup = Setup::new(Options::default()).map_err(rocks)?;
+    setup.db.create_if_missing(true);
+    setup.db.create_missing_column_families(true);
+    setup.db.set_error_if_exists(true);
+    let families = setup.families(vec![LOG.into(), META.into(), state_name(FIRST_STATE)]).map_err(rocks)?;
+    let db = Db::open_cf_descriptors(&setup.db, &layout.db, families).map_err(rocks)?;
+    let database = Database::new(db, setup, layout, None);
 
     let mut batch = WriteBatch::default();
-    let meta = family(&db, layout, META)?;
-    batch.put_cf(&meta, key::STORE, encode_meta(key::STORE, store.as_bytes()));
-    batch.put_cf(&meta, key::STATE, encode_meta(key::STATE, &FIRST_STATE.to_be_bytes()));
+    database.put_meta(&mut batch, key::STORE, Some(store.as_bytes()))?;
+    database.put_meta(&mut batch, key::STATE, Some(&FIRST_STATE.to_be_bytes()))?;
     let mut synced = WriteOptions::default();
     synced.set_sync(true);
-    db.write_opt(batch, &synced).map_err(rocks)
+    database.db.write_opt(batch, &synced).map_err(rocks)
 }
 
-/// Opens everything but the log and the state's parts. `found`: to found this group on it, for that reason.
-pub(crate) fn open(
-    data_dir: &Path,
-    expect: &Expect,
-    options: Options,
-    found: Option<(GroupId, Founding)>,
-) -> Result<(Arc<Database>, HighWater, Marker)> {
-    let layout = Layout::of(data_dir);
-    // The marker first: not even a lock file may appear in a directory that is not ours.
-    Marker::check(data_dir, expect)?;
-    let lock = lock(&layout)?;
-    let mut marker = Marker::check(data_dir, expect)?;
-    match found {
-        None => marker.check_finished(&layout)?,
-        Some((group, founding)) => {
-            // Before anything else changes: from here on the nodes of the former group refuse this one, and it them.
-            (marker.group, marker.founding) = (group, Some(founding));
-            marker.write(&layout)?;
-        }
-    }
-    remove_file(&layout.formatting)?;
-    // RocksDB writes what its logs hold to files before it serves, and on a full disk there is no room but this.
-    remove_file(&layout.reserve)?;
-    let high_water = HighWater::open(&layout, marker.store_uuid)?;
-
-    let cache = Cache::new_lru_cache(options.block_cache_bytes);
-    let (db, db_options) = open_database(&layout, &options, &cache)?;
-    check_store(&db, &layout, marker.store_uuid)?;
-    let state = current_state(&db, &layout)?;
-    remove_leftovers(&db, &layout, state)?;
-    Ok((Database::new(Opened { db, db_options, layout, options, cache, state, lock }), high_water, marker))
-}
-
-fn open_database(layout: &Layout, options: &Options, cache: &Cache) -> Result<(Db, rocksdb::Options)> {
-    let rocks = |source| Error::Rocks { action: "open the database", path: layout.db.clone(), source };
-    let db_options = options::database(options, Presence::Existing).map_err(rocks)?;
+fn open_database(layout: &Layout, options: Options, lock: File) -> Result<Database> {
+    let rocks = rocks_at("open the database", &layout.db);
+    let setup = Setup::new(options).map_err(rocks)?;
     wal::check_manifest(&layout.db)?;
-    let names = Db::list_cf(&db_options, &layout.db).map_err(rocks)?;
-    let families = options::families(options, cache, names).map_err(rocks)?;
+    let names = Db::list_cf(&setup.db, &layout.db).map_err(rocks)?;
+    let families = setup.families(names).map_err(rocks)?;
     wal::mend(&layout.db)?;
-    let db = Db::open_cf_descriptors(&db_options, &layout.db, families).map_err(rocks)?;
-    Ok((db, db_options))
-}
-
-/// The number of the state that the database points to.
-pub(super) fn current_state(db: &Db, layout: &Layout) -> Result<u64> {
-    let state = read_meta(db, layout, key::STATE)?;
-    let state = state.ok_or_else(|| Error::corrupt("meta record state", "it is missing"))?;
-    decode_u64(key::STATE, &state)
-}
-
-/// Whether the database is that of the marker's store.
-pub(super) fn check_store(db: &Db, layout: &Layout, expected: Uuid) -> Result<()> {
-    let found = read_meta(db, layout, key::STORE)?
-        .ok_or_else(|| Error::corrupt("meta record store", "it is missing"))?;
-    if found != expected.as_bytes() {
-        let found =
-            Uuid::from_slice(&found).map_or_else(|error| error.to_string(), |found| found.to_string());
-        let path = layout.db.clone();
-        return Err(marker::Error::Mixed { path, found, expected: expected.to_string() }.into());
-    }
-    Ok(())
+    let db = Db::open_cf_descriptors(&setup.db, &layout.db, families).map_err(rocks)?;
+    Ok(Database::new(db, setup, layout, Some(lock)))
 }
 
 /// Drops states that are not the current one, and received snapshots that were never installed.
-fn remove_leftovers(db: &Db, layout: &Layout, state: u64) -> Result<()> {
-    let rocks = |source| Error::Rocks { action: "drop a leftover state", path: layout.db.clone(), source };
-    let current = state_name(state);
-    family(db, layout, &current)?;
-    let names = Db::list_cf(&rocksdb::Options::default(), &layout.db).map_err(rocks)?;
-    for name in names {
-        let keep = [LOG, META, "default", current.as_str()].contains(&name.as_str());
-        if !keep {
+fn remove_leftovers(database: &Database) -> Result<()> {
+    let rocks = database.rocks("drop a leftover state");
+    let current = state_name(*database.state_number());
+    for name in Db::list_cf(&rocksdb::Options::default(), &database.layout.db).map_err(rocks)? {
+        if ![LOG, META, DEFAULT, &current].contains(&name.as_str()) {
             tracing::info!(state = name, "dropping a state that a crash left behind");
-            db.drop_cf(&name).map_err(rocks)?;
+            database.db.drop_cf(&name).map_err(rocks)?;
         }
     }
-    remove_dir(&layout.incoming)
+    remove_dir(&database.layout.incoming)
 }

@@ -7,7 +7,7 @@ use pi_raft::store::{LogBounds, Store};
 use pi_raft::types::Vote;
 use rocksdb::{DBRecoveryMode, DBWithThreadMode, MultiThreaded};
 
-use super::fixture::{Dir, expect, options, try_open};
+use super::fixture::{Dir, expect, try_open};
 use crate::conformance::{append, commit, puts, record_of};
 use crate::error::Error;
 use crate::position::log_id;
@@ -73,7 +73,7 @@ fn flip_through_the_write_ahead_log(recovery_mode: Option<DBRecoveryMode>) -> Fl
         let damaged = image.copy();
         flip(&damaged.files("log").pop().unwrap(), offset);
         flips.all += 1;
-        match RocksStore::open(damaged.path(), &expect(), Options { recovery_mode, ..options() }) {
+        match RocksStore::open(damaged.path(), &expect(), Options { recovery_mode, ..Options::default() }) {
             Err(Error::BelowHighWater { .. }) => flips.below_high_water += 1,
             Err(_) => flips.unreadable += 1,
             Ok(store) if is_right_or_refuses(&store) => {}

@@ -13,7 +13,7 @@ use pi_raft::store::Store;
 use pi_raft::types::Vote;
 use pi_state::Read as _;
 
-use super::fixture::{Dir, expect, options, try_open};
+use super::fixture::{Dir, expect, try_open};
 use crate::conformance::{append, commit, live, puts, read, record_of};
 use crate::error::Error;
 use crate::memory::MemoryStore;
@@ -286,7 +286,7 @@ fn a_commit_behind_a_lost_append_tells_that_it_was_synced() {
 #[test]
 fn a_hole_in_an_older_log_that_was_synced_is_refused() {
     let dir = Dir::formatted();
-    let small = Options { state_memtable_bytes: 64 << 10, ..options() };
+    let small = Options { state_memtable_bytes: 64 << 10, ..Options::default() };
     let store = RocksStore::open(dir.path(), &expect(), small).unwrap();
     append(&store, 1, 0..=9);
     for index in 1.. {

@@ -44,7 +44,7 @@ mod fixture {
 
     use crate::error::{Error, Result};
     use crate::marker::{Expect, Marker};
-    use crate::rocks::{Options, RocksStore, Statistics};
+    use crate::rocks::{Options, RocksStore};
 
     pub(super) struct Dir {
         dir: tempfile::TempDir,
@@ -59,12 +59,8 @@ mod fixture {
         Marker::new(&cluster, &region, node_id)
     }
 
-    pub(super) fn options() -> Options {
-        Options { statistics: Statistics::On, ..Options::default() }
-    }
-
     pub(super) fn try_open(path: &Path) -> Result<RocksStore> {
-        RocksStore::open(path, &expect(), options())
+        RocksStore::open(path, &expect(), Options::default())
     }
 
     impl Dir {

@@ -12,7 +12,7 @@ use pi_state::Read;
 use super::fixture::{Dir, expect};
 use crate::conformance::{append, commit, puts, send};
 use crate::error::Error;
-use crate::marker::{self, Expect};
+use crate::marker::Expect;
 use crate::rocks::RocksStore;
 
 /// Every file below a directory: its content and when it was last written.
@@ -111,7 +111,7 @@ fn what_is_no_store_of_this_node_is_refused_and_left_as_it_is() {
     let dir = Dir::formatted();
     let other = Expect { node_id: 4, ..expect() };
     let refused = RocksStore::read_only(dir.path(), &other).err().unwrap();
-    assert!(matches!(refused, Error::Marker(marker::Error::Mismatch { .. })), "{refused}");
+    assert!(matches!(refused, Error::ForeignMarker { .. }), "{refused}");
     let db = dir.path().join("db");
     std::fs::remove_dir_all(&db).unwrap();
     assert!(matches!(RocksStore::read_only(dir.path(), &expect()), Err(Error::File { .. })));

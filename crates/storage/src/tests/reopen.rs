@@ -5,10 +5,9 @@ use std::fs;
 use pi_raft::store::{LogBounds, Store};
 use pi_raft::types::{GroupId, Vote};
 
-use super::fixture::{Dir, expect, marker, options, try_open};
+use super::fixture::{Dir, expect, marker, try_open};
 use crate::conformance::{append, commit, live, pairs, puts, read, send, text};
 use crate::error::Error;
-use crate::marker;
 use crate::marker::{Expect, Founding};
 use crate::position::log_id;
 use crate::rocks::{Options, RocksStore};
@@ -116,7 +115,7 @@ fn an_installed_state_is_there_again_and_the_old_one_is_gone() {
 fn a_large_snapshot_goes_through_several_files() {
     let (source, target) = (Dir::formatted(), Dir::formatted());
     let sender = source.open();
-    let options = Options { snapshot_file_bytes: 10_000, ..options() };
+    let options = Options { snapshot_file_bytes: 10_000, ..Options::default() };
     let store = RocksStore::open(target.path(), &expect(), options).unwrap();
     let keys: Vec<String> = (0..1_000).map(|key| format!("{key:05}")).collect();
     let keys: Vec<&str> = keys.iter().map(String::as_str).collect();
@@ -146,14 +145,11 @@ fn a_second_process_is_kept_out_until_the_last_view_is_gone() {
 fn another_nodes_directory_a_wiped_one_and_a_full_one_are_refused() {
     let dir = Dir::formatted();
     let other = Expect { node_id: 4, ..expect() };
-    let refused = RocksStore::open(dir.path(), &other, options()).err().unwrap();
-    assert!(matches!(refused, Error::Marker(marker::Error::Mismatch { .. })));
-    assert!(matches!(
-        RocksStore::format(dir.path(), &marker()),
-        Err(Error::Marker(marker::Error::NotEmpty { .. }))
-    ));
+    let refused = RocksStore::open(dir.path(), &other, Options::default()).err().unwrap();
+    assert!(matches!(refused, Error::ForeignMarker { .. }));
+    assert!(matches!(RocksStore::format(dir.path(), &marker()), Err(Error::NotEmpty { .. })));
     let wiped = tempfile::tempdir().unwrap();
-    assert!(matches!(try_open(wiped.path()), Err(Error::Marker(marker::Error::Missing { .. }))));
+    assert!(matches!(try_open(wiped.path()), Err(Error::NoMarker { .. })));
     assert_eq!(fs::read_dir(wiped.path()).unwrap().count(), 0, "a refused directory is left as it was");
     fs::write(wiped.path().join("precious"), "").unwrap();
     let refused = RocksStore::format(wiped.path(), &marker()).err().unwrap().to_string();
@@ -170,7 +166,7 @@ fn the_database_of_another_store_or_none_is_refused() {
     assert!(!db.join("CURRENT").exists(), "an open never makes a database");
     let _ = fs::remove_dir_all(&db);
     fs::rename(other.path().join("db"), &db).unwrap();
-    assert!(matches!(try_open(dir.path()), Err(Error::Marker(marker::Error::Mixed { .. }))));
+    assert!(matches!(try_open(dir.path()), Err(Error::Mixed { .. })));
 }
 
 #[test]
@@ -230,9 +226,9 @@ fn what_is_durable_syncs_and_what_is_not_does_not() {
     let dir = Dir::formatted();
     let store = dir.open();
     let syncs = |work: &dyn Fn()| {
-        let before = store.wal_syncs().unwrap();
+        let before = store.wal_syncs();
         work();
-        store.wal_syncs().unwrap() - before
+        store.wal_syncs() - before
     };
     assert_eq!(syncs(&|| append(&store, 1, 0..=9)), 1, "append");
     assert_eq!(syncs(&|| store.save_vote(&Vote::new(1, 1)).unwrap()), 1, "vote");

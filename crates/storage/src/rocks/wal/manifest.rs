@@ -45,11 +45,8 @@ pub(super) struct Manifest {
 }
 
 /// Refuses a manifest with damage that RocksDB would not report. A missing one is left to RocksDB.
-///
-/// # Errors
-/// It has such damage, or cannot be read.
 pub(crate) fn check_manifest(db: &Path) -> Result<()> {
-    let Some(path) = path(db).ok().filter(|path| path.exists()) else { return Ok(()) };
+    let Some(path) = manifest_path(db).ok().filter(|path| path.exists()) else { return Ok(()) };
     let mut records = Records::open(&path)?;
     loop {
         match records.next()? {
@@ -60,7 +57,8 @@ pub(crate) fn check_manifest(db: &Path) -> Result<()> {
     }
 }
 
-fn path(db: &Path) -> Result<PathBuf> {
+/// The path of the database's current manifest.
+pub(crate) fn manifest_path(db: &Path) -> Result<PathBuf> {
     let current = db.join("CURRENT");
     let name = fs::read(&current).map_err(at("read", &current))?;
     Ok(db.join(OsStr::from_bytes(name.trim_ascii())))
@@ -68,13 +66,13 @@ fn path(db: &Path) -> Result<PathBuf> {
 
 impl Manifest {
     pub(super) fn read(db: &Path) -> Result<Self> {
-        let path = path(db)?;
+        let path = manifest_path(db)?;
         let mut records = Records::open(&path)?;
         // The default family is there without being added.
         let mut manifest = Manifest { logs: [(0, 0)].into(), ..Manifest::default() };
         while let Found::Record(record) = records.next()? {
             let why = "it has a record that this build does not know";
-            manifest.apply(record).ok_or_else(|| Error::corrupt(path.display().to_string(), why))?;
+            manifest.apply(record).ok_or_else(|| Error::corrupt(path.display(), why))?;
         }
         Ok(manifest)
     }

@@ -22,7 +22,6 @@ mod decode;
 mod manifest;
 mod records;
 
-use std::cmp::Ordering;
 use std::fs::{self, DirBuilder, File, OpenOptions};
 use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
@@ -30,12 +29,12 @@ use std::path::{Path, PathBuf};
 use batch::Batch;
 pub(crate) use batch::put_synced;
 use manifest::Manifest;
-pub(crate) use manifest::check_manifest;
+pub(crate) use manifest::{check_manifest, manifest_path};
 use records::{Found, Records};
 use uuid::Uuid;
 
 use crate::error::{Error, Result};
-use crate::files::at;
+use crate::files::{at, list};
 
 /// A write-ahead log.
 #[derive(Debug)]
@@ -47,23 +46,21 @@ struct Wal {
 /// The first hole in the logs that RocksDB would replay.
 #[derive(Debug)]
 struct Hole {
-    /// The logs up to the one with the hole, which is the last of them.
     before: Vec<Wal>,
+    /// The log with the hole.
+    wal: Wal,
     /// Where the last whole record before the hole ends in that log.
     offset: u64,
-    /// The logs behind it.
     behind: Vec<Wal>,
     /// Whether the hole lies in what was synced.
     was_synced: bool,
 }
 
 /// Cuts the logs of a database off at their first hole, which a power cut has left.
-///
-/// # Errors
-/// The hole lies in what was synced. Nothing was changed.
+/// Fails without a change if the hole lies in data that was synced.
 pub(crate) fn mend(db: &Path) -> Result<()> {
     let Some(hole) = find(db)? else { return Ok(()) };
-    let Some(wal) = hole.before.last() else { return Ok(()) };
+    let wal = &hole.wal;
     if hole.was_synced {
         return Err(Error::LostSynced { path: wal.path.clone(), offset: hole.offset });
     }
@@ -94,7 +91,7 @@ fn cut(path: &Path, offset: u64) -> Result<u64> {
 }
 
 /// Copies of write-ahead logs, cut off at their first hole. Removed when dropped.
-pub(crate) struct Copies(PathBuf);
+pub(crate) struct Copies(pub(crate) PathBuf);
 
 impl Copies {
     /// Copies the logs of a database that must not be changed; `None` if they have no hole.
@@ -103,22 +100,15 @@ impl Copies {
         let dir = std::env::temp_dir().join(format!("pi-region-{}", Uuid::new_v4()));
         DirBuilder::new().mode(0o700).create(&dir).map_err(at("create", &dir))?;
         let copies = Copies(dir);
-        let last = hole.before.len().saturating_sub(1);
-        for (number, wal) in hole.before.iter().chain(&hole.behind).enumerate() {
-            let copy = copies.0.join(wal.path.file_name().unwrap_or_default());
-            match number.cmp(&last) {
-                Ordering::Greater => drop(File::create(&copy).map_err(at("create", &copy))?),
-                _ => drop(fs::copy(&wal.path, &copy).map_err(at("copy a write-ahead log to", &copy))?),
-            }
-            if number == last {
-                cut(&copy, hole.offset)?;
-            }
+        let copy_of = |wal: &Wal| copies.0.join(wal.path.file_name().unwrap_or_default());
+        for wal in hole.before.iter().chain([&hole.wal]) {
+            fs::copy(&wal.path, copy_of(wal)).map_err(at("copy a write-ahead log to", &copy_of(wal)))?;
+        }
+        cut(&copy_of(&hole.wal), hole.offset)?;
+        for empty in hole.behind.iter().map(copy_of) {
+            File::create(&empty).map_err(at("create", &empty))?;
         }
         Ok(Some(copies))
-    }
-
-    pub(crate) fn dir(&self) -> &Path {
-        &self.0
     }
 }
 
@@ -141,7 +131,7 @@ enum Ending {
 }
 
 fn find(db: &Path) -> Result<Option<Hole>> {
-    let logs = logs(db)?;
+    let mut logs = logs(db)?;
     if ending(&logs)?.is_none() {
         return Ok(None);
     }
@@ -149,26 +139,23 @@ fn find(db: &Path) -> Result<Option<Hole>> {
     // they were never synced.
     let manifest = Manifest::read(db)?;
     let replayed = logs.partition_point(|log| log.number < manifest.first_log());
-    let mut older = logs;
-    let mut logs = older.split_off(replayed);
-    let (at, offset, next, records) = match ending(&logs)? {
+    let (at, offset, next, records) = match ending(&logs[replayed..])? {
         None | Some(Ending::Damage) => return Ok(None),
         Some(Ending::Unreported(error)) => return Err(error),
-        Some(Ending::Hole { log, offset, next, records }) => (log, offset, next, records),
+        Some(Ending::Hole { log, offset, next, records }) => (replayed + log, offset, next, records),
     };
     let behind = logs.split_off(at + 1);
-    let was_synced = manifest.synced(logs[at].number) > offset
+    let wal = logs.remove(at);
+    let was_synced = manifest.synced(wal.number) > offset
         || behind.iter().any(|log| manifest.synced(log.number) > 0)
         || is_synced_behind(records, &behind, next.unwrap_or(manifest.last_sequence + 1))?;
-    older.append(&mut logs);
-    Ok(Some(Hole { before: older, offset, behind, was_synced }))
+    Ok(Some(Hole { before: logs, wal, offset, behind, was_synced }))
 }
 
 /// The write-ahead logs, in order.
 fn logs(db: &Path) -> Result<Vec<Wal>> {
     let mut logs = Vec::new();
-    for entry in fs::read_dir(db).map_err(at("list", db))? {
-        let path = entry.map_err(at("list", db))?.path();
+    for path in list(db)? {
         let number = path.file_stem().and_then(|stem| stem.to_str()?.parse().ok());
         if let Some(number) = number.filter(|_| path.extension().is_some_and(|it| it == "log")) {
             logs.push(Wal { number, path });
@@ -186,8 +173,7 @@ fn ending(logs: &[Wal]) -> Result<Option<Ending>> {
         let mut records = Records::open(&wal.path)?;
         let mut is_first = true;
         loop {
-            let found = records.next()?;
-            let batch = match found {
+            let batch = match records.next()? {
                 Found::Record(record) => Batch::read(record),
                 Found::End => break,
                 Found::Damaged => return Ok(Some(Ending::Damage)),

@@ -13,9 +13,8 @@
 //! | … | content |
 
 use std::fs::File;
-use std::io;
+use std::io::Read;
 use std::ops::Range;
-use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
 use crate::error::{Error, Result};
@@ -85,7 +84,7 @@ impl Records {
         let mut records = Records {
             file,
             path: path.to_owned(),
-            block: Vec::new(),
+            block: Vec::with_capacity(BLOCK_BYTES),
             next_block: 0,
             is_last: false,
             read: 0,
@@ -220,17 +219,9 @@ impl Records {
     }
 
     fn read_block(&mut self) -> Result<()> {
-        self.block.resize(BLOCK_BYTES, 0);
-        let mut len = 0;
-        while len < BLOCK_BYTES {
-            match self.file.read_at(&mut self.block[len..], self.next_block + len as u64) {
-                Ok(0) => break,
-                Ok(read) => len += read,
-                Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
-                Err(error) => return Err(at("read", &self.path)(error)),
-            }
-        }
-        self.block.truncate(len);
+        self.block.clear();
+        let mut block = (&self.file).take(BLOCK_BYTES as u64);
+        let len = block.read_to_end(&mut self.block).map_err(at("read", &self.path))?;
         self.is_last = len < BLOCK_BYTES;
         self.next_block += BLOCK_BYTES as u64;
         self.read = 0;
