@@ -11,6 +11,7 @@ use common::{
     Cluster, access_key, create, disable_credential, options, put_credential, put_seed, set_quota, soon,
     tenant,
 };
+use futures::FutureExt;
 use futures::future::join_all;
 use pi_raft::{BootstrapError, Options, ProposeError, ReadError, Role, Threads};
 use pi_state::{Outcome, Read, Reject, query};
@@ -26,7 +27,9 @@ async fn a_write_is_answered_by_the_leader_and_read_there_and_others_name_the_le
     let cluster = Cluster::formed(options()).await;
     let leader = cluster.leader().await;
     let node = &cluster.nodes[&leader];
+    let before = node.read(soon()).await.unwrap();
     let response = node.propose(create("acme", "one"), soon()).await.unwrap();
+    assert_eq!(used(&*before, "acme"), 0, "a view does not change");
     assert!(matches!(response.outcome, Outcome::Created { used: 1, quota: 8, .. }), "{response:?}");
     assert_eq!(used(&*node.read(soon()).await.unwrap(), "acme"), 1);
 
@@ -101,15 +104,6 @@ async fn concurrent_reads_share_confirmations_and_see_every_write_before_them() 
     }
     let rounds = node.read_rounds() - before;
     assert!(rounds <= 100, "2,000 reads took {rounds} rounds");
-}
-
-#[tokio::test]
-async fn a_view_is_fixed_at_its_moment() {
-    let cluster = Cluster::formed(options()).await;
-    let node = &cluster.nodes[&cluster.leader().await];
-    let before = node.read(soon()).await.unwrap();
-    node.propose(create("acme", "one"), soon()).await.unwrap();
-    assert_eq!((used(&*before, "acme"), used(&*node.read(soon()).await.unwrap(), "acme")), (0, 1));
 }
 
 #[tokio::test]
@@ -347,7 +341,7 @@ async fn a_failed_log_write_stops_the_node_and_is_not_acknowledged() {
     cluster.stores[&leader].broken.store(true, Ordering::SeqCst);
     let outcome = node.propose(create("acme", "one"), soon()).await.unwrap_err();
     assert!(matches!(outcome, ProposeError::Unknown(_)), "{outcome:?}");
-    let reason = tokio::time::timeout(Duration::from_secs(5), fatal).await.unwrap();
+    let reason = tokio::time::timeout(common::PATIENCE, fatal).await.unwrap();
     assert!(reason.contains("injected failure"), "{reason}");
     assert_eq!(node.propose(create("acme", "two"), soon()).await.unwrap_err(), ProposeError::Stopped);
     assert_eq!(node.read(soon()).await.err().unwrap(), ReadError::Stopped);
@@ -361,7 +355,7 @@ async fn a_failed_state_write_stops_the_node_and_is_not_acknowledged() {
     cluster.stores[&leader].state_broken.store(true, Ordering::SeqCst);
     let outcome = node.propose(create("acme", "one"), soon()).await.unwrap_err();
     assert!(matches!(outcome, ProposeError::Unknown(_)), "{outcome:?}");
-    let reason = tokio::time::timeout(Duration::from_secs(5), node.fatal()).await.unwrap();
+    let reason = tokio::time::timeout(common::PATIENCE, node.fatal()).await.unwrap();
     assert!(reason.contains("injected failure"), "{reason}");
 }
 
@@ -375,15 +369,15 @@ async fn too_many_proposals_and_late_ones_are_refused_unproposed() {
         ProposeError::Overloaded
     );
 
-    cluster.stores.values().for_each(|store| store.sync_ms.store(300, Ordering::SeqCst));
-    let quick = Instant::now() + Duration::from_millis(20);
-    let results =
-        join_all((0..5).map(|number| node.propose(create("acme", &format!("s{number}")), quick))).await;
-    let overloaded = results.iter().filter(|result| **result == Err(ProposeError::Overloaded)).count();
+    cluster.stores.values().for_each(|store| store.stalled.store(true, Ordering::SeqCst));
+    // Each proposer polls once and gives up.
+    let propose = |number| node.propose(create("acme", &format!("s{number}")), soon()).now_or_never();
+    let results: Vec<_> = (0..5).map(propose).collect();
+    let overloaded = results.iter().filter(|result| **result == Some(Err(ProposeError::Overloaded))).count();
     assert_eq!(overloaded, 3, "{results:?}");
     // Those that gave up still occupy their room.
     assert_eq!(node.propose(create("acme", "more"), soon()).await.unwrap_err(), ProposeError::Overloaded);
-    cluster.stores.values().for_each(|store| store.sync_ms.store(0, Ordering::SeqCst));
+    cluster.stores.values().for_each(|store| store.stalled.store(false, Ordering::SeqCst));
     cluster.write(&create("acme", "later")).await;
 }
 
@@ -408,8 +402,7 @@ async fn a_change_wakes_its_tenants_watchers_on_every_node() {
     let other = cluster.nodes[&1].changed(&tenant("other"));
     let response = cluster.write(&create("acme", "one")).await;
     for watcher in &mut watchers {
-        let seen =
-            tokio::time::timeout(Duration::from_secs(5), watcher.wait_for(|at| *at >= response.revision));
+        let seen = tokio::time::timeout(common::PATIENCE, watcher.wait_for(|at| *at >= response.revision));
         seen.await.unwrap().unwrap();
     }
     assert!(!other.has_changed().unwrap());
@@ -482,7 +475,7 @@ async fn shutdown_lets_go_of_the_store() {
     let store = Arc::clone(&cluster.stores[&2]);
     cluster.stop_node(2).await;
     cluster.stores.remove(&2);
-    let deadline = Instant::now() + Duration::from_secs(5);
+    let deadline = Instant::now() + common::PATIENCE;
     while Arc::strong_count(&store) > 1 {
         assert!(Instant::now() < deadline, "{} handles are left", Arc::strong_count(&store));
         tokio::time::sleep(Duration::from_millis(10)).await;
