@@ -50,7 +50,7 @@ pub fn survey<S: Store>(store: &S) -> io::Result<Survey> {
     let last = store.log_bounds()?.last.max(applied);
     let membership = membership.membership().clone();
     let mut survey = Survey { last, committed, membership, last_ms: header.log_time_ms };
-    read_rest(store, applied, |entry| {
+    read_unapplied(store, applied, |entry| {
         match entry.payload {
             EntryPayload::Membership(membership) => survey.membership = membership,
             EntryPayload::Normal(command) => {
@@ -78,7 +78,7 @@ pub fn found<S: Store>(
     {
         store.purge(applied)?;
     }
-    read_rest(&**store, from, |entry| machine.apply_batch(vec![(entry, None)]))?;
+    read_unapplied(&**store, from, |entry| machine.apply_batch(vec![(entry, None)]))?;
     let last = store.log_bounds()?.last.ok_or_else(|| io::Error::other("the store holds no state"))?;
     let at = LogId::new(last.leader_id, last.index + 1);
     let voters = members.keys().copied().collect();
@@ -96,7 +96,7 @@ pub fn found<S: Store>(
 }
 
 /// Visits the entries after the applied position.
-fn read_rest<S: Store>(
+fn read_unapplied<S: Store>(
     store: &S,
     applied: Option<LogId>,
     mut visit: impl FnMut(Entry) -> io::Result<()>,

@@ -193,8 +193,8 @@ impl<S: Store> Machine<S> {
             self.progress.pods.send_modify(|changes| *changes += 1);
         }
         // An error means that nobody listens.
-        let is_news = !done.touched.is_empty() || !done.machines.is_empty();
-        if is_news && self.progress.touched.receiver_count() > 0 {
+        let has_changes = !done.touched.is_empty() || !done.machines.is_empty();
+        if has_changes && self.progress.touched.receiver_count() > 0 {
             let (tenants, machines) = (done.touched.into(), done.machines.into());
             let _ = self.progress.touched.send(Touched::Some { tenants, machines });
         }

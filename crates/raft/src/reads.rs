@@ -74,7 +74,7 @@ impl Reads {
     /// Waits until what this node has applied covers every write acknowledged before the call.
     pub(crate) async fn confirm(&self, deadline: Instant) -> Result<(), ReadError> {
         let confirmed = async {
-            let wanted_end = self.ask()?.await?;
+            let wanted_end = self.join_round()?.await?;
             // Each reader waits for apply by itself, within its own deadline: were it part of the round, a leader that
             // is deposed before its first entry commits would keep the round, and all behind it, waiting.
             if self.applied_end() >= wanted_end {
@@ -92,7 +92,7 @@ impl Reads {
     }
 
     /// Joins the next round at once; what is returned waits for its end.
-    pub(crate) fn ask(&self) -> Result<impl Future<Output = Answer> + Send + use<>, ReadError> {
+    pub(crate) fn join_round(&self) -> Result<impl Future<Output = Answer> + Send + use<>, ReadError> {
         let (answer, answered) = oneshot::channel();
         let alone = planted::has(Bug::ReadsAlone);
         if !alone {

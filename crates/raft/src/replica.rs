@@ -221,7 +221,7 @@ impl<S: Store> Replica<S> {
         // In this order: the revision holds all before the end, and the view all before the revision.
         let end = self.inner.reads.applied_end();
         let revision = self.inner.progress.revision.load(Ordering::Acquire);
-        let answer = self.inner.reads.ask().ok()?.boxed();
+        let answer = self.inner.reads.join_round().ok()?.boxed();
         Some(ReadAhead { view: self.view()?, revision, end, answer, deadline: deadline.into() })
     }
 

@@ -45,7 +45,7 @@ pub struct Member {
 }
 
 /// An id of 16 bytes that is drawn once and means nothing else.
-macro_rules! drawn_id {
+macro_rules! random_id {
     ($(#[$doc:meta])* $name:ident) => {
         $(#[$doc])*
         #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -99,7 +99,7 @@ macro_rules! drawn_id {
     };
 }
 
-drawn_id! {
+random_id! {
     /// Tells the life of one data directory from every other: drawn when the directory was formatted.
     ///
     /// A member that comes back with another one has lost what it acknowledged and voted; counting it would let a majority
@@ -107,7 +107,7 @@ drawn_id! {
     StoreId
 }
 
-drawn_id! {
+random_id! {
     /// Tells one life of a region's group from every other: a region that is restored from a backup, or goes on after its majority
     /// was lost, begins a new one, and nodes of the former one have no part in it. The later one is the greater: it begins with its time
     /// (UUIDv7), the first one with zeros.

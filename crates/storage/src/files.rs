@@ -118,7 +118,7 @@ pub(crate) fn free_bytes(dir: &Path) -> Result<u64> {
 
 /// Makes a file take exactly so many bytes of its file system; 0 removes it.
 /// If it cannot grow, it keeps its size.
-pub(crate) fn take_room(path: &Path, bytes: u64) -> Result<()> {
+pub(crate) fn reserve_space(path: &Path, bytes: u64) -> Result<()> {
     if bytes == 0 {
         return remove_file(path);
     }

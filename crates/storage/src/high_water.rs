@@ -56,7 +56,7 @@ pub(crate) struct HighWater {
     sequence: u64,
     recorded: Mark,
     /// The log's acknowledged end, at or ahead of `recorded.last`.
-    seen: Option<LogId>,
+    log_end: Option<LogId>,
     entries_since: u64,
     written_at: Instant,
 }
@@ -93,8 +93,8 @@ impl HighWater {
         if found != store {
             return Err(Error::Mixed { path, found: found.to_string(), expected: store.to_string() });
         }
-        let (seen, written_at) = (recorded.last, Instant::now());
-        Ok(HighWater { file, path, store, sequence, recorded, seen, entries_since: 0, written_at })
+        let (log_end, written_at) = (recorded.last, Instant::now());
+        Ok(HighWater { file, path, store, sequence, recorded, log_end, entries_since: 0, written_at })
     }
 
     pub(crate) fn recorded(&self) -> Mark {
@@ -114,17 +114,17 @@ impl HighWater {
     /// Notes where the log durably ends, at or ahead of what is recorded: after an open, or a purge that moved the end.
     /// A close records it as it is here, so the database must have synced it before.
     pub(crate) fn resume(&mut self, last: Option<LogId>) {
-        self.seen = last;
+        self.log_end = last;
     }
 
     /// Records a vote that the database holds durably.
     pub(crate) fn vote(&mut self, vote: Vote) -> Result<()> {
-        self.write(Mark { vote: Some(vote), last: self.seen })
+        self.write(Mark { vote: Some(vote), last: self.log_end })
     }
 
     /// Notes that the database durably holds `entries` more entries, up to `last`; records it when the lag is spent.
     pub(crate) fn appended(&mut self, last: LogId, entries: u64) -> Result<()> {
-        self.seen = Some(last);
+        self.log_end = Some(last);
         self.entries_since += entries;
         if self.entries_since >= LAG_ENTRIES || self.written_at.elapsed() >= LAG_TIME {
             self.write(Mark { last: Some(last), ..self.recorded })?;
@@ -134,7 +134,7 @@ impl HighWater {
 
     /// Lowers the recorded position to `last`, durably, before the database removes what is behind it.
     pub(crate) fn lower(&mut self, last: Option<LogId>) -> Result<()> {
-        self.seen = last;
+        self.log_end = last;
         if last.map(|last| last.index) < self.recorded.last.map(|last| last.index) {
             self.write(Mark { last, ..self.recorded })?;
         }
@@ -157,8 +157,8 @@ impl HighWater {
 impl Drop for HighWater {
     fn drop(&mut self) {
         // An orderly close records the log's end. If that fails, the file lags, which is allowed.
-        if self.recorded.last != self.seen
-            && let Err(error) = self.write(Mark { last: self.seen, ..self.recorded })
+        if self.recorded.last != self.log_end
+            && let Err(error) = self.write(Mark { last: self.log_end, ..self.recorded })
         {
             tracing::warn!(%error, "the high-water file stays behind the log");
         }

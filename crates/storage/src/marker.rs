@@ -68,7 +68,7 @@ impl Expect {
 /// The marker as it is written: JSON, for a person to read.
 #[derive(Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Written {
+struct MarkerJson {
     format: u32,
     cluster: String,
     region: String,
@@ -118,18 +118,18 @@ impl Marker {
         }
     }
 
-    fn parse(written: Written) -> Result<Marker, String> {
+    fn parse(json: MarkerJson) -> Result<Marker, String> {
         fn field<T: FromStr<Err: Display>>(name: &str, text: &str) -> Result<T, String> {
             text.parse().map_err(|error| format!("{name}: {error}"))
         }
-        let group = written.group_id.map(|id| field::<Uuid>("group_id", &id)).transpose();
+        let group = json.group_id.map(|id| field::<Uuid>("group_id", &id)).transpose();
         Ok(Marker {
-            cluster: field("cluster", &written.cluster)?,
-            region: field("region", &written.region)?,
-            node_id: written.node_id,
-            store_uuid: field("store_uuid", &written.store_uuid)?,
+            cluster: field("cluster", &json.cluster)?,
+            region: field("region", &json.region)?,
+            node_id: json.node_id,
+            store_uuid: field("store_uuid", &json.store_uuid)?,
             group: group?.map_or(GroupId::UNKNOWN, |id| GroupId::from_bytes(id.into_bytes())),
-            founding: written.founding,
+            founding: json.founding,
         })
     }
 
@@ -145,7 +145,7 @@ impl Marker {
 
     /// Writes the marker durably.
     pub(crate) fn write(&self, layout: &Layout) -> Result<()> {
-        let written = Written {
+        let json = MarkerJson {
             format: FORMAT,
             cluster: self.cluster.to_string(),
             region: self.region.to_string(),
@@ -154,7 +154,7 @@ impl Marker {
             group_id: (self.group != GroupId::UNKNOWN).then(|| self.group.to_string()),
             founding: self.founding,
         };
-        let text = serde_json::to_vec_pretty(&written).expect("strings and numbers always serialize");
+        let text = serde_json::to_vec_pretty(&json).expect("strings and numbers always serialize");
         write_atomically(&layout.marker, &text)
     }
 }

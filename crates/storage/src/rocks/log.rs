@@ -1,8 +1,8 @@
 //! The log and the vote on RocksDB.
 //!
-//! One thread writes at a time (`writer` makes sure of it); readers come from any. A reader holds `shape` while it
-//! reads, and removal holds it while it removes, so that a reader never takes a record that is being removed for a
-//! hole. Appending does not hold it: it only adds behind what a reader may ask for.
+//! One thread writes at a time, under the `writer` lock; any thread may read. Reads, purges and
+//! truncations take the `removal` lock, so a reader never mistakes a removed record for a hole.
+//! Appends do not need it, because they only add records that no reader may ask for yet.
 
 use std::ops::ControlFlow;
 use std::sync::Arc;
@@ -24,7 +24,7 @@ use crate::record::{CHAIN_START, Stored, check_chain, damaged, decode_log, decod
 /// The log's part of the store.
 pub(super) struct Log {
     writer: Mutex<Writer>,
-    shape: RwLock<()>,
+    removal: RwLock<()>,
     bounds: Mutex<Bounds>,
     /// Dropped last: the directory stays locked until the high-water file is closed.
     database: Arc<Database>,
@@ -76,7 +76,7 @@ impl Log {
         high_water.resume(last);
         let writer = Writer { chain, vote, high_water, scratch: Vec::new() };
         let bounds = Bounds { purged, first, last };
-        Ok(Log { writer: Mutex::new(writer), shape: RwLock::new(()), bounds: Mutex::new(bounds), database })
+        Ok(Log { writer: Mutex::new(writer), removal: RwLock::new(()), bounds: Mutex::new(bounds), database })
     }
 
     pub(super) fn bounds(&self) -> LogBounds {
@@ -133,7 +133,7 @@ impl Log {
         batch.delete_range_cf(&self.database.family(LOG)?, log_key(from), log_key(last.index + 1));
         // Lowered first: the file must never claim more than the database holds.
         self.database.poison_on_error(writer.high_water.lower(kept))?;
-        let _shape = self.shape.write();
+        let _removal = self.removal.write();
         failpoint::reach("truncate.before");
         self.database.write("truncate the log", batch, Durability::Synced)?;
         failpoint::reach("truncate.synced");
@@ -155,7 +155,7 @@ impl Log {
             (None, None) => (Some(upto), upto.index + 1),
             (None, Some(last)) => (Some(upto), last.index.max(upto.index) + 1),
         };
-        let chain_behind = chain.unwrap_or_else(|| seed(upto));
+        let chain_behind = chain.unwrap_or_else(|| initial_chain(upto));
 
         let mut batch = WriteBatch::default();
         if bounds.last != bounds.purged {
@@ -168,7 +168,7 @@ impl Log {
         // A purge that is lost is done again, unless it moved the log's end: the high-water file may record that end at
         // any time from here on, and must never claim more than the database holds durably.
         let durability = if last == bounds.last { Durability::Buffered } else { Durability::Synced };
-        let _shape = self.shape.write();
+        let _removal = self.removal.write();
         failpoint::reach("purge.before");
         self.database.write("purge the log", batch, durability)?;
         failpoint::reach("purge.written");
@@ -184,7 +184,7 @@ impl Log {
         if from >= to {
             return Ok(Vec::new());
         }
-        let _shape = self.shape.read();
+        let _removal = self.removal.read();
         let bounds = *self.bounds.lock();
         check_range(bounds.first, bounds.last, from, to)?;
         let mut records: Vec<LogRecord> = Vec::new();
@@ -274,7 +274,7 @@ fn scan(
 }
 
 /// The chain value behind a position whose record this log never had: any that both sides of a restart agree on.
-fn seed(upto: LogId) -> u32 {
+fn initial_chain(upto: LogId) -> u32 {
     crc32c::crc32c(&[term(upto).to_be_bytes(), upto.index.to_be_bytes()].concat())
 }
 

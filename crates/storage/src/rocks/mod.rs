@@ -139,7 +139,7 @@ impl Store for RocksStore {
     }
 
     fn reserve(&self, bytes: u64) -> io::Result<()> {
-        Ok(files::take_room(&self.database.layout.reserve, bytes)?)
+        Ok(files::reserve_space(&self.database.layout.reserve, bytes)?)
     }
 
     fn stats(&self) -> io::Result<Stats> {

@@ -140,7 +140,7 @@ fn open_database(layout: &Layout, options: Options, lock: File) -> Result<Databa
     wal::check_manifest(&layout.db)?;
     let names = Db::list_cf(&setup.db, &layout.db).map_err(rocks)?;
     let families = setup.families(names).map_err(rocks)?;
-    wal::mend(&layout.db)?;
+    wal::repair(&layout.db)?;
     let db = Db::open_cf_descriptors(&setup.db, &layout.db, families).map_err(rocks)?;
     Ok(Database::new(db, setup, layout, Some(lock)))
 }

@@ -65,7 +65,7 @@ fn open(layout: &Layout, store: Uuid) -> Result<Database> {
     check_manifest(&layout.db)?;
     let names = Db::list_cf(&setup.db, &layout.db).map_err(rocks)?;
     // RocksDB needs the copies only while it opens.
-    let copies = Copies::mended(&layout.db)?;
+    let copies = Copies::repaired(&layout.db)?;
     if let Some(Copies(dir)) = &copies {
         setup.db.set_wal_dir(dir);
     }

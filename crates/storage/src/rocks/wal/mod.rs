@@ -4,7 +4,7 @@
 //! A disk writes what was not synced in any order. After a power cut it may have kept later parts
 //! of a log and lost earlier ones, which are zeros then. RocksDB skips zeros to the end of their
 //! block without an error, and replays what follows: the state would lack a commit and have later
-//! ones. No recovery mode changes that. So [`mend`] cuts at the first hole, and what the state then
+//! ones. No recovery mode changes that. So [`repair`] cuts at the first hole, and what the state then
 //! lacks comes back from the region's log.
 //!
 //! **A hole** is a place that the system never wrote ([`records`]), and a log that another one
@@ -58,7 +58,7 @@ struct Hole {
 
 /// Cuts the logs of a database off at their first hole, which a power cut has left.
 /// Fails without a change if the hole lies in data that was synced.
-pub(crate) fn mend(db: &Path) -> Result<()> {
+pub(crate) fn repair(db: &Path) -> Result<()> {
     let Some(hole) = find(db)? else { return Ok(()) };
     let wal = &hole.wal;
     if hole.was_synced {
@@ -95,7 +95,7 @@ pub(crate) struct Copies(pub(crate) PathBuf);
 
 impl Copies {
     /// Copies the logs of a database that must not be changed; `None` if they have no hole.
-    pub(crate) fn mended(db: &Path) -> Result<Option<Self>> {
+    pub(crate) fn repaired(db: &Path) -> Result<Option<Self>> {
         let Some(hole) = find(db)? else { return Ok(None) };
         let dir = std::env::temp_dir().join(format!("pi-region-{}", Uuid::new_v4()));
         DirBuilder::new().mode(0o700).create(&dir).map_err(at("create", &dir))?;
@@ -179,7 +179,7 @@ fn ending(logs: &[Wal]) -> Result<Option<Ending>> {
                 Found::Damaged => return Ok(Some(Ending::Damage)),
                 Found::Unreported => return Ok(Some(Ending::Unreported(records.damaged()))),
                 Found::Unwritten => {
-                    let offset = records.whole();
+                    let offset = records.record_end();
                     return Ok(Some(Ending::Hole { log, offset, next, records: Some(records) }));
                 }
             };
@@ -192,7 +192,7 @@ fn ending(logs: &[Wal]) -> Result<Option<Ending>> {
             }
             is_first = false;
             next = Some(batch.next());
-            last = (log, records.whole());
+            last = (log, records.record_end());
         }
     }
     Ok(None)

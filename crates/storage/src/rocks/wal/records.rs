@@ -75,7 +75,7 @@ pub(super) struct Records {
     /// What of `block` was read.
     read: usize,
     record: Vec<u8>,
-    whole: u64,
+    record_end: u64,
 }
 
 impl Records {
@@ -89,20 +89,20 @@ impl Records {
             is_last: false,
             read: 0,
             record: Vec::new(),
-            whole: 0,
+            record_end: 0,
         };
         records.read_block()?;
         Ok(records)
     }
 
     /// Where the last whole record ends that [`Records::next`] came past.
-    pub(super) fn whole(&self) -> u64 {
-        self.whole
+    pub(super) fn record_end(&self) -> u64 {
+        self.record_end
     }
 
     /// The error of damage behind the last whole record.
     pub(super) fn damaged(&self) -> Error {
-        let place = format!("{} behind byte {}", self.path.display(), self.whole);
+        let place = format!("{} behind byte {}", self.path.display(), self.record_end);
         Error::corrupt(place, "a checksum does not match")
     }
 
@@ -139,7 +139,7 @@ impl Records {
             }
             begun = matches!(part, kind::FIRST | kind::MIDDLE);
             if !begun {
-                self.whole = self.next_block - BLOCK_BYTES as u64 + self.read as u64;
+                self.record_end = self.next_block - BLOCK_BYTES as u64 + self.read as u64;
             }
             if matches!(part, kind::WHOLE | kind::LAST) {
                 return Ok(Found::Record(&self.record));
@@ -161,10 +161,10 @@ impl Records {
 
     /// Where in the block fragments follow each other again.
     fn next_intact(&self, from: usize) -> Option<usize> {
-        (from..self.block.len()).find(|at| self.leads_on(*at))
+        (from..self.block.len()).find(|at| self.is_intact_from(*at))
     }
 
-    fn leads_on(&self, from: usize) -> bool {
+    fn is_intact_from(&self, from: usize) -> bool {
         let mut at = from;
         while BLOCK_BYTES - at >= HEADER_BYTES && at < self.block.len() {
             match self.fragment(at) {
