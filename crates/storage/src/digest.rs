@@ -8,7 +8,7 @@ use std::io;
 use pi_raft::store::{StateView, TotalsDiffer};
 use xxhash_rust::xxh3::Xxh3;
 
-use crate::error::{Error, Result};
+use crate::position::Refused;
 
 /// The number of pairs in a view, and their digest.
 pub(crate) fn totals(view: &impl StateView) -> io::Result<(u64, [u8; 16])> {
@@ -51,9 +51,9 @@ pub(crate) struct StreamCheck {
 }
 
 impl StreamCheck {
-    pub(crate) fn add(&mut self, key: &[u8], value: &[u8]) -> Result<()> {
+    pub(crate) fn add(&mut self, key: &[u8], value: &[u8]) -> Result<(), Refused> {
         if self.last_key.as_deref().is_some_and(|last| last >= key) {
-            return Err(Error::Refused("a snapshot's keys must ascend".into()));
+            return Err(Refused("a snapshot's keys must ascend".into()));
         }
         self.digest.add(key, value);
         key.clone_into(self.last_key.get_or_insert_default());

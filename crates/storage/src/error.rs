@@ -1,4 +1,4 @@
-//! The errors of this crate, and how they cross the contract, which speaks `io::Error`.
+//! The errors of the store on disk, and their conversion to the contract's `io::Error`.
 //!
 //! None is retried: the caller stops the process ([`pi_raft::store`], rule 4). A message names the
 //! place, the problem and the remedy. The cause is in `source()`.
@@ -9,6 +9,8 @@ use std::path::PathBuf;
 
 use pi_types::RegionName;
 
+use crate::position::Refused;
+
 pub type Result<T, E = Error> = std::result::Result<T, E>;
 
 /// What can go wrong in a store.
@@ -18,7 +20,6 @@ pub enum Error {
     #[error("{path}: cannot {action}{}", remedy(.source))]
     File { action: &'static str, path: PathBuf, source: io::Error },
     /// RocksDB refused or failed.
-    #[cfg(feature = "rocksdb")]
     #[error("{path}: RocksDB cannot {action}{}", remedy(.source))]
     Rocks { action: &'static str, path: PathBuf, source: rocksdb::Error },
     /// Stored data is invalid. The node must not run again under its id. `why` never quotes data.
@@ -41,9 +42,8 @@ pub enum Error {
          directory, and put a new node in its place (`pi cluster replace-node`, /usr/share/doc/pi-secrets/operating/scaling.md)"
     )]
     LostSynced { path: PathBuf, offset: u64 },
-    /// The call would break a promise of the contract; nothing was changed.
-    #[error("refused: {0}")]
-    Refused(String),
+    #[error(transparent)]
+    Refused(#[from] Refused),
     /// An earlier write failed, so nothing more is written.
     #[error("a write failed earlier; this node writes nothing more and must be restarted")]
     Poisoned,
@@ -114,7 +114,6 @@ fn remedy(source: &dyn Display) -> &'static str {
     REMEDIES.iter().find(|(word, _)| message.contains(word)).map_or("", |(_, remedy)| remedy)
 }
 
-#[cfg(feature = "rocksdb")]
 impl Error {
     pub(crate) fn corrupt(place: impl Display, why: impl Display) -> Self {
         Error::Corrupt { place: place.to_string(), why: why.to_string() }
@@ -126,7 +125,6 @@ impl From<Error> for io::Error {
         use io::ErrorKind::{InvalidData, InvalidInput, Other, ResourceBusy};
         let kind = match &error {
             Error::File { source, .. } => source.kind(),
-            #[cfg(feature = "rocksdb")]
             Error::Rocks { source, .. } => match source.kind() {
                 rocksdb::ErrorKind::Corruption => InvalidData,
                 _ => Other,

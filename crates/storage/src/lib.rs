@@ -7,6 +7,7 @@
 #[cfg(any(test, feature = "conformance"))]
 pub mod conformance;
 mod digest;
+#[cfg(feature = "rocksdb")]
 mod error;
 #[cfg(feature = "rocksdb")]
 mod failpoint;

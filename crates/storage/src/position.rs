@@ -5,7 +5,16 @@ use std::cmp::Ordering;
 use pi_raft::store::{LogRecord, StateView};
 use pi_raft::types::{LogId, SnapshotMeta, Vote};
 
-use crate::error::{Error, Result};
+/// A call that would break the contract. Nothing was changed.
+#[derive(Debug, thiserror::Error)]
+#[error("refused: {0}")]
+pub struct Refused(pub(crate) String);
+
+impl From<Refused> for std::io::Error {
+    fn from(refused: Refused) -> Self {
+        Self::new(std::io::ErrorKind::InvalidInput, refused)
+    }
+}
 
 pub(crate) fn log_id(term: u64, index: u64) -> LogId {
     LogId::new(term.into(), index)
@@ -20,18 +29,18 @@ pub(crate) fn show(id: impl Into<Option<LogId>>) -> String {
     id.into().map_or_else(|| "nothing".to_owned(), |id| format!("{}-{}", term(id), id.index))
 }
 
-fn refuse(why: String) -> Result<()> {
-    Err(Error::Refused(why))
+fn refuse(why: String) -> Result<(), Refused> {
+    Err(Refused(why))
 }
 
 /// The error for a position that contradicts a log ending at `last`.
-pub(crate) fn not_in_log(id: LogId, last: Option<LogId>) -> Error {
-    Error::Refused(format!("position {} is not in the log, which ends at {}", show(id), show(last)))
+pub(crate) fn not_in_log(id: LogId, last: Option<LogId>) -> Refused {
+    Refused(format!("position {} is not in the log, which ends at {}", show(id), show(last)))
 }
 
 /// Checks that `records` continue a log that ends at `last`: indexes have no gap and terms never
 /// fall. A log that never held a record (`None`) may start anywhere.
-pub(crate) fn check_follows(last: Option<LogId>, records: &[LogRecord]) -> Result<()> {
+pub(crate) fn check_follows(last: Option<LogId>, records: &[LogRecord]) -> Result<(), Refused> {
     let mut previous = last.map(|last| (last.index, term(last)));
     for &LogRecord { index, term, .. } in records {
         let Some((last_index, last_term)) = previous.replace((index, term)) else { continue };
@@ -46,7 +55,7 @@ pub(crate) fn check_follows(last: Option<LogId>, records: &[LogRecord]) -> Resul
 }
 
 /// Refuses a lower vote, and one for another node in the same term: either would be a second vote.
-pub(crate) fn check_vote(saved: Option<Vote>, next: &Vote) -> Result<()> {
+pub(crate) fn check_vote(saved: Option<Vote>, next: &Vote) -> Result<(), Refused> {
     match saved {
         // Votes for two nodes in one term have no order.
         Some(saved) if next.partial_cmp(&saved).is_none_or(Ordering::is_lt) => {
@@ -57,7 +66,7 @@ pub(crate) fn check_vote(saved: Option<Vote>, next: &Vote) -> Result<()> {
 }
 
 /// Checks that `from..to` lies within a log whose records are `first..=last`.
-pub(crate) fn check_range(first: u64, last: Option<LogId>, from: u64, to: u64) -> Result<()> {
+pub(crate) fn check_range(first: u64, last: Option<LogId>, from: u64, to: u64) -> Result<(), Refused> {
     let end = last.map_or(first, |last| last.index + 1);
     if from < first || to > end {
         return refuse(format!("records {from}..{to} were asked for, the log holds {first}..{end}"));
@@ -77,7 +86,7 @@ pub enum PurgeLimit {
 
 impl PurgeLimit {
     /// Refuses to purge entries that are not applied yet.
-    pub(crate) fn check(self, applied: Option<LogId>, upto: LogId) -> Result<()> {
+    pub(crate) fn check(self, applied: Option<LogId>, upto: LogId) -> Result<(), Refused> {
         if self == PurgeLimit::Applied && applied < Some(upto) {
             return refuse(format!("purge up to {} while only {} is applied", show(upto), show(applied)));
         }
@@ -86,7 +95,7 @@ impl PurgeLimit {
 }
 
 /// Checks that a commit moves the applied position forward: an entry is applied once.
-pub(crate) fn check_advances(before: Option<LogId>, applied: LogId) -> Result<()> {
+pub(crate) fn check_advances(before: Option<LogId>, applied: LogId) -> Result<(), Refused> {
     if before.is_some_and(|before| before.index >= applied.index || term(before) > term(applied)) {
         return refuse(format!("commit at {} behind {}", show(applied), show(before)));
     }
@@ -94,7 +103,7 @@ pub(crate) fn check_advances(before: Option<LogId>, applied: LogId) -> Result<()
 }
 
 /// Checks that a snapshot is not older than the state.
-pub(crate) fn check_install(applied: Option<LogId>, meta: &SnapshotMeta) -> Result<()> {
+pub(crate) fn check_install(applied: Option<LogId>, meta: &SnapshotMeta) -> Result<(), Refused> {
     match meta.last_log_id {
         None => refuse("a snapshot that covers nothing".into()),
         last if applied > last => refuse(format!("snapshot at {} behind {}", show(last), show(applied))),

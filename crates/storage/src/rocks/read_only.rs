@@ -19,6 +19,7 @@ use super::wal::{Copies, check_manifest, manifest_path};
 use crate::error::{Error, Result};
 use crate::files::{Layout, at, is_absent};
 use crate::marker::{Expect, Marker};
+use crate::position::Refused;
 
 /// Maximum attempts to open a database whose files a running node keeps replacing.
 const ATTEMPTS_MAX: u32 = 20;
@@ -42,7 +43,7 @@ impl RocksStore {
             last_error = opened.err();
         }
         let busy = format!("{} changes faster than it is read; try again", layout.db.display());
-        Err(last_error.unwrap_or(Error::Refused(busy)))
+        Err(last_error.unwrap_or(Refused(busy).into()))
     }
 }
 

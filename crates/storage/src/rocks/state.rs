@@ -18,8 +18,8 @@ use rocksdb::{IngestExternalFileOptions, WriteBatch};
 use super::database::{Database, Durability, key};
 use super::options::state_name;
 use super::pinned::View;
-use crate::error::{Error, Result};
-use crate::position::{check_advances, check_install, supersedes};
+use crate::error::Result;
+use crate::position::{Refused, check_advances, check_install, supersedes};
 use crate::{failpoint, files};
 
 /// The state's part of the store.
@@ -118,7 +118,7 @@ impl State {
         let mut stored = self.membership.lock();
         check_install(self.position(), &snapshot.meta)?;
         let Some(dir) = &snapshot.dir else {
-            return Err(Error::Refused("this snapshot was not received by this store".into()));
+            return Err(Refused("this snapshot was not received by this store".into()).into());
         };
         let old = *database.state_number();
         let new = old + 1;

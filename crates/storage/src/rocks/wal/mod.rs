@@ -4,8 +4,8 @@
 //! A disk writes what was not synced in any order. After a power cut it may have kept later parts
 //! of a log and lost earlier ones, which are zeros then. RocksDB skips zeros to the end of their
 //! block without an error, and replays what follows: the state would lack a commit and have later
-//! ones. No recovery mode changes that. So [`repair`] cuts at the first hole, and what the state then
-//! lacks comes back from the region's log.
+//! ones. No recovery mode changes that. So [`repair`] cuts at the first hole, and what the state
+//! then lacks comes back from the region's log.
 //!
 //! **A hole** is a place that the system never wrote ([`records`]), and a log that another one
 //! follows without its last batches: sequence numbers are missing then. A wrong checksum elsewhere
