@@ -30,7 +30,7 @@ const ASK_TIMEOUT: Duration = Duration::from_millis(500);
 const MEMBERS_BYTES_MAX: usize = 64 * 1024;
 /// A region that has just lost its leader is looked at so many times as often, for the time of so many usual looks: a dead
 /// leader is replaced within milliseconds.
-const HURRY: u32 = 10;
+const SPEEDUP: u32 = 10;
 
 /// Follows `region` until shutdown.
 pub(crate) async fn follow(region: Arc<Region>, config: Nodes, shutdown: Shutdown) -> anyhow::Result<()> {
@@ -42,11 +42,11 @@ pub(crate) async fn follow(region: Arc<Region>, config: Nodes, shutdown: Shutdow
     loop {
         tokio::select! {
             () = &mut stopped => return Ok(()),
-            () = tokio::time::sleep_until(pace.next_look(region.available())) => {
-                pace.looked();
+            () = tokio::time::sleep_until(pace.next_refresh(region.available())) => {
+                pace.refreshed();
                 questions.extend(view.next_questions(&region).into_iter().map(|node| ask(&region, node)));
             }
-            Some((node, answer)) = questions.next() => view.heard(&region, &node, answer, pace.silent_after),
+            Some((node, answer)) = questions.next() => view.record(&region, &node, answer, pace.silent_after),
             () = region.wake.notified() => pace.woken = true,
         }
     }
@@ -75,13 +75,13 @@ impl Pace {
         }
     }
 
-    fn next_look(&mut self, has_leader: bool) -> Instant {
+    fn next_refresh(&mut self, has_leader: bool) -> Instant {
         let now = Instant::now();
         let pause = if has_leader {
             self.without_leader_since = None;
             self.slow
-        } else if now - *self.without_leader_since.get_or_insert(now) < self.fast * HURRY {
-            self.fast / HURRY
+        } else if now - *self.without_leader_since.get_or_insert(now) < self.fast * SPEEDUP {
+            self.fast / SPEEDUP
         } else {
             self.fast
         };
@@ -90,7 +90,7 @@ impl Pace {
         self.last.map_or(now, |last| last + pause)
     }
 
-    fn looked(&mut self) {
+    fn refreshed(&mut self) {
         self.last = Some(Instant::now());
         self.woken = false;
     }
@@ -99,13 +99,13 @@ impl Pace {
 /// What the nodes said last, by address.
 #[derive(Default)]
 struct View {
-    nodes: BTreeMap<String, Said>,
+    nodes: BTreeMap<String, NodeReport>,
     /// Since when no node answers.
     silent_since: Option<Instant>,
 }
 
 #[derive(Default)]
-struct Said {
+struct NodeReport {
     /// 0 for a seed.
     id: u64,
     /// `None` before the first answer, and when the last question had none.
@@ -124,25 +124,25 @@ impl View {
         }
         self.nodes.retain(|address, _| nodes.iter().any(|node| node.address == *address));
         nodes.retain(|node| {
-            let said = self.nodes.entry(node.address.clone()).or_default();
-            said.id = node.id;
-            !std::mem::replace(&mut said.asked, true)
+            let report = self.nodes.entry(node.address.clone()).or_default();
+            report.id = node.id;
+            !std::mem::replace(&mut report.asked, true)
         });
         nodes
     }
 
     /// Takes one answer, and tells the region what all answers say together.
-    fn heard(
+    fn record(
         &mut self,
         region: &Region,
         node: &Node,
         answer: Option<GetMembersResponse>,
         silent_after: Duration,
     ) {
-        let Some(said) = self.nodes.get_mut(&node.address) else { return };
-        (said.asked, said.answer) = (false, answer);
-        region.note_silent(self.nodes.values().map(|said| (said.id, said.answer.is_some())));
-        let answers = self.nodes.values().filter_map(|said| Some((said.id, said.answer.as_ref()?)));
+        let Some(report) = self.nodes.get_mut(&node.address) else { return };
+        (report.asked, report.answer) = (false, answer);
+        region.note_silent(self.nodes.values().map(|report| (report.id, report.answer.is_some())));
+        let answers = self.nodes.values().filter_map(|report| Some((report.id, report.answer.as_ref()?)));
         // A region that was restored or recovered has a later group. Nodes that are left from before may lead each other.
         let group = region.latest_group(answers.clone().map(|(_, answer)| &answer.group));
         match Summary::of(answers.filter(|(_, answer)| answer.group == group)) {
@@ -265,8 +265,8 @@ mod tests {
     async fn a_region_is_looked_at_more_often_right_after_it_lost_its_leader() {
         let mut pace = Pace::new(&Nodes::default());
         let mut pause = |has_leader| {
-            pace.looked();
-            (pace.next_look(has_leader) - Instant::now()).as_millis()
+            pace.refreshed();
+            (pace.next_refresh(has_leader) - Instant::now()).as_millis()
         };
         assert_eq!((pause(true), pause(false)), (1_000, 10));
         tokio::time::advance(Duration::from_secs(1)).await;

@@ -47,7 +47,7 @@ use tonic_health::server::HealthReporter;
 use config::{Config, Reflection};
 use metrics::Page;
 use region::Region;
-use secure::Secured;
+use secure::Certificates;
 use service::Gateway;
 
 /// Between health turning to not-serving and the first refusal, so that those who look can stay away.
@@ -62,7 +62,7 @@ pub struct Server {
     regions: Vec<Arc<Region>>,
     address: SocketAddr,
     config: Arc<Config>,
-    secured: Secured,
+    certificates: Certificates,
 }
 
 impl Server {
@@ -72,17 +72,19 @@ impl Server {
     /// A setting out of bounds, a certificate that cannot be used, or an address that is taken.
     pub async fn bind(config: Config) -> anyhow::Result<Self> {
         config.check()?;
-        let secured = Secured::load(&config)?;
+        let certificates = Certificates::load(&config)?;
         let listener = Listener::bind(config.listen)
             .await
             .with_context(|| format!("key `listen`: cannot listen on {}", config.listen))?;
         let address = listener.local_addr().context("the listener has no address")?;
         let monitor_listener =
             monitor::bind(monitor::address(&config.monitor_listen, &config.monitor)?).await?;
-        let regions =
-            config.regions.iter().map(|it| Region::new(it, &config, secured.dialer(&it.name)).map(Arc::new));
+        let regions = config
+            .regions
+            .iter()
+            .map(|it| Region::new(it, &config, certificates.dialer(&it.name)).map(Arc::new));
         let regions = regions.collect::<Result<_, _>>()?;
-        Ok(Self { listener, monitor_listener, regions, address, config: Arc::new(config), secured })
+        Ok(Self { listener, monitor_listener, regions, address, config: Arc::new(config), certificates })
     }
 
     /// Returns a function that gives the running gateway the seeds of a reloaded configuration.
@@ -109,13 +111,13 @@ impl Server {
     /// # Errors
     /// A task failed.
     pub async fn run(self, shutdown: Shutdown) -> anyhow::Result<()> {
-        let Self { listener, monitor_listener, regions, address, config, secured } = self;
+        let Self { listener, monitor_listener, regions, address, config, certificates } = self;
         // Follows `shutdown` after health has told.
         let draining = Shutdown::new();
         let (reporter, local) = local_services(&config).await?;
-        let users = secured.users()?;
-        let cluster = secured.cluster_name();
-        let material: Vec<_> = secured.into_material().collect();
+        let users = certificates.users()?;
+        let cluster = certificates.cluster_name();
+        let material: Vec<_> = certificates.into_material().collect();
         let page = Arc::new(Page::new(&regions, &material, config.nodes.ready_needs, shutdown.clone()));
         let (known, requests) = (regions.iter().cloned(), page.requests());
         let traces = config.traces.start("pi-gateway", &[]).context("[traces]")?;

@@ -10,7 +10,7 @@ use pi_types::{ClusterName, RegionName};
 use crate::config::{Config, Tls};
 
 /// The gateway's certificates, loaded; or none, in plaintext.
-pub(crate) struct Secured {
+pub(crate) struct Certificates {
     nodes: Security,
     /// The cluster, which this gateway's own certificate names; `None` in plaintext.
     cluster: Option<ClusterName>,
@@ -18,7 +18,7 @@ pub(crate) struct Secured {
     users: Option<Security>,
 }
 
-impl Secured {
+impl Certificates {
     /// Reads the files that a checked configuration names.
     ///
     /// # Errors

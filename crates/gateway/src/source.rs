@@ -71,9 +71,9 @@ pub(crate) struct Sources {
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum TooMany {
     #[error("it has {0} connections, its limit (limits.connections_per_address_max)")]
-    AtOnce(usize),
+    Concurrent(usize),
     #[error("it makes more than {0} connections a second, its limit (limits.connections_per_address_per_s)")]
-    TooOften(u32),
+    PerSecond(u32),
 }
 
 impl Sources {
@@ -96,8 +96,8 @@ impl Sources {
 
     /// A place for a connection that was just accepted, before its handshake costs anything.
     pub(crate) fn connection(&self, source: Source) -> Result<Place, TooMany> {
-        let place = self.connections.take(source).ok_or(TooMany::AtOnce(self.connections.max()))?;
-        self.new_connections.take(&source).map_err(|Exceeded { per_s, .. }| TooMany::TooOften(per_s))?;
+        let place = self.connections.take(source).ok_or(TooMany::Concurrent(self.connections.max()))?;
+        self.new_connections.take(&source).map_err(|Exceeded { per_s, .. }| TooMany::PerSecond(per_s))?;
         Ok(place)
     }
 
@@ -147,11 +147,11 @@ mod tests {
         let (one, other) = (source("192.0.2.1"), source("192.0.2.2"));
         let first = sources.connection(one).unwrap();
         let second = sources.connection(one).unwrap();
-        assert_eq!(sources.connection(one).err(), Some(TooMany::AtOnce(2)));
+        assert_eq!(sources.connection(one).err(), Some(TooMany::Concurrent(2)));
         sources.connection(other).unwrap();
         drop(first);
         drop(sources.connection(one).unwrap());
-        assert_eq!(sources.connection(one).err(), Some(TooMany::TooOften(1)), "a fourth within the second");
+        assert_eq!(sources.connection(one).err(), Some(TooMany::PerSecond(1)), "a fourth within the second");
         drop(second);
     }
 

@@ -25,7 +25,7 @@ pub(crate) const KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(2);
 /// a black hole. Faster than keepalive at heartbeat pace.
 const TIMEOUTS_IN_A_ROW_MAX: u32 = 5;
 /// So many different causes of one connection's failures are told until it works again.
-const CAUSES_TOLD_MAX: usize = 4;
+const CAUSES_LOGGED_MAX: usize = 4;
 
 /// What a connection is for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -56,7 +56,7 @@ struct State {
     moved: HashMap<NodeId, String>,
     /// Whose connection for what failed and has not worked since, and the causes told so far: once each, where openraft
     /// would say every try.
-    away: HashMap<(NodeId, Purpose), Vec<String>>,
+    failing: HashMap<(NodeId, Purpose), Vec<String>>,
 }
 
 #[derive(Debug)]
@@ -153,7 +153,7 @@ impl Channels {
         let (peer, purpose) = lease.key;
         match decide(open) {
             Keep::Yes if open.timeouts_in_a_row == 0 => {
-                if !state.away.is_empty() && state.away.remove(&lease.key).is_some() {
+                if !state.failing.is_empty() && state.failing.remove(&lease.key).is_some() {
                     tracing::info!(peer, ?purpose, "peer reached again");
                 }
             }
@@ -161,9 +161,9 @@ impl Channels {
             Keep::No => {
                 let address = open.address.clone();
                 state.open.remove(&lease.key);
-                let told = state.away.entry(lease.key).or_default();
-                if told.len() < CAUSES_TOLD_MAX && !told.iter().any(|before| before == cause) {
-                    told.push(cause.to_owned());
+                let logged = state.failing.entry(lease.key).or_default();
+                if logged.len() < CAUSES_LOGGED_MAX && !logged.iter().any(|before| before == cause) {
+                    logged.push(cause.to_owned());
                     tracing::warn!(peer, ?purpose, address, cause, "peer not reached; trying on");
                 }
             }
@@ -217,20 +217,20 @@ mod tests {
     async fn a_peer_is_away_from_its_first_failure_to_its_next_answer() {
         let channels = channels();
         let lease = || channels.lease(1, Purpose::Append, "127.0.0.1:1").unwrap();
-        let away = || channels.state.lock().away.len();
+        let failing = || channels.state.lock().failing.len();
         for _ in 0..3 {
             channels.failed(&lease(), "refused");
-            assert_eq!(away(), 1);
+            assert_eq!(failing(), 1);
         }
         for number in 0..100 {
             channels.failed(&lease(), &format!("cause {number}"));
         }
-        let told = channels.state.lock().away.values().next().unwrap().len();
-        assert_eq!(told, CAUSES_TOLD_MAX, "a cause is told once, and not any number of them");
+        let logged = channels.state.lock().failing.values().next().unwrap().len();
+        assert_eq!(logged, CAUSES_LOGGED_MAX, "a cause is logged once, and not any number of them");
         channels.timed_out(&lease());
-        assert_eq!(away(), 1, "a deadline is no answer");
+        assert_eq!(failing(), 1, "a deadline is no answer");
         channels.worked(&lease());
-        assert_eq!(away(), 0);
+        assert_eq!(failing(), 0);
     }
 
     #[tokio::test]

@@ -88,11 +88,11 @@ impl Identity {
         let from_store = StoreId::from_wire(&peer.from_store).ok_or_else(malformed)?;
         let to_store = StoreId::from_wire(&peer.to_store).ok_or_else(malformed)?;
         if to_store.contradicts(self.store) {
-            return Err(Error::OtherStore(amnesiac(me, to_store, self.store)));
+            return Err(Error::OtherStore(other_store(me, to_store, self.store)));
         }
         let joined_with = joined_with(peer.from)?;
         if from_store.contradicts(joined_with) {
-            return Err(Error::OtherStore(amnesiac(peer.from, joined_with, from_store)));
+            return Err(Error::OtherStore(other_store(peer.from, joined_with, from_store)));
         }
         Ok(peer.from)
     }
@@ -115,7 +115,7 @@ pub(crate) fn other_group(from: NodeId, theirs: GroupId, me: NodeId, own: GroupI
 }
 
 /// A node id with another store behind it: the old one, and every acknowledgement and vote it held, is gone.
-fn amnesiac(node: NodeId, joined_with: StoreId, now: StoreId) -> String {
+fn other_store(node: NodeId, joined_with: StoreId, now: StoreId) -> String {
     format!(
         "node {node} became a member with store {joined_with} and is now store {now}: its data directory was replaced, and \
          with it what the node acknowledged. It counts for nothing under this id. Put its own directory back, or put a new \

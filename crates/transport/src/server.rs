@@ -81,7 +81,7 @@ pub async fn serve<S: Store>(
     };
     tokio::select! {
         ended = server => ended.map_err(Error::Serve),
-        never = succession.succeed_lost_leaders() => match never {},
+        never = succession.replace_lost_leaders() => match never {},
         () = drained => {
             tracing::debug!("some peers kept their connections beyond the drain time");
             Ok(())

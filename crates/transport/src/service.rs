@@ -33,7 +33,7 @@ use tonic::{Request, Response, Status, Streaming};
 use crate::frames::Progress;
 use crate::identity::{group_of, other_group};
 use crate::receive::{Announced, Receiving, announced, next_frame};
-use crate::succession::{Heard, HeardStream, succeed_lost_leaders};
+use crate::succession::{LeaderContact, OpenStream, replace_lost_leaders};
 use crate::{Duties, Error, Identity, Sent, convert};
 
 /// Longest wait for openraft on behalf of one unary request, whatever deadline the peer set.
@@ -58,7 +58,7 @@ struct Node<S: Store> {
     heads: OnceLock<mpsc::Sender<ReportedHead>>,
     /// Answers what peers ask beside consensus.
     duties: OnceLock<Arc<dyn Duties>>,
-    heard: Arc<Heard>,
+    contact: Arc<LeaderContact>,
 }
 
 /// How far a peer's audit trail has come, as it says.
@@ -104,7 +104,7 @@ impl<S: Store> RaftService<S> {
             closing: Shutdown::new(),
             heads: OnceLock::new(),
             duties: OnceLock::new(),
-            heard: Arc::default(),
+            contact: Arc::default(),
         };
         Self { node: Arc::new(node) }
     }
@@ -116,7 +116,7 @@ impl<S: Store> RaftService<S> {
         _ = self.node.heads.set(heads);
     }
 
-    /// Has `duties` answer what peers ask beside consensus. Without it they are told that the node is starting.
+    /// Has `duties` answer what peers ask beside consensus. Without it they are logged that the node is starting.
     pub fn on_duty(&self, duties: Arc<dyn Duties>) {
         // Set once, when the node is wired.
         _ = self.node.duties.set(duties);
@@ -163,8 +163,8 @@ impl<S: Store> RaftService<S> {
     }
 
     /// Has a leader replaced that has ended or fallen silent, for as long as this node runs.
-    pub(crate) async fn succeed_lost_leaders(&self) -> Infallible {
-        succeed_lost_leaders(&self.node.raft, &self.node.heard).await
+    pub(crate) async fn replace_lost_leaders(&self) -> Infallible {
+        replace_lost_leaders(&self.node.raft, &self.node.contact).await
     }
 
     /// Resolves when the service is closed; owned.
@@ -200,7 +200,7 @@ impl<S: Store> RaftService<S> {
         message: pb::AppendRequest,
         from: NodeId,
     ) -> Result<AppendEntriesRequest<TypeConfig>, Error> {
-        self.node.heard.request();
+        self.node.contact.request();
         if !message.entries.is_empty() {
             self.check_room(Sent::Entries)?;
         }
@@ -285,7 +285,7 @@ impl<S: Store> Node<S> {
         let heartbeat = Duration::from_millis(self.raft.config().heartbeat_interval);
         let metrics = self.raft.metrics();
         let now = metrics.borrow_watched();
-        now.current_leader.filter(|leader| self.heard.hears(*leader, heartbeat)).map(|_| now.vote)
+        now.current_leader.filter(|leader| self.contact.is_active(*leader, heartbeat)).map(|_| now.vote)
     }
 
     /// Joins the sender's life of the region's group, if this node belongs to none yet. Durable before anything of the request is done:
@@ -385,11 +385,11 @@ fn read_request<S: Store>(
     service: &RaftService<S>,
     message: pb::AppendRequest,
     certificate: &Certificate,
-    from: Option<HeardStream>,
-) -> Result<(AppendEntriesRequest<TypeConfig>, HeardStream), Error> {
+    from: Option<OpenStream>,
+) -> Result<(AppendEntriesRequest<TypeConfig>, OpenStream), Error> {
     let from = match (from, &message.peer) {
         (Some(from), None) => from,
-        (_, peer) => service.node.heard.stream(service.binding(peer.as_ref(), certificate)?),
+        (_, peer) => service.node.contact.stream(service.binding(peer.as_ref(), certificate)?),
     };
     Ok((service.append_from(message, from.from())?, from))
 }

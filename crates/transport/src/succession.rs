@@ -6,7 +6,7 @@
 //! - after half of that time when the leader says nothing more: it is frozen, its machine lost, or the network cut.
 //!
 //! **Invariant:** one node's mistake deposes nobody. It stands by pre-vote, which the others refuse while they hear the
-//! leader ([`Heard::hears`]), and it gives up as soon as the leader speaks to it again. Nothing but availability rests on the
+//! leader ([`LeaderContact::is_active`]), and it gives up as soon as the leader speaks to it again. Nothing but availability rests on the
 //! lease: a read asks a quorum each time.
 
 use std::collections::BTreeMap;
@@ -33,12 +33,12 @@ const ALIVE_AFTER: Duration = Duration::from_millis(30);
 const CONNECT_WITHIN: Duration = Duration::from_millis(200);
 /// How often a port is tried that accepts connections and closes them, a millisecond apart. Either its process is just dying, or
 /// a proxy in front of it is left.
-const LOOKS_MAX: u32 = 20;
+const PROBES_MAX: u32 = 20;
 /// Between the candidacies of two survivors, so that they do not split the votes.
 const STAGGER: Duration = Duration::from_millis(20);
 /// Between the first two candidacies of one survivor, and twice as long each time: its peer may notice a little later, and
 /// refuses until then.
-const STAND_AGAIN: Duration = Duration::from_millis(25);
+const RETRY_AFTER: Duration = Duration::from_millis(25);
 const CANDIDACIES_MAX: u32 = 5;
 /// So many heartbeats may be missing from a leader that speaks: fewer than make another node stand for election.
 const MISSED_MAX: u32 = 3;
@@ -47,23 +47,23 @@ type Metrics = WatchReceiverOf<TypeConfig, openraft::RaftMetrics<TypeConfig>>;
 
 /// What is heard of the leader, the only peer that sends append requests.
 #[derive(Debug, Default)]
-pub(crate) struct Heard {
+pub(crate) struct LeaderContact {
     /// When the last request came.
     last: Mutex<Option<Instant>>,
     /// How many append streams each peer has open to this node.
     streams: Mutex<BTreeMap<NodeId, usize>>,
     /// A peer's last stream ended.
-    cut_off: Notify,
+    disconnected: Notify,
 }
 
 /// One of a peer's streams; it counts until it is dropped.
 #[derive(Debug)]
-pub(crate) struct HeardStream {
-    heard: Arc<Heard>,
+pub(crate) struct OpenStream {
+    contact: Arc<LeaderContact>,
     from: NodeId,
 }
 
-impl Heard {
+impl LeaderContact {
     /// A request to append has come.
     pub(crate) fn request(&self) {
         *self.last.lock() = Some(Instant::now());
@@ -72,14 +72,14 @@ impl Heard {
     /// Whether `leader` speaks to this node.
     ///
     /// A node that hears its leader grants no pre-vote. openraft goes by the lease, and does not renew one that was ended.
-    pub(crate) fn hears(&self, leader: NodeId, heartbeat: Duration) -> bool {
+    pub(crate) fn is_active(&self, leader: NodeId, heartbeat: Duration) -> bool {
         self.streams.lock().contains_key(&leader)
             && self.last().is_some_and(|last| last.elapsed() < MISSED_MAX * heartbeat)
     }
 
-    pub(crate) fn stream(self: &Arc<Self>, from: NodeId) -> HeardStream {
+    pub(crate) fn stream(self: &Arc<Self>, from: NodeId) -> OpenStream {
         *self.streams.lock().entry(from).or_default() += 1;
-        HeardStream { heard: Arc::clone(self), from }
+        OpenStream { contact: Arc::clone(self), from }
     }
 
     fn last(&self) -> Option<Instant> {
@@ -102,49 +102,49 @@ impl Heard {
     }
 }
 
-impl HeardStream {
+impl OpenStream {
     pub(crate) fn from(&self) -> NodeId {
         self.from
     }
 }
 
-impl Drop for HeardStream {
+impl Drop for OpenStream {
     fn drop(&mut self) {
-        let mut streams = self.heard.streams.lock();
+        let mut streams = self.contact.streams.lock();
         let Some(open) = streams.get_mut(&self.from) else { return };
         *open -= 1;
         if *open == 0 {
             streams.remove(&self.from);
-            self.heard.cut_off.notify_one();
+            self.contact.disconnected.notify_one();
         }
     }
 }
 
 /// Has a leader replaced that has ended or fallen silent, for as long as this node runs.
-pub(crate) async fn succeed_lost_leaders<S: Store>(raft: &Group<S>, heard: &Heard) -> Infallible {
+pub(crate) async fn replace_lost_leaders<S: Store>(raft: &Group<S>, contact: &LeaderContact) -> Infallible {
     let config = raft.config();
     let tick_ms = (config.heartbeat_interval / 2).max(1);
     let patience_ms = (config.election_timeout_min + config.election_timeout_max) / 2;
     let (tick, ticks) = (Duration::from_millis(tick_ms), patience_ms.div_ceil(tick_ms));
-    let mut told = None;
+    let mut logged = None;
     loop {
-        let vacancy = tokio::select! {
-            () = heard.cut_off.notified() => Vacancy::after_death(&raft.metrics(), heard).await,
-            () = heard.silence(tick, ticks) => Vacancy::of_leader(&raft.metrics(), heard),
+        let lost = tokio::select! {
+            () = contact.disconnected.notified() => LostLeader::after_death(&raft.metrics(), contact).await,
+            () = contact.silence(tick, ticks) => LostLeader::of_leader(&raft.metrics(), contact),
         };
-        let Some(vacancy) = vacancy else { continue };
+        let Some(lost) = lost else { continue };
         // Once, however often it stands in vain.
-        if told.replace(vacancy.vote) != Some(vacancy.vote) {
-            tracing::info!(leader = vacancy.leader, "the leader is lost; standing for election");
+        if logged.replace(lost.vote) != Some(lost.vote) {
+            tracing::info!(leader = lost.leader, "the leader is lost; standing for election");
         }
-        if let Err(fatal) = vacancy.stand(raft, heard).await {
+        if let Err(fatal) = lost.campaign(raft, contact).await {
             tracing::debug!(%fatal, "this node has ended, too");
         }
     }
 }
 
 /// The place of a leader that seems lost.
-struct Vacancy {
+struct LostLeader {
     leader: NodeId,
     address: String,
     /// What this node had voted when it noticed; another vote means that somebody stands.
@@ -152,44 +152,48 @@ struct Vacancy {
     /// When it had last been heard; a later request means that it is there.
     last: Option<Instant>,
     /// This node's place among the survivors.
-    place: u32,
+    rank: u32,
 }
 
-impl Vacancy {
+impl LostLeader {
     /// `None` without another node that leads, or without a vote of this one.
-    fn of_leader(metrics: &Metrics, heard: &Heard) -> Option<Self> {
+    fn of_leader(metrics: &Metrics, contact: &LeaderContact) -> Option<Self> {
         let now = metrics.borrow_watched();
         let leader = now.current_leader.filter(|leader| *leader != now.id)?;
         let membership = now.membership_config.membership();
         let address = membership.get_node(&leader)?.raft_address.clone();
         let mut survivors: Vec<_> = membership.voter_ids().filter(|id| *id != leader).collect();
         survivors.sort_unstable();
-        let place = survivors.iter().position(|id| *id == now.id)?;
-        let (vote, last) = (now.vote, heard.last());
-        Some(Self { leader, address, vote, last, place: u32::try_from(place).ok()? })
+        let rank = survivors.iter().position(|id| *id == now.id)?;
+        let (vote, last) = (now.vote, contact.last());
+        Some(Self { leader, address, vote, last, rank: u32::try_from(rank).ok()? })
     }
 
     /// `None` if the leader has a stream to this node, or its process still runs.
-    async fn after_death(metrics: &Metrics, heard: &Heard) -> Option<Self> {
-        let vacancy = Self::of_leader(metrics, heard)?;
-        let lost = !heard.streams.lock().contains_key(&vacancy.leader) && is_gone(&vacancy.address).await;
-        lost.then_some(vacancy)
+    async fn after_death(metrics: &Metrics, contact: &LeaderContact) -> Option<Self> {
+        let lost = Self::of_leader(metrics, contact)?;
+        let is_dead = !contact.streams.lock().contains_key(&lost.leader) && is_gone(&lost.address).await;
+        is_dead.then_some(lost)
     }
 
     /// Stands for election until somebody does, or the leader is heard again.
-    async fn stand<S: Store>(&self, raft: &Group<S>, heard: &Heard) -> Result<(), Fatal<TypeConfig>> {
+    async fn campaign<S: Store>(
+        &self,
+        raft: &Group<S>,
+        contact: &LeaderContact,
+    ) -> Result<(), Fatal<TypeConfig>> {
         let mut metrics = raft.metrics();
         self.end_lease(raft).await?;
-        let mut pause = STAGGER * self.place;
+        let mut pause = STAGGER * self.rank;
         for candidacy in 0..=CANDIDACIES_MAX {
-            if self.is_over(&mut metrics, pause).await || heard.last() != self.last {
+            if self.vote_changes(&mut metrics, pause).await || contact.last() != self.last {
                 break;
             }
             if candidacy < CANDIDACIES_MAX {
                 self.end_lease(raft).await?;
                 raft.trigger().elect(true).await?;
             }
-            pause = STAND_AGAIN * 2_u32.pow(candidacy);
+            pause = RETRY_AFTER * 2_u32.pow(candidacy);
         }
         Ok(())
     }
@@ -203,7 +207,7 @@ impl Vacancy {
     }
 
     /// Whether somebody stands for election `within` that time.
-    async fn is_over(&self, metrics: &mut Metrics, within: Duration) -> bool {
+    async fn vote_changes(&self, metrics: &mut Metrics, within: Duration) -> bool {
         let until = Instant::now() + within;
         while metrics.borrow_watched().vote == self.vote {
             if !matches!(timeout_at(until, metrics.changed()).await, Ok(Ok(()))) {
@@ -216,7 +220,7 @@ impl Vacancy {
 
 /// Whether nobody answers at an address any more.
 async fn is_gone(address: &str) -> bool {
-    for _ in 0..LOOKS_MAX {
+    for _ in 0..PROBES_MAX {
         let refused = match timeout(CONNECT_WITHIN, Socket::connect(address)).await {
             Err(_) => return false,
             Ok(Err(error)) => error.kind(),
@@ -245,8 +249,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_leader_that_speaks_now_and_then_is_not_silent() {
-        let heard = Arc::new(Heard::default());
-        let speaker = Arc::clone(&heard);
+        let contact = Arc::new(LeaderContact::default());
+        let speaker = Arc::clone(&contact);
         let speaking = async move {
             for _ in 0..20 {
                 sleep(4 * TICK).await;
@@ -254,7 +258,7 @@ mod tests {
             }
         };
         let began = Instant::now();
-        tokio::join!(heard.silence(TICK, 9), speaking);
+        tokio::join!(contact.silence(TICK, 9), speaking);
         // It spoke last after 80 ticks.
         let ticks = began.elapsed().as_millis() / TICK.as_millis();
         assert!((88..=90).contains(&ticks), "{ticks} ticks");
@@ -262,11 +266,11 @@ mod tests {
 
     #[test]
     fn a_peer_is_cut_off_with_its_last_stream() {
-        let heard = Arc::new(Heard::default());
-        let (first, second) = (heard.stream(3), heard.stream(3));
+        let contact = Arc::new(LeaderContact::default());
+        let (first, second) = (contact.stream(3), contact.stream(3));
         drop(first);
-        assert!(heard.streams.lock().contains_key(&3));
+        assert!(contact.streams.lock().contains_key(&3));
         drop(second);
-        assert!(heard.streams.lock().is_empty());
+        assert!(contact.streams.lock().is_empty());
     }
 }
