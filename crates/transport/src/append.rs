@@ -15,31 +15,45 @@
 //!   positions, not requests, so openraft sees progress and need not know.
 
 use std::collections::VecDeque;
-use std::pin::Pin;
 use std::time::Duration;
 
-use futures::{Stream, StreamExt};
+use futures::future::OptionFuture;
+use futures::stream::{self, BoxStream, Stream, StreamExt};
 use openraft::network::RPCTypes;
 use openraft::raft::{AppendEntriesRequest, StreamAppendError, StreamAppendResult};
 use pi_proto::raft::v1 as pb;
-use pi_raft::codec::{log_id_from_proto, log_id_to_proto, vote_from_proto, vote_to_proto};
+use pi_raft::codec::{encode_entry, log_id_from_proto, log_id_to_proto, vote_from_proto, vote_to_proto};
 use pi_raft::types::{LogId, TypeConfig};
-use pi_types::limits::APPEND_BYTES_MAX;
+use pi_types::limits::{APPEND_BYTES_MAX, CLIENT_MESSAGE_BYTES_MAX, PEER_MESSAGE_BYTES_MAX};
 use tokio::sync::mpsc;
-use tokio::time::Instant;
-use tonic::Streaming;
+use tokio::time::{Instant, sleep_until};
+use tokio_stream::wrappers::ReceiverStream;
+use tonic::{Status, Streaming};
 
 use crate::channel::Lease;
-use crate::error::{CallError, bad_answer, timeout};
-use crate::network::PeerClient;
-use crate::{ENTRY_BYTES_MAX, Error, convert};
+use crate::error::{CallError, Error};
+use crate::frames::CHUNK_BYTES_MAX;
+use crate::peer::Peer;
 
 /// Requests sent and not yet answered, per stream. Enough to keep a follower's disk busy over a round trip.
-pub(crate) const IN_FLIGHT_MAX: usize = 16;
+const IN_FLIGHT_MAX: usize = 16;
 /// Bytes of entries sent and not yet answered, per stream: bounds memory on both sides when entries are large.
 const IN_FLIGHT_BYTES_MAX: usize = 4 * APPEND_BYTES_MAX;
 /// Entries of one request on the wire, whatever their size.
-pub(crate) const ENTRIES_PER_REQUEST_MAX: usize = 65_536;
+const ENTRIES_PER_REQUEST_MAX: usize = 65_536;
+/// Everything in a request but the entries: identity, votes, positions, tags and lengths.
+const OVERHEAD_BYTES_MAX: usize = 1024 * 1024;
+/// The largest entry that can be sent.
+const ENTRY_BYTES_MAX: usize = PEER_MESSAGE_BYTES_MAX - OVERHEAD_BYTES_MAX;
+
+// A message that is too large for the peer would be retried for ever.
+const _: () = {
+    assert!(APPEND_BYTES_MAX + OVERHEAD_BYTES_MAX <= PEER_MESSAGE_BYTES_MAX);
+    assert!(2 * CLIENT_MESSAGE_BYTES_MAX <= APPEND_BYTES_MAX);
+    assert!(CHUNK_BYTES_MAX + OVERHEAD_BYTES_MAX <= PEER_MESSAGE_BYTES_MAX);
+    // An entry costs a tag of 1 byte and a length of at most 5.
+    assert!(ENTRIES_PER_REQUEST_MAX * 8 < OVERHEAD_BYTES_MAX);
+};
 
 /// How long a request that only tells of a commit waits for entries to travel with. Only stale reads get older by it; by itself the
 /// request would wake both sides once more, just when the leader has a client to answer.
@@ -77,7 +91,7 @@ pub(crate) fn cut(request: &AppendEntriesRequest<TypeConfig>) -> Result<VecDeque
     let mut pieces = VecDeque::new();
     let mut current = piece(request.prev_log_id);
     for entry in &request.entries {
-        let encoded = convert::entry_to_proto(entry);
+        let encoded = encode_entry(entry);
         if encoded.len() > ENTRY_BYTES_MAX {
             let (index, bytes) = (entry.log_id.index, encoded.len());
             return Err(Error::EntryTooLarge { index, bytes, max: ENTRY_BYTES_MAX });
@@ -142,11 +156,10 @@ pub(crate) enum Flow {
     End,
 }
 
-/// What an answer to the request over `range` says; `Err` when it cannot be an answer to it.
-pub(crate) fn read_answer(
-    answer: pb::AppendResponse,
-    range: Range,
-) -> Result<(StreamAppendResult<TypeConfig>, Flow), &'static str> {
+type Answered = (StreamAppendResult<TypeConfig>, Flow);
+
+/// Reads the answer to the request over `range`. `Err` if it cannot be an answer to that request.
+pub(crate) fn read_answer(answer: pb::AppendResponse, range: Range) -> Result<Answered, &'static str> {
     use pb::append_response::Result as Wire;
     let matching = match answer.result.ok_or("it has no result")? {
         Wire::Success(success) => success.matching.as_ref().map(log_id_from_proto),
@@ -168,11 +181,52 @@ pub(crate) fn read_answer(
     Ok((Ok(matching), flow))
 }
 
-/// A running append stream; see the module.
-pub(crate) struct Pipeline<'a, S> {
-    client: &'a PeerClient,
+/// Results in the order of their requests. They end after the first error, conflict, higher vote or
+/// partial success.
+pub(crate) type Results<'a> = BoxStream<'a, Result<StreamAppendResult<TypeConfig>, CallError>>;
+
+/// Opens a pipelined stream.
+pub(crate) async fn open(
+    peer: &Peer,
+    mut input: impl Stream<Item = AppendEntriesRequest<TypeConfig>> + Send + Unpin + 'static,
+    stall: Duration,
+) -> Result<Results<'_>, CallError> {
+    // Taken before anything can fail, because openraft backs off only where it hands out requests.
+    // Otherwise a peer that refuses connections is tried thousands of times a second.
+    let Some(first) = input.next().await else { return Ok(stream::empty().boxed()) };
+    let lease = peer.lease()?;
+    let (outgoing, requests) = mpsc::channel(IN_FLIGHT_MAX);
+    let opened =
+        peer.within(&lease, stall, lease.client().append_stream(ReceiverStream::new(requests))).await;
+    let incoming = opened.map_err(|failure| peer.error(RPCTypes::AppendEntries, failure))?;
+    let pipeline = Pipeline {
+        peer,
+        lease,
+        input: Some(stream::iter([first]).chain(input)),
+        ready: VecDeque::new(),
+        held: None,
+        sent_to: None,
+        window: Window::default(),
+        outgoing: Some(outgoing),
+        incoming: incoming.into_inner(),
+        stall,
+        due: Instant::now(),
+        first: true,
+    };
+    // Boxed, because the state is moved for every result.
+    let results = stream::try_unfold(Some(Box::new(pipeline)), |state| async move {
+        let Some(mut pipeline) = state else { return Ok(None) };
+        let answered = pipeline.next().await?;
+        Ok(answered.map(|(result, flow)| (result, (flow == Flow::Continue).then_some(pipeline))))
+    });
+    Ok(results.boxed())
+}
+
+struct Pipeline<'a, S> {
+    peer: &'a Peer,
     lease: Lease,
-    input: Input<S>,
+    /// `None` once it has ended.
+    input: Option<S>,
     /// Cut and waiting for room in the window.
     ready: VecDeque<Piece>,
     /// Tells of a commit only; leaves at this time, unless a newer request does before.
@@ -182,7 +236,7 @@ pub(crate) struct Pipeline<'a, S> {
     window: Window,
     /// `None` once everything is sent. Its capacity is the window's, so it always has room.
     outgoing: Option<mpsc::Sender<pb::AppendRequest>>,
-    incoming: Pin<Box<Streaming<pb::AppendResponse>>>,
+    incoming: Streaming<pb::AppendResponse>,
     /// Longest wait for an answer while one is due.
     stall: Duration,
     /// When the wait for the next answer ends; meaningless while nothing is in flight.
@@ -190,108 +244,49 @@ pub(crate) struct Pipeline<'a, S> {
     first: bool,
 }
 
-enum Input<S> {
-    Open(S),
-    Ended,
-}
-
-type Item = Result<StreamAppendResult<TypeConfig>, CallError>;
-
-enum Event {
-    Answer(Result<Option<pb::AppendResponse>, tonic::Status>),
-    Request(Option<AppendEntriesRequest<TypeConfig>>),
-    /// What is held has waited long enough.
-    Release,
-    Stalled,
-}
-
-impl<'a, S> Pipeline<'a, S>
-where
-    S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Unpin + Send + 'static,
-{
-    pub(crate) fn new(
-        client: &'a PeerClient,
-        lease: Lease,
-        input: S,
-        outgoing: mpsc::Sender<pb::AppendRequest>,
-        incoming: Streaming<pb::AppendResponse>,
-        stall: Duration,
-    ) -> Self {
-        Self {
-            client,
-            lease,
-            input: Input::Open(input),
-            ready: VecDeque::new(),
-            held: None,
-            sent_to: None,
-            window: Window::default(),
-            outgoing: Some(outgoing),
-            incoming: Box::pin(incoming),
-            stall,
-            due: Instant::now(),
-            first: true,
-        }
-    }
-
-    /// The results in order; ends behind the first error, conflict, higher vote or partial success.
-    pub(crate) fn into_stream(self) -> impl Stream<Item = Item> + Send + 'a
-    where
-        S: 'a,
-    {
-        futures::stream::unfold(Some(self), |state| async move {
-            let mut pipeline = state?;
-            let (item, flow) = pipeline.next().await?;
-            Some((item, (flow == Flow::Continue).then_some(pipeline)))
-        })
-    }
-
+impl<S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Unpin> Pipeline<'_, S> {
     /// `None` when the input has ended and everything is answered.
-    async fn next(&mut self) -> Option<(Item, Flow)> {
+    async fn next(&mut self) -> Result<Option<Answered>, CallError> {
         loop {
-            if let Err(error) = self.send_ready() {
-                return Some((Err(error), Flow::End));
-            }
-            let all_sent = matches!(self.input, Input::Ended) && self.ready.is_empty();
-            if all_sent {
+            self.send_ready();
+            if self.input.is_none() && self.ready.is_empty() {
                 self.outgoing = None;
                 if self.window.sent.is_empty() {
-                    return None;
+                    return Ok(None);
                 }
             }
-            match self.event().await {
-                Event::Answer(answer) => {
-                    if let Some(result) = self.on_answer(answer) {
-                        return Some(result);
+            let input = self.input.as_mut().filter(|_| self.ready.is_empty()).map(StreamExt::next);
+            // `select!` also creates the futures of disabled branches, so there must be a time.
+            let release_at = self.held.as_ref().map_or(self.due, |(_, until)| *until);
+            tokio::select! {
+                biased;
+                answer = self.incoming.message() => {
+                    if let Some(answered) = self.on_answer(answer)? {
+                        return Ok(Some(answered));
                     }
                 }
-                Event::Request(None) => {
-                    self.input = Input::Ended;
-                    self.release();
-                }
-                Event::Request(Some(request)) => match cut(&request) {
-                    Ok(pieces) => self.take(pieces, request.leader_commit),
-                    Err(error) => return Some((Err(error.into_call_error()), Flow::End)),
+                Some(request) = OptionFuture::from(input) => match request {
+                    Some(request) => self.take(cut(&request)?, request.leader_commit),
+                    None => {
+                        self.input = None;
+                        self.release();
+                    }
                 },
-                Event::Release => self.release(),
-                Event::Stalled => {
-                    self.client.channels().timed_out(&self.lease);
-                    let error = timeout(
-                        RPCTypes::AppendEntries,
-                        self.client.local(),
-                        self.client.target(),
-                        self.stall,
-                    );
-                    return Some((Err(error), Flow::End));
+                () = sleep_until(release_at), if self.held.is_some() => self.release(),
+                () = sleep_until(self.due), if !self.window.sent.is_empty() => {
+                    let stalled = self.peer.timed_out(&self.lease, self.stall);
+                    return Err(self.peer.error(RPCTypes::AppendEntries, stalled));
                 }
             }
         }
     }
 
-    /// Has pieces sent next, or holds the one that only tells of a commit. What was held before tells the peer no more than they do.
+    /// Queues pieces, or holds one that only carries a commit. They supersede what was held.
     fn take(&mut self, mut pieces: VecDeque<Piece>, commit: Option<LogId>) {
         let held = self.held.take();
-        let only_tells = |piece: &Piece| piece.request.entries.is_empty() && piece.range.last == self.sent_to;
-        if self.first || !pieces.front().is_some_and(only_tells) {
+        let only_commit =
+            |piece: &Piece| piece.request.entries.is_empty() && piece.range.last == self.sent_to;
+        if self.first || !pieces.front().is_some_and(only_commit) {
             self.ready = pieces;
             return;
         }
@@ -310,14 +305,12 @@ where
         self.ready.extend(self.held.take().map(|(piece, _)| piece));
     }
 
-    fn send_ready(&mut self) -> Result<(), CallError> {
-        while let Some(piece) = self.ready.front()
-            && self.window.has_room(piece.bytes)
-            && let Some(outgoing) = &self.outgoing
-            && let Some(mut piece) = self.ready.pop_front()
+    fn send_ready(&mut self) {
+        while let Some(outgoing) = &self.outgoing
+            && let Some(mut piece) = self.ready.pop_front_if(|piece| self.window.has_room(piece.bytes))
         {
             if std::mem::take(&mut self.first) {
-                piece.request.peer = Some(self.client.peer());
+                piece.request.peer = Some(self.peer.header());
             }
             if self.window.sent.is_empty() {
                 self.due = Instant::now() + self.stall;
@@ -330,55 +323,24 @@ where
                 self.outgoing = None;
             }
         }
-        Ok(())
     }
 
-    async fn event(&mut self) -> Event {
-        let wants_input = self.ready.is_empty();
-        let answer_due = !self.window.sent.is_empty();
-        let input = async {
-            match &mut self.input {
-                Input::Open(input) if wants_input => input.next().await,
-                Input::Open(_) | Input::Ended => std::future::pending().await,
-            }
-        };
-        let release = self.held.as_ref().map(|(_, until)| *until);
-        // `select!` makes the futures of branches that are off, too: hence a time for those.
-        tokio::select! {
-            biased;
-            answer = self.incoming.message() => Event::Answer(answer),
-            request = input => Event::Request(request),
-            () = tokio::time::sleep_until(release.unwrap_or(self.due)), if release.is_some() => {
-                Event::Release
-            }
-            () = tokio::time::sleep_until(self.due), if answer_due => Event::Stalled,
-        }
-    }
-
-    /// `None` for an answer that says nothing which the next will not say.
+    /// `None` for an answer that is withheld because there is a newer request over its position.
     fn on_answer(
         &mut self,
-        answer: Result<Option<pb::AppendResponse>, tonic::Status>,
-    ) -> Option<(Item, Flow)> {
-        let peer = self.client.target();
-        let answer = match answer {
-            Ok(Some(answer)) => answer,
-            Ok(None) => {
-                let status = tonic::Status::aborted("it ended the append stream");
-                return Some((Err(self.client.failed(&self.lease, &status)), Flow::End));
-            }
-            Err(status) => return Some((Err(self.client.failed(&self.lease, &status)), Flow::End)),
-        };
-        self.client.channels().worked(&self.lease);
+        answer: Result<Option<pb::AppendResponse>, Status>,
+    ) -> Result<Option<Answered>, CallError> {
+        let peer = self.peer;
+        let answer = answer
+            .and_then(|answer| answer.ok_or_else(|| Status::aborted("it ended the append stream")))
+            .map_err(|status| peer.error(RPCTypes::AppendEntries, peer.failed(&self.lease, status)))?;
+        peer.channels.worked(&self.lease);
         self.due = Instant::now() + self.stall;
-        let Some(Sent { range, is_repeated, .. }) = self.window.pop() else {
-            return Some((Err(bad_answer(peer, "nothing was asked")), Flow::End));
-        };
-        Some(match read_answer(answer, range) {
-            Ok((Ok(_), Flow::Continue)) if is_repeated => return None,
-            Ok((result, flow)) => (Ok(result), flow),
-            Err(what) => (Err(bad_answer(peer, what)), Flow::End),
-        })
+        let sent = self.window.pop().ok_or_else(|| peer.bad_answer("nothing was asked"))?;
+        match read_answer(answer, sent.range).map_err(|what| peer.bad_answer(what))? {
+            (Ok(_), Flow::Continue) if sent.is_repeated => Ok(None),
+            answered => Ok(Some(answered)),
+        }
     }
 }
 

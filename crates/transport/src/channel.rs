@@ -4,16 +4,20 @@
 //! pooled connection to a peer that is gone must not outlive the failure that shows it (it would make a restarted
 //! follower a perpetual candidate), so an error drops it, and HTTP/2 keepalive finds silent death within three seconds.
 
-use std::collections::HashMap;
-use std::sync::Arc;
+use std::collections::{BTreeSet, HashMap};
 use std::time::Duration;
 
 use parking_lot::Mutex;
 use pi_net::{Expected, Security, ServerAuth};
+use pi_proto::raft::v1::raft_client::RaftClient;
 use pi_raft::types::NodeId;
+use pi_types::limits::PEER_MESSAGE_BYTES_MAX;
 use tonic::transport::{Channel, Endpoint};
 
-use crate::{Error, Identity};
+use crate::error::Error;
+use crate::identity::Identity;
+
+pub(crate) type Client = RaftClient<Channel>;
 
 /// Longest wait for a connection and its handshake; the calls that wait for it have deadlines of their own.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
@@ -32,9 +36,7 @@ const CAUSES_LOGGED_MAX: usize = 4;
 pub(crate) enum Purpose {
     /// Appends, votes, leader transfer.
     Append,
-    /// Heartbeats.
     Heartbeat,
-    /// Snapshots.
     Snapshot,
     /// Looking for a peer at an address that is not known to be its own. Never redirected.
     Probe,
@@ -43,7 +45,7 @@ pub(crate) enum Purpose {
 /// The open connections of this node.
 #[derive(Debug)]
 pub(crate) struct Channels {
-    identity: Arc<Identity>,
+    pub(crate) identity: Identity,
     security: Security,
     state: Mutex<State>,
 }
@@ -56,29 +58,34 @@ struct State {
     moved: HashMap<NodeId, String>,
     /// Whose connection for what failed and has not worked since, and the causes told so far: once each, where openraft
     /// would say every try.
-    failing: HashMap<(NodeId, Purpose), Vec<String>>,
+    failing: HashMap<(NodeId, Purpose), BTreeSet<String>>,
 }
 
 #[derive(Debug)]
 struct Open {
-    /// Tells this connection from later ones to the same peer.
-    number: u64,
+    lease: Lease,
     address: String,
-    channel: Channel,
     timeouts_in_a_row: u32,
 }
 
 /// A connection in use. Reports go by its number, so a late one cannot drop a newer connection.
 #[derive(Clone, Debug)]
 pub(crate) struct Lease {
-    pub(crate) channel: Channel,
+    channel: Channel,
     key: (NodeId, Purpose),
     number: u64,
 }
 
+impl Lease {
+    pub(crate) fn client(&self) -> Client {
+        RaftClient::new(self.channel.clone())
+            .max_decoding_message_size(PEER_MESSAGE_BYTES_MAX)
+            .max_encoding_message_size(PEER_MESSAGE_BYTES_MAX)
+    }
+}
+
 impl Channels {
-    /// No connections yet.
-    pub(crate) fn new(identity: Arc<Identity>, security: Security) -> Self {
+    pub(crate) fn new(identity: Identity, security: Security) -> Self {
         Self { identity, security, state: Mutex::default() }
     }
 
@@ -86,7 +93,7 @@ impl Channels {
     /// an address that leads elsewhere, to another region or back here say, gets no further than the handshake.
     fn connect(&self, peer: NodeId, address: &str) -> Result<Channel, Error> {
         let expected = Expected::node(&self.identity.cluster, &self.identity.region, peer);
-        let connector = self.security.connector(ServerAuth::Peer(expected)).map_err(Error::Tls)?;
+        let connector = self.security.connector(ServerAuth::Peer(expected))?;
         let scheme = if connector.is_tls() { "https" } else { "http" };
         let endpoint = Endpoint::from_shared(format!("{scheme}://{address}"))
             .map_err(|source| Error::Address { address: address.to_owned(), source })?;
@@ -106,74 +113,60 @@ impl Channels {
     /// The connection to `peer` for `purpose`; a new one when there is none or the peer's address changed.
     pub(crate) fn lease(&self, peer: NodeId, purpose: Purpose, address: &str) -> Result<Lease, Error> {
         let key = (peer, purpose);
-        let mut state = self.state.lock();
-        let state = &mut *state;
+        let state = &mut *self.state.lock();
         let moved = state.moved.get(&peer).filter(|_| purpose != Purpose::Probe);
         let address = moved.map_or(address, String::as_str);
-        if let Some(open) = state.open.get(&key)
-            && open.address == address
-        {
-            return Ok(Lease { channel: open.channel.clone(), key, number: open.number });
+        if let Some(open) = state.open.get(&key).filter(|open| open.address == address) {
+            return Ok(open.lease.clone());
         }
-        let channel = self.connect(peer, address)?;
         state.opened += 1;
-        let number = state.opened;
-        let open =
-            Open { number, address: address.to_owned(), channel: channel.clone(), timeouts_in_a_row: 0 };
+        let lease = Lease { channel: self.connect(peer, address)?, key, number: state.opened };
+        let open = Open { lease: lease.clone(), address: address.to_owned(), timeouts_in_a_row: 0 };
         state.open.insert(key, open);
-        Ok(Lease { channel, key, number })
+        Ok(lease)
     }
 
-    /// The call got an answer.
+    /// A call got an answer.
     pub(crate) fn worked(&self, lease: &Lease) {
-        self.with(lease, "", |open| {
-            open.timeouts_in_a_row = 0;
-            Keep::Yes
-        });
-    }
-
-    /// The connection broke or could not be made, because of `cause`.
-    pub(crate) fn failed(&self, lease: &Lease, cause: &str) {
-        self.with(lease, cause, |_| Keep::No);
-    }
-
-    /// The call met its deadline.
-    pub(crate) fn timed_out(&self, lease: &Lease) {
-        self.with(lease, "no answer in time", |open| {
-            open.timeouts_in_a_row += 1;
-            if open.timeouts_in_a_row < TIMEOUTS_IN_A_ROW_MAX { Keep::Yes } else { Keep::No }
-        });
-    }
-
-    fn with(&self, lease: &Lease, cause: &str, decide: impl FnOnce(&mut Open) -> Keep) {
         let mut state = self.state.lock();
-        let Some(open) = state.open.get_mut(&lease.key).filter(|open| open.number == lease.number) else {
-            return;
-        };
-        let (peer, purpose) = lease.key;
-        match decide(open) {
-            Keep::Yes if open.timeouts_in_a_row == 0 => {
-                if !state.failing.is_empty() && state.failing.remove(&lease.key).is_some() {
-                    tracing::info!(peer, ?purpose, "peer reached again");
-                }
-            }
-            Keep::Yes => {}
-            Keep::No => {
-                let address = open.address.clone();
-                state.open.remove(&lease.key);
-                let logged = state.failing.entry(lease.key).or_default();
-                if logged.len() < CAUSES_LOGGED_MAX && !logged.iter().any(|before| before == cause) {
-                    logged.push(cause.to_owned());
-                    tracing::warn!(peer, ?purpose, address, cause, "peer not reached; trying on");
-                }
-            }
+        let Some(open) = state.connection(lease) else { return };
+        open.timeouts_in_a_row = 0;
+        if !state.failing.is_empty() && state.failing.remove(&lease.key).is_some() {
+            let (peer, purpose) = lease.key;
+            tracing::info!(peer, ?purpose, "peer reached again");
+        }
+    }
+
+    /// The connection broke or could not be made.
+    pub(crate) fn failed(&self, lease: &Lease, cause: &str) {
+        self.state.lock().close(lease, cause);
+    }
+
+    pub(crate) fn timed_out(&self, lease: &Lease) {
+        let mut state = self.state.lock();
+        let Some(open) = state.connection(lease) else { return };
+        open.timeouts_in_a_row += 1;
+        if open.timeouts_in_a_row >= TIMEOUTS_IN_A_ROW_MAX {
+            state.close(lease, "no answer in time");
         }
     }
 }
 
-enum Keep {
-    Yes,
-    No,
+impl State {
+    /// `None` if the lease's connection was closed or replaced.
+    fn connection(&mut self, lease: &Lease) -> Option<&mut Open> {
+        self.open.get_mut(&lease.key).filter(|open| open.lease.number == lease.number)
+    }
+
+    fn close(&mut self, lease: &Lease, cause: &str) {
+        let Some(address) = self.connection(lease).map(|open| open.address.clone()) else { return };
+        self.open.remove(&lease.key);
+        let logged = self.failing.entry(lease.key).or_default();
+        if logged.len() < CAUSES_LOGGED_MAX && logged.insert(cause.to_owned()) {
+            let (peer, purpose) = lease.key;
+            tracing::warn!(peer, ?purpose, address, cause, "peer not reached; trying on");
+        }
+    }
 }
 
 #[cfg(test)]
@@ -190,7 +183,7 @@ mod tests {
             store: StoreId::UNKNOWN,
             group: Joined::default(),
         };
-        Channels::new(Arc::new(identity), Security::Plaintext)
+        Channels::new(identity, Security::Plaintext)
     }
 
     #[tokio::test]

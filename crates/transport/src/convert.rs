@@ -4,47 +4,49 @@
 //! node): a leader's message has a committed vote of its sender, a candidate's an uncommitted one; entries follow
 //! `prev_log_id` without a gap, with terms that never fall nor exceed the vote's.
 
-use bytes::Bytes;
 use openraft::raft::{
     AppendEntriesRequest, AppendEntriesResponse, StreamAppendError, StreamAppendResult, TransferLeaderError,
     TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 use pi_proto::raft::v1 as pb;
+use pi_proto::raft::v1::append_response::{Conflict, Result as Wire, Success};
+use pi_proto::raft::v1::transfer_leader_response::{LogNotFlushed, Refusal, VoteChanged};
 use pi_raft::codec::{decode_entry, log_id_from_proto, log_id_to_proto, vote_from_proto, vote_to_proto};
 use pi_raft::types::{Entry, LogId, NodeId, TypeConfig, Vote};
 
-use crate::Error;
-
-fn malformed(what: &'static str, reason: impl Into<String>) -> Error {
-    Error::Malformed { what, reason: reason.into() }
-}
+use crate::error::Error;
 
 fn optional_log_id(log_id: Option<&pb::LogId>) -> Option<LogId> {
     log_id.map(log_id_from_proto)
 }
 
-fn term(log_id: Option<&LogId>) -> u64 {
+fn term(log_id: Option<LogId>) -> u64 {
     log_id.map_or(0, |log_id| *log_id.leader_id)
+}
+
+/// Where the log ends after `request`.
+pub(crate) fn last_log_id(request: &AppendEntriesRequest<TypeConfig>) -> Option<LogId> {
+    request.entries.last().map(|entry| entry.log_id).or(request.prev_log_id)
 }
 
 /// A leader's vote: committed, and its sender's own.
 pub(crate) fn leader_vote(what: &'static str, vote: Option<&pb::Vote>, from: NodeId) -> Result<Vote, Error> {
     let vote = own_vote(what, vote, from)?;
     if !vote.committed {
-        return Err(malformed(what, "its vote is not a leader's"));
+        return Err(Error::malformed(what, "its vote is not a leader's"));
     }
     Ok(vote)
 }
 
 fn own_vote(what: &'static str, vote: Option<&pb::Vote>, from: NodeId) -> Result<Vote, Error> {
-    let vote = vote.ok_or_else(|| malformed(what, "it has no vote"))?;
+    let vote = vote.ok_or_else(|| Error::malformed(what, "it has no vote"))?;
     if vote.node_id != from {
-        return Err(malformed(what, format!("node {from} sends it with the vote of node {}", vote.node_id)));
+        let reason = format!("node {from} sends it with the vote of node {}", vote.node_id);
+        return Err(Error::malformed(what, reason));
     }
     Ok(vote_from_proto(vote))
 }
 
-/// An append that arrived from `from`.
 pub(crate) fn append_from_proto(
     request: pb::AppendRequest,
     from: NodeId,
@@ -54,24 +56,18 @@ pub(crate) fn append_from_proto(
     let prev_log_id = optional_log_id(request.prev_log_id.as_ref());
     let entries = request.entries.into_iter().map(decode_entry).collect::<Result<Vec<Entry>, _>>()?;
 
-    let mut index = match &prev_log_id {
-        None => Some(0),
-        Some(prev) => prev.index.checked_add(1),
-    };
-    let mut last_term = term(prev_log_id.as_ref());
+    let mut last = prev_log_id;
     for entry in &entries {
-        if Some(entry.log_id.index) != index {
-            return Err(malformed(WHAT, "its entries do not follow prev_log_id without a gap"));
+        if Some(entry.log_id.index) != last.map_or(Some(0), |last| last.index.checked_add(1)) {
+            return Err(Error::malformed(WHAT, "its entries do not follow prev_log_id without a gap"));
         }
-        let entry_term = term(Some(&entry.log_id));
-        if entry_term < last_term {
-            return Err(malformed(WHAT, "the terms of its entries fall"));
+        if term(Some(entry.log_id)) < term(last) {
+            return Err(Error::malformed(WHAT, "the terms of its entries fall"));
         }
-        last_term = entry_term;
-        index = entry.log_id.index.checked_add(1);
+        last = Some(entry.log_id);
     }
-    if last_term > vote.leader_id.term {
-        return Err(malformed(WHAT, "it has an entry of a later term than its leader's"));
+    if term(last) > vote.leader_id.term {
+        return Err(Error::malformed(WHAT, "it has an entry of a later term than its leader's"));
     }
     let leader_commit = optional_log_id(request.leader_commit.as_ref());
     Ok(AppendEntriesRequest { vote, prev_log_id, entries, leader_commit })
@@ -79,7 +75,6 @@ pub(crate) fn append_from_proto(
 
 /// The answer to one request of a stream.
 pub(crate) fn stream_result_to_proto(result: &StreamAppendResult<TypeConfig>) -> pb::AppendResponse {
-    use pb::append_response::{Conflict, Result as Wire, Success};
     let result = match result {
         Ok(matching) => Wire::Success(Success { matching: matching.as_ref().map(log_id_to_proto) }),
         Err(StreamAppendError::Conflict(_)) => Wire::Conflict(Conflict {}),
@@ -91,11 +86,10 @@ pub(crate) fn stream_result_to_proto(result: &StreamAppendResult<TypeConfig>) ->
 /// The answer to one append whose last log id was `last`.
 pub(crate) fn append_response_to_proto(
     response: &AppendEntriesResponse<TypeConfig>,
-    last: Option<&LogId>,
+    last: Option<LogId>,
 ) -> pb::AppendResponse {
-    use pb::append_response::{Conflict, Result as Wire, Success};
     let result = match response {
-        AppendEntriesResponse::Success => Wire::Success(Success { matching: last.map(log_id_to_proto) }),
+        AppendEntriesResponse::Success => return stream_result_to_proto(&Ok(last)),
         AppendEntriesResponse::PartialSuccess(Some(matching)) => {
             Wire::PartialSuccess(log_id_to_proto(matching))
         }
@@ -107,7 +101,6 @@ pub(crate) fn append_response_to_proto(
     pb::AppendResponse { result: Some(result) }
 }
 
-/// A vote or pre-vote request to a peer.
 pub(crate) fn vote_request_to_proto(request: &VoteRequest<TypeConfig>, peer: pb::Peer) -> pb::VoteRequest {
     pb::VoteRequest {
         peer: Some(peer),
@@ -117,7 +110,6 @@ pub(crate) fn vote_request_to_proto(request: &VoteRequest<TypeConfig>, peer: pb:
     }
 }
 
-/// A vote or pre-vote request that arrived from `from`.
 pub(crate) fn vote_request_from_proto(
     request: &pb::VoteRequest,
     from: NodeId,
@@ -125,18 +117,17 @@ pub(crate) fn vote_request_from_proto(
     const WHAT: &str = "vote request";
     let vote = own_vote(WHAT, request.vote.as_ref(), from)?;
     if vote.committed {
-        return Err(malformed(WHAT, "its vote is a leader's, not a candidate's"));
+        return Err(Error::malformed(WHAT, "its vote is a leader's, not a candidate's"));
     }
     let last_log_id = optional_log_id(request.last_log_id.as_ref());
-    if term(last_log_id.as_ref()) > vote.leader_id.term {
-        return Err(malformed(WHAT, "its last log id is of a later term than its vote"));
+    if term(last_log_id) > vote.leader_id.term {
+        return Err(Error::malformed(WHAT, "its last log id is of a later term than its vote"));
     }
     let mut converted = VoteRequest::new(vote, last_log_id);
     converted.leadership_transfer = request.leader_transfer;
     Ok(converted)
 }
 
-/// The answer to a vote request.
 pub(crate) fn vote_response_to_proto(response: &VoteResponse<TypeConfig>) -> pb::VoteResponse {
     pb::VoteResponse {
         vote: Some(vote_to_proto(&response.vote)),
@@ -151,7 +142,6 @@ pub(crate) fn vote_response_from_proto(response: &pb::VoteResponse) -> Option<Vo
     Some(VoteResponse::new(vote, optional_log_id(response.last_log_id.as_ref()), response.granted))
 }
 
-/// A leader transfer to a peer.
 pub(crate) fn transfer_to_proto(
     request: &TransferLeaderRequest<TypeConfig>,
     peer: pb::Peer,
@@ -164,7 +154,6 @@ pub(crate) fn transfer_to_proto(
     }
 }
 
-/// A leader transfer that arrived from `from`.
 pub(crate) fn transfer_from_proto(
     request: &pb::TransferLeaderRequest,
     from: NodeId,
@@ -173,26 +162,19 @@ pub(crate) fn transfer_from_proto(
     Ok(TransferLeaderRequest::new(vote, request.to_node_id, optional_log_id(request.last_log_id.as_ref())))
 }
 
-/// The answer to a leader transfer.
 pub(crate) fn transfer_response_to_proto(
-    response: &TransferLeaderResponse<TypeConfig>,
+    response: TransferLeaderResponse<TypeConfig>,
 ) -> pb::TransferLeaderResponse {
-    use pb::transfer_leader_response::{LogNotFlushed, Refusal, VoteChanged};
-    let refusal = match response {
-        Ok(()) => None,
-        Err(TransferLeaderError::VoteChanged { expected, actual }) => {
-            Some(Refusal::VoteChanged(VoteChanged {
-                expected: Some(vote_to_proto(expected)),
-                actual: Some(vote_to_proto(actual)),
-            }))
-        }
-        Err(TransferLeaderError::LogNotFlushed { expected, actual }) => {
-            Some(Refusal::LogNotFlushed(LogNotFlushed {
-                expected: expected.as_ref().map(log_id_to_proto),
-                actual: actual.as_ref().map(log_id_to_proto),
-            }))
-        }
-    };
+    let refusal = response.err().map(|error| match error {
+        TransferLeaderError::VoteChanged { expected, actual } => Refusal::VoteChanged(VoteChanged {
+            expected: Some(vote_to_proto(&expected)),
+            actual: Some(vote_to_proto(&actual)),
+        }),
+        TransferLeaderError::LogNotFlushed { expected, actual } => Refusal::LogNotFlushed(LogNotFlushed {
+            expected: expected.as_ref().map(log_id_to_proto),
+            actual: actual.as_ref().map(log_id_to_proto),
+        }),
+    });
     pb::TransferLeaderResponse { refusal }
 }
 
@@ -200,7 +182,6 @@ pub(crate) fn transfer_response_to_proto(
 pub(crate) fn transfer_response_from_proto(
     response: &pb::TransferLeaderResponse,
 ) -> Option<TransferLeaderResponse<TypeConfig>> {
-    use pb::transfer_leader_response::Refusal;
     Some(match &response.refusal {
         None => Ok(()),
         Some(Refusal::VoteChanged(changed)) => Err(TransferLeaderError::VoteChanged {
@@ -212,9 +193,4 @@ pub(crate) fn transfer_response_from_proto(
             actual: optional_log_id(behind.actual.as_ref()),
         }),
     })
-}
-
-/// The bytes of an entry, as on disk.
-pub(crate) fn entry_to_proto(entry: &Entry) -> Bytes {
-    pi_raft::codec::encode_entry(entry)
 }

@@ -11,7 +11,7 @@
 
 use std::io;
 
-use bytes::{BufMut, Bytes, BytesMut};
+use bytes::{Buf, BufMut, Bytes, BytesMut};
 use pi_proto::raft::v1::snapshot_frame::{Begin, Chunk, End, Frame};
 use prost::Message;
 
@@ -27,60 +27,35 @@ const PAIR_OVERHEAD_BYTES: usize = 8;
 /// Why a frame was refused. Never shows a key or value.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// The first frame is not `Begin`, or a later one is.
-    #[error("expected {expected}, found {found}")]
-    Order {
-        /// What may come.
-        expected: &'static str,
-        /// What came.
-        found: &'static str,
-    },
-    /// A chunk is missing, repeated or out of order.
-    #[error("expected chunk {expected}, found chunk {found}")]
-    Sequence {
-        /// The next number.
-        expected: u64,
-        /// The number that came.
-        found: u64,
-    },
-    /// Bytes changed on the way.
-    #[error("the checksum of {0} does not hold")]
-    Checksum(&'static str),
-    /// A chunk or a pair exceeds the limit.
-    #[error("{what} has {bytes} bytes; the limit is {max}")]
-    TooLarge {
-        /// Which of the two.
-        what: &'static str,
-        /// Its size.
-        bytes: usize,
-        /// The limit.
-        max: usize,
-    },
-    /// A chunk does not consist of whole pairs.
-    #[error("chunk {0} does not hold whole pairs")]
-    Pairs(u64),
-    /// A key does not follow the one before it.
-    #[error("the keys do not ascend in chunk {0}")]
-    KeyOrder(u64),
-    /// `End` or `Begin` counts differently.
-    #[error("{what}: {expected} announced, {found} received")]
-    Count {
-        /// What is counted.
-        what: &'static str,
-        /// What the sender says.
-        expected: u64,
-        /// What came.
-        found: u64,
-    },
-    /// The stream ended before its `End`.
-    #[error("the stream ended early, after {chunks} chunks")]
-    Truncated {
-        /// How many came.
-        chunks: u64,
-    },
-    /// Whoever takes the pairs failed.
+    /// The stream is damaged, out of order or incomplete, or a pair is too large.
+    #[error("{0}")]
+    Invalid(String),
+    /// The receiver of the pairs failed.
     #[error("could not store a pair")]
     Put(#[source] io::Error),
+}
+
+impl Error {
+    fn unexpected(expected: &str, found: &Frame) -> Self {
+        let found = match found {
+            Frame::Begin(_) => "the beginning",
+            Frame::Chunk(_) => "a chunk",
+            Frame::End(_) => "the end",
+        };
+        Self::Invalid(format!("expected {expected}, found {found}"))
+    }
+
+    fn truncated(chunks: u64) -> Self {
+        Self::Invalid(format!("the stream ended early, after {chunks} chunks"))
+    }
+}
+
+/// Checks the first frame of a stream.
+pub(crate) fn expect_begin(first: Option<Frame>) -> Result<Begin, Error> {
+    match first.ok_or_else(|| Error::truncated(0))? {
+        Frame::Begin(begin) => Ok(begin),
+        other => Err(Error::unexpected("the beginning", &other)),
+    }
 }
 
 /// Turns pairs into frames.
@@ -94,29 +69,19 @@ pub struct Encoder {
 
 impl Encoder {
     /// A stream that begins with `begin`, which the caller sends first.
-    #[must_use]
     pub fn new(begin: &Begin) -> Self {
-        Self {
-            pending: BytesMut::with_capacity(CHUNK_BYTES_MAX),
-            chunks: 0,
-            keys: 0,
-            crc32c: crc32c::crc32c(&begin.encode_to_vec()),
-        }
+        let crc32c = crc32c::crc32c(&begin.encode_to_vec());
+        Self { pending: BytesMut::with_capacity(CHUNK_BYTES_MAX), chunks: 0, keys: 0, crc32c }
     }
 
     /// Takes the next pair; returns a frame when one is full. Keys must ascend, or the receiver refuses.
-    ///
-    /// # Errors
-    /// The pair does not fit a chunk.
     pub fn pair(&mut self, key: &[u8], value: &[u8]) -> Result<Option<Frame>, Error> {
         let bytes = PAIR_OVERHEAD_BYTES + key.len() + value.len();
-        let too_large = || Error::TooLarge { what: "a pair", bytes, max: CHUNK_BYTES_MAX };
-        if bytes > CHUNK_BYTES_MAX {
-            return Err(too_large());
-        }
+        check_size("a pair", bytes)?;
         let full = (self.pending.len() + bytes > CHUNK_BYTES_MAX).then(|| self.flush());
-        self.pending.put_u32_le(key.len().try_into().map_err(|_| too_large())?);
-        self.pending.put_u32_le(value.len().try_into().map_err(|_| too_large())?);
+        // Both lengths fit, because the pair fits into a chunk.
+        self.pending.put_u32_le(key.len() as u32);
+        self.pending.put_u32_le(value.len() as u32);
         self.pending.put_slice(key);
         self.pending.put_slice(value);
         self.keys += 1;
@@ -152,7 +117,8 @@ pub enum Progress {
 /// Turns frames into pairs. After an error it refuses everything.
 #[derive(Debug)]
 pub struct Decoder {
-    state: State,
+    /// `None` after an error.
+    progress: Option<Progress>,
     chunks: u64,
     keys: u64,
     keys_announced: u64,
@@ -160,19 +126,11 @@ pub struct Decoder {
     last_key: Option<Bytes>,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum State {
-    Chunks,
-    Complete,
-    Refused,
-}
-
 impl Decoder {
     /// Expects what follows `begin`.
-    #[must_use]
     pub fn new(begin: &Begin) -> Self {
         Self {
-            state: State::Chunks,
+            progress: Some(Progress::Incomplete),
             chunks: 0,
             keys: 0,
             keys_announced: begin.meta.as_ref().map_or(0, |meta| meta.keys),
@@ -182,59 +140,37 @@ impl Decoder {
     }
 
     /// Takes the next frame and hands its pairs to `put`.
-    ///
-    /// # Errors
-    /// The frame is not what the contract in the module's head allows here, or `put` failed.
     pub fn frame(&mut self, frame: Frame, put: &mut Put<'_>) -> Result<Progress, Error> {
-        let state = std::mem::replace(&mut self.state, State::Refused);
-        let found = name(&frame);
-        match (state, frame) {
-            (State::Chunks, Frame::Chunk(chunk)) => {
-                self.chunk(chunk, put)?;
-                self.state = State::Chunks;
-                Ok(Progress::Incomplete)
-            }
-            (State::Chunks, Frame::End(end)) => {
-                self.end(end)?;
-                self.state = State::Complete;
-                Ok(Progress::Complete)
-            }
-            (State::Chunks, Frame::Begin(_)) => Err(Error::Order { expected: "a chunk or the end", found }),
-            (State::Complete | State::Refused, _) => Err(Error::Order { expected: "nothing more", found }),
+        if self.progress.take() != Some(Progress::Incomplete) {
+            return Err(Error::unexpected("nothing more", &frame));
         }
+        let progress = match frame {
+            Frame::Chunk(chunk) => self.chunk(chunk, put).map(|()| Progress::Incomplete),
+            Frame::End(end) => self.end(end).map(|()| Progress::Complete),
+            Frame::Begin(_) => Err(Error::unexpected("a chunk or the end", &frame)),
+        }?;
+        self.progress = Some(progress);
+        Ok(progress)
     }
 
-    /// Ends the stream.
-    ///
-    /// # Errors
-    /// It is not complete.
+    /// Checks that the stream is complete.
     pub fn finish(&self) -> Result<(), Error> {
-        match self.state {
-            State::Complete => Ok(()),
-            State::Chunks | State::Refused => Err(Error::Truncated { chunks: self.chunks }),
-        }
+        if self.progress == Some(Progress::Complete) { Ok(()) } else { Err(Error::truncated(self.chunks)) }
     }
 
-    fn chunk(&mut self, chunk: Chunk, put: &mut Put<'_>) -> Result<(), Error> {
-        let Chunk { sequence, data, crc32c } = chunk;
-        if sequence != self.chunks {
-            return Err(Error::Sequence { expected: self.chunks, found: sequence });
-        }
-        if data.len() > CHUNK_BYTES_MAX {
-            return Err(Error::TooLarge { what: "a chunk", bytes: data.len(), max: CHUNK_BYTES_MAX });
-        }
-        if crc32c::crc32c(&data) != crc32c {
-            return Err(Error::Checksum("a chunk"));
-        }
+    fn chunk(&mut self, Chunk { sequence, mut data, crc32c }: Chunk, put: &mut Put<'_>) -> Result<(), Error> {
+        ensure(sequence == self.chunks, || {
+            format!("expected chunk {}, found chunk {sequence}", self.chunks)
+        })?;
+        check_size("a chunk", data.len())?;
+        ensure(crc32c::crc32c(&data) == crc32c, || "the checksum of a chunk does not hold".to_owned())?;
         self.crc32c = crc32c::crc32c_append(self.crc32c, &data);
         self.chunks += 1;
-
-        let mut rest = data;
-        while !rest.is_empty() {
-            let (key, value) = take_pair(&mut rest).ok_or(Error::Pairs(sequence))?;
-            if self.last_key.as_ref().is_some_and(|last| *last >= key) {
-                return Err(Error::KeyOrder(sequence));
-            }
+        while !data.is_empty() {
+            let (key, value) = take_pair(&mut data)
+                .ok_or_else(|| Error::Invalid(format!("chunk {sequence} does not hold whole pairs")))?;
+            let ascends = self.last_key.as_ref().is_none_or(|last| *last < key);
+            ensure(ascends, || format!("the keys do not ascend in chunk {sequence}"))?;
             put(&key, &value).map_err(Error::Put)?;
             self.last_key = Some(key);
             self.keys += 1;
@@ -245,40 +181,30 @@ impl Decoder {
     }
 
     fn end(&self, end: End) -> Result<(), Error> {
-        let count = |what, expected, found| {
-            if expected == found { Ok(()) } else { Err(Error::Count { what, expected, found }) }
-        };
-        count("chunks", end.chunks, self.chunks)?;
-        count("keys", end.keys, self.keys)?;
-        count("keys of the manifest", self.keys_announced, self.keys)?;
-        if end.crc32c != self.crc32c {
-            return Err(Error::Checksum("the stream"));
+        for (what, announced, received) in [
+            ("chunks", end.chunks, self.chunks),
+            ("keys", end.keys, self.keys),
+            ("keys of the manifest", self.keys_announced, self.keys),
+        ] {
+            ensure(announced == received, || format!("{what}: {announced} announced, {received} received"))?;
         }
-        Ok(())
+        ensure(end.crc32c == self.crc32c, || "the checksum of the stream does not hold".to_owned())
     }
+}
+
+fn ensure(holds: bool, message: impl FnOnce() -> String) -> Result<(), Error> {
+    if holds { Ok(()) } else { Err(Error::Invalid(message())) }
+}
+
+fn check_size(what: &str, bytes: usize) -> Result<(), Error> {
+    ensure(bytes <= CHUNK_BYTES_MAX, || format!("{what} has {bytes} bytes; the limit is {CHUNK_BYTES_MAX}"))
 }
 
 fn take_pair(rest: &mut Bytes) -> Option<(Bytes, Bytes)> {
-    let header: [u8; PAIR_OVERHEAD_BYTES] = rest.get(..PAIR_OVERHEAD_BYTES)?.try_into().ok()?;
-    let [a, b, c, d, e, f, g, h] = header;
-    let key = u32::from_le_bytes([a, b, c, d]) as usize;
-    let value = u32::from_le_bytes([e, f, g, h]) as usize;
-    let end = PAIR_OVERHEAD_BYTES.checked_add(key)?.checked_add(value)?;
-    if end > rest.len() {
-        return None;
-    }
-    let mut pair = rest.split_to(end).split_off(PAIR_OVERHEAD_BYTES);
-    let value = pair.split_off(key);
-    Some((pair, value))
-}
-
-/// A frame's name for an error text.
-pub(crate) fn name(frame: &Frame) -> &'static str {
-    match frame {
-        Frame::Begin(_) => "the beginning",
-        Frame::Chunk(_) => "a chunk",
-        Frame::End(_) => "the end",
-    }
+    let key_bytes = rest.try_get_u32_le().ok()? as usize;
+    let value_bytes = rest.try_get_u32_le().ok()? as usize;
+    let is_whole = key_bytes.checked_add(value_bytes)? <= rest.len();
+    is_whole.then(|| (rest.split_to(key_bytes), rest.split_to(value_bytes)))
 }
 
 #[cfg(test)]

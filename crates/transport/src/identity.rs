@@ -7,7 +7,7 @@ use pi_proto::raft::v1 as pb;
 use pi_raft::types::{GroupId, Joined, NodeId, StoreId};
 use pi_types::{ClusterName, RegionName};
 
-use crate::Error;
+use crate::error::Error;
 
 /// This node's place.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -46,93 +46,86 @@ impl Identity {
         certificate: Option<&PeerIdentity>,
         joined_with: impl Fn(NodeId) -> Result<StoreId, Error>,
     ) -> Result<NodeId, Error> {
-        let Some(peer) = peer else {
-            return Err(Error::WrongPeer("the request does not say who sends it".to_owned()));
-        };
-        let (cluster, region, me) = (self.cluster.as_str(), self.region.as_str(), self.node_id);
-        if peer.cluster != cluster || peer.region != region {
-            return Err(Error::WrongPeer(format!(
-                "this is cluster {cluster:?}, region {region:?}; the request is for cluster {:?}, region {:?}. Check \
-                 the raft_address of the members there: one leads here",
-                Shown(&peer.cluster),
-                Shown(&peer.region)
-            )));
-        }
-        if peer.from == me {
-            return Err(Error::WrongPeer(format!(
-                "node {me} is wired to itself: the raft_address of node {} leads to node {me}",
-                peer.to
-            )));
-        }
-        if peer.to != me {
-            return Err(Error::WrongPeer(format!(
-                "this is node {me}; the request is for node {}. Correct the raft_address of node {}",
-                peer.to, peer.to
-            )));
-        }
-        if let Some(certificate) = certificate
-            && certificate.expect_node(&self.cluster, &self.region, peer.from).is_err()
-        {
-            return Err(Error::WrongPeer(format!(
-                "the request says that it comes from node {}, and the connection's certificate is {certificate}",
-                peer.from
-            )));
-        }
+        let peer =
+            peer.ok_or_else(|| Error::WrongPeer("the request does not say who sends it".to_owned()))?;
+        self.check_addresses(peer, certificate).map_err(Error::WrongPeer)?;
         // Before the stores: what another group's node knows of them is of another life.
-        let (theirs, own) = (group_of(Some(peer))?, self.group.get());
-        if theirs.contradicts(own) {
-            return Err(other_group(peer.from, theirs, me, own));
+        let group = group_of(Some(peer))?;
+        if group.contradicts(self.group.get()) {
+            return Err(self.other_group(peer.from, group));
         }
-        let malformed =
-            || Error::Malformed { what: "peer", reason: "a store id has 16 bytes or none".to_owned() };
+        let malformed = || Error::malformed("peer", "a store id has 16 bytes or none");
         let from_store = StoreId::from_wire(&peer.from_store).ok_or_else(malformed)?;
         let to_store = StoreId::from_wire(&peer.to_store).ok_or_else(malformed)?;
-        if to_store.contradicts(self.store) {
-            return Err(Error::OtherStore(other_store(me, to_store, self.store)));
-        }
-        let joined_with = joined_with(peer.from)?;
-        if from_store.contradicts(joined_with) {
-            return Err(Error::OtherStore(other_store(peer.from, joined_with, from_store)));
-        }
+        check_store(self.node_id, to_store, self.store)?;
+        check_store(peer.from, joined_with(peer.from)?, from_store)?;
         Ok(peer.from)
+    }
+
+    fn check_addresses(&self, peer: &pb::Peer, certificate: Option<&PeerIdentity>) -> Result<(), String> {
+        let (cluster, region, me) = (self.cluster.as_str(), self.region.as_str(), self.node_id);
+        let pb::Peer { from, to, .. } = *peer;
+        if peer.cluster != cluster || peer.region != region {
+            return Err(format!(
+                "this is cluster {cluster:?}, region {region:?}; the request is for cluster {}, region {}. \
+                 Check the raft_address of the members there: one leads here",
+                quoted(&peer.cluster),
+                quoted(&peer.region)
+            ));
+        }
+        if from == me {
+            return Err(format!(
+                "node {me} is wired to itself: the raft_address of node {to} leads to node {me}"
+            ));
+        }
+        if to != me {
+            return Err(format!(
+                "this is node {me}; the request is for node {to}. Correct the raft_address of node {to}"
+            ));
+        }
+        match certificate {
+            Some(other) if other.expect_node(&self.cluster, &self.region, from).is_err() => Err(format!(
+                "the request says that it comes from node {from}, and the connection's certificate is {other}"
+            )),
+            _ => Ok(()),
+        }
+    }
+
+    /// The refusal for a sender of another group. The greater group id is the newer one.
+    pub(crate) fn other_group(&self, from: NodeId, theirs: GroupId) -> Error {
+        let (me, own) = (self.node_id, self.group.get());
+        let (old, new) = if theirs < own { (from, me) } else { (me, from) };
+        Error::OtherGroup(format!(
+            "node {from} belongs to group {theirs} of this region, node {me} to group {own}: the region was \
+             restored from a backup or recovered since, node {new} is of its present life, and node {old} is \
+             left from before. Stop node {old}, and no other"
+        ))
     }
 }
 
-/// The life of the region's group that a sender belongs to, for a node of `own` to join or refuse.
+/// The group that a sender belongs to.
 pub(crate) fn group_of(peer: Option<&pb::Peer>) -> Result<GroupId, Error> {
-    let malformed =
-        || Error::Malformed { what: "peer", reason: "a group id has 16 bytes or none".to_owned() };
-    GroupId::from_wire(peer.map_or(&[][..], |peer| &peer.group)).ok_or_else(malformed)
+    GroupId::from_wire(peer.map_or(&[][..], |peer| &peer.group))
+        .ok_or_else(|| Error::malformed("peer", "a group id has 16 bytes or none"))
 }
 
-/// Two lives of one region's group meet.
-pub(crate) fn other_group(from: NodeId, theirs: GroupId, me: NodeId, own: GroupId) -> Error {
-    let (old, new) = if theirs < own { (from, me) } else { (me, from) };
-    Error::OtherGroup(format!(
-        "node {from} belongs to group {theirs} of this region, node {me} to group {own}: the region was restored from a backup or \
-         recovered since, node {new} is of its present life, and node {old} is left from before. Stop node {old}, and no other"
-    ))
+/// Refuses a node whose store was replaced: it has lost its acknowledgements and its vote.
+fn check_store(node: NodeId, joined_with: StoreId, now: StoreId) -> Result<(), Error> {
+    if !now.contradicts(joined_with) {
+        return Ok(());
+    }
+    Err(Error::OtherStore(format!(
+        "node {node} became a member with store {joined_with} and is now store {now}: its data directory was \
+         replaced, and with it what the node acknowledged. It counts for nothing under this id. Put its own \
+         directory back, or put a new node in its place: `pi cluster replace-node {node}`"
+    )))
 }
 
-/// A node id with another store behind it: the old one, and every acknowledgement and vote it held, is gone.
-fn other_store(node: NodeId, joined_with: StoreId, now: StoreId) -> String {
-    format!(
-        "node {node} became a member with store {joined_with} and is now store {now}: its data directory was replaced, and \
-         with it what the node acknowledged. It counts for nothing under this id. Put its own directory back, or put a new \
-         node in its place: `pi cluster replace-node {node}`"
-    )
-}
-
-/// A name from a stranger, cut to what fits a log line.
-struct Shown<'a>(&'a str);
-
-impl std::fmt::Debug for Shown<'_> {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        const CHARS_MAX: usize = 64;
-        match self.0.char_indices().nth(CHARS_MAX) {
-            None => write!(f, "{:?}", self.0),
-            Some((end, _)) => write!(f, "{:?}…", &self.0[..end]),
-        }
+/// Quotes a name from an unchecked request, cut to 64 characters for the log.
+fn quoted(name: &str) -> String {
+    match name.char_indices().nth(64) {
+        None => format!("{name:?}"),
+        Some((end, _)) => format!("{:?}…", &name[..end]),
     }
 }
 

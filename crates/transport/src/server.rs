@@ -1,17 +1,22 @@
 //! The Raft listener: who may connect, limits, keepalive and an end that does not wait for peers.
 
-use std::future::Future;
+use std::sync::Arc;
 use std::time::Duration;
 
+use anyhow::Context;
 use pi_net::{ClientAuth, Expected, Listener, Security};
 use pi_proto::raft::v1::raft_server::RaftServer;
 use pi_raft::store::Store;
-use pi_runtime::shutdown::Shutdown;
 use pi_types::limits::{APPEND_BYTES_MAX, PEER_MESSAGE_BYTES_MAX};
 use tonic::transport::Server;
 
 use crate::channel::{KEEPALIVE_INTERVAL, KEEPALIVE_TIMEOUT};
-use crate::{Error, RaftService};
+use crate::error::Error;
+use crate::local::LocalNode;
+use crate::operations::service::Operations;
+use crate::routes::Routes;
+use crate::service::RaftService;
+use crate::succession::replace_lost_leaders;
 
 /// Streams that a peer opened and reset before they were looked at; more end the connection.
 const PENDING_RESETS_MAX: usize = 64;
@@ -27,40 +32,27 @@ const CONNECTION_WINDOW_BYTES: u32 = 2 * STREAM_WINDOW_BYTES;
 /// How long connections may take to end once asked.
 const DRAIN: Duration = Duration::from_secs(2);
 
-/// The one place where the Raft listener is opened.
-///
-/// # Errors
-/// The address is taken or not this machine's.
-pub async fn listen(address: &str) -> Result<Listener, Error> {
-    Listener::bind(address).await.map_err(|source| Error::Listen { address: address.to_owned(), source })
+/// Opens the Raft listener.
+pub async fn listen(address: &str) -> anyhow::Result<Listener> {
+    let failed = || format!("cannot listen for peers on {address}; is another process using the port?");
+    Listener::bind(address).await.with_context(failed)
 }
 
-/// Serves the nodes of this region, known by their certificates, until `shutdown` resolves; then ends within two
-/// seconds, whatever peers do.
-///
-/// # Errors
-/// The certificates cannot be used, or the server ended by itself.
+/// Serves the nodes of this region, known by their certificates, until `shutdown` resolves. Then
+/// returns within two seconds, whatever the peers do.
 pub async fn serve<S: Store>(
     listener: Listener,
     security: Security,
-    service: RaftService<S>,
+    node: LocalNode<S>,
+    operations: Operations,
     shutdown: impl Future<Output = ()> + Send + 'static,
-) -> Result<(), Error> {
-    let identity = service.identity();
-    let peers = ClientAuth::Required(Expected::node_of(&identity.cluster, &identity.region));
+) -> anyhow::Result<()> {
+    let peers = ClientAuth::Required(Expected::node_of(&node.identity.cluster, &node.identity.region));
     let acceptor = security.acceptor(peers).map_err(Error::Tls)?;
-    let closing = Shutdown::new();
-    let stop = {
-        let (service, closing) = (service.clone(), closing.clone());
-        async move {
-            shutdown.await;
-            // Streams live as long as the leader does; connections end only behind their streams.
-            service.close();
-            closing.trigger();
-        }
-    };
-    let succession = service.clone();
-    let raft = RaftServer::new(service)
+    let (node, duties) = (Arc::new(node), Arc::clone(&operations.duties));
+    let check_room = Box::new(move |sent| duties.has_room(sent).map_err(Error::Full));
+    let raft = Arc::new(RaftService::new(Arc::clone(&node), check_room));
+    let routes = RaftServer::new(Routes { node: Arc::clone(&node), raft: Arc::clone(&raft), operations })
         .max_decoding_message_size(PEER_MESSAGE_BYTES_MAX)
         .max_encoding_message_size(PEER_MESSAGE_BYTES_MAX);
     let incoming = pi_net::incoming(listener, None, acceptor, "raft_listen");
@@ -73,15 +65,17 @@ pub async fn serve<S: Store>(
         .http2_max_pending_accept_reset_streams(Some(PENDING_RESETS_MAX))
         .http2_keepalive_interval(Some(KEEPALIVE_INTERVAL))
         .http2_keepalive_timeout(Some(KEEPALIVE_TIMEOUT))
-        .add_service(raft)
-        .serve_with_incoming_shutdown(incoming, stop);
-    let drained = async move {
-        closing.requested().await;
+        .add_service(routes)
+        .serve_with_incoming_shutdown(incoming, raft.closing.requested());
+    let drained = async {
+        shutdown.await;
+        // Also ends the append streams, which would keep their connections open.
+        raft.closing.trigger();
         tokio::time::sleep(DRAIN).await;
     };
     tokio::select! {
-        ended = server => ended.map_err(Error::Serve),
-        never = succession.replace_lost_leaders() => match never {},
+        ended = server => ended.context("the Raft listener failed"),
+        never = replace_lost_leaders(&node.raft, &raft.contact) => match never {},
         () = drained => {
             tracing::debug!("some peers kept their connections beyond the drain time");
             Ok(())

@@ -9,9 +9,9 @@
 //! leader ([`LeaderContact::is_active`]), and it gives up as soon as the leader speaks to it again. Nothing but availability rests on the
 //! lease: a read asks a quorum each time.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
-use std::io::ErrorKind;
+use std::io::ErrorKind::{ConnectionAborted, ConnectionRefused, ConnectionReset};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -60,7 +60,7 @@ pub(crate) struct LeaderContact {
 #[derive(Debug)]
 pub(crate) struct OpenStream {
     contact: Arc<LeaderContact>,
-    from: NodeId,
+    pub(crate) from: NodeId,
 }
 
 impl LeaderContact {
@@ -99,12 +99,6 @@ impl LeaderContact {
             silent = if last == before { silent + 1 } else { 0 };
             before = last;
         }
-    }
-}
-
-impl OpenStream {
-    pub(crate) fn from(&self) -> NodeId {
-        self.from
     }
 }
 
@@ -162,11 +156,9 @@ impl LostLeader {
         let leader = now.current_leader.filter(|leader| *leader != now.id)?;
         let membership = now.membership_config.membership();
         let address = membership.get_node(&leader)?.raft_address.clone();
-        let mut survivors: Vec<_> = membership.voter_ids().filter(|id| *id != leader).collect();
-        survivors.sort_unstable();
-        let rank = survivors.iter().position(|id| *id == now.id)?;
-        let (vote, last) = (now.vote, contact.last());
-        Some(Self { leader, address, vote, last, rank: u32::try_from(rank).ok()? })
+        let survivors: BTreeSet<_> = membership.voter_ids().filter(|id| *id != leader).collect();
+        let rank = u32::try_from(survivors.iter().position(|id| *id == now.id)?).ok()?;
+        Some(Self { leader, address, vote: now.vote, last: contact.last(), rank })
     }
 
     /// `None` if the leader has a stream to this node, or its process still runs.
@@ -221,22 +213,17 @@ impl LostLeader {
 /// Whether nobody answers at an address any more.
 async fn is_gone(address: &str) -> bool {
     for _ in 0..PROBES_MAX {
-        let refused = match timeout(CONNECT_WITHIN, Socket::connect(address)).await {
-            Err(_) => return false,
-            Ok(Err(error)) => error.kind(),
-            Ok(Ok(mut socket)) => match timeout(ALIVE_AFTER, socket.has_begun()).await {
-                Err(_) => return false,
-                Ok(_) => ErrorKind::ConnectionReset,
-            },
+        let was_closed = match timeout(CONNECT_WITHIN, Socket::connect(address)).await {
+            Ok(Ok(mut socket)) => timeout(ALIVE_AFTER, socket.has_begun()).await.is_ok(),
+            Ok(Err(error)) if error.kind() == ConnectionRefused => return true,
+            Ok(Err(error)) => matches!(error.kind(), ConnectionReset | ConnectionAborted),
+            Err(_) => false,
         };
-        match refused {
-            ErrorKind::ConnectionRefused => return true,
-            // Its sockets are closed one after the other.
-            ErrorKind::ConnectionReset | ErrorKind::ConnectionAborted => {
-                sleep(Duration::from_millis(1)).await
-            }
-            _ => return false,
+        if !was_closed {
+            return false;
         }
+        // A dying process closes its sockets one after the other.
+        sleep(Duration::from_millis(1)).await;
     }
     true
 }

@@ -4,6 +4,7 @@ use pi_raft::types::{EncodedCommand, Entry, EntryPayload, Vote};
 use proptest::prelude::*;
 
 use super::*;
+use crate::convert;
 
 fn log_id(index: u64) -> LogId {
     LogId::new(1.into(), index)

@@ -37,11 +37,7 @@ fn encode(pairs: &[(Vec<u8>, Vec<u8>)]) -> Vec<Frame> {
 /// What a receiver does: the pairs, or why the stream is refused.
 fn decode(frames: Vec<Frame>) -> Result<Pairs, Error> {
     let mut frames = frames.into_iter();
-    let mut decoder = match frames.next() {
-        Some(Frame::Begin(begin)) => Decoder::new(&begin),
-        Some(other) => return Err(Error::Order { expected: "the beginning", found: name(&other) }),
-        None => return Err(Error::Truncated { chunks: 0 }),
-    };
+    let mut decoder = Decoder::new(&expect_begin(frames.next())?);
     let mut pairs = Pairs::new();
     for frame in frames {
         decoder.frame(frame, &mut |key, value| {
@@ -134,14 +130,17 @@ proptest! {
 #[test]
 fn keys_must_ascend_across_chunks_too() {
     let pair = |key: &[u8]| (key.to_vec(), vec![0; 700_000]);
-    assert!(matches!(decode(encode(&[pair(b"b"), pair(b"a")])), Err(Error::KeyOrder(1))));
-    assert!(matches!(decode(encode(&[pair(b"a"), pair(b"a")])), Err(Error::KeyOrder(1))));
+    for first in [b"b", b"a"] {
+        let error = decode(encode(&[pair(first), pair(b"a")])).unwrap_err();
+        assert_eq!(error.to_string(), "the keys do not ascend in chunk 1");
+    }
 }
 
 #[test]
 fn a_pair_that_fits_no_chunk_is_refused_by_the_sender() {
     let mut encoder = Encoder::new(&begin(1));
-    assert!(matches!(encoder.pair(b"k", &vec![0; CHUNK_BYTES_MAX]), Err(Error::TooLarge { .. })));
+    let error = encoder.pair(b"k", &vec![0; CHUNK_BYTES_MAX]).unwrap_err();
+    assert_eq!(error.to_string(), "a pair has 1048585 bytes; the limit is 1048576");
 }
 
 #[test]

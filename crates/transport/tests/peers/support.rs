@@ -16,13 +16,15 @@ use pi_raft::{FatalSignal, Joined, Options, Replica, StoreId, Threads};
 use pi_runtime::shutdown::Shutdown;
 use pi_state::{Caller, Command, CommandKind};
 use pi_storage::memory::MemoryStore;
-use pi_transport::{Identity, Network, RaftService, listen, serve};
+use pi_transport::{Identity, LocalNode, Network, Operations, ReportedHead, listen, serve};
 use pi_types::{PrincipalName, RequestId, TenantId};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::watch;
+use tokio::sync::{mpsc, watch};
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
+
+use crate::operations::FakeDuties;
 
 /// What a link does to its connections.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -182,6 +184,8 @@ pub struct Node {
     pub replica: Replica<MemoryStore>,
     pub address: String,
     pub fatal: FatalSignal,
+    pub duties: Arc<FakeDuties>,
+    pub reported_heads: mpsc::Receiver<ReportedHead>,
     shutdown: Shutdown,
     server: JoinHandle<()>,
 }
@@ -213,13 +217,15 @@ impl Node {
         let replica =
             Replica::start(cluster, region, node_id, Arc::clone(&store), network, options).await.unwrap();
         let fatal = FatalSignal::default();
-        let service = RaftService::new(id, replica.raft().clone(), store, fatal.clone(), Threads::Real);
+        let raft = replica.raft().clone();
+        let node = LocalNode { identity: id, raft, store, fatal: fatal.clone(), threads: Threads::Real };
+        let duties = Arc::new(FakeDuties::default());
+        let (audit_heads, reported_heads) = mpsc::channel(1);
+        let operations = Operations { duties: duties.clone(), audit_heads };
         let shutdown = Shutdown::new();
-        let stop = shutdown.clone();
-        let server = tokio::spawn(async move {
-            serve(listener, security, service, async move { stop.requested().await }).await.unwrap();
-        });
-        Self { replica, address, fatal, shutdown, server }
+        let served = serve(listener, security, node, operations, shutdown.requested());
+        let server = tokio::spawn(async { served.await.unwrap() });
+        Self { replica, address, fatal, duties, reported_heads, shutdown, server }
     }
 
     /// One node that belongs to no group.

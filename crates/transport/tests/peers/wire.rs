@@ -38,7 +38,7 @@ pub fn channel_as(security: &Security, address: &str) -> Channel {
 }
 
 /// Node 1's.
-fn channel(address: &str) -> Channel {
+pub fn channel(address: &str) -> Channel {
     static NODE_1: LazyLock<Security> = LazyLock::new(|| security(1));
     channel_as(&NODE_1, address)
 }
@@ -155,17 +155,14 @@ async fn an_unreachable_peer_grants_nothing() {
     let link = Link::to(node.address.clone()).await;
     link.set(State::Silent);
     let mut client = network(1).new_client(2, &member(&link.address)).await;
-    let started = tokio::time::Instant::now();
-    assert!(matches!(
-        client.pre_vote(request(), option()).await.unwrap_err(),
-        openraft::errors::RPCError::Timeout(_)
-    ));
-    assert!(started.elapsed() < option().hard_ttl(), "it must fail before openraft cuts it off");
+    let error = client.pre_vote(request(), option()).await.unwrap_err();
+    let openraft::errors::RPCError::Timeout(waited) = error else { panic!("{error}") };
+    assert!(waited.timeout < option().hard_ttl(), "it must fail before openraft cuts it off");
     node.stop().await;
 }
 
 /// Sends one message to a method and returns how the call ended.
-async fn raw(channel: &Channel, method: &str, message: Bytes) -> Result<(), Status> {
+pub async fn raw(channel: &Channel, method: &str, message: Bytes) -> Result<(), Status> {
     let mut grpc = tonic::client::Grpc::new(channel.clone());
     grpc.ready().await.unwrap();
     let path = http::uri::PathAndQuery::try_from(format!("/pi.raft.v1.Raft/{method}")).unwrap();

@@ -1,0 +1,123 @@
+//! Sends operational requests to peers, over the connections that Raft uses for appends.
+
+use std::time::Duration;
+
+use openraft::network::RPCTypes;
+use pi_proto::admin::v1::StatusResponse;
+use pi_proto::raft::v1 as pb;
+use pi_raft::types::{Member, NodeId, StoreId};
+
+use super::service::ReportedHead;
+use crate::channel::Purpose;
+use crate::network::Network;
+use crate::peer::{Failure, Peer, with_causes};
+
+const IDENTIFY_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// What a node reports about itself before it is a member.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Identified {
+    /// Its store.
+    pub store: StoreId,
+    /// Whether it belongs to a group already.
+    pub formed: bool,
+    /// `host:port` of its listener for clients; empty from an older version.
+    pub client_address: String,
+    /// The latest format of commands that it reads; 0 from an older version.
+    pub log_format: u32,
+}
+
+/// A peer refused a request, or did not answer in time.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{text}")]
+pub struct Silence {
+    /// One of `pi_proto::reason` if the peer refused; `None` if it was not reached.
+    pub reason: Option<String>,
+    /// The message for operators.
+    pub text: String,
+}
+
+impl From<Failure> for Silence {
+    fn from(failure: Failure) -> Self {
+        let (reason, text) = match failure {
+            Failure::NotSent(error) => (None, error.to_string()),
+            Failure::Status(status) => (pi_proto::status::decode(&status).reason, with_causes(&status)),
+            Failure::Timeout(limit) => (None, format!("no answer within {limit:?}")),
+        };
+        Self { reason, text }
+    }
+}
+
+impl Network {
+    /// Identifies the node at `member`'s address, within two seconds.
+    pub async fn identify(&self, target: NodeId, member: &Member) -> Result<Identified, String> {
+        identified(ask_identity(self.peer(target, member, Purpose::Append)).await?)
+    }
+
+    /// Identifies a peer at a new address, without disturbing the connections to its present one.
+    pub async fn probe(&self, target: NodeId, member: &Member) -> Result<Identified, String> {
+        identified(ask_identity(self.peer(target, member, Purpose::Probe)).await?)
+    }
+
+    /// A peer's clock during this call, in milliseconds since the Unix epoch. `None` from an older
+    /// version.
+    pub async fn time_ms(&self, target: NodeId, member: &Member) -> Result<Option<i64>, String> {
+        let answer = ask_identity(self.peer(target, member, Purpose::Append)).await?;
+        Ok(Some(answer.time_ms).filter(|time_ms| *time_ms != 0))
+    }
+
+    /// Asks a peer for its status.
+    pub async fn status(
+        &self,
+        target: NodeId,
+        member: &Member,
+        limit: Duration,
+    ) -> Result<StatusResponse, Silence> {
+        let peer = self.peer(target, member, Purpose::Append);
+        let request = pb::GetStatusRequest { peer: Some(peer.header()) };
+        Ok(peer.call(limit, async |mut client| client.get_status(request).await).await?)
+    }
+
+    /// Prepares a peer for being stopped.
+    pub async fn drain(&self, target: NodeId, member: &Member, limit: Duration) -> Result<(), Silence> {
+        let peer = self.peer(target, member, Purpose::Append);
+        let request = pb::DrainRequest { peer: Some(peer.header()) };
+        peer.call(limit, async |mut client| client.drain(request).await).await?;
+        Ok(())
+    }
+
+    /// Puts a drained peer back into service.
+    pub async fn undrain(&self, target: NodeId, member: &Member, limit: Duration) -> Result<(), Silence> {
+        let peer = self.peer(target, member, Purpose::Append);
+        let request = pb::DrainRequest { peer: Some(peer.header()) };
+        peer.call(limit, async |mut client| client.undrain(request).await).await?;
+        Ok(())
+    }
+
+    /// Reports this node's audit head to the leader.
+    pub async fn report_audit_head(
+        &self,
+        leader: NodeId,
+        member: &Member,
+        head: &ReportedHead,
+        limit: Duration,
+    ) -> Result<(), Silence> {
+        let peer = self.peer(leader, member, Purpose::Append);
+        let hash = head.hash.to_vec().into();
+        let request = pb::ReportAuditHeadRequest { peer: Some(peer.header()), sequence: head.sequence, hash };
+        peer.call(limit, async |mut client| client.report_audit_head(request).await).await?;
+        Ok(())
+    }
+}
+
+async fn ask_identity(peer: Peer) -> Result<pb::IdentifyResponse, String> {
+    let request = pb::IdentifyRequest { peer: Some(peer.header()) };
+    let answer = peer.call(IDENTIFY_TIMEOUT, async |mut client| client.identify(request).await).await;
+    answer.map_err(|failure| peer.error(RPCTypes::Vote, failure).to_string())
+}
+
+fn identified(answer: pb::IdentifyResponse) -> Result<Identified, String> {
+    let pb::IdentifyResponse { store, formed, client_address, log_format, .. } = answer;
+    let store = StoreId::from_wire(&store).ok_or("it answered with a malformed store id")?;
+    Ok(Identified { store, formed, client_address, log_format })
+}

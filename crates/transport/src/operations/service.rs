@@ -1,0 +1,97 @@
+//! Answers the operational requests of peers. `routes.rs` has already checked the sender.
+
+use std::sync::Arc;
+
+use pi_proto::admin::v1::StatusResponse;
+use pi_proto::raft::v1 as pb;
+use pi_raft::store::Store;
+use pi_raft::types::NodeId;
+use tokio::sync::mpsc;
+
+use crate::error::Error;
+use crate::local::{LocalNode, Sent};
+
+/// The service for requests outside consensus.
+pub struct Operations {
+    /// Provides the answers.
+    pub duties: Arc<dyn Duties>,
+    /// Receives the followers' audit heads. If it is full a head is dropped; followers repeat it.
+    pub audit_heads: mpsc::Sender<ReportedHead>,
+}
+
+/// What a node does for its peers. The methods run on the async runtime and must not block.
+pub trait Duties: Send + Sync + 'static {
+    /// The node's status, or why it cannot be read.
+    fn status(&self) -> Result<StatusResponse, String>;
+
+    /// `host:port` of its listener for clients.
+    fn client_address(&self) -> String;
+
+    /// Its machine's clock, in milliseconds since the Unix epoch.
+    fn clock_ms(&self) -> i64;
+
+    /// Prepares it for being stopped, until it is restarted or undrained.
+    fn drain(&self);
+
+    /// Puts it back into service.
+    fn undrain(&self);
+
+    /// Checks that its disk has room for what a peer sends. The error describes the free space.
+    fn has_room(&self, sent: Sent) -> Result<(), String>;
+}
+
+/// The last record of a peer's audit trail.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct ReportedHead {
+    /// The peer.
+    pub node_id: NodeId,
+    /// The record's number.
+    pub sequence: u64,
+    /// The record's hash.
+    pub hash: [u8; 32],
+}
+
+impl Operations {
+    pub(crate) fn identify(&self, node: &LocalNode<impl Store>) -> pb::IdentifyResponse {
+        pb::IdentifyResponse {
+            store: node.identity.store.to_wire(),
+            formed: node.metrics(|now| now.membership_config.membership().nodes().next().is_some()),
+            time_ms: self.duties.clock_ms(),
+            client_address: self.duties.client_address(),
+            log_format: pi_raft::codec::command_format(),
+        }
+    }
+
+    /// Any peer may ask, because a node that is joining knows no members yet.
+    pub(crate) fn status(&self) -> Result<StatusResponse, Error> {
+        self.duties.status().map_err(Error::Stopped)
+    }
+
+    /// Drains or undrains this node. Only members may ask, not a node that waits to join.
+    pub(crate) fn change_drain(
+        &self,
+        node: &LocalNode<impl Store>,
+        from: NodeId,
+        change: fn(&dyn Duties),
+    ) -> Result<pb::DrainResponse, Error> {
+        if node.store_of_member(from).is_none() {
+            let text = format!("node {from} is no member of this region and may drain nobody");
+            return Err(Error::WrongPeer(text));
+        }
+        change(&*self.duties);
+        Ok(pb::DrainResponse {})
+    }
+
+    /// A node can report only its own head.
+    pub(crate) fn report_audit_head(
+        &self,
+        from: NodeId,
+        head: &pb::ReportAuditHeadRequest,
+    ) -> Result<pb::ReportAuditHeadResponse, Error> {
+        let hash = head.hash.as_ref().try_into().map_err(|_| {
+            Error::malformed("audit head", format!("its hash has {} bytes, not 32", head.hash.len()))
+        })?;
+        _ = self.audit_heads.try_send(ReportedHead { node_id: from, sequence: head.sequence, hash });
+        Ok(pb::ReportAuditHeadResponse {})
+    }
+}

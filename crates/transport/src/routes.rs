@@ -1,0 +1,109 @@
+//! Hands each method of `pi.raft.v1.Raft` to the Raft service or to the operations service.
+//!
+//! The two share one name on the wire, because released nodes call and serve these paths, and a
+//! rolling upgrade mixes versions in both directions.
+//!
+//! The sender of a unary request is checked here. A stream names its sender in its first message,
+//! which the Raft service checks.
+
+use std::sync::Arc;
+
+use futures::stream::BoxStream;
+use pi_proto::admin::v1::StatusResponse;
+use pi_proto::raft::v1 as pb;
+use pi_raft::store::Store;
+use pi_raft::types::NodeId;
+use tonic::{Request, Response, Status, Streaming};
+
+use crate::error::Error;
+use crate::local::LocalNode;
+use crate::operations::service::Operations;
+use crate::service::RaftService;
+
+type Answer<T> = Result<Response<T>, Status>;
+
+pub(crate) struct Routes<S: Store> {
+    pub(crate) node: Arc<LocalNode<S>>,
+    pub(crate) raft: Arc<RaftService<S>>,
+    pub(crate) operations: Operations,
+}
+
+impl<S: Store> Routes<S> {
+    fn sender<T>(&self, request: &Request<T>, peer: &Option<pb::Peer>) -> Result<NodeId, Status> {
+        self.node.sender(request.extensions(), peer.as_ref()).map_err(|error| self.node.refuse(error))
+    }
+
+    fn answer<T>(&self, result: Result<T, Error>) -> Answer<T> {
+        result.map(Response::new).map_err(|error| self.node.refuse(error))
+    }
+}
+
+#[tonic::async_trait]
+impl<S: Store> pb::raft_server::Raft for Routes<S> {
+    type AppendStreamStream = BoxStream<'static, Result<pb::AppendResponse, Status>>;
+
+    async fn append_stream(
+        &self,
+        request: Request<Streaming<pb::AppendRequest>>,
+    ) -> Answer<Self::AppendStreamStream> {
+        Ok(Response::new(self.raft.append_stream(request)))
+    }
+
+    async fn install_snapshot(
+        &self,
+        request: Request<Streaming<pb::SnapshotFrame>>,
+    ) -> Answer<pb::SnapshotResponse> {
+        self.answer(self.raft.install_snapshot(request).await)
+    }
+
+    async fn append(&self, request: Request<pb::AppendRequest>) -> Answer<pb::AppendResponse> {
+        let from = self.sender(&request, &request.get_ref().peer)?;
+        self.answer(self.raft.append(from, request.into_inner()).await)
+    }
+
+    async fn vote(&self, request: Request<pb::VoteRequest>) -> Answer<pb::VoteResponse> {
+        let from = self.sender(&request, &request.get_ref().peer)?;
+        self.answer(self.raft.vote(from, request.get_ref()).await)
+    }
+
+    async fn pre_vote(&self, request: Request<pb::VoteRequest>) -> Answer<pb::VoteResponse> {
+        let from = self.sender(&request, &request.get_ref().peer)?;
+        self.answer(self.raft.pre_vote(from, request.get_ref()).await)
+    }
+
+    async fn transfer_leader(
+        &self,
+        request: Request<pb::TransferLeaderRequest>,
+    ) -> Answer<pb::TransferLeaderResponse> {
+        let from = self.sender(&request, &request.get_ref().peer)?;
+        self.answer(self.raft.transfer_leader(from, request.get_ref()).await)
+    }
+
+    async fn identify(&self, request: Request<pb::IdentifyRequest>) -> Answer<pb::IdentifyResponse> {
+        self.sender(&request, &request.get_ref().peer)?;
+        Ok(Response::new(self.operations.identify(&self.node)))
+    }
+
+    async fn get_status(&self, request: Request<pb::GetStatusRequest>) -> Answer<StatusResponse> {
+        self.sender(&request, &request.get_ref().peer)?;
+        self.answer(self.operations.status())
+    }
+
+    async fn drain(&self, request: Request<pb::DrainRequest>) -> Answer<pb::DrainResponse> {
+        let from = self.sender(&request, &request.get_ref().peer)?;
+        self.answer(self.operations.change_drain(&self.node, from, |duties| duties.drain()))
+    }
+
+    async fn undrain(&self, request: Request<pb::DrainRequest>) -> Answer<pb::DrainResponse> {
+        let from = self.sender(&request, &request.get_ref().peer)?;
+        self.answer(self.operations.change_drain(&self.node, from, |duties| duties.undrain()))
+    }
+
+    async fn report_audit_head(
+        &self,
+        request: Request<pb::ReportAuditHeadRequest>,
+    ) -> Answer<pb::ReportAuditHeadResponse> {
+        let from = self.sender(&request, &request.get_ref().peer)?;
+        self.answer(self.operations.report_audit_head(from, request.get_ref()))
+    }
+}
