@@ -1,78 +1,30 @@
-//! What a client receives: frames of a node passed on untouched, or the gateway's own.
+//! What a client receives: a node's frames, or the gateway's own answer.
 //!
-//! Responsible for ending every stream with gRPC trailers, also when the node's connection broke or the gateway stops,
-//! so that a client never has to guess. Flow control goes end to end: a node's data is taken only as the client takes.
+//! **Invariant:** a client never sees `pi-not-proposed` or `pi-leader` in trailers.
 
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 
 use bytes::Bytes;
-use http::HeaderMap;
+use http::header::CONTENT_TYPE;
+use http::{HeaderMap, HeaderValue, Response};
 use http_body::Frame;
-use pi_runtime::shutdown::Shutdown;
-use tokio::sync::OwnedSemaphorePermit;
 use tonic::Status;
 
-use crate::forward::take_markers;
-use crate::refusal;
-use crate::source::Place;
+use crate::headers::{APPLICATION_GRPC, take_markers};
 
-/// The boxed wait for shutdown, made only once a stream idles.
-type Stopping = Pin<Box<dyn Future<Output = ()> + Send>>;
-
-/// A response body.
+/// A response body. A unary answer fits into `ready` and needs no allocation.
+#[derive(Default)]
 pub(crate) struct Body {
-    /// Frames that are already here; they come first, in this order.
-    ready: [Option<Frame<Bytes>>; 2],
-    rest: Rest,
-}
-
-enum Rest {
-    Nothing,
-    Node(Box<NodeStream>),
-    /// Health and reflection, and the place that is held while it lasts.
-    Local {
-        body: tonic::body::Body,
-        _place: Place,
-    },
-}
-
-/// The remainder of a node's answer.
-struct NodeStream {
-    frames: NodeFrames,
-    /// Whether the request was for a method that changes nothing.
-    only_reads: bool,
-    shutdown: Shutdown,
-    stopping: Option<Stopping>,
-    /// Held while the stream lasts.
-    _permit: OwnedSemaphorePermit,
+    /// Frames that have already arrived. They are sent first.
+    pub(crate) ready: [Option<Frame<Bytes>>; 2],
+    pub(crate) rest: tonic::body::Body,
 }
 
 impl Body {
-    /// A complete answer: at most data and trailers.
-    pub(crate) fn complete(data: Option<Frame<Bytes>>, trailers: Option<Frame<Bytes>>) -> Self {
-        Self { ready: [data, trailers], rest: Rest::Nothing }
-    }
-
-    /// How the answer ends, if all of it is here.
-    pub(crate) fn trailers(&self) -> Option<&HeaderMap> {
-        self.ready.iter().flatten().find_map(Frame::trailers_ref)
-    }
-
-    pub(crate) fn local(body: tonic::body::Body, place: Place) -> Self {
-        Self { ready: [None, None], rest: Rest::Local { body, _place: place } }
-    }
-
-    /// A node's answer: what was received of it, then the rest.
-    pub(crate) fn stream(
-        received: [Option<Frame<Bytes>>; 2],
-        frames: NodeFrames,
-        only_reads: bool,
-        shutdown: Shutdown,
-        permit: OwnedSemaphorePermit,
-    ) -> Self {
-        let stream = NodeStream { frames, only_reads, shutdown, stopping: None, _permit: permit };
-        Self { ready: received, rest: Rest::Node(Box::new(stream)) }
+    /// `trailers` must be free of markers.
+    pub(crate) fn complete(data: Option<Frame<Bytes>>, trailers: Frame<Bytes>) -> Self {
+        Self { ready: [data, Some(trailers)], ..Self::default() }
     }
 }
 
@@ -85,115 +37,38 @@ impl http_body::Body for Body {
         if let Some(frame) = this.ready.iter_mut().find_map(Option::take) {
             return Poll::Ready(Some(Ok(frame)));
         }
-        match &mut this.rest {
-            Rest::Nothing => Poll::Ready(None),
-            Rest::Local { body, .. } => Pin::new(body).poll_frame(cx),
-            Rest::Node(stream) => {
-                let mut frame = ready!(stream.poll_frame(cx));
-                if let Some(trailers) = frame.trailers_mut() {
-                    // What is for gateways goes no further; before the first message, `forward.rs` acted on it.
-                    let _ = take_markers(trailers);
-                    this.rest = Rest::Nothing;
-                }
-                Poll::Ready(Some(Ok(frame)))
-            }
+        let mut frame = ready!(Pin::new(&mut this.rest).poll_frame(cx)?);
+        if let Some(trailers) = frame.as_mut().and_then(Frame::trailers_mut) {
+            take_markers(trailers);
+            this.rest = tonic::body::Body::empty();
         }
+        Poll::Ready(frame.map(Ok))
     }
 
     fn is_end_stream(&self) -> bool {
-        self.ready.iter().all(Option::is_none)
-            && match &self.rest {
-                Rest::Nothing => true,
-                Rest::Local { body, .. } => body.is_end_stream(),
-                Rest::Node(_) => false,
-            }
+        self.ready.iter().all(Option::is_none) && self.rest.is_end_stream()
     }
 }
 
-impl NodeStream {
-    fn poll_frame(&mut self, cx: &mut Context<'_>) -> Poll<Frame<Bytes>> {
-        if let Poll::Ready(frame) = self.frames.poll(cx) {
-            return Poll::Ready(frame.unwrap_or_else(|broken| broken.trailers(self.only_reads)));
-        }
-        let shutdown = &self.shutdown;
-        let stopping = self.stopping.get_or_insert_with(|| Box::pin(shutdown.requested()));
-        ready!(stopping.as_mut().poll(cx));
-        Poll::Ready(Broken("this gateway is stopping".to_owned()).trailers(self.only_reads))
-    }
+pub(crate) fn grpc_response<B>(body: B) -> Response<B> {
+    let mut response = Response::new(body);
+    response.headers_mut().insert(CONTENT_TYPE, APPLICATION_GRPC);
+    response
 }
 
-/// The frames of one answer as the node sends them.
-pub(crate) enum NodeFrames {
-    /// On a stream of its own.
-    Stream {
-        /// The stream.
-        stream: h2::RecvStream,
-        /// Only trailers are left.
-        data_ended: bool,
-    },
-    /// Relayed: all of it is here.
-    Complete {
-        /// Empty for an error.
-        data: Bytes,
-        /// `None` once taken.
-        trailers: Option<HeaderMap>,
-    },
+/// An answer that consists of a status only.
+pub(crate) fn status_response(status: &Status) -> Response<Body> {
+    let mut response = Response::new(Body::default());
+    *response.headers_mut() = status_trailers(status);
+    response.headers_mut().insert(CONTENT_TYPE, APPLICATION_GRPC);
+    response
 }
 
-/// A node's answer ended without trailers.
-#[derive(Debug)]
-pub(crate) struct Broken(pub(crate) String);
-
-impl Broken {
-    /// What the client gets in place of the missing end.
-    pub(crate) fn trailers(&self, only_reads: bool) -> Frame<Bytes> {
-        Frame::trailers(refusal::trailers(&refusal::broken_off(&self.0, only_reads)))
+pub(crate) fn status_trailers(status: &Status) -> HeaderMap {
+    let mut headers = HeaderMap::with_capacity(4);
+    if status.add_header(&mut headers).is_err() {
+        // Cannot happen, because messages are percent-encoded. A bare code is still an answer.
+        headers.insert(Status::GRPC_STATUS, HeaderValue::from(status.code() as i32));
     }
-}
-
-impl NodeFrames {
-    pub(crate) fn new(stream: h2::RecvStream) -> Self {
-        Self::Stream { stream, data_ended: false }
-    }
-
-    pub(crate) fn complete(data: Bytes, trailers: HeaderMap) -> Self {
-        Self::Complete { data, trailers: Some(trailers) }
-    }
-
-    /// The next data or the trailers, which are last.
-    pub(crate) fn poll(&mut self, cx: &mut Context<'_>) -> Poll<Result<Frame<Bytes>, Broken>> {
-        let (stream, data_ended) = match self {
-            Self::Stream { stream, data_ended } => (stream, data_ended),
-            Self::Complete { data, .. } if !data.is_empty() => {
-                return Poll::Ready(Ok(Frame::data(std::mem::take(data))));
-            }
-            Self::Complete { trailers, .. } => {
-                let ended = || Broken("the answer ended without a status".to_owned());
-                return Poll::Ready(trailers.take().map(Frame::trailers).ok_or_else(ended));
-            }
-        };
-        while !*data_ended {
-            match ready!(stream.poll_data(cx)) {
-                Some(Ok(data)) => {
-                    // Fails only for a stream that has ended, and then the window does not matter any more.
-                    let _ = stream.flow_control().release_capacity(data.len());
-                    if !data.is_empty() {
-                        return Poll::Ready(Ok(Frame::data(data)));
-                    }
-                }
-                Some(Err(error)) => return Poll::Ready(Err(Broken(error.to_string()))),
-                None => *data_ended = true,
-            }
-        }
-        match ready!(stream.poll_trailers(cx)) {
-            Ok(Some(trailers)) => Poll::Ready(Ok(Frame::trailers(trailers))),
-            Ok(None) => Poll::Ready(Err(Broken("the answer ended without a status".to_owned()))),
-            Err(error) => Poll::Ready(Err(Broken(error.to_string()))),
-        }
-    }
-
-    /// The next frame, awaited.
-    pub(crate) async fn next(&mut self) -> Result<Frame<Bytes>, Broken> {
-        std::future::poll_fn(|cx| self.poll(cx)).await
-    }
+    headers
 }

@@ -259,22 +259,12 @@ impl Settings for Config {
 
 impl Config {
     /// Whether TLS is spoken, and with which certificate towards nodes.
-    ///
-    /// # Errors
-    /// Neither or both are configured, or plaintext beyond loopback.
     pub(crate) fn mode(&self) -> Result<Mode, Problems> {
-        let files = self.tls.as_ref().map(|tls| Files {
-            ca: tls.ca.clone(),
-            certificate: tls.certificate.clone(),
-            key: tls.key.clone(),
-        });
+        let files = self.tls.clone().map(|Tls { ca, certificate, key, .. }| Files { ca, certificate, key });
         pi_net::config::check(files.as_ref(), self.insecure_plaintext, &[("listen", self.listen)])
     }
 
     /// Checks what types alone do not say.
-    ///
-    /// # Errors
-    /// All that does not hold.
     pub fn check(&self) -> Result<(), Problems> {
         self.problems().finish()
     }

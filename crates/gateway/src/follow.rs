@@ -11,7 +11,6 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
-use http::HeaderMap;
 use http::uri::PathAndQuery;
 use pi_proto::frame;
 use pi_proto::raft::v1::{GetMembersRequest, GetMembersResponse};
@@ -20,9 +19,9 @@ use prost::Message;
 use tokio::time::Instant;
 
 use crate::config::Nodes;
+use crate::headers;
 use crate::node::Node;
 use crate::region::Region;
-use crate::service::grpc_headers;
 
 /// How long one node may take to tell its members.
 const ASK_TIMEOUT: Duration = Duration::from_millis(500);
@@ -33,30 +32,28 @@ const MEMBERS_BYTES_MAX: usize = 64 * 1024;
 const SPEEDUP: u32 = 10;
 
 /// Follows `region` until shutdown.
-pub(crate) async fn follow(region: Arc<Region>, config: Nodes, shutdown: Shutdown) -> anyhow::Result<()> {
+pub(crate) async fn follow(region: Arc<Region>, shutdown: Shutdown) -> anyhow::Result<()> {
     let mut view = View::default();
     let mut questions = FuturesUnordered::new();
-    let mut pace = Pace::new(&config);
-    let stopped = shutdown.requested();
-    tokio::pin!(stopped);
+    let mut pace = Pace::new(&region.config.nodes);
     loop {
         tokio::select! {
-            () = &mut stopped => return Ok(()),
-            () = tokio::time::sleep_until(pace.next_refresh(region.available())) => {
+            () = shutdown.requested() => return Ok(()),
+            () = tokio::time::sleep_until(pace.next_refresh(region.leader.is_available())) => {
                 pace.refreshed();
                 questions.extend(view.next_questions(&region).into_iter().map(|node| ask(&region, node)));
             }
-            Some((node, answer)) = questions.next() => view.record(&region, &node, answer, pace.silent_after),
-            () = region.wake.notified() => pace.woken = true,
+            Some((node, answer)) = questions.next() => view.record(&region, &node, answer),
+            () = region.leader.refresh.notified() => pace.woken = true,
         }
     }
 }
 
-/// When to look.
+/// When to ask the nodes.
+#[derive(Default)]
 struct Pace {
     slow: Duration,
     fast: Duration,
-    silent_after: Duration,
     last: Option<Instant>,
     without_leader_since: Option<Instant>,
     /// A request met something that a look may explain.
@@ -65,14 +62,8 @@ struct Pace {
 
 impl Pace {
     fn new(config: &Nodes) -> Self {
-        Self {
-            slow: Duration::from_millis(config.refresh_ms),
-            fast: Duration::from_millis(config.refresh_without_leader_ms),
-            silent_after: Duration::from_millis(config.silent_after_ms),
-            last: None,
-            without_leader_since: None,
-            woken: false,
-        }
+        let fast = Duration::from_millis(config.refresh_without_leader_ms);
+        Self { slow: Duration::from_millis(config.refresh_ms), fast, ..Self::default() }
     }
 
     fn next_refresh(&mut self, has_leader: bool) -> Instant {
@@ -100,6 +91,8 @@ impl Pace {
 #[derive(Default)]
 struct View {
     nodes: BTreeMap<String, NodeReport>,
+    /// The latest group id that any node has reported.
+    group: Bytes,
     /// Since when no node answers.
     silent_since: Option<Instant>,
 }
@@ -117,7 +110,7 @@ struct NodeReport {
 impl View {
     /// The nodes to ask: all that have no question under way.
     fn next_questions(&mut self, region: &Region) -> Vec<Arc<Node>> {
-        let mut nodes = region.known_nodes();
+        let mut nodes = region.nodes.load().to_vec();
         if !region.reachable() {
             // The members known may be gone for good; the seeds are what an operator keeps right.
             nodes.extend(region.other_seeds(&nodes));
@@ -132,34 +125,28 @@ impl View {
     }
 
     /// Takes one answer, and tells the region what all answers say together.
-    fn record(
-        &mut self,
-        region: &Region,
-        node: &Node,
-        answer: Option<GetMembersResponse>,
-        silent_after: Duration,
-    ) {
+    fn record(&mut self, region: &Region, node: &Node, answer: Option<GetMembersResponse>) {
         let Some(report) = self.nodes.get_mut(&node.address) else { return };
         (report.asked, report.answer) = (false, answer);
-        region.note_silent(self.nodes.values().map(|report| (report.id, report.answer.is_some())));
+        let silent = self.nodes.values().filter(|report| report.id != 0 && report.answer.is_none());
+        region.set_silent(silent.map(|report| report.id));
         let answers = self.nodes.values().filter_map(|report| Some((report.id, report.answer.as_ref()?)));
-        // A region that was restored or recovered has a later group. Nodes that are left from before may lead each other.
-        let group = region.latest_group(answers.clone().map(|(_, answer)| &answer.group));
-        match Summary::of(answers.filter(|(_, answer)| answer.group == group)) {
-            Some(summary) => {
-                self.silent_since = None;
-                region.set_reachable(true);
-                region.adopt(summary.members);
-                // What others say of a leader that does not answer itself is no reason to wait for it.
-                region.learn(if summary.led { summary.leader } else { 0 });
-            }
-            None => {
-                // Not by one look alone: this gateway may have been starved itself.
-                if self.silent_since.get_or_insert_with(Instant::now).elapsed() >= silent_after {
-                    region.set_reachable(false);
-                }
-                region.learn(0);
-            }
+        // A restore or recovery makes a later group. Nodes of the old one may have their own leader.
+        self.group = answers.clone().map(|(_, answer)| &answer.group).fold(&self.group, Ord::max).clone();
+        let summary = Summary::of(answers.filter(|(_, answer)| answer.group == self.group));
+        let silent_after = Duration::from_millis(region.config.nodes.silent_after_ms);
+        if let Some(summary) = &summary {
+            self.silent_since = None;
+            region.set_reachable(true);
+            region.set_members(&summary.members.nodes);
+        } else if self.silent_since.get_or_insert_with(Instant::now).elapsed() >= silent_after {
+            // Not after a single refresh, because this gateway may have been starved of CPU.
+            region.set_reachable(false);
+        }
+        // Requests should not wait for a leader that only the other nodes name.
+        let leader = summary.filter(|summary| summary.confirmed).map_or(0, |summary| summary.leader);
+        if region.leader.confirm(leader) {
+            tracing::info!(region = region.name(), leader, "leader changed");
         }
     }
 }
@@ -169,7 +156,7 @@ struct Summary<'a> {
     members: &'a GetMembersResponse,
     leader: u64,
     /// Whether the leader itself says so.
-    led: bool,
+    confirmed: bool,
 }
 
 impl<'a> Summary<'a> {
@@ -180,52 +167,42 @@ impl<'a> Summary<'a> {
             answers.clone().max_by_key(|(_, answer)| (answer.membership_index, answer.nodes.len()))?;
         let leading = answers.clone().filter(|(_, answer)| answer.leader_id != 0);
         let leader = leading.max_by_key(|(_, answer)| answer.term).map_or(0, |(_, answer)| answer.leader_id);
-        let led =
+        let confirmed =
             leader != 0 && answers.clone().any(|(id, answer)| id == leader && answer.leader_id == leader);
-        Some(Self { members, leader, led })
+        Some(Self { members, leader, confirmed })
     }
 }
 
 /// What one node says of the region; `None` when it does not answer or belongs to another region.
 pub(crate) async fn ask(region: &Region, node: Arc<Node>) -> (Arc<Node>, Option<GetMembersResponse>) {
-    static PATH: PathAndQuery = PathAndQuery::from_static("/pi.raft.v1.Routing/GetMembers");
-    let seeds = region.seeds();
+    let seeds = region.seeds.lock().clone();
     // With two good seeds, a restarted gateway finds the region even while a node is down.
     let is_urgent = seeds.configured.len() < seeds.outdated.len() + 2;
     let request = GetMembersRequest {
-        region: region.name.clone(),
+        region: region.name().to_owned(),
         out_of_reach: region.out_of_reach(),
         outdated_seeds: if is_urgent { seeds.outdated } else { Vec::new() },
     };
-    let answer = read_message(&node, &PATH, grpc_headers(), frame::encode(&request));
-    let answer = tokio::time::timeout(ASK_TIMEOUT, answer).await.ok().flatten();
-    let members = answer.and_then(|message| GetMembersResponse::decode(message).ok());
-    let members = members.filter(|members| {
-        let ours = members.region == region.name;
-        if !ours {
-            let (node, found) = (&node.address, &members.region);
-            tracing::warn!(region = region.name, node, found, "node of another region");
-        }
-        ours
-    });
-    (node, members)
+    let mut answer = tokio::time::timeout(ASK_TIMEOUT, get_members(&node, request)).await.ok().flatten();
+    if let Some(other) = answer.take_if(|answer| answer.region != region.name()) {
+        let found = other.region;
+        tracing::warn!(region = region.name(), node = node.address, found, "node of another region");
+    }
+    (node, answer)
 }
 
-/// The one message of an answer; `None` for any error.
-async fn read_message(node: &Node, path: &PathAndQuery, headers: HeaderMap, body: Bytes) -> Option<Bytes> {
-    let mut frames = node.forward_unary(path, headers, body).await.ok()?.into_body();
+/// `None` for any error.
+async fn get_members(node: &Node, request: GetMembersRequest) -> Option<GetMembersResponse> {
+    static PATH: PathAndQuery = PathAndQuery::from_static("/pi.raft.v1.Routing/GetMembers");
+    let mut frames = node.send(&PATH, headers::grpc(), &frame::encode(&request)).await.ok()?.into_body();
     let mut received = Vec::new();
-    loop {
-        match frames.next().await.ok()?.into_data() {
-            Ok(data) => received.extend_from_slice(&data),
-            Err(_) => break,
-        }
+    while let Ok(data) = frames.next().await.ok()?.into_data() {
+        received.extend_from_slice(&data);
         if received.len() > MEMBERS_BYTES_MAX {
             return None;
         }
     }
-    let message = frame::message_of(&received).ok()?.len();
-    Some(Bytes::from(received).slice(frame::PREFIX_BYTES..frame::PREFIX_BYTES + message))
+    GetMembersResponse::decode(frame::message_of(&received).ok()?).ok()
 }
 
 #[cfg(test)]
@@ -238,7 +215,7 @@ mod tests {
 
     fn summary(answers: &[(u64, GetMembersResponse)]) -> Option<(u64, u64, bool)> {
         let summary = Summary::of(answers.iter().map(|(id, answer)| (*id, answer)))?;
-        Some((summary.members.membership_index, summary.leader, summary.led))
+        Some((summary.members.membership_index, summary.leader, summary.confirmed))
     }
 
     #[test]

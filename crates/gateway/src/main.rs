@@ -2,12 +2,11 @@
 
 use std::process::ExitCode;
 
-use anyhow::Context;
 use clap::Parser;
 use pi_gateway::Server;
 use pi_gateway::config::{Config, ENV_PREFIX};
 use pi_runtime::config::Source;
-use pi_runtime::{config, process, reload, shutdown, telemetry};
+use pi_runtime::{config, reload, server};
 
 /// See the one of `pi-region`.
 #[global_allocator]
@@ -22,13 +21,7 @@ struct Arguments {
 }
 
 fn main() -> ExitCode {
-    match run(Arguments::parse()) {
-        Ok(()) => ExitCode::SUCCESS,
-        Err(error) => {
-            eprintln!("pi-gateway: {error:#}");
-            ExitCode::FAILURE
-        }
-    }
+    server::exit_code("pi-gateway", run(Arguments::parse()))
 }
 
 fn run(arguments: Arguments) -> anyhow::Result<()> {
@@ -38,12 +31,8 @@ fn run(arguments: Arguments) -> anyhow::Result<()> {
         print!("{}", config::dump(&config));
         return Ok(());
     }
-    process::harden()?;
-    let level = telemetry::init("pi-gateway", &config.log)?;
-    process::warn_of_root();
-    let runtime = pi_runtime::build(Some(config.worker_threads)).context("starting the runtime")?;
-    runtime.block_on(async {
-        let shutdown = shutdown::on_signals().context("installing signal handlers")?;
+    let level = server::prepare("pi-gateway", &config.log)?;
+    server::run(Some(config.worker_threads), async |shutdown| {
         let server = Server::bind(config.clone()).await?;
         let (load, set_seeds) = (move || arguments.source.load(ENV_PREFIX), server.seed_setter());
         reload::on_hangup(&config, &["log.level", "regions.seeds"], load, move |new| {

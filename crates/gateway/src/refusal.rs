@@ -4,7 +4,6 @@
 
 use std::time::Duration;
 
-use http::{HeaderMap, HeaderValue, Response, StatusCode};
 use pi_proto::frame;
 use pi_proto::reason;
 use pi_proto::status::{StatusBuilder, status};
@@ -12,38 +11,12 @@ use pi_runtime::rate::Exceeded;
 use tonic::metadata::MetadataValue;
 use tonic::{Code, Status};
 
-use crate::body::Body;
 use crate::source::Source;
 
 /// When to try an unavailable region again: about one election.
 const RETRY_AFTER: Duration = Duration::from_millis(500);
 /// When to try an overloaded one again.
 const RETRY_AFTER_OVERLOAD: Duration = Duration::from_millis(100);
-
-/// An answer that consists of a status only.
-pub(crate) fn response(status: &Status) -> Response<Body> {
-    let mut response = Response::new(Body::complete(None, None));
-    *response.headers_mut() = trailers(status);
-    response.headers_mut().insert(http::header::CONTENT_TYPE, HeaderValue::from_static("application/grpc"));
-    response
-}
-
-/// A status as trailers.
-pub(crate) fn trailers(status: &Status) -> HeaderMap {
-    let mut headers = HeaderMap::with_capacity(4);
-    if status.add_header(&mut headers).is_err() {
-        // Cannot be: our texts are percent-encoded. A bare code is still an answer.
-        headers.insert("grpc-status", HeaderValue::from(status.code() as i32));
-    }
-    headers
-}
-
-/// HTTP 415, as gRPC requires: other HTTP clients would take a gRPC error's 200 for success.
-pub(crate) fn not_grpc() -> Response<Body> {
-    let mut response = response(&invalid("content-type", "expected a POST with application/grpc"));
-    *response.status_mut() = StatusCode::UNSUPPORTED_MEDIA_TYPE;
-    response
-}
 
 pub(crate) fn compressed(error: &frame::Error) -> Status {
     let text = format!("{error}; accepted encodings: identity");

@@ -10,13 +10,14 @@
 //! **Invariant:** a request whose answer is [`Failure::NotSent`] was never handed to HTTP/2.
 
 use std::collections::{HashMap, HashSet};
+use std::convert::Infallible;
 use std::sync::Arc;
 
+use anyhow::{Context, bail};
 use bytes::{Buf, Bytes, BytesMut};
 use h2::client::SendRequest;
-use http::header::CONTENT_TYPE;
 use http::uri::PathAndQuery;
-use http::{HeaderMap, HeaderName, HeaderValue, Request, Response};
+use http::{HeaderMap, Request};
 use parking_lot::Mutex;
 use pi_proto::frame;
 use pi_proto::raft::v1::{RelayAnswer, RelayAnswers, RelayRequest, RelayRequests};
@@ -25,17 +26,16 @@ use pi_types::limits::CLIENT_MESSAGE_BYTES_MAX;
 use prost::Message as _;
 use tokio::sync::{Notify, oneshot};
 
-use crate::body::NodeFrames;
-use crate::node::Failure;
+use crate::body::grpc_response;
+use crate::frames::{Failure, NodeAnswer, NodeFrames};
 
-/// The method.
-pub(crate) const PATH: &str = "/pi.raft.v1.Routing/Relay";
+pub(crate) const PATH: PathAndQuery = PathAndQuery::from_static("/pi.raft.v1.Routing/Relay");
 /// The largest body that is relayed; a larger one would hold up those behind it.
 const BODY_BYTES_MAX: usize = 8 * 1024;
 /// The largest path and headers that are relayed, in bytes: a token and what goes with it take a quarter.
 const HEAD_BYTES_MAX: usize = 2 * 1024;
-/// Bodies in one message, in bytes, at most.
-const BODIES_BYTES_MAX: usize = 64 * 1024;
+/// The most bytes of bodies in one message. A single body must always fit.
+const BODIES_BYTES_MAX: usize = 8 * BODY_BYTES_MAX;
 /// Requests in one message at most.
 const REQUESTS_MAX: usize = 64;
 /// The largest message taken from a node, which ends one at 1 MiB, or behind the answer that reaches it.
@@ -74,8 +74,9 @@ impl Relay {
         path: &PathAndQuery,
         headers: &HeaderMap,
         body: &Bytes,
-    ) -> Option<Result<Response<NodeFrames>, Failure>> {
-        if body.len() > BODY_BYTES_MAX || head_bytes(path, headers) > HEAD_BYTES_MAX {
+    ) -> Option<NodeAnswer> {
+        let header_bytes: usize = headers.iter().map(|(name, value)| name.as_str().len() + value.len()).sum();
+        if body.len() > BODY_BYTES_MAX || path.as_str().len() + header_bytes > HEAD_BYTES_MAX {
             return None;
         }
         let answer = {
@@ -85,60 +86,45 @@ impl Relay {
             }
             state.next_id += 1;
             let (sender, answer) = oneshot::channel();
-            let request = RelayRequest {
-                id: state.next_id,
-                path: path.as_str().to_owned(),
-                headers: to_wire(headers),
-                body: body.clone(),
-            };
+            let (path, headers) = (path.as_str().to_owned(), to_wire(headers));
+            let request = RelayRequest { id: state.next_id, path, headers, body: body.clone() };
             state.queue.push((request, sender));
             answer
         };
         self.wake.notify_one();
         let outcome = answer.await.unwrap_or_else(|_| Err(Failure::Broken("the relay ended".to_owned())));
-        match outcome {
-            Ok(answer) if answer.not_relayed => {
-                let mut state = self.state.lock();
-                if state.not_relayed.len() < PATHS_MAX {
-                    state.not_relayed.insert(path.clone());
-                }
-                None
-            }
-            Ok(answer) => Some(read(answer)),
-            Err(failure) => Some(Err(failure)),
+        if !outcome.as_ref().is_ok_and(|answer| answer.not_relayed) {
+            return Some(outcome.and_then(read));
         }
+        let mut state = self.state.lock();
+        if state.not_relayed.len() < PATHS_MAX {
+            state.not_relayed.insert(path.clone());
+        }
+        None
     }
 
-    /// Runs the relay over a connection until its stream ends.
+    /// Runs the relay until its stream ends, then closes it and fails the pending requests.
     pub(crate) async fn run(self: Arc<Self>, sender: SendRequest<Bytes>, request: Request<()>) {
-        let cause = self.relay(sender, request).await.err().unwrap_or_else(|| "ended by the node".to_owned());
-        tracing::debug!(cause, "relay ended");
-        let (queue, sent) = {
-            let mut state = self.state.lock();
-            state.open = false;
-            (std::mem::take(&mut state.queue), std::mem::take(&mut state.sent))
-        };
-        // Those who gave up waiting do not want to know.
+        let Err(cause) = self.relay(sender, request).await;
+        tracing::debug!(cause = cause.to_string(), "relay ended");
+        let State { queue, sent, .. } = std::mem::take(&mut *self.state.lock());
         for (_, waiting) in queue {
-            let _ = waiting.send(Err(Failure::NotSent(cause.clone())));
+            _ = waiting.send(Err(Failure::NotSent(cause.to_string())));
         }
         for waiting in sent.into_values() {
-            let _ = waiting.send(Err(Failure::Broken(cause.clone())));
+            _ = waiting.send(Err(Failure::Broken(cause.to_string())));
         }
     }
 
-    async fn relay(&self, sender: SendRequest<Bytes>, request: Request<()>) -> Result<(), String> {
-        let text = |error: h2::Error| error.to_string();
-        let mut sender = sender.ready().await.map_err(text)?;
-        let (answer, mut outgoing) = sender.send_request(request, false).map_err(text)?;
-        let answer = answer.await.map_err(text)?;
-        let mut incoming = answer.into_body();
+    async fn relay(&self, sender: SendRequest<Bytes>, request: Request<()>) -> anyhow::Result<Infallible> {
+        let mut sender = sender.ready().await?;
+        let (answer, mut outgoing) = sender.send_request(request, false)?;
+        let mut incoming = answer.await?.into_body();
         let mut received = BytesMut::new();
         loop {
             tokio::select! {
                 data = incoming.data() => {
-                    let Some(data) = data else { return Ok(()) };
-                    let data = data.map_err(text)?;
+                    let data = data.context("ended by the node")??;
                     // Fails only for a stream that has ended, and then the window does not matter any more.
                     let _ = incoming.flow_control().release_capacity(data.len());
                     received.extend_from_slice(&data);
@@ -148,7 +134,7 @@ impl Relay {
                 }
                 () = self.wake.notified() => {
                     while let Some(message) = self.next_requests() {
-                        outgoing.send_data(message, false).map_err(text)?;
+                        outgoing.send_data(message, false)?;
                     }
                 }
             }
@@ -157,17 +143,13 @@ impl Relay {
 
     /// What waits, as one message; from here on it may be seen by the node.
     fn next_requests(&self) -> Option<Bytes> {
-        let mut state = self.state.lock();
-        let state = &mut *state;
+        let state = &mut *self.state.lock();
         let mut bytes = 0;
-        let mut count = 0;
-        for (request, _) in state.queue.iter().take(REQUESTS_MAX) {
+        let fitting = state.queue.iter().take(REQUESTS_MAX).take_while(|(request, _)| {
             bytes += request.body.len();
-            if count > 0 && bytes > BODIES_BYTES_MAX {
-                break;
-            }
-            count += 1;
-        }
+            bytes <= BODIES_BYTES_MAX
+        });
+        let count = fitting.count();
         if count == 0 {
             return None;
         }
@@ -182,14 +164,12 @@ impl Relay {
         Some(frame::encode(&RelayRequests { requests }))
     }
 
-    fn answered(&self, message: Bytes) -> Result<(), String> {
-        let answers = RelayAnswers::decode(message)
-            .map_err(|_| "the node's message is not one of answers".to_owned())?
-            .answers;
+    fn answered(&self, message: Bytes) -> anyhow::Result<()> {
+        let message = RelayAnswers::decode(message).context("the node's message is not one of answers")?;
         let mut state = self.state.lock();
         // The first message has no answers and says that the node is ready.
         state.open = true;
-        for answer in answers {
+        for answer in message.answers {
             if let Some(waiting) = state.sent.remove(&answer.id) {
                 let _ = waiting.send(Ok(answer));
             }
@@ -198,15 +178,10 @@ impl Relay {
     }
 }
 
-fn head_bytes(path: &PathAndQuery, headers: &HeaderMap) -> usize {
-    let of_header = |(name, value): (&HeaderName, &HeaderValue)| name.as_str().len() + value.len();
-    path.as_str().len() + headers.iter().map(of_header).sum::<usize>()
-}
-
 /// Takes the next whole message from the front of what was received.
-fn next_message(received: &mut BytesMut) -> Result<Option<Bytes>, String> {
+fn next_message(received: &mut BytesMut) -> anyhow::Result<Option<Bytes>> {
     match frame::first_message_end(received) {
-        Some(end) if end > ANSWERS_BYTES_MAX => Err(format!("the node sent a message of {end} bytes")),
+        Some(end) if end > ANSWERS_BYTES_MAX => bail!("the node sent a message of {end} bytes"),
         Some(end) if end <= received.len() => {
             let mut message = received.split_to(end).freeze();
             message.advance(frame::PREFIX_BYTES);
@@ -217,12 +192,10 @@ fn next_message(received: &mut BytesMut) -> Result<Option<Bytes>, String> {
 }
 
 /// The answer as if it had come on a stream of its own.
-fn read(answer: RelayAnswer) -> Result<Response<NodeFrames>, Failure> {
+fn read(answer: RelayAnswer) -> NodeAnswer {
     let trailers = from_wire(answer.trailers)
         .ok_or_else(|| Failure::Broken("the node relayed malformed trailers".to_owned()))?;
-    let mut response = Response::new(NodeFrames::complete(answer.body, trailers));
-    response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("application/grpc"));
-    Ok(response)
+    Ok(grpc_response(NodeFrames::Relayed(answer.body, Some(trailers))))
 }
 
 #[cfg(test)]

@@ -10,19 +10,17 @@ use pi_types::{ClusterName, RegionName};
 use crate::config::{Config, Tls};
 
 /// The gateway's certificates, loaded; or none, in plaintext.
+#[derive(Clone)]
 pub(crate) struct Certificates {
     nodes: Security,
     /// The cluster, which this gateway's own certificate names; `None` in plaintext.
-    cluster: Option<ClusterName>,
+    pub(crate) cluster: Option<ClusterName>,
     /// What users are shown, where it is another certificate.
     users: Option<Security>,
 }
 
 impl Certificates {
     /// Reads the files that a checked configuration names.
-    ///
-    /// # Errors
-    /// A file cannot be used, or the certificate is not a gateway's.
     pub(crate) fn load(config: &Config) -> anyhow::Result<Self> {
         let mode = config.mode()?;
         let nodes = mode.load().context("[tls]")?;
@@ -45,19 +43,18 @@ impl Certificates {
         Ok(self.users.as_ref().unwrap_or(&self.nodes).acceptor(ClientAuth::None)?)
     }
 
-    /// The cluster's name; empty in plaintext.
-    pub(crate) fn cluster_name(&self) -> String {
-        self.cluster.as_ref().map(ToString::to_string).unwrap_or_default()
+    /// A connector that accepts only `node` of `region`, or any node of it for `None`.
+    pub(crate) fn connector(&self, region: &RegionName, node: Option<u64>) -> anyhow::Result<Connector> {
+        Ok(self.nodes.connector(match (&self.cluster, node) {
+            (Some(cluster), Some(id)) => ServerAuth::Peer(Expected::node(cluster, region, id)),
+            (Some(cluster), None) => ServerAuth::Peer(Expected::node_of(cluster, region)),
+            // Ignored in plaintext.
+            (None, _) => ServerAuth::Name,
+        })?)
     }
 
-    /// For connections to the nodes of a region.
-    pub(crate) fn dialer(&self, region: &RegionName) -> Dialer {
-        Dialer { security: self.nodes.clone(), cluster: self.cluster.clone(), region: region.clone() }
-    }
-
-    /// All that is to be read again when files change.
-    pub(crate) fn into_material(self) -> impl Iterator<Item = Security> {
-        [Some(self.nodes), self.users].into_iter().flatten()
+    pub(crate) fn all(&self) -> impl Iterator<Item = &Security> {
+        [&self.nodes].into_iter().chain(&self.users)
     }
 }
 
@@ -72,37 +69,5 @@ fn cluster(identity: Option<PeerIdentity>, certificate: &Path) -> anyhow::Result
             bail!("key `tls.certificate`: {certificate} is the certificate of {other}; {EXPECTED}")
         }
         None => bail!("key `tls.certificate`: {certificate} names no peer; {EXPECTED}"),
-    }
-}
-
-/// Makes connectors to the nodes of one region, each of which accepts nobody else.
-#[derive(Clone)]
-pub(crate) struct Dialer {
-    security: Security,
-    cluster: Option<ClusterName>,
-    region: RegionName,
-}
-
-impl Dialer {
-    /// To a node whose id is known.
-    pub(crate) fn node(&self, id: u64) -> Result<Connector, pi_net::Error> {
-        self.to(|cluster, region| Expected::node(cluster, region, id))
-    }
-
-    /// To a seed, which may be any node of the region.
-    pub(crate) fn any_node(&self) -> Result<Connector, pi_net::Error> {
-        self.to(Expected::node_of)
-    }
-
-    fn to(
-        &self,
-        expected: impl FnOnce(&ClusterName, &RegionName) -> Expected,
-    ) -> Result<Connector, pi_net::Error> {
-        let servers = match &self.cluster {
-            Some(cluster) => ServerAuth::Peer(expected(cluster, &self.region)),
-            // Plaintext: nobody is known, and nothing is asked.
-            None => ServerAuth::Name,
-        };
-        self.security.connector(servers)
     }
 }

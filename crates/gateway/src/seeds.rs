@@ -19,13 +19,9 @@ const FAILED_CHECKS: u32 = 3;
 /// Checks the seeds of `region` until shutdown.
 pub(crate) async fn check(region: Arc<Region>, shutdown: Shutdown) -> anyhow::Result<()> {
     let (mut suspects, mut checks) = (Vec::new(), 0_u32);
-    loop {
-        tokio::select! {
-            () = shutdown.requested() => return Ok(()),
-            () = tokio::time::sleep(CHECK_EVERY) => {}
-        }
+    while shutdown.sleep(CHECK_EVERY).await {
         // While a member is down, a seed that does not answer may be another name of that member.
-        if !region.available() || !region.out_of_reach().is_empty() {
+        if !region.leader.is_available() || !region.out_of_reach().is_empty() {
             checks = 0;
             continue;
         }
@@ -33,15 +29,25 @@ pub(crate) async fn check(region: Arc<Region>, shutdown: Shutdown) -> anyhow::Re
         checks = if found == suspects { checks.saturating_add(1) } else { 1 };
         suspects = found;
         if suspects.is_empty() || checks >= FAILED_CHECKS {
-            region.set_outdated_seeds(&suspects);
+            set_outdated(&region, &suspects);
         }
+    }
+    Ok(())
+}
+
+fn set_outdated(region: &Region, outdated: &[String]) {
+    let before = std::mem::replace(&mut region.seeds.lock().outdated, outdated.to_vec());
+    if !outdated.is_empty() && before != outdated {
+        let members: Vec<_> = region.nodes.load().iter().map(|node| node.address.clone()).collect();
+        let advice = "put the members into `seeds`, and reload the gateway";
+        tracing::warn!(region = region.name(), ?outdated, ?members, "seeds lead to no member: {advice}");
     }
 }
 
 /// The seeds at which no member answers. Comparing addresses is not enough, because a seed may be a
 /// DNS name or a load balancer.
 async fn without_member(region: &Region) -> Vec<String> {
-    let members = region.known_nodes();
+    let members = region.nodes.load_full();
     // Nodes of an earlier version answer with id 0.
     let is_member = |id| id == 0 || members.iter().any(|member| member.id == id);
     let answers = join_all(region.other_seeds(&members).into_iter().map(|seed| ask(region, seed))).await;

@@ -1,19 +1,16 @@
-//! What happens to one request of a client, whichever method it calls.
+//! Admits a client's request: its package, its size, its deadline, its region, and the limits.
 //!
-//! Responsible for the door: which packages are public, which metadata goes on, how large a request may be, which region
-//! it names. The forwarding itself is `forward.rs`'s. Health, reflection and ListRegions are answered here.
+//! Health, reflection and ListRegions are answered here. `forward/` passes on everything else.
 //!
-//! **Invariant:** of a forwarded request nothing is decoded but field 1, and no message type is known: a new RPC needs
-//! no change here.
+//! **Invariant:** only field 1 of a forwarded request is decoded, so a new RPC needs no change.
 
 use std::collections::BTreeMap;
-use std::convert::Infallible;
 use std::sync::Arc;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use http::header::{CONTENT_TYPE, TE};
-use http::{HeaderMap, HeaderName, HeaderValue, Method, Request, Response};
+use http::header::CONTENT_TYPE;
+use http::{HeaderValue, Method, Response, StatusCode};
 use http_body::Frame;
 use http_body_util::BodyExt;
 use hyper::body::Incoming;
@@ -21,245 +18,165 @@ use pi_net::monitor::count::Requests;
 use pi_net::trace::Traces;
 use pi_proto::fields::region_of;
 use pi_proto::frame;
-use pi_proto::metadata::{AUTHORIZATION, REQUEST_ID};
+use pi_proto::metadata::REQUEST_ID;
 use pi_proto::regions::v1 as regions;
 use pi_proto::status::unknown_method;
-use pi_runtime::backoff::Backoff;
 use pi_runtime::shutdown::Shutdown;
 use pi_types::limits::CLIENT_MESSAGE_BYTES_MAX;
-use rand::rngs::SmallRng;
-use rand::{Rng, SeedableRng};
 use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::{Instant, timeout_at};
 use tonic::service::Routes;
 use tonic::{Code, Status};
 use tower::ServiceExt;
 
-use crate::body::Body;
+use crate::body::{Body, grpc_response, status_response, status_trailers};
 use crate::config::Config;
-use crate::forward::{Call, Policy, forward};
-use crate::metrics::outcome;
-use crate::refusal;
+use crate::forward::{Call, forward};
+use crate::headers::{self, AUTHORIZATION, GRPC_TIMEOUT};
 use crate::region::Region;
 use crate::source::{Source, Sources};
+use crate::{local, refusal};
 
-/// The deadline's header, which goes on only when the client set it.
-pub(crate) const GRPC_TIMEOUT: HeaderName = HeaderName::from_static(pi_proto::timeout::HEADER);
-const AUTHORIZATION_NAME: HeaderName = HeaderName::from_static(AUTHORIZATION);
-const REQUEST_ID_NAME: HeaderName = HeaderName::from_static(REQUEST_ID);
-
-/// Answered by the gateway.
 const LIST_REGIONS: &str = "/pi.regions.v1.Regions/ListRegions";
-/// Answered by the gateway's own services.
-const LOCAL_PACKAGES: [&str; 2] = ["/grpc.health.v1.", "/grpc.reflection."];
-
-/// How much before a client's deadline the gateway answers at the latest.
+/// The gateway answers up to this much before a client's deadline, because its error is more
+/// precise than the client's own timeout.
 const DEADLINE_LEAD: Duration = Duration::from_millis(100);
 
-/// The headers of every request of the gateway.
-pub(crate) fn grpc_headers() -> HeaderMap {
-    // Room for those that may come with a client's request.
-    let mut headers = HeaderMap::with_capacity(8);
-    headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/grpc"));
-    headers.insert(TE, HeaderValue::from_static("trailers"));
-    headers
-}
+/// Boxed, because it passes through several futures, and each would reserve room for it twice.
+type Request = Box<http::Request<Incoming>>;
+type Answer = Result<Response<Body>, Status>;
 
-/// All that requests share.
+/// The state that all requests share.
 pub(crate) struct Gateway {
-    regions: BTreeMap<String, Arc<Region>>,
-    /// Their names, for people.
-    names: String,
-    /// The cluster's name; empty in plaintext.
-    cluster: String,
-    policy: Policy,
-    deadline_default: Duration,
-    deadline_max: Duration,
-    /// All requests at once, and those of them that are large; with their limits, for the texts.
-    requests: Semaphore,
-    requests_max: usize,
-    large: Semaphore,
-    large_max: usize,
+    pub(crate) config: Arc<Config>,
+    pub(crate) regions: BTreeMap<String, Arc<Region>>,
+    /// Empty in plaintext.
+    pub(crate) cluster: String,
+    pub(crate) requests: Semaphore,
+    pub(crate) large_requests: Semaphore,
+    pub(crate) sources: Sources,
     /// Health and reflection.
-    local: Routes,
-    /// What clients may take before anybody knows them.
-    sources: Sources,
-    /// Counts requests by region.
-    counts: Arc<Requests>,
-    /// `None`: nobody collects traces.
-    traces: Option<Traces>,
+    pub(crate) local: Routes,
+    pub(crate) counts: Arc<Requests>,
+    pub(crate) traces: Option<Traces>,
+    /// Stops accepting requests, and ends streams.
+    pub(crate) draining: Shutdown,
 }
 
 impl Gateway {
-    /// `shutdown` ends streams.
-    pub(crate) fn new(
-        regions: impl IntoIterator<Item = Arc<Region>>,
-        cluster: String,
-        config: &Config,
-        local: Routes,
-        shutdown: Shutdown,
-        counts: Arc<Requests>,
-        traces: Option<Traces>,
-    ) -> Self {
-        let regions: BTreeMap<_, _> =
-            regions.into_iter().map(|region| (region.name.clone(), region)).collect();
-        let names: Vec<_> = regions.keys().map(String::as_str).collect();
-        let patience = Duration::from_millis(config.nodes.unavailable_after_ms);
-        Self {
-            names: names.join(", "),
-            cluster,
-            policy: Policy { patience, backoff: Backoff::default(), shutdown },
-            deadline_default: Duration::from_millis(config.limits.deadline_default_ms),
-            deadline_max: Duration::from_millis(config.limits.deadline_max_ms),
-            requests: Semaphore::new(config.limits.requests_max),
-            requests_max: config.limits.requests_max,
-            large: Semaphore::new(config.limits.large_requests_max),
-            large_max: config.limits.large_requests_max,
-            local,
-            sources: Sources::new(&config.limits),
-            counts,
-            traces,
-            regions,
+    pub(crate) async fn answer(&self, request: Request, source: Source) -> Answer {
+        if !is_grpc(&request) || !is_forwarded(request.uri().path()) {
+            self.limit_public(source)?;
+            // Boxed, because it is rare and would enlarge every request's future.
+            return Box::pin(self.answer_here(request, source)).await;
         }
+        let has_credential = request.headers().contains_key(AUTHORIZATION);
+        if !has_credential {
+            self.limit_public(source)?;
+        }
+        let answer = self.forward(request).await;
+        // No node has checked the credential of a request that the gateway refuses as invalid.
+        if let Err(refused) = &answer
+            && matches!(refused.code(), Code::InvalidArgument | Code::Unimplemented)
+            && has_credential
+        {
+            self.limit_public(source)?;
+        }
+        answer
     }
 
-    /// What each source address takes.
-    pub(crate) fn sources(&self) -> &Sources {
-        &self.sources
+    /// Counts an answer that needs no credential against the source's rate.
+    fn limit_public(&self, source: Source) -> Result<(), Status> {
+        self.sources.public.take(&source).map_err(|exceeded| refusal::rate_limited(source, exceeded))
     }
 
-    /// Answers one request that comes from there.
-    pub(crate) async fn answer(
-        &self,
-        request: Box<Request<Incoming>>,
-        source: Source,
-    ) -> Result<Response<Body>, Infallible> {
-        let path = request.uri().path();
-        let answer = if !is_grpc(&request) {
-            self.sources.public(source).map(|()| refusal::not_grpc())
-        } else if path != LIST_REGIONS && package(path).is_some_and(pi_proto::methods::is_public) {
-            self.pass_on(request, source).await
-        } else {
-            // Boxed: what is rare would else be part of every request's future, which is moved several times.
-            Box::pin(self.answer_here(request, source)).await
-        };
-        Ok(answer.unwrap_or_else(|status| refusal::response(&status)))
-    }
-
-    /// What needs no credential, and is the same for everybody.
-    async fn answer_here(
-        &self,
-        request: Box<Request<Incoming>>,
-        source: Source,
-    ) -> Result<Response<Body>, Status> {
-        self.sources.public(source)?;
+    async fn answer_here(&self, request: Request, source: Source) -> Answer {
+        if !is_grpc(&request) {
+            let refused = refusal::invalid("content-type", "expected a POST with application/grpc");
+            let mut response = status_response(&refused);
+            // As gRPC requires: other HTTP clients would take a gRPC error's 200 for success.
+            *response.status_mut() = StatusCode::UNSUPPORTED_MEDIA_TYPE;
+            return Ok(response);
+        }
         let path = request.uri().path();
         if path == LIST_REGIONS {
             return Ok(self.list_regions());
         }
-        if LOCAL_PACKAGES.iter().any(|package| path.starts_with(package)) {
-            let place = self.sources.local_stream(source)?;
-            let Ok(response) = self.local.clone().oneshot(*request).await;
-            return Ok(response.map(|body| Body::local(body, place)));
+        if !local::PACKAGES.iter().any(|package| path.starts_with(package)) {
+            return Err(unknown_method(path));
         }
-        Err(unknown_method(path))
+        let streams = &self.sources.local_streams;
+        let place = streams.take(source).ok_or_else(|| refusal::too_many_streams(source, streams.max()))?;
+        let Ok(response) = self.local.clone().oneshot(*request).await;
+        let hold = move |frame| {
+            let _held_while_the_stream_lasts = &place;
+            frame
+        };
+        Ok(response
+            .map(|body| Body { rest: tonic::body::Body::new(body.map_frame(hold)), ..Body::default() }))
     }
 
-    /// What a region answers; unless the request is no request of any region, which needs no credential to be told.
-    async fn pass_on(
-        &self,
-        request: Box<Request<Incoming>>,
-        source: Source,
-    ) -> Result<Response<Body>, Status> {
-        let shows_credential = request.headers().contains_key(&AUTHORIZATION_NAME);
-        if !shows_credential {
-            self.sources.public(source)?;
-        }
-        let answer = self.forward(request).await;
-        // The gateway's own refusals of what was asked. That there is no room, or no region, is told to everybody.
-        if let Err(refused) = &answer
-            && matches!(refused.code(), Code::InvalidArgument | Code::Unimplemented)
-            && shows_credential
-        {
-            self.sources.public(source)?;
-        }
-        answer
-    }
-
-    async fn forward(&self, request: Box<Request<Incoming>>) -> Result<Response<Body>, Status> {
-        let too_many = |_| refusal::gateway_overloaded("requests", self.requests_max);
-        let _room = self.requests.try_acquire().map_err(too_many)?;
+    async fn forward(&self, request: Request) -> Answer {
+        let Config { limits, nodes, .. } = &*self.config;
+        let too_many = |_| refusal::gateway_overloaded("requests", limits.requests_max);
+        let _permit = self.requests.try_acquire().map_err(too_many)?;
         let (http::request::Parts { uri, headers, .. }, body) = request.into_parts();
-        let timeout = headers.get(&GRPC_TIMEOUT).map(parse_timeout).transpose()?;
-        // A little early, so that our answer, which knows more, comes before the client's own timer.
-        let wait = timeout.map(|timeout| timeout - (timeout / 10).min(DEADLINE_LEAD));
+        let timeout = headers.get(GRPC_TIMEOUT).map(parse_timeout).transpose()?;
+        let timeout = timeout.map(|timeout| timeout - (timeout / 10).min(DEADLINE_LEAD));
+        // Only our own wait is bounded. A stream may last as long as its client wants.
+        let wait = timeout.unwrap_or(Duration::from_millis(limits.deadline_default_ms));
         let now = Instant::now();
-        // Only our own wait is bounded: a stream may last as long as its client wants.
-        let deadline = now + wait.unwrap_or(self.deadline_default).min(self.deadline_max);
-        let client_deadline = wait.and_then(|wait| now.checked_add(wait));
+        let deadline = now + wait.min(Duration::from_millis(limits.deadline_max_ms));
         let body = timeout_at(deadline, self.read_body(body)).await;
-        let (body, _large) = body.map_err(|_| refusal::not_arrived())??;
-        let region = self.region(&body)?;
-        let path = uri.into_parts().path_and_query;
+        let (body, _large_permit) = body.map_err(|_| refusal::not_arrived())??;
         let mut call = Call {
-            path: path.ok_or_else(|| unknown_method(""))?,
-            headers: pass_headers(headers),
+            region: self.region(&body)?,
+            path: uri.into_parts().path_and_query.ok_or_else(|| unknown_method(""))?,
+            headers: headers::for_node(headers),
             body,
             deadline,
-            client_deadline,
+            client_deadline: timeout.and_then(|timeout| now.checked_add(timeout)),
+            shutdown: &self.draining,
         };
-        let begin =
-            |traces: &Traces| traces.begin(call.path.path(), &region.name, REQUEST_ID, &mut call.headers);
-        let traced = self.traces.as_ref().map(begin);
-        let running = self.counts.begin(&region.name);
-        let answer = self.ask(region, &call).await;
-        let code = outcome(&answer);
+        let name = call.region.name();
+        let begin = |traces: &Traces| traces.begin(call.path.path(), name, REQUEST_ID, &mut call.headers);
+        let (traced, running) = (self.traces.as_ref().map(begin), self.counts.begin(name));
+        let answer = match call.region.requests.try_acquire() {
+            Ok(_permit) => forward(&call, Duration::from_millis(nodes.unavailable_after_ms)).await,
+            Err(_) => status_response(&refusal::overloaded(name, "requests", limits.requests_per_region_max)),
+        };
+        let code = code_of(&answer);
         running.end(code);
         if let Some(traced) = traced {
             traced.end(code);
         }
-        answer
+        Ok(answer)
     }
 
-    async fn ask(&self, region: &Arc<Region>, call: &Call) -> Result<Response<Body>, Status> {
-        // Held until the answer's first message; then a stream counts as one.
-        let _permit = region
-            .requests
-            .try_acquire()
-            .map_err(|_| refusal::overloaded(&region.name, "requests", region.requests_max))?;
-        Ok(forward(region, call, &self.policy).await)
-    }
-
-    /// The whole body, without copying when it came in one piece, as small requests do; and for one that did not, its
-    /// place among the large ones.
+    /// A body of one frame is not copied. A longer one needs a permit of `large_requests`.
     async fn read_body(&self, mut body: Incoming) -> Result<(Bytes, Option<SemaphorePermit<'_>>), Status> {
-        const LIMIT: usize = frame::PREFIX_BYTES + CLIENT_MESSAGE_BYTES_MAX;
-        let mut first = Bytes::new();
-        let mut all = BytesMut::new();
-        let mut place = None;
+        let (mut first, mut all, mut permit) = (Bytes::new(), BytesMut::new(), None);
         while let Some(frame) = body.frame().await {
             let frame =
                 frame.map_err(|error| Status::cancelled(format!("the request broke off: {error}")))?;
-            let Ok(data) = frame.into_data() else { continue };
             // Clients end a request that fitted into one frame with an empty one.
-            if data.is_empty() {
-                continue;
-            }
-            if first.len() + all.len() + data.len() > LIMIT {
+            let Some(data) = frame.into_data().ok().filter(|data| !data.is_empty()) else { continue };
+            if first.len() + all.len() + data.len() > frame::PREFIX_BYTES + CLIENT_MESSAGE_BYTES_MAX {
                 return Err(refusal::too_large(CLIENT_MESSAGE_BYTES_MAX));
             }
             if first.is_empty() && all.is_empty() {
                 first = data;
                 continue;
             }
-            if place.is_none() {
-                let too_many = |_| refusal::gateway_overloaded("large requests", self.large_max);
-                place = Some(self.large.try_acquire().map_err(too_many)?);
+            if permit.is_none() {
+                let limit = self.config.limits.large_requests_max;
+                let too_many = |_| refusal::gateway_overloaded("large requests", limit);
+                permit = Some(self.large_requests.try_acquire().map_err(too_many)?);
                 all.extend_from_slice(&std::mem::take(&mut first));
             }
             all.extend_from_slice(&data);
         }
-        Ok((if place.is_some() { all.freeze() } else { first }, place))
+        Ok((if permit.is_some() { all.freeze() } else { first }, permit))
     }
 
     /// The region that a request's field 1 names.
@@ -270,33 +187,35 @@ impl Gateway {
         })?;
         let named = region_of(message).map_err(|error| refusal::invalid("request", &error.to_string()))?;
         let named = named.filter(|name| !name.is_empty());
-        named
-            .and_then(|name| self.regions.get(name))
-            .ok_or_else(|| refusal::unknown_region(named, &self.names))
+        let known = || self.regions.keys().map(String::as_str).collect::<Vec<_>>().join(", ");
+        named.and_then(|name| self.regions.get(name)).ok_or_else(|| refusal::unknown_region(named, &known()))
     }
 
     fn list_regions(&self) -> Response<Body> {
-        let regions = self.regions.values();
-        let regions = regions
-            .map(|region| regions::Region { name: region.name.clone(), available: region.available() });
-        let answer = regions::ListRegionsResponse {
+        let regions = self.regions.iter().map(|(name, region)| regions::Region {
+            name: name.clone(),
+            available: region.leader.is_available(),
+        });
+        let data = Frame::data(frame::encode(&regions::ListRegionsResponse {
             regions: regions.collect(),
             cluster: self.cluster.clone(),
             gateway_version: env!("CARGO_PKG_VERSION").to_owned(),
-        };
-        let mut trailers = HeaderMap::with_capacity(1);
-        trailers.insert("grpc-status", HeaderValue::from_static("0"));
-        let data = Frame::data(frame::encode(&answer));
-        let mut response = Response::new(Body::complete(Some(data), Some(Frame::trailers(trailers))));
-        response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("application/grpc"));
-        response
+        }));
+        grpc_response(Body::complete(Some(data), Frame::trailers(status_trailers(&Status::ok("")))))
     }
 }
 
-/// The package in `/package.Service/Method`.
-fn package(path: &str) -> Option<&str> {
-    let (service, _) = path.strip_prefix('/')?.split_once('/')?;
-    service.rsplit_once('.').map(|(package, _)| package)
+fn is_grpc(request: &Request) -> bool {
+    let content_type = request.headers().get(CONTENT_TYPE).map(HeaderValue::as_bytes).unwrap_or_default();
+    // "application/grpc+proto" and parameters are fine; "application/grpc-web" is another protocol.
+    let suffix = content_type.strip_prefix(b"application/grpc");
+    request.method() == Method::POST && matches!(suffix, Some([] | [b'+' | b';', ..]))
+}
+
+/// Whether the regions answer `/package.Service/Method`.
+fn is_forwarded(path: &str) -> bool {
+    let package = || Some(path.strip_prefix('/')?.split_once('/')?.0.rsplit_once('.')?.0);
+    path != LIST_REGIONS && package().is_some_and(pi_proto::methods::is_public)
 }
 
 fn parse_timeout(value: &HeaderValue) -> Result<Duration, Status> {
@@ -304,45 +223,9 @@ fn parse_timeout(value: &HeaderValue) -> Result<Duration, Status> {
         .ok_or_else(|| refusal::invalid("grpc-timeout", "expected up to 8 digits and one of H M S m u n"))
 }
 
-fn is_grpc(request: &Request<Incoming>) -> bool {
-    let content_type = request.headers().get(CONTENT_TYPE).map(HeaderValue::as_bytes).unwrap_or_default();
-    // "application/grpc+proto" and parameters are fine; "application/grpc-web" is another protocol.
-    let plain = content_type.strip_prefix(b"application/grpc");
-    request.method() == Method::POST
-        && plain.is_some_and(|rest| matches!(rest.first(), None | Some(b'+' | b';')))
-}
-
-/// The headers for the node: ours, and of the client's the few that are allowed. `grpc-timeout` is added for each
-/// attempt.
-fn pass_headers(mut from: HeaderMap) -> HeaderMap {
-    let mut headers = grpc_headers();
-    if let Some(mut authorization) = from.remove(&AUTHORIZATION_NAME) {
-        authorization.set_sensitive(true);
-        headers.insert(AUTHORIZATION_NAME, authorization);
-    }
-    let id = from.remove(&REQUEST_ID_NAME).unwrap_or_else(new_request_id);
-    headers.insert(REQUEST_ID_NAME, id);
-    if let Some(address) = from.remove(pi_proto::metadata::CLIENT_ADDRESS) {
-        headers.insert(pi_proto::metadata::CLIENT_ADDRESS, address);
-    }
-    for name in pi_net::trace::HEADERS {
-        for value in from.get_all(name) {
-            headers.append(name, value.clone());
-        }
-    }
-    headers
-}
-
-/// A UUIDv7. It names a request, it protects nothing, so that the thread's fast generator is random enough.
-fn new_request_id() -> HeaderValue {
-    thread_local! {
-        static RNG: std::cell::RefCell<SmallRng> = std::cell::RefCell::new(SmallRng::from_os_rng());
-    }
-    let random: [u8; 10] = RNG.with_borrow_mut(|rng| rng.random());
-    let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-    let ms = u64::try_from(now.as_millis()).unwrap_or(u64::MAX);
-    let id = uuid::Builder::from_unix_timestamp_millis(ms, &random).into_uuid();
-    let mut text = [0; uuid::fmt::Hyphenated::LENGTH];
-    let text = id.hyphenated().encode_lower(&mut text);
-    HeaderValue::from_str(text).expect("a hyphenated UUID is visible ASCII")
+/// The code for metrics and traces. A stream that has begun counts as a success.
+fn code_of(answer: &Response<Body>) -> Code {
+    let trailers = answer.body().ready.iter().flatten().find_map(Frame::trailers_ref);
+    let code = trailers.unwrap_or(answer.headers()).get(Status::GRPC_STATUS);
+    code.map_or(Code::Ok, |code| Code::from_bytes(code.as_bytes()))
 }

@@ -11,12 +11,10 @@
 use std::fmt;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
-use pi_runtime::places::{self, Places};
-use pi_runtime::rate::{Exceeded, RateLimit};
-use tonic::Status;
+use pi_runtime::places::{Place, Places};
+use pi_runtime::rate::RateLimit;
 
 use crate::config::Limits;
-use crate::refusal;
 
 /// Addresses whose rates are remembered at once; further ones share a few buckets. About 3 MiB for each rate.
 const KEPT_MAX: usize = 65_536;
@@ -56,20 +54,24 @@ impl fmt::Display for Source {
     }
 }
 
-/// One connection or stream of a source.
-pub(crate) type Place = places::Place<Source>;
+/// A connection's place among all connections, and among those of its source.
+pub(crate) type Admission = (Place<()>, Place<Source>);
 
-/// All sources, and what each of them takes.
+/// The limits that apply before a client is identified.
 pub(crate) struct Sources {
+    all_connections: Places<()>,
     connections: Places<Source>,
     new_connections: RateLimit<Source>,
-    public: RateLimit<Source>,
-    local_streams: Places<Source>,
+    /// Answers that need no credential.
+    pub(crate) public: RateLimit<Source>,
+    pub(crate) local_streams: Places<Source>,
 }
 
-/// Why a connection of a source is closed.
+/// Why a new connection is closed.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum TooMany {
+    #[error("there are {0} connections, the limit (limits.connections_max)")]
+    InTotal(usize),
     #[error("it has {0} connections, its limit (limits.connections_per_address_max)")]
     Concurrent(usize),
     #[error("it makes more than {0} connections a second, its limit (limits.connections_per_address_per_s)")]
@@ -78,38 +80,22 @@ pub(crate) enum TooMany {
 
 impl Sources {
     pub(crate) fn new(limits: &Limits) -> Self {
+        let rate = |per_s, burst| RateLimit::new(per_s, burst, KEPT_MAX);
         Self {
+            all_connections: Places::new(limits.connections_max),
             connections: Places::new(limits.connections_per_address_max),
-            new_connections: RateLimit::new(
-                limits.connections_per_address_per_s,
-                limits.connections_per_address_burst,
-                KEPT_MAX,
-            ),
-            public: RateLimit::new(
-                limits.public_per_address_per_s,
-                limits.public_per_address_burst,
-                KEPT_MAX,
-            ),
+            new_connections: rate(limits.connections_per_address_per_s, limits.connections_per_address_burst),
+            public: rate(limits.public_per_address_per_s, limits.public_per_address_burst),
             local_streams: Places::new(LOCAL_STREAMS_MAX),
         }
     }
 
-    /// A place for a connection that was just accepted, before its handshake costs anything.
-    pub(crate) fn connection(&self, source: Source) -> Result<Place, TooMany> {
-        let place = self.connections.take(source).ok_or(TooMany::Concurrent(self.connections.max()))?;
-        self.new_connections.take(&source).map_err(|Exceeded { per_s, .. }| TooMany::PerSecond(per_s))?;
-        Ok(place)
-    }
-
-    /// A turn for an answer that needs no credential.
-    pub(crate) fn public(&self, source: Source) -> Result<(), Status> {
-        self.public.take(&source).map_err(|exceeded| refusal::rate_limited(source, exceeded))
-    }
-
-    /// A place for an answer of health or reflection, which may last.
-    pub(crate) fn local_stream(&self, source: Source) -> Result<Place, Status> {
-        let too_many = || refusal::too_many_streams(source, self.local_streams.max());
-        self.local_streams.take(source).ok_or_else(too_many)
+    /// Admits a connection that was just accepted, before its handshake costs anything.
+    pub(crate) fn connection(&self, source: Source) -> Result<Admission, TooMany> {
+        let of_all = self.all_connections.take(()).ok_or(TooMany::InTotal(self.all_connections.max()))?;
+        let of_source = self.connections.take(source).ok_or(TooMany::Concurrent(self.connections.max()))?;
+        self.new_connections.take(&source).map_err(|exceeded| TooMany::PerSecond(exceeded.per_s))?;
+        Ok((of_all, of_source))
     }
 }
 
@@ -158,6 +144,7 @@ mod tests {
     #[test]
     fn zero_is_no_limit() {
         let limits = Limits {
+            connections_max: 10_000,
             connections_per_address_max: 0,
             connections_per_address_per_s: 0,
             public_per_address_per_s: 0,
@@ -165,7 +152,8 @@ mod tests {
         };
         let sources = Sources::new(&limits);
         let places: Vec<_> = (0..10_000).map(|_| sources.connection(Source::Unknown).unwrap()).collect();
-        (0..10_000).for_each(|_| sources.public(Source::Unknown).unwrap());
+        (0..10_000).for_each(|_| sources.public.take(&Source::Unknown).unwrap());
+        assert_eq!(sources.connection(Source::Unknown).err(), Some(TooMany::InTotal(10_000)));
         drop(places);
     }
 }

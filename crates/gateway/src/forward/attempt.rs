@@ -1,0 +1,113 @@
+//! One attempt: sends a request to one node and classifies the beginning of its answer.
+
+use std::time::Duration;
+
+use http::{HeaderMap, HeaderValue, Response, StatusCode};
+use http_body::Frame;
+use pi_proto::reason;
+use pi_proto::status::decode;
+use tokio::time::{Instant, timeout_at};
+use tonic::{Code, Status};
+
+use super::answer::pass_on;
+use super::call::Call;
+use crate::body::Body;
+use crate::frames::Failure;
+use crate::headers::{GRPC_TIMEOUT, take_markers};
+use crate::node::Node;
+use crate::region::UNREACHABLE;
+
+/// How often a waiting request checks for a new leader or an unreachable region.
+pub(super) const CHECK_INTERVAL: Duration = Duration::from_millis(50);
+/// Forming a region elects a leader while the request runs, and a retry would be refused.
+const BOOTSTRAP: &str = "/pi.admin.v1.Admin/Bootstrap";
+
+pub(super) enum Attempt {
+    /// A success, or a refusal that is final.
+    Answered(Response<Body>),
+    /// Refused before the state machine saw the request id. An earlier attempt may have succeeded,
+    /// because credentials, rates and disk space change.
+    NotAdmitted(Code, Response<Body>),
+    /// The node cannot decide, and has changed nothing.
+    NotProposed { leader: Option<u64>, overloaded: bool, answer: Response<Body> },
+    /// The deadline passed.
+    Late,
+}
+
+/// Stops waiting for `node` when another node leads or the region is unreachable.
+pub(super) async fn attempt(call: &Call<'_>, node: &Node) -> Result<Attempt, Failure> {
+    let mut answering = std::pin::pin!(send(call, node));
+    loop {
+        match timeout_at(call.deadline.min(Instant::now() + CHECK_INTERVAL), &mut answering).await {
+            Ok(result) => return result,
+            Err(_) if Instant::now() >= call.deadline => return Ok(Attempt::Late),
+            Err(_) => {}
+        }
+        let leader = call.region.leader.id();
+        if leader != 0 && leader != node.id && call.path != BOOTSTRAP {
+            return Err(Failure::Broken(format!("node {} took longer than it led", node.address)));
+        }
+        if !call.region.reachable() {
+            return Err(Failure::Broken(UNREACHABLE.to_owned()));
+        }
+        call.region.leader.refresh.notify_one();
+    }
+}
+
+async fn send(call: &Call<'_>, node: &Node) -> Result<Attempt, Failure> {
+    let mut headers = call.headers.clone();
+    if let Some(deadline) = call.client_deadline
+        && let Ok(remaining) = HeaderValue::try_from(pi_proto::timeout::format(deadline - Instant::now()))
+    {
+        headers.insert(GRPC_TIMEOUT, remaining);
+    }
+    let (mut head, mut frames) = node.send(&call.path, headers, &call.body).await?.into_parts();
+    if head.status != StatusCode::OK {
+        return Err(Failure::Broken(format!("{}: HTTP status {}", node.address, head.status)));
+    }
+    if head.headers.contains_key(Status::GRPC_STATUS) {
+        return Ok(Ending::take(&mut head.headers).classify(Response::from_parts(head, Body::default())));
+    }
+    let undecided = match frames.next().await.map_err(Failure::Broken)?.into_trailers() {
+        Ok(mut trailers) => {
+            let ending = Ending::take(&mut trailers);
+            let body = Body::complete(None, Frame::trailers(trailers));
+            return Ok(ending.classify(Response::from_parts(head, body)));
+        }
+        Err(first) => match pass_on(call, head, first, frames) {
+            Ok(answer) => return Ok(Attempt::Answered(answer)),
+            Err(undecided) => undecided,
+        },
+    };
+    Ok(Attempt::Answered(undecided.await))
+}
+
+/// The trailers of an answer without a message.
+struct Ending {
+    not_proposed: Option<Option<u64>>,
+    status: Option<Status>,
+}
+
+impl Ending {
+    fn take(trailers: &mut HeaderMap) -> Self {
+        Self { not_proposed: take_markers(trailers), status: Status::from_header_map(trailers) }
+    }
+
+    fn classify(self, answer: Response<Body>) -> Attempt {
+        let reason = || decode(self.status.as_ref()?).reason;
+        if let Some(leader) = self.not_proposed {
+            let overloaded = reason().as_deref() == Some(reason::OVERLOADED);
+            return Attempt::NotProposed { leader, overloaded, answer };
+        }
+        let code = self.status.as_ref().map_or(Code::Unknown, Status::code);
+        let not_admitted = match code {
+            Code::Unavailable | Code::Unauthenticated | Code::PermissionDenied => true,
+            // The state machine uses this code too, for quotas.
+            Code::ResourceExhausted => {
+                matches!(reason().as_deref(), Some(reason::STORAGE_FULL | reason::RATE_LIMITED))
+            }
+            _ => false,
+        };
+        if not_admitted { Attempt::NotAdmitted(code, answer) } else { Attempt::Answered(answer) }
+    }
+}

@@ -1,0 +1,46 @@
+//! A request that is being forwarded.
+
+use bytes::Bytes;
+use http::uri::PathAndQuery;
+use http::{HeaderMap, Response};
+use pi_runtime::shutdown::Shutdown;
+use tokio::time::Instant;
+use tonic::Code;
+
+use crate::body::{Body, status_response};
+use crate::headers::REQUEST_ID;
+use crate::refusal;
+use crate::region::Region;
+
+pub(crate) struct Call<'a> {
+    pub(crate) region: &'a Region,
+    pub(crate) path: PathAndQuery,
+    /// For the node, without `grpc-timeout`.
+    pub(crate) headers: HeaderMap,
+    /// A complete gRPC body.
+    pub(crate) body: Bytes,
+    /// When the gateway stops waiting for the first message.
+    pub(crate) deadline: Instant,
+    /// The deadline that the node gets, if the client set one. It may be later.
+    pub(crate) client_deadline: Option<Instant>,
+    /// Ends the answer if it is a stream.
+    pub(crate) shutdown: &'a Shutdown,
+}
+
+impl Call<'_> {
+    /// Whether `/proto` marks the method as changing nothing.
+    pub(super) fn only_reads(&self) -> bool {
+        pi_proto::methods::only_reads(self.path.path())
+    }
+
+    /// The answer when a node may have executed the request. A read never has an unknown outcome.
+    pub(super) fn lost(&self, code: Code, cause: &str) -> Response<Body> {
+        let region = self.region.name();
+        let id = self.headers.get(REQUEST_ID).and_then(|id| id.to_str().ok()).unwrap_or_default();
+        status_response(&match (self.only_reads(), code) {
+            (false, _) => refusal::outcome_unknown(code, region, id, cause),
+            (true, Code::DeadlineExceeded) => refusal::deadline(region, "one of its nodes was asked"),
+            (true, _) => refusal::unavailable(region, cause),
+        })
+    }
+}

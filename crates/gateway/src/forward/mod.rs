@@ -1,0 +1,122 @@
+//! Forwards a request to its region's leader, and retries within the deadline.
+//!
+//! Retrying is safe because the region recognises a mutation by its request id. A stream is retried
+//! only before its first message.
+//!
+//! **Invariant:** the answer is "nothing changed" only if no attempt was [`Failure::Broken`]. After
+//! such an attempt, [`Attempt::NotAdmitted`] becomes OUTCOME_UNKNOWN. Any other error passes: it is
+//! from the state machine, which would have repeated the answer to the earlier attempt.
+
+mod answer;
+mod attempt;
+mod call;
+
+use std::time::Duration;
+
+use http::Response;
+use pi_runtime::backoff::Backoff;
+use rand::SeedableRng;
+use rand::rngs::SmallRng;
+use tokio::time::Instant;
+use tonic::Code;
+
+use self::attempt::{Attempt, CHECK_INTERVAL, attempt};
+pub(crate) use self::call::Call;
+use crate::body::{Body, status_response};
+use crate::frames::Failure;
+use crate::refusal;
+use crate::region::{Region, UNREACHABLE};
+
+/// Returns a node's answer, or an error after looking for a leader for `retry_for`.
+pub(crate) async fn forward(call: &Call<'_>, retry_for: Duration) -> Response<Body> {
+    let region = call.region;
+    let give_up_at = call.deadline.min(Instant::now() + retry_for);
+    let mut failures = Failures::default();
+    // The addresses that failed since the last pause.
+    let mut avoid = Vec::new();
+    let (mut pause, mut delays) = (false, None);
+    while region.reachable() {
+        let picked = if std::mem::take(&mut pause) { None } else { region.pick(&avoid) };
+        let Some(node) = picked else {
+            let delays = delays.get_or_insert_with(|| Backoff::default().iter(SmallRng::from_os_rng()));
+            let retry_at = Instant::now() + delays.next_delay();
+            if retry_at >= give_up_at {
+                return failures.answer(call);
+            }
+            wait(region, retry_at).await;
+            avoid.clear();
+            continue;
+        };
+        match attempt(call, &node).await {
+            Ok(Attempt::Answered(answer)) => return answer,
+            Ok(Attempt::Late) => return call.lost(Code::DeadlineExceeded, "no answer within the deadline"),
+            Ok(Attempt::NotAdmitted(code, answer)) => {
+                let Some(cause) = failures.broken.filter(|_| !call.only_reads()) else { return answer };
+                let cause = format!("{cause}, and the attempt after it was refused with {code:?}");
+                return call.lost(Code::Unavailable, &cause);
+            }
+            Ok(Attempt::NotProposed { leader, overloaded, answer }) => {
+                failures.not_proposed = Some(Box::new(answer));
+                failures.is_redirect = leader.is_some() && !overloaded;
+                // If this node seems to lead, the others would only send us back to it.
+                pause = leader.map_or(overloaded, |leader| leader == node.id);
+                match leader {
+                    Some(leader) => region.leader.take_hint(node.id, leader),
+                    None if overloaded => {}
+                    None => region.leader.doubt(node.id),
+                }
+            }
+            Err(Failure::NotSent(cause)) => {
+                region.leader.doubt(node.id);
+                failures.not_sent = cause;
+            }
+            Err(Failure::Broken(cause)) => {
+                region.leader.doubt(node.id);
+                tracing::debug!(region = region.name(), node = node.address, cause, "attempt broke off");
+                failures.broken = Some(cause);
+            }
+        }
+        if Instant::now() >= give_up_at {
+            return failures.answer(call);
+        }
+        avoid.push(node.address.clone());
+    }
+    Failures { not_sent: UNREACHABLE.to_owned(), ..failures }.answer(call)
+}
+
+/// Sleeps, but returns early if another node becomes leader or the region becomes unreachable.
+async fn wait(region: &Region, until: Instant) {
+    let known = region.leader.id();
+    while region.reachable() && Instant::now() < until {
+        let check_at = until.min(Instant::now() + CHECK_INTERVAL);
+        if tokio::time::timeout_at(check_at, region.leader.other_than(known)).await.is_ok() {
+            return;
+        }
+    }
+}
+
+/// The last failed attempt of each kind.
+#[derive(Default)]
+struct Failures {
+    broken: Option<String>,
+    /// Boxed, because it is rare and would enlarge every request's future.
+    not_proposed: Option<Box<Response<Body>>>,
+    /// `not_proposed` only names a leader, which we tried in vain. That helps no client.
+    is_redirect: bool,
+    not_sent: String,
+}
+
+impl Failures {
+    fn answer(self, call: &Call<'_>) -> Response<Body> {
+        if let Some(cause) = self.broken {
+            return call.lost(Code::Unavailable, &cause);
+        }
+        let region = call.region.name();
+        status_response(&match self.not_proposed {
+            Some(_) if self.is_redirect => refusal::no_leader(region),
+            Some(answer) => return *answer,
+            None if Instant::now() >= call.deadline => refusal::deadline(region, &self.not_sent),
+            None => refusal::unavailable(region, &self.not_sent),
+        })
+    }
+}

@@ -1,0 +1,51 @@
+//! What comes back from a node: the frames of its answer, or how far the request got.
+
+use std::task::{Context, Poll, ready};
+
+use bytes::Bytes;
+use http::HeaderMap;
+use http_body::Frame;
+
+pub(crate) type NodeAnswer = Result<http::Response<NodeFrames>, Failure>;
+
+/// Why a request has no answer.
+#[derive(Debug)]
+pub(crate) enum Failure {
+    /// The node cannot have seen it.
+    NotSent(String),
+    /// The node may have executed it.
+    Broken(String),
+}
+
+/// The frames of one answer.
+pub(crate) enum NodeFrames {
+    Stream(h2::RecvStream),
+    /// The data, which is empty for an error, and the trailers.
+    Relayed(Bytes, Option<HeaderMap>),
+}
+
+impl NodeFrames {
+    /// The next data, or the trailers, which are last. The error is why the answer broke off.
+    pub(crate) fn poll(&mut self, cx: &mut Context<'_>) -> Poll<Result<Frame<Bytes>, String>> {
+        let trailers = match self {
+            Self::Relayed(data, trailers) if data.is_empty() => trailers.take(),
+            Self::Relayed(data, _) => return Poll::Ready(Ok(Frame::data(std::mem::take(data)))),
+            Self::Stream(stream) => {
+                while let Some(data) = ready!(stream.poll_data(cx)) {
+                    let data = data.map_err(|error| error.to_string())?;
+                    // Fails only for a stream that has ended, whose window no longer matters.
+                    _ = stream.flow_control().release_capacity(data.len());
+                    if !data.is_empty() {
+                        return Poll::Ready(Ok(Frame::data(data)));
+                    }
+                }
+                ready!(stream.poll_trailers(cx)).map_err(|error| error.to_string())?
+            }
+        };
+        Poll::Ready(trailers.map(Frame::trailers).ok_or_else(|| "the answer ended without a status".into()))
+    }
+
+    pub(crate) async fn next(&mut self) -> Result<Frame<Bytes>, String> {
+        std::future::poll_fn(|cx| self.poll(cx)).await
+    }
+}

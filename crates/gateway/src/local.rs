@@ -1,0 +1,92 @@
+//! The gRPC services that the gateway serves itself: health and reflection.
+
+use anyhow::Context;
+use http::Uri;
+use pi_proto::methods::{PUBLIC_SERVICES, is_public};
+use pi_proto::status::unknown_method;
+use prost::Message;
+use prost_types::FileDescriptorSet;
+use tonic::service::Routes;
+use tonic_health::ServingStatus;
+use tonic_health::server::HealthReporter;
+
+use crate::config::Reflection;
+
+/// The prefixes of their paths.
+pub(crate) const PACKAGES: [&str; 2] = ["/grpc.health.v1.", "/grpc.reflection."];
+
+pub(crate) async fn services(reflection: Reflection) -> anyhow::Result<(HealthReporter, Routes)> {
+    let (reporter, health) = tonic_health::server::health_reporter();
+    set_health(&reporter, ServingStatus::Serving).await;
+    let mut routes = Routes::new(health);
+    if reflection == Reflection::On {
+        let public = public_descriptors()?;
+        let builder = || {
+            tonic_reflection::server::Builder::configure()
+                .register_file_descriptor_set(public.clone())
+                .register_encoded_file_descriptor_set(tonic_health::pb::FILE_DESCRIPTOR_SET)
+        };
+        routes = routes
+            .add_service(builder().build_v1().context("building reflection v1")?)
+            .add_service(builder().build_v1alpha().context("building reflection v1alpha")?);
+    }
+    let unknown = |uri: Uri| async move { unknown_method(uri.path()).into_http::<tonic::body::Body>() };
+    Ok((reporter, routes.into_axum_router().fallback(unknown).into()))
+}
+
+pub(crate) async fn set_health(reporter: &HealthReporter, status: ServingStatus) {
+    for service in [""].iter().chain(PUBLIC_SERVICES) {
+        reporter.set_service_status(service, status).await;
+    }
+}
+
+/// Open health watches would make the drain last until its deadline.
+pub(crate) async fn end_health_watches(mut reporter: HealthReporter) {
+    for service in [""].iter().chain(PUBLIC_SERVICES) {
+        reporter.clear_service_status(service).await;
+    }
+}
+
+/// `/proto` without the protocol between nodes.
+fn public_descriptors() -> anyhow::Result<FileDescriptorSet> {
+    let mut set = FileDescriptorSet::decode(pi_proto::FILE_DESCRIPTOR_SET)
+        .context("the compiled-in descriptors do not decode")?;
+    set.file.retain(|file| is_public(file.package()) || file.package().starts_with("google."));
+    Ok(set)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn reflection_shows_public_packages_only() {
+        let set = public_descriptors().unwrap();
+        let packages: Vec<_> = set.file.iter().map(|file| file.package()).collect();
+        assert!(packages.contains(&"pi.secrets.v1"), "{packages:?}");
+        assert!(!packages.contains(&"pi.raft.v1"), "{packages:?}");
+    }
+
+    /// Else an attempt without an answer is reported as an unknown outcome where nothing can have changed, or as nothing
+    /// changed where something may have.
+    #[test]
+    fn exactly_the_methods_named_like_reads_are_marked_as_reads() {
+        let set = public_descriptors().unwrap();
+        let mut count = 0;
+        for file in set.file.iter().filter(|file| file.package().starts_with("pi.")) {
+            for (service, method) in file.service.iter().flat_map(|it| it.method.iter().map(move |m| (it, m)))
+            {
+                let path = format!("/{}.{}/{}", file.package(), service.name(), method.name());
+                let reads = ["Get", "List", "Watch", "Access", "Status", "Inspect", "Backup"];
+                let reads = reads.iter().any(|name| method.name().starts_with(name));
+                assert_eq!(
+                    pi_proto::methods::only_reads(&path),
+                    reads,
+                    "{path}: idempotency_level in /proto"
+                );
+                count += 1;
+            }
+        }
+        assert!(count > 20, "{count} methods");
+    }
+}
