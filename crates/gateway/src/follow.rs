@@ -131,7 +131,7 @@ impl View {
         let silent = self.nodes.values().filter(|report| report.id != 0 && report.answer.is_none());
         region.set_silent(silent.map(|report| report.id));
         let answers = self.nodes.values().filter_map(|report| Some((report.id, report.answer.as_ref()?)));
-        // A restore or recovery makes a later group. Nodes of the old one may have their own leader.
+        // A restore or recovery makes a later group. The old one may still have a leader.
         self.group = answers.clone().map(|(_, answer)| &answer.group).fold(&self.group, Ord::max).clone();
         let summary = Summary::of(answers.filter(|(_, answer)| answer.group == self.group));
         let silent_after = Duration::from_millis(region.config.nodes.silent_after_ms);

@@ -2,15 +2,17 @@
 //!
 //! The node speaks h2 itself, so that a test decides when which frame is sent.
 
+mod support;
+
 use std::collections::VecDeque;
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-use bytes::{BufMut, Bytes, BytesMut};
+use bytes::Bytes;
 use http::{HeaderMap, HeaderValue, Response};
 use pi_gateway::Server;
-use pi_gateway::config::{Config, ENV_PREFIX};
+use pi_proto::frame;
 use pi_proto::raft::v1 as raft;
 use pi_proto::reason;
 use pi_proto::regions::v1::ListRegionsRequest;
@@ -19,7 +21,6 @@ use pi_proto::secrets::v1::secrets_client::SecretsClient;
 use pi_proto::secrets::v1::{CreateRequest, CreateResponse, GetRequest, Secret, WatchRequest, WatchResponse};
 use pi_proto::status::{decode, status};
 use pi_runtime::shutdown::Shutdown;
-use prost::Message;
 use tokio::net::TcpListener;
 use tonic::transport::Channel;
 use tonic::{Code, Request, Status};
@@ -107,7 +108,7 @@ impl Node {
     fn parts_for(&self, request: &http::Request<h2::RecvStream>) -> Vec<Part> {
         let mut state = self.state.lock().unwrap();
         if request.uri().path() == "/pi.raft.v1.Routing/GetMembers" {
-            return vec![Part::Data(message(&state.members)), ended()];
+            return vec![Part::Data(frame::encode(&state.members)), ended()];
         }
         if request.uri().path() == "/pi.raft.v1.Routing/Relay" {
             // Every request on a stream of its own, so that a test sees its frames.
@@ -143,25 +144,17 @@ async fn nodes<const N: usize>() -> [Node; N] {
     all.try_into().unwrap_or_else(|_| unreachable!("N were started"))
 }
 
-fn message(message: &impl Message) -> Bytes {
-    let mut body = BytesMut::new();
-    body.put_u8(0);
-    body.put_u32(u32::try_from(message.encoded_len()).unwrap());
-    message.encode(&mut body).unwrap();
-    body.freeze()
-}
-
 fn created() -> Part {
     created_with("a")
 }
 
 fn created_with(name: &str) -> Part {
     let secret = Secret { name: name.to_owned(), ..Secret::default() };
-    Part::Data(message(&CreateResponse { secret: Some(secret), ..CreateResponse::default() }))
+    Part::Data(frame::encode(&CreateResponse { secret: Some(secret), ..CreateResponse::default() }))
 }
 
 fn seen_change(revision: u64) -> Part {
-    Part::Data(message(&WatchResponse { revision, ..WatchResponse::default() }))
+    Part::Data(frame::encode(&WatchResponse { revision, ..WatchResponse::default() }))
 }
 
 fn ended() -> Part {
@@ -180,23 +173,14 @@ fn not_proposed(reason: &'static str, leader: Option<u64>) -> Vec<Part> {
 
 /// A gateway before these nodes, which has found the leader.
 async fn gateway(nodes: &[Node], settings: &[(&str, &str)]) -> SecretsClient<Channel> {
-    let seeds: Vec<_> = nodes.iter().map(|node| format!("'{}'", node.address)).collect();
-    let text = format!(
-        "listen = '127.0.0.1:0'\nmonitor_listen = ''\ninsecure_plaintext = true\n\
-         [nodes]\nrefresh_without_leader_ms = 20\nrefresh_ms = 60000\n\
-         [[regions]]\nname = 'eu'\nseeds = [{}]\n",
-        seeds.join(", ")
-    );
-    let flags: Vec<_> = settings.iter().map(|(k, v)| ((*k).to_owned(), (*v).to_owned())).collect();
-    let file = Some((std::path::Path::new("test.toml"), text.as_str()));
-    let config: Config =
-        pi_runtime::config::from_sources(file, ENV_PREFIX, std::iter::empty(), &flags).unwrap();
+    let regions = [("eu", nodes.iter().map(|node| node.address).collect())];
+    let config = support::config("insecure_plaintext = true\nnodes.refresh_ms = 60000", &regions, settings);
     let server = Server::bind(config).await.unwrap();
     let address = format!("http://{}", server.local_address());
     tokio::spawn(server.run(Shutdown::new()));
     let channel = Channel::from_shared(address).unwrap().connect().await.unwrap();
     let mut regions = RegionsClient::new(channel.clone());
-    for _ in 0..200 {
+    for _ in 0..3_000 {
         let known = regions.list_regions(ListRegionsRequest {}).await.unwrap().into_inner();
         if known.regions.iter().all(|region| region.available) {
             return SecretsClient::new(channel);
@@ -271,10 +255,7 @@ async fn without_room_a_stream_is_shed_and_what_may_be_an_answer_has_an_unknown_
 }
 
 fn timeout_of(request: &HeaderMap) -> Duration {
-    let value = request["grpc-timeout"].to_str().unwrap();
-    let (digits, unit) = value.split_at(value.len() - 1);
-    let count: u64 = digits.parse().unwrap();
-    if unit == "S" { Duration::from_secs(count) } else { Duration::from_millis(count) }
+    pi_proto::timeout::parse(request["grpc-timeout"].as_bytes()).unwrap()
 }
 
 #[tokio::test]
@@ -297,7 +278,8 @@ async fn the_node_learns_the_clients_own_deadline_and_only_the_first_message_has
     let started = Instant::now();
     let error = raw.watch(with_an_hour(3_600)).await.unwrap_err();
     assert_eq!(kind(&error), is(Code::DeadlineExceeded, reason::REGION_UNAVAILABLE));
-    assert!(started.elapsed() < Duration::from_secs(2), "{:?}", started.elapsed());
+    // Without the setting it would take 60 s.
+    assert!(started.elapsed() < Duration::from_secs(30), "{:?}", started.elapsed());
 }
 
 #[tokio::test]

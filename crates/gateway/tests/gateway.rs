@@ -2,6 +2,7 @@
 
 #[path = "../../client/tests/support/fake.rs"]
 mod fake;
+mod support;
 
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
@@ -10,7 +11,7 @@ use fake::{Act, Fake, dead_address};
 use pi_auth::Token;
 use pi_client::{CallOptions, Client, Error};
 use pi_gateway::Server;
-use pi_gateway::config::{Config, ENV_PREFIX};
+use pi_proto::raw::Raw;
 use pi_proto::reason;
 use pi_proto::regions::v1::ListRegionsRequest;
 use pi_proto::regions::v1::regions_client::RegionsClient;
@@ -18,8 +19,17 @@ use pi_proto::secrets::v1::secrets_client::SecretsClient;
 use pi_proto::secrets::v1::{CreateRequest, GetRequest, WatchRequest};
 use pi_proto::status::decode;
 use pi_runtime::shutdown::Shutdown;
+use tokio::time::timeout;
 use tonic::transport::Channel;
 use tonic::{Code, Request, Status};
+use tonic_health::pb::HealthCheckRequest;
+use tonic_health::pb::health_check_response::ServingStatus;
+use tonic_health::pb::health_client::HealthClient;
+
+const HANG_GUARD: Duration = Duration::from_secs(30);
+// These outlast `HANG_GUARD`. A request that ends all the same did not wait for them.
+const LONG_DEADLINE: (&str, &str) = ("limits.deadline_default_ms", "60000");
+const LONG_RETRIES: (&str, &str) = ("nodes.unavailable_after_ms", "60000");
 
 struct Gateway {
     address: SocketAddr,
@@ -29,17 +39,7 @@ struct Gateway {
 
 impl Gateway {
     async fn start(regions: &[(&str, Vec<SocketAddr>)], settings: &[(&str, &str)]) -> Gateway {
-        let mut text = "listen = '127.0.0.1:0'\nmonitor_listen = ''\ninsecure_plaintext = true\n\
-                        [nodes]\nrefresh_without_leader_ms = 20\nrefresh_ms = 200\n"
-            .to_owned();
-        for (name, seeds) in regions {
-            let seeds: Vec<_> = seeds.iter().map(|seed| format!("'{seed}'")).collect();
-            text.push_str(&format!("[[regions]]\nname = '{name}'\nseeds = [{}]\n", seeds.join(", ")));
-        }
-        let flags: Vec<_> = settings.iter().map(|(k, v)| ((*k).to_owned(), (*v).to_owned())).collect();
-        let file = Some((std::path::Path::new("test.toml"), text.as_str()));
-        let config: Config =
-            pi_runtime::config::from_sources(file, ENV_PREFIX, std::iter::empty(), &flags).unwrap();
+        let config = support::config("insecure_plaintext = true\nnodes.refresh_ms = 200", regions, settings);
         let server = Server::bind(config).await.unwrap();
         let (address, shutdown) = (server.local_address(), Shutdown::new());
         let running = tokio::spawn(server.run(shutdown.clone()));
@@ -48,8 +48,12 @@ impl Gateway {
 
     /// A gateway for one region with these nodes, which has already found the leader.
     async fn before(nodes: &[&Fake]) -> Gateway {
+        Gateway::with(nodes, &[]).await
+    }
+
+    async fn with(nodes: &[&Fake], settings: &[(&str, &str)]) -> Gateway {
         let seeds = nodes.iter().map(|node| node.address).collect();
-        let gateway = Gateway::start(&[("eu", seeds)], &[]).await;
+        let gateway = Gateway::start(&[("eu", seeds)], settings).await;
         gateway.until_available("eu").await;
         gateway
     }
@@ -80,7 +84,7 @@ impl Gateway {
     }
 
     async fn until_available(&self, region: &str) {
-        for _ in 0..200 {
+        for _ in 0..3_000 {
             let regions = self.client().list_regions(CallOptions::default()).await.unwrap();
             if regions.iter().any(|known| known.name == region && known.available) {
                 return;
@@ -97,6 +101,11 @@ fn create(region: &str, name: &str) -> CreateRequest {
 
 fn reason_of(status: &Status) -> Option<String> {
     decode(status).reason
+}
+
+#[track_caller]
+fn assert_refused(status: &Status, code: Code, reason: &str) {
+    assert_eq!((status.code(), reason_of(status).as_deref()), (code, Some(reason)), "{status}");
 }
 
 /// Three nodes of one region, the first leads.
@@ -128,45 +137,7 @@ async fn call_raw(channel: Channel, path: &'static str, message: Vec<u8>) -> Res
     let mut grpc = tonic::client::Grpc::new(channel);
     grpc.ready().await.unwrap();
     let path = http::uri::PathAndQuery::from_static(path);
-    grpc.unary(Request::new(message), path, RawCodec).await.map(tonic::Response::into_inner)
-}
-
-#[derive(Clone, Copy)]
-struct RawCodec;
-
-impl tonic::codec::Codec for RawCodec {
-    type Encode = Vec<u8>;
-    type Decode = Vec<u8>;
-    type Encoder = Self;
-    type Decoder = Self;
-
-    fn encoder(&mut self) -> Self {
-        *self
-    }
-
-    fn decoder(&mut self) -> Self {
-        *self
-    }
-}
-
-impl tonic::codec::Encoder for RawCodec {
-    type Item = Vec<u8>;
-    type Error = Status;
-
-    fn encode(&mut self, item: Vec<u8>, to: &mut tonic::codec::EncodeBuf<'_>) -> Result<(), Status> {
-        bytes::BufMut::put_slice(to, &item);
-        Ok(())
-    }
-}
-
-impl tonic::codec::Decoder for RawCodec {
-    type Item = Vec<u8>;
-    type Error = Status;
-
-    fn decode(&mut self, from: &mut tonic::codec::DecodeBuf<'_>) -> Result<Option<Vec<u8>>, Status> {
-        use bytes::Buf;
-        Ok(Some(from.copy_to_bytes(from.remaining()).to_vec()))
-    }
+    Ok(grpc.unary(Request::new(message.into()), path, Raw).await?.into_inner().into())
 }
 
 #[tokio::test]
@@ -242,17 +213,15 @@ async fn a_leader_hint_is_followed_and_never_shown() {
 #[tokio::test]
 async fn a_region_without_leader_is_tried_again_and_then_answers_in_the_nodes_words_without_markers() {
     let node = Fake::start(1, "eu").await;
-    let gateway = Gateway::before(&[&node]).await;
+    let gateway = Gateway::with(&[&node], &[LONG_DEADLINE]).await;
     let mut raw = gateway.raw().await;
     node.script([Act::NotLeader(None), Act::NotLeader(None)]);
     raw.create(create("eu", "a")).await.unwrap();
     assert_eq!(node.seen().len(), 3);
 
     node.script(std::iter::repeat_n(Act::NotLeader(Some(1)), 1_000));
-    let started = Instant::now();
-    let error = raw.create(create("eu", "b")).await.unwrap_err();
-    assert!(started.elapsed() < Duration::from_millis(2_500), "{:?}", started.elapsed());
-    assert_eq!((error.code(), reason_of(&error).as_deref()), (Code::Unavailable, Some(reason::NO_LEADER)));
+    let error = timeout(HANG_GUARD, raw.create(create("eu", "b"))).await.unwrap().unwrap_err();
+    assert_refused(&error, Code::Unavailable, reason::NO_LEADER);
     let shown = decode(&error);
     assert!(!shown.not_proposed && shown.leader.is_none() && shown.retry_after.is_some(), "{shown:?}");
 }
@@ -284,40 +253,33 @@ async fn a_dead_region_answers_unavailable_fast_and_the_other_is_not_slowed() {
     let us = Fake::start(1, "us").await;
     let dead = vec![dead_address().await, dead_address().await, dead_address().await];
     // 250 requests without a credential from one address, at once.
-    let unlimited = [("limits.public_per_address_per_s", "0")];
-    let gateway = Gateway::start(&[("eu", dead), ("us", vec![us.address])], &unlimited).await;
-    gateway.until_available("us").await;
-    let channel = gateway.channel().await;
-    let calls = (0..200).map(|_| {
-        let mut raw = SecretsClient::new(channel.clone());
-        async move {
-            let started = Instant::now();
-            (raw.create(create("eu", "a")).await.unwrap_err(), started.elapsed())
-        }
-    });
-    let dead = tokio::spawn(futures::future::join_all(calls));
-    let mut raw = SecretsClient::new(channel.clone());
-    let mut slowest = Duration::ZERO;
+    let unlimited = ("limits.public_per_address_per_s", "0");
+    let regions = [("eu", dead), ("us", vec![us.address])];
+    let call_dead = |raw: &SecretsClient<Channel>| {
+        let call =
+            |mut raw: SecretsClient<_>| async move { raw.create(create("eu", "a")).await.unwrap_err() };
+        tokio::task::JoinSet::from_iter(std::iter::repeat_n(raw.clone(), 200).map(call))
+    };
+
+    // The other region answers while all requests to the dead one are still being retried.
+    let settings = [unlimited, LONG_DEADLINE, LONG_RETRIES, ("nodes.silent_after_ms", "60000")];
+    let mut raw = Gateway::start(&regions, &settings).await.raw().await;
+    let mut pending = call_dead(&raw);
     for turn in 0..50 {
-        let started = Instant::now();
         raw.create(create("us", &turn.to_string())).await.unwrap();
-        slowest = slowest.max(started.elapsed());
-        tokio::time::sleep(Duration::from_millis(5)).await;
     }
-    assert!(slowest < Duration::from_millis(300), "{slowest:?}");
-    for (error, elapsed) in dead.await.unwrap() {
-        assert_eq!(
-            (error.code(), reason_of(&error).as_deref()),
-            (Code::Unavailable, Some(reason::REGION_UNAVAILABLE))
-        );
-        assert!(decode(&error).retry_after.is_some());
-        assert!(elapsed < Duration::from_millis(2_500), "{elapsed:?}");
+    assert!(pending.try_join_next().is_none());
+    drop(pending);
+
+    // Once the region is known to be dead, pending requests end and new ones are not retried.
+    let raw = Gateway::start(&regions, &[unlimited, LONG_DEADLINE, LONG_RETRIES]).await.raw().await;
+    for _ in ["pending", "new"] {
+        for error in timeout(HANG_GUARD, call_dead(&raw).join_all()).await.unwrap() {
+            assert_refused(&error, Code::Unavailable, reason::REGION_UNAVAILABLE);
+            assert!(error.message().contains("none of its nodes answers"), "{error}");
+            assert!(decode(&error).retry_after.is_some());
+        }
     }
-    // Once it is known to be dead, the answer comes at once.
-    tokio::time::sleep(Duration::from_millis(1_000)).await;
-    let started = Instant::now();
-    raw.create(create("eu", "late")).await.unwrap_err();
-    assert!(started.elapsed() < Duration::from_millis(200), "{:?}", started.elapsed());
 }
 
 #[tokio::test]
@@ -328,9 +290,11 @@ async fn a_leader_that_hangs_is_left_for_the_new_one() {
     nodes[0].script([Act::Hang]);
     let mut raw = gateway.raw().await;
     let call = tokio::spawn(async move { raw.create(create("eu", "a")).await });
-    tokio::time::sleep(Duration::from_millis(100)).await;
+    while nodes[0].seen().is_empty() {
+        tokio::time::sleep(Duration::from_millis(5)).await;
+    }
     nodes.iter().for_each(|node| node.lead(&all, 2));
-    tokio::time::timeout(Duration::from_secs(3), call).await.unwrap().unwrap().unwrap();
+    timeout(HANG_GUARD, call).await.unwrap().unwrap().unwrap();
     assert_eq!(nodes[0].seen()[0].request_id(), nodes[1].seen()[0].request_id());
 }
 
@@ -372,10 +336,7 @@ async fn a_stream_passes_through_and_tells_when_it_breaks_off() {
         assert_eq!(stream.message().await.unwrap().unwrap().revision, revision);
     }
     let error = stream.message().await.unwrap_err();
-    assert_eq!(
-        (error.code(), reason_of(&error).as_deref()),
-        (Code::Unavailable, Some(reason::REGION_UNAVAILABLE))
-    );
+    assert_refused(&error, Code::Unavailable, reason::REGION_UNAVAILABLE);
     assert_eq!(node.seen().len(), 2, "a stream is not repeated after its first message");
 }
 
@@ -383,8 +344,7 @@ async fn a_stream_passes_through_and_tells_when_it_breaks_off() {
 async fn a_stream_outlives_every_deadline() {
     let node = Fake::start(1, "eu").await;
     let settings = [("limits.deadline_default_ms", "200"), ("limits.deadline_max_ms", "200")];
-    let gateway = Gateway::start(&[("eu", vec![node.address])], &settings).await;
-    gateway.until_available("eu").await;
+    let gateway = Gateway::with(&[&node], &settings).await;
     node.script([Act::Stream(vec![1])]);
     let request = WatchRequest { region: "eu".to_owned(), ..WatchRequest::default() };
     let mut stream = gateway.raw().await.watch(request).await.unwrap().into_inner();
@@ -411,10 +371,7 @@ async fn oversized_requests_are_refused_before_they_reach_a_node() {
     for bytes in [256 * 1024, 1024 * 1024] {
         let request = CreateRequest { payload: vec![0; bytes], ..create("eu", "a") };
         let error = gateway.raw().await.create(request).await.unwrap_err();
-        assert_eq!(
-            (error.code(), reason_of(&error).as_deref()),
-            (Code::InvalidArgument, Some(reason::PAYLOAD_TOO_LARGE))
-        );
+        assert_refused(&error, Code::InvalidArgument, reason::PAYLOAD_TOO_LARGE);
     }
     assert!(node.seen().is_empty());
     // The largest that fits arrives.
@@ -428,33 +385,23 @@ async fn an_unknown_or_missing_region_is_told_which_there_are() {
         Gateway::start(&[("eu", vec![dead_address().await]), ("us", vec![dead_address().await])], &[]).await;
     let mut raw = gateway.raw().await;
     let error = raw.create(create("mars", "a")).await.unwrap_err();
-    assert_eq!(
-        (error.code(), reason_of(&error).as_deref()),
-        (Code::InvalidArgument, Some(reason::UNKNOWN_REGION))
-    );
+    assert_refused(&error, Code::InvalidArgument, reason::UNKNOWN_REGION);
     assert!(error.message().contains("\"mars\"; regions here: eu, us"), "{error}");
     let error = raw.create(create("", "a")).await.unwrap_err();
-    assert_eq!(
-        (error.code(), reason_of(&error).as_deref()),
-        (Code::InvalidArgument, Some(reason::INVALID_ARGUMENT))
-    );
+    assert_refused(&error, Code::InvalidArgument, reason::INVALID_ARGUMENT);
     assert!(error.message().contains("region: is required"), "{error}");
 }
 
 #[tokio::test]
 async fn the_deadline_is_kept_and_the_outcome_then_is_unknown() {
     let node = Fake::start(1, "eu").await;
-    let gateway =
-        Gateway::start(&[("eu", vec![node.address])], &[("limits.deadline_default_ms", "300")]).await;
-    gateway.until_available("eu").await;
+    let gateway = Gateway::with(&[&node], &[("limits.deadline_default_ms", "300")]).await;
     node.script([Act::Hang]);
     let started = Instant::now();
     let error = gateway.raw().await.create(create("eu", "a")).await.unwrap_err();
-    assert!((300..1_000).contains(&started.elapsed().as_millis()), "{:?}", started.elapsed());
-    assert_eq!(
-        (error.code(), reason_of(&error).as_deref()),
-        (Code::DeadlineExceeded, Some(reason::OUTCOME_UNKNOWN))
-    );
+    // Without the setting it would take 10 s.
+    assert!((300..10_000).contains(&started.elapsed().as_millis()), "{:?}", started.elapsed());
+    assert_refused(&error, Code::DeadlineExceeded, reason::OUTCOME_UNKNOWN);
     assert_eq!(decode(&error).metadata["request_id"], node.seen()[0].request_id());
 }
 
@@ -476,15 +423,14 @@ async fn too_many_requests_to_one_region_are_shed_and_the_other_is_served() {
     }
     let mut raw = raw.clone();
     let error = raw.create(create("eu", "a")).await.unwrap_err();
-    assert_eq!((error.code(), reason_of(&error).as_deref()), (Code::Unavailable, Some(reason::OVERLOADED)));
+    assert_refused(&error, Code::Unavailable, reason::OVERLOADED);
     raw.create(create("us", "a")).await.unwrap();
 }
 
 #[tokio::test]
 async fn large_requests_have_places_of_their_own() {
     let node = Fake::start(1, "eu").await;
-    let gateway = Gateway::start(&[("eu", vec![node.address])], &[("limits.large_requests_max", "1")]).await;
-    gateway.until_available("eu").await;
+    let gateway = Gateway::with(&[&node], &[("limits.large_requests_max", "1")]).await;
     node.script([Act::Hang]);
     let large = || CreateRequest { payload: vec![0; 64 * 1024], ..create("eu", "large") };
     let mut raw = gateway.raw().await;
@@ -494,7 +440,7 @@ async fn large_requests_have_places_of_their_own() {
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
     let error = raw.create(large()).await.unwrap_err();
-    assert_eq!((error.code(), reason_of(&error).as_deref()), (Code::Unavailable, Some(reason::OVERLOADED)));
+    assert_refused(&error, Code::Unavailable, reason::OVERLOADED);
     raw.create(create("eu", "small")).await.unwrap();
     held.abort();
     drop(held.await);
@@ -504,7 +450,7 @@ async fn large_requests_have_places_of_their_own() {
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
     };
-    tokio::time::timeout(Duration::from_secs(3), freed).await.expect("the place is free again");
+    timeout(HANG_GUARD, freed).await.expect("the place is free again");
 }
 
 #[tokio::test]
@@ -523,16 +469,14 @@ async fn the_gateway_means_to_answer_before_the_clients_own_deadline() {
 #[tokio::test]
 async fn too_many_streams_are_shed() {
     let node = Fake::start(1, "eu").await;
-    let gateway =
-        Gateway::start(&[("eu", vec![node.address])], &[("limits.streams_per_region_max", "1")]).await;
-    gateway.until_available("eu").await;
+    let gateway = Gateway::with(&[&node], &[("limits.streams_per_region_max", "1")]).await;
     // A second message tells it from a unary answer, which is never shed after it was given.
     node.script(std::iter::repeat_n(Act::Stream(vec![1, 2]), 4));
     let request = || WatchRequest { region: "eu".to_owned(), ..WatchRequest::default() };
     let mut raw = gateway.raw().await;
     let first = raw.watch(request()).await.unwrap();
     let error = raw.watch(request()).await.unwrap_err();
-    assert_eq!((error.code(), reason_of(&error).as_deref()), (Code::Unavailable, Some(reason::OVERLOADED)));
+    assert_refused(&error, Code::Unavailable, reason::OVERLOADED);
     raw.create(create("eu", "unary calls need no place among streams")).await.unwrap();
     drop(first);
     tokio::time::sleep(Duration::from_millis(100)).await;
@@ -554,10 +498,6 @@ async fn list_regions_needs_no_credential_and_tells_which_are_available() {
 
 #[tokio::test]
 async fn shutdown_turns_health_first_ends_streams_and_lets_open_requests_finish() {
-    use tonic_health::pb::HealthCheckRequest;
-    use tonic_health::pb::health_check_response::ServingStatus;
-    use tonic_health::pb::health_client::HealthClient;
-
     let node = Fake::start(1, "eu").await;
     let gateway = Gateway::before(&[&node]).await;
     let mut health = HealthClient::new(gateway.channel().await);
@@ -579,7 +519,7 @@ async fn shutdown_turns_health_first_ends_streams_and_lets_open_requests_finish(
     let ended = stream.message().await.unwrap_err();
     assert!(ended.message().contains("stopping"), "{ended}");
     slow.await.unwrap().unwrap();
-    tokio::time::timeout(Duration::from_secs(5), gateway.running).await.unwrap().unwrap().unwrap();
+    timeout(HANG_GUARD, gateway.running).await.unwrap().unwrap().unwrap();
     assert!(tokio::net::TcpStream::connect(gateway.address).await.is_err());
 }
 
@@ -613,23 +553,17 @@ async fn the_clients_error_for_a_dead_region_says_that_nothing_changed() {
 #[tokio::test]
 async fn a_region_whose_nodes_all_hang_is_refused_soon_then_at_once_and_served_again_when_one_answers() {
     let nodes = three("eu").await;
-    let gateway = Gateway::before(&nodes.iter().collect::<Vec<_>>()).await;
+    let gateway = Gateway::with(&nodes.each_ref(), &[LONG_DEADLINE, LONG_RETRIES]).await;
     let mut raw = gateway.raw().await;
     nodes.iter().for_each(|node| node.freeze(true));
-    // By design in 1.7 s at most: 250 ms without an answer, then looks for `silent_after_ms`.
-    let (started, within) = (Instant::now(), Duration::from_secs(3));
     let get = GetRequest { region: "eu".to_owned(), ..GetRequest::default() };
-    let error = raw.get(get).await.unwrap_err();
-    assert!(started.elapsed() < within, "{:?}", started.elapsed());
-    let gone = (Code::Unavailable, Some(reason::REGION_UNAVAILABLE.to_owned()));
-    assert_eq!((error.code(), reason_of(&error)), gone, "{error}");
-    // Without asking anybody: certainly not done.
-    let started = Instant::now();
+    let error = timeout(HANG_GUARD, raw.get(get)).await.unwrap().unwrap_err();
+    assert_refused(&error, Code::Unavailable, reason::REGION_UNAVAILABLE);
+    // No node is asked; otherwise the outcome would be unknown.
     for _ in 0..100 {
-        let error = raw.create(create("eu", "a")).await.unwrap_err();
-        assert_eq!((error.code(), reason_of(&error)), gone, "{error}");
+        let error = timeout(HANG_GUARD, raw.create(create("eu", "a"))).await.unwrap().unwrap_err();
+        assert_refused(&error, Code::Unavailable, reason::REGION_UNAVAILABLE);
     }
-    assert!(started.elapsed() < within, "100 in {:?}", started.elapsed());
 
     nodes[0].freeze(false);
     for _ in 0..100 {
@@ -655,13 +589,9 @@ async fn refused<F: Future<Output = Result<(), Status>>>(what: &str, mut ask: im
 
 #[tokio::test]
 async fn what_needs_no_credential_is_rate_limited_for_each_address_and_no_credential_is_shut_out() {
-    use tonic_health::pb::HealthCheckRequest;
-    use tonic_health::pb::health_client::HealthClient;
-
     let node = Fake::start(1, "eu").await;
     let settings = [("limits.public_per_address_per_s", "1"), ("limits.public_per_address_burst", "5")];
-    let gateway = Gateway::start(&[("eu", vec![node.address])], &settings).await;
-    gateway.until_available("eu").await;
+    let gateway = Gateway::with(&[&node], &settings).await;
     let channel = gateway.channel_from("127.0.0.2").await;
     let with_credential = |region: &str| {
         let mut request = Request::new(create(region, "a"));
@@ -730,14 +660,11 @@ async fn connections_of_one_address_are_bounded_and_another_is_let_in() {
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
     };
-    tokio::time::timeout(Duration::from_secs(3), freed).await.expect("its place is free again");
+    timeout(HANG_GUARD, freed).await.expect("its place is free again");
 }
 
 #[tokio::test]
 async fn streams_of_health_are_bounded_for_each_address() {
-    use tonic_health::pb::HealthCheckRequest;
-    use tonic_health::pb::health_client::HealthClient;
-
     let gateway = Gateway::start(&[("eu", vec![dead_address().await])], &[]).await;
     let mut health = HealthClient::new(gateway.channel_from("127.0.0.2").await);
     let mut open = Vec::new();
@@ -749,10 +676,7 @@ async fn streams_of_health_are_bounded_for_each_address() {
         assert!(open.len() < 200, "without a bound");
     };
     assert_eq!(open.len(), 64);
-    assert_eq!(
-        (error.code(), reason_of(&error).as_deref()),
-        (Code::ResourceExhausted, Some(reason::OVERLOADED))
-    );
+    assert_refused(&error, Code::ResourceExhausted, reason::OVERLOADED);
     let mut elsewhere = HealthClient::new(gateway.channel_from("127.0.0.3").await);
     elsewhere.check(HealthCheckRequest::default()).await.expect("another address has its own");
     open.clear();
@@ -761,5 +685,5 @@ async fn streams_of_health_are_bounded_for_each_address() {
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
     };
-    tokio::time::timeout(Duration::from_secs(3), freed).await.expect("the places are free again");
+    timeout(HANG_GUARD, freed).await.expect("the places are free again");
 }

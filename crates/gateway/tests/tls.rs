@@ -2,6 +2,7 @@
 
 #[path = "../../client/tests/support/fake.rs"]
 mod fake;
+mod support;
 
 use std::net::SocketAddr;
 use std::time::{Duration, SystemTime};
@@ -11,7 +12,7 @@ use pi_auth::Token;
 use pi_auth::pki::{self, Ca, Validity};
 use pi_client::{CallOptions, Client, Error, secrets};
 use pi_gateway::Server;
-use pi_gateway::config::{Config, ENV_PREFIX};
+use pi_gateway::config::Config;
 use pi_net::{ClientAuth, Expected, Pair, Paths, Security};
 use pi_runtime::shutdown::Shutdown;
 use tempfile::TempDir;
@@ -19,12 +20,12 @@ use tempfile::TempDir;
 const GATEWAY: &str = "pi://prod/gateway/gw-1";
 
 /// A certificate authority and what it issued.
-struct Shop {
+struct Authority {
     dir: TempDir,
     ca: Ca,
 }
 
-impl Shop {
+impl Authority {
     fn new() -> Self {
         let dir = tempfile::tempdir().unwrap();
         let ca = pki::create_ca(dir.path(), &"prod".parse().unwrap(), SystemTime::now()).unwrap();
@@ -51,15 +52,13 @@ impl Shop {
     /// The configuration of a gateway of region `eu`; `more` are lines of its section `[tls]`.
     fn config(&self, pair: &Pair, seed: SocketAddr, more: &str) -> Config {
         let text = format!(
-            "listen = '127.0.0.1:0'\nmonitor_listen = ''\n[nodes]\nrefresh_without_leader_ms = 20\nrefresh_ms = 100\n\
-             unavailable_after_ms = 300\n[tls]\nca = '{}'\ncertificate = '{}'\nkey = '{}'\n{more}\n\
-             [[regions]]\nname = 'eu'\nseeds = ['{seed}']\n",
+            "nodes.refresh_ms = 100\nnodes.unavailable_after_ms = 300\n\
+             [tls]\nca = '{}'\ncertificate = '{}'\nkey = '{}'\n{more}",
             self.ca.certificate_path().display(),
             pair.certificate.display(),
             pair.key.display()
         );
-        let file = Some((std::path::Path::new("test.toml"), text.as_str()));
-        pi_runtime::config::from_sources(file, ENV_PREFIX, std::iter::empty(), &[]).unwrap()
+        support::config(&text, &[("eu", vec![seed])], &[])
     }
 
     /// Starts one, known to users as 127.0.0.1. Returns its address.
@@ -95,37 +94,37 @@ fn create() -> secrets::CreateRequest {
 }
 
 /// Longer than the gateway looks for somebody who can decide, so that it says what it found.
-fn at_once() -> CallOptions {
+fn patient() -> CallOptions {
     CallOptions { deadline: Some(Duration::from_secs(5)), ..CallOptions::default() }
 }
 
 #[tokio::test]
 async fn a_request_goes_in_tls_to_the_gateway_and_on_to_the_node() {
-    let shop = Shop::new();
-    let node = shop.node(1, "node", "pi://prod/region/eu/node/1").await;
-    let gateway = shop.gateway(node.address).await;
-    shop.client(gateway).create(create(), CallOptions::default()).await.unwrap();
+    let authority = Authority::new();
+    let node = authority.node(1, "node", "pi://prod/region/eu/node/1").await;
+    let gateway = authority.gateway(node.address).await;
+    authority.client(gateway).create(create(), CallOptions::default()).await.unwrap();
     assert_eq!(node.seen().len(), 1);
 }
 
 #[tokio::test]
 async fn whoever_is_no_node_of_the_region_gets_no_request() {
     for uri in ["pi://prod/region/us/node/1", "pi://prod/gateway/gw-2"] {
-        let shop = Shop::new();
-        let stranger = shop.node(1, "stranger", uri).await;
-        let gateway = shop.gateway(stranger.address).await;
-        let error = shop.client(gateway).create(create(), at_once()).await.unwrap_err();
+        let authority = Authority::new();
+        let stranger = authority.node(1, "stranger", uri).await;
+        let gateway = authority.gateway(stranger.address).await;
+        let error = authority.client(gateway).create(create(), patient()).await.unwrap_err();
         assert!(matches!(error, Error::Unavailable { .. }), "{uri}: {error}");
         assert_eq!(stranger.seen().len(), 0, "{uri}");
     }
     // Plaintext, and an authority of its own.
-    let shop = Shop::new();
+    let authority = Authority::new();
     let plain = Fake::start(1, "eu").await;
-    let impostor = Shop::new().node(1, "impostor", "pi://prod/region/eu/node/1").await;
+    let impostor = Authority::new().node(1, "impostor", "pi://prod/region/eu/node/1").await;
     for stranger in [plain, impostor] {
-        let pair = shop.pair(&format!("gateway-{}", stranger.address.port()), GATEWAY, &["127.0.0.1"]);
-        let gateway = start(shop.config(&pair, stranger.address, "")).await;
-        let error = shop.client(gateway).create(create(), at_once()).await.unwrap_err();
+        let pair = authority.pair(&format!("gateway-{}", stranger.address.port()), GATEWAY, &["127.0.0.1"]);
+        let gateway = start(authority.config(&pair, stranger.address, "")).await;
+        let error = authority.client(gateway).create(create(), patient()).await.unwrap_err();
         assert!(matches!(error, Error::Unavailable { .. }), "{error}");
         assert_eq!(stranger.seen().len(), 0);
     }
@@ -133,29 +132,29 @@ async fn whoever_is_no_node_of_the_region_gets_no_request() {
 
 #[tokio::test]
 async fn a_member_whose_address_leads_to_another_member_gets_no_request() {
-    let shop = Shop::new();
-    let one = shop.node(1, "one", "pi://prod/region/eu/node/1").await;
+    let authority = Authority::new();
+    let one = authority.node(1, "one", "pi://prod/region/eu/node/1").await;
     // It leads, and its address leads to a process with the certificate of node 3.
-    let two = shop.node(2, "two", "pi://prod/region/eu/node/3").await;
+    let two = authority.node(2, "two", "pi://prod/region/eu/node/3").await;
     one.lead(&[&one, &two], 2);
-    let gateway = shop.gateway(one.address).await;
-    let error = shop.client(gateway).create(create(), at_once()).await;
+    let gateway = authority.gateway(one.address).await;
+    let error = authority.client(gateway).create(create(), patient()).await;
     assert_eq!(two.seen().len(), 0, "{error:?}");
 }
 
 #[tokio::test]
 async fn users_know_the_gateway_by_the_name_they_dial() {
-    let shop = Shop::new();
-    let node = shop.node(1, "node", "pi://prod/region/eu/node/1").await;
-    let gateway = shop.gateway(node.address).await;
-    let stranger = Shop::new();
-    let told = client(gateway, stranger.ca.certificate_path()).create(create(), at_once()).await;
+    let authority = Authority::new();
+    let node = authority.node(1, "node", "pi://prod/region/eu/node/1").await;
+    let gateway = authority.gateway(node.address).await;
+    let stranger = Authority::new();
+    let told = client(gateway, stranger.ca.certificate_path()).create(create(), patient()).await;
     let told = told.unwrap_err().to_string();
     assert!(told.contains("comes from no authority that is trusted here"), "{told}");
 
-    let pair = shop.pair("elsewhere", GATEWAY, &["pi.example.com"]);
-    let elsewhere = start(shop.config(&pair, node.address, "")).await;
-    let told = shop.client(elsewhere).create(create(), at_once()).await.unwrap_err().to_string();
+    let pair = authority.pair("elsewhere", GATEWAY, &["pi.example.com"]);
+    let elsewhere = start(authority.config(&pair, node.address, "")).await;
+    let told = authority.client(elsewhere).create(create(), patient()).await.unwrap_err().to_string();
     assert!(told.contains("127.0.0.1"), "{told}");
     assert_eq!(node.seen().len(), 0);
 
@@ -166,7 +165,7 @@ async fn users_know_the_gateway_by_the_name_they_dial() {
         public.certificate.display(),
         public.key.display()
     );
-    let gateway = start(shop.config(&pair, node.address, &more)).await;
+    let gateway = start(authority.config(&pair, node.address, &more)).await;
     let user = client(gateway, stranger.ca.certificate_path());
     user.create(create(), CallOptions::default()).await.unwrap();
     assert_eq!(node.seen().len(), 1);
@@ -174,23 +173,23 @@ async fn users_know_the_gateway_by_the_name_they_dial() {
 
 #[tokio::test]
 async fn a_user_in_plaintext_is_refused() {
-    let shop = Shop::new();
-    let node = shop.node(1, "node", "pi://prod/region/eu/node/1").await;
-    let gateway = shop.gateway(node.address).await;
+    let authority = Authority::new();
+    let node = authority.node(1, "node", "pi://prod/region/eu/node/1").await;
+    let gateway = authority.gateway(node.address).await;
     let builder = Client::builder().endpoints(vec![gateway.to_string()]).insecure_plaintext();
     let plain = builder.region("eu".parse().unwrap()).connect_lazy().unwrap();
-    plain.create(create(), at_once()).await.unwrap_err();
+    plain.create(create(), patient()).await.unwrap_err();
     assert_eq!(node.seen().len(), 0);
 }
 
 #[tokio::test]
 async fn a_gateway_does_not_start_without_a_gateways_certificate() {
-    let shop = Shop::new();
+    let authority = Authority::new();
     let nobody = fake::dead_address().await;
-    let pair = shop.pair("node", "pi://prod/region/eu/node/1", &[]);
-    let told = format!("{:#}", Server::bind(shop.config(&pair, nobody, "")).await.err().unwrap());
+    let pair = authority.pair("node", "pi://prod/region/eu/node/1", &[]);
+    let told = format!("{:#}", Server::bind(authority.config(&pair, nobody, "")).await.err().unwrap());
     assert!(told.contains("pi://prod/region/eu/node/1") && told.contains("pi-region cert gateway"), "{told}");
-    let pair = Pair { key: "/nowhere/g.key".into(), ..shop.pair("gateway", GATEWAY, &[]) };
-    let told = format!("{:#}", Server::bind(shop.config(&pair, nobody, "")).await.err().unwrap());
+    let pair = Pair { key: "/nowhere/g.key".into(), ..authority.pair("gateway", GATEWAY, &[]) };
+    let told = format!("{:#}", Server::bind(authority.config(&pair, nobody, "")).await.err().unwrap());
     assert!(told.contains("/nowhere/g.key"), "{told}");
 }

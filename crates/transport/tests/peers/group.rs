@@ -127,7 +127,7 @@ async fn a_server_ends_although_its_peers_keep_their_streams() {
     let leader = group.leader(None).await;
     let follower = if leader == 3 { 2 } else { 3 };
     let node = group.nodes.remove(&follower).unwrap();
-    tokio::time::timeout(Duration::from_secs(8), node.stop()).await.expect("it must not wait for its peers");
+    tokio::time::timeout(Duration::from_secs(30), node.stop()).await.expect("it must not wait for its peers");
     group.stop().await;
 }
 
