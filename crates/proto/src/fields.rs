@@ -6,39 +6,28 @@
 //!
 //! Total on arbitrary bytes: every input yields a value or an [`Error`], in time linear in its length.
 
-use std::fmt;
-
 /// Why the bytes are not an encoded message with a string in field 1.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
     /// The bytes end within a field.
+    #[error("the message ends within a field")]
     Truncated,
     /// A variable-length integer has more than ten bytes, or a value beyond 64 bits.
+    #[error("the message holds an overlong integer")]
     Varint,
     /// A tag has field number 0, more than 32 bits, or an unknown wire type.
+    #[error("the message holds an invalid field tag")]
     Tag,
     /// Field 1 is not length-delimited.
+    #[error("field 1 (region) is not a string")]
     NotString,
     /// Field 1 is not UTF-8.
+    #[error("field 1 (region) is not valid UTF-8")]
     NotUtf8,
     /// A group is closed that is not open, or is nested deeper than protobuf allows.
+    #[error("the message holds an invalid group")]
     Group,
 }
-
-impl fmt::Display for Error {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Self::Truncated => "the message ends within a field",
-            Self::Varint => "the message holds an overlong integer",
-            Self::Tag => "the message holds an invalid field tag",
-            Self::NotString => "field 1 (region) is not a string",
-            Self::NotUtf8 => "field 1 (region) is not valid UTF-8",
-            Self::Group => "the message holds an invalid group",
-        })
-    }
-}
-
-impl std::error::Error for Error {}
 
 /// The depth to which prost follows groups, so that both refuse the same.
 const GROUP_DEPTH_MAX: usize = 100;
@@ -72,10 +61,9 @@ pub fn region_of(message: &[u8]) -> Result<Option<&str>, Error> {
 }
 
 /// Skips one field's value. Groups are walked with a stack of their numbers, not by recursion.
-fn skip(rest: &mut &[u8], field: u64, wire_type: u64) -> Result<(), Error> {
+fn skip(rest: &mut &[u8], mut field: u64, mut wire_type: u64) -> Result<(), Error> {
     let mut open = [0u64; GROUP_DEPTH_MAX];
     let mut depth = 0;
-    let (mut field, mut wire_type) = (field, wire_type);
     loop {
         match wire_type {
             VARINT => drop(take_varint(rest)?),
@@ -117,9 +105,7 @@ fn take_length_delimited<'a>(rest: &mut &'a [u8]) -> Result<&'a [u8], Error> {
 }
 
 fn take<'a>(rest: &mut &'a [u8], length: usize) -> Result<&'a [u8], Error> {
-    let (head, tail) = rest.split_at_checked(length).ok_or(Error::Truncated)?;
-    *rest = tail;
-    Ok(head)
+    rest.split_off(..length).ok_or(Error::Truncated)
 }
 
 fn take_varint(rest: &mut &[u8]) -> Result<u64, Error> {

@@ -17,21 +17,16 @@ pub enum Error {
 }
 
 /// The message within a body that holds exactly one.
-///
-/// # Errors
-/// See [`Error`].
 pub fn message_of(body: &[u8]) -> Result<&[u8], Error> {
     let (prefix, message) = body.split_first_chunk::<PREFIX_BYTES>().ok_or(Error::NotOneMessage)?;
-    let length = u32::from_be_bytes([prefix[1], prefix[2], prefix[3], prefix[4]]);
     match prefix[0] {
-        0 if usize::try_from(length) == Ok(message.len()) => Ok(message),
+        0 if first_message_end(body) == Some(body.len()) => Ok(message),
         1 => Err(Error::Compressed),
         _ => Err(Error::NotOneMessage),
     }
 }
 
 /// Where the first message of a body ends, which may be further than what is here; `None` while that cannot be told.
-#[must_use]
 pub fn first_message_end(body: &[u8]) -> Option<usize> {
     let prefix = body.first_chunk::<PREFIX_BYTES>()?;
     let length = u32::from_be_bytes([prefix[1], prefix[2], prefix[3], prefix[4]]);
@@ -39,7 +34,6 @@ pub fn first_message_end(body: &[u8]) -> Option<usize> {
 }
 
 /// A body with one message.
-#[must_use]
 pub fn encode(message: &impl prost::Message) -> Bytes {
     let length = message.encoded_len();
     let mut body = BytesMut::with_capacity(PREFIX_BYTES + length);

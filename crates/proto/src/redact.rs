@@ -15,20 +15,42 @@ impl fmt::Debug for Hidden {
     }
 }
 
-impl fmt::Debug for secrets::v1::CreateRequest {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("CreateRequest")
-            .field("region", &self.region)
-            .field("namespace", &self.namespace)
-            .field("name", &self.name)
-            .field("type", &self.r#type)
-            .field("labels", &self.labels)
-            .field("annotations", &self.annotations)
-            .field("payload", &Hidden(self.payload.len()))
-            .field("validate_only", &self.validate_only)
-            .finish()
-    }
+/// Implements `Debug` with the values of the fields in `show` and the sizes of those in `hide`.
+/// A field in neither list is not printed, so a new field cannot leak.
+macro_rules! redact {
+    ($message:ty, show: [$($shown:ident),*], hide: [$($hidden:ident),*]) => {
+        impl fmt::Debug for $message {
+            fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+                f.debug_struct(stringify!($message))
+                    $(.field(stringify!($shown), &self.$shown))*
+                    $(.field(stringify!($hidden), &Hidden(self.$hidden.len())))*
+                    .finish_non_exhaustive()
+            }
+        }
+    };
 }
+
+redact!(
+    secrets::v1::CreateRequest,
+    show: [region, namespace, name, r#type, labels, annotations, validate_only],
+    hide: [payload]
+);
+redact!(secrets::v1::AccessResponse, show: [secret, revision], hide: [payload]);
+redact!(
+    secrets::v1::AccessImageResponse,
+    show: [secret, registry, expire_time_ms, revision],
+    hide: [username, password]
+);
+redact!(pods::v1::CreateRequest, show: [region, namespace, validate_only], hide: [manifest]);
+redact!(pods::v1::Pod, show: [namespace, name, uid, revision, pull_secrets, status], hide: [manifest]);
+redact!(raft::v1::CreatePod, show: [namespace, name], hide: [manifest]);
+redact!(raft::v1::SealedPayload, show: [plaintext_bytes, generation, summary], hide: [sealed, uid, seed_id]);
+redact!(raft::v1::PutSeed, show: [seed_id, expect_active], hide: [wrapped]);
+// A value may be a token.
+redact!(raft::v1::RelayHeader, show: [name], hide: [value]);
+redact!(raft::v1::RelayRequest, show: [id, path, headers], hide: [body]);
+redact!(raft::v1::RelayAnswer, show: [id, trailers, not_relayed], hide: [body]);
+redact!(raft::v1::snapshot_frame::Chunk, show: [sequence, crc32c], hide: [data]);
 
 impl fmt::Debug for secrets::v1::UpdateRequest {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -46,87 +68,6 @@ impl fmt::Debug for secrets::v1::UpdateRequest {
     }
 }
 
-impl fmt::Debug for secrets::v1::AccessResponse {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("AccessResponse")
-            .field("secret", &self.secret)
-            .field("payload", &Hidden(self.payload.len()))
-            .field("revision", &self.revision)
-            .finish()
-    }
-}
-
-impl fmt::Debug for secrets::v1::AccessImageResponse {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("AccessImageResponse")
-            .field("secret", &self.secret)
-            .field("registry", &self.registry)
-            .field("username", &Hidden(self.username.len()))
-            .field("password", &Hidden(self.password.len()))
-            .field("expire_time_ms", &self.expire_time_ms)
-            .field("revision", &self.revision)
-            .finish()
-    }
-}
-
-impl fmt::Debug for pods::v1::CreateRequest {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("CreateRequest")
-            .field("region", &self.region)
-            .field("namespace", &self.namespace)
-            .field("manifest", &Hidden(self.manifest.len()))
-            .field("validate_only", &self.validate_only)
-            .finish()
-    }
-}
-
-impl fmt::Debug for pods::v1::Pod {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Pod")
-            .field("namespace", &self.namespace)
-            .field("name", &self.name)
-            .field("uid", &self.uid)
-            .field("revision", &self.revision)
-            .field("pull_secrets", &self.pull_secrets)
-            .field("status", &self.status)
-            .field("manifest", &Hidden(self.manifest.len()))
-            .finish_non_exhaustive()
-    }
-}
-
-impl fmt::Debug for raft::v1::CreatePod {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("CreatePod")
-            .field("namespace", &self.namespace)
-            .field("name", &self.name)
-            .field("manifest", &Hidden(self.manifest.len()))
-            .finish_non_exhaustive()
-    }
-}
-
-impl fmt::Debug for raft::v1::SealedPayload {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("SealedPayload")
-            .field("sealed", &Hidden(self.sealed.len()))
-            .field("plaintext_bytes", &self.plaintext_bytes)
-            .field("uid", &Hidden(self.uid.len()))
-            .field("generation", &self.generation)
-            .field("seed_id", &Hidden(self.seed_id.len()))
-            .field("summary", &self.summary)
-            .finish()
-    }
-}
-
-impl fmt::Debug for raft::v1::PutSeed {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("PutSeed")
-            .field("seed_id", &self.seed_id)
-            .field("wrapped", &Hidden(self.wrapped.len()))
-            .field("expect_active", &self.expect_active)
-            .finish()
-    }
-}
-
 impl fmt::Debug for raft::v1::WrappedSeed {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("WrappedSeed")
@@ -135,38 +76,6 @@ impl fmt::Debug for raft::v1::WrappedSeed {
             .field("ciphertext", &Hidden(self.ciphertext.len()))
             .field("annotations", &format_args!("{} of them", self.annotations.len()))
             .field("created_ms", &self.created_ms)
-            .finish()
-    }
-}
-
-// A value may be a token.
-impl fmt::Debug for raft::v1::RelayHeader {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("RelayHeader")
-            .field("name", &self.name)
-            .field("value", &Hidden(self.value.len()))
-            .finish()
-    }
-}
-
-impl fmt::Debug for raft::v1::RelayRequest {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("RelayRequest")
-            .field("id", &self.id)
-            .field("path", &self.path)
-            .field("headers", &self.headers)
-            .field("body", &Hidden(self.body.len()))
-            .finish()
-    }
-}
-
-impl fmt::Debug for raft::v1::RelayAnswer {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("RelayAnswer")
-            .field("id", &self.id)
-            .field("body", &Hidden(self.body.len()))
-            .field("trailers", &self.trailers)
-            .field("not_relayed", &self.not_relayed)
             .finish()
     }
 }
@@ -200,16 +109,6 @@ impl fmt::Debug for raft::v1::AppendRequest {
             .field("prev_log_id", &self.prev_log_id)
             .field("entries", &format_args!("{} in {:?}", self.entries.len(), Hidden(bytes)))
             .field("leader_commit", &self.leader_commit)
-            .finish()
-    }
-}
-
-impl fmt::Debug for raft::v1::snapshot_frame::Chunk {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Chunk")
-            .field("sequence", &self.sequence)
-            .field("data", &Hidden(self.data.len()))
-            .field("crc32c", &self.crc32c)
             .finish()
     }
 }

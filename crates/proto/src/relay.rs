@@ -7,7 +7,6 @@ use crate::metadata::AUTHORIZATION;
 use crate::raft::v1::RelayHeader;
 
 /// To the wire, in the map's order.
-#[must_use]
 pub fn to_wire(headers: &HeaderMap) -> Vec<RelayHeader> {
     let wire = |(name, value): (&HeaderName, &HeaderValue)| RelayHeader {
         name: name.as_str().to_owned(),
@@ -18,7 +17,6 @@ pub fn to_wire(headers: &HeaderMap) -> Vec<RelayHeader> {
 
 /// From the wire; `None` when a name or a value is none that HTTP knows. A token prints as little as it does when it comes
 /// on a stream of its own.
-#[must_use]
 pub fn from_wire(wire: Vec<RelayHeader>) -> Option<HeaderMap> {
     let mut headers = HeaderMap::with_capacity(wire.len());
     for RelayHeader { name, value } in wire {

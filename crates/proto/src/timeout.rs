@@ -6,7 +6,6 @@ use std::time::Duration;
 pub const HEADER: &str = "grpc-timeout";
 
 /// Reads a `grpc-timeout`: up to 8 digits and a unit.
-#[must_use]
 pub fn parse(value: &[u8]) -> Option<Duration> {
     let (unit, digits) = value.split_last()?;
     if digits.is_empty() || digits.len() > 8 || !digits.iter().all(u8::is_ascii_digit) {
@@ -25,7 +24,6 @@ pub fn parse(value: &[u8]) -> Option<Duration> {
 }
 
 /// Writes a `grpc-timeout` of at least 1 ms: in milliseconds, or where 8 digits do not hold them in seconds.
-#[must_use]
 pub fn format(timeout: Duration) -> String {
     const COUNT_MAX: u64 = 99_999_999;
     match u64::try_from(timeout.as_millis()) {

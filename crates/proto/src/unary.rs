@@ -58,13 +58,11 @@ impl Method {
     }
 
     /// `package.Service`.
-    #[must_use]
     pub fn service(&self) -> &'static str {
         self.path.trim_start_matches('/').split('/').next().unwrap_or_default()
     }
 
     /// Its name in the service.
-    #[must_use]
     pub fn name(&self) -> &'static str {
         self.path.rsplit('/').next().unwrap_or_default()
     }
