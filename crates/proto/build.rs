@@ -3,9 +3,9 @@
 use std::path::Path;
 
 use anyhow::Context;
-use tonic_prost_build::FileDescriptorSet;
 
-const FILES: [&str; 10] = [
+const FILES: &[&str] = &[
+    "pi/errors/v1/errors.proto",
     "pi/secrets/v1/secrets.proto",
     "pi/pods/v1/pods.proto",
     "pi/nodes/v1/nodes.proto",
@@ -53,31 +53,31 @@ fn main() -> anyhow::Result<()> {
     compiler.include_source_info(true).include_imports(true);
     compiler.open_files(FILES).context("compiling /proto")?;
     let out = std::env::var("OUT_DIR").context("OUT_DIR is set by cargo")?;
-    std::fs::write(Path::new(&out).join("descriptors.bin"), compiler.encode_file_descriptor_set())
-        .context("writing the file descriptor set")?;
-
     let set = compiler.file_descriptor_set();
-    let mut reads: Vec<String> = Vec::new();
-    for file in &set.file {
-        for (service, method) in file.service.iter().flat_map(|it| it.method.iter().map(move |m| (it, m))) {
-            let level = method.options.as_ref().and_then(|options| options.idempotency_level);
-            if level == Some(NO_SIDE_EFFECTS) {
-                reads.push(format!("/{}.{}/{}", file.package(), service.name(), method.name()));
+    let (mut reads, mut services, mut unary) = (Vec::new(), Vec::new(), String::new());
+    for (package, service) in set.file.iter().flat_map(|it| it.service.iter().map(|s| (it.package(), s))) {
+        let name = format!("{package}.{}", service.name());
+        for method in &service.method {
+            if method.options.as_ref().and_then(|it| it.idempotency_level) == Some(NO_SIDE_EFFECTS) {
+                reads.push(format!("/{name}/{}", method.name()));
             }
+        }
+        // Clients may call all other packages through a gateway.
+        if package != "pi.raft.v1" {
+            let methods = service.method.iter().filter(|it| !it.client_streaming() && !it.server_streaming());
+            unary += &unary_methods(package, service.name(), methods.map(|it| it.name()));
+            services.push(name);
         }
     }
     reads.sort_unstable();
-    std::fs::write(Path::new(&out).join("reads.rs"), format!("&{reads:?}"))
-        .context("writing the list of reads")?;
-
-    let public = set.file.iter().filter(|file| is_public(file.package()));
-    let services =
-        public.flat_map(|file| file.service.iter().map(|it| format!("{}.{}", file.package(), it.name())));
-    std::fs::write(Path::new(&out).join("services.rs"), format!("&{:?}", services.collect::<Vec<_>>()))
-        .context("writing the list of public services")?;
-
-    std::fs::write(Path::new(&out).join("unary.rs"), unary(&set))
-        .context("writing the list of unary methods")?;
+    for (file, content) in [
+        ("descriptors.bin", compiler.encode_file_descriptor_set()),
+        ("reads.rs", format!("&{reads:?}").into()),
+        ("services.rs", format!("&{services:?}").into()),
+        ("unary.rs", unary.into()),
+    ] {
+        std::fs::write(Path::new(&out).join(file), content).with_context(|| format!("writing {file}"))?;
+    }
 
     tonic_prost_build::configure()
         .btree_map(".")
@@ -85,40 +85,22 @@ fn main() -> anyhow::Result<()> {
         .bytes(".pi.raft.v1")
         .skip_debug(REDACTED)
         .compile_fds(set)
-        .context("generating code from /proto")?;
-    Ok(())
+        .context("generating code from /proto")
 }
 
-/// Whether clients may call a package's services through a gateway.
-fn is_public(package: &str) -> bool {
-    package.starts_with("pi.") && package != "pi.raft.v1"
-}
-
-/// Source for `src/unary.rs`: the unary methods of each service for users.
-fn unary(set: &FileDescriptorSet) -> String {
-    let mut source = String::new();
-    for file in set.file.iter().filter(|file| is_public(file.package())) {
-        let module = file.package().trim_start_matches("pi.").replace('.', "::");
-        for service in &file.service {
-            let (name, snake) = (service.name(), snake_case(service.name()));
-            source += &format!(
-                "/// The unary methods of `{package}.{name}`.\n\
-                 pub fn {snake}<T: crate::{module}::{snake}_server::{name}>(service: &Arc<T>) -> Vec<Method> {{\n    vec![\n",
-                package = file.package(),
-            );
-            for method in service.method.iter().filter(|it| !it.client_streaming() && !it.server_streaming())
-            {
-                source += &format!(
-                    "        Method::new(\"/{package}.{name}/{method}\", service, |service, request| service.{call}(request)),\n",
-                    package = file.package(),
-                    method = method.name(),
-                    call = snake_case(method.name()),
-                );
-            }
-            source += "    ]\n}\n";
-        }
+/// Source for `src/unary.rs`: a function that lists the unary methods of one service.
+fn unary_methods<'a>(package: &str, service: &str, methods: impl Iterator<Item = &'a str>) -> String {
+    let (module, snake) = (package.trim_start_matches("pi.").replace('.', "::"), snake_case(service));
+    let mut source = format!(
+        "/// The unary methods of `{package}.{service}`.\n\
+         pub fn {snake}<T: crate::{module}::{snake}_server::{service}>(service: &Arc<T>) -> Vec<Method> {{\n\
+         vec![\n"
+    );
+    for method in methods {
+        let (path, call) = (format!("/{package}.{service}/{method}"), snake_case(method));
+        source += &format!("Method::new({path:?}, service, |service, request| service.{call}(request)),\n");
     }
-    source
+    source + "]\n}\n"
 }
 
 /// `SetQuota` to `set_quota`, as tonic names what it generates.

@@ -2,15 +2,15 @@
 
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::sync::atomic::AtomicUsize;
 use std::time::Duration;
 
 use pi_auth::Token;
 use pi_net::{Connector, Pair, Paths, Security, ServerAuth};
-use pi_runtime::backoff::Backoff;
+use pi_runtime::causes;
 use pi_types::RegionName;
-use tonic::transport::{Channel, Endpoint};
+use tonic::transport::Endpoint;
 
+use crate::settings::Authority;
 use crate::{Client, Credential, Error, Inner};
 
 /// How long a call may take when nothing else is said: long enough for an election (0.3 to 0.6 s) and several retries.
@@ -20,14 +20,6 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 /// How a connection that has silently gone is noticed: a ping when nothing was received for the interval.
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(10);
 const KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(5);
-/// More connections to one endpoint have never helped.
-const CONNECTIONS_MAX: usize = 64;
-
-/// The certificates that servers' certificates must come from.
-enum Authorities {
-    File(PathBuf),
-    Pem(Vec<u8>),
-}
 
 /// See [`Client::builder`].
 #[derive(Default)]
@@ -36,155 +28,88 @@ pub struct Builder {
     credential: Option<Credential>,
     region: Option<RegionName>,
     deadline: Option<Duration>,
-    backoff: Option<Backoff>,
-    connections: Option<usize>,
-    ca: Option<Authorities>,
+    pub(crate) authority: Option<Authority>,
     pair: Option<Pair>,
-    insecure_plaintext: bool,
 }
 
 impl Builder {
-    /// Where to: `host:port` or `https://host:port` of gateways, or of a node. Several are used in turn.
-    #[must_use]
-    pub fn endpoints(mut self, endpoints: Vec<String>) -> Self {
-        self.endpoints = endpoints;
-        self
+    /// `host:port` or `https://host:port` of gateways, or of a node. Several are used in turn.
+    pub fn endpoints(self, endpoints: Vec<String>) -> Self {
+        Self { endpoints, ..self }
     }
 
-    /// Who calls. Without a credential only public calls succeed.
-    #[must_use]
-    pub fn credential(mut self, credential: Credential) -> Self {
-        self.credential = Some(credential);
-        self
+    /// Without a credential, only public calls succeed.
+    pub fn credential(self, credential: Credential) -> Self {
+        Self { credential: Some(credential), ..self }
     }
 
-    /// The same with a token that is sent as it is to every region.
-    #[must_use]
+    /// Uses one fixed token as the credential for every region.
     pub fn token(self, token: Token) -> Self {
         self.credential(Credential::Token(token))
     }
 
     /// The region of calls that name none.
-    #[must_use]
-    pub fn region(mut self, region: RegionName) -> Self {
-        self.region = Some(region);
-        self
+    pub fn region(self, region: RegionName) -> Self {
+        Self { region: Some(region), ..self }
     }
 
     /// How long a call may take, retries included. Default 10 s.
-    #[must_use]
-    pub fn deadline(mut self, deadline: Duration) -> Self {
-        self.deadline = Some(deadline);
-        self
+    pub fn deadline(self, deadline: Duration) -> Self {
+        Self { deadline: Some(deadline), ..self }
     }
 
-    /// How long to wait between attempts.
-    #[must_use]
-    pub fn backoff(mut self, backoff: Backoff) -> Self {
-        self.backoff = Some(backoff);
-        self
+    /// Uses TLS and trusts the authorities in this PEM file, which is checked for changes before
+    /// each connection. A server needs a certificate for the name or address that was dialled.
+    pub fn ca(self, file: PathBuf) -> Self {
+        Self { authority: Some(Authority::File(file)), ..self }
     }
 
-    /// Connections to each endpoint, 1 to 64. Default 1.
-    #[must_use]
-    pub fn connections(mut self, connections: usize) -> Self {
-        self.connections = Some(connections);
-        self
+    /// A client certificate. Users have none, but a node that is dialled directly demands one.
+    pub fn certificate(self, pair: Pair) -> Self {
+        Self { pair: Some(pair), ..self }
     }
 
-    /// The PEM file with the certificates of the authorities that servers' certificates must come from. Needed, unless
-    /// plaintext is asked for; looked at again when a connection is made. A server must have a certificate for the DNS name
-    /// or address that was dialled.
-    #[must_use]
-    pub fn ca(mut self, file: PathBuf) -> Self {
-        self.ca = Some(Authorities::File(file));
-        self
+    /// Uses no TLS, which works only on loopback. For development.
+    pub fn insecure_plaintext(self) -> Self {
+        Self { authority: Some(Authority::None), ..self }
     }
 
-    /// Like [`Self::ca`], with the PEM text itself in place of a file.
-    #[must_use]
-    pub fn ca_pem(mut self, pem: Vec<u8>) -> Self {
-        self.ca = Some(Authorities::Pem(pem));
-        self
-    }
-
-    /// A certificate of this client's own. Users have none; a node, dialled without a gateway, demands a gateway's.
-    #[must_use]
-    pub fn certificate(mut self, pair: Pair) -> Self {
-        self.pair = Some(pair);
-        self
-    }
-
-    /// Speaks without TLS, to `host:port` or `http://host:port` on this machine's loopback alone: for development.
-    #[must_use]
-    pub fn insecure_plaintext(mut self) -> Self {
-        self.insecure_plaintext = true;
-        self
-    }
-
-    /// The finished client. Connects when first used. Must be called within a Tokio runtime.
-    ///
-    /// # Errors
-    /// No endpoint, or one that is not `host:port`; certificates that cannot be used, or none.
+    /// Checks addresses and certificates; connects at first use. Needs a Tokio runtime.
     pub fn connect_lazy(self) -> Result<Client, Error> {
-        if self.endpoints.is_empty() {
+        let Self { endpoints, credential, region, deadline, authority, pair } = self;
+        if endpoints.is_empty() {
             return Err(Error::invalid(
                 "no server address: give `--server host:port` or set one in the configuration",
             ));
         }
-        let connections = self.connections.unwrap_or(1).clamp(1, CONNECTIONS_MAX);
-        let plaintext = self.insecure_plaintext;
-        let endpoints: Vec<_> =
-            self.endpoints.iter().map(|text| endpoint(text, plaintext)).collect::<Result<_, _>>()?;
-        let connector = connector(self.ca, self.pair, plaintext)?;
-        let connect = |endpoint: &Endpoint| endpoint.connect_with_connector_lazy(connector.clone());
-        // In turn over endpoints first, so that consecutive calls spread over gateways.
-        let channels: Vec<Channel> = (0..connections).flat_map(|_| endpoints.iter().map(connect)).collect();
-        Ok(Client {
-            inner: Arc::new(Inner {
-                channels,
-                endpoints: self.endpoints,
-                plaintext,
-                next: AtomicUsize::new(0),
-                credential: self.credential,
-                region: self.region,
-                deadline: self.deadline.unwrap_or(DEADLINE_DEFAULT),
-                backoff: self.backoff.unwrap_or_default(),
-            }),
-        })
+        let plaintext = authority == Some(Authority::None);
+        let parsed: Vec<_> = endpoints.iter().map(|it| endpoint(it, plaintext)).collect::<Result<_, _>>()?;
+        let connector = connector(authority, pair)?;
+        let channels = parsed.iter().map(|it| it.connect_with_connector_lazy(connector.clone())).collect();
+        let deadline = deadline.unwrap_or(DEADLINE_DEFAULT);
+        let inner = Arc::new(Inner { channels, endpoints, plaintext, region, deadline });
+        Ok(Client { inner, credential: credential.map(Arc::new), turn: Arc::default() })
     }
 }
 
-fn connector(ca: Option<Authorities>, pair: Option<Pair>, plaintext: bool) -> Result<Connector, Error> {
-    let security = match (ca, plaintext) {
-        (_, true) => Security::Plaintext,
-        (Some(ca), false) => match ca {
-            Authorities::File(file) => Security::load(Paths { ca: Some(file), pair }),
-            Authorities::Pem(pem) => Security::of_authorities(&pem),
-        }
-        .map_err(|error| Error::invalid(with_causes(&error)))?,
-        (None, false) => {
-            return Err(Error::invalid(
-                "no certificate authority: servers are known by their certificates, so give the CA's (a PEM file; for a \
-                 public CA the system's bundle, such as /etc/ssl/certs/ca-certificates.crt)",
-            ));
-        }
+fn connector(authority: Option<Authority>, pair: Option<Pair>) -> Result<Connector, Error> {
+    let missing = "no certificate authority: servers are known by their certificates, so give the CA's (a \
+                   PEM file; for a public CA the system's bundle, such as \
+                   /etc/ssl/certs/ca-certificates.crt)";
+    let security = match authority.ok_or_else(|| Error::invalid(missing))? {
+        Authority::None => Ok(Security::Plaintext),
+        Authority::File(file) => Security::load(Paths { ca: Some(file), pair }),
+        Authority::Pem(pem) => Security::of_authorities(&pem),
     };
-    let connector =
-        security.connector(ServerAuth::Name).map_err(|error| Error::invalid(with_causes(&error)))?;
-    Ok(connector.reloading())
-}
-
-fn with_causes(error: &dyn std::error::Error) -> String {
-    std::iter::successors(error.source(), |cause| cause.source())
-        .fold(error.to_string(), |text, cause| format!("{text}: {cause}"))
+    let connector = security.and_then(|security| security.connector(ServerAuth::Name));
+    connector.map(Connector::reloading).map_err(|error| Error::invalid(causes::text(&error)))
 }
 
 fn endpoint(text: &str, plaintext: bool) -> Result<Endpoint, Error> {
     let (scheme, other) = if plaintext { ("http", "https://") } else { ("https", "http://") };
-    let told = |what: &str| Err(Error::invalid(format!("server address `{text}`: {what}")));
+    let invalid = |what: &str| Err(Error::invalid(format!("server address `{text}`: {what}")));
     if text.starts_with(other) {
-        return told(if plaintext {
+        return invalid(if plaintext {
             "plaintext was asked for, and this is TLS: leave one of the two out"
         } else {
             "http:// is not encrypted. Use https://, or ask for plaintext to a gateway on this machine"
@@ -193,10 +118,12 @@ fn endpoint(text: &str, plaintext: bool) -> Result<Endpoint, Error> {
     let authority = text.strip_prefix(&format!("{scheme}://")).unwrap_or(text).trim_end_matches('/');
     let uri = format!("{scheme}://{authority}").parse::<tonic::codegen::http::Uri>();
     let Some(uri) = uri.ok().filter(|uri| uri.port_u16().is_some() && uri.path() == "/") else {
-        return told(&format!("expected host:port or {scheme}://host:port"));
+        return invalid(&format!("expected host:port or {scheme}://host:port"));
     };
     if plaintext && !pi_net::is_loopback_host(authority) {
-        return told("plaintext does not leave this machine: expected 127.0.0.1, [::1] or localhost, or TLS");
+        return invalid(
+            "plaintext does not leave this machine: expected 127.0.0.1, [::1] or localhost, or TLS",
+        );
     }
     Ok(Endpoint::from(uri)
         .connect_timeout(CONNECT_TIMEOUT)
@@ -228,22 +155,22 @@ mod tests {
 
     #[tokio::test]
     async fn plaintext_is_asked_for_and_stays_on_loopback() {
-        let told = connect("http://127.0.0.1:1", |builder| builder).unwrap_err();
-        assert!(told.contains("is not encrypted"), "{told}");
+        let message = connect("http://127.0.0.1:1", |builder| builder).unwrap_err();
+        assert!(message.contains("is not encrypted"), "{message}");
         for text in ["http://192.0.2.1:1", "192.0.2.1:1", "pi.example.com:1"] {
-            let told = connect(text, Builder::insecure_plaintext).unwrap_err();
-            assert!(told.contains(text) && told.contains("does not leave this machine"), "{told}");
+            let message = connect(text, Builder::insecure_plaintext).unwrap_err();
+            assert!(message.contains(text) && message.contains("does not leave this machine"), "{message}");
         }
-        let told = connect("https://127.0.0.1:1", Builder::insecure_plaintext).unwrap_err();
-        assert!(told.contains("leave one of the two out"), "{told}");
+        let message = connect("https://127.0.0.1:1", Builder::insecure_plaintext).unwrap_err();
+        assert!(message.contains("leave one of the two out"), "{message}");
     }
 
     #[tokio::test]
     async fn tls_needs_a_ca_that_can_be_read() {
-        let told = connect("127.0.0.1:1", |builder| builder).unwrap_err();
-        assert!(told.contains("no certificate authority"), "{told}");
-        let told = connect("https://127.0.0.1:1", |b| b.ca("/nowhere/ca.crt".into())).unwrap_err();
-        assert!(told.contains("/nowhere/ca.crt"), "{told}");
+        let message = connect("127.0.0.1:1", |builder| builder).unwrap_err();
+        assert!(message.contains("no certificate authority"), "{message}");
+        let message = connect("https://127.0.0.1:1", |b| b.ca("/nowhere/ca.crt".into())).unwrap_err();
+        assert!(message.contains("/nowhere/ca.crt"), "{message}");
     }
 
     #[tokio::test]

@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use pi_auth::AccessKeyId;
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Deserializer, Serialize};
 use zeroize::Zeroizing;
 
 use crate::settings::{Authority, Unusable, Var};
@@ -23,31 +23,29 @@ pub const REDACTED: &str = "REDACTED";
 
 /// The whole file.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields, rename_all = "kebab-case")]
+#[serde(deny_unknown_fields, default, rename_all = "kebab-case")]
 pub struct Config {
     /// Always `v1`.
-    #[serde(rename = "apiVersion", default = "api_version")]
+    #[serde(rename = "apiVersion")]
     pub api_version: String,
     /// Where clusters are.
-    #[serde(default, deserialize_with = "null_is_empty")]
+    #[serde(deserialize_with = "null_is_empty")]
     pub clusters: Vec<NamedCluster>,
     /// Which user works in which cluster, region and namespace.
-    #[serde(default, deserialize_with = "null_is_empty")]
+    #[serde(deserialize_with = "null_is_empty")]
     pub contexts: Vec<NamedContext>,
     /// The context used when nothing else is asked for; empty for none.
-    #[serde(default)]
     pub current_context: String,
     /// Always `Config`.
-    #[serde(default = "kind")]
     pub kind: String,
     /// The context that operators' commands use when nothing else is asked for; empty: the current one.
-    #[serde(default, skip_serializing_if = "String::is_empty")]
+    #[serde(skip_serializing_if = "String::is_empty")]
     pub operator_context: String,
     /// What kubectl writes into such files; read over.
-    #[serde(default, skip_serializing)]
+    #[serde(skip_serializing)]
     pub preferences: serde::de::IgnoredAny,
     /// Credentials.
-    #[serde(default, deserialize_with = "null_is_empty")]
+    #[serde(deserialize_with = "null_is_empty")]
     pub users: Vec<NamedUser>,
 }
 
@@ -63,30 +61,26 @@ pub struct NamedCluster {
 
 /// Where a cluster is.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields, rename_all = "kebab-case")]
+#[serde(deny_unknown_fields, default, rename_all = "kebab-case")]
 pub struct Cluster {
     /// File with the certificates (PEM) that the gateway's must come from; a relative path is relative to this file.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub certificate_authority: Option<PathBuf>,
     /// The certificates themselves: PEM in base64, as in a kubeconfig. The file comes first.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub certificate_authority_data: Option<String>,
     /// What the cluster calls itself, for which tokens are signed; absent: the entry's name.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub cluster_name: Option<String>,
     /// Speaks to it without TLS, which is possible on this machine's loopback alone.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub insecure_plaintext: bool,
     /// Gateway addresses, `host:port` or `https://host:port`, separated by commas.
-    #[serde(default)]
     pub server: String,
 }
 
 impl Cluster {
     /// The certificates that the gateway's must come from.
-    ///
-    /// # Errors
-    /// They are not base64.
     pub fn authority(&self) -> Result<Option<Authority>, Unusable> {
         if let Some(file) = &self.certificate_authority {
             return Ok(Some(Authority::File(file.clone())));
@@ -114,26 +108,24 @@ pub struct NamedContext {
 
 /// Which user works in which cluster, region and namespace.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields, rename_all = "kebab-case")]
+#[serde(deny_unknown_fields, default, rename_all = "kebab-case")]
 pub struct Context {
     /// Name of a cluster; empty: the file's only one.
-    #[serde(default)]
     pub cluster: String,
     /// The secret in which `docker login` keeps credentials, and `docker logout` deletes them; absent: neither is allowed.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub login_secret: Option<String>,
     /// The namespace commands work in; absent: `default`.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub namespace: Option<String>,
     /// The secrets (separated by commas) in which the plugins of Docker and Kubernetes look for credentials; absent: all of
     /// the namespace.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub pull_secrets: Option<String>,
     /// The region (or regions, separated by commas) commands work in; absent: the user's.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub region: Option<String>,
     /// Name of a user.
-    #[serde(default)]
     pub user: String,
 }
 
@@ -149,25 +141,25 @@ pub struct NamedUser {
 
 /// Who calls, in one of four ways, and the region it mostly works in.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields, rename_all = "kebab-case")]
+#[serde(deny_unknown_fields, default, rename_all = "kebab-case")]
 pub struct User {
     /// Access key of an API credential.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub access_key: Option<Hidden>,
     /// Its secret key.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub secret_key: Option<Hidden>,
     /// Claims, without proof, to be an operator of this name; for development clusters on the same machine.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub insecure_operator: Option<String>,
     /// Claims, without proof, to be this tenant; for development clusters on the same machine.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub insecure_tenant: Option<String>,
     /// Default region of this user.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub region: Option<String>,
     /// A bearer token, sent as it is.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub token: Option<Hidden>,
 }
 
@@ -180,31 +172,19 @@ impl User {
     }
 }
 
-fn api_version() -> String {
-    "v1".to_owned()
-}
-
-fn kind() -> String {
-    "Config".to_owned()
-}
-
 /// kubectl writes `users: null` for an empty list.
-fn null_is_empty<'de, D, T>(deserializer: D) -> Result<Vec<T>, D::Error>
-where
-    D: serde::Deserializer<'de>,
-    T: Deserialize<'de>,
-{
-    Ok(Option::<Vec<T>>::deserialize(deserializer)?.unwrap_or_default())
+fn null_is_empty<'de, D: Deserializer<'de>, T: Deserialize<'de>>(list: D) -> Result<Vec<T>, D::Error> {
+    Ok(Option::<Vec<T>>::deserialize(list)?.unwrap_or_default())
 }
 
 impl Default for Config {
     fn default() -> Config {
         Config {
-            api_version: api_version(),
+            api_version: "v1".to_owned(),
             clusters: Vec::new(),
             contexts: Vec::new(),
             current_context: String::new(),
-            kind: kind(),
+            kind: "Config".to_owned(),
             operator_context: String::new(),
             preferences: serde::de::IgnoredAny,
             users: Vec::new(),
@@ -213,10 +193,7 @@ impl Default for Config {
 }
 
 impl Config {
-    /// Reads a configuration from its text.
-    ///
-    /// # Errors
-    /// They name the place, never a value: values are keys and tokens.
+    /// Reads a configuration from its text. Errors quote no value, because it may be a key.
     pub fn parse(text: &str) -> Result<Config, String> {
         if text.trim().is_empty() {
             return Ok(Config::default());
@@ -267,9 +244,6 @@ impl Config {
     }
 
     /// The file's text.
-    ///
-    /// # Errors
-    /// Never, as far as is known.
     pub fn to_yaml(&self) -> Result<Zeroizing<String>, Unusable> {
         let options = serde_saphyr::ser_options! { compact_list_indent: true, prefer_block_scalars: false };
         let text = serde_saphyr::to_string_with_options(self, options);
@@ -314,19 +288,16 @@ impl Config {
     }
 
     /// The cluster of this name.
-    #[must_use]
     pub fn cluster(&self, name: &str) -> Option<&Cluster> {
         self.clusters.iter().find(|it| it.name == name).map(|it| &it.cluster)
     }
 
     /// The context of this name.
-    #[must_use]
     pub fn context(&self, name: &str) -> Option<&Context> {
         self.contexts.iter().find(|it| it.name == name).map(|it| &it.context)
     }
 
     /// The user of this name.
-    #[must_use]
     pub fn user(&self, name: &str) -> Option<&User> {
         self.users.iter().find(|it| it.name == name).map(|it| &it.user)
     }
@@ -360,7 +331,6 @@ impl Config {
 }
 
 /// Whether a text is a file of `pi credential create`.
-#[must_use]
 pub fn is_key_file(text: &str) -> bool {
     #[derive(Deserialize)]
     struct Kind {
@@ -372,9 +342,6 @@ pub fn is_key_file(text: &str) -> bool {
 }
 
 /// Where the configuration is: what `PI_CONFIG` names, else `~/.pi/config`.
-///
-/// # Errors
-/// Neither `PI_CONFIG` nor `HOME` is set.
 pub fn path(var: Var<'_>) -> Result<PathBuf, Unusable> {
     if let Some(path) = var("PI_CONFIG") {
         return Ok(PathBuf::from(path));
@@ -389,11 +356,8 @@ pub fn path(var: Var<'_>) -> Result<PathBuf, Unusable> {
 
 /// Reads the configuration at `path`. A missing file is an empty configuration. `explain` says what is wrong with a text
 /// that is not YAML, where the program can tell better than the parser.
-///
-/// # Errors
-/// It cannot be read or is none, or others can read it.
 pub fn load(path: &Path, explain: impl Fn(&str) -> Option<String>) -> Result<Config, Unusable> {
-    let bytes = crate::read_private(path, CONFIG_BYTES_MAX, "configuration")
+    let bytes = crate::key_file::read_private(path, CONFIG_BYTES_MAX, "configuration")
         .map_err(|error| Unusable::configured(error.to_string()))?;
     let Some(bytes) = bytes else { return Ok(Config::default()) };
     let shown = path.display();

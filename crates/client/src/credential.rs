@@ -4,10 +4,10 @@
 //! that is called. Where the secret key comes from is the caller's business; when a token is signed anew, the signer's.
 
 use std::sync::Arc;
-use std::time::{SystemTime, UNIX_EPOCH};
 
 use pi_auth::Token;
 use pi_auth::jwt::{Audience, Signer};
+use pi_runtime::time::now_ms;
 use pi_types::{ClusterName, RegionName};
 use tonic::codegen::http::HeaderValue;
 
@@ -51,7 +51,6 @@ impl Credential {
 
     /// The value of the `authorization` metadata of a request to a region, marked sensitive: for those who speak gRPC without
     /// this client.
-    #[must_use]
     pub fn header(&self, region: &RegionName) -> HeaderValue {
         match self {
             Self::Token(token) => pi_auth::bearer(token),
@@ -63,15 +62,9 @@ impl Credential {
     }
 
     /// A region did not accept the token: the next attempt signs a new one, by the clock as it is then.
-    pub(crate) fn refused(&self) {
+    pub(crate) fn forget_tokens(&self) {
         if let Self::Signer { signer, .. } = self {
             signer.forget();
         }
     }
-}
-
-/// The system's clock, in milliseconds since 1970; 0 for one that is set before.
-fn now_ms() -> i64 {
-    let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-    i64::try_from(since.as_millis()).unwrap_or(i64::MAX)
 }

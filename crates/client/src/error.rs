@@ -1,13 +1,14 @@
-//! What a call can end with beside success, in words for the logs and messages of any program: commands that help are for
-//! the program to add, because only it knows whether somebody sits in front of it.
-//!
-//! Responsible for the three outcomes and their texts. Whether an attempt is repeated is decided in `call.rs`.
+//! How a call can fail, worded for logs. [`crate::explain`] words the same for a person.
 
 use std::time::Duration;
 
+use pi_net::Mismatch;
+use pi_proto::reason;
 use pi_proto::status::Details;
 use pi_types::RequestId;
 use tonic::Code;
+
+use crate::attempt::Operation;
 
 /// How a call ended when it did not succeed.
 #[derive(Debug, thiserror::Error)]
@@ -17,9 +18,9 @@ pub enum Error {
     Refused(Box<Details>),
     /// The mutation may or may not have happened.
     #[error(
-        "{operation}{}: the outcome is unknown: {}; it may or may not have happened. Retry with the same request \
-         id within 10 minutes to learn and complete it: {request_id}",
-        in_region(.region), without_promise(.cause)
+        "{operation}{}: the outcome is unknown: {cause}; it may or may not have happened. Retry with the \
+         same request id within 10 minutes to learn and complete it: {request_id}",
+        in_region(.region)
     )]
     Unknown {
         /// Retrying with it cannot do the thing twice.
@@ -45,28 +46,23 @@ pub enum Error {
 /// A call that nobody answered who could decide it.
 #[derive(Debug, thiserror::Error)]
 #[error(
-    "{operation}{}: unavailable: {} (attempts: {attempts}, in {:.1} s). Nothing changed",
-    in_region(.region), without_promise(.cause), .elapsed.as_secs_f64()
+    "{}{}: unavailable: {cause} (attempts: {attempts}, in {:.1} s). Nothing changed",
+    .operation.title(), in_region(.region), .elapsed.as_secs_f64()
 )]
 pub struct Unavailable {
-    /// What was tried.
-    pub operation: &'static str,
-    /// Where; empty when the call has no region.
-    pub region: String,
-    /// What the last attempt ended with.
+    /// Why the last attempt failed.
     pub cause: String,
-    /// The service's word for it, one of `pi_proto::reason`, where it answered.
-    pub reason: Option<String>,
-    /// The servers' addresses, when the last attempt found no connection to any of them.
+    /// The servers' addresses, if the last attempt got no connection.
     pub unreached: Option<String>,
-    /// Whether another attempt would end the same way: the two sides do not agree on TLS.
-    pub hopeless: bool,
-    /// How often it was tried.
+    /// How many attempts were made.
     pub attempts: u32,
-    /// For how long.
-    pub elapsed: Duration,
-    /// When the service said that trying again makes sense.
-    pub retry_after: Option<Duration>,
+    pub(crate) elapsed: Duration,
+    pub(crate) operation: Operation,
+    pub(crate) region: String,
+    pub(crate) reason: Option<String>,
+    pub(crate) mismatch: Option<Mismatch>,
+    /// Every endpoint disagrees on TLS, so no retry helps.
+    pub(crate) hopeless: bool,
 }
 
 impl From<Unavailable> for Error {
@@ -81,7 +77,6 @@ impl Error {
     }
 
     /// What was refused, when it was refused.
-    #[must_use]
     pub fn details(&self) -> Option<&Details> {
         match self {
             Self::Refused(details) => Some(details),
@@ -90,7 +85,6 @@ impl Error {
     }
 
     /// One of `pi_proto::reason`, when the service gave one.
-    #[must_use]
     pub fn reason(&self) -> Option<&str> {
         match self {
             Self::Refused(details) => details.reason.as_deref(),
@@ -100,7 +94,6 @@ impl Error {
     }
 
     /// The gRPC code that says the same.
-    #[must_use]
     pub fn code(&self) -> Code {
         match self {
             Self::Refused(details) => details.code,
@@ -111,7 +104,6 @@ impl Error {
     }
 
     /// True when the same call may succeed later. With [`Error::Unknown`] only under the same request id.
-    #[must_use]
     pub fn retryable(&self) -> bool {
         match self {
             Self::Unknown { .. } => true,
@@ -121,93 +113,71 @@ impl Error {
     }
 }
 
-fn in_region(region: &str) -> String {
+pub(crate) fn in_region(region: &str) -> String {
     if region.is_empty() { String::new() } else { format!(" in region {region}") }
 }
 
-/// The cause without its "nothing changed, try again": true of the last attempt alone, and of an outcome that is
-/// unknown because of an earlier one it would say the opposite.
-pub(crate) fn without_promise(cause: &str) -> &str {
-    match cause.rsplit_once("; nothing changed") {
-        // Only at the end: what follows another clause is not the last word.
-        Some((before, rest)) if !rest.contains(';') => before,
-        _ => cause,
-    }
+/// Composes the text from the typed problem. Uses the server's text if there is none.
+pub(crate) fn message(details: &Details) -> String {
+    details.problem.as_ref().map_or_else(|| details.message.clone(), ToString::to_string)
 }
 
-/// The service's own words, completed by the details they leave out.
 fn refused(details: &Details) -> String {
-    let mut text = match &details.reason {
-        _ if details.message.is_empty() => format!("refused with {:?}", details.code),
-        Some(_) => details.message.clone(),
-        None => format!("{:?}: {}", details.code, details.message),
+    let mut text = match (details.reason.as_deref(), message(details)) {
+        (_, text) if text.is_empty() => format!("refused with {:?}", details.code),
+        (None, text) => format!("{:?}: {text}", details.code),
+        (Some(reason::WRONG_REGION), text) => text,
+        // The texts of our other reasons already include their violations and quotas.
+        (Some(_), text) => return text,
     };
     for violation in &details.violations {
-        if !text.contains(&violation.description) {
-            text.push_str(&format!("; {}: {}", violation.field, violation.description));
-        }
+        text += &format!("; {violation}");
     }
     for quota in &details.quotas {
-        if !text.contains(&quota.limit.to_string()) {
-            text.push_str(&format!("; limit {} {} for {}", quota.limit, quota.metric, quota.subject));
-        }
+        text += &format!("; limit {} {} for {}", quota.limit, quota.metric, quota.subject);
     }
     text
 }
 
 #[cfg(test)]
 mod tests {
-    use pi_proto::reason;
-    use pi_proto::status::{Quota, decode, status};
+    use pi_proto::problem::{self, Kind, Problem, Violation};
+    use pi_proto::status::decode;
 
     use super::*;
 
+    fn received(details: Details) -> Error {
+        Error::Refused(Box::new(decode(&details.build())))
+    }
+
+    fn quota() -> Details {
+        let kind = Kind::SecretQuota(problem::Quota { tenant: "acme".into(), used: 8, quota: 8 });
+        Details { message: "no more secrets".into(), ..Problem::in_region("eu", kind).into_details() }
+    }
+
     #[test]
-    fn a_refusal_tells_cause_and_limit() {
-        let quota = Quota {
-            subject: "tenant:acme region:eu".to_owned(),
-            metric: "secrets".to_owned(),
-            limit: 8,
-            description: String::new(),
-        };
-        let status =
-            status(Code::ResourceExhausted, reason::QUOTA_EXCEEDED, "no more secrets", &[]).quota(quota);
-        let error = Error::Refused(Box::new(decode(&status.build())));
-        assert_eq!(error.to_string(), "no more secrets; limit 8 secrets for tenant:acme region:eu");
+    fn a_refusal_is_composed_from_its_problem_and_not_from_the_servers_text() {
+        let error = received(quota());
+        assert!(error.to_string().starts_with("quota reached: tenant acme has 8 of 8 secrets"), "{error}");
+        assert!(error.to_string().ends_with("`pi secret list -A -r eu`"), "{error}");
         assert_eq!((error.code(), error.reason()), (Code::ResourceExhausted, Some("QUOTA_EXCEEDED")));
     }
 
     #[test]
-    fn an_unknown_outcome_does_not_claim_that_nothing_changed() {
-        assert_eq!(
-            without_promise("region eu is unavailable: x; nothing changed, try again"),
-            "region eu is unavailable: x"
-        );
-        assert_eq!(without_promise("x; nothing changed"), "x");
-        assert_eq!(without_promise("x; nothing changed; y"), "x; nothing changed; y");
-        assert_eq!(without_promise("x"), "x");
-        let text = Error::Unknown {
-            request_id: "01936f4e-7c00-7abc-8def-0123456789ab".parse().unwrap(),
-            operation: "create",
-            region: "eu".to_owned(),
-            cause: "no leader; nothing changed, try again".to_owned(),
+    fn the_text_of_an_older_or_newer_server_is_shown_as_it_is() {
+        for problem in [None, Some(Problem::default())] {
+            assert_eq!(received(Details { problem, ..quota() }).to_string(), "no more secrets");
         }
-        .to_string();
-        assert!(
-            text.contains("unknown: no leader; it may or may not") && !text.contains("nothing changed"),
-            "{text}"
-        );
     }
 
     #[test]
-    fn field_violations_are_told_once() {
-        let build = |message: &str| {
-            let built = status(Code::InvalidArgument, reason::INVALID_ARGUMENT, message, &[])
-                .field_violation("name", "must be lower case")
-                .build();
-            Error::Refused(Box::new(decode(&built))).to_string()
-        };
-        assert_eq!(build("bad request"), "bad request; name: must be lower case");
-        assert_eq!(build("name: must be lower case"), "name: must be lower case");
+    fn violations_and_quotas_are_shown_once() {
+        let violation = Violation { field: "name".into(), description: "must be lower case".into() };
+        let ours = Problem::from(Kind::InvalidEnvelope(violation)).into_details();
+        assert_eq!(received(ours.clone()).to_string(), "name: must be lower case");
+        let foreign = |details| received(Details { reason: None, problem: None, ..details }).to_string();
+        let bad = foreign(Details { message: "bad request".into(), ..ours });
+        assert!(bad.ends_with("bad request; name: must be lower case"), "{bad}");
+        assert!(foreign(quota()).ends_with("no more secrets; limit 8 secrets for tenant:acme region:eu"));
     }
 }

@@ -1,73 +1,73 @@
-//! What programs with a person in front of them say of an error of the service: the cause, then the command that helps.
+//! Words an error for a person: the cause, then the command that helps.
 //!
-//! The region words its refusals itself, commands included. Here are the errors of which only this side knows
-//! what to do: no connection, no answer, an unknown outcome.
+//! Refusals are worded in [`pi_proto::problem`]. This file adds what only the client knows: where
+//! its credential and the server's address come from, and how its attempts ended.
 
+use pi_net::Mismatch;
 use pi_proto::reason;
 
+use crate::attempt::Operation;
+use crate::error::in_region;
 use crate::{Error, Unavailable};
 
-/// The text of an error; `again` is the command that completes a change whose outcome is unknown.
-#[must_use]
+/// The text of an error. `again` explains how to complete a change whose outcome is unknown.
 pub fn text(error: &Error, again: Option<&str>) -> String {
     match error {
-        Error::Refused(details) => match (error.reason(), details.metadata.get("cluster")) {
-            (Some(reason::UNAUTHENTICATED), Some(cluster)) => format!(
-                "{error}. The cluster's name is {cluster:?}: remove the other one, which comes from --cluster-name, PI_CLUSTER_NAME or \
-                 the configuration"
-            ),
-            (Some(reason::UNAUTHENTICATED), None) => {
-                format!(
-                    "{error}. The credential comes from --access-key, PI_ACCESS_KEY or PI_TOKEN, else from the configuration: `pi \
-                     config view`"
-                )
+        Error::Refused(details) if error.reason() == Some(reason::UNAUTHENTICATED) => {
+            match details.metadata.get("cluster") {
+                Some(cluster) => format!(
+                    "{error}. The cluster's name is {cluster:?}: remove the other one, which comes from \
+                     --cluster-name, PI_CLUSTER_NAME or the configuration"
+                ),
+                None => format!(
+                    "{error}. The credential comes from --access-key, PI_ACCESS_KEY or PI_TOKEN, else from \
+                     the configuration: `pi config view`"
+                ),
             }
-            _ => error.to_string(),
-        },
+        }
         Error::Unknown { request_id, operation, region, cause } => {
-            let place = if region.is_empty() { String::new() } else { format!(" in region {region}") };
-            let advice = again.map_or_else(
-                || {
-                    format!(
-                        "To complete it and learn the outcome, run the same command again within 10 minutes, with \
-                         --request-id {request_id}"
-                    )
-                },
-                str::to_owned,
+            let rerun = format!(
+                "To complete it and learn the outcome, run the same command again within 10 minutes, with \
+                 --request-id {request_id}"
             );
-            format!("{operation}{place}: {cause}. It may have been done. {advice}")
+            let advice = again.unwrap_or(&rerun);
+            format!("{operation}{}: {cause}. It may have been done. {advice}", in_region(region))
         }
         Error::Unavailable(unavailable) => unanswered(unavailable),
-        Error::Invalid { .. } => error.to_string(),
+        Error::Refused(_) | Error::Invalid { .. } => error.to_string(),
     }
 }
 
 fn unanswered(unavailable: &Unavailable) -> String {
-    let Unavailable { region, cause, unreached, .. } = unavailable;
+    let Unavailable { region, cause, unreached, mismatch, .. } = unavailable;
     let elapsed = format!("{:.1} s", unavailable.elapsed.as_secs_f64());
     match (unreached, unavailable.reason.as_deref()) {
-        (Some(_), _) if cause.ends_with("expects TLS") => {
+        _ if *mismatch == Some(Mismatch::ExpectsTls) => {
             format!("{cause}: remove --insecure-plaintext (PI_INSECURE_PLAINTEXT, insecure-plaintext)")
         }
         (Some(servers), _) if unavailable.hopeless => format!(
-            "cannot connect to {servers}: {cause}. Check --server and --certificate-authority: `pi config view`"
+            "cannot connect to {servers}: {cause}. Check --server and --certificate-authority: \
+             `pi config view`"
         ),
         (Some(servers), _) => format!(
-            "cannot connect to {servers}: {cause} (tried for {elapsed}). Is the gateway running? Its address comes from \
-             --server, PI_SERVER or the configuration: `pi config view`"
+            "cannot connect to {servers}: {cause} (tried for {elapsed}). Is the gateway running? Its \
+             address comes from --server, PI_SERVER or the configuration: `pi config view`"
         ),
         (None, Some(reason::REGION_UNAVAILABLE)) => format!(
-            "region {region} is down: no node answered within {elapsed}. Nothing was changed. To see all regions: \
-             `pi region list`"
+            "region {region} is down: no node answered within {elapsed}. Nothing was changed. To see all \
+             regions: `pi region list`"
         ),
         (None, Some(reason::NO_LEADER)) => {
-            let is_lookup = ["get ", "list "].iter().any(|verb| unavailable.operation.starts_with(verb));
-            let advice = if is_lookup { "To read all the same, add --stale" } else { "Try again in a few seconds" };
+            let advice = match unavailable.operation {
+                Operation::Lookup(_) => "To read all the same, add --stale",
+                Operation::Read(_) | Operation::Mutation(_) => "Try again in a few seconds",
+            };
             format!("region {region} has no leader, for {elapsed} at least. Nothing was changed. {advice}")
         }
-        (None, _) if cause.contains("CertificateRequired") => {
-            "the server is a node of a region, which only gateways connect to. Give a gateway's address with --server".to_owned()
-        }
+        (None, _) if *mismatch == Some(Mismatch::CertificateRequired) => String::from(
+            "the server is a node of a region, which only gateways connect to. Give a gateway's address \
+             with --server",
+        ),
         (None, _) => unavailable.to_string(),
     }
 }
@@ -80,13 +80,13 @@ mod tests {
 
     fn unavailable(reason: Option<&str>, unreached: Option<&str>, cause: &str, hopeless: bool) -> String {
         let error = Unavailable {
-            operation: "list secrets",
+            operation: Operation::Lookup("list secrets"),
             region: "eu".to_owned(),
             reason: reason.map(str::to_owned),
             cause: cause.to_owned(),
             attempts: 3,
             elapsed: Duration::from_secs(5),
-            retry_after: None,
+            mismatch: hopeless.then_some(Mismatch::ExpectsTls),
             unreached: unreached.map(str::to_owned),
             hopeless,
         };

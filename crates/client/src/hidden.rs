@@ -14,19 +14,16 @@ pub struct Hidden(Zeroizing<String>);
 
 impl Hidden {
     /// Takes over the secret.
-    #[must_use]
     pub fn new(secret: impl Into<String>) -> Hidden {
         Hidden(Zeroizing::new(secret.into()))
     }
 
     /// The secret itself. Whoever calls this answers for where it goes.
-    #[must_use]
     pub fn expose(&self) -> &str {
         &self.0
     }
 
     /// True when there is nothing in it.
-    #[must_use]
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }

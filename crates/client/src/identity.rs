@@ -14,15 +14,12 @@ use crate::{Credential, Hidden};
 /// What the three sources say of who calls.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Identity {
-    /// Nothing.
-    Nobody,
+    Missing,
     /// A bearer token, sent as it is.
     Token(Hidden),
     /// An API credential, perhaps with one half missing.
     Keys {
-        /// Names it.
         access_key: Option<Hidden>,
-        /// Proves it.
         secret_key: Option<Hidden>,
     },
 }
@@ -64,28 +61,13 @@ impl Identity {
         of_user(user)
     }
 
-    /// True when tokens are signed, which must name the cluster.
-    pub fn signs(&self) -> bool {
-        matches!(self, Identity::Keys { .. })
-    }
-
-    /// True when there is nothing to call with.
-    pub fn is_nobody(&self) -> bool {
-        *self == Identity::Nobody
-    }
-
     /// The credential, for regions of `cluster`.
     pub fn credential(&self, cluster: &str) -> Result<Credential, Unusable> {
         match self {
-            Identity::Nobody => {
-                Err(Unusable::configured(format!("no credential is configured: set one with {HOW_TO_SET}")))
-            }
-            Identity::Token(token) => {
-                let token = Token::new(token.expose().to_owned()).map_err(|invalid| {
-                    Unusable::configured(format!("the configured token cannot be used: {invalid}"))
-                })?;
-                Ok(Credential::Token(token))
-            }
+            Identity::Missing => Err(missing()),
+            Identity::Token(token) => Token::new(token.expose().to_owned())
+                .map(Credential::Token)
+                .map_err(|invalid| unusable("configured token", invalid)),
             Identity::Keys { access_key, secret_key } => {
                 let access_key =
                     access_key.as_ref().ok_or_else(|| half("access", "--access-key, PI_ACCESS_KEY"))?;
@@ -100,13 +82,18 @@ impl Identity {
 
 /// Reads both halves of an API credential. Neither is quoted in the error.
 pub fn parse_keys(access_key: &str, secret_key: &Hidden) -> Result<(AccessKeyId, SecretKey), Unusable> {
-    let access_key: AccessKeyId = access_key
-        .trim()
-        .parse()
-        .map_err(|invalid| Unusable::configured(format!("the access key cannot be used: {invalid}")))?;
-    let secret_key = SecretKey::parse(secret_key.expose().trim())
-        .map_err(|invalid| Unusable::configured(format!("the secret key cannot be used: {invalid}")))?;
-    Ok((access_key, secret_key))
+    Ok((
+        access_key.trim().parse().map_err(|invalid| unusable("access key", invalid))?,
+        SecretKey::parse(secret_key.expose().trim()).map_err(|invalid| unusable("secret key", invalid))?,
+    ))
+}
+
+pub(crate) fn missing() -> Unusable {
+    Unusable::configured(format!("no credential is configured: set one with {HOW_TO_SET}"))
+}
+
+fn unusable(what: &str, cause: impl std::fmt::Display) -> Unusable {
+    Unusable::configured(format!("the {what} cannot be used: {cause}"))
 }
 
 fn of_user(user: &User) -> Result<Identity, Unusable> {
@@ -120,7 +107,7 @@ fn of_user(user: &User) -> Result<Identity, Unusable> {
             Ok(Identity::Keys { access_key: user.access_key.clone(), secret_key: user.secret_key.clone() })
         }
         (false, Some(token), None) => Ok(Identity::Token(token)),
-        (false, None, _) => Ok(Identity::Nobody),
+        (false, None, _) => Ok(Identity::Missing),
         _ => Err(Unusable::configured(
             "the configured user is known by several of access-key, token, insecure-tenant and insecure-operator: set the one \
              that is meant with 'pi config set-credentials', which removes the others",
@@ -216,7 +203,7 @@ mod tests {
         assert_eq!(chosen(&none, &[], &operator, false).unwrap(), token("insecure-operator:ops"));
         let both = User { token: Some(Hidden::new("t")), ..tenant };
         assert!(chosen(&none, &[], &both, false).unwrap_err().to_string().contains("set-credentials"));
-        assert_eq!(chosen(&none, &[], &User::default(), false).unwrap(), Identity::Nobody);
+        assert_eq!(chosen(&none, &[], &User::default(), false).unwrap(), Identity::Missing);
     }
 
     #[test]
@@ -233,6 +220,6 @@ mod tests {
         }
         let half = Identity::Keys { access_key: Some(Hidden::new(ACCESS)), secret_key: None };
         assert!(text(&half, "pi").contains("PI_SECRET_KEY"));
-        assert!(text(&Identity::Nobody, "pi").contains("set-credentials"));
+        assert!(text(&Identity::Missing, "pi").contains("set-credentials"));
     }
 }

@@ -1,8 +1,8 @@
 //! The file in which `pi credential create` hands out an API credential, and a kubelet gets its own: both keys, and what it is for, so that regions
 //! which were away can be told later (`--resume`). YAML, of mode 0600, and refused where others can read it.
 
-use std::io::{self, Read as _, Write as _};
-use std::os::unix::fs::{OpenOptionsExt as _, PermissionsExt as _};
+use std::io::{self, Read as _};
+use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -21,86 +21,47 @@ const KIND: &str = "Credential";
 
 /// A file of keys that cannot be used. No text quotes what is in it: a value may be the secret key in the wrong place.
 #[derive(Debug, thiserror::Error)]
-pub enum KeyFileError {
-    /// The operating system gives no randomness, or the text cannot be made.
-    #[error("cannot make a key: {0}")]
-    Make(String),
-    /// It cannot be read.
-    #[error("error reading {path}: {}", plain(.cause))]
-    Read {
-        /// Which.
-        path: String,
-        /// Why.
-        cause: io::Error,
-    },
-    /// It cannot be written.
-    #[error("error writing {path}: {}", plain(.cause))]
-    Write {
-        /// Which.
-        path: String,
-        /// Why.
-        cause: io::Error,
-    },
-    /// Others than its owner can read or change it: its keys may be known already.
-    #[error(
-        "the {what} {path} holds keys and others can read or change it (mode {mode:04o}, expected 0600): run 'chmod 600 {path}'"
-    )]
-    Open {
-        /// Which.
-        path: String,
-        /// What it is.
-        what: &'static str,
-        /// Its permissions.
-        mode: u32,
-    },
-    /// Longer than such a file can be.
-    #[error("{path} has more than {bytes_max} bytes")]
-    TooLong {
-        /// Which.
-        path: String,
-        /// The bound.
-        bytes_max: u64,
-    },
-    /// It is none.
-    #[error("{path}: {reason}")]
-    Malformed {
-        /// Which.
-        path: String,
-        /// What was expected.
-        reason: String,
-    },
+#[error("{0}")]
+pub struct KeyFileError(String);
+
+impl KeyFileError {
+    fn io(doing: &str, path: &Path, cause: &io::Error) -> Self {
+        Self(format!("error {doing} {}: {}", path.display(), plain(cause)))
+    }
+
+    fn cannot_make(cause: impl std::fmt::Display) -> Self {
+        Self(format!("cannot make a key: {cause}"))
+    }
 }
 
-/// Reads a file that holds keys; `None` where there is none. `what` names it in errors.
-///
-/// # Errors
-/// It cannot be read, is too long, or others can read or change it.
-pub fn read_private(
+/// Reads a file that holds keys, or returns `None` if it does not exist. Refuses one that other
+/// users can access, because its keys may have leaked. `what` names the file in that error.
+pub(crate) fn read_private(
     path: &Path,
     bytes_max: u64,
-    what: &'static str,
+    what: &str,
 ) -> Result<Option<Zeroizing<Vec<u8>>>, KeyFileError> {
-    let shown = || path.display().to_string();
-    let failed = |cause| KeyFileError::Read { path: shown(), cause };
+    let failed = |cause| KeyFileError::io("reading", path, &cause);
     let file = match std::fs::File::open(path) {
-        Ok(file) => file,
         Err(cause) if cause.kind() == io::ErrorKind::NotFound => return Ok(None),
-        Err(cause) => return Err(failed(cause)),
+        file => file.map_err(failed)?,
     };
-    let mode = file.metadata().map_err(failed)?.permissions().mode() & 0o777;
+    let (path, mode) = (path.display(), file.metadata().map_err(failed)?.permissions().mode() & 0o777);
     if mode & 0o077 != 0 {
-        return Err(KeyFileError::Open { path: shown(), what, mode });
+        return Err(KeyFileError(format!(
+            "the {what} {path} holds keys and others can read or change it (mode {mode:04o}, expected \
+             0600): run 'chmod 600 {path}'"
+        )));
     }
     let mut bytes = Zeroizing::new(Vec::new());
     file.take(bytes_max + 1).read_to_end(&mut bytes).map_err(failed)?;
     if bytes.len() as u64 > bytes_max {
-        return Err(KeyFileError::TooLong { path: shown(), bytes_max });
+        return Err(KeyFileError(format!("{path} has more than {bytes_max} bytes")));
     }
     Ok(Some(bytes))
 }
 
 /// The operating system's text for an error, in kubectl's form: lower case, no `(os error 2)`.
-#[must_use]
 pub fn plain(cause: &io::Error) -> String {
     let text = cause.to_string();
     let text = text.split(" (os error").next().unwrap_or(&text);
@@ -164,43 +125,32 @@ struct Fields {
 
 impl KeyFile {
     /// Makes a new credential's keys.
-    ///
-    /// # Errors
-    /// The operating system gives no randomness.
     pub fn generate(principal: PrincipalName, grant: Grant) -> Result<Self, KeyFileError> {
-        let (access_key, secret_key) =
-            pi_auth::credential::generate().map_err(|error| KeyFileError::Make(error.to_string()))?;
+        let (access_key, secret_key) = pi_auth::credential::generate().map_err(KeyFileError::cannot_make)?;
         Ok(Self { access_key, secret_key, principal, grant, connection: None })
     }
 
     /// What signs; whoever takes it answers for where it goes.
-    #[must_use]
     pub const fn secret_key(&self) -> &SecretKey {
         &self.secret_key
     }
 
     /// What regions are told.
-    #[must_use]
     pub fn public_key(&self) -> PublicKey {
         self.secret_key.public_key()
     }
 
     /// Both keys, as the configuration keeps them.
-    #[must_use]
     pub fn keys(&self) -> (String, Hidden) {
         (self.access_key.to_string(), Hidden::new(self.secret_key.to_text().as_str()))
     }
 
     /// What a client of this cluster signs with.
-    #[must_use]
     pub fn credential(&self, cluster: ClusterName) -> Credential {
         Credential::Signer { signer: Arc::new(Signer::new(self.access_key, &self.secret_key)), cluster }
     }
 
     /// The file's text.
-    ///
-    /// # Errors
-    /// Never, as far as is known.
     pub fn to_yaml(&self) -> Result<Zeroizing<String>, KeyFileError> {
         let (access_key, secret_key) = self.keys();
         let mut fields = Fields {
@@ -224,58 +174,38 @@ impl KeyFile {
         }
         let options = serde_saphyr::ser_options! { prefer_block_scalars: false };
         let text = serde_saphyr::to_string_with_options(&fields, options);
-        text.map(Zeroizing::new).map_err(|error| KeyFileError::Make(error.to_string()))
+        text.map(Zeroizing::new).map_err(KeyFileError::cannot_make)
     }
 
     /// Writes a new file of mode 0600; one that is there is not replaced.
-    ///
-    /// # Errors
-    /// It is there, or cannot be written.
     pub fn write(&self, path: &Path) -> Result<(), KeyFileError> {
-        let text = self.to_yaml()?;
-        let write = || {
-            let mut file = std::fs::OpenOptions::new().write(true).create_new(true).mode(0o600).open(path)?;
-            file.write_all(text.as_bytes())?;
-            file.sync_all()
-        };
-        write().map_err(|cause| KeyFileError::Write { path: path.display().to_string(), cause })
+        pi_runtime::files::create_private(path, self.to_yaml()?.as_bytes())
+            .map_err(|cause| KeyFileError::io("writing", path, &cause))
     }
 
     /// Reads such a file.
-    ///
-    /// # Errors
-    /// There is none, or it cannot be used.
     pub fn read(path: &Path) -> Result<Self, KeyFileError> {
-        let shown = || path.display().to_string();
         let bytes = read_private(path, KEY_FILE_BYTES_MAX, "file")?
-            .ok_or_else(|| KeyFileError::Read { path: shown(), cause: io::Error::from_raw_os_error(2) })?;
+            .ok_or_else(|| KeyFileError::io("reading", path, &io::Error::from_raw_os_error(2)))?;
         pi_types::text::read(&bytes)
             .map_err(|not_text| not_text.to_string())
             .and_then(|text| Self::parse(&text))
-            .map_err(|reason| KeyFileError::Malformed { path: shown(), reason })
+            .map_err(|reason| KeyFileError(format!("{}: {reason}", path.display())))
     }
 
     /// Reads its text. Errors quote no value: one may be the secret key in the wrong place.
-    ///
-    /// # Errors
-    /// What was expected.
     pub fn parse(text: &str) -> Result<Self, String> {
-        let no_key_file = || {
-            format!(
-                "not a file of 'pi credential create' (kind {KIND} with access-key, secret-key, principal and a grant)"
-            )
-        };
-        let fields: Fields = serde_saphyr::from_str(text).map_err(|_| no_key_file())?;
-        if fields.kind != KIND {
-            return Err(no_key_file());
-        }
+        let fields = serde_saphyr::from_str::<Fields>(text).ok().filter(|it| it.kind == KIND).ok_or(
+            "not a file of 'pi credential create' (kind Credential with access-key, secret-key, principal \
+             and a grant)",
+        )?;
         let access_key = fields.access_key.parse().map_err(|error| format!("access-key: {error}"))?;
         let secret_key =
             SecretKey::parse(fields.secret_key.expose()).map_err(|error| format!("secret-key: {error}"))?;
         let principal = fields
             .principal
             .parse()
-            .map_err(|_| "principal: not 1 to 128 printable characters without spaces".to_owned())?;
+            .map_err(|_| "principal: not 1 to 128 printable characters without spaces")?;
         let grant = match (fields.tenant, fields.roles, fields.kubelet, fields.region, fields.operator) {
             (Some(tenant), Some(roles), None, None, false) => Grant::Tenant {
                 tenant: tenant.parse().map_err(|_| "tenant: not a lower-case RFC 1123 label".to_owned())?,

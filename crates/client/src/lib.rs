@@ -11,6 +11,7 @@
 //! **Invariant:** an outcome is *unavailable* only if no attempt can have reached the log; else it is *unknown*.
 //! **Invariant:** no error, log line or `Debug` of this crate shows a payload or a token.
 
+mod attempt;
 mod backup;
 mod builder;
 mod call;
@@ -35,8 +36,8 @@ use pi_proto::admin::v1::members_client::MembersClient;
 use pi_proto::nodes::v1::nodes_client::NodesClient;
 use pi_proto::pods::v1::pods_client::PodsClient;
 use pi_proto::regions::v1::regions_client::RegionsClient;
+use pi_proto::regions::v1::{ListRegionsRequest, ListRegionsResponse};
 use pi_proto::secrets::v1::secrets_client::SecretsClient;
-use pi_runtime::backoff::Backoff;
 use pi_types::{RegionName, RequestId};
 use tonic::transport::Channel;
 
@@ -46,7 +47,7 @@ pub use call::new_request_id;
 pub use credential::Credential;
 pub use error::{Error, Unavailable};
 pub use hidden::Hidden;
-pub use key_file::{Connection, KeyFile, KeyFileError, plain, read_private};
+pub use key_file::{Connection, KeyFile, KeyFileError, plain};
 /// A certificate and its key, for [`Builder::certificate`].
 pub use pi_net::Pair;
 /// The messages of the service, for callers (`cli`, `dev`, `kubelet`) that do not depend on `pi-proto` themselves.
@@ -56,7 +57,7 @@ pub use pi_proto::{
 };
 pub use watch::{Link, Watch, Watched};
 
-use call::{Operation, Routed};
+use attempt::Operation;
 
 /// The largest answer taken: a full page of the largest secrets with room to spare.
 const ANSWER_BYTES_MAX: usize = 16 * 1024 * 1024;
@@ -76,19 +77,18 @@ pub struct CallOptions {
 #[derive(Clone)]
 pub struct Client {
     inner: Arc<Inner>,
+    credential: Option<Arc<Credential>>,
+    /// Counts attempts, to use the endpoints in turn.
+    turn: Arc<AtomicUsize>,
 }
 
 struct Inner {
-    /// One or several connections to every endpoint, used in turn.
+    /// One for each endpoint.
     channels: Vec<Channel>,
     endpoints: Vec<String>,
-    /// Without TLS.
     plaintext: bool,
-    next: AtomicUsize,
-    credential: Option<Credential>,
     region: Option<RegionName>,
     deadline: Duration,
-    backoff: Backoff,
 }
 
 /// Hides the credential.
@@ -103,7 +103,6 @@ impl std::fmt::Debug for Client {
 
 impl Client {
     /// Starts a client.
-    #[must_use]
     pub fn builder() -> Builder {
         Builder::default()
     }
@@ -111,243 +110,161 @@ impl Client {
     /// The same connections with another credential.
     #[must_use]
     pub fn with_credential(&self, credential: Credential) -> Self {
-        let Inner { channels, endpoints, plaintext, region, deadline, backoff, .. } = &*self.inner;
-        Self {
-            inner: Arc::new(Inner {
-                channels: channels.clone(),
-                endpoints: endpoints.clone(),
-                plaintext: *plaintext,
-                next: AtomicUsize::new(self.inner.next.load(Ordering::Relaxed)),
-                credential: Some(credential),
-                region: region.clone(),
-                deadline: *deadline,
-                backoff: *backoff,
-            }),
+        let turn = Arc::new(self.turn.load(Ordering::Relaxed).into());
+        Self { inner: Arc::clone(&self.inner), credential: Some(Arc::new(credential)), turn }
+    }
+
+    /// All regions that the gateway serves. Needs no credential. A node refuses it.
+    pub async fn list_regions(&self, options: CallOptions) -> Result<Vec<regions::Region>, Error> {
+        Ok(self.describe_cluster(options).await?.regions)
+    }
+
+    /// The cluster's name and regions. Needs no credential. A node refuses it.
+    pub async fn describe_cluster(&self, options: CallOptions) -> Result<ListRegionsResponse, Error> {
+        let send = |channel, request| async move { RegionsClient::new(channel).list_regions(request).await };
+        self.call(Operation::Lookup("list regions"), String::new(), ListRegionsRequest {}, options, send)
+            .await
+    }
+
+    /// Describes the cluster if the settings lack its name or cover several regions.
+    pub async fn discover(
+        &self,
+        settings: &settings::Settings,
+        deadline: Duration,
+    ) -> Result<Option<ListRegionsResponse>, Error> {
+        let one_region = matches!(settings.regions(), Ok(settings::Regions::One(_)));
+        if one_region && !settings.asks_for_cluster_name() {
+            return Ok(None);
+        }
+        match self.describe_cluster(CallOptions { deadline: Some(deadline), ..Default::default() }).await {
+            // The server is a node, which can still serve its own region.
+            Err(Error::Refused(_)) if one_region => Ok(None),
+            answer => answer.map(Some),
         }
     }
 
-    /// The region used where neither request nor options name one.
-    #[must_use]
-    pub fn region(&self) -> Option<&RegionName> {
-        self.inner.region.as_ref()
-    }
-
-    /// The next connection in turn.
-    fn channel(&self) -> Channel {
-        self.next_channel().1
-    }
-
-    /// The next connection in turn, and which of the endpoints it leads to.
+    /// The index of the next endpoint in turn, and its connection.
     fn next_channel(&self) -> (usize, Channel) {
-        let turn = self.inner.next.fetch_add(1, Ordering::Relaxed) % self.inner.channels.len();
-        (turn % self.inner.endpoints.len(), self.inner.channels[turn].clone())
+        let endpoint = self.turn.fetch_add(1, Ordering::Relaxed) % self.inner.channels.len();
+        (endpoint, self.inner.channels[endpoint].clone())
     }
 }
 
-/// Implements [`Routed`] for requests and a method of [`Client`] for each RPC.
+/// Defines a method of [`Client`] for each unary RPC.
 macro_rules! calls {
     ($($(#[$doc:meta])* $kind:ident $name:ident = $title:literal,
         $service:ident.$method:ident($request:ty) -> $answer:ty;)*) => {
         impl Client {
             $($(#[$doc])*
-            ///
-            /// # Errors
-            /// See [`Error`].
-            pub async fn $name(&self, request: $request, options: CallOptions) -> Result<$answer, Error> {
-                let operation = Operation::$kind($title);
-                self.call(operation, request, options, |channel, request| async move {
+            pub async fn $name(&self, mut request: $request, options: CallOptions) -> Result<$answer, Error> {
+                let region = self.fill_region(&mut request.region, &options)?;
+                self.call(Operation::$kind($title), region, request, options, |channel, request| async move {
                     let mut client = $service::new(channel).max_decoding_message_size(ANSWER_BYTES_MAX);
                     client.$method(request).await
                 })
                 .await
             })*
         }
-        $(impl Routed for $request {
-            fn region_mut(&mut self) -> Option<&mut String> {
-                Some(&mut self.region)
-            }
-        })*
     };
 }
 
 calls! {
     /// Creates a secret.
-    mutation create = "create secret", SecretsClient.create(secrets::CreateRequest) -> secrets::CreateResponse;
+    Mutation create = "create secret", SecretsClient.create(
+        secrets::CreateRequest) -> secrets::CreateResponse;
     /// Reads a secret's metadata.
-    read get = "get secret", SecretsClient.get(secrets::GetRequest) -> secrets::GetResponse;
+    Lookup get = "get secret", SecretsClient.get(secrets::GetRequest) -> secrets::GetResponse;
     /// Reads a secret's payload.
-    read access = "access secret", SecretsClient.access(secrets::AccessRequest) -> secrets::AccessResponse;
+    Read access = "access secret", SecretsClient.access(secrets::AccessRequest) -> secrets::AccessResponse;
     /// Finds the credential that pulls an image.
-    read access_image = "find the image's credential", SecretsClient.access_image(
+    Read access_image = "find the image's credential", SecretsClient.access_image(
         secrets::AccessImageRequest) -> secrets::AccessImageResponse;
     /// Lists one page of secrets.
-    read list = "list secrets", SecretsClient.list(secrets::ListRequest) -> secrets::ListResponse;
+    Lookup list = "list secrets", SecretsClient.list(secrets::ListRequest) -> secrets::ListResponse;
     /// Replaces payload, labels or annotations.
-    mutation update = "update secret", SecretsClient.update(secrets::UpdateRequest) -> secrets::UpdateResponse;
+    Mutation update = "update secret", SecretsClient.update(
+        secrets::UpdateRequest) -> secrets::UpdateResponse;
     /// Deletes a secret.
-    mutation delete = "delete secret", SecretsClient.delete(secrets::DeleteRequest) -> secrets::DeleteResponse;
+    Mutation delete = "delete secret", SecretsClient.delete(
+        secrets::DeleteRequest) -> secrets::DeleteResponse;
     /// Creates a pod.
-    mutation create_pod = "create pod", PodsClient.create(pods::CreateRequest) -> pods::CreateResponse;
+    Mutation create_pod = "create pod", PodsClient.create(pods::CreateRequest) -> pods::CreateResponse;
     /// Reads a pod with its manifest and events.
-    read get_pod = "get pod", PodsClient.get(pods::GetRequest) -> pods::GetResponse;
+    Lookup get_pod = "get pod", PodsClient.get(pods::GetRequest) -> pods::GetResponse;
     /// Lists one page of pods.
-    read list_pods = "list pods", PodsClient.list(pods::ListRequest) -> pods::ListResponse;
+    Lookup list_pods = "list pods", PodsClient.list(pods::ListRequest) -> pods::ListResponse;
     /// Deletes a pod.
-    mutation delete_pod = "delete pod", PodsClient.delete(pods::DeleteRequest) -> pods::DeleteResponse;
+    Mutation delete_pod = "delete pod", PodsClient.delete(pods::DeleteRequest) -> pods::DeleteResponse;
     /// Kubelets: announces a machine.
-    mutation register_machine = "register machine", NodesClient.register(
+    Mutation register_machine = "register machine", NodesClient.register(
         nodes::RegisterRequest) -> nodes::RegisterResponse;
     /// Kubelets: says that a machine lives.
-    read heartbeat = "send heartbeat", NodesClient.heartbeat(nodes::HeartbeatRequest) -> nodes::HeartbeatResponse;
+    Read heartbeat = "send heartbeat", NodesClient.heartbeat(
+        nodes::HeartbeatRequest) -> nodes::HeartbeatResponse;
     /// Kubelets: what became of a pod.
-    mutation report_pod = "report pod", NodesClient.report_pod(nodes::ReportPodRequest) -> nodes::ReportPodResponse;
+    Mutation report_pod = "report pod", NodesClient.report_pod(
+        nodes::ReportPodRequest) -> nodes::ReportPodResponse;
     /// Operators: lists one page of machines.
-    read list_machines = "list machines", NodesClient.list(nodes::ListRequest) -> nodes::ListResponse;
+    Lookup list_machines = "list machines", NodesClient.list(nodes::ListRequest) -> nodes::ListResponse;
     /// Operators: deletes a machine that is gone for good.
-    mutation delete_machine = "delete machine", NodesClient.delete(nodes::DeleteRequest) -> nodes::DeleteResponse;
+    Mutation delete_machine = "delete machine", NodesClient.delete(
+        nodes::DeleteRequest) -> nodes::DeleteResponse;
     /// Reads the caller's quota and use in a region, and the region's nodes.
-    read get_region = "get region", RegionsClient.get_region(regions::GetRegionRequest) -> regions::GetRegionResponse;
+    Lookup get_region = "get region", RegionsClient.get_region(
+        regions::GetRegionRequest) -> regions::GetRegionResponse;
     /// Operators: forms a region's group.
-    mutation bootstrap = "bootstrap region", AdminClient.bootstrap(admin::BootstrapRequest) -> admin::BootstrapResponse;
+    Mutation bootstrap = "bootstrap region", AdminClient.bootstrap(
+        admin::BootstrapRequest) -> admin::BootstrapResponse;
     /// Operators: sets how many secrets or pods a tenant may have.
-    mutation set_quota = "set quota", AdminClient.set_quota(admin::SetQuotaRequest) -> admin::SetQuotaResponse;
+    Mutation set_quota = "set quota", AdminClient.set_quota(
+        admin::SetQuotaRequest) -> admin::SetQuotaResponse;
     /// Operators: what one node knows of itself and its group.
-    read status = "get status", AdminClient.status(admin::StatusRequest) -> admin::StatusResponse;
+    Lookup status = "get status", AdminClient.status(admin::StatusRequest) -> admin::StatusResponse;
     /// Operators: stores an API credential.
-    mutation create_credential = "create credential", CredentialsClient.create_credential(
+    Mutation create_credential = "create credential", CredentialsClient.create_credential(
         admin::CreateCredentialRequest) -> admin::CreateCredentialResponse;
     /// Operators, and a tenant's admin: lists one page of API credentials.
-    read list_credentials = "list credentials", CredentialsClient.list_credentials(
+    Lookup list_credentials = "list credentials", CredentialsClient.list_credentials(
         admin::ListCredentialsRequest) -> admin::ListCredentialsResponse;
     /// Operators: disables an API credential, or enables it.
-    mutation set_credential_disabled = "set credential disabled", CredentialsClient.set_credential_disabled(
+    Mutation set_credential_disabled = "set credential disabled", CredentialsClient.set_credential_disabled(
         admin::SetCredentialDisabledRequest) -> admin::SetCredentialDisabledResponse;
     /// Operators: replaces the roles of a tenant's API credential.
-    mutation set_credential_roles = "set credential roles", CredentialsClient.set_credential_roles(
+    Mutation set_credential_roles = "set credential roles", CredentialsClient.set_credential_roles(
         admin::SetCredentialRolesRequest) -> admin::SetCredentialRolesResponse;
     /// Operators: forgets an API credential.
-    mutation delete_credential = "delete credential", CredentialsClient.delete_credential(
+    Mutation delete_credential = "delete credential", CredentialsClient.delete_credential(
         admin::DeleteCredentialRequest) -> admin::DeleteCredentialResponse;
     /// Operators: makes a new seed the active one; payloads are then sealed anew by themselves.
-    mutation rotate_key = "rotate key", KeysClient.rotate_key(
+    Mutation rotate_key = "rotate key", KeysClient.rotate_key(
         admin::RotateKeyRequest) -> admin::RotateKeyResponse;
     /// Operators: a region's seeds, and how far a rotation is.
-    read get_rotation = "get rotation", KeysClient.get_rotation(
+    Lookup get_rotation = "get rotation", KeysClient.get_rotation(
         admin::GetRotationRequest) -> admin::GetRotationResponse;
     /// Operators: every node of a region, and what to do about what is not as it should be.
-    read inspect_region = "inspect region", MembersClient.inspect_region(
+    Read inspect_region = "inspect region", MembersClient.inspect_region(
         admin::InspectRegionRequest) -> admin::InspectRegionResponse;
     /// Operators: gives out the id of a node to be added.
-    mutation reserve_node = "reserve node", MembersClient.reserve_node(
+    Mutation reserve_node = "reserve node", MembersClient.reserve_node(
         admin::ReserveNodeRequest) -> admin::ReserveNodeResponse;
     /// Operators: the next step towards a node being a voter.
-    mutation add_node = "add node", MembersClient.add_node(admin::AddNodeRequest) -> admin::AddNodeResponse;
+    Mutation add_node = "add node", MembersClient.add_node(admin::AddNodeRequest) -> admin::AddNodeResponse;
     /// Operators: the next step towards a node being no member.
-    mutation remove_node = "remove node", MembersClient.remove_node(
+    Mutation remove_node = "remove node", MembersClient.remove_node(
         admin::RemoveNodeRequest) -> admin::RemoveNodeResponse;
     /// Operators: hands leadership to another voter.
-    mutation transfer_leader = "transfer leader", MembersClient.transfer_leader(
+    Mutation transfer_leader = "transfer leader", MembersClient.transfer_leader(
         admin::TransferLeaderRequest) -> admin::TransferLeaderResponse;
     /// Operators: makes a node ready to be stopped.
-    mutation drain_node = "drain node", MembersClient.drain_node(
+    Mutation drain_node = "drain node", MembersClient.drain_node(
         admin::DrainNodeRequest) -> admin::DrainNodeResponse;
     /// Operators: puts a drained node back into service.
-    mutation undrain_node = "undrain node", MembersClient.undrain_node(
+    Mutation undrain_node = "undrain node", MembersClient.undrain_node(
         admin::UndrainNodeRequest) -> admin::UndrainNodeResponse;
     /// Operators: records a member's new addresses.
-    mutation move_node = "move node", MembersClient.move_node(
+    Mutation move_node = "move node", MembersClient.move_node(
         admin::MoveNodeRequest) -> admin::MoveNodeResponse;
     /// Operators: lets a region's log hold what only the present version reads.
-    mutation finalize_upgrade = "finalize upgrade", MembersClient.finalize_upgrade(
+    Mutation finalize_upgrade = "finalize upgrade", MembersClient.finalize_upgrade(
         admin::FinalizeUpgradeRequest) -> admin::FinalizeUpgradeResponse;
-}
-
-impl Routed for regions::ListRegionsRequest {
-    fn region_mut(&mut self) -> Option<&mut String> {
-        None
-    }
-}
-
-impl Routed for admin::BackupRequest {
-    fn region_mut(&mut self) -> Option<&mut String> {
-        Some(&mut self.region)
-    }
-}
-
-impl Routed for secrets::WatchRequest {
-    fn region_mut(&mut self) -> Option<&mut String> {
-        Some(&mut self.region)
-    }
-}
-
-impl Routed for nodes::WatchRequest {
-    fn region_mut(&mut self) -> Option<&mut String> {
-        Some(&mut self.region)
-    }
-}
-
-impl Routed for pods::WatchRequest {
-    fn region_mut(&mut self) -> Option<&mut String> {
-        Some(&mut self.region)
-    }
-}
-
-impl Client {
-    /// All regions the gateway serves. Needs no credential; a node does not answer it.
-    ///
-    /// # Errors
-    /// See [`Error`].
-    pub async fn list_regions(&self, options: CallOptions) -> Result<Vec<regions::Region>, Error> {
-        Ok(self.describe_cluster(options).await?.regions)
-    }
-
-    /// The cluster's name and its regions, as the gateway knows them. Needs no credential; a node does not
-    /// answer it.
-    ///
-    /// # Errors
-    /// See [`Error`].
-    pub async fn describe_cluster(
-        &self,
-        options: CallOptions,
-    ) -> Result<regions::ListRegionsResponse, Error> {
-        let operation = Operation::read("list regions");
-        let request = regions::ListRegionsRequest {};
-        let answer = self.call(operation, request, options, |channel, request| async move {
-            RegionsClient::new(channel).list_regions(request).await
-        });
-        answer.await
-    }
-
-    /// Watches secrets: the present state, then every change. The stream resumes by itself where it broke off; see
-    /// [`Watch::next`]. `options.deadline` bounds one attempt to connect and its retries, not the stream.
-    ///
-    /// # Errors
-    /// The request names no region.
-    pub fn watch(&self, request: secrets::WatchRequest, options: CallOptions) -> Result<Watch, Error> {
-        Watch::new(self.clone(), request, options)
-    }
-
-    /// Kubelets: watches the pods bound to a machine and the secrets they name.
-    ///
-    /// # Errors
-    /// The request names no region.
-    pub fn watch_machine(
-        &self,
-        request: nodes::WatchRequest,
-        options: CallOptions,
-    ) -> Result<Watch<nodes::WatchRequest>, Error> {
-        Watch::new(self.clone(), request, options)
-    }
-
-    /// Watches pods, as [`Client::watch`] does secrets.
-    ///
-    /// # Errors
-    /// The request names no region.
-    pub fn watch_pods(
-        &self,
-        request: pods::WatchRequest,
-        options: CallOptions,
-    ) -> Result<Watch<pods::WatchRequest>, Error> {
-        Watch::new(self.clone(), request, options)
-    }
 }

@@ -3,11 +3,12 @@
 //! program.
 
 use std::path::PathBuf;
+use std::str::FromStr;
 use std::time::Duration;
 
-use pi_types::{Namespace, RegionName, RequestId, SecretName};
+use pi_types::{Invalid, Namespace, RegionName, RequestId, SecretName};
 
-use crate::config::{Cluster, Config, Context, User};
+use crate::config::{Config, Context, User};
 use crate::identity::{self, Identity};
 use crate::{Builder, Client, Credential, Hidden};
 
@@ -58,10 +59,6 @@ pub enum Unusable {
 }
 
 impl Unusable {
-    pub(crate) fn given(text: impl Into<String>) -> Self {
-        Self::Given(text.into())
-    }
-
     pub(crate) fn configured(text: impl Into<String>) -> Self {
         Self::Configured(text.into())
     }
@@ -69,10 +66,10 @@ impl Unusable {
 
 /// How long a change is tried before giving up, unless `--request-timeout` says otherwise: longer than an election
 /// and the retries after it take, because the outcome of one that was given up may be unknown.
-pub const REQUEST_TIMEOUT_DEFAULT: Duration = Duration::from_secs(15);
+const REQUEST_TIMEOUT_DEFAULT: Duration = Duration::from_secs(15);
 
 /// The same of a read: giving up early costs nothing, and somebody is probably waiting at a terminal.
-pub const READ_TIMEOUT_DEFAULT: Duration = Duration::from_secs(5);
+const READ_TIMEOUT_DEFAULT: Duration = Duration::from_secs(5);
 
 /// Where commands act.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -136,21 +133,24 @@ const HOW_TO_SET_REGION: &str = "--region REGION (or several: --region A,B, or -
 impl Settings {
     /// Merges the three sources. Names that are wrong or that the configuration does not know are errors here.
     pub fn merge(options: &Options, var: Var<'_>, config: &Config, side: Side) -> Result<Settings, Unusable> {
-        let (context_name, context) = chosen_context(options, var, config, side)?;
-        let user = chosen_user(options, var, config, &context)?;
-        let (name, cluster) = chosen_cluster(config, &context)?;
-        let server =
-            given(&options.server).or_else(|| var("PI_SERVER")).unwrap_or_else(|| cluster.server.clone());
-        let endpoints =
-            server.split(',').map(str::trim).filter(|it| !it.is_empty()).map(str::to_owned).collect();
-        let cluster_name = given(&options.cluster_name).or_else(|| var("PI_CLUSTER_NAME"));
-        let certificate_authority = options
-            .certificate_authority
-            .clone()
-            .or_else(|| var("PI_CERTIFICATE_AUTHORITY").map(PathBuf::from));
+        let asked = |option: &Option<String>, variable: &str| given(option).or_else(|| var(variable));
+        let context_name = asked(&options.context, "PI_CONTEXT").unwrap_or_else(|| match side {
+            Side::Operator if !config.operator_context.is_empty() => config.operator_context.clone(),
+            Side::Operator | Side::Tenant => config.current_context.clone(),
+        });
+        let context = find("context", &context_name, &config.contexts, |it| (&it.name, &it.context))?;
+        let user_name = asked(&options.user, "PI_USER").unwrap_or_else(|| context.user.clone());
+        let user = find("user", &user_name, &config.users, |it| (&it.name, &it.user))?;
+        let (entry, cluster) = match (&context.cluster, config.clusters.as_slice()) {
+            // A context need not name the cluster if there is only one.
+            (name, [only]) if name.is_empty() => (only.name.clone(), only.cluster.clone()),
+            (name, all) => (name.clone(), find("cluster", name, all, |it| (&it.name, &it.cluster))?),
+        };
+        let server = asked(&options.server, "PI_SERVER").unwrap_or_else(|| cluster.server.clone());
+        let ca_of_env = || var("PI_CERTIFICATE_AUTHORITY").map(PathBuf::from);
         let is_plaintext =
             || cluster.insecure_plaintext || var("PI_INSECURE_PLAINTEXT").is_some_and(|it| it == "true");
-        let authority = match certificate_authority {
+        let authority = match options.certificate_authority.clone().or_else(ca_of_env) {
             _ if options.insecure_plaintext => Some(Authority::None),
             // An authority that is named means TLS, whatever the configuration says.
             Some(file) => Some(Authority::File(file)),
@@ -159,22 +159,17 @@ impl Settings {
         };
         // An option that names the user, by itself or by its context, comes before the environment's keys.
         let explicit_user = given(&options.user).is_some() || given(&options.context).is_some();
-        let namespace = match given(&options.namespace).or_else(|| var("PI_NAMESPACE")) {
-            Some(text) => Some(parse_namespace(&text)?),
-            None => context.namespace.as_deref().map(parse_namespace).transpose()?,
-        };
+        let namespace = asked(&options.namespace, "PI_NAMESPACE").or_else(|| context.namespace.clone());
         Ok(Settings {
-            endpoints,
+            endpoints: comma_separated(&server).map(str::to_owned).collect(),
             authority,
-            cluster_name: cluster_name.or(cluster.cluster_name),
-            entry: name,
+            cluster_name: asked(&options.cluster_name, "PI_CLUSTER_NAME").or(cluster.cluster_name),
+            entry,
+            namespace: namespace.map(|text| parse("namespace", &text)).transpose()?,
             identity: Identity::choose(options, var, &user, explicit_user)?,
             regions: chosen_regions(options, var, &context, &user)?,
             context: context_name,
-            namespace,
-            pull_secrets: given(&options.pull_secrets)
-                .or_else(|| var("PI_PULL_SECRETS"))
-                .or(context.pull_secrets),
+            pull_secrets: asked(&options.pull_secrets, "PI_PULL_SECRETS").or(context.pull_secrets),
             login_secret: var("PI_LOGIN_SECRET").or(context.login_secret),
             timeout: options.request_timeout,
             request_id: options.request_id,
@@ -183,31 +178,26 @@ impl Settings {
 
     /// Says at once all that is missing of server, credential and regions.
     pub fn check(&self) -> Result<(), Unusable> {
-        let missing: Vec<(&str, &str)> = [
-            (self.endpoints.is_empty(), ("server", HOW_TO_SET_SERVER)),
-            (self.identity.is_nobody(), ("credential", identity::HOW_TO_SET)),
-            (self.regions.is_none(), ("region", HOW_TO_SET_REGION)),
-        ]
-        .into_iter()
-        .filter_map(|(is_missing, what)| is_missing.then_some(what))
-        .collect();
-        match missing.as_slice() {
-            [] => Ok(()),
-            [("server", _)] => self.endpoints().map(|_| ()),
-            [("credential", _)] => self.credential("").map(|_| ()),
-            [_] => self.regions().map(|_| ()),
-            several => {
-                let names: Vec<&str> = several.iter().map(|it| it.0).collect();
-                let lines: String = several
-                    .iter()
-                    .map(|(name, how)| format!("\n  {:<12}{how}", format!("{name}:")))
-                    .collect();
-                Err(Unusable::configured(format!(
-                    "not configured: {}. With the file of a credential: 'pi config import FILE'. Without one, set them by{lines}",
-                    names.join(", ")
-                )))
-            }
+        let required = [
+            ("server", HOW_TO_SET_SERVER, self.endpoints().err()),
+            (
+                "credential",
+                identity::HOW_TO_SET,
+                (self.identity == Identity::Missing).then(identity::missing),
+            ),
+            ("region", HOW_TO_SET_REGION, self.regions().err()),
+        ];
+        let mut missing: Vec<_> = required.into_iter().filter(|(.., error)| error.is_some()).collect();
+        if missing.len() < 2 {
+            return missing.pop().and_then(|(.., error)| error).map_or(Ok(()), Err);
         }
+        let names = missing.iter().map(|(name, ..)| *name).collect::<Vec<_>>().join(", ");
+        let lines: String =
+            missing.iter().map(|(name, how, _)| format!("\n  {:<12}{how}", format!("{name}:"))).collect();
+        Err(Unusable::configured(format!(
+            "not configured: {names}. With the file of a credential: 'pi config import FILE'. Without one, \
+             set them by{lines}"
+        )))
     }
 
     /// The gateways' addresses, at least one.
@@ -231,14 +221,16 @@ impl Settings {
                 ),
             };
             Unusable::configured(format!(
-                "no CA certificate is set{name}, and gateways are known by their certificates. To set it: {set}. For a public CA, FILE is the system's bundle, such as /etc/ssl/certs/ca-certificates.crt"
+                "no CA certificate is set{name}, and gateways are known by their certificates. To set it: \
+                 {set}. For a public CA, FILE is the system's bundle, such as \
+                 /etc/ssl/certs/ca-certificates.crt"
             ))
         })
     }
 
     /// Whether the cluster must be asked for its name, which tokens are signed for.
     pub fn asks_for_cluster_name(&self) -> bool {
-        self.cluster_name.is_none() && self.identity.signs()
+        self.cluster_name.is_none() && matches!(self.identity, Identity::Keys { .. })
     }
 
     /// The cluster's own name: the configured one, else what the cluster answered, else that of its entry in the
@@ -257,7 +249,7 @@ impl Settings {
     pub fn regions(&self) -> Result<&Regions, Unusable> {
         self.regions.as_ref().ok_or_else(|| {
             let context = if self.context.is_empty() { "NAME" } else { &self.context };
-            Unusable::given(format!(
+            Unusable::Given(format!(
                 "no region is named: secrets are regional. Give -r REGION (or several: -r A,B, or --all-regions) or PI_REGION; \
                  'pi region list' shows them. To keep one: 'pi config set-context {context} --region REGION'"
             ))
@@ -281,11 +273,8 @@ impl Settings {
 
     /// The secrets in which plugins look for credentials; empty: all of the namespace.
     pub fn pull_secrets(&self) -> Result<Vec<SecretName>, Unusable> {
-        let names = self.pull_secrets.iter().flat_map(|it| it.split(',')).map(str::trim);
-        names
-            .filter(|it| !it.is_empty())
-            .map(|it| parse_secret(it, "--secret, PI_PULL_SECRETS or pull-secrets"))
-            .collect()
+        let names = self.pull_secrets.iter().flat_map(|it| comma_separated(it));
+        names.map(|it| parse_secret(it, "--secret, PI_PULL_SECRETS or pull-secrets")).collect()
     }
 
     /// The secret in which `docker login` may keep credentials; `None`: it may not.
@@ -296,12 +285,9 @@ impl Settings {
 
     /// A client of the configured servers, without a credential.
     pub fn client(&self) -> Result<Builder, Unusable> {
-        let builder = Client::builder().endpoints(self.endpoints()?.to_vec()).deadline(self.timeout());
-        Ok(match self.authority()? {
-            Authority::None => builder.insecure_plaintext(),
-            Authority::File(file) => builder.ca(file.clone()),
-            Authority::Pem(pem) => builder.ca_pem(pem.clone()),
-        })
+        let mut builder = Client::builder().endpoints(self.endpoints()?.to_vec()).deadline(self.timeout());
+        builder.authority = Some(self.authority()?.clone());
+        Ok(builder)
     }
 
     /// The id under which to repeat a mutation.
@@ -326,58 +312,31 @@ impl Settings {
 }
 
 /// An option's text; an empty one counts as not given, as in kubectl.
-#[must_use]
 pub fn given(option: &Option<String>) -> Option<String> {
     option.clone().filter(|text| !text.is_empty())
 }
 
-fn chosen_context(
-    options: &Options,
-    var: Var<'_>,
-    config: &Config,
-    side: Side,
-) -> Result<(String, Context), Unusable> {
-    let asked = given(&options.context).or_else(|| var("PI_CONTEXT"));
-    let name = asked.unwrap_or_else(|| match side {
-        Side::Operator if !config.operator_context.is_empty() => config.operator_context.clone(),
-        Side::Operator | Side::Tenant => config.current_context.clone(),
-    });
-    if name.is_empty() {
-        return Ok(Default::default());
-    }
-    let context = config
-        .context(&name)
-        .cloned()
-        .ok_or_else(|| unknown("context", &name, config.contexts.iter().map(|it| &it.name)))?;
-    Ok((name, context))
+fn comma_separated(list: &str) -> impl Iterator<Item = &str> {
+    list.split(',').map(str::trim).filter(|it| !it.is_empty())
 }
 
-fn chosen_user(
-    options: &Options,
-    var: Var<'_>,
-    config: &Config,
-    context: &Context,
-) -> Result<User, Unusable> {
-    let asked = given(&options.user).or_else(|| var("PI_USER"));
-    let name = asked.unwrap_or_else(|| context.user.clone());
-    if name.is_empty() {
-        return Ok(User::default());
-    }
-    config.user(&name).cloned().ok_or_else(|| unknown("user", &name, config.users.iter().map(|it| &it.name)))
-}
-
-/// The context's cluster and its name; one without name or server where there is none.
-fn chosen_cluster(config: &Config, context: &Context) -> Result<(String, Cluster), Unusable> {
-    if context.cluster.is_empty() {
-        // A context needs no cluster where there is only one.
-        return Ok(match config.clusters.as_slice() {
-            [only] => (only.name.clone(), only.cluster.clone()),
-            _ => Default::default(),
-        });
-    }
-    match config.cluster(&context.cluster) {
-        Some(cluster) => Ok((context.cluster.clone(), cluster.clone())),
-        None => Err(unknown("cluster", &context.cluster, config.clusters.iter().map(|it| &it.name))),
+/// Looks up an entry of the configuration. An empty name stands for an empty entry.
+fn find<Named, T: Clone + Default>(
+    what: &str,
+    name: &str,
+    entries: &[Named],
+    parts: fn(&Named) -> (&String, &T),
+) -> Result<T, Unusable> {
+    match entries.iter().map(parts).find(|(key, _)| *key == name) {
+        _ if name.is_empty() => Ok(T::default()),
+        Some((_, entry)) => Ok(entry.clone()),
+        None => {
+            let known: Vec<&str> = entries.iter().map(|it| parts(it).0.as_str()).collect();
+            let known = if known.is_empty() { "none".to_owned() } else { known.join(", ") };
+            Err(Unusable::configured(format!(
+                "the configuration has no {what} {name:?} (it has: {known}); see 'pi config view'"
+            )))
+        }
     }
 }
 
@@ -398,8 +357,7 @@ fn chosen_regions(
     };
     let mut names: Vec<RegionName> = Vec::new();
     for text in texts.iter().map(|it| it.trim()).filter(|it| !it.is_empty()) {
-        let name: RegionName =
-            text.parse().map_err(|invalid| Unusable::given(format!("invalid region {text:?}: {invalid}")))?;
+        let name = parse("region", text)?;
         if !names.contains(&name) {
             names.push(name);
         }
@@ -411,8 +369,8 @@ fn chosen_regions(
     })
 }
 
-fn parse_namespace(text: &str) -> Result<Namespace, Unusable> {
-    text.parse().map_err(|invalid| Unusable::given(format!("invalid namespace {text:?}: {invalid}")))
+fn parse<T: FromStr<Err = Invalid>>(what: &str, text: &str) -> Result<T, Unusable> {
+    text.parse().map_err(|invalid| Unusable::Given(format!("invalid {what} {text:?}: {invalid}")))
 }
 
 fn parse_secret(text: &str, source: &str) -> Result<SecretName, Unusable> {
@@ -420,17 +378,10 @@ fn parse_secret(text: &str, source: &str) -> Result<SecretName, Unusable> {
         .map_err(|invalid| Unusable::configured(format!("invalid secret {text:?} in {source}: {invalid}")))
 }
 
-fn unknown<'a>(what: &str, name: &str, known: impl Iterator<Item = &'a String>) -> Unusable {
-    let known: Vec<&str> = known.map(String::as_str).collect();
-    let known = if known.is_empty() { "none".to_owned() } else { known.join(", ") };
-    Unusable::configured(format!(
-        "the configuration has no {what} {name:?} (it has: {known}); see 'pi config view'"
-    ))
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::config::Cluster;
 
     fn config() -> Config {
         let mut config = Config { current_context: "c".to_owned(), ..Config::default() };

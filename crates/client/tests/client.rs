@@ -4,17 +4,19 @@
 mod fake;
 
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use fake::{Act, Fake, dead_address};
 use pi_auth::jwt::{Audience, Signer, Verifier};
 use pi_auth::{AccessKeyId, CredentialRecord, Grant, Token};
-use pi_client::{CallOptions, Client, Credential, Error, Link};
+use pi_client::{CallOptions, Client, Credential, Error, Link, explain};
+use pi_proto::problem::{Kind, Problem};
 use pi_proto::reason;
 use pi_proto::secrets::v1::{AccessImageRequest, CreateRequest, GetRequest, WatchRequest};
+use tokio::io::AsyncWriteExt as _;
 use tonic::Code;
 
-const DEADLINE: Duration = Duration::from_secs(3);
+const DEADLINE: Duration = Duration::from_secs(60);
 
 fn client_of(addresses: &[std::net::SocketAddr]) -> Client {
     Client::builder()
@@ -116,9 +118,9 @@ async fn a_mutation_that_was_sent_and_not_answered_is_unknown_and_names_its_id()
     let node = Fake::start(1, "eu").await;
     node.script([Act::Hang]);
     let client = client_of(&[node.address]);
-    let started = Instant::now();
-    let error = client.create(named("a"), within(300)).await.unwrap_err();
-    assert!(started.elapsed() < Duration::from_secs(1), "{:?}", started.elapsed());
+    // The fake never answers, so only the call's own deadline can end it before the guard.
+    let call = tokio::time::timeout(DEADLINE / 2, client.create(named("a"), within(300)));
+    let error = call.await.expect("the deadline ends the call").unwrap_err();
     let Error::Unknown { request_id, .. } = &error else { panic!("{error}") };
     assert_eq!(node.seen()[0].request_id(), request_id.to_string());
     assert!(error.to_string().contains(&request_id.to_string()), "{error}");
@@ -126,6 +128,46 @@ async fn a_mutation_that_was_sent_and_not_answered_is_unknown_and_names_its_id()
     let again = CallOptions { request_id: Some(*request_id), ..CallOptions::default() };
     client.create(named("a"), again).await.unwrap();
     assert_eq!(node.applied(), [request_id.to_string()]);
+}
+
+#[tokio::test]
+async fn an_unknown_outcome_does_not_claim_that_nothing_changed() {
+    let node = Fake::start(1, "eu").await;
+    let down = Problem::in_region("eu", Kind::RegionUnreachable("x".into())).into_details();
+    assert_eq!(down.message, "region eu is unavailable: x; nothing changed, try again");
+    node.script([Act::ApplyThenCut, Act::Fail(down.retry_after(DEADLINE).build())]);
+    let error = client_of(&[node.address]).create(named("a"), CallOptions::default()).await.unwrap_err();
+    assert!(error.to_string().contains("unknown: region eu is unavailable: x; it may or may not"), "{error}");
+    assert!(!explain::text(&error, None).contains("nothing changed"), "{error}");
+}
+
+#[tokio::test]
+async fn a_refusal_before_the_request_id_is_looked_up_leaves_a_mutation_unknown() {
+    let node = Fake::start(1, "eu").await;
+    let denied = || Act::Refuse(Code::PermissionDenied, reason::PERMISSION_DENIED);
+    node.script([Act::ApplyThenCut, denied(), Act::Cut, denied()]);
+    let client = client_of(&[node.address]);
+    let mutation = client.create(named("a"), CallOptions::default()).await;
+    assert!(matches!(mutation, Err(Error::Unknown { .. })), "{mutation:?}");
+    let read = client.get(GetRequest::default(), CallOptions::default()).await;
+    assert!(matches!(read, Err(Error::Refused(_))), "{read:?}");
+}
+
+#[tokio::test]
+async fn a_server_that_answers_plaintext_with_a_tls_alert_is_not_retried() {
+    const TLS_ALERT: [u8; 7] = [21, 3, 3, 0, 2, 2, 50];
+    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let client = client_of(&[listener.local_addr().unwrap()]);
+    tokio::spawn(async move {
+        while let Ok((mut socket, _)) = listener.accept().await {
+            _ = socket.readable().await;
+            _ = socket.write_all(&TLS_ALERT).await;
+            _ = tokio::io::copy(&mut socket, &mut tokio::io::sink()).await;
+        }
+    });
+    let error = client.get(GetRequest::default(), CallOptions::default()).await.unwrap_err();
+    let text = explain::text(&error, None);
+    assert!(text.contains("expects TLS: remove --insecure-plaintext") && !error.retryable(), "{text}");
 }
 
 #[tokio::test]

@@ -7,14 +7,14 @@ const READS: &[&str] = include!(concat!(env!("OUT_DIR"), "/reads.rs"));
 pub const PUBLIC_SERVICES: &[&str] = include!(concat!(env!("OUT_DIR"), "/services.rs"));
 
 /// Whether a package, such as `pi.secrets.v1`, is for clients.
-#[must_use]
 pub fn is_public(package: &str) -> bool {
-    PUBLIC_SERVICES.iter().any(|service| service.rsplit_once('.').is_some_and(|(of, _)| of == package))
+    // The errors have no service, but tools need their types to show the details of a status.
+    package == "pi.errors.v1"
+        || PUBLIC_SERVICES.iter().any(|service| service.rsplit_once('.').is_some_and(|(of, _)| of == package))
 }
 
 /// Whether a method changes nothing, so that an attempt without an answer leaves no question behind. `path` is
 /// `/package.Service/Method`; of one that this build does not know, the answer is no.
-#[must_use]
 pub fn only_reads(path: &str) -> bool {
     READS.binary_search(&path).is_ok()
 }

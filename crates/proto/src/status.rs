@@ -1,185 +1,167 @@
-//! The one mapping between our errors and gRPC statuses with google.rpc details.
+//! Writes and reads gRPC statuses with their details.
 //!
-//! Responsible for the form: every error of ours carries `ErrorInfo{reason, domain, metadata}`, and where it applies
-//! `QuotaFailure`, `BadRequest` and `RetryInfo`. Which code and reason a situation gets is decided where it arises (the
-//! services and the gateway); what a client does about it, in the client.
+//! Every error of ours carries an `ErrorInfo` and, where they apply, a [`Problem`], `QuotaFailure`,
+//! `BadRequest` and `RetryInfo`. [`crate::problem`] decides their content.
 //!
-//! **Invariant:** a status without our `ErrorInfo` did not come from a node or gateway of ours: it is the transport's.
+//! **Invariant:** a status without our `ErrorInfo` comes from the transport, not from our servers.
 
 use std::collections::{BTreeMap, HashMap};
 use std::time::Duration;
 
+use prost::Message;
+use prost_types::Any;
 use tonic::metadata::MetadataValue;
 use tonic::{Code, Status};
-use tonic_types::{ErrorDetails, FieldViolation, QuotaViolation, StatusExt};
+use tonic_types::{ErrorDetails, QuotaViolation, RpcStatusExt, StatusExt};
 
+use crate::problem::{Kind, Problem, Violation};
 use crate::{metadata, reason};
 
-/// A quota that a request met: `QuotaFailure` with the fields we use.
+const PROBLEM_TYPE_URL: &str = "type.googleapis.com/pi.errors.v1.Problem";
+/// A larger problem is not sent: a status travels in headers, which some clients limit to 8 KiB.
+const PROBLEM_BYTES_MAX: usize = 1024;
+
+/// The content of a status.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Details {
+    /// The gRPC code.
+    pub code: Code,
+    /// One of [`crate::reason`]. `None` if the status comes from the transport or a proxy.
+    pub reason: Option<String>,
+    /// The server's text.
+    pub message: String,
+    /// `None` if the server sent none, or one of a kind that this version does not know.
+    pub problem: Option<Problem>,
+    /// `ErrorInfo.metadata`.
+    pub metadata: BTreeMap<String, String>,
+    /// Quotas that were reached.
+    pub quotas: Vec<Quota>,
+    /// Invalid fields.
+    pub violations: Vec<Violation>,
+    /// How long to wait before a retry.
+    pub retry_after: Option<Duration>,
+    /// True if the request certainly never reached the log. A gateway strips this.
+    pub not_proposed: bool,
+    /// The leader's node id, as far as the node knows. A gateway strips this.
+    pub leader: Option<u64>,
+}
+
+/// The fields of `QuotaFailure` that we use.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Quota {
-    /// Whose: for example `tenant:acme region:us-central1`.
+    /// For example `tenant:acme region:us-central1`.
     pub subject: String,
-    /// What is counted: for example `secrets`.
+    /// What is counted, for example `secrets`.
     pub metric: String,
-    /// The quota.
+    /// The highest count allowed.
     pub limit: u64,
-    /// For people.
+    /// A text to show.
     pub description: String,
 }
 
-/// One malformed field: `BadRequest.FieldViolation`.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Violation {
-    /// Its path in the request.
-    pub field: String,
-    /// What was found and what is expected; never a payload.
-    pub description: String,
+/// Starts a status without a [`Problem`]. Errors for users start at [`Problem::into_details`].
+pub fn status(code: Code, reason: &str, message: impl Into<String>, metadata: &[(&str, String)]) -> Details {
+    Details {
+        code,
+        reason: Some(reason.to_owned()),
+        message: message.into(),
+        problem: None,
+        metadata: metadata.iter().map(|(key, value)| ((*key).to_owned(), value.clone())).collect(),
+        quotas: Vec::new(),
+        violations: Vec::new(),
+        retry_after: None,
+        not_proposed: false,
+        leader: None,
+    }
 }
 
-/// Starts a status of ours. `message` is for people: cause, value, limit, next command.
-pub fn status(
-    code: Code,
-    reason: &'static str,
-    message: impl Into<String>,
-    metadata: &[(&str, String)],
-) -> StatusBuilder {
-    let info: HashMap<_, _> =
-        metadata.iter().map(|(key, value)| ((*key).to_owned(), value.clone())).collect();
-    let mut details = ErrorDetails::new();
-    details.set_error_info(reason, reason::DOMAIN, info);
-    StatusBuilder { code, message: message.into(), details, not_proposed: None }
-}
-
-/// What gateways and nodes say of a method that they do not have; `name` is its path, or its service's name. Without a
-/// reason of ours, callers would take it for a fault of the connection, and try again.
-#[must_use]
+/// Refuses a method or service that this server lacks. Without a reason of ours, callers would
+/// assume a broken connection and retry.
 pub fn unknown_method(name: &str) -> Status {
-    // The caller's text; a bounded part of it is enough to recognise it by.
-    let name: String = name.chars().take(100).collect();
-    let text = format!("{name}: no such method here; is the client newer than the server?");
-    status(Code::Unimplemented, reason::UNKNOWN_METHOD, text, &[]).build()
+    // The name comes from the caller, so only a bounded part is echoed.
+    Kind::UnknownMethod(name.chars().take(100).collect()).into()
 }
 
-/// See [`status`].
-#[must_use]
-pub struct StatusBuilder {
-    code: Code,
-    message: String,
-    details: ErrorDetails,
-    /// Set: certainly not proposed; inside, the leader's node id where it is known.
-    not_proposed: Option<Option<u64>>,
-}
-
-impl StatusBuilder {
-    /// Adds the quota that was met.
+impl Details {
+    /// Adds a quota that was reached.
     pub fn quota(mut self, quota: Quota) -> Self {
-        let mut violation = QuotaViolation::new(quota.subject, quota.description);
-        violation.quota_metric = quota.metric;
-        violation.quota_value = i64::try_from(quota.limit).unwrap_or(i64::MAX);
-        let mut violations = self.details.quota_failure().map(|f| f.violations.clone()).unwrap_or_default();
-        violations.push(violation);
-        self.details.set_quota_failure(violations);
+        self.quotas.push(quota);
         self
     }
 
-    /// Adds one malformed field.
-    pub fn field_violation(mut self, field: impl Into<String>, description: impl Into<String>) -> Self {
-        let mut violations =
-            self.details.bad_request().map(|b| b.field_violations.clone()).unwrap_or_default();
-        violations.push(FieldViolation::new(field, description));
-        self.details.set_bad_request(violations);
-        self
+    /// Sets how long to wait before a retry.
+    pub fn retry_after(self, delay: Duration) -> Self {
+        Self { retry_after: Some(delay), ..self }
     }
 
-    /// Says when trying again makes sense.
-    pub fn retry_after(mut self, delay: Duration) -> Self {
-        self.details.set_retry_info(Some(delay));
-        self
+    /// Marks that the request never reached the log, so that a gateway may send it to `leader`.
+    pub fn not_proposed(self, leader: Option<u64>) -> Self {
+        Self { not_proposed: true, leader, ..self }
     }
 
-    /// Marks that the request certainly never reached the log, and where the leader is as far as the node knows. For
-    /// gateways, which act on both and strip them.
-    pub fn not_proposed(mut self, leader: Option<u64>) -> Self {
-        self.not_proposed = Some(leader);
-        self
-    }
-
-    /// The finished status.
-    #[must_use]
+    /// Encodes the status.
     pub fn build(self) -> Status {
-        let mut status = Status::with_error_details(self.code, self.message, self.details);
-        if let Some(leader) = self.not_proposed {
-            let headers = status.metadata_mut();
+        let mut details = ErrorDetails::new();
+        if let Some(reason) = self.reason {
+            details.set_error_info(reason, reason::DOMAIN, HashMap::from_iter(self.metadata));
+        }
+        if !self.quotas.is_empty() {
+            let quotas = self.quotas.into_iter().map(|quota| QuotaViolation {
+                quota_metric: quota.metric,
+                quota_value: i64::try_from(quota.limit).unwrap_or(i64::MAX),
+                ..QuotaViolation::new(quota.subject, quota.description)
+            });
+            details.set_quota_failure(quotas.collect::<Vec<_>>());
+        }
+        for violation in self.violations {
+            details.add_bad_request_violation(violation.field, violation.description);
+        }
+        if self.retry_after.is_some() {
+            details.set_retry_info(self.retry_after);
+        }
+        let mut bytes = Status::with_error_details(self.code, &self.message, details).details().to_vec();
+        if let Some(problem) = self.problem.filter(|it| it.encoded_len() <= PROBLEM_BYTES_MAX) {
+            // tonic writes only the standard details. Protobuf merges concatenated messages.
+            let details = vec![Any { type_url: PROBLEM_TYPE_URL.to_owned(), value: problem.encode_to_vec() }];
+            bytes.extend(tonic_types::Status { details, ..Default::default() }.encode_to_vec());
+        }
+        let mut status = Status::with_details(self.code, self.message, bytes.into());
+        let headers = status.metadata_mut();
+        if self.not_proposed {
             headers.insert(metadata::NOT_PROPOSED, MetadataValue::from_static(metadata::NOT_PROPOSED_YES));
-            if let Some(leader) = leader {
-                headers.insert(metadata::LEADER, MetadataValue::from(leader));
-            }
+        }
+        if let Some(leader) = self.leader {
+            headers.insert(metadata::LEADER, leader.into());
         }
         status
     }
 }
 
-/// The same as `builder.build()`, for `?` and `return Err(….into())`.
-impl From<StatusBuilder> for Status {
-    fn from(builder: StatusBuilder) -> Status {
-        builder.build()
-    }
-}
-
-/// What a received status says.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Details {
-    /// The gRPC code.
-    pub code: Code,
-    /// One of [`crate::reason`]; `None` when the status is not ours but the transport's or a proxy's.
-    pub reason: Option<String>,
-    /// For people.
-    pub message: String,
-    /// `ErrorInfo.metadata`.
-    pub metadata: BTreeMap<String, String>,
-    /// Quotas that were met.
-    pub quotas: Vec<Quota>,
-    /// Malformed fields.
-    pub violations: Vec<Violation>,
-    /// When trying again makes sense.
-    pub retry_after: Option<Duration>,
-    /// True when the request certainly never reached the log. A gateway strips this.
-    pub not_proposed: bool,
-    /// The leader's node id, from a node that is not it. A gateway strips this.
-    pub leader: Option<u64>,
-}
-
-/// Reads what [`status`] wrote. Total on statuses of any origin.
-#[must_use]
+/// Reads a status of any origin. Details that cannot be decoded count as absent.
 pub fn decode(status: &Status) -> Details {
-    let details = status.get_error_details();
+    let all = tonic_types::Status::decode(status.details()).unwrap_or_default();
+    let problem = all.details.iter().find(|any| any.type_url == PROBLEM_TYPE_URL);
+    let details = all.get_error_details();
     let info = details.error_info().filter(|info| info.domain == reason::DOMAIN);
+    let quotas = details.quota_failure().into_iter().flat_map(|it| it.violations.clone()).map(|it| Quota {
+        subject: it.subject,
+        metric: it.quota_metric,
+        limit: u64::try_from(it.quota_value).unwrap_or(0),
+        description: it.description,
+    });
+    let violations = details.bad_request().into_iter().flat_map(|it| it.field_violations.clone());
     let header = |name| status.metadata().get(name).and_then(|value| value.to_str().ok());
     Details {
         code: status.code(),
         reason: info.map(|info| info.reason.clone()),
         message: status.message().to_owned(),
+        problem: problem.and_then(|any| Problem::decode(&*any.value).ok()).filter(|it| it.kind.is_some()),
         metadata: info.map(|info| info.metadata.clone().into_iter().collect()).unwrap_or_default(),
-        quotas: details.quota_failure().into_iter().flat_map(|f| &f.violations).map(quota_from).collect(),
-        violations: details
-            .bad_request()
-            .into_iter()
-            .flat_map(|bad| &bad.field_violations)
-            .map(|v| Violation { field: v.field.clone(), description: v.description.clone() })
-            .collect(),
+        quotas: quotas.collect(),
+        violations: violations.map(|it| Violation { field: it.field, description: it.description }).collect(),
         retry_after: details.retry_info().and_then(|info| info.retry_delay),
         not_proposed: header(metadata::NOT_PROPOSED) == Some(metadata::NOT_PROPOSED_YES),
         leader: header(metadata::LEADER).and_then(|id| id.parse().ok()),
-    }
-}
-
-fn quota_from(violation: &QuotaViolation) -> Quota {
-    Quota {
-        subject: violation.subject.clone(),
-        metric: violation.quota_metric.clone(),
-        limit: u64::try_from(violation.quota_value).unwrap_or(0),
-        description: violation.description.clone(),
     }
 }
 
@@ -198,12 +180,10 @@ mod tests {
         let built =
             status(Code::ResourceExhausted, reason::QUOTA_EXCEEDED, "full", &[("used", "8".to_owned())])
                 .quota(quota.clone())
-                .field_violation("name", "taken")
-                .field_violation("payload", "too large")
                 .retry_after(Duration::from_millis(250))
-                .not_proposed(Some(3))
-                .build();
-        let details = decode(&built);
+                .not_proposed(Some(3));
+        let violations = vec![Violation { field: "name".into(), description: "taken".into() }; 2];
+        let details = decode(&Details { violations, ..built }.build());
         assert_eq!(details.code, Code::ResourceExhausted);
         assert_eq!(details.reason.as_deref(), Some(reason::QUOTA_EXCEEDED));
         assert_eq!(details.message, "full");

@@ -1,6 +1,5 @@
-//! Every failure's code, reason and text; and that the reference page knows every reason.
+//! Every failure's code, reason and text.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use pi_auth::authorize::{Action, Caller};
@@ -503,6 +502,7 @@ fn every_failure_has_its_code_reason_and_text() {
         assert_eq!(details.reason.as_deref(), Some(reason), "{name}");
         assert_eq!(details.not_proposed, not_proposed, "{name}");
         assert_eq!(details.metadata.get("region").map(String::as_str), Some("us-central1"), "{name}");
+        assert_eq!(details.problem.expect(&name).to_string(), details.message);
         for part in parts {
             assert!(details.message.contains(part), "{name}: {} does not say {part:?}", details.message);
         }
@@ -570,7 +570,7 @@ fn details_carry_the_quota_the_fields_and_the_leader() {
     assert_eq!(fields, ["name", "payload"]);
 
     let details = shown(ProposeError::NotLeader { leader: Some(2) }.into());
-    assert_eq!((details.leader, details.retry_after), (Some(2), Some(RETRY_NO_LEADER)));
+    assert_eq!((details.leader, details.retry_after), (Some(2), Some(Duration::from_millis(200))));
 }
 
 #[test]
@@ -580,19 +580,4 @@ fn a_full_listener_says_so_and_that_nothing_was_proposed() {
     assert!(details.not_proposed && details.retry_after.is_some());
     assert_eq!(details.leader, Some(2));
     assert!(details.message.contains("4096 requests"));
-}
-
-#[test]
-fn the_reference_page_has_a_row_for_every_reason_and_no_other() {
-    let code = include_str!("../../proto/src/reason.rs");
-    let reasons: BTreeSet<_> = code
-        .lines()
-        .filter_map(|line| line.strip_prefix("pub const ")?.split(':').next())
-        .filter(|name| *name != "DOMAIN")
-        .collect();
-    let page = include_str!("../../../docs/reference/errors.md");
-    let rows: Vec<_> = page.lines().filter_map(|line| line.strip_prefix("| `")?.split('`').next()).collect();
-    let listed: BTreeSet<_> = rows.iter().copied().collect();
-    assert_eq!(rows.len(), listed.len(), "a reason has one row");
-    assert_eq!(listed, reasons);
 }

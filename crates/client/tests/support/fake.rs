@@ -28,6 +28,8 @@ pub enum Act {
     NotLeader(Option<u64>),
     /// Refuses with this code and reason.
     Refuse(Code, &'static str),
+    /// Answers with this status.
+    Fail(Status),
     /// A status that is not ours.
     Foreign(Code),
     /// Does the thing, and dies before it answers.
@@ -202,6 +204,7 @@ impl Fake {
             Some(Act::Refuse(code, reason)) => {
                 return Err(status(code, reason, "refused by the fake", &[]).build());
             }
+            Some(Act::Fail(status)) => return Err(status),
             Some(Act::Foreign(code)) => return Err(Status::new(code, "not ours")),
             Some(Act::ApplyThenCut) => {
                 apply();

@@ -1,0 +1,127 @@
+//! Classifies a failed attempt, and sums up the attempts of one call or watch.
+
+use std::collections::BTreeSet;
+use std::error::Error as _;
+use std::time::{Duration, Instant};
+
+use pi_net::{Mismatch, Refused};
+use pi_proto::reason;
+use pi_proto::status::{Details, decode};
+use pi_runtime::causes;
+use tonic::{Code, Status};
+
+use crate::{Client, Unavailable};
+
+/// What a call does, with its title for messages.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Operation {
+    /// A get or a list, for which a stale read is an alternative.
+    Lookup(&'static str),
+    Read(&'static str),
+    Mutation(&'static str),
+}
+
+impl Operation {
+    pub fn title(self) -> &'static str {
+        let (Self::Lookup(title) | Self::Read(title) | Self::Mutation(title)) = self;
+        title
+    }
+}
+
+/// An attempt that was neither answered nor refused, and may be retried.
+#[derive(Default)]
+pub(crate) struct Undecided {
+    pub cause: String,
+    /// False only if the attempt certainly did not reach the log.
+    pub may_have_happened: bool,
+    pub retry_after: Duration,
+    pub reason: Option<String>,
+    pub no_connection: bool,
+    /// The two sides disagree on TLS, so a retry at the same endpoint fails too.
+    pub tls_refused: bool,
+    pub mismatch: Option<Mismatch>,
+}
+
+impl Undecided {
+    pub fn because(cause: impl Into<String>) -> Self {
+        Self { cause: cause.into(), ..Self::default() }
+    }
+}
+
+/// The attempts so far.
+#[derive(Debug)]
+pub(crate) struct Attempts {
+    pub operation: Operation,
+    pub region: String,
+    pub started: Instant,
+    pub count: u32,
+    /// Indexes of the endpoints that disagree on TLS.
+    pub tls_refused: BTreeSet<usize>,
+}
+
+impl Attempts {
+    pub fn new(operation: Operation, region: String) -> Self {
+        Self { operation, region, started: Instant::now(), count: 0, tls_refused: BTreeSet::new() }
+    }
+
+    pub fn is_hopeless(&self, client: &Client) -> bool {
+        self.tls_refused.len() == client.inner.endpoints.len()
+    }
+
+    pub fn unavailable(&self, client: &Client, last: Undecided) -> Unavailable {
+        Unavailable {
+            operation: self.operation,
+            region: self.region.clone(),
+            cause: last.cause,
+            reason: last.reason,
+            mismatch: last.mismatch,
+            unreached: last.no_connection.then(|| client.inner.endpoints.join(",")),
+            hopeless: self.is_hopeless(client),
+            attempts: self.count,
+            elapsed: self.started.elapsed(),
+        }
+    }
+}
+
+impl Client {
+    /// Classifies a status. `Err` is a refusal, which must not be retried.
+    pub(crate) fn classify(&self, status: &Status) -> Result<Undecided, Box<Details>> {
+        let details = decode(status);
+        let mismatch = Mismatch::of(status, self.inner.plaintext);
+        let expects_tls = mismatch == Some(Mismatch::ExpectsTls);
+        let tls_refused = expects_tls || Refused::is_cause(status);
+        let no_connection = tls_refused || causes::chain(status).any(|it| it.is::<tonic::ConnectError>());
+        let may_have_happened = match (details.reason.as_deref(), details.code) {
+            (Some(reason::OUTCOME_UNKNOWN), _) => true,
+            (Some(reason::OVERLOADED | reason::RATE_LIMITED), _)
+            | (Some(reason::REGION_UNAVAILABLE | reason::NO_LEADER), _)
+            | (Some(_), Code::Unavailable) => false,
+            (None, _) if no_connection => false,
+            // tonic reports a broken connection with any of these codes.
+            (_, Code::DeadlineExceeded | Code::Cancelled | Code::Unknown)
+            | (None, Code::Unavailable | Code::Internal) => true,
+            (None, _) if status.source().is_some() => true,
+            _ => {
+                if let (Some(credential), Code::Unauthenticated) = (&self.credential, details.code) {
+                    credential.forget_tokens();
+                }
+                return Err(Box::new(details));
+            }
+        };
+        let cause = match details.problem {
+            Some(problem) => problem.cause(),
+            None if expects_tls => format!("{} expects TLS", self.inner.endpoints.join(",")),
+            None => with_root_cause(status),
+        };
+        let (reason, retry_after) = (details.reason, details.retry_after.unwrap_or_default());
+        Ok(Undecided { cause, may_have_happened, retry_after, reason, no_connection, tls_refused, mismatch })
+    }
+}
+
+/// The message of a status and its innermost cause, such as "connection refused".
+fn with_root_cause(status: &Status) -> String {
+    match causes::chain(status).skip(1).last().map(ToString::to_string) {
+        Some(cause) if cause != status.message() => format!("{}: {cause}", status.message()),
+        _ => status.message().to_owned(),
+    }
+}

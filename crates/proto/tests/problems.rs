@@ -1,0 +1,111 @@
+//! Every kind of problem survives the wire as data, and the reference lists its fields. The kinds
+//! come from the descriptors, so a new one is tested without a change here.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use pi_proto::problem::{Kind, Problem};
+use pi_proto::status::{Details, decode};
+use prost::{Message, encoding};
+use prost_types::field_descriptor_proto::Type;
+use prost_types::{FieldDescriptorProto as Field, FileDescriptorSet};
+use tonic::Status;
+use tonic_types::StatusExt;
+
+const PAGE: &str = include_str!("../../../docs/reference/errors.md");
+
+/// The fields of a message of `pi.errors.v1`. Empty for any other type.
+fn fields(type_name: &str) -> Vec<Field> {
+    let set = FileDescriptorSet::decode(pi_proto::FILE_DESCRIPTOR_SET).unwrap();
+    let file = set.file.into_iter().find(|file| file.package() == "pi.errors.v1").unwrap();
+    let message =
+        file.message_type.into_iter().find(|it| format!(".pi.errors.v1.{}", it.name()) == type_name);
+    message.map(|it| it.field).unwrap_or_default()
+}
+
+/// Encodes a field with a value that is not its default.
+fn sample(field: &Field) -> Vec<u8> {
+    let (tag, mut bytes) = (field.number() as u32, Vec::new());
+    match field.r#type() {
+        Type::String => encoding::string::encode(tag, &field.name().to_owned(), &mut bytes),
+        Type::Message => {
+            let content: Vec<u8> = fields(field.type_name()).iter().flat_map(sample).collect();
+            encoding::bytes::encode(tag, &content, &mut bytes);
+        }
+        _ => encoding::uint32::encode(tag, &tag, &mut bytes),
+    }
+    bytes
+}
+
+fn every_kind() -> impl Iterator<Item = (Field, Problem)> {
+    fields(".pi.errors.v1.Problem").into_iter().filter_map(|field| {
+        let kind = Problem::decode(&*sample(&field)).unwrap().kind?;
+        Some((field, Problem { request_id: Some("id".into()), ..Problem::in_region("eu", kind) }))
+    })
+}
+
+fn every_reason() -> BTreeSet<String> {
+    let lines = include_str!("../src/reason.rs").lines();
+    let names = lines.filter_map(|line| line.strip_prefix("pub const ")?.split(':').next());
+    names.filter(|name| *name != "DOMAIN").map(str::to_owned).collect()
+}
+
+fn through_headers(details: Details) -> Status {
+    Status::from_header_map(details.build().into_http::<()>().headers()).unwrap()
+}
+
+#[test]
+fn every_reason_survives_the_wire_as_data() {
+    let mut reasons = BTreeSet::new();
+    for (_, problem) in every_kind() {
+        let sent = problem.clone().into_details();
+        let status = through_headers(sent.clone());
+        assert_eq!(decode(&status), sent);
+        assert_eq!(status.message(), problem.to_string());
+        let without_text = through_headers(Details { message: String::new(), ..sent });
+        assert_eq!(decode(&without_text).problem, Some(problem));
+        // As released clients read it.
+        reasons.insert(status.check_error_details().unwrap().error_info().unwrap().reason.clone());
+    }
+    assert_eq!(reasons, every_reason());
+}
+
+#[test]
+fn a_large_problem_is_left_out_and_the_rest_arrives() {
+    let sent = Problem::in_region("eu", Kind::NodeNotReady("x".repeat(1024))).into_details();
+    assert_eq!(decode(&through_headers(sent.clone())), Details { problem: None, ..sent });
+}
+
+#[test]
+fn a_problem_of_a_newer_version_is_ignored() {
+    let sent = Problem::in_region("eu", Kind::NoLeader(())).into_details();
+    let mut all = tonic_types::Status::decode(sent.clone().build().details()).unwrap();
+    all.details.last_mut().unwrap().value = sample(&Field { number: Some(9_999), ..Field::default() });
+    let status = Status::with_details(sent.code, &sent.message, all.encode_to_vec().into());
+    assert_eq!(decode(&status), Details { problem: None, ..sent });
+}
+
+#[test]
+fn the_reference_has_one_row_for_every_reason_and_no_other() {
+    let (table, _) = PAGE.split_once("## Typed details").unwrap();
+    let mut rows: Vec<_> = table.lines().filter_map(|it| it.strip_prefix("| `")?.split('`').next()).collect();
+    rows.sort_unstable();
+    assert_eq!(rows, Vec::from_iter(every_reason()));
+}
+
+#[test]
+fn the_reference_lists_the_fields_of_every_reason() {
+    let mut kinds = BTreeMap::<String, Vec<String>>::new();
+    for (field, problem) in every_kind() {
+        let names: Vec<_> = fields(field.type_name()).iter().map(|it| it.name().to_owned()).collect();
+        let content = match field.r#type() {
+            Type::Message if names.is_empty() => String::new(),
+            Type::Message => format!(" {{{}}}", names.join(", ")),
+            scalar => format!(": {scalar:?}").to_lowercase(),
+        };
+        let reason = problem.into_details().reason.unwrap();
+        kinds.entry(reason).or_default().push(format!("`{}{content}`", field.name()));
+    }
+    let rows: String =
+        kinds.iter().map(|(reason, it)| format!("| `{reason}` | {} |\n", it.join(", "))).collect();
+    assert!(PAGE.ends_with(&format!("|---|---|\n{rows}")), "errors.md must end with:\n{rows}");
+}
