@@ -62,10 +62,7 @@ impl Arguments {
     /// Merges them with the environment and the configuration.
     pub(crate) fn settings(&self) -> Result<Settings, Fault> {
         let var = |name: &str| std::env::var(name).ok().filter(|value| !value.is_empty());
-        let path = match &self.config {
-            Some(path) => path.clone(),
-            None => config::path(&var)?,
-        };
+        let path = self.config.clone().map_or_else(|| config::path(&var), Ok)?;
         let config = config::load(&path, |_| None)?.resolved(&path);
         let settings = Settings::merge(&self.options, &var, &config, Side::Tenant)?;
         settings.check().map_err(|unusable| {

@@ -7,13 +7,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::process::ExitCode;
 
 use pi_client::Hidden;
+use pi_types::DEFAULT_SERVER;
 use pi_types::docker_config::{self, ImageName};
 use serde::{Deserialize, Serialize};
 use zeroize::Zeroizing;
 
 use crate::arguments::{Arguments, OPTIONS};
 use crate::login;
-use crate::region::Region;
+use crate::region::{Found, Region};
 use crate::{Fault, args, end, input, json, print, run};
 
 /// How callers know that there is no credential, so that they go on without one.
@@ -22,9 +23,8 @@ const NO_SERVER: &str = "no credentials server URL";
 const NO_USERNAME: &str = "no credentials username";
 /// The user name of those that are no password.
 const IDENTITY_TOKEN: &str = "<token>";
-/// How Docker spells Docker Hub.
-const HUB: &str = "https://index.docker.io/v1/";
 const EXAMPLE: &str = "`echo registry.example.com | docker-credential-pi get`";
+const VERSION_LINE: &str = concat!("docker-credential-pi (Pi Secrets) ", env!("CARGO_PKG_VERSION"), "\n");
 const USAGE: &str = "\
 Gives Docker, Podman and others the credentials in Pi Secrets.
 
@@ -39,24 +39,21 @@ Options:
 ";
 
 /// A credential, as helpers and their callers exchange it.
-#[derive(Serialize, Deserialize)]
-#[serde(rename_all = "PascalCase")]
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
 struct Credential {
-    #[serde(rename = "ServerURL", default)]
+    #[serde(rename = "ServerURL")]
     server_url: String,
-    #[serde(default)]
     username: String,
-    #[serde(default)]
     secret: Hidden,
 }
 
 /// Runs the helper.
-#[must_use]
 pub fn main() -> ExitCode {
     let outcome = run(answer(args()));
     if let Err(fault) = &outcome {
-        let told = if let Fault::NoCredential(_) = fault { NOT_FOUND } else { fault.text() };
-        print(format!("{told}\n").as_bytes());
+        let text = if let Fault::NoCredential(_) = fault { NOT_FOUND } else { fault.text() };
+        print(format!("{text}\n").as_bytes());
     }
     end("docker-credential-pi", outcome)
 }
@@ -68,17 +65,13 @@ async fn answer(args: impl Iterator<Item = String>) -> Result<Zeroizing<Vec<u8>>
         ["get"] => {
             let input = input(EXAMPLE).await?;
             let (server, image) = server(&input)?;
-            let found = Region::of(&arguments.settings()?).await?.find(&image).await?;
-            json(&Credential {
-                server_url: server.to_owned(),
-                username: found.username,
-                secret: found.password,
-            })
+            let Found { username, password, .. } =
+                Region::of(&arguments.settings()?).await?.find(&image).await?;
+            json(&Credential { server_url: server.to_owned(), username, secret: password })
         }
         ["list"] => json(&list(&Region::of(&arguments.settings()?).await?).await?),
         ["store"] => {
-            let input = input("`docker login registry.example.com`").await?;
-            let login = login_of(&input)?;
+            let login = login_of(&input("`docker login registry.example.com`").await?)?;
             login::store(&arguments.settings()?, &login).await?;
             Ok(Zeroizing::default())
         }
@@ -88,9 +81,7 @@ async fn answer(args: impl Iterator<Item = String>) -> Result<Zeroizing<Vec<u8>>
             login::erase(&arguments.settings()?, server).await?;
             Ok(Zeroizing::default())
         }
-        ["version" | "--version"] => Ok(Zeroizing::new(
-            concat!("docker-credential-pi (Pi Secrets) ", env!("CARGO_PKG_VERSION"), "\n").into(),
-        )),
+        ["version" | "--version"] => Ok(Zeroizing::new(VERSION_LINE.into())),
         ["--help"] => Ok(Zeroizing::new(format!("{USAGE}{OPTIONS}").into_bytes())),
         _ => Err(Fault::other("expected one of get, list, store, erase and version: --help explains them")),
     }
@@ -102,8 +93,7 @@ fn server(input: &[u8]) -> Result<(&str, ImageName), Fault> {
     if server.is_empty() {
         return Err(Fault::other(NO_SERVER));
     }
-    let image = ImageName::of_server(server).map_err(|invalid| Fault::other(invalid.to_string()))?;
-    Ok((server, image))
+    Ok((server, ImageName::of_server(server).map_err(Fault::other)?))
 }
 
 fn login_of(input: &[u8]) -> Result<docker_config::Credential, Fault> {
@@ -135,7 +125,7 @@ async fn list(region: &Region) -> Result<BTreeMap<String, String>, Fault> {
     // A pattern of hosts is no registry.
     let images = registries.iter().filter_map(|it| ImageName::of_server(it).ok());
     let names: BTreeSet<String> =
-        images.map(|it| if it.is_on_hub() { HUB.to_owned() } else { it.host().to_owned() }).collect();
+        images.map(|it| if it.is_on_hub() { DEFAULT_SERVER } else { it.host() }.to_owned()).collect();
     for name in names {
         let (_, registry) = server(name.as_bytes())?;
         match region.find(&registry).await {

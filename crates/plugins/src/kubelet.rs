@@ -20,6 +20,7 @@ const VERSION: &str = "credentialprovider.kubelet.k8s.io/v1";
 const REQUEST: &str = "CredentialProviderRequest";
 /// A kubelet waits this long before it tries a pull again: the next attempt asks Pi, and has the credential as it is then.
 const CACHE_DEFAULT: Duration = Duration::from_secs(10);
+const VERSION_LINE: &str = concat!("pi-credential-provider ", env!("CARGO_PKG_VERSION"), "\n");
 const USAGE: &str = "\
 Gives a kubelet the credentials in Pi Secrets. `pi integrate kubelet` prints its configuration.
 
@@ -57,7 +58,6 @@ struct Credential {
 }
 
 /// Runs the provider.
-#[must_use]
 pub fn main() -> ExitCode {
     end("pi-credential-provider", run(answer(args())))
 }
@@ -67,22 +67,14 @@ async fn answer(args: impl Iterator<Item = String>) -> Result<Zeroizing<Vec<u8>>
     match arguments.words.first().map(String::as_str) {
         None => {}
         Some("--help") => return Ok(Zeroizing::new(format!("{USAGE}{OPTIONS}").into_bytes())),
-        Some("--version") => {
-            return Ok(Zeroizing::new(
-                concat!("pi-credential-provider ", env!("CARGO_PKG_VERSION"), "\n").into(),
-            ));
-        }
+        Some("--version") => return Ok(Zeroizing::new(VERSION_LINE.into())),
         Some(word) => {
             return Err(Fault::other(format!("unexpected argument {word:?}: --help shows the options")));
         }
     }
-    let cache_max = match arguments.cache.as_deref().map(str::parse::<u64>) {
-        None => CACHE_DEFAULT,
-        Some(Ok(seconds)) => Duration::from_secs(seconds),
-        Some(Err(_)) => {
-            return Err(Fault::other("--cache: expected a whole number of seconds, such as --cache=60"));
-        }
-    };
+    let invalid = |_| Fault::other("--cache: expected a whole number of seconds, such as --cache=60");
+    let seconds = arguments.cache.as_deref().map(str::parse).transpose().map_err(invalid)?;
+    let cache_max = seconds.map_or(CACHE_DEFAULT, Duration::from_secs);
     let image = image(&input("`pi integrate kubelet --check`").await?)?;
     let found = match Region::of(&arguments.settings()?).await?.find(&image).await {
         Ok(found) => Some(found),
@@ -106,7 +98,7 @@ fn image(input: &[u8]) -> Result<ImageName, Fault> {
              the kubelet's CredentialProviderConfig"
         )));
     }
-    request.image.parse().map_err(|invalid: pi_types::Invalid| Fault::other(invalid.to_string()))
+    request.image.parse().map_err(Fault::other)
 }
 
 fn response(image: &ImageName, found: Option<Found>, cache_max: Duration, now: Duration) -> Response {

@@ -18,6 +18,7 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use pi_client::settings::Unusable;
+use pi_client::{explain, reason};
 use serde::Serialize;
 use zeroize::Zeroizing;
 
@@ -40,8 +41,8 @@ enum Fault {
 }
 
 impl Fault {
-    fn other(text: impl Into<String>) -> Self {
-        Self::Other(text.into())
+    fn other(text: impl ToString) -> Self {
+        Self::Other(text.to_string())
     }
 
     fn text(&self) -> &str {
@@ -54,6 +55,20 @@ impl Fault {
 impl From<Unusable> for Fault {
     fn from(unusable: Unusable) -> Self {
         Self::Other(unusable.to_string())
+    }
+}
+
+impl From<pi_client::Error> for Fault {
+    fn from(error: pi_client::Error) -> Self {
+        let text = explain::text(&error, Some("Run the same command again"));
+        let secrets = error.details().and_then(|it| it.metadata.get("secrets"));
+        let has_choice = secrets.is_some_and(|list| list.split(',').count() > 1);
+        let advice = if has_choice { ". PI_PULL_SECRETS=NAME names one" } else { "" };
+        match error.reason() {
+            Some(reason::NO_CREDENTIAL_FOR_IMAGE) => Self::NoCredential(text),
+            Some(reason::SEVERAL_CREDENTIALS_FOR_IMAGE) => Self::Ambiguous(text + advice),
+            _ => Self::Other(text),
+        }
     }
 }
 

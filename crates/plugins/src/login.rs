@@ -2,14 +2,15 @@
 //!
 //! Here alone a payload comes to a plugin: the other logins in it must stay.
 
+use pi_client::secrets::{AccessRequest, CreateRequest, DeleteRequest, Secret, UpdateRequest};
 use pi_client::settings::Settings;
-use pi_client::{Error, explain, reason, secrets};
+use pi_client::{Error, reason};
 use pi_types::docker_config::{Credential, registry, write};
 use pi_types::document::{Node, Text};
 use zeroize::Zeroizing;
 
 use crate::Fault;
-use crate::region::{Region, fault};
+use crate::region::Region;
 
 /// How often a change is tried that others overtake.
 const TRIES: usize = 3;
@@ -49,71 +50,47 @@ async fn change(
         ));
     };
     let region = Region::of(settings).await?;
-    let (at, namespace, name) = (region.name.to_string(), region.namespace.to_string(), secret.to_string());
     let mut tries = 0;
     loop {
         tries += 1;
-        let request = secrets::AccessRequest {
-            region: at.clone(),
-            namespace: namespace.clone(),
-            name: name.clone(),
-            ..secrets::AccessRequest::default()
+        let request = AccessRequest {
+            region: region.name.clone(),
+            namespace: region.namespace.clone(),
+            name: secret.to_string(),
+            ..AccessRequest::default()
         };
-        let present = match region.client.access(request, region.call()).await {
-            Ok(answer) => Some((answer.secret.unwrap_or_default(), Zeroizing::new(answer.payload))),
-            Err(error) if error.reason() == Some(reason::SECRET_NOT_FOUND) => None,
-            Err(error) => return Err(fault(&error)),
+        let (old, mut document) = match region.client.access(request, region.call()).await {
+            Ok(answer) => (Some(answer.secret.unwrap_or_default()), read(&Zeroizing::new(answer.payload))?),
+            Err(error) if error.reason() == Some(reason::SECRET_NOT_FOUND) => (None, read(EMPTY)?),
+            Err(error) => return Err(error.into()),
         };
-        let mut document = read(present.as_ref().map_or(EMPTY, |(_, payload)| payload.as_slice()))?;
         let logins = logins(&mut document)?;
         if !decide(logins)? {
             return Ok(());
         }
-        let is_empty = logins.is_empty();
-        let payload = document.to_bytes().to_vec();
-        let (region_name, namespace, name) = (at.clone(), namespace.clone(), name.clone());
-        let changed = match present {
-            None => {
-                let request = secrets::CreateRequest {
-                    region: region_name,
-                    namespace,
-                    name,
-                    payload,
-                    ..secrets::CreateRequest::default()
-                };
-                region.client.create(request, region.call()).await.map(|_| ())
-            }
-            Some((old, _)) if is_empty => {
-                let request = secrets::DeleteRequest {
-                    region: region_name,
-                    namespace,
-                    name,
-                    expect_uid: old.uid,
-                    expect_revision: old.revision,
-                };
-                region.client.delete(request, region.call()).await.map(|_| ())
-            }
-            Some((old, _)) => {
-                let request = secrets::UpdateRequest {
-                    region: region_name,
-                    namespace,
-                    name,
-                    payload: Some(payload),
-                    expect_uid: old.uid,
-                    expect_revision: old.revision,
-                    ..secrets::UpdateRequest::default()
-                };
-                region.client.update(request, region.call()).await.map(|_| ())
-            }
-        };
-        match changed {
-            Ok(()) => return Ok(()),
+        let payload = (!logins.is_empty()).then(|| document.to_bytes().to_vec());
+        match save(&region, secret.to_string(), old, payload).await {
             Err(error) if is_overtaken(&error) && tries < TRIES => {}
-            Err(error) => {
-                return Err(Fault::Other(explain::text(&error, Some("Run the same command again"))));
-            }
+            saved => return Ok(saved?),
         }
     }
+}
+
+/// Stores the payload, or deletes the secret if there is none. Fails if `old` is out of date.
+async fn save(at: &Region, name: String, old: Option<Secret>, payload: Option<Vec<u8>>) -> Result<(), Error> {
+    let (region, namespace) = (at.name.clone(), at.namespace.clone());
+    let Some(Secret { uid: expect_uid, revision: expect_revision, .. }) = old else {
+        let payload = payload.unwrap_or_default();
+        let request = CreateRequest { region, namespace, name, payload, ..Default::default() };
+        return at.client.create(request, at.call()).await.map(drop);
+    };
+    if payload.is_none() {
+        let request = DeleteRequest { region, namespace, name, expect_uid, expect_revision };
+        return at.client.delete(request, at.call()).await.map(drop);
+    }
+    let request =
+        UpdateRequest { region, namespace, name, payload, expect_uid, expect_revision, ..Default::default() };
+    at.client.update(request, at.call()).await.map(drop)
 }
 
 fn is_overtaken(error: &Error) -> bool {

@@ -3,9 +3,9 @@
 use std::time::{Duration, Instant};
 
 use pi_client::settings::{Regions, Settings};
-use pi_client::{CallOptions, Client, Error, Hidden, explain, reason, secrets};
+use pi_client::{CallOptions, Client, Hidden, secrets};
+use pi_types::SecretName;
 use pi_types::docker_config::ImageName;
-use pi_types::{Namespace, RegionName, SecretName};
 
 use crate::{ANSWER_WITHIN, Fault};
 
@@ -15,8 +15,8 @@ const PAGE_SIZE: i32 = 500;
 /// The region, asked by one credential.
 pub(crate) struct Region {
     pub(crate) client: Client,
-    pub(crate) name: RegionName,
-    pub(crate) namespace: Namespace,
+    pub(crate) name: String,
+    pub(crate) namespace: String,
     /// Where to look; empty: everywhere in the namespace.
     secrets: Vec<SecretName>,
     until: Instant,
@@ -40,21 +40,12 @@ impl Region {
                  PI_REGION, or in a context of its own: 'pi config set-context NAME --region REGION'",
             ));
         };
-        let client = settings.client()?.connect_lazy().map_err(|error| fault(&error))?;
-        let mut cluster = String::new();
-        if settings.asks_for_cluster_name() {
-            let options = CallOptions { deadline: Some(ANSWER_WITHIN), ..CallOptions::default() };
-            cluster = match client.describe_cluster(options).await {
-                Ok(answer) => answer.cluster,
-                // A node, which was given in place of a gateway, does not know.
-                Err(Error::Refused(_)) => String::new(),
-                Err(error) => return Err(fault(&error)),
-            };
-        }
+        let client = settings.client()?.connect_lazy()?;
+        let cluster = client.discover(settings, ANSWER_WITHIN).await?.unwrap_or_default().cluster;
         Ok(Self {
             client: client.with_credential(settings.credential(&cluster)?),
-            name: name.clone(),
-            namespace: settings.namespace(),
+            name: name.to_string(),
+            namespace: settings.namespace().to_string(),
             secrets: settings.pull_secrets()?,
             until,
         })
@@ -69,12 +60,12 @@ impl Region {
     /// The credential that pulls an image, or any image of a registry.
     pub(crate) async fn find(&self, image: &ImageName) -> Result<Found, Fault> {
         let request = secrets::AccessImageRequest {
-            region: self.name.to_string(),
-            namespace: self.namespace.to_string(),
+            region: self.name.clone(),
+            namespace: self.namespace.clone(),
             image: image.to_string(),
             secrets: self.secrets.iter().map(ToString::to_string).collect(),
         };
-        let answer = self.client.access_image(request, self.call()).await.map_err(|error| fault(&error))?;
+        let answer = self.client.access_image(request, self.call()).await?;
         Ok(Found {
             username: answer.username,
             password: Hidden::new(answer.password),
@@ -85,39 +76,22 @@ impl Region {
     /// The registries that the secrets are for, as their payloads name them.
     pub(crate) async fn registries(&self) -> Result<Vec<String>, Fault> {
         let mut request = secrets::ListRequest {
-            region: self.name.to_string(),
-            namespace: self.namespace.to_string(),
+            region: self.name.clone(),
+            namespace: self.namespace.clone(),
             page_size: PAGE_SIZE,
             ..secrets::ListRequest::default()
         };
         let mut registries = Vec::new();
         loop {
-            let answer =
-                self.client.list(request.clone(), self.call()).await.map_err(|error| fault(&error))?;
-            let is_meant =
-                |name: &str| self.secrets.is_empty() || self.secrets.iter().any(|it| it.as_str() == name);
-            registries.extend(
-                answer.secrets.into_iter().filter(|it| is_meant(&it.name)).flat_map(|it| it.registries),
-            );
+            let answer = self.client.list(request.clone(), self.call()).await?;
+            let is_named = |name: &str| self.secrets.iter().any(|it| it.as_str() == name);
+            let wanted =
+                answer.secrets.into_iter().filter(|it| self.secrets.is_empty() || is_named(&it.name));
+            registries.extend(wanted.flat_map(|it| it.registries));
             if answer.next_page_token.is_empty() {
                 return Ok(registries);
             }
             request.page_token = answer.next_page_token;
         }
-    }
-}
-
-/// The cause of a call's end, and what helps.
-pub(crate) fn fault(error: &Error) -> Fault {
-    let text = explain::text(error, None);
-    match error.reason() {
-        Some(reason::NO_CREDENTIAL_FOR_IMAGE) => Fault::NoCredential(text),
-        Some(reason::SEVERAL_CREDENTIALS_FOR_IMAGE) => {
-            let secrets = error.details().and_then(|it| it.metadata.get("secrets"));
-            let is_choice = secrets.is_some_and(|names| names.contains(','));
-            let remedy = if is_choice { ". PI_PULL_SECRETS=NAME names one" } else { "" };
-            Fault::Ambiguous(format!("{text}{remedy}"))
-        }
-        _ => Fault::Other(text),
     }
 }
