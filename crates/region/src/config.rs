@@ -6,21 +6,25 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::time::Duration;
 
+use anyhow::Context as _;
 use pi_auth::{AccessKeyId, InsecurePolicy, PublicKey};
 use pi_net::config::{Files, Mode};
 use pi_net::{monitor, trace};
-use pi_raft::Threads;
+use pi_raft::{Member, Threads};
 use pi_runtime::config::{Problem, Problems, Settings};
 use pi_runtime::telemetry::Log;
-use pi_seal::Kms;
+use pi_runtime::time::now_ms;
 use pi_seal::config::OpenError;
-use pi_types::{ClusterName, RegionName};
+use pi_seal::{Kms, SealContext};
+use pi_storage::marker::{Expect, Marker};
+use pi_storage::rocks::RocksStore;
+use pi_types::{ClusterName, Namespace, RegionName, SecretName, TenantId, Uid};
 use serde::{Deserialize, Serialize};
 
 use crate::address;
-use crate::services::now_ms;
+pub use crate::audit::config::Config as Audit;
+pub use crate::operations::backup::schedule::Config as Backup;
 
 /// Prefix of environment variables that override the file: `PI_REGION_RAFT__HEARTBEAT_MS=200`.
 pub const ENV_PREFIX: &str = "PI_REGION";
@@ -87,10 +91,10 @@ pub struct Config {
     pub disk: crate::disk::Config,
     /// The audit trail.
     #[serde(default)]
-    pub audit: crate::audit::config::Config,
+    pub audit: Audit,
     /// Backups that the node takes by itself.
     #[serde(default)]
-    pub backup: crate::backup::schedule::Config,
+    pub backup: Backup,
     /// Traces of requests, for OpenTelemetry.
     #[serde(default)]
     pub traces: trace::Config,
@@ -207,17 +211,36 @@ fn monitor_listen() -> String {
 /// See [`Checked::open_kms`].
 pub type OpenKms = fn(&pi_seal::Config) -> Result<Arc<dyn Kms>, OpenError>;
 
-/// A configuration in which everything holds that must.
+/// Which node this is.
+#[derive(Clone, Debug)]
+pub struct Identity {
+    /// The cluster's name.
+    pub cluster: ClusterName,
+    /// The region's name.
+    pub region: RegionName,
+    /// Unique within the region, forever.
+    pub node_id: u64,
+}
+
+impl Identity {
+    /// What a sealed payload of this region is bound to.
+    pub(crate) fn seal_context<'a>(
+        &'a self,
+        tenant: &'a TenantId,
+        namespace: &'a Namespace,
+        name: &'a SecretName,
+        uid: Uid,
+        generation: u64,
+    ) -> SealContext<'a> {
+        SealContext { cluster: &self.cluster, region: &self.region, tenant, namespace, name, uid, generation }
+    }
+}
+
+/// A configuration that passed all checks.
 #[derive(Clone, Debug)]
 pub struct Checked {
-    /// The cluster.
-    pub cluster: ClusterName,
-    /// The region.
-    pub region: RegionName,
-    /// This node.
-    pub node_id: u64,
-    /// Where everything durable is.
-    pub data_dir: PathBuf,
+    /// The cluster, the region and the node's id.
+    pub identity: Identity,
     /// Bind address of the client listener.
     pub client_listen: SocketAddr,
     /// Bind address of the Raft listener.
@@ -228,10 +251,8 @@ pub struct Checked {
     pub moved: BTreeMap<u64, String>,
     /// How both listeners speak.
     pub mode: Mode,
-    /// What gateways are told.
-    pub client_address: String,
-    /// What the other nodes are told.
-    pub raft_address: String,
+    /// The two addresses at which gateways and peers reach this node.
+    pub member: Member,
     /// The first operator's credential.
     pub operator: Option<(AccessKeyId, PublicKey)>,
     /// How payloads are sealed.
@@ -279,9 +300,6 @@ impl Settings for Config {
 
 impl Config {
     /// Checks every field and the relations between them.
-    ///
-    /// # Errors
-    /// All that does not hold.
     pub fn check(self) -> Result<Checked, Problems> {
         let mut problems = Problems::default();
         if self.node_id == 0 || self.node_id > i64::MAX as u64 {
@@ -289,7 +307,12 @@ impl Config {
             problems.push(Problem::found("node_id", self.node_id, expected));
         }
         problems.absolute("data_dir", &self.data_dir);
-        let addresses = self.check_addresses(&mut problems);
+        let client_listen = problems.keep(listen("client_listen", &self.client_listen));
+        let raft_listen = problems.keep(listen("raft_listen", &self.raft_listen));
+        let listeners = [("client_listen", client_listen), ("raft_listen", raft_listen)];
+        let valid: Vec<_> = listeners.iter().filter_map(|&(key, address)| Some((key, address?))).collect();
+        let mode = problems.keep(pi_net::config::check(self.tls.as_ref(), self.insecure_plaintext, &valid));
+        let member = self.check_advertised(listeners, &mut problems);
         let monitor_listen = problems.keep(monitor::address(&self.monitor_listen, &self.monitor));
         self.log.check(&mut problems);
         let moved = self.raft.moved.iter().filter_map(|entry| problems.keep(moved(entry))).collect();
@@ -298,27 +321,26 @@ impl Config {
         self.raft.check(&mut problems);
         self.limits.check(&mut problems);
         self.disk.check(&mut problems);
-        self.check_audit(&mut problems);
+        self.audit.check(&mut problems);
         self.backup.check(&mut problems);
         self.traces.check(&mut problems);
         if let Some(threads) = self.worker_threads {
             problems.within("worker_threads", threads as u64, 1..=1_024);
         }
-        let (Some(addresses), Some(seal), true) = (addresses, seal, problems.is_empty()) else {
+        let (Some(client_listen), Some(raft_listen), Some(mode), Some(member), Some(seal), true) =
+            (client_listen, raft_listen, mode, member, seal, problems.is_empty())
+        else {
             return Err(problems);
         };
+        let (cluster, region) = (self.cluster.clone(), self.region.clone());
         Ok(Checked {
-            cluster: self.cluster.clone(),
-            region: self.region.clone(),
-            node_id: self.node_id,
-            data_dir: self.data_dir.clone(),
-            client_listen: addresses.client_listen,
-            raft_listen: addresses.raft_listen,
+            identity: Identity { cluster, region, node_id: self.node_id },
+            client_listen,
+            raft_listen,
             monitor_listen: monitor_listen.flatten(),
             moved,
-            mode: addresses.mode,
-            client_address: addresses.client_address,
-            raft_address: addresses.raft_address,
+            mode,
+            member,
             operator,
             seal,
             clock: now_ms,
@@ -328,15 +350,8 @@ impl Config {
         })
     }
 
-    fn check_addresses(&self, problems: &mut Problems) -> Option<Addresses> {
-        let client_listen = problems.keep(listen("client_listen", &self.client_listen));
-        let raft_listen = problems.keep(listen("raft_listen", &self.raft_listen));
-        let listeners =
-            [client_listen.map(|at| ("client_listen", at)), raft_listen.map(|at| ("raft_listen", at))];
-        let listeners: Vec<_> = listeners.into_iter().flatten().collect();
-        let mode = pi_net::config::check(self.tls.as_ref(), self.insecure_plaintext, &listeners);
-        let mode = problems.keep(mode);
-        let mut advertised = |key, text: Option<&str>, (listen_key, listen): (_, Option<SocketAddr>)| {
+    fn check_advertised(&self, [client, raft]: [Listener; 2], problems: &mut Problems) -> Option<Member> {
+        let mut advertised = |key, text: Option<&str>, (listen_key, listen): Listener| {
             let address = text.map(str::to_owned).or_else(|| listen.map(|listen| listen.to_string()))?;
             if !address::is_reachable(&address) {
                 problems.push(Problem::found(key, &address, REACHABLE).against(listen_key));
@@ -344,57 +359,46 @@ impl Config {
             }
             Some(address)
         };
-        let client = self.client_address.as_deref();
-        let client_address = advertised("client_address", client, ("client_listen", client_listen));
-        let raft = self.raft_address.as_deref();
-        let raft_address = advertised("raft_address", raft, ("raft_listen", raft_listen));
+        let client_address = advertised("client_address", self.client_address.as_deref(), client);
+        let raft_address = advertised("raft_address", self.raft_address.as_deref(), raft);
         let (client_address, raft_address) = (client_address?, raft_address?);
         if client_address == raft_address {
-            let key = if raft.is_some() { "raft_address" } else { "raft_listen" };
+            let key = if self.raft_address.is_some() { "raft_address" } else { "raft_listen" };
             let expected = "another address than the clients': the two listeners are apart";
             problems.push(Problem::found(key, &raft_address, expected).against("client_listen"));
         }
-        let (client_listen, raft_listen, mode) = (client_listen?, raft_listen?, mode?);
-        Some(Addresses { client_listen, raft_listen, mode, client_address, raft_address })
-    }
-
-    fn check_audit(&self, problems: &mut Problems) {
-        self.audit.check(problems);
-        for (key, path) in [("audit.dir", &self.audit.dir), ("audit.names_key", &self.audit.names_key)] {
-            path.iter().for_each(|path| problems.absolute(key, path));
-        }
-    }
-
-    /// The directory of everything durable.
-    pub fn data_dir(&self) -> &Path {
-        &self.data_dir
+        Some(Member { raft_address, client_address, ..Member::default() })
     }
 }
 
 impl Checked {
     /// Reads a configuration file, for commands that work beside the node.
-    ///
-    /// # Errors
-    /// It cannot be read, or something in it does not hold.
     pub fn load(path: &Path) -> anyhow::Result<Self> {
         let config: Config = pi_runtime::config::load(Some(path), ENV_PREFIX, &[])?;
         Ok(config.check()?)
+    }
+
+    pub(crate) fn expected_marker(&self) -> Expect {
+        let Identity { cluster, region, node_id } = self.identity.clone();
+        Expect { cluster, region, node_id }
+    }
+
+    pub(crate) fn new_marker(&self) -> Marker {
+        Marker::new(&self.identity.cluster, &self.identity.region, self.identity.node_id)
+    }
+
+    pub(crate) fn format_data_dir(&self, marker: &Marker) -> anyhow::Result<()> {
+        let dir = &self.plain.data_dir;
+        RocksStore::format(dir, marker).with_context(|| format!("formatting data_dir {}", dir.display()))
     }
 }
 
 /// What others are told to connect to: a host that means the same to them.
 const REACHABLE: &str = "host:port under which others reach this node (no wildcard, port 1 to 65535)";
 
-/// Where a node listens, how, and where others reach it.
-struct Addresses {
-    client_listen: SocketAddr,
-    raft_listen: SocketAddr,
-    mode: Mode,
-    client_address: String,
-    raft_address: String,
-}
+/// A listener's key in the configuration, and its address if that is valid.
+type Listener = (&'static str, Option<SocketAddr>);
 
-/// A listener's address.
 fn listen(key: &'static str, text: &str) -> Result<SocketAddr, Problem> {
     text.parse().map_err(|_| Problem::found(key, text, "IP:port, such as 127.0.0.1:7101"))
 }
@@ -472,21 +476,6 @@ impl Limits {
             let problem = Problem::found("limits.deadline_default_ms", default, expected);
             problems.push(problem.against("limits.deadline_max_ms"));
         }
-    }
-
-    /// See [`Limits::machine_grace_ms`].
-    pub fn machine_grace(&self) -> Duration {
-        Duration::from_millis(self.machine_grace_ms)
-    }
-
-    /// See [`Limits::deadline_default_ms`].
-    pub fn deadline_default(&self) -> Duration {
-        Duration::from_millis(self.deadline_default_ms)
-    }
-
-    /// See [`Limits::deadline_max_ms`].
-    pub fn deadline_max(&self) -> Duration {
-        Duration::from_millis(self.deadline_max_ms)
     }
 }
 

@@ -1,40 +1,52 @@
-//! A node of a region: its services, its wiring, its command line.
+//! A node of a region: its services, its background tasks and its command line.
 //!
-//! What holds across the crate:
+//! `core` admits requests, reads and proposes. Three parts build on it and do not use each other:
+//! `tenants` serves secrets, `machines` serves pods and kubelets, and `operations` serves operators
+//! and keeps the region running. [`node`] connects them.
 //!
-//! - **Invariant:** whose secrets a request is about comes from the credential alone ([`identity`]).
-//! - **Invariant:** plaintext meets the disk, the log and other nodes only sealed ([`sealing`]).
-//! - **Invariant:** existence, quota, size, preconditions and retries are decided by the state machine; what is decided
-//!   here is courtesy, or needs the plaintext ([`services::write`]).
-//! - **Invariant:** no payload leaves before it is on record that it does ([`audit`]).
-//! - **Invariant:** what a caller sees of an error is made in one place ([`status`]).
-//!
-//! Left to others: the state machine (`pi-state`), consensus (`pi-raft`), the disk (`pi-storage`), peers
-//! (`pi-transport`), routing between regions (the gateway).
+//! - **Invariant:** the credential alone determines whose secrets a request is about.
+//! - **Invariant:** the disk, the log and other nodes get payloads only sealed (`sealing`).
+//! - **Invariant:** the state machine decides existence, quota, size, preconditions and retries.
+//!   A check in this crate only saves work, or needs the plaintext.
+//! - **Invariant:** no payload leaves before its audit record is synced (`audit`).
+//! - **Invariant:** every error that a caller sees is built in [`status`].
 
-pub mod address;
-pub mod audit;
-pub mod backup;
-pub mod bound;
-pub mod call;
-mod cert;
+mod address;
+mod audit;
 pub mod cli;
-pub mod clock;
 pub mod config;
-pub mod disk;
-pub mod expiry;
+mod core;
+mod disk;
 pub mod failure;
-pub mod identity;
-pub mod members;
-pub mod metrics;
+mod listing;
+mod machines;
+mod metrics;
 pub mod node;
-pub mod operator;
-pub mod scheduling;
-pub mod sealing;
+mod operations;
+mod quorum;
+mod sealing;
 pub mod server;
-pub mod services;
 pub mod status;
-pub mod tokens;
-pub mod totals;
-pub mod validate;
-pub mod wire;
+mod tenants;
+mod validate;
+
+/// Everything that parses requests or stored bytes, for the fuzzer and the simulation.
+pub mod parsers {
+    pub use crate::listing::{List, Watch, tokens};
+    pub use crate::machines::requests as machines;
+    pub use crate::operations::backup::file as backup;
+    pub use crate::operations::bootstrap::read_members;
+    pub use crate::operations::credentials::requests as credentials;
+    pub use crate::sealing::wrapped;
+    pub use crate::tenants::requests as secrets;
+    pub use crate::validate::{Freshness, Target};
+}
+
+mod members {
+    pub use crate::operations::members::plan;
+    pub(crate) use crate::quorum;
+}
+
+use failure::Failure;
+
+type Result<T, E = Failure> = std::result::Result<T, E>;

@@ -1,56 +1,42 @@
-//! One node from start to stop: store, replica, listeners, health, and what ends the process.
+//! One node from start to stop. Builds the core and the three parts, and starts their tasks.
 //!
-//! Start: check the configuration, open the store (its marker must name this cluster, region and node), read the
-//! certificates (which must name it, too) and the key file, bind both listeners, start the replica, serve. Stop: health says NOT_SERVING, leadership goes to another node, watches end,
-//! requests under way finish, the Raft listener closes, the replica stops. Anything that must not be survived (the group
-//! or the store is broken) ends the process with a cause; restarting it is the service manager's business.
+//! Start: open the store and read the certificates, which must both name this cluster, region and
+//! node. Then open the KMS, bind the listeners, start the replica and serve.
+//!
+//! Stop: background tasks and watches end, health reports NOT_SERVING, another node takes over as
+//! leader, running requests finish, the listeners close, and the replica stops. A broken group or
+//! store ends the process with an error, and the service manager restarts it.
 
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use anyhow::Context as _;
-use pi_auth::jwt::Audience;
+use futures::FutureExt as _;
+use futures::future::BoxFuture;
 use pi_net::config::Mode;
 use pi_net::{PeerIdentity, Security, monitor};
 use pi_raft::store::Store;
-use pi_raft::{FatalSignal, Options, ReadError, Replica, Timing};
-use pi_runtime::rate::RateLimit;
+use pi_raft::{Options, Replica, Timing};
 use pi_runtime::shutdown::Shutdown;
 use pi_runtime::tasks::Supervisor;
 use pi_seal::kms::monitor::Monitor;
-use pi_storage::marker::{Expect, Marker};
 use pi_storage::rocks::{self, RocksStore};
-use pi_transport::{Network, RaftService};
-use pi_types::limits::CREDENTIALS_MAX;
+use pi_transport::{Network, RaftService, ReportedHead};
 use tokio::sync::mpsc;
-use tonic_health::ServingStatus;
-use tonic_health::server::HealthReporter;
 
-use crate::audit::anchor;
-use crate::backup::{Backups, schedule};
-use crate::clock::{self, Clock};
-use crate::config::Checked;
-use crate::disk::{self, Disk};
-use crate::expiry;
-use crate::failure::Failure;
-use crate::identity::Identities;
-use crate::members::lead::HANDING_OVER_MAX;
-use crate::members::{self, ForPeers, Own};
-use crate::metrics::{Metrics, Page};
-use crate::operator::{self, Operator};
-use crate::scheduling::{self, Heartbeats};
-use crate::sealing::{Sealing, keeper, reseal};
-use crate::server;
-use crate::services::watches::Watches;
-use crate::services::{Confirmed, Identity, Node};
-use crate::totals;
+use crate::config::{Checked, Config, Identity, Raft};
+use crate::core::{Core, clock, operator};
+use crate::disk::Disk;
+use crate::listing::Watches;
+use crate::machines::{Machines, scheduler};
+use crate::metrics::Metrics;
+use crate::operations::keys::{Keys, keeper, reseal};
+use crate::operations::monitoring::{Monitoring, health, survey, totals};
+use crate::operations::{Local, Operations, anchor, backup, disk, members};
+use crate::sealing::Sealing;
+use crate::server::{self, Services};
+use crate::tenants::Tenants;
 
-/// How often a node asks itself whether it can serve linearizable requests; see also `CONFIRMED_WITHIN` in `services/outlet.rs`.
-const PROBE_EVERY: Duration = Duration::from_millis(500);
-/// How long that may take.
-const PROBE_TIMEOUT: Duration = Duration::from_millis(1_000);
-/// How long gateways are given to see NOT_SERVING before connections close.
-const HEALTH_LEAD: Duration = Duration::from_millis(100);
 /// How much longer than its own drain time a task may take before it counts as stuck.
 const STUCK_AFTER: Duration = Duration::from_secs(5);
 
@@ -61,22 +47,17 @@ pub fn init(config: &Checked) -> anyhow::Result<()> {
     if matches!(&config.mode, Mode::Tls(files) if files.certificate.exists()) {
         load_certificates(config)?;
     }
-    let marker = Marker::new(&config.cluster, &config.region, config.node_id);
-    RocksStore::format(&config.data_dir, &marker)
-        .with_context(|| format!("formatting data_dir {}", config.data_dir.display()))?;
-    tracing::info!(data_dir = %config.data_dir.display(), node_id = config.node_id, "data directory formatted");
+    config.format_data_dir(&config.new_marker())?;
+    let Config { data_dir, node_id, .. } = &config.plain;
+    tracing::info!(data_dir = %data_dir.display(), node_id, "data directory formatted");
     Ok(())
 }
 
-/// What the data directory's marker must say.
-pub(crate) fn expect(config: &Checked) -> Expect {
-    Expect { cluster: config.cluster.clone(), region: config.region.clone(), node_id: config.node_id }
-}
-
-/// Runs the node until it is asked to stop, or must.
+/// Runs the node until it is asked to stop or fails.
 pub async fn serve(config: Checked, shutdown: Shutdown) -> anyhow::Result<()> {
-    let store = RocksStore::open(&config.data_dir, &expect(&config), rocks::Options::default())
-        .with_context(|| format!("opening data_dir {}", config.data_dir.display()))?;
+    let dir = &config.plain.data_dir;
+    let store = RocksStore::open(dir, &config.expected_marker(), rocks::Options::default())
+        .with_context(|| format!("opening data_dir {}", dir.display()))?;
     run(config, Arc::new(store), shutdown).await
 }
 
@@ -87,105 +68,127 @@ pub async fn run<S: Store>(config: Checked, store: Arc<S>, shutdown: Shutdown) -
     let client_listener = server::bind(config.client_listen).await?;
     let raft_listener = pi_transport::listen(&config.raft_listen.to_string()).await.context("raft_listen")?;
     let monitor_listener = monitor::bind(config.monitor_listen.clone()).await?;
-    let peer = peer_identity(&config, &*store);
+    let Identity { cluster, region, node_id } = config.identity.clone();
+    let peer = pi_transport::Identity { cluster, region, node_id, store: store.id(), group: store.group() };
     let network = Network::new(peer.clone(), security.clone(), config.threads);
     let replica = start_replica(&config, Arc::clone(&store), network.clone()).await?;
-    let fatal = FatalSignal::default();
-    let identity =
-        Identity { cluster: config.cluster.clone(), region: config.region.clone(), node_id: config.node_id };
-    let operator = Arc::new(Operator::new(config.operator, replica.members().nodes.is_empty()));
-    let identities = identities(&config, &replica, &operator);
-    let metrics = Arc::new(Metrics::new(&identity, replica.counts()));
-    let node = Arc::new(Node {
-        identity,
-        replica: replica.clone(),
-        store: store.id(),
-        own: Own::new(security.clone(), &config),
-        disk: Disk::new(&config.plain.disk),
-        network: network.clone(),
-        clock: Clock::new(config.clock),
-        threads: config.threads,
-        sealing: Sealing::new(Monitor::new(metrics.counted(kms), config.seal.windows())),
-        metrics,
-        identities,
-        operator,
-        audit: crate::audit::config::start(&config)?,
-        backups: Backups::new(&config.plain.backup),
-        watches: Watches::new(&config.plain.limits),
-        heartbeats: Heartbeats::default(),
-        limits: config.plain.limits.clone(),
-        confirmed: Confirmed::default(),
-        shutdown: shutdown.child(),
-        fatal: fatal.clone(),
-    });
-    warn_of_what_is_insecure(&node);
+    let metrics = Arc::new(Metrics::new(&config.identity, replica.counts()));
+    let sealing = Arc::new(Sealing::new(Monitor::new(metrics.counted(kms), config.seal.windows())));
+    let audit = crate::audit::config::start(&config)?;
+    let local = Local { sealing, audit, disk: Arc::new(Disk::new(&config.plain.disk)), security };
+    let services = services(&config, &replica, &network, &local, &shutdown);
+    let Services { core, operations, .. } = &services;
+    let Local { audit, security, .. } = local;
 
-    let (reporter, health) = server::health().await;
-    let place = [("pi.region", config.region.to_string()), ("pi.node", config.node_id.to_string())];
+    let (reporter, routes) = health::service().await;
+    let place = [("pi.region", core.region().to_string()), ("pi.node", node_id.to_string())];
     let traces = config.plain.traces.start("pi-region", &place).context("[traces]")?;
-    let routes = server::routes(&node, config.plain.reflection, traces.clone(), health)?;
-    // The listeners stop later than the request to stop: first health, then watches, then they.
+    let routes = server::routes(routes, &services, &config, &metrics, traces.clone(), &shutdown)?;
+    let monitoring = Arc::new(Monitoring::new(operations.clone(), metrics, shutdown.clone()));
+
+    // The listeners outlive `shutdown`. The health task closes them after handing over leadership.
     let close = Shutdown::new();
     let mut tasks = Supervisor::new(shutdown.clone());
-    let (limits, stop) = (node.limits.clone(), close.clone());
-    let cluster = config.cluster.clone();
-    tasks.spawn(
-        "client listener",
-        server::serve(client_listener, security.clone(), cluster, limits, routes, stop),
-    );
-    if monitor_listener.is_some() {
-        tasks.spawn("survey", members::survey::run(Arc::clone(&node), shutdown.clone()));
-    }
-    let page = Arc::new(Page(Arc::clone(&node)));
-    tasks.spawn("monitoring", monitor::serve(monitor_listener, page, close.clone()));
-    let service = RaftService::new(peer, replica.raft().clone(), store, fatal, config.threads);
+    let clients = server::serve(client_listener, security.clone(), config.clone(), routes, close.clone());
+    tasks.spawn("client listener", clients);
+    let is_monitored = monitor_listener.is_some();
+    tasks.spawn("monitoring", monitor::serve(monitor_listener, monitoring.clone(), close.clone()));
+    let (duties, fatal) = (operations.clone(), core.fatal().clone());
     let (heads, reports) = mpsc::channel(anchor::REPORTS_MAX);
+    let service = RaftService::new(peer, replica.raft().clone(), store, fatal, config.threads);
     service.on_audit_head(heads);
-    service.on_duty(Arc::new(ForPeers(Arc::clone(&node))));
-    let every = Duration::from_secs(config.plain.audit.anchor_every_s);
-    tasks.spawn("audit heads", anchor::run(Arc::clone(&node), network, reports, every, shutdown.clone()));
+    service.on_duty(duties);
     let served = pi_transport::serve(raft_listener, security.clone(), service, close.requested());
     tasks.spawn("raft listener", served);
     tasks.spawn("certificates", pi_net::reload::follow(security, shutdown.clone()));
-    tasks.spawn("payload health", report_payloads(Arc::clone(&node), reporter.clone(), shutdown.clone()));
-    tasks.spawn("KMS", keeper::poll(Arc::clone(&node), shutdown.clone()));
-    tasks.spawn("seeds", keeper::run(Arc::clone(&node), shutdown.clone()));
-    tasks.spawn("sealing anew", reseal::run(Arc::clone(&node), shutdown.clone()));
-    tasks.spawn("health", report_health(Arc::clone(&node), reporter, shutdown.clone(), close.clone()));
-    tasks.spawn("clocks", clock::run(Arc::clone(&node), shutdown.clone()));
-    tasks.spawn("operator", operator::run(Arc::clone(&node), shutdown.clone()));
-    tasks.spawn("totals", totals::run(Arc::clone(&node), shutdown.clone()));
-    tasks.spawn("expiry", expiry::run(Arc::clone(&node), shutdown.clone()));
-    tasks.spawn("members", members::watch::run(Arc::clone(&node), shutdown.clone()));
-    tasks.spawn("moves", members::moves::run(Arc::clone(&node), config.moved.clone(), shutdown.clone()));
-    let backups = schedule::run(Arc::clone(&node), config.plain.backup.clone(), shutdown.clone());
-    tasks.spawn("backups", backups);
-    tasks.spawn("disk", disk::watch::run(Arc::clone(&node), shutdown.clone()));
-    tasks.spawn("scheduling", scheduling::run(Arc::clone(&node), shutdown.clone()));
-    tasks.spawn("fatal", watch_fatal(Arc::clone(&node), shutdown.clone()));
-    tracing::info!(
-        client = %config.client_listen, raft = %config.raft_listen, region = %config.region,
-        node_id = config.node_id, "serving"
-    );
+    tasks.spawn("health", health::run(monitoring.clone(), reporter, close));
+    tasks.spawn("operator", operator::run(core.clone(), shutdown.clone()));
+    tasks.spawn("backups", backup::schedule::run(operations.clone(), config.threads));
+    let mut background = background_tasks(&config, &services, &monitoring, network, reports);
+    if is_monitored {
+        background.push(("survey", survey::run(monitoring).boxed()));
+    }
+    for (name, task) in background {
+        let shutdown = shutdown.clone();
+        tasks.spawn(name, async move { shutdown.run(task).await.unwrap_or(Ok(())) });
+    }
+    let Checked { client_listen: client, raft_listen: raft, .. } = config;
+    tracing::info!(%client, %raft, region = %core.region(), node_id, "serving");
     pi_runtime::notify::ready();
-    // Each task keeps its own time to end; this is for one that does not.
-    let drain =
-        HEALTH_LEAD + HANDING_OVER_MAX + Duration::from_millis(config.plain.limits.drain_ms) + STUCK_AFTER;
-    let ended = tasks.run(drain).await;
+
+    let drain = Duration::from_millis(config.plain.limits.drain_ms);
+    let ended = tasks.run(health::STOPPING_MAX + drain + STUCK_AFTER).await;
     replica.shutdown().await;
-    node.audit.trail().stop().await;
+    audit.trail().stop().await;
     if let Some(traces) = traces {
         traces.stop().await;
     }
     tracing::info!("stopped");
-    ended.map_err(anyhow::Error::from)
+    Ok(ended?)
+}
+
+/// Builds the core, and gives each part what it needs.
+fn services<S: Store>(
+    config: &Checked,
+    replica: &Replica<S>,
+    network: &Network,
+    local: &Local,
+    shutdown: &Shutdown,
+) -> Services<S> {
+    if config.plain.insecure_tokens == pi_auth::InsecurePolicy::LoopbackOnly {
+        tracing::warn!(
+            "insecure_tokens = \"loopback-only\": whoever reaches this machine's loopback is anyone"
+        );
+    }
+    let core = Arc::new(Core::new(config, replica.clone(), local.audit.clone(), local.disk.clone()));
+    let watches = Watches::new(&config.plain.limits, shutdown.child());
+    let grace = Duration::from_millis(config.plain.limits.machine_grace_ms);
+    Services {
+        tenants: Arc::new(Tenants::new(core.clone(), local.sealing.clone(), watches.clone())),
+        machines: Arc::new(Machines::new(core.clone(), watches, grace)),
+        operations: Arc::new(Operations::new(core.clone(), network.clone(), local.clone(), config, shutdown)),
+        keys: Arc::new(Keys::new(core.clone(), local.sealing.clone(), local.disk.clone())),
+        core,
+    }
+}
+
+/// Endless loops with nothing to clean up. Shutdown drops them wherever they wait.
+fn background_tasks<S: Store>(
+    config: &Checked,
+    Services { core, machines, operations, keys, .. }: &Services<S>,
+    monitoring: &Arc<Monitoring<S>>,
+    network: Network,
+    audit_heads: mpsc::Receiver<ReportedHead>,
+) -> Vec<(&'static str, BoxFuture<'static, anyhow::Result<()>>)> {
+    let anchor_every = Duration::from_secs(config.plain.audit.anchor_every_s);
+    vec![
+        ("audit heads", anchor::run(operations.clone(), audit_heads, anchor_every).boxed()),
+        ("KMS", keeper::poll(keys.clone()).boxed()),
+        ("seeds", keeper::run(keys.clone()).boxed()),
+        ("sealing anew", reseal::run(keys.clone()).boxed()),
+        ("clocks", clock::run(core.clone(), network).boxed()),
+        ("totals", totals::count_totals(monitoring.clone(), config.threads).boxed()),
+        ("expiry", totals::count_expiry(monitoring.clone(), config.threads).boxed()),
+        ("members", members::watch::run(operations.clone()).boxed()),
+        ("moves", members::moves::run(operations.clone(), config.moved.clone()).boxed()),
+        ("disk", disk::run(operations.clone(), config.threads).boxed()),
+        ("scheduling", scheduler::run(machines.clone()).boxed()),
+        ("fatal", await_fatal(core.clone()).boxed()),
+    ]
+}
+
+async fn await_fatal<S: Store>(core: Arc<Core<S>>) -> anyhow::Result<()> {
+    tokio::select! {
+        cause = core.replica().fatal() => anyhow::bail!("the region's group died on this node: {cause}"),
+        cause = core.fatal().wait() => anyhow::bail!("this node must stop: {cause}"),
+    }
 }
 
 /// Reads the certificates. Peers would refuse a node with those of another; it says so itself first.
 fn load_certificates(config: &Checked) -> anyhow::Result<Security> {
     let security = config.mode.load().context("[tls]")?;
     if let Mode::Tls(files) = &config.mode {
-        let (cluster, region, id) = (config.cluster.clone(), config.region.clone(), config.node_id);
+        let Identity { cluster, region, node_id: id } = config.identity.clone();
         let expected = PeerIdentity::Node { cluster, region, id };
         let found = security.identity();
         if found.as_ref() != Some(&expected) {
@@ -205,145 +208,12 @@ async fn start_replica<S: Store>(
     store: Arc<S>,
     network: Network,
 ) -> anyhow::Result<Replica<S>> {
-    let raft = &config.plain.raft;
-    let timing = Timing {
-        heartbeat_ms: raft.heartbeat_ms,
-        election_min_ms: raft.election_min_ms,
-        election_max_ms: raft.election_max_ms,
-        ..Timing::default()
-    };
-    let options = Options {
-        timing,
-        snapshot_every: raft.snapshot_every,
-        keep_logs: raft.keep_logs,
-        threads: config.threads,
-        ..Options::default()
-    };
-    Replica::start(config.cluster.clone(), config.region.clone(), config.node_id, store, network, options)
-        .await
-        .context("starting the region's replica")
-}
-
-/// Who callers are, by the replica's credentials.
-fn identities<S: Store>(config: &Checked, replica: &Replica<S>, operator: &Arc<Operator>) -> Identities {
-    let limits = &config.plain.limits;
-    let (per_s, burst) = (limits.requests_per_credential_per_s, limits.requests_per_credential_burst);
-    // Only verified credentials get as far, so that there is room for each of them.
-    let rate = RateLimit::new(per_s, burst, CREDENTIALS_MAX as usize);
-    let audience = Audience { cluster: config.cluster.clone(), region: config.region.clone() };
-    let credentials = Arc::clone(replica.credentials());
-    Identities::new(audience, credentials, Arc::clone(operator), config.plain.insecure_tokens, rate)
-}
-
-fn peer_identity(config: &Checked, store: &impl Store) -> pi_transport::Identity {
-    pi_transport::Identity {
-        cluster: config.cluster.clone(),
-        region: config.region.clone(),
-        node_id: config.node_id,
-        store: store.id(),
-        group: store.group(),
-    }
-}
-
-fn warn_of_what_is_insecure<S: Store>(node: &Node<S>) {
-    if node.identities.policy() == pi_auth::InsecurePolicy::LoopbackOnly {
-        tracing::warn!(
-            "insecure_tokens = \"loopback-only\": whoever reaches this machine's loopback is anyone"
-        );
-    }
-}
-
-/// Keeps the health service truthful, and leads the way when the node is asked to stop.
-async fn report_health<S: Store>(
-    node: Arc<Node<S>>,
-    mut reporter: HealthReporter,
-    shutdown: Shutdown,
-    close: Shutdown,
-) -> anyhow::Result<()> {
-    let mut serving = false;
-    let mut drained = false;
-    while !shutdown.is_requested() {
-        if node.is_drained() != drained {
-            drained = !drained;
-            let status = if drained { ServingStatus::NotServing } else { ServingStatus::Serving };
-            reporter.set_service_status("", status).await;
-        }
-        node.metrics.leaders.saw(node.replica.leader().unwrap_or_default());
-        let leads = || node.replica.leader() == Some(node.identity.node_id);
-        let led = leads();
-        // Also what keeps watches alive on a leader that nobody reads from.
-        let probe = node.view(Instant::now() + PROBE_TIMEOUT);
-        let probed = tokio::select! {
-            result = probe => result,
-            () = shutdown.requested() => break,
-        };
-        let alone = matches!(&probed, Err(Failure::Read(ReadError::NotLeader { .. } | ReadError::Timeout)));
-        node.confirmed.tried(led && alone && leads());
-        let now = probed.is_ok();
-        if now != serving {
-            serving = now;
-            let status = if now { ServingStatus::Serving } else { ServingStatus::NotServing };
-            for service in pi_proto::methods::PUBLIC_SERVICES {
-                reporter.set_service_status(service, status).await;
-            }
-            tracing::info!(serving, "can serve linearizable requests");
-        }
-        tokio::select! {
-            () = tokio::time::sleep(PROBE_EVERY) => {}
-            () = shutdown.requested() => break,
-        }
-    }
-    let services = [vec![""], server::health_names()].concat();
-    for service in &services {
-        reporter.set_service_status(service, ServingStatus::NotServing).await;
-    }
-    tokio::time::sleep(HEALTH_LEAD).await;
-    // Else nobody would serve the region while this node drains, and the others would wait an election timeout after that.
-    if let Err(failure) = node.stop_leading().await {
-        tracing::warn!(%failure, "leadership was not handed over");
-    }
-    // Ends the streams of those who watch health. They know by now, and would hold the drain up to its last moment.
-    for service in services {
-        reporter.clear_service_status(service).await;
-    }
-    close.trigger();
-    Ok(())
-}
-
-/// Keeps the health of [`server::HEALTH_CREATE`] and [`server::HEALTH_ACCESS`] truthful: whether payloads are taken, which
-/// needs a seed, a KMS that is well, and room; whether they are given away, which needs both and an audit trail that can be written.
-/// The process's own health does not depend on them: a restart mends neither.
-async fn report_payloads<S: Store>(
-    node: Arc<Node<S>>,
-    reporter: HealthReporter,
-    shutdown: Shutdown,
-) -> anyhow::Result<()> {
-    let mut last = [None; 2];
-    while !shutdown.is_requested() {
-        let recorded = !matches!(node.audit.trail().status().state, pi_audit::State::Failing { .. });
-        let now = [
-            (server::HEALTH_CREATE, node.sealing.can_seal() && node.disk.full().is_none()),
-            (server::HEALTH_ACCESS, recorded && node.sealing.can_open()),
-        ];
-        for ((service, serving), last) in now.into_iter().zip(&mut last) {
-            if last.replace(serving) != Some(serving) {
-                let status = if serving { ServingStatus::Serving } else { ServingStatus::NotServing };
-                reporter.set_service_status(service, status).await;
-            }
-        }
-        tokio::select! {
-            () = tokio::time::sleep(PROBE_EVERY) => {}
-            () = shutdown.requested() => break,
-        }
-    }
-    Ok(())
-}
-
-/// Fails, and with it the process, when the group or the state is broken.
-async fn watch_fatal<S: Store>(node: Arc<Node<S>>, shutdown: Shutdown) -> anyhow::Result<()> {
-    tokio::select! {
-        cause = node.replica.fatal() => Err(anyhow::anyhow!("the region's group died on this node: {cause}")),
-        cause = node.fatal.wait() => Err(anyhow::anyhow!("this node must stop: {cause}")),
-        () = shutdown.requested() => Ok(()),
-    }
+    let Raft { heartbeat_ms, election_min_ms, election_max_ms, snapshot_every, keep_logs, .. } =
+        config.plain.raft;
+    let timing = Timing { heartbeat_ms, election_min_ms, election_max_ms, ..Timing::default() };
+    let options =
+        Options { timing, snapshot_every, keep_logs, threads: config.threads, ..Options::default() };
+    let Identity { cluster, region, node_id } = config.identity.clone();
+    let started = Replica::start(cluster, region, node_id, store, network, options).await;
+    started.context("starting the region's replica")
 }

@@ -113,6 +113,8 @@ impl Config {
             }
             Ok(_) => {}
         }
+        self.dir.iter().for_each(|path| problems.absolute("audit.dir", path));
+        self.names_key.iter().for_each(|path| problems.absolute("audit.names_key", path));
     }
 
     fn forward(&self) -> Result<Option<Forward>, InvalidTarget> {
@@ -123,29 +125,11 @@ impl Config {
     }
 
     /// The trail's directory.
-    #[must_use]
     pub fn dir(&self, data_dir: &Path) -> PathBuf {
         self.dir.clone().unwrap_or_else(|| data_dir.join("audit"))
     }
 
-    fn options(&self, dir: PathBuf) -> Options {
-        let bound = |value: u64| Some(value).filter(|value| *value > 0);
-        let days = |days| Duration::from_secs(days * 24 * 3_600);
-        Options {
-            segment_bytes: self.segment_bytes,
-            segment_age: Duration::from_secs(self.segment_hours * 3_600),
-            keep_bytes: bound(self.keep_bytes),
-            keep_age: bound(self.keep_days).map(days),
-            keep_segments: bound(self.keep_segments),
-            denials_per_second_max: self.denials_per_second_max,
-            ..Options::new(dir)
-        }
-    }
-
     /// How secrets are named.
-    ///
-    /// # Errors
-    /// The key's file cannot be used.
     pub fn names(&self, data_dir: &Path) -> anyhow::Result<Names> {
         match self.names {
             NamesAre::Clear => Ok(Names::Clear),
@@ -170,37 +154,38 @@ impl Config {
 }
 
 /// Starts the node's trail. One that cannot be written is no reason not to start: accesses are refused until it can.
-///
-/// # Errors
-/// The key of names cannot be used, or the system has no thread left.
 pub fn start(config: &Checked) -> anyhow::Result<Recorder> {
     let section = &config.plain.audit;
-    let (region, node) = (config.region.as_str(), config.node_id);
+    let (region, node) = (config.identity.region.as_str(), config.identity.node_id);
     if !section.enabled {
         tracing::warn!("audit.enabled = false: who accesses which secret is not recorded");
         return Ok(Recorder::new(pi_audit::Audit::off(), Names::Clear, region, node));
     }
-    let dir = section.dir(&config.data_dir);
+    let dir = section.dir(&config.plain.data_dir);
     let origin = Origin { region: region.to_owned(), node };
     // On a shared disk, the trail must not take the room that the store released for deletions.
     let device =
         |path: &Path| path.ancestors().find_map(|path| path.metadata().ok()).map(|found| found.dev());
     let for_store = 2 * crate::disk::Levels::new(config.plain.disk.floor_bytes, 0).last();
+    let unless_zero = |value: u64| Some(value).filter(|value| *value > 0);
     let options = Options {
-        leave_free_bytes: if device(&dir) == device(&config.data_dir) { for_store } else { 0 },
+        segment_bytes: section.segment_bytes,
+        segment_age: Duration::from_secs(section.segment_hours * 3_600),
+        keep_bytes: unless_zero(section.keep_bytes),
+        keep_age: unless_zero(section.keep_days * 24 * 3_600).map(Duration::from_secs),
+        keep_segments: unless_zero(section.keep_segments),
+        denials_per_second_max: section.denials_per_second_max,
+        leave_free_bytes: if device(&dir) == device(&config.plain.data_dir) { for_store } else { 0 },
         forward: section.forward().context("audit.forward_to")?,
-        ..section.options(dir)
+        ..Options::new(dir)
     };
     let trail = pi_audit::Audit::start(options, origin).context("starting the audit trail")?;
-    section.make_missing_key(&config.data_dir)?;
-    let names = section.names(&config.data_dir)?;
+    section.make_missing_key(&config.plain.data_dir)?;
+    let names = section.names(&config.plain.data_dir)?;
     Ok(Recorder::new(trail, names, region, node))
 }
 
 /// Makes a key of names in a new file of mode 0600.
-///
-/// # Errors
-/// There is a file, or none can be made.
 pub fn make_key(path: &Path) -> anyhow::Result<()> {
     let mut key = Zeroizing::new([0; NameKey::BYTES]);
     rand::rngs::OsRng.try_fill_bytes(&mut *key).context("the system gives no random bytes")?;

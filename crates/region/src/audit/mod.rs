@@ -9,14 +9,10 @@
 //!
 //! **Invariant:** when a record cannot be written, `Access` and `AccessImage` are refused and nothing else is.
 //!
-//! The trail itself (chain, files, writer, proof) is `pi-audit`'s. Here also: the node's configuration of it
-//! ([`config`]), committing its heads through the region's log ([`anchor`]), and the commands ([`command`]).
+//! `pi-audit` writes and verifies the trail. `operations::anchor` commits its head to the log.
 
-pub mod anchor;
-pub mod command;
 pub mod config;
 
-use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Instant;
 
@@ -24,13 +20,13 @@ use pi_audit::{Audit, Denied, Event, Head, Names, Resource};
 use pi_auth::AccessKeyId;
 use pi_auth::authorize::{Action, Caller};
 use pi_raft::ProposeError;
-use pi_types::docker_config::ImageName;
-use pi_types::{Namespace, PodName, SecretName, TenantId};
+use pi_runtime::time::now_ms;
+use pi_types::TenantId;
 use tokio::time::timeout_at;
 use tonic::Status;
 
-use crate::failure::Failure;
-use crate::services::now_ms;
+use crate::failure::Scene;
+use crate::{Failure, Result};
 
 /// Puts requests on record. Cheap to clone.
 #[derive(Clone)]
@@ -43,52 +39,27 @@ struct Inner {
     node: u64,
 }
 
-/// One request, as far as it is known.
+/// What is known about a request when it is audited.
 #[derive(Clone, Copy)]
-pub struct Said<'a> {
-    /// What it asks.
+pub struct AuditContext<'a> {
     pub action: Action,
-    /// Who asks; `None` without a valid credential.
+    /// `None` without a valid credential.
     pub caller: Option<&'a Caller>,
-    /// The tenant that it is about, where that is not the caller's.
-    pub of_tenant: Option<&'a TenantId>,
-    /// Of which secret.
-    pub secret: Option<&'a (Namespace, SecretName)>,
-    /// Of which pod.
-    pub pod: Option<&'a (Namespace, PodName)>,
-    /// Of which credential.
-    pub credential: Option<&'a AccessKeyId>,
-    /// Its id, when it has one.
-    pub request_id: Option<&'a str>,
-    /// Where the connection comes from.
-    pub peer: Option<IpAddr>,
-    /// What it sets.
-    pub detail: Option<&'a serde_json::Value>,
-    /// The access key that its token names, proven or not.
+    pub scene: &'a Scene,
+    pub notes: &'a Notes,
+}
+
+/// Facts about a request that only its audit record needs.
+#[derive(Clone, Default)]
+pub struct Notes {
+    /// The tenant that the request is about. The default is the caller's.
+    pub tenant: Option<TenantId>,
+    /// The credential that the request is about.
+    pub credential: Option<AccessKeyId>,
+    /// The values that the request sets.
+    pub detail: Option<serde_json::Value>,
+    /// The access key that a refused token names. It is not verified.
     pub shown_key: Option<AccessKeyId>,
-}
-
-impl<'a> Said<'a> {
-    /// A request of which nothing else is known yet.
-    pub const fn new(action: Action, secret: Option<&'a (Namespace, SecretName)>) -> Self {
-        let (caller, of_tenant, pod, credential) = (None, None, None, None);
-        let (request_id, peer, detail, shown_key) = (None, None, None, None);
-        Self { action, caller, of_tenant, secret, pod, credential, request_id, peer, detail, shown_key }
-    }
-}
-
-/// What a request names, for the record of one that is not let in.
-pub enum Named {
-    /// A secret.
-    Secret(Namespace, SecretName),
-    /// An image whose credential is looked for.
-    Image(ImageName),
-}
-
-/// An image, as the detail of a record.
-#[must_use]
-pub fn of_image(image: &ImageName) -> serde_json::Value {
-    serde_json::json!({ "image": image.as_str() })
 }
 
 /// How a request that was carried out is treated.
@@ -144,71 +115,53 @@ impl Weight {
 }
 
 impl Recorder {
-    /// Records into `trail`.
-    #[must_use]
     pub fn new(trail: Audit, names: Names, region: &str, node: u64) -> Self {
         Self(Arc::new(Inner { trail, names, region: region.to_owned(), node }))
     }
 
-    /// The trail.
-    #[must_use]
     pub fn trail(&self) -> &Audit {
         &self.0.trail
     }
 
-    /// The number of records that are not forwarded yet; 0 if forwarding is off.
-    #[must_use]
-    pub fn forward_pending(&self) -> u64 {
-        self.0.trail.forward_pending()
+    pub fn is_failing(&self) -> bool {
+        matches!(self.0.trail.status().state, pi_audit::State::Failing { .. })
     }
 
-    /// Before the answer of a request that was carried out leaves.
-    ///
-    /// # Errors
-    /// [`Failure::AuditUnavailable`]: the answer holds a payload, and that it is given away cannot be recorded.
+    /// Audits a success. Fails only for an access whose record is not synced by the deadline.
     pub async fn done(
         &self,
-        said: &Said<'_>,
+        context: AuditContext<'_>,
         revision: Option<u64>,
         deadline: Instant,
-    ) -> Result<(), Failure> {
-        match Weight::of(said.action) {
-            Weight::Reading => Ok(()),
-            Weight::Changing => {
-                self.0.trail.record(self.body(said, "OK", revision));
-                Ok(())
-            }
+    ) -> Result<()> {
+        match Weight::of(context.action) {
+            Weight::Reading => {}
+            Weight::Changing => self.0.trail.record(self.body(context, "OK", revision)),
             Weight::Revealing => {
-                let flushed = self.0.trail.record_flushed(self.body(said, "OK", revision));
-                match timeout_at(deadline.into(), flushed).await {
-                    Ok(Ok(())) => Ok(()),
-                    Ok(Err(unavailable)) => Err(Failure::AuditUnavailable { cause: unavailable.cause }),
-                    Err(_) => {
-                        let cause = "the record was not on the disk before the request's deadline".to_owned();
-                        Err(Failure::AuditUnavailable { cause })
-                    }
-                }
+                let flushed = self.0.trail.record_flushed(self.body(context, "OK", revision));
+                let cause = match timeout_at(deadline.into(), flushed).await {
+                    Ok(Ok(())) => return Ok(()),
+                    Ok(Err(unavailable)) => unavailable.cause,
+                    Err(_) => "the record was not on the disk before the request's deadline".to_owned(),
+                };
+                return Err(Failure::AuditUnavailable { cause });
             }
         }
+        Ok(())
     }
 
-    /// When an access is on record, and its answer did not leave after all.
-    pub fn withheld(&self, said: &Said<'_>) {
-        self.0.trail.record(self.body(said, "WITHHELD", None));
+    /// Audits an outcome that is neither a success nor a failure.
+    pub fn record(&self, context: AuditContext<'_>, outcome: &str) {
+        self.0.trail.record(self.body(context, outcome, None));
     }
 
-    /// When a request changes nothing, and its answer tells whether a payload is the stored one.
-    pub fn compared(&self, said: &Said<'_>) {
-        self.0.trail.record(self.body(said, "VALIDATED", None));
-    }
-
-    /// When a request was not carried out, for this reason, and is answered so.
-    pub fn refused(&self, said: &Said<'_>, failure: &Failure, answer: &Status) {
+    /// Audits a failure, if the table at the top of this file requires it.
+    pub fn refused(&self, context: AuditContext<'_>, failure: &Failure, answer: &Status) {
         let body = || {
             let reason = pi_proto::status::decode(answer).reason;
-            let why = not_let_in(failure, said.shown_key.as_ref());
-            let said = Said { detail: why.as_ref().or(said.detail), ..*said };
-            self.body(&said, reason.as_deref().unwrap_or("UNKNOWN"), None)
+            let mut notes = context.notes.clone();
+            notes.detail = not_let_in(failure, notes.shown_key.as_ref()).or(notes.detail);
+            self.body(AuditContext { notes: &notes, ..context }, reason.as_deref().unwrap_or("UNKNOWN"), None)
         };
         match failure {
             Failure::Unauthenticated(_) | Failure::Token(_) => {
@@ -220,7 +173,7 @@ impl Recorder {
             | Failure::SeveralCredentialsForImage { .. }
             | Failure::DoesNotOpen(_)
             | Failure::Propose(ProposeError::Unknown(_))
-                if Weight::of(said.action) != Weight::Reading =>
+                if Weight::of(context.action) != Weight::Reading =>
             {
                 self.0.trail.record(body());
             }
@@ -243,63 +196,52 @@ impl Recorder {
     }
 
     fn by_system(&self, action: &str, resource: Resource<'_>, detail: &serde_json::Value) {
-        let inner = &*self.0;
+        let event = Event { principal: Some("system"), detail: Some(detail), ..self.event(action, resource) };
+        self.0.trail.record(event.body());
+    }
+
+    fn body(&self, context: AuditContext<'_>, outcome: &str, revision: Option<u64>) -> pi_audit::Body {
+        let AuditContext { action, caller, scene, notes } = context;
+        let own = if let Some(Caller::Tenant { tenant, .. }) = caller { Some(tenant) } else { None };
+        let tenant = notes.tenant.as_ref().or(own).map(TenantId::as_str);
+        let hash = |namespace, name| self.0.names.hashed(tenant.unwrap_or_default(), namespace, name);
+        let secret = scene.secret.as_ref().map(|(namespace, name)| (namespace.as_str(), name.as_str()));
+        let hashed = secret.and_then(|(namespace, name)| hash(namespace, name));
+        let (namespace, name) = secret.filter(|_| hashed.is_none()).unzip();
+        // Pod names are hashed whenever secret names are.
+        let pod = scene.pod.as_ref().map(|(namespace, name)| {
+            hash(namespace.as_str(), name.as_str()).unwrap_or_else(|| format!("{namespace}/{name}"))
+        });
+        let (secret, credential) = (hashed.as_deref(), notes.credential.as_ref().map(AccessKeyId::as_str));
+        let resource = Resource { tenant, secret, namespace, name, pod: pod.as_deref(), credential };
+        let principal = caller.and_then(named);
         let event = Event {
+            principal: principal.as_deref(),
+            outcome,
+            request_id: scene.request_id.as_deref(),
+            revision,
+            // Usually the gateway's address, so it is recorded only if the caller is unknown.
+            peer: scene.peer.filter(|_| caller.is_none()),
+            detail: notes.detail.as_ref(),
+            ..self.event(action.record_name(), resource)
+        };
+        event.body()
+    }
+
+    fn event<'a>(&'a self, action: &'a str, resource: Resource<'a>) -> Event<'a> {
+        Event {
             time_ms: now_ms(),
-            region: &inner.region,
-            node: inner.node,
-            principal: Some("system"),
+            region: &self.0.region,
+            node: self.0.node,
+            principal: None,
             action,
             resource,
             outcome: "OK",
             request_id: None,
             revision: None,
             peer: None,
-            detail: Some(detail),
-        };
-        inner.trail.record(event.body());
-    }
-
-    fn body(&self, said: &Said<'_>, outcome: &str, revision: Option<u64>) -> pi_audit::Body {
-        let inner = &*self.0;
-        let principal = said.caller.and_then(named);
-        let own = match said.caller {
-            Some(Caller::Tenant { tenant, .. }) => Some(tenant),
-            _ => None,
-        };
-        let tenant = said.of_tenant.or(own).map(TenantId::as_str);
-        let hashed = said.secret.and_then(|(namespace, name)| {
-            inner.names.hashed(tenant.unwrap_or_default(), namespace.as_str(), name.as_str())
-        });
-        let clear = said.secret.filter(|_| hashed.is_none());
-        // A pod's name says less than a secret's, and is hidden with them.
-        let pod = said.pod.map(|(namespace, name)| {
-            let hashed = inner.names.hashed(tenant.unwrap_or_default(), namespace.as_str(), name.as_str());
-            hashed.unwrap_or_else(|| format!("{namespace}/{name}"))
-        });
-        let resource = Resource {
-            tenant,
-            secret: hashed.as_deref(),
-            namespace: clear.map(|(namespace, _)| namespace.as_str()),
-            name: clear.map(|(_, name)| name.as_str()),
-            pod: pod.as_deref(),
-            credential: said.credential.map(AccessKeyId::as_str),
-        };
-        let event = Event {
-            time_ms: now_ms(),
-            region: &inner.region,
-            node: inner.node,
-            principal: principal.as_deref(),
-            action: said.action.record_name(),
-            resource,
-            outcome,
-            request_id: said.request_id,
-            revision,
-            // Behind a gateway, the gateway's: worth its place only where nothing else says who it was.
-            peer: said.peer.filter(|_| said.caller.is_none()),
-            detail: said.detail,
-        };
-        event.body()
+            detail: None,
+        }
     }
 }
 

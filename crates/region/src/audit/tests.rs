@@ -46,24 +46,18 @@ fn tenant() -> Caller {
     }
 }
 
-fn said<'a>(action: Action, caller: &'a Caller, secret: &'a (Namespace, SecretName)) -> Said<'a> {
-    let id = Some("0190163d-8694-739b-aea5-966c26f8ad91");
-    Said {
-        action,
-        caller: Some(caller),
-        of_tenant: None,
-        secret: Some(secret),
-        pod: None,
-        credential: None,
-        request_id: id,
-        peer: None,
-        detail: None,
-        shown_key: None,
-    }
+static NO_NOTES: Notes = Notes { tenant: None, credential: None, detail: None, shown_key: None };
+
+fn context<'a>(action: Action, caller: &'a Caller, scene: &'a Scene) -> AuditContext<'a> {
+    AuditContext { action, caller: Some(caller), scene, notes: &NO_NOTES }
 }
 
-fn db() -> (Namespace, SecretName) {
-    ("default".parse().unwrap(), "db".parse().unwrap())
+fn db() -> Scene {
+    Scene {
+        secret: Some(("default".parse().unwrap(), "db".parse().unwrap())),
+        request_id: Some("0190163d-8694-739b-aea5-966c26f8ad91".to_owned()),
+        ..Scene::default()
+    }
 }
 
 fn soon() -> Instant {
@@ -75,7 +69,7 @@ async fn accesses_and_changes_leave_a_record_and_reads_of_metadata_do_not() {
     let trail = Trail::new(Names::Clear);
     let (principal, secret) = (tenant(), db());
     for action in Action::ALL.iter().copied() {
-        trail.recorder.done(&said(action, &principal, &secret), Some(7), soon()).await.unwrap();
+        trail.recorder.done(context(action, &principal, &secret), Some(7), soon()).await.unwrap();
     }
     let records = trail.records().await;
     let actions: Vec<_> = records.iter().map(|record| record["action"].as_str().unwrap()).collect();
@@ -118,7 +112,7 @@ async fn hashed_names_are_nowhere_in_the_clear() {
     let expected = names.hashed("acme", "default", "db").unwrap();
     let trail = Trail::new(names);
     let (principal, secret) = (tenant(), db());
-    trail.recorder.done(&said(Action::AccessSecret, &principal, &secret), Some(7), soon()).await.unwrap();
+    trail.recorder.done(context(Action::AccessSecret, &principal, &secret), Some(7), soon()).await.unwrap();
     let records = trail.records().await;
     assert_eq!(records[0]["resource"], serde_json::json!({"tenant": "acme", "secret": expected}));
 }
@@ -129,7 +123,7 @@ async fn every_denial_is_recorded_and_refusals_only_of_what_would_have_been() {
     let (principal, secret) = (tenant(), db());
     let refuse = |action, failure: Failure| {
         let answer = to_status(&failure, &Scene::default());
-        trail.recorder.refused(&said(action, &principal, &secret), &failure, &answer);
+        trail.recorder.refused(context(action, &principal, &secret), &failure, &answer);
     };
     let denied = |action| Failure::Denied { caller: Box::new(tenant()), action };
     refuse(Action::GetSecret, denied(Action::GetSecret));
@@ -141,15 +135,10 @@ async fn every_denial_is_recorded_and_refusals_only_of_what_would_have_been() {
     refuse(Action::UpdateSecret, Failure::Propose(ProposeError::NotLeader { leader: None }));
     refuse(Action::CreateSecret, Failure::invalid("name", "too long"));
     refuse(Action::AccessSecret, Failure::AuditUnavailable { cause: "full".into() });
-    let unknown = Said {
-        caller: None,
-        secret: None,
-        pod: None,
-        peer: Some([127, 0, 0, 1].into()),
-        ..said(Action::AccessSecret, &principal, &secret)
-    };
+    let scene = Scene { secret: None, peer: Some([127, 0, 0, 1].into()), ..db() };
+    let unknown = AuditContext { caller: None, ..context(Action::AccessSecret, &principal, &scene) };
     let failure = Failure::Unauthenticated(pi_auth::Error::Malformed);
-    trail.recorder.refused(&unknown, &failure, &to_status(&failure, &Scene::default()));
+    trail.recorder.refused(unknown, &failure, &to_status(&failure, &Scene::default()));
     let records = trail.records().await;
     let told: Vec<_> = records
         .iter()
@@ -177,16 +166,19 @@ async fn a_record_tells_what_was_set_and_why_a_caller_was_not_let_in() {
     let trail = Trail::new(Names::Clear);
     let (principal, secret) = (tenant(), db());
     let detail = serde_json::json!({ "change": "disabled", "holder": "alice" });
-    let set = Said { detail: Some(&detail), ..said(Action::ChangeCredential, &principal, &secret) };
-    trail.recorder.done(&set, None, soon()).await.unwrap();
+    let notes = Notes { detail: Some(detail.clone()), ..Notes::default() };
+    let set = AuditContext { notes: &notes, ..context(Action::ChangeCredential, &principal, &secret) };
+    trail.recorder.done(set, None, soon()).await.unwrap();
     let key: AccessKeyId = "PIAKAAAAAAAAAAAAAAAAAAAA".parse().unwrap();
-    let unknown = Said { caller: None, shown_key: Some(key), ..said(Action::GetSecret, &principal, &secret) };
-    let claimed = Said { shown_key: None, ..unknown };
-    for (said, failure) in [
+    let notes = Notes { shown_key: Some(key), ..Notes::default() };
+    let unknown =
+        AuditContext { caller: None, notes: &notes, ..context(Action::GetSecret, &principal, &secret) };
+    let claimed = AuditContext { notes: &NO_NOTES, ..unknown };
+    for (context, failure) in [
         (unknown, Failure::Token(pi_auth::jwt::Error::Disabled)),
         (claimed, Failure::Unauthenticated(pi_auth::Error::InsecureRefused)),
     ] {
-        trail.recorder.refused(&said, &failure, &to_status(&failure, &Scene::default()));
+        trail.recorder.refused(context, &failure, &to_status(&failure, &Scene::default()));
     }
     let records = trail.records().await;
     let details: Vec<_> = records.iter().map(|record| record["detail"].clone()).collect();
@@ -199,7 +191,7 @@ async fn without_a_trail_that_can_be_written_only_access_is_refused() {
     let recorder = recorder(PathBuf::from("/proc/nowhere"), Names::Clear);
     let (principal, secret) = (tenant(), db());
     for action in Action::ALL.iter().copied() {
-        let done = recorder.done(&said(action, &principal, &secret), Some(7), soon()).await;
+        let done = recorder.done(context(action, &principal, &secret), Some(7), soon()).await;
         match action {
             Action::AccessSecret | Action::AccessImage => {
                 assert!(matches!(done, Err(Failure::AuditUnavailable { .. })))

@@ -75,8 +75,8 @@ fn the_example_holds() {
 #[test]
 fn the_minimal_file_is_enough_and_advertises_the_listeners() {
     let checked = load(&[]).unwrap();
-    assert_eq!(checked.client_address, "127.0.0.1:7101");
-    assert_eq!(checked.raft_address, "127.0.0.1:7102");
+    assert_eq!(checked.member.client_address, "127.0.0.1:7101");
+    assert_eq!(checked.member.raft_address, "127.0.0.1:7102");
     assert_eq!(checked.plain.insecure_tokens, InsecurePolicy::Refuse);
 }
 
@@ -127,7 +127,7 @@ fn an_operators_key_is_read_whole_or_refused_by_key() {
 #[test]
 fn with_certificates_other_machines_are_served_and_in_plaintext_they_are_not() {
     let checked = load(&[("client_listen", "192.0.2.1:7101"), ("raft_listen", "192.0.2.1:7102")]).unwrap();
-    assert_eq!(checked.client_address, "192.0.2.1:7101");
+    assert_eq!(checked.member.client_address, "192.0.2.1:7101");
     assert!(matches!(checked.mode, Mode::Tls(_)));
     for (key, address) in [("client_listen", "192.0.2.1:1"), ("raft_listen", "0.0.0.0:2")] {
         let mut config = Config { tls: None, insecure_plaintext: true, ..load(&[]).unwrap().plain };

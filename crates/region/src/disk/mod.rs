@@ -13,11 +13,10 @@
 //! ([`Levels::reserve`]). It releases one part when something else has filled the disk, because
 //! deletions need room. The other part is for its next start (`pi-storage` releases it then).
 //!
-//! [`watch`] looks and acts; everything that is decided is a function here.
+//! `operations::disk` measures and acts. All decisions are pure functions in this file.
 
 #[cfg(test)]
 mod tests;
-pub mod watch;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -30,7 +29,7 @@ use pi_transport::Sent;
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch as signal;
 
-use crate::members::quorum::Strength;
+use crate::quorum::Strength;
 
 const MIB: u64 = 1 << 20;
 /// Each part of the reserve grows in steps of this size.
@@ -120,7 +119,6 @@ impl Levels {
 
 /// Whether a change makes the region larger, or comes again and again. The others remove something, or are what an operator mends
 /// a region with: those go on while disks are full.
-#[must_use]
 pub const fn grows(kind: &CommandKind) -> bool {
     match kind {
         CommandKind::CreateSecret { .. }
@@ -187,7 +185,7 @@ pub fn judge(
 /// What a node knows of the room there is.
 #[derive(Debug)]
 pub struct Disk {
-    configured: u64,
+    pub configured: u64,
     floor: AtomicU64,
     /// On its own disk.
     free: AtomicU64,
@@ -198,13 +196,8 @@ pub struct Disk {
 impl Disk {
     /// Of a node that has not looked yet.
     pub fn new(config: &Config) -> Self {
-        let floor = config.floor_bytes;
-        Self {
-            configured: floor,
-            floor: AtomicU64::new(floor),
-            free: AtomicU64::new(u64::MAX),
-            full: signal::Sender::new(None),
-        }
+        let (configured, full) = (config.floor_bytes, signal::Sender::new(None));
+        Self { configured, floor: AtomicU64::new(configured), free: AtomicU64::new(u64::MAX), full }
     }
 
     /// How much room is enough for what.
@@ -228,9 +221,6 @@ impl Disk {
     }
 
     /// Whether this node takes what another one sends.
-    ///
-    /// # Errors
-    /// How much room there is, in words.
     pub fn has_room(&self, sent: Sent) -> Result<(), String> {
         let (free, levels) = (self.free.load(Ordering::Relaxed), self.levels());
         let needed = match sent {
@@ -241,21 +231,18 @@ impl Disk {
         if free >= needed {
             return Ok(());
         }
-        Err(format!(
-            "{} MiB are free on the disk of its data directory, {} MiB are needed",
-            free / MIB,
-            needed / MIB
-        ))
+        let (free, needed) = (free / MIB, needed / MIB);
+        Err(format!("{free} MiB are free on the disk of its data directory, {needed} MiB are needed"))
     }
 
     /// Notes what was found on this node's disk.
-    fn looked(&self, free: u64, levels: Levels) {
+    pub fn looked(&self, free: u64, levels: Levels) {
         self.free.store(free, Ordering::Relaxed);
         self.floor.store(levels.floor, Ordering::Relaxed);
     }
 
     /// Notes what was found in the region.
-    fn judged(&self, found: Option<Full>) {
+    pub fn judged(&self, found: Option<Full>) {
         let was_full = self.full.borrow().is_some();
         match &found {
             Some(full) if !was_full => {

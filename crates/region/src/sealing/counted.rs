@@ -13,18 +13,12 @@ const STATUS: &str = "status";
 const WRAP: &str = "wrap";
 const UNWRAP: &str = "unwrap";
 
-/// See the module.
 pub struct Counted {
-    kms: Arc<dyn Kms>,
-    requests: Arc<Requests>,
+    pub kms: Arc<dyn Kms>,
+    pub requests: Arc<Requests>,
 }
 
 impl Counted {
-    /// Counts by [`OPERATIONS`].
-    pub fn new(kms: Arc<dyn Kms>, requests: Arc<Requests>) -> Self {
-        Self { kms, requests }
-    }
-
     async fn count<T>(
         &self,
         operation: &str,

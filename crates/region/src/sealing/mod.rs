@@ -1,27 +1,19 @@
 //! Where a payload is sealed before it is proposed and opened after it is read, with the seeds that this node holds open.
 //!
 //! The state machine, the log, snapshots, backups and peers see sealed bytes only. How bytes are sealed is `pi-seal`'s; which
-//! seeds the region has is replicated state. What is here brings the two together on one node:
-//!
-//! - [`Sealing`]: what handlers seal and open with, and for how long a silent KMS lets them.
-//! - [`keeper`]: opens the region's seeds on this node as the state changes; on the leader, draws the first and wraps them
-//!   again when the KMS has another key.
-//! - [`reseal`]: on the leader, seals anew what is not sealed with the active seed, and retires seeds nothing needs.
-//! - [`counted`]: what the KMS is asked, for metrics.
-//! - [`command`]: `pi-region seal`.
+//! seeds the region has is replicated state. `operations::keys` opens those seeds and publishes them here.
 //!
 //! **Invariant:** nothing unsealed is proposed, and nothing that was stored unsealed is given out.
 
-pub mod command;
 pub mod counted;
-pub mod keeper;
-pub mod reseal;
+pub mod wrapped;
 
 use std::sync::Arc;
 use std::time::Instant;
 
 use parking_lot::Mutex;
-use pi_seal::health::{State, Unavailable};
+use pi_proto::admin::v1::SealStatus;
+use pi_seal::health::Unavailable;
 use pi_seal::kms::monitor::Monitor;
 use pi_seal::{Keyring, OpenError, SealContext, SealError};
 use pi_state::SealedPayload;
@@ -59,12 +51,8 @@ pub struct Sealing {
 impl Sealing {
     /// With a KMS, not polled yet, and no seeds.
     pub fn new(monitor: Monitor) -> Self {
-        Self {
-            monitor,
-            keyring: watch::Sender::new(Arc::new(Keyring::system())),
-            trouble: Mutex::new(None),
-            concern: Mutex::new(None),
-        }
+        let keyring = watch::Sender::new(Arc::new(Keyring::system()));
+        Self { monitor, keyring, trouble: Mutex::new(None), concern: Mutex::new(None) }
     }
 
     /// The KMS and how it is.
@@ -90,16 +78,15 @@ impl Sealing {
 
     /// Seals with the active seed, which is told with the result. A node that just started, or a region that was just formed,
     /// has one in a moment: that is waited for until the deadline, unless it is known why there is none.
-    ///
-    /// # Errors
-    /// [`Error::Unavailable`].
     pub async fn seal(
         &self,
         context: &SealContext<'_>,
         plaintext: &[u8],
         deadline: Instant,
     ) -> Result<(SeedId, Vec<u8>), Error> {
-        let (seed_id, keyring) = self.active(deadline).await?;
+        self.monitor.may_write()?;
+        let keyring = self.settled(deadline).await;
+        let seed_id = keyring.active().ok_or_else(|| self.no_seed())?;
         match keyring.seal(context, plaintext) {
             Ok(sealed) => Ok((seed_id, sealed)),
             Err(SealError::NoActiveSeed) => Err(self.no_seed()),
@@ -107,21 +94,7 @@ impl Sealing {
         }
     }
 
-    /// The seed that seals, and the keyring that holds it; waited for as [`Sealing::seal`] does.
-    ///
-    /// # Errors
-    /// [`Error::Unavailable`].
-    pub async fn active(&self, deadline: Instant) -> Result<(SeedId, Arc<Keyring>), Error> {
-        self.monitor.may_write()?;
-        let keyring = self.keyring_where(|keyring| keyring.active().is_some(), deadline).await;
-        let seed_id = keyring.active().ok_or_else(|| self.no_seed())?;
-        Ok((seed_id, keyring))
-    }
-
     /// Opens a stored payload. A seed that this node is about to open is waited for until the deadline.
-    ///
-    /// # Errors
-    /// [`Error::Unavailable`] while its seed is not open here; [`Error::DoesNotOpen`].
     pub async fn open(
         &self,
         context: &SealContext<'_>,
@@ -142,13 +115,11 @@ impl Sealing {
         })
     }
 
-    /// Waits until another seed than this is active here, or it is known why none is, or the deadline.
-    pub async fn moved_on(&self, from: SeedId, deadline: Instant) {
-        let mut keyring = self.keyring.subscribe();
-        let moved = keyring
-            .wait_for(|keyring| keyring.active().is_some_and(|active| active != from) || self.in_trouble());
-        // Either way the caller looks again.
-        let _ = tokio::time::timeout_at(deadline.into(), moved).await;
+    /// Waits until a seed other than `retired` is active, or is known not to open.
+    pub async fn await_other_seed(&self, retired: SeedId, deadline: Instant) -> Result<(), Error> {
+        self.keyring_where(|keyring| keyring.active().is_some_and(|it| it != retired), deadline).await;
+        let cause = "the region's key was rotated, and this node has not opened the new seed yet";
+        if Instant::now() < deadline { Ok(()) } else { Err(Error::Unavailable(cause.to_owned())) }
     }
 
     /// Whether payloads are sealed now, as far as is known without trying.
@@ -162,10 +133,12 @@ impl Sealing {
     }
 
     /// How the KMS is, and a line for operators that also tells which seeds are not open and why.
-    pub fn describe(&self) -> (State, String) {
+    pub fn status(&self) -> SealStatus {
         let (state, line) = self.monitor.describe();
         let more = [self.trouble.lock().clone(), self.concern.lock().clone()];
-        (state, more.into_iter().flatten().fold(line, |line, more| format!("{line}; {more}")))
+        let detail = more.into_iter().flatten().fold(line, |line, more| format!("{line}; {more}"));
+        let state = state.as_str().to_owned();
+        SealStatus { state, detail, seals: self.can_seal(), opens: self.can_open() }
     }
 
     /// Notes what operators should see although nothing is refused for it yet.
@@ -174,8 +147,8 @@ impl Sealing {
     }
 
     /// Waits until this node seals, or it is known why not, or the deadline.
-    pub async fn settled(&self, deadline: Instant) {
-        self.keyring_where(|keyring| keyring.active().is_some(), deadline).await;
+    pub async fn settled(&self, deadline: Instant) -> Arc<Keyring> {
+        self.keyring_where(|keyring| keyring.active().is_some(), deadline).await
     }
 
     /// The keyring as soon as it is as wanted; as it is when that is not to be expected, or at the deadline.
@@ -192,10 +165,8 @@ impl Sealing {
     }
 
     fn no_seed(&self) -> Error {
-        Error::Unavailable(match &*self.trouble.lock() {
-            Some(trouble) => trouble.clone(),
-            None => "this node has not opened the region's seed yet".to_owned(),
-        })
+        let not_yet = || "this node has not opened the region's seed yet".to_owned();
+        Error::Unavailable(self.trouble.lock().clone().unwrap_or_else(not_yet))
     }
 }
 

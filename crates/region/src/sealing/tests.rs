@@ -106,7 +106,7 @@ async fn a_known_cause_is_told_at_once() {
     assert_eq!(refused, Error::Unavailable("the key file has other keys".to_owned()));
     assert!(started.elapsed() < Duration::from_secs(10));
     assert!(!sealing.can_seal() && !sealing.can_open());
-    assert!(sealing.describe().1.contains("other keys"));
+    assert!(sealing.status().detail.contains("other keys"));
 }
 
 #[tokio::test]

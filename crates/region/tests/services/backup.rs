@@ -4,8 +4,8 @@ use std::path::Path;
 
 use pi_proto::admin::v1::{BackupRequest, StatusRequest};
 use pi_proto::reason;
-use pi_region::backup::{file, schedule};
 use pi_region::config::Limits;
+use pi_region::parsers::backup as file;
 use tonic::Code;
 
 use crate::harness::*;
@@ -59,7 +59,7 @@ async fn an_operator_gets_the_whole_state_and_nobody_else_does() {
 async fn a_node_takes_backups_by_itself_keeps_the_newest_and_says_when_the_last_was() {
     let node = Harness::start_with(Limits::default()).await;
     let dir = node.dir.path().join("backups");
-    let config = schedule::Config { dir: Some(dir.clone()), every_s: 1, keep: 2 };
+    let config = pi_region::config::Backup { dir: Some(dir.clone()), every_s: 1, keep: 2 };
     let node = node.restart_after(|it, _| it.backup = config).await;
     let first = retry("take one", || async { files(&dir).first().cloned().ok_or("there is none") }).await;
     let later = || async {
@@ -68,7 +68,7 @@ async fn a_node_takes_backups_by_itself_keeps_the_newest_and_says_when_the_last_
     };
     let kept = retry("take two more and delete the first", later).await;
     for path in kept {
-        pi_region::backup::command::verify(&path).unwrap();
+        file::verify(&path).unwrap();
     }
     let status =
         node.admin().status(operator(StatusRequest { region: REGION.into() })).await.unwrap().into_inner();

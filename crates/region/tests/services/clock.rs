@@ -4,7 +4,7 @@ use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::{Duration, Instant};
 
 use pi_proto::admin::v1::{BootstrapRequest, ListCredentialsRequest};
-use pi_region::services::now_ms;
+use pi_runtime::time::now_ms;
 
 use crate::harness::*;
 

@@ -18,8 +18,7 @@ use pi_proto::secrets::v1::secrets_client::SecretsClient;
 use pi_proto::secrets::v1::{CreateRequest, CreateResponse, Secret};
 use pi_proto::status::{Details, decode};
 use pi_raft::StoreId;
-use pi_region::audit;
-use pi_region::config::{Checked, Config, Limits, OperatorKey, Raft};
+use pi_region::config::{Audit, Checked, Config, Limits, OperatorKey, Raft};
 use pi_region::node;
 use pi_runtime::shutdown::Shutdown;
 use pi_seal::kms::key_file::create_key_file;
@@ -140,16 +139,11 @@ impl Harness {
 
     /// A node whose audit head is anchored each second.
     pub async fn pristine_anchored(id: u64) -> Self {
-        let audit = audit::config::Config { anchor_every_s: 1, ..audit() };
+        let audit = Audit { anchor_every_s: 1, ..audit() };
         Self::pristine_in(tempfile::tempdir().unwrap(), id, Limits::default(), audit).await
     }
 
-    async fn pristine_in(
-        dir: tempfile::TempDir,
-        id: u64,
-        limits: Limits,
-        audit: audit::config::Config,
-    ) -> Self {
+    async fn pristine_in(dir: tempfile::TempDir, id: u64, limits: Limits, audit: Audit) -> Self {
         let config = Config { audit, ..config(dir.path(), id, limits) };
         Self::run(dir, config, new_store()).await
     }
@@ -190,7 +184,7 @@ impl Harness {
     }
 
     async fn run(dir: tempfile::TempDir, config: Config, store: Arc<MemoryStore>) -> Self {
-        Self::run_by(dir, config, store, pi_region::services::now_ms).await
+        Self::run_by(dir, config, store, pi_runtime::time::now_ms).await
     }
 
     async fn run_by(
@@ -336,8 +330,8 @@ fn run_checked(config: Checked, store: Arc<MemoryStore>) -> (JoinHandle<anyhow::
 }
 
 /// A trail with small segments: each is made in full when it begins.
-fn audit() -> audit::config::Config {
-    audit::config::Config { segment_bytes: 1024 * 1024, ..Default::default() }
+fn audit() -> Audit {
+    Audit { segment_bytes: 1024 * 1024, ..Default::default() }
 }
 
 /// One key file for all nodes of this process: those of a region need the same keys.

@@ -1,0 +1,98 @@
+//! The command line of `pi-region`. All commands except `serve` work offline.
+
+mod audit;
+mod backup;
+mod cert;
+mod seal;
+
+use std::process::ExitCode;
+
+use clap::{Parser, Subcommand};
+use pi_runtime::config::Source;
+use pi_runtime::{config, process, reload, server};
+
+use self::backup::{Recover, Restore};
+use self::cert::Cert;
+use self::seal::Seal;
+use crate::config::{Config, ENV_PREFIX};
+use crate::node;
+
+/// A node of a Pi Secrets region.
+#[derive(Debug, Parser)]
+#[command(name = "pi-region", version, about, arg_required_else_help = true)]
+struct Cli {
+    #[command(subcommand)]
+    command: Command,
+}
+
+#[derive(Debug, Subcommand)]
+enum Command {
+    /// Formats the data directory of a new node. Refuses a directory that is not empty.
+    Init(Source),
+    /// Runs the node.
+    Serve(Source),
+    /// Works on the node's audit trail, also while it runs.
+    #[command(subcommand)]
+    Audit(audit::Command),
+    /// Works on backups, offline.
+    #[command(subcommand)]
+    Backup(backup::Command),
+    /// Makes a backup the beginning of the region's new life, on this node. Its data directory must be empty.
+    Restore(Restore),
+    /// Lets a region whose majority is lost for good go on from this node. Without --accept-loss it only tells what the node has.
+    Recover(Recover),
+    /// Makes certificates, offline: a certificate authority, and what it issues to nodes and gateways.
+    #[command(subcommand)]
+    Cert(Cert),
+    /// Makes the key file that a region's payloads are sealed under, offline.
+    #[command(subcommand)]
+    Seal(Seal),
+}
+
+/// Runs the program; everything it does ends here, with a cause on stderr and an exit code.
+pub fn main() -> ExitCode {
+    server::exit_code("pi-region", run(Cli::parse().command))
+}
+
+fn run(command: Command) -> anyhow::Result<()> {
+    let source = match &command {
+        Command::Init(source) | Command::Serve(source) => source,
+        Command::Audit(command) => return print_output(|| command.run()),
+        Command::Backup(command) => return print_output(|| command.run()),
+        Command::Restore(command) => return print_output(|| command.run()),
+        Command::Recover(command) => return print_output(|| command.run()),
+        Command::Cert(command) => return print_output(|| command.run()),
+        Command::Seal(command) => return print_output(|| command.run()),
+    };
+    let loaded: Config = source.load(ENV_PREFIX)?;
+    if source.dump_config {
+        print!("{}", config::dump(&loaded));
+        return Ok(());
+    }
+    let config = loaded.check()?;
+    let level = server::prepare("pi-region", &config.plain.log)?;
+    let Command::Serve(source) = command else { return node::init(&config) };
+    server::run(config.plain.worker_threads, async move |shutdown| {
+        let load = move || source.load(ENV_PREFIX);
+        reload::on_hangup(&config.plain, &["log.level"], load, move |new| level.set(&new.log))?;
+        node::serve(config, shutdown).await
+    })
+}
+
+fn print_output(work: impl FnOnce() -> anyhow::Result<String>) -> anyhow::Result<()> {
+    process::harden()?;
+    print!("{}", work()?);
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::CommandFactory as _;
+
+    use super::*;
+
+    #[test]
+    fn the_command_line_is_consistent() {
+        Cli::command().debug_assert();
+    }
+}

@@ -1,0 +1,188 @@
+//! The first and last steps of every request. Admission checks the deadline, the region, the
+//! credential and the permission, in that order. The reply audits the outcome.
+
+use std::net::IpAddr;
+use std::time::{Duration, Instant};
+
+use pi_auth::authorize::Action;
+use pi_net::ConnectInfo;
+use pi_proto::{metadata, timeout};
+use pi_raft::store::Store;
+use pi_types::RequestId;
+use pi_types::docker_config::ImageName;
+use serde_json::json;
+use tonic::metadata::MetadataMap;
+use tonic::{Request, Response, Status};
+
+use super::{Call, Core, Reply};
+use crate::audit::{AuditContext, Notes};
+use crate::failure::Scene;
+use crate::status::to_status;
+use crate::validate::Target;
+use crate::{Failure, Result};
+
+/// The node replies a tenth before the caller's deadline, and at most this much before it. The
+/// caller then gets "outcome unknown, repeat with this id" instead of a bare timeout.
+const ANSWER_MARGIN_MAX: Duration = Duration::from_millis(50);
+
+/// What a request is about, for the audit record if it is not admitted.
+pub enum Named {
+    Secret(Target),
+    Image(ImageName),
+}
+
+impl<S: Store> Core<S> {
+    /// Admits a request whose field 1 is `region`, or audits its refusal.
+    pub async fn admit<T>(
+        &self,
+        request: &Request<T>,
+        region: &str,
+        action: Action,
+        named: impl FnOnce(&T) -> Option<Named>,
+    ) -> Result<Call, Status> {
+        let headers = request.metadata();
+        let mut scene = Scene {
+            region: self.region().to_string(),
+            leader: self.replica.leader(),
+            peer: peer(request),
+            clocks_differ_by: self.clock.differ_by(),
+            ..Scene::default()
+        };
+        let mut admitted = self.check(headers, region, action, &mut scene);
+        // A node that lags, was just elected or has not joined yet may lack the caller's
+        // credential, so only a confirmed leader refuses one. The exception is a node that forms a
+        // region: no other node knows more than its configured operator.
+        let forming = matches!(action, Action::Bootstrap | Action::ReadStatus) && self.is_pristine();
+        if !forming && admitted.as_ref().is_err_and(Failure::is_by_credential) {
+            let current = async { self.read(self.deadline(timeout_of(headers)?)).await }.await;
+            admitted = current.and_then(|_| self.check(headers, region, action, &mut scene));
+        }
+        admitted.map_err(|failure| {
+            let status = to_status(&failure, &scene);
+            let header = |name: &str| headers.get(name).and_then(|value| value.to_str().ok());
+            // The header is untrusted text until it parses.
+            let request_id = header(metadata::REQUEST_ID).filter(|id| id.parse::<RequestId>().is_ok());
+            scene.request_id = request_id.map(str::to_owned);
+            let shown_key = header(metadata::AUTHORIZATION).and_then(pi_auth::jwt::shown_key);
+            let mut notes = Notes { shown_key, ..Notes::default() };
+            match named(request.get_ref()) {
+                Some(Named::Secret(target)) => scene.secret = Some((target.namespace, target.name)),
+                Some(Named::Image(image)) => notes.detail = Some(json!({ "image": image.as_str() })),
+                None => {}
+            }
+            let caller = if let Failure::Denied { caller, .. } = &failure { Some(&**caller) } else { None };
+            let context = AuditContext { action, caller, scene: &scene, notes: &notes };
+            self.audit.refused(context, &failure, &status);
+            status
+        })
+    }
+
+    /// Runs the checks against what this node has applied. On success the call takes `scene`.
+    fn check(&self, headers: &MetadataMap, region: &str, action: Action, scene: &mut Scene) -> Result<Call> {
+        let timeout = timeout_of(headers)?;
+        let deadline = self.deadline(timeout);
+        // A timeout that overflows the clock means no deadline.
+        let watch_until = timeout.and_then(|timeout| Instant::now().checked_add(without_margin(timeout)));
+        self.check_region(region)?;
+        let token = headers.get(metadata::AUTHORIZATION).map(|value| value.to_str());
+        let token = token.transpose().map_err(|_| pi_auth::Error::Malformed)?;
+        let identified = self.identities.identify(token, scene.peer, self.clock.now_ms())?;
+        scene.tenant = identified.tenant().map(ToString::to_string);
+        self.identities.permit(&identified.caller, action)?;
+        let request_id = request_id_of(headers)?.unwrap_or_else(|| self.clock.new_request_id());
+        scene.request_id = Some(request_id.to_string());
+        Ok(Call {
+            deadline,
+            watch_until,
+            request_id,
+            identified,
+            action,
+            skip_audit: false,
+            revision: None,
+            notes: Notes::default(),
+            audit: self.audit.clone(),
+            scene: std::mem::take(scene),
+        })
+    }
+
+    /// Refuses a request for another region, which a misconfigured gateway may send.
+    pub fn check_region(&self, region: &str) -> Result<()> {
+        if region == self.region().as_str() {
+            return Ok(());
+        }
+        // The caller's text is not quoted: it can have any content and length.
+        Err(Failure::WrongRegion { asked: if region.is_empty() { String::new() } else { "another".into() } })
+    }
+
+    fn deadline(&self, timeout: Option<Duration>) -> Instant {
+        let timeout = timeout.unwrap_or(Duration::from_millis(self.limits.deadline_default_ms));
+        Instant::now() + without_margin(timeout.min(Duration::from_millis(self.limits.deadline_max_ms)))
+    }
+
+    /// Audits a handler's result and builds the reply. A payload waits for its audit record.
+    pub async fn reply<T>(&self, call: &Call, result: Result<T>) -> Reply<T> {
+        let message = result.map_err(|failure| self.refuse(call, &failure))?;
+        if !call.skip_audit {
+            call.record(call.revision).await.map_err(|failure| self.refuse(call, &failure))?;
+        }
+        Ok(Response::new(message))
+    }
+
+    /// Audits and logs a failure, and builds its status. An unreadable state stops the node.
+    pub fn refuse(&self, call: &Call, failure: &Failure) -> Status {
+        self.trip_if_fatal(failure);
+        call.refuse(failure)
+    }
+}
+
+/// The address the request comes from: the connection's; behind a gateway on this machine, what the gateway says of its
+/// client, if that is elsewhere. `None` when it is not known.
+fn peer<T>(request: &Request<T>) -> Option<IpAddr> {
+    let connection = request.extensions().get::<ConnectInfo>()?.remote?.ip();
+    match request.metadata().get(metadata::CLIENT_ADDRESS) {
+        // Only ever takes rights away: no header makes a connection from elsewhere a local one.
+        Some(client) if connection.to_canonical().is_loopback() => client.to_str().ok()?.parse().ok(),
+        Some(_) | None => Some(connection),
+    }
+}
+
+fn request_id_of(headers: &MetadataMap) -> Result<Option<RequestId>> {
+    let Some(value) = headers.get(metadata::REQUEST_ID) else { return Ok(None) };
+    let rule = "must be a UUIDv7 in hyphenated form, new for each mutation and the same for its retries";
+    let parsed = value.to_str().ok().and_then(|text| text.parse().ok());
+    parsed.map(Some).ok_or_else(|| Failure::invalid(metadata::REQUEST_ID, rule))
+}
+
+fn timeout_of(headers: &MetadataMap) -> Result<Option<Duration>> {
+    let Some(value) = headers.get(timeout::HEADER) else { return Ok(None) };
+    let rule = "must be 1 to 8 digits and a unit (H, M, S, m, u, n)";
+    timeout::parse(value.as_bytes()).map(Some).ok_or_else(|| Failure::invalid(timeout::HEADER, rule))
+}
+
+fn without_margin(timeout: Duration) -> Duration {
+    timeout - (timeout / 10).min(ANSWER_MARGIN_MAX)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_request_comes_from_where_its_gateway_says_and_no_header_makes_it_local() {
+        let from = |connection: &str, client: Option<&'static str>| {
+            let mut request = Request::new(());
+            let remote = Some(format!("{connection}:1").parse().unwrap());
+            request.extensions_mut().insert(ConnectInfo { remote, peer: None });
+            if let Some(client) = client {
+                request.metadata_mut().insert(metadata::CLIENT_ADDRESS, client.parse().unwrap());
+            }
+            peer(&request).map(|address| address.to_string())
+        };
+        assert_eq!(from("127.0.0.1", None).as_deref(), Some("127.0.0.1"));
+        assert_eq!(from("127.0.0.1", Some("192.0.2.9")).as_deref(), Some("192.0.2.9"));
+        assert_eq!(from("127.0.0.1", Some("unknown")), None);
+        assert_eq!(from("192.0.2.1", Some("127.0.0.1")).as_deref(), Some("192.0.2.1"));
+        assert_eq!(from("192.0.2.1", None).as_deref(), Some("192.0.2.1"));
+        assert_eq!(peer(&Request::new(())), None);
+    }
+}

@@ -1,0 +1,184 @@
+//! An admitted request: its caller, its deadline, and what its audit record and errors will name.
+
+use std::time::Instant;
+
+use pi_auth::authorize::Action;
+use pi_raft::ProposeError;
+use pi_types::credential::NodeName;
+use pi_types::{Namespace, PodName, RequestId, SecretName, TenantId};
+use serde_json::json;
+use tonic::Status;
+
+use super::identity::Identified;
+use crate::audit::{AuditContext, Notes, Recorder};
+use crate::failure::{Lateness, Scene};
+use crate::status::to_status;
+use crate::{Failure, Result};
+
+/// A request whose caller is authenticated and may perform its action.
+#[derive(Clone)]
+pub struct Call {
+    pub deadline: Instant,
+    /// When a watch ends: the caller's own deadline, which `limits.deadline_max_ms` does not cap.
+    pub watch_until: Option<Instant>,
+    pub identified: Identified,
+    /// Set if a success needs no audit record: nothing changed, or the record is already written.
+    pub skip_audit: bool,
+    /// The region's revision, for the audit record of a success.
+    pub revision: Option<u64>,
+    pub notes: Notes,
+    pub scene: Scene,
+    /// The caller's request id, or a generated one.
+    pub(super) request_id: RequestId,
+    pub(super) action: Action,
+    pub(super) audit: Recorder,
+}
+
+impl Call {
+    /// The caller's tenant. Admission already denies a tenant's actions to all other callers.
+    pub fn tenant(&self) -> Result<&TenantId> {
+        self.identified.tenant().ok_or_else(|| self.denied())
+    }
+
+    pub fn denied(&self) -> Failure {
+        Failure::Denied { caller: Box::new(self.identified.caller.clone()), action: self.action }
+    }
+
+    pub fn about_secret(&mut self, namespace: &Namespace, name: &SecretName) {
+        self.scene.secret = Some((namespace.clone(), name.clone()));
+    }
+
+    pub fn about_pod(&mut self, namespace: &Namespace, name: &PodName) {
+        self.scene.pod = Some((namespace.clone(), name.clone()));
+    }
+
+    pub fn about_machine(&mut self, name: &NodeName) {
+        self.scene.machine = Some(name.clone());
+        self.detail(json!({ "machine": name.as_str() }));
+    }
+
+    /// Adds the values that the request sets to its audit record.
+    pub fn detail(&mut self, detail: serde_json::Value) {
+        self.notes.detail = Some(detail);
+    }
+
+    /// Audits a dry run whose answer reveals whether a payload equals the stored one.
+    pub fn record_comparison(&self) {
+        self.audit.record(self.audit_context(), "VALIDATED");
+    }
+
+    /// Runs a change. If the caller disconnects, its handler is dropped but the change may still
+    /// happen, so the outcome is then audited as unknown.
+    pub async fn carry_out<T>(&self, change: impl Future<Output = T>) -> T {
+        let guard = OnDrop(Some(|| {
+            let unknown = ProposeError::Unknown("its caller hung up before it was answered".to_owned());
+            self.refuse(&Failure::Propose(unknown));
+        }));
+        let result = change.await;
+        guard.disarm();
+        result
+    }
+
+    /// Audits a success. If this fails, the payload must not leave.
+    pub(super) async fn record(&self, revision: Option<u64>) -> Result<()> {
+        self.audit.done(self.audit_context(), revision, self.deadline).await
+    }
+
+    /// Audits a success while `may_leave` is pending. If the answer then does not leave, for any
+    /// reason, a second record marks it as withheld.
+    pub(super) async fn record_ahead<E>(
+        &self,
+        revision: u64,
+        may_leave: impl Future<Output = Result<bool, E>>,
+    ) -> (Result<bool, E>, Result<()>) {
+        let guard = OnDrop(Some(|| self.audit.record(self.audit_context(), "WITHHELD")));
+        let (may_leave, recorded) = tokio::join!(may_leave, self.record(Some(revision)));
+        if recorded.is_err() || matches!(may_leave, Ok(true)) {
+            guard.disarm();
+        }
+        (may_leave, recorded)
+    }
+
+    pub(super) fn refuse(&self, failure: &Failure) -> Status {
+        let mut scene = self.scene.clone();
+        scene.late = if Instant::now() >= self.deadline { Lateness::Late } else { Lateness::InTime };
+        let status = to_status(failure, &scene);
+        self.audit.refused(self.audit_context(), failure, &status);
+        if failure.is_alarming() {
+            let cause = std::error::Error::source(failure).map(ToString::to_string).unwrap_or_default();
+            tracing::error!(request_id = %self.request_id, %failure, cause, "request failed");
+        } else {
+            tracing::debug!(request_id = %self.request_id, code = ?status.code(), %failure, "request refused");
+        }
+        status
+    }
+
+    fn audit_context(&self) -> AuditContext<'_> {
+        let caller = Some(&self.identified.caller);
+        AuditContext { action: self.action, caller, scene: &self.scene, notes: &self.notes }
+    }
+}
+
+/// Calls a function when dropped, unless it was disarmed.
+struct OnDrop<F: FnOnce()>(Option<F>);
+
+impl<F: FnOnce()> OnDrop<F> {
+    fn disarm(mut self) {
+        self.0 = None;
+    }
+}
+
+impl<F: FnOnce()> Drop for OnDrop<F> {
+    fn drop(&mut self) {
+        if let Some(function) = self.0.take() {
+            function();
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::*;
+
+    /// It is on record before it is known whether its payload may leave, so the trail also tells when it did not.
+    #[tokio::test]
+    async fn an_access_whose_payload_did_not_leave_is_on_record_as_withheld() {
+        let dir = tempfile::tempdir().unwrap();
+        let options =
+            pi_audit::Options { segment_bytes: 256 * 1024, ..pi_audit::Options::new(dir.path().to_owned()) };
+        let origin = pi_audit::Origin { region: "us-central1".into(), node: 1 };
+        let trail = pi_audit::Audit::start(options, origin).unwrap();
+        let caller = pi_auth::authorize::Caller::Anonymous;
+        let call = Call {
+            deadline: Instant::now() + Duration::from_secs(20),
+            watch_until: None,
+            request_id: "0190163d-8694-739b-aea5-966c26f8ad91".parse().unwrap(),
+            identified: Identified { caller, credential: None, since: None },
+            action: Action::AccessSecret,
+            skip_audit: false,
+            revision: None,
+            notes: Notes::default(),
+            audit: Recorder::new(trail, pi_audit::Names::Clear, "us-central1", 1),
+            scene: Scene::default(),
+        };
+        let (may_leave, recorded) = call.record_ahead(7, async { Ok::<_, ()>(true) }).await;
+        assert!(may_leave == Ok(true) && recorded.is_ok());
+        assert_eq!(call.record_ahead(7, async { Ok::<_, ()>(false) }).await.0, Ok(false));
+        assert_eq!(call.record_ahead(7, async { Err(()) }).await.0, Err(()));
+        // Whoever hangs up.
+        let undecided = call.record_ahead(7, std::future::pending::<Result<bool, ()>>());
+        assert!(tokio::time::timeout(Duration::from_millis(50), undecided).await.is_err());
+        call.audit.trail().stop().await;
+
+        let segment = pi_audit::files::segments(dir.path()).unwrap().remove(0);
+        let text = std::fs::read_to_string(segment.path).unwrap();
+        let outcomes: Vec<_> = text
+            .lines()
+            .filter(|line| line.contains("access_secret"))
+            .map(|line| if line.contains("WITHHELD") { "WITHHELD" } else { "OK" })
+            .collect();
+        assert_eq!(outcomes, ["OK", "OK", "WITHHELD", "OK", "WITHHELD", "OK", "WITHHELD"]);
+    }
+}

@@ -1,0 +1,299 @@
+//! Who calls: from the `authorization` metadata to a caller of the table, and whether it still may what it asked.
+//!
+//! A token that a credential signed is verified with the region's replicated records, as this node has applied them. A
+//! token that only claims is taken where the configuration says so. What a caller may do is decided by one table,
+//! [`pi_auth::authorize`], and more than once:
+//! - here, before anything is done for it;
+//! - for a read, again with the credential as it stands in the very view that is answered from;
+//! - for a write, again by the state machine, at the command's place in the log;
+//! - for a watch, again every half second while it runs.
+//!
+//! Who the caller is comes from the credential alone, never from a field of a request.
+
+use std::net::IpAddr;
+use std::sync::{Arc, LazyLock};
+
+use pi_auth::authorize::{Action, Caller, Decision, NoPods, Resource, decide};
+use pi_auth::jwt::{Audience, Credentials, Verifier};
+use pi_auth::{AccessKeyId, CredentialRecord, Grant, InsecurePolicy, jwt};
+use pi_raft::Settled;
+use pi_runtime::rate::RateLimit;
+use pi_state::Reject;
+use pi_types::credential::NodeName;
+use pi_types::{Namespace, PrincipalName, RegionName, SecretName, TenantId};
+
+use super::operator::Operator;
+use crate::{Failure, Result};
+
+/// Identifies callers of one node.
+pub struct Identities {
+    region: RegionName,
+    verifier: Verifier<Replicated>,
+    policy: InsecurePolicy,
+    /// Of each credential.
+    rate: RateLimit<AccessKeyId>,
+}
+
+/// Where records come from: the replicated state; and, for the first operator alone, the configuration, until the group
+/// that this node waits for has its record.
+struct Replicated {
+    credentials: Arc<pi_raft::Credentials>,
+    operator: Operator,
+}
+
+impl Credentials for Replicated {
+    fn lookup(&self, id: &AccessKeyId) -> Option<Arc<CredentialRecord>> {
+        self.credentials.get(id).or_else(|| self.operator.until_stored(id))
+    }
+}
+
+/// A caller who proved, or was allowed to claim, who it is.
+#[derive(Clone, PartialEq, Eq)]
+pub struct Identified {
+    pub caller: Caller,
+    /// Its credential as it was verified; `None` for a token that only claims.
+    pub credential: Option<Arc<CredentialRecord>>,
+    /// From when on the state has had this very credential; `None` when that is not certain.
+    pub since: Option<Settled>,
+}
+
+impl Identities {
+    pub fn new(
+        audience: Audience,
+        credentials: Arc<pi_raft::Credentials>,
+        operator: Operator,
+        policy: InsecurePolicy,
+        rate: RateLimit<AccessKeyId>,
+    ) -> Self {
+        let region = audience.region.clone();
+        let cached = Verifier::<Replicated>::CACHED_TOKENS_DEFAULT;
+        let verifier = Verifier::new(audience, Replicated { credentials, operator }, cached);
+        Self { region, verifier, policy, rate }
+    }
+
+    pub fn operator(&self) -> &Operator {
+        &self.verifier.credentials().operator
+    }
+
+    /// Identifies a caller from the value of its `authorization` metadata and the address its connection comes from.
+    /// Also enforces the credential's rate limit.
+    pub fn identify(&self, header: Option<&str>, peer: Option<IpAddr>, now_ms: i64) -> Result<Identified> {
+        if header.is_some_and(pi_auth::claims_only) {
+            let principal = pi_auth::verify(header, peer, &self.policy)?;
+            return Ok(Identified { caller: Caller::from(&principal), credential: None, since: None });
+        }
+        // Before the record is looked up.
+        let settled = self.verifier.credentials().credentials.settled();
+        let record = self.verifier.verify(header, now_ms)?.record;
+        self.rate.take(&record.access_key_id)?;
+        // An operator's may be the configured one, which the state does not have yet.
+        let since = settled.filter(|_| record.grant != Grant::Operator);
+        Ok(Identified { caller: Caller::from(&*record), credential: Some(record), since })
+    }
+
+    /// Whether a view of the state that was taken after the caller was identified, and before this is called, is certain
+    /// to hold the credential as it was verified. Otherwise the view tells.
+    pub fn is_unchanged(&self, identified: &Identified) -> bool {
+        identified.since.is_some_and(|since| self.verifier.credentials().credentials.unchanged_since(since))
+    }
+
+    /// Checks that the caller may perform this action at all. The table gives a tenant the same
+    /// answer for each of its secrets, and an operator the same for each tenant.
+    pub fn permit(&self, caller: &Caller, action: Action) -> Result<()> {
+        let decision = match (caller, action) {
+            // These depend on pods. `Core::permit_by_pods` decides them from the answer's view.
+            (Caller::Kubelet { region, .. }, Action::AccessSecret | Action::SetPodStatus) => {
+                if *region == self.region { Decision::Allow } else { Decision::Deny }
+            }
+            _ => decide(caller, action, &any_resource(caller, action), &self.region, &NoPods),
+        };
+        match decision {
+            Decision::Allow => Ok(()),
+            Decision::Deny => Err(Failure::Denied { caller: Box::new(caller.clone()), action }),
+            Decision::DenyAsAbsent => Err(Failure::Rejected(Reject::NotFound)),
+        }
+    }
+
+    /// Whether the caller may still do this, by its credential as this node knows it now; for what lasts.
+    pub fn permit_still(&self, identified: &Identified, action: Action) -> Result<()> {
+        let Some(then) = &identified.credential else { return Ok(()) };
+        let now = self.verifier.credentials().lookup(&then.access_key_id);
+        self.permit_by(identified, now.as_deref(), action)
+    }
+
+    /// Whether the caller may do this by its credential as it is in some view.
+    pub fn permit_by(
+        &self,
+        identified: &Identified,
+        now: Option<&CredentialRecord>,
+        action: Action,
+    ) -> Result<()> {
+        let Some(then) = &identified.credential else { return Ok(()) };
+        let now = now.ok_or(jwt::Error::UnknownKey)?;
+        if *now == **then {
+            // It was decided on this very record.
+            return Ok(());
+        }
+        let caller = Caller::from(now);
+        // The same access key for someone else: what was verified proves nothing of it.
+        let same_holder = now.public_key == then.public_key
+            && now.principal == then.principal
+            && tenant_of(&caller) == identified.tenant()
+            && machine_of(&caller) == machine_of(&identified.caller);
+        if !same_holder {
+            return Err(jwt::Error::UnknownKey.into());
+        }
+        if now.disabled {
+            return Err(jwt::Error::Disabled.into());
+        }
+        self.permit(&caller, action)
+    }
+}
+
+impl Identified {
+    pub fn tenant(&self) -> Option<&TenantId> {
+        tenant_of(&self.caller)
+    }
+
+    /// The caller's name, by which its requests are remembered; `None` for who makes none.
+    pub fn name(&self) -> Option<&PrincipalName> {
+        match &self.caller {
+            Caller::Tenant { name, .. }
+            | Caller::Kubelet { name, .. }
+            | Caller::Operator { name }
+            | Caller::Gateway { name } => Some(name),
+            Caller::Anonymous | Caller::Node { .. } => None,
+        }
+    }
+
+    /// What entitles its commands.
+    pub fn authority(&self) -> pi_state::Caller {
+        match &self.credential {
+            Some(record) => pi_state::Caller::Credential(record.access_key_id),
+            None => pi_state::Caller::Insecure,
+        }
+    }
+}
+
+fn tenant_of(caller: &Caller) -> Option<&TenantId> {
+    if let Caller::Tenant { tenant, .. } = caller { Some(tenant) } else { None }
+}
+
+fn machine_of(caller: &Caller) -> Option<(&NodeName, &RegionName)> {
+    if let Caller::Kubelet { node_name, region, .. } = caller { Some((node_name, region)) } else { None }
+}
+
+/// Some secret, for questions whose answer does not depend on which.
+struct AnySecret {
+    tenant: TenantId,
+    namespace: Namespace,
+    name: SecretName,
+    machine: NodeName,
+}
+
+static ANY: LazyLock<AnySecret> = LazyLock::new(|| AnySecret {
+    tenant: "any".parse().expect("a label"),
+    namespace: Namespace::default(),
+    name: "any".parse().expect("a subdomain"),
+    machine: "any".parse().expect("a subdomain"),
+});
+
+/// A resource of the kind that `action` works on, owned by the caller if it can own one.
+fn any_resource(caller: &Caller, action: Action) -> Resource<'_> {
+    let tenant = tenant_of(caller);
+    let own = tenant.unwrap_or(&ANY.tenant);
+    match action {
+        Action::CreateSecret
+        | Action::GetSecret
+        | Action::AccessSecret
+        | Action::UpdateSecret
+        | Action::DeleteSecret => {
+            Resource::Secret { tenant: own, namespace: &ANY.namespace, name: &ANY.name, pod_uid: None }
+        }
+        Action::AccessImage
+        | Action::ListSecrets
+        | Action::WatchSecrets
+        | Action::ListPods
+        | Action::WatchPods
+        | Action::SetQuota => Resource::Tenant(own),
+        Action::CreatePod | Action::GetPod | Action::DeletePod => Resource::Pod { tenant: own, uid: None },
+        Action::RegisterNode | Action::Heartbeat | Action::WatchNode => {
+            Resource::Node(machine_of(caller).map_or(&ANY.machine, |(machine, _)| machine))
+        }
+        Action::SetPodStatus => Resource::Pod { tenant: own, uid: None },
+        Action::ListCredentials => tenant.map_or(Resource::Region, Resource::Tenant),
+        _ => Resource::Region,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use pi_auth::{PublicKey, Role, Roles};
+
+    use super::*;
+
+    fn record(roles: Roles) -> CredentialRecord {
+        CredentialRecord {
+            access_key_id: AccessKeyId::from_random([1; 20]),
+            public_key: PublicKey::from_bytes([1; 32]),
+            principal: "alice".parse().unwrap(),
+            grant: Grant::Tenant { tenant: "acme".parse().unwrap(), roles },
+            disabled: false,
+            created_ms: 0,
+        }
+    }
+
+    fn identities(policy: InsecurePolicy) -> Identities {
+        let audience = "pi/us-central1".parse().unwrap();
+        Identities::new(audience, Arc::default(), Operator::new(None, false), policy, RateLimit::off())
+    }
+
+    fn identified(record: &CredentialRecord) -> Identified {
+        Identified { caller: Caller::from(record), credential: Some(Arc::new(record.clone())), since: None }
+    }
+
+    #[test]
+    fn tokens_that_only_claim_are_taken_where_the_policy_says_so() {
+        let local = Some(IpAddr::from([127, 0, 0, 1]));
+        let header = Some("Bearer insecure:acme");
+        let caller = identities(InsecurePolicy::LoopbackOnly).identify(header, local, 0).unwrap();
+        assert_eq!(caller.tenant().unwrap().as_str(), "acme");
+        assert_eq!(caller.authority(), pi_state::Caller::Insecure);
+        let refused = identities(InsecurePolicy::Refuse).identify(header, local, 0);
+        assert!(matches!(refused, Err(Failure::Unauthenticated(pi_auth::Error::InsecureRefused))));
+        let unknown = identities(InsecurePolicy::LoopbackOnly).identify(Some("Bearer x.y.z"), local, 0);
+        assert!(matches!(unknown, Err(Failure::Token(jwt::Error::Malformed))));
+    }
+
+    /// What a credential may do is what it may in the view: fewer roles count, and so do more.
+    #[test]
+    fn a_credential_is_judged_as_it_is_now() {
+        let all = record(Roles::ALL);
+        let caller = identified(&all);
+        let identities = identities(InsecurePolicy::Refuse);
+        let judge = |now: Option<&CredentialRecord>| identities.permit_by(&caller, now, Action::AccessSecret);
+        assert!(judge(Some(&all)).is_ok());
+        assert!(matches!(judge(None), Err(Failure::Token(jwt::Error::UnknownKey))));
+        let disabled = CredentialRecord { disabled: true, ..all.clone() };
+        assert!(matches!(judge(Some(&disabled)), Err(Failure::Token(jwt::Error::Disabled))));
+        let reader = record(Roles::NONE.with(Role::MetadataReader));
+        assert!(matches!(judge(Some(&reader)), Err(Failure::Denied { .. })));
+        assert!(judge(Some(&record(Roles::NONE.with(Role::Accessor)))).is_ok());
+    }
+
+    #[test]
+    fn an_access_key_that_is_someone_elses_now_proves_nothing() {
+        let all = record(Roles::ALL);
+        let caller = identified(&all);
+        let identities = identities(InsecurePolicy::Refuse);
+        let tenant = Grant::Tenant { tenant: "zeta".parse().unwrap(), roles: Roles::ALL };
+        for now in [
+            CredentialRecord { public_key: PublicKey::from_bytes([2; 32]), ..all.clone() },
+            CredentialRecord { principal: "bob".parse().unwrap(), ..all.clone() },
+            CredentialRecord { grant: tenant, ..all.clone() },
+        ] {
+            let judged = identities.permit_by(&caller, Some(&now), Action::AccessSecret);
+            assert!(matches!(judged, Err(Failure::Token(jwt::Error::UnknownKey))), "{now:?}");
+        }
+    }
+}

@@ -1,0 +1,144 @@
+//! What every service needs: admission (`admit`), consistent reads (`read`) and proposals
+//! (`propose`).
+//!
+//! Every RPC takes the same steps, written once in `serve!`: the core admits the request, a handler
+//! validates and executes it, and the core audits the outcome and builds the reply.
+
+mod admit;
+mod call;
+pub mod clock;
+mod identity;
+pub mod operator;
+mod propose;
+mod read;
+mod refused;
+
+use std::sync::Arc;
+
+use pi_auth::jwt::Audience;
+use pi_raft::store::Store;
+use pi_raft::{FatalSignal, GroupId, NodeId, Replica};
+use pi_runtime::rate::RateLimit;
+use pi_types::RegionName;
+use pi_types::limits::CREDENTIALS_MAX;
+
+pub use self::admit::Named;
+pub use self::call::Call;
+use self::clock::Clock;
+use self::identity::Identities;
+use self::operator::Operator;
+pub use self::propose::check_retry;
+use self::read::Confirmed;
+pub use self::read::View;
+use self::refused::Refused;
+use crate::audit::Recorder;
+use crate::config::{Checked, Identity, Limits};
+use crate::disk::Disk;
+use crate::{Failure, Result};
+
+/// What a gRPC method returns.
+pub type Reply<T> = Result<tonic::Response<T>, tonic::Status>;
+
+/// The body of a gRPC method: admits the request, calls `self.$handler(call, message)` and replies.
+/// `$named` finds what the request is about, for the audit record of a denial.
+macro_rules! serve {
+    ($self:ident, $request:ident, $action:expr, $handler:ident) => {
+        serve!($self, $request, $action, $handler, |_| None)
+    };
+    ($self:ident, $request:ident, $action:expr, $handler:ident, $named:expr) => {{
+        let mut call = $self.core.admit(&$request, &$request.get_ref().region, $action, $named).await?;
+        let result = $self.$handler(&mut call, $request.into_inner()).await;
+        $self.core.reply(&call, result).await
+    }};
+}
+pub(crate) use serve;
+
+/// A node's replica, and the checks between a request and that replica.
+pub struct Core<S: Store> {
+    identity: Identity,
+    replica: Replica<S>,
+    clock: Clock,
+    identities: Identities,
+    audit: Recorder,
+    limits: Limits,
+    disk: Arc<Disk>,
+    confirmed: Confirmed,
+    refused: Refused,
+    /// Stops the node when tripped.
+    fatal: FatalSignal,
+}
+
+impl<S: Store> Core<S> {
+    pub fn new(config: &Checked, replica: Replica<S>, audit: Recorder, disk: Arc<Disk>) -> Self {
+        let (identity, limits) = (config.identity.clone(), config.plain.limits.clone());
+        let (per_s, burst) = (limits.requests_per_credential_per_s, limits.requests_per_credential_burst);
+        let identities = Identities::new(
+            Audience { cluster: identity.cluster.clone(), region: identity.region.clone() },
+            Arc::clone(replica.credentials()),
+            Operator::new(config.operator, replica.members().nodes.is_empty()),
+            config.plain.insecure_tokens,
+            // Only verified credentials reach the limiter, so it has room for all of them.
+            RateLimit::new(per_s, burst, CREDENTIALS_MAX as usize),
+        );
+        let (clock, confirmed) = (Clock::new(config.clock), Confirmed::new());
+        let (refused, fatal) = (Refused::default(), FatalSignal::default());
+        Self { identity, replica, clock, identities, audit, limits, disk, confirmed, refused, fatal }
+    }
+
+    pub fn identity(&self) -> &Identity {
+        &self.identity
+    }
+
+    pub fn region(&self) -> &RegionName {
+        &self.identity.region
+    }
+
+    pub fn node_id(&self) -> NodeId {
+        self.identity.node_id
+    }
+
+    /// For members, notifications and background work. A request reads through [`Self::view`] and
+    /// writes through [`Self::propose`], which check its credential.
+    pub fn replica(&self) -> &Replica<S> {
+        &self.replica
+    }
+
+    pub fn clock(&self) -> &Clock {
+        &self.clock
+    }
+
+    pub fn refused(&self) -> &Refused {
+        &self.refused
+    }
+
+    pub fn fatal(&self) -> &FatalSignal {
+        &self.fatal
+    }
+
+    /// Whether this node believes that it leads. See [`Self::confirmed_within`] for a proof.
+    pub fn leads(&self) -> bool {
+        self.replica.leader() == Some(self.identity.node_id)
+    }
+
+    /// The id of the region's Raft group. A restore or a recovery changes it.
+    pub fn group(&self) -> GroupId {
+        self.replica.store().group().get()
+    }
+
+    /// True while this node belongs to no group.
+    pub fn is_pristine(&self) -> bool {
+        self.replica.members().nodes.is_empty()
+    }
+
+    /// Stops the node if the result shows an unreadable state. [`Self::refuse`] does this for
+    /// handlers. All other code that queries the state must call it.
+    pub fn stop_if_fatal<T>(&self, result: Result<T, impl Into<Failure>>) -> Result<T> {
+        result.map_err(Into::into).inspect_err(|failure| self.trip_if_fatal(failure))
+    }
+
+    fn trip_if_fatal(&self, failure: &Failure) {
+        if let Failure::Fatal(fatal) = failure {
+            self.fatal.trip(format!("the state cannot be read: {fatal}"));
+        }
+    }
+}

@@ -1,0 +1,110 @@
+//! Proposes commands, for a caller or for the node itself. Adds their time and their authority.
+
+use std::time::Instant;
+
+use pi_raft::ProposeError;
+use pi_raft::store::Store;
+use pi_state::{CLOCKS_MAY_GO_BACK, Caller, Command, CommandKind, Header, Outcome, Reject, Response, query};
+use pi_types::TenantId;
+
+use super::clock::request_id_at;
+use super::{Call, Core};
+use crate::{Failure, Result};
+
+impl<S: Store> Core<S> {
+    /// Proposes a caller's command and waits until it is applied. A rejection becomes a failure.
+    pub async fn propose(
+        &self,
+        call: &Call,
+        tenant: Option<&TenantId>,
+        kind: CommandKind,
+    ) -> Result<Response> {
+        let command = self.command(call, tenant, kind)?;
+        self.check_room(&command)?;
+        let id_age_ms = command.time_ms.saturating_sub(command.request_id.time_ms());
+        let time_left = call.deadline.saturating_duration_since(Instant::now());
+        let failure = match call.carry_out(self.replica.propose(command, call.deadline)).await {
+            Err(error) => self.not_proposed(error),
+            Ok(Response { outcome: Outcome::Rejected(reject), .. }) => Failure::Rejected(reject),
+            Ok(response) => {
+                self.refused.clear();
+                return Ok(response);
+            }
+        };
+        self.refused.note(&failure, id_age_ms, time_left);
+        Err(failure)
+    }
+
+    pub fn command(&self, call: &Call, tenant: Option<&TenantId>, kind: CommandKind) -> Result<Command> {
+        Ok(Command {
+            time_ms: self.clock.now_ms(),
+            tenant: tenant.cloned(),
+            principal: call.identified.name().ok_or_else(|| call.denied())?.clone(),
+            caller: call.identified.authority(),
+            request_id: call.request_id,
+            kind,
+        })
+    }
+
+    /// Proposes a command of the node itself. The state does not store its answer for retries, and
+    /// a rejection is an outcome. Full disks do not refuse it: resealing pauses by itself.
+    pub async fn propose_as_node(
+        &self,
+        tenant: Option<TenantId>,
+        kind: CommandKind,
+        deadline: Instant,
+    ) -> Result<Outcome, ProposeError> {
+        if !self.clock.is_compared() {
+            return Err(ProposeError::NotLeader { leader: None });
+        }
+        let principal = format!("node-{}", self.node_id()).parse().expect("letters and digits are printable");
+        let time_ms = self.own_time_ms();
+        let request_id = request_id_at(time_ms);
+        let command = Command { time_ms, tenant, principal, caller: Caller::Node, request_id, kind };
+        Ok(self.replica.propose(command, deadline).await?.outcome)
+    }
+
+    /// The time of a node's own command and of its request id. The two agree even if the clock is
+    /// wrong. Before log format [`CLOCKS_MAY_GO_BACK`] the state keeps the latest such time
+    /// forever, so the node then repeats the log's time.
+    fn own_time_ms(&self) -> i64 {
+        if self.replica.log_format() < CLOCKS_MAY_GO_BACK
+            && let Ok(header) = Header::read(&*self.replica.read_stale())
+            && header.log_time_ms > 0
+        {
+            return header.log_time_ms;
+        }
+        self.clock.cautious_ms()
+    }
+
+    /// Refuses a command that the disks have no room for. A retry still gets its first answer.
+    fn check_room(&self, command: &Command) -> Result<()> {
+        let Some(full) = self.disk.refuses(&command.kind) else { return Ok(()) };
+        self.check_leads()?;
+        if !full.wholly && query::is_answered(&*self.replica.read_stale(), command)? {
+            return Ok(());
+        }
+        Err(Failure::StorageFull(full))
+    }
+
+    /// Refuses what could not be proposed here, as far as this node knows.
+    pub fn check_leads(&self) -> Result<()> {
+        match self.replica.leader() {
+            Some(leader) if leader == self.identity.node_id => Ok(()),
+            leader => Err(self.not_proposed(ProposeError::NotLeader { leader })),
+        }
+    }
+
+    fn not_proposed(&self, error: ProposeError) -> Failure {
+        match error {
+            ProposeError::NotLeader { leader: None } if self.is_pristine() => Failure::NotBootstrapped,
+            error => Failure::Propose(error),
+        }
+    }
+}
+
+/// Refuses a retry whose content differs from that of the first request with its id. The state
+/// finds a stored answer by id, method and name only, so each handler compares the content.
+pub fn check_retry(is_same: bool) -> Result<()> {
+    if is_same { Ok(()) } else { Err(Failure::Rejected(Reject::RequestReused)) }
+}

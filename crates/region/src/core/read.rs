@@ -1,0 +1,143 @@
+//! Views of the state for requests, and the proof that this node leads.
+//!
+//! **Invariant:** a request gets a view only if its credential, as stored in that view, allows the
+//! request. Permission and data are therefore from the same moment.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::time::{Duration, Instant};
+
+use pi_auth::authorize::{Decision, NoPods, Resource, decide};
+use pi_raft::store::Store;
+use pi_raft::{ReadAhead, ReadError};
+use pi_runtime::time::millis;
+use pi_state::{Read, Reject, query};
+
+use super::{Call, Core};
+use crate::validate::Freshness;
+use crate::{Failure, Result};
+
+/// The state at one moment.
+pub type View = Arc<dyn Read + Send + Sync>;
+
+impl<S: Store> Core<S> {
+    /// A linearizable view: it has every write that was acknowledged before this call.
+    pub async fn view(&self, call: &Call) -> Result<View> {
+        self.view_with(call, Freshness::Linearizable).await
+    }
+
+    pub async fn view_with(&self, call: &Call, freshness: Freshness) -> Result<View> {
+        let view = match freshness {
+            Freshness::Linearizable => self.read(call.deadline).await?,
+            Freshness::Stale if self.is_pristine() => return Err(Failure::NotBootstrapped),
+            Freshness::Stale => self.replica.read_stale(),
+        };
+        self.permit_in(call, &view)?;
+        Ok(view)
+    }
+
+    /// A view that is linearizable if [`Self::confirm_ahead`] later returns true. It lets an access
+    /// open and audit its payload while the majority confirms the leader. `None` during writes.
+    pub fn view_ahead(&self, call: &Call) -> Option<ReadAhead> {
+        let ahead = self.replica.read_ahead(call.deadline)?;
+        self.stop_if_fatal(self.permit_in(call, &ahead.view)).is_ok().then_some(ahead)
+    }
+
+    /// Audits an answer that was read from `ahead`, and returns whether it may leave.
+    pub async fn confirm_ahead(&self, call: &mut Call, ahead: ReadAhead) -> Result<bool> {
+        let (is_current, recorded) = call.record_ahead(ahead.revision, ahead.is_current()).await;
+        let is_current = self.note_confirmation(is_current)?;
+        if is_current {
+            recorded?;
+            call.skip_audit = true;
+        }
+        Ok(is_current)
+    }
+
+    /// Decides a permission that does not depend on pods.
+    pub fn decide(&self, call: &Call, resource: &Resource<'_>) -> Decision {
+        decide(&call.identified.caller, call.action, resource, self.region(), &NoPods)
+    }
+
+    /// Checks a permission that depends on which machine has which pods in `view`. Call it before
+    /// looking up the resource, so that a denied caller does not learn whether it exists.
+    pub fn permit_by_pods(&self, call: &Call, view: &View, resource: &Resource<'_>) -> Result<()> {
+        let pods = query::NodePods::new(&**view);
+        let decision = decide(&call.identified.caller, call.action, resource, self.region(), &pods);
+        pods.finish()?;
+        match (decision, resource) {
+            (Decision::Allow, _) => Ok(()),
+            (Decision::Deny, _) => Err(call.denied()),
+            (Decision::DenyAsAbsent, Resource::Pod { .. }) => Err(Failure::Rejected(Reject::PodNotFound)),
+            (Decision::DenyAsAbsent, _) => Err(Failure::Rejected(Reject::NotFound)),
+        }
+    }
+
+    /// Checks from memory that a stream's credential still allows it. Its token may have expired.
+    pub fn permit_still(&self, call: &Call) -> Result<()> {
+        self.identities.permit_still(&call.identified, call.action)
+    }
+
+    fn permit_in(&self, call: &Call, view: &View) -> Result<()> {
+        if let Some(credential) = &call.identified.credential
+            && !self.identities.is_unchanged(&call.identified)
+        {
+            let stored = query::credential(&**view, &credential.access_key_id)?;
+            self.identities.permit_by(&call.identified, stored.as_ref(), call.action)?;
+        }
+        Ok(())
+    }
+
+    /// Asks a majority whether this node leads.
+    pub async fn probe(&self, deadline: Instant) -> bool {
+        let led = self.leads();
+        let read = self.read(deadline).await;
+        let alone = matches!(&read, Err(Failure::Read(ReadError::NotLeader { .. } | ReadError::Timeout)));
+        self.confirmed.cut_off.store(led && alone && self.leads(), Ordering::Relaxed);
+        read.is_ok()
+    }
+
+    /// Whether the last probe found no majority although this node believed throughout that it led.
+    pub fn is_cut_off(&self) -> bool {
+        self.confirmed.cut_off.load(Ordering::Relaxed)
+    }
+
+    /// Whether a majority confirmed this node as the leader within `age`.
+    pub fn confirmed_within(&self, age: Duration) -> bool {
+        let at_ms = self.confirmed.at_ms.load(Ordering::Relaxed);
+        at_ms > 0 && self.confirmed.clock_ms().saturating_sub(at_ms) <= millis(age)
+    }
+
+    pub(super) async fn read(&self, deadline: Instant) -> Result<View> {
+        self.note_confirmation(self.replica.read(deadline).await)
+    }
+
+    fn note_confirmation<T>(&self, read: Result<T, ReadError>) -> Result<T> {
+        let read = read.map_err(|error| match error {
+            ReadError::NotLeader { leader: None } if self.is_pristine() => Failure::NotBootstrapped,
+            error => Failure::Read(error),
+        })?;
+        self.confirmed.at_ms.fetch_max(self.confirmed.clock_ms(), Ordering::Relaxed);
+        self.confirmed.cut_off.store(false, Ordering::Relaxed);
+        Ok(read)
+    }
+}
+
+/// The time of the last linearizable read. Only such a read proves leadership: a leader that is
+/// cut off from its majority still believes that it leads.
+pub struct Confirmed {
+    since: Instant,
+    /// Milliseconds after `since`, plus 1. 0 means never.
+    at_ms: AtomicU64,
+    cut_off: AtomicBool,
+}
+
+impl Confirmed {
+    pub fn new() -> Self {
+        Self { since: Instant::now(), at_ms: AtomicU64::new(0), cut_off: AtomicBool::new(false) }
+    }
+
+    fn clock_ms(&self) -> u64 {
+        millis(self.since.elapsed()).saturating_add(1)
+    }
+}

@@ -1,0 +1,77 @@
+//! Lists and watches, written once for secrets and pods. Each of the two implements [`Object`].
+
+mod outlet;
+mod page;
+pub mod tokens;
+mod watch;
+mod watches;
+
+use std::str::FromStr;
+
+use pi_state::Read;
+use pi_state::query::{ChangeKind, TooOld};
+use pi_types::{Labels, Namespace, RegionName, Selector, TenantId, Uid};
+
+pub use self::outlet::{End, Messages, Outlet};
+pub use self::page::List;
+pub use self::watch::Watch;
+pub use self::watches::Watches;
+use crate::Result;
+
+/// The metadata of a secret or a pod.
+pub trait Object: Sized + Send + Sync + 'static {
+    type Name: AsRef<str> + FromStr + Clone + Send + Sync;
+    type Wire: prost::Message;
+    /// A message of a watch.
+    type Event: Send + 'static;
+    /// Makes the resume tokens of one kind invalid for the other.
+    const TOKEN_KIND: &'static [u8];
+
+    /// The next page, ordered by namespace and name.
+    fn list(view: &dyn Read, filter: Filter<'_>, after: Option<Place<Self>>) -> Result<Page<Self>>;
+    /// The next changes after a revision.
+    fn changes(view: &dyn Read, tenant: &TenantId, after: u64, limit: usize) -> Result<Changes<Self>>;
+    fn head(&self) -> Head<'_, Self::Name>;
+    /// Adds the region's name, which the state does not store.
+    fn into_wire(self, region: &RegionName) -> Self::Wire;
+    /// `kind` is a `WatchResponse.Kind`, which has the same numbers for secrets and pods.
+    fn event(kind: i32, object: Option<Self::Wire>, revision: u64, resume_token: String) -> Self::Event;
+
+    fn place(&self) -> Place<Self> {
+        (self.head().namespace.clone(), self.head().name.clone())
+    }
+}
+
+/// The fields that secrets and pods have in common.
+pub struct Head<'a, N> {
+    pub namespace: &'a Namespace,
+    pub name: &'a N,
+    pub uid: Uid,
+    pub labels: &'a Labels,
+}
+
+pub struct Filter<'a> {
+    pub tenant: &'a TenantId,
+    /// `None` means all namespaces.
+    pub namespace: Option<&'a Namespace>,
+    pub selector: &'a Selector,
+    pub limit: usize,
+}
+
+pub type Place<T> = (Namespace, <T as Object>::Name);
+/// Some objects, and whether more follow.
+pub type Page<T> = (Vec<T>, bool);
+/// Each change with its revision and the object after it, or before it for a deletion.
+pub type Changes<T> = Result<Vec<(u64, ChangeKind, T)>, TooOld>;
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn watches_of_secrets_and_pods_number_their_kinds_alike() {
+        for number in 0..16 {
+            let secrets = pi_proto::secrets::v1::watch_response::Kind::try_from(number);
+            let pods = pi_proto::pods::v1::watch_response::Kind::try_from(number);
+            assert_eq!(secrets.map(|kind| kind.as_str_name()), pods.map(|kind| kind.as_str_name()));
+        }
+    }
+}

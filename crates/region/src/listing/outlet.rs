@@ -1,0 +1,176 @@
+//! The channel from a watch's task to its watcher, and the checks that end a watch.
+//!
+//! A watch ends when this node stops leading or its credential is revoked, whether it is busy, idle
+//! or blocked by a watcher that does not read.
+
+use std::future::pending;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll, ready};
+use std::time::{Duration, Instant};
+
+use pi_raft::ReadError;
+use pi_raft::store::Store;
+use pi_state::Fatal;
+use tokio::sync::{mpsc, oneshot};
+use tokio::time::error::Elapsed;
+use tokio::time::sleep_until;
+use tokio_stream::Stream;
+use tonic::Status;
+
+use super::watches::WatchPermit;
+use crate::core::{Call, Core};
+use crate::{Failure, Result};
+
+/// Messages on their way to a watcher.
+const CHANNEL_MESSAGES: usize = 8;
+/// How often a watch looks whether it may go on: leadership, permission.
+const CHECK_EVERY: Duration = Duration::from_millis(500);
+/// How old the last proof of leadership may be. A node looks for one 500 ms after each answer, which takes 1 s at most.
+const CONFIRMED_WITHIN: Duration = Duration::from_millis(1_500);
+
+/// A response stream: its messages, then the error that ended it, if any.
+///
+/// The error has its own channel. It therefore needs no room among the messages and is never lost,
+/// which would make the stream look complete.
+pub struct Messages<A> {
+    messages: mpsc::Receiver<A>,
+    reason: oneshot::Receiver<Status>,
+}
+
+impl<A> Messages<A> {
+    pub fn new(capacity: usize) -> (Self, mpsc::Sender<A>, oneshot::Sender<Status>) {
+        let (sender, messages) = mpsc::channel(capacity);
+        let (end, reason) = oneshot::channel();
+        (Self { messages, reason }, sender, end)
+    }
+}
+
+impl<A> Stream for Messages<A> {
+    type Item = Result<A, Status>;
+
+    fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Self::Item>> {
+        let next = ready!(self.messages.poll_recv(context));
+        // The reason is given before the last sender goes.
+        Poll::Ready(next.map(Ok).or_else(|| self.reason.try_recv().ok().map(Err)))
+    }
+}
+
+/// Why a watch ends.
+#[derive(Debug, thiserror::Error)]
+pub enum End {
+    #[error("the watcher disconnected")]
+    Disconnected,
+    #[error("the watcher reads too slowly")]
+    Slow(#[from] Elapsed),
+    #[error(transparent)]
+    Fatal(#[from] Fatal),
+    #[error(transparent)]
+    Failed(#[from] Failure),
+}
+
+pub struct Outlet<S: Store, A> {
+    core: Arc<Core<S>>,
+    call: Call,
+    permit: WatchPermit,
+    sender: mpsc::Sender<A>,
+    reason: oneshot::Sender<Status>,
+    next_check: Instant,
+}
+
+impl<S: Store, A> Outlet<S, A> {
+    pub fn new(core: Arc<Core<S>>, call: Call, permit: WatchPermit) -> (Self, Messages<A>) {
+        let (messages, sender, reason) = Messages::new(CHANNEL_MESSAGES);
+        (Self { core, call, permit, sender, reason, next_check: Instant::now() + CHECK_EVERY }, messages)
+    }
+
+    /// When a progress message is due, counted from now.
+    pub fn next_progress(&self) -> Instant {
+        Instant::now() + self.permit.watches.progress_every
+    }
+
+    /// Waits until the next check is due. Fails at shutdown, disconnect and the watch's deadline.
+    pub async fn idle(&self) -> Result<(), End> {
+        let own_deadline = async {
+            match self.call.watch_until {
+                Some(until) => sleep_until(until.into()).await,
+                None => pending().await,
+            }
+        };
+        tokio::select! {
+            () = sleep_until(self.next_check.into()) => Ok(()),
+            () = self.permit.watches.shutdown.requested() => Err(Failure::ShuttingDown.into()),
+            () = self.sender.closed() => Err(End::Disconnected),
+            () = own_deadline => Err(Failure::WatchDeadline.into()),
+        }
+    }
+
+    /// Checks leadership and permission, at most every [`CHECK_EVERY`]. Every loop of a watch must
+    /// call it, because changes may come so fast that no timer fires.
+    pub fn check_if_due(&mut self) -> Result<()> {
+        let now = Instant::now();
+        if now < self.next_check {
+            return Ok(());
+        }
+        self.next_check = now + CHECK_EVERY;
+        let leader = self.core.replica().leader();
+        if leader != Some(self.core.node_id()) {
+            return Err(Failure::Read(ReadError::NotLeader { leader }));
+        }
+        if !self.core.confirmed_within(CONFIRMED_WITHIN) {
+            return Err(Failure::Read(ReadError::NotLeader { leader: None }));
+        }
+        self.core.permit_still(&self.call)
+    }
+
+    /// Waits for room in the channel as long as the watch may continue.
+    pub async fn send(&mut self, message: A) -> Result<(), End> {
+        loop {
+            self.check_if_due()?;
+            tokio::select! {
+                room = self.sender.reserve() => {
+                    room.map_err(|_| End::Disconnected)?.send(message);
+                    return Ok(());
+                }
+                idle = self.idle() => idle?,
+            }
+        }
+    }
+
+    /// Sends the final status, unless the watcher has disconnected.
+    pub fn close(self, ended: Result<(), End>) {
+        let failure = match ended {
+            Ok(()) | Err(End::Disconnected) => return,
+            Err(End::Slow(_)) => Failure::SlowWatcher,
+            Err(End::Fatal(fatal)) => fatal.into(),
+            Err(End::Failed(failure)) => failure,
+        };
+        _ = self.reason.send(self.core.refuse(&self.call, &failure));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use pi_proto::secrets::v1 as wire;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_watch_ends_at_once_for_one_who_does_not_read_and_the_reason_waits_behind_the_messages() {
+        use tokio_stream::StreamExt as _;
+
+        let (mut messages, sender, end) = Messages::new(CHANNEL_MESSAGES);
+        for revision in 0..CHANNEL_MESSAGES as u64 {
+            let message = wire::WatchResponse { revision, ..Default::default() };
+            sender.try_send(message).unwrap();
+        }
+        assert!(sender.try_reserve().is_err(), "there is no room for a reason among the messages");
+        end.send(Status::unavailable("why")).unwrap();
+        drop(sender);
+        for revision in 0..CHANNEL_MESSAGES as u64 {
+            assert_eq!(messages.next().await.unwrap().unwrap().revision, revision);
+        }
+        assert_eq!(messages.next().await.unwrap().unwrap_err().message(), "why");
+        assert!(messages.next().await.is_none());
+    }
+}

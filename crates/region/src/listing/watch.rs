@@ -1,0 +1,281 @@
+//! Watches of secrets or pods: the current state, then every change in the order of revisions.
+//!
+//! Each watch is one task with a short channel; nothing is queued per watch beyond it. A slow watcher simply reads the
+//! feed later; when the feed has moved past it, the watch ends with `WATCH_TOO_OLD` and starts over.
+//!
+//! What a caller can rely on:
+//! - Without a resume token: `EXISTING` for each secret, `SYNCED`, then changes. Messages before `SYNCED` carry no
+//!   token: half a state cannot be continued. With one: what it missed, `PROGRESS`, then changes.
+//! - Changes come in the order of revisions, each once per stream. `PROGRESS` says that nothing matching happened up to
+//!   its revision.
+//! - With a name, namespace or label filter the events are those of the filtered set: a secret that stops matching is
+//!   `DELETED` (with its new metadata), one that starts matching is `CREATED`. After a resume the node does not know
+//!   what matched before; then a changed secret that matches is `UPDATED` and one that does not is `DELETED`, known to
+//!   the caller or not. Treat `UPDATED` as create-or-replace, and `DELETED` of something unknown as nothing.
+//! - It runs on the leader. When this node stops leading, or is cut off from its majority, the stream ends
+//!   `UNAVAILABLE/NO_LEADER` within about 2 s, however busy; continue with the last token, elsewhere.
+//! - It ends at the deadline the caller named; without one it lasts.
+//! - It ends within a second when its credential is disabled, deleted, or loses the role; not when its token expires.
+
+use std::collections::HashSet;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use pi_proto::secrets::v1::watch_response::Kind;
+use pi_raft::store::Store;
+use pi_state::Header;
+use pi_state::query::{ChangeKind, TooOld};
+use pi_types::limits::LIST_PAGE_DEFAULT;
+use pi_types::{Namespace, SecretName, Selector, TenantId, Uid};
+use tokio::time::timeout;
+
+use super::tokens::{Fingerprint, ResumeToken, read_token};
+use super::{End, Filter, Head, Messages, Object, Outlet, Watches};
+use crate::core::{Call, Core, View};
+use crate::validate::Fields;
+use crate::{Failure, Result};
+
+/// Changes read from the feed at once.
+const CHANGES_MAX: usize = 32;
+/// How long the present state may take to be read; it pins a view of the store.
+const INITIAL_TIMEOUT: Duration = Duration::from_secs(30);
+/// Above this many matching secrets a watch with a label selector forgets which ones matched.
+const KNOWN_MAX: usize = 10_000;
+
+/// A valid `WatchRequest` without its resume token.
+pub struct Watch {
+    pub(crate) namespace: Option<Namespace>,
+    /// Only this name. Secrets and pods have the same rules for names.
+    pub name: Option<String>,
+    selector: Selector,
+    /// The selector as the caller sent it.
+    label_selector: String,
+    /// Whether an update can move an object into or out of the watched set.
+    pub selects_by_label: bool,
+}
+
+impl Watch {
+    /// Parses the fields of these names.
+    pub fn read(namespace: &str, name: &str, label_selector: &str) -> Result<Self> {
+        let mut fields = Fields::default();
+        let namespace = fields.optional(namespace);
+        let name = fields.optional::<SecretName>(name).map(String::from);
+        let selector = fields.named("label_selector", label_selector);
+        let (selector, selects_by_label) = (fields.finish(|| selector)?, !label_selector.trim().is_empty());
+        Ok(Self { namespace, name, selector, label_selector: label_selector.to_owned(), selects_by_label })
+    }
+
+    /// Runs every check that can refuse the watch, then starts its task.
+    pub(crate) async fn start<S: Store, T: Object>(
+        self,
+        core: &Arc<Core<S>>,
+        watches: &Arc<Watches>,
+        call: Call,
+        token: &str,
+    ) -> Result<Messages<T::Event>> {
+        let tenant = call.tenant()?.clone();
+        let arguments = Fingerprint::of(&[
+            T::TOKEN_KIND,
+            tenant.as_str().as_bytes(),
+            self.namespace.as_ref().map_or("", Namespace::as_str).as_bytes(),
+            self.name.as_deref().unwrap_or_default().as_bytes(),
+            self.label_selector.as_bytes(),
+        ]);
+        let resume =
+            read_token("resume_token", token, |it| ResumeToken::decode(it, core.region(), arguments))?;
+        let permit = watches.enter(&tenant)?;
+        // Linearizable also for a resume: a deposed leader must not keep the watcher.
+        let view = core.view(&call).await?;
+        let (after, initial, known) = match resume {
+            None if self.selects_by_label => (0, Some(view), Known(Some(HashSet::new()))),
+            None => (0, Some(view), Known(None)),
+            // The region was restored or recovered since, so the revision means nothing here.
+            Some(ResumeToken { revision, group, .. }) if group != core.group() => {
+                return Err(Failure::WatchTooOld { revision, oldest: Header::read(&*view)?.revision });
+            }
+            Some(ResumeToken { revision, .. }) => {
+                T::changes(&*view, &tenant, revision, 0)?
+                    .map_err(|TooOld { oldest }| Failure::WatchTooOld { revision, oldest })?;
+                (revision, None, Known(None))
+            }
+        };
+        let (outlet, messages) = Outlet::new(Arc::clone(core), call, permit);
+        let core = Arc::clone(core);
+        let mut task = Task::<S, T> { core, watch: self, tenant, arguments, known, outlet, after };
+        tokio::spawn(async move {
+            let ended = task.follow(initial).await;
+            task.outlet.close(ended);
+        });
+        Ok(messages)
+    }
+
+    fn includes(&self, object: &impl Object) -> bool {
+        self.namespace.as_ref().is_none_or(|namespace| namespace == object.head().namespace)
+            && self.name.as_deref().is_none_or(|name| name == object.head().name.as_ref())
+    }
+}
+
+/// The objects that matched the label selector when last seen. `None` without a selector, after a
+/// resume, and if there were too many.
+struct Known(Option<HashSet<Uid>>);
+
+impl Known {
+    fn insert(&mut self, uid: Uid) {
+        if let Some(uids) = &mut self.0 {
+            uids.insert(uid);
+        }
+        self.0.take_if(|uids| uids.len() > KNOWN_MAX);
+    }
+
+    /// Notes a change, and returns the event that it is for the selected set.
+    fn translate(&mut self, change: ChangeKind, uid: Uid, matches: bool) -> Option<Kind> {
+        let matched = self.0.as_mut().map(|uids| uids.remove(&uid));
+        if matches && change != ChangeKind::Deleted {
+            self.insert(uid);
+        }
+        match (change, matches, matched) {
+            (ChangeKind::Created, true, _) | (ChangeKind::Updated, true, Some(false)) => Some(Kind::Created),
+            (ChangeKind::Updated, true, _) => Some(Kind::Updated),
+            (ChangeKind::Created, false, _) | (_, false, Some(false)) => None,
+            // A deletion has the last labels. If they do not match, an earlier event removed it.
+            (ChangeKind::Deleted, false, None) => None,
+            (ChangeKind::Updated, false, _) | (ChangeKind::Deleted, ..) => Some(Kind::Deleted),
+        }
+    }
+}
+
+struct Task<S: Store, T: Object> {
+    core: Arc<Core<S>>,
+    watch: Watch,
+    tenant: TenantId,
+    arguments: Fingerprint,
+    known: Known,
+    outlet: Outlet<S, T::Event>,
+    /// Everything up to this revision was sent.
+    after: u64,
+}
+
+impl<S: Store, T: Object> Task<S, T> {
+    async fn follow(&mut self, initial: Option<View>) -> Result<(), End> {
+        // Subscribed before the first read of the feed, so that no change is missed.
+        let mut changed = self.core.replica().changed(&self.tenant);
+        match initial {
+            Some(view) => timeout(INITIAL_TIMEOUT, self.send_existing(view)).await??,
+            // Without a first message the watcher could not tell that it has caught up.
+            None => self.send_progress().await?,
+        }
+        let mut progress_at = self.outlet.next_progress();
+        let mut woken = true;
+        loop {
+            if woken {
+                changed.borrow_and_update();
+                if self.send_changes().await? {
+                    progress_at = self.outlet.next_progress();
+                }
+            } else if Instant::now() >= progress_at {
+                self.send_progress().await?;
+                progress_at = self.outlet.next_progress();
+            }
+            woken = tokio::select! {
+                // An error means that the replica stops. The outlet's checks report that.
+                Ok(()) = changed.changed() => true,
+                idle = self.outlet.idle() => idle.map(|()| false)?,
+            };
+            self.outlet.check_if_due()?;
+        }
+    }
+
+    /// Sends the objects of one view, then `SYNCED`.
+    async fn send_existing(&mut self, view: View) -> Result<(), End> {
+        self.after = Header::read(&*view)?.revision;
+        let mut last = None;
+        loop {
+            let (namespace, selector) = (self.watch.namespace.as_ref(), &self.watch.selector);
+            let filter = Filter { tenant: &self.tenant, namespace, selector, limit: LIST_PAGE_DEFAULT };
+            let (objects, more) = T::list(&*view, filter, last)?;
+            last = objects.last().map(T::place);
+            for object in objects {
+                if self.watch.includes(&object) {
+                    self.known.insert(object.head().uid);
+                    self.send(Kind::Existing, Some(object)).await?;
+                }
+            }
+            if !more {
+                drop(view);
+                return self.send(Kind::Synced, None).await;
+            }
+        }
+    }
+
+    /// Sends the feed after `self.after`. Returns whether it sent anything.
+    async fn send_changes(&mut self) -> Result<bool, End> {
+        let mut sent = false;
+        loop {
+            let changes =
+                T::changes(&*self.core.replica().read_stale(), &self.tenant, self.after, CHANGES_MAX)?
+                    .map_err(|TooOld { oldest }| Failure::WatchTooOld { revision: self.after, oldest })?;
+            let complete = changes.len() < CHANGES_MAX;
+            self.outlet.check_if_due()?;
+            for (revision, change, object) in changes {
+                assert!(revision > self.after, "the feed is in the order of revisions");
+                self.after = revision;
+                let Head { uid, labels, .. } = object.head();
+                if self.watch.includes(&object)
+                    && let Some(kind) = self.known.translate(change, uid, self.watch.selector.matches(labels))
+                {
+                    self.send(kind, Some(object)).await?;
+                    sent = true;
+                }
+            }
+            if complete {
+                return Ok(sent);
+            }
+        }
+    }
+
+    /// Reads the revision before the feed, so that no change up to that revision is left unsent.
+    async fn send_progress(&mut self) -> Result<(), End> {
+        let revision = Header::read(&*self.core.replica().read_stale())?.revision;
+        self.send_changes().await?;
+        self.after = self.after.max(revision);
+        self.send(Kind::Progress, None).await
+    }
+
+    async fn send(&mut self, kind: Kind, object: Option<T>) -> Result<(), End> {
+        let (region, revision) = (self.core.region(), self.after);
+        let token = match kind {
+            Kind::Existing => String::new(),
+            _ => ResumeToken { revision, region: region.clone(), group: self.core.group() }
+                .encode(self.arguments),
+        };
+        self.outlet.send(T::event(kind.into(), object.map(|it| it.into_wire(region)), revision, token)).await
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_selector_turns_changes_into_those_of_the_selected_set() {
+        let uid = Uid::from_bytes([1; 16]);
+        let mut known = Known(Some(HashSet::new()));
+        assert_eq!(known.translate(ChangeKind::Created, uid, false), None);
+        assert_eq!(known.translate(ChangeKind::Updated, uid, false), None);
+        assert_eq!(known.translate(ChangeKind::Updated, uid, true), Some(Kind::Created));
+        assert_eq!(known.translate(ChangeKind::Updated, uid, true), Some(Kind::Updated));
+        assert_eq!(known.translate(ChangeKind::Updated, uid, false), Some(Kind::Deleted));
+        assert_eq!(known.translate(ChangeKind::Deleted, uid, false), None);
+        assert_eq!(known.translate(ChangeKind::Created, uid, true), Some(Kind::Created));
+        assert_eq!(known.translate(ChangeKind::Deleted, uid, true), Some(Kind::Deleted));
+    }
+
+    #[test]
+    fn after_a_resume_a_change_out_of_the_selected_set_is_a_deletion_to_be_safe() {
+        let uid = Uid::from_bytes([1; 16]);
+        let mut known = Known(None);
+        assert_eq!(known.translate(ChangeKind::Updated, uid, false), Some(Kind::Deleted));
+        assert_eq!(known.translate(ChangeKind::Updated, uid, true), Some(Kind::Updated));
+        assert_eq!(known.translate(ChangeKind::Deleted, uid, true), Some(Kind::Deleted));
+    }
+}

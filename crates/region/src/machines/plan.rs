@@ -1,0 +1,198 @@
+//! Which machine a waiting pod gets, or why none: a pure function of pods and machines.
+//!
+//! The fewest pods first, then by name, so that one state has one plan; `nodeSelector` and room are respected. A machine
+//! that is not heard of gets nothing. What is planned here is held against the state again when it is applied.
+
+use pi_state::query::{BoundPod, PodPlace};
+use pi_state::{MachineMeta, Placement};
+use pi_types::Uid;
+use pi_types::pod::POD_SCHEDULED;
+
+/// A machine, and whether its kubelet is heard of.
+#[derive(Clone, Debug)]
+pub struct Candidate {
+    pub machine: MachineMeta,
+    /// Heard of within the grace by this leader.
+    pub is_live: bool,
+}
+
+/// One decision.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Decision {
+    pub place: PodPlace,
+    pub uid: Uid,
+    pub placement: Placement,
+}
+
+/// Decides about each waiting pod, the oldest first. A pod that still waits for the same reason needs no decision.
+pub fn plan(mut waiting: Vec<BoundPod>, candidates: &mut [Candidate]) -> Vec<Decision> {
+    waiting.sort_by(|a, b| (a.pod.create_time_ms, &a.place).cmp(&(b.pod.create_time_ms, &b.place)));
+    let mut decisions = Vec::new();
+    for BoundPod { place, pod } in waiting {
+        let fits = |it: &&mut Candidate| {
+            it.is_live && it.machine.pods < it.machine.pods_max && selects(&pod.node_selector, &it.machine)
+        };
+        let best = candidates
+            .iter_mut()
+            .filter(fits)
+            .min_by(|a, b| (a.machine.pods, &a.machine.name).cmp(&(b.machine.pods, &b.machine.name)));
+        let placement = match best {
+            Some(best) => {
+                best.machine.pods += 1;
+                Placement::Bind(best.machine.name.clone())
+            }
+            None => {
+                let why = why_none(&pod.node_selector, candidates);
+                let said = pod.status.condition(POD_SCHEDULED).map(|it| it.message.as_str());
+                if said == Some(why.as_str()) {
+                    continue;
+                }
+                Placement::Pending(why)
+            }
+        };
+        decisions.push(Decision { place, uid: pod.uid, placement });
+    }
+    decisions
+}
+
+fn selects(selector: &pi_types::Labels, machine: &MachineMeta) -> bool {
+    selector.iter().all(|(key, value)| machine.labels.get(key) == Some(value))
+}
+
+/// For each machine the first reason; in the form in which Kubernetes says it.
+fn why_none(selector: &pi_types::Labels, candidates: &[Candidate]) -> String {
+    if candidates.is_empty() {
+        return "no kubelet has registered in this region yet; the pod is bound as soon as one has"
+            .to_owned();
+    }
+    let silent = candidates.iter().filter(|it| !it.is_live).count();
+    let unlike = candidates.iter().filter(|it| it.is_live && !selects(selector, &it.machine)).count();
+    let full = candidates.len() - silent - unlike;
+    let parts = [
+        (silent, "not heard of"),
+        (unlike, "without the labels of the pod's nodeSelector"),
+        (full, "without room for another pod"),
+    ];
+    let parts: Vec<String> =
+        parts.iter().filter(|it| it.0 > 0).map(|(count, what)| format!("{count} {what}")).collect();
+    format!("0/{} machines are available: {}", candidates.len(), parts.join(", "))
+}
+
+#[cfg(test)]
+mod tests {
+    use pi_state::PodMeta;
+    use pi_types::Labels;
+    use pi_types::pod::{Condition, ConditionStatus, Status};
+
+    use super::*;
+
+    fn labels(pairs: &[(&str, &str)]) -> Labels {
+        let pairs = pairs.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned()));
+        Labels::from_map(pairs.collect()).unwrap()
+    }
+
+    fn machine(name: &str, pods: u32, room: u32, of: &[(&str, &str)], is_live: bool) -> Candidate {
+        let machine = MachineMeta {
+            name: name.parse().unwrap(),
+            labels: labels(of),
+            pods_max: room,
+            pods,
+            registered_ms: 0,
+            kubelet: None,
+            deleted_ms: None,
+        };
+        Candidate { machine, is_live }
+    }
+
+    fn pod(name: &str, created: i64, selector: &[(&str, &str)], said: &str) -> BoundPod {
+        let mut status = Status::default();
+        status.set_condition(Condition {
+            kind: POD_SCHEDULED.to_owned(),
+            status: ConditionStatus::False,
+            reason: String::new(),
+            message: said.to_owned(),
+            transition_ms: 0,
+        });
+        let place = PodPlace {
+            tenant: "acme".parse().unwrap(),
+            namespace: "default".parse().unwrap(),
+            name: name.parse().unwrap(),
+        };
+        let pod = PodMeta {
+            namespace: place.namespace.clone(),
+            name: place.name.clone(),
+            uid: Uid::from_bytes([1; 16]),
+            labels: Labels::default(),
+            pull_secrets: Vec::new(),
+            node_selector: labels(selector),
+            containers: 1,
+            manifest_bytes: 2,
+            revision: 1,
+            create_time_ms: created,
+            update_time_ms: created,
+            status,
+        };
+        BoundPod { place, pod }
+    }
+
+    fn planned(waiting: Vec<BoundPod>, mut machines: Vec<Candidate>) -> Vec<String> {
+        let decisions = plan(waiting, &mut machines);
+        decisions
+            .into_iter()
+            .map(|it| match it.placement {
+                Placement::Bind(node) => format!("{} -> {node}", it.place.name),
+                Placement::Pending(why) => format!("{}: {why}", it.place.name),
+                Placement::Lost(_) | Placement::Released(_) => unreachable!("nothing is lost while planning"),
+            })
+            .collect()
+    }
+
+    #[test]
+    fn the_machine_with_the_fewest_pods_gets_the_next_and_the_oldest_pod_is_first() {
+        let machines = vec![
+            machine("m2", 1, 9, &[], true),
+            machine("m1", 0, 9, &[], true),
+            machine("m3", 3, 9, &[], true),
+        ];
+        let waiting = vec![pod("b", 5, &[], ""), pod("a", 9, &[], ""), pod("c", 1, &[], "")];
+        assert_eq!(planned(waiting, machines), ["c -> m1", "b -> m1", "a -> m2"]);
+    }
+
+    #[test]
+    fn labels_room_and_silence_are_respected_and_told() {
+        let machines = vec![
+            machine("m1", 0, 9, &[("disk", "ssd")], false),
+            machine("m2", 2, 2, &[("disk", "ssd")], true),
+            machine("m3", 0, 9, &[("disk", "tape")], true),
+        ];
+        let why = "0/3 machines are available: 1 not heard of, 1 without the labels of the pod's nodeSelector, 1 without \
+                   room for another pod";
+        assert_eq!(
+            planned(vec![pod("a", 0, &[("disk", "ssd")], "")], machines.clone()),
+            [format!("a: {why}")]
+        );
+        assert_eq!(
+            planned(vec![pod("a", 0, &[("disk", "ssd")], why)], machines.clone()),
+            [""; 0],
+            "said before"
+        );
+        assert_eq!(planned(vec![pod("a", 0, &[("disk", "tape")], why)], machines), ["a -> m3"]);
+    }
+
+    #[test]
+    fn without_machines_the_pod_is_told_so() {
+        let told = planned(vec![pod("a", 0, &[], "")], Vec::new());
+        assert_eq!(
+            told,
+            ["a: no kubelet has registered in this region yet; the pod is bound as soon as one has"]
+        );
+    }
+
+    #[test]
+    fn a_machines_last_place_is_given_once() {
+        let told =
+            planned(vec![pod("a", 0, &[], ""), pod("b", 1, &[], "")], vec![machine("m1", 0, 1, &[], true)]);
+        assert_eq!(told[0], "a -> m1");
+        assert!(told[1].starts_with("b: 0/1 machines are available: 1 without room"), "{told:?}");
+    }
+}

@@ -1,0 +1,52 @@
+//! How a pod, without its manifest and events, is listed, watched and sent to callers.
+
+use pi_proto::pods::v1::{Pod, WatchResponse};
+use pi_state::{PodMeta, Read, query};
+use pi_types::{PodName, RegionName, TenantId};
+
+use crate::Result;
+use crate::listing::{Changes, Filter, Head, Object, Page, Place};
+
+impl Object for PodMeta {
+    type Name = PodName;
+    type Wire = Pod;
+    type Event = WatchResponse;
+    const TOKEN_KIND: &'static [u8] = b"watch-pods";
+
+    fn list(view: &dyn Read, filter: Filter<'_>, after: Option<Place<Self>>) -> Result<Page<Self>> {
+        let Filter { tenant, namespace, selector, limit } = filter;
+        Ok(query::list_pods(view, &query::PodListQuery { tenant, namespace, selector, after, limit })?)
+    }
+
+    fn changes(view: &dyn Read, tenant: &TenantId, after: u64, limit: usize) -> Result<Changes<Self>> {
+        let changes = query::pod_changes(view, tenant, after, limit)?;
+        Ok(changes.map(|changes| changes.into_iter().map(|it| (it.revision, it.kind, it.pod)).collect()))
+    }
+
+    fn head(&self) -> Head<'_, PodName> {
+        Head { namespace: &self.namespace, name: &self.name, uid: self.uid, labels: &self.labels }
+    }
+
+    fn into_wire(self, region: &RegionName) -> Pod {
+        Pod {
+            name: self.name.into(),
+            namespace: self.namespace.into(),
+            region: region.to_string(),
+            uid: self.uid.to_string(),
+            labels: self.labels.into(),
+            revision: self.revision,
+            create_time_ms: self.create_time_ms,
+            update_time_ms: self.update_time_ms,
+            pull_secrets: self.pull_secrets.into_iter().map(String::from).collect(),
+            node_selector: self.node_selector.into(),
+            containers: self.containers,
+            status: Some(self.status.into()),
+            manifest: String::new(),
+            events: Vec::new(),
+        }
+    }
+
+    fn event(kind: i32, pod: Option<Pod>, revision: u64, resume_token: String) -> WatchResponse {
+        WatchResponse { kind, pod, revision, resume_token }
+    }
+}

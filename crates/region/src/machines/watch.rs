@@ -1,0 +1,169 @@
+//! A kubelet's watch: the pods bound to its machine and the metadata of the secrets they name, then every change.
+//!
+//! Level-triggered: after each change that may matter, what is bound is read again and compared with what was sent. Nothing
+//! is resumed: a new stream tells the present state, and what is not in it is gone. What may matter is a change of one of the
+//! machine's pods, or of any secret or pod of a tenant that has one here; the rest of the region wakes nobody.
+//!
+//! It runs on the leader, like every watch, and ends like every watch: `UNAVAILABLE/NO_LEADER` when this node stops leading,
+//! within a second when its credential is disabled or deleted, at the deadline that the kubelet named; and at once when another
+//! kubelet acts for the machine.
+
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use pi_proto::nodes::v1 as wire;
+use pi_proto::nodes::v1::watch_response::Event;
+use pi_proto::nodes::v1::{WatchRequest, WatchResponse};
+use pi_proto::pods::v1::Pod;
+use pi_raft::Touched;
+use pi_raft::store::Store;
+use pi_state::query::BoundPod;
+use pi_state::{SecretMeta, query};
+use pi_types::credential::NodeName;
+use pi_types::docker_config::Summary;
+use pi_types::{Namespace, SecretName, TenantId, Uid};
+use tokio::sync::broadcast;
+use tokio::sync::broadcast::error::{RecvError, TryRecvError};
+use tokio::time::{sleep, timeout};
+
+use super::Machines;
+use super::requests::instance_of;
+use crate::core::{Call, View};
+use crate::listing::{End, Messages, Object as _, Outlet};
+use crate::{Failure, Result};
+
+/// Changes within this time of each other are sent together.
+const SETTLE: Duration = Duration::from_millis(10);
+/// How long sending one set of differences may take. It pins a view of the store.
+const SEND_TIMEOUT: Duration = Duration::from_secs(30);
+
+impl<S: Store> Machines<S> {
+    /// Runs every check that can refuse the watch, then starts its task.
+    pub async fn watch_machine(
+        &self,
+        call: &mut Call,
+        request: WatchRequest,
+    ) -> Result<Messages<WatchResponse>> {
+        let (machine, instance) = instance_of(&request.node_name, &request.instance)?;
+        self.permit_machine(call, &machine)?;
+        let permit = self.watches.enter_machine(&machine)?;
+        // Subscribed before the first read, so that no change is missed.
+        let touched = self.core.replica().touched();
+        let view = self.core.view(call).await?;
+        self.check_acting(&view, &machine, instance)?;
+        let (outlet, messages) = Outlet::new(Arc::clone(&self.core), call.clone(), permit);
+        let (pods, secrets) = (HashMap::new(), BTreeMap::new());
+        let mut task = Task { machines: self.clone(), machine, instance, outlet, pods, secrets };
+        tokio::spawn(async move {
+            let ended = task.follow(view, touched).await;
+            task.outlet.close(ended);
+        });
+        Ok(messages)
+    }
+}
+
+/// A secret that a bound pod names.
+type Secret = (TenantId, Namespace, SecretName);
+
+struct Task<S: Store> {
+    machines: Machines<S>,
+    machine: NodeName,
+    /// Which run of its kubelet watches.
+    instance: Uid,
+    outlet: Outlet<S, WatchResponse>,
+    /// What was sent of each pod: its revision.
+    pods: HashMap<(TenantId, Uid), u64>,
+    /// What was sent of each secret: uid and generation, or that it is absent.
+    secrets: BTreeMap<Secret, Option<(Uid, u64)>>,
+}
+
+impl<S: Store> Task<S> {
+    async fn follow(&mut self, view: View, mut touched: broadcast::Receiver<Touched>) -> Result<(), End> {
+        self.send(Event::Begin(wire::Begin {})).await?;
+        timeout(SEND_TIMEOUT, self.send_differences(view)).await??;
+        self.send(Event::Synced(wire::Synced {})).await?;
+        let mut progress_at = self.outlet.next_progress();
+        loop {
+            let matters = tokio::select! {
+                change = touched.recv() => self.matters(change)?,
+                idle = self.outlet.idle() => idle.map(|()| false)?,
+            };
+            self.outlet.check_if_due()?;
+            if matters {
+                sleep(SETTLE).await;
+                while let Ok(_) | Err(TryRecvError::Lagged(_)) = touched.try_recv() {}
+                let view = self.machines.core.replica().read_stale();
+                timeout(SEND_TIMEOUT, self.send_differences(view)).await??;
+            }
+            if Instant::now() >= progress_at {
+                progress_at = self.outlet.next_progress();
+                self.send(Event::Progress(wire::Progress {})).await?;
+            }
+        }
+    }
+
+    /// Whether a change may be one of what was told.
+    fn matters(&self, change: Result<Touched, RecvError>) -> Result<bool> {
+        match change {
+            Ok(Touched::All) | Err(RecvError::Lagged(_)) => Ok(true),
+            Ok(Touched::Some { tenants, machines }) => Ok(machines.contains(&self.machine)
+                || tenants.iter().any(|it| self.secrets.keys().any(|(tenant, ..)| tenant == it))),
+            Err(RecvError::Closed) => Err(Failure::ShuttingDown),
+        }
+    }
+
+    /// Reads each manifest only when it is sent, because together they may be large.
+    async fn send_differences(&mut self, view: View) -> Result<(), End> {
+        match self.machines.check_acting(&view, &self.machine, self.instance) {
+            // A deleted machine loses its pods one by one, and its kubelet must see that.
+            Ok(()) | Err(Failure::NoMachine) => {}
+            Err(failure) => return Err(failure.into()),
+        }
+        let mut gone: BTreeSet<(TenantId, Uid)> = self.pods.keys().cloned().collect();
+        let mut named: BTreeSet<Secret> = BTreeSet::new();
+        for BoundPod { place, pod } in query::pods_of_machine(&*view, &self.machine, None)? {
+            let key = (place.tenant.clone(), pod.uid);
+            gone.remove(&key);
+            for secret in &pod.pull_secrets {
+                named.insert((place.tenant.clone(), pod.namespace.clone(), secret.clone()));
+            }
+            if self.pods.insert(key, pod.revision) != Some(pod.revision) {
+                let manifest = query::pod_manifest(&*view, &place.tenant, &pod)?;
+                let pod = Some(Pod { manifest, ..pod.into_wire(self.machines.core.region()) });
+                self.send(Event::Pod(wire::BoundPod { tenant: place.tenant.to_string(), pod })).await?;
+            }
+        }
+        for (tenant, uid) in gone {
+            self.pods.remove(&(tenant.clone(), uid));
+            let gone = wire::GonePod { tenant: tenant.to_string(), uid: uid.to_string() };
+            self.send(Event::GonePod(gone)).await?;
+        }
+        self.secrets.retain(|secret, _| named.contains(secret));
+        for secret in named {
+            let (tenant, namespace, name) = &secret;
+            let meta = query::get(&*view, tenant, namespace, name)?;
+            let version = meta.as_ref().map(|meta| (meta.uid, meta.generation));
+            if self.secrets.get(&secret) != Some(&version) {
+                self.send(secret_event(&secret, meta)).await?;
+                self.secrets.insert(secret, version);
+            }
+        }
+        Ok(())
+    }
+
+    async fn send(&mut self, event: Event) -> Result<(), End> {
+        self.outlet.send(WatchResponse { event: Some(event) }).await
+    }
+}
+
+fn secret_event((tenant, namespace, name): &Secret, meta: Option<SecretMeta>) -> Event {
+    let (tenant, namespace, name) = (tenant.to_string(), namespace.to_string(), name.to_string());
+    let Some(SecretMeta { uid, generation, summary, .. }) = meta else {
+        return Event::AbsentSecret(wire::AbsentSecret { tenant, namespace, name });
+    };
+    let uid = uid.to_string();
+    let expire_time_ms = summary.as_ref().and_then(Summary::expire_time_ms).unwrap_or_default();
+    let registries = summary.map(|it| it.registries().to_vec()).unwrap_or_default();
+    Event::Secret(wire::PullSecret { tenant, namespace, name, uid, generation, registries, expire_time_ms })
+}

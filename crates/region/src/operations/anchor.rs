@@ -1,0 +1,106 @@
+//! Commits the heads of the region's trails through its log, so that no node can rewrite or cut its own unnoticed.
+//!
+//! Only a leader can propose, so every node tells the leader its head, and the leader proposes it. What came of it a node
+//! reads in its own state: a head that is not there is told again the next time. A node also sees there when its trail is
+//! behind, or other than, what the region remembers of it, and says so at once, in its log and in the trail.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use pi_audit::{Anchor, Hash, Head, State};
+use pi_raft::NodeId;
+use pi_raft::store::Store;
+use pi_state::{CommandKind, Outcome, Read, query};
+use pi_transport::ReportedHead;
+use tokio::sync::mpsc;
+use tokio::time::MissedTickBehavior;
+
+use super::Operations;
+use crate::{Failure, Result};
+
+/// Heads that followers reported and that were not proposed yet; what is more comes again.
+pub const REPORTS_MAX: usize = 64;
+/// How long a proposal, or telling the leader, may take.
+const PATIENCE: Duration = Duration::from_secs(5);
+
+/// Anchors this node's head each `every`, and those that others report, until shutdown.
+/// Failures are retried.
+pub async fn run<S: Store>(
+    node: Arc<Operations<S>>,
+    mut reports: mpsc::Receiver<ReportedHead>,
+    every: Duration,
+) -> anyhow::Result<()> {
+    let mut due = tokio::time::interval(every);
+    due.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let mut suspicious = false;
+    loop {
+        tokio::select! {
+            _ = due.tick() => {
+                if let Err(failure) = anchor_own(&node, &mut suspicious).await {
+                    tracing::debug!(%failure, "this node's audit head was not anchored");
+                }
+            }
+            Some(report) = reports.recv() => {
+                let head = Head { sequence: report.sequence, hash: Hash(report.hash) };
+                if let Err(failure) = propose(&node, report.node_id, head).await {
+                    tracing::debug!(%failure, of = report.node_id, "a peer's audit head was not anchored");
+                }
+            }
+        }
+    }
+}
+
+/// The heads that a state holds.
+pub fn anchors(state: &dyn Read) -> Result<Vec<Anchor>, pi_state::Fatal> {
+    let anchor = |head: query::AuditHead| Anchor {
+        node: head.node_id,
+        head: Head { sequence: head.sequence, hash: Hash(head.hash) },
+        time_ms: head.time_ms,
+    };
+    Ok(query::audit_heads(state)?.into_iter().map(anchor).collect())
+}
+
+async fn anchor_own<S: Store>(node: &Operations<S>, suspicious: &mut bool) -> Result<()> {
+    let status = node.local.audit.trail().status();
+    let (me, head) = (node.core.node_id(), status.head);
+    if status.state == State::Off || head.sequence == 0 {
+        return Ok(());
+    }
+    let anchors = node.core.stop_if_fatal(anchors(&*node.core.replica().read_stale()))?;
+    if let Some(anchored) = anchors.iter().find(|anchor| anchor.node == me)
+        && anchored.head.sequence >= head.sequence
+    {
+        if anchored.head != head && !std::mem::replace(suspicious, true) {
+            tracing::error!(
+                record = head.sequence,
+                anchored = anchored.head.sequence,
+                "the region's log knows more, or other, records of this node's audit trail than there are: \
+                 it was cut, replaced or rewritten; run `pi-region audit verify`"
+            );
+            node.local.audit.suspect(&anchored.head);
+        }
+        return Ok(());
+    }
+    let Some(leader) = node.core.replica().leader() else { return Ok(()) };
+    if leader == me {
+        return propose(node, me, head).await;
+    }
+    let Some(member) = node.core.replica().members().nodes.remove(&leader) else { return Ok(()) };
+    let report = ReportedHead { node_id: me, sequence: head.sequence, hash: head.hash.0 };
+    if let Err(error) = node.network.report_audit_head(leader, &member, &report, PATIENCE).await {
+        tracing::debug!(%error, leader, "the leader was not told this node's audit head");
+    }
+    Ok(())
+}
+
+async fn propose<S: Store>(node: &Operations<S>, of: NodeId, head: Head) -> Result<()> {
+    let kind = CommandKind::AuditHead { node_id: of, sequence: head.sequence, hash: head.hash.0 };
+    match node.core.propose_as_node(None, kind, Instant::now() + PATIENCE).await? {
+        Outcome::AuditHeadSet => tracing::debug!(of, record = head.sequence, "an audit head is anchored"),
+        Outcome::Rejected(reject) => {
+            tracing::warn!(of, record = head.sequence, ?reject, "an audit head was refused");
+        }
+        _ => return Err(Failure::UnexpectedOutcome),
+    }
+    Ok(())
+}

@@ -1,0 +1,133 @@
+//! Backups: taking them, on request (`stream`) and by schedule; proving one; and what begins a region anew, from a
+//! backup (`restore`) or from what is left of it (`recover`).
+//!
+//! A backup is the state as of one moment, as it is stored: payloads sealed, seeds wrapped by the KMS. It does not hold vote, log or
+//! marker, and whoever has it and not the KMS opens nothing. `docs/operating/backups.md` is for operators.
+
+pub mod file;
+pub mod recover;
+pub mod restore;
+pub mod schedule;
+mod stream;
+
+use std::io::{self, Write};
+use std::net::{TcpStream, ToSocketAddrs as _};
+use std::path::Path;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicI64, Ordering};
+use std::time::Duration;
+
+use anyhow::ensure;
+use parking_lot::Mutex;
+use pi_raft::store::Store;
+use pi_raft::types::Membership;
+use pi_runtime::process;
+use pi_runtime::shutdown::Shutdown;
+use pi_runtime::time::now_ms;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+
+use crate::config::Checked;
+use crate::core::Core;
+use crate::{Failure, Result};
+
+/// How long a node may take to show that it runs.
+const KNOCK_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// What a node knows of its own backups.
+pub struct Backups<S: Store> {
+    core: Arc<Core<S>>,
+    config: schedule::Config,
+    shutdown: Shutdown,
+    /// Allows one backup at a time, because each pins a view of the state and reads all of it.
+    place: Arc<Semaphore>,
+    last_ms: AtomicI64,
+    failure: Mutex<String>,
+}
+
+impl<S: Store> Backups<S> {
+    pub fn new(core: Arc<Core<S>>, config: schedule::Config, shutdown: Shutdown) -> Self {
+        let place = Arc::new(Semaphore::new(1));
+        Self { core, config, shutdown, place, last_ms: AtomicI64::new(0), failure: Mutex::default() }
+    }
+
+    /// Seconds between two scheduled backups; 0 without a schedule.
+    pub fn every_s(&self) -> u64 {
+        if self.config.dir.is_some() { self.config.every_s } else { 0 }
+    }
+
+    /// Why the last attempt at a scheduled backup failed; empty if it did not.
+    pub fn failure(&self) -> String {
+        self.failure.lock().clone()
+    }
+
+    /// The place for one backup, until it is dropped.
+    /// Fails while another backup runs.
+    pub fn enter(&self) -> Result<OwnedSemaphorePermit> {
+        Arc::clone(&self.place).try_acquire_owned().map_err(|_| Failure::BackupUnderWay)
+    }
+
+    /// When the last good scheduled one was taken, in milliseconds since the Unix epoch; 0: none is known.
+    pub fn last_ms(&self) -> i64 {
+        self.last_ms.load(Ordering::Relaxed)
+    }
+
+    fn took(&self, time_ms: i64) {
+        self.last_ms.fetch_max(time_ms, Ordering::Relaxed);
+    }
+
+    /// Writes the state as it is now to `out`, and says of when it is. Blocks; ends early when the node stops.
+    fn write(&self, out: &mut dyn Write) -> io::Result<i64> {
+        let view = self.core.replica().store().freeze()?;
+        let time_ms = now_ms();
+        let origin = file::Origin { identity: self.core.identity(), group: self.core.group(), time_ms };
+        file::write(&*view, &origin, &mut WhileRunning { out, shutdown: &self.shutdown })?;
+        Ok(time_ms)
+    }
+}
+
+/// Refuses to begin a region anew where that would do harm: while another node of it runs, or as a user whose files the node could not
+/// open.
+fn may_found(config: &Checked, members: &Membership) -> anyhow::Result<()> {
+    check_owner(&config.plain.data_dir)?;
+    for (id, member) in members.nodes().filter(|(id, _)| **id != config.identity.node_id) {
+        let addresses = member.raft_address.to_socket_addrs().into_iter().flatten();
+        let runs =
+            addresses.into_iter().any(|address| TcpStream::connect_timeout(&address, KNOCK_TIMEOUT).is_ok());
+        ensure!(
+            !runs,
+            "node {id} runs, at {}: a region that two groups serve loses what one of them takes. Stop every other node first, and keep it from \
+             starting by itself (`systemctl disable --now pi-region`)",
+            member.raft_address
+        );
+    }
+    Ok(())
+}
+
+/// Refuses to open `data_dir` as a user whose files the node could not open.
+fn check_owner(data_dir: &Path) -> anyhow::Result<()> {
+    ensure!(
+        process::owns(data_dir).unwrap_or(true),
+        "{} belongs to another user: run this as that one (`runuser -u USER -- …`)",
+        data_dir.display()
+    );
+    Ok(())
+}
+
+/// Takes no more once the node stops.
+struct WhileRunning<'a> {
+    out: &'a mut dyn Write,
+    shutdown: &'a Shutdown,
+}
+
+impl Write for WhileRunning<'_> {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        if self.shutdown.is_requested() {
+            return Err(io::Error::new(io::ErrorKind::ConnectionAborted, "the node is stopping"));
+        }
+        self.out.write(bytes)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        self.out.flush()
+    }
+}

@@ -1,0 +1,215 @@
+//! `pi-region recover`: a region whose majority is lost for good goes on from one of the nodes that are left.
+//!
+//! Of the survivors it must be the one with the longest log, which only a person can know: each says what it has ([`Survivor`], one line), and the
+//! one that goes on is shown the lines of the others. It refuses when another one has more, or when they are a majority and nothing is lost.
+
+use std::collections::BTreeSet;
+use std::path::Path;
+use std::sync::Arc;
+
+use anyhow::{Context as _, bail, ensure};
+use jiff::Timestamp;
+use pi_raft::store::Store as _;
+use pi_raft::types::{LogId, Membership};
+use pi_raft::{Member, NodeId, found};
+use pi_storage::marker::{Founding, Marker};
+use pi_storage::rocks::{Options, RocksStore};
+use serde::{Deserialize, Serialize};
+
+use super::check_owner;
+use super::restore::new_group;
+use crate::config::Checked;
+use crate::quorum::Strength;
+
+/// What a node has, as it tells the others' operators.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Survivor {
+    region: String,
+    group: String,
+    node: NodeId,
+    /// The last entry of its log.
+    term: u64,
+    index: u64,
+    /// Up to here the region had acknowledged, as far as the node heard.
+    committed: u64,
+    /// Two sets while the members were being changed.
+    voters: Vec<BTreeSet<NodeId>>,
+    /// When a user last changed something that it has, milliseconds since the Unix epoch; 0 when none did.
+    last_ms: i64,
+}
+
+impl Survivor {
+    /// Reads a line of another node, or a file with one.
+    pub fn read(text: &str) -> Result<Self, String> {
+        let from_file = std::fs::read_to_string(Path::new(text));
+        // All that the command printed will do.
+        let said = from_file.as_deref().unwrap_or(text);
+        let line = said.lines().find(|line| line.starts_with('{')).unwrap_or(said);
+        serde_json::from_str(line).map_err(|error| {
+            format!("expected the line that `pi-region recover` prints on another node, or a file with it: {error}")
+        })
+    }
+
+    fn log(&self) -> (u64, u64) {
+        (self.term, self.index)
+    }
+
+    fn last_written(&self) -> String {
+        match Timestamp::from_millisecond(self.last_ms) {
+            Ok(time) if self.last_ms > 0 => time.to_string(),
+            Ok(_) | Err(_) => "at an unknown time".to_owned(),
+        }
+    }
+}
+
+/// How far an operator wants to go.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Resolve {
+    /// To know.
+    Look,
+    /// To go on without what is lost.
+    AcceptLoss,
+}
+
+/// Looks, or recovers; says what was found and what comes next.
+pub fn recover(config: &Checked, others: &[Survivor], resolve: Resolve) -> anyhow::Result<String> {
+    let marker = Marker::check(&config.plain.data_dir, &config.expected_marker())?;
+    if marker.founding == Some(Founding::Recover) {
+        ensure!(
+            resolve == Resolve::AcceptLoss,
+            "a recovery was interrupted here; repeat it with --accept-loss"
+        );
+        return found_alone(config, &Membership::default());
+    }
+    check_owner(&config.plain.data_dir)?;
+    let (me, members) = look(config)?;
+    judge(&me, others)?;
+    let Survivor { node, region, group, term, index, committed, .. } = &me;
+    let found = format!(
+        "node {node} of region {region}, group {group}: its log ends at {term}-{index}, with the last change \
+         by a user of {}; the region had acknowledged at least up to {committed}\n",
+        me.last_written()
+    );
+    if resolve == Resolve::AcceptLoss {
+        return Ok(found + &found_alone(config, &members)?);
+    }
+    let line = serde_json::to_string(&me).context("writing what was found")?;
+    Ok(format!(
+        "{found}{line}\nnothing was changed. What voters {:?} acknowledged after this node's last entry would be lost. Go on where the log is \
+         longest, with the line above of every other node that is left as --survivor, and with --accept-loss\n",
+        me.voters
+    ))
+}
+
+fn look(config: &Checked) -> anyhow::Result<(Survivor, Membership)> {
+    let store = RocksStore::open(&config.plain.data_dir, &config.expected_marker(), Options::default())
+        .with_context(|| {
+            format!("opening data_dir {}; the node must not run", config.plain.data_dir.display())
+        })?;
+    let survey = found::survey(&store).context("reading the log")?;
+    let LogId { leader_id, index } = survey.last.context("this node holds nothing of the region")?;
+    let me = Survivor {
+        region: config.identity.region.to_string(),
+        group: store.group().get().to_string(),
+        node: config.identity.node_id,
+        term: *leader_id,
+        index,
+        committed: survey.committed,
+        voters: survey.membership.get_joint_config().clone(),
+        last_ms: survey.last_ms,
+    };
+    Ok((me, survey.membership))
+}
+
+/// Whether this node is the one to go on.
+fn judge(me: &Survivor, others: &[Survivor]) -> anyhow::Result<()> {
+    for Survivor { node, region, group, .. } in others {
+        ensure!(
+            *region == me.region && *group == me.group,
+            "node {node} is of region {region}, group {group}; this one of region {}, group {}: they have \
+             nothing in common",
+            me.region,
+            me.group
+        );
+        ensure!(*node != me.node, "--survivor: that is this node; name the others");
+    }
+    let left: BTreeSet<_> = others.iter().chain([me]).map(|it| it.node).collect();
+    ensure!(
+        Strength::of(&me.voters, &left).missing > 0,
+        "nodes {left:?} are a majority of the voters {:?}: nothing is lost. Start them (`pi-region serve`), and replace the others \
+         (`pi cluster replace-node`). If their addresses have changed, list the new ones in `raft.moved` of each \
+         (/usr/share/doc/pi-secrets/operating/scaling.md)",
+        me.voters
+    );
+    let Some(longer) = others.iter().find(|other| other.log() > me.log()) else { return Ok(()) };
+    let Survivor { node, term, index, .. } = longer;
+    bail!(
+        "node {node}'s log is longer: it ends at {term}-{index}, with the last change of {}, this one's at \
+         {}-{}, of {}. Recover there; here what lies in between would be lost",
+        longer.last_written(),
+        me.term,
+        me.index,
+        me.last_written()
+    )
+}
+
+fn found_alone(config: &Checked, members: &Membership) -> anyhow::Result<String> {
+    super::may_found(config, members)?;
+    let store =
+        RocksStore::found(&config.plain.data_dir, &config.expected_marker(), new_group(), Founding::Recover)?;
+    let own = Member { store: store.id(), ..config.member.clone() };
+    let store = Arc::new(store);
+    let founded = found::found(&store, config.identity.node_id, [(config.identity.node_id, own)].into())
+        .context("founding the region's new group")?;
+    store.founded()?;
+    Ok(format!(
+        "recovered: node {} is the region's only one now, at log entry {}\nnext: start it (`pi-region serve`). The other nodes must not start as they \
+         are: empty their disks, and add them as new ones: `pi cluster add-node`\n",
+        config.identity.node_id, founded.at.index
+    ))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn node(id: NodeId, term: u64, index: u64) -> Survivor {
+        Survivor {
+            region: "eu".into(),
+            group: "g".into(),
+            node: id,
+            term,
+            index,
+            committed: 0,
+            voters: vec![[1, 2, 3, 4, 5].into()],
+            last_ms: 0,
+        }
+    }
+
+    #[test]
+    fn the_survivor_with_the_longest_log_goes_on_unless_nothing_is_lost() {
+        let refused = |me, others: &[Survivor]| judge(&me, others).err().map(|error| error.to_string());
+        assert_eq!(refused(node(1, 5, 9), &[]), None);
+        assert_eq!(refused(node(1, 5, 9), &[node(2, 5, 9)]), None);
+        assert_eq!(refused(node(1, 5, 9), &[node(2, 4, 90)]), None, "a later term outweighs more entries");
+        let longer = refused(node(1, 5, 9), &[node(2, 5, 10)]).unwrap();
+        assert!(longer.contains("Recover there"), "{longer}");
+        let most = refused(node(1, 5, 9), &[node(2, 5, 8), node(3, 5, 8)]).unwrap();
+        assert!(most.contains("nothing is lost"), "{most}");
+        // One that has no vote adds nothing to a majority, and the same one twice is one.
+        assert_eq!(refused(node(1, 5, 9), &[node(2, 5, 8), node(2, 5, 8), node(9, 5, 8)]), None);
+        let former = Survivor { group: "h".into(), ..node(2, 5, 8) };
+        assert!(refused(node(1, 5, 9), &[former]).unwrap().contains("nothing in common"));
+    }
+
+    #[test]
+    fn a_survivors_line_is_read_back() {
+        let line = serde_json::to_string(&node(2, 5, 8)).unwrap();
+        assert_eq!(
+            Survivor::read(&format!("node 2 of region eu: …\n{line}\nnothing was changed\n")),
+            Ok(node(2, 5, 8))
+        );
+        assert!(Survivor::read("node 2").is_err());
+    }
+}

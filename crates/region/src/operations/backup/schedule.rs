@@ -1,0 +1,170 @@
+//! Backups that the node takes by itself: files in a directory, of which the oldest go.
+//!
+//! Each node takes its own, also while the region has no majority. A file has its name only once it was read back and found good.
+
+use std::fs::{self, OpenOptions};
+use std::io::{BufWriter, ErrorKind};
+use std::os::unix::fs::OpenOptionsExt as _;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::Context as _;
+use jiff::Timestamp;
+use pi_raft::Threads;
+use pi_raft::store::Store;
+use pi_runtime::config::{Problem, Problems};
+use pi_runtime::time::now_ms;
+use serde::{Deserialize, Serialize};
+
+use super::Backups;
+use super::file::verify;
+use crate::operations::Operations;
+
+/// How often it is looked at most whether one is due.
+const LOOK_EVERY: Duration = Duration::from_secs(10);
+const EXTENSION: &str = "pibackup";
+
+/// The section `[backup]` of a node's configuration.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct Config {
+    /// Where this node puts backups of its region that it takes by itself, absolute; best another disk than that of `data_dir`. Default:
+    /// it takes none.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub dir: Option<PathBuf>,
+    /// How long after one the next is taken, in seconds.
+    pub every_s: u64,
+    /// So many are kept; older ones are deleted.
+    pub keep: u64,
+}
+
+impl Default for Config {
+    fn default() -> Self {
+        Self { dir: None, every_s: 6 * 3_600, keep: 28 }
+    }
+}
+
+impl Config {
+    /// Holds every value against its bounds.
+    pub fn check(&self, problems: &mut Problems) {
+        self.dir.iter().for_each(|dir| problems.absolute("backup.dir", dir));
+        problems.within("backup.every_s", self.every_s, 1..=31_536_000);
+        if self.keep == 0 {
+            problems.push(Problem::found("backup.keep", self.keep, "1 or more"));
+        }
+    }
+}
+
+/// Takes backups until shutdown. A failure is logged and retried.
+pub async fn run<S: Store>(node: Arc<Operations<S>>, threads: Threads) -> anyhow::Result<()> {
+    let Backups { config, shutdown, .. } = &*node.backups;
+    let Some(dir) = config.dir.clone() else {
+        shutdown.requested().await;
+        return Ok(());
+    };
+    let look_every = LOOK_EVERY.min(Duration::from_secs(config.every_s));
+    let backups = &node.backups;
+    while !shutdown.is_requested() {
+        let (shared, dir) = (Arc::clone(backups), dir.clone());
+        let done = threads.blocking(move || Ok(take_if_due(&shared, &dir))).await?;
+        let cause = done.err().map(|error| format!("{error:#}")).unwrap_or_default();
+        // Each cause once, until it is another one: it comes again with every look.
+        if !cause.is_empty() && cause != backups.failure() && !shutdown.is_requested() {
+            tracing::error!(cause, "no backup could be taken; trying on");
+        }
+        *backups.failure.lock() = cause;
+        shutdown.sleep(look_every).await;
+    }
+    Ok(())
+}
+
+fn take_if_due<S: Store>(backups: &Backups<S>, dir: &Path) -> anyhow::Result<()> {
+    let Backups { core, config, .. } = backups;
+    // Several nodes, and regions, may share a directory.
+    let own = format!("{}-node{}-", core.region(), core.node_id());
+    let (before, now) = (list(dir, &own)?, now_ms());
+    // Not one that a wrong clock has put into the future: it would keep the next one away, or call for one at every look.
+    let last_ms = before.iter().map(|(time_ms, _)| *time_ms).rfind(|time_ms| *time_ms <= now).unwrap_or(0);
+    backups.took(last_ms);
+    let due = now.saturating_sub(last_ms) as u64 >= config.every_s.saturating_mul(1_000);
+    if !due || core.is_pristine() {
+        return Ok(());
+    }
+    // One that is being sent to an operator goes first.
+    let Ok(_place) = backups.enter() else { return Ok(()) };
+    let partial = dir.join(format!("{own}unfinished"));
+    let time_ms = write(backups, &partial).with_context(|| format!("writing {}", partial.display()))?;
+    verify(&partial).with_context(|| format!("reading {} back", partial.display()))?;
+    let path = dir.join(format!("{own}{}.{EXTENSION}", stamp(time_ms)));
+    fs::rename(&partial, &path).with_context(|| format!("naming {}", path.display()))?;
+    pi_runtime::files::sync_dir(dir).context("syncing the directory")?;
+    backups.took(time_ms);
+    tracing::info!(path = %path.display(), "backup taken");
+    let surplus = (before.len() + 1).saturating_sub(usize::try_from(config.keep).unwrap_or(usize::MAX));
+    for (_, old) in before.into_iter().take(surplus) {
+        fs::remove_file(&old).with_context(|| format!("deleting {}", old.display()))?;
+    }
+    Ok(())
+}
+
+fn write<S: Store>(backups: &Backups<S>, path: &Path) -> anyhow::Result<i64> {
+    // What another try left, or somebody has put there: it is not written into.
+    match fs::remove_file(path) {
+        Err(error) if error.kind() != ErrorKind::NotFound => return Err(error.into()),
+        _ => {}
+    }
+    let mut file = BufWriter::new(OpenOptions::new().write(true).create_new(true).mode(0o600).open(path)?);
+    let time_ms = backups.write(&mut file)?;
+    file.into_inner()?.sync_all()?;
+    Ok(time_ms)
+}
+
+/// A node's own backups in a directory by their names, the oldest first. The directory is made where there is none.
+fn list(dir: &Path, own: &str) -> anyhow::Result<Vec<(i64, PathBuf)>> {
+    fs::create_dir_all(dir).with_context(|| format!("making {}", dir.display()))?;
+    let mut found = Vec::new();
+    for entry in fs::read_dir(dir).with_context(|| format!("listing {}", dir.display()))? {
+        let path = entry?.path();
+        found.extend(time_of(&path, own).map(|time_ms| (time_ms, path)));
+    }
+    found.sort();
+    Ok(found)
+}
+
+/// `20261217T093000.123Z`: sorts as it passes, and is allowed in every file name.
+fn stamp(time_ms: i64) -> String {
+    let time = Timestamp::from_millisecond(time_ms).unwrap_or_default();
+    time.strftime("%Y%m%dT%H%M%S%.3fZ").to_string()
+}
+
+fn time_of(path: &Path, own: &str) -> Option<i64> {
+    let stamp = path.file_name()?.to_str()?.strip_prefix(own)?.strip_suffix(EXTENSION)?.strip_suffix('.')?;
+    let time = jiff::civil::DateTime::strptime("%Y%m%dT%H%M%S%.fZ", stamp).ok()?;
+    Some(time.to_zoned_datetime(jiff::tz::TimeZone::UTC).ok()?.timestamp().as_millisecond())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_age_of_a_backup_is_in_its_name() {
+        let dir = tempfile::tempdir().unwrap();
+        let times = [1_797_499_800_123, 1_797_499_800_000, 5];
+        for time_ms in times {
+            fs::write(dir.path().join(format!("eu-west1-node1-{}.{EXTENSION}", stamp(time_ms))), "").unwrap();
+        }
+        for other in [
+            "eu-west1-node1-unfinished",
+            "notes.txt",
+            "eu-west1-node1-yesterday.pibackup",
+            "eu-west1-node12-20261217T093000.000Z.pibackup",
+        ] {
+            fs::write(dir.path().join(other), "").unwrap();
+        }
+        let found: Vec<_> =
+            list(dir.path(), "eu-west1-node1-").unwrap().into_iter().map(|(time_ms, _)| time_ms).collect();
+        assert_eq!(found, [5, 1_797_499_800_000, 1_797_499_800_123]);
+    }
+}

@@ -1,0 +1,97 @@
+//! `Admin/Backup`: the state as it is now, in pieces.
+//!
+//! Served by the leader; by any node from its own state while there is none. Writes go on: a moment of the state is pinned while it is sent, at most for
+//! as long as whoever asked takes what comes, and still may have it.
+
+use std::io::{self, Write};
+use std::sync::Arc;
+use std::time::Duration;
+
+use pi_proto::admin::v1::{BackupRequest, BackupResponse};
+use pi_raft::ReadError;
+use pi_raft::store::Store;
+use pi_state::Header;
+use tokio::runtime::Handle;
+use tokio::sync::mpsc;
+
+use crate::core::{Call, Core};
+use crate::listing::Messages;
+use crate::operations::Operations;
+use crate::validate::Freshness;
+use crate::{Failure, Result};
+
+/// Bytes of one piece; what is written at once may be more, and is cut.
+const PIECE_BYTES_MAX: usize = 256 * 1024;
+/// Pieces on their way.
+const PIECES_AHEAD: usize = 4;
+/// Whoever takes nothing for so long gets nothing more.
+const STALL_MAX: Duration = Duration::from_secs(30);
+
+impl<S: Store> Operations<S> {
+    pub async fn stream_backup(&self, call: &mut Call, _: BackupRequest) -> Result<Messages<BackupResponse>> {
+        let view = match self.core.view(call).await {
+            // A backup is needed most when the region is about to be lost.
+            Err(Failure::Read(ReadError::NotLeader { leader: None } | ReadError::Timeout)) => {
+                self.core.view_with(call, Freshness::Stale).await?
+            }
+            view => view?,
+        };
+        let revision = Header::read(&*view)?.revision;
+        call.revision = Some(revision);
+        let permit = self.backups.enter()?;
+        let (pieces, sender, end) = Messages::new(PIECES_AHEAD);
+        let (backups, call) = (Arc::clone(&self.backups), call.clone());
+        tokio::task::spawn_blocking(move || {
+            let (_permit, core) = (permit, &*backups.core);
+            let piece = BackupResponse { data: Vec::new(), revision };
+            // Lives until the error is sent, because the stream ends when `sender` is dropped.
+            let mut outgoing = Outgoing { core, call: &call, piece, sender, refused: None };
+            let Err(error) = backups.write(&mut outgoing) else { return };
+            let failure = match outgoing.refused.take() {
+                Some(failure) => failure,
+                None if backups.shutdown.is_requested() => Failure::ShuttingDown,
+                None => {
+                    core.fatal().trip(format!("the state cannot be read for a backup: {error}"));
+                    Failure::Status(error)
+                }
+            };
+            _ = end.send(core.refuse(&call, &failure));
+        });
+        Ok(pieces)
+    }
+}
+
+/// Cuts the backup into pieces and sends them. Only the first piece has the revision.
+struct Outgoing<'a, S: Store> {
+    core: &'a Core<S>,
+    call: &'a Call,
+    piece: BackupResponse,
+    sender: mpsc::Sender<BackupResponse>,
+    /// Why sending stopped.
+    refused: Option<Failure>,
+}
+
+impl<S: Store> Write for Outgoing<'_, S> {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        let taken = bytes.len().min(PIECE_BYTES_MAX - self.piece.data.len());
+        self.piece.data.extend_from_slice(&bytes[..taken]);
+        if self.piece.data.len() == PIECE_BYTES_MAX {
+            self.flush()?;
+        }
+        Ok(taken)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        if self.piece.data.is_empty() {
+            return Ok(());
+        }
+        let sent = self.core.permit_still(self.call).and_then(|()| {
+            let send = self.sender.send_timeout(std::mem::take(&mut self.piece), STALL_MAX);
+            Handle::current().block_on(send).map_err(|_| Failure::BackupGivenUp)
+        });
+        sent.map_err(|failure| {
+            self.refused = Some(failure);
+            io::ErrorKind::BrokenPipe.into()
+        })
+    }
+}

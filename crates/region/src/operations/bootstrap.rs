@@ -1,0 +1,154 @@
+//! `Admin/Bootstrap`: forms a new region from its first members.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::{Duration, Instant};
+
+use futures::future::join_all;
+use pi_proto::admin::v1::{BootstrapRequest, BootstrapResponse, Member as WireMember, StatusResponse};
+use pi_raft::codec::command_format;
+use pi_raft::store::Store;
+use pi_raft::{BootstrapError, Member, NodeId};
+
+use super::Operations;
+use crate::address::is_reachable;
+use crate::core::Call;
+use crate::validate::Fields;
+use crate::{Failure, Result};
+
+/// How long forming the region waits for the configured operator to be stored, and for the first seed.
+const FORMED_WAIT: Duration = Duration::from_secs(2);
+/// How often it asks the nodes whether they have that seed.
+const SEED_CHECK_EVERY: Duration = Duration::from_millis(50);
+/// More first members than any region should have.
+const MEMBERS_MAX: usize = 9;
+
+impl<S: Store> Operations<S> {
+    pub async fn form_region(&self, call: &mut Call, request: BootstrapRequest) -> Result<BootstrapResponse> {
+        let mut members = read_members(request.members, self.core.node_id())?;
+        if !self.core.is_pristine() {
+            return Err(Failure::AlreadyBootstrapped);
+        }
+        self.identify(&mut members).await?;
+        let formed = async {
+            self.core.replica().bootstrap(members).await.map_err(|error| match error {
+                BootstrapError::AlreadyBootstrapped => Failure::AlreadyBootstrapped,
+                BootstrapError::NotAMember { node_id } => {
+                    Failure::invalid("members", format!("must contain the node that is asked, {node_id}"))
+                }
+                BootstrapError::Stopped => Failure::ShuttingDown,
+            })?;
+            tracing::info!(region = %self.core.region(), "region formed");
+            // So that the configured operator's next request is not an unknown one's. Without a majority it takes longer.
+            let until = call.deadline.min(Instant::now() + FORMED_WAIT);
+            self.core.await_operator(until).await;
+            // Until then `pi cluster status` would show alarms about sealing.
+            _ = tokio::time::timeout_at(until.into(), self.all_have_a_seed()).await;
+            Ok(BootstrapResponse {})
+        };
+        call.carry_out(formed).await
+    }
+
+    async fn all_have_a_seed(&self) {
+        let has_seed = |status: &StatusResponse| status.seal.as_ref().is_some_and(|it| it.seals && it.opens);
+        while !self.inspect().await.answering().all(|(_, status)| has_seed(status)) {
+            tokio::time::sleep(SEED_CHECK_EVERY).await;
+        }
+    }
+
+    /// Fills in each member's store id, by which the others refuse it if it returns with another
+    /// disk, and the log format that all can read. Fails unless every member is reachable.
+    async fn identify(&self, members: &mut BTreeMap<NodeId, Member>) -> Result<()> {
+        let answers = members.iter().map(|(id, member)| async move {
+            if *id == self.core.node_id() { None } else { Some(self.network.identify(*id, member).await) }
+        });
+        let answers = join_all(answers).await;
+        let (mut absent, mut log_format) = (Vec::new(), command_format());
+        for ((id, member), answer) in members.iter_mut().zip(answers) {
+            match answer {
+                None => member.store = self.core.replica().store().id(),
+                Some(Ok(peer)) if peer.formed => return Err(Failure::AlreadyBootstrapped),
+                Some(Ok(peer)) => (member.store, log_format) = (peer.store, log_format.min(peer.log_format)),
+                Some(Err(why)) => absent.push(format!("node {id} at {}: {why}", member.raft_address)),
+            }
+        }
+        if !absent.is_empty() {
+            return Err(Failure::MembersAbsent(absent));
+        }
+        members.values_mut().for_each(|member| member.log_format = log_format);
+        let tried = members.iter().map(|(id, member)| async move {
+            let unreached = self.reaches(*id, &member.client_address).await.err()?;
+            Some(format!("node {id} at {}: {unreached}", member.client_address))
+        });
+        let unreached: Vec<_> = join_all(tried).await.into_iter().flatten().collect();
+        if unreached.is_empty() { Ok(()) } else { Err(Failure::ClientsUnserved(unreached)) }
+    }
+}
+
+/// Parses the first members. Ids and addresses must be distinct, and `own` must be among the ids.
+pub fn read_members(list: Vec<WireMember>, own: NodeId) -> Result<BTreeMap<NodeId, Member>> {
+    let mut fields = Fields::default();
+    if list.is_empty() || list.len() > MEMBERS_MAX {
+        let description = format!("must have 1 to {MEMBERS_MAX} members, has {}; 3 is usual", list.len());
+        return Err(Failure::invalid("members", description));
+    }
+    let (mut members, mut addresses) = (BTreeMap::new(), BTreeSet::new());
+    for (at, WireMember { id, raft_address, client_address }) in list.into_iter().enumerate() {
+        let mut refuse = |field: &str, why: &str| fields.refuse(format!("members[{at}].{field}"), why);
+        if id == 0 || id > i64::MAX as u64 {
+            refuse("id", "must be 1 to 2^63-1, never used before in this region");
+        }
+        for (field, address) in [("raft_address", &raft_address), ("client_address", &client_address)] {
+            if !is_reachable(address) {
+                refuse(field, "must be host:port that others reach, with a port from 1 to 65535");
+            }
+            if !addresses.insert(address.clone()) {
+                refuse(field, "Duplicate value: every listener has an address of its own");
+            }
+        }
+        if members.insert(id, Member { raft_address, client_address, ..Member::default() }).is_some() {
+            refuse("id", &format!("Duplicate value: {id}"));
+        }
+    }
+    if !members.contains_key(&own) {
+        fields.refuse("members", format!("must contain the node that is asked, {own}"));
+    }
+    fields.finish(|| Some(members))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn member(id: u64, raft: &str, client: &str) -> WireMember {
+        WireMember { id, raft_address: raft.into(), client_address: client.into() }
+    }
+
+    fn fields(list: Vec<WireMember>) -> Vec<String> {
+        match read_members(list, 1) {
+            Err(Failure::Invalid(violations)) => violations.into_iter().map(|v| v.field).collect(),
+            other => panic!("{other:?}"),
+        }
+    }
+
+    #[test]
+    fn all_that_is_wrong_with_members_is_told_at_once() {
+        assert_eq!(fields(vec![]), ["members"]);
+        assert_eq!(
+            fields(vec![member(0, "h", "h:0"), member(2, "h:1", "h:1")]),
+            [
+                "members[0].id",
+                "members[0].raft_address",
+                "members[0].client_address",
+                "members[1].client_address",
+                "members"
+            ]
+        );
+        assert_eq!(fields(vec![member(1, "a:1", "a:2"), member(1, "b:1", "b:2")]), ["members[1].id"]);
+    }
+
+    #[test]
+    fn three_good_members_pass() {
+        let list = (1..=3).map(|id| member(id, &format!("h{id}:1"), &format!("[::1]:{id}"))).collect();
+        assert_eq!(read_members(list, 1).unwrap().len(), 3);
+    }
+}

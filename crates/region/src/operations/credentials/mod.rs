@@ -1,0 +1,213 @@
+//! `pi.admin.v1.Credentials`: who may call the region. For operators; a tenant's admin sees its own tenant's.
+
+pub mod requests;
+
+use std::sync::Arc;
+
+use pi_auth::authorize::{Action, Decision, Resource};
+use pi_auth::{AccessKeyId, CredentialRecord, Grant};
+use pi_proto::admin::v1::{
+    CreateCredentialRequest, CreateCredentialResponse, Credential, DeleteCredentialRequest,
+    DeleteCredentialResponse, ListCredentialsRequest, ListCredentialsResponse, SetCredentialDisabledRequest,
+    SetCredentialDisabledResponse, SetCredentialRolesRequest, SetCredentialRolesResponse, credentials_server,
+};
+use pi_raft::store::Store;
+use pi_state::{CommandKind, Outcome, query};
+use pi_types::{PrincipalName, TenantId};
+use serde_json::json;
+use tokio::sync::{Mutex, MutexGuard};
+use tonic::Request;
+
+use self::requests::to_wire;
+use crate::core::{Call, Core, Reply, check_retry, serve};
+use crate::listing::tokens::{CredentialsToken, Fingerprint, read_token};
+use crate::validate::validated;
+use crate::{Failure, Result};
+
+pub struct Credentials<S: Store> {
+    core: Arc<Core<S>>,
+    /// Held while a credential is disabled or deleted, so that two operators who do that to
+    /// themselves concurrently cannot each count on the other one to remain.
+    revoking: Mutex<()>,
+}
+
+#[tonic::async_trait]
+impl<S: Store> credentials_server::Credentials for Credentials<S> {
+    async fn create_credential(
+        &self,
+        request: Request<CreateCredentialRequest>,
+    ) -> Reply<CreateCredentialResponse> {
+        serve!(self, request, Action::CreateCredential, create)
+    }
+
+    async fn list_credentials(
+        &self,
+        request: Request<ListCredentialsRequest>,
+    ) -> Reply<ListCredentialsResponse> {
+        serve!(self, request, Action::ListCredentials, list)
+    }
+
+    async fn set_credential_disabled(
+        &self,
+        request: Request<SetCredentialDisabledRequest>,
+    ) -> Reply<SetCredentialDisabledResponse> {
+        serve!(self, request, Action::ChangeCredential, set_disabled)
+    }
+
+    async fn set_credential_roles(
+        &self,
+        request: Request<SetCredentialRolesRequest>,
+    ) -> Reply<SetCredentialRolesResponse> {
+        serve!(self, request, Action::ChangeCredential, set_roles)
+    }
+
+    async fn delete_credential(
+        &self,
+        request: Request<DeleteCredentialRequest>,
+    ) -> Reply<DeleteCredentialResponse> {
+        serve!(self, request, Action::DeleteCredential, delete)
+    }
+}
+
+impl<S: Store> Credentials<S> {
+    pub fn new(core: Arc<Core<S>>) -> Self {
+        Self { core, revoking: Mutex::default() }
+    }
+
+    async fn create(
+        &self,
+        call: &mut Call,
+        request: CreateCredentialRequest,
+    ) -> Result<CreateCredentialResponse> {
+        let new = requests::create(request, self.core.region())?;
+        call.notes.credential = Some(new.access_key_id);
+        note_change(call, "created", &new.principal, &new.grant);
+        let is_asked = |it: &CredentialRecord| {
+            (&it.public_key, &it.principal, &it.grant) == (&new.public_key, &new.principal, &new.grant)
+        };
+        let kind = CommandKind::PutCredential(new.clone());
+        Ok(CreateCredentialResponse { credential: Some(self.change(call, "created", kind, is_asked).await?) })
+    }
+
+    async fn set_disabled(
+        &self,
+        call: &mut Call,
+        request: SetCredentialDisabledRequest,
+    ) -> Result<SetCredentialDisabledResponse> {
+        let access_key_id = validated(|fields| fields.parse("access_key_id", &request.access_key_id))?;
+        call.notes.credential = Some(access_key_id);
+        let change = if request.disabled { "disabled" } else { "enabled" };
+        call.detail(json!({ "change": change }));
+        let is_guarded = request.disabled && !request.force;
+        let _revoking =
+            if is_guarded { Some(self.keep_an_operator(call, access_key_id).await?) } else { None };
+        let kind = CommandKind::SetCredentialDisabled { access_key_id, disabled: request.disabled };
+        let credential = self.change(call, change, kind, |_| true).await?;
+        Ok(SetCredentialDisabledResponse { credential: Some(credential) })
+    }
+
+    async fn set_roles(
+        &self,
+        call: &mut Call,
+        request: SetCredentialRolesRequest,
+    ) -> Result<SetCredentialRolesResponse> {
+        let (access_key_id, roles) = requests::set_roles(&request)?;
+        call.notes.credential = Some(access_key_id);
+        call.detail(json!({ "change": "roles", "roles": roles.to_string() }));
+        let kind = CommandKind::SetCredentialRoles { access_key_id, roles };
+        let is_asked =
+            |it: &CredentialRecord| matches!(&it.grant, Grant::Tenant { roles: set, .. } if *set == roles);
+        Ok(SetCredentialRolesResponse { credential: Some(self.change(call, "roles", kind, is_asked).await?) })
+    }
+
+    async fn delete(
+        &self,
+        call: &mut Call,
+        request: DeleteCredentialRequest,
+    ) -> Result<DeleteCredentialResponse> {
+        let access_key_id = validated(|fields| fields.parse("access_key_id", &request.access_key_id))?;
+        call.notes.credential = Some(access_key_id);
+        let _revoking =
+            if request.force { None } else { Some(self.keep_an_operator(call, access_key_id).await?) };
+        let kind = CommandKind::DeleteCredential { access_key_id };
+        Ok(DeleteCredentialResponse { credential: Some(self.change(call, "deleted", kind, |_| true).await?) })
+    }
+
+    /// Refuses to revoke the last enabled operator. The caller holds the guard until its change is done.
+    async fn keep_an_operator(&self, call: &Call, revoked: AccessKeyId) -> Result<MutexGuard<'_, ()>> {
+        let revoking = self.revoking.lock().await;
+        self.core.view(call).await?;
+        if self.core.replica().credentials().enabled_operators() == [revoked] {
+            return Err(Failure::LastOperator(revoked));
+        }
+        Ok(revoking)
+    }
+
+    /// Changes a credential. `is_asked` tells whether the answered one is as the request wants it: the
+    /// stored answer of an earlier request with the same id may not be.
+    async fn change(
+        &self,
+        call: &mut Call,
+        change: &str,
+        kind: CommandKind,
+        is_asked: impl Fn(&CredentialRecord) -> bool,
+    ) -> Result<Credential> {
+        let (record, change) = match self.core.propose(call, None, kind).await?.outcome {
+            // Common, because clients repeat a change in every region until all agree.
+            Outcome::CredentialSet { credential, changed: false } => (credential, "none"),
+            Outcome::CredentialSet { credential, .. } => (credential, change),
+            Outcome::CredentialDeleted { credential } => (credential, change),
+            _ => return Err(Failure::UnexpectedOutcome),
+        };
+        check_retry(is_asked(&record))?;
+        note_change(call, change, &record.principal, &record.grant);
+        Ok(to_wire(&record))
+    }
+
+    async fn list(
+        &self,
+        call: &mut Call,
+        request: ListCredentialsRequest,
+    ) -> Result<ListCredentialsResponse> {
+        let (tenant, limit) = requests::list(&request)?;
+        // For a tenant's admin the default is its own tenant.
+        let tenant = tenant.as_ref().or(call.identified.tenant());
+        let arguments = Fingerprint::of(&[
+            b"credentials",
+            tenant.map_or("", TenantId::as_str).as_bytes(),
+            request.region.as_bytes(),
+            &request.page_size.to_be_bytes(),
+        ]);
+        let after =
+            read_token("page_token", &request.page_token, |it| CredentialsToken::decode(it, arguments))?;
+        let view = self.core.view(call).await?;
+        match self.core.decide(call, &tenant.map_or(Resource::Region, Resource::Tenant)) {
+            Decision::Allow => {}
+            Decision::Deny => return Err(call.denied()),
+            // Another tenant seems to have none, but the attempt is audited as denied.
+            Decision::DenyAsAbsent => {
+                self.core.refuse(call, &call.denied());
+                return Ok(ListCredentialsResponse::default());
+            }
+        }
+        let after = after.as_ref().map(|token| &token.0);
+        let (records, more) = query::credentials(&*view, &query::CredentialsQuery { tenant, after, limit })?;
+        let last = records.last().filter(|_| more).map(|record| CredentialsToken(record.access_key_id));
+        let next_page_token = last.map(|token| token.encode(arguments)).unwrap_or_default();
+        Ok(ListCredentialsResponse { credentials: records.iter().map(to_wire).collect(), next_page_token })
+    }
+}
+
+/// Adds the change, the credential's holder and its grant to the audit record.
+fn note_change(call: &mut Call, change: &str, holder: &PrincipalName, grant: &Grant) {
+    let mut detail = json!({ "change": change, "holder": holder.as_str() });
+    match grant {
+        Grant::Tenant { tenant, roles } => {
+            call.notes.tenant = Some(tenant.clone());
+            detail["roles"] = roles.to_string().into();
+        }
+        Grant::Kubelet { node_name, .. } => detail["kubelet"] = node_name.as_str().into(),
+        Grant::Operator => detail["operator"] = true.into(),
+    }
+    call.detail(detail);
+}

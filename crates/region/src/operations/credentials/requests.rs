@@ -1,0 +1,160 @@
+//! Parses the requests of `pi.admin.v1.Credentials`, and converts credentials for its answers.
+
+use pi_auth::{AccessKeyId, CredentialRecord, Grant, PublicKey, Role, Roles};
+use pi_proto::admin::v1 as wire;
+use pi_proto::admin::v1::create_credential_request::Grant as WireGrant;
+use pi_state::NewCredential;
+use pi_types::{Namespace, RegionName, TenantId};
+
+use crate::Result;
+use crate::validate::{Fields, validated};
+
+/// Parses the tenant, if one is named, and the page size.
+pub fn list(request: &wire::ListCredentialsRequest) -> Result<(Option<TenantId>, usize)> {
+    let mut fields = Fields::default();
+    let tenant = fields.optional(&request.tenant);
+    let page_size = fields.page_size(request.page_size, "must not be negative");
+    fields.finish(|| Some((tenant, page_size?)))
+}
+
+/// Reads a new credential. A kubelet's is for the region that is asked.
+pub fn create(request: wire::CreateCredentialRequest, here: &RegionName) -> Result<NewCredential> {
+    let mut fields = Fields::default();
+    let id = fields.parse("access_key_id", &request.access_key_id);
+    let public_key = <[u8; 32]>::try_from(request.public_key.as_slice()).map(PublicKey::from_bytes);
+    if public_key.is_err() {
+        let bytes = request.public_key.len();
+        fields.refuse("public_key", format!("must have exactly 32 bytes, has {bytes}"));
+    }
+    // Must be a DNS label, like a namespace, to fit into names and URIs. The state is less strict.
+    let label = fields.named::<Namespace>("principal", &request.principal);
+    let principal = label.and_then(|_| fields.take(request.principal.parse()));
+    let grant = match request.grant {
+        Some(WireGrant::Tenant(grant)) => {
+            let tenant = fields.take(TenantId::try_from(grant.tenant));
+            let roles = take_roles(&mut fields, "tenant.roles", &grant.roles);
+            tenant.zip(roles).map(|(tenant, roles)| Grant::Tenant { tenant, roles })
+        }
+        Some(WireGrant::Kubelet(grant)) => {
+            let node_name = fields.parse("kubelet.node_name", &grant.node_name);
+            node_name.map(|node_name| Grant::Kubelet { node_name, region: here.clone() })
+        }
+        Some(WireGrant::Operator(wire::OperatorGrant {})) => Some(Grant::Operator),
+        None => {
+            fields.refuse("grant", "Required value: tenant, kubelet or operator");
+            None
+        }
+    };
+    let (access_key_id, public_key, principal, grant) =
+        fields.finish(|| Some((id?, public_key.ok()?, principal?, grant?)))?;
+    Ok(NewCredential { access_key_id, public_key, principal, grant })
+}
+
+/// Parses a change of roles.
+pub fn set_roles(request: &wire::SetCredentialRolesRequest) -> Result<(AccessKeyId, Roles)> {
+    let wire::SetCredentialRolesRequest { access_key_id, roles, .. } = request;
+    validated(|fields| fields.parse("access_key_id", access_key_id).zip(take_roles(fields, "roles", roles)))
+}
+
+fn take_roles(fields: &mut Fields, field: &str, wire: &[i32]) -> Option<Roles> {
+    let mut roles = Roles::NONE;
+    for number in wire {
+        let Some(role) = Role::ALL.into_iter().find(|role| role_to_wire(*role) as i32 == *number) else {
+            fields.refuse(field, format!("Unsupported value: {number}"));
+            return None;
+        };
+        if roles.contains(role) {
+            fields.refuse(field, format!("Duplicate value: {}", role.as_str()));
+            return None;
+        }
+        roles = roles.with(role);
+    }
+    if roles.is_empty() {
+        fields.refuse(field, "Required value: at least one of admin, write, read, access, pull");
+        return None;
+    }
+    Some(roles)
+}
+
+pub(super) fn to_wire(record: &CredentialRecord) -> wire::Credential {
+    let grant = match &record.grant {
+        Grant::Tenant { tenant, roles } => {
+            let roles = Role::ALL.into_iter().filter(|role| roles.contains(*role));
+            let roles = roles.map(|role| role_to_wire(role).into()).collect();
+            wire::credential::Grant::Tenant(wire::TenantGrant { tenant: tenant.to_string(), roles })
+        }
+        Grant::Kubelet { node_name, .. } => {
+            wire::credential::Grant::Kubelet(wire::KubeletGrant { node_name: node_name.to_string() })
+        }
+        Grant::Operator => wire::credential::Grant::Operator(wire::OperatorGrant {}),
+    };
+    wire::Credential {
+        access_key_id: record.access_key_id.to_string(),
+        public_key: record.public_key.as_bytes().to_vec(),
+        principal: record.principal.to_string(),
+        grant: Some(grant),
+        disabled: record.disabled,
+        create_time_ms: record.created_ms,
+    }
+}
+
+const fn role_to_wire(role: Role) -> wire::Role {
+    match role {
+        Role::Admin => wire::Role::Admin,
+        Role::Writer => wire::Role::Writer,
+        Role::MetadataReader => wire::Role::MetadataReader,
+        Role::Accessor => wire::Role::Accessor,
+        Role::Puller => wire::Role::Puller,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::Failure;
+
+    fn request() -> wire::CreateCredentialRequest {
+        wire::CreateCredentialRequest {
+            region: "us-central1".into(),
+            access_key_id: "PIAKAAAAAAAAAAAAAAAAAAAA".into(),
+            public_key: vec![1; 32],
+            principal: "alice".into(),
+            grant: Some(WireGrant::Tenant(wire::TenantGrant { tenant: "acme".into(), roles: vec![1, 3] })),
+        }
+    }
+
+    fn fields(request: wire::CreateCredentialRequest) -> Vec<String> {
+        match create(request, &"us-central1".parse().unwrap()) {
+            Err(Failure::Invalid(violations)) => violations.into_iter().map(|v| v.field).collect(),
+            other => panic!("{other:?}"),
+        }
+    }
+
+    #[test]
+    fn a_good_credential_passes_and_a_kubelets_is_of_this_region() {
+        let here: RegionName = "us-central1".parse().unwrap();
+        let new = create(request(), &here).unwrap();
+        let roles = Roles::NONE.with(Role::Admin).with(Role::MetadataReader);
+        assert_eq!(new.grant, Grant::Tenant { tenant: "acme".parse().unwrap(), roles });
+        let grant = Some(WireGrant::Kubelet(wire::KubeletGrant { node_name: "m1".into() }));
+        let new = create(wire::CreateCredentialRequest { grant, ..request() }, &here).unwrap();
+        assert_eq!(new.grant, Grant::Kubelet { node_name: "m1".parse().unwrap(), region: here });
+    }
+
+    #[test]
+    fn all_that_is_wrong_is_told_at_once() {
+        let wrong = wire::CreateCredentialRequest {
+            access_key_id: "PIAK".into(),
+            public_key: vec![1; 31],
+            principal: "Alice Smith".into(),
+            grant: None,
+            ..request()
+        };
+        assert_eq!(fields(wrong), ["access_key_id", "public_key", "principal", "grant"]);
+        for roles in [vec![], vec![0], vec![1, 1], vec![6]] {
+            let grant = Some(WireGrant::Tenant(wire::TenantGrant { tenant: "UPPER".into(), roles }));
+            let wrong = wire::CreateCredentialRequest { grant, ..request() };
+            assert_eq!(fields(wrong), ["tenant", "tenant.roles"]);
+        }
+    }
+}

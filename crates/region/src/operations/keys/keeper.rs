@@ -1,0 +1,251 @@
+//! Opens the region's seeds on this node, and on the leader sees to it that there is one and that the KMS's present key wraps
+//! them all.
+//!
+//! Everything is read off the replicated state each time, so nothing is lost when a node stops or leadership moves: whoever
+//! leads next finds what is left to do. Two leaders that both think they lead draw two first seeds, and the state machine
+//! takes one.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use pi_raft::ProposeError;
+use pi_raft::store::Store;
+use pi_seal::health::State;
+use pi_seal::{Keyring, WrappedSeed, kms};
+use pi_state::query::Seed;
+use pi_state::{CommandKind, Outcome, Reject};
+use pi_types::SeedId;
+
+use super::Keys;
+use crate::Failure;
+use crate::sealing::wrapped;
+
+/// How often a node looks while the region has no seed yet, or none that is open here.
+const LOOK_EVERY: Duration = Duration::from_millis(50);
+/// How often otherwise. Changes of the seeds and of the KMS's key wake it at once; a new leader notices here what is left.
+const IDLE: Duration = Duration::from_secs(1);
+/// How long a node waits after the KMS, or a proposal, failed.
+const RETRY_AFTER: Duration = Duration::from_secs(1);
+/// How long one proposal may take.
+const PROPOSE_TIMEOUT: Duration = Duration::from_secs(5);
+/// A retired seed opens for so much longer than any request may run: one that read the state before must still open it.
+const RETIRED_FOR: Duration = Duration::from_secs(60);
+
+/// What a look found to be wrong; none is fatal, all are tried again.
+#[derive(Debug, thiserror::Error)]
+enum Trouble {
+    #[error("{0}")]
+    Kms(#[from] kms::Error),
+    #[error("the region stores a wrapped seed {0} that this version cannot read")]
+    Unreadable(SeedId),
+    #[error("the state cannot be read")]
+    State(#[from] Failure),
+    #[error(
+        "the KMS reports key {status} in Status but used key {encrypt} in Encrypt, so the seeds keep \
+         their key. If this lasts, check the plugin's configuration"
+    )]
+    KeysDiffer { status: String, encrypt: String },
+    /// An earlier attempt failed for this reason, and the next one is not due yet.
+    #[error("{0}")]
+    Paused(String),
+}
+
+/// The pause after a failed attempt to wrap the seeds again. The seeds stay usable meanwhile, and
+/// a KMS may charge for each call.
+struct Pause {
+    until: tokio::time::Instant,
+    cause: String,
+}
+
+/// Polls the KMS whenever it is time, and logs when its state changes.
+pub async fn poll<S: Store>(node: Arc<Keys<S>>) -> anyhow::Result<()> {
+    let report = |state: State, line: &str| match state {
+        State::Healthy => tracing::info!(kms = %state.as_str(), "{line}"),
+        State::Failing | State::ReadOnly | State::Stopped => tracing::warn!(kms = %state.as_str(), "{line}"),
+    };
+    node.sealing.monitor().run(report).await;
+    Ok(())
+}
+
+/// Keeps the region's seeds open on this node until shutdown.
+/// Failures are retried.
+pub async fn run<S: Store>(node: Arc<Keys<S>>) -> anyhow::Result<()> {
+    let mut seeds = node.core.replica().seeds_changed();
+    let mut keys = node.sealing.monitor().key_ids();
+    let mut retired = BTreeMap::new();
+    let mut pause = None;
+    let mut told = (None, None);
+    loop {
+        seeds.mark_unchanged();
+        keys.mark_unchanged();
+        let trouble = open(&node, &mut retired).await.err().map(|trouble| trouble.to_string());
+        let (wait, concern) = match lead(&node, &mut pause).await {
+            Ok(_) if trouble.is_some() => (RETRY_AFTER, None),
+            Ok(wait) => (wait, None),
+            Err(why) => (RETRY_AFTER, Some(why.to_string())),
+        };
+        if trouble != told.0 {
+            match &trouble {
+                Some(trouble) => tracing::warn!(%trouble, "seeds of the region are not open on this node"),
+                None => tracing::info!("the region's seeds are open on this node"),
+            }
+        }
+        if concern != told.1 {
+            node.sealing.note(concern.clone());
+            if let Some(concern) = &concern {
+                tracing::warn!(%concern, "the leader cannot see to the region's seeds");
+            }
+        }
+        told = (trouble, concern);
+        tokio::select! {
+            () = tokio::time::sleep(wait) => {}
+            _ = seeds.changed() => {}
+            _ = keys.changed() => {}
+        }
+    }
+}
+
+/// Opens the seeds that the state has and this node has not, the active one first, and seals with that one from now on.
+/// While it is not open, this node seals with none: the region may not take what another one sealed.
+async fn open<S: Store>(node: &Keys<S>, retired: &mut BTreeMap<SeedId, Instant>) -> Result<(), Trouble> {
+    let mut stored = node.stored()?;
+    stored.seeds.sort_by_key(|seed| Some(seed.id) != stored.active);
+    let before = node.sealing.keyring();
+    let mut keyring = Keyring::clone(&before);
+    let gone: Vec<_> =
+        before.seed_ids().filter(|id| stored.seeds.iter().all(|seed| seed.id != *id)).collect();
+    for id in gone {
+        let since = *retired.entry(id).or_insert_with(Instant::now);
+        if since.elapsed() >= RETIRED_FOR {
+            retired.remove(&id);
+            keyring.remove(id);
+            tracing::info!(seed = %id, "a retired seed is forgotten");
+        }
+    }
+    let activate = |keyring: &mut Keyring| match stored.active.filter(|active| keyring.contains(*active)) {
+        Some(active) => keyring.activate(active).expect("it is contained: asked on the line above"),
+        None => keyring.deactivate(),
+    };
+    let mut trouble = None;
+    for seed in &stored.seeds {
+        retired.remove(&seed.id);
+        if keyring.contains(seed.id) {
+            continue;
+        }
+        match unwrap(node, seed).await {
+            Ok(opened) => {
+                tracing::info!(seed = %seed.id, "a seed is open");
+                keyring.insert(opened);
+                activate(&mut keyring);
+                // At once: the others may take their time.
+                node.sealing.publish(keyring.clone(), trouble.as_ref().map(ToString::to_string));
+            }
+            Err(error) => {
+                trouble.get_or_insert(error);
+            }
+        }
+    }
+    activate(&mut keyring);
+    let now = node.sealing.keyring();
+    let same = keyring.active() == now.active() && keyring.seed_ids().eq(now.seed_ids());
+    if !same || trouble.is_some() || node.sealing.in_trouble() {
+        node.sealing.publish(keyring, trouble.as_ref().map(ToString::to_string));
+    }
+    trouble.map_or(Ok(()), Err)
+}
+
+/// What only the leader does: the first seed, and wrapping with the KMS's present key. How long until the next look.
+async fn lead<S: Store>(node: &Keys<S>, pause: &mut Option<Pause>) -> Result<Duration, Trouble> {
+    let stored = node.stored()?;
+    let leads = node.core.leads();
+    let monitor = node.sealing.monitor();
+    if stored.active.is_none() {
+        if !leads || monitor.may_write().is_err() {
+            return Ok(LOOK_EVERY);
+        }
+        let put = node.new_seed(SeedId::NONE).await?;
+        return Ok(propose(node, put).await);
+    }
+    let polled = monitor.key_ids().borrow().clone();
+    let Some(polled) = polled.filter(|_| leads && monitor.may_write().is_ok()) else { return Ok(IDLE) };
+    let mut trouble = None;
+    for seed in &stored.seeds {
+        if decode(seed)?.key_id == polled {
+            continue;
+        }
+        if let Some(pause) = pause.as_ref().filter(|pause| tokio::time::Instant::now() < pause.until) {
+            return Err(Trouble::Paused(pause.cause.clone()));
+        }
+        // One that fails keeps no other from it.
+        if let Err(error) = wrap_again(node, seed).await {
+            trouble.get_or_insert(error);
+        }
+    }
+    let Some(trouble) = trouble else { return Ok(IDLE) };
+    let interval = match trouble {
+        Trouble::KeysDiffer { .. } => monitor.windows().poll,
+        _ => monitor.windows().poll_failing,
+    };
+    *pause = Some(Pause { until: tokio::time::Instant::now() + interval, cause: trouble.to_string() });
+    Err(trouble)
+}
+
+/// Wraps a seed with the KMS's present key, and stores that.
+///
+/// The KMS is asked anew which key that is: by an older answer, a node that is behind would wrap with a key that is about to
+/// be taken away. A provider that wraps with another key than it names would have this repeated without end.
+async fn wrap_again<S: Store>(node: &Keys<S>, seed: &Seed) -> Result<(), Trouble> {
+    let wrapped = decode(seed)?;
+    let monitor = node.sealing.monitor();
+    let present = monitor.poll().await?.key_id;
+    if wrapped.key_id == present {
+        return Ok(());
+    }
+    let opened = match node.sealing.keyring().get(seed.id) {
+        // Also when the key that wrapped it is gone.
+        Some(opened) => opened,
+        None => Arc::new(kms::unwrap_seed(monitor.kms(), &wrapped).await?),
+    };
+    let again = kms::wrap_seed(monitor.kms(), &opened, wrapped.created_ms).await?;
+    if again.key_id != present {
+        return Err(Trouble::KeysDiffer { status: present, encrypt: again.key_id });
+    }
+    tracing::info!(
+        seed = %seed.id, from = wrapped.key_id, to = again.key_id, "a seed is wrapped with the KMS's present key"
+    );
+    // Of a seed that was retired meanwhile, this is refused: it is not the active one.
+    let wrapped = wrapped::encode(again);
+    propose(node, CommandKind::PutSeed { seed_id: seed.id, wrapped, expect_active: seed.id }).await;
+    Ok(())
+}
+
+fn decode(seed: &Seed) -> Result<WrappedSeed, Trouble> {
+    wrapped::decode(seed).ok_or(Trouble::Unreadable(seed.id))
+}
+
+async fn unwrap<S: Store>(node: &Keys<S>, seed: &Seed) -> Result<pi_seal::Seed, Trouble> {
+    Ok(kms::unwrap_seed(node.sealing.monitor().kms(), &decode(seed)?).await?)
+}
+
+async fn propose<S: Store>(node: &Keys<S>, put: CommandKind) -> Duration {
+    match node.core.propose_as_node(None, put, Instant::now() + PROPOSE_TIMEOUT).await {
+        Ok(Outcome::SeedPut { active }) => {
+            tracing::info!(seed = %active, "a seed is stored; this one is active");
+            Duration::ZERO
+        }
+        Ok(Outcome::Rejected(Reject::SeedMoved { active })) => {
+            tracing::info!(seed = %active, "the region has another seed than this node thought");
+            LOOK_EVERY
+        }
+        Ok(outcome) => {
+            tracing::warn!(?outcome, "a seed was refused");
+            RETRY_AFTER
+        }
+        Err(ProposeError::NotLeader { .. }) => LOOK_EVERY,
+        Err(error) => {
+            tracing::debug!(%error, "a seed could not be stored yet");
+            RETRY_AFTER
+        }
+    }
+}

@@ -1,0 +1,193 @@
+//! Seals anew, in the background and through the log, what is not sealed with the active seed; then retires the seeds that
+//! no payload needs.
+//!
+//! What is left to do is read off the replicated state (each seed's count of payloads), so the work survives every stop and
+//! change of leader, and begins by itself after `RotateKey`. Each step is compare-and-set on (uid, generation, seed): an
+//! update or deletion that comes first wins, and nothing that a user sees moves.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use futures::StreamExt as _;
+use pi_raft::store::Store;
+use pi_state::query::{SecretPlace, Seeds};
+use pi_state::{CommandKind, Outcome, Reject, SealedPayload, query};
+use pi_types::SeedId;
+use tokio::time::timeout;
+
+use super::Keys;
+use crate::sealing::Error;
+use crate::{Failure, Result};
+
+/// How often a leader looks whether something is left; a change of the seeds wakes it at once.
+const LOOK_EVERY: Duration = Duration::from_secs(1);
+/// How long it waits after a pass that could seal nothing anew, unless something else changed: an operator must look.
+const UNREADABLE_AFTER: Duration = Duration::from_secs(60);
+/// Payloads looked at before the state is read anew.
+const BATCH: usize = 256;
+/// Payloads under way at once: few, so that users' writes hardly notice.
+const CONCURRENCY: usize = 8;
+/// How long one may take.
+const TIMEOUT: Duration = Duration::from_secs(5);
+
+/// What a pass over all payloads came to.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+struct Pass {
+    resealed: u64,
+    unreadable: u64,
+    /// Why some of the unreadable do not open: their seed is not open on this node.
+    unopened: Option<String>,
+}
+
+/// What came of one payload.
+enum One {
+    Resealed,
+    DoesNotOpen,
+    SeedNotOpen(String),
+}
+
+/// Seals anew and retires until shutdown, whenever this node leads.
+/// Failures are retried.
+pub async fn run<S: Store>(node: Arc<Keys<S>>) -> anyhow::Result<()> {
+    let mut seeds = node.core.replica().seeds_changed();
+    let mut stuck = None;
+    loop {
+        seeds.mark_unchanged();
+        let wait = node.core.stop_if_fatal(look(&node, &mut stuck).await).unwrap_or_else(|failure| {
+            tracing::debug!(%failure, "sealing anew goes on later");
+            LOOK_EVERY
+        });
+        _ = timeout(wait, seeds.changed()).await;
+    }
+}
+
+/// Payloads that wait to be sealed anew.
+pub fn waiting(seeds: &Seeds) -> u64 {
+    let others = seeds.seeds.iter().filter(|seed| Some(seed.id) != seeds.active);
+    seeds.unsealed + others.map(|seed| seed.payloads).sum::<u64>()
+}
+
+/// A pass that could seal nothing anew: when, with which seed active, and how many payloads it left.
+struct Stuck {
+    since: Instant,
+    active: SeedId,
+    left: u64,
+}
+
+/// One look, and the work it finds. How long until the next.
+async fn look<S: Store>(node: &Keys<S>, stuck: &mut Option<Stuck>) -> Result<Duration> {
+    if !node.core.leads() {
+        return Ok(LOOK_EVERY);
+    }
+    let seeds = node.stored()?;
+    let Some(active) = seeds.active.filter(|active| node.sealing.keyring().active() == Some(*active)) else {
+        return Ok(LOOK_EVERY);
+    };
+    let left = waiting(&seeds);
+    if let Some(before) = &stuck
+        && (before.active, before.left) == (active, left)
+        && before.since.elapsed() < UNREADABLE_AFTER
+        && left > 0
+    {
+        return Ok(LOOK_EVERY);
+    }
+    *stuck = None;
+    if left > 0 {
+        // Resealing writes every payload again.
+        if node.disk.full().is_some() {
+            return Ok(LOOK_EVERY);
+        }
+        tracing::info!(payloads = left, seed = %active, "sealing payloads anew");
+        let pass = pass(node, active).await?;
+        tracing::info!(resealed = pass.resealed, unreadable = pass.unreadable, "payloads were sealed anew");
+        if let Some(cause) = &pass.unopened {
+            tracing::warn!(cause, "payloads wait for their seed before they can be sealed anew");
+        }
+        if pass.resealed == 0 && pass.unreadable > 0 {
+            *stuck = Some(Stuck { since: Instant::now(), active, left });
+            return Ok(LOOK_EVERY);
+        }
+        return Ok(Duration::ZERO);
+    }
+    for seed in seeds.seeds.iter().filter(|seed| seed.id != active) {
+        let retire = CommandKind::RetireSeed { seed_id: seed.id };
+        match node.core.propose_as_node(None, retire, Instant::now() + TIMEOUT).await? {
+            Outcome::SeedRetired => {
+                tracing::info!(seed = %seed.id, "no payload needs the seed: it is retired")
+            }
+            // A payload came in with it meanwhile: the next look seals it anew.
+            outcome => tracing::debug!(seed = %seed.id, ?outcome, "the seed is not retired yet"),
+        }
+    }
+    Ok(LOOK_EVERY)
+}
+
+async fn pass<S: Store>(node: &Keys<S>, active: SeedId) -> Result<Pass> {
+    let mut pass = Pass::default();
+    let mut after: Option<SecretPlace> = None;
+    loop {
+        let batch =
+            query::sealed_otherwise(&*node.core.replica().read_stale(), &active, after.as_ref(), BATCH)?;
+        let mut done = futures::stream::iter(batch.found)
+            .map(|(place, payload)| reseal(node, active, place, payload))
+            .buffer_unordered(CONCURRENCY);
+        while let Some(one) = done.next().await {
+            match one? {
+                One::Resealed => pass.resealed += 1,
+                One::DoesNotOpen => pass.unreadable += 1,
+                One::SeedNotOpen(cause) => {
+                    pass.unreadable += 1;
+                    pass.unopened = Some(cause);
+                }
+            }
+        }
+        drop(done);
+        // A batch in which nothing is to be done waits for nothing; the runtime's thread has others to serve.
+        tokio::task::yield_now().await;
+        after = batch.next;
+        if after.is_none() {
+            return Ok(pass);
+        }
+    }
+}
+
+/// Seals one payload anew.
+async fn reseal<S: Store>(
+    node: &Keys<S>,
+    active: SeedId,
+    place: SecretPlace,
+    present: SealedPayload,
+) -> Result<One> {
+    let deadline = Instant::now() + TIMEOUT;
+    let SecretPlace { tenant, namespace, name } = place;
+    let context =
+        node.core.identity().seal_context(&tenant, &namespace, &name, present.uid, present.generation);
+    let plaintext = match node.sealing.open(&context, &present, deadline).await {
+        Ok(plaintext) => plaintext,
+        Err(Error::DoesNotOpen(error)) => {
+            tracing::error!(
+                %tenant, %namespace, %name, %error,
+                "a stored payload cannot be sealed anew; until it is written anew or deleted, its seed stays"
+            );
+            return Ok(One::DoesNotOpen);
+        }
+        Err(Error::Unavailable(cause)) => return Ok(One::SeedNotOpen(cause)),
+    };
+    let (seed_id, sealed) = node.sealing.seal(&context, &plaintext, deadline).await?;
+    let payload = SealedPayload { sealed, seed_id, ..present };
+    if seed_id != active {
+        // Rotated again meanwhile: begin anew, for that one.
+        return Err(Failure::Unsettled);
+    }
+    let expect_seed = present.seed_id;
+    let kind = CommandKind::Reseal { namespace: namespace.clone(), name: name.clone(), expect_seed, payload };
+    match node.core.propose_as_node(Some(tenant.clone()), kind, deadline).await? {
+        // Missed: updated or deleted meanwhile, which leaves nothing to do.
+        Outcome::Resealed | Outcome::Rejected(Reject::ResealMissed) => Ok(One::Resealed),
+        Outcome::SealAgain { .. } => Err(Failure::Unsettled),
+        outcome => {
+            tracing::warn!(%tenant, %namespace, %name, ?outcome, "sealing anew was refused");
+            Err(Failure::UnexpectedOutcome)
+        }
+    }
+}

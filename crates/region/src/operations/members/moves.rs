@@ -1,0 +1,135 @@
+//! Members whose addresses change.
+//!
+//! Addresses are part of the membership, so changing one takes a majority (`pi cluster move-node`).
+//! If most nodes have moved there is none. They then find each other by `raft.moved` in their
+//! configuration and elect a leader, which records the new addresses.
+//!
+//! **Invariant:** a peer's new address is used only after that peer answered there, with its own
+//! certificate and the store that it joined with. A copy of a node has both, and is refused only
+//! while the original answers.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use futures::future::join_all;
+use pi_raft::store::Store;
+use pi_raft::{Change, Member, NodeId};
+
+use super::reach::Unreached;
+use super::watch::log_once;
+use crate::operations::Operations;
+
+const CHECK_EVERY: Duration = Duration::from_millis(250);
+/// How long recording an address may take.
+const RECORD_TIMEOUT: Duration = Duration::from_secs(5);
+
+impl<S: Store> Operations<S> {
+    /// Verifies that a member runs at `raft_address`, and returns it with both of its new addresses.
+    /// The error is a text for the operator.
+    pub async fn find_moved(
+        &self,
+        id: NodeId,
+        member: &Member,
+        raft_address: &str,
+    ) -> Result<Member, String> {
+        let mut moved = Member { raft_address: raft_address.to_owned(), ..member.clone() };
+        let remedy = "name its Raft address, not the one for clients. If the address is right, set it in the node's \
+                      configuration and restart it first";
+        moved.client_address = if id != self.core.node_id() {
+            let found = self.network.probe(id, &moved).await;
+            found
+                .map_err(|why| format!("node {id} does not answer at {raft_address}: {why}; {remedy}"))?
+                .client_address
+        } else if raft_address == self.configured.raft_address {
+            self.configured.client_address.clone()
+        } else {
+            return Err(format!(
+                "node {id} has raft_address {}, not {raft_address}; {remedy}",
+                self.configured.raft_address
+            ));
+        };
+        // The old address may be another name of the same process, which reports the same client address.
+        if member.raft_address != raft_address
+            && let Ok(original) = self.network.probe(id, member).await
+            && original.client_address != moved.client_address
+        {
+            return Err(format!(
+                "node {id} still runs at {}, so the one at {raft_address} is a copy that may lack acknowledged writes; stop \
+                 both, copy the data directory again, and start only the new one",
+                member.raft_address
+            ));
+        }
+        Ok(moved)
+    }
+
+    /// Calls a member at the address in the membership, after a move that may not have been recorded.
+    fn use_recorded_address(&self, id: NodeId) {
+        if let Some(member) = self.core.replica().members().nodes.get(&id) {
+            self.network.redirect(id, &member.raft_address);
+        }
+    }
+
+    /// Refuses a client address at which the node is certainly not. No answer at all is accepted: a
+    /// firewall between the nodes causes that, too, while gateways may pass.
+    /// The error is a text for the operator.
+    pub async fn check_client_address(&self, id: NodeId, address: &str) -> Result<(), String> {
+        match self.reaches(id, address).await {
+            Ok(()) | Err(Unreached::Silent) => Ok(()),
+            Err(Unreached::Elsewhere(why)) => Err(format!(
+                "node {id} says that clients reach it at {address}, and it is not there: {why}; correct its client_address"
+            )),
+        }
+    }
+}
+
+/// Keeps the network's addresses current. `moved` is `raft.moved`. Failures are logged and retried.
+pub async fn run<S: Store>(node: Arc<Operations<S>>, moved: BTreeMap<NodeId, String>) -> anyhow::Result<()> {
+    let searches = moved.iter().map(|(id, address)| search(&node, *id, address));
+    futures::future::join(follow_membership(&node), join_all(searches)).await;
+    Ok(())
+}
+
+/// Passes changed addresses to the network: openraft keeps using those that its streams began with.
+async fn follow_membership<S: Store>(node: &Operations<S>) {
+    let mut before = node.core.replica().members().nodes;
+    loop {
+        tokio::time::sleep(CHECK_EVERY).await;
+        let now = node.core.replica().members().nodes;
+        for (id, member) in &now {
+            if before.get(id).is_some_and(|old| old.raft_address != member.raft_address) {
+                node.network.redirect(*id, &member.raft_address);
+            }
+        }
+        before = now;
+    }
+}
+
+/// Looks for one member at its configured address, until the membership has that address.
+async fn search<S: Store>(node: &Operations<S>, id: NodeId, address: &str) {
+    let mut logged = String::new();
+    loop {
+        let members = node.core.replica().members();
+        if let Some(member) = members.nodes.get(&id) {
+            let found = node.find_moved(id, member, address).await;
+            if found.as_ref() == Ok(member) {
+                tracing::info!(node = id, address, "the new address is recorded; it can go from raft.moved");
+                return;
+            }
+            let recorded = async {
+                let moved = found.inspect_err(|_| node.use_recorded_address(id))?;
+                node.network.redirect(id, address);
+                if members.leader == Some(node.core.node_id()) {
+                    node.check_client_address(id, &moved.client_address).await?;
+                    let change = Change::Update(id, moved);
+                    let deadline = Instant::now() + RECORD_TIMEOUT;
+                    // Members change one at a time. If another search came first, the next round retries.
+                    _ = node.core.replica().change_members(change, members.membership_index, deadline).await;
+                }
+                Ok(())
+            };
+            log_once(recorded.await.map_err(|why: String| format!("raft.moved: {why}")), &mut logged);
+        }
+        tokio::time::sleep(CHECK_EVERY).await;
+    }
+}

@@ -1,0 +1,87 @@
+//! Whether clients reach the region's nodes.
+//!
+//! A node that the others hear, and gateways do not, would lead a region that is gone for its users. An address is therefore
+//! tried when it is given ([`Node::reaches`]), and gateways tell every node they reach which others they do not ([`Reports`]).
+
+use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
+
+use parking_lot::Mutex;
+use pi_net::{Expected, Security, ServerAuth};
+use pi_raft::NodeId;
+use pi_raft::store::Store;
+
+use crate::operations::Operations;
+
+/// How long connecting may take.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
+/// How long a report counts. Gateways repeat it every second, and a node that came back should soon be free to lead.
+const REPORTED_FOR: Duration = Duration::from_millis(2_500);
+
+/// Distinct reports that are kept.
+const REPORTS_MAX: usize = 64;
+
+/// What gateways keep reporting, such as the nodes that they do not reach.
+#[derive(Debug, Default)]
+pub struct Reports<T>(Mutex<BTreeMap<T, Instant>>);
+
+impl<T: Clone + Ord> Reports<T> {
+    /// Notes a gateway's reports.
+    pub fn note(&self, reports: &[T]) {
+        let mut reported = self.0.lock();
+        reported.retain(|_, at| at.elapsed() < REPORTED_FOR);
+        reported.extend(reports.iter().map(|report| (report.clone(), Instant::now())));
+        while reported.len() > REPORTS_MAX {
+            reported.pop_last();
+        }
+    }
+
+    /// The reports that still count.
+    pub fn lately(&self) -> Vec<T> {
+        let reported = self.0.lock();
+        reported.iter().filter(|(_, at)| at.elapsed() < REPORTED_FOR).map(|(it, _)| it.clone()).collect()
+    }
+}
+
+/// Why a node was not found at its client address.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum Unreached {
+    /// It is not there: the port is closed, the name does not resolve, or another one answers.
+    #[error("{0}")]
+    Elsewhere(String),
+    /// Nothing answers. A firewall between the nodes does that, too, while gateways may pass.
+    #[error("no answer within {} s", CONNECT_TIMEOUT.as_secs())]
+    Silent,
+}
+
+impl<S: Store> Operations<S> {
+    /// Tries a node's client address: whether that node answers there, by its certificate.
+    pub async fn reaches(&self, id: NodeId, address: &str) -> Result<(), Unreached> {
+        let (cluster, region) = (&self.core.identity().cluster, self.core.region());
+        let security = &self.local.security;
+        let expected = match security {
+            Security::Plaintext => ServerAuth::Name,
+            _ => ServerAuth::Peer(Expected::node(cluster, region, id)),
+        };
+        let elsewhere = |why: String| Unreached::Elsewhere(why);
+        let connector = security.connector(expected).map_err(|error| elsewhere(error.to_string()))?;
+        match tokio::time::timeout(CONNECT_TIMEOUT, connector.connect(address)).await {
+            Ok(connected) => connected.map(drop).map_err(|error| elsewhere(error.to_string())),
+            Err(_) => Err(Unreached::Silent),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn what_a_gateway_reports_counts_for_a_while() {
+        let reports = Reports::default();
+        reports.note(&[2, 3]);
+        assert_eq!(reports.lately(), [2, 3]);
+        reports.0.lock().insert(2, Instant::now().checked_sub(REPORTED_FOR).unwrap());
+        assert_eq!(reports.lately(), [3]);
+    }
+}

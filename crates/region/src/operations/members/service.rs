@@ -1,0 +1,383 @@
+//! `pi.admin.v1.Members`: how the region's nodes are, who leads, and changing who belongs to it. For operators.
+//!
+//! Each request that changes something goes the same way: the leader asks every node how it is, decides the next step from that
+//! ([`plan`], [`super::lead`]), and takes it, guarded by the membership it was decided on. Nothing is
+//! remembered between two requests.
+
+use std::collections::BTreeSet;
+use std::time::{Duration, Instant};
+
+use pi_auth::authorize::Action;
+use pi_proto::admin::v1::members_server::Members;
+use pi_proto::admin::v1::{
+    AddNodeRequest, AddNodeResponse, DrainNodeRequest, DrainNodeResponse, FinalizeUpgradeRequest,
+    FinalizeUpgradeResponse, InspectRegionRequest, InspectRegionResponse, MemberChange, MoveNodeRequest,
+    MoveNodeResponse, NodeReport, RemoveNodeRequest, RemoveNodeResponse, ReserveNodeRequest,
+    ReserveNodeResponse, StatusResponse, TransferLeaderRequest, TransferLeaderResponse, UndrainNodeRequest,
+    UndrainNodeResponse,
+};
+use pi_raft::store::Store;
+use pi_raft::{Change, ChangeError, Member, NodeId, ProposeError};
+use pi_state::{CommandKind, Outcome, query};
+use pi_transport::Duties as _;
+use serde_json::json;
+use tonic::Request;
+
+use super::alarms::alarms;
+use super::lead::successor;
+use super::newcomer::Newcomer;
+use super::plan::{Next, Refusal};
+use super::{ASK_TIMEOUT, Inspected, Inspection, plan};
+use crate::address::is_reachable;
+use crate::core::{Call, Reply, serve};
+use crate::operations::Operations;
+use crate::operations::status::wire_member;
+use crate::{Failure, Result};
+
+/// Between two attempts at a step while somebody else changes the members.
+const MOVED_PAUSE: Duration = Duration::from_millis(100);
+
+#[tonic::async_trait]
+impl<S: Store> Members for Operations<S> {
+    async fn inspect_region(&self, request: Request<InspectRegionRequest>) -> Reply<InspectRegionResponse> {
+        serve!(self, request, Action::ReadStatus, report)
+    }
+
+    async fn reserve_node(&self, request: Request<ReserveNodeRequest>) -> Reply<ReserveNodeResponse> {
+        serve!(self, request, Action::ChangeMembership, reserve)
+    }
+
+    async fn add_node(&self, request: Request<AddNodeRequest>) -> Reply<AddNodeResponse> {
+        serve!(self, request, Action::ChangeMembership, add)
+    }
+
+    async fn remove_node(&self, request: Request<RemoveNodeRequest>) -> Reply<RemoveNodeResponse> {
+        serve!(self, request, Action::ChangeMembership, remove)
+    }
+
+    async fn transfer_leader(
+        &self,
+        request: Request<TransferLeaderRequest>,
+    ) -> Reply<TransferLeaderResponse> {
+        serve!(self, request, Action::ChangeMembership, transfer)
+    }
+
+    async fn drain_node(&self, request: Request<DrainNodeRequest>) -> Reply<DrainNodeResponse> {
+        serve!(self, request, Action::ChangeMembership, start_drain)
+    }
+
+    async fn undrain_node(&self, request: Request<UndrainNodeRequest>) -> Reply<UndrainNodeResponse> {
+        serve!(self, request, Action::ChangeMembership, end_drain)
+    }
+
+    async fn move_node(&self, request: Request<MoveNodeRequest>) -> Reply<MoveNodeResponse> {
+        serve!(self, request, Action::ChangeMembership, relocate)
+    }
+
+    async fn finalize_upgrade(
+        &self,
+        request: Request<FinalizeUpgradeRequest>,
+    ) -> Reply<FinalizeUpgradeResponse> {
+        serve!(self, request, Action::ChangeMembership, finalize)
+    }
+}
+
+impl<S: Store> Operations<S> {
+    /// Needs neither leader nor majority: it is asked most when they are missing.
+    async fn report(&self, _: &mut Call, _: InspectRegionRequest) -> Result<InspectRegionResponse> {
+        if self.core.is_pristine() {
+            return Err(Failure::NotBootstrapped);
+        }
+        let seen = self.inspect().await;
+        let region = self.core.region().as_str();
+        let strength = seen.strength();
+        let (leader_id, term) = seen.leader().unwrap_or((0, seen.members.term));
+        Ok(InspectRegionResponse {
+            cluster: self.core.identity().cluster.to_string(),
+            region: region.to_owned(),
+            answered_by: seen.me,
+            leader_id,
+            term,
+            failure_tolerance: strength.tolerance as u32,
+            voters_missing: strength.missing as u32,
+            alarms: alarms(&seen, region),
+            nodes: seen.nodes.into_iter().map(|node| report(node, &seen.members.voters)).collect(),
+        })
+    }
+
+    async fn finalize(
+        &self,
+        call: &mut Call,
+        request: FinalizeUpgradeRequest,
+    ) -> Result<FinalizeUpgradeResponse> {
+        self.core.check_leads()?;
+        let format = plan::finalize(&self.inspect().await)?;
+        // The command says up to when requests may be forgotten.
+        if let Some(by) = self.core.clock().differ_by() {
+            let why = format!(
+                "the clocks of its nodes differ by {} s; find out which are wrong and set them (/usr/share/doc/pi-secrets/operating/clocks.md), then \
+                 finalize the upgrade",
+                by.as_secs()
+            );
+            return Err(Refusal::NotReady(why).into());
+        }
+        call.detail(json!({ "log_format": format }));
+        call.skip_audit = request.validate_only;
+        if request.validate_only || format <= self.core.replica().log_format() {
+            return Ok(FinalizeUpgradeResponse { log_format: format });
+        }
+        match self.core.propose(call, None, CommandKind::RaiseFormat { format }).await?.outcome {
+            Outcome::FormatRaised { format } => Ok(FinalizeUpgradeResponse { log_format: format }),
+            _ => Err(Failure::UnexpectedOutcome),
+        }
+    }
+
+    async fn reserve(&self, call: &mut Call, request: ReserveNodeRequest) -> Result<ReserveNodeResponse> {
+        let above = self.core.replica().members().nodes.into_keys().max().unwrap_or_default();
+        if request.validate_only {
+            call.skip_audit = true;
+            let highest = query::node_ids(&*self.core.view(call).await?)?.highest;
+            return Ok(ReserveNodeResponse { node_id: highest.max(above).saturating_add(1) });
+        }
+        match self.core.propose(call, None, CommandKind::ReserveNode { above }).await?.outcome {
+            Outcome::NodeReserved { node_id } => Ok(ReserveNodeResponse { node_id }),
+            _ => Err(Failure::UnexpectedOutcome),
+        }
+    }
+
+    async fn add(&self, call: &mut Call, request: AddNodeRequest) -> Result<AddNodeResponse> {
+        let (id, replaces) = (request.node_id, (request.replaces != 0).then_some(request.replaces));
+        if id == 0 || replaces == Some(id) {
+            let why = "must be the new node's own: `pi cluster add-node` gives it out";
+            return Err(Failure::invalid("node_id", why));
+        }
+        // Also where a later step does not need it: it goes on record.
+        if !request.raft_address.is_empty() && !is_reachable(&request.raft_address) {
+            return Err(Failure::invalid("raft_address", "must be host:port that the other nodes reach"));
+        }
+        call.detail(json!({ "node": id, "address": request.raft_address, "replaces": replaces }));
+        let plan = |seen: &Inspection| plan::add(seen, id, replaces);
+        let new = Newcomer { id, address: &request.raft_address, replaces };
+        let change = self.step(call, request.validate_only, plan, new).await?;
+        Ok(AddNodeResponse { change: Some(change) })
+    }
+
+    async fn remove(&self, call: &mut Call, request: RemoveNodeRequest) -> Result<RemoveNodeResponse> {
+        call.detail(json!({ "node": request.node_id }));
+        let members = self.core.replica().members().nodes;
+        if !members.contains_key(&request.node_id) {
+            let given_out = query::node_ids(&*self.core.view(call).await?)?.highest;
+            let highest = members.into_keys().max().unwrap_or_default().max(given_out);
+            // One that was a member is removed already; one that never was is a slip, and its process may be another's.
+            if request.node_id == 0 || request.node_id > highest {
+                let why = format!("no node {} was ever here; see `pi cluster status`", request.node_id);
+                return Err(Failure::invalid("node_id", why));
+            }
+        }
+        let plan = |seen: &Inspection| plan::remove(seen, request.node_id);
+        let change = self.step(call, request.validate_only, plan, Newcomer::default()).await?;
+        Ok(RemoveNodeResponse { change: Some(change) })
+    }
+
+    /// Takes the next step of a plan, or only checks it.
+    async fn step(
+        &self,
+        call: &mut Call,
+        validate_only: bool,
+        plan: impl Fn(&Inspection) -> Result<Next, Refusal>,
+        new: Newcomer<'_>,
+    ) -> Result<MemberChange> {
+        loop {
+            // Proves that this node leads, and that the caller still may.
+            self.core.view(call).await?;
+            let mut seen = self.inspect().await;
+            let next = plan(&seen)?;
+            let change = self.change_of(call, next, new).await?;
+            // What changes nothing needs no record.
+            call.skip_audit =
+                validate_only || matches!(next, Next::Done | Next::Wait { .. } | Next::Listen | Next::Mend);
+            if !validate_only {
+                if let Some(change) = change {
+                    let at = seen.members.membership_index;
+                    let changed = self.core.replica().change_members(change, at, call.deadline);
+                    match call.carry_out(changed).await {
+                        // Somebody else's step, or a leader that has committed nothing yet: decide again.
+                        Err(ChangeError::Moved(why)) if Instant::now() + MOVED_PAUSE < call.deadline => {
+                            tracing::debug!(why, "a step of a change of members is decided again");
+                            tokio::time::sleep(MOVED_PAUSE).await;
+                            continue;
+                        }
+                        result => result?,
+                    }
+                } else if next == Next::HandOver {
+                    call.carry_out(self.hand_over(successor(&seen, None)?)).await?;
+                }
+                seen.members = self.core.replica().members();
+            }
+            let done = !validate_only && plan(&seen) == Ok(Next::Done);
+            return Ok(told(next, new.id, done, &seen));
+        }
+    }
+
+    /// What the group is asked for a step; `None` where it is asked nothing.
+    async fn change_of(&self, call: &Call, next: Next, new: Newcomer<'_>) -> Result<Option<Change>> {
+        Ok(Some(match next {
+            Next::Join => Change::Join(new.id, self.check_newcomer(call, new).await?),
+            Next::Promote { instead_of } => Change::Promote { node: new.id, instead_of },
+            Next::Demote(node) => Change::Demote(node),
+            Next::Leave(node) => Change::Leave(node),
+            Next::Settle => Change::Settle,
+            Next::Wait { .. } | Next::Listen | Next::Mend | Next::HandOver | Next::Done => return Ok(None),
+        }))
+    }
+
+    async fn transfer(
+        &self,
+        call: &mut Call,
+        request: TransferLeaderRequest,
+    ) -> Result<TransferLeaderResponse> {
+        self.core.view(call).await?;
+        call.skip_audit = request.validate_only;
+        let me = self.core.node_id();
+        if request.node_id == me {
+            return Ok(TransferLeaderResponse { leader_id: me });
+        }
+        let wanted = (request.node_id != 0).then_some(request.node_id);
+        let to = successor(&self.inspect().await, wanted)?;
+        call.detail(json!({ "leader": to }));
+        let leader_id = if request.validate_only { to } else { call.carry_out(self.hand_over(to)).await? };
+        Ok(TransferLeaderResponse { leader_id })
+    }
+
+    async fn start_drain(&self, call: &mut Call, request: DrainNodeRequest) -> Result<DrainNodeResponse> {
+        self.core.view(call).await?;
+        call.skip_audit = request.validate_only;
+        let (me, id) = (self.core.node_id(), request.node_id);
+        call.detail(json!({ "node": id }));
+        let seen = self.inspect().await;
+        let member = self.member(&seen.members, id)?;
+        plan::stop(&seen, id)?;
+        let next = if id == me { Some(successor(&seen, None)?) } else { None };
+        if request.validate_only {
+            return Ok(DrainNodeResponse { leader_id: next.unwrap_or(me) });
+        }
+        if id != me {
+            let drained = call.carry_out(self.network.drain(id, member, ASK_TIMEOUT)).await;
+            drained.map_err(|silence| Refusal::NotReady(format!("node {id} does not answer: {silence}")))?;
+            return Ok(DrainNodeResponse { leader_id: me });
+        }
+        // The task in `watch.rs` notices this and hands over leadership.
+        self.drain();
+        let leader = call.carry_out(self.await_other_leader(call.deadline)).await;
+        let why = "the node is drained, and nobody leads in its place yet";
+        Ok(DrainNodeResponse { leader_id: leader.ok_or_else(|| ProposeError::Unknown(why.to_owned()))? })
+    }
+
+    async fn end_drain(&self, call: &mut Call, request: UndrainNodeRequest) -> Result<UndrainNodeResponse> {
+        self.core.view(call).await?;
+        let (members, id) = (self.core.replica().members(), request.node_id);
+        call.detail(json!({ "node": id, "drained": false }));
+        if id == self.core.node_id() {
+            self.undrain();
+        } else {
+            let undrained =
+                call.carry_out(self.network.undrain(id, self.member(&members, id)?, ASK_TIMEOUT)).await;
+            undrained.map_err(|why| {
+                Refusal::NotReady(format!("node {id} was not undrained: {why}; restart it instead"))
+            })?;
+        }
+        Ok(UndrainNodeResponse {})
+    }
+
+    async fn relocate(&self, call: &mut Call, request: MoveNodeRequest) -> Result<MoveNodeResponse> {
+        let (id, address) = (request.node_id, &request.raft_address);
+        if !is_reachable(address) {
+            return Err(Failure::invalid("raft_address", "must be host:port that the other nodes reach"));
+        }
+        call.detail(json!({ "node": id, "moved_to": address }));
+        self.core.view(call).await?;
+        let members = self.core.replica().members();
+        let member = self.member(&members, id)?;
+        let moved = self.find_moved(id, member, address).await.map_err(Refusal::NotReady)?;
+        let mut others = members.nodes.iter();
+        if let Some((other, _)) = others.find(|it| *it.0 != id && it.1.client_address == moved.client_address)
+        {
+            return Err(Failure::Members(Refusal::NotReady(format!(
+                "{} is the client address of node {other}; move that node first, or `pi cluster remove-node {other} -r {}`",
+                moved.client_address,
+                self.core.region()
+            ))));
+        }
+        self.check_client_address(id, &moved.client_address).await.map_err(Refusal::NotReady)?;
+        call.skip_audit = request.validate_only || moved == *member;
+        if !call.skip_audit {
+            let change = Change::Update(id, moved.clone());
+            call.carry_out(self.core.replica().change_members(
+                change,
+                members.membership_index,
+                call.deadline,
+            ))
+            .await?;
+            self.network.redirect(id, address);
+        }
+        Ok(MoveNodeResponse { member: Some(wire_member(id, &moved)) })
+    }
+
+    fn member<'a>(&self, members: &'a pi_raft::Members, id: NodeId) -> Result<&'a Member> {
+        let region = self.core.region();
+        let why = || format!("{id} is no member of this region; `pi cluster status -r {region}` shows them");
+        members.nodes.get(&id).ok_or_else(|| Failure::invalid("node_id", why()))
+    }
+}
+
+impl From<ChangeError> for Failure {
+    fn from(error: ChangeError) -> Self {
+        Self::Propose(match error {
+            // The next leader finds the members as they are, and goes on.
+            ChangeError::NotLeader { leader } => ProposeError::NotLeader { leader },
+            ChangeError::Moved(_) => ProposeError::Overloaded,
+            ChangeError::Unknown(why) => ProposeError::Unknown(why),
+            ChangeError::Stopped => ProposeError::Stopped,
+        })
+    }
+}
+
+/// A node as an operator is told of it. What is the region's is said once, for all.
+fn report(node: Inspected, voters: &BTreeSet<NodeId>) -> NodeReport {
+    let (status, silence) = match node.said {
+        Ok(status) => {
+            let (voters, learners, audit_heads) = (Vec::new(), Vec::new(), Vec::new());
+            (Some(StatusResponse { voters, learners, audit_heads, ..*status }), String::new())
+        }
+        Err(silence) => (None, silence.text),
+    };
+    let member = Some(wire_member(node.id, &node.member));
+    NodeReport { member, voter: voters.contains(&node.id), status, silence }
+}
+
+fn told(next: Next, new: NodeId, done: bool, seen: &Inspection) -> MemberChange {
+    let step = match next {
+        Next::Settle => "a change that was interrupted is ended first".to_owned(),
+        Next::Join => format!("node {new} receives the log, without a vote"),
+        Next::Wait { behind } => format!("node {new} catches up, {behind} log entries to go"),
+        Next::Listen => format!("node {new} receives the log and does not answer yet: {}", seen.silence(new)),
+        Next::Mend => format!(
+            "node {new} has caught up, and gets no vote before this is mended: {}",
+            seen.against(new).unwrap_or_default()
+        ),
+        Next::Promote { instead_of: None } => format!("node {new} gets a vote"),
+        Next::Promote { instead_of: Some(old) } => format!("node {new} gets the vote of node {old}"),
+        Next::HandOver => format!("leadership goes from node {} to another one first", seen.me),
+        Next::Demote(node) => format!("node {node} loses its vote"),
+        Next::Leave(node) => format!("node {node} leaves the region"),
+        Next::Done => "nothing is left to do".to_owned(),
+    };
+    let behind = match next {
+        Next::Wait { behind } => behind,
+        // The number is unknown, but clients wait only if it is not 0.
+        Next::Listen | Next::Mend => 1,
+        _ => 0,
+    };
+    let voters = seen.members.voters.iter().copied().collect();
+    MemberChange { done, step, behind, voters, failure_tolerance: seen.strength().tolerance as u32 }
+}

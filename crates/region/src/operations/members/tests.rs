@@ -1,0 +1,306 @@
+//! Tables: what nodes say → what an operator is told, which step comes next, who leads next.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use pi_proto::admin::v1::{AuditStatus, SealStatus, StatusResponse};
+use pi_proto::reason;
+use pi_raft::{Member, Members, NodeId};
+use pi_transport::Silence;
+
+use super::alarms::{Name, alarms};
+use super::fitness::Hindrance;
+use super::lead::successor;
+use super::plan::{self, Next, Refusal};
+use super::{Inspected, Inspection};
+use crate::disk::Levels;
+
+const NOW_MS: i64 = 1_800_000_000_000;
+const DAY_MS: i64 = 86_400_000;
+
+/// What a node in good order says.
+fn well(id: NodeId, last_log_index: u64) -> StatusResponse {
+    StatusResponse {
+        node_id: id,
+        version: "1".into(),
+        role: if id == 1 { "leader" } else { "follower" }.into(),
+        term: 3,
+        last_log_index,
+        applied_index: last_log_index,
+        state_digest: format!("state at {last_log_index}"),
+        disk_free_bytes: 1 << 40,
+        certificate_end_ms: NOW_MS + 300 * DAY_MS,
+        audit: Some(AuditStatus { state: "working".into(), ..AuditStatus::default() }),
+        seal: Some(SealStatus { state: "healthy".into(), opens: true, seals: true, ..SealStatus::default() }),
+        ..StatusResponse::default()
+    }
+}
+
+/// Node 1 leads and asks. `sets`: who votes; further nodes are learners. `last`: the log's end of each, `None` for who is silent.
+fn seen(sets: &[&[NodeId]], last: &[(NodeId, Option<u64>)]) -> Inspection {
+    let nodes: BTreeMap<_, _> = last.iter().map(|(id, _)| (*id, Member::default())).collect();
+    let voter_sets: Vec<BTreeSet<NodeId>> = sets.iter().map(|set| set.iter().copied().collect()).collect();
+    let voters = voter_sets.iter().flatten().copied().collect();
+    let inspected = |(id, last): &(NodeId, Option<u64>)| Inspected {
+        id: *id,
+        member: Member::default(),
+        said: last
+            .map(|last| Box::new(well(*id, last)))
+            .ok_or_else(|| Silence { reason: None, text: "connection refused".into() }),
+    };
+    let members = Members { nodes, voters, voter_sets, leader: Some(1), term: 3, membership_index: 9 };
+    let room = Levels::new(1 << 29, 0);
+    Inspection { me: 1, members, nodes: last.iter().map(inspected).collect(), room, now_ms: NOW_MS }
+}
+
+fn three() -> Inspection {
+    seen(&[&[1, 2, 3]], &[(1, Some(100)), (2, Some(100)), (3, Some(99))])
+}
+
+/// With what node 2 says changed.
+fn with(change: impl FnOnce(&mut StatusResponse)) -> Inspection {
+    let mut seen = three();
+    change(seen.nodes[1].said.as_mut().unwrap());
+    seen
+}
+
+fn names(seen: &Inspection) -> Vec<String> {
+    let all = alarms(seen, "eu");
+    for alarm in &all {
+        assert!(!alarm.text.is_empty() && !alarm.remedy.is_empty(), "{alarm:?}");
+    }
+    all.into_iter().map(|alarm| format!("{} {}", alarm.name, alarm.node_id)).collect()
+}
+
+#[test]
+fn each_thing_that_is_wrong_has_its_alarm_and_a_region_in_good_order_has_none() {
+    let silent = |why: Option<&str>| {
+        let mut seen = three();
+        let silence = Silence { reason: why.map(str::to_owned), text: "it says so".into() };
+        seen.nodes[1].said = Err(silence);
+        seen
+    };
+    let full = |ids: &[NodeId]| {
+        let mut seen = three();
+        for node in seen.nodes.iter_mut().filter(|node| ids.contains(&node.id)) {
+            node.said.as_mut().unwrap().disk_free_bytes = 1 << 28;
+        }
+        seen
+    };
+    let all = |change: &dyn Fn(NodeId, &mut StatusResponse)| {
+        let mut seen = three();
+        seen.nodes.iter_mut().for_each(|node| change(node.id, node.said.as_mut().unwrap()));
+        seen
+    };
+    let no_kms = all(&|_, status| {
+        status.seal = Some(SealStatus { state: "stopped".into(), ..SealStatus::default() });
+    });
+    let clock =
+        |ahead_ms: i64| all(&|id, status| status.clock_ms = NOW_MS + if id == 2 { ahead_ms } else { 0 });
+    let table: [(Inspection, &[&str]); 30] = [
+        (all(&|_, status| status.changes_refused = "too slow".into()), &["CHANGES_REFUSED 0"]),
+        (with(|follower| follower.changes_refused = "too slow".into()), &[]),
+        (all(&|_, status| status.outdated_seeds = vec!["gateway a".into()]), &["SEEDS_OUTDATED 0"]),
+        (with(|status| status.backup_failure = "no room".into()), &["BACKUP_FAILS 2"]),
+        (with(|status| status.certificate_failure = "no key".into()), &["CERTIFICATE_UNREADABLE 2"]),
+        (three(), &[]),
+        (silent(None), &["NODE_SILENT 2"]),
+        (silent(Some(reason::OTHER_STORE)), &["DATA_LOST 2"]),
+        (silent(Some(reason::OTHER_GROUP)), &["DATA_LOST 2"]),
+        (
+            seen(&[&[1, 2, 3]], &[(1, Some(9)), (2, None), (3, None)]),
+            &["NO_QUORUM 0", "NODE_SILENT 2", "NODE_SILENT 3"],
+        ),
+        (seen(&[&[1]], &[(1, Some(9))]), &["NO_REDUNDANCY 0"]),
+        (seen(&[&[1, 2]], &[(1, Some(9)), (2, Some(9))]), &["NO_REDUNDANCY 0"]),
+        (seen(&[&[2, 3, 4]], &[(2, Some(9)), (3, Some(9)), (4, Some(9))]), &["NO_LEADER 0"]),
+        (seen(&[&[1, 2, 3]], &[(1, Some(9)), (2, Some(9)), (3, Some(9)), (4, Some(9))]), &["NO_VOTE 4"]),
+        (with(|status| status.state_digest = "another".into()), &["STATES_DIFFER 0"]),
+        (seen(&[&[1, 2, 3]], &[(1, Some(20_000)), (2, Some(9_999)), (3, Some(20_000))]), &["NODE_BEHIND 2"]),
+        (with(|status| status.drained = true), &["DRAINED 2"]),
+        (with(|status| status.disk_free_bytes = (1 << 30) - 1), &["DISK_LOW 2"]),
+        (full(&[2]), &["DISK_FULL 2", "UNFIT_TO_LEAD 2"]),
+        (full(&[2, 3]), &["DISK_FULL 0", "DISK_FULL 2", "UNFIT_TO_LEAD 2", "DISK_FULL 3", "UNFIT_TO_LEAD 3"]),
+        (with(|status| status.certificate_end_ms = NOW_MS + 20 * DAY_MS), &["CERTIFICATE_ENDS 2"]),
+        (with(|status| status.certificate_end_ms = 0), &[]),
+        (
+            with(|status| status.audit.as_mut().unwrap().state = "failing".into()),
+            &["AUDIT_FAILS 2", "UNFIT_TO_LEAD 2"],
+        ),
+        (with(|status| status.seal.as_mut().unwrap().opens = false), &["SEAL_FAILS 2", "UNFIT_TO_LEAD 2"]),
+        (
+            no_kms,
+            &[
+                "PAYLOADS_REFUSED 0",
+                "PAYLOADS_REFUSED 0",
+                "SEAL_FAILS 1",
+                "UNFIT_TO_LEAD 1",
+                "SEAL_FAILS 2",
+                "UNFIT_TO_LEAD 2",
+                "SEAL_FAILS 3",
+                "UNFIT_TO_LEAD 3",
+            ],
+        ),
+        (
+            all(&|id, status| status.out_of_reach = if id == 2 { vec![] } else { vec![2] }),
+            &["UNFIT_TO_LEAD 2"],
+        ),
+        (clock(5_000), &[]),
+        (clock(DAY_MS), &["CLOCKS_DIFFER 0"]),
+        (clock(-DAY_MS), &["CLOCKS_DIFFER 0"]),
+        (with(|status| status.certificate_end_ms = NOW_MS - 1), &["CERTIFICATE_ENDS 2", "UNFIT_TO_LEAD 2"]),
+    ];
+    let mut met = BTreeSet::new();
+    for (at, (seen, expected)) in table.iter().enumerate() {
+        let found = names(seen);
+        assert_eq!(found, *expected, "row {at}");
+        met.extend(found.into_iter().filter_map(|name| Some(name.split_once(' ')?.0.to_owned())));
+    }
+    assert_eq!(met, Name::ALL.iter().map(|name| name.as_str().to_owned()).collect());
+}
+
+#[test]
+fn the_reference_page_has_a_row_for_every_alarm_and_no_other() {
+    let page = include_str!("../../../../../docs/reference/alarms.md");
+    let rows: Vec<_> = page.lines().filter_map(|line| line.strip_prefix("| `")?.split('`').next()).collect();
+    assert_eq!(rows, Name::ALL.iter().map(|name| name.as_str()).collect::<Vec<_>>());
+    for name in Name::ALL {
+        let row =
+            format!("| `{}` | {} |", name.as_str(), if name.is_warning() { "warning" } else { "failure" });
+        assert!(page.contains(&row), "{row}");
+    }
+}
+
+#[test]
+fn a_node_is_added_and_another_one_replaced_step_by_step() {
+    let up = |ids: &[NodeId]| ids.iter().map(|id| (*id, Some(5_000))).collect::<Vec<_>>();
+    let table = [
+        // Adding 4.
+        (three(), None, Next::Join),
+        (
+            seen(&[&[1, 2, 3]], &[&up(&[1, 2, 3])[..], &[(4, Some(10))]].concat()),
+            None,
+            Next::Wait { behind: 4_990 },
+        ),
+        (seen(&[&[1, 2, 3]], &up(&[1, 2, 3, 4])), None, Next::Promote { instead_of: None }),
+        (seen(&[&[1, 2, 3], &[1, 2, 3, 4]], &up(&[1, 2, 3, 4])), None, Next::Settle),
+        (seen(&[&[1, 2, 3, 4]], &up(&[1, 2, 3, 4])), None, Next::Done),
+        // In place of 3, which is dead.
+        (seen(&[&[1, 2, 3]], &[(1, Some(9)), (2, Some(9)), (3, None)]), Some(3), Next::Join),
+        (
+            seen(&[&[1, 2, 3]], &[(1, Some(9)), (2, Some(9)), (3, None), (4, Some(9))]),
+            Some(3),
+            Next::Promote { instead_of: Some(3) },
+        ),
+        (
+            seen(&[&[1, 2, 4]], &[(1, Some(9)), (2, Some(9)), (3, None), (4, Some(9))]),
+            Some(3),
+            Next::Leave(3),
+        ),
+        (seen(&[&[1, 2, 4]], &up(&[1, 2, 4])), Some(3), Next::Done),
+        // In place of 1, which leads.
+        (seen(&[&[1, 2, 3]], &up(&[1, 2, 3, 4])), Some(1), Next::HandOver),
+    ];
+    for (at, (seen, replaces, next)) in table.into_iter().enumerate() {
+        assert_eq!(plan::add(&seen, 4, replaces), Ok(next), "row {at}");
+    }
+    // One that serves users worse than the leader gets no vote, unless the leader is no better.
+    let mut unfit = seen(&[&[1, 2, 3]], &up(&[1, 2, 3, 4]));
+    unfit.nodes[3].said.as_mut().unwrap().seal.as_mut().unwrap().opens = false;
+    assert_eq!(plan::add(&unfit, 4, None), Ok(Next::Mend));
+    unfit.nodes[0].said.as_mut().unwrap().seal.as_mut().unwrap().opens = false;
+    assert_eq!(plan::add(&unfit, 4, None), Ok(Next::Promote { instead_of: None }));
+    let unheard = seen(&[&[1, 2, 3]], &[&up(&[1, 2, 3])[..], &[(4, None)]].concat());
+    assert_eq!(plan::add(&unheard, 4, None), Ok(Next::Listen));
+    let slip = plan::add(&seen(&[&[1, 2, 3, 4]], &up(&[1, 2, 3, 4])), 4, Some(2)).unwrap_err().to_string();
+    assert!(slip.contains("pi cluster remove-node 2"), "{slip}");
+    assert!(plan::add(&three(), 4, Some(9)).unwrap_err().to_string().contains("node 9 is no member"));
+}
+
+#[test]
+fn a_node_is_removed_step_by_step_and_never_when_too_few_would_be_left() {
+    let (up, away) = (Some(9), None);
+    let refused = |voters, fit, unfit: &[NodeId]| Err(Refusal::Quorum { voters, fit, unfit: unfit.to_vec() });
+    let table = [
+        (three(), 3, Ok(Next::Demote(3))),
+        (three(), 1, Ok(Next::HandOver)),
+        (three(), 4, Ok(Next::Done)),
+        (seen(&[&[1, 2]], &[(1, up), (2, up), (3, up)]), 3, Ok(Next::Leave(3))),
+        // It lost its vote while it led.
+        (seen(&[&[2, 3]], &[(1, up), (2, up), (3, up)]), 1, Ok(Next::HandOver)),
+        (seen(&[&[1, 2], &[1, 2, 3]], &[(1, up), (2, up), (3, up)]), 3, Ok(Next::Settle)),
+        // With 3 away, 3 may go, and 2 may not.
+        (seen(&[&[1, 2, 3]], &[(1, up), (2, up), (3, away)]), 3, Ok(Next::Demote(3))),
+        (seen(&[&[1, 2, 3]], &[(1, up), (2, up), (3, away)]), 2, refused(2, 1, &[3])),
+        // One that lags is no better than one that is away.
+        (seen(&[&[1, 2, 3]], &[(1, Some(9_000)), (2, Some(9_000)), (3, up)]), 2, refused(2, 1, &[3])),
+        (seen(&[&[1, 2, 3, 4]], &[(1, up), (2, up), (3, up), (4, away)]), 3, Ok(Next::Demote(3))),
+    ];
+    for (at, (seen, node, next)) in table.into_iter().enumerate() {
+        assert_eq!(plan::remove(&seen, node), next, "row {at}");
+    }
+    let last = plan::remove(&seen(&[&[1]], &[(1, up)]), 1).unwrap_err().to_string();
+    assert!(last.contains("the only one with a vote") && last.contains("pi cluster add-node"), "{last}");
+}
+
+#[test]
+fn a_node_may_be_stopped_while_the_others_decide_without_it() {
+    let (up, away) = (Some(9), None);
+    assert_eq!(plan::stop(&three(), 2), Ok(()));
+    assert_eq!(plan::stop(&three(), 1), Ok(()));
+    let two = seen(&[&[1, 2, 3]], &[(1, up), (2, up), (3, away)]);
+    assert_eq!(plan::stop(&two, 3), Ok(()), "it is away already");
+    assert_eq!(plan::stop(&two, 2), Err(Refusal::Quorum { voters: 3, fit: 1, unfit: vec![3] }));
+    let drained = with(|status| status.drained = true);
+    assert_eq!(plan::stop(&drained, 2), Ok(()), "the same again");
+    assert_eq!(plan::stop(&drained, 3), Err(Refusal::Quorum { voters: 3, fit: 1, unfit: vec![2] }));
+    let alone = seen(&[&[1]], &[(1, up)]);
+    assert_eq!(plan::stop(&alone, 1), Err(Refusal::Quorum { voters: 1, fit: 0, unfit: vec![] }));
+}
+
+#[test]
+fn leadership_goes_to_the_longest_log_and_never_to_who_cannot_take_it() {
+    assert_eq!(successor(&three(), None), Ok(2));
+    assert_eq!(successor(&three(), Some(3)), Ok(3));
+    let drained = with(|status| status.drained = true);
+    assert_eq!(successor(&drained, None), Ok(3));
+    assert_eq!(successor(&with(|status| status.disk_free_bytes = 9), None), Ok(3), "where there is room");
+    let sealed = with(|status| status.seal.as_mut().unwrap().seals = false);
+    assert_eq!(successor(&sealed, None), Ok(3), "where payloads are sealed");
+    let lagging = seen(&[&[1, 2, 3]], &[(1, Some(100_000)), (2, Some(100_000)), (3, Some(99))]);
+    // What grew while the others were asked makes nobody lag.
+    assert_eq!(successor(&with(|status| status.last_log_index = 100_000), Some(3)), Ok(3));
+    let learner = seen(&[&[1, 3]], &[(1, Some(9)), (2, Some(9)), (3, None)]);
+    for (seen, wanted, telling) in [
+        (&drained, Some(2), "drained"),
+        (&sealed, Some(2), "it cannot seal payloads"),
+        (&lagging, Some(3), "lacks 99901 log entries"),
+        (&three(), Some(4), "no vote"),
+        (&learner, Some(2), "no vote"),
+        (&learner, Some(3), "does not answer"),
+        (&learner, None, "no other voter"),
+    ] {
+        let told = successor(seen, wanted).unwrap_err().to_string();
+        assert!(told.contains(telling), "{telling}: {told}");
+    }
+}
+
+#[test]
+fn the_worst_that_speaks_against_a_node_decides_who_leads() {
+    // Node 2 is out of reach for a gateway; node 3 has a full disk, and cannot write its audit trail.
+    let mut seen = three();
+    seen.nodes[0].said.as_mut().unwrap().out_of_reach = vec![2];
+    let third = seen.nodes[2].said.as_mut().unwrap();
+    third.disk_free_bytes = 1;
+    third.audit =
+        Some(AuditStatus { state: "failing".into(), cause: "no room".into(), ..AuditStatus::default() });
+    assert_eq!(seen.hindrances(1), []);
+    assert_eq!(seen.hindrances(2), [Hindrance::OutOfReach]);
+    assert_eq!(seen.hindrances(3), [Hindrance::DiskFull, Hindrance::DoesNotRecord]);
+    assert!(seen.burden(2) > seen.burden(3) && seen.burden(3) > seen.burden(1));
+    assert_eq!(successor(&seen, None), Ok(3));
+    let against = seen.against(3).unwrap();
+    assert!(
+        against.starts_with("it cannot write its audit trail") && against.contains("no room"),
+        "{against}"
+    );
+}

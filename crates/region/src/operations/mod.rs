@@ -1,0 +1,112 @@
+//! Operating the region: the `pi.admin.v1` services, and the tasks that keep a region running.
+//!
+//! [`Operations`] is the context for status, members and backups. `credentials` and `keys` need
+//! less and have their own. `monitoring` reports on all of them.
+
+mod admin;
+pub mod anchor;
+pub mod backup;
+pub mod bootstrap;
+pub mod credentials;
+pub mod disk;
+pub mod keys;
+pub mod members;
+pub mod monitoring;
+mod status;
+
+use std::sync::Arc;
+
+use pi_net::Security;
+use pi_proto::admin::v1::StatusResponse;
+use pi_raft::store::Store;
+use pi_raft::{Member, NodeId};
+use pi_runtime::shutdown::Shutdown;
+use pi_transport::{Duties, Network, Sent};
+use tokio::sync::watch;
+
+use self::backup::Backups;
+use self::members::reach::Reports;
+use crate::audit::Recorder;
+use crate::config::Checked;
+use crate::core::Core;
+use crate::disk::Disk;
+use crate::sealing::Sealing;
+
+pub struct Operations<S: Store> {
+    core: Arc<Core<S>>,
+    network: Network,
+    local: Local,
+    /// This node's addresses as configured. The membership may still have older ones.
+    configured: Member,
+    /// A drained node hands over leadership whenever it has it, until a restart or an undrain.
+    drained: watch::Sender<bool>,
+    /// The other nodes that gateways cannot reach.
+    out_of_reach: Reports<NodeId>,
+    /// One sentence for each gateway that has too few working seeds.
+    outdated_seeds: Reports<String>,
+    backups: Arc<Backups<S>>,
+}
+
+/// The resources of this node that can fail while the node keeps running.
+#[derive(Clone)]
+pub struct Local {
+    pub sealing: Arc<Sealing>,
+    pub audit: Recorder,
+    pub disk: Arc<Disk>,
+    pub security: Security,
+}
+
+impl<S: Store> Operations<S> {
+    pub fn new(
+        core: Arc<Core<S>>,
+        network: Network,
+        local: Local,
+        config: &Checked,
+        stop: &Shutdown,
+    ) -> Self {
+        let backups = Arc::new(Backups::new(core.clone(), config.plain.backup.clone(), stop.clone()));
+        let (configured, drained) = (config.member.clone(), watch::Sender::new(false));
+        let (out_of_reach, outdated_seeds) = (Reports::default(), Reports::default());
+        Self { core, network, local, configured, drained, out_of_reach, outdated_seeds, backups }
+    }
+
+    pub fn note_gateway_report(&self, out_of_reach: &[NodeId], outdated_seeds: Option<String>) {
+        self.out_of_reach.note(out_of_reach);
+        self.outdated_seeds.note(outdated_seeds.as_slice());
+    }
+
+    fn is_drained(&self) -> bool {
+        *self.drained.borrow()
+    }
+}
+
+/// What the other nodes can ask of this one.
+impl<S: Store> Duties for Operations<S> {
+    fn status(&self) -> Result<StatusResponse, String> {
+        self.node_status().map_err(|failure| failure.to_string())
+    }
+
+    fn client_address(&self) -> String {
+        self.configured.client_address.clone()
+    }
+
+    fn clock_ms(&self) -> i64 {
+        self.core.clock().shown_ms()
+    }
+
+    fn drain(&self) {
+        if !self.drained.send_replace(true) {
+            tracing::info!("drained: this node takes no leadership until it is restarted or undrained");
+        }
+    }
+
+    fn undrain(&self) {
+        if self.drained.send_replace(false) {
+            tracing::info!("undrained: this node is back in service");
+        }
+    }
+
+    fn has_room(&self, sent: Sent) -> Result<(), String> {
+        self.local.disk.has_room(sent)
+    }
+}

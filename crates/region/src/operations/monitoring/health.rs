@@ -1,0 +1,98 @@
+//! The gRPC health service, and the first steps of a shutdown.
+//!
+//! The empty name is the process, which is healthy unless it is drained. A service is healthy while
+//! the node can serve linearizable requests. Create and Access have their own names, because a
+//! restart repairs neither the KMS nor the audit trail.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use pi_proto::methods::PUBLIC_SERVICES;
+use pi_raft::store::Store;
+use pi_runtime::shutdown::Shutdown;
+use tokio::time::sleep;
+use tonic::service::Routes;
+use tonic_health::ServingStatus;
+use tonic_health::server::HealthReporter;
+
+use super::Monitoring;
+use crate::operations::Local;
+use crate::operations::members::lead::HANDING_OVER_MAX;
+
+const CREATE: &str = "pi.secrets.v1.Secrets/Create";
+const ACCESS: &str = "pi.secrets.v1.Secrets/Access";
+/// The probe also keeps watches alive on an idle leader: see `listing/outlet.rs`.
+const PROBE_EVERY: Duration = Duration::from_millis(500);
+const PROBE_TIMEOUT: Duration = Duration::from_millis(1_000);
+/// How long gateways get to see NOT_SERVING before connections close.
+const HEALTH_LEAD: Duration = Duration::from_millis(100);
+/// The longest time from the request to stop until the listeners close.
+pub const STOPPING_MAX: Duration = HEALTH_LEAD.saturating_add(HANDING_OVER_MAX);
+
+/// The service and its reporter. At first only the process is healthy.
+pub async fn service() -> (HealthReporter, Routes) {
+    let (reporter, service) = tonic_health::server::health_reporter();
+    set(&reporter, &[PUBLIC_SERVICES, &[CREATE, ACCESS]].concat(), false).await;
+    (reporter, Routes::new(service))
+}
+
+/// Reports health until shutdown. Then hands over leadership and triggers `close`.
+pub async fn run<S: Store>(
+    monitoring: Arc<Monitoring<S>>,
+    mut reporter: HealthReporter,
+    close: Shutdown,
+) -> anyhow::Result<()> {
+    let payloads = report_payloads(&monitoring.node.local, &reporter);
+    monitoring.shutdown.run(futures::future::join(payloads, report_node(&monitoring, &reporter))).await;
+    let names = [&[""], PUBLIC_SERVICES, &[CREATE, ACCESS]].concat();
+    set(&reporter, &names, false).await;
+    sleep(HEALTH_LEAD).await;
+    // Otherwise the region would have no leader during the drain and an election timeout after it.
+    if let Err(failure) = monitoring.node.stop_leading().await {
+        tracing::warn!(%failure, "leadership was not handed over");
+    }
+    // Ends the streams of health watchers, which would delay the drain until its timeout.
+    for name in names {
+        reporter.clear_service_status(name).await;
+    }
+    close.trigger();
+    Ok(())
+}
+
+async fn report_node<S: Store>(monitoring: &Monitoring<S>, reporter: &HealthReporter) {
+    let (node, mut serving, mut drained) = (&monitoring.node, false, false);
+    loop {
+        if node.is_drained() != drained {
+            drained = !drained;
+            set(reporter, &[""], !drained).await;
+        }
+        monitoring.leaders.saw(node.core.replica().leader().unwrap_or_default());
+        if node.core.probe(Instant::now() + PROBE_TIMEOUT).await != serving {
+            serving = !serving;
+            set(reporter, PUBLIC_SERVICES, serving).await;
+            tracing::info!(serving, "can serve linearizable requests");
+        }
+        sleep(PROBE_EVERY).await;
+    }
+}
+
+async fn report_payloads(Local { sealing, audit, disk, .. }: &Local, reporter: &HealthReporter) {
+    let mut last = [None; 2];
+    loop {
+        let create = sealing.can_seal() && disk.full().is_none();
+        let access = sealing.can_open() && !audit.is_failing();
+        for ((name, serving), last) in [(CREATE, create), (ACCESS, access)].into_iter().zip(&mut last) {
+            if last.replace(serving) != Some(serving) {
+                set(reporter, &[name], serving).await;
+            }
+        }
+        sleep(PROBE_EVERY).await;
+    }
+}
+
+async fn set(reporter: &HealthReporter, names: &[&str], serving: bool) {
+    let status = if serving { ServingStatus::Serving } else { ServingStatus::NotServing };
+    for name in names {
+        reporter.set_service_status(name, status).await;
+    }
+}

@@ -1,0 +1,110 @@
+//! What monitoring reads: `/readyz` (here), `/metrics` (`gauges`) and gRPC `health`. The tasks in
+//! `survey` and `totals` collect what is too expensive to find out at each scrape.
+
+mod gauges;
+pub mod health;
+pub mod survey;
+pub mod totals;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use pi_net::monitor::Found::{Noted, Unready};
+use pi_net::monitor::count::Leaders;
+use pi_net::monitor::{Check, Found, Monitored};
+use pi_raft::store::Store;
+use pi_runtime::shutdown::Shutdown;
+use pi_state::query::Totals;
+use prometheus_client::registry::Registry;
+
+use self::survey::Survey;
+use self::totals::Expiry;
+use super::members::alarms::Name;
+use super::{Local, Operations};
+use crate::metrics::Metrics;
+
+/// How old the proof of leadership may be. The health task renews it every half second.
+const CONFIRMED_WITHIN: Duration = Duration::from_secs(3);
+
+pub struct Monitoring<S: Store> {
+    node: Arc<Operations<S>>,
+    metrics: Arc<Metrics>,
+    shutdown: Shutdown,
+    leaders: Leaders,
+    totals: Mutex<Totals>,
+    expiry: Mutex<Expiry>,
+    survey: Mutex<Survey>,
+}
+
+impl<S: Store> Monitoring<S> {
+    pub fn new(node: Arc<Operations<S>>, metrics: Arc<Metrics>, shutdown: Shutdown) -> Self {
+        let (leaders, totals, expiry, survey) = Default::default();
+        Self { node, metrics, shutdown, leaders, totals, expiry, survey }
+    }
+
+    fn membership(&self) -> Found {
+        if self.survey.lock().removed {
+            Unready("the node was removed from its region; stop it")
+        } else if self.node.core.replica().members().nodes.contains_key(&self.node.core.node_id()) {
+            Found::Well
+        } else {
+            Unready(
+                "the node belongs to no region yet: `pi cluster add-node`; if it lost its disk, \
+                 `pi cluster replace-node`; only for a new region, `pi cluster form`",
+            )
+        }
+    }
+
+    fn leadership(&self) -> Found {
+        let core = &self.node.core;
+        match core.replica().leader() {
+            _ if self.survey.lock().count(Name::NoQuorum) > 0 => Unready(
+                "most of the region's voters do not answer; start them, or set raft.moved if they have moved",
+            ),
+            None => Unready("none is known; was the region formed, and do most of its nodes run?"),
+            Some(id) if id == core.node_id() && !core.confirmed_within(CONFIRMED_WITHIN) => {
+                Unready("this node takes itself for it, and no majority confirms that")
+            }
+            Some(_) => Found::Well,
+        }
+    }
+}
+
+impl<S: Store> Monitored for Monitoring<S> {
+    fn counted(&self) -> &Registry {
+        &self.metrics.registry
+    }
+
+    fn measure(&self) -> Result<Registry, String> {
+        gauges::measure(self)
+    }
+
+    fn checks(&self) -> Vec<Check> {
+        let Local { sealing, audit, disk, security } = &self.node.local;
+        let drained = "the node is drained; restart or undrain it";
+        let bad_files = "they cannot be used; see the log";
+        let disk_full = "it is full, or so many of the region's are that it does not grow \
+                         (/usr/share/doc/pi-secrets/operating/bad-days.md)";
+        let cannot_seal = "nothing is created or updated while the KMS is unwell or a seed is missing \
+                           (/usr/share/doc/pi-secrets/operating/sealing.md)";
+        let cannot_open = "not while the KMS is unwell or a seed is missing \
+                           (/usr/share/doc/pi-secrets/operating/sealing.md)";
+        let cannot_audit =
+            "it cannot be written, and no payload leaves (/usr/share/doc/pi-secrets/operating/audit.md)";
+        vec![
+            Check::new("running", !self.shutdown.is_requested(), Unready("the node is stopping")),
+            Check::new("in service", !self.node.is_drained(), Unready(drained)),
+            Check { name: "member".to_owned(), found: self.membership() },
+            Check::new("certificate", !security.has_expired(), Unready("it has expired; replace its files")),
+            Check::new("certificate files", security.failure().is_none(), Noted(bad_files)),
+            Check { name: "leader".to_owned(), found: self.leadership() },
+            // With a full disk or no KMS a node still lists and deletes, and the other nodes may
+            // have the same problem. It therefore stays in service.
+            Check::new("disk", !disk.is_short() && disk.full().is_none(), Noted(disk_full)),
+            Check::new("payloads sealed", sealing.can_seal(), Noted(cannot_seal)),
+            Check::new("payloads open", sealing.can_open(), Noted(cannot_open)),
+            Check::new("audit trail", !audit.is_failing(), Noted(cannot_audit)),
+        ]
+    }
+}

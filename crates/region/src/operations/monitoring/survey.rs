@@ -1,0 +1,51 @@
+//! What this node last learnt about its whole region, for `/metrics` and `/readyz`.
+//!
+//! Raft informs a follower neither that the majority is gone nor that the follower was removed. A
+//! monitored node therefore asks its peers, and so can raise the region's alarms by itself.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use pi_proto::admin::v1::Alarm;
+use pi_proto::reason;
+use pi_raft::store::Store;
+use pi_transport::Silence;
+use tokio::time::sleep;
+
+use super::Monitoring;
+use crate::operations::members::alarms::{Name, alarms};
+
+const ASK_EVERY: Duration = Duration::from_secs(2);
+/// A removed node asks rarely, because the members log each of its requests.
+const ASK_EVERY_WHEN_REMOVED: Duration = Duration::from_secs(60);
+
+/// The result of asking all members.
+#[derive(Clone, Debug, Default)]
+pub struct Survey {
+    /// Whether this node was removed from its region. It has no alarms then.
+    pub removed: bool,
+    alarms: Vec<Alarm>,
+}
+
+impl Survey {
+    /// How many alarms of this name the region has.
+    pub fn count(&self, name: Name) -> usize {
+        self.alarms.iter().filter(|alarm| alarm.name == name.as_str()).count()
+    }
+}
+
+pub async fn run<S: Store>(monitoring: Arc<Monitoring<S>>) -> anyhow::Result<()> {
+    loop {
+        let seen = monitoring.node.inspect().await;
+        let is_removal = |silence: &Silence| silence.reason.as_deref() == Some(reason::NODE_REMOVED);
+        let removed = seen.nodes.iter().any(|node| node.said.as_ref().is_err_and(is_removal));
+        let (alarms, pause) = if removed {
+            tracing::warn!("this node was removed from its region: stop it, and delete its key and its data");
+            (Vec::new(), ASK_EVERY_WHEN_REMOVED)
+        } else {
+            (alarms(&seen, monitoring.node.core.region().as_str()), ASK_EVERY)
+        };
+        *monitoring.survey.lock() = Survey { removed, alarms };
+        sleep(pause).await;
+    }
+}

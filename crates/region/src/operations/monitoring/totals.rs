@@ -1,0 +1,125 @@
+//! Counts tenants, secrets, pods and expiring registry credentials in the background, for metrics.
+//!
+//! A region may have a million secrets. Their expiry times are therefore read once at the start,
+//! and after that only for tenants that changed something.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use pi_raft::Threads;
+use pi_raft::store::Store;
+use pi_state::query::{self, End, TenantEnds};
+use pi_types::TenantId;
+use tokio::time::sleep;
+
+use super::Monitoring;
+
+/// The least time between two looks.
+const EVERY: Duration = Duration::from_secs(5);
+/// The pause after a count is also this many times its duration, which limits its share of the CPU.
+const SHARE: u32 = 500;
+/// The longest pause between two counts of expiry. Some credentials last only an hour.
+const EVERY_MAX: Duration = Duration::from_secs(300);
+/// A credential ends soon in the last tenth of its time: of one for twelve hours 72 minutes, of one for a year five weeks.
+/// Whoever renews it in time has done so before.
+const LAST_PART: i64 = 10;
+
+/// Secrets whose credentials end.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Expiry {
+    pub expiring: u64,
+    pub expired: u64,
+}
+
+/// What is known of all tenants.
+#[derive(Default)]
+struct Known {
+    /// Up to which revision.
+    revision: u64,
+    ends: HashMap<TenantId, Vec<End>>,
+}
+
+impl Known {
+    fn learn(&mut self, changed: Vec<TenantEnds>) {
+        for TenantEnds { tenant, revision, ends } in changed {
+            self.revision = self.revision.max(revision);
+            if ends.is_empty() {
+                self.ends.remove(&tenant);
+            } else {
+                self.ends.insert(tenant, ends);
+            }
+        }
+    }
+
+    fn count(&self, now_ms: i64) -> Expiry {
+        let mut expiry = Expiry::default();
+        for End { since_ms, end_ms } in self.ends.values().flatten() {
+            let left_ms = end_ms.saturating_sub(now_ms);
+            expiry.expired += u64::from(left_ms <= 0);
+            expiry.expiring +=
+                u64::from(left_ms > 0 && left_ms <= end_ms.saturating_sub(*since_ms) / LAST_PART);
+        }
+        expiry
+    }
+}
+
+pub async fn count_totals<S: Store>(monitoring: Arc<Monitoring<S>>, threads: Threads) -> anyhow::Result<()> {
+    let core = &monitoring.node.core;
+    loop {
+        let (begun, state) = (Instant::now(), core.replica().read_stale());
+        if let Ok(totals) = core.stop_if_fatal(threads.blocking(move || Ok(query::totals(&*state))).await?) {
+            *monitoring.totals.lock() = totals;
+        }
+        sleep(EVERY.max(begun.elapsed() * SHARE)).await;
+    }
+}
+
+pub async fn count_expiry<S: Store>(monitoring: Arc<Monitoring<S>>, threads: Threads) -> anyhow::Result<()> {
+    let (core, mut known) = (&monitoring.node.core, Known::default());
+    loop {
+        let (begun, state, revision) = (Instant::now(), core.replica().read_stale(), known.revision);
+        let changed = threads.blocking(move || Ok(query::ends(&*state, revision))).await?;
+        if let Ok(changed) = core.stop_if_fatal(changed) {
+            known.learn(changed);
+            *monitoring.expiry.lock() = known.count(core.clock().now_ms());
+        }
+        sleep((begun.elapsed() * SHARE).clamp(EVERY, EVERY_MAX)).await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const HOUR: i64 = 3_600_000;
+
+    fn of(tenant: &str, revision: u64, ends: &[(i64, i64)]) -> TenantEnds {
+        let ends =
+            ends.iter().map(|(since, end)| End { since_ms: since * HOUR, end_ms: end * HOUR }).collect();
+        TenantEnds { tenant: tenant.parse().unwrap(), revision, ends }
+    }
+
+    #[test]
+    fn a_credential_ends_soon_in_the_last_tenth_of_its_time() {
+        let mut known = Known::default();
+        known.learn(vec![of("acme", 7, &[(0, 10), (0, 100)]), of("other", 5, &[(0, 1_000)])]);
+        for (hour, expiring, expired) in
+            [(0, 0, 0), (8, 0, 0), (9, 1, 0), (10, 0, 1), (99, 1, 1), (999, 1, 2)]
+        {
+            assert_eq!(known.count(hour * HOUR), Expiry { expiring, expired }, "after {hour} h");
+        }
+        assert_eq!(known.revision, 7);
+    }
+
+    #[test]
+    fn a_tenants_secrets_replace_what_was_known_of_them() {
+        let mut known = Known::default();
+        known.learn(vec![of("acme", 1, &[(0, 10)]), of("other", 2, &[(0, 10)])]);
+        known.learn(vec![of("acme", 3, &[(9, 20)])]);
+        assert_eq!(known.count(9 * HOUR), Expiry { expiring: 1, expired: 0 });
+        known.learn(vec![of("other", 4, &[])]);
+        assert_eq!(known.count(9 * HOUR), Expiry::default());
+        assert_eq!(known.ends.len(), 1);
+    }
+}

@@ -1,0 +1,81 @@
+//! This node's status, for operators, for its peers and for metrics.
+
+use pi_audit::{Anchor, State};
+use pi_proto::admin::v1::{AuditHead, AuditStatus, Member as WireMember, StatusResponse};
+use pi_raft::codec::command_format;
+use pi_raft::store::Store;
+use pi_raft::{GroupId, Member, NodeId};
+
+use super::Operations;
+use super::anchor::anchors;
+use crate::{Failure, Result};
+
+impl<S: Store> Operations<S> {
+    pub(super) fn node_status(&self) -> Result<StatusResponse> {
+        let status = self.core.replica().status().map_err(Failure::Status)?;
+        let heads = self.core.stop_if_fatal(anchors(&*self.core.replica().read_stale()))?;
+        let (members, group) = (status.members, self.core.group());
+        let nodes = members.nodes.iter().map(|(id, member)| wire_member(*id, member));
+        let (voters, learners) = nodes.partition(|member| members.voters.contains(&member.id));
+        Ok(StatusResponse {
+            cluster: self.core.identity().cluster.to_string(),
+            region: self.core.region().to_string(),
+            node_id: self.core.node_id(),
+            version: env!("CARGO_PKG_VERSION").to_owned(),
+            role: status.role.as_str().to_owned(),
+            term: members.term,
+            leader_id: members.leader.unwrap_or_default(),
+            last_log_index: status.last_log_index,
+            committed_index: status.committed_index,
+            applied_index: status.applied_index,
+            snapshot_index: status.snapshot_index,
+            purged_index: status.purged_index,
+            voters,
+            learners,
+            state_digest: status.state_digest.iter().map(|byte| format!("{byte:02x}")).collect(),
+            revision: status.revision,
+            audit: Some(audit_status(self.local.audit.trail())),
+            audit_heads: heads.into_iter().map(wire_head).collect(),
+            seal: Some(self.local.sealing.status()),
+            disk_free_bytes: self.core.replica().store().free_bytes().map_err(Failure::Status)?,
+            certificate_end_ms: self.local.security.end_ms().unwrap_or_default(),
+            drained: self.is_drained(),
+            group_id: if group == GroupId::UNKNOWN { String::new() } else { group.to_string() },
+            last_backup_ms: self.backups.last_ms(),
+            log_format: command_format(),
+            region_log_format: self.core.replica().log_format(),
+            clock_ms: self.core.clock().shown_ms(),
+            out_of_reach: self.out_of_reach.lately(),
+            certificate_failure: self.local.security.failure().unwrap_or_default(),
+            backup_failure: self.backups.failure(),
+            changes_refused: self.core.refused().cause().unwrap_or_default(),
+            outdated_seeds: self.outdated_seeds.lately(),
+        })
+    }
+}
+
+fn wire_head(Anchor { node, head, time_ms }: Anchor) -> AuditHead {
+    AuditHead { node_id: node, sequence: head.sequence, hash: head.hash.to_string(), time_ms }
+}
+
+fn audit_status(trail: &pi_audit::Audit) -> AuditStatus {
+    let status = trail.status();
+    let (state, failing_since_ms, cause) = match status.state {
+        State::Off => ("off", 0, String::new()),
+        State::Working => ("working", 0, String::new()),
+        State::Failing { since_ms, cause } => ("failing", since_ms, cause),
+    };
+    AuditStatus {
+        state: state.to_owned(),
+        cause,
+        failing_since_ms,
+        no_reserve: status.no_reserve.unwrap_or_default(),
+        sequence: status.head.sequence,
+        hash: status.head.hash.to_string(),
+    }
+}
+
+pub(super) fn wire_member(id: NodeId, member: &Member) -> WireMember {
+    let Member { raft_address, client_address, .. } = member.clone();
+    WireMember { id, raft_address, client_address }
+}

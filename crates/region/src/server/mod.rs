@@ -1,0 +1,151 @@
+//! The client listener: who may connect, and which services it has.
+
+mod bound;
+mod relay;
+mod routing;
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::Context as _;
+use pi_net::trace::Traces;
+use pi_net::{ClientAuth, Expected, Listener, Security};
+use pi_proto::admin::v1::admin_server::AdminServer;
+use pi_proto::admin::v1::credentials_server::CredentialsServer;
+use pi_proto::admin::v1::keys_server::KeysServer;
+use pi_proto::admin::v1::members_server::MembersServer;
+use pi_proto::nodes::v1::nodes_server::NodesServer;
+use pi_proto::pods::v1::pods_server::PodsServer;
+use pi_proto::raft::v1::routing_server::RoutingServer;
+use pi_proto::regions::v1::regions_server::RegionsServer;
+use pi_proto::secrets::v1::secrets_server::SecretsServer;
+use pi_proto::status::unknown_method;
+use pi_proto::unary;
+use pi_raft::store::Store;
+use pi_runtime::shutdown::Shutdown;
+use pi_types::limits::CLIENT_MESSAGE_BYTES_MAX;
+use tonic::body::Body;
+use tonic::service::Routes;
+use tonic::transport::Server;
+
+use self::bound::Bound;
+use self::relay::Target;
+use self::routing::RoutingService;
+use crate::config::Checked;
+use crate::core::Core;
+use crate::machines::Machines;
+use crate::metrics::Metrics;
+use crate::operations::Operations;
+use crate::operations::credentials::Credentials;
+use crate::operations::keys::Keys;
+use crate::tenants::Tenants;
+
+/// A node's answers: a full page of a list, with room.
+const ANSWER_BYTES_MAX: usize = 4 * 1024 * 1024;
+/// A connection that shows no sign of life for this long is asked for one, and closed without it.
+const KEEPALIVE_EVERY: Duration = Duration::from_secs(20);
+const KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(10);
+/// Streams a client reset before the node took them up; more is taken for an attack.
+const PENDING_RESETS_MAX: usize = 64;
+
+/// What a handler's longest deadline is given on top before the request is cut off.
+const BODY_GRACE: Duration = Duration::from_secs(1);
+
+/// The contexts that implement the gRPC services.
+pub(crate) struct Services<S: Store> {
+    pub core: Arc<Core<S>>,
+    pub tenants: Arc<Tenants<S>>,
+    pub machines: Arc<Machines<S>>,
+    pub operations: Arc<Operations<S>>,
+    pub keys: Arc<Keys<S>>,
+}
+
+/// Binds the listener. Separate from serving, so that an address in use fails the start early.
+pub async fn bind(address: SocketAddr) -> anyhow::Result<Listener> {
+    let hint = "is another pi-region running, or the address not this machine's?";
+    Listener::bind(address).await.with_context(|| format!("client_listen {address} cannot be bound; {hint}"))
+}
+
+/// Adds all services to `routes`, which has the health service.
+pub(crate) fn routes<S: Store>(
+    mut routes: Routes,
+    Services { core, tenants, machines, operations, keys }: &Services<S>,
+    config: &Checked,
+    metrics: &Arc<Metrics>,
+    traces: Option<Traces>,
+    shutdown: &Shutdown,
+) -> anyhow::Result<Routes> {
+    let replica = core.replica().clone();
+    let leader = Arc::new(move || replica.leader());
+    let bound = Bound::new(core.region().as_str(), &config.plain.limits, leader, metrics.clone(), traces);
+    let credentials = &Arc::new(Credentials::new(core.clone()));
+    let mut relayed = Vec::new();
+    // Serves one service directly and through the relay. tonic's servers share no trait for this.
+    macro_rules! add {
+        ($server:ident, $methods:path, $service:ident) => {
+            let server = $server::from_arc(Arc::clone($service))
+                .max_decoding_message_size(CLIENT_MESSAGE_BYTES_MAX)
+                .max_encoding_message_size(ANSWER_BYTES_MAX);
+            routes = routes.add_service(bound.around(server));
+            relayed.extend($methods($service));
+        };
+    }
+    add!(SecretsServer, unary::secrets, tenants);
+    add!(RegionsServer, unary::regions, tenants);
+    add!(PodsServer, unary::pods, machines);
+    add!(NodesServer, unary::nodes, machines);
+    add!(AdminServer, unary::admin, operations);
+    add!(MembersServer, unary::members, operations);
+    add!(CredentialsServer, unary::credentials, credentials);
+    add!(KeysServer, unary::keys, keys);
+
+    // Routing, like health, has no limit: it must answer while the node is overloaded.
+    let (target, shutdown) = (Arc::new(Target::new(relayed, bound.clone())), shutdown.child());
+    let routing = RoutingService { core: core.clone(), operations: operations.clone(), target, shutdown };
+    let routing = RoutingServer::new(routing).max_decoding_message_size(CLIENT_MESSAGE_BYTES_MAX);
+    routes = routes.add_service(bound.lifted().around(routing));
+    if config.plain.reflection {
+        let reflection = tonic_reflection::server::Builder::configure()
+            .register_encoded_file_descriptor_set(pi_proto::FILE_DESCRIPTOR_SET)
+            .register_encoded_file_descriptor_set(tonic_health::pb::FILE_DESCRIPTOR_SET);
+        routes = routes.add_service(reflection.build_v1().context("gRPC reflection cannot be set up")?);
+    }
+    let unknown = |uri: http::Uri| async move { unknown_method(uri.path()).into_http::<Body>() };
+    Ok(routes.into_axum_router().fallback(unknown).into())
+}
+
+/// Serves the cluster's gateways until `stop`. Running requests then get `limits.drain_ms` to end.
+pub(crate) async fn serve(
+    listener: Listener,
+    security: Security,
+    config: Checked,
+    routes: Routes,
+    stop: Shutdown,
+) -> anyhow::Result<()> {
+    let limits = config.plain.limits;
+    let gateways = ClientAuth::Required(Expected::gateway(&config.identity.cluster));
+    let acceptor = security.acceptor(gateways).context("TLS of the client listener cannot be set up")?;
+    let incoming = pi_net::incoming(listener, Some(KEEPALIVE_EVERY), acceptor, "client_listen");
+    let server = Server::builder()
+        .max_concurrent_streams(limits.streams_per_connection_max)
+        .http2_max_header_list_size(limits.header_bytes_max)
+        .http2_keepalive_interval(Some(KEEPALIVE_EVERY))
+        .http2_keepalive_timeout(Some(KEEPALIVE_TIMEOUT))
+        .http2_max_pending_accept_reset_streams(Some(PENDING_RESETS_MAX))
+        // Handlers keep their own, shorter deadlines; this one ends requests whose body never arrives.
+        .timeout(Duration::from_millis(limits.deadline_max_ms) + BODY_GRACE)
+        .add_routes(routes)
+        .serve_with_incoming_shutdown(incoming, stop.requested());
+    let drained = async {
+        stop.requested().await;
+        tokio::time::sleep(Duration::from_millis(limits.drain_ms)).await;
+    };
+    tokio::select! {
+        ended = server => ended.context("the client listener failed"),
+        () = drained => {
+            tracing::warn!(drain_ms = limits.drain_ms, "requests under way did not end in time and are cut off");
+            Ok(())
+        }
+    }
+}

@@ -1,0 +1,78 @@
+//! `pi.raft.v1.Routing`: what a gateway asks to find the leader, and the stream it relays small requests over. Never blocks, needs no user's credential.
+
+use std::sync::Arc;
+
+use pi_net::{ConnectInfo, PeerIdentity};
+use pi_proto::raft::v1::routing_server::Routing;
+use pi_proto::raft::v1::{GetMembersRequest, GetMembersResponse, Node as WireNode, RelayRequests};
+use pi_raft::store::Store;
+use pi_runtime::shutdown::Shutdown;
+use tonic::{Request, Response, Streaming};
+
+use super::relay::{Relaying, Target};
+use crate::core::{Core, Reply};
+use crate::failure::Scene;
+use crate::operations::Operations;
+use crate::status::to_status;
+
+pub struct RoutingService<S: Store> {
+    pub core: Arc<Core<S>>,
+    pub operations: Arc<Operations<S>>,
+    pub target: Arc<Target>,
+    pub shutdown: Shutdown,
+}
+
+#[tonic::async_trait]
+impl<S: Store> Routing for RoutingService<S> {
+    type RelayStream = Relaying;
+
+    async fn relay(&self, request: Request<Streaming<RelayRequests>>) -> Reply<Relaying> {
+        Ok(Response::new(Relaying::new(Arc::clone(&self.target), request, &self.shutdown)))
+    }
+
+    async fn get_members(&self, request: Request<GetMembersRequest>) -> Reply<GetMembersResponse> {
+        let region = self.core.region();
+        let scene = Scene { region: region.to_string(), ..Scene::default() };
+        self.core.check_region(&request.get_ref().region).map_err(|failure| to_status(&failure, &scene))?;
+        // Only gateways get here: the listener requires their certificate.
+        self.operations.note_gateway_report(&request.get_ref().out_of_reach, outdated_seeds(&request));
+        let members = self.core.replica().members();
+        // While a node is replaced on its own machine, the address belongs to the newer one.
+        let rank = |id: &u64| (members.leader == Some(*id), *id);
+        let current = members.nodes.iter().filter(|(id, member)| {
+            let mut newer = members.nodes.iter().filter(|(other, _)| rank(other) > rank(id));
+            !newer.any(|(_, other)| other.client_address == member.client_address)
+        });
+        let nodes = current.map(|(id, member)| WireNode {
+            id: *id,
+            raft_address: member.raft_address.clone(),
+            client_address: member.client_address.clone(),
+            // The store is between nodes only.
+            ..WireNode::default()
+        });
+        // A leader without its majority goes on believing. Gateways would take the region for one that serves.
+        let own = self.core.node_id();
+        let leader = members.leader.filter(|leader| *leader != own || !self.core.is_cut_off());
+        Ok(Response::new(GetMembersResponse {
+            cluster: self.core.identity().cluster.to_string(),
+            region: region.to_string(),
+            nodes: nodes.collect(),
+            leader_id: leader.unwrap_or_default(),
+            term: members.term,
+            membership_index: members.membership_index,
+            group: self.core.group().to_wire(),
+            node_id: own,
+        }))
+    }
+}
+
+/// A gateway's report of outdated seeds, in words for an operator.
+fn outdated_seeds(request: &Request<GetMembersRequest>) -> Option<String> {
+    let seeds = Some(request.get_ref().outdated_seeds.join(", ")).filter(|seeds| !seeds.is_empty())?;
+    let gateway = match request.extensions().get::<ConnectInfo>().and_then(|info| info.peer.as_deref()) {
+        Some(PeerIdentity::Gateway { name, .. }) => format!("gateway {name}"),
+        _ => "a gateway".to_owned(),
+    };
+    // Cut, because it is kept in memory and sent with every status.
+    Some(format!("{gateway} has seeds that lead to no member: {seeds:.1000}"))
+}

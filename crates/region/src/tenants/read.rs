@@ -1,0 +1,111 @@
+//! Get, Access, List and Watch of secrets.
+//!
+//! The revision is read before the data. If the view advances in between, the answer reports an
+//! older revision than it has, never a newer one.
+
+use pi_auth::authorize::{Caller, Resource};
+use pi_proto::secrets::v1::{
+    AccessRequest, AccessResponse, GetRequest, GetResponse, ListRequest, ListResponse, WatchRequest,
+    WatchResponse,
+};
+use pi_raft::store::Store;
+use pi_state::{Header, Reject, SecretMeta, query};
+use pi_types::{TenantId, Uid};
+
+use super::Tenants;
+use crate::core::{Call, View};
+use crate::listing::{List, Messages, Object as _, Watch};
+use crate::validate::{Freshness, Target, validated};
+use crate::{Failure, Result};
+
+/// A valid `AccessRequest`.
+struct Access {
+    tenant: TenantId,
+    target: Target,
+    /// The pod that a kubelet pulls for.
+    pod_uid: Option<Uid>,
+}
+
+impl<S: Store> Tenants<S> {
+    pub async fn get_secret(&self, call: &mut Call, request: GetRequest) -> Result<GetResponse> {
+        let Target { namespace, name } = Target::read(&request.namespace, &request.name)?;
+        let freshness = Freshness::read(request.consistency)?;
+        call.about_secret(&namespace, &name);
+        let view = self.core.view_with(call, freshness).await?;
+        let revision = Header::read(&*view)?.revision;
+        let meta = query::get(&*view, call.tenant()?, &namespace, &name)?;
+        let secret = meta.ok_or(Failure::Rejected(Reject::NotFound))?.into_wire(self.core.region());
+        Ok(GetResponse { secret: Some(secret), revision, stale: freshness.is_stale() })
+    }
+
+    /// Always linearizable: an old payload is a wrong payload.
+    pub async fn access_secret(&self, call: &mut Call, request: AccessRequest) -> Result<AccessResponse> {
+        let access = read_access(call, &request)?;
+        if let Some(ahead) = self.core.view_ahead(call)
+            && let Ok(answer) = self.core.stop_if_fatal(self.reveal(call, &ahead.view, &access).await)
+        {
+            let revision = ahead.revision;
+            if self.core.confirm_ahead(call, ahead).await? {
+                return Ok(AccessResponse { revision, ..answer });
+            }
+        }
+        let view = self.core.view(call).await?;
+        let revision = Header::read(&*view)?.revision;
+        call.revision = Some(revision);
+        Ok(AccessResponse { revision, ..self.reveal(call, &view, &access).await? })
+    }
+
+    /// Builds the answer from one view, without its revision.
+    async fn reveal(&self, call: &Call, view: &View, access: &Access) -> Result<AccessResponse> {
+        let Access { tenant, target: Target { namespace, name }, pod_uid } = access;
+        let resource = Resource::Secret { tenant, namespace, name, pod_uid: *pod_uid };
+        self.core.permit_by_pods(call, view, &resource)?;
+        let stored = query::payload(&**view, tenant, namespace, name)?;
+        let stored = stored.ok_or(Failure::Rejected(Reject::NotFound))?;
+        // The message must own its bytes. tonic frees them after encoding.
+        let payload = std::mem::take(&mut *self.open(call, tenant, &stored).await?);
+        Ok(AccessResponse { secret: Some(stored.0.into_wire(self.core.region())), payload, revision: 0 })
+    }
+
+    pub async fn list_secrets(&self, call: &mut Call, request: ListRequest) -> Result<ListResponse> {
+        let ListRequest { namespace, label_selector, page_size, consistency, page_token, .. } = &request;
+        let list = List::read(namespace, label_selector, *page_size, *consistency)?;
+        let arguments = list.fingerprint(b"list", call.tenant()?, self.core.region(), None);
+        let convert = |_: &View, meta: SecretMeta| Ok(meta.into_wire(self.core.region()));
+        let (secrets, next_page_token, revision) =
+            list.page(&self.core, call, page_token, arguments, convert).await?;
+        Ok(ListResponse { secrets, next_page_token, revision, stale: list.freshness.is_stale() })
+    }
+
+    pub async fn watch_secrets(
+        &self,
+        call: &mut Call,
+        request: WatchRequest,
+    ) -> Result<Messages<WatchResponse>> {
+        let watch = Watch::read(&request.namespace, &request.name, &request.label_selector)?;
+        let mut call = call.clone();
+        call.scene.secret = watch.namespace.clone().zip(request.name.parse().ok());
+        watch.start::<S, SecretMeta>(&self.core, &self.watches, call, &request.resume_token).await
+    }
+}
+
+/// A kubelet must name the tenant and the pod. A tenant's caller must name neither.
+fn read_access(call: &mut Call, request: &AccessRequest) -> Result<Access> {
+    let target = Target::read(&request.namespace, &request.name)?;
+    call.about_secret(&target.namespace, &target.name);
+    let (tenant, pod_uid) = match (&call.identified.caller, &*request.tenant, &*request.pod_uid) {
+        (Caller::Tenant { tenant, .. }, "", "") => (tenant.clone(), None),
+        (Caller::Tenant { .. }, ..) => {
+            let why = "only a kubelet names a tenant and a pod; yours is known by your credential";
+            return Err(Failure::invalid("tenant", why));
+        }
+        (Caller::Kubelet { .. }, tenant, uid) if !tenant.is_empty() && !uid.is_empty() => {
+            let (tenant, uid) = validated(|it| it.take(tenant.parse()).zip(it.named("pod_uid", uid)))?;
+            (tenant, Some(uid))
+        }
+        // A denial, not a validation error, so that the attempt is audited.
+        _ => return Err(call.denied()),
+    };
+    call.notes.tenant = Some(tenant.clone());
+    Ok(Access { tenant, target, pod_uid })
+}

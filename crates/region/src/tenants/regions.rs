@@ -1,0 +1,74 @@
+//! `pi.regions.v1.Regions` as a node answers it: of its own region.
+//!
+//! Callers normally ask a gateway, which answers `ListRegions` itself, for all regions.
+
+use pi_auth::authorize::{Action, Caller};
+use pi_proto::regions::v1::regions_server::Regions;
+use pi_proto::regions::v1::{
+    GetRegionRequest, GetRegionResponse, ListRegionsRequest, ListRegionsResponse, Node, Region,
+};
+use pi_raft::store::Store;
+use pi_state::{Header, query};
+use pi_types::credential::Role;
+use tonic::{Request, Response};
+
+use super::Tenants;
+use crate::Result;
+use crate::core::{Call, Reply, serve};
+use crate::validate::Freshness;
+
+#[tonic::async_trait]
+impl<S: Store> Regions for Tenants<S> {
+    /// Needs no credential: it reveals no more than the node's certificate does.
+    async fn list_regions(&self, _: Request<ListRegionsRequest>) -> Reply<ListRegionsResponse> {
+        let available = self.core.replica().members().leader.is_some();
+        let regions = vec![Region { name: self.core.region().to_string(), available }];
+        let cluster = self.core.identity().cluster.to_string();
+        Ok(Response::new(ListRegionsResponse { regions, cluster, gateway_version: String::new() }))
+    }
+
+    async fn get_region(&self, request: Request<GetRegionRequest>) -> Reply<GetRegionResponse> {
+        serve!(self, request, Action::GetRegion, describe_region)
+    }
+}
+
+impl<S: Store> Tenants<S> {
+    async fn describe_region(&self, call: &mut Call, request: GetRegionRequest) -> Result<GetRegionResponse> {
+        let freshness = Freshness::read(request.consistency)?;
+        let view = self.core.view_with(call, freshness).await?;
+        let members = self.core.replica().members();
+        // Only operators get the nodes' addresses. Users connect to gateways.
+        let is_operator = matches!(call.identified.caller, Caller::Operator { .. });
+        let nodes = members.nodes.iter().map(|(id, member)| Node {
+            id: *id,
+            address: if is_operator { member.client_address.clone() } else { String::new() },
+            voter: members.voters.contains(id),
+            leader: members.leader == Some(*id),
+        });
+        let mut answer = GetRegionResponse {
+            region: self.core.region().to_string(),
+            cluster: self.core.identity().cluster.to_string(),
+            nodes: nodes.collect(),
+            leader_id: members.leader.unwrap_or_default(),
+            // A linearizable answer proves that a majority serves; a stale one proves nothing about the others.
+            healthy: !freshness.is_stale() && members.leader.is_some(),
+            revision: Header::read(&*view)?.revision,
+            stale: freshness.is_stale(),
+            version: env!("CARGO_PKG_VERSION").to_owned(),
+            ..GetRegionResponse::default()
+        };
+        match &call.identified.caller {
+            Caller::Tenant { tenant, roles, .. } => {
+                let (secrets, pods) = (query::usage(&*view, tenant)?, query::pod_usage(&*view, tenant)?);
+                (answer.secrets_used, answer.secrets_quota) = (secrets.used, secrets.quota);
+                (answer.pods_used, answer.pods_quota) = (pods.used, pods.quota);
+                let held = Role::ALL.into_iter().filter(|role| roles.contains(*role));
+                answer.roles = held.map(|role| role.as_str().to_owned()).collect();
+                answer.tenant = tenant.to_string();
+            }
+            Caller::Kubelet { node_name, .. } => answer.machine = node_name.to_string(),
+            _ => {}
+        }
+        Ok(answer)
+    }
+}

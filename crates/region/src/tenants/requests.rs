@@ -1,0 +1,130 @@
+//! Parses the requests of `pi.secrets.v1.Secrets`.
+
+use std::collections::BTreeSet;
+
+use pi_proto::secrets::v1::{AccessImageRequest, CreateRequest, DeleteRequest, UpdateRequest};
+use pi_types::docker_config::ImageName;
+use pi_types::limits::{IMAGE_SECRETS_NAMED_MAX, PAYLOAD_BYTES_MAX};
+use pi_types::{Annotations, Labels, Namespace, Payload, SECRET_TYPE, SecretName, Uid};
+use zeroize::Zeroizing;
+
+use crate::Result;
+use crate::status::too_large;
+use crate::validate::{Fields, Target};
+
+/// A valid `CreateRequest`.
+pub struct Create {
+    pub(super) target: Target,
+    pub(super) labels: Labels,
+    pub(super) annotations: Annotations,
+    /// The plaintext.
+    pub payload: Payload,
+    /// What is allowed in the payload but probably a mistake.
+    pub warnings: Vec<String>,
+}
+
+impl Create {
+    /// Parses everything except `validate_only`.
+    pub fn read(request: CreateRequest) -> Result<Self> {
+        let mut fields = Fields::default();
+        let target = fields.target(&request.namespace, &request.name);
+        if !request.r#type.is_empty() && request.r#type != SECRET_TYPE {
+            let rule = format!("only registry secrets of type \"{SECRET_TYPE}\" can be stored");
+            fields.refuse("type", format!("Unsupported value: {rule}"));
+        }
+        let labels = fields.take(Labels::from_map(request.labels));
+        let annotations = fields.take(Annotations::from_map(request.annotations));
+        let payload = payload(&mut fields, request.payload);
+        fields.finish(|| {
+            let (payload, warnings) = payload?;
+            Some(Self { target: target?, labels: labels?, annotations: annotations?, payload, warnings })
+        })
+    }
+}
+
+/// A valid `UpdateRequest`.
+pub struct Update {
+    pub(super) target: Target,
+    /// `None` keeps the payload.
+    pub payload: Option<Payload>,
+    /// `None` keeps the labels.
+    pub labels: Option<Labels>,
+    /// `None` keeps the annotations.
+    pub annotations: Option<Annotations>,
+    pub(super) expect_uid: Option<Uid>,
+    pub(super) expect_revision: Option<u64>,
+    pub(super) warnings: Vec<String>,
+}
+
+impl Update {
+    /// Parses everything except `validate_only`.
+    pub fn read(request: UpdateRequest) -> Result<Self> {
+        let mut fields = Fields::default();
+        let is_empty = request.payload.is_none() && request.labels.is_none() && request.annotations.is_none();
+        let target = fields.target(&request.namespace, &request.name);
+        let (payload, warnings) = request.payload.and_then(|bytes| payload(&mut fields, bytes)).unzip();
+        let labels = request.labels.and_then(|map| fields.take(Labels::from_map(map.entries)));
+        let annotations = request.annotations.and_then(|map| fields.take(Annotations::from_map(map.entries)));
+        let expect_uid = fields.expect_uid(&request.expect_uid);
+        let expect_revision = Some(request.expect_revision).filter(|revision| *revision != 0);
+        if is_empty {
+            let rule = "Required value: an update names at least one of payload, labels, annotations";
+            fields.refuse("payload", rule);
+        }
+        let (target, warnings) = (fields.finish(|| target)?, warnings.unwrap_or_default());
+        Ok(Self { target, payload, labels, annotations, expect_uid, expect_revision, warnings })
+    }
+}
+
+/// Parses a `DeleteRequest` into the secret, its expected uid and its expected revision.
+pub fn delete(request: &DeleteRequest) -> Result<(Target, Option<Uid>, Option<u64>)> {
+    let mut fields = Fields::default();
+    let target = fields.target(&request.namespace, &request.name);
+    let uid = fields.expect_uid(&request.expect_uid);
+    fields.finish(|| Some((target?, uid, Some(request.expect_revision).filter(|revision| *revision != 0))))
+}
+
+/// A valid `AccessImageRequest`.
+pub struct AccessImage {
+    pub(super) namespace: Namespace,
+    /// The image to pull, or its registry.
+    pub image: ImageName,
+    /// The secrets to search, sorted and distinct. Empty means all of the namespace.
+    pub secrets: Vec<SecretName>,
+}
+
+impl AccessImage {
+    /// Parses a request.
+    pub fn read(request: &AccessImageRequest) -> Result<Self> {
+        let mut fields = Fields::default();
+        let namespace = fields.optional(&request.namespace).unwrap_or_default();
+        if request.image.is_empty() {
+            fields.refuse("image", "Required value: the image to be pulled, or its registry's host");
+        }
+        let image = fields.optional(&request.image);
+        let count = request.secrets.len();
+        let secrets: Option<BTreeSet<_>> = if count > IMAGE_SECRETS_NAMED_MAX {
+            let rule = format!("Too many: must have at most {IMAGE_SECRETS_NAMED_MAX} names, has {count}");
+            fields.refuse("secrets", rule);
+            None
+        } else {
+            let names = request.secrets.iter().enumerate();
+            names.map(|(at, name)| fields.named(&format!("secrets[{at}]"), name)).collect()
+        };
+        fields.finish(|| Some(Self { namespace, image: image?, secrets: secrets?.into_iter().collect() }))
+    }
+}
+
+/// Parses a payload, and returns it with its warnings.
+fn payload(fields: &mut Fields, bytes: Vec<u8>) -> Option<(Payload, Vec<String>)> {
+    if bytes.is_empty() {
+        fields.refuse("payload", "Required value: 1 to 4,096 bytes of JSON, the value of .dockerconfigjson");
+        return None;
+    }
+    if bytes.len() > PAYLOAD_BYTES_MAX {
+        fields.0.push(too_large(bytes.len() as u64));
+        drop(Zeroizing::new(bytes));
+        return None;
+    }
+    fields.take(Payload::with_warnings(bytes))
+}

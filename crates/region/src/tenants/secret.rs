@@ -1,0 +1,53 @@
+//! How a secret's metadata is listed, watched and sent to callers.
+
+use pi_proto::secrets::v1::{Secret, WatchResponse};
+use pi_state::{Read, SecretMeta, query};
+use pi_types::docker_config::Summary;
+use pi_types::{RegionName, SECRET_TYPE, SecretName, TenantId};
+
+use crate::Result;
+use crate::listing::{Changes, Filter, Head, Object, Page, Place};
+
+impl Object for SecretMeta {
+    type Name = SecretName;
+    type Wire = Secret;
+    type Event = WatchResponse;
+    const TOKEN_KIND: &'static [u8] = b"watch";
+
+    fn list(view: &dyn Read, filter: Filter<'_>, after: Option<Place<Self>>) -> Result<Page<Self>> {
+        let Filter { tenant, namespace, selector, limit } = filter;
+        Ok(query::list(view, &query::ListQuery { tenant, namespace, selector, after, limit })?)
+    }
+
+    fn changes(view: &dyn Read, tenant: &TenantId, after: u64, limit: usize) -> Result<Changes<Self>> {
+        let changes = query::changes(view, tenant, after, limit)?;
+        Ok(changes.map(|changes| changes.into_iter().map(|it| (it.revision, it.kind, it.secret)).collect()))
+    }
+
+    fn head(&self) -> Head<'_, SecretName> {
+        Head { namespace: &self.namespace, name: &self.name, uid: self.uid, labels: &self.labels }
+    }
+
+    fn into_wire(self, region: &RegionName) -> Secret {
+        Secret {
+            name: self.name.into(),
+            namespace: self.namespace.into(),
+            region: region.to_string(),
+            uid: self.uid.to_string(),
+            r#type: SECRET_TYPE.to_owned(),
+            labels: self.labels.into(),
+            annotations: self.annotations.into(),
+            revision: self.revision,
+            generation: self.generation,
+            create_time_ms: self.create_time_ms,
+            update_time_ms: self.update_time_ms,
+            payload_bytes: self.payload_bytes,
+            expire_time_ms: self.summary.as_ref().and_then(Summary::expire_time_ms).unwrap_or_default(),
+            registries: self.summary.map(|summary| summary.registries().to_vec()).unwrap_or_default(),
+        }
+    }
+
+    fn event(kind: i32, secret: Option<Secret>, revision: u64, resume_token: String) -> WatchResponse {
+        WatchResponse { kind, secret, revision, resume_token }
+    }
+}

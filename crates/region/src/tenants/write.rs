@@ -1,0 +1,271 @@
+//! Create, Update and Delete of secrets: seal, propose, answer.
+//!
+//! The state machine decides existence, quota, preconditions and retries. This file decides only
+//! what needs the plaintext:
+//!
+//! - An update compares its payload with the stored one. An equal payload is left out of the
+//!   command, so that the generation changes only with the payload.
+//! - An update is proposed even if nothing differs. That costs a log entry, but `changed = false`
+//!   then holds at its place in the log and is stored for retries. `validate_only` costs no entry.
+//! - A payload is sealed for, or found equal to, one uid and generation. If another update came
+//!   first, the state machine answers `Reseal`. If the seed was retired, it answers `SealAgain`. It
+//!   stores neither answer, and the handler retries with the same request id until the deadline.
+
+use std::time::Instant;
+
+use pi_proto::secrets::v1::{
+    CreateRequest, CreateResponse, DeleteRequest, DeleteResponse, UpdateRequest, UpdateResponse,
+};
+use pi_raft::store::Store;
+use pi_state::{CommandKind, Outcome, Reject, SUMMARIES_AND_PULLERS, SealedPayload, SecretMeta, query};
+use pi_types::docker_config::Summary;
+use pi_types::planted::Bug;
+use pi_types::{Payload, SeedId, Uid, planted};
+use uuid::Uuid;
+
+use super::requests::{Create, Update};
+use super::{Stored, Tenants, requests};
+use crate::core::{Call, check_retry};
+use crate::listing::Object as _;
+use crate::validate::Target;
+use crate::{Failure, Result, sealing};
+
+const FIRST_GENERATION: u64 = 1;
+
+/// A secret's uid and the generation of its payload.
+type Version = (Uid, u64);
+
+impl<S: Store> Tenants<S> {
+    pub async fn create_secret(&self, call: &mut Call, request: CreateRequest) -> Result<CreateResponse> {
+        let validate_only = request.validate_only;
+        let create = Create::read(request)?;
+        call.about_secret(&create.target.namespace, &create.target.name);
+        if validate_only {
+            call.skip_audit = true;
+            return self.validate_create(call, create).await;
+        }
+        let Create { target, labels, annotations, payload, warnings } = create;
+        let tenant = call.tenant()?;
+        loop {
+            let sealed = self.seal(call, &target, new_version(), &payload).await?;
+            let seed_id = sealed.seed_id;
+            let kind = CommandKind::CreateSecret {
+                namespace: target.namespace.clone(),
+                name: target.name.clone(),
+                labels: labels.clone(),
+                annotations: annotations.clone(),
+                payload: sealed,
+            };
+            if planted::has(Bug::QuotaByProposer) {
+                let command = self.core.command(call, Some(tenant), kind.clone())?;
+                let view = self.core.replica().read_stale();
+                let query::Usage { used, quota } = query::usage(&*view, tenant)?;
+                if used >= quota && !query::is_answered(&*view, &command)? {
+                    return Err(Failure::Rejected(Reject::QuotaExceeded { used, quota }));
+                }
+            }
+            let response = self.core.propose(call, Some(tenant), kind).await?;
+            match response.outcome {
+                Outcome::Created { secret, used, quota } => {
+                    if response.replayed {
+                        check_retry(labels == secret.labels && annotations == secret.annotations)?;
+                        self.check_retried_payload(call, &secret, &payload).await?;
+                    }
+                    call.revision = Some(secret.revision);
+                    let secret = Some(secret.into_wire(self.core.region()));
+                    return Ok(CreateResponse { secret, quota_used: used, quota_limit: quota, warnings });
+                }
+                Outcome::SealAgain { .. } => self.sealing.await_other_seed(seed_id, call.deadline).await?,
+                _ => return Err(Failure::UnexpectedOutcome),
+            }
+        }
+    }
+
+    /// Runs the state machine's checks, in its order, against the current state. The returned
+    /// secret has no uid, revision or times, and `quota_used` does not count it.
+    async fn validate_create(&self, call: &Call, create: Create) -> Result<CreateResponse> {
+        let Create { target: Target { namespace, name }, labels, annotations, payload, warnings } = create;
+        let (tenant, view) = (call.tenant()?, self.core.view(call).await?);
+        if query::get(&*view, tenant, &namespace, &name)?.is_some() {
+            return Err(Failure::Rejected(Reject::AlreadyExists));
+        }
+        let query::Usage { used, quota } = query::usage(&*view, tenant)?;
+        if used >= quota {
+            return Err(Failure::Rejected(Reject::QuotaExceeded { used, quota }));
+        }
+        let meta = SecretMeta {
+            namespace,
+            name,
+            uid: Uid::from_bytes([0; 16]),
+            labels,
+            annotations,
+            revision: 0,
+            generation: FIRST_GENERATION,
+            create_time_ms: 0,
+            update_time_ms: 0,
+            payload_bytes: bytes_of(&payload),
+            summary: self.summary_of(&payload),
+        };
+        let mut secret = meta.into_wire(self.core.region());
+        secret.uid.clear();
+        Ok(CreateResponse { secret: Some(secret), quota_used: used, quota_limit: quota, warnings })
+    }
+
+    pub async fn update_secret(&self, call: &mut Call, request: UpdateRequest) -> Result<UpdateResponse> {
+        let validate_only = request.validate_only;
+        let update = Update::read(request)?;
+        call.about_secret(&update.target.namespace, &update.target.name);
+        if validate_only {
+            call.skip_audit = true;
+            return self.validate_update(call, update).await;
+        }
+        loop {
+            let (payload, equal_to) = self.prepare(call, &update).await?;
+            let seed_id = payload.as_ref().map_or(SeedId::NONE, |payload| payload.seed_id);
+            let kind = CommandKind::UpdateSecret {
+                namespace: update.target.namespace.clone(),
+                name: update.target.name.clone(),
+                payload,
+                equal_to,
+                labels: update.labels.clone(),
+                annotations: update.annotations.clone(),
+                expect_uid: update.expect_uid,
+                expect_revision: update.expect_revision,
+            };
+            let response = self.core.propose(call, Some(call.tenant()?), kind).await?;
+            match response.outcome {
+                Outcome::Updated { secret, changed } => {
+                    if response.replayed {
+                        check_retry(update.labels.is_none_or(|it| it == secret.labels))?;
+                        check_retry(update.annotations.is_none_or(|it| it == secret.annotations))?;
+                        if let Some(payload) = &update.payload {
+                            self.check_retried_payload(call, &secret, payload).await?;
+                        }
+                    }
+                    call.revision = Some(secret.revision);
+                    let secret = Some(secret.into_wire(self.core.region()));
+                    return Ok(UpdateResponse { secret, changed, warnings: update.warnings });
+                }
+                Outcome::Reseal { .. } if Instant::now() < call.deadline => {}
+                Outcome::Reseal { .. } => return Err(Failure::Unsettled),
+                Outcome::SealAgain { .. } => self.sealing.await_other_seed(seed_id, call.deadline).await?,
+                _ => return Err(Failure::UnexpectedOutcome),
+            }
+        }
+    }
+
+    /// Returns the update's payload sealed for the next generation, or the version that it equals.
+    async fn prepare(
+        &self,
+        call: &Call,
+        update: &Update,
+    ) -> Result<(Option<SealedPayload>, Option<Version>)> {
+        let Update { target, payload: Some(payload), .. } = update else { return Ok((None, None)) };
+        let view = self.core.view(call).await?;
+        let version = match query::payload(&*view, call.tenant()?, &target.namespace, &target.name)? {
+            // Still proposed, because a retry must find its answer after the secret was deleted. If
+            // the secret appears meanwhile, the unused uid causes `Reseal`.
+            None => new_version(),
+            Some(stored) if self.is_stored(call, &stored, payload).await? => {
+                return Ok((None, Some((stored.0.uid, stored.0.generation))));
+            }
+            Some((meta, _)) => (meta.uid, meta.generation.saturating_add(1)),
+        };
+        Ok((Some(self.seal(call, target, version, payload).await?), None))
+    }
+
+    async fn validate_update(&self, call: &Call, update: Update) -> Result<UpdateResponse> {
+        let Update { target, payload, labels, annotations, expect_uid, expect_revision, warnings } = update;
+        let view = self.core.view(call).await?;
+        let stored = query::payload(&*view, call.tenant()?, &target.namespace, &target.name)?;
+        let stored = stored.ok_or(Failure::Rejected(Reject::NotFound))?;
+        let mut meta = stored.0.clone();
+        let SecretMeta { uid, revision, .. } = meta;
+        if expect_uid.is_some_and(|it| it != uid) || expect_revision.is_some_and(|it| it != revision) {
+            return Err(Failure::Rejected(Reject::PreconditionFailed { uid, revision }));
+        }
+        meta.labels = labels.unwrap_or(meta.labels);
+        meta.annotations = annotations.unwrap_or(meta.annotations);
+        let mut changed = meta != stored.0;
+        if let Some(payload) = payload {
+            // Without this record a caller could guess payloads unaudited.
+            call.record_comparison();
+            if !self.is_stored(call, &stored, &payload).await? {
+                (meta.payload_bytes, meta.summary) = (bytes_of(&payload), self.summary_of(&payload));
+                changed = true;
+            }
+        }
+        Ok(UpdateResponse { secret: Some(meta.into_wire(self.core.region())), changed, warnings })
+    }
+
+    pub async fn delete_secret(&self, call: &mut Call, request: DeleteRequest) -> Result<DeleteResponse> {
+        let (Target { namespace, name }, expect_uid, expect_revision) = requests::delete(&request)?;
+        call.about_secret(&namespace, &name);
+        let kind = CommandKind::DeleteSecret { namespace, name, expect_uid, expect_revision };
+        let response = self.core.propose(call, Some(call.tenant()?), kind).await?;
+        let Outcome::Deleted { secret, used, quota } = response.outcome else {
+            return Err(Failure::UnexpectedOutcome);
+        };
+        call.revision = Some(response.revision);
+        let secret = Some(secret.into_wire(self.core.region()));
+        Ok(DeleteResponse { secret, revision: response.revision, quota_used: used, quota_limit: quota })
+    }
+
+    async fn seal(
+        &self,
+        call: &Call,
+        Target { namespace, name }: &Target,
+        (uid, generation): Version,
+        payload: &Payload,
+    ) -> Result<SealedPayload> {
+        // A follower redirects the caller immediately instead of waiting for a seed.
+        self.core.check_leads()?;
+        let context = self.core.identity().seal_context(call.tenant()?, namespace, name, uid, generation);
+        let (seed_id, sealed) = self.sealing.seal(&context, payload.expose(), call.deadline).await?;
+        let summary = self.summary_of(payload);
+        Ok(SealedPayload { sealed, plaintext_bytes: bytes_of(payload), uid, generation, seed_id, summary })
+    }
+
+    /// `None` while the region may have a node that cannot read summaries.
+    fn summary_of(&self, payload: &Payload) -> Option<Summary> {
+        (self.core.replica().log_format() >= SUMMARIES_AND_PULLERS).then(|| payload.summary())
+    }
+
+    /// A stored payload that does not open counts as different, so that an update can repair it.
+    async fn is_stored(&self, call: &Call, stored: &Stored, payload: &Payload) -> Result<bool> {
+        match self.open(call, call.tenant()?, stored).await {
+            Ok(plaintext) => Ok(equals(&plaintext, payload)),
+            Err(sealing::Error::DoesNotOpen(_)) => Ok(false),
+            // Its seed cannot be opened here, but another one seals: the key may be lost for good.
+            Err(sealing::Error::Unavailable(_)) if self.sealing.can_seal() => Ok(false),
+            Err(error) => Err(error.into()),
+        }
+    }
+
+    /// Compares a retry's payload with the first request's, if that is still stored. The state
+    /// machine cannot, because each attempt seals to different bytes.
+    async fn check_retried_payload(&self, call: &Call, first: &SecretMeta, payload: &Payload) -> Result<()> {
+        check_retry(bytes_of(payload) == first.payload_bytes)?;
+        let (tenant, view) = (call.tenant()?, self.core.replica().read_stale());
+        // A payload that does not open proves nothing against the retry.
+        if let Some(stored) = query::payload(&*view, tenant, &first.namespace, &first.name)?
+            && (stored.0.uid, stored.0.generation) == (first.uid, first.generation)
+            && let Ok(plaintext) = self.open(call, tenant, &stored).await
+        {
+            check_retry(equals(&plaintext, payload))?;
+        }
+        Ok(())
+    }
+}
+
+fn equals(plaintext: &[u8], payload: &Payload) -> bool {
+    Payload::new(plaintext.to_vec()).is_ok_and(|stored| stored.same_as(payload))
+}
+
+fn bytes_of(payload: &Payload) -> u32 {
+    u32::try_from(payload.len()).expect("a Payload has at most 4,096 bytes: its constructor checked")
+}
+
+fn new_version() -> Version {
+    (Uid::from_bytes(*Uuid::new_v4().as_bytes()), FIRST_GENERATION)
+}
