@@ -64,7 +64,7 @@ pub struct Notes {
 
 /// How a request that was carried out is treated.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Weight {
+enum Policy {
     /// Not recorded.
     Reading,
     /// Recorded; the answer does not wait.
@@ -73,7 +73,7 @@ enum Weight {
     Revealing,
 }
 
-impl Weight {
+impl Policy {
     /// Exhaustive, so that a new action is thought about.
     fn of(action: Action) -> Self {
         match action {
@@ -134,10 +134,10 @@ impl Recorder {
         revision: Option<u64>,
         deadline: Instant,
     ) -> Result<()> {
-        match Weight::of(context.action) {
-            Weight::Reading => {}
-            Weight::Changing => self.0.trail.record(self.body(context, "OK", revision)),
-            Weight::Revealing => {
+        match Policy::of(context.action) {
+            Policy::Reading => {}
+            Policy::Changing => self.0.trail.record(self.body(context, "OK", revision)),
+            Policy::Revealing => {
                 let flushed = self.0.trail.record_flushed(self.body(context, "OK", revision));
                 let cause = match timeout_at(deadline.into(), flushed).await {
                     Ok(Ok(())) => return Ok(()),
@@ -160,7 +160,7 @@ impl Recorder {
         let body = || {
             let reason = pi_proto::status::decode(answer).reason;
             let mut notes = context.notes.clone();
-            notes.detail = not_let_in(failure, notes.shown_key.as_ref()).or(notes.detail);
+            notes.detail = authentication_detail(failure, notes.shown_key.as_ref()).or(notes.detail);
             self.body(AuditContext { notes: &notes, ..context }, reason.as_deref().unwrap_or("UNKNOWN"), None)
         };
         match failure {
@@ -173,7 +173,7 @@ impl Recorder {
             | Failure::SeveralCredentialsForImage { .. }
             | Failure::DoesNotOpen(_)
             | Failure::Propose(ProposeError::Unknown(_))
-                if Weight::of(context.action) != Weight::Reading =>
+                if Policy::of(context.action) != Policy::Reading =>
             {
                 self.0.trail.record(body());
             }
@@ -246,7 +246,7 @@ impl Recorder {
 }
 
 /// Why a caller was not let in, which the answer does not say in full: who asks may be an attacker.
-fn not_let_in(failure: &Failure, shown_key: Option<&AccessKeyId>) -> Option<serde_json::Value> {
+fn authentication_detail(failure: &Failure, shown_key: Option<&AccessKeyId>) -> Option<serde_json::Value> {
     let cause = match failure {
         Failure::Token(error) => error.cause(),
         Failure::Unauthenticated(error) => error.cause(),

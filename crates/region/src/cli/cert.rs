@@ -92,11 +92,11 @@ impl Cert {
                 issue.run(&stem, |cluster| format!("pi://{cluster}/region/{region}/node/{node_id}"))
             }
             Self::Gateway { name, issue } => {
-                let told = issue
+                let output = issue
                     .run(&format!("gateway-{name}"), |cluster| format!("pi://{cluster}/gateway/{name}"))?;
                 let hint = "It names no host: give --san for each name that users dial, or configure \
                             tls.user_certificate.\n";
-                Ok(if issue.names.is_empty() { format!("{told}{hint}") } else { told })
+                Ok(if issue.names.is_empty() { format!("{output}{hint}") } else { output })
             }
             Self::Scraper { name, issue } => {
                 anyhow::ensure!(issue.names.is_empty(), "a scraper is not a server: leave out --san");
@@ -207,18 +207,20 @@ mod tests {
     fn mistakes_are_told_with_what_to_do() {
         let temporary = tempfile::tempdir().unwrap();
         let dir = temporary.path();
-        let told = |line: &str| format!("{:#}", run(line, dir).unwrap_err());
-        assert!(told("node --region us --node-id 2 --ca DIR/ca --out DIR/pki").contains("pi-region cert ca"));
+        let output = |line: &str| format!("{:#}", run(line, dir).unwrap_err());
+        assert!(
+            output("node --region us --node-id 2 --ca DIR/ca --out DIR/pki").contains("pi-region cert ca")
+        );
         run("ca --cluster prod --dir DIR/ca", dir).unwrap();
-        assert!(told("ca --cluster prod --dir DIR/ca").contains("never overwritten"));
-        assert!(told("node --region us --node-id 0 --ca DIR/ca --out DIR/pki").contains("/node/0"));
-        assert!(told("scraper --name a/b --ca DIR/ca --out DIR/pki").contains("invalid name"));
-        assert!(told("monitor --name ../b --ca DIR/ca --out DIR/pki").contains("invalid name"));
-        assert!(told("scraper --name s --san h --ca DIR/ca --out DIR/pki").contains("leave out --san"));
-        assert!(told("gateway --name a/b --ca DIR/ca --out DIR/pki").contains("/gateway/a/b"));
-        assert!(told("gateway --name g --san http://h --ca DIR/ca --out DIR/pki").contains("http://h"));
-        assert!(told("gateway --name g --days 9999 --ca DIR/ca --out DIR/pki").contains("fewer days"));
+        assert!(output("ca --cluster prod --dir DIR/ca").contains("never overwritten"));
+        assert!(output("node --region us --node-id 0 --ca DIR/ca --out DIR/pki").contains("/node/0"));
+        assert!(output("scraper --name a/b --ca DIR/ca --out DIR/pki").contains("invalid name"));
+        assert!(output("monitor --name ../b --ca DIR/ca --out DIR/pki").contains("invalid name"));
+        assert!(output("scraper --name s --san h --ca DIR/ca --out DIR/pki").contains("leave out --san"));
+        assert!(output("gateway --name a/b --ca DIR/ca --out DIR/pki").contains("/gateway/a/b"));
+        assert!(output("gateway --name g --san http://h --ca DIR/ca --out DIR/pki").contains("http://h"));
+        assert!(output("gateway --name g --days 9999 --ca DIR/ca --out DIR/pki").contains("fewer days"));
         assert!(run("gateway --name g --ca DIR/ca --out DIR/pki", dir).unwrap().contains("--san"));
-        assert!(told("gateway --name g --ca DIR/ca --out DIR/pki").contains("exists"));
+        assert!(output("gateway --name g --ca DIR/ca --out DIR/pki").contains("exists"));
     }
 }

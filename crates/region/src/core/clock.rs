@@ -32,7 +32,7 @@ const COMPARE_EVERY: Duration = Duration::from_secs(10);
 /// The same while they differ: so soon after they were set right, the region goes by the right time.
 const COMPARE_DIFFERENT_EVERY: Duration = Duration::from_secs(1);
 /// The same until it has been done once, which a node's own proposals wait for.
-const FIRST_LOOK_EVERY: Duration = Duration::from_millis(50);
+const FIRST_CHECK_EVERY: Duration = Duration::from_millis(50);
 /// What clocks may differ by before one counts as wrong, in milliseconds: more than asking takes, and less than tokens (30 s) and
 /// request ids (a minute) leave room for.
 pub const TOLERATED_MS: i64 = 5_000;
@@ -74,7 +74,7 @@ impl Clock {
     }
 
     /// What this machine's clock shows, right or wrong.
-    pub fn shown_ms(&self) -> i64 {
+    pub fn system_ms(&self) -> i64 {
         (self.system)()
     }
 
@@ -179,7 +179,7 @@ pub async fn run<S: Store>(core: Arc<Core<S>>, network: Network) -> anyhow::Resu
     let network = &network;
     let counted_ms = || core.clock.counted_ms();
     // What each clock showed when this node started.
-    let mut shown_ms: BTreeMap<NodeId, i64> = BTreeMap::new();
+    let mut system_ms: BTreeMap<NodeId, i64> = BTreeMap::new();
     loop {
         let known = core.replica.members();
         // Those that decide: a learner that is dead keeps nobody waiting.
@@ -191,15 +191,15 @@ pub async fn run<S: Store>(core: Arc<Core<S>>, network: Network) -> anyhow::Resu
             let time_ms = network.time_ms(*id, member).await.ok()??;
             Some((*id, time_ms - i64::midpoint(before, counted_ms())))
         });
-        shown_ms.retain(|id, _| members.contains_key(id));
-        shown_ms.extend(join_all(asked).await.into_iter().flatten());
+        system_ms.retain(|id, _| members.contains_key(id));
+        system_ms.extend(join_all(asked).await.into_iter().flatten());
         if !members.is_empty() {
-            let own_ms = core.clock.shown_ms() - counted_ms();
-            let ahead_ms = shown_ms.iter().map(|(id, shown)| (*id, shown - own_ms)).collect();
+            let own_ms = core.clock.system_ms() - counted_ms();
+            let ahead_ms = system_ms.iter().map(|(id, shown)| (*id, shown - own_ms)).collect();
             core.clock.compare(ahead_ms, members.len());
         }
         let pause = match core.clock.differ_by() {
-            _ if !core.clock.is_compared() => FIRST_LOOK_EVERY,
+            _ if !core.clock.is_compared() => FIRST_CHECK_EVERY,
             Some(_) => COMPARE_DIFFERENT_EVERY,
             None => COMPARE_EVERY,
         };

@@ -292,8 +292,8 @@ mod tests {
             CredentialRecord { principal: "bob".parse().unwrap(), ..all.clone() },
             CredentialRecord { grant: tenant, ..all.clone() },
         ] {
-            let judged = identities.permit_by(&caller, Some(&now), Action::AccessSecret);
-            assert!(matches!(judged, Err(Failure::Token(jwt::Error::UnknownKey))), "{now:?}");
+            let set_full = identities.permit_by(&caller, Some(&now), Action::AccessSecret);
+            assert!(matches!(set_full, Err(Failure::Token(jwt::Error::UnknownKey))), "{now:?}");
         }
     }
 }

@@ -23,7 +23,7 @@ use super::Core;
 /// The principal of the configured operator.
 const PRINCIPAL: &str = "operator";
 /// How often a node looks whether there is something to do.
-const LOOK_EVERY: Duration = Duration::from_millis(100);
+const CHECK_EVERY: Duration = Duration::from_millis(100);
 /// How long it waits after a proposal that did not come through, or when it need not hurry.
 const RETRY_AFTER: Duration = Duration::from_secs(1);
 /// How long one proposal may take.
@@ -107,7 +107,7 @@ async fn try_to_store<S: Store>(core: &Core<S>, record: &CredentialRecord) -> Op
         return None;
     }
     if !core.leads() {
-        return Some(LOOK_EVERY);
+        return Some(CHECK_EVERY);
     }
     let put = CommandKind::PutCredential(NewCredential { access_key_id, public_key, principal, grant });
     match core.propose_as_node(None, put, Instant::now() + PROPOSE_TIMEOUT).await {
@@ -125,7 +125,7 @@ async fn try_to_store<S: Store>(core: &Core<S>, record: &CredentialRecord) -> Op
             tracing::warn!(%access_key_id, ?outcome, "the configured operator was refused");
             None
         }
-        Err(ProposeError::NotLeader { .. }) => Some(LOOK_EVERY),
+        Err(ProposeError::NotLeader { .. }) => Some(CHECK_EVERY),
         Err(error) => {
             tracing::debug!(%error, "the configured operator could not be stored yet");
             Some(RETRY_AFTER)

@@ -33,8 +33,8 @@ impl Refused {
     }
 
     /// Notes a failed change, if the region is its cause. `id_age_ms` is the age of its request id
-    /// by the nodes' clocks, and `had` the time that was left until its deadline.
-    pub fn note(&self, failure: &Failure, id_age_ms: i64, had: Duration) {
+    /// by the nodes' clocks, and `time_left` the time that was left until its deadline.
+    pub fn note(&self, failure: &Failure, id_age_ms: i64, time_left: Duration) {
         let cause = match failure {
             Failure::Rejected(Reject::RequestTooOld { age_ms }) if id_age_ms < FRESH_MS => {
                 format!("new requests count as {} old, because the region's clocks were ahead", span(*age_ms))
@@ -45,7 +45,9 @@ impl Refused {
             Failure::Rejected(Reject::MachinesFull { limit }) => {
                 format!("the region has {limit} machines, the limit")
             }
-            Failure::Propose(ProposeError::Overloaded | ProposeError::Unknown(_)) if had >= AMPLE_TIME => {
+            Failure::Propose(ProposeError::Overloaded | ProposeError::Unknown(_))
+                if time_left >= AMPLE_TIME =>
+            {
                 "changes are not committed in time; the disks or the network are too slow for the load"
                     .to_owned()
             }

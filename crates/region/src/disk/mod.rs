@@ -5,7 +5,7 @@
 //!
 //! | room is missing | then |
 //! |---|---|
-//! | where the leader is | it hands leadership to a node that has some ([`crate::members::fitness`]); nobody is refused |
+//! | where the leader is | it hands leadership to a node that has some (`members::fitness`); nobody is refused |
 //! | on so many nodes that the others are no majority | the leader refuses what makes the region larger, before it is proposed ([`grows`]) |
 //! | altogether, on a node ([`Levels::last`]) | it takes no entries from others, and lags, until there is room |
 //!
@@ -236,13 +236,13 @@ impl Disk {
     }
 
     /// Notes what was found on this node's disk.
-    pub fn looked(&self, free: u64, levels: Levels) {
+    pub fn set_free(&self, free: u64, levels: Levels) {
         self.free.store(free, Ordering::Relaxed);
         self.floor.store(levels.floor, Ordering::Relaxed);
     }
 
     /// Notes what was found in the region.
-    pub fn judged(&self, found: Option<Full>) {
+    pub fn set_full(&self, found: Option<Full>) {
         let was_full = self.full.borrow().is_some();
         match &found {
             Some(full) if !was_full => {

@@ -138,12 +138,12 @@ fn what_removes_something_goes_on_while_disks_are_full() {
     ];
     let full = |wholly| Some(Full { nodes: vec![(1, 0)], voters: 1, floor: FLOOR, wholly });
     assert!(disk.refuses(&update).is_none());
-    disk.judged(full(false));
+    disk.set_full(full(false));
     assert!(disk.refuses(&update).is_some());
     assert!(goes_on.iter().all(|kind| disk.refuses(kind).is_none()));
-    disk.judged(full(true));
+    disk.set_full(full(true));
     assert!(goes_on.iter().all(|kind| disk.refuses(kind).is_some()), "there is no room for anything");
-    disk.judged(None);
+    disk.set_full(None);
     assert!(disk.refuses(&update).is_none());
 }
 
@@ -153,7 +153,7 @@ fn a_node_takes_entries_until_nearly_nothing_is_left_and_no_snapshot_that_could_
     for (free, entries, snapshot) in
         [(600, true, true), (256, true, true), (255, true, false), (31, false, false)]
     {
-        disk.looked(free * MIB, levels());
+        disk.set_free(free * MIB, levels());
         assert_eq!(disk.has_room(Sent::Entries).is_ok(), entries, "{free} MiB");
         assert_eq!(disk.has_room(Sent::Snapshot).is_ok(), snapshot, "{free} MiB");
     }

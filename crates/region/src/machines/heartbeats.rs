@@ -26,10 +26,10 @@ use pi_types::credential::NodeName;
 
 /// When this node, as the leader, heard of each machine's kubelet. Shared by the service and the scheduler.
 #[derive(Debug, Default)]
-pub struct Heartbeats(Mutex<Heard>);
+pub struct Heartbeats(Mutex<State>);
 
 #[derive(Debug, Default)]
-struct Heard {
+struct State {
     /// The term in which this node leads, and since when; `None`: it does not.
     leads: Option<(u64, Instant)>,
     at: HashMap<NodeName, Beat>,
@@ -50,25 +50,25 @@ pub struct Taken;
 impl Heartbeats {
     /// This node leads in this term. What it heard in an earlier one is of no use: others may have led in between.
     pub fn lead(&self, term: u64) {
-        let mut heard = self.0.lock();
-        if heard.leads.is_none_or(|(led, _)| led != term) {
-            *heard = Heard { leads: Some((term, Instant::now())), at: HashMap::new() };
+        let mut state = self.0.lock();
+        if state.leads.is_none_or(|(led, _)| led != term) {
+            *state = State { leads: Some((term, Instant::now())), at: HashMap::new() };
         }
     }
 
     /// This node does not lead.
     pub fn forget(&self) {
-        *self.0.lock() = Heard::default();
+        *self.0.lock() = State::default();
     }
 
     /// A kubelet lives that acts for its machine, as the log says. Called only where this node was just confirmed to lead.
     /// Fails if another instance is about to replace it.
     pub fn beat(&self, node: &NodeName, instance: Uid, grace: Duration) -> Result<(), Taken> {
-        let mut heard = self.0.lock();
-        if heard.at.get(node).is_some_and(|beat| beat.instance != instance && beat.at.elapsed() < grace) {
+        let mut state = self.0.lock();
+        if state.at.get(node).is_some_and(|beat| beat.instance != instance && beat.at.elapsed() < grace) {
             return Err(Taken);
         }
-        heard.at.insert(node.clone(), Beat { instance, at: Instant::now() });
+        state.at.insert(node.clone(), Beat { instance, at: Instant::now() });
         Ok(())
     }
 
@@ -82,19 +82,19 @@ impl Heartbeats {
         acting: Option<Uid>,
         grace: Duration,
     ) -> Result<(), Taken> {
-        let mut heard = self.0.lock();
+        let mut state = self.0.lock();
         let is_free = |other: Uid| other == instance || ended.contains(&other);
-        let since = match heard.at.get(node) {
+        let since = match state.at.get(node) {
             // Whom the log names beside this one was refused already when this one was let in.
             Some(beat) => (!is_free(beat.instance)).then_some(beat.at),
             None if acting.is_none_or(is_free) => None,
             // Perhaps another leader heard of it a moment ago.
-            None => Some(heard.leads.map_or_else(Instant::now, |(_, since)| since)),
+            None => Some(state.leads.map_or_else(Instant::now, |(_, since)| since)),
         };
         if since.is_some_and(|since| since.elapsed() < grace) {
             return Err(Taken);
         }
-        heard.at.insert(node.clone(), Beat { instance, at: Instant::now() });
+        state.at.insert(node.clone(), Beat { instance, at: Instant::now() });
         Ok(())
     }
 
@@ -105,8 +105,8 @@ impl Heartbeats {
 
     /// For how long this leader has not heard of a machine; where it never has, for how long it leads.
     pub fn silent(&self, node: &NodeName) -> Duration {
-        let heard = self.0.lock();
-        let since = heard.at.get(node).map(|beat| beat.at).or(heard.leads.map(|(_, since)| since));
+        let state = self.0.lock();
+        let since = state.at.get(node).map(|beat| beat.at).or(state.leads.map(|(_, since)| since));
         since.map(|since| since.elapsed()).unwrap_or_default()
     }
 

@@ -43,8 +43,8 @@ pub fn plan(mut waiting: Vec<BoundPod>, candidates: &mut [Candidate]) -> Vec<Dec
             }
             None => {
                 let why = why_none(&pod.node_selector, candidates);
-                let said = pod.status.condition(POD_SCHEDULED).map(|it| it.message.as_str());
-                if said == Some(why.as_str()) {
+                let reported = pod.status.condition(POD_SCHEDULED).map(|it| it.message.as_str());
+                if reported == Some(why.as_str()) {
                     continue;
                 }
                 Placement::Pending(why)
@@ -104,13 +104,13 @@ mod tests {
         Candidate { machine, is_live }
     }
 
-    fn pod(name: &str, created: i64, selector: &[(&str, &str)], said: &str) -> BoundPod {
+    fn pod(name: &str, created: i64, selector: &[(&str, &str)], reported: &str) -> BoundPod {
         let mut status = Status::default();
         status.set_condition(Condition {
             kind: POD_SCHEDULED.to_owned(),
             status: ConditionStatus::False,
             reason: String::new(),
-            message: said.to_owned(),
+            message: reported.to_owned(),
             transition_ms: 0,
         });
         let place = PodPlace {
@@ -181,18 +181,18 @@ mod tests {
 
     #[test]
     fn without_machines_the_pod_is_told_so() {
-        let told = planned(vec![pod("a", 0, &[], "")], Vec::new());
+        let lines = planned(vec![pod("a", 0, &[], "")], Vec::new());
         assert_eq!(
-            told,
+            lines,
             ["a: no kubelet has registered in this region yet; the pod is bound as soon as one has"]
         );
     }
 
     #[test]
     fn a_machines_last_place_is_given_once() {
-        let told =
+        let lines =
             planned(vec![pod("a", 0, &[], ""), pod("b", 1, &[], "")], vec![machine("m1", 0, 1, &[], true)]);
-        assert_eq!(told[0], "a -> m1");
-        assert!(told[1].starts_with("b: 0/1 machines are available: 1 without room"), "{told:?}");
+        assert_eq!(lines[0], "a -> m1");
+        assert!(lines[1].starts_with("b: 0/1 machines are available: 1 without room"), "{lines:?}");
     }
 }

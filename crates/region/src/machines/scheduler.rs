@@ -23,7 +23,7 @@ use crate::Result;
 use crate::core::{Core, View};
 
 /// How often it is looked who is heard of.
-const LOOK_EVERY: Duration = Duration::from_millis(500);
+const CHECK_EVERY: Duration = Duration::from_millis(500);
 /// How long one decision may take to be applied.
 const PROPOSE_TIMEOUT: Duration = Duration::from_secs(2);
 /// Decisions on their way at once: few beside what users do.
@@ -53,7 +53,7 @@ pub async fn run<S: Store>(machines: Arc<Machines<S>>) -> anyhow::Result<()> {
             settled = None;
         }
         tokio::select! {
-            () = sleep(LOOK_EVERY) => {}
+            () = sleep(CHECK_EVERY) => {}
             Ok(()) = changed.changed() => {}
         }
     }

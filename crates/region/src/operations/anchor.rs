@@ -21,7 +21,7 @@ use crate::{Failure, Result};
 /// Heads that followers reported and that were not proposed yet; what is more comes again.
 pub const REPORTS_MAX: usize = 64;
 /// How long a proposal, or telling the leader, may take.
-const PATIENCE: Duration = Duration::from_secs(5);
+const TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Anchors this node's head each `every`, and those that others report, until shutdown.
 /// Failures are retried.
@@ -87,7 +87,7 @@ async fn anchor_own<S: Store>(node: &Operations<S>, suspicious: &mut bool) -> Re
     }
     let Some(member) = node.core.replica().members().nodes.remove(&leader) else { return Ok(()) };
     let report = ReportedHead { node_id: me, sequence: head.sequence, hash: head.hash.0 };
-    if let Err(error) = node.network.report_audit_head(leader, &member, &report, PATIENCE).await {
+    if let Err(error) = node.network.report_audit_head(leader, &member, &report, TIMEOUT).await {
         tracing::debug!(%error, leader, "the leader was not told this node's audit head");
     }
     Ok(())
@@ -95,7 +95,7 @@ async fn anchor_own<S: Store>(node: &Operations<S>, suspicious: &mut bool) -> Re
 
 async fn propose<S: Store>(node: &Operations<S>, of: NodeId, head: Head) -> Result<()> {
     let kind = CommandKind::AuditHead { node_id: of, sequence: head.sequence, hash: head.hash.0 };
-    match node.core.propose_as_node(None, kind, Instant::now() + PATIENCE).await? {
+    match node.core.propose_as_node(None, kind, Instant::now() + TIMEOUT).await? {
         Outcome::AuditHeadSet => tracing::debug!(of, record = head.sequence, "an audit head is anchored"),
         Outcome::Rejected(reject) => {
             tracing::warn!(of, record = head.sequence, ?reject, "an audit head was refused");

@@ -13,7 +13,7 @@ use super::members::Inspection;
 use crate::disk::{Disk, Levels};
 
 /// How often a node looks at its own disk. Whoever fills it at a gigabyte a second is noticed while there is something left.
-const LOOK_EVERY: Duration = Duration::from_millis(250);
+const CHECK_EVERY: Duration = Duration::from_millis(250);
 /// For how long a node that does not answer any more counts as it was.
 const REMEMBER: Duration = Duration::from_secs(10);
 
@@ -23,16 +23,16 @@ pub async fn run<S: Store>(node: Arc<Operations<S>>, threads: Threads) -> anyhow
     loop {
         let (store, configured) = (Arc::clone(node.core.replica().store()), node.local.disk.configured);
         // A disk that answers late must not keep anybody else waiting.
-        let look = threads.blocking(move || look(&*store, configured, held));
-        let (free, levels, holds) = look.await.context("data_dir")?;
+        let measure = threads.blocking(move || measure(&*store, configured, held));
+        let (free, levels, holds) = measure.await.context("data_dir")?;
         held = holds;
-        node.local.disk.looked(free, levels);
-        tokio::time::sleep(LOOK_EVERY).await;
+        node.local.disk.set_free(free, levels);
+        tokio::time::sleep(CHECK_EVERY).await;
     }
 }
 
 /// How much is free, how much should be, and how much is held in reserve now.
-fn look<S: Store>(store: &S, configured: u64, held: u64) -> std::io::Result<(u64, Levels, u64)> {
+fn measure<S: Store>(store: &S, configured: u64, held: u64) -> std::io::Result<(u64, Levels, u64)> {
     let stats = store.stats()?;
     let levels = Levels::new(configured, stats.state_file_bytes.max(stats.log_file_bytes));
     let free = store.free_bytes()?;
@@ -61,14 +61,14 @@ impl Disks {
         let now = Instant::now();
         self.0.retain(|id, _| seen.members.nodes.contains_key(id));
         for node in &seen.nodes {
-            match &node.said {
+            match &node.status {
                 Ok(status) => _ = self.0.insert(node.id, (status.disk_free_bytes, now)),
                 Err(_) => _ = self.0.entry(node.id).or_insert((u64::MAX, now)),
             }
         }
         let recent = self.0.iter().filter(|(_, (_, at))| at.elapsed() < REMEMBER);
         let free = recent.map(|(id, (free, _))| (*id, *free)).collect();
-        disk.judged(crate::disk::judge(
+        disk.set_full(crate::disk::judge(
             &seen.members.voter_sets,
             &free,
             disk.levels(),
@@ -79,6 +79,6 @@ impl Disks {
     /// Leaves the decision to another leader.
     pub fn forget(&mut self, disk: &Disk) {
         self.0.clear();
-        disk.judged(None);
+        disk.set_full(None);
     }
 }

@@ -91,7 +91,7 @@ impl<S: Store> Duties for Operations<S> {
     }
 
     fn clock_ms(&self) -> i64 {
-        self.core.clock().shown_ms()
+        self.core.clock().system_ms()
     }
 
     fn drain(&self) {

@@ -44,12 +44,12 @@ impl<S: Store> Operations<S> {
             last_backup_ms: self.backups.last_ms(),
             log_format: command_format(),
             region_log_format: self.core.replica().log_format(),
-            clock_ms: self.core.clock().shown_ms(),
-            out_of_reach: self.out_of_reach.lately(),
+            clock_ms: self.core.clock().system_ms(),
+            out_of_reach: self.out_of_reach.current(),
             certificate_failure: self.local.security.failure().unwrap_or_default(),
             backup_failure: self.backups.failure(),
             changes_refused: self.core.refused().cause().unwrap_or_default(),
-            outdated_seeds: self.outdated_seeds.lately(),
+            outdated_seeds: self.outdated_seeds.current(),
         })
     }
 }

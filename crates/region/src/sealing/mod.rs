@@ -72,7 +72,7 @@ impl Sealing {
     }
 
     /// Whether seeds of the region are known not to open.
-    pub(crate) fn in_trouble(&self) -> bool {
+    pub(crate) fn has_unopened_seeds(&self) -> bool {
         self.trouble.lock().is_some()
     }
 
@@ -129,7 +129,9 @@ impl Sealing {
 
     /// Whether payloads are opened now.
     pub fn can_open(&self) -> bool {
-        self.monitor.may_read().is_ok() && !self.in_trouble() && self.keyring.borrow().active().is_some()
+        self.monitor.may_read().is_ok()
+            && !self.has_unopened_seeds()
+            && self.keyring.borrow().active().is_some()
     }
 
     /// How the KMS is, and a line for operators that also tells which seeds are not open and why.
@@ -158,7 +160,7 @@ impl Sealing {
             return now;
         }
         let mut changes = self.keyring.subscribe();
-        let settled = changes.wait_for(|keyring| wanted(keyring) || self.in_trouble());
+        let settled = changes.wait_for(|keyring| wanted(keyring) || self.has_unopened_seeds());
         // At the deadline the caller finds what is missing.
         let _ = tokio::time::timeout_at(deadline.into(), settled).await;
         self.keyring()

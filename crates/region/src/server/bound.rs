@@ -32,16 +32,16 @@ pub struct Bound {
     /// `None`: as many as come.
     permits: Option<Arc<Semaphore>>,
     /// Who leads, as far as this node knows.
-    leader: LeaderNow,
+    leader: CurrentLeader,
     metrics: Arc<Metrics>,
     /// `None`: nobody collects traces.
     traces: Option<Traces>,
 }
 
-type LeaderNow = Arc<dyn Fn() -> Option<NodeId> + Send + Sync>;
+type CurrentLeader = Arc<dyn Fn() -> Option<NodeId> + Send + Sync>;
 
 /// A request that was let in. Until it ends, it takes one of the places.
-pub struct Begun {
+pub struct Admitted {
     metrics: Arc<Metrics>,
     running: Running,
     traced: Option<Traced>,
@@ -53,7 +53,7 @@ impl Bound {
     pub fn new(
         region: &str,
         limits: &Limits,
-        leader: LeaderNow,
+        leader: CurrentLeader,
         metrics: Arc<Metrics>,
         traces: Option<Traces>,
     ) -> Self {
@@ -63,7 +63,7 @@ impl Bound {
     }
 
     /// The same without the bound: errors are translated, nothing is refused. What gateways ask for themselves is not traced.
-    pub fn lifted(&self) -> Self {
+    pub fn without_limit(&self) -> Self {
         Self { permits: None, traces: None, ..self.clone() }
     }
 
@@ -74,7 +74,7 @@ impl Bound {
 
     /// Lets a request in, if there is room.
     /// Counts a refusal in the metrics.
-    pub fn begin(&self, path: &str, headers: &mut HeaderMap) -> Result<Begun, Status> {
+    pub fn begin(&self, path: &str, headers: &mut HeaderMap) -> Result<Admitted, Status> {
         let running = self.metrics.begin(path);
         let Ok(place) = self.permits.clone().map(Semaphore::try_acquire_owned).transpose() else {
             let status = status::overloaded(&self.region, self.requests_max, (self.leader)());
@@ -83,7 +83,7 @@ impl Bound {
         };
         let begin = |traces: &Traces| traces.begin(path, &self.region, REQUEST_ID, headers);
         let traced = self.traces.as_ref().map(begin);
-        Ok(Begun { metrics: Arc::clone(&self.metrics), running, traced, _place: place })
+        Ok(Admitted { metrics: Arc::clone(&self.metrics), running, traced, _place: place })
     }
 
     /// What to answer in place of a refusal that is not ours. tonic refuses by itself, and without details, what does not decode,
@@ -109,7 +109,7 @@ impl Bound {
     }
 }
 
-impl Begun {
+impl Admitted {
     /// Does the work.
     pub async fn during<F: Future>(&self, work: F) -> F::Output {
         match &self.traced {
@@ -153,19 +153,19 @@ where
 
     fn call(&mut self, request: Request<Body>) -> Self::Future {
         let (mut head, body) = request.into_parts();
-        let begun = match self.bound.begin(head.uri.path(), &mut head.headers) {
-            Ok(begun) => begun,
+        let admitted = match self.bound.begin(head.uri.path(), &mut head.headers) {
+            Ok(admitted) => admitted,
             Err(status) => return Box::pin(ready(Ok(status.into_http()))),
         };
         let answer = self.service.call(Request::from_parts(head, body));
         let bound = self.bound.clone();
         Box::pin(async move {
-            let response = begun.during(answer).await?;
+            let response = admitted.during(answer).await?;
             let headers = response.headers();
             let refused =
                 headers.contains_key(Status::GRPC_STATUS).then(|| Status::from_header_map(headers)).flatten();
             let ours = refused.as_ref().and_then(|status| bound.translate(T::NAME, status));
-            begun.end(ours.as_ref().or(refused.as_ref()));
+            admitted.end(ours.as_ref().or(refused.as_ref()));
             Ok(ours.map_or(response, Status::into_http))
         })
     }

@@ -104,7 +104,7 @@ pub(crate) fn routes<S: Store>(
     let (target, shutdown) = (Arc::new(Target::new(relayed, bound.clone())), shutdown.child());
     let routing = RoutingService { core: core.clone(), operations: operations.clone(), target, shutdown };
     let routing = RoutingServer::new(routing).max_decoding_message_size(CLIENT_MESSAGE_BYTES_MAX);
-    routes = routes.add_service(bound.lifted().around(routing));
+    routes = routes.add_service(bound.without_limit().around(routing));
     if config.plain.reflection {
         let reflection = tonic_reflection::server::Builder::configure()
             .register_encoded_file_descriptor_set(pi_proto::FILE_DESCRIPTOR_SET)

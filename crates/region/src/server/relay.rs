@@ -71,17 +71,17 @@ async fn relay(
 ) -> Result<Bytes, Status> {
     let malformed = || Status::internal("the gateway relayed a malformed request");
     let mut headers = pi_proto::relay::from_wire(request.headers).ok_or_else(malformed)?;
-    let begun = bound.begin(method.path, &mut headers)?;
+    let admitted = bound.begin(method.path, &mut headers)?;
     let mut message = request.body;
     let answer = if frame::message_of(&message).is_ok() {
         message.advance(frame::PREFIX_BYTES);
         let request = Request::from_parts(MetadataMap::from_headers(headers), extensions, message);
-        begun.during(method.call(request)).await
+        admitted.during(method.call(request)).await
     } else {
         Err(malformed())
     };
     let answer = answer.map_err(|status| bound.translate(method.service(), &status).unwrap_or(status));
-    begun.end(answer.as_ref().err());
+    admitted.end(answer.as_ref().err());
     answer
 }
 

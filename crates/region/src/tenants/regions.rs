@@ -19,7 +19,7 @@ use crate::validate::Freshness;
 
 #[tonic::async_trait]
 impl<S: Store> Regions for Tenants<S> {
-    /// Needs no credential: it reveals no more than the node's certificate does.
+    /// Needs no credential: it reveals no more than connecting does.
     async fn list_regions(&self, _: Request<ListRegionsRequest>) -> Reply<ListRegionsResponse> {
         let available = self.core.replica().members().leader.is_some();
         let regions = vec![Region { name: self.core.region().to_string(), available }];

@@ -31,7 +31,7 @@ use crate::core::Core;
 use crate::{Failure, Result};
 
 /// How long a node may take to show that it runs.
-const KNOCK_TIMEOUT: Duration = Duration::from_secs(2);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// What a node knows of its own backups.
 pub struct Backups<S: Store> {
@@ -91,8 +91,9 @@ fn may_found(config: &Checked, members: &Membership) -> anyhow::Result<()> {
     check_owner(&config.plain.data_dir)?;
     for (id, member) in members.nodes().filter(|(id, _)| **id != config.identity.node_id) {
         let addresses = member.raft_address.to_socket_addrs().into_iter().flatten();
-        let runs =
-            addresses.into_iter().any(|address| TcpStream::connect_timeout(&address, KNOCK_TIMEOUT).is_ok());
+        let runs = addresses
+            .into_iter()
+            .any(|address| TcpStream::connect_timeout(&address, CONNECT_TIMEOUT).is_ok());
         ensure!(
             !runs,
             "node {id} runs, at {}: a region that two groups serve loses what one of them takes. Stop every other node first, and keep it from \

@@ -44,8 +44,8 @@ impl Survivor {
     pub fn read(text: &str) -> Result<Self, String> {
         let from_file = std::fs::read_to_string(Path::new(text));
         // All that the command printed will do.
-        let said = from_file.as_deref().unwrap_or(text);
-        let line = said.lines().find(|line| line.starts_with('{')).unwrap_or(said);
+        let output = from_file.as_deref().unwrap_or(text);
+        let line = output.lines().find(|line| line.starts_with('{')).unwrap_or(output);
         serde_json::from_str(line).map_err(|error| {
             format!("expected the line that `pi-region recover` prints on another node, or a file with it: {error}")
         })
@@ -83,7 +83,7 @@ pub fn recover(config: &Checked, others: &[Survivor], resolve: Resolve) -> anyho
         return found_alone(config, &Membership::default());
     }
     check_owner(&config.plain.data_dir)?;
-    let (me, members) = look(config)?;
+    let (me, members) = read_survivor(config)?;
     judge(&me, others)?;
     let Survivor { node, region, group, term, index, committed, .. } = &me;
     let found = format!(
@@ -102,7 +102,7 @@ pub fn recover(config: &Checked, others: &[Survivor], resolve: Resolve) -> anyho
     ))
 }
 
-fn look(config: &Checked) -> anyhow::Result<(Survivor, Membership)> {
+fn read_survivor(config: &Checked) -> anyhow::Result<(Survivor, Membership)> {
     let store = RocksStore::open(&config.plain.data_dir, &config.expected_marker(), Options::default())
         .with_context(|| {
             format!("opening data_dir {}; the node must not run", config.plain.data_dir.display())

@@ -22,7 +22,7 @@ use super::file::verify;
 use crate::operations::Operations;
 
 /// How often it is looked at most whether one is due.
-const LOOK_EVERY: Duration = Duration::from_secs(10);
+const CHECK_EVERY: Duration = Duration::from_secs(10);
 const EXTENSION: &str = "pibackup";
 
 /// The section `[backup]` of a node's configuration.
@@ -63,7 +63,7 @@ pub async fn run<S: Store>(node: Arc<Operations<S>>, threads: Threads) -> anyhow
         shutdown.requested().await;
         return Ok(());
     };
-    let look_every = LOOK_EVERY.min(Duration::from_secs(config.every_s));
+    let look_every = CHECK_EVERY.min(Duration::from_secs(config.every_s));
     let backups = &node.backups;
     while !shutdown.is_requested() {
         let (shared, dir) = (Arc::clone(backups), dir.clone());

@@ -22,7 +22,7 @@ use crate::Failure;
 use crate::sealing::wrapped;
 
 /// How often a node looks while the region has no seed yet, or none that is open here.
-const LOOK_EVERY: Duration = Duration::from_millis(50);
+const CHECK_EVERY: Duration = Duration::from_millis(50);
 /// How often otherwise. Changes of the seeds and of the KMS's key wake it at once; a new leader notices here what is left.
 const IDLE: Duration = Duration::from_secs(1);
 /// How long a node waits after the KMS, or a proposal, failed.
@@ -34,7 +34,7 @@ const RETIRED_FOR: Duration = Duration::from_secs(60);
 
 /// What a look found to be wrong; none is fatal, all are tried again.
 #[derive(Debug, thiserror::Error)]
-enum Trouble {
+enum Error {
     #[error("{0}")]
     Kms(#[from] kms::Error),
     #[error("the region stores a wrapped seed {0} that this version cannot read")]
@@ -75,7 +75,7 @@ pub async fn run<S: Store>(node: Arc<Keys<S>>) -> anyhow::Result<()> {
     let mut keys = node.sealing.monitor().key_ids();
     let mut retired = BTreeMap::new();
     let mut pause = None;
-    let mut told = (None, None);
+    let mut logged = (None, None);
     loop {
         seeds.mark_unchanged();
         keys.mark_unchanged();
@@ -85,19 +85,19 @@ pub async fn run<S: Store>(node: Arc<Keys<S>>) -> anyhow::Result<()> {
             Ok(wait) => (wait, None),
             Err(why) => (RETRY_AFTER, Some(why.to_string())),
         };
-        if trouble != told.0 {
+        if trouble != logged.0 {
             match &trouble {
                 Some(trouble) => tracing::warn!(%trouble, "seeds of the region are not open on this node"),
                 None => tracing::info!("the region's seeds are open on this node"),
             }
         }
-        if concern != told.1 {
+        if concern != logged.1 {
             node.sealing.note(concern.clone());
             if let Some(concern) = &concern {
                 tracing::warn!(%concern, "the leader cannot see to the region's seeds");
             }
         }
-        told = (trouble, concern);
+        logged = (trouble, concern);
         tokio::select! {
             () = tokio::time::sleep(wait) => {}
             _ = seeds.changed() => {}
@@ -108,7 +108,7 @@ pub async fn run<S: Store>(node: Arc<Keys<S>>) -> anyhow::Result<()> {
 
 /// Opens the seeds that the state has and this node has not, the active one first, and seals with that one from now on.
 /// While it is not open, this node seals with none: the region may not take what another one sealed.
-async fn open<S: Store>(node: &Keys<S>, retired: &mut BTreeMap<SeedId, Instant>) -> Result<(), Trouble> {
+async fn open<S: Store>(node: &Keys<S>, retired: &mut BTreeMap<SeedId, Instant>) -> Result<(), Error> {
     let mut stored = node.stored()?;
     stored.seeds.sort_by_key(|seed| Some(seed.id) != stored.active);
     let before = node.sealing.keyring();
@@ -149,20 +149,20 @@ async fn open<S: Store>(node: &Keys<S>, retired: &mut BTreeMap<SeedId, Instant>)
     activate(&mut keyring);
     let now = node.sealing.keyring();
     let same = keyring.active() == now.active() && keyring.seed_ids().eq(now.seed_ids());
-    if !same || trouble.is_some() || node.sealing.in_trouble() {
+    if !same || trouble.is_some() || node.sealing.has_unopened_seeds() {
         node.sealing.publish(keyring, trouble.as_ref().map(ToString::to_string));
     }
     trouble.map_or(Ok(()), Err)
 }
 
 /// What only the leader does: the first seed, and wrapping with the KMS's present key. How long until the next look.
-async fn lead<S: Store>(node: &Keys<S>, pause: &mut Option<Pause>) -> Result<Duration, Trouble> {
+async fn lead<S: Store>(node: &Keys<S>, pause: &mut Option<Pause>) -> Result<Duration, Error> {
     let stored = node.stored()?;
     let leads = node.core.leads();
     let monitor = node.sealing.monitor();
     if stored.active.is_none() {
         if !leads || monitor.may_write().is_err() {
-            return Ok(LOOK_EVERY);
+            return Ok(CHECK_EVERY);
         }
         let put = node.new_seed(SeedId::NONE).await?;
         return Ok(propose(node, put).await);
@@ -175,7 +175,7 @@ async fn lead<S: Store>(node: &Keys<S>, pause: &mut Option<Pause>) -> Result<Dur
             continue;
         }
         if let Some(pause) = pause.as_ref().filter(|pause| tokio::time::Instant::now() < pause.until) {
-            return Err(Trouble::Paused(pause.cause.clone()));
+            return Err(Error::Paused(pause.cause.clone()));
         }
         // One that fails keeps no other from it.
         if let Err(error) = wrap_again(node, seed).await {
@@ -184,7 +184,7 @@ async fn lead<S: Store>(node: &Keys<S>, pause: &mut Option<Pause>) -> Result<Dur
     }
     let Some(trouble) = trouble else { return Ok(IDLE) };
     let interval = match trouble {
-        Trouble::KeysDiffer { .. } => monitor.windows().poll,
+        Error::KeysDiffer { .. } => monitor.windows().poll,
         _ => monitor.windows().poll_failing,
     };
     *pause = Some(Pause { until: tokio::time::Instant::now() + interval, cause: trouble.to_string() });
@@ -195,7 +195,7 @@ async fn lead<S: Store>(node: &Keys<S>, pause: &mut Option<Pause>) -> Result<Dur
 ///
 /// The KMS is asked anew which key that is: by an older answer, a node that is behind would wrap with a key that is about to
 /// be taken away. A provider that wraps with another key than it names would have this repeated without end.
-async fn wrap_again<S: Store>(node: &Keys<S>, seed: &Seed) -> Result<(), Trouble> {
+async fn wrap_again<S: Store>(node: &Keys<S>, seed: &Seed) -> Result<(), Error> {
     let wrapped = decode(seed)?;
     let monitor = node.sealing.monitor();
     let present = monitor.poll().await?.key_id;
@@ -209,7 +209,7 @@ async fn wrap_again<S: Store>(node: &Keys<S>, seed: &Seed) -> Result<(), Trouble
     };
     let again = kms::wrap_seed(monitor.kms(), &opened, wrapped.created_ms).await?;
     if again.key_id != present {
-        return Err(Trouble::KeysDiffer { status: present, encrypt: again.key_id });
+        return Err(Error::KeysDiffer { status: present, encrypt: again.key_id });
     }
     tracing::info!(
         seed = %seed.id, from = wrapped.key_id, to = again.key_id, "a seed is wrapped with the KMS's present key"
@@ -220,11 +220,11 @@ async fn wrap_again<S: Store>(node: &Keys<S>, seed: &Seed) -> Result<(), Trouble
     Ok(())
 }
 
-fn decode(seed: &Seed) -> Result<WrappedSeed, Trouble> {
-    wrapped::decode(seed).ok_or(Trouble::Unreadable(seed.id))
+fn decode(seed: &Seed) -> Result<WrappedSeed, Error> {
+    wrapped::decode(seed).ok_or(Error::Unreadable(seed.id))
 }
 
-async fn unwrap<S: Store>(node: &Keys<S>, seed: &Seed) -> Result<pi_seal::Seed, Trouble> {
+async fn unwrap<S: Store>(node: &Keys<S>, seed: &Seed) -> Result<pi_seal::Seed, Error> {
     Ok(kms::unwrap_seed(node.sealing.monitor().kms(), &decode(seed)?).await?)
 }
 
@@ -236,13 +236,13 @@ async fn propose<S: Store>(node: &Keys<S>, put: CommandKind) -> Duration {
         }
         Ok(Outcome::Rejected(Reject::SeedMoved { active })) => {
             tracing::info!(seed = %active, "the region has another seed than this node thought");
-            LOOK_EVERY
+            CHECK_EVERY
         }
         Ok(outcome) => {
             tracing::warn!(?outcome, "a seed was refused");
             RETRY_AFTER
         }
-        Err(ProposeError::NotLeader { .. }) => LOOK_EVERY,
+        Err(ProposeError::NotLeader { .. }) => CHECK_EVERY,
         Err(error) => {
             tracing::debug!(%error, "a seed could not be stored yet");
             RETRY_AFTER

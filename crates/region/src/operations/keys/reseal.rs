@@ -20,7 +20,7 @@ use crate::sealing::Error;
 use crate::{Failure, Result};
 
 /// How often a leader looks whether something is left; a change of the seeds wakes it at once.
-const LOOK_EVERY: Duration = Duration::from_secs(1);
+const CHECK_EVERY: Duration = Duration::from_secs(1);
 /// How long it waits after a pass that could seal nothing anew, unless something else changed: an operator must look.
 const UNREADABLE_AFTER: Duration = Duration::from_secs(60);
 /// Payloads looked at before the state is read anew.
@@ -40,7 +40,7 @@ struct Pass {
 }
 
 /// What came of one payload.
-enum One {
+enum Attempt {
     Resealed,
     DoesNotOpen,
     SeedNotOpen(String),
@@ -53,9 +53,9 @@ pub async fn run<S: Store>(node: Arc<Keys<S>>) -> anyhow::Result<()> {
     let mut stuck = None;
     loop {
         seeds.mark_unchanged();
-        let wait = node.core.stop_if_fatal(look(&node, &mut stuck).await).unwrap_or_else(|failure| {
+        let wait = node.core.stop_if_fatal(step(&node, &mut stuck).await).unwrap_or_else(|failure| {
             tracing::debug!(%failure, "sealing anew goes on later");
-            LOOK_EVERY
+            CHECK_EVERY
         });
         _ = timeout(wait, seeds.changed()).await;
     }
@@ -75,13 +75,13 @@ struct Stuck {
 }
 
 /// One look, and the work it finds. How long until the next.
-async fn look<S: Store>(node: &Keys<S>, stuck: &mut Option<Stuck>) -> Result<Duration> {
+async fn step<S: Store>(node: &Keys<S>, stuck: &mut Option<Stuck>) -> Result<Duration> {
     if !node.core.leads() {
-        return Ok(LOOK_EVERY);
+        return Ok(CHECK_EVERY);
     }
     let seeds = node.stored()?;
     let Some(active) = seeds.active.filter(|active| node.sealing.keyring().active() == Some(*active)) else {
-        return Ok(LOOK_EVERY);
+        return Ok(CHECK_EVERY);
     };
     let left = waiting(&seeds);
     if let Some(before) = &stuck
@@ -89,13 +89,13 @@ async fn look<S: Store>(node: &Keys<S>, stuck: &mut Option<Stuck>) -> Result<Dur
         && before.since.elapsed() < UNREADABLE_AFTER
         && left > 0
     {
-        return Ok(LOOK_EVERY);
+        return Ok(CHECK_EVERY);
     }
     *stuck = None;
     if left > 0 {
         // Resealing writes every payload again.
         if node.disk.full().is_some() {
-            return Ok(LOOK_EVERY);
+            return Ok(CHECK_EVERY);
         }
         tracing::info!(payloads = left, seed = %active, "sealing payloads anew");
         let pass = pass(node, active).await?;
@@ -105,7 +105,7 @@ async fn look<S: Store>(node: &Keys<S>, stuck: &mut Option<Stuck>) -> Result<Dur
         }
         if pass.resealed == 0 && pass.unreadable > 0 {
             *stuck = Some(Stuck { since: Instant::now(), active, left });
-            return Ok(LOOK_EVERY);
+            return Ok(CHECK_EVERY);
         }
         return Ok(Duration::ZERO);
     }
@@ -119,7 +119,7 @@ async fn look<S: Store>(node: &Keys<S>, stuck: &mut Option<Stuck>) -> Result<Dur
             outcome => tracing::debug!(seed = %seed.id, ?outcome, "the seed is not retired yet"),
         }
     }
-    Ok(LOOK_EVERY)
+    Ok(CHECK_EVERY)
 }
 
 async fn pass<S: Store>(node: &Keys<S>, active: SeedId) -> Result<Pass> {
@@ -133,9 +133,9 @@ async fn pass<S: Store>(node: &Keys<S>, active: SeedId) -> Result<Pass> {
             .buffer_unordered(CONCURRENCY);
         while let Some(one) = done.next().await {
             match one? {
-                One::Resealed => pass.resealed += 1,
-                One::DoesNotOpen => pass.unreadable += 1,
-                One::SeedNotOpen(cause) => {
+                Attempt::Resealed => pass.resealed += 1,
+                Attempt::DoesNotOpen => pass.unreadable += 1,
+                Attempt::SeedNotOpen(cause) => {
                     pass.unreadable += 1;
                     pass.unopened = Some(cause);
                 }
@@ -157,7 +157,7 @@ async fn reseal<S: Store>(
     active: SeedId,
     place: SecretPlace,
     present: SealedPayload,
-) -> Result<One> {
+) -> Result<Attempt> {
     let deadline = Instant::now() + TIMEOUT;
     let SecretPlace { tenant, namespace, name } = place;
     let context =
@@ -169,9 +169,9 @@ async fn reseal<S: Store>(
                 %tenant, %namespace, %name, %error,
                 "a stored payload cannot be sealed anew; until it is written anew or deleted, its seed stays"
             );
-            return Ok(One::DoesNotOpen);
+            return Ok(Attempt::DoesNotOpen);
         }
-        Err(Error::Unavailable(cause)) => return Ok(One::SeedNotOpen(cause)),
+        Err(Error::Unavailable(cause)) => return Ok(Attempt::SeedNotOpen(cause)),
     };
     let (seed_id, sealed) = node.sealing.seal(&context, &plaintext, deadline).await?;
     let payload = SealedPayload { sealed, seed_id, ..present };
@@ -183,7 +183,7 @@ async fn reseal<S: Store>(
     let kind = CommandKind::Reseal { namespace: namespace.clone(), name: name.clone(), expect_seed, payload };
     match node.core.propose_as_node(Some(tenant.clone()), kind, deadline).await? {
         // Missed: updated or deleted meanwhile, which leaves nothing to do.
-        Outcome::Resealed | Outcome::Rejected(Reject::ResealMissed) => Ok(One::Resealed),
+        Outcome::Resealed | Outcome::Rejected(Reject::ResealMissed) => Ok(Attempt::Resealed),
         Outcome::SealAgain { .. } => Err(Failure::Unsettled),
         outcome => {
             tracing::warn!(%tenant, %namespace, %name, ?outcome, "sealing anew was refused");

@@ -103,7 +103,7 @@ pub fn alarms(seen: &Inspection, region: &str) -> Vec<Alarm> {
     let decides = seen.strength().missing == 0;
     for node in &seen.nodes {
         let id = node.id;
-        match &node.said {
+        match &node.status {
             Err(silence) => all.push(of_silence(silence, id, region, decides)),
             Ok(status) => {
                 if !seen.members.voters.contains(&id) {

@@ -16,7 +16,7 @@ use crate::operations::Operations;
 /// How long the chosen one may take to lead; then the others have elected somebody, or will.
 const HAND_OVER_TIMEOUT: Duration = Duration::from_secs(2);
 /// How often it is looked whether it does.
-const LOOK_EVERY: Duration = Duration::from_millis(5);
+const CHECK_EVERY: Duration = Duration::from_millis(5);
 /// How long giving up leadership takes at most.
 pub const HANDING_OVER_MAX: Duration = super::ASK_TIMEOUT.saturating_add(HAND_OVER_TIMEOUT);
 
@@ -69,7 +69,7 @@ impl<S: Store> Operations<S> {
             match self.core.replica().leader() {
                 Some(leader) if leader != self.core.node_id() => return Some(leader),
                 _ if Instant::now() >= deadline => return None,
-                _ => tokio::time::sleep(LOOK_EVERY).await,
+                _ => tokio::time::sleep(CHECK_EVERY).await,
             }
         }
     }

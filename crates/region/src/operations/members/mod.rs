@@ -56,18 +56,18 @@ pub struct Inspected {
     pub id: NodeId,
     pub member: Member,
     /// What it says of itself, or why it says nothing.
-    pub said: Result<Box<StatusResponse>, Silence>,
+    pub status: Result<Box<StatusResponse>, Silence>,
 }
 
 impl Inspection {
     /// What a member says of itself, if it answers.
     pub fn status(&self, id: NodeId) -> Option<&StatusResponse> {
-        self.nodes.iter().find(|node| node.id == id)?.said.as_deref().ok()
+        self.nodes.iter().find(|node| node.id == id)?.status.as_deref().ok()
     }
 
     /// Those that answer.
     pub fn answering(&self) -> impl Iterator<Item = (NodeId, &StatusResponse)> {
-        self.nodes.iter().filter_map(|node| Some((node.id, node.said.as_deref().ok()?)))
+        self.nodes.iter().filter_map(|node| Some((node.id, node.status.as_deref().ok()?)))
     }
 
     /// How many more of the answering voters may fail, or how many are missing.
@@ -84,7 +84,7 @@ impl Inspection {
     /// Why a member says nothing, in words.
     pub fn silence(&self, id: NodeId) -> &str {
         let node = self.nodes.iter().find(|node| node.id == id);
-        node.and_then(|node| node.said.as_ref().err()).map_or("it was not asked", |silence| &silence.text)
+        node.and_then(|node| node.status.as_ref().err()).map_or("it was not asked", |silence| &silence.text)
     }
 
     /// How many entries a member lacks of the longest log; `None` when it does not answer.
@@ -118,9 +118,9 @@ impl<S: Store> Operations<S> {
         // Before the others are asked: a log that grows meanwhile would make them look behind.
         let own = &self.node_status().map_err(|failure| Silence { reason: None, text: failure.to_string() });
         let asked = members.nodes.iter().map(|(&id, member)| async move {
-            let said =
+            let status =
                 if id == me { own.clone() } else { self.network.status(id, member, ASK_TIMEOUT).await };
-            Inspected { id, member: member.clone(), said: said.map(Box::new) }
+            Inspected { id, member: member.clone(), status: status.map(Box::new) }
         });
         let nodes = join_all(asked).await;
         Inspection { me, members, nodes, room: self.local.disk.levels(), now_ms }

@@ -23,10 +23,10 @@ pub enum Next {
     /// It lacks so many entries: ask again later.
     Wait { behind: u64 },
     /// It receives the log and does not answer, as one may that installs a snapshot: ask again later.
-    Listen,
+    AwaitAnswer,
     /// It would serve users worse than the leader does ([`super::fitness`]), and gets no vote before that is mended: ask again
     /// later.
-    Mend,
+    Unfit,
     /// It has caught up: give it a vote, and take that of the one it replaces.
     Promote {
         /// The one, if it has a vote.
@@ -85,12 +85,12 @@ pub fn add(seen: &Inspection, node: NodeId, replaces: Option<NodeId>) -> Result<
     if !members.nodes.contains_key(&node) {
         return Ok(Next::Join);
     }
-    let Some(behind) = seen.behind(node) else { return Ok(Next::Listen) };
+    let Some(behind) = seen.behind(node) else { return Ok(Next::AwaitAnswer) };
     if behind > CAUGHT_UP {
         return Ok(Next::Wait { behind });
     }
     if seen.burden(node) > seen.burden(seen.me) {
-        return Ok(Next::Mend);
+        return Ok(Next::Unfit);
     }
     let instead_of = old.filter(|old| members.voters.contains(old));
     if instead_of == Some(seen.me) {

@@ -1,7 +1,7 @@
 //! Whether clients reach the region's nodes.
 //!
 //! A node that the others hear, and gateways do not, would lead a region that is gone for its users. An address is therefore
-//! tried when it is given ([`Node::reaches`]), and gateways tell every node they reach which others they do not ([`Reports`]).
+//! tried when it is given ([`Operations::reaches`]), and gateways tell every node they reach which others they do not ([`Reports`]).
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -37,7 +37,7 @@ impl<T: Clone + Ord> Reports<T> {
     }
 
     /// The reports that still count.
-    pub fn lately(&self) -> Vec<T> {
+    pub fn current(&self) -> Vec<T> {
         let reported = self.0.lock();
         reported.iter().filter(|(_, at)| at.elapsed() < REPORTED_FOR).map(|(it, _)| it.clone()).collect()
     }
@@ -80,8 +80,8 @@ mod tests {
     fn what_a_gateway_reports_counts_for_a_while() {
         let reports = Reports::default();
         reports.note(&[2, 3]);
-        assert_eq!(reports.lately(), [2, 3]);
+        assert_eq!(reports.current(), [2, 3]);
         reports.0.lock().insert(2, Instant::now().checked_sub(REPORTED_FOR).unwrap());
-        assert_eq!(reports.lately(), [3]);
+        assert_eq!(reports.current(), [3]);
     }
 }

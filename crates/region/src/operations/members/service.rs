@@ -194,8 +194,8 @@ impl<S: Store> Operations<S> {
             let next = plan(&seen)?;
             let change = self.change_of(call, next, new).await?;
             // What changes nothing needs no record.
-            call.skip_audit =
-                validate_only || matches!(next, Next::Done | Next::Wait { .. } | Next::Listen | Next::Mend);
+            call.skip_audit = validate_only
+                || matches!(next, Next::Done | Next::Wait { .. } | Next::AwaitAnswer | Next::Unfit);
             if !validate_only {
                 if let Some(change) = change {
                     let at = seen.members.membership_index;
@@ -215,7 +215,7 @@ impl<S: Store> Operations<S> {
                 seen.members = self.core.replica().members();
             }
             let done = !validate_only && plan(&seen) == Ok(Next::Done);
-            return Ok(told(next, new.id, done, &seen));
+            return Ok(describe_step(next, new.id, done, &seen));
         }
     }
 
@@ -227,7 +227,9 @@ impl<S: Store> Operations<S> {
             Next::Demote(node) => Change::Demote(node),
             Next::Leave(node) => Change::Leave(node),
             Next::Settle => Change::Settle,
-            Next::Wait { .. } | Next::Listen | Next::Mend | Next::HandOver | Next::Done => return Ok(None),
+            Next::Wait { .. } | Next::AwaitAnswer | Next::Unfit | Next::HandOver | Next::Done => {
+                return Ok(None);
+            }
         }))
     }
 
@@ -344,7 +346,7 @@ impl From<ChangeError> for Failure {
 
 /// A node as an operator is told of it. What is the region's is said once, for all.
 fn report(node: Inspected, voters: &BTreeSet<NodeId>) -> NodeReport {
-    let (status, silence) = match node.said {
+    let (status, silence) = match node.status {
         Ok(status) => {
             let (voters, learners, audit_heads) = (Vec::new(), Vec::new(), Vec::new());
             (Some(StatusResponse { voters, learners, audit_heads, ..*status }), String::new())
@@ -355,13 +357,15 @@ fn report(node: Inspected, voters: &BTreeSet<NodeId>) -> NodeReport {
     NodeReport { member, voter: voters.contains(&node.id), status, silence }
 }
 
-fn told(next: Next, new: NodeId, done: bool, seen: &Inspection) -> MemberChange {
+fn describe_step(next: Next, new: NodeId, done: bool, seen: &Inspection) -> MemberChange {
     let step = match next {
         Next::Settle => "a change that was interrupted is ended first".to_owned(),
         Next::Join => format!("node {new} receives the log, without a vote"),
         Next::Wait { behind } => format!("node {new} catches up, {behind} log entries to go"),
-        Next::Listen => format!("node {new} receives the log and does not answer yet: {}", seen.silence(new)),
-        Next::Mend => format!(
+        Next::AwaitAnswer => {
+            format!("node {new} receives the log and does not answer yet: {}", seen.silence(new))
+        }
+        Next::Unfit => format!(
             "node {new} has caught up, and gets no vote before this is mended: {}",
             seen.against(new).unwrap_or_default()
         ),
@@ -374,8 +378,8 @@ fn told(next: Next, new: NodeId, done: bool, seen: &Inspection) -> MemberChange 
     };
     let behind = match next {
         Next::Wait { behind } => behind,
-        // The number is unknown, but clients wait only if it is not 0.
-        Next::Listen | Next::Mend => 1,
+        // The number is unknown, and 0 would mean that the node is ready.
+        Next::AwaitAnswer | Next::Unfit => 1,
         _ => 0,
     };
     let voters = seen.members.voters.iter().copied().collect();

@@ -43,7 +43,7 @@ fn seen(sets: &[&[NodeId]], last: &[(NodeId, Option<u64>)]) -> Inspection {
     let inspected = |(id, last): &(NodeId, Option<u64>)| Inspected {
         id: *id,
         member: Member::default(),
-        said: last
+        status: last
             .map(|last| Box::new(well(*id, last)))
             .ok_or_else(|| Silence { reason: None, text: "connection refused".into() }),
     };
@@ -59,7 +59,7 @@ fn three() -> Inspection {
 /// With what node 2 says changed.
 fn with(change: impl FnOnce(&mut StatusResponse)) -> Inspection {
     let mut seen = three();
-    change(seen.nodes[1].said.as_mut().unwrap());
+    change(seen.nodes[1].status.as_mut().unwrap());
     seen
 }
 
@@ -76,19 +76,19 @@ fn each_thing_that_is_wrong_has_its_alarm_and_a_region_in_good_order_has_none() 
     let silent = |why: Option<&str>| {
         let mut seen = three();
         let silence = Silence { reason: why.map(str::to_owned), text: "it says so".into() };
-        seen.nodes[1].said = Err(silence);
+        seen.nodes[1].status = Err(silence);
         seen
     };
     let full = |ids: &[NodeId]| {
         let mut seen = three();
         for node in seen.nodes.iter_mut().filter(|node| ids.contains(&node.id)) {
-            node.said.as_mut().unwrap().disk_free_bytes = 1 << 28;
+            node.status.as_mut().unwrap().disk_free_bytes = 1 << 28;
         }
         seen
     };
     let all = |change: &dyn Fn(NodeId, &mut StatusResponse)| {
         let mut seen = three();
-        seen.nodes.iter_mut().for_each(|node| change(node.id, node.said.as_mut().unwrap()));
+        seen.nodes.iter_mut().for_each(|node| change(node.id, node.status.as_mut().unwrap()));
         seen
     };
     let no_kms = all(&|_, status| {
@@ -205,12 +205,12 @@ fn a_node_is_added_and_another_one_replaced_step_by_step() {
     }
     // One that serves users worse than the leader gets no vote, unless the leader is no better.
     let mut unfit = seen(&[&[1, 2, 3]], &up(&[1, 2, 3, 4]));
-    unfit.nodes[3].said.as_mut().unwrap().seal.as_mut().unwrap().opens = false;
-    assert_eq!(plan::add(&unfit, 4, None), Ok(Next::Mend));
-    unfit.nodes[0].said.as_mut().unwrap().seal.as_mut().unwrap().opens = false;
+    unfit.nodes[3].status.as_mut().unwrap().seal.as_mut().unwrap().opens = false;
+    assert_eq!(plan::add(&unfit, 4, None), Ok(Next::Unfit));
+    unfit.nodes[0].status.as_mut().unwrap().seal.as_mut().unwrap().opens = false;
     assert_eq!(plan::add(&unfit, 4, None), Ok(Next::Promote { instead_of: None }));
     let unheard = seen(&[&[1, 2, 3]], &[&up(&[1, 2, 3])[..], &[(4, None)]].concat());
-    assert_eq!(plan::add(&unheard, 4, None), Ok(Next::Listen));
+    assert_eq!(plan::add(&unheard, 4, None), Ok(Next::AwaitAnswer));
     let slip = plan::add(&seen(&[&[1, 2, 3, 4]], &up(&[1, 2, 3, 4])), 4, Some(2)).unwrap_err().to_string();
     assert!(slip.contains("pi cluster remove-node 2"), "{slip}");
     assert!(plan::add(&three(), 4, Some(9)).unwrap_err().to_string().contains("node 9 is no member"));
@@ -288,8 +288,8 @@ fn leadership_goes_to_the_longest_log_and_never_to_who_cannot_take_it() {
 fn the_worst_that_speaks_against_a_node_decides_who_leads() {
     // Node 2 is out of reach for a gateway; node 3 has a full disk, and cannot write its audit trail.
     let mut seen = three();
-    seen.nodes[0].said.as_mut().unwrap().out_of_reach = vec![2];
-    let third = seen.nodes[2].said.as_mut().unwrap();
+    seen.nodes[0].status.as_mut().unwrap().out_of_reach = vec![2];
+    let third = seen.nodes[2].status.as_mut().unwrap();
     third.disk_free_bytes = 1;
     third.audit =
         Some(AuditStatus { state: "failing".into(), cause: "no room".into(), ..AuditStatus::default() });

@@ -13,7 +13,7 @@ use crate::operations::Operations;
 use crate::operations::disk::Disks;
 
 /// How often a node looks.
-const LOOK_EVERY: Duration = Duration::from_millis(500);
+const CHECK_EVERY: Duration = Duration::from_millis(500);
 /// How often a leader asks the others how they are.
 const INSPECT_EVERY: Duration = Duration::from_secs(1);
 /// How long a node that gave way keeps leadership at least when it gets it again: nodes that are hindered in turn must not pass it
@@ -26,7 +26,7 @@ const SETTLE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Never returns. Failures are logged and retried.
 pub async fn run<S: Store>(node: Arc<Operations<S>>) -> anyhow::Result<()> {
-    tokio::join!(inspect(&node), keep(&node));
+    tokio::join!(inspect(&node), maintain(&node));
     Ok(())
 }
 
@@ -35,7 +35,7 @@ async fn inspect<S: Store>(node: &Operations<S>) {
     let mut disks = Disks::default();
     let mut was_hindered = false;
     let mut gave_way: Option<Instant> = None;
-    let mut told = String::new();
+    let mut logged = String::new();
     loop {
         let mut is_hindered = false;
         if node.core.leads() {
@@ -45,7 +45,7 @@ async fn inspect<S: Store>(node: &Operations<S>) {
             // A node that just started may not have opened the region's seed yet: a second look tells.
             if is_hindered && was_hindered && gave_way.is_none_or(|at| at.elapsed() >= GIVE_WAY_EVERY) {
                 gave_way = Some(Instant::now());
-                log_once(node.give_way(&seen).await.map_err(|failure| failure.to_string()), &mut told);
+                log_once(node.give_way(&seen).await.map_err(|failure| failure.to_string()), &mut logged);
             }
         } else {
             disks.forget(&node.local.disk);
@@ -57,10 +57,10 @@ async fn inspect<S: Store>(node: &Operations<S>) {
 }
 
 /// Ends what was left half-way, and notes what was not known, while this node leads.
-async fn keep<S: Store>(node: &Operations<S>) {
+async fn maintain<S: Store>(node: &Operations<S>) {
     let mut drained = node.drained.subscribe();
     let mut unsettled = None;
-    let mut told = String::new();
+    let mut logged = String::new();
     loop {
         let is_drained = *drained.borrow_and_update();
         if node.core.leads() {
@@ -68,27 +68,27 @@ async fn keep<S: Store>(node: &Operations<S>) {
             if is_drained {
                 done = node.stop_leading().await.map_err(|failure| failure.to_string());
             }
-            done = done.and(settle(node, &mut unsettled).await).and(recognise(node).await);
-            log_once(done, &mut told);
+            done = done.and(settle(node, &mut unsettled).await).and(record_store_ids(node).await);
+            log_once(done, &mut logged);
         }
-        _ = timeout(LOOK_EVERY, drained.changed()).await;
+        _ = timeout(CHECK_EVERY, drained.changed()).await;
     }
 }
 
 /// Each failure once, until it is another one: it comes again with every look.
-pub(super) fn log_once(done: Result<(), String>, told: &mut String) {
+pub(super) fn log_once(done: Result<(), String>, logged: &mut String) {
     let cause = done.err().unwrap_or_default();
-    if !cause.is_empty() && cause != *told {
+    if !cause.is_empty() && cause != *logged {
         tracing::warn!(cause, "the region's members are not as they should be; trying on");
     }
-    *told = cause;
+    *logged = cause;
 }
 
 /// Notes members' stores that nobody knew when the group was founded: without that, one could come back with an empty disk and vote.
-async fn recognise<S: Store>(node: &Operations<S>) -> Result<(), String> {
+async fn record_store_ids<S: Store>(node: &Operations<S>) -> Result<(), String> {
     let members = node.core.replica().members();
-    let strangers = members.nodes.iter().filter(|(_, member)| member.store == StoreId::UNKNOWN);
-    for (id, member) in strangers.filter(|_| node.core.replica().store().id() != StoreId::UNKNOWN) {
+    let unknown = members.nodes.iter().filter(|(_, member)| member.store == StoreId::UNKNOWN);
+    for (id, member) in unknown.filter(|_| node.core.replica().store().id() != StoreId::UNKNOWN) {
         let store = match node.network.identify(*id, member).await {
             Ok(answer) if answer.store != StoreId::UNKNOWN => answer.store,
             // It may not have been started yet.

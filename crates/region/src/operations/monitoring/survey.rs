@@ -38,7 +38,7 @@ pub async fn run<S: Store>(monitoring: Arc<Monitoring<S>>) -> anyhow::Result<()>
     loop {
         let seen = monitoring.node.inspect().await;
         let is_removal = |silence: &Silence| silence.reason.as_deref() == Some(reason::NODE_REMOVED);
-        let removed = seen.nodes.iter().any(|node| node.said.as_ref().is_err_and(is_removal));
+        let removed = seen.nodes.iter().any(|node| node.status.as_ref().is_err_and(is_removal));
         let (alarms, pause) = if removed {
             tracing::warn!("this node was removed from its region: stop it, and delete its key and its data");
             (Vec::new(), ASK_EVERY_WHEN_REMOVED)
