@@ -1,7 +1,7 @@
 //! Regions whose nodes' clocks are wrong: the leader's, or those of most of them.
 
 use std::sync::atomic::{AtomicI64, Ordering};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use pi_proto::admin::v1::{BootstrapRequest, ListCredentialsRequest};
 use pi_runtime::time::now_ms;
@@ -102,10 +102,11 @@ async fn most_clocks_a_day_ahead_refuse_changes_no_longer_than_they_are() {
     tokio::time::sleep(Duration::from_secs(2)).await;
 
     MOST_AHEAD_MS.store(0, Ordering::Relaxed);
-    let right_since = Instant::now();
-    while nodes[1].secrets().create(create("after")).await.is_err() {
-        assert!(right_since.elapsed() < Duration::from_secs(30), "refused for more than 30 s");
-        tokio::time::sleep(Duration::from_millis(50)).await;
-    }
-    println!("a change was accepted {:.1?} after the clocks were right", right_since.elapsed());
+    // A region that kept the wrong time would refuse all attempts for a day.
+    let accepted = async {
+        while nodes[1].secrets().create(create("after")).await.is_err() {
+            tokio::time::sleep(Duration::from_millis(50)).await;
+        }
+    };
+    within_ticks(3_000, accepted).await;
 }

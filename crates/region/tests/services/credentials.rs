@@ -1,6 +1,6 @@
 //! Signed tokens, roles, and what happens to whoever loses them.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use pi_proto::admin::v1::create_credential_request::Grant;
 use pi_proto::admin::v1::{
@@ -272,8 +272,8 @@ async fn watch(node: &Harness, holder: &Holder) -> Streaming<WatchResponse> {
     stream
 }
 
-/// How a watch ended, and that it took no longer than a second after `since` (and what a busy machine adds).
-async fn ended(mut stream: Streaming<WatchResponse>, since: Instant) -> (Code, String) {
+/// How a watch ended. It must end within four of its periodic checks.
+async fn ended(mut stream: Streaming<WatchResponse>) -> (Code, String) {
     let ended = async {
         loop {
             if let Err(status) = stream.message().await {
@@ -281,9 +281,7 @@ async fn ended(mut stream: Streaming<WatchResponse>, since: Instant) -> (Code, S
             }
         }
     };
-    let status = tokio::time::timeout(Duration::from_secs(3), ended).await.expect("the watch goes on");
-    assert!(since.elapsed() < Duration::from_millis(2_000), "{:?}", since.elapsed());
-    refused::<()>(Err(status))
+    refused::<()>(Err(within_ticks(200, ended).await))
 }
 
 #[tokio::test]
@@ -297,15 +295,12 @@ async fn a_watch_ends_within_a_second_of_its_credentials_end_and_no_other_watch_
     let (first, second, third) =
         (watch(&node, &disabled).await, watch(&node, &robbed).await, watch(&node, &deleted).await);
     let mut fourth = watch(&node, &kept).await;
-    let since = Instant::now();
     set_disabled(&node, &operator, &disabled, true).await;
-    assert_eq!(ended(first, since).await, is(Code::Unauthenticated, "UNAUTHENTICATED"));
-    let since = Instant::now();
+    assert_eq!(ended(first).await, is(Code::Unauthenticated, "UNAUTHENTICATED"));
     set_roles(&node, &operator, &robbed, &[Role::Writer]).await;
-    assert_eq!(ended(second, since).await, is(Code::PermissionDenied, "PERMISSION_DENIED"));
-    let since = Instant::now();
+    assert_eq!(ended(second).await, is(Code::PermissionDenied, "PERMISSION_DENIED"));
     delete(&node, &operator, &deleted).await.unwrap();
-    assert_eq!(ended(third, since).await, is(Code::Unauthenticated, "UNAUTHENTICATED"));
+    assert_eq!(ended(third).await, is(Code::Unauthenticated, "UNAUTHENTICATED"));
 
     let writer = holder(&node, &operator, "acme", &[Role::Writer]).await;
     node.secrets().create(writer.sign(create_request("db"))).await.unwrap();

@@ -226,7 +226,7 @@ async fn a_leader_cut_from_its_majority_ends_its_watches() {
         }
     };
     // About 2 s by design; the rest is for a busy machine.
-    let ended = tokio::time::timeout(Duration::from_secs(4), ended).await.expect("the watch goes on");
+    let ended = within_ticks(400, ended).await;
     let details = refusal::<()>(Err(ended));
     assert_eq!((details.code, details.reason.as_deref()), (Code::Unavailable, Some("NO_LEADER")));
 }

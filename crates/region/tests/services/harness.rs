@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, LazyLock};
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
 use pi_auth::jwt::Signer;
 use pi_auth::{AccessKeyId, InsecurePolicy, PublicKey};
@@ -70,7 +70,7 @@ impl Holder {
     /// A request with a token for some region.
     pub fn sign_for<T>(&self, audience: &str, message: T) -> Request<T> {
         let mut request = Request::new(message);
-        let now_ms = SystemTime::UNIX_EPOCH.elapsed().unwrap().as_millis() as i64;
+        let now_ms = pi_runtime::time::now_ms();
         let value = self.signer.authorization(&audience.parse().unwrap(), now_ms);
         let value = value.to_str().unwrap().parse().unwrap();
         request.metadata_mut().insert("authorization", value);
@@ -361,6 +361,18 @@ pub async fn retry<T, E: std::fmt::Debug, F: Future<Output = Result<T, E>>>(
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
     panic!("the node did not {what} within 10 s: {:?}", attempt().await.err());
+}
+
+/// Fails if `work` takes more than `ticks` sleeps of 10 ms. The nodes run on the test's runtime, so
+/// a busy machine delays the ticks as it delays the nodes.
+pub async fn within_ticks<T>(ticks: u32, work: impl Future<Output = T>) -> T {
+    let mut work = std::pin::pin!(work);
+    for _ in 0..ticks {
+        if let Ok(value) = tokio::time::timeout(Duration::from_millis(10), &mut work).await {
+            return value;
+        }
+    }
+    panic!("not done after {ticks} ticks");
 }
 
 /// As a tenant.

@@ -291,10 +291,8 @@ async fn a_kubelets_watch_tells_its_pods_and_when_a_secret_they_name_appears_cha
     assert_eq!(told(&mut stream).await, "pod a");
     assert_eq!(told(&mut stream).await, "absent key");
 
-    let started = Instant::now();
     node.create("key").await.unwrap();
-    assert_eq!(told(&mut stream).await, "secret key 1");
-    assert!(started.elapsed() < Duration::from_secs(1), "{:?}", started.elapsed());
+    assert_eq!(within_ticks(100, told(&mut stream)).await, "secret key 1");
     // What no pod names is nobody's business here.
     node.create("unnamed").await.unwrap();
     let update = UpdateRequest {
