@@ -1,7 +1,7 @@
 //! Where a payload is sealed before it is proposed and opened after it is read, with the seeds that this node holds open.
 //!
 //! The state machine, the log, snapshots, backups and peers see sealed bytes only. How bytes are sealed is `pi-seal`'s; which
-//! seeds the region has is replicated state. `operations::keys` opens those seeds and publishes them here.
+//! seeds the region has is replicated state. `operations::keys` opens them for this module.
 //!
 //! **Invariant:** nothing unsealed is proposed, and nothing that was stored unsealed is given out.
 

@@ -1,4 +1,4 @@
-//! AccessImage: finds the login that pulls an image, and returns it without the rest of its payload.
+//! AccessImage: returns the login that pulls an image, without the rest of its payload.
 //!
 //! `pi_types::docker_config::Keyring` matches the entries, as in a kubelet. Nothing is cached,
 //! because a payload that has just changed must count.
