@@ -3,7 +3,7 @@
 
 mod accept;
 
-use pi_types::docker_config::{self, Credential};
+use pi_types::docker_config::Credential;
 use pi_types::text::{self, NotText};
 use pi_types::{DEFAULT_SERVER, PAYLOAD_KEY, Payload};
 use zeroize::Zeroizing;
@@ -18,10 +18,6 @@ pub use accept::{Accepted, accept, refusal};
 /// Said when no option names a credential.
 const INCOMPLETE: &str = "no credential given: use --docker-server and --docker-username (the password is asked for), --from-file or \
      --from-docker-config";
-
-/// What the JSON of every payload of ours begins and ends with.
-const PREFIX: &[u8] = b"{\"auths\":{";
-const SUFFIX: &[u8] = b"}}";
 
 /// A payload and what is to be said about it.
 pub struct Prepared {
@@ -68,7 +64,7 @@ pub async fn prepare(args: &CredentialArgs, host: &mut Host) -> Result<Prepared,
         vec![read_options(args, host)?]
     };
     let advice = if credentials.len() > 1 { ". Choose one registry with --docker-server" } else { "" };
-    finish(&joined(&credentials)?, "kubectl's form of this credential", advice, host)
+    finish(&Credential::write_all(&credentials), "kubectl's form of this credential", advice, host)
 }
 
 /// Checks bytes as the region will, and says when they had to be shortened.
@@ -177,26 +173,6 @@ fn read_password(
     Ok(password)
 }
 
-/// kubectl's form of several credentials, in the order of their servers, as Go writes maps.
-fn joined(credentials: &[Credential]) -> Result<Zeroizing<Vec<u8>>, Failure> {
-    let mut ordered: Vec<&Credential> = credentials.iter().collect();
-    ordered.sort_by(|a, b| a.server.cmp(&b.server));
-    let written: Vec<Zeroizing<Vec<u8>>> = ordered.into_iter().map(docker_config::write).collect();
-    let bytes_total = written.iter().map(|it| it.len()).sum();
-    let mut bytes = Zeroizing::new(Vec::with_capacity(bytes_total));
-    bytes.extend_from_slice(PREFIX);
-    for (at, one) in written.iter().enumerate() {
-        let inner = one.strip_prefix(PREFIX).and_then(|it| it.strip_suffix(SUFFIX));
-        let inner = inner.ok_or_else(|| Failure::local("a credential was written in an unexpected form"))?;
-        if at > 0 {
-            bytes.push(b',');
-        }
-        bytes.extend_from_slice(inner);
-    }
-    bytes.extend_from_slice(SUFFIX);
-    Ok(bytes)
-}
-
 #[cfg(test)]
 mod tests {
     use std::collections::BTreeMap;
@@ -303,7 +279,7 @@ mod tests {
             password: Zeroizing::new("p".to_owned()),
             email: None,
         };
-        let bytes = joined(&[credential("b.io"), credential("a.io")]).unwrap();
+        let bytes = Credential::write_all(&[credential("b.io"), credential("a.io")]);
         let entry = r#"{"username":"u","password":"p","auth":"dTpw"}"#;
         let expected = format!(r#"{{"auths":{{"a.io":{entry},"b.io":{entry}}}}}"#);
         assert_eq!(std::str::from_utf8(&bytes).unwrap(), expected);

@@ -25,17 +25,49 @@ pub struct Credential {
 
 /// The payload that `kubectl create secret docker-registry` makes of this credential, byte for byte.
 pub fn write(credential: &Credential) -> Zeroizing<Vec<u8>> {
-    let auth = auth(&credential.username, &credential.password);
-    let email = credential.email.as_deref().unwrap_or_default();
-    document(
-        &credential.server,
-        &[
-            ("username", &credential.username),
-            ("password", &credential.password),
-            ("email", email),
-            ("auth", &auth),
-        ],
-    )
+    Credential::write_all(std::slice::from_ref(credential))
+}
+
+impl Credential {
+    /// kubectl's form of several credentials. They are ordered by server, as Go orders a map.
+    pub fn write_all(credentials: &[Credential]) -> Zeroizing<Vec<u8>> {
+        let mut ordered: Vec<&Credential> = credentials.iter().collect();
+        ordered.sort_by_key(|it| &it.server);
+        // Growing the buffer would leave a copy behind that is not wiped.
+        let bytes_max = 16 + credentials.iter().map(Credential::entry_bytes_max).sum::<usize>();
+        let mut out = Zeroizing::new(Vec::with_capacity(bytes_max));
+        out.extend_from_slice(br#"{"auths":{"#);
+        for (at, credential) in ordered.into_iter().enumerate() {
+            out.extend((at > 0).then_some(b','));
+            credential.write_entry(&mut out);
+        }
+        out.extend_from_slice(b"}}");
+        assert!(out.len() <= bytes_max, "the buffer was never grown");
+        out
+    }
+
+    /// A byte takes at most 6 bytes when escaped, and less than 2 more in `auth`.
+    fn entry_bytes_max(&self) -> usize {
+        let email = self.email.as_deref().unwrap_or_default();
+        80 + 8 * (self.server.len() + self.username.len() + self.password.len() + email.len())
+    }
+
+    fn write_entry(&self, out: &mut Vec<u8>) {
+        write_string(&self.server, out);
+        out.extend_from_slice(b":{");
+        let email = self.email.as_deref().unwrap_or_default();
+        for (name, value) in [("username", &*self.username), ("password", &self.password), ("email", email)] {
+            if !value.is_empty() {
+                write_string(name, out);
+                out.push(b':');
+                write_string(value, out);
+                out.push(b',');
+            }
+        }
+        out.extend_from_slice(br#""auth":"#);
+        write_string(&auth(&self.username, &self.password), out);
+        out.push(b'}');
+    }
 }
 
 /// Padded base64 of `username:password`.
@@ -45,28 +77,6 @@ pub(super) fn auth(username: &str, password: &str) -> Zeroizing<String> {
     joined.push(':');
     joined.push_str(password);
     Zeroizing::new(STANDARD.encode(joined.as_bytes()))
-}
-
-fn document(server: &str, fields: &[(&str, &str)]) -> Zeroizing<Vec<u8>> {
-    // Enough for the worst escaping, because growing would leave a copy behind that nobody wipes.
-    let bytes_max = 6 * server.len()
-        + 64
-        + fields.iter().map(|(name, value)| name.len() + 6 * value.len() + 8).sum::<usize>();
-    let mut out = Zeroizing::new(Vec::with_capacity(bytes_max));
-    out.extend_from_slice(br#"{"auths":{"#);
-    write_string(server, &mut out);
-    out.extend_from_slice(b":{");
-    let mut separator: &[u8] = b"";
-    for (name, value) in fields.iter().filter(|(_, value)| !value.is_empty()) {
-        out.extend_from_slice(separator);
-        write_string(name, &mut out);
-        out.push(b':');
-        write_string(value, &mut out);
-        separator = b",";
-    }
-    out.extend_from_slice(b"}}}");
-    assert!(out.len() <= bytes_max, "the buffer was never grown");
-    out
 }
 
 /// A JSON string with the escapes of Go's `encoding/json`.
