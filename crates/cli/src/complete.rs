@@ -1,150 +1,139 @@
-//! Names that a shell completes: those of the configuration, and those of secrets, pods and regions, which
-//! the cluster is asked for. The words that were typed before (`-r`, `-n`, `--context`, …) apply.
+//! Shell completion of names. Contexts and users come from the configuration; secrets, pods,
+//! namespaces and regions from the cluster. Options that were already typed (`-r`, `-n`, …) apply.
 //!
-//! A shell waits for the answer, so everything ends within a second, before anything is noted on the
-//! terminal. An error completes nothing.
+//! The shell waits for the answer, so it comes within a second, before `pi` would print that it is
+//! waiting. After an error there are no candidates.
 
+use std::collections::BTreeSet;
 use std::ffi::{OsStr, OsString};
 use std::time::Duration;
 
-use clap::{CommandFactory, FromArgMatches};
-use clap_complete::CompletionCandidate;
+use clap::{Command, CommandFactory, FromArgMatches};
+use clap_complete::{ArgValueCompleter, CompleteEnv, CompletionCandidate};
+use pi_client::settings::Side;
 
 use crate::args::{Cli, GlobalArgs};
-use crate::commands;
 use crate::config::{self, Config};
-use crate::failure::Failure;
+use crate::failure::{Failure, Result};
 use crate::host::Host;
-use crate::manifest::Kind;
-use crate::service::{Freshness, Service};
-use crate::settings::Side;
+use crate::object::Kind;
+use crate::session::{self, Filter, Session};
 
+/// The environment variable by which a shell's script asks for completions.
+const VARIABLE: &str = "PI_COMPLETE";
 const ANSWER_WITHIN: Duration = Duration::from_millis(900);
 
-/// Contexts of the configuration.
-pub fn contexts(current: &OsStr) -> Vec<CompletionCandidate> {
-    matching(current, of_config(|it| it.contexts.iter().map(|it| it.name.clone()).collect()))
+/// If a shell asked for completions, prints them and ends the process.
+pub fn answer_shell() {
+    CompleteEnv::with_factory(|| with_completers(Cli::command(), &[])).var(VARIABLE).complete();
 }
 
-/// Users of the configuration.
-pub fn users(current: &OsStr) -> Vec<CompletionCandidate> {
-    matching(current, of_config(|it| it.users.iter().map(|it| it.name.clone()).collect()))
+/// The script that `pi completion` prints.
+pub fn script(shell: clap_complete::Shell) -> Result<Vec<u8>> {
+    let shells = clap_complete::env::Shells::builtins();
+    let unknown = || Failure::usage(format!("{shell} has no completion of pi"));
+    let shell = shells.completer(&shell.to_string()).ok_or_else(unknown)?;
+    let mut script = Vec::new();
+    shell.write_registration(VARIABLE, "pi", "pi", "pi", &mut script).map_err(Failure::Output)?;
+    Ok(script)
 }
 
-/// Regions of the cluster; after a comma, another one.
-pub fn regions(current: &OsStr) -> Vec<CompletionCandidate> {
-    let current = current.to_string_lossy();
-    let given = current.rfind(',').map_or("", |comma| &current[..=comma]);
-    let names = asked(async |global, host| {
-        let service = Service::anonymous(&commands::settings(&global, Side::Tenant, host)?)?;
-        let regions = service.regions().await?;
-        Ok(regions.into_iter().map(|it| it.name.to_string()).collect())
-    });
-    matching(OsStr::new(&*current), names.into_iter().map(|name| format!("{given}{name}")).collect())
-}
-
-/// Namespaces that hold secrets or pods. There is no list of namespaces: each begins with its first object.
-pub fn namespaces(current: &OsStr) -> Vec<CompletionCandidate> {
-    let names = asked(async |global, host| {
-        let (_, service, targets) = commands::connect(&global, host).await?;
-        let mut names = Vec::new();
-        for region in &targets.regions {
-            // A credential may be for one of them alone.
-            let secrets = service.list(region, None, "", Freshness::Stale).await.unwrap_or_default();
-            let pods =
-                service.list_pods(region, None, "", Freshness::Stale, &false).await.unwrap_or_default();
-            names.extend(secrets.into_iter().map(|it| it.namespace));
-            names.extend(pods.into_iter().map(|it| it.namespace));
+/// The function that lists the candidates for an argument of the command at `path`.
+fn completer(path: &[&str], argument: &str) -> Option<fn(&str) -> Vec<String>> {
+    Some(match (path, argument) {
+        ([], "region") => regions,
+        ([], "namespace") => |_| namespaces(),
+        ([], "user") => |_| configuration().users.into_iter().map(|it| it.name).collect(),
+        ([], "context") | (["config", "set-context" | "use-context" | "delete-context"], "name") => {
+            |_| configuration().contexts.into_iter().map(|it| it.name).collect()
         }
-        Ok(names)
-    });
-    matching(current, unique(names))
-}
-
-/// Secrets of the namespace.
-pub fn secrets(current: &OsStr) -> Vec<CompletionCandidate> {
-    matching(current, objects(Kind::Secret))
-}
-
-/// Pods of the namespace.
-pub fn pods(current: &OsStr) -> Vec<CompletionCandidate> {
-    matching(current, objects(Kind::Pod))
-}
-
-/// `secrets` or `pods`, then names of that kind; after `secrets/`, names as well.
-pub fn resources(current: &OsStr) -> Vec<CompletionCandidate> {
-    if let Some((prefix, _)) = current.to_str().and_then(|it| it.split_once('/')) {
-        let names = Kind::of_word(prefix).map(objects).unwrap_or_default();
-        return matching(current, names.into_iter().map(|name| format!("{prefix}/{name}")).collect());
-    }
-    let kind = typed().iter().skip(1).find_map(|word| Kind::of_word(word.to_str()?));
-    matching(
-        current,
-        match kind {
-            Some(kind) => objects(kind),
-            None => vec!["secrets".to_owned(), "pods".to_owned()],
-        },
-    )
-}
-
-fn objects(kind: Kind) -> Vec<String> {
-    asked(async move |global, host| {
-        let (settings, service, targets) = commands::connect(&global, host).await?;
-        let namespace = settings.namespace();
-        let mut names = Vec::new();
-        for region in &targets.regions {
-            match kind {
-                Kind::Secret => {
-                    let found = service.list(region, Some(&namespace), "", Freshness::Stale).await?;
-                    names.extend(found.into_iter().map(|it| it.name));
-                }
-                Kind::Pod => {
-                    let found =
-                        service.list_pods(region, Some(&namespace), "", Freshness::Stale, &false).await?;
-                    names.extend(found.into_iter().map(|it| it.name));
-                }
-            }
-        }
-        Ok(unique(names))
+        ([_, "create"], "names") => return None,
+        (["secret", _], "name" | "names") | (_, "image_pull_secrets") => |_| names(Kind::Secret),
+        (["pod", _], "name" | "names") => |_| names(Kind::Pod),
+        (_, "resources") | (["label"], "words") => resources,
+        _ => return None,
     })
 }
 
-fn unique(mut names: Vec<String>) -> Vec<String> {
-    names.sort();
-    names.dedup();
-    names
+fn with_completers(command: Command, path: &[&str]) -> Command {
+    let command = command.mut_args(|arg| {
+        let Some(candidates) = completer(path, arg.get_id().as_str()) else { return arg };
+        arg.add(ArgValueCompleter::new(move |current: &OsStr| {
+            let current = current.to_string_lossy();
+            let matching = candidates(&current).into_iter().filter(|it| it.starts_with(&*current));
+            matching.map(CompletionCandidate::new).collect::<Vec<_>>()
+        }))
+    });
+    command.mut_subcommands(|child| {
+        let name = child.get_name().to_owned();
+        with_completers(child, &[path, &[&name]].concat())
+    })
 }
 
-fn matching(current: &OsStr, names: Vec<String>) -> Vec<CompletionCandidate> {
-    let current = current.to_string_lossy();
-    names.into_iter().filter(|it| it.starts_with(&*current)).map(CompletionCandidate::new).collect()
+/// Regions of the cluster, also after a comma.
+fn regions(current: &str) -> Vec<String> {
+    let given = current.rfind(',').map_or("", |comma| &current[..=comma]);
+    ask_cluster(async |host| {
+        let session = Session::anonymous(config::settings(&global(), Side::Tenant, host)?)?;
+        let names = session::region_names(&session.describe_cluster().await?)?;
+        Ok(names.iter().map(|name| format!("{given}{name}")).collect())
+    })
 }
 
-/// The words before the cursor: the shell's script passes them behind `--`.
+/// Namespaces that hold secrets or pods. Regions keep no list of namespaces.
+fn namespaces() -> Vec<String> {
+    ask_cluster(async |host| {
+        let session = Session::open(&global(), host).await?;
+        let (filter, mut names) = (Filter { stale: true, ..Filter::default() }, BTreeSet::new());
+        for region in &session.targets.regions {
+            for kind in [Kind::Secret, Kind::Pod] {
+                // The credential may allow only one of the two lists.
+                let found = session.list(kind, region, &filter).await.unwrap_or_default();
+                names.extend(found.iter().map(|it| it.id().namespace));
+            }
+        }
+        Ok(names.into_iter().collect())
+    })
+}
+
+/// `secrets` or `pods` first. After one of them, or after `secrets/`, names of that kind.
+fn resources(current: &str) -> Vec<String> {
+    if let Some((prefix, _)) = current.split_once('/') {
+        let names = Kind::of_word(prefix).map(names).unwrap_or_default();
+        return names.iter().map(|name| format!("{prefix}/{name}")).collect();
+    }
+    let kind = typed().iter().skip(1).find_map(|word| Kind::of_word(word.to_str()?));
+    kind.map_or_else(|| vec!["secrets".to_owned(), "pods".to_owned()], names)
+}
+
+fn names(kind: Kind) -> Vec<String> {
+    ask_cluster(async |host| {
+        let session = Session::open(&global(), host).await?;
+        let filter = Filter { namespace: session.namespace(), stale: true, ..Filter::default() };
+        let mut names = BTreeSet::new();
+        for region in &session.targets.regions {
+            names.extend(session.list(kind, region, &filter).await?.iter().map(|it| it.id().name));
+        }
+        Ok(names.into_iter().collect())
+    })
+}
+
+/// The words before the cursor. The shell's script passes them after `--`.
 fn typed() -> Vec<OsString> {
     std::env::args_os().skip_while(|it| it != "--").skip(1).collect()
 }
 
 fn global() -> GlobalArgs {
-    let command = Cli::command().ignore_errors(true);
-    let matches = command.try_get_matches_from(typed());
+    let matches = Cli::command().ignore_errors(true).try_get_matches_from(typed());
     matches.ok().and_then(|it| GlobalArgs::from_arg_matches(&it).ok()).unwrap_or_default()
 }
 
-fn of_config(names: impl Fn(&Config) -> Vec<String>) -> Vec<String> {
-    let path = config::path(&global(), &Host::process());
-    path.and_then(|path| config::load(&path)).map(|config| names(&config)).unwrap_or_default()
+fn configuration() -> Config {
+    config::path(&global(), &Host::process()).and_then(|path| config::load(&path)).unwrap_or_default()
 }
 
-/// Asks the cluster.
-fn asked(work: impl AsyncFnOnce(GlobalArgs, &mut Host) -> Result<Vec<String>, Failure>) -> Vec<String> {
-    let Ok(runtime) = tokio::runtime::Builder::new_current_thread().enable_all().build() else {
-        return Vec::new();
-    };
-    let mut host = Host::process();
-    runtime
-        .block_on(async { tokio::time::timeout(ANSWER_WITHIN, work(global(), &mut host)).await })
-        .ok()
-        .and_then(Result::ok)
-        .unwrap_or_default()
+fn ask_cluster(ask: impl AsyncFnOnce(&mut Host) -> Result<Vec<String>>) -> Vec<String> {
+    let host = &mut Host::process();
+    let names = async { tokio::time::timeout(ANSWER_WITHIN, ask(host)).await.unwrap_or(Ok(Vec::new())) };
+    session::block_on(names).unwrap_or_default()
 }

@@ -1,39 +1,67 @@
-//! The configuration file of `pi`: where it is, and writing it (0600, replaced atomically). Its form, which other programs read
-//! too, is `pi_client::config`'s.
+//! Finds, reads and writes the configuration file, and merges it with options and environment.
+//! Its format and the rules for merging are in `pi_client`, because the plugins share them.
 
 use std::io::Write;
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 
+pub use pi_client::config::Config;
 use pi_client::config::is_key_file;
-
-pub use pi_client::config::{
-    Cluster, Config, Context, NamedCluster, NamedContext, NamedUser, REDACTED, User,
-};
+use pi_client::settings::{Options, Settings, Side};
 
 use crate::args::GlobalArgs;
-use crate::failure::Failure;
+use crate::failure::{Failure, Result};
 use crate::host::Host;
 use crate::partial::Partial;
 
+/// Merges the settings of a run. Options override the environment, which overrides the file.
+pub(crate) fn settings(global: &GlobalArgs, side: Side, host: &Host) -> Result<Settings> {
+    let (path, global) = (path(global, host)?, global.clone());
+    let options = Options {
+        access_key: global.access_key,
+        secret_key: global.secret_key,
+        region: global.region,
+        all_regions: global.all_regions,
+        server: global.server,
+        cluster_name: global.cluster_name,
+        certificate_authority: global.certificate_authority,
+        insecure_plaintext: global.insecure_plaintext,
+        user: global.user,
+        namespace: global.namespace,
+        context: global.context,
+        pull_secrets: None,
+        request_timeout: global.request_timeout,
+        request_id: global.request_id,
+    };
+    let config = load(&path)?.resolved(&path);
+    Ok(Settings::merge(&options, &|name| host.var(name).map(str::to_owned), &config, side)?)
+}
+
+/// Merges the settings, and checks that they have a server, a credential and a region.
+pub(crate) fn complete_settings(global: &GlobalArgs, side: Side, host: &Host) -> Result<Settings> {
+    let (settings, path) = (settings(global, side, host)?, path(global, host)?);
+    let Err(failure) = settings.check().map_err(Failure::from) else { return Ok(settings) };
+    let file = format!("{}{}", path.display(), if path.exists() { "" } else { ", which does not exist" });
+    let text = format!("{failure}\nThe configuration is {file}; --config or PI_CONFIG name another");
+    Err(if let Failure::Usage(_) = failure { Failure::Usage(text) } else { Failure::Local(text) })
+}
+
 /// Where the configuration is: `--config`, else `PI_CONFIG`, else `~/.pi/config`.
-pub fn path(global: &GlobalArgs, host: &Host) -> Result<PathBuf, Failure> {
-    if let Some(path) = &global.config {
-        return match path.exists() {
-            true => Ok(path.clone()),
-            false => Err(Failure::local(format!("--config {}: no such file", path.display()))),
-        };
+pub(crate) fn path(global: &GlobalArgs, host: &Host) -> Result<PathBuf> {
+    match &global.config {
+        Some(path) if path.exists() => Ok(path.clone()),
+        Some(path) => Err(Failure::local(format!("--config {}: no such file", path.display()))),
+        None => Ok(pi_client::config::path(&|name| host.var(name).map(str::to_owned))?),
     }
-    Ok(pi_client::config::path(&|name| host.var(name).map(str::to_owned))?)
 }
 
 /// Reads the configuration at `path`. A missing file is an empty configuration.
-pub fn load(path: &Path) -> Result<Config, Failure> {
+pub(crate) fn load(path: &Path) -> Result<Config> {
     Ok(pi_client::config::load(path, crate::manifest::fault)?)
 }
 
 /// Writes the configuration: a new file of mode 0600 beside it, synced, then renamed over it.
-pub fn store(path: &Path, config: &Config) -> Result<(), Failure> {
+pub(crate) fn store(path: &Path, config: &Config) -> Result {
     if std::fs::read(path).is_ok_and(|bytes| pi_types::text::read(&bytes).is_ok_and(|it| is_key_file(&it))) {
         return Err(Failure::usage(format!(
             "{0} is the file of a credential, and is not changed. To change settings, make it part of a configuration: `mv {0} {0}.credential && pi config import {0}.credential`",
@@ -48,12 +76,8 @@ pub fn store(path: &Path, config: &Config) -> Result<(), Failure> {
     let path = &path.canonicalize().unwrap_or_else(|_| path.to_owned());
     let directory = path.parent().filter(|it| !it.as_os_str().is_empty()).unwrap_or(Path::new("."));
     std::fs::DirBuilder::new().recursive(true).mode(0o700).create(directory).map_err(failed)?;
-    let write = || {
-        let mut partial = Partial::create(path)?;
-        partial.file.write_all(text.as_bytes())?;
-        partial.keep()
-    };
-    write().map_err(failed)
+    let mut partial = Partial::create(path).map_err(failed)?;
+    partial.file.write_all(text.as_bytes()).and_then(|()| partial.keep()).map_err(failed)
 }
 
 #[cfg(test)]

@@ -5,12 +5,12 @@ mod accept;
 
 use pi_types::docker_config::Credential;
 use pi_types::text::{self, NotText};
-use pi_types::{DEFAULT_SERVER, PAYLOAD_KEY, Payload};
+use pi_types::{DEFAULT_SERVER, PAYLOAD_KEY};
 use zeroize::Zeroizing;
 
 use crate::args::CredentialArgs;
 use crate::docker_login;
-use crate::failure::Failure;
+use crate::failure::{Failure, Result};
 use crate::host::{Host, SECRET_INPUT_BYTES_MAX, read_file};
 
 pub use accept::{Accepted, accept, refusal};
@@ -18,14 +18,6 @@ pub use accept::{Accepted, accept, refusal};
 /// Said when no option names a credential.
 const INCOMPLETE: &str = "no credential given: use --docker-server and --docker-username (the password is asked for), --from-file or \
      --from-docker-config";
-
-/// A payload and what is to be said about it.
-pub struct Prepared {
-    /// The payload, checked.
-    pub payload: Payload,
-    /// What it probably does not do as meant; a region says the same when it gets it.
-    pub warnings: Vec<String>,
-}
 
 /// True when any option names a payload.
 pub fn is_given(args: &CredentialArgs) -> bool {
@@ -40,7 +32,7 @@ pub fn is_given(args: &CredentialArgs) -> bool {
 }
 
 /// Builds the payload that the options describe.
-pub async fn prepare(args: &CredentialArgs, host: &mut Host) -> Result<Prepared, Failure> {
+pub async fn prepare(args: &CredentialArgs, host: &mut Host) -> Result<Accepted> {
     if let Some(from) = &args.from_file {
         if args.docker_server.is_some() {
             return Err(Failure::usage(
@@ -55,11 +47,7 @@ pub async fn prepare(args: &CredentialArgs, host: &mut Host) -> Result<Prepared,
         return Ok(prepared);
     }
     let credentials = if args.from_docker_config {
-        let found = docker_login::read(host, args.docker_server.as_deref()).await?;
-        for note in &found.notes {
-            host.note(&format!("note: {note}"));
-        }
-        found.credentials
+        docker_login::read(host, args.docker_server.as_deref()).await?
     } else {
         vec![read_options(args, host)?]
     };
@@ -68,17 +56,16 @@ pub async fn prepare(args: &CredentialArgs, host: &mut Host) -> Result<Prepared,
 }
 
 /// Checks bytes as the region will, and says when they had to be shortened.
-fn finish(bytes: &[u8], place: &str, advice: &str, host: &mut Host) -> Result<Prepared, Failure> {
-    let Accepted { payload, warnings, shortened } =
-        accept(bytes, "").map_err(|it| Failure::local(refusal(place, &it) + advice))?;
-    if let Some(shortened) = shortened {
+fn finish(bytes: &[u8], place: &str, advice: &str, host: &mut Host) -> Result<Accepted> {
+    let accepted = accept(bytes, "").map_err(|it| Failure::local(refusal(place, &it) + advice))?;
+    if let Some(shortened) = &accepted.shortened {
         host.note(&format!("note: {place} {shortened}"));
     }
-    Ok(Prepared { payload, warnings })
+    Ok(accepted)
 }
 
 /// The name and the content of `[.dockerconfigjson=]PATH`.
-fn read_payload_file(from: &str, host: &mut Host) -> Result<(String, Zeroizing<Vec<u8>>), Failure> {
+fn read_payload_file(from: &str, host: &mut Host) -> Result<(String, Zeroizing<Vec<u8>>)> {
     let path = match from.split_once('=') {
         Some((PAYLOAD_KEY, path)) => path,
         // A path may contain `=`; a key cannot contain `/`.
@@ -95,7 +82,7 @@ fn read_payload_file(from: &str, host: &mut Host) -> Result<(String, Zeroizing<V
     Ok((path.to_owned(), read_file(std::path::Path::new(path), SECRET_INPUT_BYTES_MAX)?))
 }
 
-fn read_options(args: &CredentialArgs, host: &mut Host) -> Result<Credential, Failure> {
+fn read_options(args: &CredentialArgs, host: &mut Host) -> Result<Credential> {
     let server = args.docker_server.clone().unwrap_or_else(|| DEFAULT_SERVER.to_owned());
     let username = args.docker_username.clone().unwrap_or_default();
     if !is_given(args) {
@@ -143,7 +130,7 @@ fn read_password(
     server: &str,
     username: &str,
     host: &mut Host,
-) -> Result<Zeroizing<String>, Failure> {
+) -> Result<Zeroizing<String>> {
     let refused = |place: &str, why: &NotText| Failure::local(format!("the password from {place}: {why}"));
     let read = |place: &str, bytes: &[u8]| text::password(bytes).map_err(|why| refused(place, &why));
     // A terminal would wait without a prompt and echo the password: it gets the prompt below.
@@ -175,7 +162,6 @@ fn read_password(
 
 #[cfg(test)]
 mod tests {
-    use std::collections::BTreeMap;
     use std::sync::{Arc, Mutex};
 
     use super::*;
@@ -197,8 +183,7 @@ mod tests {
     /// The payload that options give, and what was said on standard error.
     fn prepared(args: CredentialArgs, stdin: &'static str) -> (Result<Vec<u8>, String>, String) {
         let err = Captured::default();
-        let streams = (Box::new(stdin.as_bytes()), Box::new(std::io::sink()), Box::new(err.clone()));
-        let mut host = Host::with(BTreeMap::new(), streams.0, streams.1, streams.2);
+        let mut host = Host::with(Box::new(stdin.as_bytes()), Box::new(err.clone()));
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
         let outcome = runtime.block_on(prepare(&args, &mut host));
         let said = String::from_utf8(err.0.lock().unwrap().clone()).unwrap();

@@ -11,11 +11,11 @@ use pi_types::DEFAULT_SERVER;
 use pi_types::docker_config::{Credential, registry};
 use zeroize::Zeroizing;
 
-use crate::failure::Failure;
+use crate::failure::{Failure, Result};
 use crate::host::{Host, read_file};
 
-pub use config::split_auth;
-use config::{Auth, DockerConfig};
+use config::Auth;
+pub use config::{DockerConfig, split_auth};
 use helper::{HelperAnswer, HelperFailure, Helpers};
 
 /// The variable that docker looks into before it looks into its file.
@@ -30,32 +30,21 @@ const IDENTITY_TOKEN: &str = "it holds an identity token, which kubelets cannot 
 /// What [`registry`] calls Docker Hub.
 const HUB: &str = "index.docker.io";
 
-/// What was found, and what was not and why.
-pub struct Found {
-    /// Usable credentials, ordered by server; at least one.
-    pub credentials: Vec<Credential>,
-    /// What was left out and why, and what docker would not have used; each a sentence.
-    pub notes: Vec<String>,
-}
-
-/// Reads the credential of `server`, or all there are. Not finding any is an error that says where was looked.
-pub async fn read(host: &Host, server: Option<&str>) -> Result<Found, Failure> {
+/// Reads the credential of `server`, or all credentials. Prints a note for each entry that is left
+/// out or that docker would not use. If none is usable, the error says where it looked.
+pub async fn read(host: &mut Host, server: Option<&str>) -> Result<Vec<Credential>> {
     let mut notes = Vec::new();
     let variable = host.var(VARIABLE).map(config::parse_variable).transpose().unwrap_or_else(|why| {
         notes.push(format!("left out {VARIABLE}, which docker ignores, too: {why}"));
         None
     });
-    let path = config_path(host)?;
-    let config = match path.exists() {
-        true => read_config(&path)?,
-        false if variable.is_some() => DockerConfig::default(),
-        false => {
-            return Err(Failure::local(format!(
-                "no Docker configuration at {}: run 'docker login' first, or set DOCKER_CONFIG to its directory",
-                path.display()
-            )));
-        }
-    };
+    let (path, config) = read_config(host)?;
+    if !path.exists() && variable.is_none() {
+        return Err(Failure::local(format!(
+            "no Docker configuration at {}: run 'docker login' first, or set DOCKER_CONFIG to its directory",
+            path.display()
+        )));
+    }
     let helpers = Helpers { path: host.var("PATH").map(str::to_owned) };
     let mut login = Login { variable: variable.unwrap_or_default(), config, helpers, notes };
     let wanted = match server {
@@ -72,42 +61,23 @@ pub async fn read(host: &Host, server: Option<&str>) -> Result<Found, Failure> {
     if credentials.is_empty() {
         return Err(login.nothing_usable(&path));
     }
-    Ok(Found { credentials, notes: login.notes })
+    login.notes.iter().for_each(|note| host.note(&format!("note: {note}")));
+    Ok(credentials)
 }
 
-/// The credential helpers that Docker's configuration names.
-pub struct Configured {
-    /// Where it is.
-    pub file: PathBuf,
-    /// Those of single registries, by registry.
-    pub helpers: Vec<(String, String)>,
-    /// The one for every other registry; may be empty.
-    pub store: String,
-}
-
-/// Reads which credential helpers docker uses.
-pub fn configured(host: &Host) -> Result<Configured, Failure> {
-    let file = config_path(host)?;
-    let config = if file.exists() { read_config(&file)? } else { DockerConfig::default() };
-    Ok(Configured { file, helpers: config.helpers, store: config.store })
-}
-
-fn config_path(host: &Host) -> Result<PathBuf, Failure> {
-    let directory = match (host.var("DOCKER_CONFIG"), host.home()) {
-        (Some(directory), _) => PathBuf::from(directory),
-        (None, Some(home)) => home.join(".docker"),
-        (None, None) => {
-            return Err(Failure::local("cannot tell where ~/.docker is: set HOME or DOCKER_CONFIG"));
-        }
-    };
-    Ok(directory.join("config.json"))
-}
-
-fn read_config(path: &Path) -> Result<DockerConfig, Failure> {
-    let bytes = read_file(path, CONFIG_BYTES_MAX)?;
-    let text = pi_types::text::read(&bytes).map_err(|why| why.to_string());
-    text.and_then(|text| DockerConfig::parse(&text))
-        .map_err(|why| Failure::local(format!("{}: {why}", path.display())))
+/// The path of Docker's configuration, and its content. A missing file is an empty configuration.
+pub fn read_config(host: &Host) -> Result<(PathBuf, DockerConfig)> {
+    let directory = host.var("DOCKER_CONFIG").map(PathBuf::from).or(host.home().map(|it| it.join(".docker")));
+    let unknown = || Failure::local("cannot tell where ~/.docker is: set HOME or DOCKER_CONFIG");
+    let path = directory.ok_or_else(unknown)?.join("config.json");
+    if !path.exists() {
+        return Ok((path, DockerConfig::default()));
+    }
+    let text = pi_types::text::read(&read_file(&path, CONFIG_BYTES_MAX)?).map_err(|why| why.to_string());
+    match text.and_then(|text| DockerConfig::parse(&text)) {
+        Ok(config) => Ok((path, config)),
+        Err(why) => Err(Failure::local(format!("{}: {why}", path.display()))),
+    }
 }
 
 /// A registry whose credential is wanted.
@@ -162,7 +132,7 @@ impl Login {
     }
 
     /// Every registry that the variable, the file or the credential store knows.
-    async fn all(&mut self) -> Result<Vec<Wanted>, Failure> {
+    async fn all(&mut self) -> Result<Vec<Wanted>> {
         let mut keys: BTreeSet<String> = self.keys().map(str::to_owned).collect();
         let store = &self.config.store;
         if !store.is_empty() {
@@ -300,12 +270,8 @@ impl Login {
         for note in &self.notes {
             text.push_str(&format!("\n  {note}"));
         }
-        let known: BTreeSet<&str> = self.keys().collect();
-        let known = if known.is_empty() {
-            "none".to_owned()
-        } else {
-            known.into_iter().collect::<Vec<_>>().join(", ")
-        };
+        let known = Vec::from_iter(self.keys().collect::<BTreeSet<_>>());
+        let known = if known.is_empty() { "none" } else { &known.join(", ") };
         text.push_str(&format!("\n  registries it has entries for: {known}"));
         text.push_str("\n  run 'docker login SERVER', or give --docker-username and --docker-password-stdin");
         Failure::local(text)

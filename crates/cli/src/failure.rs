@@ -21,6 +21,9 @@ pub const EXIT_UNKNOWN: u8 = 5;
 /// Exit code: regions have alarms, and all of them are warnings.
 pub const EXIT_WARNED: u8 = 6;
 
+/// The result of a command, or of a part of it.
+pub type Result<T = (), E = Failure> = std::result::Result<T, E>;
+
 /// Why a command, or its part in one region, did not do what was asked.
 #[derive(Debug, thiserror::Error)]
 pub enum Failure {
@@ -33,33 +36,19 @@ pub enum Failure {
     /// The service answered with an error, or did not answer.
     #[error("{}", explain::text(source, again.as_deref()))]
     Service {
-        /// The client's error.
-        #[source]
         source: Box<pi_client::Error>,
         /// The command that completes a change whose outcome is unknown.
         again: Option<String>,
     },
     /// One of several documents failed.
     #[error("{place}: {failure}")]
-    At {
-        /// Which.
-        place: String,
-        /// Why.
-        failure: Box<Failure>,
-    },
+    At { place: String, failure: Box<Failure> },
     /// Standard output or error could not be written.
     #[error("cannot write the output: {0}")]
     Output(#[source] std::io::Error),
     /// Each failure was printed where it happened; only the exit code is left to give.
-    #[error("{failed} of {} failed", failed + done)]
-    Counted {
-        /// How many parts (regions, names, documents) were done.
-        done: usize,
-        /// How many were not.
-        failed: usize,
-        /// Of how many of these the outcome is unknown.
-        unknown: usize,
-    },
+    #[error("{} of {} failed", .0.failed, .0.failed + .0.done)]
+    Counted(Tally),
     /// The status was shown, and has a failure.
     #[error("a region has a failure")]
     Alarmed,
@@ -104,26 +93,26 @@ impl Failure {
     }
 
     /// True when the same request may succeed later: nobody could decide it, or its outcome is unknown.
-    pub fn may_pass(&self) -> bool {
+    pub fn retryable(&self) -> bool {
         matches!(self, Failure::Service { source, .. } if source.retryable())
     }
 
-    /// Whether one secret's payload is lost. Others may be whole.
-    pub fn is_of_lost_payload(&self) -> bool {
-        matches!(self, Failure::Service { source, .. } if source.reason() == Some(pi_client::reason::PAYLOAD_UNREADABLE))
+    /// Whether the service refused with this reason of [`pi_client::reason`].
+    pub fn is(&self, reason: &str) -> bool {
+        matches!(self, Failure::Service { source, .. } if source.reason() == Some(reason))
     }
 
     /// The exit code of a run that ended with this.
     pub fn exit_code(&self) -> u8 {
         match self {
             Failure::Usage(_) => EXIT_USAGE,
-            Failure::Counted { unknown: 1.., .. } => EXIT_UNKNOWN,
+            Failure::Counted(Tally { unknown: 1.., .. }) => EXIT_UNKNOWN,
             _ if self.may_have_happened() => EXIT_UNKNOWN,
             Failure::Local(_) | Failure::Service { .. } | Failure::At { .. } | Failure::Output(_) => {
                 EXIT_ERROR
             }
-            Failure::Counted { done: 0, .. } => EXIT_ERROR,
-            Failure::Counted { .. } => EXIT_PARTIAL,
+            Failure::Counted(Tally { done: 0, .. }) => EXIT_ERROR,
+            Failure::Counted(_) => EXIT_PARTIAL,
             Failure::Alarmed => EXIT_ALARMED,
             Failure::Warned => EXIT_WARNED,
         }
@@ -132,7 +121,7 @@ impl Failure {
     /// True when nothing more is to be printed: it was printed already, or the reader of our output went away.
     pub fn silent(&self) -> bool {
         match self {
-            Failure::Counted { .. } | Failure::Alarmed | Failure::Warned => true,
+            Failure::Counted(_) | Failure::Alarmed | Failure::Warned => true,
             Failure::Output(cause) => cause.kind() == std::io::ErrorKind::BrokenPipe,
             Failure::Usage(_) | Failure::Local(_) | Failure::Service { .. } | Failure::At { .. } => false,
         }
@@ -148,7 +137,6 @@ impl From<pi_client::Error> for Failure {
 /// How many parts of a command were done and how many failed.
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
 pub struct Tally {
-    /// Parts done.
     pub done: usize,
     /// Parts failed (and printed).
     pub failed: usize,
@@ -157,17 +145,10 @@ pub struct Tally {
 }
 
 impl Tally {
-    /// Counts a part that failed.
-    pub fn fail(&mut self, failure: &Failure) {
-        self.failed += 1;
-        self.unknown += usize::from(failure.may_have_happened());
-    }
-
     /// The outcome of the whole. The exit code is 5 when an outcome is unknown, 1 when all parts failed, and 3 when
     /// some did.
-    pub fn outcome(self) -> Result<(), Failure> {
-        let Tally { done, failed, unknown } = self;
-        if failed == 0 { Ok(()) } else { Err(Failure::Counted { done, failed, unknown }) }
+    pub fn outcome(self) -> Result {
+        if self.failed == 0 { Ok(()) } else { Err(Failure::Counted(self)) }
     }
 }
 

@@ -1,240 +1,211 @@
-//! Acting in several regions: which ones, all at the same time, and one answer or error for each. A region that does
-//! not answer holds up no other, and the user is told what the command waits for.
+//! Acts in several regions concurrently, with one answer or error for each. A region that does not
+//! answer delays no other one, and a note names the regions that the command is waiting for.
 
-use std::future::Future;
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
+use pi_client::settings::{Regions, Settings};
 use pi_types::RegionName;
 use tokio::time::{Instant, sleep_until};
 
-use crate::failure::{Failure, Tally, error_line};
+use crate::failure::{Failure, Result, Tally, error_line};
 use crate::host::Host;
-use crate::service::RegionEntry;
-use crate::settings::{Regions, Settings};
 
-/// Who waits for longer is told for what.
-const TOLD_AFTER: Duration = Duration::from_secs(1);
-/// Answers that are there are shown when no other one came for so long.
-const SHOWN_AFTER: Duration = Duration::from_millis(200);
+/// After this time a note says what the command is waiting for.
+const NOTE_AFTER: Duration = Duration::from_secs(1);
+/// The answers so far are shown when no further one has arrived for this long.
+const SHOW_AFTER: Duration = Duration::from_millis(200);
 
 /// The regions a command acts in.
-#[derive(Debug, Clone)]
+#[derive(Default)]
 pub struct Targets {
-    /// Their names, without duplicates; at least one.
+    /// Without duplicates.
     pub regions: Vec<RegionName>,
-    /// True when the user asked for several: then every line names its region, even when there is just one.
+    /// The user asked for several regions. Every line then names its region, even if there is one.
     pub named: bool,
 }
 
+enum Event<T> {
+    /// The region with this index has answered.
+    Done(usize, T),
+    /// Regions are outstanding, and none has answered for [`SHOW_AFTER`].
+    Quiet,
+}
+
 impl Targets {
-    /// Finds out which regions are meant. `listed` are those of the cluster, which `--all-regions` needs.
-    pub fn resolve(settings: &Settings, listed: Option<&[RegionEntry]>) -> Result<Targets, Failure> {
+    /// The regions that the settings choose. `--all-regions` chooses `all`.
+    pub fn resolve(settings: &Settings, all: Vec<RegionName>) -> Result<Targets> {
         match settings.regions()? {
             Regions::One(region) => Ok(Targets { regions: vec![region.clone()], named: false }),
             Regions::Several(regions) => Ok(Targets { regions: regions.clone(), named: true }),
-            Regions::All => {
-                let regions: Vec<RegionName> =
-                    listed.unwrap_or_default().iter().map(|it| it.name.clone()).collect();
-                if regions.is_empty() {
-                    return Err(Failure::local("the gateway serves no regions"));
-                }
-                Ok(Targets { regions, named: true })
-            }
+            Regions::All if all.is_empty() => Err(Failure::local("the gateway serves no regions")),
+            Regions::All => Ok(Targets { regions: all, named: true }),
         }
+    }
+
+    /// The only region. `error` is the usage error if there are several.
+    pub fn only(&self, error: &str) -> Result<&RegionName> {
+        let [region] = self.regions.as_slice() else { return Err(Failure::usage(error)) };
+        Ok(region)
+    }
+
+    /// The names, for a message.
+    pub fn join(&self, separator: &str) -> String {
+        self.regions.iter().map(RegionName::as_str).collect::<Vec<_>>().join(separator)
     }
 
     /// The region to name in front of a line, if any.
     pub fn label<'a>(&self, region: &'a RegionName) -> Option<&'a str> {
         self.named.then(|| region.as_str())
     }
+
+    /// Runs `work` in each region and passes each outcome to `done` as it arrives.
+    pub async fn each<T>(
+        &self,
+        host: &mut Host,
+        work: impl AsyncFn(&RegionName) -> T,
+        mut done: impl FnMut(&mut Host, &RegionName, T) -> Result,
+    ) -> Result {
+        let handle = |host: &mut Host, event| match event {
+            Event::Done(index, outcome) => done(host, &self.regions[index], outcome),
+            Event::Quiet => Ok(()),
+        };
+        self.run(host, work, handle).await
+    }
+
+    /// Runs `work` in each region and counts its outcomes as they arrive. Prints the failures, and
+    /// passes each success to `print` with the label of its region.
+    pub async fn report<T>(
+        &self,
+        host: &mut Host,
+        work: impl AsyncFn(&RegionName) -> Vec<Result<T>>,
+        mut print: impl FnMut(&mut Host, Option<&str>, T) -> Result,
+    ) -> Result<Tally> {
+        let mut tally = Tally::default();
+        self.each(host, work, |host, region, outcomes| {
+            for outcome in outcomes {
+                if let Some(done) = tally.record(host, self.label(region), outcome) {
+                    print(host, self.label(region), done)?;
+                }
+            }
+            Ok(())
+        })
+        .await?;
+        Ok(tally)
+    }
+
+    /// Reads from each region. Returns the answers in the order of the regions, and prints failures.
+    pub async fn gather<T>(
+        &self,
+        host: &mut Host,
+        read: impl AsyncFn(&RegionName) -> Result<T>,
+    ) -> Result<(Vec<(RegionName, T)>, Tally)> {
+        let look = async |region: &RegionName| Ok(vec![Ok((region.clone(), read(region).await?))]);
+        self.find(host, look, None).await
+    }
+
+    /// Looks for objects in each region. Returns them in the order of the regions, and prints
+    /// failures. While a region is slow, `early` takes the objects of those that have answered.
+    pub async fn find<T>(
+        &self,
+        host: &mut Host,
+        look: impl AsyncFn(&RegionName) -> Result<Vec<Result<T>>>,
+        mut early: Option<Show<'_, T>>,
+    ) -> Result<(Vec<T>, Tally)> {
+        let (mut tally, mut answers) = (Tally::default(), BTreeMap::new());
+        let objects = |answers: BTreeMap<usize, Vec<Result<T>>>, tally: &mut Tally, host: &mut Host| {
+            let mut found = Vec::new();
+            for (index, outcomes) in answers {
+                // A region without objects counts as one success.
+                tally.done += usize::from(outcomes.is_empty());
+                let label = self.label(&self.regions[index]);
+                found.extend(outcomes.into_iter().filter_map(|it| tally.record(host, label, it)));
+            }
+            found
+        };
+        self.run(host, look, |host, event| {
+            match (event, &mut early) {
+                (Event::Done(index, Ok(outcomes)), _) => _ = answers.insert(index, outcomes),
+                (Event::Done(index, failed), _) => {
+                    _ = tally.record(host, self.label(&self.regions[index]), failed)
+                }
+                (Event::Quiet, Some(show)) => {
+                    show(objects(std::mem::take(&mut answers), &mut tally, host), host)?
+                }
+                (Event::Quiet, None) => {}
+            }
+            Ok(())
+        })
+        .await?;
+        Ok((objects(answers, &mut tally, host), tally))
+    }
+
+    async fn run<T>(
+        &self,
+        host: &mut Host,
+        work: impl AsyncFn(&RegionName) -> T,
+        mut handle: impl FnMut(&mut Host, Event<T>) -> Result,
+    ) -> Result {
+        let mut waiting: Vec<&str> = self.regions.iter().map(RegionName::as_str).collect();
+        let work = async |index: usize| (index, work(&self.regions[index]).await);
+        let mut running: FuturesUnordered<_> = (0..self.regions.len()).map(&work).collect();
+        let (mut note_at, mut quiet_at) = (Some(Instant::now() + NOTE_AFTER), None);
+        while !running.is_empty() {
+            let next_at = note_at.into_iter().chain(quiet_at).min();
+            tokio::select! {
+                biased;
+                Some((index, outcome)) = running.next() => {
+                    waiting.retain(|it| *it != self.regions[index].as_str());
+                    quiet_at = Some(Instant::now() + SHOW_AFTER);
+                    handle(host, Event::Done(index, outcome))?;
+                }
+                () = sleep_until(next_at.unwrap_or_else(Instant::now)), if next_at.is_some() => {
+                    if next_at == quiet_at {
+                        quiet_at = None;
+                        handle(host, Event::Quiet)?;
+                    } else {
+                        note_at = None;
+                        let regions = if waiting.len() == 1 { "region" } else { "regions" };
+                        host.note(&format!("waiting for {regions} {} to answer", waiting.join(", ")));
+                    }
+                }
+            }
+        }
+        Ok(())
+    }
 }
 
-/// Waits for an answer, and tells the user for whose when it takes long.
-pub async fn waited<T>(host: &mut Host, whose: &str, answer: impl Future<Output = T>) -> T {
+/// Prints some of the objects that [`Targets::find`] has found.
+pub type Show<'a, T> = &'a mut dyn FnMut(Vec<T>, &mut Host) -> Result;
+
+impl Tally {
+    /// Counts an outcome. Returns a success, and prints a failure.
+    pub fn record<T>(&mut self, host: &mut Host, label: Option<&str>, outcome: Result<T>) -> Option<T> {
+        match &outcome {
+            Ok(_) => self.done += 1,
+            Err(failure) => {
+                self.failed += 1;
+                self.unknown += usize::from(failure.may_have_happened());
+                host.note(&error_line(label, failure));
+            }
+        }
+        outcome.ok()
+    }
+}
+
+/// Awaits the answer of `server`, with a note if that takes long.
+pub async fn wait_for<T>(host: &mut Host, server: &str, answer: impl Future<Output = T>) -> T {
     let mut answer = std::pin::pin!(answer);
-    if let Ok(answer) = tokio::time::timeout(TOLD_AFTER, &mut answer).await {
+    if let Ok(answer) = tokio::time::timeout(NOTE_AFTER, &mut answer).await {
         return answer;
     }
-    host.note(&format!("waiting for {whose} to answer"));
+    host.note(&format!("waiting for {server} to answer"));
     answer.await
 }
 
-/// What happened while regions were asked.
-enum Event<'a, T> {
-    /// One of them is done.
-    Done(&'a RegionName, T),
-    /// Others are not, and nothing happened for a moment.
-    Quiet,
-}
-
-async fn run<T, Work>(
-    targets: &Targets,
-    host: &mut Host,
-    work: impl Fn(RegionName) -> Work,
-    mut happened: impl FnMut(&mut Host, Event<'_, T>) -> Result<(), Failure>,
-) -> Result<(), Failure>
-where
-    Work: Future<Output = T>,
-{
-    let mut waiting: Vec<&str> = targets.regions.iter().map(RegionName::as_str).collect();
-    let mut running: FuturesUnordered<_> = targets
-        .regions
-        .iter()
-        .map(|region| {
-            let answer = work(region.clone());
-            async move { (region, answer.await) }
-        })
-        .collect();
-    let mut told_at = Some(Instant::now() + TOLD_AFTER);
-    let mut quiet_at = None;
-    while !running.is_empty() {
-        let next_at = told_at.into_iter().chain(quiet_at).min();
-        tokio::select! {
-            biased;
-            Some((region, answer)) = running.next() => {
-                waiting.retain(|it| *it != region.as_str());
-                quiet_at = Some(Instant::now() + SHOWN_AFTER);
-                happened(host, Event::Done(region, answer))?;
-            }
-            () = sleep_until(next_at.unwrap_or_else(Instant::now)), if next_at.is_some() => {
-                if next_at == quiet_at {
-                    quiet_at = None;
-                    happened(host, Event::Quiet)?;
-                } else {
-                    told_at = None;
-                    let regions = if waiting.len() == 1 { "region" } else { "regions" };
-                    host.note(&format!("waiting for {regions} {} to answer", waiting.join(", ")));
-                }
-            }
-        }
-    }
-    Ok(())
-}
-
-/// Does the same in each region at once and hands over each outcome as it comes.
-pub async fn each<T, Work>(
-    targets: &Targets,
-    host: &mut Host,
-    work: impl Fn(RegionName) -> Work,
-    mut done: impl FnMut(&mut Host, &RegionName, T) -> Result<(), Failure>,
-) -> Result<(), Failure>
-where
-    Work: Future<Output = T>,
-{
-    run(targets, host, work, |host, event| match event {
-        Event::Done(region, answer) => done(host, region, answer),
-        Event::Quiet => Ok(()),
-    })
-    .await
-}
-
-/// Does the same in each region at once; the answers in the order of the regions. Failures are printed and counted.
-pub async fn gather<T, Work>(
-    targets: &Targets,
-    host: &mut Host,
-    work: impl Fn(RegionName) -> Work,
-) -> Result<(Vec<T>, Tally), Failure>
-where
-    Work: Future<Output = Result<T, Failure>>,
-{
-    let mut all = Vec::new();
-    let tally = gather_in_batches(targets, false, host, work, |_, batch| {
-        all = batch;
-        Ok(())
-    })
-    .await?;
-    Ok((all, tally))
-}
-
-/// The same for answers that can be shown bit by bit: with `early`, those that are there are handed over while others
-/// are still awaited. Each batch is in the order of the regions.
-pub async fn gather_in_batches<T, Work>(
-    targets: &Targets,
-    early: bool,
-    host: &mut Host,
-    work: impl Fn(RegionName) -> Work,
-    mut show: impl FnMut(&mut Host, Vec<T>) -> Result<(), Failure>,
-) -> Result<Tally, Failure>
-where
-    Work: Future<Output = Result<T, Failure>>,
-{
-    let mut answers: Vec<(usize, T)> = Vec::new();
-    let mut tally = Tally::default();
-    let in_order = |answers: &mut Vec<(usize, T)>| -> Vec<T> {
-        answers.sort_by_key(|it| it.0);
-        answers.drain(..).map(|it| it.1).collect()
-    };
-    run(targets, host, work, |host, event| {
-        match event {
-            Event::Done(region, Ok(answer)) => {
-                tally.done += 1;
-                let at = targets.regions.iter().position(|it| it == region).unwrap_or(usize::MAX);
-                answers.push((at, answer));
-            }
-            Event::Done(region, Err(failure)) => {
-                tally.fail(&failure);
-                host.note(&error_line(targets.label(region), &failure));
-            }
-            Event::Quiet if early && !answers.is_empty() => {
-                show(host, in_order(&mut answers))?;
-            }
-            Event::Quiet => {}
-        }
-        Ok(())
-    })
-    .await?;
-    show(host, in_order(&mut answers))?;
-    Ok(tally)
-}
-
-/// Looks for objects in each region at once. Each batch that is handed over has what was found; each object that
-/// was not is printed and counted.
-pub async fn find<V, Work>(
-    targets: &Targets,
-    early: bool,
-    host: &mut Host,
-    look: impl Fn(RegionName) -> Work,
-    mut show: impl FnMut(&mut Host, Vec<V>) -> Result<(), Failure>,
-) -> Result<Tally, Failure>
-where
-    Work: Future<Output = Result<Vec<Result<V, Failure>>, Failure>>,
-{
-    let mut objects = Tally::default();
-    let look = |region: RegionName| {
-        let found = look(region.clone());
-        async move { Ok((region, found.await?)) }
-    };
-    let regions = gather_in_batches(targets, early, host, look, |host, batch| {
-        let mut found = Vec::new();
-        for (region, outcomes) in batch {
-            // A region that has none was asked, too.
-            objects.done += usize::from(outcomes.is_empty());
-            for outcome in outcomes {
-                match outcome {
-                    Ok(object) => {
-                        objects.done += 1;
-                        found.push(object);
-                    }
-                    Err(failure) => {
-                        objects.fail(&failure);
-                        host.note(&error_line(targets.label(&region), &failure));
-                    }
-                }
-            }
-        }
-        show(host, found)
-    })
-    .await?;
-    objects.failed += regions.failed;
-    Ok(objects)
-}
-
-/// `REGION: LINE`, or the line alone.
-pub fn labelled(label: Option<&str>, line: &str) -> String {
-    match label {
-        Some(region) => format!("{region}: {line}\n"),
-        None => format!("{line}\n"),
-    }
+/// `REGION: TEXT`, or the text alone.
+pub fn labelled(label: Option<&str>, text: &str) -> String {
+    label.map_or_else(|| text.to_owned(), |region| format!("{region}: {text}"))
 }

@@ -7,7 +7,7 @@ use std::path::PathBuf;
 
 use zeroize::Zeroizing;
 
-use crate::failure::Failure;
+use crate::failure::{Failure, Result};
 use crate::typed;
 
 /// The most a password or a credential on standard input or in a file may have: far above the payload limit, and
@@ -37,15 +37,10 @@ impl Host {
         }
     }
 
-    /// A host with the given variables, standard input (not a terminal) and places for the output; for tests and for
-    /// embedding.
-    pub fn with(
-        vars: BTreeMap<String, String>,
-        stdin: Box<dyn Read + Send>,
-        out: Box<dyn Write + Send>,
-        err: Box<dyn Write + Send>,
-    ) -> Host {
-        Host { vars, stdin, stdin_is_terminal: false, out, err }
+    /// A host without variables and without a terminal.
+    #[cfg(test)]
+    pub fn with(stdin: Box<dyn Read + Send>, err: Box<dyn Write + Send>) -> Host {
+        Host { vars: BTreeMap::new(), stdin, stdin_is_terminal: false, out: Box::new(std::io::sink()), err }
     }
 
     /// An environment variable; an empty one counts as not set.
@@ -82,7 +77,7 @@ impl Host {
     }
 
     /// All of standard input, at most `bytes_max` bytes.
-    pub fn read_stdin(&mut self, bytes_max: u64) -> Result<Zeroizing<Vec<u8>>, Failure> {
+    pub fn read_stdin(&mut self, bytes_max: u64) -> Result<Zeroizing<Vec<u8>>> {
         if self.stdin_is_terminal {
             self.note("note: reading from the terminal, which shows what you type. End with Ctrl-D");
         }
@@ -90,8 +85,18 @@ impl Host {
     }
 
     /// Writes data to standard output.
-    pub fn print(&mut self, data: impl AsRef<[u8]>) -> Result<(), Failure> {
+    pub fn print(&mut self, data: impl AsRef<[u8]>) -> Result {
         self.out.write_all(data.as_ref()).and_then(|()| self.out.flush()).map_err(Failure::Output)
+    }
+
+    /// Writes one line of data to standard output.
+    pub fn line(&mut self, line: String) -> Result {
+        self.print(line + "\n")
+    }
+
+    /// Writes lines of data to standard output.
+    pub fn lines(&mut self, lines: impl Iterator<Item = String>) -> Result {
+        self.print(lines.map(|line| line + "\n").collect::<String>())
     }
 
     /// Writes one line that is not data to standard error. Commands that it suggests act on the cluster of this run. A closed standard error is no reason to fail.
@@ -106,11 +111,10 @@ impl Host {
 }
 
 /// Reads everything, refusing more than `bytes_max` bytes; `what` names the source in errors.
-pub fn read_bounded(from: &mut dyn Read, bytes_max: u64, what: &str) -> Result<Zeroizing<Vec<u8>>, Failure> {
+fn read_bounded(from: &mut dyn Read, bytes_max: u64, what: &str) -> Result<Zeroizing<Vec<u8>>> {
     // The buffer is allocated once: growing would leave copies of a secret behind in freed memory.
     let mut bytes = Zeroizing::new(Vec::with_capacity(16 * 1024));
-    let read = std::io::Read::take(from, bytes_max + 1).read_to_end(&mut bytes);
-    read.map_err(|cause| Failure::local(format!("error reading {what}: {}", pi_client::plain(&cause))))?;
+    from.take(bytes_max + 1).read_to_end(&mut bytes).map_err(unreadable(what))?;
     if bytes.len() as u64 > bytes_max {
         return Err(Failure::local(format!("{what} has more than {bytes_max} bytes")));
     }
@@ -118,9 +122,12 @@ pub fn read_bounded(from: &mut dyn Read, bytes_max: u64, what: &str) -> Result<Z
 }
 
 /// Reads a whole file of at most `bytes_max` bytes.
-pub fn read_file(path: &std::path::Path, bytes_max: u64) -> Result<Zeroizing<Vec<u8>>, Failure> {
+pub fn read_file(path: &std::path::Path, bytes_max: u64) -> Result<Zeroizing<Vec<u8>>> {
     let shown = path.display().to_string();
-    let mut file = std::fs::File::open(path)
-        .map_err(|cause| Failure::local(format!("error reading {shown}: {}", pi_client::plain(&cause))))?;
-    read_bounded(&mut file, bytes_max, &shown)
+    read_bounded(&mut std::fs::File::open(path).map_err(unreadable(&shown))?, bytes_max, &shown)
+}
+
+/// Makes the error for a file or stream that cannot be read.
+pub fn unreadable(name: impl std::fmt::Display) -> impl Fn(std::io::Error) -> Failure {
+    move |cause| Failure::local(format!("error reading {name}: {}", pi_client::plain(&cause)))
 }

@@ -1,7 +1,5 @@
-//! The `pi` binary: starts [`pi_cli::run`] and turns its outcome into an exit code. Everything else is in the library.
+//! The `pi` binary. Everything is in the library.
 
-use std::process::ExitCode;
-
-fn main() -> ExitCode {
+fn main() -> std::process::ExitCode {
     pi_cli::main(std::env::args_os())
 }

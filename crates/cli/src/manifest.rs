@@ -10,134 +10,69 @@ use std::path::PathBuf;
 
 use pi_types::document::Node;
 use pi_types::pod::Manifest;
-use pi_types::{Annotations, Invalid, Labels, Namespace, Payload, PodName, SecretName};
+use pi_types::{Annotations, Invalid, Labels, Namespace, Payload};
 
 use crate::credential::refusal;
-use crate::failure::Failure;
+use crate::failure::{Failure, Result};
 use crate::host::Host;
+use crate::object::{self, Kind, Object};
 
-pub use source::{Source, collect};
+pub use source::Source;
 
 /// kubectl's own annotation: it holds a copy of what was applied, credential included, so it is never passed on. A pod's
 /// holds a second copy of the pod.
 const LAST_APPLIED: &str = "kubectl.kubernetes.io/last-applied-configuration";
 
-/// A secret as a manifest describes it. Has no `Debug`: it holds a payload.
-pub struct SecretManifest {
+/// One object of a file. Has no `Debug`, because it may hold a payload.
+pub struct Document {
+    pub(crate) header: Header,
+    pub(crate) content: Content,
+    /// What was left out or is probably a mistake, without the place.
+    warnings: Vec<String>,
+}
+
+/// Which object a document names, and where the document is.
+pub(crate) struct Header {
     /// File and document, for messages.
     pub place: String,
-    /// `metadata.name`.
-    pub name: SecretName,
-    /// `metadata.namespace`, when given.
-    pub namespace: Option<Namespace>,
-    /// `metadata.region`: where it was read, when `pi get` wrote it.
-    pub region: Option<String>,
-    /// `metadata.labels`; `None` when the field is absent.
-    pub labels: Option<Labels>,
-    /// `metadata.annotations`; `None` when the field is absent.
-    pub annotations: Option<Annotations>,
-    /// The decoded payload.
-    pub payload: Payload,
-    /// What was left out or is probably not meant.
-    pub warnings: Vec<String>,
-}
-
-/// A pod as a manifest describes it.
-pub struct PodManifest {
-    /// File and document, for messages.
-    pub place: String,
-    /// `metadata.region`, as of a secret.
-    pub region: Option<String>,
-    /// The manifest.
-    pub manifest: Manifest,
-}
-
-/// What a document describes.
-pub enum Document {
-    /// A secret.
-    Secret(Box<SecretManifest>),
-    /// A pod.
-    Pod(Box<PodManifest>),
-}
-
-impl Document {
-    /// File and document, for messages.
-    pub fn place(&self) -> &str {
-        match self {
-            Document::Secret(secret) => &secret.place,
-            Document::Pod(pod) => &pod.place,
-        }
-    }
-
-    /// The namespace that it names.
-    pub fn namespace(&self) -> Option<&Namespace> {
-        match self {
-            Document::Secret(secret) => secret.namespace.as_ref(),
-            Document::Pod(pod) => pod.manifest.namespace(),
-        }
-    }
-
-    /// The region that it was read in, when `pi get` wrote it.
-    pub fn region(&self) -> Option<&str> {
-        match self {
-            Document::Secret(secret) => secret.region.as_deref(),
-            Document::Pod(pod) => pod.region.as_deref(),
-        }
-    }
-
-    /// What was left out or is probably not meant.
-    pub fn warnings(&self) -> &[String] {
-        match self {
-            Document::Secret(secret) => &secret.warnings,
-            Document::Pod(_) => &[],
-        }
-    }
-}
-
-/// The kinds of objects there are.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Kind {
-    /// `v1 Secret`.
-    Secret,
-    /// `v1 Pod`.
-    Pod,
-}
-
-impl Kind {
-    /// The kind that a word on the command line means.
-    pub fn of_word(word: &str) -> Option<Kind> {
-        match word {
-            "secret" | "secrets" => Some(Kind::Secret),
-            "pod" | "pods" | "po" => Some(Kind::Pod),
-            _ => None,
-        }
-    }
-
-    /// Its word in messages.
-    pub fn word(self) -> &'static str {
-        match self {
-            Kind::Secret => "secret",
-            Kind::Pod => "pod",
-        }
-    }
-}
-
-/// What a document names, whatever else it says.
-pub struct Named {
-    /// File and document, for messages.
-    pub place: String,
-    /// `kind`.
     pub kind: Kind,
-    /// `metadata.name`.
     pub name: String,
-    /// `metadata.namespace`, when given.
     pub namespace: Option<Namespace>,
-    /// The region that it was read in, when `pi get` wrote it.
+    /// The region that the object was read from, if `pi get` wrote the document.
     pub region: Option<String>,
+}
+
+pub(crate) enum Content {
+    Secret(NewSecret),
+    Pod(Box<Manifest>),
+}
+
+/// A checked secret from a manifest or from options. Applying it to an existing secret keeps the
+/// labels or annotations that are `None`.
+pub(crate) struct NewSecret {
+    pub name: String,
+    pub labels: Option<Labels>,
+    pub annotations: Option<Annotations>,
+    pub payload: Payload,
+}
+
+impl NewSecret {
+    /// The object that `kubectl … --dry-run=client` prints, with the region if one is given.
+    pub fn unsent(&self, namespace: Option<&str>, region: Option<&str>) -> Object {
+        let metadata = serde_json::json!({
+            "name": self.name,
+            "namespace": namespace,
+            "region": region,
+            "creationTimestamp": null,
+            "labels": self.labels.as_ref().map(|it| it.as_map()),
+            "annotations": self.annotations.as_ref().map(|it| it.as_map()),
+        });
+        object::secret::object(&self.name, metadata, Some(self.payload.expose()))
+    }
 }
 
 /// What is wrong with a text as YAML, and where; `None` when it is valid.
-pub fn fault(text: &str) -> Option<String> {
+pub(crate) fn fault(text: &str) -> Option<String> {
     let wrong = yaml::read(text).err()?;
     Some(format!("line {}, column {}: {}", wrong.line, wrong.column, wrong.what))
 }
@@ -145,28 +80,31 @@ pub fn fault(text: &str) -> Option<String> {
 /// Reads every object of a source. Documents are counted from 1 and items of a `List` too; empty documents count but
 /// say nothing. Every object that is refused is told, a line each.
 pub fn parse(source: &Source) -> Result<Vec<Document>, String> {
-    objects(source, &|document, kind, place| {
-        Ok(match kind {
-            Kind::Pod => Document::Pod(Box::new(read_pod(document, place)?)),
-            Kind::Secret => {
-                let secret = secret::read(document, place).map_err(|it| refusal(place, &it))?;
-                Document::Secret(Box::new(secret))
-            }
-        })
+    objects(source, &|document, kind, place| match kind {
+        Kind::Pod => read_pod(document, place),
+        Kind::Secret => secret::read(document, place).map_err(|it| refusal(place, &it)),
     })
 }
 
-/// The objects that files name: only `kind`, `metadata.name` and `metadata.namespace` are read.
-pub fn named(paths: &[PathBuf], host: &mut Host) -> Result<Vec<Named>, Failure> {
-    let sources = collect(paths, host)?;
-    let read = |document: &Node, kind: Kind, place: &str| {
-        read_named(document, kind, place).map_err(|it| refusal(place, &it))
-    };
-    all(sources.iter().map(|source| objects(source, &read))).map_err(Failure::Local)
+/// Reads and checks every object of the files, and prints their warnings.
+pub(crate) fn read(paths: &[PathBuf], host: &mut Host) -> Result<Vec<Document>> {
+    let documents = all(source::collect(paths, host)?.iter().map(parse))
+        .map_err(|refusals| Failure::local(format!("{refusals}\nNothing was changed")))?;
+    for Document { header, warnings, .. } in &documents {
+        warnings.iter().for_each(|warning| host.warn(&format!("{}: {warning}", header.place)));
+    }
+    Ok(documents)
+}
+
+/// Reads which objects the files name, and checks nothing else.
+pub(crate) fn read_headers(paths: &[PathBuf], host: &mut Host) -> Result<Vec<Header>> {
+    let read: Read<'_, _> =
+        &|node, kind, place| read_header(node, kind, place).map_err(|it| refusal(place, &it));
+    all(source::collect(paths, host)?.iter().map(|source| objects(source, read))).map_err(Failure::Local)
 }
 
 /// Everything that was read, or every refusal.
-pub fn all<T>(read: impl Iterator<Item = Result<Vec<T>, String>>) -> Result<Vec<T>, String> {
+fn all<T>(read: impl Iterator<Item = Result<Vec<T>, String>>) -> Result<Vec<T>, String> {
     let (mut objects, mut refusals) = (Vec::new(), Vec::new());
     for one in read {
         match one {
@@ -223,33 +161,23 @@ fn of_document<T>(document: &Node, place: &str, read: Read<'_, T>) -> Result<Vec
     read(document, kind, place).map(|it| vec![it])
 }
 
-fn read_named(document: &Node, kind: Kind, place: &str) -> Result<Named, Invalid> {
+fn read_header(document: &Node, kind: Kind, place: &str) -> Result<Header, Invalid> {
     let metadata = document.get("metadata").unwrap_or(&Node::Null);
-    let name = required_string(metadata, "name", "metadata.name")?;
-    let checked = match kind {
-        Kind::Secret => name.parse::<SecretName>().map(|_| ()),
-        Kind::Pod => name.parse::<PodName>().map(|_| ()),
-    };
-    checked.map_err(|it| Invalid::new("metadata.name", it.reason))?;
-    let (namespace, region) = (read_namespace(metadata)?, read_region(metadata));
-    Ok(Named { place: place.to_owned(), kind, name: name.to_owned(), namespace, region })
-}
-
-fn read_region(metadata: &Node) -> Option<String> {
-    match metadata.get("region") {
-        Some(Node::String(region)) if !region.is_empty() => Some(region.to_string()),
-        _ => None,
-    }
-}
-
-fn read_namespace(metadata: &Node) -> Result<Option<Namespace>, Invalid> {
+    let name = required_string(metadata, "name", "metadata.name")?.to_owned();
+    kind.check_name(&name).map_err(|it| Invalid::new("metadata.name", it.reason))?;
     let namespace = optional_string(metadata, "namespace", "metadata.namespace")?.filter(|it| !it.is_empty());
     let namespace = namespace.map(str::parse::<Namespace>).transpose();
-    namespace.map_err(|it| Invalid::new("metadata.namespace", it.reason))
+    let namespace = namespace.map_err(|it| Invalid::new("metadata.namespace", it.reason))?;
+    Ok(Header { place: place.to_owned(), kind, name, namespace, region: read_region(document) })
+}
+
+fn read_region(document: &Node) -> Option<String> {
+    let Node::String(region) = document.get("metadata")?.get("region")? else { return None };
+    (!region.is_empty()).then(|| region.to_string())
 }
 
 /// Every rule that the manifest breaks is told, a line each.
-fn read_pod(document: &Node, place: &str) -> Result<PodManifest, String> {
+fn read_pod(document: &Node, place: &str) -> Result<Document, String> {
     let mut value = document.to_json();
     if let Some(annotations) = value.pointer_mut("/metadata/annotations").and_then(|it| it.as_object_mut()) {
         annotations.shift_remove(LAST_APPLIED);
@@ -258,8 +186,18 @@ fn read_pod(document: &Node, place: &str) -> Result<PodManifest, String> {
         let lines: Vec<String> = invalid.iter().map(|it| format!("{place}: {it}")).collect();
         lines.join("\n")
     })?;
-    let region = document.get("metadata").and_then(read_region);
-    Ok(PodManifest { place: place.to_owned(), region, manifest })
+    let (name, namespace) = (manifest.name().to_string(), manifest.namespace().cloned());
+    Ok(Document {
+        header: Header {
+            place: place.into(),
+            kind: Kind::Pod,
+            name,
+            namespace,
+            region: read_region(document),
+        },
+        warnings: manifest.warnings().to_vec(),
+        content: Content::Pod(Box::new(manifest)),
+    })
 }
 
 fn required_string<'a>(node: &'a Node, key: &str, field: &str) -> Result<&'a str, Invalid> {

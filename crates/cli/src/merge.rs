@@ -1,4 +1,5 @@
-//! Changes single registries of a payload, and tells which ones a new payload leaves out.
+//! The logins of a payload, for commands that change some registries and keep the others.
+//! Entries keep all their fields, including those that `pi` does not know.
 
 use pi_types::Payload;
 use pi_types::docker_config::registry;
@@ -6,93 +7,79 @@ use pi_types::document::{Node, Text};
 
 use crate::credential::{accept, refusal};
 use crate::docker_login::split_auth;
-use crate::failure::Failure;
+use crate::failure::{Failure, Result};
 
-/// A registry that a payload has a login for.
-pub struct Registry {
-    /// Its address, as the payload spells it.
-    pub address: String,
-    /// The login's username; empty when it cannot be read.
+/// A parsed payload. One that cannot be parsed has no logins.
+pub struct Logins(Node);
+
+/// An entry of `auths`, without its password.
+pub struct Login<'a> {
+    /// The registry, as the payload spells it.
+    pub address: &'a str,
+    /// Empty if it cannot be read.
     pub username: String,
-    /// Its address for mail, if it has one.
-    pub email: Option<String>,
+    pub email: Option<&'a str>,
 }
 
-/// The registries of a payload; none of one that cannot be read.
-pub fn registries(payload: &[u8]) -> Vec<Registry> {
-    let Ok(document) = read(payload) else { return Vec::new() };
-    let Some(Node::Map(entries)) = document.get("auths") else { return Vec::new() };
-    let registry = |(address, entry): &(Text, Node)| Registry {
-        address: address.to_string(),
-        username: username(entry).unwrap_or_default(),
-        email: match entry.get("email") {
-            Some(Node::String(email)) => Some(email.to_string()),
-            _ => None,
-        },
-    };
-    entries.iter().map(registry).collect()
-}
-
-/// The registries of `old` that `new` has no login for.
-pub fn dropped(old: &[u8], new: &[u8]) -> Vec<String> {
-    let kept = registries(new);
-    let is_kept = |old: &Registry| kept.iter().any(|new| same(&old.address, &new.address));
-    registries(old).into_iter().filter(|it| !is_kept(it)).map(|it| it.address).collect()
-}
-
-/// Whether `old` has a login for each registry of `new`, with the same username.
-pub fn has_logins(old: &[u8], new: &[u8]) -> bool {
-    let old = registries(old);
-    let is_there = |new: &Registry| {
-        old.iter().any(|old| same(&old.address, &new.address) && old.username == new.username)
-    };
-    registries(new).iter().all(is_there)
-}
-
-/// `old` with the logins of `new` in place of those for the same registries, or added to them.
-pub fn merged(old: &[u8], new: &[u8]) -> Result<Payload, Failure> {
-    let mut document = read(old)?;
-    let Node::Map(mut new) = read(new)? else { return Err(unreadable()) };
-    let new_auths = new.iter_mut().find(|(key, _)| key.as_str() == "auths").map(|(_, node)| node);
-    let Some(Node::Map(new_auths)) = new_auths else { return Err(unreadable()) };
-    let Node::Map(fields) = &mut document else { return Err(unreadable()) };
-    let auths = fields.iter_mut().find(|(key, _)| key.as_str() == "auths").map(|(_, node)| node);
-    let Some(Node::Map(auths)) = auths else { return Err(unreadable()) };
-    // A registry may be there in several spellings; one that stayed would keep its old password in use.
-    let is_replaced = |old: &Text| new_auths.iter().any(|(new, _)| same(old, new));
-    let at = auths.iter().position(|(old, _)| is_replaced(old)).unwrap_or(auths.len());
-    auths.retain(|(old, _)| !is_replaced(old));
-    auths.splice(at..at, new_auths.drain(..));
-    let accepted = accept(&document.to_bytes(), "");
-    accepted
-        .map(|it| it.payload)
-        .map_err(|invalid| Failure::local(refusal("the payload with both", &invalid)))
-}
-
-fn read(payload: &[u8]) -> Result<Node, Failure> {
-    serde_json::from_slice(payload).map_err(|_| unreadable())
-}
-
-fn unreadable() -> Failure {
-    Failure::local("the secret's payload is no Docker configuration: replace it without --merge")
-}
-
-fn username(login: &Node) -> Option<String> {
-    if let Some(Node::String(auth)) = login.get("auth") {
-        return Some(split_auth(auth)?.0.to_string());
+impl Logins {
+    pub fn parse(payload: &[u8]) -> Logins {
+        Logins(serde_json::from_slice(payload).unwrap_or(Node::Null))
     }
-    match login.get("username") {
-        Some(Node::String(name)) => Some(name.to_string()),
-        _ => None,
+
+    fn entries(&self) -> Option<&[(Text, Node)]> {
+        if let Node::Map(entries) = self.0.get("auths")? { Some(entries) } else { None }
+    }
+
+    pub fn iter(&self) -> impl Iterator<Item = Login<'_>> {
+        self.entries().into_iter().flatten().map(|(address, entry)| {
+            let text =
+                |key| if let Node::String(text) = entry.get(key)? { Some(text.as_str()) } else { None };
+            let username = match text("auth") {
+                Some(auth) => split_auth(auth).map(|(username, _)| username.to_string()),
+                None => text("username").map(str::to_owned),
+            };
+            Login { address, username: username.unwrap_or_default(), email: text("email") }
+        })
+    }
+
+    /// The login for a registry, however its address is spelled.
+    pub fn find(&self, address: &str) -> Option<Login<'_>> {
+        self.iter().find(|it| same(it.address, address))
+    }
+
+    /// The registries that `new` has no login for.
+    pub fn dropped_by(&self, new: &Logins) -> Vec<&str> {
+        self.iter().map(|it| it.address).filter(|address| new.find(address).is_none()).collect()
+    }
+
+    /// Whether each login of `new` exists here with the same username.
+    pub fn has_users_of(&self, new: &Logins) -> bool {
+        new.iter()
+            .all(|new| self.iter().any(|it| same(it.address, new.address) && it.username == new.username))
+    }
+
+    /// Writes the payload in which the logins of `new` are added, or replace those for the same
+    /// registries.
+    pub fn merge(self, new: &Logins) -> Result<Payload> {
+        let unreadable = "the secret's payload is no Docker configuration: replace it without --merge";
+        let Node::Map(mut fields) = self.0 else { return Err(Failure::local(unreadable)) };
+        let auths = fields.iter_mut().find(|(key, _)| key.as_str() == "auths");
+        let (Some((_, Node::Map(auths))), Some(new)) = (auths, new.entries()) else {
+            return Err(Failure::local(unreadable));
+        };
+        // A registry may have several spellings. One that stayed would keep its old password in use.
+        let is_replaced = |old: &Text| new.iter().any(|(new, _)| same(old, new));
+        let at = auths.iter().position(|(old, _)| is_replaced(old)).unwrap_or(auths.len());
+        auths.retain(|(old, _)| !is_replaced(old));
+        auths.splice(at..at, new.iter().cloned());
+        let accepted = accept(&Node::Map(fields).to_bytes(), "");
+        Ok(accepted.map_err(|invalid| Failure::local(refusal("the payload with both", &invalid)))?.payload)
     }
 }
 
-/// Whether two addresses name one registry, or one path in it.
+/// Whether two addresses name the same registry, or the same path in it.
 pub fn same(a: &str, b: &str) -> bool {
-    match (registry(a), registry(b)) {
-        (Some(a), Some(b)) => a == b,
-        _ => a == b,
-    }
+    registry(a).zip(registry(b)).map_or(a == b, |(a, b)| a == b)
 }
 
 #[cfg(test)]
@@ -105,7 +92,9 @@ mod tests {
     #[test]
     fn a_login_replaces_the_one_for_its_registry_and_no_other() {
         let merged = |new: &str| {
-            let payload = merged(OLD, new.as_bytes()).unwrap_or_else(|why| panic!("{why}"));
+            let payload = Logins::parse(OLD)
+                .merge(&Logins::parse(new.as_bytes()))
+                .unwrap_or_else(|why| panic!("{why}"));
             String::from_utf8(payload.expose().to_vec()).unwrap()
         };
         assert_eq!(
@@ -124,10 +113,14 @@ mod tests {
 
     #[test]
     fn registries_have_their_usernames_and_those_left_out_are_named() {
-        let found: Vec<_> = registries(OLD).into_iter().map(|it| (it.address, it.username)).collect();
+        let old = Logins::parse(OLD);
+        let found: Vec<_> = old.iter().map(|it| (it.address.to_owned(), it.username)).collect();
         let expected = [("https://index.docker.io/v1/", "bob"), ("quay.io", "al")];
         assert_eq!(found, expected.map(|(address, name)| (address.to_owned(), name.to_owned())));
-        assert_eq!(dropped(OLD, br#"{"auths":{"quay.io/":{}}}"#), ["https://index.docker.io/v1/"]);
-        assert!(registries(b"canary").is_empty());
+        assert_eq!(
+            old.dropped_by(&Logins::parse(br#"{"auths":{"quay.io/":{}}}"#)),
+            ["https://index.docker.io/v1/"]
+        );
+        assert!(Logins::parse(b"canary").iter().next().is_none());
     }
 }

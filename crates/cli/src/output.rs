@@ -1,112 +1,91 @@
 //! How text is laid out: tables, JSON, YAML, ages. What goes into them is decided in `object` and `commands`.
 
-use serde::Serialize;
+use std::collections::BTreeMap;
 
-use crate::failure::Failure;
+use serde::Serialize;
+use serde_json::Value;
+
+use crate::failure::{Failure, Result};
 
 /// kubectl's spacing between columns.
 const COLUMN_GAP: usize = 3;
 /// kubectl's least width of a column, gap included.
 const COLUMN_WIDTH_MIN: usize = 6;
 
-/// A table: a header and rows, all of the same number of cells.
-#[derive(Debug, Clone, Default)]
-pub struct Table {
-    header: Vec<&'static str>,
-    rows: Vec<Vec<String>>,
+/// A table with one row for each item. It is built column by column.
+pub struct Table<T> {
+    items: Vec<T>,
+    /// Each column's title, followed by its cells.
+    columns: Vec<Vec<String>>,
 }
 
-impl Table {
-    /// An empty table.
-    pub fn new(header: Vec<&'static str>) -> Table {
-        Table { header, rows: Vec::new() }
+impl<T: Copy> Table<T> {
+    pub fn new(items: impl IntoIterator<Item = T>) -> Self {
+        Table { items: items.into_iter().collect(), columns: Vec::new() }
     }
 
-    /// Adds a row. A row with another number of cells than the header is a mistake of the caller.
-    pub fn row(&mut self, cells: Vec<String>) {
-        debug_assert_eq!(cells.len(), self.header.len(), "a row has as many cells as the header");
-        self.rows.push(cells);
+    pub fn column<C: ToString>(mut self, title: &str, cell: impl Fn(T) -> C) -> Self {
+        let cells = self.items.iter().map(|item| cell(*item).to_string());
+        self.columns.push(std::iter::once(title.to_owned()).chain(cells).collect());
+        self
     }
 
-    /// The table with its header, in kubectl's spacing; no spaces at the end of lines.
+    pub fn column_if<C: ToString>(self, is_shown: bool, title: &str, cell: impl Fn(T) -> C) -> Self {
+        if is_shown { self.column(title, cell) } else { self }
+    }
+
+    /// The table with its header, in kubectl's spacing and without trailing spaces.
     pub fn render(&self) -> String {
-        let header = self.header.iter().map(|it| (*it).to_owned()).collect();
-        Table::lay_out(&self.widths(), std::iter::once(&header).chain(&self.rows))
+        self.render_part(&mut Vec::new(), false)
     }
 
-    /// The rows alone.
-    pub fn render_rows(&self) -> String {
-        Table::lay_out(&self.widths(), self.rows.iter())
-    }
-
-    /// The table as the next part of one that is printed bit by bit: `widths` are its columns', empty at first. Only
-    /// the first part has the header.
+    /// Renders the next part of a table that is printed in parts. `widths` carries the columns'
+    /// widths between calls, and is empty for the first part, which alone has the header.
     pub fn render_part(&self, widths: &mut Vec<usize>, no_headers: bool) -> String {
-        let is_first = widths.is_empty();
-        let own = self.widths();
-        widths.resize(own.len(), 0);
-        for (width, own) in widths.iter_mut().zip(own) {
-            *width = own.max(*width);
+        let first_row = usize::from(no_headers || !widths.is_empty());
+        widths.resize(self.columns.len(), COLUMN_WIDTH_MIN);
+        for (width, cells) in widths.iter_mut().zip(&self.columns) {
+            *width = cells.iter().map(|cell| cell.chars().count() + COLUMN_GAP).fold(*width, usize::max);
         }
-        let header: Vec<String> = self.header.iter().map(|it| (*it).to_owned()).collect();
-        let header = (is_first && !no_headers).then_some(&header);
-        Table::lay_out(widths, header.into_iter().chain(&self.rows))
-    }
-
-    fn widths(&self) -> Vec<usize> {
-        (0..self.header.len())
-            .map(|at| {
-                let cells = self.rows.iter().map(|row| row[at].chars().count());
-                let widest = cells.chain([self.header[at].len()]).max().unwrap_or(0);
-                (widest + COLUMN_GAP).max(COLUMN_WIDTH_MIN)
-            })
-            .collect()
-    }
-
-    fn lay_out<'a>(widths: &[usize], rows: impl Iterator<Item = &'a Vec<String>>) -> String {
-        let mut text = String::new();
-        for row in rows {
-            let mut line = String::new();
-            for (cell, width) in row.iter().zip(widths) {
-                line.push_str(cell);
-                line.extend(std::iter::repeat_n(' ', width.saturating_sub(cell.chars().count())));
-            }
-            text.push_str(line.trim_end());
-            text.push('\n');
-        }
-        text
+        let pad = |cell: &str, width: usize| cell.to_owned() + &" ".repeat(width - cell.chars().count());
+        let line = |row: usize| {
+            let cells = self.columns.iter().zip(&*widths).map(|(cells, width)| pad(&cells[row], *width));
+            cells.collect::<String>().trim_end().to_owned() + "\n"
+        };
+        (first_row..=self.items.len()).map(line).collect()
     }
 }
 
-/// JSON as kubectl prints it: four spaces, a newline at the end.
-pub fn json(value: &impl Serialize) -> Result<String, Failure> {
+/// A cell that may be empty.
+pub fn or_none(text: &str) -> String {
+    String::from(if text.is_empty() { "<none>" } else { text })
+}
+
+/// A cell of the column LABELS.
+pub fn labels(labels: &BTreeMap<String, String>) -> String {
+    or_none(&labels.iter().map(|(key, value)| format!("{key}={value}")).collect::<Vec<_>>().join(","))
+}
+
+/// JSON as kubectl prints it: indented by four spaces, with a final newline.
+pub fn json(value: &impl Serialize) -> Result<String> {
     let mut bytes = Vec::new();
     let formatter = serde_json::ser::PrettyFormatter::with_indent(b"    ");
-    let mut serializer = serde_json::Serializer::with_formatter(&mut bytes, formatter);
-    value
-        .serialize(&mut serializer)
-        .map_err(|error| Failure::local(format!("cannot write JSON: {error}")))?;
-    let text = String::from_utf8(bytes).map_err(|_| Failure::local("cannot write JSON: not UTF-8"))?;
-    // Go escapes these wherever they stand in a string; outside of strings JSON has none of them.
-    Ok(go_escaped(&text) + "\n")
+    let written = value.serialize(&mut serde_json::Serializer::with_formatter(&mut bytes, formatter));
+    written.map_err(|error| Failure::local(format!("cannot write JSON: {error}")))?;
+    Ok(go_escaped(&String::from_utf8_lossy(&bytes)) + "\n")
 }
 
 /// JSON on one line, for streams.
-pub fn json_line(value: &impl Serialize) -> Result<String, Failure> {
-    let text = serde_json::to_string(value)
-        .map_err(|error| Failure::local(format!("cannot write JSON: {error}")))?;
-    Ok(go_escaped(&text) + "\n")
+pub fn json_line(value: &Value) -> String {
+    go_escaped(&value.to_string()) + "\n"
 }
 
+/// Go escapes these characters in strings. JSON has none of them outside of strings.
 fn go_escaped(json: &str) -> String {
     let mut text = String::with_capacity(json.len());
     for c in json.chars() {
         match c {
-            '<' => text.push_str("\\u003c"),
-            '>' => text.push_str("\\u003e"),
-            '&' => text.push_str("\\u0026"),
-            '\u{2028}' => text.push_str("\\u2028"),
-            '\u{2029}' => text.push_str("\\u2029"),
+            '<' | '>' | '&' | '\u{2028}' | '\u{2029}' => text += &format!("\\u{:04x}", u32::from(c)),
             other => text.push(other),
         }
     }
@@ -114,24 +93,23 @@ fn go_escaped(json: &str) -> String {
 }
 
 /// YAML as kubectl prints it: two spaces, lists not indented, long strings on one line.
-pub fn yaml(value: &impl Serialize) -> Result<String, Failure> {
+pub fn yaml(value: &impl Serialize) -> Result<String> {
     let options = serde_saphyr::ser_options! { compact_list_indent: true, prefer_block_scalars: false };
     serde_saphyr::to_string_with_options(value, options)
         .map_err(|error| Failure::local(format!("cannot write YAML: {error}")))
 }
 
-/// The same value with the keys of all objects sorted, which is how kubectl writes YAML.
-pub fn sorted(value: serde_json::Value) -> serde_json::Value {
-    use serde_json::Value;
-    match value {
-        Value::Object(map) => {
-            let mut entries: Vec<(String, Value)> = map.into_iter().collect();
-            entries.sort_by(|a, b| a.0.cmp(&b.0));
-            Value::Object(entries.into_iter().map(|(key, value)| (key, sorted(value))).collect())
-        }
-        Value::Array(items) => Value::Array(items.into_iter().map(sorted).collect()),
-        scalar => scalar,
-    }
+/// YAML with sorted keys, as kubectl writes objects.
+pub fn sorted_yaml(mut value: Value) -> Result<String> {
+    value.sort_all_objects();
+    yaml(&value)
+}
+
+/// A size in the largest unit of which it has at least ten.
+pub fn bytes(bytes: u64) -> String {
+    let units = [(40, "TiB"), (30, "GiB"), (20, "MiB")];
+    let (shift, unit) = units.into_iter().find(|(shift, _)| bytes >> shift >= 10).unwrap_or((10, "KiB"));
+    format!("{}{unit}", bytes >> shift)
 }
 
 /// An age as kubectl prints it: two units at most, the second only where it still matters.
@@ -146,24 +124,16 @@ pub fn age(milliseconds: i64) -> String {
         0 => format!("{whole}{unit}"),
         rest => format!("{whole}{unit}{rest}{rest_unit}"),
     };
-    if seconds < 120 {
-        format!("{seconds}s")
-    } else if minutes < 10 {
-        two(minutes, "m", seconds % 60, "s")
-    } else if hours < 3 {
-        format!("{minutes}m")
-    } else if hours < 8 {
-        two(hours, "h", minutes % 60, "m")
-    } else if hours < 48 {
-        format!("{hours}h")
-    } else if days < 8 {
-        two(days, "d", hours % 24, "h")
-    } else if days < 2 * 365 {
-        format!("{days}d")
-    } else if days < 8 * 365 {
-        two(days / 365, "y", days % 365, "d")
-    } else {
-        format!("{}y", days / 365)
+    match (days, hours, minutes) {
+        (_, _, ..2) => format!("{seconds}s"),
+        (_, _, ..10) => two(minutes, "m", seconds % 60, "s"),
+        (_, ..3, _) => format!("{minutes}m"),
+        (_, ..8, _) => two(hours, "h", minutes % 60, "m"),
+        (..2, _, _) => format!("{hours}h"),
+        (..8, _, _) => two(days, "d", hours % 24, "h"),
+        _ if days < 2 * 365 => format!("{days}d"),
+        _ if days < 8 * 365 => two(days / 365, "y", days % 365, "d"),
+        _ => format!("{}y", days / 365),
     }
 }
 
@@ -191,8 +161,11 @@ mod tests {
 
     #[test]
     fn a_table_is_spaced_as_kubectl_spaces_it() {
-        let mut table = Table::new(vec!["NAME", "TYPE", "DATA", "AGE"]);
-        table.row(["my-secret", "kubernetes.io/dockerconfigjson", "1", "5s"].map(str::to_owned).to_vec());
+        let table = Table::new(["my-secret"])
+            .column("NAME", |name| name)
+            .column("TYPE", |_| "kubernetes.io/dockerconfigjson")
+            .column("DATA", |_| 1)
+            .column("AGE", |_| "5s");
         assert_eq!(
             table.render(),
             "NAME        TYPE                             DATA   AGE\n\
@@ -252,6 +225,13 @@ mod tests {
             yaml(&value).unwrap(),
             format!("a: \"123\"\nb: \"true\"\nc: {long}\nd: null\ne:\n- x\n- z: \"1e3\"\n")
         );
+    }
+
+    #[test]
+    fn sizes_have_two_digits_at_least() {
+        for (size, text) in [(0, "0KiB"), (10 << 20, "10MiB"), (9 << 30, "9216MiB"), (120 << 30, "120GiB")] {
+            assert_eq!(bytes(size), text);
+        }
     }
 
     #[test]

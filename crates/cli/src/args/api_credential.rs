@@ -27,7 +27,15 @@ pub enum ApiCredentialCommand {
     /// Accept a disabled API credential again
     Enable(AccessKeys),
     /// Replace the roles of a tenant's API credential
-    SetRoles(ApiCredentialRolesArgs),
+    SetRoles {
+        #[command(flatten)]
+        keys: AccessKeys,
+        /// All that its holder may do: read (list and describe), write (create, change and delete), access (reveal
+        /// passwords), pull (get the credential of an image, and nothing else), admin (all of these); several separated by
+        /// commas
+        #[arg(long, value_name = "ROLES", required = true)]
+        role: Roles,
+    },
     /// Forget an API credential
     #[command(visible_alias = "rm")]
     Delete(RevokeArgs),
@@ -105,7 +113,6 @@ pub struct AccessKeys {
 /// `pi credential disable` and `pi credential delete`.
 #[derive(Debug, Args)]
 pub struct RevokeArgs {
-    /// Which.
     #[command(flatten)]
     pub keys: AccessKeys,
     /// Even if no enabled operator is left; a new one then takes a restart of the nodes
@@ -115,17 +122,4 @@ pub struct RevokeArgs {
 
 fn access_key(text: &str) -> Result<AccessKeyId, String> {
     text.parse().map_err(|invalid| format!("{invalid}. To find it by name: 'pi credential list'"))
-}
-
-/// `pi credential set-roles`.
-#[derive(Debug, Args)]
-pub struct ApiCredentialRolesArgs {
-    /// Which.
-    #[command(flatten)]
-    pub keys: AccessKeys,
-    /// All that its holder may do: read (list and describe), write (create, change and delete), access (reveal
-    /// passwords), pull (get the credential of an image, and nothing else), admin (all of these); several separated by
-    /// commas
-    #[arg(long, value_name = "ROLES", required = true)]
-    pub role: Roles,
 }

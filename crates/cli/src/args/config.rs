@@ -4,11 +4,9 @@
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
-use clap_complete::engine::ArgValueCompleter;
 use pi_client::Hidden;
 
 use super::{Format, formats};
-use crate::complete;
 
 /// `pi config …`.
 #[derive(Debug, Subcommand)]
@@ -37,7 +35,6 @@ pub enum ConfigCommand {
     /// Set user, cluster, region or namespace of a context: set-context NAME --user=USER
     SetContext {
         /// Name of the context
-        #[arg(add = ArgValueCompleter::new(complete::contexts))]
         name: Option<String>,
         /// The current context
         #[arg(long)]
@@ -55,7 +52,6 @@ pub enum ConfigCommand {
     /// Make a context the one used by default
     UseContext {
         /// Name of the context
-        #[arg(add = ArgValueCompleter::new(complete::contexts))]
         name: String,
         /// The default of operators' commands (pi credential, pi cluster) instead
         #[arg(long)]
@@ -80,7 +76,6 @@ pub enum ConfigCommand {
     /// Delete a context
     DeleteContext {
         /// Name of the context
-        #[arg(add = ArgValueCompleter::new(complete::contexts))]
         name: String,
     },
     /// Show the configuration, with secret keys and tokens hidden

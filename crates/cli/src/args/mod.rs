@@ -1,14 +1,15 @@
 //! The command line as clap sees it: commands, options and their help texts. No meaning is attached here beyond
-//! syntax; `settings` merges the global options with environment and configuration, `commands` does the rest.
+//! syntax; `config` merges the global options with environment and configuration, `commands` does the rest.
 
 mod api_credential;
 mod cluster;
 mod config;
+mod create;
 mod format;
 mod ignored;
 mod integrate;
 mod machine;
-mod members;
+mod options;
 mod parse;
 mod pod;
 mod secret;
@@ -16,39 +17,24 @@ mod sync;
 mod verify;
 
 use std::path::PathBuf;
-use std::str::FromStr;
+use std::time::Duration;
 
 use clap::{Args, Parser, Subcommand};
-use clap_complete::engine::ArgValueCompleter;
-
 use pi_client::Hidden;
 
-use crate::complete;
-
-pub use api_credential::{
-    AccessKeys, ApiCredentialCommand, ApiCredentialCreateArgs, ApiCredentialListArgs, ApiCredentialRolesArgs,
-};
-pub use cluster::{BackupArgs, ClusterCommand, ClusterKeysArgs, FinalizeArgs, RotateKeyArgs, UpgradeCommand};
+pub use api_credential::{AccessKeys, ApiCredentialCommand, ApiCredentialCreateArgs, ApiCredentialListArgs};
+pub use cluster::{ClusterCommand, SetQuotaArgs, UpgradeCommand};
 pub use config::{ConfigCommand, SetCredentialsArgs};
+pub use create::{CreateArgs, CreateKind, CreateSecretKind, GenericArgs};
 pub use format::Format;
-use format::{formats, object_formats, secret_formats};
-pub use ignored::{IgnoredInChanges, IgnoredInDeletions, IgnoredInReads};
+use format::formats;
+use ignored::IgnoredInChanges;
 pub use integrate::{IntegrateArgs, KUBELET_FILE, KUBELET_PLUGINS, Puller};
-pub use machine::{MachineCommand, MachineDeleteArgs, MachineListArgs, SetQuotaArgs};
-pub use members::{
-    AddNodeArgs, ClusterStatusArgs, DrainArgs, FirstNode, FormArgs, MoveNodeArgs, RemoveNodeArgs,
-    ReplaceNodeArgs, TransferLeaderArgs,
-};
-pub use parse::{own_words, parse, respell};
-pub use pod::{
-    PodCommand, PodCreateArgs, PodDeleteArgs, PodDescribeArgs, PodGetArgs, PodReadOptions, PodWatchArgs,
-};
-pub use secret::{
-    ApplyArgs, CreateArgs, CreateKind, CreateSecretKind, CredentialArgs, DeleteArgs, DeleteOptions,
-    DescribeArgs, GenericArgs, GetArgs, LabelArgs, MetadataArgs, ReadOptions, RefusedArgs, SecretCommand,
-    SecretCreateArgs, SecretDeleteArgs, SecretDescribeArgs, SecretGetArgs, SecretUpdateArgs, SecretWatchArgs,
-    SelectArgs, TableOptions,
-};
+pub use machine::MachineCommand;
+pub use options::{ChangeOptions, DeleteOptions, DryRun, InvalidDryRun, ReadOptions, SelectArgs, WatchArgs};
+pub use parse::{better_message, parse, respell};
+pub use pod::{PodCommand, PodCreateArgs};
+pub use secret::{CredentialArgs, LabelArgs, SecretCommand, SecretCreateArgs, SecretUpdateArgs};
 pub use sync::{Pair, SyncArgs};
 pub use verify::SecretVerifyArgs;
 
@@ -67,10 +53,8 @@ pub use verify::SecretVerifyArgs;
                   warnings (pi cluster status)."
 )]
 pub struct Cli {
-    /// Options that every command takes.
     #[command(flatten)]
     pub global: GlobalArgs,
-    /// What to do.
     #[command(subcommand)]
     pub command: Command,
 }
@@ -89,8 +73,7 @@ pub struct GlobalArgs {
     #[arg(short = 'k', long, global = true, value_name = "KEY")]
     pub secret_key: Option<Hidden>,
     /// Region to act in; several, separated by commas, are acted on separately and at the same time
-    #[arg(short = 'r', long, global = true, value_name = "REGION", value_delimiter = ',',
-          add = ArgValueCompleter::new(complete::regions))]
+    #[arg(short = 'r', long, global = true, value_name = "REGION", value_delimiter = ',')]
     pub region: Vec<String>,
     /// Act in every region of the cluster
     #[arg(long, global = true, conflicts_with = "region")]
@@ -108,18 +91,17 @@ pub struct GlobalArgs {
     #[arg(long, global = true, conflicts_with = "certificate_authority")]
     pub insecure_plaintext: bool,
     /// User of the configuration file to act as
-    #[arg(short = 'u', long, global = true, value_name = "NAME", add = ArgValueCompleter::new(complete::users))]
+    #[arg(short = 'u', long, global = true, value_name = "NAME")]
     pub user: Option<String>,
     /// Namespace to act in
-    #[arg(short = 'n', long, global = true, value_name = "NAMESPACE",
-          add = ArgValueCompleter::new(complete::namespaces))]
+    #[arg(short = 'n', long, global = true, value_name = "NAMESPACE")]
     pub namespace: Option<String>,
     /// Context of the configuration file to use
-    #[arg(long, global = true, value_name = "NAME", add = ArgValueCompleter::new(complete::contexts))]
+    #[arg(long, global = true, value_name = "NAME")]
     pub context: Option<String>,
     /// How long to try before giving up, such as 500ms, 30s or 2m; by default 5s for reads and 15s for changes
-    #[arg(long, global = true, value_name = "TIME")]
-    pub request_timeout: Option<Timeout>,
+    #[arg(long, global = true, value_name = "TIME", value_parser = timeout)]
+    pub request_timeout: Option<Duration>,
     /// Repeat a creation, update or deletion whose outcome was unknown: the id that the error named
     #[arg(long, global = true, value_name = "ID")]
     pub request_id: Option<pi_types::RequestId>,
@@ -140,20 +122,57 @@ pub enum Command {
     /// Create secrets and pods from files, or one from options
     Create(CreateArgs),
     /// Create the secrets and pods of files, or change secrets that exist
-    Apply(ApplyArgs),
+    Apply {
+        /// File or directory with manifests (YAML or JSON, several documents), or - for standard input; several separated by commas; can
+        /// be repeated
+        #[arg(short = 'f', long = "filename", value_name = "FILE", required = true)]
+        files: Vec<PathBuf>,
+        #[command(flatten)]
+        change: ChangeOptions,
+        #[command(flatten)]
+        ignored: IgnoredInChanges,
+    },
     /// Show secrets or pods: get secrets [NAME...], get pods [NAME...]
-    Get(GetArgs),
+    Get {
+        /// secrets or pods, secrets NAME..., or secrets/NAME pods/NAME...
+        #[arg(value_name = "TYPE [NAME]")]
+        resources: Vec<String>,
+        #[command(flatten)]
+        read: ReadOptions,
+    },
     /// Show secrets or pods in detail: describe pods [NAME...]
-    Describe(DescribeArgs),
+    Describe {
+        /// secrets or pods, secrets NAME..., or secrets/NAME pods/NAME...
+        #[arg(value_name = "TYPE [NAME]")]
+        resources: Vec<String>,
+        #[command(flatten)]
+        select: SelectArgs,
+    },
     /// Delete secrets or pods: delete secrets NAME..., delete pods/NAME secrets/NAME
-    Delete(DeleteArgs),
+    Delete {
+        /// secrets NAME..., or secrets/NAME...
+        #[arg(value_name = "TYPE [NAME]")]
+        resources: Vec<String>,
+        /// Delete what these files, directories or - (standard input) name
+        #[arg(short = 'f', long = "filename", value_name = "FILE", conflicts_with = "resources")]
+        files: Vec<PathBuf>,
+        #[command(flatten)]
+        delete: DeleteOptions,
+    },
     /// Set, change or remove single labels of secrets: label secrets NAME... team=a old-
     Label(LabelArgs),
     /// Show the regions of the cluster
     #[command(visible_alias = "regions", subcommand)]
     Region(RegionCommand),
     /// Show region, tenant, and how much of the quota is used
-    Info(InfoArgs),
+    Info {
+        /// Output format: json or yaml
+        #[arg(short = 'o', long, value_name = "FORMAT", value_parser = formats([Format::Json, Format::Yaml]))]
+        output: Option<Format>,
+        /// Take the answer of any one node, possibly behind; works without a leader
+        #[arg(long)]
+        stale: bool,
+    },
     /// Create, list, change and delete API credentials: access keys and secret keys of users, kubelets and operators
     ///
     /// Uses the configuration's operator-context where one is set, unless --context names another; acts in all regions
@@ -194,7 +213,14 @@ pub enum Command {
     /// They fit if pi is not newer than the servers, and the gateway is not newer than the regions. The
     /// third number of a version does not count. Asks one node of each region, or of those that -r names.
     /// The exit code is 0 also if a server does not answer or does not fit: scripts read "fit" in -o json.
-    Version(VersionArgs),
+    Version {
+        /// Show only the version of pi, and connect to no server
+        #[arg(long)]
+        client: bool,
+        /// Output format: json or yaml
+        #[arg(short = 'o', long, value_name = "FORMAT", value_parser = formats([Format::Json, Format::Yaml]))]
+        output: Option<Format>,
+    },
     /// Print the reference of all commands, in Markdown
     #[command(hide = true)]
     InternalDocs,
@@ -206,95 +232,32 @@ pub enum Command {
     },
 }
 
-/// `pi version`.
-#[derive(Debug, Args)]
-pub struct VersionArgs {
-    /// Show only the version of pi, and connect to no server
-    #[arg(long)]
-    pub client: bool,
-    /// Output format: json or yaml
-    #[arg(short = 'o', long, value_name = "FORMAT", value_parser = formats([Format::Json, Format::Yaml]))]
-    pub output: Option<Format>,
-}
-
 /// `pi region …`.
 #[derive(Debug, Subcommand)]
 pub enum RegionCommand {
     /// List the regions and whether they can serve now
     #[command(visible_alias = "get")]
-    List(RegionListArgs),
+    List {
+        /// Output format: json, yaml, name or wide
+        #[arg(short = 'o', long, value_name = "FORMAT",
+              value_parser = formats([Format::Json, Format::Yaml, Format::Name, Format::Wide]))]
+        output: Option<Format>,
+    },
 }
 
-/// `pi region list`.
-#[derive(Debug, Args)]
-pub struct RegionListArgs {
-    /// Output format: json, yaml, name or wide
-    #[arg(short = 'o', long, value_name = "FORMAT",
-          value_parser = formats([Format::Json, Format::Yaml, Format::Name, Format::Wide]))]
-    pub output: Option<Format>,
-}
-
-/// `pi info`.
-#[derive(Debug, Args)]
-pub struct InfoArgs {
-    /// Output format: json or yaml
-    #[arg(short = 'o', long, value_name = "FORMAT", value_parser = formats([Format::Json, Format::Yaml]))]
-    pub output: Option<Format>,
-    /// Take the answer of any one node, possibly behind; works without a leader
-    #[arg(long)]
-    pub stale: bool,
-}
-
-/// What `--dry-run` asks for.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub enum DryRun {
-    /// Do it.
-    #[default]
-    None,
-    /// Only print what would be sent.
-    Client,
-    /// Have the region decide, and change nothing.
-    Server,
-}
-
-impl FromStr for DryRun {
-    type Err = String;
-
-    fn from_str(text: &str) -> Result<DryRun, String> {
-        match text {
-            // kubectl took a boolean once, and scripts still give it.
-            "none" | "false" => Ok(DryRun::None),
-            "client" | "true" => Ok(DryRun::Client),
-            "server" => Ok(DryRun::Server),
-            // kubectl's words.
-            other => {
-                Err(format!("Invalid dry-run value ({other}). Must be \"none\", \"server\", or \"client\"."))
-            }
-        }
-    }
-}
-
-/// `--request-timeout`.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Timeout(pub std::time::Duration);
-
-impl FromStr for Timeout {
-    type Err = String;
-
-    fn from_str(text: &str) -> Result<Timeout, String> {
-        let digits = text.trim_end_matches(|c: char| c.is_ascii_alphabetic());
-        let unit_ms = match &text[digits.len()..] {
-            "ms" => 1,
-            "s" | "" => 1_000,
-            "m" => 60_000,
-            _ => return Err("expected a whole number with ms, s or m, such as 30s".to_owned()),
-        };
-        let number: u64 =
-            digits.parse().map_err(|_| "expected a number with a unit, such as 30s".to_owned())?;
-        match number.checked_mul(unit_ms) {
-            Some(ms @ 1..=3_600_000) => Ok(Timeout(std::time::Duration::from_millis(ms))),
-            _ => Err("expected between 1ms and 60m".to_owned()),
-        }
+/// Parses `--request-timeout`.
+fn timeout(text: &str) -> Result<Duration, &'static str> {
+    let digits = text.trim_end_matches(|c: char| c.is_ascii_alphabetic());
+    let unit_ms = match &text[digits.len()..] {
+        "ms" => 1,
+        "s" | "" => 1_000,
+        "m" => 60_000,
+        _ => return Err("expected a whole number with ms, s or m, such as 30s"),
+    };
+    let number: u64 = digits.parse().map_err(|_| "expected a number with a unit, such as 30s")?;
+    match number.checked_mul(unit_ms) {
+        Some(ms @ 1..=3_600_000) => Ok(Duration::from_millis(ms)),
+        _ => Err("expected between 1ms and 60m"),
     }
 }
 
@@ -319,10 +282,10 @@ mod tests {
     #[test]
     fn timeouts() {
         for (text, ms) in [("500ms", 500), ("30s", 30_000), ("2m", 120_000), ("7", 7_000)] {
-            assert_eq!(text.parse::<Timeout>().unwrap().0.as_millis(), ms);
+            assert_eq!(timeout(text).unwrap().as_millis(), ms);
         }
         for text in ["", "0s", "1h", "x", "-1s", "61m", "99999999999999999999s"] {
-            assert!(text.parse::<Timeout>().is_err(), "{text}");
+            assert!(timeout(text).is_err(), "{text}");
         }
     }
 }

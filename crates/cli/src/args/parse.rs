@@ -6,7 +6,7 @@ use std::ffi::OsString;
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::{ArgAction, Command, CommandFactory, FromArgMatches, Parser};
 
-use super::Cli;
+use super::{Cli, InvalidDryRun};
 
 /// How many letters of an option may be wrong for another one to be suggested.
 const MISSPELT_MAX: usize = 2;
@@ -61,12 +61,13 @@ struct NoBoolean;
 
 /// The text of a usage error for which clap's own is no help: it would quote what may be a password
 /// (`--docker-password-stdin=…`), or suggest an unrelated option.
-pub fn own_words(error: &clap::Error) -> Option<String> {
+pub fn better_message(error: &clap::Error) -> Option<String> {
     let source = std::error::Error::source(error);
     let arg = match error.get(ContextKind::InvalidArg) {
         Some(ContextValue::String(arg)) => arg.split(['[', ' ', '=']).next().unwrap_or_default(),
         _ => "",
     };
+    // Whatever the error is, clap must not print a secret key.
     if error.to_string().contains("pisk_") {
         return Some(
             "a secret key stands where another value belongs (it is not shown here); see --help".to_owned(),
@@ -98,10 +99,7 @@ pub fn own_words(error: &clap::Error) -> Option<String> {
             };
             Some(format!("unknown option {arg}{guess}"))
         }
-        _ => {
-            let text = source?.to_string();
-            text.starts_with("Invalid dry-run value").then_some(text)
-        }
+        _ => source?.downcast_ref::<InvalidDryRun>().map(ToString::to_string),
     }
 }
 
@@ -154,13 +152,13 @@ mod tests {
     #[test]
     fn a_value_that_may_be_a_password_is_not_repeated() {
         let error = parsed("pi secret create x --docker-password-stdin=canary").unwrap_err();
-        assert_eq!(own_words(&error).unwrap(), "--docker-password-stdin takes no value; see --help");
+        assert_eq!(better_message(&error).unwrap(), "--docker-password-stdin takes no value; see --help");
     }
 
     #[test]
     fn switches_take_kubectls_values() {
         let ignores = |line: &str| match parsed(line).unwrap().command {
-            crate::args::Command::Delete(args) => args.delete.ignore_not_found,
+            crate::args::Command::Delete { delete, .. } => delete.ignore_not_found,
             _ => panic!("{line}"),
         };
         assert!(ignores("pi delete secret x --ignore-not-found"));
@@ -182,7 +180,7 @@ mod tests {
 
     #[test]
     fn only_a_misspelt_option_is_guessed() {
-        let told = |line: &str| own_words(&parsed(line).unwrap_err()).unwrap_or_default();
+        let told = |line: &str| better_message(&parsed(line).unwrap_err()).unwrap_or_default();
         assert_eq!(
             told("pi get secrets --all-namespace"),
             "unknown option --all-namespace: did you mean --all-namespaces?"
@@ -193,13 +191,13 @@ mod tests {
 
     #[test]
     fn a_kustomization_is_named_where_kubectl_would_take_one() {
-        let told = own_words(&parsed("pi apply -k dir").unwrap_err()).unwrap_or_default();
+        let told = better_message(&parsed("pi apply -k dir").unwrap_err()).unwrap_or_default();
         assert!(told.contains("kubectl kustomize DIR | pi apply -f -"), "{told}");
     }
 
     #[test]
     fn an_option_that_kubectl_spells_otherwise_is_named() {
-        let told = |line: &str| own_words(&parsed(line).unwrap_err()).unwrap_or_default();
+        let told = |line: &str| better_message(&parsed(line).unwrap_err()).unwrap_or_default();
         assert_eq!(
             told("pi secret create x --username=canary"),
             "unknown option --username: did you mean --docker-username?"

@@ -1,11 +1,9 @@
 //! Options of the commands about pods: `pi pod VERB …`, and `pi create pod`.
 
 use clap::{Args, Subcommand};
-use clap_complete::engine::ArgValueCompleter;
 
-use super::secret::{DeleteOptions, SelectArgs, TableOptions};
-use super::{DryRun, Format, formats, object_formats};
-use crate::complete;
+use super::format::{Format, formats, object_formats};
+use super::options::{DeleteOptions, DryRun, ReadOptions, SelectArgs, TableOptions, WatchArgs};
 
 /// `pi pod …`.
 #[derive(Debug, Subcommand)]
@@ -19,12 +17,24 @@ pub enum PodCommand {
     #[command(visible_alias = "ls")]
     List(PodGetArgs),
     /// Show pods in detail: containers, conditions, events
-    Describe(PodDescribeArgs),
+    Describe {
+        /// Names of pods; none: all
+        #[arg(value_name = "NAME")]
+        names: Vec<String>,
+        #[command(flatten)]
+        select: SelectArgs,
+    },
     /// Delete pods at once
     #[command(visible_alias = "rm")]
-    Delete(PodDeleteArgs),
+    Delete {
+        /// Names of pods
+        #[arg(value_name = "NAME")]
+        names: Vec<String>,
+        #[command(flatten)]
+        delete: DeleteOptions,
+    },
     /// Print the present pods, then every change as it happens
-    Watch(PodWatchArgs),
+    Watch(WatchArgs),
 }
 
 pub(super) const CREATE_EXAMPLES: &str = "\
@@ -44,7 +54,7 @@ pub struct PodCreateArgs {
     #[arg(long, value_name = "IMAGE", required = true)]
     pub image: String,
     /// Secrets to pull the image with, separated by commas; they need not exist yet
-    #[arg(long, value_name = "NAME", value_delimiter = ',', add = ArgValueCompleter::new(complete::secrets))]
+    #[arg(long, value_name = "NAME", value_delimiter = ',')]
     pub image_pull_secrets: Vec<String>,
     /// Labels, KEY=VALUE separated by commas; can be repeated
     #[arg(short = 'l', long = "labels", value_name = "KEY=VALUE", value_delimiter = ',')]
@@ -70,7 +80,6 @@ pub struct PodCreateArgs {
 /// How to show the pods that were read.
 #[derive(Debug, Default, Clone, Args)]
 pub struct PodReadOptions {
-    /// Which.
     #[command(flatten)]
     pub select: SelectArgs,
     /// Output format: json, yaml, name, wide, or jsonpath=TEMPLATE
@@ -79,7 +88,6 @@ pub struct PodReadOptions {
     /// Take the answer of any one node, possibly behind; works without a leader
     #[arg(long, conflicts_with = "watch")]
     pub stale: bool,
-    /// How tables look.
     #[command(flatten)]
     pub table: TableOptions,
     /// Then print every change as it happens
@@ -90,52 +98,19 @@ pub struct PodReadOptions {
     pub ignore_not_found: bool,
 }
 
+impl From<PodReadOptions> for ReadOptions {
+    fn from(options: PodReadOptions) -> ReadOptions {
+        let PodReadOptions { select, output, stale, table, watch, ignore_not_found } = options;
+        ReadOptions { select, output, reveal: false, stale, table, watch, ignore_not_found }
+    }
+}
+
 /// `pi pod get`, `pi pod list`.
 #[derive(Debug, Args)]
 pub struct PodGetArgs {
     /// Names of pods; none: all
-    #[arg(value_name = "NAME", add = ArgValueCompleter::new(complete::pods))]
+    #[arg(value_name = "NAME")]
     pub names: Vec<String>,
-    /// How.
     #[command(flatten)]
     pub read: PodReadOptions,
-}
-
-/// `pi pod describe`.
-#[derive(Debug, Args)]
-pub struct PodDescribeArgs {
-    /// Names of pods; none: all
-    #[arg(value_name = "NAME", add = ArgValueCompleter::new(complete::pods))]
-    pub names: Vec<String>,
-    /// Which.
-    #[command(flatten)]
-    pub select: SelectArgs,
-}
-
-/// `pi pod delete`.
-#[derive(Debug, Args)]
-pub struct PodDeleteArgs {
-    /// Names of pods
-    #[arg(value_name = "NAME", add = ArgValueCompleter::new(complete::pods))]
-    pub names: Vec<String>,
-    /// How.
-    #[command(flatten)]
-    pub delete: DeleteOptions,
-}
-
-/// `pi pod watch`.
-#[derive(Debug, Args)]
-pub struct PodWatchArgs {
-    /// Watch this name only
-    #[arg(value_name = "NAME", add = ArgValueCompleter::new(complete::pods))]
-    pub name: Option<String>,
-    /// Which.
-    #[command(flatten)]
-    pub select: SelectArgs,
-    /// Output format: json (a line each), name or wide
-    #[arg(short = 'o', long, value_name = "FORMAT", value_parser = formats([Format::Json, Format::Name, Format::Wide]))]
-    pub output: Option<Format>,
-    /// End when the present state is complete instead of waiting for changes
-    #[arg(long)]
-    pub once: bool,
 }

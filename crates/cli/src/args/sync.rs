@@ -22,7 +22,7 @@ pub struct SyncArgs {
     /// Service accounts, separated by commas, that get the secrets' names as imagePullSecrets, in
     /// each of the namespaces
     #[arg(long, value_name = "NAMES", value_delimiter = ',')]
-    pub service_accounts: Vec<ServiceAccount>,
+    pub service_accounts: Vec<SecretName>, // Kubernetes has the same rule for both kinds of names.
     /// Leave a secret in Kubernetes when it is deleted in Pi
     #[arg(long)]
     pub keep: bool,
@@ -43,18 +43,6 @@ impl FromStr for Pair {
     fn from_str(text: &str) -> Result<Pair, pi_types::Invalid> {
         let (from, to) = text.split_once(':').unwrap_or((text, text));
         Ok(Pair { from: from.parse()?, to: to.parse()? })
-    }
-}
-
-/// The name of a service account, for which Kubernetes has the same rule as for a secret's.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct ServiceAccount(pub String);
-
-impl FromStr for ServiceAccount {
-    type Err = pi_types::Invalid;
-
-    fn from_str(text: &str) -> Result<ServiceAccount, pi_types::Invalid> {
-        text.parse::<SecretName>().map(|name| ServiceAccount(name.into()))
     }
 }
 

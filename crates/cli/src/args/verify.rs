@@ -3,9 +3,6 @@
 use std::path::PathBuf;
 
 use clap::Args;
-use clap_complete::engine::ArgValueCompleter;
-
-use crate::complete;
 
 /// Shown below the options.
 pub(super) const EXAMPLES: &str = "\
@@ -18,7 +15,7 @@ Examples:
 #[derive(Debug, Args)]
 pub struct SecretVerifyArgs {
     /// Name of the secret
-    #[arg(value_name = "NAME", add = ArgValueCompleter::new(complete::secrets))]
+    #[arg(value_name = "NAME")]
     pub name: String,
     /// Check whether this image may be pulled, with the credentials that a kubelet would try; without a tag, any image of its
     /// repository

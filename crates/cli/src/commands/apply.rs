@@ -1,352 +1,185 @@
-//! `pi create -f` and `pi apply -f`: the secrets and pods of manifests, created, or created and changed.
+//! `pi create -f` and `pi apply -f`: creates or updates the secrets and pods of manifests.
 //! Every manifest is read and checked before anything is sent.
 
 use std::path::PathBuf;
 
-use pi_types::pod::Manifest;
-use pi_types::{Namespace, RegionName};
+use pi_client::reason;
+use pi_client::secrets::UpdateRequest;
+use pi_types::RegionName;
 
-use super::update::missing;
-use super::{Done, act, connect, pod, print_objects};
-use crate::args::{DryRun, Format, GlobalArgs};
-use crate::failure::Failure;
-use crate::fanout::Targets;
+use super::print::{self, Done};
+use super::update::{removed_keys, replacement};
+use super::{create, input, pod};
+use crate::args::{ChangeOptions, DryRun, GlobalArgs};
+use crate::failure::{Failure, Result};
 use crate::host::Host;
-use crate::manifest::{self, Document};
-use crate::object::pod::PodObject;
-use crate::object::{Object, Printable, SecretView};
-use crate::service::{Change, Freshness, NewSecret, Service, Source};
+use crate::manifest::{self, Content, Document, Header, NewSecret};
+use crate::object::{self, Id};
+use crate::session::{Session, Source};
 
-/// What is done with the objects of manifests.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Verb {
-    /// Created; one that exists is an error.
+/// How often a secret is applied if another client keeps creating and deleting it.
+const ATTEMPTS: usize = 3;
+
+#[derive(Clone, Copy, PartialEq)]
+pub enum Verb {
+    /// An object that exists is an error.
     Create,
-    /// Created, or changed where they exist; a pod is never changed.
+    /// A secret that exists is updated. A pod is never changed.
     Apply,
 }
 
-/// What a manifest describes, and where it came from.
-struct Wanted {
-    place: String,
-    what: What,
-}
-
-enum What {
-    Secret(WantedSecret),
-    Pod(Namespace, Box<Manifest>),
-}
-
-struct WantedSecret {
-    secret: NewSecret,
-    /// What the manifest says nothing about stays as it is in a secret that exists.
-    has_labels: bool,
-    has_annotations: bool,
-}
-
 /// Creates or applies every object of the files in each region.
-pub(super) async fn run(
+pub async fn run(
     verb: Verb,
     files: &[PathBuf],
-    dry_run: DryRun,
-    output: Option<Format>,
+    options: ChangeOptions,
     global: &GlobalArgs,
     host: &mut Host,
-) -> Result<(), Failure> {
-    let one_change = || {
-        Failure::usage(
-            "--request-id goes with one creation, update or deletion; 'pi apply' can be repeated without",
-        )
-    };
+) -> Result {
+    let ChangeOptions { dry_run, output } = options;
+    let one_change =
+        "--request-id goes with one creation, update or deletion; 'pi apply' can be repeated without";
     if global.request_id.is_some() && verb == Verb::Apply {
-        return Err(one_change());
+        return Err(Failure::usage(one_change));
     }
-    let manifests = read(files, host)?;
-    if global.request_id.is_some() && manifests.len() != 1 {
-        return Err(one_change());
+    let documents = manifest::read(files, host)?;
+    if global.request_id.is_some() && documents.len() != 1 {
+        return Err(Failure::usage(one_change));
     }
     if dry_run == DryRun::Client {
-        let given = super::create::explicit_namespace(global)?;
-        return client_dry_run(verb, manifests, given, output, host);
+        let objects = documents.iter().map(|Document { header, content, .. }| {
+            let (namespace, region) = (namespace(header, global)?, header.region.as_deref());
+            match content {
+                Content::Secret(secret) => Ok(secret.unsent(namespace, region)),
+                Content::Pod(manifest) => object::pod::unsent(manifest, namespace, region),
+            }
+        });
+        // Only the region knows whether an applied secret exists.
+        return print::unsent(objects, if verb == Verb::Create { "created" } else { "valid" }, output, host);
     }
-    let (settings, mut service, targets) = connect(global, host).await?;
-    service.takes_from(match verb {
+    let mut session = Session::open(global, host).await?;
+    session.source = match verb {
         Verb::Apply => Source::Applied,
-        Verb::Create if manifests.len() == 1 => Source::CommandLine,
+        Verb::Create if documents.len() == 1 => Source::CommandLine,
         Verb::Create => Source::Created,
-    });
-    for it in &manifests {
-        check_region(it.place(), it.region(), global, &targets, host)
-            .map_err(|(text, targets)| Failure::usage(format!("{text}, or -r {targets} to copy it")))?;
+    };
+    if let Some(error) = documents.iter().find_map(|it| region_mismatch(&it.header, &session, global, host)) {
+        return Err(Failure::usage(format!("{error}, or -r {} to copy it", session.targets.join(","))));
     }
-    let given = settings.namespace_given();
-    // kubectl compares with `-n` only, and lets the object's namespace win over the configured one.
-    let explicit = super::create::explicit_namespace(global)?;
-    let wanted = manifests
-        .into_iter()
-        .map(|it| placed(it, explicit.as_ref(), given))
-        .collect::<Result<Vec<Wanted>, Failure>>()?;
-    act(&targets, output, host, |region| {
-        let (service, wanted) = (&service, &wanted);
-        async move {
-            let mut outcomes = Vec::new();
-            for one in wanted {
-                if let Err(interrupted) = service.next_of_series() {
-                    outcomes.push(Err(interrupted));
-                    break;
+    let objects = documents.iter().map(|it| Ok((locate(&it.header, &session, global)?, it)));
+    let objects = objects.collect::<Result<Vec<_>>>()?;
+    let work = async |region: &RegionName| {
+        let series = session.series(&objects, async |(id, Document { header, content, .. })| {
+            let outcome = match (content, verb) {
+                (Content::Secret(secret), _) => {
+                    write_secret(verb, &session, region, id, secret, dry_run).await
                 }
-                let validate_only = dry_run == DryRun::Server;
-                let outcome = match (verb, &one.what) {
-                    (Verb::Create, What::Secret(one)) => create(service, &region, one, dry_run).await,
-                    (Verb::Apply, What::Secret(one)) => apply(service, &region, one, dry_run).await,
-                    (Verb::Create, What::Pod(namespace, manifest)) => {
-                        pod::create_one(service, &region, namespace, manifest, &validate_only).await
-                    }
-                    (Verb::Apply, What::Pod(namespace, manifest)) => {
-                        pod::apply_one(service, &region, namespace, manifest, &validate_only).await
-                    }
-                };
-                // With several documents an error says which one it is about.
-                outcomes.push(match outcome {
-                    Err(failure) if wanted.len() > 1 => {
-                        Err(Failure::At { place: one.place.clone(), failure: Box::new(failure) })
-                    }
-                    other => other,
-                });
-            }
-            outcomes
-        }
-    })
-    .await
-}
-
-/// Reads and checks every manifest.
-pub(super) fn read(files: &[PathBuf], host: &mut Host) -> Result<Vec<Document>, Failure> {
-    let sources = manifest::collect(&split(files), host)?;
-    let manifests = manifest::all(sources.iter().map(manifest::parse))
-        .map_err(|refusals| Failure::local(format!("{refusals}\nNothing was changed")))?;
-    for manifest in &manifests {
-        for warning in manifest.warnings() {
-            host.warn(warning);
-        }
-        if let Document::Pod(pod) = manifest {
-            for warning in pod.manifest.warnings() {
-                host.warn(&format!("{}: {warning}", pod.place));
-            }
-        }
-    }
-    Ok(manifests)
-}
-
-/// `-f a.yaml,b.yaml` names two files, as in kubectl, unless there is one of that name.
-pub(super) fn split(files: &[PathBuf]) -> Vec<PathBuf> {
-    let parts = |file: &PathBuf| match file.to_str() {
-        Some(text) if text.contains(',') && !file.exists() => text.split(',').map(PathBuf::from).collect(),
-        _ => vec![file.clone()],
+                (Content::Pod(it), Verb::Create) => pod::send(&session, region, id, it, dry_run).await,
+                (Content::Pod(it), Verb::Apply) => pod::apply(&session, region, id, it, dry_run).await,
+            };
+            let in_document = |it| Failure::At { place: header.place.clone(), failure: Box::new(it) };
+            if documents.len() > 1 { outcome.map_err(in_document) } else { outcome }
+        });
+        series.await
     };
-    files.iter().flat_map(parts).collect()
+    print::changes(&session, output, host, work).await
 }
 
-/// What was read in one region is not changed in another one by default: that must be said with -r or PI_REGION. An error has
-/// its text and the regions that the command acts in.
-pub(super) fn check_region(
-    place: &str,
-    own: Option<&str>,
+/// The error for an object that was read in one region and would be changed in another one.
+/// The user has to ask for that with `-r` or `PI_REGION`.
+pub fn region_mismatch(
+    header: &Header,
+    session: &Session,
     global: &GlobalArgs,
-    targets: &Targets,
     host: &Host,
-) -> Result<(), (String, String)> {
-    let is_said = !global.region.is_empty() || global.all_regions || host.var("PI_REGION").is_some();
-    let Some(own) = own.filter(|own| !is_said && targets.regions.iter().any(|it| it.as_str() != *own)) else {
-        return Ok(());
-    };
-    let targets = targets.regions.iter().map(RegionName::as_str).collect::<Vec<_>>().join(",");
-    let text =
-        format!("{place}: it comes from region {own}, and this command acts in {targets}. Add -r {own}");
-    Err((text, targets))
+) -> Option<String> {
+    let (place, own, targets) = (&header.place, header.region.as_ref()?, session.targets.join(","));
+    let is_explicit = !global.region.is_empty() || global.all_regions || host.var("PI_REGION").is_some();
+    let differs = session.targets.regions.iter().any(|it| it.as_str() != own);
+    (differs && !is_explicit).then(|| {
+        format!("{place}: it comes from region {own}, and this command acts in {targets}. Add -r {own}")
+    })
 }
 
-/// The namespace of an object, given the place it was read from and its own namespace: its own, which `-n` must not contradict, else the one to act in.
-pub(super) fn namespace_of(
-    (place, own): (&str, Option<&Namespace>),
-    explicit: Option<&Namespace>,
-    configured: Option<&Namespace>,
-) -> Result<Namespace, Failure> {
-    match (own, explicit) {
+/// The object that a document names. As in kubectl, its namespace overrides a configured one.
+pub fn locate(header: &Header, session: &Session, global: &GlobalArgs) -> Result<Id> {
+    let namespace = namespace(header, global)?.map_or_else(|| session.namespace(), str::to_owned);
+    Ok(Id { kind: header.kind, namespace, name: header.name.clone() })
+}
+
+/// The namespace of the document or of `-n`, which must not differ.
+fn namespace<'a>(header: &'a Header, global: &'a GlobalArgs) -> Result<Option<&'a str>> {
+    match (header.namespace.as_ref().map(|it| it.as_str()), input::explicit_namespace(global)?) {
+        // kubectl's words.
         (Some(own), Some(explicit)) if own != explicit => Err(Failure::local(format!(
-            // kubectl's words.
-            "{place}: the namespace from the provided object {:?} does not match the namespace {:?}. You must pass \
-             '--namespace={}' to perform this operation.",
-            own.as_str(),
-            explicit.as_str(),
-            own.as_str()
+            "{}: the namespace from the provided object {own:?} does not match the namespace {explicit:?}. \
+             You must pass '--namespace={own}' to perform this operation.",
+            header.place
         ))),
-        (Some(own), _) => Ok(own.clone()),
-        (None, Some(explicit)) => Ok(explicit.clone()),
-        (None, None) => Ok(configured.cloned().unwrap_or_default()),
+        (own, explicit) => Ok(own.or(explicit)),
     }
 }
 
-fn placed(
-    manifest: Document,
-    explicit: Option<&Namespace>,
-    configured: Option<&Namespace>,
-) -> Result<Wanted, Failure> {
-    let namespace = namespace_of((manifest.place(), manifest.namespace()), explicit, configured)?;
-    let place = manifest.place().to_owned();
-    let what = match manifest {
-        Document::Pod(pod) => What::Pod(namespace, Box::new(pod.manifest)),
-        Document::Secret(manifest) => What::Secret(WantedSecret {
-            has_labels: manifest.labels.is_some(),
-            has_annotations: manifest.annotations.is_some(),
-            secret: NewSecret {
-                namespace,
-                name: manifest.name,
-                labels: manifest.labels.unwrap_or_default(),
-                annotations: manifest.annotations.unwrap_or_default(),
-                payload: manifest.payload,
-            },
-        }),
-    };
-    Ok(Wanted { place, what })
-}
-
-fn client_dry_run(
+/// Creates or applies a secret. Drops the region's warnings about the payload, because they were
+/// printed with their place when the file was read.
+async fn write_secret(
     verb: Verb,
-    manifests: Vec<Document>,
-    given: Option<Namespace>,
-    output: Option<Format>,
-    host: &mut Host,
-) -> Result<(), Failure> {
-    // Whether an applied secret exists is the region's to say; all that is known here is that it is in order.
-    let what = match verb {
-        Verb::Create => "created (dry run)",
-        Verb::Apply => "valid (dry run)",
-    };
-    let mut objects = Vec::new();
-    for manifest in &manifests {
-        let own = (manifest.place(), manifest.namespace());
-        let namespace = namespace_of(own, given.as_ref(), None)?;
-        let shown = (manifest.namespace().is_some() || given.is_some()).then_some(&namespace);
-        let object: Box<dyn Printable> = match manifest {
-            Document::Pod(pod) => {
-                let mut object = PodObject::unsent(&pod.manifest)?;
-                object.set_place(shown, manifest.region());
-                Box::new(object)
+    session: &Session,
+    region: &RegionName,
+    id: &Id,
+    secret: &NewSecret,
+    dry_run: DryRun,
+) -> Result<Done> {
+    let mut attempts = 1;
+    let mut done = loop {
+        if verb == Verb::Apply {
+            match update(session, region, id, secret, dry_run).await {
+                Err(failure) if failure.is(reason::SECRET_NOT_FOUND) => {}
+                updated => break updated?,
             }
-            Document::Secret(secret) => {
-                let labels = secret.labels.as_ref().map(|it| it.as_map().clone()).unwrap_or_default();
-                let annotations =
-                    secret.annotations.as_ref().map(|it| it.as_map().clone()).unwrap_or_default();
-                let mut object = Object::unsent(&secret.name, shown, &labels, &annotations, &secret.payload);
-                object.set_region(manifest.region());
-                Box::new(object)
+        }
+        match create::send(session, region, id, secret, dry_run).await {
+            Err(it) if verb == Verb::Apply && it.is(reason::SECRET_EXISTS) && attempts < ATTEMPTS => {
+                attempts += 1
             }
-        };
-        match output {
-            None => host.print(format!("{} {what}\n", object.reference()))?,
-            Some(Format::Name) => host.print(format!("{}\n", object.reference()))?,
-            Some(_) => objects.push(object),
+            created => break Done::of_secret(created?.secret, "created", dry_run)?,
         }
-    }
-    print_objects(&objects, output, host)
-}
-
-async fn create(
-    service: &Service,
-    region: &RegionName,
-    wanted: &WantedSecret,
-    dry_run: DryRun,
-) -> Result<Done, Failure> {
-    let created = match dry_run {
-        DryRun::Server => service.validate_create(region, &wanted.secret).await,
-        DryRun::None | DryRun::Client => service.create(region, &wanted.secret).await,
     };
-    let created = created?;
-    Ok(done(wanted, "created", dry_run, &created.secret))
-}
-
-/// Changes the secret, or creates it where there is none. If somebody else creates or deletes it in between, it starts over, a few times.
-async fn apply(
-    service: &Service,
-    region: &RegionName,
-    wanted: &WantedSecret,
-    dry_run: DryRun,
-) -> Result<Done, Failure> {
-    const TRIES: usize = 3;
-    let mut tries = 0;
-    loop {
-        tries += 1;
-        match change(service, region, wanted, dry_run).await {
-            Err(failure) if failure.is_not_found() => {}
-            outcome => return outcome,
-        }
-        match create(service, region, wanted, dry_run).await {
-            Err(failure) if failure.is_exists() && tries < TRIES => {}
-            outcome => return outcome,
-        }
-    }
-}
-
-async fn change(
-    service: &Service,
-    region: &RegionName,
-    wanted: &WantedSecret,
-    dry_run: DryRun,
-) -> Result<Done, Failure> {
-    let secret = &wanted.secret;
-    let change = Change {
-        namespace: &secret.namespace,
-        name: &secret.name,
-        payload: Some(&secret.payload),
-        labels: wanted.has_labels.then_some(&secret.labels),
-        annotations: wanted.has_annotations.then_some(&secret.annotations),
-        expect_uid: None,
-        expect_revision: None,
-    };
-    // Kubernetes would keep the labels that others set; here the manifest's replace all.
-    let before = match wanted.has_labels || wanted.has_annotations {
-        true => service.get(region, &secret.namespace, &secret.name, Freshness::Linearizable).await.ok(),
-        false => None,
-    };
-    let updated = match dry_run {
-        DryRun::Server => service.validate_update(region, &change).await?,
-        DryRun::None | DryRun::Client => service.update(region, &change).await?,
-    };
-    let what = if updated.changed { "configured" } else { "unchanged" };
-    let mut done = done(wanted, what, dry_run, &updated.secret);
-    if let Some(before) = before {
-        let lost = |kind: &str, key: &String| {
-            format!("{}: {kind} {key} was removed: the manifest does not have it", wanted.secret.name)
-        };
-        if wanted.has_labels {
-            let labels = missing(&before.labels, secret.labels.as_map());
-            done.warnings.extend(labels.map(|key| lost("label", key)));
-        }
-        if wanted.has_annotations {
-            let annotations = missing(&before.annotations, secret.annotations.as_map());
-            done.warnings.extend(annotations.map(|key| lost("annotation", key)));
-        }
+    if dry_run == DryRun::Server {
+        done.object = secret.unsent(Some(&id.namespace), None);
     }
     Ok(done)
 }
 
-/// The region's warnings about the payload are left out: they were printed when the file was read, with the place.
-fn done(wanted: &WantedSecret, what: &str, dry_run: DryRun, view: &SecretView) -> Done {
-    let secret = &wanted.secret;
-    let name = &secret.name;
-    match dry_run {
-        DryRun::Server => Done {
-            line: format!("secret/{name} {what} (server dry run)"),
-            warnings: Vec::new(),
-            note: None,
-            object: Box::new(secret.unsent()),
-        },
-        DryRun::None | DryRun::Client => Done {
-            line: format!("secret/{name} {what}"),
-            warnings: Vec::new(),
-            note: None,
-            object: Box::new(Object::existing(view, None)),
-        },
+async fn update(
+    session: &Session,
+    region: &RegionName,
+    id: &Id,
+    secret: &NewSecret,
+    dry_run: DryRun,
+) -> Result<Done> {
+    let labels = secret.labels.as_ref().map(|it| it.as_map());
+    let annotations = secret.annotations.as_ref().map(|it| it.as_map());
+    let mut warnings = Vec::new();
+    // Kubernetes would keep the labels that other clients set. Here the manifest replaces all.
+    if labels.or(annotations).is_some()
+        && let Ok(old) = session.get_secret(region, id, false).await
+    {
+        for (kind, old, new) in [("label", old.labels, labels), ("annotation", old.annotations, annotations)]
+        {
+            let warning =
+                |key| format!("{}: {kind} {key} was removed: the manifest does not have it", id.name);
+            warnings.extend(removed_keys(&old, new).map(warning));
+        }
     }
+    let request = UpdateRequest {
+        payload: Some(secret.payload.expose().to_vec()),
+        labels: labels.map(replacement),
+        annotations: annotations.map(replacement),
+        validate_only: dry_run == DryRun::Server,
+        ..UpdateRequest::default()
+    };
+    let updated = session.update(region, id, request).await?;
+    let verb = if updated.changed { "configured" } else { "unchanged" };
+    Ok(Done { warnings, ..Done::of_secret(updated.secret, verb, dry_run)? })
 }

@@ -1,202 +1,96 @@
-//! `pi cluster …`: what operators do to regions. Here the keys that payloads are sealed with; nodes are `members.rs`'s.
+//! `pi cluster …`: what operators do to regions. This file dispatches, and has backups and quotas.
 
-use std::time::{Duration, Instant};
+mod keys;
+mod members;
+mod status;
 
-use serde_json::json;
+use std::io::{self, Write as _};
+use std::path::Path;
+use std::time::Duration;
 
-use super::{backup, connect_as, machine, members, print_value};
-use crate::args::{ClusterCommand, ClusterKeysArgs, Format, GlobalArgs, RotateKeyArgs, UpgradeCommand};
-use crate::failure::{Failure, Tally, error_line};
-use crate::fanout::{self, Targets, labelled};
+use pi_client::admin::{BackupRequest, SetQuotaRequest};
+use pi_client::settings::Side;
+use pi_client::{Client, plain};
+use pi_types::RegionName;
+
+use self::members::Members;
+use crate::args::{ClusterCommand, GlobalArgs, SetQuotaArgs, UpgradeCommand};
+use crate::failure::{Failure, Result};
+use crate::fanout::labelled;
 use crate::host::Host;
-use crate::output::{Table, age, timestamp};
-use crate::service::{RotationView, Service};
-use crate::settings::Side;
+use crate::output;
+use crate::partial::Partial;
+use crate::session::{Completion, Session};
 
-/// How often a rotation is looked at.
-const LOOK_EVERY: Duration = Duration::from_millis(500);
-/// A rotation that does not move for so long needs an operator's eyes.
+/// The interval at which the progress of a rotation or a change of members is polled.
+const POLL_EVERY: Duration = Duration::from_millis(500);
+/// Without progress for this long, the command ends so that an operator looks into it.
 const STUCK_AFTER: Duration = Duration::from_secs(60);
 
-/// Runs one of them.
-pub(super) async fn run(
-    command: ClusterCommand,
-    global: &GlobalArgs,
-    host: &mut Host,
-) -> Result<(), Failure> {
-    let (_, service, targets) = connect_as(Side::Operator, global, host).await?;
+/// Runs `pi cluster …`.
+pub async fn run(command: ClusterCommand, global: &GlobalArgs, host: &mut Host) -> Result {
+    let session = &Session::open_as(Side::Operator, global, host).await?;
+    let region = || session.targets.only("each region has nodes of its own: name one region with -r REGION");
+    let members = |validate_only| region().map(|region| Members { session, region, validate_only });
     match command {
-        ClusterCommand::Status(args) => members::status(&args, &service, &targets, host).await,
-        ClusterCommand::Form(args) => members::form(&args, &service, &targets, host).await,
-        ClusterCommand::AddNode(args) => members::add(&args, &service, &targets, host).await,
-        ClusterCommand::ReplaceNode(args) => members::replace(&args, &service, &targets, host).await,
-        ClusterCommand::RemoveNode(args) => members::remove(&args, &service, &targets, host).await,
-        ClusterCommand::TransferLeader(args) => {
-            members::transfer_leader(&args, &service, &targets, host).await
+        ClusterCommand::Status { output, ignore_warnings } => {
+            status::run(output, ignore_warnings, session, host).await
         }
-        ClusterCommand::Drain(args) => members::drain(&args, &service, &targets, host).await,
-        ClusterCommand::Undrain { node } => members::undrain(node, &service, &targets, host).await,
-        ClusterCommand::MoveNode(args) => members::move_node(&args, &service, &targets, host).await,
-        ClusterCommand::Upgrade(UpgradeCommand::Finalize(args)) => {
-            members::finalize_upgrade(&args, &service, &targets, host).await
+        ClusterCommand::Form { nodes } => members(false)?.form(nodes, host).await,
+        ClusterCommand::AddNode { node, address, dry_run } => {
+            members(dry_run)?.add(node, address, None, host).await
         }
-        ClusterCommand::Backup(args) => backup::run(&args, &service, &targets, host).await,
-        ClusterCommand::Keys(args) => keys(&args, &service, &targets, host).await,
-        ClusterCommand::RotateKey(args) => rotate_key(&args, &service, &targets, host).await,
-        ClusterCommand::SetQuota(args) => machine::set_quota(&args, &service, &targets, host).await,
+        ClusterCommand::ReplaceNode { old, new, address, dry_run } => {
+            members(dry_run)?.add(new, address, Some(old), host).await
+        }
+        ClusterCommand::RemoveNode { node, dry_run } => members(dry_run)?.remove(node, host).await,
+        ClusterCommand::MoveNode { node, address, dry_run } => {
+            members(dry_run)?.move_node(node, &address, host).await
+        }
+        ClusterCommand::TransferLeader { to, dry_run } => members(dry_run)?.transfer_leader(to, host).await,
+        ClusterCommand::Drain { node, dry_run } => members(dry_run)?.drain(node, host).await,
+        ClusterCommand::Undrain { node } => members(false)?.undrain(node, host).await,
+        ClusterCommand::Upgrade(UpgradeCommand::Finalize { dry_run }) => {
+            members(dry_run)?.finalize_upgrade(host).await
+        }
+        ClusterCommand::Backup { output } => backup(region()?, &output, session, host).await,
+        ClusterCommand::Keys { output } => keys::list(output, session, host).await,
+        ClusterCommand::RotateKey { no_wait } => keys::rotate(no_wait, session, host).await,
+        ClusterCommand::SetQuota(args) => set_quota(&args, session, host).await,
     }
 }
 
-async fn keys(
-    args: &ClusterKeysArgs,
-    service: &Service,
-    targets: &Targets,
-    host: &mut Host,
-) -> Result<(), Failure> {
-    let (rotations, tally) =
-        fanout::gather(targets, host, |region| async move { service.rotation(&region).await }).await?;
-    match args.output {
-        Some(format @ (Format::Json | Format::Yaml)) => {
-            let regions: Vec<_> = rotations.iter().map(value).collect();
-            print_value(json!({"regions": regions}), format, host)?;
-        }
-        _ => {
-            let mut table =
-                Table::new(vec!["REGION", "SEED", "ACTIVE", "PAYLOADS", "AGE", "PROVIDER", "KEY"]);
-            for rotation in &rotations {
-                for seed in &rotation.seeds {
-                    table.row(vec![
-                        rotation.region.to_string(),
-                        seed.id.clone(),
-                        seed.active.to_string(),
-                        seed.payloads.to_string(),
-                        age(host.now_ms() - seed.create_time_ms),
-                        seed.provider.clone(),
-                        seed.key_id.clone(),
-                    ]);
-                }
-            }
-            host.print(table.render())?;
-            for rotation in &rotations {
-                if rotation.payloads_waiting > 0 {
-                    let waiting = rotation.payloads_waiting;
-                    host.note(&format!("note: {}: {} to be sealed anew", rotation.region, payloads(waiting)));
-                }
-                if rotation.state != "healthy" {
-                    host.warn(&format!("{}: {}", rotation.region, rotation.detail));
-                }
-            }
-        }
+/// Writes a region's backup to a file, which gets its name only when it is complete.
+async fn backup(region: &RegionName, path: &Path, session: &Session, host: &mut Host) -> Result {
+    let shown = &path.display().to_string();
+    let failed = |what, cause: io::Error| Failure::local(format!("cannot write {what}: {}", plain(&cause)));
+    // Only the owner may read it: its payloads are sealed, but names are not.
+    let mut partial = Partial::create(path).map_err(|cause| failed(shown.as_str(), cause))?;
+    let mut stream =
+        session.read(region, Client::backup, BackupRequest { region: region.to_string() }).await?;
+    let (mut revision, mut size) = (0, 0);
+    while let Some(piece) = stream.next().await? {
+        revision = piece.revision.max(revision);
+        size += piece.data.len() as u64;
+        partial.file.write_all(&piece.data).map_err(|cause| failed("the backup", cause))?;
     }
-    tally.outcome()
-}
-
-fn value(rotation: &RotationView) -> serde_json::Value {
-    let seeds: Vec<_> = rotation
-        .seeds
-        .iter()
-        .map(|seed| {
-            json!({
-                "id": seed.id,
-                "active": seed.active,
-                "payloads": seed.payloads,
-                "createTime": timestamp(seed.create_time_ms),
-                "provider": seed.provider,
-                "keyId": seed.key_id,
-            })
-        })
-        .collect();
-    json!({
-        "region": rotation.region.as_str(),
-        "activeSeed": rotation.active_seed,
-        "payloadsWaiting": rotation.payloads_waiting,
-        "kms": {"state": rotation.state, "detail": rotation.detail},
-        "seeds": seeds,
-    })
-}
-
-/// Rotates one region after the other: a mistake in the KMS then stops at the first.
-async fn rotate_key(
-    args: &RotateKeyArgs,
-    service: &Service,
-    targets: &Targets,
-    host: &mut Host,
-) -> Result<(), Failure> {
-    let mut tally = Tally::default();
-    for region in &targets.regions {
-        let label = targets.label(region);
-        let before = service.rotation(region).await;
-        let rotated = match before {
-            // Without it the request could not be repeated safely.
-            Ok(before) if before.active_seed.is_empty() => Err(Failure::local(format!(
-                "region {region} has drawn no seed yet; KMS: {}; try again in a moment",
-                before.detail
-            ))),
-            Ok(before) => service.rotate_key(region, &before.active_seed).await,
-            Err(failure) => Err(failure),
-        };
-        let rotated = match rotated {
-            Ok(rotated) => rotated,
-            Err(failure) => {
-                tally.fail(&failure);
-                host.note(&error_line(label, &failure));
-                break;
-            }
-        };
-        if !rotated.rotated {
-            host.note(&format!("note: {region}: another rotation came first"));
-        }
-        host.print(labelled(label, &format!("seed/{} active", rotated.active_seed)))?;
-        if !args.no_wait {
-            if rotated.payloads_waiting > 0 {
-                host.note(&format!("{region}: {} to be sealed anew", payloads(rotated.payloads_waiting)));
-            }
-            if let Err(failure) = follow(region, rotated.payloads_waiting, service, host).await {
-                tally.fail(&failure);
-                host.note(&error_line(label, &failure));
-                break;
-            }
-            host.print(labelled(label, "every payload is sealed with the active seed"))?;
-        }
-        tally.done += 1;
-    }
-    tally.outcome()
-}
-
-/// Waits until every payload is sealed anew, and says how far it is whenever that changed.
-async fn follow(
-    region: &pi_types::RegionName,
-    waiting: u64,
-    service: &Service,
-    host: &mut Host,
-) -> Result<(), Failure> {
-    let (mut left, mut moved) = (waiting, Instant::now());
-    while left > 0 {
-        tokio::time::sleep(LOOK_EVERY).await;
-        let now = match service.rotation(region).await {
-            Ok(now) => now,
-            // An election, perhaps; the region goes on meanwhile.
-            Err(failure) if moved.elapsed() >= STUCK_AFTER => return Err(failure),
-            Err(_) => continue,
-        };
-        if now.payloads_waiting != left {
-            (left, moved) = (now.payloads_waiting, Instant::now());
-            if left > 0 {
-                host.note(&format!("{region}: {} to be sealed anew", payloads(left)));
-            }
-        } else if moved.elapsed() >= STUCK_AFTER {
-            return Err(Failure::local(format!(
-                "{} of region {region} not sealed anew for {} s; the region goes on trying by itself. KMS: {}. A payload that \
-                 does not open is named in the leader's log; see 'pi cluster keys -r {region}'",
-                payloads(left),
-                STUCK_AFTER.as_secs(),
-                now.detail
-            )));
-        }
-    }
+    partial.keep().map_err(|cause| failed(shown, cause))?;
+    host.line(format!("region/{region} backed up: {shown} ({}, revision {revision})", output::bytes(size)))?;
+    host.note(&format!("note: prove it where it will lie: pi-region backup verify {shown}"));
     Ok(())
 }
 
-fn payloads(count: u64) -> String {
-    if count == 1 { "1 payload".to_owned() } else { format!("{count} payloads") }
+/// Sets a tenant's quotas in each region, and prints how much of them it uses.
+async fn set_quota(args: &SetQuotaArgs, session: &Session, host: &mut Host) -> Result {
+    let work = async |region: &RegionName| {
+        let (tenant, secrets_max, pods_max) = (args.tenant.to_string(), args.secrets, args.pods);
+        let request = SetQuotaRequest { region: region.to_string(), tenant, secrets_max, pods_max };
+        vec![session.change(region, Completion::Typed, Client::set_quota, request).await]
+    };
+    let tally = session.targets.report(host, work, |host, label, quota| {
+        let pods = format!("pod: {}/{}", quota.pods_used, quota.pods_max);
+        let secrets = format!("secret: {}/{}", quota.secrets_used, quota.secrets_max);
+        host.line(labelled(label, &format!("tenant/{} {pods}, {secrets}", args.tenant)))
+    });
+    tally.await?.outcome()
 }

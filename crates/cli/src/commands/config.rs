@@ -4,20 +4,21 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use pi_client::settings::parse_keys;
+use pi_client::config::{Cluster, NamedCluster, NamedContext, User};
+use pi_client::settings::{Authority, given, parse_keys};
 use pi_client::{Hidden, KeyFile};
 use zeroize::Zeroizing;
 
+use super::input;
 use crate::args::{ConfigCommand, Format, GlobalArgs, SetCredentialsArgs};
-use crate::config::{Cluster, Config, NamedCluster, NamedContext, User, load, path, store};
-use crate::failure::Failure;
-use crate::host::{Host, SECRET_INPUT_BYTES_MAX};
+use crate::config::{Config, load, path, store};
+use crate::failure::{Failure, Result};
+use crate::host::{Host, SECRET_INPUT_BYTES_MAX, unreadable};
 use crate::output::{self, Table};
-use crate::settings::{Authority, given};
 use crate::typed;
 
 /// Runs one of them.
-pub(super) fn run(command: ConfigCommand, global: &GlobalArgs, host: &mut Host) -> Result<(), Failure> {
+pub fn run(command: ConfigCommand, global: &GlobalArgs, host: &mut Host) -> Result {
     let path = path(global, host)?;
     let mut config = load(&path)?;
     let file = path.display();
@@ -26,24 +27,22 @@ pub(super) fn run(command: ConfigCommand, global: &GlobalArgs, host: &mut Host) 
         ConfigCommand::GetContexts { output, no_headers } => {
             return get_contexts(&config, output, no_headers, host);
         }
-        ConfigCommand::CurrentContext => return current_context(&config, host),
+        ConfigCommand::CurrentContext => return host.line(current_context(&config)?),
         ConfigCommand::SetCredentials(args) => set_credentials(&mut config, &args, global, host)?,
         ConfigCommand::Import { file } => import(&mut config, &path, &file)?,
         ConfigCommand::SetCluster { name } => set_cluster(&mut config, &name, global)?,
         ConfigCommand::SetContext { name, current, cluster, pull_secrets, login_secret } => {
             let name = match (name, current) {
                 (Some(name), false) => name,
-                (None, true) if !config.current_context.is_empty() => config.current_context.clone(),
-                (None, true) => return Err(Failure::local("current-context is not set")),
+                (None, true) => current_context(&config)?,
                 _ => return Err(Failure::usage("which context? Give its NAME, or --current")),
             };
-            let plugins = [pull_secrets, login_secret];
-            let secrets = plugins.iter().flatten().flat_map(|it| it.split(',')).map(str::trim);
+            let secrets =
+                pull_secrets.iter().chain(&login_secret).flat_map(|it| it.split(',')).map(str::trim);
             for secret in secrets.filter(|it| !it.is_empty()) {
-                super::name(secret)?;
+                input::secret_name(secret)?;
             }
             let said = set_context(&mut config, &name, cluster, global)?;
-            let [pull_secrets, login_secret] = plugins;
             let context = config.context_entry(&name);
             set(&mut context.pull_secrets, pull_secrets);
             set(&mut context.login_secret, login_secret);
@@ -51,13 +50,13 @@ pub(super) fn run(command: ConfigCommand, global: &GlobalArgs, host: &mut Host) 
         }
         ConfigCommand::UseContext { name, operator } => use_context(&mut config, name, operator)?,
         ConfigCommand::DeleteCredentials { name } => {
-            if !removed(&mut config.users, |it| it.name == name) {
+            if config.users.extract_if(.., |it| it.name == name).count() == 0 {
                 return Err(Failure::local(format!("cannot delete user {name}, not in {file}")));
             }
             format!("deleted user {name} from {file}")
         }
         ConfigCommand::DeleteContext { name } => {
-            if !removed(&mut config.contexts, |it| it.name == name) {
+            if config.contexts.extract_if(.., |it| it.name == name).count() == 0 {
                 return Err(Failure::local(format!("cannot delete context {name}, not in {file}")));
             }
             if config.current_context == name {
@@ -71,13 +70,7 @@ pub(super) fn run(command: ConfigCommand, global: &GlobalArgs, host: &mut Host) 
     host.print(typed::connected(&said) + "\n")
 }
 
-fn removed<T>(list: &mut Vec<T>, is_meant: impl Fn(&T) -> bool) -> bool {
-    let before = list.len();
-    list.retain(|it| !is_meant(it));
-    list.len() != before
-}
-
-fn view(config: &Config, output: Option<Format>, raw: bool, host: &mut Host) -> Result<(), Failure> {
+fn view(config: &Config, output: Option<Format>, raw: bool, host: &mut Host) -> Result {
     let shown = if raw { config.clone() } else { config.redacted() };
     match output {
         Some(Format::Json) => host.print(Zeroizing::new(output::json(&shown)?).as_bytes()),
@@ -85,45 +78,34 @@ fn view(config: &Config, output: Option<Format>, raw: bool, host: &mut Host) -> 
     }
 }
 
-fn get_contexts(
-    config: &Config,
-    output: Option<Format>,
-    no_headers: bool,
-    host: &mut Host,
-) -> Result<(), Failure> {
+fn get_contexts(config: &Config, output: Option<Format>, no_headers: bool, host: &mut Host) -> Result {
     let mut contexts: Vec<&NamedContext> = config.contexts.iter().collect();
     contexts.sort_by(|a, b| a.name.cmp(&b.name));
     if output.is_some() {
-        let lines: String = contexts.iter().map(|it| format!("{}\n", it.name)).collect();
-        return host.print(lines);
+        return host.lines(contexts.iter().map(|it| it.name.clone()));
     }
-    let mut table = Table::new(vec!["CURRENT", "OPERATOR", "NAME", "CLUSTER", "USER", "REGION", "NAMESPACE"]);
-    let star = |is: bool| if is { "*".to_owned() } else { String::new() };
-    for NamedContext { name, context } in contexts {
-        table.row(vec![
-            star(config.current_context == *name),
-            star(config.operator_context == *name),
-            name.clone(),
-            context.cluster.clone(),
-            context.user.clone(),
-            context.region.clone().unwrap_or_default(),
-            context.namespace.clone().unwrap_or_default(),
-        ]);
-    }
-    host.print(if no_headers { table.render_rows() } else { table.render() })
+    let table = Table::new(contexts)
+        .column("CURRENT", |it| if it.name == config.current_context { "*" } else { "" })
+        .column("OPERATOR", |it| if it.name == config.operator_context { "*" } else { "" })
+        .column("NAME", |it| &it.name)
+        .column("CLUSTER", |it| &it.context.cluster)
+        .column("USER", |it| &it.context.user)
+        .column("REGION", |it| it.context.region.as_deref().unwrap_or_default())
+        .column("NAMESPACE", |it| it.context.namespace.as_deref().unwrap_or_default());
+    host.print(table.render_part(&mut Vec::new(), no_headers))
 }
 
-fn current_context(config: &Config, host: &mut Host) -> Result<(), Failure> {
+fn current_context(config: &Config) -> Result<String> {
     if config.current_context.is_empty() {
         // kubectl's words.
         return Err(Failure::local("current-context is not set"));
     }
-    host.print(format!("{}\n", config.current_context))
+    Ok(config.current_context.clone())
 }
 
 /// Adds everything that another file has. What is there stays: where a name is taken by something else, the new one gets
 /// a number.
-fn import(config: &mut Config, path: &Path, file: &Path) -> Result<String, Failure> {
+fn import(config: &mut Config, path: &Path, file: &Path) -> Result<String> {
     if !file.exists() {
         return Err(Failure::local(format!("{}: no such file", file.display())));
     }
@@ -184,17 +166,12 @@ fn import(config: &mut Config, path: &Path, file: &Path) -> Result<String, Failu
 
 /// The name, or the first one with a number behind it that is not taken.
 fn free_name(name: &str, is_taken: impl Fn(&str) -> bool) -> String {
-    let mut free = name.to_owned();
-    let mut number = 2;
-    while is_taken(&free) {
-        free = format!("{name}-{number}");
-        number += 1;
-    }
-    free
+    let numbered = (2_u64..).map(|number| format!("{name}-{number}"));
+    std::iter::once(name.to_owned()).chain(numbered).find(|it| !is_taken(it)).unwrap_or_default()
 }
 
 /// Adds a cluster, unless the configuration has the same one; the name that it has there.
-fn add_cluster(config: &mut Config, path: &Path, new: &NamedCluster) -> Result<String, Failure> {
+fn add_cluster(config: &mut Config, path: &Path, new: &NamedCluster) -> Result<String> {
     let pem = |cluster: &Cluster| match cluster.authority()? {
         Some(Authority::File(file)) => Ok(std::fs::read(file).ok()),
         Some(Authority::Pem(pem)) => Ok(Some(pem)),
@@ -223,7 +200,7 @@ fn set_credentials(
     args: &SetCredentialsArgs,
     global: &GlobalArgs,
     host: &mut Host,
-) -> Result<String, Failure> {
+) -> Result<String> {
     check_name("user", &args.name)?;
     let region = regions(global)?;
     let access_key = given(&global.access_key);
@@ -271,7 +248,7 @@ fn read_keys(
     access_key: Option<String>,
     global: &GlobalArgs,
     host: &mut Host,
-) -> Result<Option<(String, Hidden)>, Failure> {
+) -> Result<Option<(String, Hidden)>> {
     let Some(access_key) = access_key else {
         return if global.secret_key.is_some() || args.secret_key_stdin {
             Err(Failure::usage("a secret key belongs to an access key: give --access-key KEY too"))
@@ -305,7 +282,7 @@ fn read_keys(
     Ok(Some((checked.to_string(), Hidden::new(secret_key.expose().trim()))))
 }
 
-fn set_cluster(config: &mut Config, name: &str, global: &GlobalArgs) -> Result<String, Failure> {
+fn set_cluster(config: &mut Config, name: &str, global: &GlobalArgs) -> Result<String> {
     check_name("cluster", name)?;
     let server = given(&global.server);
     let cluster_name = given(&global.cluster_name);
@@ -320,13 +297,8 @@ fn set_cluster(config: &mut Config, name: &str, global: &GlobalArgs) -> Result<S
         return Err(Failure::usage("give the address: set-cluster NAME --server HOST:PORT"));
     }
     // Written absolute, because it will be read from other directories.
-    let certificate_authority = match &global.certificate_authority {
-        Some(file) => Some(file.canonicalize().map_err(|cause| {
-            let cause = pi_client::plain(&cause);
-            Failure::local(format!("error reading {}: {cause}", file.display()))
-        })?),
-        None => None,
-    };
+    let absolute = |file: &Path| file.canonicalize().map_err(unreadable(file.display()));
+    let certificate_authority = global.certificate_authority.as_deref().map(absolute).transpose()?;
     let cluster = config.cluster_entry(name);
     if let Some(server) = server {
         cluster.server = server;
@@ -346,9 +318,9 @@ fn set_context(
     name: &str,
     cluster: Option<String>,
     global: &GlobalArgs,
-) -> Result<String, Failure> {
+) -> Result<String> {
     check_name("context", name)?;
-    let namespace = super::create::explicit_namespace(global)?.map(|it| it.as_str().to_owned());
+    let namespace = input::explicit_namespace(global)?.map(str::to_owned);
     let region = regions(global)?;
     let verb = if config.context(name).is_some() { "modified" } else { "created" };
     let context = config.context_entry(name);
@@ -367,7 +339,7 @@ fn set_context(
     Ok(format!("Context {name:?} {verb}."))
 }
 
-fn use_context(config: &mut Config, name: String, operator: bool) -> Result<String, Failure> {
+fn use_context(config: &mut Config, name: String, operator: bool) -> Result<String> {
     if config.context(&name).is_none() {
         return Err(Failure::local(format!("no context exists with the name: {name:?}")));
     }
@@ -387,16 +359,14 @@ fn set<T>(field: &mut Option<T>, value: Option<T>) {
 }
 
 /// `--region a,b` as it is written.
-fn regions(global: &GlobalArgs) -> Result<Option<String>, Failure> {
+fn regions(global: &GlobalArgs) -> Result<Option<String>> {
     for region in &global.region {
-        region
-            .parse::<pi_types::RegionName>()
-            .map_err(|invalid| Failure::usage(format!("invalid region {region:?}: {invalid}")))?;
+        input::region(region)?;
     }
     Ok((!global.region.is_empty()).then(|| global.region.join(",")))
 }
 
-fn check_name(what: &str, name: &str) -> Result<(), Failure> {
+fn check_name(what: &str, name: &str) -> Result {
     match name.trim().is_empty() {
         true => Err(Failure::usage(format!("the name of a {what} must not be empty"))),
         false => Ok(()),

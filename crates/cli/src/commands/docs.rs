@@ -116,7 +116,7 @@ mention at all.
 ";
 
 /// An example for each command, by its path.
-pub(super) const EXAMPLES: &[(&str, &str)] = &[
+pub const EXAMPLES: &[(&str, &str)] = &[
     (
         "pod create",
         "pi pod create foo --image=registry.example.com/team/app:v1 --image-pull-secrets=my-secret\npod/foo created",

@@ -5,18 +5,18 @@ mod check;
 
 use std::collections::BTreeSet;
 
+use pi_client::secrets::Secret;
+use pi_client::settings::{Regions, Side};
 use pi_types::docker_config::ImageName;
 use pi_types::{DEFAULT_SERVER, Namespace, RegionName};
 use serde_json::{Map, Value, json};
 
-use super::{connect, settings};
 use crate::args::{GlobalArgs, IntegrateArgs, KUBELET_FILE, KUBELET_PLUGINS, Puller};
-use crate::failure::Failure;
+use crate::failure::{Failure, Result};
 use crate::host::Host;
-use crate::object::SecretView;
-use crate::output;
-use crate::service::Freshness;
-use crate::settings::{Regions, Side};
+use crate::object::{Kind, Resource};
+use crate::session::{Filter, Session};
+use crate::{config, output};
 
 /// What Docker calls `docker-credential-pi`.
 const HELPER: &str = "pi";
@@ -33,13 +33,10 @@ struct Configuration {
 }
 
 /// Prints a configuration, or verifies one.
-pub(super) async fn run(args: &IntegrateArgs, global: &GlobalArgs, host: &mut Host) -> Result<(), Failure> {
+pub async fn run(args: &IntegrateArgs, global: &GlobalArgs, host: &mut Host) -> Result {
     if args.check {
-        if global.namespace.is_some()
-            || !global.region.is_empty()
-            || global.config.is_some()
-            || global.context.is_some()
-        {
+        let GlobalArgs { namespace, region, config, context, .. } = global;
+        if namespace.is_some() || !region.is_empty() || config.is_some() || context.is_some() {
             return Err(Failure::usage(
                 "--check starts the plugin as the program does, which knows no options of pi. Set PI_NAMESPACE, PI_REGION, PI_CONFIG \
                  and PI_CONTEXT instead; for a kubelet, in the env of its provider",
@@ -47,15 +44,11 @@ pub(super) async fn run(args: &IntegrateArgs, global: &GlobalArgs, host: &mut Ho
         }
         return check::run(args, host).await;
     }
-    let made = if args.puller == Puller::Podman {
-        podman()
-    } else {
-        let source = Source::of(args, global, host).await?;
-        match args.puller {
-            Puller::Kubelet => kubelet(&source)?,
-            Puller::Kubernetes => kubernetes(&source)?,
-            _ => docker(&source, args.puller)?,
-        }
+    let made = match args.puller {
+        Puller::Podman => podman(),
+        Puller::Kubelet => kubelet(&Source::of(args, global, host).await?)?,
+        Puller::Kubernetes => kubernetes(&Source::of(args, global, host).await?)?,
+        Puller::Docker | Puller::Containerd => docker(&Source::of(args, global, host).await?, args.puller)?,
     };
     if args.output.is_some() {
         let value = json!({"configuration": made.text, "notes": made.notes});
@@ -71,14 +64,14 @@ pub(super) async fn run(args: &IntegrateArgs, global: &GlobalArgs, host: &mut Ho
 struct Source {
     region: RegionName,
     namespace: Namespace,
-    secrets: Vec<SecretView>,
+    secrets: Vec<Secret>,
     /// As the user or the secrets name them.
     registries: Vec<String>,
 }
 
 impl Source {
-    async fn of(args: &IntegrateArgs, global: &GlobalArgs, host: &mut Host) -> Result<Source, Failure> {
-        let merged = settings(global, Side::Tenant, host)?;
+    async fn of(args: &IntegrateArgs, global: &GlobalArgs, host: &mut Host) -> Result<Source> {
+        let merged = config::settings(global, Side::Tenant, host)?;
         let Regions::One(region) = merged.regions()?.clone() else {
             return Err(Failure::usage(
                 "an image is pulled with the credentials of one region: give -r REGION",
@@ -95,8 +88,9 @@ impl Source {
             let registries = args.registries.clone();
             return Ok(Source { region, namespace, secrets: Vec::new(), registries });
         }
-        let (_, service, _) = connect(global, host).await?;
-        let secrets = service.list(&region, Some(&namespace), "", Freshness::Linearizable).await?;
+        let filter = Filter { namespace: namespace.to_string(), ..Filter::default() };
+        let listed = Session::open(global, host).await?.list(Kind::Secret, &region, &filter).await?;
+        let secrets: Vec<Secret> = listed.iter().filter_map(Resource::as_secret).cloned().collect();
         let silent: Vec<&str> =
             secrets.iter().filter(|it| it.registries.is_empty()).map(|it| it.name.as_str()).collect();
         if !silent.is_empty() {
@@ -143,7 +137,7 @@ fn asked_by_docker(registry: &str) -> &str {
     }
 }
 
-fn docker(source: &Source, puller: Puller) -> Result<Configuration, Failure> {
+fn docker(source: &Source, puller: Puller) -> Result<Configuration> {
     let (hosts, patterns) = source.hosts();
     let helpers: Map<String, Value> =
         hosts.iter().map(|host| (asked_by_docker(host).to_owned(), HELPER.into())).collect();
@@ -181,7 +175,7 @@ fn podman() -> Configuration {
     }
 }
 
-fn kubelet(source: &Source) -> Result<Configuration, Failure> {
+fn kubelet(source: &Source) -> Result<Configuration> {
     let Source { region, namespace, .. } = source;
     let (hosts, patterns) = source.hosts();
     let images: Vec<&String> = hosts.iter().chain(&patterns).collect();
@@ -214,7 +208,7 @@ fn kubelet(source: &Source) -> Result<Configuration, Failure> {
     Ok(Configuration { text: output::yaml(&value)?, notes })
 }
 
-fn kubernetes(source: &Source) -> Result<Configuration, Failure> {
+fn kubernetes(source: &Source) -> Result<Configuration> {
     let Source { region, namespace, secrets, .. } = source;
     if secrets.is_empty() {
         return Err(Failure::usage("service accounts name secrets, not registries: leave out REGISTRY"));

@@ -1,125 +1,86 @@
-//! `pi label secrets NAME... team=a old-`: sets and removes single labels, in kubectl's words.
+//! `pi label secrets NAME... team=a old-`: sets and removes single labels, as kubectl does.
 
 use std::collections::BTreeMap;
 
-use pi_types::{Labels, Namespace, RegionName, SecretName};
+use pi_client::secrets::UpdateRequest;
+use pi_types::{Labels, RegionName};
 
-use super::update::edited;
-use super::{Done, Resources, act, connect, resources_of};
-use crate::args::{GlobalArgs, LabelArgs};
-use crate::failure::Failure;
+use super::input::{self, Names};
+use super::print::{self, Done};
+use super::update::{replacement, retry_on_conflict};
+use crate::args::{DryRun, GlobalArgs, LabelArgs};
+use crate::failure::{Failure, Result};
 use crate::host::Host;
-use crate::object::Object;
-use crate::service::{Change, Freshness, Service, Source};
+use crate::object::Kind;
+use crate::session::{Session, Source};
 
-/// What is to become of labels.
-struct Wish {
+/// The requested changes of labels.
+struct Edit {
     set: BTreeMap<String, String>,
-    removed: Vec<String>,
+    remove: Vec<String>,
     overwrite: bool,
 }
 
 /// Labels secrets by name.
-pub(super) async fn run(args: &LabelArgs, global: &GlobalArgs, host: &mut Host) -> Result<(), Failure> {
-    let is_label = |word: &&String| word.contains('=') || word.ends_with('-');
-    let (labels, resources): (Vec<&String>, Vec<&String>) = args.words.iter().partition(is_label);
-    let resources: Vec<String> = resources.into_iter().cloned().collect();
-    let names = match resources_of(&resources)? {
-        Resources { secrets: Some(names), pods: None } if !names.is_empty() => names,
-        Resources { secrets: Some(_), pods: None } => {
-            return Err(Failure::usage("which secrets? Give names: pi label secrets NAME... KEY=VALUE"));
-        }
-        _ => return Err(Failure::usage("labels of pods cannot be changed: a pod is never changed")),
-    };
-    let wish = wish(&labels, args.overwrite)?;
-    let (settings, mut service, targets) = connect(global, host).await?;
-    service.takes_from(Source::Applied);
-    let (service, namespace, wish) = (&service, &settings.namespace(), &wish);
-    act(&targets, args.output, host, |region| {
-        let names = &names;
-        async move {
-            let mut outcomes = Vec::new();
-            for name in names {
-                if let Err(interrupted) = service.next_of_series() {
-                    outcomes.push(Err(interrupted));
-                    break;
-                }
-                outcomes.push(label_one(service, &region, namespace, name, wish).await);
-            }
-            outcomes
-        }
-    })
-    .await
-}
-
-fn wish(words: &[&String], overwrite: bool) -> Result<Wish, Failure> {
-    let mut wish = Wish { set: BTreeMap::new(), removed: Vec::new(), overwrite };
-    for word in words {
+pub async fn run(args: &LabelArgs, global: &GlobalArgs, host: &mut Host) -> Result {
+    let mut edit = Edit { set: BTreeMap::new(), remove: Vec::new(), overwrite: args.overwrite };
+    let mut resources = Vec::new();
+    for word in &args.words {
         match (word.split_once('='), word.strip_suffix('-')) {
-            (Some((key, value)), _) => {
-                wish.set.insert(key.to_owned(), value.to_owned());
-            }
-            (None, Some(key)) => wish.removed.push(key.to_owned()),
-            (None, None) => {}
+            (Some((key, value)), _) => _ = edit.set.insert(key.to_owned(), value.to_owned()),
+            (None, Some(key)) => edit.remove.push(key.to_owned()),
+            (None, None) => resources.push(word.clone()),
         }
     }
-    if let Some(key) = wish.removed.iter().find(|key| wish.set.contains_key(*key)) {
-        return Err(Failure::usage(format!("label {key:?} cannot be both set and removed")));
+    let resources = input::resources(&resources)?;
+    let [Names { kind: Kind::Secret, names }] = resources.as_slice() else {
+        return Err(Failure::usage("labels of pods cannot be changed: a pod is never changed"));
+    };
+    if names.is_empty() {
+        return Err(Failure::usage("which secrets? Give names: pi label secrets NAME... KEY=VALUE"));
     }
-    if wish.set.is_empty() && wish.removed.is_empty() {
-        return Err(Failure::usage("no label is named: give KEY=VALUE to set one, KEY- to remove one"));
-    }
-    Labels::from_map(wish.set.clone()).map_err(|invalid| Failure::usage(invalid.to_string()))?;
-    Ok(wish)
+    edit.check()?;
+    let mut session = Session::open(global, host).await?;
+    session.source = Source::Applied;
+    let work = async |region: &RegionName| {
+        session
+            .series(names, async |name| retry_on_conflict(|| edit.apply(&session, region, name)).await)
+            .await
+    };
+    print::changes(&session, args.output, host, work).await
 }
 
-async fn label_one(
-    service: &Service,
-    region: &RegionName,
-    namespace: &Namespace,
-    name: &SecretName,
-    wish: &Wish,
-) -> Result<Done, Failure> {
-    edited(async || {
-        let before = service.get(region, namespace, name, Freshness::Linearizable).await?;
-        let labels = wish.applied(&before.labels, name)?;
-        let change = Change {
-            namespace,
-            name,
-            payload: None,
-            labels: Some(&labels),
-            annotations: None,
-            expect_uid: Some(&before.uid),
-            expect_revision: Some(before.revision),
-        };
-        let updated = service.update(region, &change).await?;
-        Ok(Done {
-            line: format!("secret/{name} {}", if updated.changed { "labeled" } else { "not labeled" }),
-            warnings: Vec::new(),
-            note: None,
-            object: Box::new(Object::existing(&updated.secret, None)),
-        })
-    })
-    .await
-}
+impl Edit {
+    fn check(&self) -> Result {
+        if let Some(key) = self.remove.iter().find(|key| self.set.contains_key(*key)) {
+            return Err(Failure::usage(format!("label {key:?} cannot be both set and removed")));
+        }
+        if self.set.is_empty() && self.remove.is_empty() {
+            return Err(Failure::usage("no label is named: give KEY=VALUE to set one, KEY- to remove one"));
+        }
+        Labels::from_map(self.set.clone()).map(drop).map_err(input::usage)
+    }
 
-impl Wish {
-    fn applied(&self, before: &BTreeMap<String, String>, name: &SecretName) -> Result<Labels, Failure> {
-        let mut labels = before.clone();
+    async fn apply(&self, session: &Session, region: &RegionName, name: &str) -> Result<Done> {
+        let id = session.id(Kind::Secret, name);
+        let mut secret = session.get_secret(region, &id, false).await?;
         for (key, value) in &self.set {
-            match labels.insert(key.clone(), value.clone()) {
-                Some(old) if old != *value && !self.overwrite => {
-                    return Err(Failure::local(format!(
-                        "secret {name:?} already has the label {key}={old}. To replace it, add --overwrite",
-                        name = name.as_str()
-                    )));
-                }
-                _ => {}
+            let old = secret.labels.insert(key.clone(), value.clone());
+            if let Some(old) = old.filter(|old| old != value && !self.overwrite) {
+                return Err(Failure::local(format!(
+                    "secret {name:?} already has the label {key}={old}. To replace it, add --overwrite"
+                )));
             }
         }
-        for key in &self.removed {
-            labels.remove(key);
-        }
-        Labels::from_map(labels).map_err(|invalid| Failure::local(invalid.to_string()))
+        secret.labels.retain(|key, _| !self.remove.contains(key));
+        let labels = Labels::from_map(secret.labels).map_err(|it| Failure::local(it.to_string()))?;
+        let request = UpdateRequest {
+            labels: Some(replacement(labels.as_map())),
+            expect_uid: secret.uid,
+            expect_revision: secret.revision,
+            ..UpdateRequest::default()
+        };
+        let updated = session.update(region, &id, request).await?;
+        Done::of_secret(updated.secret, if updated.changed { "labeled" } else { "not labeled" }, DryRun::None)
     }
 }

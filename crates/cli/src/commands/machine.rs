@@ -1,105 +1,81 @@
-//! `pi machine …`, and `pi cluster set-quota`: what operators see and change of where pods run, and of how many there may be.
+//! `pi machine …`: lists and deletes the machines that run pods.
 
-use serde_json::json;
+use pi_auth::NodeName;
+use pi_client::Client;
+use pi_client::nodes::{DeleteRequest, ListRequest, Node};
+use pi_client::settings::Side;
+use pi_types::RegionName;
+use serde_json::{Value, json};
 
-use super::{connect_as, print_value};
-use crate::args::{Format, GlobalArgs, MachineCommand, MachineDeleteArgs, MachineListArgs, SetQuotaArgs};
-use crate::failure::{Failure, Tally, error_line};
-use crate::fanout::{self, Targets, labelled};
+use super::print;
+use crate::args::{Format, GlobalArgs, MachineCommand};
+use crate::failure::Result;
+use crate::fanout::labelled;
 use crate::host::Host;
-use crate::output::{Table, age, timestamp};
-use crate::service::{MachineView, Service};
-use crate::settings::Side;
+use crate::output::{self, Table, age, or_none, timestamp};
+use crate::session::{Completion, PAGE_SIZE, Session, all_pages};
 
-/// Runs one of them.
-pub(super) async fn run(
-    command: MachineCommand,
-    global: &GlobalArgs,
-    host: &mut Host,
-) -> Result<(), Failure> {
-    let (_, service, targets) = connect_as(Side::Operator, global, host).await?;
+/// A machine and the name of its region.
+type Row<'a> = (&'a str, &'a Node);
+
+/// Runs `pi machine …`.
+pub async fn run(command: MachineCommand, global: &GlobalArgs, host: &mut Host) -> Result {
+    let session = Session::open_as(Side::Operator, global, host).await?;
     match command {
-        MachineCommand::List(args) => list(&args, &service, &targets, host).await,
-        MachineCommand::Delete(args) => delete(&args, &service, &targets, host).await,
+        MachineCommand::List { output, no_headers } => list(output, no_headers, &session, host).await,
+        MachineCommand::Delete { names, force } => delete(&names, force, &session, host).await,
     }
 }
 
-async fn list(
-    args: &MachineListArgs,
-    service: &Service,
-    targets: &Targets,
-    host: &mut Host,
-) -> Result<(), Failure> {
-    let (answers, tally) =
-        fanout::gather(targets, host, |region| async move { service.machines(&region).await }).await?;
-    let machines: Vec<MachineView> = answers.into_iter().flatten().collect();
-    match args.output {
-        Some(Format::Name) => {
-            host.print(machines.iter().map(|it| format!("machine/{}\n", it.name)).collect::<String>())?;
-        }
+async fn list(format: Option<Format>, no_headers: bool, session: &Session, host: &mut Host) -> Result {
+    let (answers, tally) = session.targets.gather(host, async |it| machines(session, it).await).await?;
+    let rows = answers.iter().flat_map(|(region, all)| all.iter().map(|it| (region.as_str(), it)));
+    let rows: Vec<Row<'_>> = rows.collect();
+    match format {
+        Some(Format::Name) => host.lines(rows.iter().map(|(_, it)| format!("machine/{}", it.name)))?,
         Some(format @ (Format::Json | Format::Yaml)) => {
-            let items: Vec<_> = machines.iter().map(value).collect();
-            print_value(json!({"machines": items}), format, host)?;
+            print::value(json!({"machines": Value::from_iter(rows.iter().map(value))}), format, host)?;
         }
-        None | Some(Format::Wide) if machines.is_empty() => {
-            if tally.failed == 0 {
-                host.note("No machines found: none has a kubelet that registered.");
-            }
+        _ if !rows.is_empty() => {
+            let table = table(rows, session.targets.named, format.is_some(), host.now_ms());
+            host.print(table.render_part(&mut Vec::new(), no_headers))?;
         }
-        output @ (None | Some(Format::Wide | Format::Kubernetes | Format::JsonPath(_))) => {
-            let table = table(&machines, targets.named, output.is_some(), host.now_ms());
-            host.print(if args.no_headers { table.render_rows() } else { table.render() })?;
-        }
+        _ if tally.failed == 0 => host.note("No machines found: none has a kubelet that registered."),
+        _ => {}
     }
     tally.outcome()
 }
 
-fn table(machines: &[MachineView], with_region: bool, is_wide: bool, now_ms: i64) -> Table {
-    let mut header = vec!["NAME", "STATUS", "PODS", "VERSION", "AGE", "LABELS"];
-    if with_region {
-        header.insert(0, "REGION");
-    }
-    if is_wide {
-        header.push("KUBELET");
-    }
-    let mut table = Table::new(header);
-    let or_none = |text: String| if text.is_empty() { "<none>".to_owned() } else { text };
-    for machine in machines {
-        let labels: Vec<String> =
-            machine.labels.iter().map(|(key, value)| format!("{key}={value}")).collect();
-        let mut row = vec![
-            machine.name.clone(),
-            status(machine),
-            format!("{}/{}", machine.pods, machine.pods_max),
-            or_none(machine.version.clone()),
-            age(now_ms - machine.register_time_ms),
-            or_none(labels.join(",")),
-        ];
-        if with_region {
-            row.insert(0, machine.region.to_string());
-        }
-        if is_wide {
-            row.push(or_none(machine.place.clone()));
-        }
-        table.row(row);
-    }
-    table
+async fn machines(session: &Session, region: &RegionName) -> Result<Vec<Node>> {
+    all_pages(async |after| {
+        let request = ListRequest { region: region.to_string(), page_size: PAGE_SIZE, after };
+        let page = session.read(region, Client::list_machines, request).await?;
+        let next = page.nodes.last().filter(|_| page.more).map(|last| last.name.clone());
+        Ok((page.nodes, next.unwrap_or_default()))
+    })
+    .await
 }
 
-fn status(machine: &MachineView) -> String {
-    if machine.deleted {
-        "Deleting".to_owned()
-    } else if machine.ready {
-        "Ready".to_owned()
-    } else {
-        format!("Silent for {}", age(i64::try_from(machine.silent_ms).unwrap_or(i64::MAX)))
-    }
+fn table(rows: Vec<Row<'_>>, with_region: bool, is_wide: bool, now_ms: i64) -> Table<Row<'_>> {
+    Table::new(rows)
+        .column_if(with_region, "REGION", |(region, _)| region)
+        .column("NAME", |(_, it)| &it.name)
+        .column("STATUS", |(_, it)| match it {
+            Node { deleted: true, .. } => "Deleting".to_owned(),
+            Node { ready: true, .. } => "Ready".to_owned(),
+            _ => format!("Silent for {}", age(i64::try_from(it.silent_ms).unwrap_or(i64::MAX))),
+        })
+        .column("PODS", |(_, it)| format!("{}/{}", it.pods, it.pods_max))
+        .column("VERSION", |(_, it)| or_none(&it.version))
+        .column("AGE", |(_, it)| age(now_ms - it.register_time_ms))
+        .column("LABELS", |(_, it)| output::labels(&it.labels))
+        .column_if(is_wide, "KUBELET", |(_, it)| or_none(&it.place))
 }
 
-fn value(machine: &MachineView) -> serde_json::Value {
+fn value((region, machine): &Row<'_>) -> Value {
     json!({
         "name": machine.name,
-        "region": machine.region.as_str(),
+        "region": region,
         "labels": machine.labels,
         "pods": {"used": machine.pods, "max": machine.pods_max},
         "ready": machine.ready,
@@ -110,73 +86,28 @@ fn value(machine: &MachineView) -> serde_json::Value {
     })
 }
 
-async fn delete(
-    args: &MachineDeleteArgs,
-    service: &Service,
-    targets: &Targets,
-    host: &mut Host,
-) -> Result<(), Failure> {
-    let mut tally = Tally::default();
-    let in_region = |region| async move {
+async fn delete(names: &[NodeName], force: bool, session: &Session, host: &mut Host) -> Result {
+    let work = async |region: &RegionName| {
         let mut outcomes = Vec::new();
-        for name in &args.names {
-            outcomes.push((name, service.delete_machine(&region, name, &args.force).await));
+        for name in names {
+            let request = DeleteRequest { region: region.to_string(), node_name: name.to_string(), force };
+            let command = format!("pi machine delete {name}{}", if force { " --force" } else { "" });
+            let deleted =
+                session.change(region, Completion::WithId(command), Client::delete_machine, request);
+            outcomes.push(deleted.await.map(|it| (name, it.pods)));
         }
         outcomes
     };
-    fanout::each(targets, host, in_region, |host, region, outcomes| {
-        let label = targets.label(region);
-        for (name, outcome) in outcomes {
-            match outcome {
-                Ok(pods) => {
-                    tally.done += 1;
-                    host.print(labelled(label, &format!("machine \"{name}\" deleted")))?;
-                    match pods {
-                        0 => {}
-                        1 => host.note("note: its pod waits for another machine"),
-                        _ => host.note(&format!("note: its {pods} pods wait for other machines")),
-                    }
-                }
-                Err(failure) => {
-                    tally.fail(&failure);
-                    host.note(&error_line(label, &failure));
-                }
-            }
+    let tally = session.targets.report(host, work, |host, label, (name, pods)| {
+        host.line(labelled(label, &format!("machine \"{name}\" deleted")))?;
+        match pods {
+            0 => {}
+            1 => host.note("note: its pod waits for another machine"),
+            _ => host.note(&format!("note: its {pods} pods wait for other machines")),
         }
         Ok(())
-    })
-    .await?;
-    tally.outcome()
-}
-
-/// Sets a tenant's quotas in each region, and says what it uses of them.
-pub(super) async fn set_quota(
-    args: &SetQuotaArgs,
-    service: &Service,
-    targets: &Targets,
-    host: &mut Host,
-) -> Result<(), Failure> {
-    let tenant = &args.tenant;
-    let mut tally = Tally::default();
-    let in_region = |region| async move { service.set_quota(&region, tenant, args.secrets, args.pods).await };
-    fanout::each(targets, host, in_region, |host, region, outcome| {
-        let label = targets.label(region);
-        match outcome {
-            Ok(quota) => {
-                tally.done += 1;
-                let ((pods, pods_max), (secrets, secrets_max)) = (quota.pods, quota.secrets);
-                let line = format!("tenant/{tenant} pod: {pods}/{pods_max}, secret: {secrets}/{secrets_max}");
-                host.print(labelled(label, &line))
-            }
-            Err(failure) => {
-                tally.fail(&failure);
-                host.note(&error_line(label, &failure));
-                Ok(())
-            }
-        }
-    })
-    .await?;
-    tally.outcome()
+    });
+    tally.await?.outcome()
 }
 
 #[cfg(test)]
@@ -185,8 +116,7 @@ mod tests {
 
     #[test]
     fn a_machine_is_listed_with_its_room_and_since_when_it_is_silent() {
-        let machine = MachineView {
-            region: "eu".parse().unwrap(),
+        let machine = Node {
             name: "m1".to_owned(),
             labels: [("disk".to_owned(), "ssd".to_owned())].into(),
             pods: 3,
@@ -197,23 +127,24 @@ mod tests {
             register_time_ms: 0,
             place: "vm-7:/var/lib/pi-kubelet".to_owned(),
             version: "0.1.0".to_owned(),
+            ..Node::default()
         };
-        let silent = MachineView {
+        let silent = Node {
             name: "m2".to_owned(),
             ready: false,
             silent_ms: 300_000,
             labels: [].into(),
             ..machine.clone()
         };
-        let deleted = MachineView { name: "m3".to_owned(), deleted: true, ..silent.clone() };
+        let deleted = Node { name: "m3".to_owned(), deleted: true, ..silent.clone() };
         assert_eq!(
-            table(&[machine.clone(), silent, deleted], false, false, 60_000).render(),
+            table(vec![("eu", &machine), ("eu", &silent), ("eu", &deleted)], false, false, 60_000).render(),
             "NAME   STATUS          PODS    VERSION   AGE   LABELS\n\
              m1     Ready           3/110   0.1.0     60s   disk=ssd\n\
              m2     Silent for 5m   3/110   0.1.0     60s   <none>\n\
              m3     Deleting        3/110   0.1.0     60s   <none>\n"
         );
-        let wide = table(&[machine], true, true, 60_000).render();
+        let wide = table(vec![("eu", &machine)], true, true, 60_000).render();
         assert!(wide.starts_with("REGION   NAME") && wide.ends_with("vm-7:/var/lib/pi-kubelet\n"), "{wide}");
     }
 }

@@ -9,10 +9,10 @@ use clap_mangen::Man;
 
 use super::docs::EXAMPLES;
 use crate::args::Cli;
-use crate::failure::Failure;
+use crate::failure::{Failure, Result};
 
 /// Writes `pi.1`, `pi-secret.1`, `pi-secret-create.1` and the others.
-pub(super) fn write(dir: &Path) -> Result<(), Failure> {
+pub fn write(dir: &Path) -> Result {
     let mut root = Cli::command().disable_help_subcommand(true);
     root.build();
     pages(&root, "", dir)

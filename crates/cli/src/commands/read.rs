@@ -1,277 +1,258 @@
-//! `pi get secrets`, `pi secret get|list`, `pi describe`: metadata, and payloads where asked for.
+//! `pi get` and `pi describe`, also spelled `pi secret get`, `pi pod list` and so on: finds secrets
+//! or pods in each region, sorts them and prints them.
 
-use pi_types::{Namespace, RegionName, SecretName, Selector};
-use zeroize::Zeroizing;
+use pi_types::RegionName;
 
-use super::create::Spelling;
-use super::show::Show;
-use super::{STALE_NOTE, connect};
-use crate::args::{Format, GlobalArgs, ReadOptions, SecretWatchArgs, SelectArgs};
-use crate::failure::Failure;
-use crate::fanout::{self, Targets};
+use super::input::{self, Names};
+use super::{print, watch};
+use crate::args::{Format, GlobalArgs, ReadOptions, SelectArgs, WatchArgs};
+use crate::failure::{Failure, Result, Tally};
+use crate::fanout::{Show, labelled};
 use crate::host::Host;
-use crate::object::{self, Columns, Object, SecretView};
-use crate::service::{Freshness, Service};
-use crate::settings::Settings;
+use crate::object::{self, Columns, Id, Kind, Object, Resource, pod, secret};
+use crate::session::{Filter, Session};
+use crate::{jsonpath, output};
 
-/// Secrets by name, or all that are selected.
+/// Whose spelling the user chose. With kubectl's, a table of secrets has only kubectl's columns.
+#[derive(PartialEq)]
+pub enum Style {
+    Pi,
+    Kubectl,
+}
+
+/// The objects with these names or, without names, all that the filter selects.
 struct Query {
-    names: Vec<SecretName>,
-    /// Where names are looked up.
-    namespace: Namespace,
-    /// Where lists look; `None`: everywhere.
-    listed: Option<Namespace>,
-    selector: String,
-    freshness: Freshness,
-    reveal: bool,
-    ignore_not_found: bool,
+    session: Session,
+    kind: Kind,
+    names: Vec<String>,
+    filter: Filter,
+    read: ReadOptions,
+    /// Each listed object is read again, because lists have neither payloads nor events.
+    in_full: bool,
 }
 
-/// One secret found, with its payload when that was asked for.
-type Found = (SecretView, Option<Zeroizing<Vec<u8>>>);
-
-/// Prints secrets as asked. Where the command is kubectl's, so are the columns.
-pub(super) async fn get(
-    spelling: Spelling,
-    names: &[SecretName],
-    read: &ReadOptions,
+/// Prints objects as a table or in the format of `-o`.
+pub async fn get(
+    names: Names,
+    read: ReadOptions,
+    style: Style,
     global: &GlobalArgs,
     host: &mut Host,
-) -> Result<(), Failure> {
-    check_get(names, read)?;
+) -> Result {
+    check_get(&names, &read)?;
     if read.watch {
-        return watch(names, read, global, host).await;
+        return watch::run(names.kind, &watch_args(names.names, read)?, global, host).await;
     }
-    let (settings, service, targets) = connect(global, host).await?;
-    if read.reveal && read.output.is_none() && targets.regions.len() > 1 {
-        return Err(Failure::usage("--reveal of several regions needs -o json or -o yaml"));
-    }
-    if read.output == Some(Format::Kubernetes) && targets.regions.len() > 1 {
-        return Err(Failure::usage(
-            "-o kubernetes takes one region: a Kubernetes cluster has one secret of each name. Give one with -r",
-        ));
-    }
-    let mut query = query(names, &read.select, &settings)?;
-    query.freshness = Freshness::of(&read.stale);
-    query.reveal = read.reveal;
-    query.ignore_not_found = read.ignore_not_found;
-    let (query, service) = (&query, &service);
-    if read.reveal && read.output.is_none() {
-        return reveal(query, service, &targets, host).await;
-    }
-    let columns = Columns {
-        region: targets.named,
-        namespace: names.is_empty() && query.listed.is_none(),
-        wide: read.output.is_some(),
-        registries: spelling == Spelling::Pi,
-        labels: read.table.show_labels,
+    let query = Query::new(Session::open(global, host).await?, names, read);
+    let (read, targets) = (&query.read, &query.session.targets);
+    let (tally, is_empty_table) = match read.output {
+        None if read.reveal => {
+            targets.only("--reveal of several regions needs -o json or -o yaml")?;
+            let (found, tally) = query.find(host, None).await?;
+            // Byte for byte and without a newline, so that it can be compared and piped.
+            found.iter().filter_map(Resource::payload).try_for_each(|payload| host.print(payload))?;
+            (tally, false)
+        }
+        None | Some(Format::Wide) => query.print_table(style, host).await?,
+        Some(format) => (query.print_objects(format, host).await?, false),
     };
-    let now_ms = host.now_ms();
-    // As in `kubectl create --dry-run`: a manifest names a namespace that was asked for.
-    let names_namespace = settings.namespace_given().is_some() || read.select.all_namespaces;
-    let show = Show {
-        targets: &targets,
-        output: read.output,
-        options: &read.table,
-        single: names.len() == 1 && !targets.named,
-        table: &|found: &[Found]| {
-            let views: Vec<SecretView> = found.iter().map(|it| it.0.clone()).collect();
-            object::table(&views, columns, now_ms)
-        },
-        region: |found| &found.0.region,
-        object: match read.output {
-            Some(Format::Kubernetes) if names_namespace => |(view, payload)| {
-                let payload = payload.as_ref().map(|it| &***it);
-                Ok(Box::new(Object::for_kubernetes(view, Some(&view.namespace), payload)))
-            },
-            Some(Format::Kubernetes) => |(view, payload)| {
-                Ok(Box::new(Object::for_kubernetes(view, None, payload.as_ref().map(|it| &***it))))
-            },
-            _ => |(view, payload)| Ok(Box::new(Object::existing(view, payload.as_ref().map(|it| &***it)))),
-        },
-    };
-    let found = show.run(host, |region| find(query, service, region)).await?;
-    if read.stale && found.tally.done > 0 {
-        host.note(STALE_NOTE);
+    if read.stale && tally.done > 0 {
+        host.note(print::STALE_NOTE);
     }
-    // Whether a region that did not answer has any is unknown.
-    let is_table = matches!(read.output, None | Some(Format::Wide));
-    if is_table && found.count == 0 && names.is_empty() && found.tally.failed == 0 {
-        host.note(&nothing_found(query.listed.as_ref()));
+    if is_empty_table {
+        query.note_nothing_found(tally, host);
     }
-    found.tally.outcome()
+    tally.outcome()
 }
 
-/// `get -w`: what `watch` prints.
-async fn watch(
-    names: &[SecretName],
-    read: &ReadOptions,
-    global: &GlobalArgs,
-    host: &mut Host,
-) -> Result<(), Failure> {
-    let args = SecretWatchArgs {
-        name: super::watch::only(names)?,
-        select: read.select.clone(),
-        output: super::watch::format(read.output)?,
-        once: false,
-    };
-    super::watch::run(&args, global, host).await
-}
-
-/// Prints the payload of one secret, byte for byte and without a newline, so that it can be compared and piped.
-async fn reveal(query: &Query, service: &Service, targets: &Targets, host: &mut Host) -> Result<(), Failure> {
-    let look = |region| find(query, service, region);
-    let tally = fanout::find(targets, false, host, look, |host, found| match found.as_slice() {
-        [(_, Some(payload))] => host.print(payload.as_slice()),
-        _ => Ok(()),
+/// Prints objects in detail.
+pub async fn describe(names: Names, select: &SelectArgs, global: &GlobalArgs, host: &mut Host) -> Result {
+    check_selection(&names.names, select)?;
+    let read = ReadOptions { select: select.clone(), ..ReadOptions::default() };
+    let mut query = Query::new(Session::open(global, host).await?, names, read);
+    query.in_full = query.kind == Kind::Pod;
+    let (found, tally) = query.find(host, None).await?;
+    if found.is_empty() {
+        query.note_nothing_found(tally, host);
+    }
+    let (show_region, now_ms) = (query.session.targets.named, host.now_ms());
+    let texts = found.iter().map(|resource| match resource {
+        Resource::Secret(it, _) => Ok(secret::describe(it, show_region, now_ms)),
+        Resource::Pod(it) => pod::describe(it, show_region, now_ms),
     });
-    tally.await?.outcome()
+    host.print(texts.collect::<Result<Vec<_>>>()?.join("\n\n"))?;
+    tally.outcome()
 }
 
-/// What can be wrong before anything is asked.
-fn check_get(names: &[SecretName], read: &ReadOptions) -> Result<(), Failure> {
-    check_selection(names, &read.select)?;
-    if let (Some(Format::JsonPath(template)), false) = (read.output, read.reveal)
-        && template.names("data")
-    {
-        return Err(Failure::usage("payloads are shown only with --reveal: add it to read .data"));
+impl Query {
+    fn new(session: Session, Names { kind, names }: Names, read: ReadOptions) -> Query {
+        let shows_objects = !matches!(read.output, None | Some(Format::Wide | Format::Name));
+        let with_manifests = shows_objects || read.table.sort_by.is_some();
+        let filter = Filter { stale: read.stale, with_manifests, ..session.filter(&read.select) };
+        Query { session, kind, names, filter, in_full: read.reveal, read }
     }
-    if !read.reveal {
+
+    /// Finds the objects of all regions, in the order of `--sort-by`.
+    async fn find(
+        &self,
+        host: &mut Host,
+        early: Option<Show<'_, Resource>>,
+    ) -> Result<(Vec<Resource>, Tally)> {
+        let (targets, look) = (&self.session.targets, async |region: &RegionName| self.find_in(region).await);
+        let Some(path) = &self.read.table.sort_by else { return targets.find(host, look, early).await };
+        let (found, tally) = targets.find(host, look, None).await?;
+        let with_key = |it| Ok((path.first(&self.object(&it)?.value).cloned().unwrap_or_default(), it));
+        let mut keyed = found.into_iter().map(with_key).collect::<Result<Vec<_>>>()?;
+        keyed.sort_by(|a, b| jsonpath::compare(&a.0, &b.0));
+        Ok((keyed.into_iter().map(|it| it.1).collect(), tally))
+    }
+
+    async fn find_in(&self, region: &RegionName) -> Result<Vec<Result<Resource>>> {
+        let Query { session, kind, names, read, .. } = self;
+        let mut ids: Vec<Id> = names.iter().map(|name| session.id(*kind, name)).collect();
+        if names.is_empty() {
+            let listed = session.list(*kind, region, &self.filter).await?;
+            if !self.in_full {
+                return Ok(listed.into_iter().map(Ok).collect());
+            }
+            ids = listed.iter().map(Resource::id).collect();
+        }
+        let mut found = Vec::new();
+        for id in &ids {
+            found.push(match read.reveal {
+                true => session.access(region, id).await.map(|(it, data)| Resource::Secret(it, Some(data))),
+                false => session.get(region, id, read.stale).await,
+            });
+        }
+        // Another client may delete an object after it was listed.
+        if names.is_empty() || read.ignore_not_found {
+            found.retain(|it| !it.as_ref().is_err_and(|failure| failure.is(kind.not_found())));
+        }
+        Ok(found)
+    }
+
+    /// Prints rows as soon as regions answer: a slow region adds its rows later. Also returns
+    /// whether there were none.
+    async fn print_table(&self, style: Style, host: &mut Host) -> Result<(Tally, bool)> {
+        let columns = Columns {
+            region: self.session.targets.named,
+            namespace: self.read.select.all_namespaces,
+            wide: self.read.output.is_some(),
+            registries: style == Style::Pi,
+            labels: self.read.table.show_labels,
+        };
+        let (mut widths, now_ms, no_headers) = (Vec::new(), host.now_ms(), self.read.table.no_headers);
+        let mut show = |found: Vec<Resource>, host: &mut Host| {
+            let secrets = found.iter().filter_map(Resource::as_secret);
+            let pods = found.iter().filter_map(Resource::as_pod);
+            host.print(match self.kind {
+                _ if found.is_empty() => return Ok(()),
+                Kind::Secret => secret::table(secrets, columns, now_ms).render_part(&mut widths, no_headers),
+                Kind::Pod => pod::table(pods, columns, now_ms).render_part(&mut widths, no_headers),
+            })
+        };
+        let (rest, tally) = self.find(host, Some(&mut show)).await?;
+        show(rest, host)?;
+        Ok((tally, widths.is_empty()))
+    }
+
+    async fn print_objects(&self, format: Format, host: &mut Host) -> Result<Tally> {
+        let targets = &self.session.targets;
+        if format == Format::Kubernetes {
+            targets.only(
+                "-o kubernetes takes one region: a Kubernetes cluster has one secret of each name. Give one \
+                 with -r",
+            )?;
+        }
+        let (found, tally) = self.find(host, None).await?;
+        let objects = found.iter().map(|it| self.object(it)).collect::<Result<Vec<_>>>()?;
+        match format {
+            Format::Name => host.lines(found.iter().zip(&objects).map(|(resource, object)| {
+                labelled(targets.named.then(|| resource.region()), &object.reference)
+            }))?,
+            // No `List`, because kubectl has Kubernetes check the fields of single objects only.
+            Format::Kubernetes => {
+                let manifests = objects.into_iter().map(|it| output::sorted_yaml(it.value));
+                host.print(manifests.collect::<Result<Vec<_>>>()?.join("---\n"))?;
+            }
+            _ if self.names.len() != 1 || targets.named => {
+                print::value(object::list(&objects), format, host)?
+            }
+            // One name gives the object itself, or nothing if it was reported as missing.
+            _ => objects.into_iter().try_for_each(|it| print::value(it.value, format, host))?,
+        }
+        Ok(tally)
+    }
+
+    fn object(&self, resource: &Resource) -> Result<Object> {
+        let (Resource::Secret(it, _), Some(Format::Kubernetes)) = (resource, self.read.output) else {
+            return resource.object();
+        };
+        // As with `kubectl create --dry-run`, a manifest has a namespace only if the user chose one.
+        let is_chosen = self.session.settings.namespace_given().is_some() || self.read.select.all_namespaces;
+        Ok(secret::for_kubernetes(it, is_chosen.then_some(&it.namespace), resource.payload()))
+    }
+
+    /// Prints kubectl's note for an empty list, unless a region failed, which may have objects.
+    fn note_nothing_found(&self, tally: Tally, host: &mut Host) {
+        match self.filter.namespace.as_str() {
+            _ if !self.names.is_empty() || tally.failed > 0 => {}
+            "" => host.note("No resources found"),
+            namespace => host.note(&format!("No resources found in {namespace} namespace.")),
+        }
+    }
+}
+
+/// Refuses options of `get` that do not go together.
+fn check_get(Names { kind, names }: &Names, read: &ReadOptions) -> Result {
+    if *kind == Kind::Pod {
         return match read.output {
-            Some(Format::Kubernetes) => Err(Failure::usage(
-                "-o kubernetes needs --reveal: Kubernetes accepts no such secret without its payload",
-            )),
-            _ => Ok(()),
+            _ if read.reveal => Err(Failure::usage("--reveal shows payloads, and pods have none")),
+            Some(Format::Kubernetes) => {
+                Err(Failure::usage("-o kubernetes is for secrets. For pods: -o yaml"))
+            }
+            _ => check_selection(names, &read.select),
         };
     }
-    match read.output {
-        None if names.len() != 1 => {
-            Err(Failure::usage("--reveal prints the payload of one NAME; for several use -o json or -o yaml"))
+    check_selection(names, &read.select)?;
+    let error = match (read.output, read.reveal) {
+        (Some(Format::JsonPath(template)), false) if template.names("data") => {
+            "payloads are shown only with --reveal: add it to read .data"
         }
-        Some(format @ (Format::Name | Format::Wide)) => {
-            // kubectl's words.
-            Err(Failure::usage(format!(
-                "unable to match a printer suitable for the output format {:?}, allowed formats are: json,yaml",
-                format.as_str()
-            )))
+        (Some(Format::Kubernetes), false) => {
+            "-o kubernetes needs --reveal: Kubernetes accepts no such secret without its payload"
         }
-        _ => Ok(()),
-    }
+        (None, true) if names.len() != 1 => {
+            "--reveal prints the payload of one NAME; for several use -o json or -o yaml"
+        }
+        // kubectl's words.
+        (Some(format @ (Format::Name | Format::Wide)), true) => &format!(
+            "unable to match a printer suitable for the output format {:?}, allowed formats are: json,yaml",
+            format.as_str()
+        ),
+        _ => return Ok(()),
+    };
+    Err(Failure::usage(error))
 }
 
-/// Refuses names beside what selects others.
-pub(super) fn check_selection<T>(names: &[T], select: &SelectArgs) -> Result<(), Failure> {
+/// Refuses names together with options that select objects.
+fn check_selection(names: &[String], select: &SelectArgs) -> Result {
     if !names.is_empty() && select.selector.is_some() {
-        // kubectl's words.
-        return Err(Failure::usage("name cannot be provided when a selector is specified"));
+        return Err(Failure::usage(input::NAME_AND_SELECTOR));
     }
     if !names.is_empty() && select.all_namespaces {
         return Err(Failure::usage("a resource cannot be retrieved by name across all namespaces"));
     }
-    check_selector(select)
+    input::check_selector(select)
 }
 
-/// Refuses a label selector that no region would understand.
-pub(super) fn check_selector(select: &SelectArgs) -> Result<(), Failure> {
-    let text = select.selector.as_deref().unwrap_or_default();
-    text.parse::<Selector>().map(|_| ()).map_err(|invalid| Failure::usage(invalid.to_string()))
-}
-
-fn query(names: &[SecretName], select: &SelectArgs, settings: &Settings) -> Result<Query, Failure> {
-    Ok(Query {
-        names: names.to_vec(),
-        namespace: settings.namespace(),
-        listed: (!select.all_namespaces).then(|| settings.namespace()),
-        selector: select.selector.clone().unwrap_or_default(),
-        freshness: Freshness::Linearizable,
-        reveal: false,
-        ignore_not_found: false,
-    })
-}
-
-/// Looks in one region.
-async fn find(
-    query: &Query,
-    service: &Service,
-    region: RegionName,
-) -> Result<Vec<Result<Found, Failure>>, Failure> {
-    if query.names.is_empty() {
-        let views = service.list(&region, query.listed.as_ref(), &query.selector, query.freshness).await?;
-        return Ok(with_payloads(views, query.reveal, service, &region).await);
+/// Translates `get --watch` to `watch`.
+fn watch_args(mut names: Vec<String>, ReadOptions { select, output, .. }: ReadOptions) -> Result<WatchArgs> {
+    if names.len() > 1 {
+        return Err(Failure::usage("--watch takes one name, or none for all"));
     }
-    let mut found = Vec::new();
-    for name in &query.names {
-        match find_one(query, service, &region, name).await {
-            Err(failure) if query.ignore_not_found && failure.is_not_found() => {}
-            outcome => found.push(outcome),
-        }
+    if let Some(other) = output.filter(|it| !matches!(it, Format::Json | Format::Name | Format::Wide)) {
+        return Err(Failure::usage(format!("--watch prints json, name or wide, not {}", other.as_str())));
     }
-    Ok(found)
-}
-
-async fn find_one(
-    query: &Query,
-    service: &Service,
-    region: &RegionName,
-    name: &SecretName,
-) -> Result<Found, Failure> {
-    if query.reveal {
-        let (view, payload) = service.access(region, query.namespace.as_str(), name.as_str()).await?;
-        return Ok((view, Some(payload)));
-    }
-    Ok((service.get(region, &query.namespace, name, query.freshness).await?, None))
-}
-
-async fn with_payloads(
-    views: Vec<SecretView>,
-    reveal: bool,
-    service: &Service,
-    region: &RegionName,
-) -> Vec<Result<Found, Failure>> {
-    let mut found = Vec::new();
-    for view in views {
-        if !reveal {
-            found.push(Ok((view, None)));
-            continue;
-        }
-        match service.access(region, &view.namespace, &view.name).await {
-            Ok((view, payload)) => found.push(Ok((view, Some(payload)))),
-            // Deleted since it was listed.
-            Err(failure) if failure.is_not_found() => {}
-            Err(failure) => found.push(Err(failure)),
-        }
-    }
-    found
-}
-
-/// kubectl's words.
-pub(super) fn nothing_found(listed: Option<&Namespace>) -> String {
-    match listed {
-        Some(namespace) => format!("No resources found in {namespace} namespace."),
-        None => "No resources found".to_owned(),
-    }
-}
-
-/// Prints secrets in detail.
-pub(super) async fn describe(
-    names: &[SecretName],
-    select: &SelectArgs,
-    global: &GlobalArgs,
-    host: &mut Host,
-) -> Result<(), Failure> {
-    check_selection(names, select)?;
-    let (settings, service, targets) = connect(global, host).await?;
-    let query = query(names, select, &settings)?;
-    let (query, service, mut texts, now_ms) = (&query, &service, Vec::new(), host.now_ms());
-    let look = |region| find(query, service, region);
-    let tally = fanout::find(&targets, false, host, look, |_, found| {
-        texts.extend(found.iter().map(|(view, _)| object::describe(view, targets.named, now_ms)));
-        Ok(())
-    })
-    .await?;
-    if texts.is_empty() && names.is_empty() && tally.failed == 0 {
-        host.note(&nothing_found(query.listed.as_ref()));
-    }
-    host.print(texts.join("\n\n"))?;
-    tally.outcome()
+    Ok(WatchArgs { name: names.pop(), select, output, once: false })
 }

@@ -1,75 +1,54 @@
-//! `pi region list` and `pi info`: which regions there are, who one is in them, and how much of the quota is used.
+//! `pi region list` and `pi info`: the regions, and the caller's identity and quota in them.
 
-use serde_json::json;
+use pi_client::regions::GetRegionResponse;
+use pi_client::settings::Side;
+use serde_json::{Value, json};
 
-use super::{STALE_NOTE, connect, print_value, settings};
-use crate::args::{Format, GlobalArgs, InfoArgs, RegionListArgs};
-use crate::failure::Failure;
-use crate::fanout;
+use super::print;
+use crate::args::{Format, GlobalArgs};
+use crate::config;
+use crate::failure::Result;
 use crate::host::Host;
 use crate::output::Table;
-use crate::service::{Freshness, RegionInfo, Service};
-use crate::settings::Side;
+use crate::session::{Session, region_names};
 
-/// Prints the regions of the cluster.
-pub(super) async fn list(args: &RegionListArgs, global: &GlobalArgs, host: &mut Host) -> Result<(), Failure> {
-    // Needs no credential: it is how one finds out where one is.
-    let regions = Service::anonymous(&settings(global, Side::Tenant, host)?)?.regions().await?;
-    match args.output {
-        Some(Format::Name) => {
-            let lines: String = regions.iter().map(|it| format!("region/{}\n", it.name)).collect();
-            host.print(lines)
-        }
+/// Prints the regions of the cluster. Needs no credential, because new users start here.
+pub async fn list(format: Option<Format>, global: &GlobalArgs, host: &mut Host) -> Result {
+    let cluster =
+        Session::anonymous(config::settings(global, Side::Tenant, host)?)?.describe_cluster().await?;
+    let names = region_names(&cluster)?;
+    match format {
+        Some(Format::Name) => host.lines(names.iter().map(|name| format!("region/{name}"))),
         Some(format @ (Format::Json | Format::Yaml)) => {
-            let items: Vec<_> = regions
-                .iter()
-                .map(|it| json!({"name": it.name.as_str(), "available": it.available}))
-                .collect();
-            print_value(json!({"regions": items}), format, host)
+            let items = cluster.regions.iter().map(|it| json!({"name": it.name, "available": it.available}));
+            print::value(json!({"regions": Value::from_iter(items)}), format, host)
         }
-        // Templates and manifests are not offered here.
-        None | Some(Format::Wide | Format::Kubernetes | Format::JsonPath(_)) => {
-            let mut table = Table::new(vec!["NAME", "AVAILABLE"]);
-            for region in &regions {
-                table.row(vec![region.name.as_str().to_owned(), region.available.to_string()]);
-            }
-            host.print(table.render())
+        _ => {
+            let table = Table::new(&cluster.regions).column("NAME", |it| &it.name);
+            host.print(table.column("AVAILABLE", |it| it.available).render())
         }
     }
 }
 
 /// Prints region, tenant and quota.
-pub(super) async fn info(args: &InfoArgs, global: &GlobalArgs, host: &mut Host) -> Result<(), Failure> {
-    let (_, service, targets) = connect(global, host).await?;
-    let freshness = Freshness::of(&args.stale);
-    let service = &service;
+pub async fn info(format: Option<Format>, stale: bool, global: &GlobalArgs, host: &mut Host) -> Result {
+    let session = Session::open(global, host).await?;
     let (infos, tally) =
-        fanout::gather(&targets, host, |region| async move { service.region(&region, freshness).await })
-            .await?;
-    if args.stale && tally.done > 0 {
-        host.note(STALE_NOTE);
+        session.targets.gather(host, async |it| session.describe_region(it, stale).await).await?;
+    if stale && tally.done > 0 {
+        host.note(print::STALE_NOTE);
     }
-    match args.output {
-        Some(format) => {
-            let mut values: Vec<_> = infos.iter().map(value).collect();
-            match (targets.named, values.pop()) {
-                (false, Some(only)) => print_value(only, format, host)?,
-                (true, Some(last)) => {
-                    values.push(last);
-                    print_value(json!({"regions": values}), format, host)?;
-                }
-                (_, None) => {}
-            }
-        }
-        None => {
-            let texts: Vec<String> = infos.iter().map(text).collect();
-            host.print(texts.join("\n"))?;
-        }
+    let mut values: Vec<Value> = infos.iter().map(|(_, info)| value(info)).collect();
+    match format {
+        None => host.print(infos.iter().map(|(_, info)| text(info)).collect::<Vec<_>>().join("\n"))?,
+        Some(_) if values.is_empty() => {}
+        Some(format) if session.targets.named => print::value(json!({"regions": values}), format, host)?,
+        Some(format) => print::value(values.remove(0), format, host)?,
     }
     tally.outcome()
 }
 
-fn value(info: &RegionInfo) -> serde_json::Value {
+fn value(info: &GetRegionResponse) -> Value {
     json!({
         "region": info.region,
         "cluster": info.cluster,
@@ -84,19 +63,17 @@ fn value(info: &RegionInfo) -> serde_json::Value {
     })
 }
 
-fn text(info: &RegionInfo) -> String {
-    // Operators and kubelets have no tenant, hence no quota: 0/0 would look like one that is used up.
-    if info.tenant.is_empty() {
-        let who = match info.machine.as_str() {
-            "" => "an operator".to_owned(),
-            machine => format!("the kubelet of machine {machine}"),
-        };
-        return format!("Region:     {}\nTenant:     <none> ({who})\n", info.region);
-    }
-    format!(
-        "Region:     {}\nTenant:     {}\nResources:  pod: {}/{}, secret: {}/{}\n",
-        info.region, info.tenant, info.pods_used, info.pods_quota, info.secrets_used, info.secrets_quota
-    )
+fn text(info: &GetRegionResponse) -> String {
+    // Operators and kubelets have no tenant and no quota. 0/0 would look like an exhausted one.
+    let tenant = match (info.tenant.as_str(), info.machine.as_str()) {
+        ("", "") => "<none> (an operator)".to_owned(),
+        ("", machine) => format!("<none> (the kubelet of machine {machine})"),
+        (tenant, _) => format!(
+            "{tenant}\nResources:  pod: {}/{}, secret: {}/{}",
+            info.pods_used, info.pods_quota, info.secrets_used, info.secrets_quota
+        ),
+    };
+    format!("Region:     {}\nTenant:     {tenant}\n", info.region)
 }
 
 #[cfg(test)]
@@ -106,19 +83,8 @@ mod tests {
     #[test]
     fn who_has_no_tenant_is_shown_without_quota() {
         let of = |tenant: &str, machine: &str| {
-            text(&RegionInfo {
-                region: "eu".to_owned(),
-                cluster: "c".to_owned(),
-                tenant: tenant.to_owned(),
-                machine: machine.to_owned(),
-                roles: Vec::new(),
-                secrets_used: 0,
-                secrets_quota: 0,
-                pods_used: 0,
-                pods_quota: 0,
-                healthy: true,
-                revision: 1,
-            })
+            let (region, tenant, machine) = ("eu".to_owned(), tenant.to_owned(), machine.to_owned());
+            text(&GetRegionResponse { region, tenant, machine, ..Default::default() })
         };
         assert_eq!(of("", ""), "Region:     eu\nTenant:     <none> (an operator)\n");
         assert_eq!(of("", "m1"), "Region:     eu\nTenant:     <none> (the kubelet of machine m1)\n");

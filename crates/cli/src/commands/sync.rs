@@ -16,19 +16,17 @@ use std::collections::BTreeMap;
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
 use pi_runtime::shutdown;
-use pi_types::RegionName;
 
 use self::copies::{Context, Copies};
 use self::kubernetes::{Cluster, Trouble};
 use self::mirror::Mirror;
-use super::connect;
 use crate::args::{GlobalArgs, Pair, SyncArgs};
-use crate::failure::{Failure, error_line};
+use crate::failure::{Failure, Result, error_line};
 use crate::host::Host;
-use crate::service::Service;
+use crate::session::Session;
 
 /// Runs until SIGTERM or SIGINT, or until the region refuses.
-pub(super) async fn run(args: &SyncArgs, global: &GlobalArgs, host: &mut Host) -> Result<(), Failure> {
+pub async fn run(args: &SyncArgs, global: &GlobalArgs, host: &mut Host) -> Result {
     // Before anything else: the first process of a container gets no signal that it does not ask
     // for.
     let shutdown = shutdown::on_signals()
@@ -36,34 +34,12 @@ pub(super) async fn run(args: &SyncArgs, global: &GlobalArgs, host: &mut Host) -
     tokio::select! {
         // Every change is one request, so there is nothing to complete.
         () = shutdown.requested() => Ok(()),
-        failure = sync(args, global, host) => Err(failure),
+        failed = sync(args, global, host) => failed,
     }
 }
 
-async fn sync(args: &SyncArgs, global: &GlobalArgs, host: &mut Host) -> Failure {
-    let (cluster, service, region) = match prepare(args, global, host).await {
-        Ok(prepared) => prepared,
-        Err(failure) => return failure,
-    };
-    let output = Output { host: RefCell::new(host), troubles: RefCell::default() };
-    let context = Context { args, service: &service, region: &region, cluster: &cluster, output: &output };
-    let mirror = Mirror::new(args.namespaces.iter().map(|pair| &pair.from));
-    let mut copies = FuturesUnordered::new();
-    for Pair { from, to } in &args.namespaces {
-        copies.push(Copies::new(&context, from.as_str(), to.as_str()).follow(mirror.subscribe(from)));
-    }
-    tokio::select! {
-        failure = mirror.follow(&service, &region, &output) => failure,
-        Some(failure) = copies.next() => failure,
-    }
-}
-
-/// Checks what was asked for. The region may be down: its watch waits for it.
-async fn prepare(
-    args: &SyncArgs,
-    global: &GlobalArgs,
-    host: &mut Host,
-) -> Result<(Cluster, Service, RegionName), Failure> {
+/// Ends only with an error. The region may be down at the start, because its watch waits for it.
+async fn sync(args: &SyncArgs, global: &GlobalArgs, host: &mut Host) -> Result {
     if global.namespace.is_some() {
         return Err(Failure::usage("pi sync takes its namespaces from --namespaces, not from -n"));
     }
@@ -76,13 +52,21 @@ async fn prepare(
             )));
         }
     }
-    let cluster = Cluster::open(args.kubeconfig.as_deref()).await?;
-    let (_, service, targets) = connect(global, host).await?;
-    match targets.regions.as_slice() {
-        [region] => Ok((cluster, service, region.clone())),
-        _ => Err(Failure::usage(
-            "pi sync follows one region: a Kubernetes cluster has one secret of each name. Give one with -r",
-        )),
+    let cluster = &Cluster::open(args.kubeconfig.as_deref()).await?;
+    let session = &Session::open(global, host).await?;
+    let region = session.targets.only(
+        "pi sync follows one region: a Kubernetes cluster has one secret of each name. Give one with -r",
+    )?;
+    let output = &Output { host: RefCell::new(host), troubles: RefCell::default() };
+    let context = Context { args, session, region, cluster, output };
+    let mirror = Mirror::new(args.namespaces.iter().map(|pair| &pair.from));
+    let mut copies = FuturesUnordered::new();
+    for Pair { from, to } in &args.namespaces {
+        copies.push(Copies::new(&context, from.as_str(), to.as_str()).follow(mirror.subscribe(from)));
+    }
+    tokio::select! {
+        failed = mirror.follow(session, region, output) => failed,
+        Some(failure) = copies.next() => Err(failure),
     }
 }
 
@@ -93,7 +77,7 @@ struct Output<'a> {
 }
 
 impl Output<'_> {
-    fn print(&self, line: &str) -> Result<(), Failure> {
+    fn print(&self, line: &str) -> Result {
         self.host.borrow_mut().print(line)
     }
 

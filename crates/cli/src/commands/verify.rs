@@ -10,15 +10,17 @@ use futures::future::join_all;
 use pi_registry::{
     Checked, Connections, Options, Refused, Settings, TokenServers, Wanted, check, reference, status,
 };
+use pi_types::RegionName;
 use pi_types::docker_config::{self, Entry, Keyring};
-use pi_types::{Namespace, RegionName, SecretName};
 
-use super::connect;
+use super::input;
 use crate::args::{GlobalArgs, SecretVerifyArgs};
-use crate::failure::{Failure, Tally, error_line};
+use crate::failure::{Failure, Result, Tally};
 use crate::fanout::{self, labelled};
 use crate::host::{self, Host};
+use crate::object::{Id, Kind};
 use crate::output;
+use crate::session::Session;
 
 /// How long a registry may take to answer, unless `--request-timeout` says it.
 const PATIENCE: Duration = Duration::from_secs(15);
@@ -35,15 +37,9 @@ struct Image {
     version: Option<String>,
 }
 
-/// Where a secret is.
-struct Place<'a> {
-    region: &'a RegionName,
-    namespace: &'a Namespace,
-    name: &'a SecretName,
-}
-
-/// What every credential is checked with.
+/// Checks the credentials of one secret.
 struct Verifier {
+    secret: Id,
     connections: Connections,
     image: Option<Image>,
     patience: Duration,
@@ -51,43 +47,27 @@ struct Verifier {
 }
 
 /// Checks every credential of a secret, in each region.
-pub(super) async fn run(
-    args: &SecretVerifyArgs,
-    global: &GlobalArgs,
-    host: &mut Host,
-) -> Result<(), Failure> {
-    let name = super::name(&args.name)?;
+pub async fn run(args: &SecretVerifyArgs, global: &GlobalArgs, host: &mut Host) -> Result {
+    let name = input::secret_name(&args.name)?;
     let image = args.image.as_deref().map(image).transpose()?;
-    let patience = global.request_timeout.map_or(PATIENCE, |timeout| timeout.0);
+    let patience = global.request_timeout.unwrap_or(PATIENCE);
     let connections = connections(args, patience)?;
-    let verifier = Verifier { connections, image, patience, now_ms: host.now_ms() };
-    let (settings, service, targets) = connect(global, host).await?;
-    let (service, namespace, name) = (&service, &settings.namespace(), &name);
-    let access = |region: RegionName| async move {
-        let (_, payload) = service.access(&region, namespace.as_str(), name.as_str()).await?;
-        Ok((region, payload))
-    };
-    let (payloads, accessed) = fanout::gather(&targets, host, access).await?;
+    let session = Session::open(global, host).await?;
+    let (secret, targets) = (session.id(Kind::Secret, &name), &session.targets);
+    let (payloads, accessed) = targets.gather(host, async |it| session.access(it, &secret).await).await?;
+    let verifier = Verifier { secret, connections, image, patience, now_ms: host.now_ms() };
     let mut tally = Tally { done: 0, ..accessed };
-    for (region, payload) in payloads {
-        let place = Place { region: &region, namespace, name };
-        for checked in fanout::waited(host, "the registries", verifier.verify(&payload, &place)).await {
-            match checked {
-                Ok(line) => {
-                    tally.done += 1;
-                    host.print(labelled(targets.label(&region), &line))?;
-                }
-                Err(failure) => {
-                    tally.fail(&failure);
-                    host.note(&error_line(targets.label(&region), &failure));
-                }
+    for (region, (_, payload)) in payloads {
+        for checked in fanout::wait_for(host, "the registries", verifier.verify(&payload, &region)).await {
+            if let Some(line) = tally.record(host, targets.label(&region), checked) {
+                host.line(labelled(targets.label(&region), &line))?;
             }
         }
     }
     tally.outcome()
 }
 
-fn connections(args: &SecretVerifyArgs, patience: Duration) -> Result<Connections, Failure> {
+fn connections(args: &SecretVerifyArgs, patience: Duration) -> Result<Connections> {
     let ca = args.registry_ca.as_deref().map(certificates).transpose()?;
     let hosts = args.token_servers.clone();
     let connections = Connections::new(Settings {
@@ -109,7 +89,7 @@ fn connections(args: &SecretVerifyArgs, patience: Duration) -> Result<Connection
     })
 }
 
-fn certificates(path: &Path) -> Result<Vec<u8>, Failure> {
+fn certificates(path: &Path) -> Result<Vec<u8>> {
     let pem = host::read_file(path, CA_BYTES_MAX)?.to_vec();
     if !String::from_utf8_lossy(&pem).contains("BEGIN CERTIFICATE") {
         let path = path.display();
@@ -118,7 +98,7 @@ fn certificates(path: &Path) -> Result<Vec<u8>, Failure> {
     Ok(pem)
 }
 
-fn image(text: &str) -> Result<Image, Failure> {
+fn image(text: &str) -> Result<Image> {
     let parsed = reference::parse(text).ok_or_else(|| {
         Failure::usage(format!("--image {text}: expected [REGISTRY[:PORT]/]REPOSITORY[:TAG][@DIGEST]"))
     })?;
@@ -137,32 +117,32 @@ impl Image {
 
 impl Verifier {
     /// Checks the credentials of a payload at the same time: a line for each that works.
-    async fn verify(&self, payload: &[u8], place: &Place<'_>) -> Vec<Result<String, Failure>> {
+    async fn verify(&self, payload: &[u8], region: &RegionName) -> Vec<Result<String>> {
         let keyring = match Keyring::parse([payload]) {
             Ok(keyring) => keyring,
             Err(invalid) => return vec![Err(Failure::local(invalid.to_string()))],
         };
         let Some(image) = &self.image else {
-            return join_all(keyring.entries().map(|login| self.verify_one(login, place))).await;
+            return join_all(keyring.entries().map(|login| self.verify_one(login, region))).await;
         };
         let repository = image.whole_repository();
         let logins = keyring.lookup(&repository);
         if logins.is_empty() {
-            let Place { region, namespace, name } = place;
+            let Id { namespace, name, .. } = &self.secret;
             return vec![Err(Failure::local(format!(
                 "secret {name} has no credential for {repository}, so it would be pulled anonymously. To see its \
                  registries: `pi secret describe {name} -n {namespace} -r {region}`"
             )))];
         }
-        join_all(logins.into_iter().map(|login| self.verify_one(login, place))).await
+        join_all(logins.into_iter().map(|login| self.verify_one(login, region))).await
     }
 
-    async fn verify_one(&self, login: &Entry, place: &Place<'_>) -> Result<String, Failure> {
+    async fn verify_one(&self, login: &Entry, region: &RegionName) -> Result<String> {
         let shown =
             login.shown_registry().unwrap_or_else(|| "an entry without a registry's address".to_owned());
         let outcome = self.check(login).await;
         let failed = |why: &str| Failure::local(format!("{shown}: {why}"));
-        let works = match outcome.map_err(|refused| failed(&self.explain(&refused, login, &shown, place)))? {
+        let works = match outcome.map_err(|refused| failed(&self.explain(&refused, login, &shown, region)))? {
             Checked::Accepted => match &self.image {
                 Some(image) => format!("the credential may pull {}", image.whole_repository()),
                 None => "the credential works".to_owned(),
@@ -196,13 +176,13 @@ impl Verifier {
     }
 
     /// Why a credential does not work, and what helps.
-    fn explain(&self, refused: &Refused, login: &Entry, shown: &str, place: &Place<'_>) -> String {
+    fn explain(&self, refused: &Refused, login: &Entry, shown: &str, region: &RegionName) -> String {
         let code = match refused {
             Refused::Status(code) => *code,
             Refused::Unclear(why) | Refused::Failed(why) => return why.clone(),
         };
         let status = status(code);
-        let Place { region, namespace, name } = place;
+        let Id { namespace, name, .. } = &self.secret;
         let update = format!(
             "`pi secret update {name} --docker-server={shown} --docker-password-stdin -n {namespace} -r {region}`"
         );

@@ -6,19 +6,21 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use pi_client::settings::Side;
+use pi_types::RegionName;
 use serde_json::{Value, json};
 
-use super::{print_value, settings};
-use crate::args::{GlobalArgs, Timeout, VersionArgs};
-use crate::failure::Failure;
+use super::print;
+use crate::args::{Format, GlobalArgs};
+use crate::config::settings;
+use crate::failure::{Failure, Result};
 use crate::fanout::{self, Targets};
 use crate::host::Host;
-use crate::service::Service;
-use crate::settings::Side;
+use crate::session::{Session, region_names};
 
 const OWN: &str = env!("CARGO_PKG_VERSION");
 /// Shorter than for other reads: the command is also run without a network.
-const TIMEOUT: Timeout = Timeout(Duration::from_secs(2));
+const TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The servers' versions. `None`: no answer. Empty: the server is too old to report its version.
 #[derive(Default)]
@@ -27,12 +29,13 @@ struct Servers {
     regions: BTreeMap<String, Option<String>>,
 }
 
-pub(super) async fn run(args: &VersionArgs, global: &GlobalArgs, host: &mut Host) -> Result<(), Failure> {
-    if args.output.is_none() {
+/// Prints the versions. With `client_only`, no server is asked.
+pub async fn run(client_only: bool, format: Option<Format>, global: &GlobalArgs, host: &mut Host) -> Result {
+    if format.is_none() {
         host.print(format!("pi {OWN}\n"))?;
     }
     let mut servers = Servers::default();
-    if !args.client {
+    if !client_only {
         match servers.ask(global, host).await {
             Ok(()) => {}
             Err(usage @ Failure::Usage(_)) => return Err(usage),
@@ -42,15 +45,15 @@ pub(super) async fn run(args: &VersionArgs, global: &GlobalArgs, host: &mut Host
             }
         }
     }
-    match args.output {
-        Some(format) => print_value(servers.value(), format, host),
+    match format {
+        Some(format) => print::value(servers.value(), format, host),
         None => host.print(servers.text()),
     }
 }
 
 impl Servers {
     /// Keeps the answers that arrived before an error.
-    async fn ask(&mut self, global: &GlobalArgs, host: &mut Host) -> Result<(), Failure> {
+    async fn ask(&mut self, global: &GlobalArgs, host: &mut Host) -> Result {
         let global =
             GlobalArgs { request_timeout: global.request_timeout.or(Some(TIMEOUT)), ..global.clone() };
         let settings = settings(&global, Side::Tenant, host)?;
@@ -58,23 +61,24 @@ impl Servers {
             host.note("note: no server is configured, so this is only the version of pi");
             return Ok(());
         }
-        let mut service = Service::anonymous(&settings)?;
-        let (gateway, regions) = fanout::waited(host, "the gateway", service.gateway_version()).await?;
-        self.gateway = Some(gateway);
-        let targets = if global.region.is_empty() {
-            Targets { regions, named: true }
-        } else {
-            Targets::resolve(&settings, None)?
-        };
+        let mut session = Session::anonymous(settings)?;
+        let cluster = fanout::wait_for(host, "the gateway", session.describe_cluster()).await?;
+        let mut targets = Targets { regions: region_names(&cluster)?, named: true };
+        self.gateway = Some(cluster.gateway_version);
+        if !global.region.is_empty() {
+            targets = Targets::resolve(&session.settings, Vec::new())?;
+        }
         self.regions = targets.regions.iter().map(|region| (region.to_string(), None)).collect();
-        let service = &service.with_credential(&settings)?;
-        let ask = |region| async move { service.region_version(&region).await };
-        fanout::each(&targets, host, ask, |host, region, answer| {
-            let version = answer.inspect_err(|failure| host.warn(&format!("{region}: {failure}")));
-            self.regions.insert(region.to_string(), version.ok());
-            Ok(())
-        })
-        .await
+        session.sign_in(&cluster.cluster)?;
+        let ask =
+            async |region: &RegionName| session.describe_region(region, true).await.map(|it| it.version);
+        targets
+            .each(host, ask, |host, region, answer| {
+                let version = answer.inspect_err(|failure| host.warn(&format!("{region}: {failure}")));
+                self.regions.insert(region.to_string(), version.ok());
+                Ok(())
+            })
+            .await
     }
 
     /// A sentence for each server that is older than a program that calls it.
@@ -99,11 +103,8 @@ impl Servers {
         if !self.problems().is_empty() {
             return Some(false);
         }
-        self.regions
-            .values()
-            .chain([&self.gateway])
-            .all(|it| release(it.as_deref()).is_some())
-            .then_some(true)
+        let mut versions = self.regions.values().chain([&self.gateway]);
+        versions.all(|it| release(it.as_deref()).is_some()).then_some(true)
     }
 
     fn value(&self) -> Value {

@@ -11,7 +11,6 @@ const FIELD: &str = "payload";
 
 /// A payload, checked as a region checks it.
 pub struct Accepted {
-    /// The payload.
     pub payload: Payload,
     /// What it probably does not do as meant, each with its place.
     pub warnings: Vec<String>,

@@ -14,13 +14,13 @@ const BASE64: GeneralPurpose = GeneralPurpose::new(
 
 /// What we read of `config.json`. Has no `Debug`: it holds credentials.
 #[derive(Default)]
-pub(super) struct DockerConfig {
+pub struct DockerConfig {
     /// The entries of `auths`, by registry.
     pub(super) auths: Vec<(String, Auth)>,
     /// The helper for every registry without one of its own; may be empty.
-    pub(super) store: String,
+    pub store: String,
     /// The helpers of single registries. An empty name means that the entry in `auths` counts.
-    pub(super) helpers: Vec<(String, String)>,
+    pub helpers: Vec<(String, String)>,
 }
 
 /// An entry of `auths`.

@@ -4,10 +4,12 @@ use std::collections::BTreeMap;
 
 use base64::Engine;
 use pi_types::document::Node;
-use pi_types::{Annotations, Invalid, Labels, PAYLOAD_KEY, SECRET_TYPE, SecretName};
+use pi_types::{Annotations, Invalid, Labels, PAYLOAD_KEY, SECRET_TYPE};
 use zeroize::Zeroizing;
 
-use super::{LAST_APPLIED, SecretManifest, optional_string, read_namespace, read_region, required_string};
+use super::{
+    Content, Document, Kind, LAST_APPLIED, NewSecret, optional_string, read_header, required_string,
+};
 use crate::credential::{Accepted, accept};
 
 /// Fields of `metadata` that a server or controller writes; they say nothing about what is wanted.
@@ -29,13 +31,11 @@ const METADATA_IGNORED: [&str; 14] = [
 ];
 
 /// Reads a `v1 Secret`; the first rule that it breaks is the error.
-pub(super) fn read(document: &Node, place: &str) -> Result<SecretManifest, Invalid> {
+pub(super) fn read(document: &Node, place: &str) -> Result<Document, Invalid> {
     let version = required_string(document, "apiVersion", "apiVersion")?;
     if version != "v1" {
-        return Err(Invalid::new(
-            "apiVersion",
-            format!("{version:?} is not supported for Secret; expected \"v1\""),
-        ));
+        let reason = format!("{version:?} is not supported for Secret; expected \"v1\"");
+        return Err(Invalid::new("apiVersion", reason));
     }
     for field in document.keys() {
         match field {
@@ -53,37 +53,26 @@ pub(super) fn read(document: &Node, place: &str) -> Result<SecretManifest, Inval
         }
     }
     check_type(document)?;
-    let metadata = match document.get("metadata") {
-        Some(metadata @ Node::Map(_)) => metadata,
-        Some(Node::Null) | None => return Err(Invalid::new("metadata.name", "Required value")),
-        Some(other) => {
-            return Err(Invalid::new("metadata", format!("expected an object, found {}", other.kind())));
-        }
-    };
+    let metadata = optional_object(document, "metadata", "metadata")?.unwrap_or(&Node::Null);
     let mut warnings = Vec::new();
     check_metadata_fields(metadata)?;
-    let name = required_string(metadata, "name", "metadata.name")?;
-    let name = name.parse::<SecretName>().map_err(|it| Invalid::new("metadata.name", it.reason))?;
-    let namespace = read_namespace(metadata)?;
+    let header = read_header(document, Kind::Secret, place)?;
     let labels = string_map(metadata, "labels", "metadata.labels")?
         .map(|it| Labels::try_from(it).map_err(|it| Invalid::new("metadata.labels", it.to_string())))
         .transpose()?;
     let annotations = string_map(metadata, "annotations", "metadata.annotations")?
         .map(|mut it| {
             if it.remove(LAST_APPLIED).is_some() {
-                warnings.push(format!(
-                    "{place}: annotation {LAST_APPLIED} left out: it holds a copy of the payload"
-                ));
+                warnings.push(format!("annotation {LAST_APPLIED} left out: it holds a copy of the payload"));
             }
             Annotations::try_from(it).map_err(|it| Invalid::new("metadata.annotations", it.to_string()))
         })
         .transpose()?;
     let (field, accepted) = read_payload(document)?;
-    let Accepted { payload, warnings: found, shortened } = accepted;
-    warnings.extend(found.into_iter().map(|warning| format!("{place}: {warning}")));
-    warnings.extend(shortened.map(|shortened| format!("{place}: {field} {shortened}")));
-    let (place, region) = (place.to_owned(), read_region(metadata));
-    Ok(SecretManifest { place, name, namespace, region, labels, annotations, payload, warnings })
+    warnings.extend(accepted.warnings);
+    warnings.extend(accepted.shortened.map(|shortened| format!("{field} {shortened}")));
+    let secret = NewSecret { name: header.name.clone(), labels, annotations, payload: accepted.payload };
+    Ok(Document { header, content: Content::Secret(secret), warnings })
 }
 
 fn check_type(document: &Node) -> Result<(), Invalid> {
@@ -129,21 +118,12 @@ fn meant(field: &str, known: &[&str]) -> String {
 fn read_payload(document: &Node) -> Result<(String, Accepted), Invalid> {
     let mut bytes: Option<(String, Zeroizing<Vec<u8>>)> = None;
     for section in ["data", "stringData"] {
-        let Some(entries) = document.get(section) else { continue };
-        match entries {
-            Node::Null => continue,
-            Node::Map(_) => {}
-            other => {
-                return Err(Invalid::new(section, format!("expected an object, found {}", other.kind())));
-            }
-        }
+        let Some(entries) = optional_object(document, section, section)? else { continue };
         for key in entries.keys() {
             let field = format!("{section}[{key}]");
             if key != PAYLOAD_KEY {
-                return Err(Invalid::new(
-                    field,
-                    format!("only the key {PAYLOAD_KEY} is stored: rename or remove this one"),
-                ));
+                let reason = format!("only the key {PAYLOAD_KEY} is stored: rename or remove this one");
+                return Err(Invalid::new(field, reason));
             }
             let value = required_string(entries, key, &field)?;
             let decoded = if section == "data" { decode(value, &field)? } else { value.as_bytes().to_vec() };
@@ -166,14 +146,16 @@ fn decode(text: &str, field: &str) -> Result<Vec<u8>, Invalid> {
     })
 }
 
+fn optional_object<'a>(node: &'a Node, key: &str, field: &str) -> Result<Option<&'a Node>, Invalid> {
+    match node.get(key) {
+        None | Some(Node::Null) => Ok(None),
+        Some(object @ Node::Map(_)) => Ok(Some(object)),
+        Some(other) => Err(Invalid::new(field, format!("expected an object, found {}", other.kind()))),
+    }
+}
+
 fn string_map(node: &Node, key: &str, field: &str) -> Result<Option<BTreeMap<String, String>>, Invalid> {
-    let entries = match node.get(key) {
-        None | Some(Node::Null) => return Ok(None),
-        Some(entries @ Node::Map(_)) => entries,
-        Some(other) => {
-            return Err(Invalid::new(field, format!("expected an object, found {}", other.kind())));
-        }
-    };
+    let Some(entries) = optional_object(node, key, field)? else { return Ok(None) };
     let mut map = BTreeMap::new();
     for key in entries.keys() {
         // Kubernetes reads a key without a value as an empty text.

@@ -2,13 +2,12 @@
 
 use std::path::{Path, PathBuf};
 
-use pi_client::plain as cause_text;
 use pi_types::document::{Node, Text, not_json};
 use pi_types::text;
 
 use super::{scalar, yaml};
-use crate::failure::Failure;
-use crate::host::{Host, read_file};
+use crate::failure::{Failure, Result};
+use crate::host::{Host, read_file, unreadable};
 
 /// The most one file may have: room for hundreds of secrets, and no memory for a wrong file.
 const MANIFEST_BYTES_MAX: u64 = 4 * 1024 * 1024;
@@ -23,16 +22,21 @@ pub struct Source {
 
 impl Source {
     /// Takes the bytes of a file, in any encoding that editors and shells write.
-    fn new(name: String, bytes: &[u8]) -> Result<Source, Failure> {
+    fn new(name: String, bytes: &[u8]) -> Result<Source> {
         let text = text::read(bytes).map_err(|why| Failure::local(format!("{name}: {why}")))?;
         Ok(Source { name, text })
     }
 }
 
 /// Reads every file that `-f` names: files, `-`, and in directories those that end in .yaml, .yml or .json, by name.
-pub fn collect(paths: &[PathBuf], host: &mut Host) -> Result<Vec<Source>, Failure> {
+pub fn collect(paths: &[PathBuf], host: &mut Host) -> Result<Vec<Source>> {
     let mut sources = Vec::new();
-    for path in paths {
+    // As in kubectl, `-f a.yaml,b.yaml` names two files, unless one has that name.
+    let split = |path: &PathBuf| match path.to_str() {
+        Some(text) if !path.exists() => text.split(',').map(PathBuf::from).collect(),
+        _ => vec![path.clone()],
+    };
+    for path in &Vec::from_iter(paths.iter().flat_map(split)) {
         let shown = path.display().to_string();
         if shown == "-" {
             sources.push(Source::new("standard input".to_owned(), &host.read_stdin(MANIFEST_BYTES_MAX)?)?);
@@ -51,7 +55,7 @@ pub fn collect(paths: &[PathBuf], host: &mut Host) -> Result<Vec<Source>, Failur
     Ok(sources)
 }
 
-fn read(path: &Path) -> Result<Source, Failure> {
+fn read(path: &Path) -> Result<Source> {
     let shown = path.display().to_string();
     if !path.exists() {
         // kubectl's words.
@@ -60,10 +64,9 @@ fn read(path: &Path) -> Result<Source, Failure> {
     Source::new(shown, &read_file(path, MANIFEST_BYTES_MAX)?)
 }
 
-fn manifests_in(directory: &Path) -> Result<Vec<PathBuf>, Failure> {
+fn manifests_in(directory: &Path) -> Result<Vec<PathBuf>> {
     let shown = directory.display();
-    let failed =
-        |cause: std::io::Error| Failure::local(format!("error reading {shown}: {}", cause_text(&cause)));
+    let failed = &unreadable(&shown);
     let mut files = Vec::new();
     for entry in std::fs::read_dir(directory).map_err(failed)? {
         let path = entry.map_err(failed)?.path();
@@ -81,31 +84,20 @@ fn manifests_in(directory: &Path) -> Result<Vec<PathBuf>, Failure> {
 
 impl Source {
     /// Splits and parses the text. JSON when it begins with `{` or `[`, else YAML. Errors name the position only.
-    pub fn documents(&self) -> Result<Vec<Node>, String> {
-        let documents = self.parse()?;
-        for (index, document) in documents.iter().enumerate() {
+    pub(super) fn documents(&self) -> Result<Vec<Node>, String> {
+        let text = self.text.as_str();
+        let documents = match text.trim_start().bytes().next() {
+            None => Vec::new(),
+            // A flow mapping of YAML begins the same way. The JSON parser has the better message.
+            Some(b'{' | b'[') => self.json(text).or_else(|reason| self.yaml(text).map_err(|_| reason))?,
+            Some(_) => self.yaml(text)?,
+        };
+        for (index, document) in (1..).zip(&documents) {
             if let Some(key) = document.twice() {
-                return Err(format!(
-                    "{}: document {}: {key}: given twice in one object",
-                    self.name,
-                    index + 1
-                ));
+                return Err(format!("{}: document {index}: {key}: given twice in one object", self.name));
             }
         }
         Ok(documents)
-    }
-
-    fn parse(&self) -> Result<Vec<Node>, String> {
-        let text = self.text.as_str();
-        match text.trim_start().bytes().next() {
-            None => Ok(Vec::new()),
-            Some(b'{' | b'[') => match self.json(text) {
-                Ok(documents) => Ok(documents),
-                // A flow mapping of YAML begins the same way; the JSON parser's message is the more telling one.
-                Err(reason) => self.yaml(text).map_err(|_| reason),
-            },
-            Some(_) => self.yaml(text),
-        }
     }
 
     fn json(&self, text: &str) -> Result<Vec<Node>, String> {

@@ -11,10 +11,10 @@ fn documents(text: &str) -> Result<Vec<Document>, String> {
     parse(&Source { name: "f.yaml".to_owned(), text: Zeroizing::new(text.to_owned()) })
 }
 
-fn read(text: &str) -> Result<Vec<SecretManifest>, String> {
-    let secret = |document| match document {
-        Document::Secret(secret) => *secret,
-        Document::Pod(pod) => panic!("{}: a pod", pod.place),
+fn read(text: &str) -> Result<Vec<NewSecret>, String> {
+    let secret = |document: Document| match document.content {
+        Content::Secret(secret) => secret,
+        Content::Pod(_) => panic!("{}: a pod", document.header.place),
     };
     Ok(documents(text)?.into_iter().map(secret).collect())
 }
@@ -26,11 +26,11 @@ fn a_pod_is_read_as_it_stands() {
                 name: foo\n      image: janedoe/awesomeapp:v1\n  imagePullSecrets:\n    - name: myregistrykey\n";
     let both = format!("{}---\n{text}", good("a"));
     let mut found = documents(&both).unwrap_or_else(|reason| panic!("{reason}"));
-    let Some(Document::Pod(pod)) = found.pop() else { panic!("a pod") };
-    assert_eq!(pod.place, "f.yaml: document 2");
-    assert_eq!(pod.manifest.pull_secrets()[0].as_str(), "myregistrykey");
+    let Some(Document { header, content: Content::Pod(pod), .. }) = found.pop() else { panic!("a pod") };
+    assert_eq!(header.place, "f.yaml: document 2");
+    assert_eq!(pod.pull_secrets()[0].as_str(), "myregistrykey");
     assert_eq!(
-        pod.manifest.json(),
+        pod.json(),
         r#"{"apiVersion":"v1","kind":"Pod","metadata":{"name":"foo","namespace":"awesomeapps"},"spec":{"containers":[{"name":"foo","image":"janedoe/awesomeapp:v1"}],"imagePullSecrets":[{"name":"myregistrykey"}]}}"#
     );
 }
@@ -42,8 +42,8 @@ fn numbers_and_booleans_of_a_pod_are_kept_and_kubectls_copy_is_not() {
          true\n  priority: -3\n  x: 1.5\n  containers: [{{name: a, image: i, ports: [{{containerPort: 80}}]}}]\n"
     );
     let found = documents(&text).unwrap_or_else(|reason| panic!("{reason}"));
-    let [Document::Pod(pod)] = found.as_slice() else { panic!("a pod") };
-    let json = pod.manifest.json();
+    let [Document { content: Content::Pod(pod), .. }] = found.as_slice() else { panic!("a pod") };
+    let json = pod.json();
     assert!(json.contains(r#""hostNetwork":true,"priority":-3,"x":1.5"#), "{json}");
     assert!(json.contains(r#""containerPort":80"#) && !json.contains("last-applied"), "{json}");
 }
@@ -159,7 +159,7 @@ fn data_and_string_data_give_the_same_payload() {
         let secrets = read(&text).unwrap_or_else(|reason| panic!("{reason}"));
         assert_eq!(secrets[0].payload.expose(), PAYLOAD.as_bytes());
         assert_eq!(secrets[0].name.as_str(), "a");
-        assert!(secrets[0].namespace.is_none() && secrets[0].labels.is_none());
+        assert!(documents(&text).unwrap()[0].header.namespace.is_none() && secrets[0].labels.is_none());
     }
 }
 
@@ -173,8 +173,11 @@ fn base64_may_have_line_breaks_and_block_scalars_work() {
 #[test]
 fn several_documents_lists_and_json_are_read() {
     let names = |text: &str| {
-        let secrets = read(text).unwrap_or_else(|reason| panic!("{reason}"));
-        secrets.iter().map(|it| format!("{} {}", it.name, it.place)).collect::<Vec<_>>()
+        documents(text)
+            .unwrap()
+            .iter()
+            .map(|it| format!("{} {}", it.header.name, it.header.place))
+            .collect::<Vec<_>>()
     };
     let yaml = format!("# comment\n---\n{}---\n# nothing here\n---\n{}---\n", good("a"), good("b"));
     assert_eq!(names(&yaml), ["a f.yaml: document 1", "b f.yaml: document 3"]);
@@ -196,7 +199,7 @@ fn what_a_server_writes_is_ignored_and_kubectls_copy_of_the_payload_left_out() {
     let text = manifest(&metadata, &format!("immutable: false\ndata:\n  .dockerconfigjson: {BASE64}"));
     let secret = read(&text).map(|mut it| it.remove(0)).unwrap_or_else(|reason| panic!("{reason}"));
     assert_eq!(secret.annotations.unwrap().as_map().keys().collect::<Vec<_>>(), ["keep"]);
-    assert_eq!(secret.warnings.len(), 1);
+    assert_eq!(documents(&text).unwrap()[0].warnings.len(), 1);
 }
 
 #[test]

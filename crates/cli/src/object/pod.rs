@@ -1,363 +1,207 @@
-//! A pod as a Kubernetes object: what tables, `-o json|yaml|name` and `describe` show of it. Pure.
+//! What tables, `-o json|yaml|name` and `describe` show of a pod. Pure.
 
-use std::collections::BTreeMap;
-use std::fmt::Write as _;
+use pi_client::pods::Pod;
+use pi_types::pod::{Event, Manifest, Phase, Status};
+use serde_json::{Value, json};
 
-use serde_json::{Map, Value, json};
+use super::{Columns, Fields, Object};
+use crate::failure::{Failure, Result};
+use crate::output::{self, Table, age, or_none, timestamp};
 
-use super::{Columns, Printable};
-use crate::failure::Failure;
-use crate::output::{self, Table};
-
-/// A pod, as a region answered it.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct PodView {
-    /// Its region.
-    pub region: String,
-    /// Its namespace.
-    pub namespace: String,
-    /// Its name.
-    pub name: String,
-    /// Its uid.
-    pub uid: String,
-    /// Its labels.
-    pub labels: BTreeMap<String, String>,
-    /// The region's revision at which it last changed.
-    pub revision: u64,
-    /// When it was created, in milliseconds since the Unix epoch.
-    pub create_time_ms: i64,
-    /// The secrets its images are pulled with.
-    pub pull_secrets: Vec<String>,
-    /// How many containers it has.
-    pub containers: u32,
-    /// `Pending`, and so on.
-    pub phase: String,
-    /// The machine it is bound to; empty for none.
-    pub node: String,
-    /// Why; one word.
-    pub reason: String,
-    /// Why; a sentence.
-    pub message: String,
-    /// Its conditions.
-    pub conditions: Vec<ConditionView>,
-    /// Its containers, as far as its machine has got.
-    pub container_states: Vec<ContainerView>,
-    /// Its manifest; empty where it was not asked for.
-    pub manifest: String,
-    /// Its last events.
-    pub events: Vec<EventView>,
-}
-
-/// One condition of a pod.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct ConditionView {
-    /// Such as `PodScheduled`.
-    pub kind: String,
-    /// `True`, `False` or `Unknown`.
-    pub status: String,
-    /// One word.
-    pub reason: String,
-    /// A sentence.
-    pub message: String,
-    /// When its status last changed, in milliseconds since the Unix epoch.
-    pub transition_ms: i64,
-}
-
-/// One container of a pod.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct ContainerView {
-    /// Its name.
-    pub name: String,
-    /// Its image's digest; empty until it was pulled.
-    pub image_id: String,
-    /// Why it waits; empty when it does not.
-    pub reason: String,
-    /// The same in a sentence.
-    pub message: String,
-}
-
-/// One event of a pod.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct EventView {
-    /// `Normal` or `Warning`.
-    pub kind: &'static str,
-    /// One word.
-    pub reason: String,
-    /// A sentence.
-    pub message: String,
-    /// Who says so.
-    pub source: String,
-    /// When it happened first, in milliseconds since the Unix epoch.
-    pub first_ms: i64,
-    /// When it happened last.
-    pub last_ms: i64,
-    /// How often.
-    pub count: u32,
-}
-
-impl PodView {
-    /// The word of the column STATUS: what a container waits for, else the pod, else its phase.
-    fn status_word(&self) -> &str {
-        let waiting = self.container_states.iter().map(|it| it.reason.as_str()).find(|it| !it.is_empty());
-        match waiting {
-            Some(reason) => reason,
-            None if !self.reason.is_empty() => &self.reason,
-            None => &self.phase,
+/// A pod that was not sent, with the namespace and the region if they are given.
+pub fn unsent(manifest: &Manifest, namespace: Option<&str>, region: Option<&str>) -> Result<Object> {
+    let mut value = parse(manifest.json())?;
+    for (key, text) in [("namespace", namespace), ("region", region)] {
+        if let Some(text) = text {
+            set(&mut value["metadata"], key, text);
         }
     }
-
-    /// The cells of a watch's line: region, namespace, name, ready, status, node, uid.
-    pub fn watch_cells(&self) -> [String; 7] {
-        [
-            self.region.clone(),
-            self.namespace.clone(),
-            // A name as wide as its column keeps a space behind it, and so does a status.
-            format!("{} ", self.name),
-            self.ready(),
-            format!("{} ", self.status_word()),
-            or_none(&self.node),
-            self.uid.clone(),
-        ]
-    }
-
-    fn ready(&self) -> String {
-        let ready = if self.phase == "Running" { self.containers } else { 0 };
-        format!("{ready}/{}", self.containers)
-    }
+    Ok(Object { reference: format!("pod/{}", manifest.name()), value })
 }
 
-/// A pod as JSON or YAML: its manifest, and what the region knows of it.
-pub struct PodObject {
-    name: String,
-    value: Value,
+/// A pod's manifest, if that was requested, and the fields that the region adds.
+pub fn existing(pod: &Pod) -> Result<Object> {
+    let mut value = match pod.manifest.as_str() {
+        "" => json!({"apiVersion": "v1", "kind": "Pod", "metadata": {"name": pod.name}}),
+        manifest => parse(manifest)?,
+    };
+    let (metadata, status) = (&mut value["metadata"], status(pod));
+    set(metadata, "namespace", &pod.namespace);
+    set(metadata, "region", &pod.region);
+    set(metadata, "uid", &pod.uid);
+    set(metadata, "resourceVersion", pod.revision);
+    set(metadata, "creationTimestamp", timestamp(pod.create_time_ms));
+    if let Some(node) = &status.node {
+        set(&mut value["spec"], "nodeName", node);
+    }
+    value["status"] = status_value(&status);
+    Ok(Object { reference: format!("pod/{}", pod.name), value })
 }
 
-impl PodObject {
-    /// A pod that was not sent.
-    pub fn unsent(manifest: &pi_types::pod::Manifest) -> Result<PodObject, Failure> {
-        Ok(PodObject { name: manifest.name().to_string(), value: parse(manifest.json())? })
-    }
-
-    /// Writes the namespace of `-n` and the region of `-r` into a pod that is not sent, where they are given.
-    pub fn set_place(&mut self, namespace: Option<&pi_types::Namespace>, region: Option<&str>) {
-        let place =
-            [("namespace", namespace.map(ToString::to_string)), ("region", region.map(str::to_owned))];
-        for (key, value) in place.into_iter().filter_map(|(key, value)| Some((key, value?))) {
-            object_at(&mut self.value, "metadata").insert(key.to_owned(), Value::String(value));
-        }
-    }
-
-    /// A pod as a region has it; without its manifest, where that was not asked for.
-    pub fn existing(view: &PodView) -> Result<PodObject, Failure> {
-        let mut value = if view.manifest.is_empty() {
-            json!({"apiVersion": "v1", "kind": "Pod", "metadata": {"name": view.name}})
-        } else {
-            parse(&view.manifest)?
-        };
-        let metadata = object_at(&mut value, "metadata");
-        for (key, text) in [
-            ("namespace", view.namespace.clone()),
-            ("region", view.region.clone()),
-            ("uid", view.uid.clone()),
-            ("resourceVersion", view.revision.to_string()),
-            ("creationTimestamp", output::timestamp(view.create_time_ms)),
-        ] {
-            metadata.insert(key.to_owned(), Value::String(text));
-        }
-        if !view.node.is_empty() {
-            object_at(&mut value, "spec").insert("nodeName".to_owned(), Value::String(view.node.clone()));
-        }
-        if let Some(object) = value.as_object_mut() {
-            object.insert("status".to_owned(), status(view));
-        }
-        Ok(PodObject { name: view.name.clone(), value })
-    }
-}
-
-impl Printable for PodObject {
-    fn reference(&self) -> String {
-        format!("pod/{}", self.name)
-    }
-
-    fn value(&self) -> Result<Value, Failure> {
-        Ok(self.value.clone())
-    }
-}
-
-fn parse(manifest: &str) -> Result<Value, Failure> {
+fn parse(manifest: &str) -> Result<Value> {
     serde_json::from_str(manifest).map_err(|error| {
         Failure::local(format!("the region answered with a manifest that is no JSON: {error}"))
     })
 }
 
-fn object_at<'v>(value: &'v mut Value, key: &str) -> &'v mut Map<String, Value> {
-    if !value[key].is_object() {
-        value[key] = Value::Object(Map::new());
+fn set(object: &mut Value, key: &str, text: impl ToString) {
+    if !object.is_object() {
+        *object = json!({});
     }
-    value[key].as_object_mut().expect("it was made one just now, if it was none")
+    object[key] = text.to_string().into();
 }
 
-fn status(view: &PodView) -> Value {
-    let mut status = Map::new();
-    status.insert("phase".to_owned(), json!(view.phase));
-    let texts = [("reason", &view.reason), ("message", &view.message)];
-    for (key, text) in texts.into_iter().filter(|it| !it.1.is_empty()) {
-        status.insert(key.to_owned(), json!(text));
+fn status(pod: &Pod) -> Status {
+    pod.status.clone().unwrap_or_default().into()
+}
+
+fn status_value(status: &Status) -> Value {
+    let mut value = json!({"phase": status.phase.as_str()});
+    for (key, text) in [("reason", &status.reason), ("message", &status.message)] {
+        if !text.is_empty() {
+            value[key] = json!(text);
+        }
     }
-    let conditions = view.conditions.iter().map(|it| {
+    let conditions = status.conditions.iter().map(|it| {
         json!({
             "type": it.kind,
-            "status": it.status,
+            "status": it.status.as_str(),
             "reason": it.reason,
             "message": it.message,
-            "lastTransitionTime": output::timestamp(it.transition_ms),
+            "lastTransitionTime": timestamp(it.transition_ms),
         })
     });
-    status.insert("conditions".to_owned(), conditions.collect());
-    if !view.container_states.is_empty() {
-        let containers = view.container_states.iter().map(|it| {
-            let state = match it.reason.is_empty() {
-                true => json!({}),
-                false => json!({"waiting": {"reason": it.reason, "message": it.message}}),
-            };
+    value["conditions"] = conditions.collect();
+    if !status.containers.is_empty() {
+        let containers = status.containers.iter().map(|it| {
+            let waiting = json!({"waiting": {"reason": it.reason, "message": it.message}});
+            let state = if it.reason.is_empty() { json!({}) } else { waiting };
             json!({"name": it.name, "imageID": it.image_id, "state": state})
         });
-        status.insert("containerStatuses".to_owned(), containers.collect());
+        value["containerStatuses"] = containers.collect();
     }
-    Value::Object(status)
+    value
+}
+
+/// The cell READY.
+pub fn ready(pod: &Pod) -> String {
+    let ready = if status(pod).phase == Phase::Running { pod.containers } else { 0 };
+    format!("{ready}/{}", pod.containers)
+}
+
+/// The cell STATUS: why a container waits, else why the pod waits, else its phase.
+pub fn status_word(pod: &Pod) -> String {
+    let Status { phase, reason, containers, .. } = status(pod);
+    let mut reasons = containers.into_iter().map(|it| it.reason).chain([reason]);
+    reasons.find(|it| !it.is_empty()).unwrap_or_else(|| phase.as_str().to_owned())
+}
+
+/// The cell NODE.
+pub fn node(pod: &Pod) -> String {
+    or_none(pod.status.as_ref().map_or("", |it| &it.node_name))
 }
 
 /// The table of `pi get pods`.
-pub fn table(views: &[PodView], columns: Columns, now_ms: i64) -> Table {
-    let mut header = Vec::new();
-    header.extend(columns.region.then_some("REGION"));
-    header.extend(columns.namespace.then_some("NAMESPACE"));
-    header.extend(["NAME", "READY", "STATUS", "RESTARTS", "AGE"]);
-    if columns.wide {
-        header.extend(["NODE", "PULL SECRETS", "UID"]);
-    }
-    header.extend(columns.labels.then_some("LABELS"));
-    let mut table = Table::new(header);
-    for view in views {
-        let mut cells = Vec::new();
-        cells.extend(columns.region.then(|| view.region.clone()));
-        cells.extend(columns.namespace.then(|| view.namespace.clone()));
-        let age = output::age(now_ms - view.create_time_ms);
-        cells.extend([view.name.clone(), view.ready(), view.status_word().to_owned(), "0".to_owned(), age]);
-        if columns.wide {
-            cells.extend([or_none(&view.node), or_none(&view.pull_secrets.join(",")), view.uid.clone()]);
-        }
-        cells.extend(columns.labels.then(|| super::labels_cell(&view.labels)));
-        table.row(cells);
-    }
-    table
+pub fn table<'a>(rows: impl IntoIterator<Item = &'a Pod>, show: Columns, now_ms: i64) -> Table<&'a Pod> {
+    Table::new(rows)
+        .column_if(show.region, "REGION", |it| &it.region)
+        .column_if(show.namespace, "NAMESPACE", |it| &it.namespace)
+        .column("NAME", |it| &it.name)
+        .column("READY", ready)
+        .column("STATUS", status_word)
+        .column("RESTARTS", |_| 0)
+        .column("AGE", |it| age(now_ms - it.create_time_ms))
+        .column_if(show.wide, "NODE", node)
+        .column_if(show.wide, "PULL SECRETS", |it| or_none(&it.pull_secrets.join(",")))
+        .column_if(show.wide, "UID", |it| &it.uid)
+        .column_if(show.labels, "LABELS", |it| output::labels(&it.labels))
 }
 
-fn or_none(text: &str) -> String {
-    if text.is_empty() { "<none>".to_owned() } else { text.to_owned() }
-}
-
-/// The text of `pi describe pods`, in kubectl's layout; with a line for the region when several were asked.
-pub fn describe(view: &PodView, show_region: bool, now_ms: i64) -> Result<String, Failure> {
-    let manifest = parse(&view.manifest)?;
-    let mut text = String::new();
-    let mut field = |name: &str, values: &[String]| {
-        let none = ["<none>".to_owned()];
-        let values = if values.is_empty() { &none } else { values };
-        for (at, value) in values.iter().enumerate() {
-            let name = if at == 0 { format!("{name}:") } else { String::new() };
-            text.push_str(format!("{name:<20}{value}").trim_end());
-            text.push('\n');
-        }
-    };
-    field("Name", std::slice::from_ref(&view.name));
-    field("Namespace", std::slice::from_ref(&view.namespace));
+/// The text of `pi describe pods`, in kubectl's layout.
+pub fn describe(pod: &Pod, show_region: bool, now_ms: i64) -> Result<String> {
+    let (manifest, status) = (parse(&pod.manifest)?, status(pod));
+    let mut fields = Fields { text: String::new(), width: 20 };
+    fields.add("Name", [&pod.name]);
+    fields.add("Namespace", [&pod.namespace]);
     if show_region {
-        field("Region", std::slice::from_ref(&view.region));
+        fields.add("Region", [&pod.region]);
     }
-    field("Node", &[or_none(&view.node)]);
-    field("Start Time", &[output::timestamp(view.create_time_ms)]);
-    field("Labels", &view.labels.iter().map(|(key, value)| format!("{key}={value}")).collect::<Vec<_>>());
-    field("Annotations", &annotations(&manifest));
-    field("Status", std::slice::from_ref(&view.phase));
-    if !view.reason.is_empty() {
-        field("Reason", std::slice::from_ref(&view.reason));
-    }
-    if !view.message.is_empty() {
-        field("Message", std::slice::from_ref(&view.message));
-    }
-    field("Image Pull Secrets", &view.pull_secrets);
-    describe_containers(view, &manifest, &mut text);
-    text.push_str("Conditions:\n");
-    let mut conditions = Table::new(vec!["  Type", "Status", "Reason", "Message"]);
-    for it in &view.conditions {
-        let kind = format!("  {}", it.kind);
-        conditions.row(vec![kind, it.status.clone(), or_none(&it.reason), it.message.clone()]);
-    }
-    text.push_str(&conditions.render());
-    if view.events.is_empty() {
-        text.push_str("Events:             <none>\n");
-        return Ok(text);
-    }
-    text.push_str("Events:\n");
-    let mut events = Table::new(vec!["  Type", "Reason", "Age", "From", "Message"]);
-    for it in &view.events {
-        let mut age = output::age(now_ms - it.last_ms);
-        if it.count > 1 {
-            let _ = write!(age, " (x{} over {})", it.count, output::age(now_ms - it.first_ms));
+    fields.add("Node", &status.node);
+    fields.add("Start Time", [timestamp(pod.create_time_ms)]);
+    fields.add("Labels", pod.labels.iter().map(|(key, value)| format!("{key}={value}")));
+    let annotations = manifest["metadata"]["annotations"].as_object().into_iter().flatten();
+    fields.add("Annotations", annotations.map(|(key, it)| format!("{key}: {}", it.as_str().unwrap_or(""))));
+    fields.add("Status", [status.phase.as_str()]);
+    for (name, text) in [("Reason", &status.reason), ("Message", &status.message)] {
+        if !text.is_empty() {
+            fields.add(name, [text]);
         }
-        events.row(vec![
-            format!("  {}", it.kind),
-            it.reason.clone(),
-            age,
-            it.source.clone(),
-            it.message.clone(),
-        ]);
     }
-    text.push_str(&events.render());
-    Ok(text)
+    fields.add("Image Pull Secrets", &pod.pull_secrets);
+    let conditions = Table::new(&status.conditions)
+        .column("  Type", |it| format!("  {}", it.kind))
+        .column("Status", |it| it.status.as_str())
+        .column("Reason", |it| or_none(&it.reason))
+        .column("Message", |it| &it.message);
+    let (containers, events) = (describe_containers(&status, &manifest), describe_events(pod, now_ms));
+    Ok(format!("{}{containers}Conditions:\n{}{events}", fields.text, conditions.render()))
 }
 
-fn annotations(manifest: &Value) -> Vec<String> {
-    let annotations = manifest.pointer("/metadata/annotations").and_then(Value::as_object);
-    let pairs = annotations.into_iter().flatten();
-    pairs.map(|(key, value)| format!("{key}: {}", value.as_str().unwrap_or_default())).collect()
-}
-
-fn describe_containers(view: &PodView, manifest: &Value, text: &mut String) {
+fn describe_containers(status: &Status, manifest: &Value) -> String {
+    let mut text = String::new();
     for (title, key) in [("Init Containers", "initContainers"), ("Containers", "containers")] {
-        let containers = manifest.pointer(&format!("/spec/{key}")).and_then(Value::as_array);
-        let Some(containers) = containers.filter(|it| !it.is_empty()) else { continue };
-        let _ = writeln!(text, "{title}:");
+        let Some(containers) = manifest["spec"][key].as_array().filter(|it| !it.is_empty()) else { continue };
+        text += &format!("{title}:\n");
         for container in containers {
-            let name = container["name"].as_str().unwrap_or_default();
-            let image = container["image"].as_str().unwrap_or_default();
-            let _ = writeln!(text, "  {name}:\n    Image:      {image}");
-            let state = view.container_states.iter().find(|it| it.name == name);
-            match state {
-                Some(state) if !state.reason.is_empty() => {
-                    let _ = writeln!(text, "    State:      Waiting\n      Reason:   {}", state.reason);
-                    if !state.message.is_empty() {
-                        let _ = writeln!(text, "      Message:  {}", state.message);
+            let [name, image] = ["name", "image"].map(|key| container[key].as_str().unwrap_or_default());
+            text += &format!("  {name}:\n    Image:      {image}\n");
+            match status.containers.iter().find(|it| it.name == name) {
+                Some(it) if !it.reason.is_empty() => {
+                    text += &format!("    State:      Waiting\n      Reason:   {}\n", it.reason);
+                    if !it.message.is_empty() {
+                        text += &format!("      Message:  {}\n", it.message);
                     }
                 }
-                Some(state) if !state.image_id.is_empty() => {
-                    let _ = writeln!(text, "    Image ID:   {}", state.image_id);
-                }
-                _ => {
-                    let _ = writeln!(text, "    State:      Waiting");
-                }
+                Some(it) if !it.image_id.is_empty() => text += &format!("    Image ID:   {}\n", it.image_id),
+                _ => text += "    State:      Waiting\n",
             }
         }
     }
+    text
+}
+
+fn describe_events(pod: &Pod, now_ms: i64) -> String {
+    if pod.events.is_empty() {
+        return "Events:             <none>\n".to_owned();
+    }
+    let events: Vec<Event> = pod.events.iter().cloned().map(Event::from).collect();
+    let table = Table::new(&events)
+        .column("  Type", |it| format!("  {}", it.kind.as_str()))
+        .column("Reason", |it| &it.reason)
+        .column("Age", |it| match it.count {
+            0 | 1 => age(now_ms - it.last_ms),
+            count => format!("{} (x{count} over {})", age(now_ms - it.last_ms), age(now_ms - it.first_ms)),
+        })
+        .column("From", |it| &it.source)
+        .column("Message", |it| &it.message);
+    format!("Events:\n{}", table.render())
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn view() -> PodView {
-        PodView {
+    use pi_types::pod::{Condition, ConditionStatus, EventKind};
+
+    fn view() -> Pod {
+        let scheduled = Condition {
+            kind: "PodScheduled".to_owned(),
+            status: ConditionStatus::False,
+            reason: "WaitingToBeBound".to_owned(),
+            message: "waits to be bound to a machine".to_owned(),
+            transition_ms: 1_764_000_000_000,
+        };
+        Pod {
             region: "us-central1".to_owned(),
             namespace: "awesomeapps".to_owned(),
             name: "foo".to_owned(),
@@ -366,16 +210,9 @@ mod tests {
             create_time_ms: 1_764_000_000_000,
             pull_secrets: vec!["myregistrykey".to_owned()],
             containers: 1,
-            phase: "Pending".to_owned(),
-            conditions: vec![ConditionView {
-                kind: "PodScheduled".to_owned(),
-                status: "False".to_owned(),
-                reason: "WaitingToBeBound".to_owned(),
-                message: "waits to be bound to a machine".to_owned(),
-                transition_ms: 1_764_000_000_000,
-            }],
+            status: Some(Status { conditions: vec![scheduled], ..Status::default() }.into()),
             manifest: r#"{"apiVersion":"v1","kind":"Pod","metadata":{"name":"foo"},"spec":{"containers":[{"name":"foo","image":"janedoe/awesomeapp:v1"}],"tolerations":[]}}"#.to_owned(),
-            ..PodView::default()
+            ..Pod::default()
         }
     }
 
@@ -387,8 +224,9 @@ mod tests {
             "NAME   READY   STATUS    RESTARTS   AGE\nfoo    0/1     Pending   0          65s\n"
         );
         let mut waiting = view();
-        waiting.node = "m1".to_owned();
-        waiting.reason = "PullSecretsNotReady".to_owned();
+        let status = waiting.status.as_mut().unwrap();
+        status.node_name = "m1".to_owned();
+        status.reason = "PullSecretsNotReady".to_owned();
         let wide = table(&[waiting], Columns { wide: true, ..Columns::default() }, now).render();
         assert!(
             wide.contains("PullSecretsNotReady   0          65s   m1     myregistrykey   0190a5c2"),
@@ -399,15 +237,16 @@ mod tests {
     #[test]
     fn describe_tells_containers_conditions_and_events() {
         let mut described = view();
-        described.events.push(EventView {
-            kind: "Warning",
+        let event = Event {
+            kind: EventKind::Warning,
             reason: "FailedScheduling".to_owned(),
             message: "no machine".to_owned(),
             source: "region".to_owned(),
             first_ms: 1_764_000_000_000,
             last_ms: 1_764_000_060_000,
             count: 3,
-        });
+        };
+        described.events.push(event.into());
         assert_eq!(
             describe(&described, false, 1_764_000_065_000).unwrap(),
             "Name:               foo\nNamespace:          awesomeapps\nNode:               <none>\n\
@@ -423,7 +262,7 @@ mod tests {
 
     #[test]
     fn an_object_is_the_manifest_with_what_the_region_knows() {
-        let value = PodObject::existing(&view()).unwrap().value().unwrap();
+        let value = existing(&view()).unwrap().value;
         assert_eq!(value["spec"]["tolerations"], json!([]));
         assert_eq!(value["metadata"]["namespace"], "awesomeapps");
         assert_eq!(value["status"]["phase"], "Pending");

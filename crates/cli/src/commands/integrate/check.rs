@@ -7,16 +7,16 @@ use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::time::Duration;
 
-use serde::Deserialize;
-use serde_json::{Value, json};
+use serde::{Deserialize, Serialize};
+use serde_json::json;
 use tokio::io::AsyncWriteExt as _;
 use tokio::process::Command;
 use zeroize::Zeroizing;
 
 use super::{HELPER, PROVIDER, asked_by_docker};
 use crate::args::{IntegrateArgs, Puller};
-use crate::docker_login;
-use crate::failure::Failure;
+use crate::docker_login::{self, DockerConfig};
+use crate::failure::{Failure, Result, Tally};
 use crate::host::{Host, read_file};
 use crate::output::{self, Table};
 
@@ -25,10 +25,28 @@ const FILE_BYTES_MAX: u64 = 1024 * 1024;
 /// A plugin ends by itself before.
 const PLUGIN_TIMEOUT: Duration = Duration::from_secs(6);
 
-/// What was looked at, and what was found: a fact, or a fault with its remedy.
+/// One row of the result.
+#[derive(Serialize)]
 struct Check {
-    what: String,
-    found: Result<String, String>,
+    check: String,
+    ok: bool,
+    /// What was found, or the fault and its remedy.
+    detail: String,
+}
+
+impl Check {
+    fn new(check: &str, found: Result<impl ToString, impl ToString>) -> Check {
+        let ok = found.is_ok();
+        Check {
+            check: check.to_owned(),
+            ok,
+            detail: found.map_or_else(|it| it.to_string(), |it| it.to_string()),
+        }
+    }
+
+    fn failed(check: &str, fault: &str) -> Check {
+        Check { check: check.to_owned(), ok: false, detail: fault.to_owned() }
+    }
 }
 
 /// What a plugin that succeeded wrote.
@@ -46,7 +64,7 @@ struct Plugin {
 }
 
 /// Runs all checks and prints them. A fault ends with exit code 1.
-pub(super) async fn run(args: &IntegrateArgs, host: &mut Host) -> Result<(), Failure> {
+pub async fn run(args: &IntegrateArgs, host: &mut Host) -> Result {
     let checks = match args.puller {
         Puller::Docker | Puller::Containerd | Puller::Podman => helper(args, host).await,
         Puller::Kubelet => provider(args).await,
@@ -57,28 +75,17 @@ pub(super) async fn run(args: &IntegrateArgs, host: &mut Host) -> Result<(), Fai
             ));
         }
     };
-    let failed = checks.iter().filter(|it| it.found.is_err()).count();
+    let failed = checks.iter().filter(|it| !it.ok).count();
     if args.output.is_some() {
-        let values: Vec<Value> = checks
-            .iter()
-            .map(|Check { what, found }| {
-                let (Ok(text) | Err(text)) = found;
-                json!({"check": what, "ok": found.is_ok(), "detail": text})
-            })
-            .collect();
-        host.print(output::json(&json!({"ok": failed == 0, "checks": values}))?)?;
+        host.print(output::json(&json!({"ok": failed == 0, "checks": checks}))?)?;
     } else {
-        let mut table = Table::new(vec!["CHECK", "RESULT", "DETAIL"]);
-        for Check { what, found } in checks {
-            let (result, text) = match found {
-                Ok(text) => ("ok", text),
-                Err(text) => ("FAILED", text),
-            };
-            table.row(vec![what, result.to_owned(), text]);
-        }
+        let table = Table::new(&checks)
+            .column("CHECK", |it| &it.check)
+            .column("RESULT", |it| if it.ok { "ok" } else { "FAILED" })
+            .column("DETAIL", |it| &it.detail);
         host.print(table.render())?;
     }
-    if failed == 0 { Ok(()) } else { Err(Failure::Counted { done: 0, failed, unknown: 0 }) }
+    Tally { failed, ..Tally::default() }.outcome()
 }
 
 /// `docker-credential-pi`.
@@ -86,54 +93,24 @@ async fn helper(args: &IntegrateArgs, host: &Host) -> Vec<Check> {
     let program = format!("docker-credential-{HELPER}");
     let directories = std::env::split_paths(host.var("PATH").unwrap_or_default()).collect::<Vec<_>>();
     let found = executable(&program, &directories, "PATH");
-    let mut checks = vec![Check {
-        what: "plugin".to_owned(),
-        found: found.as_ref().map(|it| shown(it)).map_err(Clone::clone),
-    }];
     let configured = match args.puller {
         Puller::Podman => podman_names_it(host).map(|file| (file, Vec::new())),
         _ => docker_names_it(host, &args.registries),
     };
-    let mut registries = args.registries.clone();
-    checks.push(Check {
-        what: "configuration".to_owned(),
-        found: configured.map(|(file, named)| {
-            if registries.is_empty() {
-                registries = named;
-            }
-            file
-        }),
-    });
+    let mut checks = vec![
+        Check::new("plugin", found.as_ref().map(|it| it.display())),
+        Check::new("configuration", configured.as_ref().map(|(file, _)| file)),
+    ];
+    let (_, named) = configured.unwrap_or_default();
+    let mut registries = if args.registries.is_empty() { named } else { args.registries.clone() };
     let Ok(path) = found else { return checks };
     let plugin =
         |word: &str| Plugin { path: path.clone(), args: vec![word.to_owned()], env: BTreeMap::new() };
     if registries.is_empty() {
-        // Asked for all, it names those that it has credentials for.
-        let listed = plugin("list").ask("").await.and_then(|Answer { out, said }| {
-            let listed = serde_json::from_slice::<BTreeMap<String, String>>(&out);
-            Ok((listed.map_err(|_| "not a list of registries".to_owned())?, said))
+        registries = list(&plugin("list"), &mut checks).await.unwrap_or_else(|why| {
+            checks.push(Check::failed("list", &why));
+            Vec::new()
         });
-        match listed {
-            Ok((listed, said)) => {
-                // It also says for which it has no one credential.
-                let without: Vec<_> =
-                    said.lines().filter_map(|line| line.split_once(" is left out: ")).collect();
-                if listed.is_empty() && without.is_empty() {
-                    let found =
-                        Err("no secret has a credential for a registry: `pi secret list -A`".to_owned());
-                    checks.push(Check { what: "list".to_owned(), found });
-                }
-                checks.extend(without.into_iter().map(|(registry, why)| {
-                    let registry = registry.rsplit(' ').next().unwrap_or_default();
-                    Check { what: registry.to_owned(), found: Err(why.to_owned()) }
-                }));
-                registries.extend(listed.into_keys());
-            }
-            Err(why) => {
-                let found = Err(format!("{why}. To check one registry, name it behind --check"));
-                checks.push(Check { what: "list".to_owned(), found });
-            }
-        }
     }
     for registry in registries {
         let answer = plugin("get").ask(asked_by_docker(&registry)).await;
@@ -142,9 +119,26 @@ async fn helper(args: &IntegrateArgs, host: &Host) -> Vec<Check> {
                 serde_json::from_slice(&answer.out).map_err(|_| "not a credential".to_owned())?;
             Ok(format!("user {}", answer.username))
         });
-        checks.push(Check { what: registry, found });
+        checks.push(Check::new(&registry, found));
     }
     checks
+}
+
+/// The registries that the helper has a credential for. Adds a failed check for each other one.
+async fn list(helper: &Plugin, checks: &mut Vec<Check>) -> Result<Vec<String>, String> {
+    let failed = |why: &str| format!("{why}. To check one registry, name it behind --check");
+    let answer = helper.ask("").await.map_err(|why| failed(&why))?;
+    let listed: BTreeMap<String, String> =
+        serde_json::from_slice(&answer.out).map_err(|_| failed("not a list of registries"))?;
+    // Docker's protocol has no field for these, so the helper prints them to standard error.
+    let left_out: Vec<_> = answer.said.lines().filter_map(|it| it.split_once(" is left out: ")).collect();
+    if listed.is_empty() && left_out.is_empty() {
+        return Err("no secret has a credential for a registry: `pi secret list -A`".to_owned());
+    }
+    for (before, why) in left_out {
+        checks.push(Check::failed(before.rsplit(' ').next().unwrap_or_default(), why));
+    }
+    Ok(listed.into_keys().collect())
 }
 
 #[derive(Deserialize)]
@@ -155,8 +149,8 @@ struct Helped {
 
 /// The file in which Docker finds the helper's name, and the registries that it stands for there.
 fn docker_names_it(host: &Host, wanted: &[String]) -> Result<(String, Vec<String>), String> {
-    let configured = docker_login::configured(host).map_err(|failure| failure.to_string())?;
-    let docker_login::Configured { file, helpers, store } = configured;
+    let (file, DockerConfig { helpers, store, .. }) =
+        docker_login::read_config(host).map_err(|it| it.to_string())?;
     let file = file.display();
     let remedy = "To print what belongs there: `pi integrate docker`";
     let named: Vec<String> =
@@ -246,11 +240,8 @@ async fn provider(args: &IntegrateArgs) -> Vec<Check> {
     let name = configured.as_ref().map_or(PROVIDER, |it| it.name.as_str());
     let found = executable(name, std::slice::from_ref(&args.bin_dir), &shown(&args.bin_dir));
     let mut checks = vec![
-        Check { what: "plugin".to_owned(), found: found.as_ref().map(|it| shown(it)).map_err(Clone::clone) },
-        Check {
-            what: "configuration".to_owned(),
-            found: configured.as_ref().map(|_| file.to_string()).map_err(Clone::clone),
-        },
+        Check::new("plugin", found.as_ref().map(|it| it.display())),
+        Check::new("configuration", configured.as_ref().map(|_| &file)),
     ];
     let (Ok(path), Ok(Provider { match_images, args: words, env, .. })) = (found, configured) else {
         return checks;
@@ -266,7 +257,7 @@ async fn provider(args: &IntegrateArgs) -> Vec<Check> {
             "image": registry,
         });
         let found = plugin.ask(&request.to_string()).await.and_then(|answer| provided(&answer.out));
-        checks.push(Check { what: registry.clone(), found });
+        checks.push(Check::new(registry, found));
     }
     checks
 }

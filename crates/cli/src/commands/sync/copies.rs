@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
+use pi_client::reason::PAYLOAD_UNREADABLE;
 use pi_runtime::backoff::Backoff;
 use pi_types::RegionName;
 use rand::SeedableRng as _;
@@ -17,8 +18,8 @@ use super::kubernetes::{Cluster, Trouble};
 use super::mirror::{Secrets, Wanted};
 use super::plan::Source;
 use crate::args::SyncArgs;
-use crate::failure::Failure;
-use crate::service::Service;
+use crate::failure::{Failure, Result};
+use crate::session::Session;
 
 /// How soon a change that others made in Kubernetes is found.
 const LOOK_AGAIN: Duration = Duration::from_secs(60);
@@ -26,16 +27,16 @@ const LOOK_AGAIN: Duration = Duration::from_secs(60);
 const DELAY_MAX: Duration = Duration::from_secs(10);
 
 /// What all namespaces share.
-pub(super) struct Context<'a> {
-    pub(super) args: &'a SyncArgs,
-    pub(super) service: &'a Service,
-    pub(super) region: &'a RegionName,
-    pub(super) cluster: &'a Cluster,
-    pub(super) output: &'a Output<'a>,
+pub struct Context<'a> {
+    pub args: &'a SyncArgs,
+    pub session: &'a Session,
+    pub region: &'a RegionName,
+    pub cluster: &'a Cluster,
+    pub output: &'a Output<'a>,
 }
 
 /// See the module.
-pub(super) struct Copies<'a> {
+pub struct Copies<'a> {
     context: &'a Context<'a>,
     source: Source,
     /// In Kubernetes.
@@ -48,13 +49,13 @@ pub(super) struct Copies<'a> {
 }
 
 impl<'a> Copies<'a> {
-    pub(super) fn new(context: &'a Context<'a>, from: &str, to: &'a str) -> Self {
+    pub fn new(context: &'a Context<'a>, from: &str, to: &'a str) -> Self {
         let source = Source { region: context.region.to_string(), namespace: from.to_owned() };
         Self { context, source, namespace: to, versions: BTreeMap::new(), foreign: BTreeSet::new() }
     }
 
     /// Keeps them equal until Pi refuses, or nobody reads the output.
-    pub(super) async fn follow(mut self, mut secrets: watch::Receiver<Option<Secrets>>) -> Failure {
+    pub async fn follow(mut self, mut secrets: watch::Receiver<Option<Secrets>>) -> Failure {
         let output = self.context.output;
         let backoff =
             Backoff::new(Duration::from_millis(50), DELAY_MAX, 2.0, 0.5).expect("the bounds are right");
@@ -79,7 +80,7 @@ impl<'a> Copies<'a> {
                         delays.reset();
                         LOOK_AGAIN
                     }
-                    Err(Trouble::Pi(failure)) if !failure.may_pass() && !failure.is_of_lost_payload() => {
+                    Err(Trouble::Pi(failure)) if !failure.retryable() && !failure.is(PAYLOAD_UNREADABLE) => {
                         return failure;
                     }
                     Err(trouble) => {
@@ -128,7 +129,7 @@ impl<'a> Copies<'a> {
         }
         // Before the secrets go, so that no account names one that is missing.
         for account in &self.context.args.service_accounts {
-            refused.unless(self.name_in(&account.0, &names).await)?;
+            refused.unless(self.name_in(account.as_str(), &names).await)?;
         }
         self.versions.retain(|name, _| names.contains(name));
         if !self.context.args.keep {
@@ -145,10 +146,10 @@ impl<'a> Copies<'a> {
     /// Creates or changes a copy where needed; its version. `None` when the secret was deleted in
     /// Pi meanwhile.
     async fn write(&self, secret: &Wanted, copy: Option<&ObjectMeta>) -> Result<Option<String>, Trouble> {
-        let Context { service, region, cluster, .. } = *self.context;
+        let Context { session, region, cluster, .. } = *self.context;
         let name = &secret.view.name;
         let Some(copy) = copy else {
-            let Some(payload) = secret.payload(service, region).await? else { return Ok(None) };
+            let Some(payload) = secret.payload(session, region).await? else { return Ok(None) };
             let version = cluster.create(self.namespace, &self.source.copy(&secret.view, payload)).await?;
             self.did(&format!("secret/{name} created"))?;
             return Ok(Some(version));
@@ -159,7 +160,7 @@ impl<'a> Copies<'a> {
             return Ok(Some(present));
         };
         let payload = match change.needs_payload {
-            true => match secret.payload(service, region).await? {
+            true => match secret.payload(session, region).await? {
                 None => return Ok(None),
                 payload => payload,
             },
@@ -201,7 +202,7 @@ impl<'a> Copies<'a> {
         }
     }
 
-    fn did(&self, what: &str) -> Result<(), Failure> {
+    fn did(&self, what: &str) -> Result {
         self.context.output.print(&format!("{}: {what}\n", self.namespace))
     }
 }

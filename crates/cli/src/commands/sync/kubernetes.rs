@@ -18,7 +18,7 @@ use kube::{Api, Client, Config};
 use serde_json::Value;
 use tokio::sync::Semaphore;
 
-use crate::failure::Failure;
+use crate::failure::{Failure, Result};
 
 /// How long one request may take.
 const PATIENCE: Duration = Duration::from_secs(10);
@@ -27,7 +27,7 @@ const REQUESTS_MAX: usize = 8;
 
 /// Why a Secret or service account in Kubernetes is not as it should be.
 #[derive(Debug, thiserror::Error)]
-pub(super) enum Trouble {
+pub enum Trouble {
     /// No answer, or one that says nothing of the request.
     #[error("cannot reach Kubernetes at {server}: {cause}")]
     Unreached { server: String, cause: String },
@@ -41,35 +41,31 @@ pub(super) enum Trouble {
 
 impl Trouble {
     /// Somebody changed the object after it was read, or it is gone: looking again helps.
-    pub(super) fn is_overtaken(&self) -> bool {
+    pub fn is_overtaken(&self) -> bool {
         matches!(self, Trouble::Refused { code: 409, .. })
     }
 
     /// Whether only one object cannot be made equal.
-    pub(super) fn is_of_one(&self) -> bool {
+    pub fn is_of_one(&self) -> bool {
         match self {
             Trouble::Refused { .. } => true,
-            Trouble::Pi(failure) => failure.is_of_lost_payload(),
+            Trouble::Pi(failure) => failure.is(pi_client::reason::PAYLOAD_UNREADABLE),
             Trouble::Unreached { .. } => false,
         }
     }
 
     /// What stays the same while it lasts; the cause may change with each attempt.
-    pub(super) fn topic(&self) -> String {
+    pub fn topic(&self) -> String {
         match self {
             Trouble::Unreached { server, .. } => format!("cannot reach Kubernetes at {server}"),
             Trouble::Refused { .. } => self.to_string(),
             Trouble::Pi(_) => "cannot read payloads from Pi".to_owned(),
         }
     }
-
-    fn is_not_found(&self) -> bool {
-        matches!(self, Trouble::Refused { code: 404, .. })
-    }
 }
 
 /// See the module.
-pub(super) struct Cluster {
+pub struct Cluster {
     client: Client,
     server: String,
     places: Semaphore,
@@ -77,7 +73,7 @@ pub(super) struct Cluster {
 
 impl Cluster {
     /// The cluster of a kubeconfig, or the one that this process runs in. Asks nobody yet.
-    pub(super) async fn open(kubeconfig: Option<&Path>) -> Result<Cluster, Failure> {
+    pub async fn open(kubeconfig: Option<&Path>) -> Result<Cluster> {
         let mut config = match kubeconfig {
             Some(path) => of_file(path).await.map_err(|cause| unusable(path, &cause))?,
             None => Config::incluster().map_err(|cause| {
@@ -99,7 +95,7 @@ impl Cluster {
     }
 
     /// What is known of all Secrets of a namespace, by name, without their data.
-    pub(super) async fn secrets(&self, namespace: &str) -> Result<BTreeMap<String, ObjectMeta>, Trouble> {
+    pub async fn secrets(&self, namespace: &str) -> Result<BTreeMap<String, ObjectMeta>, Trouble> {
         let api = self.api::<Secret>(namespace);
         let list = self.ask(api.list_metadata(&ListParams::default())).await?;
         let named = |it: ObjectMeta| Some((it.name.clone()?, it));
@@ -107,47 +103,39 @@ impl Cluster {
     }
 
     /// Creates a Secret; its version.
-    pub(super) async fn create(&self, namespace: &str, secret: &Secret) -> Result<String, Trouble> {
+    pub async fn create(&self, namespace: &str, secret: &Secret) -> Result<String, Trouble> {
         let created = self.ask(self.api(namespace).create(&PostParams::default(), secret)).await?;
         Ok(created.metadata.resource_version.unwrap_or_default())
     }
 
     /// Changes a Secret by a JSON merge patch; its version then.
-    pub(super) async fn change(&self, namespace: &str, name: &str, patch: Value) -> Result<String, Trouble> {
-        let changed = self.patch::<Secret>(namespace, name, patch).await?;
+    pub async fn change(&self, namespace: &str, name: &str, patch: Value) -> Result<String, Trouble> {
+        let api = self.api::<Secret>(namespace);
+        let changed = self.ask(api.patch(name, &PatchParams::default(), &Patch::Merge(patch))).await?;
         Ok(changed.metadata.resource_version.unwrap_or_default())
     }
 
     /// Deletes a Secret, if it still is as it was seen. False when it was gone.
-    pub(super) async fn delete(
-        &self,
-        namespace: &str,
-        name: &str,
-        seen: &ObjectMeta,
-    ) -> Result<bool, Trouble> {
+    pub async fn delete(&self, namespace: &str, name: &str, seen: &ObjectMeta) -> Result<bool, Trouble> {
         let preconditions =
             Preconditions { uid: seen.uid.clone(), resource_version: seen.resource_version.clone() };
         let params = DeleteParams { preconditions: Some(preconditions), ..DeleteParams::default() };
         match self.ask(self.api::<Secret>(namespace).delete(name, &params)).await {
             Ok(_) => Ok(true),
-            Err(trouble) if trouble.is_not_found() => Ok(false),
+            Err(Trouble::Refused { code: 404, .. }) => Ok(false),
             Err(trouble) => Err(trouble),
         }
     }
 
     /// A service account.
-    pub(super) async fn account(&self, namespace: &str, name: &str) -> Result<ServiceAccount, Trouble> {
+    pub async fn account(&self, namespace: &str, name: &str) -> Result<ServiceAccount, Trouble> {
         self.ask(self.api(namespace).get(name)).await
     }
 
     /// Changes a service account by a JSON merge patch.
-    pub(super) async fn change_account(
-        &self,
-        namespace: &str,
-        name: &str,
-        patch: Value,
-    ) -> Result<(), Trouble> {
-        self.patch::<ServiceAccount>(namespace, name, patch).await.map(|_| ())
+    pub async fn change_account(&self, namespace: &str, name: &str, patch: Value) -> Result<(), Trouble> {
+        let api = self.api::<ServiceAccount>(namespace);
+        self.ask(api.patch(name, &PatchParams::default(), &Patch::Merge(patch))).await.map(drop)
     }
 
     fn api<K>(&self, namespace: &str) -> Api<K>
@@ -155,15 +143,6 @@ impl Cluster {
         K: kube::Resource<Scope = k8s_openapi::NamespaceResourceScope, DynamicType = ()>,
     {
         Api::namespaced(self.client.clone(), namespace)
-    }
-
-    async fn patch<K>(&self, namespace: &str, name: &str, patch: Value) -> Result<K, Trouble>
-    where
-        K: kube::Resource<Scope = k8s_openapi::NamespaceResourceScope, DynamicType = ()>,
-        K: Clone + std::fmt::Debug + serde::de::DeserializeOwned,
-    {
-        let api = self.api::<K>(namespace);
-        self.ask(api.patch(name, &PatchParams::default(), &Patch::Merge(patch))).await
     }
 
     async fn ask<T>(&self, answer: impl Future<Output = kube::Result<T>>) -> Result<T, Trouble> {
@@ -206,7 +185,7 @@ fn unusable(path: &Path, cause: &KubeconfigError) -> Failure {
 }
 
 /// Refuses a cluster to which payloads would go readable, or to whoever answers.
-fn check_security(config: &Config) -> Result<(), Failure> {
+fn check_security(config: &Config) -> Result {
     let url = &config.cluster_url;
     let host = url.host().unwrap_or_default().trim_matches(['[', ']']);
     let is_local = host == "localhost" || host.parse::<IpAddr>().is_ok_and(|it| it.is_loopback());

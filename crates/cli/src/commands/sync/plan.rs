@@ -9,10 +9,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use k8s_openapi::ByteString;
 use k8s_openapi::api::core::v1::{Secret, ServiceAccount};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
+use pi_client::secrets::Secret as PiSecret;
 use pi_types::{PAYLOAD_KEY, SECRET_TYPE};
 use serde_json::{Value, json};
-
-use crate::object::SecretView;
 
 const REGION: &str = "secrets.pi/region";
 const NAMESPACE: &str = "secrets.pi/namespace";
@@ -24,27 +23,27 @@ type Map = BTreeMap<String, String>;
 
 /// The region and Pi's namespace that Secrets are copied from.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Source {
-    pub(super) region: String,
-    pub(super) namespace: String,
+pub struct Source {
+    pub region: String,
+    pub namespace: String,
 }
 
 /// Tells one payload of a secret from all others that it had or will have. A region that was
 /// restored from a backup gives out generations a second time, and goes on with revisions that are
 /// 2^32 higher.
-pub(super) fn payload_id(uid: &str, generation: u64, revision: u64) -> (&str, u64, u64) {
+pub fn payload_id(uid: &str, generation: u64, revision: u64) -> (&str, u64, u64) {
     (uid, generation, revision >> 32)
 }
 
 impl Source {
     /// Where a Secret was copied from; `None` when no sync wrote it.
-    pub(super) fn of(secret: &ObjectMeta) -> Option<Source> {
+    pub fn of(secret: &ObjectMeta) -> Option<Source> {
         let labels = secret.labels.as_ref()?;
         Some(Source { region: labels.get(REGION)?.clone(), namespace: labels.get(NAMESPACE)?.clone() })
     }
 
     /// The copy of a secret that is not in Kubernetes yet.
-    pub(super) fn copy(&self, view: &SecretView, payload: &[u8]) -> Secret {
+    pub fn copy(&self, view: &PiSecret, payload: &[u8]) -> Secret {
         let metadata = ObjectMeta {
             name: Some(view.name.clone()),
             labels: Some(self.labels(view)),
@@ -57,7 +56,7 @@ impl Source {
 
     /// What has to change in an existing copy. `is_touched`: others changed it since this sync last
     /// saw it.
-    pub(super) fn change(&self, view: &SecretView, copy: &ObjectMeta, is_touched: bool) -> Option<Change> {
+    pub fn change(&self, view: &PiSecret, copy: &ObjectMeta, is_touched: bool) -> Option<Change> {
         let of = |key| copy.annotations.as_ref().and_then(|it| it.get(key)).map_or("", String::as_str);
         let (generation, revision) = (of(GENERATION).parse().unwrap_or(0), of(REVISION).parse().unwrap_or(0));
         let is_other_payload = payload_id(of(UID), generation, revision)
@@ -78,7 +77,7 @@ impl Source {
 
     /// What has to change in a service account, so that it has these names as `imagePullSecrets`,
     /// and none that this sync once added beside them. An annotation says which it added.
-    pub(super) fn account_change(&self, account: &ServiceAccount, names: &BTreeSet<String>) -> Option<Value> {
+    pub fn account_change(&self, account: &ServiceAccount, names: &BTreeSet<String>) -> Option<Value> {
         let key = format!("{}.secrets.pi/{}", self.region, self.namespace);
         let annotations = account.metadata.annotations.as_ref();
         let added = annotations.and_then(|it| it.get(&key)).map_or("", String::as_str);
@@ -103,7 +102,7 @@ impl Source {
         }))
     }
 
-    fn labels(&self, view: &SecretView) -> Map {
+    fn labels(&self, view: &PiSecret) -> Map {
         let own = [(REGION, &self.region), (NAMESPACE, &self.namespace)];
         let own = own.map(|(key, value)| (key.to_owned(), value.clone()));
         view.labels.clone().into_iter().chain(own).collect()
@@ -112,15 +111,15 @@ impl Source {
 
 /// A change of an existing copy.
 #[derive(Debug, PartialEq)]
-pub(super) struct Change {
+pub struct Change {
     metadata: Value,
     /// Whether the payload is to be written, too.
-    pub(super) needs_payload: bool,
+    pub needs_payload: bool,
 }
 
 impl Change {
     /// As a JSON merge patch.
-    pub(super) fn patch(self, payload: Option<&[u8]>) -> Value {
+    pub fn patch(self, payload: Option<&[u8]>) -> Value {
         let mut patch = json!({"metadata": self.metadata});
         if let Some(payload) = payload {
             patch["data"] = json!({PAYLOAD_KEY: ByteString(payload.to_vec())});
@@ -129,7 +128,7 @@ impl Change {
     }
 }
 
-fn annotations(view: &SecretView) -> Map {
+fn annotations(view: &PiSecret) -> Map {
     let own = [
         (UID, view.uid.clone()),
         (GENERATION, view.generation.to_string()),

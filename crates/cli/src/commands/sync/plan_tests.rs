@@ -12,8 +12,8 @@ fn map(entries: &[(&str, &str)]) -> Map {
     entries.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned())).collect()
 }
 
-fn view() -> SecretView {
-    SecretView {
+fn view() -> PiSecret {
+    PiSecret {
         region: "us-central1".to_owned(),
         namespace: "prod".to_owned(),
         name: "regcred".to_owned(),
@@ -22,11 +22,7 @@ fn view() -> SecretView {
         annotations: map(&[("note", "x")]),
         revision: 17,
         generation: 2,
-        create_time_ms: 0,
-        update_time_ms: 0,
-        payload_bytes: 2,
-        registries: Vec::new(),
-        expire_time_ms: None,
+        ..PiSecret::default()
     }
 }
 
@@ -43,7 +39,7 @@ fn a_copy_is_known_by_its_labels_and_needs_no_change() {
 
 #[test]
 fn only_another_payload_is_accessed_again() {
-    let relabelled = SecretView { revision: 18, labels: map(&[("tier", "1")]), ..view() };
+    let relabelled = PiSecret { revision: 18, labels: map(&[("tier", "1")]), ..view() };
     let change = source().change(&relabelled, &copy(), false).unwrap();
     assert!(!change.needs_payload);
     assert_eq!(
@@ -55,10 +51,10 @@ fn only_another_payload_is_accessed_again() {
         }})
     );
     for other in [
-        SecretView { revision: 18, generation: 3, ..view() },
-        SecretView { revision: 18, uid: "u2".to_owned(), ..view() },
+        PiSecret { revision: 18, generation: 3, ..view() },
+        PiSecret { revision: 18, uid: "u2".to_owned(), ..view() },
         // The region was restored from a backup.
-        SecretView { revision: 18 + (1 << 32), ..view() },
+        PiSecret { revision: 18 + (1 << 32), ..view() },
     ] {
         let change = source().change(&other, &copy(), false).unwrap();
         assert!(change.needs_payload, "{other:?}");

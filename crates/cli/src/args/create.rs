@@ -1,0 +1,74 @@
+//! Options of `pi create …`, which is kubectl's spelling.
+
+use std::path::PathBuf;
+
+use clap::{Args, Subcommand};
+use pi_client::Hidden;
+
+use super::ignored::IgnoredInChanges;
+use super::options::ChangeOptions;
+use super::secret::{CREATE_EXAMPLES, SecretCreateArgs};
+
+/// `pi create …`.
+#[derive(Debug, Args)]
+pub struct CreateArgs {
+    /// What to create, when it does not come from files
+    #[command(subcommand)]
+    pub kind: Option<CreateKind>,
+    /// File or directory with manifests (YAML or JSON, several documents), or - for standard input; several separated by commas; can
+    /// be repeated
+    #[arg(short = 'f', long = "filename", value_name = "FILE")]
+    pub files: Vec<PathBuf>,
+    #[command(flatten)]
+    pub change: ChangeOptions,
+    #[command(flatten)]
+    pub ignored: IgnoredInChanges,
+}
+
+/// `pi create KIND …`.
+#[derive(Debug, Subcommand)]
+pub enum CreateKind {
+    /// Create a secret: create secret docker-registry NAME
+    #[command(visible_alias = "secrets", subcommand)]
+    Secret(CreateSecretKind),
+    /// Create a pod of one container: create pod NAME --image=IMAGE
+    #[command(visible_alias = "pods", after_help = super::pod::CREATE_EXAMPLES)]
+    Pod(Box<super::pod::PodCreateArgs>),
+}
+
+/// `pi create secret …`.
+#[derive(Debug, Subcommand)]
+pub enum CreateSecretKind {
+    /// Create a Docker registry secret
+    #[command(after_help = CREATE_EXAMPLES)]
+    DockerRegistry(Box<SecretCreateArgs>),
+    /// Create a Docker registry secret from a file, in the words of Kubernetes' own page:
+    /// --type=kubernetes.io/dockerconfigjson --from-file=.dockerconfigjson=PATH
+    Generic(GenericArgs),
+    /// Not supported
+    #[command(hide = true)]
+    Tls {
+        /// Ignored
+        #[arg(trailing_var_arg = true, allow_hyphen_values = true, hide = true)]
+        rest: Vec<std::ffi::OsString>,
+    },
+}
+
+/// `pi create secret generic NAME`: one type and one key are accepted.
+#[derive(Debug, Args)]
+pub struct GenericArgs {
+    /// Name of the secret
+    #[arg(value_name = "NAME")]
+    pub names: Vec<String>,
+    /// Must be kubernetes.io/dockerconfigjson
+    #[arg(long = "type", value_name = "TYPE")]
+    pub secret_type: Option<String>,
+    /// The payload's file: .dockerconfigjson=PATH
+    #[arg(long, value_name = "KEY=PATH")]
+    pub from_file: Vec<String>,
+    /// Not supported
+    #[arg(long, hide = true, value_name = "KEY=VALUE")]
+    pub from_literal: Vec<Hidden>,
+    #[command(flatten)]
+    pub change: ChangeOptions,
+}

@@ -1,0 +1,152 @@
+//! Groups of options that the commands for secrets and for pods share.
+
+use clap::Args;
+
+use super::format::{Format, formats, secret_formats};
+use super::ignored::{IgnoredInDeletions, IgnoredInReads};
+use crate::jsonpath::Template;
+
+/// Which secrets, when not by name.
+#[derive(Debug, Default, Clone, Args)]
+pub struct SelectArgs {
+    /// Label selector, such as app=web,tier!=test or 'app in (a, b)'
+    #[arg(short = 'l', long, value_name = "SELECTOR")]
+    pub selector: Option<String>,
+    /// In all namespaces
+    #[arg(short = 'A', long)]
+    pub all_namespaces: bool,
+}
+
+/// How to show what was read.
+#[derive(Debug, Default, Clone, Args)]
+pub struct ReadOptions {
+    #[command(flatten)]
+    pub select: SelectArgs,
+    /// Output format: json, yaml, name, wide, jsonpath=TEMPLATE, or kubernetes: with --reveal, a manifest for 'kubectl apply'
+    #[arg(short = 'o', long, value_name = "FORMAT", value_parser = secret_formats())]
+    pub output: Option<Format>,
+    /// Show payloads: of one name, the payload itself; with -o json or yaml, in `data`
+    #[arg(long)]
+    pub reveal: bool,
+    /// Take the answer of any one node, possibly behind; works without a leader
+    #[arg(long, conflicts_with = "reveal")]
+    pub stale: bool,
+    #[command(flatten)]
+    pub table: TableOptions,
+    /// Then print every change as it happens
+    #[arg(short = 'w', long, conflicts_with_all = ["reveal", "stale"])]
+    pub watch: bool,
+    /// A name that does not exist is no error
+    #[arg(long)]
+    pub ignore_not_found: bool,
+}
+
+/// How a table of objects looks.
+#[derive(Debug, Default, Clone, Args)]
+pub struct TableOptions {
+    /// Leave out the table's header
+    #[arg(long)]
+    pub no_headers: bool,
+    /// Show all labels in the last column
+    #[arg(long)]
+    pub show_labels: bool,
+    /// Sort by a field, such as .metadata.name or .metadata.creationTimestamp
+    #[arg(long, value_name = "JSONPATH", value_parser = Template::parse)]
+    pub sort_by: Option<Template>,
+    #[command(flatten)]
+    pub ignored: IgnoredInReads,
+}
+
+/// How to delete.
+#[derive(Debug, Default, Clone, Args)]
+pub struct DeleteOptions {
+    #[command(flatten)]
+    pub select: SelectArgs,
+    /// Delete all of the namespace
+    #[arg(long)]
+    pub all: bool,
+    /// A name that does not exist is no error
+    #[arg(long)]
+    pub ignore_not_found: bool,
+    /// Delete all of all namespaces or of several regions without asking; on a terminal, 'pi' asks
+    #[arg(short = 'y', long)]
+    pub yes: bool,
+    /// Only show what would be deleted: none, client or server
+    #[arg(long, value_name = "MODE", num_args = 0..=1, require_equals = true, default_value = "none",
+          default_missing_value = "client")]
+    pub dry_run: DryRun,
+    /// Output format: name
+    #[arg(short = 'o', long, value_name = "FORMAT", value_parser = formats([Format::Name]))]
+    pub output: Option<Format>,
+    #[command(flatten)]
+    pub ignored: IgnoredInDeletions,
+}
+
+/// `pi secret watch`, `pi pod watch`.
+#[derive(Debug, Args)]
+pub struct WatchArgs {
+    /// Watch this name only
+    #[arg(value_name = "NAME")]
+    pub name: Option<String>,
+    #[command(flatten)]
+    pub select: SelectArgs,
+    /// Output format: json (a line each), name or wide
+    #[arg(short = 'o', long, value_name = "FORMAT", value_parser = formats([Format::Json, Format::Name, Format::Wide]))]
+    pub output: Option<Format>,
+    /// End when the present state is complete instead of waiting for changes
+    #[arg(long)]
+    pub once: bool,
+}
+
+/// How the objects of files are sent and printed.
+#[derive(Debug, Args)]
+pub struct ChangeOptions {
+    /// Print or check only: none, client or server
+    #[arg(long, value_name = "MODE", num_args = 0..=1, require_equals = true, default_value = "none",
+          default_missing_value = "client")]
+    pub dry_run: DryRun,
+    /// Output format: json, yaml or name
+    #[arg(short = 'o', long, value_name = "FORMAT", value_parser = formats([Format::Json, Format::Yaml, Format::Name]))]
+    pub output: Option<Format>,
+}
+
+/// The value of `--dry-run`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub enum DryRun {
+    #[default]
+    None,
+    /// Only print what would be sent.
+    Client,
+    /// The region validates the request and changes nothing.
+    Server,
+}
+
+/// kubectl's error for an unknown value of `--dry-run`.
+#[derive(Debug, thiserror::Error)]
+#[error("Invalid dry-run value ({0}). Must be \"none\", \"server\", or \"client\".")]
+pub struct InvalidDryRun(String);
+
+impl DryRun {
+    /// The end of a line such as `secret/x created`.
+    pub fn suffix(self) -> &'static str {
+        match self {
+            DryRun::None => "",
+            DryRun::Client => " (dry run)",
+            DryRun::Server => " (server dry run)",
+        }
+    }
+}
+
+impl std::str::FromStr for DryRun {
+    type Err = InvalidDryRun;
+
+    fn from_str(text: &str) -> Result<DryRun, InvalidDryRun> {
+        match text {
+            // Old versions of kubectl took a boolean, and scripts still pass one.
+            "none" | "false" => Ok(DryRun::None),
+            "client" | "true" => Ok(DryRun::Client),
+            "server" => Ok(DryRun::Server),
+            other => Err(InvalidDryRun(other.to_owned())),
+        }
+    }
+}

@@ -1,0 +1,214 @@
+//! `pi credential create`: generates a key pair, registers the public key with the regions, and
+//! hands the secret key to the user. The secret key is never sent.
+
+use std::path::{Path, PathBuf};
+
+use pi_auth::Grant;
+use pi_client::admin::{self, create_credential_request::Grant as WireGrant};
+use pi_client::settings::Authority;
+use pi_client::{Client, Connection, KeyFile};
+use pi_types::RegionName;
+
+use super::{open, wire_roles};
+use crate::args::{ApiCredentialCreateArgs, GlobalArgs};
+use crate::commands::input;
+use crate::config::{self, Config};
+use crate::failure::{Failure, Result, Tally};
+use crate::fanout::labelled;
+use crate::host::{Host, unreadable};
+use crate::session::{Completion, Session, required};
+
+/// Creates a credential, or with `--resume` registers an existing one again.
+pub async fn run(args: &ApiCredentialCreateArgs, global: &GlobalArgs, host: &mut Host) -> Result {
+    let mut new = match (&args.resume, &args.name) {
+        (Some(file), _) => KeyFile::read(file)?,
+        (None, Some(name)) => KeyFile::generate(name.clone(), grant(args, global)?)?,
+        (None, None) => return Err(Failure::usage("give the credential a NAME")),
+    };
+    if args.offline {
+        return offline(&new, args, global, host);
+    }
+    let session = open_for(&new, args.set_credentials.as_deref(), global, host).await?;
+    if args.resume.is_none() && args.set_credentials.is_none() && !matches!(new.grant, Grant::Kubelet { .. })
+    {
+        let connection = connection(&session, global).await?;
+        if connection.region.is_none() && args.output.is_some() {
+            host.note("note: the file names no region, so its holder must give -r REGION");
+        }
+        new.connection = Some(connection);
+    }
+    // The file comes first, so that a registered key is not lost if this process dies.
+    if let Some(file) = &args.output {
+        new.write(file)?;
+    }
+    let file = args.resume.as_deref().or(args.output.as_deref());
+    let is_printed = file.is_none() && args.set_credentials.is_none();
+    let tally = register(&new, &session, is_printed, host).await?;
+    if tally.done == 0 && tally.unknown == 0 {
+        if let Some(file) = &args.output
+            && let Err(cause) = std::fs::remove_file(file)
+        {
+            host.note(&format!("note: remove {}, whose key no region knows: {cause}", file.display()));
+        }
+        return tally.outcome();
+    }
+    let handed_out = match &args.set_credentials {
+        Some(user) => write_user(user, &new, global, host),
+        None if is_printed => host.print(new.to_yaml()?.as_bytes()),
+        None => Ok(()),
+    };
+    if handed_out.is_err() && file.is_none() {
+        let key = &new.access_key;
+        host.note(&format!(
+            "note: the secret key of {key} is lost; delete it with 'pi credential delete {key}'"
+        ));
+    }
+    handed_out?;
+    if tally.failed > 0 {
+        let command =
+            format!("pi credential create --resume {}", file.unwrap_or(Path::new("FILE")).display());
+        let saved = if is_printed { " (FILE: what was printed, mode 0600)" } else { "" };
+        host.note(&format!("note: repeat it for the regions that failed with '{command}'{saved}"));
+    }
+    tally.outcome()
+}
+
+fn grant(args: &ApiCredentialCreateArgs, global: &GlobalArgs) -> Result<Grant> {
+    match (&args.tenant, args.role, &args.kubelet, args.operator) {
+        (Some(tenant), Some(roles), None, false) => Ok(Grant::Tenant { tenant: tenant.clone(), roles }),
+        (None, _, Some(name), false) => match input::explicit_region(global) {
+            Some(region) => Ok(Grant::Kubelet { node_name: name.clone(), region: input::region(region)? }),
+            None => Err(Failure::usage("a kubelet's credential is for one region: give --region REGION")),
+        },
+        (None, _, None, true) => Ok(Grant::Operator),
+        _ => Err(Failure::usage(
+            "say what it is for: --tenant TENANT --role ROLES, --kubelet NODE --region REGION, or --operator",
+        )),
+    }
+}
+
+/// Opens a session in the credential's regions. Checks the user of `--set-credentials` before
+/// anything is registered.
+async fn open_for(
+    new: &KeyFile,
+    user: Option<&str>,
+    global: &GlobalArgs,
+    host: &mut Host,
+) -> Result<Session> {
+    let config = user.map(|user| config_for(user, global, host)).transpose()?;
+    let regions = match &new.grant {
+        Grant::Kubelet { region, .. } => vec![region.to_string()],
+        Grant::Tenant { .. } | Grant::Operator => global.region.clone(),
+    };
+    let session = open(regions, global, host).await?;
+    if let Some((name, (config, _))) = user.zip(config)
+        && new.grant != Grant::Operator
+        && let Some(key) = config.user(name).and_then(|it| it.access_key.as_ref())
+        && session.settings.acts_with(key.expose())
+    {
+        return Err(Failure::usage(format!(
+            "user {name:?} has the operator's keys that this command acts with: give --set-credentials \
+             another name"
+        )));
+    }
+    Ok(session)
+}
+
+/// How this command reaches the cluster, which the credential's holder needs as well.
+async fn connection(session: &Session, global: &GlobalArgs) -> Result<Connection> {
+    let pem = match session.settings.authority()? {
+        Authority::None => None,
+        Authority::File(file) => Some(std::fs::read(file).map_err(unreadable(file.display()))?),
+        Authority::Pem(pem) => Some(pem.clone()),
+    };
+    // The configuration may have another name for the cluster than its regions have.
+    let mut cluster_name = session.cluster_name.clone();
+    for region in &session.targets.regions {
+        if let Ok(info) = session.describe_region(region, true).await {
+            cluster_name = info.cluster;
+            break;
+        }
+    }
+    // The holder mostly works in one region: that of -r, or else the only one.
+    let only = if let [only] = session.targets.regions.as_slice() { Some(only.as_str()) } else { None };
+    Ok(Connection {
+        server: session.settings.endpoints()?.join(","),
+        cluster_name,
+        certificate_authority_data: pem.map(|it| String::from_utf8_lossy(&it).into_owned()),
+        region: input::explicit_region(global).or(only).map(str::to_owned),
+    })
+}
+
+/// Registers the credential with all regions, and prints a line for each.
+async fn register(new: &KeyFile, session: &Session, is_printed: bool, host: &mut Host) -> Result<Tally> {
+    let grant = match &new.grant {
+        Grant::Tenant { tenant, roles } => {
+            WireGrant::Tenant(admin::TenantGrant { tenant: tenant.to_string(), roles: wire_roles(*roles) })
+        }
+        Grant::Kubelet { node_name, .. } => {
+            WireGrant::Kubelet(admin::KubeletGrant { node_name: node_name.to_string() })
+        }
+        Grant::Operator => WireGrant::Operator(admin::OperatorGrant {}),
+    };
+    let work = async |region: &RegionName| {
+        let request = admin::CreateCredentialRequest {
+            region: region.to_string(),
+            access_key_id: new.access_key.to_string(),
+            public_key: new.public_key().as_bytes().to_vec(),
+            principal: new.principal.to_string(),
+            grant: Some(grant.clone()),
+        };
+        let completion = Completion::Repeat("pi credential create --resume FILE".to_owned());
+        let created = session.change(region, completion, Client::create_credential, request).await;
+        vec![created.and_then(|it| required(it.credential, "credential"))]
+    };
+    let tally = session.targets.report(host, work, |host, label, _| {
+        let line = labelled(label, &format!("credential/{} created", new.access_key));
+        if !is_printed {
+            return host.line(line);
+        }
+        // Standard output is reserved for the keys.
+        host.note(&line);
+        Ok(())
+    });
+    tally.await
+}
+
+/// Hands out keys without registering them. For an operator, prints the nodes' configuration.
+fn offline(new: &KeyFile, args: &ApiCredentialCreateArgs, global: &GlobalArgs, host: &mut Host) -> Result {
+    if args.output.is_none() && args.set_credentials.is_none() {
+        return Err(Failure::usage(
+            "--offline needs a place for the keys: --output FILE or --set-credentials USER",
+        ));
+    }
+    if let Some(file) = &args.output {
+        new.write(file)?;
+    }
+    if let Some(user) = &args.set_credentials {
+        write_user(user, new, global, host)?;
+    }
+    if new.grant == Grant::Operator {
+        let (access_key, public_key) = (new.access_key, new.public_key());
+        host.note("note: for the configuration of every node (pi-region):");
+        host.line(format!("[operator]\naccess_key_id = \"{access_key}\"\npublic_key = \"{public_key}\""))?;
+    }
+    Ok(())
+}
+
+/// The configuration that the keys of `user` will be written to, and its path.
+fn config_for(user: &str, global: &GlobalArgs, host: &Host) -> Result<(Config, PathBuf)> {
+    if user.trim().is_empty() {
+        return Err(Failure::usage("--set-credentials: the name of a user must not be empty"));
+    }
+    let path = config::path(global, host)?;
+    Ok((config::load(&path)?, path))
+}
+
+fn write_user(user: &str, new: &KeyFile, global: &GlobalArgs, host: &mut Host) -> Result {
+    let (mut config, path) = config_for(user, global, host)?;
+    let (access_key, secret_key) = new.keys();
+    config.user_entry(user).set_keys(&access_key, secret_key);
+    config::store(&path, &config)?;
+    host.note(&format!("note: user {user:?} of {} has its keys now", path.display()));
+    Ok(())
+}

@@ -1,0 +1,157 @@
+//! `pi credential list`: one row for each credential, or several if regions disagree about it.
+
+use pi_auth::Role;
+use pi_client::Client;
+use pi_client::admin::credential::Grant;
+use pi_client::admin::{Credential, ListCredentialsRequest};
+use pi_types::RegionName;
+use serde_json::{Value, json};
+
+use super::{is_for_kubelet, open, wire_role};
+use crate::args::{ApiCredentialListArgs, Format, GlobalArgs};
+use crate::commands::print;
+use crate::failure::Result;
+use crate::host::Host;
+use crate::output::{Table, age, or_none, timestamp};
+use crate::session::{PAGE_SIZE, all_pages};
+
+/// A credential, and the regions in which it is exactly like this.
+type Row = (Credential, Vec<String>);
+
+/// Prints the credentials of all tenants, or of one.
+pub async fn run(args: &ApiCredentialListArgs, global: &GlobalArgs, host: &mut Host) -> Result {
+    let session = open(global.region.clone(), global, host).await?;
+    let list = async |region: &RegionName| {
+        all_pages(async |page_token| {
+            let tenant = args.tenant.as_ref().map(ToString::to_string).unwrap_or_default();
+            let request = ListCredentialsRequest {
+                region: region.to_string(),
+                tenant,
+                page_size: PAGE_SIZE,
+                page_token,
+            };
+            let page = session.read(region, Client::list_credentials, request).await?;
+            Ok((page.credentials, page.next_page_token))
+        })
+        .await
+    };
+    let (answers, tally) = session.targets.gather(host, list).await?;
+    let mut rows = merged(answers);
+    match args.output {
+        Some(Format::Name) => {
+            rows.dedup_by(|a, b| a.0.access_key_id == b.0.access_key_id);
+            host.lines(rows.iter().map(|(it, _)| format!("credential/{}", it.access_key_id)))?;
+        }
+        Some(format) => {
+            print::value(json!({"credentials": Value::from_iter(rows.iter().map(value))}), format, host)?
+        }
+        None if rows.is_empty() && tally.failed == 0 => host.note("No credentials found."),
+        None if rows.is_empty() => {}
+        None => {
+            // A region that failed or was not asked may disagree.
+            let all = (tally.failed == 0 && global.region.is_empty()).then_some(tally.done);
+            host.print(table(&rows, all, host.now_ms()).render_part(&mut Vec::new(), args.no_headers))?;
+        }
+    }
+    tally.outcome()
+}
+
+fn merged(answers: Vec<(RegionName, Vec<Credential>)>) -> Vec<Row> {
+    let mut rows: Vec<Row> = Vec::new();
+    for (region, credentials) in answers {
+        for new in credentials {
+            // Each region has its own creation time.
+            let is_same =
+                |it: &Credential| *it == Credential { create_time_ms: it.create_time_ms, ..new.clone() };
+            match rows.iter_mut().find(|row| is_same(&row.0)) {
+                Some((first, regions)) => {
+                    first.create_time_ms = first.create_time_ms.min(new.create_time_ms);
+                    regions.push(region.to_string());
+                }
+                None => rows.push((new, vec![region.to_string()])),
+            }
+        }
+    }
+    rows.sort_by(|a, b| (&a.0.access_key_id, &a.1).cmp(&(&b.0.access_key_id, &b.1)));
+    rows
+}
+
+/// `all` is the number of regions, if each one was asked and has answered.
+fn table(rows: &[Row], all: Option<usize>, now_ms: i64) -> Table<&Row> {
+    Table::new(rows)
+        .column("ACCESS KEY", |(it, _)| &it.access_key_id)
+        .column("PRINCIPAL", |(it, _)| &it.principal)
+        .column("FOR", |(it, _)| grant(it))
+        .column("ROLES", |(it, _)| or_none(&roles(it).join(",")))
+        .column("STATUS", |(it, _)| if it.disabled { "disabled" } else { "enabled" })
+        .column("REGIONS", |(it, regions)| {
+            let is_everywhere = Some(regions.len()) == all && !is_for_kubelet(it);
+            if is_everywhere { "all".to_owned() } else { regions.join(",") }
+        })
+        .column("AGE", |(it, _)| age(now_ms - it.create_time_ms))
+}
+
+fn value((credential, regions): &Row) -> Value {
+    let key: [u8; 32] = credential.public_key.as_slice().try_into().unwrap_or_default();
+    json!({
+        "accessKey": credential.access_key_id,
+        "publicKey": pi_auth::PublicKey::from_bytes(key).to_string(),
+        "principal": credential.principal,
+        "for": grant(credential),
+        "roles": roles(credential),
+        "disabled": credential.disabled,
+        "regions": regions,
+        "creationTimestamp": timestamp(credential.create_time_ms),
+    })
+}
+
+fn grant(credential: &Credential) -> String {
+    match &credential.grant {
+        Some(Grant::Tenant(it)) => format!("tenant/{}", it.tenant),
+        Some(Grant::Kubelet(it)) => format!("kubelet/{}", it.node_name),
+        Some(Grant::Operator(_)) => "operator".to_owned(),
+        // A grant of a newer version.
+        None => "unknown".to_owned(),
+    }
+}
+
+/// A role of a newer version is shown as its number.
+fn roles(credential: &Credential) -> Vec<String> {
+    let Some(Grant::Tenant(grant)) = &credential.grant else { return Vec::new() };
+    let known = |number| Role::ALL.into_iter().find(|role| wire_role(*role) == number);
+    grant.roles.iter().map(|it| known(*it).map_or(it.to_string(), |role| role.as_str().to_owned())).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn view(access_key: &str, disabled: bool, create_time_ms: i64) -> Credential {
+        let grant =
+            pi_client::admin::TenantGrant { tenant: "acme".into(), roles: vec![wire_role(Role::Admin)] };
+        Credential {
+            access_key_id: access_key.to_owned(),
+            public_key: vec![7; 32],
+            principal: "alice".to_owned(),
+            grant: Some(Grant::Tenant(grant)),
+            disabled,
+            create_time_ms,
+        }
+    }
+
+    #[test]
+    fn a_credential_has_one_line_where_regions_agree_and_several_where_they_do_not() {
+        let region = |name: &str| name.parse::<RegionName>().unwrap();
+        let rows = merged(vec![
+            (region("eu"), vec![view("PIAKA", false, 5_000), view("PIAKB", false, 0)]),
+            (region("us"), vec![view("PIAKA", false, 3_000), view("PIAKB", true, 0)]),
+        ]);
+        assert_eq!(
+            table(&rows, Some(2), 8_000).render(),
+            "ACCESS KEY   PRINCIPAL   FOR           ROLES   STATUS     REGIONS   AGE\n\
+             PIAKA        alice       tenant/acme   admin   enabled    all       5s\n\
+             PIAKB        alice       tenant/acme   admin   enabled    eu        8s\n\
+             PIAKB        alice       tenant/acme   admin   disabled   us        8s\n"
+        );
+    }
+}

@@ -1,0 +1,133 @@
+//! `pi cluster keys` and `pi cluster rotate-key`: the seeds that payloads are sealed with.
+
+use std::time::Instant;
+
+use pi_client::Client;
+use pi_client::admin::{GetRotationRequest, GetRotationResponse, RotateKeyRequest};
+use pi_types::RegionName;
+use serde_json::{Value, json};
+
+use super::{POLL_EVERY, STUCK_AFTER};
+use crate::args::Format;
+use crate::commands::print;
+use crate::failure::{Failure, Result, Tally};
+use crate::fanout::labelled;
+use crate::host::Host;
+use crate::output::{Table, age, timestamp};
+use crate::session::{Completion, Session};
+
+/// Prints the seeds of each region, and the progress of a rotation.
+pub async fn list(format: Option<Format>, session: &Session, host: &mut Host) -> Result {
+    let (rotations, tally) = session.targets.gather(host, async |it| rotation(session, it).await).await?;
+    if let Some(format) = format {
+        print::value(json!({"regions": Value::from_iter(rotations.into_iter().map(value))}), format, host)?;
+        return tally.outcome();
+    }
+    let seeds = rotations.iter().flat_map(|(region, it)| it.seeds.iter().map(move |seed| (region, seed)));
+    let table = Table::new(seeds)
+        .column("REGION", |(region, _)| region)
+        .column("SEED", |(_, seed)| &seed.id)
+        .column("ACTIVE", |(_, seed)| seed.active)
+        .column("PAYLOADS", |(_, seed)| seed.payloads)
+        .column("AGE", |(_, seed)| age(host.now_ms() - seed.create_time_ms))
+        .column("PROVIDER", |(_, seed)| &seed.provider)
+        .column("KEY", |(_, seed)| &seed.key_id);
+    host.print(table.render())?;
+    for (region, rotation) in rotations {
+        if rotation.payloads_waiting > 0 {
+            host.note(&format!("note: {region}: {} to be sealed anew", payloads(rotation.payloads_waiting)));
+        }
+        let seal = rotation.seal.unwrap_or_default();
+        if seal.state != "healthy" {
+            host.warn(&format!("{region}: {}", seal.detail));
+        }
+    }
+    tally.outcome()
+}
+
+fn value((region, rotation): (RegionName, GetRotationResponse)) -> Value {
+    let seal = rotation.seal.unwrap_or_default();
+    json!({
+        "region": region.as_str(),
+        "activeSeed": rotation.active_seed,
+        "payloadsWaiting": rotation.payloads_waiting,
+        "kms": {"state": seal.state, "detail": seal.detail},
+        "seeds": Value::from_iter(rotation.seeds.iter().map(|seed| json!({
+            "id": seed.id,
+            "active": seed.active,
+            "payloads": seed.payloads,
+            "createTime": timestamp(seed.create_time_ms),
+            "provider": seed.provider,
+            "keyId": seed.key_id,
+        }))),
+    })
+}
+
+/// Rotates one region after the other, so that a mistake in the KMS stops at the first.
+pub async fn rotate(no_wait: bool, session: &Session, host: &mut Host) -> Result {
+    let mut tally = Tally::default();
+    for region in &session.targets.regions {
+        let outcome = rotate_region(region, no_wait, session, host).await;
+        if let Err(Failure::Output(_)) = outcome {
+            return outcome;
+        } else if tally.record(host, session.targets.label(region), outcome).is_none() {
+            break;
+        }
+    }
+    tally.outcome()
+}
+
+async fn rotate_region(region: &RegionName, no_wait: bool, session: &Session, host: &mut Host) -> Result {
+    let (label, before) = (session.targets.label(region), rotation(session, region).await?);
+    // Only the expected seed makes it safe to repeat the request.
+    if before.active_seed.is_empty() {
+        return Err(Failure::local(format!(
+            "region {region} has drawn no seed yet; KMS: {}; try again in a moment",
+            before.seal.unwrap_or_default().detail
+        )));
+    }
+    let request = RotateKeyRequest { region: region.to_string(), expect_active_seed: before.active_seed };
+    let after = session.change(region, Completion::Typed, Client::rotate_key, request).await?;
+    if !after.rotated {
+        host.note(&format!("note: {region}: another rotation came first"));
+    }
+    host.line(labelled(label, &format!("seed/{} active", after.active_seed)))?;
+    if no_wait {
+        return Ok(());
+    }
+    let mut left = after.payloads_waiting;
+    while left > 0 {
+        host.note(&format!("{region}: {} to be sealed anew", payloads(left)));
+        left = wait_for_progress(region, left, session).await?;
+    }
+    host.line(labelled(label, "every payload is sealed with the active seed"))
+}
+
+/// Polls until the number of payloads to reseal differs from `left`, and returns it.
+async fn wait_for_progress(region: &RegionName, left: u64, session: &Session) -> Result<u64> {
+    let started = Instant::now();
+    let stuck = loop {
+        tokio::time::sleep(POLL_EVERY).await;
+        match rotation(session, region).await {
+            Ok(now) if now.payloads_waiting != left => return Ok(now.payloads_waiting),
+            now if started.elapsed() >= STUCK_AFTER => break now?,
+            // An error may come from an election, after which the region continues.
+            _ => {}
+        }
+    };
+    Err(Failure::local(format!(
+        "{} of region {region} not sealed anew for {} s; the region goes on trying by itself. KMS: {}. A \
+         payload that does not open is named in the leader's log; see 'pi cluster keys -r {region}'",
+        payloads(left),
+        STUCK_AFTER.as_secs(),
+        stuck.seal.unwrap_or_default().detail
+    )))
+}
+
+async fn rotation(session: &Session, region: &RegionName) -> Result<GetRotationResponse> {
+    session.read(region, Client::get_rotation, GetRotationRequest { region: region.to_string() }).await
+}
+
+fn payloads(count: u64) -> String {
+    if count == 1 { "1 payload".to_owned() } else { format!("{count} payloads") }
+}

@@ -1,0 +1,221 @@
+//! The commands that change which nodes a region has and which one leads.
+//!
+//! Adding or removing a node takes several steps, which the region chooses. The command requests
+//! and prints one step after the other. After an interruption, the same command continues.
+
+use std::time::Instant;
+
+use pi_client::admin::{self, MemberChange};
+use pi_client::{CallOptions, Client, Error};
+use pi_types::RegionName;
+
+use super::{POLL_EVERY, STUCK_AFTER};
+use crate::failure::{Failure, Result};
+use crate::host::Host;
+use crate::session::{Completion, Session};
+
+/// The nodes of one region. A node's id means nothing in other regions.
+pub struct Members<'a> {
+    pub session: &'a Session,
+    pub region: &'a RegionName,
+    /// `--dry-run`.
+    pub validate_only: bool,
+}
+
+impl Members<'_> {
+    /// Forms the region from its first nodes.
+    pub async fn form(self, members: Vec<admin::Member>, host: &mut Host) -> Result {
+        self.send(Client::bootstrap, admin::BootstrapRequest { region: self.region.to_string(), members })
+            .await?;
+        host.line(format!("region/{} formed", self.region))
+    }
+
+    /// Adds a node, in place of `old` if that is given. Without an id for it, only reserves one.
+    pub async fn add(
+        self,
+        new: Option<u64>,
+        address: Option<String>,
+        old: Option<u64>,
+        host: &mut Host,
+    ) -> Result {
+        let Some(node_id) = new else { return self.reserve(old, host).await };
+        let (region, validate_only) = (self.region.to_string(), self.validate_only);
+        let (raft_address, replaces) = (address.unwrap_or_default(), old.unwrap_or_default());
+        let request = admin::AddNodeRequest { region, node_id, raft_address, replaces, validate_only };
+        let step = async |options| Ok(self.session.client.add_node(request.clone(), options).await?.change);
+        let done = match old {
+            Some(old) => format!("node/{old} replaced by node/{node_id}"),
+            None => format!("node/{node_id} added"),
+        };
+        self.change(step, done, host).await
+    }
+
+    /// Removes a node.
+    pub async fn remove(self, node_id: u64, host: &mut Host) -> Result {
+        let (region, validate_only) = (self.region.to_string(), self.validate_only);
+        let request = admin::RemoveNodeRequest { region, node_id, validate_only };
+        let step =
+            async |options| Ok(self.session.client.remove_node(request.clone(), options).await?.change);
+        self.change(step, format!("node/{node_id} removed"), host).await?;
+        if !validate_only {
+            host.note(
+                "note: stop its process for good; its data directory is of no use any more, and its id \
+                 never comes back",
+            );
+        }
+        Ok(())
+    }
+
+    /// Lets the region use log formats that only the current version reads.
+    pub async fn finalize_upgrade(self, host: &mut Host) -> Result {
+        let Members { region, validate_only, .. } = self;
+        let request = admin::FinalizeUpgradeRequest { region: region.to_string(), validate_only };
+        let format = self.send(Client::finalize_upgrade, request).await?.log_format;
+        if validate_only {
+            return host.line(format!("region/{region} would go over to log format {format} (dry run)"));
+        }
+        host.line(format!("region/{region} upgraded: log format {format}"))
+    }
+
+    /// Hands leadership to a node, by default to the one with the longest log.
+    pub async fn transfer_leader(self, to: Option<u64>, host: &mut Host) -> Result {
+        let (region, validate_only) = (self.region.to_string(), self.validate_only);
+        let request = admin::TransferLeaderRequest { region, node_id: to.unwrap_or_default(), validate_only };
+        let leader = self.send(Client::transfer_leader, request).await?.leader_id;
+        host.line(format!("node/{leader} {}", if validate_only { "would lead (dry run)" } else { "leads" }))
+    }
+
+    /// Prepares a node for a restart.
+    pub async fn drain(self, node_id: u64, host: &mut Host) -> Result {
+        let (region, validate_only) = (self.region.to_string(), self.validate_only);
+        let request = admin::DrainNodeRequest { region, node_id, validate_only };
+        let leader = self.send(Client::drain_node, request).await?.leader_id;
+        if validate_only {
+            return host.line(format!("node/{node_id} may be drained; node/{leader} would lead (dry run)"));
+        }
+        host.line(format!("node/{node_id} drained; node/{leader} leads"))?;
+        host.note(
+            "note: restart its process now (`systemctl restart pi-region`); until then it takes no \
+             leadership",
+        );
+        Ok(())
+    }
+
+    /// Puts a drained node back into service.
+    pub async fn undrain(self, node_id: u64, host: &mut Host) -> Result {
+        let request = admin::UndrainNodeRequest { region: self.region.to_string(), node_id };
+        self.send(Client::undrain_node, request).await?;
+        host.line(format!("node/{node_id} undrained"))
+    }
+
+    /// Records a node's new addresses.
+    pub async fn move_node(self, node_id: u64, address: &str, host: &mut Host) -> Result {
+        let (region, validate_only) = (self.region.to_string(), self.validate_only);
+        let request = admin::MoveNodeRequest { region, node_id, raft_address: address.into(), validate_only };
+        let seed = self.send(Client::move_node, request).await?.member.unwrap_or_default().client_address;
+        if validate_only {
+            return host.line(format!("node/{node_id} would move to {address} (dry run)"));
+        }
+        host.line(format!("node/{node_id} moved to {address}"))?;
+        host.note(&format!("note: gateways reach it at {seed}; update `seeds` in their configuration"));
+        Ok(())
+    }
+
+    async fn reserve(self, old: Option<u64>, host: &mut Host) -> Result {
+        let Members { region, validate_only, .. } = self;
+        let request = admin::ReserveNodeRequest { region: region.to_string(), validate_only };
+        let id = self.send(Client::reserve_node, request).await?.node_id;
+        if validate_only {
+            return host.line(format!("node/{id} would be given out (dry run)"));
+        }
+        host.line(format!("node/{id} given out"))?;
+        let command = old.map_or("add-node".to_owned(), |old| format!("replace-node {old} --with"));
+        host.note(&format!(
+            "next:\n\
+             1. make its certificate, where the cluster's authority is:\n   \
+                pi-region cert node --region {region} --node-id {id} --ca DIR --out DIR\n\
+             2. on its machine, take the configuration of another node, with node_id = {id} and its own \
+                data_dir, certificate and addresses; then\n   \
+                pi-region init --config FILE\n   \
+                pi-region serve --config FILE\n\
+             3. make it a member (ADDRESS: its raft_address):\n   \
+                pi cluster {command} {id} --address ADDRESS -r {region}"
+        ));
+        Ok(())
+    }
+
+    async fn send<R, T>(
+        &self,
+        call: impl AsyncFnOnce(&Client, R, CallOptions) -> Result<T, Error>,
+        request: R,
+    ) -> Result<T> {
+        self.session.change(self.region, Completion::Typed, call, request).await
+    }
+
+    /// Takes all steps of a change and prints `done`. A dry run only checks the next step.
+    async fn change(
+        &self,
+        step: impl AsyncFn(CallOptions) -> Result<Option<MemberChange>>,
+        done: String,
+        host: &mut Host,
+    ) -> Result {
+        // Each step is a request of its own, with a new request id.
+        let step = async || step(CallOptions::default()).await.map(Option::unwrap_or_default);
+        if self.validate_only {
+            return host.line(format!("next: {} (dry run)", step().await?.step));
+        }
+        let change = self.follow(step, host).await?;
+        host.line(done)?;
+        let (region, voters, survives) = (self.region, change.voters.len(), change.failure_tolerance);
+        let advice = match voters {
+            1 | 2 => "; three are usual: add another one",
+            _ if voters % 2 == 0 => "; one less survives as many",
+            _ => "",
+        };
+        host.note(&format!(
+            "note: {region} has {voters} voter(s) and survives the failure of {survives}{advice}"
+        ));
+        Ok(())
+    }
+
+    /// Requests and prints one step after the other.
+    async fn follow(
+        &self,
+        step: impl AsyncFn() -> Result<MemberChange>,
+        host: &mut Host,
+    ) -> Result<MemberChange> {
+        let (region, mut last_step, mut since) = (self.region, String::new(), Instant::now());
+        loop {
+            let pause = match step().await {
+                Ok(change) => {
+                    if change.step != last_step {
+                        host.note(&change.step);
+                        (last_step, since) = (change.step.clone(), Instant::now());
+                    }
+                    if change.done {
+                        return Ok(change);
+                    }
+                    change.behind > 0
+                }
+                // This may be an election. The next leader continues from the current members.
+                Err(failure) if failure.retryable() && since.elapsed() < STUCK_AFTER => true,
+                Err(failure) => {
+                    if !last_step.is_empty() {
+                        host.note("note: what was done stays; the same command goes on from there");
+                    }
+                    return Err(failure);
+                }
+            };
+            if since.elapsed() >= STUCK_AFTER {
+                return Err(Failure::local(format!(
+                    "region {region}: \"{last_step}\" for {} s, and no further; see 'pi cluster status -r \
+                     {region}'; the same command goes on from there",
+                    STUCK_AFTER.as_secs()
+                )));
+            }
+            if pause {
+                tokio::time::sleep(POLL_EVERY).await;
+            }
+        }
+    }
+}

@@ -1,0 +1,138 @@
+//! `pi cluster status`: the nodes and alarms of regions.
+
+use pi_client::Client;
+use pi_client::admin::{InspectRegionRequest, InspectRegionResponse, NodeReport, StatusResponse};
+use pi_types::RegionName;
+use serde_json::{Value, json};
+
+use crate::args::Format;
+use crate::commands::print;
+use crate::failure::{Failure, Result};
+use crate::host::Host;
+use crate::output::{Table, age, bytes, timestamp};
+use crate::session::Session;
+use crate::typed;
+
+/// Prints each region. Alarms have exit codes of their own.
+pub async fn run(
+    format: Option<Format>,
+    ignore_warnings: bool,
+    session: &Session,
+    host: &mut Host,
+) -> Result {
+    let inspect = async |region: &RegionName| {
+        session
+            .read(region, Client::inspect_region, InspectRegionRequest { region: region.to_string() })
+            .await
+    };
+    let (regions, tally) = session.targets.gather(host, inspect).await?;
+    if let Some(format) = format {
+        print::value(json!({"regions": Value::from_iter(regions.iter().map(value))}), format, host)?;
+    } else {
+        let texts: Vec<_> = regions.iter().map(|(name, region)| text(name, region, host.now_ms())).collect();
+        host.print(texts.join("\n"))?;
+    }
+    tally.outcome()?;
+    let alarms: Vec<_> = regions.iter().flat_map(|(_, region)| &region.alarms).collect();
+    if alarms.iter().any(|alarm| !alarm.warning) {
+        return Err(Failure::Alarmed);
+    }
+    if alarms.is_empty() || ignore_warnings { Ok(()) } else { Err(Failure::Warned) }
+}
+
+fn text(name: &RegionName, region: &InspectRegionResponse, now_ms: i64) -> String {
+    let leader = if region.leader_id == 0 { "none" } else { &format!("node {}", region.leader_id) };
+    let survives = match (region.voters_missing, region.failure_tolerance) {
+        (0, 0) => "survives no failure".to_owned(),
+        (0, 1) => "survives the failure of 1 node".to_owned(),
+        (0, more) => format!("survives the failure of {more} nodes"),
+        (missing, _) => format!("decides nothing until {missing} more node(s) answer"),
+    };
+    let certificate =
+        |it: &StatusResponse| certificate_end_ms(it).map_or("none".into(), |end| age(end - now_ms));
+    let table = Table::new(&region.nodes)
+        .column("NODE", |node| node.member.clone().unwrap_or_default().id)
+        .column("ROLE", |node| match &node.status {
+            Some(status) if status.drained => format!("{}, drained", status.role),
+            Some(status) => status.role.clone(),
+            None => "no answer".to_owned(),
+        })
+        .column("TERM", reported(|it| it.term))
+        .column("LAST", reported(|it| it.last_log_index))
+        .column("APPLIED", reported(|it| it.applied_index))
+        .column("SNAPSHOT", reported(|it| it.snapshot_index))
+        .column("LAG", reported(|it| lag(region, it)))
+        .column("DISK FREE", reported(|it| bytes(it.disk_free_bytes)))
+        .column("CERTIFICATE", reported(certificate))
+        .column("AUDIT", reported(|it| it.audit.clone().unwrap_or_default().state))
+        .column("SEAL", reported(|it| it.seal.clone().unwrap_or_default().state))
+        .column("VERSION", reported(|it| it.version.clone()))
+        .column("ADDRESS", |node| node.member.clone().unwrap_or_default().raft_address);
+    let mut text = format!("Region {name}: leader {leader}, term {}; {survives}\n", region.term);
+    text += &table.render();
+    for alarm in &region.alarms {
+        let kind = if alarm.warning { " (warning)" } else { "" };
+        text += &format!("\n{}: {}{kind}\n  → {}\n", alarm.name, alarm.text, typed::connected(&alarm.remedy));
+    }
+    text
+}
+
+/// A column that shows a part of a node's status, or `-` if the node did not answer.
+fn reported<T: ToString>(cell: impl Fn(&StatusResponse) -> T) -> impl Fn(&NodeReport) -> String {
+    move |node| node.status.as_ref().map_or("-".to_owned(), |status| cell(status).to_string())
+}
+
+/// How many entries of the longest log a node lacks.
+fn lag(region: &InspectRegionResponse, status: &StatusResponse) -> u64 {
+    let longest = region.nodes.iter().flat_map(|node| &node.status).map(|it| it.last_log_index).max();
+    longest.unwrap_or(0).saturating_sub(status.last_log_index)
+}
+
+/// When the node's first certificate expires. `None` for a node that uses plaintext.
+fn certificate_end_ms(status: &StatusResponse) -> Option<i64> {
+    (status.certificate_end_ms != 0).then_some(status.certificate_end_ms)
+}
+
+fn value((name, region): &(RegionName, InspectRegionResponse)) -> Value {
+    json!({
+        "region": name.as_str(),
+        "healthy": region.alarms.is_empty(),
+        "leader": region.leader_id,
+        "term": region.term,
+        "failureTolerance": region.failure_tolerance,
+        "votersMissing": region.voters_missing,
+        "answeredBy": region.answered_by,
+        "nodes": Value::from_iter(region.nodes.iter().map(|node| node_value(region, node.clone()))),
+        "alarms": Value::from_iter(region.alarms.iter().map(|it| json!({
+            "name": it.name, "node": it.node_id, "text": it.text, "remedy": it.remedy, "warning": it.warning,
+        }))),
+    })
+}
+
+fn node_value(region: &InspectRegionResponse, node: NodeReport) -> Value {
+    let member = node.member.unwrap_or_default();
+    let mut value = json!({
+        "id": member.id,
+        "raftAddress": member.raft_address,
+        "clientAddress": member.client_address,
+        "voter": node.voter,
+        "answers": node.status.is_some(),
+    });
+    let Some(status) = node.status else {
+        value["silence"] = json!(node.silence);
+        return value;
+    };
+    value["role"] = json!(status.role);
+    value["term"] = json!(status.term);
+    value["lastLogIndex"] = json!(status.last_log_index);
+    value["appliedIndex"] = json!(status.applied_index);
+    value["snapshotIndex"] = json!(status.snapshot_index);
+    value["lag"] = json!(lag(region, &status));
+    value["diskFreeBytes"] = json!(status.disk_free_bytes);
+    value["certificateEnd"] = json!(certificate_end_ms(&status).map(timestamp));
+    value["audit"] = json!(status.audit.unwrap_or_default().state);
+    value["seal"] = json!(status.seal.unwrap_or_default().state);
+    value["version"] = json!(status.version);
+    value["drained"] = json!(status.drained);
+    value
+}

@@ -1,0 +1,184 @@
+//! Checks the names, labels and selectors of a command line. Every error is a usage error.
+
+use std::collections::BTreeMap;
+
+use pi_types::{Invalid, Namespace, RegionName, SecretName, Selector};
+
+use crate::args::{GlobalArgs, SelectArgs};
+use crate::failure::{Failure, Result};
+use crate::object::Kind;
+
+/// kubectl's error for names together with a selector.
+pub const NAME_AND_SELECTOR: &str = "name cannot be provided when a selector is specified";
+
+/// Valid names of one kind. Without a name, all objects of the kind are meant.
+pub struct Names {
+    pub kind: Kind,
+    pub names: Vec<String>,
+}
+
+impl Names {
+    pub fn new(kind: Kind, names: Vec<String>) -> Result<Names> {
+        names.iter().try_for_each(|name| kind.check_name(name)).map_err(usage)?;
+        Ok(Names { kind, names })
+    }
+}
+
+/// Reads `secrets`, `secrets a b` or `secrets/a pods/b`. Returns secrets before pods.
+pub fn resources(words: &[String]) -> Result<Vec<Names>> {
+    let Some((first, rest)) = words.split_first() else {
+        return Err(Failure::usage(
+            "you must specify what: secrets or pods, secrets NAME... or secrets/NAME...",
+        ));
+    };
+    let mut found: BTreeMap<Kind, Vec<String>> = BTreeMap::new();
+    let mut add = |word: &str, names| {
+        Names::new(kind(word)?, names).map(|it| found.entry(it.kind).or_default().extend(it.names))
+    };
+    if first.contains('/') {
+        for word in words {
+            let mixed = || format!("{word:?}: give every argument as secrets/NAME or pods/NAME, or none");
+            let (kind, name) = word.split_once('/').ok_or_else(|| Failure::usage(mixed()))?;
+            add(kind, vec![name.to_owned()])?;
+        }
+    } else if let Some(mixed) = rest.iter().find(|it| it.contains('/')) {
+        // kubectl's words.
+        return Err(Failure::usage(format!(
+            "there is no need to specify a resource type as a separate argument when passing arguments in \
+             resource/name form (e.g. 'pi get secrets/{}' instead of 'pi get secrets {mixed}')",
+            mixed.split('/').nth(1).unwrap_or_default()
+        )));
+    } else {
+        first.split(',').try_for_each(|kind| add(kind, rest.to_vec()))?;
+    }
+    Ok(found.into_iter().map(|(kind, names)| Names { kind, names }).collect())
+}
+
+/// Reads [`resources`] for a command that prints one kind.
+pub fn one_kind(words: &[String]) -> Result<Names> {
+    let both = |_| Failure::usage("give secrets or pods, not both: their columns differ");
+    let [names] = resources(words)?.try_into().map_err(both)?;
+    Ok(names)
+}
+
+fn kind(word: &str) -> Result<Kind> {
+    Kind::of_word(word).ok_or_else(|| {
+        let instead = match word {
+            "node" | "nodes" | "machine" | "machines" => ". For machines: 'pi machine list'",
+            "region" | "regions" => ". For regions: 'pi region list'",
+            "credential" | "credentials" => ". For credentials: 'pi credential list'",
+            _ => "",
+        };
+        Failure::usage(format!("unknown type {word:?}: this command is for secrets and pods{instead}"))
+    })
+}
+
+/// The only name that `command` takes. The error is kubectl's.
+pub fn only_name<'a>(names: &'a [String], command: &str) -> Result<&'a str> {
+    let [name] = names else {
+        let help = format!("See '{command} -h' for help and examples");
+        return Err(Failure::usage(format!("exactly one NAME is required, got {}\n{help}", names.len())));
+    };
+    Ok(name)
+}
+
+/// The only secret that `command` takes. As in kubectl, `docker-registry` may precede its name.
+pub fn only_secret(names: &[String], command: &str) -> Result<String> {
+    let has_type = names.len() == 2 && names[0] == "docker-registry";
+    secret_name(only_name(if has_type { &names[1..] } else { names }, command)?)
+}
+
+/// Checks the name of a secret.
+pub fn secret_name(text: &str) -> Result<String> {
+    text.parse::<SecretName>().map(String::from).map_err(usage)
+}
+
+/// Labels or annotations from `KEY=VALUE` texts. `None` if the option was not given.
+pub fn metadata<T>(texts: &[String], what: &str) -> Result<Option<T>>
+where
+    T: TryFrom<BTreeMap<String, String>, Error = Invalid>,
+{
+    pairs(texts, what)?.map(T::try_from).transpose().map_err(usage)
+}
+
+/// A map from `KEY=VALUE` texts. `None` if the option was not given.
+pub fn pairs(texts: &[String], what: &str) -> Result<Option<BTreeMap<String, String>>> {
+    let mut map = BTreeMap::new();
+    for text in texts.iter().filter(|it| !it.is_empty()) {
+        let no_pair = || Failure::usage(format!("{what} {text:?}: expected KEY=VALUE"));
+        let (key, value) = text.split_once('=').ok_or_else(no_pair)?;
+        if map.insert(key.to_owned(), value.to_owned()).is_some() {
+            return Err(Failure::usage(format!("{what} {key:?} is given twice")));
+        }
+    }
+    Ok((!texts.is_empty()).then_some(map))
+}
+
+/// Refuses a label selector that no region would accept.
+pub fn check_selector(select: &SelectArgs) -> Result {
+    select.selector.as_deref().unwrap_or_default().parse::<Selector>().map(drop).map_err(usage)
+}
+
+/// The namespace of `-n`, never a configured one: kubectl writes no other into an unsent object.
+pub fn explicit_namespace(global: &GlobalArgs) -> Result<Option<&str>> {
+    let given = global.namespace.as_deref().filter(|it| !it.is_empty());
+    given.map(str::parse::<Namespace>).transpose().map_err(usage)?;
+    Ok(given)
+}
+
+/// The region of `-r`, if it names exactly one.
+pub fn explicit_region(global: &GlobalArgs) -> Option<&str> {
+    if let [only] = global.region.as_slice() { Some(only) } else { None }
+}
+
+/// Checks a value of `-r`.
+pub fn region(text: &str) -> Result<RegionName> {
+    text.parse().map_err(|invalid| Failure::usage(format!("invalid region {text:?}: {invalid}")))
+}
+
+/// The error for an invalid value on the command line.
+pub fn usage(invalid: Invalid) -> Failure {
+    Failure::usage(invalid.to_string())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn found(resources: &[&str]) -> Result<Vec<String>, String> {
+        let resources: Vec<String> = resources.iter().map(|it| (*it).to_owned()).collect();
+        let found = super::resources(&resources).map_err(|it| it.to_string())?;
+        let prefix = |kind| if kind == Kind::Pod { "pods/" } else { "" };
+        Ok(found
+            .iter()
+            .flat_map(|it| it.names.iter().map(|name| format!("{}{name}", prefix(it.kind))))
+            .collect())
+    }
+
+    #[test]
+    fn resources_are_named_in_kubectls_ways() {
+        assert_eq!(found(&["secrets"]).unwrap(), [""; 0]);
+        assert_eq!(found(&["secret", "a", "b"]).unwrap(), ["a", "b"]);
+        assert_eq!(found(&["secrets/a", "secret/b"]).unwrap(), ["a", "b"]);
+        assert!(found(&[]).unwrap_err().contains("must specify"));
+        assert!(found(&["secrets", "secrets/a"]).unwrap_err().contains("no need to specify"));
+        assert!(found(&["secrets/a", "b"]).is_err());
+        assert_eq!(found(&["pods", "a"]).unwrap(), ["pods/a"]);
+        assert_eq!(found(&["po/a", "secrets/b", "pod/c"]).unwrap(), ["b", "pods/a", "pods/c"]);
+        assert_eq!(
+            found(&["widgets"]).unwrap_err(),
+            "unknown type \"widgets\": this command is for secrets and pods"
+        );
+        assert!(found(&["nodes"]).unwrap_err().ends_with("For machines: 'pi machine list'"));
+        assert!(found(&["secrets", "Bad_Name"]).unwrap_err().contains("RFC 1123"));
+    }
+
+    #[test]
+    fn labels_are_pairs() {
+        let args = |texts: &[&str]| texts.iter().map(|it| (*it).to_owned()).collect::<Vec<_>>();
+        assert_eq!(pairs(&[], "label").unwrap(), None);
+        assert_eq!(pairs(&args(&["a=1", "b="]), "label").unwrap().unwrap().len(), 2);
+        assert!(pairs(&args(&["a"]), "label").is_err());
+        assert!(pairs(&args(&["a=1", "a=2"]), "label").is_err());
+    }
+}

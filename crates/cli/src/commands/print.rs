@@ -1,0 +1,102 @@
+//! Prints what a command did or found, in the format of `-o`.
+
+use pi_client::secrets::Secret;
+use pi_types::RegionName;
+use serde_json::Value;
+
+use crate::args::{DryRun, Format};
+use crate::failure::Result;
+use crate::fanout::labelled;
+use crate::host::Host;
+use crate::object::{self, Object};
+use crate::output;
+use crate::session::{Session, required};
+
+/// Follows every answer to `--stale`.
+pub const STALE_NOTE: &str = "note: answered by one node of each region from its own state; it may be behind";
+
+/// One change in one region.
+pub struct Done {
+    /// `secret/x created`.
+    pub line: String,
+    pub warnings: Vec<String>,
+    pub note: Option<String>,
+    pub object: Object,
+}
+
+impl Done {
+    /// `verb` is what happened to the object, such as `created`.
+    pub fn new(object: Object, verb: &str, dry_run: DryRun) -> Done {
+        let line = format!("{} {verb}{}", object.reference, dry_run.suffix());
+        Done { line, warnings: Vec::new(), note: None, object }
+    }
+
+    /// A change of the secret that a response contains.
+    pub fn of_secret(secret: Option<Secret>, verb: &str, dry_run: DryRun) -> Result<Done> {
+        Ok(Done::new(object::secret::existing(&required(secret, "secret")?, None), verb, dry_run))
+    }
+
+    /// Prints it, unless the format is JSON or YAML: then it returns the object for [`objects`].
+    fn print(self, label: Option<&str>, format: Option<Format>, host: &mut Host) -> Result<Option<Object>> {
+        for warning in &self.warnings {
+            host.warn(&labelled(label, warning));
+        }
+        if let Some(note) = &self.note {
+            host.note(&format!("note: {}", labelled(label, note)));
+        }
+        match format {
+            None => host.line(labelled(label, &self.line))?,
+            Some(Format::Name) => host.line(labelled(label, &self.object.reference))?,
+            Some(_) => return Ok(Some(self.object)),
+        }
+        Ok(None)
+    }
+}
+
+/// Makes changes in each region, and prints a line for each or all objects at the end.
+pub async fn changes(
+    session: &Session,
+    format: Option<Format>,
+    host: &mut Host,
+    work: impl AsyncFn(&RegionName) -> Vec<Result<Done>>,
+) -> Result {
+    let mut changed = Vec::new();
+    let tally = session.targets.report(host, work, |host, label, done| {
+        done.print(label, format, host).map(|object| changed.extend(object))
+    });
+    let tally = tally.await?;
+    objects(&changed, format, host)?;
+    tally.outcome()
+}
+
+/// Prints the objects of `--dry-run=client`.
+pub fn unsent(
+    unsent: impl IntoIterator<Item = Result<Object>>,
+    verb: &str,
+    format: Option<Format>,
+    host: &mut Host,
+) -> Result {
+    let mut all = Vec::new();
+    for object in unsent {
+        all.extend(Done::new(object?, verb, DryRun::Client).print(None, format, host)?);
+    }
+    objects(&all, format, host)
+}
+
+/// Prints one object as itself and several as a `List`.
+fn objects(objects: &[Object], format: Option<Format>, host: &mut Host) -> Result {
+    match (objects, format) {
+        ([], _) | (_, None) => Ok(()),
+        ([only], Some(format)) => value(only.value.clone(), format, host),
+        (several, Some(format)) => value(object::list(several), format, host),
+    }
+}
+
+/// Prints a value as JSON, as YAML or through a JSONPath template.
+pub fn value(value: Value, format: Format, host: &mut Host) -> Result {
+    host.print(match format {
+        Format::Yaml => output::sorted_yaml(value)?,
+        Format::JsonPath(template) => template.render(&value),
+        _ => output::json(&value)?,
+    })
+}

@@ -1,0 +1,223 @@
+//! What tables, `-o json|yaml|name` and `describe` show of a secret. Pure.
+
+use base64::Engine;
+use pi_client::secrets::Secret;
+use pi_types::{PAYLOAD_KEY, SECRET_TYPE};
+use serde_json::{Value, json};
+
+use super::{Columns, Fields, Object};
+use crate::output::{self, Table, age, timestamp};
+
+/// Stands for a value that the region does not know.
+const UNKNOWN: &str = "<unknown>";
+
+/// A secret as its region has it. It has `data` only if the payload is given.
+pub fn existing(secret: &Secret, payload: Option<&[u8]>) -> Object {
+    let metadata = json!({
+        "name": secret.name,
+        "namespace": secret.namespace,
+        "region": secret.region,
+        "uid": secret.uid,
+        "resourceVersion": secret.revision.to_string(),
+        "generation": secret.generation,
+        "creationTimestamp": timestamp(secret.create_time_ms),
+        "expirationTimestamp": expiry_ms(secret).map(timestamp),
+        "registries": secret.registries,
+        "labels": secret.labels,
+        "annotations": secret.annotations,
+    });
+    object(&secret.name, metadata, payload)
+}
+
+/// A manifest for `kubectl apply`. It lacks the fields that regions write, which Kubernetes does
+/// not know or refuses. Without a namespace, kubectl chooses one.
+pub fn for_kubernetes(secret: &Secret, namespace: Option<&str>, payload: Option<&[u8]>) -> Object {
+    let metadata = json!({
+        "name": secret.name,
+        "namespace": namespace,
+        "creationTimestamp": null,
+        "labels": secret.labels,
+        "annotations": secret.annotations,
+    });
+    object(&secret.name, metadata, payload)
+}
+
+/// Builds a `v1 Secret`. Leaves out empty fields of `metadata`, except `creationTimestamp: null`,
+/// which kubectl 1.32 writes for an object that does not exist yet.
+pub fn object(name: &str, mut metadata: Value, payload: Option<&[u8]>) -> Object {
+    let empty = [json!(null), json!([]), json!({})];
+    if let Some(fields) = metadata.as_object_mut() {
+        fields.retain(|key, value| key == "creationTimestamp" || !empty.contains(value));
+    }
+    let mut value = json!({"kind": "Secret", "apiVersion": "v1", "metadata": metadata});
+    if let Some(payload) = payload {
+        value["data"][PAYLOAD_KEY] = base64::engine::general_purpose::STANDARD.encode(payload).into();
+    }
+    value["type"] = SECRET_TYPE.into();
+    Object { reference: format!("secret/{name}"), value }
+}
+
+/// When the first of its credentials expires, if the region knows that.
+fn expiry_ms(secret: &Secret) -> Option<i64> {
+    (secret.expire_time_ms > 0).then_some(secret.expire_time_ms)
+}
+
+/// The table of secrets. Scripts count its columns, so new ones come last.
+pub fn table<'a>(
+    rows: impl IntoIterator<Item = &'a Secret>,
+    show: Columns,
+    now_ms: i64,
+) -> Table<&'a Secret> {
+    let registries = (show.registries || show.wide) && !show.labels;
+    let expires = |it| expiry_ms(it).map_or(UNKNOWN.to_owned(), |end_ms| output::end(end_ms, now_ms));
+    Table::new(rows)
+        .column_if(show.region, "REGION", |it| &it.region)
+        .column_if(show.namespace, "NAMESPACE", |it| &it.namespace)
+        .column("NAME", |it| &it.name)
+        .column("TYPE", |_| SECRET_TYPE)
+        // DATA counts keys, as in Kubernetes. This type has one.
+        .column("DATA", |_| 1)
+        .column("AGE", |it| age(now_ms - it.create_time_ms))
+        .column_if(show.wide, "SIZE", |it| it.payload_bytes)
+        .column_if(show.wide, "GENERATION", |it| it.generation)
+        .column_if(show.wide, "REVISION", |it| it.revision)
+        .column_if(show.wide, "UPDATED", |it| age(now_ms - it.update_time_ms))
+        .column_if(show.wide, "UID", |it| &it.uid)
+        .column_if(registries, "REGISTRIES", |it| registries_cell(&it.registries))
+        .column_if(registries, "EXPIRES", expires)
+        .column_if(show.labels, "LABELS", |it| output::labels(&it.labels))
+}
+
+/// The first registries, and how many more there are.
+fn registries_cell(registries: &[String]) -> String {
+    const SHOWN: usize = 3;
+    match registries {
+        [] => UNKNOWN.to_owned(),
+        few if few.len() <= SHOWN => few.join(","),
+        many => format!("{},+{}", many[..SHOWN].join(","), many.len() - SHOWN),
+    }
+}
+
+/// The text of `pi describe secrets`, in kubectl's layout.
+pub fn describe(secret: &Secret, show_region: bool, now_ms: i64) -> String {
+    let mut fields = Fields { text: String::new(), width: 14 };
+    fields.add("Name", [&secret.name]);
+    fields.add("Namespace", [&secret.namespace]);
+    if show_region {
+        fields.add("Region", [&secret.region]);
+    }
+    fields.add("Labels", secret.labels.iter().map(|(key, value)| format!("{key}={value}")));
+    fields.add("Annotations", secret.annotations.iter().map(|(key, value)| format!("{key}: {value}")));
+    let unknown = vec![UNKNOWN.to_owned()];
+    fields.add("Registries", if secret.registries.is_empty() { &unknown } else { &secret.registries });
+    let expires = |end_ms| vec![format!("{} ({})", output::end(end_ms, now_ms), timestamp(end_ms))];
+    fields.add("Expires", expiry_ms(secret).map_or(unknown, expires));
+    let bytes = secret.payload_bytes;
+    format!("{}\nType:  {SECRET_TYPE}\n\nData\n====\n{PAYLOAD_KEY}:  {bytes} bytes\n", fields.text)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeMap;
+
+    use super::*;
+
+    fn view() -> Secret {
+        Secret {
+            region: "us-central1".to_owned(),
+            namespace: "default".to_owned(),
+            name: "my-secret".to_owned(),
+            uid: "0190a5c2-0000-4000-8000-000000000001".to_owned(),
+            labels: BTreeMap::new(),
+            annotations: BTreeMap::new(),
+            revision: 17,
+            generation: 2,
+            create_time_ms: 1_764_000_000_000,
+            update_time_ms: 1_764_000_060_000,
+            payload_bytes: 94,
+            registries: vec!["https://index.docker.io/v1/".to_owned()],
+            expire_time_ms: 1_764_010_800_000,
+            ..Secret::default()
+        }
+    }
+
+    #[test]
+    fn describe_has_kubectls_layout() {
+        assert_eq!(
+            describe(&view(), false, 1_764_000_000_000),
+            "Name:         my-secret\nNamespace:    default\nLabels:       <none>\nAnnotations:  <none>\n\
+             Registries:   https://index.docker.io/v1/\nExpires:      in 3h (2025-11-24T19:00:00Z)\n\n\
+             Type:  kubernetes.io/dockerconfigjson\n\nData\n====\n.dockerconfigjson:  94 bytes\n"
+        );
+        let mut labelled = view();
+        labelled.labels = BTreeMap::from([("a".into(), "1".into()), ("b".into(), "2".into())]);
+        labelled.annotations = BTreeMap::from([("note".into(), "x y".into())]);
+        (labelled.registries, labelled.expire_time_ms) = (Vec::new(), 0);
+        let text = describe(&labelled, true, 0);
+        assert!(text.contains("Registries:   <unknown>\nExpires:      <unknown>\n"), "{text}");
+        assert!(text.contains("Region:       us-central1\nLabels:       a=1\n              b=2\n"), "{text}");
+        assert!(text.contains("Annotations:  note: x y\n"), "{text}");
+    }
+
+    #[test]
+    fn data_appears_only_with_the_payload() {
+        let without = output::json(&existing(&view(), None).value).unwrap();
+        assert!(!without.contains("\"data\""), "{without}");
+        let with = output::sorted_yaml(existing(&view(), Some(b"{}")).value).unwrap();
+        assert!(with.contains("data:\n  .dockerconfigjson: e30=\n"), "{with}");
+    }
+
+    #[test]
+    fn an_existing_object_shows_where_it_is_and_what_it_is_at() {
+        assert_eq!(
+            output::sorted_yaml(existing(&view(), None).value).unwrap(),
+            "apiVersion: v1\nkind: Secret\nmetadata:\n  creationTimestamp: \"2025-11-24T16:00:00Z\"\n  \
+             expirationTimestamp: \"2025-11-24T19:00:00Z\"\n  generation: 2\n  name: my-secret\n  namespace: default\n  \
+             region: us-central1\n  registries:\n  - https://index.docker.io/v1/\n  resourceVersion: \"17\"\n  \
+             uid: 0190a5c2-0000-4000-8000-000000000001\ntype: kubernetes.io/dockerconfigjson\n"
+        );
+    }
+
+    #[test]
+    fn a_manifest_for_kubernetes_has_nothing_that_only_regions_write() {
+        let manifest =
+            |namespace| output::sorted_yaml(for_kubernetes(&view(), namespace, Some(b"{}")).value).unwrap();
+        assert_eq!(
+            manifest(Some("prod")),
+            "apiVersion: v1\ndata:\n  .dockerconfigjson: e30=\nkind: Secret\nmetadata:\n  creationTimestamp: null\n  \
+             name: my-secret\n  namespace: prod\ntype: kubernetes.io/dockerconfigjson\n"
+        );
+        assert!(!manifest(None).contains("namespace"));
+    }
+
+    #[test]
+    fn tables_gain_columns_as_asked() {
+        let now = 1_764_000_065_000;
+        let plain = table(&[view()], Columns::default(), now).render();
+        assert!(plain.ends_with("my-secret   kubernetes.io/dockerconfigjson   1      65s\n"), "{plain}");
+        let own = Columns { registries: true, ..Columns::default() };
+        let with_registries = table(&[view()], own, now).render();
+        assert!(
+            with_registries
+                .starts_with("NAME        TYPE                             DATA   AGE   REGISTRIES  ")
+        );
+        assert!(
+            with_registries.ends_with(" 65s   https://index.docker.io/v1/   in 2h\n"),
+            "{with_registries}"
+        );
+        let labelled = table(&[view()], Columns { labels: true, ..own }, now).render();
+        assert!(
+            labelled.ends_with("my-secret   kubernetes.io/dockerconfigjson   1      65s   <none>\n"),
+            "{labelled}"
+        );
+        let names = ["a", "b", "c", "d", "e"].map(str::to_owned);
+        assert_eq!(
+            (registries_cell(&names).as_str(), registries_cell(&[]).as_str()),
+            ("a,b,c,+2", "<unknown>")
+        );
+        let all = Columns { region: true, namespace: true, wide: true, ..Columns::default() };
+        let wide = table(&[view()], all, now).render();
+        assert!(wide.starts_with("REGION        NAMESPACE   NAME        TYPE"), "{wide}");
+        assert!(wide.contains("94     2            17         5s        0190a5c2"), "{wide}");
+    }
+}

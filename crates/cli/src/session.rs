@@ -1,0 +1,160 @@
+//! A command's connection to the cluster: its settings, its client and the regions it acts in.
+//!
+//! Commands build wire messages and send them with [`Session::read`] or [`Session::change`].
+//! `objects` has the requests for secrets and pods that several commands share. The client retries.
+
+mod change;
+mod objects;
+
+use std::time::Duration;
+
+use pi_client::regions::{GetRegionRequest, GetRegionResponse, ListRegionsResponse};
+use pi_client::secrets::Consistency;
+use pi_client::settings::{Regions, Settings, Side};
+use pi_client::{CallOptions, Client, Error};
+use pi_types::RegionName;
+
+use crate::args::GlobalArgs;
+use crate::config;
+use crate::failure::{Failure, Result};
+use crate::fanout::{self, Targets};
+use crate::host::Host;
+
+pub use change::{Completion, Source};
+pub use objects::Filter;
+
+/// The largest page, so that a list takes the fewest requests.
+pub const PAGE_SIZE: i32 = pi_types::limits::LIST_PAGE_MAX as i32;
+/// The timeout for reads from one of several regions, if the gateway reports it as down.
+const DOWN_TIMEOUT: Duration = Duration::from_millis(800);
+
+/// Connects to a gateway when it is first used.
+pub struct Session {
+    pub client: Client,
+    pub settings: Settings,
+    pub targets: Targets,
+    /// The name that tokens are signed for.
+    pub cluster_name: String,
+    pub source: Source,
+    /// Regions that get [`DOWN_TIMEOUT`].
+    down: Vec<String>,
+    /// The command line, if it may be shown to the user.
+    typed: Option<String>,
+    pending: std::sync::Arc<change::Pending>,
+}
+
+impl Session {
+    /// Opens a tenant's session.
+    pub async fn open(global: &GlobalArgs, host: &mut Host) -> Result<Session> {
+        Session::open_as(Side::Tenant, global, host).await
+    }
+
+    /// Asks the gateway for the cluster's name and regions only if the settings need them.
+    pub async fn open_as(side: Side, global: &GlobalArgs, host: &mut Host) -> Result<Session> {
+        let mut session = Session::anonymous(config::complete_settings(global, side, host)?)?;
+        session.typed.clone_from(&global.typed);
+        let several = !matches!(session.settings.regions()?, Regions::One(_));
+        let mut cluster = ListRegionsResponse::default();
+        if several || session.settings.asks_for_cluster_name() {
+            match fanout::wait_for(host, "the gateway", session.describe_cluster()).await {
+                // A node that was given instead of a gateway knows only its own region.
+                Err(Error::Refused(_)) if !several => {}
+                answer => cluster = answer?,
+            }
+        }
+        let regions = region_names(&cluster)?;
+        if several && !session.settings.has_timeout() {
+            session.down = cluster.regions.into_iter().filter(|it| !it.available).map(|it| it.name).collect();
+        }
+        session.sign_in(&cluster.cluster)?;
+        session.targets = Targets::resolve(&session.settings, regions)?;
+        Ok(session)
+    }
+
+    /// A session without credential and regions, for [`Session::describe_cluster`].
+    pub fn anonymous(settings: Settings) -> Result<Session> {
+        Ok(Session {
+            client: settings.client()?.connect_lazy()?,
+            settings,
+            targets: Targets::default(),
+            cluster_name: String::new(),
+            source: Source::CommandLine,
+            down: Vec::new(),
+            typed: None,
+            pending: Default::default(),
+        })
+    }
+
+    /// Adds the configured credential. `cluster` is the name that the gateway reported, or empty.
+    pub fn sign_in(&mut self, cluster: &str) -> Result {
+        self.client = self.client.with_credential(self.settings.credential(cluster)?);
+        self.cluster_name = self.settings.cluster_name(cluster);
+        Ok(())
+    }
+
+    /// The namespace to act in.
+    pub fn namespace(&self) -> String {
+        self.settings.namespace().to_string()
+    }
+
+    /// Sends a request that changes nothing. `call` is a method of [`Client`].
+    pub async fn read<R, T>(
+        &self,
+        region: &RegionName,
+        call: impl AsyncFnOnce(&Client, R, CallOptions) -> Result<T, Error>,
+        request: R,
+    ) -> Result<T> {
+        Ok(call(&self.client, request, self.read_options(region.as_str())).await?)
+    }
+
+    fn read_options(&self, region: &str) -> CallOptions {
+        let usual = self.settings.read_timeout();
+        let deadline = if self.down.iter().any(|it| it == region) { usual.min(DOWN_TIMEOUT) } else { usual };
+        CallOptions { deadline: Some(deadline), ..CallOptions::default() }
+    }
+
+    /// The cluster's name, its regions and the gateway's version.
+    pub async fn describe_cluster(&self) -> Result<ListRegionsResponse, Error> {
+        self.client.describe_cluster(self.read_options("")).await
+    }
+
+    /// A region's state, and the caller's roles and quota there. A stale read needs no leader.
+    pub async fn describe_region(&self, region: &RegionName, stale: bool) -> Result<GetRegionResponse> {
+        let request = GetRegionRequest { region: region.to_string(), consistency: consistency(stale) };
+        self.read(region, Client::get_region, request).await
+    }
+}
+
+/// Runs a command to its end. One thread is enough for its few requests.
+pub fn block_on<T>(command: impl Future<Output = Result<T>>) -> Result<T> {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+    runtime.map_err(|cause| Failure::local(format!("cannot start: {cause}")))?.block_on(command)
+}
+
+/// Checks the names of the regions that a gateway lists.
+pub fn region_names(cluster: &ListRegionsResponse) -> Result<Vec<RegionName>> {
+    let invalid = |name: &str, why| Failure::local(format!("the gateway named a region {name:?}: {why}"));
+    cluster.regions.iter().map(|it| it.name.parse().map_err(|why| invalid(&it.name, why))).collect()
+}
+
+/// Reads a whole list. `page` takes a page token, and returns that page and the next token.
+pub async fn all_pages<T>(page: impl AsyncFn(String) -> Result<(Vec<T>, String)>) -> Result<Vec<T>> {
+    let (mut all, mut token) = page(String::new()).await?;
+    while !token.is_empty() {
+        let (items, next) = page(token).await?;
+        all.extend(items);
+        token = next;
+    }
+    Ok(all)
+}
+
+/// A field that every response must have.
+pub fn required<T>(field: Option<T>, name: &str) -> Result<T> {
+    let missing = || format!("the region answered without the {name}: its version does not fit");
+    field.ok_or_else(|| Failure::local(missing()))
+}
+
+/// The value of a request's `consistency`. Secrets and pods use the same numbers.
+fn consistency(stale: bool) -> i32 {
+    i32::from(if stale { Consistency::Stale } else { Consistency::Unspecified })
+}

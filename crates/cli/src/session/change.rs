@@ -1,0 +1,168 @@
+//! Sends changes. The request id is chosen here, so that an unknown outcome always ends with the
+//! command that completes the change, even after Ctrl-C.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicBool, AtomicUsize};
+
+use pi_client::{CallOptions, Client, Error};
+use pi_types::{RegionName, RequestId};
+
+use super::Session;
+use crate::failure::{Failure, Result};
+use crate::object::Id;
+
+/// Exit code of a program that was ended by Ctrl-C.
+const EXIT_INTERRUPTED: i32 = 130;
+
+/// How the user completes a change whose outcome is unknown.
+pub enum Completion {
+    /// With the typed command and the request id.
+    Typed,
+    /// With this command and the request id, because the typed command makes several changes.
+    WithId(String),
+    /// With this command, which can be repeated at any time.
+    Repeat(String),
+    /// This command shows whether the change was made.
+    Look(String),
+    /// There is nothing to complete, because the region only validates the request.
+    DryRun,
+}
+
+/// Where a command's objects come from, which decides their [`Completion`].
+pub enum Source {
+    /// One object, from the command line or as the only one of a file.
+    CommandLine,
+    /// Applied manifests, or labels. Repeating the command does no harm.
+    Applied,
+    /// Several manifests that are created.
+    Created,
+}
+
+/// The changes that were sent and are not answered yet, and the state of Ctrl-C.
+#[derive(Default)]
+pub(super) struct Pending {
+    count: AtomicUsize,
+    has_handler: AtomicBool,
+    /// Ctrl-C was pressed during a change or a series. No further change is sent.
+    is_interrupted: AtomicBool,
+    /// A pending change has handled the last Ctrl-C, which must not end the process as well.
+    is_handled: AtomicBool,
+    /// Several changes are reported together at their end.
+    is_series: AtomicBool,
+}
+
+impl Pending {
+    /// From the first change on, Ctrl-C no longer ends the process by itself. This task ends it,
+    /// unless a change is pending, which then reports its outcome.
+    async fn exit_on_ctrl_c(self: Arc<Self>) {
+        while tokio::signal::ctrl_c().await.is_ok() {
+            let is_handled = self.is_handled.swap(false, Relaxed);
+            // A series stops and prints its outcomes. A second Ctrl-C does not wait for that.
+            let stops_itself = self.is_series.load(Relaxed) && !self.is_interrupted.swap(true, Relaxed);
+            if !is_handled && !stops_itself && self.count.load(Relaxed) == 0 {
+                #[expect(
+                    clippy::disallowed_methods,
+                    reason = "as without a handler; output is not buffered"
+                )]
+                std::process::exit(EXIT_INTERRUPTED);
+            }
+        }
+    }
+
+    fn check_not_interrupted(&self) -> Result {
+        if self.is_interrupted.load(Relaxed) {
+            return Err(Failure::local("interrupted: nothing further was changed"));
+        }
+        Ok(())
+    }
+}
+
+impl Session {
+    /// Sends a change and waits for its answer. `call` is a method of [`Client`].
+    pub async fn change<R, T>(
+        &self,
+        region: &RegionName,
+        completion: Completion,
+        call: impl AsyncFnOnce(&Client, R, CallOptions) -> Result<T, Error>,
+        request: R,
+    ) -> Result<T> {
+        if let Completion::DryRun = completion {
+            return match call(&self.client, request, self.read_options(region.as_str())).await {
+                Err(Error::Unknown { cause, .. }) => Err(Failure::local(format!(
+                    "region {region}: {cause}. It was a dry run: nothing was changed"
+                ))),
+                answer => Ok(answer?),
+            };
+        }
+        let pending = &self.pending;
+        pending.check_not_interrupted()?;
+        if !pending.has_handler.swap(true, Relaxed) {
+            tokio::spawn(Arc::clone(pending).exit_on_ctrl_c());
+        }
+        let request_id = self.settings.request_id().unwrap_or_else(pi_client::new_request_id);
+        let deadline = Some(self.settings.timeout());
+        let options = CallOptions { request_id: Some(request_id), deadline, ..CallOptions::default() };
+        pending.count.fetch_add(1, Relaxed);
+        let answer = tokio::select! {
+            answer = call(&self.client, request, options) => answer,
+            Ok(()) = tokio::signal::ctrl_c() => {
+                pending.is_interrupted.store(true, Relaxed);
+                pending.is_handled.store(true, Relaxed);
+                let (operation, region, cause) = ("change", region.to_string(), "interrupted".to_owned());
+                Err(Error::Unknown { request_id, operation, region, cause })
+            }
+        };
+        pending.count.fetch_sub(1, Relaxed);
+        answer.map_err(|source| {
+            let is_unknown = matches!(source, Error::Unknown { .. });
+            let again = if is_unknown { self.advice(region, request_id, completion) } else { None };
+            Failure::Service { source: Box::new(source), again }
+        })
+    }
+
+    /// Makes one change for each item, in order, until the user interrupts.
+    pub async fn series<I, T>(&self, items: &[I], change: impl AsyncFn(&I) -> Result<T>) -> Vec<Result<T>> {
+        let mut outcomes = Vec::new();
+        for item in items {
+            self.pending.is_series.store(true, Relaxed);
+            if let Err(interrupted) = self.pending.check_not_interrupted() {
+                outcomes.push(Err(interrupted));
+                break;
+            }
+            outcomes.push(change(item).await);
+        }
+        outcomes
+    }
+
+    /// How the creation or update of an object is completed.
+    pub fn completion(&self, Id { kind, namespace, name }: &Id, validate_only: bool) -> Completion {
+        match (&self.source, &self.typed) {
+            _ if validate_only => Completion::DryRun,
+            (Source::CommandLine, _) => Completion::Typed,
+            (Source::Applied, Some(typed)) => Completion::Repeat(typed.clone()),
+            _ => Completion::Look(format!("pi {kind} get {name} -n {namespace}")),
+        }
+    }
+
+    /// The sentence and the command that follow an unknown outcome.
+    fn advice(&self, region: &RegionName, id: RequestId, completion: Completion) -> Option<String> {
+        let input = |command: &str| {
+            let reads_input = command.contains("-stdin") || command.split(' ').any(|word| word == "-");
+            if reads_input { "  # with the same standard input" } else { "" }
+        };
+        let with_id = |command: &str| {
+            let command = format!("{command} -r {region} --request-id {id}{}", input(command));
+            format!("To complete it and learn the outcome, run within 10 minutes:\n  {command}")
+        };
+        Some(match completion {
+            Completion::Typed => with_id(self.typed.as_deref()?),
+            Completion::WithId(command) => with_id(&command),
+            Completion::Repeat(command) => {
+                format!("To complete it, run:\n  {command} -r {region}{}", input(&command))
+            }
+            Completion::Look(command) => format!("To see whether it was, run:\n  {command} -r {region}"),
+            Completion::DryRun => return None,
+        })
+    }
+}

@@ -1,0 +1,112 @@
+//! The requests for secrets and pods that several commands share.
+
+use pi_client::secrets::{self, Secret};
+use pi_client::{Client, pods};
+use pi_types::RegionName;
+use zeroize::Zeroizing;
+
+use super::{PAGE_SIZE, Session, all_pages, consistency, required};
+use crate::args::SelectArgs;
+use crate::failure::Result;
+use crate::object::{Id, Kind, Resource};
+
+/// Which objects a list returns, and how it is read.
+#[derive(Default)]
+pub struct Filter {
+    /// Empty for all namespaces.
+    pub namespace: String,
+    pub selector: String,
+    pub stale: bool,
+    /// Pods come with their manifests.
+    pub with_manifests: bool,
+}
+
+impl Session {
+    /// The objects that `--selector` and `--all-namespaces` choose.
+    pub fn filter(&self, select: &SelectArgs) -> Filter {
+        let namespace = if select.all_namespaces { String::new() } else { self.namespace() };
+        Filter { namespace, selector: select.selector.clone().unwrap_or_default(), ..Filter::default() }
+    }
+
+    /// The object with this name in the session's namespace.
+    pub fn id(&self, kind: Kind, name: &str) -> Id {
+        Id { kind, namespace: self.namespace(), name: name.to_owned() }
+    }
+
+    /// Reads a secret's metadata or a pod.
+    pub async fn get(&self, region: &RegionName, id: &Id, stale: bool) -> Result<Resource> {
+        Ok(match id.kind {
+            Kind::Secret => Resource::Secret(self.get_secret(region, id, stale).await?, None),
+            Kind::Pod => Resource::Pod(self.get_pod(region, id, stale).await?),
+        })
+    }
+
+    /// Reads a secret's metadata.
+    pub async fn get_secret(&self, region: &RegionName, id: &Id, stale: bool) -> Result<Secret> {
+        let (Id { namespace, name, .. }, consistency) = (id.clone(), consistency(stale));
+        let request = secrets::GetRequest { region: region.to_string(), namespace, name, consistency };
+        required(self.read(region, Client::get, request).await?.secret, "secret")
+    }
+
+    /// Reads a pod with its manifest and events.
+    pub async fn get_pod(&self, region: &RegionName, id: &Id, stale: bool) -> Result<pods::Pod> {
+        let (Id { namespace, name, .. }, consistency) = (id.clone(), consistency(stale));
+        let request = pods::GetRequest { region: region.to_string(), namespace, name, consistency };
+        required(self.read(region, Client::get_pod, request).await?.pod, "pod")
+    }
+
+    /// Reads a secret with its payload.
+    pub async fn access(&self, region: &RegionName, id: &Id) -> Result<(Secret, Zeroizing<Vec<u8>>)> {
+        let Id { namespace, name, .. } = id.clone();
+        let request =
+            secrets::AccessRequest { region: region.to_string(), namespace, name, ..Default::default() };
+        let answer = self.read(region, Client::access, request).await?;
+        let payload = Zeroizing::new(answer.payload);
+        Ok((required(answer.secret, "secret")?, payload))
+    }
+
+    /// Lists secrets or pods, ordered by namespace and name.
+    pub async fn list(&self, kind: Kind, region: &RegionName, filter: &Filter) -> Result<Vec<Resource>> {
+        all_pages(async |page_token| match kind {
+            Kind::Secret => {
+                let request = secrets::ListRequest {
+                    region: region.to_string(),
+                    namespace: filter.namespace.clone(),
+                    label_selector: filter.selector.clone(),
+                    page_size: PAGE_SIZE,
+                    page_token,
+                    consistency: consistency(filter.stale),
+                };
+                let page = self.read(region, Client::list, request).await?;
+                let secrets = page.secrets.into_iter().map(|it| Resource::Secret(it, None));
+                Ok((secrets.collect(), page.next_page_token))
+            }
+            Kind::Pod => {
+                let request = pods::ListRequest {
+                    region: region.to_string(),
+                    namespace: filter.namespace.clone(),
+                    label_selector: filter.selector.clone(),
+                    page_size: PAGE_SIZE,
+                    page_token,
+                    consistency: consistency(filter.stale),
+                    with_manifests: filter.with_manifests,
+                };
+                let page = self.read(region, Client::list_pods, request).await?;
+                Ok((page.pods.into_iter().map(Resource::Pod).collect(), page.next_page_token))
+            }
+        })
+        .await
+    }
+
+    /// Changes a secret. Fills in the request's region, namespace and name.
+    pub async fn update(
+        &self,
+        region: &RegionName,
+        id: &Id,
+        change: secrets::UpdateRequest,
+    ) -> Result<secrets::UpdateResponse> {
+        let Id { namespace, name, .. } = id.clone();
+        let request = secrets::UpdateRequest { region: region.to_string(), namespace, name, ..change };
+        self.change(region, self.completion(id, request.validate_only), Client::update, request).await
+    }
+}
