@@ -86,14 +86,14 @@ mod tests {
 
     #[test]
     fn what_editors_put_into_a_file_is_named() {
-        let told = |text: &str| {
+        let message = |text: &str| {
             let mut file = tempfile::NamedTempFile::new().unwrap();
             file.write_all(text.as_bytes()).unwrap();
             load(file.path()).unwrap_err().to_string()
         };
-        let tabs = told("clusters:\n- name: dev\n  cluster:\n\tserver: g:1\n");
+        let tabs = message("clusters:\n- name: dev\n  cluster:\n\tserver: g:1\n");
         assert!(tabs.contains("not with tabs"), "{tabs}");
-        let spaced = told("clusters:\n- name: dev\n\u{a0} cluster:\n    server: g:1\n");
+        let spaced = message("clusters:\n- name: dev\n\u{a0} cluster:\n    server: g:1\n");
         assert!(spaced.contains("non-breaking space"), "{spaced}");
     }
 }

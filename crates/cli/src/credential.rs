@@ -186,8 +186,8 @@ mod tests {
         let mut host = Host::with(Box::new(stdin.as_bytes()), Box::new(err.clone()));
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
         let outcome = runtime.block_on(prepare(&args, &mut host));
-        let said = String::from_utf8(err.0.lock().unwrap().clone()).unwrap();
-        (outcome.map(|it| it.payload.expose().to_vec()).map_err(|it| it.to_string()), said)
+        let stderr = String::from_utf8(err.0.lock().unwrap().clone()).unwrap();
+        (outcome.map(|it| it.payload.expose().to_vec()).map_err(|it| it.to_string()), stderr)
     }
 
     fn named(username: &str) -> CredentialArgs {
@@ -197,12 +197,12 @@ mod tests {
     #[test]
     fn options_give_kubectls_bytes() {
         let args = CredentialArgs { docker_password: Some("pw".parse().unwrap()), ..named("bob") };
-        let (payload, said) = prepared(args, "");
+        let (payload, stderr) = prepared(args, "");
         let expected =
             br#"{"auths":{"https://index.docker.io/v1/":{"username":"bob","password":"pw","auth":"Ym9iOnB3"}}}"#;
         assert_eq!(payload.unwrap(), expected);
-        assert_eq!(said.matches("Warning:").count(), 1, "{said}");
-        assert!(!said.contains("pw\n") && said.contains("process list"), "{said}");
+        assert_eq!(stderr.matches("Warning:").count(), 1, "{stderr}");
+        assert!(!stderr.contains("pw\n") && stderr.contains("process list"), "{stderr}");
     }
 
     #[test]
@@ -246,12 +246,12 @@ mod tests {
                 CredentialArgs { docker_password: Some("x".repeat(length).parse().unwrap()), ..named("AWS") };
             prepared(args, "")
         };
-        let (payload, said) = of_length(2_293);
+        let (payload, stderr) = of_length(2_293);
         assert!(!String::from_utf8(payload.unwrap()).unwrap().contains("\"password\""));
-        assert!(said.contains("note: kubectl's form of this credential has"), "{said}");
-        let (payload, said) = of_length(3_900);
+        assert!(stderr.contains("note: kubectl's form of this credential has"), "{stderr}");
+        let (payload, stderr) = of_length(3_900);
         assert!(String::from_utf8(payload.unwrap()).unwrap().contains("\"password\""));
-        assert!(said.contains("with each password only once"), "{said}");
+        assert!(stderr.contains("with each password only once"), "{stderr}");
         let refused = of_length(4_100).0.unwrap_err();
         assert!(refused.contains("a secret holds at most 4096 bytes: auths["), "{refused}");
     }

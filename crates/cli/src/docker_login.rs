@@ -46,7 +46,7 @@ pub async fn read(host: &mut Host, server: Option<&str>) -> Result<Vec<Credentia
         )));
     }
     let helpers = Helpers { path: host.var("PATH").map(str::to_owned) };
-    let mut login = Login { variable: variable.unwrap_or_default(), config, helpers, notes };
+    let mut login = Sources { variable: variable.unwrap_or_default(), config, helpers, notes };
     let wanted = match server {
         Some(server) => vec![login.one(server)],
         None => login.all().await?,
@@ -90,14 +90,14 @@ struct Wanted {
 }
 
 /// All places in which docker looks.
-struct Login {
+struct Sources {
     variable: Vec<(String, Auth)>,
     config: DockerConfig,
     helpers: Helpers,
     notes: Vec<String>,
 }
 
-impl Login {
+impl Sources {
     /// The keys of the variable and the file.
     fn keys(&self) -> impl Iterator<Item = &str> {
         let auths = self.variable.iter().chain(&self.config.auths).map(|(key, _)| key.as_str());
@@ -320,9 +320,9 @@ fn usable(wanted: &Wanted, auth: &Auth) -> Result<Credential, String> {
 mod tests {
     use super::*;
 
-    fn login(text: &str) -> Login {
+    fn login(text: &str) -> Sources {
         let config = DockerConfig::parse(text).unwrap_or_else(|why| panic!("{why}"));
-        Login { variable: Vec::new(), config, helpers: Helpers { path: None }, notes: Vec::new() }
+        Sources { variable: Vec::new(), config, helpers: Helpers { path: None }, notes: Vec::new() }
     }
 
     #[test]

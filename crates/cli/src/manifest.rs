@@ -73,8 +73,8 @@ impl NewSecret {
 
 /// What is wrong with a text as YAML, and where; `None` when it is valid.
 pub(crate) fn fault(text: &str) -> Option<String> {
-    let wrong = yaml::read(text).err()?;
-    Some(format!("line {}, column {}: {}", wrong.line, wrong.column, wrong.what))
+    let error = yaml::read(text).err()?;
+    Some(format!("line {}, column {}: {}", error.line, error.column, error.what))
 }
 
 /// Reads every object of a source. Documents are counted from 1 and items of a `List` too; empty documents count but

@@ -180,26 +180,26 @@ mod tests {
 
     #[test]
     fn only_a_misspelt_option_is_guessed() {
-        let told = |line: &str| better_message(&parsed(line).unwrap_err()).unwrap_or_default();
+        let message = |line: &str| better_message(&parsed(line).unwrap_err()).unwrap_or_default();
         assert_eq!(
-            told("pi get secrets --all-namespace"),
+            message("pi get secrets --all-namespace"),
             "unknown option --all-namespace: did you mean --all-namespaces?"
         );
-        assert_eq!(told("pi secret list --all"), "unknown option --all; see --help");
-        assert!(!told("pi credential disable pisk_canary").contains("canary"));
+        assert_eq!(message("pi secret list --all"), "unknown option --all; see --help");
+        assert!(!message("pi credential disable pisk_canary").contains("canary"));
     }
 
     #[test]
     fn a_kustomization_is_named_where_kubectl_would_take_one() {
-        let told = better_message(&parsed("pi apply -k dir").unwrap_err()).unwrap_or_default();
-        assert!(told.contains("kubectl kustomize DIR | pi apply -f -"), "{told}");
+        let message = better_message(&parsed("pi apply -k dir").unwrap_err()).unwrap_or_default();
+        assert!(message.contains("kubectl kustomize DIR | pi apply -f -"), "{message}");
     }
 
     #[test]
     fn an_option_that_kubectl_spells_otherwise_is_named() {
-        let told = |line: &str| better_message(&parsed(line).unwrap_err()).unwrap_or_default();
+        let message = |line: &str| better_message(&parsed(line).unwrap_err()).unwrap_or_default();
         assert_eq!(
-            told("pi secret create x --username=canary"),
+            message("pi secret create x --username=canary"),
             "unknown option --username: did you mean --docker-username?"
         );
     }

@@ -22,7 +22,7 @@ pub fn run(command: ConfigCommand, global: &GlobalArgs, host: &mut Host) -> Resu
     let path = path(global, host)?;
     let mut config = load(&path)?;
     let file = path.display();
-    let said = match command {
+    let message = match command {
         ConfigCommand::View { output, raw } => return view(&config, output, raw, host),
         ConfigCommand::GetContexts { output, no_headers } => {
             return get_contexts(&config, output, no_headers, host);
@@ -42,11 +42,11 @@ pub fn run(command: ConfigCommand, global: &GlobalArgs, host: &mut Host) -> Resu
             for secret in secrets.filter(|it| !it.is_empty()) {
                 input::secret_name(secret)?;
             }
-            let said = set_context(&mut config, &name, cluster, global)?;
+            let message = set_context(&mut config, &name, cluster, global)?;
             let context = config.context_entry(&name);
             set(&mut context.pull_secrets, pull_secrets);
             set(&mut context.login_secret, login_secret);
-            said
+            message
         }
         ConfigCommand::UseContext { name, operator } => use_context(&mut config, name, operator)?,
         ConfigCommand::DeleteCredentials { name } => {
@@ -67,7 +67,7 @@ pub fn run(command: ConfigCommand, global: &GlobalArgs, host: &mut Host) -> Resu
         }
     };
     store(&path, &config)?;
-    host.print(typed::connected(&said) + "\n")
+    host.print(typed::connected(&message) + "\n")
 }
 
 fn view(config: &Config, output: Option<Format>, raw: bool, host: &mut Host) -> Result {

@@ -44,20 +44,20 @@ pub async fn run(args: &IntegrateArgs, global: &GlobalArgs, host: &mut Host) -> 
         }
         return check::run(args, host).await;
     }
-    let made = match args.puller {
+    let configuration = match args.puller {
         Puller::Podman => podman(),
         Puller::Kubelet => kubelet(&Source::of(args, global, host).await?)?,
         Puller::Kubernetes => kubernetes(&Source::of(args, global, host).await?)?,
         Puller::Docker | Puller::Containerd => docker(&Source::of(args, global, host).await?, args.puller)?,
     };
     if args.output.is_some() {
-        let value = json!({"configuration": made.text, "notes": made.notes});
+        let value = json!({"configuration": configuration.text, "notes": configuration.notes});
         return host.print(output::json(&value)?);
     }
-    for note in &made.notes {
+    for note in &configuration.notes {
         host.note(&format!("note: {note}"));
     }
-    host.print(made.text)
+    host.print(configuration.text)
 }
 
 /// What configurations are made of.
@@ -91,13 +91,13 @@ impl Source {
         let filter = Filter { namespace: namespace.to_string(), ..Filter::default() };
         let listed = Session::open(global, host).await?.list(Kind::Secret, &region, &filter).await?;
         let secrets: Vec<Secret> = listed.iter().filter_map(Resource::as_secret).cloned().collect();
-        let silent: Vec<&str> =
+        let unknown: Vec<&str> =
             secrets.iter().filter(|it| it.registries.is_empty()).map(|it| it.name.as_str()).collect();
-        if !silent.is_empty() {
+        if !unknown.is_empty() {
             host.warn(&format!(
                 "the registries of {} are not known, because an earlier version stored them. Name them: `pi integrate PROGRAM \
                  REGISTRY`",
-                silent.join(", ")
+                unknown.join(", ")
             ));
         }
         let registries: Vec<String> = secrets.iter().flat_map(|it| it.registries.clone()).collect();
@@ -253,16 +253,16 @@ mod tests {
 
     #[test]
     fn docker_is_told_each_host_once_as_it_asks_for_it_and_patterns_are_named() {
-        let made = docker(&source(), Puller::Docker).unwrap();
+        let configuration = docker(&source(), Puller::Docker).unwrap();
         let expected = json!({"credHelpers": {"https://index.docker.io/v1/": "pi", "nas:5000": "pi", "r.example.com": "pi"}});
-        assert_eq!(serde_json::from_str::<Value>(&made.text).unwrap(), expected);
-        assert!(made.notes[1].starts_with("*.azurecr.io: "), "{}", made.notes[1]);
+        assert_eq!(serde_json::from_str::<Value>(&configuration.text).unwrap(), expected);
+        assert!(configuration.notes[1].starts_with("*.azurecr.io: "), "{}", configuration.notes[1]);
     }
 
     #[test]
     fn a_kubelet_is_told_hosts_and_patterns() {
-        let made = kubelet(&source()).unwrap();
-        let value: Value = serde_saphyr::from_str(&made.text).unwrap();
+        let configuration = kubelet(&source()).unwrap();
+        let value: Value = serde_saphyr::from_str(&configuration.text).unwrap();
         let images = &value["providers"][0]["matchImages"];
         assert_eq!(*images, json!(["docker.io", "nas:5000", "r.example.com", "*.azurecr.io"]));
     }

@@ -18,7 +18,7 @@ use futures::stream::FuturesUnordered;
 use pi_runtime::shutdown;
 
 use self::copies::{Context, Copies};
-use self::kubernetes::{Cluster, Trouble};
+use self::kubernetes::{Cluster, SyncError};
 use self::mirror::Mirror;
 use crate::args::{GlobalArgs, Pair, SyncArgs};
 use crate::failure::{Failure, Result, error_line};
@@ -57,7 +57,7 @@ async fn sync(args: &SyncArgs, global: &GlobalArgs, host: &mut Host) -> Result {
     let region = session.targets.only(
         "pi sync follows one region: a Kubernetes cluster has one secret of each name. Give one with -r",
     )?;
-    let output = &Output { host: RefCell::new(host), troubles: RefCell::default() };
+    let output = &Output { host: RefCell::new(host), errors: RefCell::default() };
     let context = Context { args, session, region, cluster, output };
     let mirror = Mirror::new(args.namespaces.iter().map(|pair| &pair.from));
     let mut copies = FuturesUnordered::new();
@@ -70,10 +70,10 @@ async fn sync(args: &SyncArgs, global: &GlobalArgs, host: &mut Host) -> Result {
     }
 }
 
-/// What the namespaces print, and what is wrong with each: a trouble that many have is told once.
+/// What the namespaces print, and what is wrong with each: an error that many have is told once.
 struct Output<'a> {
     host: RefCell<&'a mut Host>,
-    troubles: RefCell<BTreeMap<String, String>>,
+    errors: RefCell<BTreeMap<String, String>>,
 }
 
 impl Output<'_> {
@@ -86,21 +86,21 @@ impl Output<'_> {
     }
 
     /// A namespace cannot be made equal now.
-    fn trouble(&self, namespace: &str, trouble: &Trouble) {
-        let mut troubles = self.troubles.borrow_mut();
-        let topic = trouble.topic();
-        let is_known = troubles.values().any(|it| *it == topic);
-        troubles.insert(namespace.to_owned(), topic);
+    fn error(&self, namespace: &str, error: &SyncError) {
+        let mut errors = self.errors.borrow_mut();
+        let topic = error.topic();
+        let is_known = errors.values().any(|it| *it == topic);
+        errors.insert(namespace.to_owned(), topic);
         if !is_known {
-            self.note(&format!("{}; trying again", error_line(Some(namespace), trouble)));
+            self.note(&format!("{}; trying again", error_line(Some(namespace), error)));
         }
     }
 
     /// A namespace is equal.
     fn solved(&self, namespace: &str) {
-        let mut troubles = self.troubles.borrow_mut();
-        if let Some(topic) = troubles.remove(namespace)
-            && !troubles.values().any(|it| *it == topic)
+        let mut errors = self.errors.borrow_mut();
+        if let Some(topic) = errors.remove(namespace)
+            && !errors.values().any(|it| *it == topic)
         {
             self.note(&format!("note: {namespace}: solved: {topic}"));
         }

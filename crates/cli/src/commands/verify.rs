@@ -23,7 +23,7 @@ use crate::output;
 use crate::session::Session;
 
 /// How long a registry may take to answer, unless `--request-timeout` says it.
-const PATIENCE: Duration = Duration::from_secs(15);
+const TIMEOUT: Duration = Duration::from_secs(15);
 /// The part of that in which it must take the connection.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 /// More than the authorities of any system have together.
@@ -42,7 +42,7 @@ struct Verifier {
     secret: Id,
     connections: Connections,
     image: Option<Image>,
-    patience: Duration,
+    timeout: Duration,
     now_ms: i64,
 }
 
@@ -50,12 +50,12 @@ struct Verifier {
 pub async fn run(args: &SecretVerifyArgs, global: &GlobalArgs, host: &mut Host) -> Result {
     let name = input::secret_name(&args.name)?;
     let image = args.image.as_deref().map(image).transpose()?;
-    let patience = global.request_timeout.unwrap_or(PATIENCE);
-    let connections = connections(args, patience)?;
+    let timeout = global.request_timeout.unwrap_or(TIMEOUT);
+    let connections = connections(args, timeout)?;
     let session = Session::open(global, host).await?;
     let (secret, targets) = (session.id(Kind::Secret, &name), &session.targets);
     let (payloads, accessed) = targets.gather(host, async |it| session.access(it, &secret).await).await?;
-    let verifier = Verifier { secret, connections, image, patience, now_ms: host.now_ms() };
+    let verifier = Verifier { secret, connections, image, timeout, now_ms: host.now_ms() };
     let mut tally = Tally { done: 0, ..accessed };
     for (region, (_, payload)) in payloads {
         for checked in fanout::wait_for(host, "the registries", verifier.verify(&payload, &region)).await {
@@ -67,12 +67,12 @@ pub async fn run(args: &SecretVerifyArgs, global: &GlobalArgs, host: &mut Host) 
     tally.outcome()
 }
 
-fn connections(args: &SecretVerifyArgs, patience: Duration) -> Result<Connections> {
+fn connections(args: &SecretVerifyArgs, timeout: Duration) -> Result<Connections> {
     let ca = args.registry_ca.as_deref().map(certificates).transpose()?;
     let hosts = args.token_servers.clone();
     let connections = Connections::new(Settings {
         agent: "pi",
-        connect_timeout: patience.min(CONNECT_TIMEOUT),
+        connect_timeout: timeout.min(CONNECT_TIMEOUT),
         ca,
         insecure: args.insecure_registries.clone(),
         token_servers: TokenServers::Listed { hosts, option: "--token-servers" },
@@ -167,8 +167,8 @@ impl Verifier {
             None => (registry_of(login)?, None),
         };
         let checked = check(&self.connections, &registry, wanted, login);
-        tokio::time::timeout(self.patience, checked).await.unwrap_or_else(|_| {
-            let seconds = self.patience.as_secs_f64();
+        tokio::time::timeout(self.timeout, checked).await.unwrap_or_else(|_| {
+            let seconds = self.timeout.as_secs_f64();
             Err(Refused::Failed(format!(
                 "{registry} did not answer within {seconds} s. To wait longer: --request-timeout"
             )))

@@ -118,21 +118,21 @@ impl Source {
         // keep their number. A line that starts with `---` ends a document even inside a block scalar.
         let mut parts = split(text);
         // What comes before a first `---` is no document when it says nothing.
-        if parts.len() > 1 && says_nothing(parts[0].1) {
+        if parts.len() > 1 && is_blank(parts[0].1) {
             parts.remove(0);
         }
         let mut documents = Vec::new();
         for (first_line, document) in parts {
             let index = documents.len() + 1;
-            if says_nothing(document) {
+            if is_blank(document) {
                 documents.push(Node::Null);
                 continue;
             }
-            let parsed = yaml::read(document).map_err(|wrong| {
-                let line = wrong.line + first_line;
+            let parsed = yaml::read(document).map_err(|error| {
+                let line = error.line + first_line;
                 format!(
                     "{}: document {index}: line {line}, column {}: {}",
-                    self.name, wrong.column, wrong.what
+                    self.name, error.column, error.what
                 )
             })?;
             documents.extend(parsed);
@@ -142,7 +142,7 @@ impl Source {
 }
 
 /// True for blank lines, comments and directives.
-fn says_nothing(yaml: &str) -> bool {
+fn is_blank(yaml: &str) -> bool {
     yaml.lines().all(|line| line.trim().is_empty() || line.trim_start().starts_with(['#', '%']))
 }
 

@@ -17,14 +17,14 @@ use super::scalar;
 const ALIASED_BYTES_MAX: usize = 16 * 1024 * 1024;
 
 /// Why a text is not read, and where: line and column, counted from 1.
-pub(super) struct Wrong {
+pub(super) struct ParseError {
     pub(super) line: usize,
     pub(super) column: usize,
     pub(super) what: &'static str,
 }
 
 /// Reads every document of a text.
-pub(super) fn read(text: &str) -> Result<Vec<Node>, Wrong> {
+pub(super) fn read(text: &str) -> Result<Vec<Node>, ParseError> {
     let mut options = Options::default();
     options.set_emit_comments(false);
     let parser = Parser::new_from_str_with_options(text, options);
@@ -52,19 +52,19 @@ struct Reader<'t> {
 type Entries = Vec<(Text, Node, bool)>;
 
 impl<'t> Reader<'t> {
-    fn next(&mut self) -> Result<(Event<'t>, Span), Wrong> {
+    fn next(&mut self) -> Result<(Event<'t>, Span), ParseError> {
         match self.parser.next_event() {
             Some(Ok(event)) => Ok(event),
             Some(Err(error)) => Err(self.explained(&error)),
-            None => Err(Wrong { line: 1, column: 1, what: "not valid YAML" }),
+            None => Err(ParseError { line: 1, column: 1, what: "not valid YAML" }),
         }
     }
 
-    fn node(&mut self, event: Event<'t>, span: Span) -> Result<Node, Wrong> {
+    fn node(&mut self, event: Event<'t>, span: Span) -> Result<Node, ParseError> {
         let (node, anchor) = match event {
             Event::Alias(anchor) => return self.alias(anchor, span),
             Event::Scalar(text, style, anchor, tag) => {
-                (scalar_node(text, style, tag.as_deref()).map_err(|what| wrong(span, what))?, anchor)
+                (scalar_node(text, style, tag.as_deref()).map_err(|what| error_at(span, what))?, anchor)
             }
             Event::SequenceStart(_, anchor, _) => {
                 let mut items = Vec::new();
@@ -77,7 +77,7 @@ impl<'t> Reader<'t> {
                 (Node::Seq(items), anchor)
             }
             Event::MappingStart(_, anchor, _) => (self.mapping()?, anchor),
-            _ => return Err(wrong(span, "not valid YAML")),
+            _ => return Err(error_at(span, "not valid YAML")),
         };
         if anchor != 0 {
             self.anchors.insert(anchor, node.clone());
@@ -85,18 +85,18 @@ impl<'t> Reader<'t> {
         Ok(node)
     }
 
-    fn alias(&mut self, anchor: usize, span: Span) -> Result<Node, Wrong> {
+    fn alias(&mut self, anchor: usize, span: Span) -> Result<Node, ParseError> {
         let Some(node) = self.anchors.get(&anchor) else {
-            return Err(wrong(span, "an alias stands inside of what it names"));
+            return Err(error_at(span, "an alias stands inside of what it names"));
         };
         self.aliased += node.bytes();
         if self.aliased > ALIASED_BYTES_MAX {
-            return Err(wrong(span, "the aliases stand for more than 16 MiB"));
+            return Err(error_at(span, "the aliases stand for more than 16 MiB"));
         }
         Ok(node.clone())
     }
 
-    fn mapping(&mut self) -> Result<Node, Wrong> {
+    fn mapping(&mut self) -> Result<Node, ParseError> {
         let mut entries = Entries::new();
         loop {
             let (event, span) = self.next()?;
@@ -105,17 +105,17 @@ impl<'t> Reader<'t> {
                 Event::Scalar(text, ScalarStyle::Plain, _, None) if text == "<<" => {
                     let (event, span) = self.next()?;
                     let merged = self.node(event, span)?;
-                    merge(&mut entries, merged).map_err(|what| wrong(span, what))?;
+                    merge(&mut entries, merged).map_err(|what| error_at(span, what))?;
                     continue;
                 }
                 Event::Scalar(text, ScalarStyle::Plain, 0, None) => {
-                    scalar::key(&text).map_err(|what| wrong(span, what))?
+                    scalar::key(&text).map_err(|what| error_at(span, what))?
                 }
                 event => match self.node(event, span)? {
                     Node::String(text) => text.to_string(),
                     Node::Bool(value) => value.to_string(),
                     Node::Number(number) => number.to_string(),
-                    _ => return Err(wrong(span, "a key must be text")),
+                    _ => return Err(error_at(span, "a key must be text")),
                 },
             };
             let (event, span) = self.next()?;
@@ -130,7 +130,7 @@ impl<'t> Reader<'t> {
     }
 
     /// The parser's error, in words for causes that editors and browsers leave behind. It never quotes the text.
-    fn explained(&self, error: &ScanError) -> Wrong {
+    fn explained(&self, error: &ScanError) -> ParseError {
         let (line, column) = (error.marker().line(), error.marker().col() + 1);
         let near = self.text.lines().skip(line.saturating_sub(2)).take(2);
         let has = |c: char| near.clone().any(|line| line.contains(c));
@@ -145,12 +145,12 @@ impl<'t> Reader<'t> {
             _ if has('\t') => "not valid YAML: indent with spaces, not with tabs",
             _ => "not valid YAML",
         };
-        Wrong { line, column, what }
+        ParseError { line, column, what }
     }
 }
 
-fn wrong(span: Span, what: &'static str) -> Wrong {
-    Wrong { line: span.start.line(), column: span.start.col() + 1, what }
+fn error_at(span: Span, what: &'static str) -> ParseError {
+    ParseError { line: span.start.line(), column: span.start.col() + 1, what }
 }
 
 fn scalar_node(text: Cow<'_, str>, style: ScalarStyle, tag: Option<&Tag>) -> Result<Node, &'static str> {

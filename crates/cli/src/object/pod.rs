@@ -193,7 +193,7 @@ mod tests {
 
     use pi_types::pod::{Condition, ConditionStatus, EventKind};
 
-    fn view() -> Pod {
+    fn pod() -> Pod {
         let scheduled = Condition {
             kind: "PodScheduled".to_owned(),
             status: ConditionStatus::False,
@@ -220,10 +220,10 @@ mod tests {
     fn a_pods_table_is_kubectls() {
         let now = 1_764_000_065_000;
         assert_eq!(
-            table(&[view()], Columns::default(), now).render(),
+            table(&[pod()], Columns::default(), now).render(),
             "NAME   READY   STATUS    RESTARTS   AGE\nfoo    0/1     Pending   0          65s\n"
         );
-        let mut waiting = view();
+        let mut waiting = pod();
         let status = waiting.status.as_mut().unwrap();
         status.node_name = "m1".to_owned();
         status.reason = "PullSecretsNotReady".to_owned();
@@ -236,7 +236,7 @@ mod tests {
 
     #[test]
     fn describe_tells_containers_conditions_and_events() {
-        let mut described = view();
+        let mut described = pod();
         let event = Event {
             kind: EventKind::Warning,
             reason: "FailedScheduling".to_owned(),
@@ -262,7 +262,7 @@ mod tests {
 
     #[test]
     fn an_object_is_the_manifest_with_what_the_region_knows() {
-        let value = existing(&view()).unwrap().value;
+        let value = existing(&pod()).unwrap().value;
         assert_eq!(value["spec"]["tolerations"], json!([]));
         assert_eq!(value["metadata"]["namespace"], "awesomeapps");
         assert_eq!(value["status"]["phase"], "Pending");

@@ -122,7 +122,7 @@ mod tests {
 
     use super::*;
 
-    fn view() -> Secret {
+    fn secret() -> Secret {
         Secret {
             region: "us-central1".to_owned(),
             namespace: "default".to_owned(),
@@ -144,12 +144,12 @@ mod tests {
     #[test]
     fn describe_has_kubectls_layout() {
         assert_eq!(
-            describe(&view(), false, 1_764_000_000_000),
+            describe(&secret(), false, 1_764_000_000_000),
             "Name:         my-secret\nNamespace:    default\nLabels:       <none>\nAnnotations:  <none>\n\
              Registries:   https://index.docker.io/v1/\nExpires:      in 3h (2025-11-24T19:00:00Z)\n\n\
              Type:  kubernetes.io/dockerconfigjson\n\nData\n====\n.dockerconfigjson:  94 bytes\n"
         );
-        let mut labelled = view();
+        let mut labelled = secret();
         labelled.labels = BTreeMap::from([("a".into(), "1".into()), ("b".into(), "2".into())]);
         labelled.annotations = BTreeMap::from([("note".into(), "x y".into())]);
         (labelled.registries, labelled.expire_time_ms) = (Vec::new(), 0);
@@ -161,16 +161,16 @@ mod tests {
 
     #[test]
     fn data_appears_only_with_the_payload() {
-        let without = output::json(&existing(&view(), None).value).unwrap();
+        let without = output::json(&existing(&secret(), None).value).unwrap();
         assert!(!without.contains("\"data\""), "{without}");
-        let with = output::sorted_yaml(existing(&view(), Some(b"{}")).value).unwrap();
+        let with = output::sorted_yaml(existing(&secret(), Some(b"{}")).value).unwrap();
         assert!(with.contains("data:\n  .dockerconfigjson: e30=\n"), "{with}");
     }
 
     #[test]
     fn an_existing_object_shows_where_it_is_and_what_it_is_at() {
         assert_eq!(
-            output::sorted_yaml(existing(&view(), None).value).unwrap(),
+            output::sorted_yaml(existing(&secret(), None).value).unwrap(),
             "apiVersion: v1\nkind: Secret\nmetadata:\n  creationTimestamp: \"2025-11-24T16:00:00Z\"\n  \
              expirationTimestamp: \"2025-11-24T19:00:00Z\"\n  generation: 2\n  name: my-secret\n  namespace: default\n  \
              region: us-central1\n  registries:\n  - https://index.docker.io/v1/\n  resourceVersion: \"17\"\n  \
@@ -181,7 +181,7 @@ mod tests {
     #[test]
     fn a_manifest_for_kubernetes_has_nothing_that_only_regions_write() {
         let manifest =
-            |namespace| output::sorted_yaml(for_kubernetes(&view(), namespace, Some(b"{}")).value).unwrap();
+            |namespace| output::sorted_yaml(for_kubernetes(&secret(), namespace, Some(b"{}")).value).unwrap();
         assert_eq!(
             manifest(Some("prod")),
             "apiVersion: v1\ndata:\n  .dockerconfigjson: e30=\nkind: Secret\nmetadata:\n  creationTimestamp: null\n  \
@@ -193,10 +193,10 @@ mod tests {
     #[test]
     fn tables_gain_columns_as_asked() {
         let now = 1_764_000_065_000;
-        let plain = table(&[view()], Columns::default(), now).render();
+        let plain = table(&[secret()], Columns::default(), now).render();
         assert!(plain.ends_with("my-secret   kubernetes.io/dockerconfigjson   1      65s\n"), "{plain}");
         let own = Columns { registries: true, ..Columns::default() };
-        let with_registries = table(&[view()], own, now).render();
+        let with_registries = table(&[secret()], own, now).render();
         assert!(
             with_registries
                 .starts_with("NAME        TYPE                             DATA   AGE   REGISTRIES  ")
@@ -205,7 +205,7 @@ mod tests {
             with_registries.ends_with(" 65s   https://index.docker.io/v1/   in 2h\n"),
             "{with_registries}"
         );
-        let labelled = table(&[view()], Columns { labels: true, ..own }, now).render();
+        let labelled = table(&[secret()], Columns { labels: true, ..own }, now).render();
         assert!(
             labelled.ends_with("my-secret   kubernetes.io/dockerconfigjson   1      65s   <none>\n"),
             "{labelled}"
@@ -216,7 +216,7 @@ mod tests {
             ("a,b,c,+2", "<unknown>")
         );
         let all = Columns { region: true, namespace: true, wide: true, ..Columns::default() };
-        let wide = table(&[view()], all, now).render();
+        let wide = table(&[secret()], all, now).render();
         assert!(wide.starts_with("REGION        NAMESPACE   NAME        TYPE"), "{wide}");
         assert!(wide.contains("94     2            17         5s        0190a5c2"), "{wide}");
     }

@@ -126,7 +126,7 @@ fn roles(credential: &Credential) -> Vec<String> {
 mod tests {
     use super::*;
 
-    fn view(access_key: &str, disabled: bool, create_time_ms: i64) -> Credential {
+    fn credential(access_key: &str, disabled: bool, create_time_ms: i64) -> Credential {
         let grant =
             pi_client::admin::TenantGrant { tenant: "acme".into(), roles: vec![wire_role(Role::Admin)] };
         Credential {
@@ -143,8 +143,8 @@ mod tests {
     fn a_credential_has_one_line_where_regions_agree_and_several_where_they_do_not() {
         let region = |name: &str| name.parse::<RegionName>().unwrap();
         let rows = merged(vec![
-            (region("eu"), vec![view("PIAKA", false, 5_000), view("PIAKB", false, 0)]),
-            (region("us"), vec![view("PIAKA", false, 3_000), view("PIAKB", true, 0)]),
+            (region("eu"), vec![credential("PIAKA", false, 5_000), credential("PIAKB", false, 0)]),
+            (region("us"), vec![credential("PIAKA", false, 3_000), credential("PIAKB", true, 0)]),
         ]);
         assert_eq!(
             table(&rows, Some(2), 8_000).render(),

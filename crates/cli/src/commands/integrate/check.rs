@@ -52,8 +52,7 @@ impl Check {
 /// What a plugin that succeeded wrote.
 struct Answer {
     out: Zeroizing<Vec<u8>>,
-    /// To standard error.
-    said: String,
+    stderr: String,
 }
 
 /// How a program starts its plugin.
@@ -94,8 +93,8 @@ async fn helper(args: &IntegrateArgs, host: &Host) -> Vec<Check> {
     let directories = std::env::split_paths(host.var("PATH").unwrap_or_default()).collect::<Vec<_>>();
     let found = executable(&program, &directories, "PATH");
     let configured = match args.puller {
-        Puller::Podman => podman_names_it(host).map(|file| (file, Vec::new())),
-        _ => docker_names_it(host, &args.registries),
+        Puller::Podman => check_podman_config(host).map(|file| (file, Vec::new())),
+        _ => check_docker_config(host, &args.registries),
     };
     let mut checks = vec![
         Check::new("plugin", found.as_ref().map(|it| it.display())),
@@ -115,7 +114,7 @@ async fn helper(args: &IntegrateArgs, host: &Host) -> Vec<Check> {
     for registry in registries {
         let answer = plugin("get").ask(asked_by_docker(&registry)).await;
         let found = answer.and_then(|answer| {
-            let answer: Helped =
+            let answer: HelperAnswer =
                 serde_json::from_slice(&answer.out).map_err(|_| "not a credential".to_owned())?;
             Ok(format!("user {}", answer.username))
         });
@@ -131,7 +130,7 @@ async fn list(helper: &Plugin, checks: &mut Vec<Check>) -> Result<Vec<String>, S
     let listed: BTreeMap<String, String> =
         serde_json::from_slice(&answer.out).map_err(|_| failed("not a list of registries"))?;
     // Docker's protocol has no field for these, so the helper prints them to standard error.
-    let left_out: Vec<_> = answer.said.lines().filter_map(|it| it.split_once(" is left out: ")).collect();
+    let left_out: Vec<_> = answer.stderr.lines().filter_map(|it| it.split_once(" is left out: ")).collect();
     if listed.is_empty() && left_out.is_empty() {
         return Err("no secret has a credential for a registry: `pi secret list -A`".to_owned());
     }
@@ -142,13 +141,13 @@ async fn list(helper: &Plugin, checks: &mut Vec<Check>) -> Result<Vec<String>, S
 }
 
 #[derive(Deserialize)]
-struct Helped {
+struct HelperAnswer {
     #[serde(rename = "Username")]
     username: String,
 }
 
 /// The file in which Docker finds the helper's name, and the registries that it stands for there.
-fn docker_names_it(host: &Host, wanted: &[String]) -> Result<(String, Vec<String>), String> {
+fn check_docker_config(host: &Host, wanted: &[String]) -> Result<(String, Vec<String>), String> {
     let (file, DockerConfig { helpers, store, .. }) =
         docker_login::read_config(host).map_err(|it| it.to_string())?;
     let file = file.display();
@@ -170,7 +169,7 @@ fn docker_names_it(host: &Host, wanted: &[String]) -> Result<(String, Vec<String
 }
 
 /// The file in which Podman finds the helper's name. Of several files that name helpers the last one counts.
-fn podman_names_it(host: &Host) -> Result<String, String> {
+fn check_podman_config(host: &Host) -> Result<String, String> {
     #[derive(Deserialize)]
     #[serde(rename_all = "kebab-case")]
     struct Registries {
@@ -314,11 +313,11 @@ impl Plugin {
         let ended = ended.map_err(|_| format!("{path} did not end within {} s", PLUGIN_TIMEOUT.as_secs()))?;
         let output = ended.map_err(|cause| format!("{path} cannot be run: {}", pi_client::plain(&cause)))?;
         let out = Zeroizing::new(output.stdout);
-        let said = String::from_utf8_lossy(&output.stderr);
+        let stderr = String::from_utf8_lossy(&output.stderr);
         if output.status.success() {
-            return Ok(Answer { out, said: said.into_owned() });
+            return Ok(Answer { out, stderr: stderr.into_owned() });
         }
-        let said = said.trim();
-        Err(said.split_once(": ").map_or(said, |(_, text)| text).to_owned())
+        let stderr = stderr.trim();
+        Err(stderr.split_once(": ").map_or(stderr, |(_, text)| text).to_owned())
     }
 }

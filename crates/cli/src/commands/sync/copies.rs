@@ -14,7 +14,7 @@ use rand::rngs::SmallRng;
 use tokio::sync::watch;
 
 use super::Output;
-use super::kubernetes::{Cluster, Trouble};
+use super::kubernetes::{Cluster, SyncError};
 use super::mirror::{Secrets, Wanted};
 use super::plan::Source;
 use crate::args::SyncArgs;
@@ -22,7 +22,7 @@ use crate::failure::{Failure, Result};
 use crate::session::Session;
 
 /// How soon a change that others made in Kubernetes is found.
-const LOOK_AGAIN: Duration = Duration::from_secs(60);
+const RESYNC_EVERY: Duration = Duration::from_secs(60);
 /// The longest delay after a failure.
 const DELAY_MAX: Duration = Duration::from_secs(10);
 
@@ -65,8 +65,8 @@ impl<'a> Copies<'a> {
             let wanted = secrets.borrow_and_update().clone();
             let pause = match wanted {
                 // The region has not told them yet.
-                None => LOOK_AGAIN,
-                Some(wanted) => match self.align(&wanted).await {
+                None => RESYNC_EVERY,
+                Some(wanted) => match self.reconcile(&wanted).await {
                     Ok(()) => {
                         output.solved(self.namespace);
                         if std::mem::take(&mut is_first) {
@@ -78,14 +78,16 @@ impl<'a> Copies<'a> {
                             ));
                         }
                         delays.reset();
-                        LOOK_AGAIN
+                        RESYNC_EVERY
                     }
-                    Err(Trouble::Pi(failure)) if !failure.retryable() && !failure.is(PAYLOAD_UNREADABLE) => {
+                    Err(SyncError::Pi(failure))
+                        if !failure.retryable() && !failure.is(PAYLOAD_UNREADABLE) =>
+                    {
                         return failure;
                     }
-                    Err(trouble) => {
-                        if !trouble.is_overtaken() {
-                            output.trouble(self.namespace, &trouble);
+                    Err(error) => {
+                        if !error.is_conflict() {
+                            output.error(self.namespace, &error);
                         }
                         delays.next_delay()
                     }
@@ -98,9 +100,9 @@ impl<'a> Copies<'a> {
 
     /// Makes the namespace equal. One change that Kubernetes refuses does not keep the others from
     /// being made.
-    async fn align(&mut self, wanted: &Secrets) -> Result<(), Trouble> {
+    async fn reconcile(&mut self, wanted: &Secrets) -> Result<(), SyncError> {
         let present = self.context.cluster.secrets(self.namespace).await?;
-        let mut refused = Refused(None);
+        let mut deferred = DeferredError(None);
         // Those that service accounts may name.
         let mut names = BTreeSet::new();
         for (name, secret) in wanted {
@@ -108,11 +110,11 @@ impl<'a> Copies<'a> {
             if let Some(copy) = copy
                 && Source::of(copy).as_ref() != Some(&self.source)
             {
-                self.leave(name, copy);
+                self.warn_of_foreign(name, copy);
                 continue;
             }
             self.foreign.remove(name);
-            let version = refused.unless(self.write(secret, copy).await)?.flatten();
+            let version = deferred.defer(self.write(secret, copy).await)?.flatten();
             if version.is_some() || copy.is_some() {
                 names.insert(name.clone());
             }
@@ -129,34 +131,35 @@ impl<'a> Copies<'a> {
         }
         // Before the secrets go, so that no account names one that is missing.
         for account in &self.context.args.service_accounts {
-            refused.unless(self.name_in(account.as_str(), &names).await)?;
+            deferred.defer(self.update_account(account.as_str(), &names).await)?;
         }
         self.versions.retain(|name, _| names.contains(name));
         if !self.context.args.keep {
             for (name, copy) in deleted {
                 let delete = self.context.cluster.delete(self.namespace, name, copy).await;
-                if refused.unless(delete)? == Some(true) {
-                    self.did(&format!("secret/{name} deleted"))?;
+                if deferred.defer(delete)? == Some(true) {
+                    self.print_change(&format!("secret/{name} deleted"))?;
                 }
             }
         }
-        refused.0.map_or(Ok(()), Err)
+        deferred.0.map_or(Ok(()), Err)
     }
 
     /// Creates or changes a copy where needed; its version. `None` when the secret was deleted in
     /// Pi meanwhile.
-    async fn write(&self, secret: &Wanted, copy: Option<&ObjectMeta>) -> Result<Option<String>, Trouble> {
+    async fn write(&self, secret: &Wanted, copy: Option<&ObjectMeta>) -> Result<Option<String>, SyncError> {
         let Context { session, region, cluster, .. } = *self.context;
-        let name = &secret.view.name;
+        let name = &secret.metadata.name;
         let Some(copy) = copy else {
             let Some(payload) = secret.payload(session, region).await? else { return Ok(None) };
-            let version = cluster.create(self.namespace, &self.source.copy(&secret.view, payload)).await?;
-            self.did(&format!("secret/{name} created"))?;
+            let version =
+                cluster.create(self.namespace, &self.source.copy(&secret.metadata, payload)).await?;
+            self.print_change(&format!("secret/{name} created"))?;
             return Ok(Some(version));
         };
         let present = copy.resource_version.clone().unwrap_or_default();
         let is_touched = self.versions.get(name).is_some_and(|version| *version != present);
-        let Some(change) = self.source.change(&secret.view, copy, is_touched) else {
+        let Some(change) = self.source.change(&secret.metadata, copy, is_touched) else {
             return Ok(Some(present));
         };
         let payload = match change.needs_payload {
@@ -169,24 +172,24 @@ impl<'a> Copies<'a> {
         let version = cluster.change(self.namespace, name, change.patch(payload)).await?;
         // Others may have changed what no copy needs to have.
         if version != present {
-            self.did(&format!("secret/{name} updated"))?;
+            self.print_change(&format!("secret/{name} updated"))?;
         }
         Ok(Some(version))
     }
 
     /// Has a service account name these secrets.
-    async fn name_in(&self, account: &str, names: &BTreeSet<String>) -> Result<(), Trouble> {
+    async fn update_account(&self, account: &str, names: &BTreeSet<String>) -> Result<(), SyncError> {
         let cluster = self.context.cluster;
         let present = cluster.account(self.namespace, account).await?;
         if let Some(change) = self.source.account_change(&present, names) {
             cluster.change_account(self.namespace, account, change).await?;
-            self.did(&format!("serviceaccount/{account} updated"))?;
+            self.print_change(&format!("serviceaccount/{account} updated"))?;
         }
         Ok(())
     }
 
     /// Reports, once, that a Secret of others has the name of one of Pi's.
-    fn leave(&mut self, name: &str, copy: &ObjectMeta) {
+    fn warn_of_foreign(&mut self, name: &str, copy: &ObjectMeta) {
         if self.foreign.insert(name.to_owned()) {
             let namespace = self.namespace;
             let whose = match Source::of(copy) {
@@ -202,24 +205,24 @@ impl<'a> Copies<'a> {
         }
     }
 
-    fn did(&self, what: &str) -> Result {
+    fn print_change(&self, what: &str) -> Result {
         self.context.output.print(&format!("{}: {what}\n", self.namespace))
     }
 }
 
-/// The first trouble of a pass that one object had.
-struct Refused(Option<Trouble>);
+/// The first error of a pass that one object had.
+struct DeferredError(Option<SyncError>);
 
-impl Refused {
-    /// Keeps such a trouble for later; any other one ends the pass.
-    fn unless<T>(&mut self, outcome: Result<T, Trouble>) -> Result<Option<T>, Trouble> {
+impl DeferredError {
+    /// Keeps such an error for later; any other one ends the pass.
+    fn defer<T>(&mut self, outcome: Result<T, SyncError>) -> Result<Option<T>, SyncError> {
         match outcome {
             Ok(value) => Ok(Some(value)),
-            Err(trouble) if trouble.is_of_one() => {
-                self.0.get_or_insert(trouble);
+            Err(error) if error.affects_one_object() => {
+                self.0.get_or_insert(error);
                 Ok(None)
             }
-            Err(trouble) => Err(trouble),
+            Err(error) => Err(error),
         }
     }
 }

@@ -21,16 +21,16 @@ use tokio::sync::Semaphore;
 use crate::failure::{Failure, Result};
 
 /// How long one request may take.
-const PATIENCE: Duration = Duration::from_secs(10);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 /// Requests at the same time, however many namespaces there are.
 const REQUESTS_MAX: usize = 8;
 
 /// Why a Secret or service account in Kubernetes is not as it should be.
 #[derive(Debug, thiserror::Error)]
-pub enum Trouble {
+pub enum SyncError {
     /// No answer, or one that says nothing of the request.
     #[error("cannot reach Kubernetes at {server}: {cause}")]
-    Unreached { server: String, cause: String },
+    Unreachable { server: String, cause: String },
     /// Kubernetes refused this one request.
     #[error("Kubernetes refused a change: {message}")]
     Refused { code: u16, message: String },
@@ -39,27 +39,27 @@ pub enum Trouble {
     Pi(#[from] Failure),
 }
 
-impl Trouble {
+impl SyncError {
     /// Somebody changed the object after it was read, or it is gone: looking again helps.
-    pub fn is_overtaken(&self) -> bool {
-        matches!(self, Trouble::Refused { code: 409, .. })
+    pub fn is_conflict(&self) -> bool {
+        matches!(self, SyncError::Refused { code: 409, .. })
     }
 
     /// Whether only one object cannot be made equal.
-    pub fn is_of_one(&self) -> bool {
+    pub fn affects_one_object(&self) -> bool {
         match self {
-            Trouble::Refused { .. } => true,
-            Trouble::Pi(failure) => failure.is(pi_client::reason::PAYLOAD_UNREADABLE),
-            Trouble::Unreached { .. } => false,
+            SyncError::Refused { .. } => true,
+            SyncError::Pi(failure) => failure.is(pi_client::reason::PAYLOAD_UNREADABLE),
+            SyncError::Unreachable { .. } => false,
         }
     }
 
     /// What stays the same while it lasts; the cause may change with each attempt.
     pub fn topic(&self) -> String {
         match self {
-            Trouble::Unreached { server, .. } => format!("cannot reach Kubernetes at {server}"),
-            Trouble::Refused { .. } => self.to_string(),
-            Trouble::Pi(_) => "cannot read payloads from Pi".to_owned(),
+            SyncError::Unreachable { server, .. } => format!("cannot reach Kubernetes at {server}"),
+            SyncError::Refused { .. } => self.to_string(),
+            SyncError::Pi(_) => "cannot read payloads from Pi".to_owned(),
         }
     }
 }
@@ -68,7 +68,7 @@ impl Trouble {
 pub struct Cluster {
     client: Client,
     server: String,
-    places: Semaphore,
+    permits: Semaphore,
 }
 
 impl Cluster {
@@ -84,18 +84,18 @@ impl Cluster {
             })?,
         };
         check_security(&config)?;
-        config.connect_timeout = Some(PATIENCE);
+        config.connect_timeout = Some(REQUEST_TIMEOUT);
         // What fails is tried again here, after looking at what is there.
         config.default_retry = false;
         let server = config.cluster_url.to_string().trim_end_matches('/').to_owned();
         let client = Client::try_from(config).map_err(|cause| {
             Failure::local(format!("cannot use the credential for {server}: {}", innermost(&cause)))
         })?;
-        Ok(Cluster { client, server, places: Semaphore::new(REQUESTS_MAX) })
+        Ok(Cluster { client, server, permits: Semaphore::new(REQUESTS_MAX) })
     }
 
     /// What is known of all Secrets of a namespace, by name, without their data.
-    pub async fn secrets(&self, namespace: &str) -> Result<BTreeMap<String, ObjectMeta>, Trouble> {
+    pub async fn secrets(&self, namespace: &str) -> Result<BTreeMap<String, ObjectMeta>, SyncError> {
         let api = self.api::<Secret>(namespace);
         let list = self.ask(api.list_metadata(&ListParams::default())).await?;
         let named = |it: ObjectMeta| Some((it.name.clone()?, it));
@@ -103,37 +103,37 @@ impl Cluster {
     }
 
     /// Creates a Secret; its version.
-    pub async fn create(&self, namespace: &str, secret: &Secret) -> Result<String, Trouble> {
+    pub async fn create(&self, namespace: &str, secret: &Secret) -> Result<String, SyncError> {
         let created = self.ask(self.api(namespace).create(&PostParams::default(), secret)).await?;
         Ok(created.metadata.resource_version.unwrap_or_default())
     }
 
     /// Changes a Secret by a JSON merge patch; its version then.
-    pub async fn change(&self, namespace: &str, name: &str, patch: Value) -> Result<String, Trouble> {
+    pub async fn change(&self, namespace: &str, name: &str, patch: Value) -> Result<String, SyncError> {
         let api = self.api::<Secret>(namespace);
         let changed = self.ask(api.patch(name, &PatchParams::default(), &Patch::Merge(patch))).await?;
         Ok(changed.metadata.resource_version.unwrap_or_default())
     }
 
     /// Deletes a Secret, if it still is as it was seen. False when it was gone.
-    pub async fn delete(&self, namespace: &str, name: &str, seen: &ObjectMeta) -> Result<bool, Trouble> {
+    pub async fn delete(&self, namespace: &str, name: &str, seen: &ObjectMeta) -> Result<bool, SyncError> {
         let preconditions =
             Preconditions { uid: seen.uid.clone(), resource_version: seen.resource_version.clone() };
         let params = DeleteParams { preconditions: Some(preconditions), ..DeleteParams::default() };
         match self.ask(self.api::<Secret>(namespace).delete(name, &params)).await {
             Ok(_) => Ok(true),
-            Err(Trouble::Refused { code: 404, .. }) => Ok(false),
-            Err(trouble) => Err(trouble),
+            Err(SyncError::Refused { code: 404, .. }) => Ok(false),
+            Err(error) => Err(error),
         }
     }
 
     /// A service account.
-    pub async fn account(&self, namespace: &str, name: &str) -> Result<ServiceAccount, Trouble> {
+    pub async fn account(&self, namespace: &str, name: &str) -> Result<ServiceAccount, SyncError> {
         self.ask(self.api(namespace).get(name)).await
     }
 
     /// Changes a service account by a JSON merge patch.
-    pub async fn change_account(&self, namespace: &str, name: &str, patch: Value) -> Result<(), Trouble> {
+    pub async fn change_account(&self, namespace: &str, name: &str, patch: Value) -> Result<(), SyncError> {
         let api = self.api::<ServiceAccount>(namespace);
         self.ask(api.patch(name, &PatchParams::default(), &Patch::Merge(patch))).await.map(drop)
     }
@@ -145,19 +145,19 @@ impl Cluster {
         Api::namespaced(self.client.clone(), namespace)
     }
 
-    async fn ask<T>(&self, answer: impl Future<Output = kube::Result<T>>) -> Result<T, Trouble> {
-        let unreached = |cause| Trouble::Unreached { server: self.server.clone(), cause };
-        let _place = self.places.acquire().await;
-        match tokio::time::timeout(PATIENCE, answer).await {
+    async fn ask<T>(&self, answer: impl Future<Output = kube::Result<T>>) -> Result<T, SyncError> {
+        let unreachable = |cause| SyncError::Unreachable { server: self.server.clone(), cause };
+        let _permit = self.permits.acquire().await;
+        match tokio::time::timeout(REQUEST_TIMEOUT, answer).await {
             Ok(Ok(answer)) => Ok(answer),
             Ok(Err(kube::Error::Api(status))) if status.code == 429 || status.code >= 500 => {
-                Err(unreached(format!("it answers {}: {}", status.code, status.message)))
+                Err(unreachable(format!("it answers {}: {}", status.code, status.message)))
             }
             Ok(Err(kube::Error::Api(status))) => {
-                Err(Trouble::Refused { code: status.code, message: status.message })
+                Err(SyncError::Refused { code: status.code, message: status.message })
             }
-            Ok(Err(error)) => Err(unreached(innermost(&error))),
-            Err(_) => Err(unreached(format!("no answer within {} s", PATIENCE.as_secs()))),
+            Ok(Err(error)) => Err(unreachable(innermost(&error))),
+            Err(_) => Err(unreachable(format!("no answer within {} s", REQUEST_TIMEOUT.as_secs()))),
         }
     }
 }

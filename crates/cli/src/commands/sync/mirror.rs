@@ -24,15 +24,18 @@ pub type Secrets = BTreeMap<String, Wanted>;
 /// A secret, and its payload once it was needed.
 #[derive(Clone)]
 pub struct Wanted {
-    pub view: Secret,
+    pub metadata: Secret,
     payload: Arc<OnceCell<Zeroizing<Vec<u8>>>>,
 }
 
 impl Wanted {
     /// The payload; `None` when the secret was deleted, of which the watch will tell.
     pub async fn payload(&self, session: &Session, region: &RegionName) -> Result<Option<&[u8]>> {
-        let id =
-            Id { kind: Kind::Secret, namespace: self.view.namespace.clone(), name: self.view.name.clone() };
+        let id = Id {
+            kind: Kind::Secret,
+            namespace: self.metadata.namespace.clone(),
+            name: self.metadata.name.clone(),
+        };
         let access = || async { session.access(region, &id).await.map(|(_, payload)| payload) };
         match self.payload.get_or_try_init(access).await {
             Ok(payload) => Ok(Some(payload)),
@@ -41,9 +44,9 @@ impl Wanted {
         }
     }
 
-    fn has_payload_of(&self, view: &Secret) -> bool {
-        let own = payload_id(&self.view.uid, self.view.generation, self.view.revision);
-        own == payload_id(&view.uid, view.generation, view.revision)
+    fn has_payload_of(&self, metadata: &Secret) -> bool {
+        let own = payload_id(&self.metadata.uid, self.metadata.generation, self.metadata.revision);
+        own == payload_id(&metadata.uid, metadata.generation, metadata.revision)
     }
 }
 
@@ -100,9 +103,9 @@ impl Mirror {
                 present.clear();
             }
             match (event.kind(), event.secret, &mut present) {
-                (Event::Existing | Event::Created | Event::Updated, Some(view), Some(present)) => {
-                    let secrets = present.entry(view.namespace.clone()).or_default();
-                    secrets.insert(view.name.clone(), self.wanted(view));
+                (Event::Existing | Event::Created | Event::Updated, Some(metadata), Some(present)) => {
+                    let secrets = present.entry(metadata.namespace.clone()).or_default();
+                    secrets.insert(metadata.name.clone(), self.wanted(metadata));
                 }
                 (Event::Synced, _, Some(_)) => {
                     let mut present = present.take().unwrap_or_default();
@@ -110,14 +113,14 @@ impl Mirror {
                         secrets.send_replace(Some(present.remove(namespace).unwrap_or_default()));
                     }
                 }
-                (Event::Existing | Event::Created | Event::Updated, Some(view), None) => {
-                    let wanted = self.wanted(view);
-                    self.change(&wanted.view.namespace.clone(), |secrets| {
-                        secrets.insert(wanted.view.name.clone(), wanted);
+                (Event::Existing | Event::Created | Event::Updated, Some(metadata), None) => {
+                    let wanted = self.wanted(metadata);
+                    self.change(&wanted.metadata.namespace.clone(), |secrets| {
+                        secrets.insert(wanted.metadata.name.clone(), wanted);
                     });
                 }
-                (Event::Deleted, Some(view), None) => self.change(&view.namespace, |secrets| {
-                    secrets.remove(&view.name);
+                (Event::Deleted, Some(metadata), None) => self.change(&metadata.namespace, |secrets| {
+                    secrets.remove(&metadata.name);
                 }),
                 _ => {}
             }
@@ -131,12 +134,12 @@ impl Mirror {
     }
 
     /// With the payload that is known already, if the secret still has it.
-    fn wanted(&self, view: Secret) -> Wanted {
-        let known = self.0.get(&view.namespace).and_then(|secrets| {
+    fn wanted(&self, metadata: Secret) -> Wanted {
+        let known = self.0.get(&metadata.namespace).and_then(|secrets| {
             let secrets = secrets.borrow();
-            let known = secrets.as_ref()?.get(&view.name)?;
-            known.has_payload_of(&view).then(|| Arc::clone(&known.payload))
+            let known = secrets.as_ref()?.get(&metadata.name)?;
+            known.has_payload_of(&metadata).then(|| Arc::clone(&known.payload))
         });
-        Wanted { view, payload: known.unwrap_or_default() }
+        Wanted { metadata, payload: known.unwrap_or_default() }
     }
 }

@@ -43,11 +43,11 @@ impl Source {
     }
 
     /// The copy of a secret that is not in Kubernetes yet.
-    pub fn copy(&self, view: &PiSecret, payload: &[u8]) -> Secret {
+    pub fn copy(&self, original: &PiSecret, payload: &[u8]) -> Secret {
         let metadata = ObjectMeta {
-            name: Some(view.name.clone()),
-            labels: Some(self.labels(view)),
-            annotations: Some(annotations(view)),
+            name: Some(original.name.clone()),
+            labels: Some(self.labels(original)),
+            annotations: Some(annotations(original)),
             ..ObjectMeta::default()
         };
         let data = BTreeMap::from([(PAYLOAD_KEY.to_owned(), ByteString(payload.to_vec()))]);
@@ -56,21 +56,21 @@ impl Source {
 
     /// What has to change in an existing copy. `is_touched`: others changed it since this sync last
     /// saw it.
-    pub fn change(&self, view: &PiSecret, copy: &ObjectMeta, is_touched: bool) -> Option<Change> {
+    pub fn change(&self, original: &PiSecret, copy: &ObjectMeta, is_touched: bool) -> Option<Change> {
         let of = |key| copy.annotations.as_ref().and_then(|it| it.get(key)).map_or("", String::as_str);
         let (generation, revision) = (of(GENERATION).parse().unwrap_or(0), of(REVISION).parse().unwrap_or(0));
         let is_other_payload = payload_id(of(UID), generation, revision)
-            != payload_id(&view.uid, view.generation, view.revision);
-        if revision == view.revision && !is_other_payload && !is_touched {
+            != payload_id(&original.uid, original.generation, original.revision);
+        if revision == original.revision && !is_other_payload && !is_touched {
             return None;
         }
         // Labels that other programs added stay until Pi's change.
-        let is_exact = revision != view.revision;
+        let is_exact = revision != original.revision;
         let metadata = json!({
             // Kubernetes refuses the change if the Secret is at another version by then.
             "resourceVersion": copy.resource_version,
-            "labels": difference(copy.labels.as_ref(), &self.labels(view), is_exact),
-            "annotations": difference(copy.annotations.as_ref(), &annotations(view), is_exact),
+            "labels": difference(copy.labels.as_ref(), &self.labels(original), is_exact),
+            "annotations": difference(copy.annotations.as_ref(), &annotations(original), is_exact),
         });
         Some(Change { metadata, needs_payload: is_other_payload || is_touched })
     }
@@ -102,10 +102,10 @@ impl Source {
         }))
     }
 
-    fn labels(&self, view: &PiSecret) -> Map {
+    fn labels(&self, original: &PiSecret) -> Map {
         let own = [(REGION, &self.region), (NAMESPACE, &self.namespace)];
         let own = own.map(|(key, value)| (key.to_owned(), value.clone()));
-        view.labels.clone().into_iter().chain(own).collect()
+        original.labels.clone().into_iter().chain(own).collect()
     }
 }
 
@@ -128,13 +128,13 @@ impl Change {
     }
 }
 
-fn annotations(view: &PiSecret) -> Map {
+fn annotations(original: &PiSecret) -> Map {
     let own = [
-        (UID, view.uid.clone()),
-        (GENERATION, view.generation.to_string()),
-        (REVISION, view.revision.to_string()),
+        (UID, original.uid.clone()),
+        (GENERATION, original.generation.to_string()),
+        (REVISION, original.revision.to_string()),
     ];
-    view.annotations.clone().into_iter().chain(own.map(|(key, value)| (key.to_owned(), value))).collect()
+    original.annotations.clone().into_iter().chain(own.map(|(key, value)| (key.to_owned(), value))).collect()
 }
 
 /// The entries to set, and with `is_exact` those to remove, as `null`.

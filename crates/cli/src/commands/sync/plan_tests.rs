@@ -12,7 +12,7 @@ fn map(entries: &[(&str, &str)]) -> Map {
     entries.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned())).collect()
 }
 
-fn view() -> PiSecret {
+fn original() -> PiSecret {
     PiSecret {
         region: "us-central1".to_owned(),
         namespace: "prod".to_owned(),
@@ -27,19 +27,19 @@ fn view() -> PiSecret {
 }
 
 fn copy() -> ObjectMeta {
-    ObjectMeta { resource_version: Some("5".to_owned()), ..source().copy(&view(), b"{}").metadata }
+    ObjectMeta { resource_version: Some("5".to_owned()), ..source().copy(&original(), b"{}").metadata }
 }
 
 #[test]
 fn a_copy_is_known_by_its_labels_and_needs_no_change() {
     assert_eq!(Source::of(&copy()), Some(source()));
     assert_eq!(Source::of(&ObjectMeta::default()), None);
-    assert_eq!(source().change(&view(), &copy(), false), None);
+    assert_eq!(source().change(&original(), &copy(), false), None);
 }
 
 #[test]
 fn only_another_payload_is_accessed_again() {
-    let relabelled = PiSecret { revision: 18, labels: map(&[("tier", "1")]), ..view() };
+    let relabelled = PiSecret { revision: 18, labels: map(&[("tier", "1")]), ..original() };
     let change = source().change(&relabelled, &copy(), false).unwrap();
     assert!(!change.needs_payload);
     assert_eq!(
@@ -51,10 +51,10 @@ fn only_another_payload_is_accessed_again() {
         }})
     );
     for other in [
-        PiSecret { revision: 18, generation: 3, ..view() },
-        PiSecret { revision: 18, uid: "u2".to_owned(), ..view() },
+        PiSecret { revision: 18, generation: 3, ..original() },
+        PiSecret { revision: 18, uid: "u2".to_owned(), ..original() },
         // The region was restored from a backup.
-        PiSecret { revision: 18 + (1 << 32), ..view() },
+        PiSecret { revision: 18 + (1 << 32), ..original() },
     ] {
         let change = source().change(&other, &copy(), false).unwrap();
         assert!(change.needs_payload, "{other:?}");
@@ -67,7 +67,7 @@ fn a_copy_that_others_changed_is_written_again_and_keeps_their_labels() {
     let mut touched = copy();
     touched.labels.get_or_insert_default().insert("theirs".to_owned(), "1".to_owned());
     touched.annotations.get_or_insert_default().remove("note");
-    let change = source().change(&view(), &touched, true).unwrap();
+    let change = source().change(&original(), &touched, true).unwrap();
     assert!(change.needs_payload);
     let patch = change.patch(None);
     assert_eq!(patch["metadata"]["labels"], json!({}));
