@@ -83,12 +83,12 @@ fn without_a_file_the_keys_are_the_output_and_lines_go_to_standard_error() {
 fn a_region_that_is_away_is_told_later_and_repeating_changes_nothing_where_it_is_known() {
     let (home, fake) = operator(&["eu-west1"]);
     let create = ["credential", "create", "alice", "--tenant=acme", "--role=admin", "--output=a.yaml"];
-    let ran = home.pi(&[&create[..], &["--request-timeout=300ms"]].concat());
+    let ran = home.pi(&[&create[..], &["--request-timeout=60s"]].concat());
     assert_eq!(ran.code, 3, "{ran:?}");
     assert!(ran.out.starts_with("us-central1: credential/PIAK"), "{}", ran.out);
     assert!(ran.err.contains("error: eu-west1: ") && ran.err.contains("no leader"), "{}", ran.err);
     assert!(ran.err.contains("'pi credential create --resume a.yaml'"), "{}", ran.err);
-    let list = home.pi(&["credential", "list", "--request-timeout=300ms"]);
+    let list = home.pi(&["credential", "list", "--request-timeout=60s"]);
     assert_eq!(list.code, 3, "{list:?}");
 
     fake.up("eu-west1");
@@ -108,7 +108,7 @@ fn a_region_that_is_away_is_told_later_and_repeating_changes_nothing_where_it_is
 fn a_credential_that_no_region_took_leaves_nothing_behind() {
     let (home, _) = operator(&[]);
     let config = std::fs::read_to_string(home.path(".pi/config")).unwrap();
-    let create = ["credential", "create", "alice", "--tenant=acme", "--role=admin", "--request-timeout=1s"];
+    let create = ["credential", "create", "alice", "--tenant=acme", "--role=admin", "--request-timeout=60s"];
     let places = [&["--output=a.yaml"][..], &["--set-credentials=alice"], &[]];
     for place in places {
         let ran = home.pi(&[&create[..], place, &["--context=tenant"]].concat());

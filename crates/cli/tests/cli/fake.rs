@@ -3,8 +3,9 @@
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
+use std::time::Duration;
 
 use pi_proto::admin::v1::credentials_server::CredentialsServer;
 use pi_proto::admin::v1::members_server::MembersServer;
@@ -37,6 +38,10 @@ pub struct Fake {
     pub hanging: Arc<AtomicBool>,
     /// The versions that the gateway and the regions report.
     pub versions: Arc<Mutex<(&'static str, &'static str)>>,
+    /// How many payloads were returned.
+    pub accesses: Arc<AtomicUsize>,
+    /// The timeouts of the requests for regions that were down.
+    pub down_timeouts: Arc<Mutex<Vec<Duration>>>,
     revision: Arc<Mutex<u64>>,
     names: Vec<String>,
     pub address: SocketAddr,
@@ -56,6 +61,8 @@ impl Fake {
             forgets_changes: Arc::default(),
             hanging: Arc::default(),
             versions: Arc::default(),
+            accesses: Arc::default(),
+            down_timeouts: Arc::default(),
             revision: Arc::new(Mutex::new(0)),
             names: names.iter().map(|it| (*it).to_owned()).collect(),
             address: listener.local_addr().unwrap(),
@@ -93,6 +100,9 @@ impl Fake {
         match self.state.lock().unwrap().get_mut(region) {
             Some(secrets) => work(secrets).map(Response::new),
             None => {
+                let timeout = authorization.get("grpc-timeout");
+                let timeout = timeout.and_then(|it| pi_proto::timeout::parse(it.as_bytes()));
+                self.down_timeouts.lock().unwrap().extend(timeout);
                 Err(status(Code::Unavailable, reason::NO_LEADER, "no leader", &[]).not_proposed(None).build())
             }
         }
@@ -225,6 +235,7 @@ impl Secrets for Fake {
             let found = stored
                 .get(&key(&request.namespace, &request.name))
                 .ok_or_else(|| not_found(&request.name))?;
+            self.accesses.fetch_add(1, Ordering::Relaxed);
             Ok(secrets::AccessResponse {
                 secret: Some(found.0.clone()),
                 payload: found.1.clone(),

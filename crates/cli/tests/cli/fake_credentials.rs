@@ -1,6 +1,7 @@
 //! The gateway in memory, its API credentials: stored per region, for the operator `ops` alone.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use pi_proto::admin::v1::credentials_server::Credentials;
 use pi_proto::admin::v1::*;
@@ -25,7 +26,8 @@ impl Fake {
         }
         if !self.is_up(region) {
             let down = status(Code::Unavailable, reason::NO_LEADER, "no leader", &[]);
-            return Err(down.not_proposed(None).build());
+            // The delay exceeds every timeout, so the client gives up after one attempt.
+            return Err(down.retry_after(Duration::from_secs(7_200)).not_proposed(None).build());
         }
         work(self.credentials.lock().unwrap().entry(region.to_owned()).or_default()).map(Response::new)
     }

@@ -1,5 +1,6 @@
 //! What users of kubectl type, and what protects users from themselves, against a gateway in memory.
 
+use std::io::Write as _;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
@@ -34,6 +35,38 @@ fn a_new_password_keeps_registry_and_username() {
     assert_eq!(logins(&home, "x"), ["quay.io=bob"]);
     let payload = home.pi(&["secret", "get", "x", "--reveal"]).out;
     assert!(payload.contains(r#""password":"new","email":"b@c.d""#), "{payload}");
+}
+
+#[test]
+fn an_update_reads_the_payload_once() {
+    let fake = Fake::start(&["us-central1"], &[]);
+    let home = home_of(&fake);
+    let server = "--docker-server=127.0.0.1:1";
+    create(&home, "x", &[server]);
+    let update = ["secret", "update", "x", "--docker-password-stdin"];
+    let user = "--docker-username=al";
+    for (at, more) in [&[][..], &[user], &[user, "--merge"], &[user, server]].into_iter().enumerate() {
+        home.pi_stdin(&[&update[..], more].concat(), &format!("new{at}")).prints("secret/x updated\n");
+        assert_eq!(fake.accesses.swap(0, Ordering::Relaxed), 1, "{more:?}");
+    }
+}
+
+#[test]
+fn a_login_that_is_added_while_a_password_is_typed_stays() {
+    let fake = Fake::start(&["us-central1"], &[]);
+    let home = home_of(&fake);
+    create(&home, "x", &["--docker-server=127.0.0.1:1"]);
+    let update = ["secret", "update", "x", "--docker-password-stdin"];
+    let mut waiting = home.start(&update, home.directory.path());
+    let deadline = Instant::now() + Duration::from_secs(60);
+    while fake.accesses.load(Ordering::Relaxed) == 0 && Instant::now() < deadline {
+        std::thread::sleep(Duration::from_millis(10));
+    }
+    let other = ["--docker-server=127.0.0.1:2", "--docker-username=al", "--merge"];
+    home.pi_stdin(&[&update[..], &other].concat(), "pw\n").prints("secret/x updated\n");
+    waiting.stdin.take().unwrap().write_all(b"new\n").unwrap();
+    assert_eq!(waiting.wait_with_output().unwrap().stdout, b"secret/x updated\n");
+    assert_eq!(logins(&home, "x"), ["127.0.0.1:1=bob", "127.0.0.1:2=al"]);
 }
 
 #[test]
@@ -197,9 +230,9 @@ fn rows_of_healthy_regions_do_not_wait_for_one_that_is_down() {
     let fake = Fake::start(&["eu-west1", "us-central1"], &["eu-west1"]);
     let home = home_of(&fake);
     create(&home, "x", &[]);
-    let begun = Instant::now();
     let ran = home.pi(&["get", "secrets", "--all-regions"]);
-    assert!(begun.elapsed() < Duration::from_secs(3), "{:?}", begun.elapsed());
+    let longest = fake.down_timeouts.lock().unwrap().iter().max().copied().unwrap();
+    assert!(longest < Duration::from_secs(1), "{longest:?}");
     assert!(ran.code == 3 && ran.out.contains("us-central1   x "), "{ran:?}");
     assert!(ran.err.contains("error: eu-west1: region eu-west1 has no leader"), "{}", ran.err);
 }
