@@ -96,7 +96,7 @@ impl Targets {
         Ok(tally)
     }
 
-    /// Reads from each region. Returns the answers in the order of the regions, and prints failures.
+    /// Reads from each region. Returns the answers in their order, and prints failures.
     pub async fn gather<T>(
         &self,
         host: &mut Host,

@@ -67,7 +67,7 @@ impl Logins {
         let (Some((_, Node::Map(auths))), Some(new)) = (auths, new.entries()) else {
             return Err(Failure::local(unreadable));
         };
-        // A registry may have several spellings. One that stayed would keep its old password in use.
+        // A registry may have several spellings. One that stayed would keep its old password.
         let is_replaced = |old: &Text| new.iter().any(|(new, _)| same(old, new));
         let at = auths.iter().position(|(old, _)| is_replaced(old)).unwrap_or(auths.len());
         auths.retain(|(old, _)| !is_replaced(old));

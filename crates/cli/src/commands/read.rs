@@ -188,7 +188,7 @@ impl Query {
         let (Resource::Secret(it, _), Some(Format::Kubernetes)) = (resource, self.read.output) else {
             return resource.object();
         };
-        // As with `kubectl create --dry-run`, a manifest has a namespace only if the user chose one.
+        // As in `kubectl create --dry-run`, a manifest has a namespace only if the user chose one.
         let is_chosen = self.session.settings.namespace_given().is_some() || self.read.select.all_namespaces;
         Ok(secret::for_kubernetes(it, is_chosen.then_some(&it.namespace), resource.payload()))
     }
