@@ -61,22 +61,15 @@ pub enum Caller {
     },
 }
 
-impl From<CredentialRecord> for Caller {
+impl From<&CredentialRecord> for Caller {
     /// Ignores `disabled`: the verifier refuses such a credential, and `apply` must look itself.
-    fn from(record: CredentialRecord) -> Self {
-        let name = record.principal;
-        match record.grant {
+    fn from(record: &CredentialRecord) -> Self {
+        let name = record.principal.clone();
+        match record.grant.clone() {
             Grant::Tenant { tenant, roles } => Self::Tenant { tenant, name, roles },
             Grant::Kubelet { node_name, region } => Self::Kubelet { name, node_name, region },
             Grant::Operator => Self::Operator { name },
         }
-    }
-}
-
-impl From<&CredentialRecord> for Caller {
-    /// As for a record by value.
-    fn from(record: &CredentialRecord) -> Self {
-        Self::from(record.clone())
     }
 }
 
@@ -91,13 +84,11 @@ macro_rules! actions {
             pub const ALL: &[Self] = &[$(Self::$action),*];
 
             /// The action in records and metrics; never renamed.
-            #[must_use]
             pub const fn record_name(self) -> &'static str {
                 match self { $(Self::$action => $record_name,)* }
             }
 
             /// The action in words, for error texts: "may not …".
-            #[must_use]
             pub const fn words(self) -> &'static str {
                 match self { $(Self::$action => $words,)* }
             }
@@ -176,47 +167,67 @@ actions! {
     Forward "forward" => "forward requests",
 }
 
+/// The kind of resource that an action applies to.
+enum On {
+    Secret,
+    Pod,
+    Node,
+    Tenant,
+    Region,
+    /// Credentials belong to a tenant, or to the region for kubelets and operators.
+    TenantOrRegion,
+}
+
+/// A kind of caller that may perform an action.
+#[derive(Clone, Copy)]
+enum Who {
+    /// Needs no credential.
+    Anyone,
+    /// A tenant's user with this role, on the tenant's own resources.
+    User(Role),
+    /// A kubelet, on its own machine, that machine's pods and the secrets that they name.
+    Kubelet,
+    Operator,
+    Gateway,
+    Node,
+}
+
 impl Action {
-    /// The least role that lets a tenant's user do it; `None`: no role does. Others may include it ([`Role::includes`]).
-    #[must_use]
-    pub const fn role(self) -> Option<Role> {
+    /// The table of permissions. Everything that it does not list is denied. A row lists the
+    /// least role first.
+    const fn rule(self) -> (On, &'static [Who]) {
+        use {Action::*, Role::*, Who::*};
         match self {
-            Self::CreateSecret
-            | Self::UpdateSecret
-            | Self::DeleteSecret
-            | Self::CreatePod
-            | Self::DeletePod => Some(Role::Writer),
-            Self::GetSecret
-            | Self::ListSecrets
-            | Self::WatchSecrets
-            | Self::GetPod
-            | Self::ListPods
-            | Self::WatchPods
-            // Three roles do; this one is the least.
-            | Self::GetRegion => Some(Role::MetadataReader),
-            Self::AccessSecret => Some(Role::Accessor),
-            Self::AccessImage => Some(Role::Puller),
-            // Operators make a tenant's credentials; the tenant sees them.
-            Self::ListCredentials => Some(Role::Admin),
-            Self::SetPodStatus
-            | Self::RegisterNode
-            | Self::Heartbeat
-            | Self::WatchNode
-            | Self::ListNodes
-            | Self::DeleteNode
-            | Self::ListRegions
-            | Self::Bootstrap
-            | Self::SetQuota
-            | Self::ReadStatus
-            | Self::CreateCredential
-            | Self::ChangeCredential
-            | Self::DeleteCredential
-            | Self::RotateKey
-            | Self::ChangeMembership
-            | Self::Backup
-            | Self::Raft
-            | Self::GetMembers
-            | Self::Forward => None,
+            CreateSecret | UpdateSecret | DeleteSecret => (On::Secret, &[User(Writer)]),
+            GetSecret => (On::Secret, &[User(MetadataReader)]),
+            AccessSecret => (On::Secret, &[User(Accessor), Kubelet]),
+            AccessImage => (On::Tenant, &[User(Puller)]),
+            ListSecrets | WatchSecrets | ListPods | WatchPods => (On::Tenant, &[User(MetadataReader)]),
+            CreatePod | DeletePod => (On::Pod, &[User(Writer)]),
+            GetPod => (On::Pod, &[User(MetadataReader)]),
+            SetPodStatus => (On::Pod, &[Kubelet]),
+            RegisterNode | Heartbeat | WatchNode => (On::Node, &[Kubelet]),
+            ListNodes | DeleteNode | Bootstrap | ReadStatus | RotateKey | ChangeMembership | Backup => {
+                (On::Region, &[Operator])
+            }
+            ListRegions => (On::Region, &[Anyone]),
+            GetRegion => {
+                (On::Region, &[User(MetadataReader), User(Writer), User(Accessor), Kubelet, Operator])
+            }
+            SetQuota => (On::Tenant, &[Operator]),
+            CreateCredential | ChangeCredential | DeleteCredential => (On::TenantOrRegion, &[Operator]),
+            // Operators create a tenant's credentials; the tenant only sees them.
+            ListCredentials => (On::TenantOrRegion, &[User(Admin), Operator]),
+            Raft => (On::Region, &[Node]),
+            GetMembers | Forward => (On::Region, &[Gateway]),
+        }
+    }
+
+    /// The least role that allows a tenant's user the action, if any does.
+    pub const fn role(self) -> Option<Role> {
+        match self.rule() {
+            (_, [Who::User(role), ..]) => Some(*role),
+            _ => None,
         }
     }
 }
@@ -252,10 +263,13 @@ pub enum Resource<'a> {
 }
 
 impl Resource<'_> {
-    const fn tenant(&self) -> Option<&TenantId> {
+    fn is(&self, kind: On) -> bool {
         match self {
-            Self::Region | Self::Node(_) => None,
-            Self::Tenant(tenant) | Self::Secret { tenant, .. } | Self::Pod { tenant, .. } => Some(tenant),
+            Self::Region => matches!(kind, On::Region | On::TenantOrRegion),
+            Self::Tenant(_) => matches!(kind, On::Tenant | On::TenantOrRegion),
+            Self::Secret { .. } => matches!(kind, On::Secret),
+            Self::Pod { .. } => matches!(kind, On::Pod),
+            Self::Node(_) => matches!(kind, On::Node),
         }
     }
 }
@@ -322,137 +336,52 @@ pub fn decide(
 /// [`decide`], for who knows that the caller is of this region, if it is of one: the state machine, which keeps its own
 /// region's credentials only.
 pub fn decide_here(caller: &Caller, action: Action, resource: &Resource<'_>, pods: &dyn Pods) -> Decision {
-    if !fits(action, resource) {
+    let (kind, allowed) = action.rule();
+    // A resource of the wrong kind is a bug in the service.
+    if !resource.is(kind) {
         return Decision::Deny;
     }
-    if action == Action::ListRegions {
-        // Public: answered before anybody is identified.
-        return Decision::Allow;
+    for who in allowed {
+        return match (who, caller) {
+            // The role comes first: without it, the answer does not depend on the resource's owner.
+            (Who::User(role), Caller::Tenant { tenant, roles, .. }) if roles.allow(*role) => {
+                for_tenant(tenant, action, resource)
+            }
+            (Who::Kubelet, Caller::Kubelet { node_name, .. }) => for_kubelet(node_name, resource, pods),
+            (Who::Anyone, _)
+            | (Who::Operator, Caller::Operator { .. })
+            | (Who::Gateway, Caller::Gateway { .. })
+            | (Who::Node, Caller::Node { .. }) => Decision::Allow,
+            _ => continue,
+        };
     }
-    match caller {
-        Caller::Anonymous => Decision::Deny,
-        Caller::Tenant { tenant, roles, .. } => for_tenant(tenant, *roles, action, resource),
-        Caller::Kubelet { node_name, .. } => allow_if(for_kubelet(node_name, action, resource, pods)),
-        Caller::Operator { .. } => allow_if(for_operator(action)),
-        Caller::Gateway { .. } => allow_if(matches!(action, Action::GetMembers | Action::Forward)),
-        Caller::Node { .. } => allow_if(matches!(action, Action::Raft)),
-    }
+    Decision::Deny
 }
 
-/// Whether the action acts on that kind of thing. A service that asks for another has a mistake, and gets nothing.
-const fn fits(action: Action, resource: &Resource<'_>) -> bool {
-    match action {
-        Action::CreateSecret
-        | Action::GetSecret
-        | Action::AccessSecret
-        | Action::UpdateSecret
-        | Action::DeleteSecret => matches!(resource, Resource::Secret { .. }),
-        Action::CreatePod | Action::GetPod | Action::DeletePod | Action::SetPodStatus => {
-            matches!(resource, Resource::Pod { .. })
-        }
-        Action::AccessImage
-        | Action::ListSecrets
-        | Action::WatchSecrets
-        | Action::ListPods
-        | Action::WatchPods
-        | Action::SetQuota => matches!(resource, Resource::Tenant(_)),
-        Action::RegisterNode | Action::Heartbeat | Action::WatchNode => matches!(resource, Resource::Node(_)),
-        // Of one tenant, or of kubelets and operators.
-        Action::CreateCredential
-        | Action::ListCredentials
-        | Action::ChangeCredential
-        | Action::DeleteCredential => matches!(resource, Resource::Tenant(_) | Resource::Region),
-        Action::ListNodes
-        | Action::DeleteNode
-        | Action::ListRegions
-        | Action::GetRegion
-        | Action::Bootstrap
-        | Action::ReadStatus
-        | Action::RotateKey
-        | Action::ChangeMembership
-        | Action::Backup
-        | Action::Raft
-        | Action::GetMembers
-        | Action::Forward => matches!(resource, Resource::Region),
-    }
-}
-
-const fn allow_if(allowed: bool) -> Decision {
-    if allowed { Decision::Allow } else { Decision::Deny }
-}
-
-/// Roles first: without the role the answer is the same for one's own and for others' things.
-fn for_tenant(own: &TenantId, roles: Roles, action: Action, resource: &Resource<'_>) -> Decision {
-    let may_as = |needed: Role| {
-        let mut held = Role::ALL.into_iter().filter(|role| roles.contains(*role));
-        held.any(|role| role.includes(needed))
+fn for_tenant(own: &TenantId, action: Action, resource: &Resource<'_>) -> Decision {
+    let owner = match *resource {
+        Resource::Tenant(tenant) | Resource::Secret { tenant, .. } | Resource::Pod { tenant, .. } => tenant,
+        Resource::Region if action == Action::GetRegion => return Decision::Allow,
+        Resource::Region | Resource::Node(_) => return Decision::Deny,
     };
-    if action == Action::GetRegion {
-        // Whoever has another role than that of a puller, which allows one thing alone.
-        return allow_if([Role::Writer, Role::MetadataReader, Role::Accessor].into_iter().any(may_as));
-    }
-    let allowed = action.role().is_some_and(may_as);
-    match (allowed, resource.tenant()) {
-        (false, _) | (true, None) => Decision::Deny,
-        (true, Some(tenant)) if tenant == own => Decision::Allow,
-        // What is to be made is absent anyway.
-        (true, Some(_)) if matches!(action, Action::CreateSecret | Action::CreatePod) => Decision::Deny,
-        (true, Some(_)) => Decision::DenyAsAbsent,
-    }
-}
-
-/// A kubelet acts on its own machine, and on what the pods bound to that name. PERMISSION_DENIED either way: it has no
-/// business to learn whether the rest exists.
-fn for_kubelet(node: &NodeName, action: Action, resource: &Resource<'_>, pods: &dyn Pods) -> bool {
-    match (action, resource) {
-        (Action::AccessSecret, Resource::Secret { tenant, namespace, name, pod_uid: Some(uid) }) => {
-            pods.pods_name(node, tenant, namespace, name, *uid)
-        }
-        (Action::SetPodStatus, Resource::Pod { tenant, uid: Some(uid) }) => pods.bound_to(node, tenant, *uid),
-        (Action::RegisterNode | Action::Heartbeat | Action::WatchNode, Resource::Node(named)) => {
-            *named == node
-        }
-        (Action::GetRegion, _) => true,
-        _ => false,
-    }
-}
-
-/// Operators run regions. Written out, so that a new action must be decided here.
-const fn for_operator(action: Action) -> bool {
     match action {
-        Action::ListRegions
-        | Action::GetRegion
-        | Action::ListNodes
-        | Action::DeleteNode
-        | Action::Bootstrap
-        | Action::SetQuota
-        | Action::ReadStatus
-        | Action::CreateCredential
-        | Action::ListCredentials
-        | Action::ChangeCredential
-        | Action::DeleteCredential
-        | Action::RotateKey
-        | Action::ChangeMembership
-        | Action::Backup => true,
-        Action::CreateSecret
-        | Action::GetSecret
-        | Action::AccessSecret
-        | Action::AccessImage
-        | Action::ListSecrets
-        | Action::UpdateSecret
-        | Action::DeleteSecret
-        | Action::WatchSecrets
-        | Action::CreatePod
-        | Action::GetPod
-        | Action::ListPods
-        | Action::DeletePod
-        | Action::WatchPods
-        | Action::SetPodStatus
-        | Action::RegisterNode
-        | Action::Heartbeat
-        | Action::WatchNode
-        | Action::Raft
-        | Action::GetMembers
-        | Action::Forward => false,
+        _ if owner == own => Decision::Allow,
+        // "Not found" would make no sense as the answer to a create.
+        Action::CreateSecret | Action::CreatePod => Decision::Deny,
+        _ => Decision::DenyAsAbsent,
     }
+}
+
+/// Never answers [`Decision::DenyAsAbsent`]: a kubelet must not learn what else exists.
+fn for_kubelet(node: &NodeName, resource: &Resource<'_>, pods: &dyn Pods) -> Decision {
+    let is_allowed = match *resource {
+        Resource::Secret { tenant, namespace, name, pod_uid } => {
+            pod_uid.is_some_and(|uid| pods.pods_name(node, tenant, namespace, name, uid))
+        }
+        Resource::Pod { tenant, uid } => uid.is_some_and(|uid| pods.bound_to(node, tenant, uid)),
+        Resource::Node(named) => named == node,
+        Resource::Region => true,
+        Resource::Tenant(_) => false,
+    };
+    if is_allowed { Decision::Allow } else { Decision::Deny }
 }

@@ -10,9 +10,12 @@ use std::str::FromStr;
 
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use minicbor::{Decode, Encode};
 
-use crate::{Invalid, PrincipalName, RegionName, SecretName, TenantId};
+use crate::{PrincipalName, RegionName, TenantId};
 
+pub use crate::Invalid as InvalidNodeName;
+pub use crate::name::NodeName;
 pub use roles::{InvalidRoles, Role, Roles};
 
 /// How an access key begins.
@@ -35,13 +38,11 @@ pub struct InvalidAccessKeyId;
 
 impl AccessKeyId {
     /// The access key as text.
-    #[must_use]
     pub fn as_str(&self) -> &str {
         str::from_utf8(&self.0).expect("the constructors take ASCII only")
     }
 
     /// The access key made of these bytes, which must be drawn at random: then it is new.
-    #[must_use]
     pub fn from_random(random: [u8; ACCESS_RANDOM_CHARS]) -> Self {
         let mut chars = [0_u8; ACCESS_CHARS];
         let (prefix, rest) = chars.split_at_mut(ACCESS_PREFIX.len());
@@ -58,11 +59,7 @@ impl FromStr for AccessKeyId {
     fn from_str(text: &str) -> Result<Self, InvalidAccessKeyId> {
         let chars: [u8; ACCESS_CHARS] = text.as_bytes().try_into().map_err(|_| InvalidAccessKeyId)?;
         let random = chars.strip_prefix(ACCESS_PREFIX.as_bytes()).ok_or(InvalidAccessKeyId)?;
-        if random.iter().all(|char| BASE32.contains(char)) {
-            Ok(Self(chars))
-        } else {
-            Err(InvalidAccessKeyId)
-        }
+        random.iter().all(|char| BASE32.contains(char)).then_some(Self(chars)).ok_or(InvalidAccessKeyId)
     }
 }
 
@@ -79,8 +76,9 @@ impl fmt::Debug for AccessKeyId {
 }
 
 /// An Ed25519 public key, 32 bytes; text form base64url without padding. Not secret.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct PublicKey([u8; KEY_BYTES]);
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Encode, Decode)]
+#[cbor(transparent)]
+pub struct PublicKey(#[cbor(n(0), with = "minicbor::bytes")] [u8; KEY_BYTES]);
 
 /// Not 32 bytes in base64url.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -89,13 +87,11 @@ pub struct InvalidPublicKey;
 
 impl PublicKey {
     /// Takes any 32 bytes: one that is no point of the curve verifies nothing.
-    #[must_use]
     pub const fn from_bytes(bytes: [u8; KEY_BYTES]) -> Self {
         Self(bytes)
     }
 
     /// The bytes, as stored.
-    #[must_use]
     pub const fn as_bytes(&self) -> &[u8; KEY_BYTES] {
         &self.0
     }
@@ -125,24 +121,31 @@ impl fmt::Debug for PublicKey {
     }
 }
 
-/// What a credential is for.
-#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+/// What a credential is for. The numbers are stored on disk.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Encode, Decode)]
 pub enum Grant {
     /// A user of one tenant, in every region.
+    #[n(1)]
     Tenant {
         /// Owns the secrets.
+        #[n(0)]
         tenant: TenantId,
         /// What of the tenant's it may do.
+        #[n(1)]
         roles: Roles,
     },
     /// The kubelet of one machine, in one region.
+    #[n(2)]
     Kubelet {
         /// The machine.
+        #[n(0)]
         node_name: NodeName,
         /// The only region that serves it.
+        #[n(1)]
         region: RegionName,
     },
     /// Runs regions; owns no secrets and reads none.
+    #[n(3)]
     Operator,
 }
 
@@ -161,46 +164,6 @@ pub struct CredentialRecord {
     pub disabled: bool,
     /// When it was made, in milliseconds since 1970, by the region's clock.
     pub created_ms: i64,
-}
-
-/// The name of a machine that runs pods: a DNS-1123 subdomain of 1 to 253 bytes, as in Kubernetes.
-#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct NodeName(SecretName);
-
-/// The text is no name of a machine.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("node name: {reason}")]
-pub struct InvalidNodeName {
-    reason: String,
-}
-
-impl NodeName {
-    /// The name as text.
-    #[must_use]
-    pub fn as_str(&self) -> &str {
-        self.0.as_str()
-    }
-}
-
-impl FromStr for NodeName {
-    type Err = InvalidNodeName;
-
-    fn from_str(text: &str) -> Result<Self, InvalidNodeName> {
-        // The same rule as for secrets; the newtype keeps the two apart.
-        text.parse().map(Self).map_err(|invalid: Invalid| InvalidNodeName { reason: invalid.reason })
-    }
-}
-
-impl fmt::Display for NodeName {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        fmt::Display::fmt(&self.0, f)
-    }
-}
-
-impl fmt::Debug for NodeName {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        fmt::Debug::fmt(&self.0, f)
-    }
 }
 
 #[cfg(test)]

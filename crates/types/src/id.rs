@@ -5,14 +5,19 @@
 use std::fmt;
 use std::str::FromStr;
 
+use minicbor::{Decode, Encode};
+
 use crate::Invalid;
 use crate::invalid::quoted;
+
+const EXAMPLE: &str = "0190163d-8694-739b-aea5-966c26f8ad91";
 
 /// A secret's identity from create to delete; a re-created secret of the same name has another.
 ///
 /// 128 bits, written as a UUID. Any bits are valid: whether they were ever given out, the state machine knows.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct Uid([u8; 16]);
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Encode, Decode)]
+#[cbor(transparent)]
+pub struct Uid(#[cbor(n(0), with = "minicbor::bytes")] [u8; 16]);
 
 impl Uid {
     /// The uid with these 16 bytes.
@@ -30,12 +35,8 @@ impl FromStr for Uid {
     type Err = Invalid;
 
     fn from_str(value: &str) -> Result<Self, Invalid> {
-        parse_hyphenated(value).map(Self).ok_or_else(|| {
-            Invalid::new(
-                "uid",
-                format!("must be a UUID such as 0190163d-8694-739b-aea5-966c26f8ad91, got {}", quoted(value)),
-            )
-        })
+        let reason = || format!("must be a UUID such as {EXAMPLE}, got {}", quoted(value));
+        parse_hyphenated(value).map(Self).ok_or_else(|| Invalid::new("uid", reason()))
     }
 }
 
@@ -83,10 +84,7 @@ impl RequestId {
     }
 
     fn refusal(got: &str) -> Invalid {
-        Invalid::new(
-            "request_id",
-            format!("must be a UUID of version 7 such as 0190163d-8694-739b-aea5-966c26f8ad91, got {got}"),
-        )
+        Invalid::new("request_id", format!("must be a UUID of version 7 such as {EXAMPLE}, got {got}"))
     }
 }
 
@@ -112,9 +110,10 @@ impl fmt::Debug for RequestId {
 }
 
 /// Names a seed, in the clear, beside every payload sealed with it. Derived from the seed; reveals nothing of it. Text: 32
-/// lower-case hexadecimal digits.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct SeedId([u8; 16]);
+/// lower-case hexadecimal digits. The default is [`Self::NONE`].
+#[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Encode, Decode)]
+#[cbor(transparent)]
+pub struct SeedId(#[cbor(n(0), with = "minicbor::bytes")] [u8; 16]);
 
 impl SeedId {
     /// No seed's: beside a payload that is not encrypted.
@@ -135,22 +134,9 @@ impl FromStr for SeedId {
     type Err = Invalid;
 
     fn from_str(value: &str) -> Result<Self, Invalid> {
-        let mut digits =
-            value.chars().map(|digit| digit.to_digit(16).filter(|_| !digit.is_ascii_uppercase()));
-        let mut bytes = [0; 16];
-        let mut whole = value.len() == 32;
-        for byte in &mut bytes {
-            match (digits.next().flatten(), digits.next().flatten()) {
-                (Some(high), Some(low)) => *byte = u8::try_from((high << 4) | low).unwrap_or_default(),
-                _ => whole = false,
-            }
-        }
-        if whole {
-            return Ok(Self(bytes));
-        }
-        let reason =
-            format!("must be the 32 lower-case hexadecimal digits of a seed's id, got {}", quoted(value));
-        Err(Invalid::new("seed", reason))
+        let bytes = parse_hex(value.bytes()).filter(|_| !value.bytes().any(|it| it.is_ascii_uppercase()));
+        let reason = "must be the 32 lower-case hexadecimal digits of a seed's id";
+        bytes.map(Self).ok_or_else(|| Invalid::new("seed", format!("{reason}, got {}", quoted(value))))
     }
 }
 
@@ -173,14 +159,16 @@ fn parse_hyphenated(text: &str) -> Option<[u8; 16]> {
     if text.len() != 36 || [8, 13, 18, 23].iter().any(|at| text[*at] != b'-') {
         return None;
     }
-    let mut digits = text.iter().filter(|byte| **byte != b'-').map(|byte| char::from(*byte).to_digit(16));
-    let mut bytes = [0; 16];
-    for byte in &mut bytes {
-        let (high, low) = (digits.next()??, digits.next()??);
-        *byte = u8::try_from((high << 4) | low).ok()?;
+    parse_hex(text.iter().copied().filter(|byte| *byte != b'-'))
+}
+
+/// Reads exactly 32 hexadecimal digits.
+fn parse_hex(mut digits: impl Iterator<Item = u8>) -> Option<[u8; 16]> {
+    let mut number = 0_u128;
+    for _ in 0..32 {
+        number = (number << 4) | u128::from(char::from(digits.next()?).to_digit(16)?);
     }
-    // A hyphen in the place of a digit leaves fewer digits, which ended the loop above; more there cannot be.
-    Some(bytes)
+    digits.next().is_none().then_some(number.to_be_bytes())
 }
 
 /// In one piece: every request writes a few, and a formatter that is called for each byte was 3 % of what an access costs a leader.

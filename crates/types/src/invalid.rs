@@ -25,6 +25,14 @@ impl Invalid {
     }
 }
 
+/// Refuses `field` if it has more than `max` bytes.
+pub(crate) fn check_size(field: &str, bytes: usize, max: usize) -> Result<(), Invalid> {
+    if bytes > max {
+        return Err(Invalid::new(field, format!("has {bytes} bytes, the limit is {max} bytes")));
+    }
+    Ok(())
+}
+
 /// How much of a refused value an error shows: enough to recognise it, too little to flood a log.
 const QUOTED_CHARS_MAX: usize = 80;
 

@@ -5,11 +5,14 @@
 
 use std::collections::BTreeMap;
 
+use minicbor::{Decode, Decoder, Encode, decode};
+
 use crate::{Invalid, kubernetes, limits};
 
 /// A secret's labels: at most 32, keys and values by Kubernetes' rules, ordered by key.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
-pub struct Labels(BTreeMap<String, String>);
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Encode)]
+#[cbor(transparent)]
+pub struct Labels(#[n(0)] BTreeMap<String, String>);
 
 impl Labels {
     /// Checks the labels; the first broken rule is the error.
@@ -18,7 +21,7 @@ impl Labels {
         for (key, value) in &map {
             kubernetes::qualified_name(key).map_err(|why| Invalid::value("labels", key, &why))?;
             kubernetes::label_value(value)
-                .map_err(|why| Invalid::value(&entry("labels", key), value, &why))?;
+                .map_err(|why| Invalid::value(&format!("labels[{key:?}]"), value, &why))?;
         }
         Ok(Self(map))
     }
@@ -28,8 +31,9 @@ impl Labels {
 /// bytes, ordered by key.
 ///
 /// Unlike in Kubernetes an upper-case prefix is refused in keys too: one rule for both kinds of key.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
-pub struct Annotations(BTreeMap<String, String>);
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Encode)]
+#[cbor(transparent)]
+pub struct Annotations(#[n(0)] BTreeMap<String, String>);
 
 impl Annotations {
     /// Checks the annotations; the first broken rule is the error. No value is ever quoted in it.
@@ -68,11 +72,6 @@ macro_rules! map_access {
                 &self.0
             }
 
-            /// All, as the map they came from.
-            pub fn into_map(self) -> BTreeMap<String, String> {
-                self.0
-            }
-
             /// How many there are.
             pub fn len(&self) -> usize {
                 self.0.len()
@@ -81,6 +80,12 @@ macro_rules! map_access {
             /// Whether there are none.
             pub fn is_empty(&self) -> bool {
                 self.0.is_empty()
+            }
+        }
+
+        impl<C> Decode<'_, C> for $name {
+            fn decode(decoder: &mut Decoder<'_>, _: &mut C) -> Result<Self, decode::Error> {
+                Self::from_map(decoder.decode()?).map_err(decode::Error::message)
             }
         }
 
@@ -108,9 +113,4 @@ fn check_count(field: &str, count: usize, count_max: usize) -> Result<(), Invali
         return Err(Invalid::new(field, format!("there are {count} {field}, the limit is {count_max}")));
     }
     Ok(())
-}
-
-/// The path of the value under `key`, which was checked and is therefore short.
-fn entry(field: &str, key: &str) -> String {
-    format!("{field}[{key:?}]")
 }

@@ -4,6 +4,10 @@
 //! agree on what a name, a label or a payload is. A value of a type in this crate is valid: each has private fields
 //! and one fallible constructor, and what it refuses it explains in an [`Invalid`].
 //!
+//! Types that the state machine stores implement minicbor's `Encode` and `Decode`, and decoding
+//! validates them. Their encoding is a disk format, pinned by the test `stored_bytes` of
+//! `pi-state`. A [`Payload`] has no encoding.
+//!
 //! - [`limits`]: every bound, with its reason. `docs/reference/limits.md` is the table for users.
 //! - Names ([`SecretName`], [`Namespace`], [`TenantId`], [`RegionName`], [`ClusterName`], [`PrincipalName`]) and ids
 //!   ([`Uid`], [`RequestId`], [`SeedId`]).

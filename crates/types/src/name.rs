@@ -5,6 +5,7 @@
 use std::fmt;
 use std::str::FromStr;
 
+use minicbor::{Decode, Decoder, Encode, decode};
 use serde::{Deserialize, Serialize};
 
 use crate::{DEFAULT_NAMESPACE, Invalid, kubernetes, limits};
@@ -12,21 +13,15 @@ use crate::{DEFAULT_NAMESPACE, Invalid, kubernetes, limits};
 macro_rules! name {
     ($(#[$doc:meta])* $name:ident, $field:literal, $rule:path) => {
         $(#[$doc])*
-        #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+        #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, Encode)]
+        #[cbor(transparent)]
         #[serde(try_from = "String", into = "String")]
-        pub struct $name(Box<str>);
+        pub struct $name(#[n(0)] Box<str>);
 
         impl $name {
             /// The name as text.
             pub fn as_str(&self) -> &str {
                 &self.0
-            }
-
-            fn validate(value: &str) -> Result<(), Invalid> {
-                if value.is_empty() {
-                    return Err(Invalid::new($field, "Required value"));
-                }
-                $rule(value).map_err(|reason| Invalid::value($field, value, &reason))
             }
         }
 
@@ -34,8 +29,7 @@ macro_rules! name {
             type Err = Invalid;
 
             fn from_str(value: &str) -> Result<Self, Invalid> {
-                Self::validate(value)?;
-                Ok(Self(value.into()))
+                Self::try_from(value.to_owned())
             }
         }
 
@@ -43,8 +37,17 @@ macro_rules! name {
             type Error = Invalid;
 
             fn try_from(value: String) -> Result<Self, Invalid> {
-                Self::validate(&value)?;
+                if value.is_empty() {
+                    return Err(Invalid::new($field, "Required value"));
+                }
+                $rule(&value).map_err(|reason| Invalid::value($field, &value, &reason))?;
                 Ok(Self(value.into()))
+            }
+        }
+
+        impl<C> Decode<'_, C> for $name {
+            fn decode(decoder: &mut Decoder<'_>, _: &mut C) -> Result<Self, decode::Error> {
+                decoder.str()?.parse().map_err(decode::Error::message)
             }
         }
 
@@ -82,6 +85,11 @@ name! {
 name! {
     /// A pod's name: a DNS-1123 subdomain of 1 to 253 bytes, unique in tenant, region and namespace.
     PodName, "name", kubernetes::subdomain
+}
+
+name! {
+    /// The name of a machine that runs pods: a DNS-1123 subdomain of 1 to 253 bytes.
+    NodeName, "node name", kubernetes::subdomain
 }
 
 name! {

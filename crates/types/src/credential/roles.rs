@@ -5,19 +5,21 @@
 use std::fmt;
 use std::str::FromStr;
 
-/// One permission of a tenant's credential.
+use minicbor::{Decode, Decoder, Encode, decode};
+
+/// One permission of a tenant's credential. Its value is its stored bit: never change or reuse one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Role {
     /// Everything that any role may, and the tenant's own credentials, listed. Text: `admin`.
-    Admin,
+    Admin = 1,
     /// Creates, updates and deletes. Text: `write`.
-    Writer,
+    Writer = 2,
     /// Sees metadata: get, list, watch. Text: `read`.
-    MetadataReader,
+    MetadataReader = 4,
     /// Reads payloads, and what a puller may. Text: `access`.
-    Accessor,
+    Accessor = 8,
     /// Asks for the credential that pulls an image, and for nothing else. Text: `pull`.
-    Puller,
+    Puller = 16,
 }
 
 impl Role {
@@ -26,7 +28,6 @@ impl Role {
         [Self::Admin, Self::Writer, Self::MetadataReader, Self::Accessor, Self::Puller];
 
     /// The text form.
-    #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::Admin => "admin",
@@ -36,34 +37,12 @@ impl Role {
             Self::Puller => "pull",
         }
     }
-
-    /// Whether it allows all that `other` does.
-    #[must_use]
-    pub const fn includes(self, other: Self) -> bool {
-        match self {
-            Self::Admin => true,
-            Self::Accessor => matches!(other, Self::Accessor | Self::Puller),
-            Self::Writer => matches!(other, Self::Writer),
-            Self::MetadataReader => matches!(other, Self::MetadataReader),
-            Self::Puller => matches!(other, Self::Puller),
-        }
-    }
-
-    /// Stored: never renumber, never reuse.
-    const fn bit(self) -> u8 {
-        match self {
-            Self::Admin => 1,
-            Self::Writer => 2,
-            Self::MetadataReader => 4,
-            Self::Accessor => 8,
-            Self::Puller => 16,
-        }
-    }
 }
 
 /// A set of roles. The empty set is valid and allows nothing; its text, `none`, is written but not read.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct Roles(u8);
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Encode)]
+#[cbor(transparent)]
+pub struct Roles(#[n(0)] u8);
 
 /// The text is no set of roles.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -77,34 +56,42 @@ impl Roles {
     pub const ALL: Self = Self(0b1_1111);
 
     /// Whether the set has this very role; that an admin may what others may is the table's business.
-    #[must_use]
     pub const fn contains(self, role: Role) -> bool {
-        self.0 & role.bit() != 0
+        self.0 & role as u8 != 0
+    }
+
+    /// Whether the set has this role, or one that includes it.
+    pub(crate) fn allow(self, role: Role) -> bool {
+        let is_included = role == Role::Puller && self.contains(Role::Accessor);
+        is_included || self.contains(role) || self.contains(Role::Admin)
     }
 
     /// The set with one role more.
     #[must_use]
     pub const fn with(self, role: Role) -> Self {
-        Self(self.0 | role.bit())
+        Self(self.0 | role as u8)
     }
 
     /// True for [`Self::NONE`].
-    #[must_use]
     pub const fn is_empty(self) -> bool {
         self.0 == 0
     }
 
     /// The form to store: one bit a role, stable for ever.
-    #[must_use]
     pub const fn bits(self) -> u8 {
         self.0
     }
 
     /// Reads [`Self::bits`]. `None` when a bit is set that names no role: a set written by a newer version must not
     /// shrink silently.
-    #[must_use]
     pub const fn from_bits(bits: u8) -> Option<Self> {
         if bits & !Self::ALL.0 == 0 { Some(Self(bits)) } else { None }
+    }
+}
+
+impl<C> Decode<'_, C> for Roles {
+    fn decode(decoder: &mut Decoder<'_>, _: &mut C) -> Result<Self, decode::Error> {
+        Self::from_bits(decoder.u8()?).ok_or_else(|| decode::Error::message("unknown role"))
     }
 }
 
@@ -135,12 +122,8 @@ impl fmt::Display for Roles {
         if self.is_empty() {
             return f.write_str("none");
         }
-        let mut separator = "";
-        for role in Role::ALL.into_iter().filter(|role| self.contains(*role)) {
-            write!(f, "{separator}{}", role.as_str())?;
-            separator = ",";
-        }
-        Ok(())
+        let held = Role::ALL.into_iter().filter(|role| self.contains(*role));
+        f.write_str(&held.map(Role::as_str).collect::<Vec<_>>().join(","))
     }
 }
 

@@ -3,6 +3,8 @@
 //! It is read by many who may not read the payload, so no part of it may be a credential, whatever a user wrote where a
 //! registry's address belongs.
 
+use minicbor::{Decode, Decoder, Encode, decode};
+
 use super::expiry;
 use super::image::ImageName;
 use super::keyring::registry;
@@ -11,17 +13,26 @@ use crate::Invalid;
 use crate::limits::{NAME_BYTES_MAX, SECRET_REGISTRIES_MAX};
 
 /// What a payload tells of itself.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Encode)]
 pub struct Summary {
+    #[n(0)]
     registries: Vec<String>,
+    #[n(1)]
     expire_time_ms: Option<i64>,
 }
 
+impl<C> Decode<'_, C> for Summary {
+    fn decode(decoder: &mut Decoder<'_>, _: &mut C) -> Result<Self, decode::Error> {
+        #[derive(Decode)]
+        struct Unchecked(#[n(0)] Vec<String>, #[n(1)] Option<i64>);
+
+        let Unchecked(registries, expire_time_ms) = decoder.decode()?;
+        Self::new(registries, expire_time_ms).map_err(decode::Error::message)
+    }
+}
+
 impl Summary {
-    /// Takes over what was made before.
-    ///
-    /// # Errors
-    /// [`Invalid`] for what no payload tells.
+    /// Rebuilds a summary from its parts, and refuses parts that no payload can produce.
     pub fn new(registries: Vec<String>, expire_time_ms: Option<i64>) -> Result<Self, Invalid> {
         let are_names = registries.iter().all(|name| (1..=NAME_BYTES_MAX).contains(&name.len()));
         if registries.len() > SECRET_REGISTRIES_MAX || !are_names {
@@ -50,13 +61,11 @@ impl Summary {
 
     /// The registries that it has credentials for, as the payload names them, in its order; without those that look like no
     /// address.
-    #[must_use]
     pub fn registries(&self) -> &[String] {
         &self.registries
     }
 
     /// When the first of its credentials ends, as far as they tell, in milliseconds since the Unix epoch.
-    #[must_use]
     pub const fn expire_time_ms(&self) -> Option<i64> {
         self.expire_time_ms
     }

@@ -22,10 +22,10 @@ macro_rules! assert_lacks {
 
 #[test]
 fn no_type_that_holds_a_credential_can_be_printed_serialized_or_compared_byte_by_byte() {
-    assert_lacks!(Payload: Debug, Display, serde::Serialize, PartialEq, Clone);
-    assert_lacks!(Credential: Debug, Display, serde::Serialize, PartialEq, Clone);
-    assert_lacks!(Keyring: Debug, Display, serde::Serialize, PartialEq, Clone);
-    assert_lacks!(Entry: Debug, Display, serde::Serialize, PartialEq, Clone);
+    assert_lacks!(Payload: Debug, Display, serde::Serialize, minicbor::Encode<()>, PartialEq, Clone);
+    assert_lacks!(Credential: Debug, Display, serde::Serialize, minicbor::Encode<()>, PartialEq, Clone);
+    assert_lacks!(Keyring: Debug, Display, serde::Serialize, minicbor::Encode<()>, PartialEq, Clone);
+    assert_lacks!(Entry: Debug, Display, serde::Serialize, minicbor::Encode<()>, PartialEq, Clone);
 }
 
 const CANARY: &str = "hunter2canary";
