@@ -6,7 +6,7 @@
 use std::fmt;
 
 use serde::de::{self, Deserialize, Deserializer, MapAccess, SeqAccess, Visitor};
-use serde::ser::{Serialize, SerializeMap, Serializer};
+use serde::ser::{Serialize, Serializer};
 use zeroize::Zeroizing;
 
 /// Text that is wiped when dropped.
@@ -31,25 +31,20 @@ pub enum Node {
 
 impl Node {
     /// The first value of a key; `None` when there is none, or this is no object.
-    #[must_use]
     pub fn get(&self, key: &str) -> Option<&Node> {
-        match self {
-            Node::Map(entries) => entries.iter().find(|(name, _)| name.as_str() == key).map(|(_, node)| node),
-            _ => None,
-        }
+        self.entries().iter().find(|(name, _)| name.as_str() == key).map(|(_, node)| node)
     }
 
     /// The keys of an object; nothing for other nodes.
     pub fn keys(&self) -> impl Iterator<Item = &str> {
-        let entries = match self {
-            Node::Map(entries) => entries.as_slice(),
-            _ => &[],
-        };
-        entries.iter().map(|(key, _)| key.as_str())
+        self.entries().iter().map(|(key, _)| key.as_str())
+    }
+
+    fn entries(&self) -> &[(Text, Node)] {
+        if let Node::Map(entries) = self { entries } else { &[] }
     }
 
     /// Where a key stands that its object has twice, as a dotted path: two readers may take two values for it.
-    #[must_use]
     pub fn twice(&self) -> Option<String> {
         match self {
             Node::Map(entries) => {
@@ -66,7 +61,6 @@ impl Node {
     }
 
     /// Compact JSON, with each key as often as it came, in a buffer that is wiped when dropped.
-    #[must_use]
     pub fn to_bytes(&self) -> Zeroizing<Vec<u8>> {
         // Measured first: growing would leave a copy behind that nobody wipes.
         let mut bytes = Zeroizing::new(Vec::with_capacity(self.bytes()));
@@ -75,7 +69,6 @@ impl Node {
     }
 
     /// How many bytes [`Self::to_bytes`] has.
-    #[must_use]
     pub fn bytes(&self) -> usize {
         let mut counter = Counter(0);
         serde_json::to_writer(&mut counter, self).expect("every node is JSON, and a counter takes all bytes");
@@ -83,23 +76,11 @@ impl Node {
     }
 
     /// As JSON; its strings are not wiped any more, and of a key that came twice the last value counts.
-    #[must_use]
     pub fn to_json(&self) -> serde_json::Value {
-        use serde_json::Value;
-        match self {
-            Node::Null => Value::Null,
-            Node::Bool(value) => Value::Bool(*value),
-            Node::Number(number) => Value::Number(number.clone()),
-            Node::String(text) => Value::String(text.to_string()),
-            Node::Seq(items) => Value::Array(items.iter().map(Node::to_json).collect()),
-            Node::Map(entries) => {
-                Value::Object(entries.iter().map(|(key, value)| (key.to_string(), value.to_json())).collect())
-            }
-        }
+        serde_json::to_value(self).expect("every node is JSON")
     }
 
     /// What this is, for messages.
-    #[must_use]
     pub fn kind(&self) -> &'static str {
         match self {
             Node::Null => "null",
@@ -121,11 +102,7 @@ impl Serialize for Node {
             Node::String(text) => serializer.serialize_str(text),
             Node::Seq(items) => serializer.collect_seq(items),
             Node::Map(entries) => {
-                let mut map = serializer.serialize_map(Some(entries.len()))?;
-                for (key, value) in entries {
-                    map.serialize_entry(key.as_str(), value)?;
-                }
-                map.end()
+                serializer.collect_map(entries.iter().map(|(key, value)| (key.as_str(), value)))
             }
         }
     }
@@ -146,7 +123,6 @@ impl std::io::Write for Counter {
 }
 
 /// Why a text is not JSON and where, without quoting it: `not valid JSON, at line 2 column 5: trailing comma`.
-#[must_use]
 pub fn not_json(text: &[u8], error: &serde_json::Error) -> String {
     let (line, column) = (error.line(), error.column());
     let at = text.split(|it| *it == b'\n').nth(line.saturating_sub(1)).unwrap_or_default();
@@ -161,6 +137,7 @@ pub fn not_json(text: &[u8], error: &serde_json::Error) -> String {
         // These may quote the text.
         "unexpected value".to_owned()
     } else {
+        // serde_json exposes the cause only as text, with the position appended.
         let text = error.to_string();
         text.split(" at line ").next().unwrap_or_default().to_owned()
     };
@@ -168,7 +145,6 @@ pub fn not_json(text: &[u8], error: &serde_json::Error) -> String {
 }
 
 /// The first key that stands in an object for the second time.
-#[must_use]
 pub fn twice(entries: &[(Text, Node)]) -> Option<&str> {
     // Few keys, which is the rule, are compared without a set.
     const COMPARED_MAX: usize = 16;

@@ -25,20 +25,12 @@ const LABEL_VALUE: &str = "a valid label must be an empty string or consist of a
 
 /// A DNS-1123 subdomain of at most 253 bytes: the names of secrets.
 pub(crate) fn subdomain(value: &str) -> Result<(), String> {
-    let mut broken = too_long(value, limits::NAME_BYTES_MAX);
-    if !value.split('.').all(is_dns_label) {
-        broken.push(SUBDOMAIN.to_owned());
-    }
-    verdict(broken)
+    verdict(broken_rules(value, limits::NAME_BYTES_MAX, value.split('.').all(is_dns_label), SUBDOMAIN))
 }
 
 /// A DNS-1123 label of at most 63 bytes: namespaces, tenants, regions, clusters.
 pub(crate) fn label(value: &str) -> Result<(), String> {
-    let mut broken = too_long(value, limits::NAMESPACE_BYTES_MAX);
-    if !is_dns_label(value) {
-        broken.push(LABEL.to_owned());
-    }
-    verdict(broken)
+    verdict(broken_rules(value, limits::NAMESPACE_BYTES_MAX, is_dns_label(value), LABEL))
 }
 
 /// The key of a label or annotation: an optional DNS-1123 subdomain and `/`, then a name of at most 63 bytes.
@@ -63,58 +55,36 @@ pub(crate) fn qualified_name(value: &str) -> Result<(), String> {
     if name.is_empty() {
         broken.push("name part must be non-empty".to_owned());
     }
-    broken.extend(
-        too_long(name, limits::LABEL_NAME_BYTES_MAX).into_iter().map(|why| format!("name part {why}")),
-    );
-    if !is_label_text(name) {
-        broken.push(format!("name part {QUALIFIED_NAME}"));
-    }
+    let of_name = broken_rules(name, limits::LABEL_NAME_BYTES_MAX, is_label_text(name), QUALIFIED_NAME);
+    broken.extend(of_name.iter().map(|why| format!("name part {why}")));
     verdict(broken)
 }
 
 /// The value of a label: empty, or at most 63 bytes of the name part's alphabet.
 pub(crate) fn label_value(value: &str) -> Result<(), String> {
-    let mut broken = too_long(value, limits::LABEL_VALUE_BYTES_MAX);
-    if !value.is_empty() && !is_label_text(value) {
-        broken.push(LABEL_VALUE.to_owned());
-    }
-    verdict(broken)
+    let has_syntax = value.is_empty() || is_label_text(value);
+    verdict(broken_rules(value, limits::LABEL_VALUE_BYTES_MAX, has_syntax, LABEL_VALUE))
 }
 
 /// Kubernetes says characters and counts bytes; what passes the other rules is ASCII, where they are the same.
-fn too_long(value: &str, bytes_max: usize) -> Vec<String> {
-    if value.len() > bytes_max {
-        vec![format!("must be no more than {bytes_max} characters")]
-    } else {
-        Vec::new()
-    }
+fn broken_rules(value: &str, bytes_max: usize, has_syntax: bool, syntax: &str) -> Vec<String> {
+    let too_long = (value.len() > bytes_max).then(|| format!("must be no more than {bytes_max} characters"));
+    too_long.into_iter().chain((!has_syntax).then(|| syntax.to_owned())).collect()
 }
 
 /// `[a-z0-9]([-a-z0-9]*[a-z0-9])?`
 fn is_dns_label(value: &str) -> bool {
-    let alphanumeric = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit();
-    is_enclosed(value, alphanumeric, |byte| alphanumeric(byte) || byte == b'-')
+    has_alphanumeric_ends(value) && value.bytes().all(|it| matches!(it, b'a'..=b'z' | b'0'..=b'9' | b'-'))
 }
 
 /// `([A-Za-z0-9][-A-Za-z0-9_.]*)?[A-Za-z0-9]`
 fn is_label_text(value: &str) -> bool {
-    is_enclosed(
-        value,
-        |byte| byte.is_ascii_alphanumeric(),
-        |byte| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_' | b'.'),
-    )
+    has_alphanumeric_ends(value) && value.bytes().all(|it| it.is_ascii_alphanumeric() || b"-_.".contains(&it))
 }
 
-/// Not empty, the first and the last byte satisfy `edge`, every byte satisfies `inner`.
-fn is_enclosed(value: &str, edge: impl Fn(u8) -> bool, inner: impl Fn(u8) -> bool) -> bool {
-    match value.as_bytes() {
-        [] => false,
-        bytes @ [first, ..] => {
-            edge(*first)
-                && bytes.last().is_some_and(|last| edge(*last))
-                && bytes.iter().all(|byte| inner(*byte))
-        }
-    }
+fn has_alphanumeric_ends(value: &str) -> bool {
+    let is_alphanumeric = |c: char| c.is_ascii_alphanumeric();
+    value.starts_with(is_alphanumeric) && value.ends_with(is_alphanumeric)
 }
 
 fn verdict(broken: Vec<String>) -> Result<(), String> {

@@ -4,6 +4,7 @@
 
 use zeroize::Zeroizing;
 
+use crate::invalid::check_size;
 use crate::{Invalid, docker_config, limits};
 
 /// The plaintext of a secret: a Docker configuration of 1 to 4,096 bytes that a kubelet can use.
@@ -21,13 +22,7 @@ impl Payload {
     /// The same, and what is legal about it but probably not meant; reads the document once.
     pub fn with_warnings(bytes: Vec<u8>) -> Result<(Self, Vec<String>), Invalid> {
         let bytes = Zeroizing::new(bytes);
-        let bytes_max = limits::PAYLOAD_BYTES_MAX;
-        if bytes.len() > bytes_max {
-            return Err(Invalid::new(
-                docker_config::FIELD,
-                format!("has {} bytes, the limit is {bytes_max} bytes", bytes.len()),
-            ));
-        }
+        check_size(docker_config::FIELD, bytes.len(), limits::PAYLOAD_BYTES_MAX)?;
         let warnings = docker_config::check(&bytes)?;
         Ok((Self(bytes), warnings))
     }

@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use std::fmt;
 use std::str::FromStr;
 
-use crate::invalid::quoted;
+use crate::invalid::{check_size, quoted};
 use crate::{Invalid, Labels, kubernetes, limits};
 
 /// Which secrets a list or watch is about: all whose labels meet every requirement. The default has none and selects
@@ -59,13 +59,7 @@ impl FromStr for Selector {
 
     /// Parses `a=b,c==d,e!=f,g in (x,y),h notin (x),i,!j`; empty text selects everything.
     fn from_str(text: &str) -> Result<Self, Invalid> {
-        let bytes_max = limits::SELECTOR_BYTES_MAX;
-        if text.len() > bytes_max {
-            return Err(Invalid::new(
-                "label_selector",
-                format!("has {} bytes, the limit is {bytes_max} bytes", text.len()),
-            ));
-        }
+        check_size("label_selector", text.len(), limits::SELECTOR_BYTES_MAX)?;
         let refusal =
             |why: String| Invalid::new("label_selector", format!("unable to parse {}: {why}", quoted(text)));
         Parser { tokens: tokens(text).map_err(refusal)?, at: 0 }.selector().map_err(refusal)
@@ -98,27 +92,14 @@ fn list(values: &BTreeSet<String>) -> String {
 enum Token<'a> {
     /// A key, a value, or one of the words `in` and `notin`, which are both where they stand for nothing else.
     Word(&'a str),
-    Equals,
-    DoubleEquals,
-    NotEquals,
-    Not,
-    Comma,
-    Open,
-    Close,
+    Symbol(&'a str),
     End,
 }
 
 impl fmt::Display for Token<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Token::Word(word) => f.write_str(&word.escape_debug().to_string()),
-            Token::Equals => f.write_str("="),
-            Token::DoubleEquals => f.write_str("=="),
-            Token::NotEquals => f.write_str("!="),
-            Token::Not => f.write_str("!"),
-            Token::Comma => f.write_str(","),
-            Token::Open => f.write_str("("),
-            Token::Close => f.write_str(")"),
+            Token::Word(text) | Token::Symbol(text) => write!(f, "{}", text.escape_debug()),
             Token::End => Ok(()),
         }
     }
@@ -131,23 +112,14 @@ fn tokens(text: &str) -> Result<Vec<Token<'_>>, String> {
     let mut tokens = Vec::new();
     let mut rest = text.trim_start_matches(SPACES);
     while let Some(first) = rest.chars().next() {
-        let (token, bytes) = match first {
-            '=' if rest.starts_with("==") => (Token::DoubleEquals, 2),
-            '=' => (Token::Equals, 1),
-            '!' if rest.starts_with("!=") => (Token::NotEquals, 2),
-            '!' => (Token::Not, 1),
-            '(' => (Token::Open, 1),
-            ')' => (Token::Close, 1),
-            ',' => (Token::Comma, 1),
-            '>' | '<' => {
-                return Err(format!(
-                    "the operator '{first}' is not supported: use '=', '!=', 'in' or 'notin'"
-                ));
-            }
-            _ => {
-                let bytes = rest.find(|c| SPACES.contains(&c) || SYMBOLS.contains(&c)).unwrap_or(rest.len());
-                (Token::Word(&rest[..bytes]), bytes)
-            }
+        if matches!(first, '>' | '<') {
+            return Err(format!("the operator '{first}' is not supported: use '=', '!=', 'in' or 'notin'"));
+        }
+        let word_bytes = rest.find(|c| SPACES.contains(&c) || SYMBOLS.contains(&c)).unwrap_or(rest.len());
+        let (token, bytes) = match word_bytes {
+            0 if rest.starts_with("==") || rest.starts_with("!=") => (Token::Symbol(&rest[..2]), 2),
+            0 => (Token::Symbol(&rest[..1]), 1),
+            bytes => (Token::Word(&rest[..bytes]), bytes),
         };
         tokens.push(token);
         rest = rest[bytes..].trim_start_matches(SPACES);
@@ -171,41 +143,48 @@ impl<'a> Parser<'a> {
         token
     }
 
+    /// Consumes the next token if it is this symbol.
+    fn symbol(&mut self, symbol: &str) -> bool {
+        let is_next = self.peek() == Token::Symbol(symbol);
+        self.at += usize::from(is_next);
+        is_next
+    }
+
+    /// Consumes the next token if it is a word.
+    fn word(&mut self) -> Option<String> {
+        let Token::Word(word) = self.peek() else { return None };
+        self.at += 1;
+        Some(word.to_owned())
+    }
+
+    fn expected(&self, what: &str) -> String {
+        format!("found '{}', expected: {what}", self.peek())
+    }
+
     fn selector(mut self) -> Result<Selector, String> {
         let mut requirements = Vec::new();
-        if self.peek() == Token::End {
-            return Ok(Selector(requirements));
-        }
-        if !matches!(self.peek(), Token::Word(_) | Token::Not) {
-            return Err(format!("found '{}', expected: !, identifier, or 'end of string'", self.peek()));
-        }
-        loop {
-            requirements.push(self.requirement()?);
-            match self.next() {
-                Token::End => return Ok(Selector(requirements)),
-                Token::Comma if matches!(self.peek(), Token::Word(_) | Token::Not) => {}
-                Token::Comma => {
-                    return Err(format!("found '{}', expected: identifier after ','", self.peek()));
-                }
-                other => return Err(format!("found '{other}', expected: ',' or 'end of string'")),
+        let mut start = "!, identifier, or 'end of string'";
+        while self.peek() != Token::End {
+            if !requirements.is_empty() && !self.symbol(",") {
+                return Err(self.expected("',' or 'end of string'"));
             }
+            if !matches!(self.peek(), Token::Word(_) | Token::Symbol("!")) {
+                return Err(self.expected(start));
+            }
+            requirements.push(self.requirement()?);
+            start = "identifier after ','";
         }
+        Ok(Selector(requirements))
     }
 
     fn requirement(&mut self) -> Result<Requirement, String> {
-        let is_negated = self.peek() == Token::Not;
-        if is_negated {
-            self.next();
-        }
-        let key = match self.next() {
-            Token::Word(key) => key.to_owned(),
-            other => return Err(format!("found '{other}', expected: identifier")),
-        };
+        let is_negated = self.symbol("!");
+        let key = self.word().ok_or_else(|| self.expected("identifier"))?;
         kubernetes::qualified_name(&key).map_err(|why| format!("key {}: {why}", quoted(&key)))?;
         let test = match self.peek() {
             // After `!key` nothing but a comma may follow, which `selector` checks.
             _ if is_negated => Test::Absent,
-            Token::End | Token::Comma => Test::Exists,
+            Token::End | Token::Symbol(",") => Test::Exists,
             _ => self.operation()?,
         };
         if let Test::In(values) | Test::NotIn(values) = &test {
@@ -219,8 +198,8 @@ impl<'a> Parser<'a> {
 
     fn operation(&mut self) -> Result<Test, String> {
         match self.next() {
-            Token::Equals | Token::DoubleEquals => Ok(Test::In(self.exact_value()?)),
-            Token::NotEquals => Ok(Test::NotIn(self.exact_value()?)),
+            Token::Symbol("=" | "==") => Ok(Test::In(self.exact_value()?)),
+            Token::Symbol("!=") => Ok(Test::NotIn(self.exact_value()?)),
             Token::Word("in") => Ok(Test::In(self.values()?)),
             Token::Word("notin") => Ok(Test::NotIn(self.values()?)),
             other => Err(format!("found '{other}', expected: '=', '!=', '==', 'in', 'notin'")),
@@ -230,36 +209,25 @@ impl<'a> Parser<'a> {
     /// One value, which may be left out and is empty then.
     fn exact_value(&mut self) -> Result<BTreeSet<String>, String> {
         match self.peek() {
-            Token::End | Token::Comma => Ok(BTreeSet::from([String::new()])),
-            Token::Word(value) => {
-                self.next();
-                Ok(BTreeSet::from([value.to_owned()]))
-            }
-            other => Err(format!("found '{other}', expected: identifier")),
+            Token::End | Token::Symbol(",") | Token::Word(_) => Ok([self.word().unwrap_or_default()].into()),
+            Token::Symbol(_) => Err(self.expected("identifier")),
         }
     }
 
     /// `(x,y)`. Between two commas, a comma and a parenthesis, or the two parentheses stands the empty value.
     fn values(&mut self) -> Result<BTreeSet<String>, String> {
-        match self.next() {
-            Token::Open => {}
-            other => return Err(format!("found '{other}', expected: '('")),
+        if !self.symbol("(") {
+            return Err(self.expected("'('"));
         }
         let mut values = BTreeSet::new();
         loop {
-            match self.peek() {
-                Token::Word(value) => {
-                    values.insert(value.to_owned());
-                    self.next();
-                }
-                Token::Comma | Token::Close => {
-                    values.insert(String::new());
-                }
-                other => return Err(format!("found '{other}', expected: ',', ')' or identifier")),
+            if !matches!(self.peek(), Token::Word(_) | Token::Symbol("," | ")")) {
+                return Err(self.expected("',', ')' or identifier"));
             }
+            values.insert(self.word().unwrap_or_default());
             match self.next() {
-                Token::Comma => {}
-                Token::Close => return Ok(values),
+                Token::Symbol(",") => {}
+                Token::Symbol(")") => return Ok(values),
                 other => return Err(format!("found '{other}', expected: ',' or ')'")),
             }
         }

@@ -46,12 +46,7 @@ pub fn read(bytes: &[u8]) -> Result<Text, NotText> {
         [0xff, 0xfe, units @ ..] => utf16(units, u16::from_le_bytes)?,
         [0xfe, 0xff, units @ ..] => utf16(units, u16::from_be_bytes)?,
         [0xef, 0xbb, 0xbf, rest @ ..] => utf8(rest)?,
-        _ => match zeros(bytes) {
-            Zeros::LittleEndian => utf16(bytes, u16::from_le_bytes)?,
-            Zeros::BigEndian => utf16(bytes, u16::from_be_bytes)?,
-            Zeros::Utf32 => return Err(NotText::Utf32),
-            Zeros::Other => utf8(bytes)?,
-        },
+        _ => without_mark(bytes)?,
     };
     check_controls(&text, |c| c == '\0')?;
     Ok(text)
@@ -82,25 +77,18 @@ fn check_controls(text: &str, is_refused: impl Fn(char) -> bool) -> Result<(), N
     Err(NotText::Control { line: line_of(&text.as_bytes()[..at]), name })
 }
 
-/// What the positions of NUL bytes say about an encoding without a mark.
-enum Zeros {
-    LittleEndian,
-    BigEndian,
-    Utf32,
-    Other,
-}
-
-fn zeros(bytes: &[u8]) -> Zeros {
+/// Decodes text without a byte-order mark. The positions of NUL bytes show the encoding.
+fn without_mark(bytes: &[u8]) -> Result<Text, NotText> {
     let count = |first: usize| bytes.iter().skip(first).step_by(2).filter(|it| **it == 0).count();
     let (even, odd) = (count(0), count(1));
     let units = bytes.len() / 2;
     // Two characters at least: a single one followed by NUL is a text that a C program ended.
     let is_text = bytes.len().is_multiple_of(2) && units >= 2;
     match (is_text, even, odd) {
-        (true, 0, odd) if odd * 2 > units => Zeros::LittleEndian,
-        (true, even, 0) if even * 2 > units => Zeros::BigEndian,
-        (true, even, odd) if bytes.len().is_multiple_of(4) && (even + odd) * 2 > bytes.len() => Zeros::Utf32,
-        _ => Zeros::Other,
+        (true, 0, _) if odd * 2 > units => utf16(bytes, u16::from_le_bytes),
+        (true, _, 0) if even * 2 > units => utf16(bytes, u16::from_be_bytes),
+        (true, ..) if bytes.len().is_multiple_of(4) && (even + odd) * 2 > bytes.len() => Err(NotText::Utf32),
+        _ => utf8(bytes),
     }
 }
 

@@ -3,16 +3,17 @@
 //!
 //! A hint for people and caches, never a reason to refuse: no signature is verified, and what cannot be read has no end.
 
-use base64::engine::{DecodePaddingMode, GeneralPurpose, GeneralPurposeConfig};
-use base64::{Engine as _, alphabet};
+use base64::alphabet;
+use base64::engine::{DecodePaddingMode, GeneralPurpose};
 use serde::Deserialize;
-use zeroize::Zeroizing;
+
+use super::read::{decode_base64, decoder};
 
 /// The last second of the year 9999: what is later is no time that a program could show.
 const SECONDS_MAX: f64 = 253_402_300_799.0;
 
-const STANDARD: GeneralPurpose = decoder(&alphabet::STANDARD);
-const URL_SAFE: GeneralPurpose = decoder(&alphabet::URL_SAFE);
+const STANDARD: GeneralPurpose = decoder(&alphabet::STANDARD, DecodePaddingMode::Indifferent);
+const URL_SAFE: GeneralPurpose = decoder(&alphabet::URL_SAFE, DecodePaddingMode::Indifferent);
 
 /// As a token tells it, in seconds since the Unix epoch.
 #[derive(Deserialize)]
@@ -33,15 +34,5 @@ pub(super) fn of(password: &str) -> Option<i64> {
 }
 
 fn read(decoder: &GeneralPurpose, text: &str) -> Option<Told> {
-    // As large as it can get, because growing it would leave a copy behind that nobody wipes.
-    let mut json = Zeroizing::new(vec![0; base64::decoded_len_estimate(text.len())]);
-    let bytes = decoder.decode_slice(text, &mut json).ok()?;
-    serde_json::from_slice(&json[..bytes]).ok()
-}
-
-const fn decoder(alphabet: &alphabet::Alphabet) -> GeneralPurpose {
-    let config = GeneralPurposeConfig::new()
-        .with_decode_padding_mode(DecodePaddingMode::Indifferent)
-        .with_decode_allow_trailing_bits(true);
-    GeneralPurpose::new(alphabet, config)
+    serde_json::from_slice(&decode_base64(decoder, text.as_bytes())?).ok()
 }

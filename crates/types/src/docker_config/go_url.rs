@@ -12,6 +12,11 @@ pub(super) struct GoUrl {
     pub(super) path: String,
 }
 
+/// The rest of an address that begins with `https://` or `http://`.
+pub(super) fn without_scheme(address: &str) -> Option<&str> {
+    address.strip_prefix("https://").or_else(|| address.strip_prefix("http://"))
+}
+
 /// Parses what follows `https://`; `None` where Go reports an error.
 ///
 /// One deviation without effect: an address whose escapes decode to something other than UTF-8 is refused, where Go
@@ -25,13 +30,11 @@ pub(super) fn parse(address: &str) -> Option<GoUrl> {
     let address = address.split_once('?').map_or(address, |(address, _query)| address);
     let slash = address.find('/').unwrap_or(address.len());
     let (authority, path) = address.split_at(slash);
-    let host = match authority.rsplit_once('@') {
-        None => authority,
-        Some((user, host)) => {
-            check_user(user)?;
-            host
-        }
-    };
+    let (user, host) = authority.rsplit_once('@').unwrap_or(("", authority));
+    if !user.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-._:~!$&'()*+,;=%@".contains(&byte)) {
+        return None;
+    }
+    unescape(user, Part::Path)?;
     Some(GoUrl { host: parse_host(host)?, path: unescape(path, Part::Path)? })
 }
 
@@ -63,14 +66,6 @@ fn parse_host(host: &str) -> Option<String> {
         _ => return None,
     }
     unescape(host, Part::Host)
-}
-
-fn check_user(user: &str) -> Option<()> {
-    let is_valid = |byte: u8| byte.is_ascii_alphanumeric() || b"-._:~!$&'()*+,;=%@".contains(&byte);
-    if !user.bytes().all(is_valid) {
-        return None;
-    }
-    unescape(user, Part::Path).map(|_| ())
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]

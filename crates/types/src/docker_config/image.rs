@@ -8,6 +8,7 @@ use core::net::Ipv6Addr;
 use std::fmt;
 use std::str::FromStr;
 
+use super::go_url::without_scheme;
 use super::keyring::HUB_KEY;
 use crate::{Invalid, limits};
 
@@ -28,33 +29,26 @@ pub struct ImageName {
 impl ImageName {
     /// Reads what a registry's client asks a credential helper for: always a registry, though a path may follow. An image's
     /// name differs where the registry has neither a dot nor a port: `nas` is a registry here and an image in a pod.
-    ///
-    /// # Errors
-    /// As [`Self::from_str`].
     pub fn of_server(server: &str) -> Result<Self, Invalid> {
         Self::read(without_scheme(server).unwrap_or(server), Kind::Server)
     }
 
     /// The whole name.
-    #[must_use]
     pub fn as_str(&self) -> &str {
         &self.text
     }
 
     /// The registry's host, with its port.
-    #[must_use]
     pub fn host(&self) -> &str {
         &self.text[..self.host_bytes]
     }
 
     /// Whether it names a registry and no image.
-    #[must_use]
     pub fn is_registry(&self) -> bool {
         self.text[self.host_bytes..].len() <= "/".len()
     }
 
     /// Whether it is on Docker Hub.
-    #[must_use]
     pub fn is_on_hub(&self) -> bool {
         self.host() == HUB
     }
@@ -80,13 +74,10 @@ impl ImageName {
         if !is_valid_host(host) || !path.split('/').skip(1).all(is_valid_component) {
             return Err(invalid());
         }
-        let bytes = host.len() + path.len();
-        if bytes > limits::IMAGE_NAME_BYTES_MAX {
-            let limit = limits::IMAGE_NAME_BYTES_MAX;
-            return Err(Invalid::new(
-                "image",
-                format!("Too long: has {bytes} bytes, the limit is {limit} bytes"),
-            ));
+        let (bytes, limit) = (host.len() + path.len(), limits::IMAGE_NAME_BYTES_MAX);
+        if bytes > limit {
+            let reason = format!("Too long: has {bytes} bytes, the limit is {limit} bytes");
+            return Err(Invalid::new("image", reason));
         }
         // Without the slash, `nas:5000` would be read as an image with a tag, and `nas/app` as one on Docker Hub.
         let is_clear = names_registry(host) || (host.contains(':') && !path.is_empty());
@@ -125,10 +116,6 @@ enum Kind {
     Server,
     /// A registry only where it looks like one; otherwise a part of an image's name on Docker Hub.
     Image,
-}
-
-fn without_scheme(text: &str) -> Option<&str> {
-    text.strip_prefix("https://").or_else(|| text.strip_prefix("http://"))
 }
 
 /// Splits a name into registry and repository. The address of a registry's API is the registry.

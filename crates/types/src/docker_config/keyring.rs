@@ -115,9 +115,6 @@ impl Keyring {
     ///
     /// Docker asks for a registry only, whatever it pulls. Where no credential is for all of the registry, one for a part of
     /// it is answered.
-    ///
-    /// # Errors
-    /// [`Ambiguous`].
     pub fn for_image(&self, image: &ImageName) -> Result<Option<&Entry>, Ambiguous<'_>> {
         let name = image.as_str();
         let mut found: Vec<(&str, &Entry)> = self.under(|key| matches(key, name)).collect();
@@ -159,9 +156,7 @@ fn precision(index_key: &str) -> (usize, bool) {
 /// The form of an address that is matched with images: without scheme, user, query, and the `/v1` or `/v2` of a
 /// registry's API, which is dropped only where a slash follows.
 pub(super) fn index_key(address: &str) -> Option<String> {
-    let address =
-        address.strip_prefix("https://").or_else(|| address.strip_prefix("http://")).unwrap_or(address);
-    let url = go_url::parse(address)?;
+    let url = go_url::parse(go_url::without_scheme(address).unwrap_or(address))?;
     let path = match url.path.as_str() {
         path if path.starts_with("/v1/") || path.starts_with("/v2/") => &path[3..],
         path => path,

@@ -5,10 +5,12 @@
 //! use is left to [`super::lint`].
 
 use base64::Engine as _;
+use base64::alphabet::{Alphabet, STANDARD};
 use base64::engine::{DecodePaddingMode, GeneralPurpose, GeneralPurposeConfig};
 use zeroize::Zeroizing;
 
 use super::FIELD;
+use super::go_url::without_scheme;
 use crate::document::{self, Node, Text};
 use crate::{Invalid, limits};
 
@@ -68,58 +70,41 @@ pub(super) fn read(bytes: &[u8]) -> Result<Document, Invalid> {
 fn read_auths(auths: &[(Text, Node)]) -> Result<Vec<RawEntry>, Invalid> {
     let auths_path = format!("{FIELD}.auths");
     check_duplicates(&auths_path, auths)?;
-    auths
-        .iter()
-        .enumerate()
-        .map(|(at, (key, node))| {
-            let path = format!("{auths_path}[{}]", shown_key(key, at));
-            match node {
-                Node::Map(fields) => read_entry(key, path, fields),
-                Node::Null => read_entry(key, path, &[]),
-                other => Err(Invalid::new(path, format!("must be a JSON object, but is {}", other.kind()))),
-            }
-        })
-        .collect()
+    let path = |at, key| format!("{auths_path}[{}]", shown_key(key, at));
+    auths.iter().enumerate().map(|(at, (key, node))| read_entry(key, path(at, key), node)).collect()
 }
 
-fn read_entry(key: &Text, path: String, fields: &[(Text, Node)]) -> Result<RawEntry, Invalid> {
+fn read_entry(key: &Text, path: String, node: &Node) -> Result<RawEntry, Invalid> {
+    let fields = match node {
+        Node::Map(fields) => fields.as_slice(),
+        Node::Null => &[],
+        other => return Err(Invalid::new(path, format!("must be a JSON object, but is {}", other.kind()))),
+    };
     let fields = Fields::new(&path, fields, &["username", "password", "email", "auth"])?;
-    let username = fields.text("username")?;
-    let password = fields.text("password")?;
+    let (plain_username, plain_password) = (fields.text("username")?, fields.text("password")?);
     fields.text("email")?;
     let auth = fields.text("auth")?;
     let has_token = ["identitytoken", "registrytoken"].iter().any(|name| fields.get(name).is_some());
-    let mut entry = RawEntry {
-        key: key.clone(),
-        username: Zeroizing::new(username.to_owned()),
-        password: Zeroizing::new(password.to_owned()),
-        contradicts_auth: false,
-        has_token,
-        path: path.clone(),
+    let (username, password) = match auth {
+        "" => (Zeroizing::new(plain_username.to_owned()), Zeroizing::new(plain_password.to_owned())),
+        auth => decode_auth(auth).map_err(|reason| Invalid::new(format!("{path}.auth"), reason))?,
     };
-    if !auth.is_empty() {
-        let (auth_username, auth_password) =
-            decode_auth(auth).map_err(|reason| Invalid::new(format!("{path}.auth"), reason))?;
-        entry.contradicts_auth = (!username.is_empty() && username != auth_username.as_str())
-            || (!password.is_empty() && password != auth_password.as_str());
-        (entry.username, entry.password) = (auth_username, auth_password);
-    }
-    Ok(entry)
+    let differs = |plain: &str, used: &str| !plain.is_empty() && plain != used;
+    let contradicts_auth = differs(plain_username, &username) || differs(plain_password, &password);
+    Ok(RawEntry { key: key.clone(), path, username, password, contradicts_auth, has_token })
 }
 
 /// Go's decoder: padded or not, as the end of the text says; line breaks ignored; stray bits at the end too.
 pub(super) fn decode_auth(auth: &str) -> Result<(Text, Text), &'static str> {
-    const PADDED: GeneralPurpose = decoder(DecodePaddingMode::RequireCanonical);
-    const UNPADDED: GeneralPurpose = decoder(DecodePaddingMode::RequireNone);
-    // Both buffers are as large as they can get, because growing one would leave a copy behind that nobody wipes.
+    const PADDED: GeneralPurpose = decoder(&STANDARD, DecodePaddingMode::RequireCanonical);
+    const UNPADDED: GeneralPurpose = decoder(&STANDARD, DecodePaddingMode::RequireNone);
+    // Allocated at full size, because growing would leave an unwiped copy behind.
     let mut compact = Zeroizing::new(Vec::with_capacity(auth.len()));
     compact.extend(auth.bytes().filter(|byte| !matches!(byte, b'\r' | b'\n')));
-    let mut decoded = Zeroizing::new(vec![0; base64::decoded_len_estimate(compact.len())]);
-    let decoder = if auth.trim().ends_with('=') { PADDED } else { UNPADDED };
-    let bytes = decoder.decode_slice(&compact, &mut decoded).map_err(
-        |_| "unable to parse auth field, must be formatted as base64(username:password): it is not base64",
+    let decoder = if auth.trim().ends_with('=') { &PADDED } else { &UNPADDED };
+    let decoded = decode_base64(decoder, &compact).ok_or(
+        "unable to parse auth field, must be formatted as base64(username:password): it is not base64",
     )?;
-    decoded.truncate(bytes);
     let text = std::str::from_utf8(&decoded).map_err(
         |_| "unable to parse auth field, the decoded text is not UTF-8, which no container runtime accepts",
     )?;
@@ -129,24 +114,29 @@ pub(super) fn decode_auth(auth: &str) -> Result<(Text, Text), &'static str> {
     Ok((Zeroizing::new(username.to_owned()), Zeroizing::new(password.to_owned())))
 }
 
-const fn decoder(padding: DecodePaddingMode) -> GeneralPurpose {
+pub(super) fn decode_base64(decoder: &GeneralPurpose, text: &[u8]) -> Option<Zeroizing<Vec<u8>>> {
+    // Allocated at full size, because growing would leave an unwiped copy behind.
+    let mut decoded = Zeroizing::new(vec![0; base64::decoded_len_estimate(text.len())]);
+    let bytes = decoder.decode_slice(text, &mut decoded).ok()?;
+    decoded.truncate(bytes);
+    Some(decoded)
+}
+
+pub(super) const fn decoder(alphabet: &Alphabet, padding: DecodePaddingMode) -> GeneralPurpose {
     let config =
         GeneralPurposeConfig::new().with_decode_padding_mode(padding).with_decode_allow_trailing_bits(true);
-    GeneralPurpose::new(&base64::alphabet::STANDARD, config)
+    GeneralPurpose::new(alphabet, config)
 }
 
 /// A kubelet decodes `HttpHeaders` into a map of texts and gives up on the document when it is none.
 fn check_headers(fields: &Fields<'_>) -> Result<(), Invalid> {
-    match fields.get("HttpHeaders") {
-        None | Some(Node::Null) => Ok(()),
-        Some(Node::Map(headers)) => {
-            match headers.iter().find(|(_, value)| !matches!(value, Node::String(_) | Node::Null)) {
-                None => Ok(()),
-                Some((_, value)) => Err(fields.wrong_kind("HttpHeaders", "an object of strings", value)),
-            }
-        }
-        Some(other) => Err(fields.wrong_kind("HttpHeaders", "an object of strings", other)),
-    }
+    let is_text = |node: &&Node| matches!(node, Node::String(_) | Node::Null);
+    let wrong = match fields.get("HttpHeaders") {
+        Some(Node::Null) => None,
+        Some(Node::Map(headers)) => headers.iter().map(|(_, value)| value).find(|value| !is_text(value)),
+        other => other,
+    };
+    wrong.map_or(Ok(()), |node| Err(fields.wrong_kind("HttpHeaders", "an object of strings", node)))
 }
 
 /// The fields of one object, known to be unambiguous.
@@ -229,7 +219,7 @@ pub(super) fn shown_key(key: &str, at: usize) -> String {
 /// Whether a text looks like a registry's address, so that it may be shown: dotted labels of a host, or a port, and
 /// no text beside them in which a user name, password or token could stand.
 pub(super) fn is_address(key: &str) -> bool {
-    let address = key.strip_prefix("https://").or_else(|| key.strip_prefix("http://")).unwrap_or(key);
+    let address = without_scheme(key).unwrap_or(key);
     let host = address.split('/').next().unwrap_or_default();
     let (name, port) = host.split_once(':').map_or((host, None), |(name, port)| (name, Some(port)));
     key.len() <= limits::NAME_BYTES_MAX

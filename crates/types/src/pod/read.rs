@@ -1,0 +1,267 @@
+//! Validates a pod's manifest by Kubernetes' rules, and collects every violation.
+
+use std::cell::RefCell;
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde_json::{Map, Value};
+
+use super::{Container, Manifest, PullPolicy, fields};
+use crate::invalid::quoted;
+use crate::limits::{POD_CONTAINERS_MAX, POD_MANIFEST_BYTES_MAX, POD_PULL_SECRETS_MAX};
+use crate::{Invalid, Labels, SecretName, kubernetes};
+
+/// Metadata that only a server writes. An exported manifest has it, and a create drops it.
+const SERVERS_METADATA: [&str; 11] = [
+    "uid",
+    "resourceVersion",
+    "creationTimestamp",
+    "deletionTimestamp",
+    "generation",
+    "managedFields",
+    "selfLink",
+    "region",
+    "ownerReferences",
+    "finalizers",
+    "deletionGracePeriodSeconds",
+];
+
+pub(super) fn manifest(json: &[u8]) -> Result<Manifest, Vec<Invalid>> {
+    let refuse = |reason: String| vec![Invalid::new("manifest", reason)];
+    check_size(json.len()).map_err(refuse)?;
+    let mut value: Value =
+        serde_json::from_slice(json).map_err(|error| refuse(format!("is not JSON: {error}")))?;
+    let object = value.as_object_mut().ok_or_else(|| refuse("must be a JSON object".to_owned()))?;
+    let mut warnings = fields::warnings(object);
+    remove_server_fields(object, &mut warnings);
+
+    let errors = RefCell::new(Vec::new());
+    let top = |key: &str| Field { value: &value[key], path: key.to_owned(), errors: &errors };
+    top("apiVersion").constant("v1");
+    top("kind").constant("Pod");
+    let metadata = top("metadata");
+    let name = metadata.get("name");
+    let name =
+        if metadata.object().is_some_and(|it| !it.contains_key("name") && it.contains_key("generateName")) {
+            name.refuse("Required value: names are not generated here, generateName does not do");
+            None
+        } else {
+            name.required().and_then(|text| name.check(text.parse()))
+        };
+    let namespace = metadata.get("namespace");
+    let namespace = namespace.text().and_then(|text| namespace.check(text.parse()));
+    let labels = metadata.get("labels").labels();
+    let annotations = annotations(&metadata.get("annotations"));
+    let spec = top("spec");
+    if spec.object().is_none() && spec.value.is_null() {
+        spec.refuse("Required value");
+    }
+    let containers = containers(&spec);
+    let pull_secrets = pull_secrets(&spec.get("imagePullSecrets"));
+    let node_selector = spec.get("nodeSelector").labels();
+    spec.get("restartPolicy").one_of(&["Always", "OnFailure", "Never"]);
+
+    let (json, mut errors) = (value.to_string(), errors.take());
+    errors.extend(check_size(json.len()).err().into_iter().flat_map(refuse));
+    let name = name.filter(|_| errors.is_empty()).ok_or(errors)?;
+    Ok(Manifest {
+        name,
+        namespace,
+        labels,
+        annotations,
+        pull_secrets,
+        node_selector,
+        containers,
+        json,
+        warnings,
+    })
+}
+
+fn check_size(bytes: usize) -> Result<(), String> {
+    if bytes <= POD_MANIFEST_BYTES_MAX {
+        return Ok(());
+    }
+    Err(format!("Too long: must have at most {POD_MANIFEST_BYTES_MAX} bytes of JSON, has {bytes}"))
+}
+
+fn remove_server_fields(object: &mut Map<String, Value>, warnings: &mut Vec<String>) {
+    // In an exported pod a server chose the machine, so the user needs no warning about it.
+    let is_exported = object.shift_remove("status").is_some();
+    if let Some(Value::Object(metadata)) = object.get_mut("metadata") {
+        for key in SERVERS_METADATA {
+            metadata.shift_remove(key);
+        }
+    }
+    if let Some(Value::Object(spec)) = object.get_mut("spec")
+        && spec.shift_remove("nodeName").is_some_and(|it| !it.is_null() && it != "")
+        && !is_exported
+    {
+        warnings.push(
+            "spec.nodeName is ignored: the region chooses the machine; narrow the choice with nodeSelector"
+                .to_owned(),
+        );
+    }
+}
+
+fn annotations(field: &Field<'_>) -> BTreeMap<String, String> {
+    let annotations = field.strings();
+    for key in annotations.keys() {
+        // Kubernetes allows upper case in the prefix of an annotation's key.
+        if let Err(why) = kubernetes::qualified_name(&key.to_ascii_lowercase()) {
+            field.refuse_value(key, &why);
+        }
+    }
+    annotations
+}
+
+fn containers(spec: &Field<'_>) -> Vec<Container> {
+    let mut all = Vec::new();
+    for (key, init) in [("initContainers", true), ("containers", false)] {
+        for item in spec.get(key).items() {
+            all.extend(container(&item, init, &all));
+        }
+    }
+    let (list, count) = (spec.get("containers"), all.len());
+    if list.items().next().is_none() {
+        list.refuse("Required value");
+    }
+    if count > POD_CONTAINERS_MAX {
+        list.refuse(format!("Too many: {count}: must have at most {POD_CONTAINERS_MAX} containers"));
+    }
+    all
+}
+
+fn container(item: &Field<'_>, init: bool, earlier: &[Container]) -> Option<Container> {
+    item.must_be("an object", Value::as_object)?;
+    let field = item.get("name");
+    let mut name = field.required();
+    if let Some(text) = name.take() {
+        match kubernetes::label(text) {
+            Err(why) => field.refuse_value(text, &why),
+            Ok(()) if earlier.iter().all(|it| it.name != text) => name = Some(text),
+            Ok(()) => field.refuse(format!("Duplicate value: {}", quoted(text))),
+        }
+    }
+    let field = item.get("image");
+    let mut image = field.required();
+    if let Some(text) = image.take_if(|text| text.trim() != *text) {
+        field.refuse_value(text, "must not have leading or trailing whitespace");
+    }
+    let position = item.get("imagePullPolicy").one_of(&["Always", "IfNotPresent", "Never"]);
+    let pull_policy =
+        position.map(|at| [PullPolicy::Always, PullPolicy::IfNotPresent, PullPolicy::Never][at]);
+    Some(Container { name: name?.to_owned(), image: image?.to_owned(), init, pull_policy })
+}
+
+fn pull_secrets(list: &Field<'_>) -> Vec<SecretName> {
+    let mut names: Vec<_> = list.items().filter_map(|item| pull_secret(&item)).collect();
+    let mut seen = BTreeSet::new();
+    names.retain(|name| seen.insert(name.clone()));
+    if names.len() > POD_PULL_SECRETS_MAX {
+        list.refuse(format!("Too many: {}: must have at most {POD_PULL_SECRETS_MAX} names", names.len()));
+    }
+    names
+}
+
+fn pull_secret(item: &Field<'_>) -> Option<SecretName> {
+    if let Value::String(name) = item.value {
+        item.refuse(format!("Invalid value: must be an object: write `- name: {name}`"));
+        return None;
+    }
+    if item.must_be("an object", Value::as_object)?.keys().any(|key| key != "name") {
+        item.refuse("Invalid value: only name may be set");
+    }
+    // Kubernetes ignores an empty name, but it is always a mistake.
+    let name = item.get("name");
+    name.check(name.required()?.parse())
+}
+
+/// A value in the manifest. An accessor that finds an invalid value records an error and returns
+/// nothing, so that validation continues.
+struct Field<'a> {
+    /// Null if the field is absent.
+    value: &'a Value,
+    path: String,
+    errors: &'a RefCell<Vec<Invalid>>,
+}
+
+impl<'a> Field<'a> {
+    fn get(&self, key: &str) -> Self {
+        Self { value: &self.value[key], path: format!("{}.{key}", self.path), errors: self.errors }
+    }
+
+    fn element(&self, index: impl std::fmt::Display, value: &'a Value) -> Self {
+        Self { value, path: format!("{}[{index}]", self.path), errors: self.errors }
+    }
+
+    fn refuse(&self, reason: impl Into<String>) {
+        self.errors.borrow_mut().push(Invalid::new(&self.path, reason));
+    }
+
+    fn refuse_value(&self, value: &str, why: &str) {
+        self.errors.borrow_mut().push(Invalid::value(&self.path, value, why));
+    }
+
+    fn check<T>(&self, result: Result<T, Invalid>) -> Option<T> {
+        result.map_err(|invalid| self.refuse(invalid.reason)).ok()
+    }
+
+    fn must_be<T>(&self, kind: &str, cast: fn(&'a Value) -> Option<T>) -> Option<T> {
+        cast(self.value).ok_or_else(|| self.refuse(format!("Invalid value: must be {kind}"))).ok()
+    }
+
+    fn optional<T>(&self, kind: &str, cast: fn(&'a Value) -> Option<T>) -> Option<T> {
+        if self.value.is_null() { None } else { self.must_be(kind, cast) }
+    }
+
+    fn object(&self) -> Option<&'a Map<String, Value>> {
+        self.optional("an object", Value::as_object)
+    }
+
+    fn items(&self) -> impl Iterator<Item = Self> {
+        let items = self.optional("an array", Value::as_array).into_iter().flatten();
+        items.enumerate().map(|(index, value)| self.element(index, value))
+    }
+
+    /// The empty string counts as absent.
+    fn text(&self) -> Option<&'a str> {
+        self.optional("a string", Value::as_str).filter(|text| !text.is_empty())
+    }
+
+    fn required(&self) -> Option<&'a str> {
+        if self.value.is_null() || self.value == "" {
+            self.refuse("Required value");
+        }
+        self.text()
+    }
+
+    fn strings(&self) -> BTreeMap<String, String> {
+        let entry = |(key, value): (&String, _)| {
+            let text = self.element(quoted(key), value).must_be("a string", Value::as_str)?;
+            Some((key.clone(), text.to_owned()))
+        };
+        self.object().into_iter().flatten().filter_map(entry).collect()
+    }
+
+    fn labels(&self) -> Labels {
+        self.check(Labels::from_map(self.strings())).unwrap_or_default()
+    }
+
+    fn constant(&self, expected: &str) {
+        match self.value.as_str() {
+            Some(text) if text == expected => {}
+            Some(text) => self.unsupported(text, &[expected]),
+            None => self.refuse(format!("Required value: must be {expected:?}")),
+        }
+    }
+
+    /// The position of an optional text among the allowed ones.
+    fn one_of(&self, allowed: &[&str]) -> Option<usize> {
+        let text = self.text()?;
+        allowed.iter().position(|it| *it == text).ok_or_else(|| self.unsupported(text, allowed)).ok()
+    }
+
+    fn unsupported(&self, text: &str, allowed: &[&str]) {
+        let allowed: Vec<_> = allowed.iter().map(|it| quoted(it)).collect();
+        self.refuse(format!("Unsupported value: {}: supported values: {}", quoted(text), allowed.join(", ")));
+    }
+}
