@@ -1,5 +1,6 @@
 //! What can be asked of the state machine.
 
+use minicbor::{Decode, Encode};
 use pi_types::credential::{AccessKeyId, Grant, NodeName, PublicKey, Roles};
 use pi_types::docker_config::Summary;
 use pi_types::{
@@ -31,6 +32,13 @@ pub struct Command {
     pub request_id: RequestId,
     /// The change itself.
     pub kind: CommandKind,
+}
+
+impl Command {
+    /// The key under which the answer is remembered.
+    pub(crate) fn request_key(&self) -> (RequestId, Option<&TenantId>, &PrincipalName) {
+        (self.request_id, self.tenant.as_ref(), &self.principal)
+    }
 }
 
 /// What entitles whoever asked; apply decides by it again.
@@ -223,7 +231,6 @@ impl CommandKind {
     }
 
     /// Whether it is about the region itself: such a command names no tenant, every other one does.
-    #[must_use]
     pub const fn is_regions(&self) -> bool {
         match self {
             Self::PutCredential(_)
@@ -251,8 +258,9 @@ impl CommandKind {
 }
 
 /// A wrapped seed: opaque here, and printed as its size.
-#[derive(Clone, PartialEq, Eq)]
-pub struct WrappedSeed(pub Vec<u8>);
+#[derive(Clone, PartialEq, Eq, Encode, Decode)]
+#[cbor(transparent)]
+pub struct WrappedSeed(#[cbor(n(0), with = "minicbor::bytes")] pub Vec<u8>);
 
 impl std::fmt::Debug for WrappedSeed {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {

@@ -7,7 +7,7 @@
 use xxhash_rust::xxh3::xxh3_128;
 
 use crate::keys::header::{self, Header};
-use crate::keys::{END, FIRST};
+use crate::keys::{END, FIRST, HEADER};
 use crate::store::Fatal;
 
 /// What one pair adds to the digest: all that must be known of it to take it away.
@@ -22,7 +22,7 @@ impl Weight {
 }
 
 /// A running digest, with the buffer that its hashing needs.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct Digest {
     sum: u128,
     scratch: Vec<u8>,
@@ -66,23 +66,17 @@ fn hash(scratch: &mut Vec<u8>, key: &[u8], value: &[u8]) -> u128 {
 }
 
 /// Proves a whole state of which each pair passes by once: the digest in its header must be theirs.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct DigestCheck {
     digest: Digest,
     header: Header,
-}
-
-impl Default for DigestCheck {
-    fn default() -> Self {
-        DigestCheck { digest: Digest::from_bytes([0; 16]), header: Header::default() }
-    }
 }
 
 impl DigestCheck {
     /// Takes a pair.
     pub fn add(&mut self, key: &[u8], value: &[u8]) -> Result<(), Fatal> {
         if key == header::KEY {
-            self.header = Header::decode(value)?;
+            self.header = HEADER.decode(key, value)?;
         } else if (FIRST..END).contains(&key) {
             self.digest.add(key, value);
         }

@@ -8,6 +8,8 @@
 //! still come. The span behind a gap tells that: when it is as long as the gap, clocks that were ahead by the gap have been
 //! so for that long. Then the gap is closed, and clocks that were wrong refuse requests no longer than they were wrong.
 
+use minicbor::{Decode, Decoder, Encode, Encoder, decode, encode};
+
 /// Shorter gaps are not kept. A request is forgotten when the clocks have shown 10 minutes more, so clocks that were ahead by
 /// a shorter gap were so for longer.
 const GAP_MS_MIN: i64 = 600_000;
@@ -64,24 +66,32 @@ impl Forgotten {
         let (_, to) = self.0.remove(gap + 1);
         self.0[gap].1 = to;
     }
+}
 
-    /// For the header's record; `None` while nothing was forgotten.
-    pub(crate) fn encode(&self) -> Option<Vec<i64>> {
-        (!self.0.is_empty()).then(|| self.0.iter().flat_map(|(from, to)| [*from, *to]).collect())
+/// Stored as one flat, ascending list of times.
+impl<C> Encode<C> for Forgotten {
+    fn encode<W: encode::Write>(&self, e: &mut Encoder<W>, _: &mut C) -> Result<(), encode::Error<W::Error>> {
+        e.array(2 * self.0.len() as u64)?;
+        self.0.iter().try_for_each(|(from, to)| e.i64(*from)?.i64(*to)?.ok())
     }
+}
 
-    /// From the header's record; `None` when it is not in order.
-    pub(crate) fn decode(times: Option<Vec<i64>>) -> Option<Self> {
-        let times = times.unwrap_or_default();
-        let (spans, rest) = times.as_chunks::<2>();
-        (rest.is_empty() && times.is_sorted())
-            .then(|| Self(spans.iter().map(|[from, to]| (*from, *to)).collect()))
+impl<C> Decode<'_, C> for Forgotten {
+    fn decode(decoder: &mut Decoder<'_>, _: &mut C) -> Result<Self, decode::Error> {
+        let times: Vec<i64> = decoder.decode()?;
+        match times.as_chunks() {
+            (spans, []) if times.is_sorted() => {
+                Ok(Self(spans.iter().map(|&[from, to]| (from, to)).collect()))
+            }
+            _ => Err(decode::Error::message("the times of forgotten requests are not in order")),
+        }
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::codec;
 
     const MINUTE: i64 = 60_000;
     const DAY: i64 = 24 * 60 * MINUTE;
@@ -159,8 +169,8 @@ mod tests {
             assert!(forgotten.0.is_sorted_by(|one, next| one.1 < next.0), "{forgotten:?}");
         }
         assert!(added.iter().all(|at| forgotten.contains(*at)));
-        assert_eq!(Forgotten::decode(forgotten.encode()), Some(forgotten));
-        assert_eq!(Forgotten::decode(Some(vec![1])), None);
-        assert_eq!(Forgotten::decode(Some(vec![2, 1])), None);
+        assert_eq!(codec::decode(&codec::encode(&forgotten)), Some(forgotten));
+        assert_eq!(codec::decode::<Forgotten>(&codec::encode(&[1])), None);
+        assert_eq!(codec::decode::<Forgotten>(&codec::encode(&[2, 1])), None);
     }
 }

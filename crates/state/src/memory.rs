@@ -1,7 +1,7 @@
 //! The state in an ordered map: for tests, simulation and the memory store.
 
 use std::collections::BTreeMap;
-use std::ops::ControlFlow;
+use std::ops::Bound;
 
 use crate::store::{Fatal, Ops, Read, Visit};
 
@@ -56,10 +56,8 @@ impl Read for MemoryState {
         if from >= to {
             return Ok(());
         }
-        for (key, value) in
-            self.0.range::<[u8], _>((std::ops::Bound::Included(from), std::ops::Bound::Excluded(to)))
-        {
-            if let ControlFlow::Break(()) = visit(key, value)? {
+        for (key, value) in self.0.range::<[u8], _>((Bound::Included(from), Bound::Excluded(to))) {
+            if visit(key, value)?.is_break() {
                 break;
             }
         }

@@ -5,14 +5,16 @@
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
-use std::ops::{Bound, ControlFlow};
+use std::ops::Bound;
 
+use crate::codec::{self, Record};
 use crate::digest::{Digest, Weight};
-use crate::keys::Range;
+use crate::keys::records::Empty;
+use crate::keys::{Key, Range, Table};
 use crate::store::{Fatal, Ops, Read};
 
 /// A key and its value.
-type Pair = (Vec<u8>, Vec<u8>);
+pub type Pair = (Vec<u8>, Vec<u8>);
 
 /// A key that was read or written.
 struct Slot {
@@ -43,86 +45,101 @@ impl Slot {
 /// The overlay of one transaction.
 ///
 /// Invariant: a key with a slot is answered from the slot, never from `base`.
-pub(crate) struct Overlay<'a> {
+pub struct Overlay<'a> {
     base: &'a dyn Read,
     slots: BTreeMap<Vec<u8>, Slot>,
 }
 
 impl<'a> Overlay<'a> {
-    pub(crate) fn new(base: &'a dyn Read) -> Self {
+    pub fn new(base: &'a dyn Read) -> Self {
         Overlay { base, slots: BTreeMap::new() }
     }
 
-    /// The value at `key`.
-    pub(crate) fn get(&mut self, key: Vec<u8>) -> Result<Option<&[u8]>, Fatal> {
+    pub fn get<K: Key, V: Record>(
+        &mut self,
+        table: Table<K, V>,
+        key: K::Ref<'_>,
+    ) -> Result<Option<V>, Fatal> {
+        let Some(value) = self.read(table.key(key))? else { return Ok(None) };
+        codec::decode(value).map(Some).ok_or_else(|| table.corrupt(key, table.undecodable))
+    }
+
+    pub fn contains<K: Key, V>(&mut self, table: Table<K, V>, key: K::Ref<'_>) -> Result<bool, Fatal> {
+        Ok(self.read(table.key(key))?.is_some())
+    }
+
+    /// Adds or replaces a record.
+    pub fn put<K: Key, V: Record>(
+        &mut self,
+        table: Table<K, V>,
+        key: K::Ref<'_>,
+        record: &V,
+    ) -> Result<(), Fatal> {
+        self.write(table.key(key), Some(codec::encode(record)))
+    }
+
+    /// Adds a record that is known to be absent, which saves a read.
+    pub fn insert<K: Key, V: Record>(
+        &mut self,
+        table: Table<K, V>,
+        key: K::Ref<'_>,
+        record: &V,
+    ) -> Result<(), Fatal> {
+        self.write_known(table.key(key), None, Some(codec::encode(record)))
+    }
+
+    pub fn delete<K: Key, V>(&mut self, table: Table<K, V>, key: K::Ref<'_>) -> Result<(), Fatal> {
+        self.write(table.key(key), None)
+    }
+
+    /// Deletes an index entry that is known to exist, which saves a read.
+    pub fn unindex<K: Key>(&mut self, index: Table<K, Empty>, key: K::Ref<'_>) -> Result<(), Fatal> {
+        self.write_known(index.key(key), Some(Vec::new()), None)
+    }
+
+    /// Whether the range has fewer than `limit` keys.
+    pub fn has_room(&self, range: &Range, limit: usize) -> Result<bool, Fatal> {
+        Ok(self.scan(range, limit)?.len() < limit)
+    }
+
+    /// The undecoded value at `key`.
+    pub fn read(&mut self, key: Vec<u8>) -> Result<Option<&[u8]>, Fatal> {
         Ok(self.slot(key)?.now.as_deref())
     }
 
     /// Writes a value, or deletes with `None`, whatever was there before.
-    pub(crate) fn write(&mut self, key: Vec<u8>, value: Option<Vec<u8>>) -> Result<(), Fatal> {
+    pub fn write(&mut self, key: Vec<u8>, value: Option<Vec<u8>>) -> Result<(), Fatal> {
         self.slot(key)?.write(value);
         Ok(())
     }
 
     /// Writes a value, or deletes with `None`, at a key whose present value the caller knows, which saves the read.
-    pub(crate) fn write_known(
+    pub fn write_known(
         &mut self,
         key: Vec<u8>,
         present: Option<Vec<u8>>,
         value: Option<Vec<u8>>,
     ) -> Result<(), Fatal> {
-        match self.slots.entry(key) {
-            Entry::Occupied(slot) => {
-                debug_assert!(slot.get().now == present, "the caller knows the present value");
-                slot.into_mut().write(value);
-            }
-            Entry::Vacant(vacant) => {
-                if cfg!(debug_assertions) {
-                    assert!(
-                        self.base.get(vacant.key())? == present,
-                        "the caller knows the present value below"
-                    );
-                }
-                vacant.insert(Slot { now: value, before: Before::Was(present) });
-            }
-        }
+        debug_assert!(self.peek(&key)? == present, "the caller knows the present value");
+        self.slots.entry(key).or_insert(Slot { now: present, before: Before::Same }).write(value);
         Ok(())
     }
 
     /// Deletes a key whose present pair has this weight, which saves the read.
-    pub(crate) fn delete_weighed(&mut self, key: Vec<u8>, weight: Weight) -> Result<(), Fatal> {
-        match self.slots.entry(key) {
-            Entry::Occupied(slot) => {
-                debug_assert!(
-                    slot.get().now.as_ref().map(|now| Weight::of(slot.key(), now)) == Some(weight),
-                    "the caller knows the weight of the present pair"
-                );
-                slot.into_mut().write(None);
-            }
-            Entry::Vacant(vacant) => {
-                if cfg!(debug_assertions) {
-                    let below = self.base.get(vacant.key())?;
-                    let below = below.map(|value| Weight::of(vacant.key(), &value));
-                    assert!(below == Some(weight), "the caller knows the weight of the pair below");
-                }
-                vacant.insert(Slot { now: None, before: Before::Weighs(weight) });
-            }
-        }
+    pub fn delete_weighed(&mut self, key: Vec<u8>, weight: Weight) -> Result<(), Fatal> {
+        debug_assert_eq!(self.peek(&key)?.map(|value| Weight::of(&key, &value)), Some(weight));
+        self.slots.entry(key).or_insert(Slot { now: None, before: Before::Weighs(weight) }).write(None);
         Ok(())
     }
 
     /// The first `limit` pairs of a range in key order. For small limits: it copies them.
-    pub(crate) fn scan(&self, range: &Range, limit: usize) -> Result<Vec<Pair>, Fatal> {
+    pub fn scan(&self, range: &Range, limit: usize) -> Result<Vec<Pair>, Fatal> {
         let Range { from, to } = range;
-        let mut pairs = Vec::new();
-        if limit == 0 || from >= to {
-            return Ok(pairs);
+        if from >= to {
+            return Ok(Vec::new());
         }
-        self.base.scan(from, to, &mut |key, value| {
-            if !self.slots.contains_key(key) {
-                pairs.push((key.to_vec(), value.to_vec()));
-            }
-            Ok(if pairs.len() == limit { ControlFlow::Break(()) } else { ControlFlow::Continue(()) })
+        let mut pairs = range.take(self.base, limit, |key, value| {
+            Ok((!self.slots.contains_key(key)).then(|| (key.to_vec(), value.to_vec())))
         })?;
         let bounds = (Bound::Included(from.as_slice()), Bound::Excluded(to.as_slice()));
         let live =
@@ -135,7 +152,7 @@ impl<'a> Overlay<'a> {
     }
 
     /// Ends the overlay: what it wrote, with the digest moved accordingly.
-    pub(crate) fn finish(self, digest: &mut Digest) -> Ops {
+    pub fn finish(self, digest: &mut Digest) -> Ops {
         // Collected in key order, which builds the map in one go.
         let written = self.slots.into_iter().filter_map(|(key, Slot { now, before })| {
             match before {
@@ -151,6 +168,11 @@ impl<'a> Overlay<'a> {
             Some((key, now))
         });
         written.collect()
+    }
+
+    /// Reads without caching, so that assertions have no effect on the overlay.
+    fn peek(&self, key: &[u8]) -> Result<Option<Vec<u8>>, Fatal> {
+        self.slots.get(key).map_or_else(|| self.base.get(key), |slot| Ok(slot.now.clone()))
     }
 
     fn slot(&mut self, key: Vec<u8>) -> Result<&mut Slot, Fatal> {

@@ -86,7 +86,6 @@ pub struct NewKubelet {
 pub struct KubeletMeta {
     /// One run of its process.
     #[n(0)]
-    #[cbor(with = "crate::codec::uid")]
     pub instance: Uid,
     /// Where it runs, in its own words.
     #[n(1)]
@@ -104,27 +103,21 @@ pub struct KubeletMeta {
 pub struct PodMeta {
     /// Where.
     #[n(0)]
-    #[cbor(with = "crate::codec::text")]
     pub namespace: Namespace,
     /// Its name.
     #[n(1)]
-    #[cbor(with = "crate::codec::text")]
     pub name: PodName,
     /// Fixed from create to delete.
     #[n(2)]
-    #[cbor(with = "crate::codec::uid")]
     pub uid: Uid,
     /// Labels.
     #[n(3)]
-    #[cbor(with = "crate::codec::labels")]
     pub labels: Labels,
     /// The secrets its images are pulled with.
     #[n(4)]
-    #[cbor(with = "crate::codec::pod::names")]
     pub pull_secrets: Vec<SecretName>,
     /// The labels that its machine must have.
     #[n(5)]
-    #[cbor(with = "crate::codec::labels")]
     pub node_selector: Labels,
     /// How many containers it has.
     #[n(6)]
@@ -143,7 +136,6 @@ pub struct PodMeta {
     pub update_time_ms: i64,
     /// What became of it.
     #[n(11)]
-    #[cbor(with = "crate::codec::pod::status")]
     pub status: Status,
 }
 
@@ -152,11 +144,9 @@ pub struct PodMeta {
 pub struct MachineMeta {
     /// Its name.
     #[n(0)]
-    #[cbor(with = "crate::codec::pod::node_name")]
     pub name: NodeName,
     /// What pods choose by.
     #[n(1)]
-    #[cbor(with = "crate::codec::labels")]
     pub labels: Labels,
     /// How many pods it has room for.
     #[n(2)]

@@ -85,7 +85,6 @@ pub enum Outcome {
     Reseal {
         /// The present uid.
         #[n(0)]
-        #[cbor(with = "crate::codec::uid")]
         uid: Uid,
         /// The present generation.
         #[n(1)]
@@ -96,7 +95,7 @@ pub enum Outcome {
     CredentialSet {
         /// As it is now.
         #[n(0)]
-        #[cbor(with = "crate::codec::credential")]
+        #[cbor(with = "crate::keys::credential")]
         credential: CredentialRecord,
         /// False when it already was as asked: no revision moved.
         #[n(1)]
@@ -107,7 +106,7 @@ pub enum Outcome {
     CredentialDeleted {
         /// As it was.
         #[n(0)]
-        #[cbor(with = "crate::codec::credential")]
+        #[cbor(with = "crate::keys::credential")]
         credential: CredentialRecord,
     },
     /// A seed was added, or its wrapped form replaced. This one is active. (Never stored.)
@@ -115,7 +114,6 @@ pub enum Outcome {
     SeedPut {
         /// The active one.
         #[n(0)]
-        #[cbor(with = "crate::codec::seed_id")]
         active: SeedId,
     },
     /// A seed was removed. (Never stored.)
@@ -133,7 +131,6 @@ pub enum Outcome {
     SealAgain {
         /// The active one; [`SeedId::NONE`] when there is none.
         #[n(0)]
-        #[cbor(with = "crate::codec::seed_id")]
         active: SeedId,
     },
     /// The pod was created.
@@ -243,7 +240,6 @@ pub enum Reject {
     PreconditionFailed {
         /// The present uid.
         #[n(0)]
-        #[cbor(with = "crate::codec::uid")]
         uid: Uid,
         /// The present revision of the secret.
         #[n(1)]
@@ -327,7 +323,6 @@ pub enum Reject {
     SeedMoved {
         /// The active one; [`SeedId::NONE`] when there is none.
         #[n(0)]
-        #[cbor(with = "crate::codec::seed_id")]
         active: SeedId,
     },
     /// The seed cannot be retired: payloads are sealed with it, or the next ones will be.
@@ -403,23 +398,18 @@ pub enum Reject {
 pub struct SecretMeta {
     /// Where.
     #[n(0)]
-    #[cbor(with = "crate::codec::text")]
     pub namespace: Namespace,
     /// Its name.
     #[n(1)]
-    #[cbor(with = "crate::codec::text")]
     pub name: SecretName,
     /// Fixed from create to delete.
     #[n(2)]
-    #[cbor(with = "crate::codec::uid")]
     pub uid: Uid,
     /// Labels.
     #[n(3)]
-    #[cbor(with = "crate::codec::labels")]
     pub labels: Labels,
     /// Annotations.
     #[n(4)]
-    #[cbor(with = "crate::codec::annotations")]
     pub annotations: Annotations,
     /// The region's revision at its last change.
     #[n(5)]
@@ -438,6 +428,5 @@ pub struct SecretMeta {
     pub payload_bytes: u32,
     /// What the payload tells of itself; `None` for one stored before regions kept it.
     #[n(10)]
-    #[cbor(with = "crate::codec::summary", has_nil)]
     pub summary: Option<Summary>,
 }

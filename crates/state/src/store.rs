@@ -30,13 +30,7 @@ pub enum Fatal {
 impl Fatal {
     /// A record at `key` does not decode or contradicts another. Keys hold names, never payloads.
     pub(crate) fn corrupt(key: &[u8], why: &'static str) -> Fatal {
-        use std::fmt::Write as _;
-        let mut hex = String::with_capacity(2 * key.len());
-        for byte in key {
-            // Writing to a String cannot fail.
-            let _ = write!(hex, "{byte:02x}");
-        }
-        Fatal::Corrupt { key: hex, why }
+        Fatal::Corrupt { key: key.iter().map(|byte| format!("{byte:02x}")).collect(), why }
     }
 }
 

@@ -2,38 +2,25 @@
 
 use pi_types::limits::AUDIT_HEADS_MAX;
 
-use super::Txn;
-use crate::keys::audit::{self, Head};
-use crate::response::{Outcome, Reject};
-use crate::store::Fatal;
+use super::{Handled, Txn, require};
+use crate::keys::AUDIT_HEADS;
+use crate::keys::records::AuditHead;
+use crate::{Outcome, Reject};
 
 impl Txn<'_> {
-    /// Moves a node's head on. The same head again is no refusal: the node that proposed it may not have heard.
-    pub(super) fn set_audit_head(
-        &mut self,
-        node_id: u64,
-        sequence: u64,
-        hash: &[u8; 32],
-    ) -> Result<Outcome, Fatal> {
-        let key = audit::key(node_id);
-        let present = match self.overlay.get(audit::key(node_id))? {
-            Some(value) => Some(audit::decode(&key, value)?),
-            None => None,
-        };
-        match present {
-            Some(present) if present.sequence == sequence && *present.hash == *hash => {
+    /// Advances a node's head. Repeating it succeeds, because the node may have missed the answer.
+    pub(super) fn set_audit_head(&mut self, node_id: u64, sequence: u64, hash: [u8; 32]) -> Handled {
+        if let Some(head) = self.overlay.get(AUDIT_HEADS, node_id)? {
+            if (head.sequence, head.hash) == (sequence, hash) {
                 return Ok(Outcome::AuditHeadSet);
             }
-            Some(Head { sequence: at, .. }) if at >= sequence => {
-                return Ok(Outcome::Rejected(Reject::AuditHeadNotAhead { sequence: at }));
-            }
-            None if self.overlay.scan(&audit::range(), AUDIT_HEADS_MAX)?.len() >= AUDIT_HEADS_MAX => {
-                return Ok(Outcome::Rejected(Reject::AuditHeadsFull { limit: AUDIT_HEADS_MAX as u32 }));
-            }
-            Some(_) | None => {}
+            require(sequence > head.sequence, Reject::AuditHeadNotAhead { sequence: head.sequence })?;
+        } else {
+            let has_room = self.overlay.has_room(&AUDIT_HEADS.all(), AUDIT_HEADS_MAX)?;
+            require(has_room, Reject::AuditHeadsFull { limit: AUDIT_HEADS_MAX as u32 })?;
         }
-        let head = Head { sequence, hash: (*hash).into(), time_ms: self.now_ms };
-        self.overlay.write(key, Some(audit::encode(&head)))?;
+        let head = AuditHead { node_id, sequence, hash, time_ms: self.now_ms };
+        self.overlay.put(AUDIT_HEADS, node_id, &head)?;
         Ok(Outcome::AuditHeadSet)
     }
 }

@@ -6,67 +6,76 @@
 //!
 //! It comes before idempotency: the stored answer to a request is for a caller that may still make it.
 
-use pi_types::authorize::{Action, Decision, Pods, Resource, decide_here};
-use pi_types::credential::{AccessKeyId, Grant, NodeName};
+use std::sync::Arc;
+
+use pi_types::authorize::{self, Action, Decision, Pods, Resource, decide_here};
+use pi_types::credential::{AccessKeyId, CredentialRecord, Grant, NodeName};
 use pi_types::{Namespace, SecretName, TenantId, Uid};
 
-use super::Txn;
-use super::callers::Known;
-use crate::command::{Caller, Command, CommandKind, NewCredential};
-use crate::response::Reject;
-use crate::store::Fatal;
+use super::{Stop, Txn, invalid, require};
+use crate::CommandKind::*;
+use crate::keys::BOUND_PODS;
+use crate::{Caller, Command, CommandKind, NewCredential, Reject};
+
+/// The cache of callers is cleared when it reaches this size, which is about 1 MB.
+const CALLERS_MAX: usize = 4_096;
+
+/// A decoded credential, and its holder as the authorization table sees it.
+pub type CachedCaller = Arc<(CredentialRecord, authorize::Caller)>;
 
 impl Txn<'_> {
-    /// Why the command's caller may not do this, if so. Costs one read for a credential that was not met
-    /// lately, and none otherwise.
-    pub(super) fn refuse_caller(&mut self, command: &Command) -> Result<Option<Reject>, Fatal> {
-        if let Some(reject) = refuse_scope(command) {
-            return Ok(Some(reject));
+    /// Refuses the command unless its caller may run it.
+    pub(super) fn authorize(&mut self, command: &Command) -> Result<(), Stop> {
+        match (&command.tenant, command.kind.is_regions()) {
+            (None, false) => return invalid("tenant", "Required value"),
+            (Some(_), true) => return invalid("tenant", "must not be set for what is the region's"),
+            (Some(_), false) | (None, true) => {}
         }
-        let refused = |refused: bool| Ok(refused.then_some(Reject::NotPermitted));
-        match &command.caller {
-            Caller::Credential(id) => self.refuse_credential(id, command),
-            Caller::Insecure => refused(is_nobodys_claim(&command.kind)),
-            Caller::Node => refused(!is_nodes(&command.kind)),
+        match command.caller {
+            Caller::Credential(id) => self.authorize_credential(id, command),
+            Caller::Insecure => require(!needs_node_or_kubelet(&command.kind), Reject::NotPermitted),
+            Caller::Node => require(is_allowed_for_node(&command.kind), Reject::NotPermitted),
         }
     }
 
-    fn refuse_credential(&mut self, id: &AccessKeyId, command: &Command) -> Result<Option<Reject>, Fatal> {
-        let known = match self.callers.get(id) {
-            Some(known) => known,
-            None => match self.credential(id)? {
-                Some(credential) => self.callers.insert(credential),
-                None => return Ok(Some(Reject::CallerUnknown)),
-            },
-        };
-        let Known { credential, caller } = &*known;
-        if credential.disabled {
-            return Ok(Some(Reject::CallerDisabled));
-        }
-        let Some((action, resource)) = wanted(command) else { return Ok(Some(Reject::NotPermitted)) };
-        // The principal is part of what requests are remembered by, so nobody may borrow another's.
-        if credential.principal != command.principal {
-            return Ok(Some(Reject::NotPermitted));
-        }
+    fn authorize_credential(&mut self, id: AccessKeyId, command: &Command) -> Result<(), Stop> {
+        let (credential, caller) = &*self.caller(id)?;
+        require(!credential.disabled, Reject::CallerDisabled)?;
+        let (action, resource) = permission(command).ok_or(Reject::NotPermitted)?;
+        // Answers are remembered by principal, so a caller must not use another's.
+        require(credential.principal == command.principal, Reject::NotPermitted)?;
         let is_bound = match (&command.kind, &command.tenant, &credential.grant) {
-            (CommandKind::SetPodStatus { uid, .. }, Some(tenant), Grant::Kubelet { node_name, .. }) => {
-                self.is_bound(node_name, tenant, *uid)?
+            (SetPodStatus { uid, .. }, Some(tenant), Grant::Kubelet { node_name, .. }) => {
+                self.overlay.contains(BOUND_PODS, (node_name, tenant, *uid))?
             }
             _ => false,
         };
-        // The state keeps its own region's credentials only, so a kubelet's region need not be looked at.
-        Ok(match decide_here(caller, action, &resource, &ThisPod { is_bound }) {
-            Decision::Allow => None,
-            Decision::Deny => Some(Reject::NotPermitted),
-            Decision::DenyAsAbsent if matches!(resource, Resource::Pod { .. }) => Some(Reject::PodNotFound),
-            Decision::DenyAsAbsent => Some(Reject::NotFound),
-        })
+        // The state has only its own region's credentials, so a kubelet's region needs no check.
+        match (decide_here(caller, action, &resource, &ThisPod { is_bound }), resource) {
+            (Decision::Allow, _) => Ok(()),
+            (Decision::Deny, _) => Err(Reject::NotPermitted.into()),
+            (Decision::DenyAsAbsent, Resource::Pod { .. }) => Err(Reject::PodNotFound.into()),
+            (Decision::DenyAsAbsent, _) => Err(Reject::NotFound.into()),
+        }
+    }
+
+    /// Reads a caller through the cache, because a region has few callers and many commands.
+    fn caller(&mut self, id: AccessKeyId) -> Result<CachedCaller, Stop> {
+        if let Some(cached) = self.cache.callers.get(&id) {
+            return Ok(Arc::clone(cached));
+        }
+        let credential = self.credential(id)?.ok_or(Reject::CallerUnknown)?;
+        let caller = authorize::Caller::from(&credential);
+        if self.cache.callers.len() >= CALLERS_MAX {
+            self.cache.callers.clear();
+        }
+        Ok(Arc::clone(self.cache.callers.entry(id).or_insert(Arc::new((credential, caller)))))
     }
 }
 
-/// What is known of the one pod that a command is about.
+/// The one pod that a command is about.
 struct ThisPod {
-    /// To the machine of the kubelet that asks.
+    /// Whether it is bound to the calling kubelet's machine.
     is_bound: bool,
 }
 
@@ -81,96 +90,47 @@ impl Pods for ThisPod {
     }
 }
 
-/// What no token that only claims is taken for: a node's own business, and a kubelet's.
-const fn is_nobodys_claim(kind: &CommandKind) -> bool {
+/// An unsigned token never allows these commands.
+fn needs_node_or_kubelet(kind: &CommandKind) -> bool {
     matches!(
         kind,
-        CommandKind::Reseal { .. }
-            | CommandKind::AuditHead { .. }
-            | CommandKind::PlacePod { .. }
-            | CommandKind::SetPodStatus { .. }
-            | CommandKind::RegisterMachine { .. }
+        Reseal { .. } | AuditHead { .. } | PlacePod { .. } | SetPodStatus { .. } | RegisterMachine { .. }
     )
 }
 
-/// A tenant is named by the commands that are about one, and by no others.
-fn refuse_scope(command: &Command) -> Option<Reject> {
-    let reason = match (&command.tenant, command.kind.is_regions()) {
-        (Some(_), false) | (None, true) => return None,
-        (None, false) => "Required value",
-        (Some(_), true) => "must not be set for what is the region's",
-    };
-    Some(Reject::Invalid { field: "tenant".to_owned(), reason: reason.to_owned() })
-}
-
-/// What a node may do for itself: with the exception of its first operator, nothing that a user would notice.
-const fn is_nodes(kind: &CommandKind) -> bool {
+/// A node may add its first operator and do the region's housekeeping, and nothing else.
+fn is_allowed_for_node(kind: &CommandKind) -> bool {
     match kind {
-        CommandKind::PutCredential(NewCredential { grant, .. }) => matches!(grant, Grant::Operator),
-        CommandKind::PutSeed { .. }
-        | CommandKind::RetireSeed { .. }
-        | CommandKind::Reseal { .. }
-        | CommandKind::AuditHead { .. }
-        | CommandKind::PlacePod { .. } => true,
-        CommandKind::CreateSecret { .. }
-        | CommandKind::UpdateSecret { .. }
-        | CommandKind::DeleteSecret { .. }
-        | CommandKind::SetQuota { .. }
-        | CommandKind::SetCredentialDisabled { .. }
-        | CommandKind::SetCredentialRoles { .. }
-        | CommandKind::DeleteCredential { .. }
-        | CommandKind::CreatePod(_)
-        | CommandKind::DeletePod { .. }
-        | CommandKind::SetPodStatus { .. }
-        | CommandKind::RegisterMachine { .. }
-        | CommandKind::DeleteMachine { .. }
-        | CommandKind::ReserveNode { .. }
-        | CommandKind::RaiseFormat { .. } => false,
+        PutCredential(new) => new.grant == Grant::Operator,
+        PutSeed { .. } | RetireSeed { .. } | Reseal { .. } | AuditHead { .. } | PlacePod { .. } => true,
+        _ => false,
     }
 }
 
-/// What the table is asked about a credential's command; `None` for what is a node's alone.
-fn wanted(command: &Command) -> Option<(Action, Resource<'_>)> {
+/// The permission that a credential needs for the command; `None` if only a node may run it.
+fn permission(command: &Command) -> Option<(Action, Resource<'_>)> {
     let tenant = command.tenant.as_ref();
-    let secret = |action, namespace, name| Some((action, secret(tenant?, namespace, name)));
-    match &command.kind {
-        CommandKind::CreateSecret { namespace, name, .. } => secret(Action::CreateSecret, namespace, name),
-        CommandKind::UpdateSecret { namespace, name, .. } => secret(Action::UpdateSecret, namespace, name),
-        CommandKind::DeleteSecret { namespace, name, .. } => secret(Action::DeleteSecret, namespace, name),
-        CommandKind::SetQuota { .. } => Some((Action::SetQuota, Resource::Tenant(tenant?))),
-        CommandKind::PutCredential(new) => Some((Action::CreateCredential, whose(&new.grant))),
-        CommandKind::SetCredentialDisabled { .. } | CommandKind::SetCredentialRoles { .. } => {
-            Some((Action::ChangeCredential, Resource::Region))
+    let secret = |namespace, name| Some(Resource::Secret { tenant: tenant?, namespace, name, pod_uid: None });
+    let pod = |uid| Some(Resource::Pod { tenant: tenant?, uid });
+    let region = Resource::Region;
+    Some(match &command.kind {
+        CreateSecret { namespace, name, .. } => (Action::CreateSecret, secret(namespace, name)?),
+        UpdateSecret { namespace, name, .. } => (Action::UpdateSecret, secret(namespace, name)?),
+        DeleteSecret { namespace, name, .. } => (Action::DeleteSecret, secret(namespace, name)?),
+        SetQuota { .. } => (Action::SetQuota, Resource::Tenant(tenant?)),
+        PutCredential(NewCredential { grant: Grant::Tenant { tenant, .. }, .. }) => {
+            (Action::CreateCredential, Resource::Tenant(tenant))
         }
-        CommandKind::DeleteCredential { .. } => Some((Action::DeleteCredential, Resource::Region)),
-        CommandKind::PutSeed { .. } | CommandKind::RetireSeed { .. } => {
-            Some((Action::RotateKey, Resource::Region))
-        }
-        CommandKind::CreatePod(_) => Some((Action::CreatePod, Resource::Pod { tenant: tenant?, uid: None })),
-        CommandKind::DeletePod { .. } => {
-            Some((Action::DeletePod, Resource::Pod { tenant: tenant?, uid: None }))
-        }
-        CommandKind::SetPodStatus { uid, .. } => {
-            Some((Action::SetPodStatus, Resource::Pod { tenant: tenant?, uid: Some(*uid) }))
-        }
-        CommandKind::RegisterMachine { node_name, .. } => {
-            Some((Action::RegisterNode, Resource::Node(node_name)))
-        }
-        CommandKind::DeleteMachine { .. } => Some((Action::DeleteNode, Resource::Region)),
-        CommandKind::ReserveNode { .. } | CommandKind::RaiseFormat { .. } => {
-            Some((Action::ChangeMembership, Resource::Region))
-        }
-        CommandKind::Reseal { .. } | CommandKind::AuditHead { .. } | CommandKind::PlacePod { .. } => None,
-    }
-}
-
-const fn secret<'a>(tenant: &'a TenantId, namespace: &'a Namespace, name: &'a SecretName) -> Resource<'a> {
-    Resource::Secret { tenant, namespace, name, pod_uid: None }
-}
-
-const fn whose(grant: &Grant) -> Resource<'_> {
-    match grant {
-        Grant::Tenant { tenant, .. } => Resource::Tenant(tenant),
-        Grant::Kubelet { .. } | Grant::Operator => Resource::Region,
-    }
+        PutCredential(_) => (Action::CreateCredential, region),
+        SetCredentialDisabled { .. } | SetCredentialRoles { .. } => (Action::ChangeCredential, region),
+        DeleteCredential { .. } => (Action::DeleteCredential, region),
+        PutSeed { .. } | RetireSeed { .. } => (Action::RotateKey, region),
+        CreatePod(_) => (Action::CreatePod, pod(None)?),
+        DeletePod { .. } => (Action::DeletePod, pod(None)?),
+        SetPodStatus { uid, .. } => (Action::SetPodStatus, pod(Some(*uid))?),
+        RegisterMachine { node_name, .. } => (Action::RegisterNode, Resource::Node(node_name)),
+        DeleteMachine { .. } => (Action::DeleteNode, region),
+        ReserveNode { .. } | RaiseFormat { .. } => (Action::ChangeMembership, region),
+        Reseal { .. } | AuditHead { .. } | PlacePod { .. } => return None,
+    })
 }

@@ -6,138 +6,87 @@
 use pi_types::credential::{AccessKeyId, CredentialRecord, Grant, Roles};
 use pi_types::limits::{CREDENTIALS_MAX, CREDENTIALS_PER_TENANT_MAX};
 
-use super::{Txn, invalid};
-use crate::command::NewCredential;
-use crate::keys::{credential, security};
-use crate::response::{Outcome, Reject};
-use crate::store::Fatal;
+use super::{Handled, Txn, invalid, require};
+use crate::keys::credential::StoredCredential;
+use crate::keys::records::{Empty, Security};
+use crate::keys::{CREDENTIALS, DELETED_OPERATORS, SECURITY, TENANT_CREDENTIALS};
+use crate::{Fatal, NewCredential, Outcome, Reject};
 
 impl Txn<'_> {
-    /// A credential as it is now.
-    pub(super) fn credential(&mut self, id: &AccessKeyId) -> Result<Option<CredentialRecord>, Fatal> {
-        match self.overlay.get(credential::key(id))? {
-            // The key again: the lookup took the first one.
-            Some(value) => Ok(Some(credential::decode(&credential::key(id), value)?)),
-            None => Ok(None),
-        }
+    pub(super) fn credential(&mut self, id: AccessKeyId) -> Result<Option<CredentialRecord>, Fatal> {
+        Ok(self.overlay.get(CREDENTIALS, id)?.map(|stored| stored.with_id(id)))
     }
 
-    /// Adds a credential. One with the same content that is there stays as it is, disabled or not: adding is repeated
-    /// until all regions have it.
-    pub(super) fn put_credential(&mut self, revision: u64, new: &NewCredential) -> Result<Outcome, Fatal> {
-        let NewCredential { access_key_id, public_key, principal, grant } = new;
-        if self.overlay.get(credential::deleted_key(access_key_id))?.is_some() {
-            return Ok(Outcome::Rejected(Reject::CredentialWasDeleted));
+    /// Adds a credential. An equal one that exists stays as it is, even if it is disabled, because
+    /// clients repeat the command until all regions have the credential.
+    pub(super) fn put_credential(&mut self, new: &NewCredential) -> Handled {
+        let NewCredential { access_key_id, public_key, principal, grant } = new.clone();
+        require(!self.overlay.contains(DELETED_OPERATORS, access_key_id)?, Reject::CredentialWasDeleted)?;
+        if let Some(old) = self.credential(access_key_id)? {
+            let is_equal = old.public_key == public_key && old.principal == principal && old.grant == grant;
+            require(is_equal, Reject::CredentialExists)?;
+            return self.set_credential(old, false);
         }
-        if let Some(present) = self.credential(access_key_id)? {
-            let same = present.public_key == *public_key
-                && present.principal == *principal
-                && present.grant == *grant;
-            return Ok(if same {
-                Outcome::CredentialSet { credential: present, changed: false }
-            } else {
-                Outcome::Rejected(Reject::CredentialExists)
-            });
+        let security = self.security()?;
+        require(security.credentials < CREDENTIALS_MAX, Reject::CredentialsFull { limit: CREDENTIALS_MAX })?;
+        if let Grant::Tenant { tenant, .. } = &grant {
+            let limit = CREDENTIALS_PER_TENANT_MAX;
+            let has_room = self.overlay.has_room(&TENANT_CREDENTIALS.under(tenant), limit as usize)?;
+            require(has_room, Reject::TenantCredentialsFull { limit })?;
+            self.overlay.insert(TENANT_CREDENTIALS, (tenant, access_key_id), &Empty)?;
         }
-        let mut security = self.security()?;
-        if security.credentials >= CREDENTIALS_MAX {
-            return Ok(Outcome::Rejected(Reject::CredentialsFull { limit: CREDENTIALS_MAX }));
-        }
-        if let Grant::Tenant { tenant, .. } = grant {
-            let range = credential::tenants_range(tenant, None);
-            if self.overlay.scan(&range, CREDENTIALS_PER_TENANT_MAX as usize)?.len()
-                >= CREDENTIALS_PER_TENANT_MAX as usize
-            {
-                let limit = CREDENTIALS_PER_TENANT_MAX;
-                return Ok(Outcome::Rejected(Reject::TenantCredentialsFull { limit }));
-            }
-            let key = credential::tenants_key(tenant, access_key_id);
-            self.overlay.write_known(key, None, Some(Vec::new()))?;
-        }
-        security.credentials += 1;
-        self.set_security(&security)?;
-        let credential = CredentialRecord {
-            access_key_id: *access_key_id,
-            public_key: *public_key,
-            principal: principal.clone(),
-            grant: grant.clone(),
-            disabled: false,
-            created_ms: self.now_ms,
-        };
-        self.write_credential(revision, credential)
+        self.set_security(Security { credentials: security.credentials + 1, ..security })?;
+        let created_ms = self.now_ms;
+        let credential =
+            CredentialRecord { access_key_id, public_key, principal, grant, disabled: false, created_ms };
+        self.set_credential(credential, true)
     }
 
-    /// Disables a credential, or enables it.
-    pub(super) fn set_credential_disabled(
-        &mut self,
-        revision: u64,
-        id: &AccessKeyId,
-        disabled: bool,
-    ) -> Result<Outcome, Fatal> {
-        let Some(mut credential) = self.credential(id)? else {
-            return Ok(Outcome::Rejected(Reject::CredentialNotFound));
-        };
-        if credential.disabled == disabled {
-            return Ok(Outcome::CredentialSet { credential, changed: false });
-        }
-        credential.disabled = disabled;
-        self.write_credential(revision, credential)
+    pub(super) fn set_credential_disabled(&mut self, id: AccessKeyId, disabled: bool) -> Handled {
+        let credential = self.credential(id)?.ok_or(Reject::CredentialNotFound)?;
+        let changed = credential.disabled != disabled;
+        self.set_credential(CredentialRecord { disabled, ..credential }, changed)
     }
 
-    /// Replaces the roles of a tenant's credential; others have none.
-    pub(super) fn set_credential_roles(
-        &mut self,
-        revision: u64,
-        id: &AccessKeyId,
-        roles: Roles,
-    ) -> Result<Outcome, Fatal> {
-        let Some(mut credential) = self.credential(id)? else {
-            return Ok(Outcome::Rejected(Reject::CredentialNotFound));
+    pub(super) fn set_credential_roles(&mut self, id: AccessKeyId, new: Roles) -> Handled {
+        let mut credential = self.credential(id)?.ok_or(Reject::CredentialNotFound)?;
+        let Grant::Tenant { roles, .. } = &mut credential.grant else {
+            return invalid("roles", "only a tenant's credential has roles");
         };
-        let Grant::Tenant { roles: present, .. } = &mut credential.grant else {
-            let reason = "only a tenant's credential has roles".to_owned();
-            return Ok(Outcome::Rejected(invalid("roles", reason)));
-        };
-        if *present == roles {
-            return Ok(Outcome::CredentialSet { credential, changed: false });
-        }
-        *present = roles;
-        self.write_credential(revision, credential)
+        let changed = std::mem::replace(roles, new) != new;
+        self.set_credential(credential, changed)
     }
 
-    /// Deletes a credential. An operator's access key stays taken.
-    pub(super) fn delete_credential(&mut self, revision: u64, id: &AccessKeyId) -> Result<Outcome, Fatal> {
-        let Some(present) = self.credential(id)? else {
-            return Ok(Outcome::Rejected(Reject::CredentialNotFound));
-        };
-        self.overlay.write(credential::key(id), None)?;
-        if let Grant::Tenant { tenant, .. } = &present.grant {
-            self.overlay.write_known(credential::tenants_key(tenant, id), Some(Vec::new()), None)?;
+    pub(super) fn delete_credential(&mut self, id: AccessKeyId) -> Handled {
+        let credential = self.credential(id)?.ok_or(Reject::CredentialNotFound)?;
+        self.overlay.delete(CREDENTIALS, id)?;
+        if let Grant::Tenant { tenant, .. } = &credential.grant {
+            self.overlay.unindex(TENANT_CREDENTIALS, (tenant, id))?;
         }
-        if present.grant == Grant::Operator {
-            self.overlay.write_known(credential::deleted_key(id), None, Some(Vec::new()))?;
+        if credential.grant == Grant::Operator {
+            self.overlay.insert(DELETED_OPERATORS, id, &Empty)?;
         } else {
             let mut security = self.security()?;
-            security.credentials = security.credentials.checked_sub(1).ok_or_else(|| {
-                Fatal::corrupt(security::KEY, "the region has more credentials than it counts")
-            })?;
-            self.set_security(&security)?;
+            let miscounted = || SECURITY.corrupt((), "the region has more credentials than it counts");
+            security.credentials = security.credentials.checked_sub(1).ok_or_else(miscounted)?;
+            self.set_security(security)?;
         }
-        self.credential_changed(*id);
-        self.move_revision(revision);
-        Ok(Outcome::CredentialDeleted { credential: present })
-    }
-
-    fn credential_changed(&mut self, id: AccessKeyId) {
-        self.callers.forget(&id);
-        self.credentials_changed.insert(id);
-    }
-
-    fn write_credential(&mut self, revision: u64, credential: CredentialRecord) -> Result<Outcome, Fatal> {
-        let id = credential.access_key_id;
-        self.overlay.write(credential::key(&id), Some(credential::encode(&credential)))?;
         self.credential_changed(id);
-        self.move_revision(revision);
-        Ok(Outcome::CredentialSet { credential, changed: true })
+        Ok(Outcome::CredentialDeleted { credential })
+    }
+
+    fn set_credential(&mut self, credential: CredentialRecord, changed: bool) -> Handled {
+        if changed {
+            self.overlay.put(CREDENTIALS, credential.access_key_id, &StoredCredential::new(&credential))?;
+            self.credential_changed(credential.access_key_id);
+        }
+        Ok(Outcome::CredentialSet { credential, changed })
+    }
+
+    /// Must follow every change of a credential, or the cache would authorize by the old record.
+    fn credential_changed(&mut self, id: AccessKeyId) {
+        self.cache.callers.remove(&id);
+        self.credentials_changed.insert(id);
+        self.move_revision();
     }
 }

@@ -3,107 +3,91 @@
 //!
 //! It is bounded per tenant and not over all: how far back a tenant can look depends on its own changes only.
 
+use std::borrow::Cow;
+
 use pi_types::TenantId;
 use pi_types::limits::FEED_EVENTS_PER_TENANT_MAX;
 
 use super::Txn;
+use crate::codec::Record;
 use crate::digest::Weight;
-use crate::keys::feed::{self, Feed};
-use crate::keys::tenant;
-use crate::pod::PodMeta;
-use crate::query::ChangeKind;
-use crate::response::SecretMeta;
-use crate::store::Fatal;
+use crate::keys::records::{ChangeKind, FeedEntry};
+use crate::keys::tenant::Feed;
+use crate::keys::{FeedTable, POD_FEED, Range, SECRET_FEED, TENANTS};
+use crate::{Fatal, PodMeta, SecretMeta};
 
-/// So many of a feed's oldest changes are read at once. Looking for one costs as much as reading a hundred, and a tenant
-/// whose feed is full needs one for each change.
-const OLDEST_READ: usize = 32;
+/// How many of a feed's oldest changes one scan reads. A seek costs as much as reading a hundred,
+/// and a full feed evicts one for each new change.
+const READ_AHEAD: usize = 32;
 
 const _: () = assert!(FEED_EVENTS_PER_TENANT_MAX >= 2, "evicting the oldest event needs a next one");
 
 impl Txn<'_> {
-    /// Adds the change of a secret made at `revision`.
-    pub(super) fn record_change(
+    pub(super) fn secret_changed(
         &mut self,
         tenant: &TenantId,
-        revision: u64,
         kind: ChangeKind,
         secret: &SecretMeta,
     ) -> Result<(), Fatal> {
-        self.push_change(Feed::Secrets, tenant, revision, feed::encode(kind, secret))
+        self.push_change(Feed::Secrets, SECRET_FEED, tenant, FeedEntry { kind, meta: Cow::Borrowed(secret) })
     }
 
-    /// Adds the change of a pod made at `revision`, which is now the region's.
-    pub(super) fn record_pod_change(
+    pub(super) fn pod_changed(
         &mut self,
         tenant: &TenantId,
-        revision: u64,
         kind: ChangeKind,
         pod: &PodMeta,
     ) -> Result<(), Fatal> {
-        self.push_change(Feed::Pods, tenant, revision, feed::encode_pod(kind, pod))?;
-        if let Some(node) = &pod.status.node
-            && !self.machines_touched.contains(node)
-        {
-            self.machines_touched.insert(node.clone());
-        }
+        self.machines_touched.extend(pod.status.node.clone());
         self.pods_changed = true;
-        self.move_revision(revision);
-        Ok(())
+        self.push_change(Feed::Pods, POD_FEED, tenant, FeedEntry { kind, meta: Cow::Borrowed(pod) })
     }
 
-    /// Adds a change, and drops the tenant's oldest beyond the bound.
-    fn push_change(
+    /// Appends a change and moves the region's revision. A full feed loses its oldest change.
+    fn push_change<'a, T: Clone + Record>(
         &mut self,
         feed: Feed,
+        table: FeedTable<'a, T>,
         tenant: &TenantId,
-        revision: u64,
-        value: Vec<u8>,
+        entry: FeedEntry<'a, T>,
     ) -> Result<(), Fatal> {
-        self.overlay.write_known(feed::key(feed, tenant, revision), None, Some(value))?;
-        let bounds = self.tenants.load(self.base, Some(tenant))?.bounds(feed);
+        let revision = self.entry_revision;
+        self.overlay.insert(table, (tenant, revision), &entry)?;
+        let cached = self.cache.tenants.load(self.base, Some(tenant))?;
+        let mut bounds = cached.record.bounds(feed);
         assert!(revision > bounds.last, "changes come in the order of their revisions");
         bounds.last = revision;
-        bounds.events += 1;
-        if bounds.events == 1 {
+        if bounds.events == 0 {
             bounds.first = revision;
         }
-        if bounds.events > FEED_EVENTS_PER_TENANT_MAX {
-            self.drop_oldest_change(feed, tenant)?;
+        if bounds.events < FEED_EVENTS_PER_TENANT_MAX {
+            bounds.events += 1;
+        } else {
+            let first_key = table.key((tenant, bounds.first));
+            let oldest = &mut cached.oldest[feed as usize];
+            if oldest.len() < 2 {
+                oldest.clear();
+                let range = Range { from: first_key.clone(), ..table.under(tenant) };
+                for (key, value) in self.overlay.scan(&range, READ_AHEAD)? {
+                    oldest.push_back((table.decode_key(&key)?.1, Weight::of(&key, &value)));
+                }
+            }
+            let (Some((first, weight)), Some(&(next, _))) = (oldest.pop_front(), oldest.front()) else {
+                return Err(TENANTS.corrupt(Some(tenant), "a tenant has fewer changes than it counts"));
+            };
+            if first != bounds.first {
+                let why = "a tenant's oldest change is not where its record says";
+                return Err(Fatal::corrupt(&first_key, why));
+            }
+            self.overlay.delete_weighed(first_key, weight)?;
+            (bounds.compacted, bounds.first) = (first, next);
+            assert!(bounds.first <= bounds.last, "the feed's bounds are in order");
         }
+        cached.record.set_bounds(feed, bounds);
         if !self.touched.contains(tenant) {
             self.touched.insert(tenant.clone());
         }
-        Ok(())
-    }
-
-    fn drop_oldest_change(&mut self, feed: Feed, tenant: &TenantId) -> Result<(), Fatal> {
-        let first = self.tenants.load(self.base, Some(tenant))?.bounds(feed).first;
-        let oldest = self.tenants.oldest(feed, tenant).expect("its record was loaded just now");
-        if oldest.len() < 2 {
-            let read = self.overlay.scan(&feed::range_from(feed, tenant, first), OLDEST_READ)?;
-            let known = read.iter().map(|(key, value)| {
-                let (_, revision) = feed::decode_key(feed, key)?;
-                Ok((revision, Weight::of(key, value)))
-            });
-            *oldest = known.collect::<Result<_, Fatal>>()?;
-        }
-        let (Some((found, weight)), Some(&(next, _))) = (oldest.pop_front(), oldest.front()) else {
-            return Err(Fatal::corrupt(
-                &tenant::key(Some(tenant)),
-                "a tenant has fewer changes than it counts",
-            ));
-        };
-        let key = feed::key(feed, tenant, first);
-        if found != first {
-            return Err(Fatal::corrupt(&key, "a tenant's oldest change is not where its record says"));
-        }
-        self.overlay.delete_weighed(key, weight)?;
-        let bounds = self.tenants.load(self.base, Some(tenant))?.bounds(feed);
-        bounds.events -= 1;
-        bounds.compacted = first;
-        bounds.first = next;
-        assert!(bounds.first <= bounds.last, "the feed's bounds are in order");
+        self.move_revision();
         Ok(())
     }
 }

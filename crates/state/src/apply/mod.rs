@@ -9,38 +9,36 @@
 //! 2. [`authorize`]: whether the caller may, by what the state says of its credential.
 //! 3. [`requests`]: refuse what is too old or from the future; then the log's time moves, what is old is evicted, and
 //!    it is decided whether the request may run or was answered before.
-//! 4. [`secrets`], [`quota`], [`pods`], [`machines`], [`credentials`], [`seeds`], [`nodes`] or [`audit`]: the change itself, or
-//!    why not.
+//! 4. `execute`: the command's handler makes the change, or refuses it ([`refusal`]).
 //! 5. [`requests`] again: remember the answer.
 
 mod audit;
 mod authorize;
-mod callers;
 mod credentials;
 mod feed;
 mod machines;
 mod nodes;
+mod placement;
 mod pods;
 mod quota;
+mod refusal;
 mod requests;
 mod secrets;
 mod seeds;
 mod tenants;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
-use pi_types::TenantId;
 use pi_types::credential::{AccessKeyId, NodeName};
+use pi_types::{SeedId, TenantId};
 
-use crate::command::{Command, CommandKind};
 use crate::digest::Digest;
-use crate::keys::header::{self, Header};
+use crate::keys::header;
+use crate::keys::tenant::Tenant;
 use crate::overlay::Overlay;
-use crate::response::{Outcome, Reject, Response};
-use crate::store::{Fatal, Ops, Read};
-use callers::Callers;
-use requests::Admission;
-use seeds::Uses;
+use crate::{Command, Fatal, Header, Ops, Outcome, Read, Response, codec};
+use authorize::CachedCaller;
+use refusal::{Handled, Stop, invalid, require};
 use tenants::Tenants;
 
 /// What one transaction hands to the next on the same state, so that it reads less: never part of the state, and of no
@@ -48,18 +46,20 @@ use tenants::Tenants;
 #[derive(Debug, Default)]
 pub struct Cache {
     tenants: Tenants,
-    callers: Callers,
+    callers: BTreeMap<AccessKeyId, CachedCaller>,
 }
 
 /// A batch of committed entries on its way into the state.
 pub struct Txn<'a> {
     base: &'a dyn Read,
     overlay: Overlay<'a>,
-    tenants: Tenants,
-    callers: Callers,
-    uses: Uses,
+    cache: Cache,
+    /// The payload counts that this transaction loaded. `None` means that there is no record.
+    seed_uses: BTreeMap<SeedId, Option<u64>>,
     header: Header,
     header_before: Header,
+    /// The revision that the current entry gets if it changes something.
+    entry_revision: u64,
     /// The time that this entry's changes are dated with.
     now_ms: i64,
     /// The last index that was applied or skipped here.
@@ -104,9 +104,9 @@ impl<'a> Txn<'a> {
         Ok(Txn {
             base,
             overlay: Overlay::new(base),
-            tenants: cache.tenants,
-            callers: cache.callers,
-            uses: Uses::default(),
+            cache,
+            seed_uses: BTreeMap::new(),
+            entry_revision: header.revision,
             header_before: header.clone(),
             now_ms: header.log_time_ms,
             header,
@@ -122,35 +122,21 @@ impl<'a> Txn<'a> {
     /// Applies the command at a log index. A command that is refused is an answer; an error means that this replica
     /// must stop, and that the transaction must not be committed.
     pub fn apply(&mut self, index: u64, command: &Command) -> Result<Response, Fatal> {
-        let revision = self.enter(index)?;
-        if revision == self.header.revision {
+        self.enter(index)?;
+        if self.entry_revision == self.header.revision {
             return Err(Fatal::Command { index, why: "it was applied before".to_owned() });
         }
-        if let Some(reject) = self.refuse_caller(command)? {
-            return Ok(self.respond(Outcome::Rejected(reject)));
+        let outcome = match self.authorize(command).and_then(|()| self.admit(command)) {
+            Ok(Some(first_answer)) => return Ok(first_answer),
+            // These refusals are not remembered.
+            Err(stop) => return Ok(self.respond(stop.into_outcome()?)),
+            Ok(None) => self.execute(index, command).or_else(Stop::into_outcome)?,
+        };
+        let response = self.respond(outcome);
+        if response.outcome.is_final() {
+            self.remember(command, &response)?;
         }
-        if self.is_judged_by_time(command) {
-            if let Some(reject) = self.keep_time(command) {
-                return self.answer_untimely(command, reject);
-            }
-            self.evict_requests()?;
-            self.now_ms = self.header.log_time_ms;
-        } else {
-            self.now_ms = command.time_ms;
-        }
-        match self.admit(command)? {
-            Admission::Answered(response) => Ok(*response),
-            Admission::Refused(reject) => Ok(self.respond(Outcome::Rejected(reject))),
-            Admission::New => {
-                let outcome = self.decide(revision, command)?;
-                let is_final = outcome.is_final();
-                let response = self.respond(outcome);
-                if is_final {
-                    self.remember(command, &response)?;
-                }
-                Ok(response)
-            }
-        }
+        Ok(response)
     }
 
     /// Passes over a blank entry, which changes nothing here. For a membership: [`Txn::members`].
@@ -166,14 +152,13 @@ impl<'a> Txn<'a> {
 
     /// Ends the transaction.
     pub fn finish(mut self) -> Result<Applied, Fatal> {
-        let tenants = self.tenants.flush(&mut self.overlay)?;
-        let cache = Cache { tenants, callers: self.callers };
-        self.uses.flush(&mut self.overlay)?;
+        self.cache.tenants.flush(&mut self.overlay)?;
+        self.flush_uses()?;
         let mut digest = Digest::from_bytes(self.header.digest);
         let mut ops = self.overlay.finish(&mut digest);
         self.header.digest = digest.to_bytes();
         if self.header != self.header_before {
-            ops.insert(header::KEY.to_vec(), Some(self.header.encode()));
+            ops.insert(header::KEY.to_vec(), Some(codec::encode(&self.header)));
         }
         Ok(Applied {
             ops,
@@ -183,15 +168,15 @@ impl<'a> Txn<'a> {
             machines: self.machines_touched.into_iter().collect(),
             pods_changed: self.pods_changed,
             header: self.header,
-            cache,
+            cache: self.cache,
         })
     }
 
-    /// Moves on to the entry at `index` and returns the revision it will have if it changes something.
+    /// Moves on to the entry at `index`.
     ///
     /// An entry from before the last change was applied before, or the log was exchanged under the state: applying it
     /// would break every promise made with a revision.
-    fn enter(&mut self, index: u64) -> Result<u64, Fatal> {
+    fn enter(&mut self, index: u64) -> Result<(), Fatal> {
         let error = |why: &str| Fatal::Command { index, why: why.to_owned() };
         if self.last_index.is_some_and(|last| index <= last) {
             return Err(error("its index is not above the one before it"));
@@ -202,28 +187,20 @@ impl<'a> Txn<'a> {
             return Err(error("its revision is below the state's"));
         }
         self.last_index = Some(index);
-        Ok(revision)
+        self.entry_revision = revision;
+        Ok(())
     }
 
-    fn decide(&mut self, revision: u64, command: &Command) -> Result<Outcome, Fatal> {
-        match &command.tenant {
-            Some(tenant) => self.decide_for_tenant(revision, tenant, &command.kind),
-            None => self.decide_for_region(revision, &command.kind),
-        }
-    }
-
-    fn decide_for_tenant(
-        &mut self,
-        revision: u64,
-        tenant: &TenantId,
-        kind: &CommandKind,
-    ) -> Result<Outcome, Fatal> {
-        match kind {
-            CommandKind::CreateSecret { namespace, name, labels, annotations, payload } => {
-                let place = secrets::Place { tenant, namespace, name };
-                self.create_secret(revision, place, labels, annotations, payload)
+    fn execute(&mut self, index: u64, command: &Command) -> Handled {
+        use crate::CommandKind::*;
+        // `authorize` has already refused a command that lacks its tenant.
+        let missing = || Fatal::Command { index, why: "it names no tenant".to_owned() };
+        let tenant = || command.tenant.as_ref().ok_or_else(missing);
+        match &command.kind {
+            CreateSecret { namespace, name, labels, annotations, payload } => {
+                self.create_secret((tenant()?, namespace, name), labels, annotations, payload)
             }
-            CommandKind::UpdateSecret {
+            UpdateSecret {
                 namespace,
                 name,
                 payload,
@@ -233,90 +210,60 @@ impl<'a> Txn<'a> {
                 expect_uid,
                 expect_revision,
             } => {
-                let place = secrets::Place { tenant, namespace, name };
-                let expect = secrets::Expect { uid: *expect_uid, revision: *expect_revision };
-                let change = secrets::Update {
-                    payload: payload.as_ref(),
-                    equal_to: *equal_to,
-                    labels: labels.as_ref(),
-                    annotations: annotations.as_ref(),
-                };
-                self.update_secret(revision, place, expect, change)
+                let update = secrets::Update { payload, equal_to, labels, annotations };
+                self.update_secret((tenant()?, namespace, name), (*expect_uid, *expect_revision), update)
             }
-            CommandKind::DeleteSecret { namespace, name, expect_uid, expect_revision } => {
-                let place = secrets::Place { tenant, namespace, name };
-                let expect = secrets::Expect { uid: *expect_uid, revision: *expect_revision };
-                self.delete_secret(revision, place, expect)
+            DeleteSecret { namespace, name, expect_uid, expect_revision } => {
+                self.delete_secret((tenant()?, namespace, name), (*expect_uid, *expect_revision))
             }
-            CommandKind::SetQuota { secrets_max, pods_max } => {
-                self.set_quota(revision, tenant, *secrets_max, *pods_max)
+            Reseal { namespace, name, expect_seed, payload } => {
+                self.reseal((tenant()?, namespace, name), *expect_seed, payload)
             }
-            CommandKind::Reseal { namespace, name, expect_seed, payload } => {
-                self.reseal(secrets::Place { tenant, namespace, name }, expect_seed, payload)
+            SetQuota { secrets_max, pods_max } => self.set_quota(tenant()?, *secrets_max, *pods_max),
+            CreatePod(new) => self.create_pod(tenant()?, new),
+            DeletePod { namespace, name, expect_uid } => {
+                self.delete_pod((tenant()?, namespace, name), *expect_uid)
             }
-            CommandKind::CreatePod(new) => self.create_pod(revision, tenant, new),
-            CommandKind::DeletePod { namespace, name, expect_uid } => {
-                self.delete_pod(revision, pods::PodPlace { tenant, namespace, name }, *expect_uid)
+            SetPodStatus { namespace, name, uid, report } => {
+                self.set_pod_status((tenant()?, namespace, name), *uid, report)
             }
-            CommandKind::SetPodStatus { namespace, name, uid, report } => {
-                self.set_pod_status(revision, pods::PodPlace { tenant, namespace, name }, *uid, report)
+            PlacePod { namespace, name, uid, placement } => {
+                self.place_pod((tenant()?, namespace, name), *uid, placement)
             }
-            CommandKind::PlacePod { namespace, name, uid, placement } => {
-                self.place_pod(revision, pods::PodPlace { tenant, namespace, name }, *uid, placement)
+            PutCredential(new) => self.put_credential(new),
+            SetCredentialDisabled { access_key_id, disabled } => {
+                self.set_credential_disabled(*access_key_id, *disabled)
             }
-            _ => Err(self.misplaced()),
+            SetCredentialRoles { access_key_id, roles } => self.set_credential_roles(*access_key_id, *roles),
+            DeleteCredential { access_key_id } => self.delete_credential(*access_key_id),
+            PutSeed { seed_id, wrapped, expect_active } => {
+                self.put_seed(*seed_id, wrapped.clone(), *expect_active)
+            }
+            RetireSeed { seed_id } => self.retire_seed(*seed_id),
+            AuditHead { node_id, sequence, hash } => self.set_audit_head(*node_id, *sequence, *hash),
+            RegisterMachine { node_name, labels, pods_max, kubelet } => {
+                self.register_machine(node_name, labels, *pods_max, kubelet.as_ref())
+            }
+            DeleteMachine { node_name } => self.delete_machine(node_name),
+            ReserveNode { above } => self.reserve_node(*above),
+            RaiseFormat { format } => Ok(self.raise_format(*format)),
         }
     }
 
-    fn decide_for_region(&mut self, revision: u64, kind: &CommandKind) -> Result<Outcome, Fatal> {
-        match kind {
-            CommandKind::PutCredential(new) => self.put_credential(revision, new),
-            CommandKind::SetCredentialDisabled { access_key_id, disabled } => {
-                self.set_credential_disabled(revision, access_key_id, *disabled)
-            }
-            CommandKind::SetCredentialRoles { access_key_id, roles } => {
-                self.set_credential_roles(revision, access_key_id, *roles)
-            }
-            CommandKind::DeleteCredential { access_key_id } => {
-                self.delete_credential(revision, access_key_id)
-            }
-            CommandKind::PutSeed { seed_id, wrapped, expect_active } => {
-                self.put_seed(seed_id, &wrapped.0, expect_active)
-            }
-            CommandKind::RetireSeed { seed_id } => self.retire_seed(seed_id),
-            CommandKind::AuditHead { node_id, sequence, hash } => {
-                self.set_audit_head(*node_id, *sequence, hash)
-            }
-            CommandKind::RegisterMachine { node_name, labels, pods_max, kubelet } => {
-                self.register_machine(revision, node_name, labels, *pods_max, kubelet.as_ref())
-            }
-            CommandKind::DeleteMachine { node_name } => self.delete_machine(revision, node_name),
-            CommandKind::ReserveNode { above } => self.reserve_node(*above),
-            CommandKind::RaiseFormat { format } => Ok(self.raise_format(*format)),
-            _ => Err(self.misplaced()),
-        }
-    }
-
-    /// The caller's authorization has refused it before.
-    fn misplaced(&self) -> Fatal {
-        let index = self.last_index.unwrap_or_default();
-        Fatal::Command { index, why: "it names a tenant and should not, or should and does not".to_owned() }
+    /// A tenant's record, or the region's own, to be changed in place.
+    fn tenant(&mut self, tenant: Option<&TenantId>) -> Result<&mut Tenant, Fatal> {
+        Ok(&mut self.cache.tenants.load(self.base, tenant)?.record)
     }
 
     /// Marks that this entry changed something a user sees.
-    fn move_revision(&mut self, revision: u64) {
-        assert!(revision > self.header.revision, "the revision only moves up");
-        self.header.revision = revision;
+    fn move_revision(&mut self) {
+        assert!(self.entry_revision > self.header.revision, "the revision only moves up");
+        self.header.revision = self.entry_revision;
     }
 
     fn respond(&self, outcome: Outcome) -> Response {
         Response { revision: self.header.revision, replayed: false, outcome }
     }
-}
-
-/// A bound that the node should have checked does not hold.
-fn invalid(field: &str, reason: String) -> Reject {
-    Reject::Invalid { field: field.to_owned(), reason }
 }
 
 #[cfg(test)]
@@ -330,7 +277,7 @@ mod tests {
     #[test]
     fn a_base_lifts_revisions_above_those_of_an_earlier_life() {
         let base = Header { revision: 1_000, revision_base: 1_000, ..Header::default() };
-        let state: MemoryState = [(header::KEY.to_vec(), base.encode())].into_iter().collect();
+        let state: MemoryState = [(header::KEY.to_vec(), codec::encode(&base))].into_iter().collect();
         let tenant: TenantId = "acme".parse().unwrap();
         let mut txn = Txn::begin(&state).unwrap();
         assert_eq!(txn.skip(0).unwrap().revision, 1_000);
@@ -342,7 +289,7 @@ mod tests {
             principal: "olga".parse().unwrap(),
             caller: crate::Caller::Insecure,
             request_id: pi_types::RequestId::from_bytes(&id).unwrap(),
-            kind: CommandKind::SetQuota { secrets_max: Some(3), pods_max: None },
+            kind: crate::CommandKind::SetQuota { secrets_max: Some(3), pods_max: None },
         };
         assert_eq!(txn.apply(1, &set_quota).unwrap().revision, 1_001);
         assert_eq!(txn.finish().unwrap().header.revision, 1_001);
@@ -353,7 +300,7 @@ mod tests {
     #[test]
     fn a_revision_beyond_64_bits_stops_the_node() {
         let base = Header { revision_base: u64::MAX, ..Header::default() };
-        let state: MemoryState = [(header::KEY.to_vec(), base.encode())].into_iter().collect();
+        let state: MemoryState = [(header::KEY.to_vec(), codec::encode(&base))].into_iter().collect();
         assert!(matches!(Txn::begin(&state).unwrap().skip(1), Err(Fatal::Command { index: 1, .. })));
     }
 }

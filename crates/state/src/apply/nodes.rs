@@ -6,12 +6,9 @@
 use pi_types::limits::{AUDIT_HEADS_MAX, NODE_IDS_RESERVED_MAX};
 use pi_types::planted::{self, Bug};
 
-use super::{Txn, invalid};
-use crate::command::CLOCKS_MAY_GO_BACK;
-use crate::keys::audit;
-use crate::keys::node::{KEY, NodeIds};
-use crate::response::{Outcome, Response};
-use crate::store::Fatal;
+use super::{Handled, Txn, invalid};
+use crate::keys::{AUDIT_HEADS, NODE_IDS};
+use crate::{CLOCKS_MAY_GO_BACK, Fatal, Outcome, Response};
 
 /// Ids are configured as TOML integers, which have a sign.
 const ID_MAX: u64 = i64::MAX as u64;
@@ -23,14 +20,14 @@ impl Txn<'_> {
     /// Passes over a membership entry, and uses up the ids of its nodes, learners among them.
     pub fn members(&mut self, index: u64, ids: impl IntoIterator<Item = u64>) -> Result<Response, Fatal> {
         self.enter(index)?;
-        let before = self.node_ids()?;
+        let before = self.overlay.get(NODE_IDS, ())?.unwrap_or_default();
         let mut after = before.clone();
         for id in ids {
             after.highest = after.highest.max(id);
             after.reserved.retain(|reserved| *reserved != id);
         }
         if after != before {
-            self.overlay.write(KEY.to_vec(), Some(after.encode()))?;
+            self.overlay.put(NODE_IDS, (), &after)?;
         }
         Ok(self.respond(Outcome::Blank))
     }
@@ -40,32 +37,30 @@ impl Txn<'_> {
     /// its own, and the heads of the former ones are in the backup.
     pub fn found_group(&mut self, index: u64, ids: impl IntoIterator<Item = u64>) -> Result<Response, Fatal> {
         self.members(index, ids)?;
-        let raised = self.header.revision_base.checked_add(REVISIONS_BETWEEN_GROUPS);
-        let revision = raised.and_then(|base| base.checked_add(index));
-        let (Some(base), Some(revision)) = (raised, revision) else {
-            return Err(Fatal::Command { index, why: "its revision exceeds 64 bits".to_owned() });
-        };
-        self.header.revision_base = base;
-        for (key, _) in self.overlay.scan(&audit::range(), AUDIT_HEADS_MAX)? {
+        let overflow = || Fatal::Command { index, why: "its revision exceeds 64 bits".to_owned() };
+        self.entry_revision =
+            self.entry_revision.checked_add(REVISIONS_BETWEEN_GROUPS).ok_or_else(overflow)?;
+        self.header.revision_base += REVISIONS_BETWEEN_GROUPS;
+        for (key, _) in self.overlay.scan(&AUDIT_HEADS.all(), AUDIT_HEADS_MAX)? {
             self.overlay.write(key, None)?;
         }
-        self.move_revision(revision);
+        self.move_revision();
         Ok(self.respond(Outcome::Blank))
     }
 
     /// Gives out the next id. `above`: a region whose members were never changed has no record of their ids.
-    pub(super) fn reserve_node(&mut self, above: u64) -> Result<Outcome, Fatal> {
-        let mut ids = self.node_ids()?;
+    pub(super) fn reserve_node(&mut self, above: u64) -> Handled {
+        let mut ids = self.overlay.get(NODE_IDS, ())?.unwrap_or_default();
         let step = u64::from(!planted::has(Bug::ReusesNodeIds));
         let Some(node_id) = ids.highest.max(above).checked_add(step).filter(|id| *id <= ID_MAX) else {
-            return Ok(Outcome::Rejected(invalid("node_id", format!("no id is left up to {ID_MAX}"))));
+            return invalid("node_id", format!("no id is left up to {ID_MAX}"));
         };
         ids.highest = node_id;
         if ids.reserved.len() == NODE_IDS_RESERVED_MAX {
             ids.reserved.remove(0);
         }
         ids.reserved.push(node_id);
-        self.overlay.write(KEY.to_vec(), Some(ids.encode()))?;
+        self.overlay.put(NODE_IDS, (), &ids)?;
         Ok(Outcome::NodeReserved { node_id })
     }
 
@@ -81,9 +76,5 @@ impl Txn<'_> {
         }
         self.header.log_format = self.header.log_format.max(format);
         Outcome::FormatRaised { format: self.header.log_format }
-    }
-
-    fn node_ids(&mut self) -> Result<NodeIds, Fatal> {
-        NodeIds::read(self.overlay.get(KEY.to_vec())?)
     }
 }

@@ -16,8 +16,9 @@
 //! A request outside the window gets its first answer, if it is remembered. Otherwise the refusal says whether it may have run
 //! and been forgotten ([`Reject::RequestTooOld`]) or never ran.
 //!
-//! What is not remembered can be asked twice without harm (see [`Target::of`]). It is judged by no time and moves none: a
-//! node's own command has both its times from the same clock, and would confirm itself.
+//! A command that is not remembered is safe to repeat (see [`request::target`]). Its times are not
+//! checked and do not move the log's time: a node's own command has both times from one clock, so
+//! they would always agree.
 //!
 //! Regions whose log format is below [`CLOCKS_MAY_GO_BACK`] have an earlier version's rules: every command is judged, the
 //! log's time never goes back, and what is older than the window counts as forgotten.
@@ -30,14 +31,14 @@
 
 use pi_types::limits::{REQUEST_AGE_MS_MAX, REQUEST_AHEAD_MS_MAX, REQUESTS_PER_TENANT_MAX};
 use pi_types::planted::{self, Bug};
+use pi_types::{RequestId, TenantId};
 
-use super::Txn;
-use crate::command::{CLOCKS_MAY_GO_BACK, Command};
+use super::{Stop, Txn, require};
 use crate::forgotten::Forgotten;
-use crate::keys::request::{self, RequestKey, Target};
-use crate::keys::tenant;
-use crate::response::{Outcome, Reject, Response};
-use crate::store::Fatal;
+use crate::keys::request::{self, Request, Target};
+use crate::keys::{REQUESTS, Range, TENANTS};
+use crate::overlay::Pair;
+use crate::{CLOCKS_MAY_GO_BACK, Command, Fatal, Reject, Response};
 
 /// How many old requests one entry evicts at most: more than the one it may add, few enough to cost little.
 const EVICTED_PER_ENTRY: usize = 8;
@@ -51,52 +52,83 @@ const NOTHING_REMEMBERED: [u8; 16] = [u8::MAX; 16];
 
 const _: () = assert!(EVICTED_PER_ENTRY > 1, "the table must shrink faster than it grows");
 
-/// What the request table says to a command.
-pub(super) enum Admission {
-    /// The request is new and may run.
-    New,
-    /// It ran before; this was the answer.
-    Answered(Box<Response>),
-    /// It may not run; not remembered.
-    Refused(Reject),
-}
-
 impl Txn<'_> {
-    fn clocks_may_go_back(&self) -> bool {
-        self.header.log_format >= CLOCKS_MAY_GO_BACK
+    /// Decides whether a request may run, and sets the entry's time. Returns the first answer if
+    /// the request ran before, and `None` if it is new.
+    pub(super) fn admit(&mut self, command: &Command) -> Result<Option<Response>, Stop> {
+        let target = request::target(command);
+        // The command that raises the format already follows the new rules. It is the way out if
+        // wrong clocks moved the log's time under the old ones.
+        if target.is_none() && (self.clocks_may_go_back() || command.kind.lets_clocks_go_back()) {
+            self.now_ms = command.time_ms;
+            return Ok(None);
+        }
+        self.now_ms = match self.next_log_time(command) {
+            Ok(time_ms) => time_ms,
+            Err(reject) => return self.answer_outside_window(command, reject).map(Some),
+        };
+        self.header.log_time_ms = self.now_ms;
+        self.evict_old(EVICTION_SLACK_MS)?;
+        let Some(target) = target else { return Ok(None) };
+        if let Some(first) = self.overlay.get(REQUESTS, command.request_key())? {
+            return Ok(Some(replay(first, target).ok_or(Reject::RequestReused)?));
+        }
+        let age_ms = age_ms(self.now_ms, command.request_id.as_bytes());
+        require(!self.may_be_forgotten(command), Reject::RequestTooOld { age_ms })?;
+        let tenant = command.tenant.as_ref();
+        if self.tenant(tenant)?.requests >= REQUESTS_PER_TENANT_MAX {
+            self.evict_old(0)?;
+            let more_in_future = self.clocks_may_go_back() && self.evict_future()?;
+            let is_shrinking = more_in_future || self.is_too_old(&self.header.requests_from);
+            let has_room = self.tenant(tenant)?.requests < REQUESTS_PER_TENANT_MAX;
+            require(has_room || is_shrinking, Reject::RequestTableFull)?;
+        }
+        Ok(None)
     }
 
-    /// Whether a command's times decide whether it runs.
-    ///
-    /// Never those of the command that begins the present rules: where wrong clocks moved the log's time under the former
-    /// ones, it is the way out.
-    pub(super) fn is_judged_by_time(&self, command: &Command) -> bool {
-        let is_new = self.clocks_may_go_back() || command.kind.lets_clocks_go_back();
-        !is_new || Target::of(command).is_some()
+    /// Stores the answer to a new request, if its kind is remembered.
+    pub(super) fn remember(&mut self, command: &Command, response: &Response) -> Result<(), Fatal> {
+        let Some(target) = request::target(command) else { return Ok(()) };
+        if planted::has(Bug::ForgetsRequests) {
+            return Ok(());
+        }
+        self.overlay.insert(REQUESTS, command.request_key(), &Request::new(target, response))?;
+        self.tenant(command.tenant.as_ref())?.requests += 1;
+        self.header.requests_from = self.header.requests_from.min(*command.request_id.as_bytes());
+        Ok(())
     }
 
-    /// Moves the log's time to the command's, unless the request lies outside the window under that time: then returns
-    /// why, and nothing has moved. So one proposer's clock that is far ahead refuses what goes through it, and leaves no
-    /// mark for the proposers after it.
-    pub(super) fn keep_time(&mut self, command: &Command) -> Option<Reject> {
+    /// The log's time after this command. The request must be inside the window at that time, so
+    /// a proposer whose clock is far ahead does not affect later proposers.
+    fn next_log_time(&self, command: &Command) -> Result<i64, Reject> {
         let id = command.request_id.as_bytes();
         let latest_ms = self.header.log_time_ms.max(command.time_ms);
-        let Some(reject) = outside(latest_ms, id) else {
-            self.header.log_time_ms = latest_ms;
-            return None;
-        };
+        let Err(reject) = check_window(latest_ms, id) else { return Ok(latest_ms) };
         let was_set_back = latest_ms.saturating_sub(command.time_ms) > REQUEST_AHEAD_MS_MAX;
         if !(was_set_back && self.clocks_may_go_back()) {
-            return Some(reject);
+            return Err(reject);
         }
-        if let Some(reject) = outside(command.time_ms, id) {
-            return Some(reject);
+        check_window(command.time_ms, id)?;
+        if self.may_be_forgotten(command) {
+            return Err(Reject::RequestTooOld { age_ms: age_ms(command.time_ms, id) });
         }
-        if self.header.forgotten.contains(time_of(id)) {
-            return Some(Reject::RequestTooOld { age_ms: age_ms(command.time_ms, id) });
+        Ok(command.time_ms)
+    }
+
+    /// Returns the first answer if it is remembered. Otherwise the refusal shows whether the
+    /// request may have run.
+    fn answer_outside_window(&mut self, command: &Command, reject: Reject) -> Result<Response, Stop> {
+        if !self.clocks_may_go_back() {
+            return Err(reject.into());
         }
-        self.header.log_time_ms = command.time_ms;
-        None
+        let first = self.overlay.get(REQUESTS, command.request_key())?;
+        let answer = first.and_then(|first| replay(first, request::target(command)?));
+        let may_have_run = self.may_be_forgotten(command);
+        answer.ok_or(Stop::Refused(match reject {
+            Reject::RequestTooOld { age_ms } if !may_have_run => Reject::RequestLate { age_ms },
+            Reject::RequestFromFuture { .. } if may_have_run => Reject::RequestTooOld { age_ms: 0 },
+            reject => reject,
+        }))
     }
 
     /// From here on it is noted what is forgotten. Under the former rules that was everything before the window.
@@ -115,157 +147,85 @@ impl Txn<'_> {
         header.forgotten = Forgotten::up_to(forgotten_ms);
     }
 
-    /// Evicts requests that are too old, oldest first, once some of them have been so for a while.
-    pub(super) fn evict_requests(&mut self) -> Result<(), Fatal> {
-        self.evict_after(EVICTION_SLACK_MS)
-    }
-
-    /// The same once the oldest has been too old for so long.
-    fn evict_after(&mut self, slack_ms: i64) -> Result<(), Fatal> {
+    /// Evicts the oldest requests, once the first has been too old for `slack_ms`.
+    fn evict_old(&mut self, slack_ms: i64) -> Result<(), Fatal> {
         if age_ms(self.header.log_time_ms, &self.header.requests_from) <= REQUEST_AGE_MS_MAX + slack_ms {
             return Ok(());
         }
-        let range = request::range_from(&self.header.requests_from);
+        let oldest = self.overlay.scan(&requests_from(&self.header.requests_from), EVICTED_PER_ENTRY + 1)?;
         let mut first_kept = NOTHING_REMEMBERED;
-        for (position, (key, value)) in
-            self.overlay.scan(&range, EVICTED_PER_ENTRY + 1)?.into_iter().enumerate()
-        {
-            let request = request::decode_key(&key)?;
-            let id = request.request_id.as_bytes();
-            if position == EVICTED_PER_ENTRY || !self.is_too_old(id) {
-                first_kept = *id;
+        for (position, pair) in oldest.into_iter().enumerate() {
+            let (id, tenant, _) = REQUESTS.decode_key(&pair.0)?;
+            if position == EVICTED_PER_ENTRY || !self.is_too_old(id.as_bytes()) {
+                first_kept = *id.as_bytes();
                 break;
             }
-            self.forget(&request, key, value)?;
+            self.evict(id, tenant.as_ref(), pair)?;
         }
         assert!(first_kept >= self.header.requests_from, "nothing is remembered below where eviction starts");
         self.header.requests_from = first_kept;
         Ok(())
     }
 
-    /// Evicts requests that are further ahead than any could be made now: clocks that ran ahead left them. Tells whether
-    /// there may be more.
+    /// Evicts requests that fast clocks left beyond the window. Returns whether there may be more.
     fn evict_future(&mut self) -> Result<bool, Fatal> {
         let from_ms = self.header.log_time_ms.saturating_add(REQUEST_AHEAD_MS_MAX + 1).max(0);
-        let mut from = [0; 16];
-        from[..6].copy_from_slice(&from_ms.to_be_bytes()[2..]);
-        let found = self.overlay.scan(&request::range_from(&from), EVICTED_PER_ENTRY)?;
+        let found = self.overlay.scan(&requests_from(&from_ms.to_be_bytes()[2..]), EVICTED_PER_ENTRY)?;
         let count = found.len();
-        for (key, value) in found {
-            self.forget(&request::decode_key(&key)?, key, value)?;
+        for pair in found {
+            let (id, tenant, _) = REQUESTS.decode_key(&pair.0)?;
+            self.evict(id, tenant.as_ref(), pair)?;
         }
         Ok(count == EVICTED_PER_ENTRY)
     }
 
-    /// The answer to a request that is refused for its time: the first one, where it is remembered; else the refusal, which
-    /// says whether the request may have run.
-    pub(super) fn answer_untimely(&mut self, command: &Command, reject: Reject) -> Result<Response, Fatal> {
-        if !self.clocks_may_go_back() {
-            return Ok(self.respond(Outcome::Rejected(reject)));
-        }
-        if let Some(Admission::Answered(response)) = self.remembered(command)? {
-            return Ok(*response);
-        }
-        let may_have_run = self.header.forgotten.contains(time_of(command.request_id.as_bytes()));
-        let reject = match reject {
-            Reject::RequestTooOld { age_ms } if !may_have_run => Reject::RequestLate { age_ms },
-            Reject::RequestFromFuture { .. } if may_have_run => Reject::RequestTooOld { age_ms: 0 },
-            reject => reject,
-        };
-        Ok(self.respond(Outcome::Rejected(reject)))
-    }
-
-    /// What is remembered of a request.
-    fn remembered(&mut self, command: &Command) -> Result<Option<Admission>, Fatal> {
-        let Some(asked) = Target::of(command) else { return Ok(None) };
-        let Command { tenant, principal, request_id, .. } = command;
-        let key = || request::key(tenant.as_ref(), request_id, principal);
-        let Some(value) = self.overlay.get(key())? else { return Ok(None) };
-        let (target, response) = request::decode(&key(), value)?;
-        Ok(Some(if target == asked && !planted::has(Bug::ForgetsAnswers) {
-            Admission::Answered(Box::new(Response { replayed: true, ..response }))
-        } else {
-            Admission::Refused(Reject::RequestReused)
-        }))
-    }
-
-    /// Decides whether a request inside the window may run.
-    pub(super) fn admit(&mut self, command: &Command) -> Result<Admission, Fatal> {
-        if Target::of(command).is_none() {
-            return Ok(Admission::New);
-        }
-        if let Some(before) = self.remembered(command)? {
-            return Ok(before);
-        }
-        let Command { tenant, request_id, .. } = command;
-        let tenant = tenant.as_ref();
-        if self.header.forgotten.contains(time_of(request_id.as_bytes())) {
-            let age_ms = age_ms(self.header.log_time_ms, request_id.as_bytes());
-            return Ok(Admission::Refused(Reject::RequestTooOld { age_ms }));
-        }
-        if self.tenants.load(self.base, tenant)?.requests >= REQUESTS_PER_TENANT_MAX {
-            self.evict_after(0)?;
-            let more_in_future = self.clocks_may_go_back() && self.evict_future()?;
-            let full = self.tenants.load(self.base, tenant)?.requests >= REQUESTS_PER_TENANT_MAX;
-            if full && !more_in_future && !self.is_too_old(&self.header.requests_from) {
-                return Ok(Admission::Refused(Reject::RequestTableFull));
-            }
-        }
-        Ok(Admission::New)
-    }
-
-    /// Remembers the answer to a command that was admitted as new, if it is one to be remembered.
-    pub(super) fn remember(&mut self, command: &Command, response: &Response) -> Result<(), Fatal> {
-        let Some(target) = Target::of(command) else { return Ok(()) };
-        if planted::has(Bug::ForgetsRequests) {
-            return Ok(());
-        }
-        let Command { tenant, principal, request_id, .. } = command;
-        let tenant = tenant.as_ref();
-        let value = request::encode(target, response);
-        self.overlay.write_known(request::key(tenant, request_id, principal), None, Some(value))?;
-        self.tenants.load(self.base, tenant)?.requests += 1;
-        let from = &mut self.header.requests_from;
-        *from = (*from).min(*request_id.as_bytes());
-        Ok(())
-    }
-
-    fn forget(&mut self, request: &RequestKey, key: Vec<u8>, value: Vec<u8>) -> Result<(), Fatal> {
-        let tenant = request.tenant.as_ref();
-        let record = self.tenants.load(self.base, tenant)?;
-        record.requests = record.requests.checked_sub(1).ok_or_else(|| {
-            Fatal::corrupt(&tenant::key(tenant), "a tenant has more remembered requests than it counts")
-        })?;
+    fn evict(&mut self, id: RequestId, tenant: Option<&TenantId>, (key, value): Pair) -> Result<(), Fatal> {
+        let record = self.tenant(tenant)?;
+        let miscounted = || TENANTS.corrupt(tenant, "a tenant has more remembered requests than it counts");
+        record.requests = record.requests.checked_sub(1).ok_or_else(miscounted)?;
         if self.clocks_may_go_back() {
-            self.header.forgotten.add(time_of(request.request_id.as_bytes()));
+            self.header.forgotten.add(id.time_ms());
         }
         self.overlay.write_known(key, Some(value), None)
     }
 
-    /// Whether a request with this id would be refused as too old.
+    fn clocks_may_go_back(&self) -> bool {
+        self.header.log_format >= CLOCKS_MAY_GO_BACK
+    }
+
+    fn may_be_forgotten(&self, command: &Command) -> bool {
+        self.header.forgotten.contains(command.request_id.time_ms())
+    }
+
     fn is_too_old(&self, id: &[u8; 16]) -> bool {
         age_ms(self.header.log_time_ms, id) > REQUEST_AGE_MS_MAX
     }
 }
 
-/// Why a request that is made at `time_ms` is refused, if it is.
-fn outside(time_ms: i64, id: &[u8; 16]) -> Option<Reject> {
-    match age_ms(time_ms, id) {
-        age_ms if age_ms > REQUEST_AGE_MS_MAX => Some(Reject::RequestTooOld { age_ms }),
+/// The first answer, unless the request id was used for another target.
+fn replay(first: Request<'_>, target: Target<'_>) -> Option<Response> {
+    (first.target() == target && !planted::has(Bug::ForgetsAnswers)).then(|| first.replay())
+}
+
+/// The remembered requests whose ids are not below these leading bytes.
+fn requests_from(id_prefix: &[u8]) -> Range {
+    let mut range = REQUESTS.all();
+    range.from.extend_from_slice(id_prefix);
+    range
+}
+
+fn check_window(now_ms: i64, id: &[u8; 16]) -> Result<(), Reject> {
+    match age_ms(now_ms, id) {
+        age_ms if age_ms > REQUEST_AGE_MS_MAX => Err(Reject::RequestTooOld { age_ms }),
         age_ms if age_ms < -REQUEST_AHEAD_MS_MAX => {
-            Some(Reject::RequestFromFuture { ahead_ms: age_ms.saturating_neg() })
+            Err(Reject::RequestFromFuture { ahead_ms: age_ms.saturating_neg() })
         }
-        _ => None,
+        _ => Ok(()),
     }
 }
 
 /// How far a request id lies behind `time_ms`, in milliseconds; negative when ahead.
 fn age_ms(time_ms: i64, id: &[u8; 16]) -> i64 {
-    time_ms.saturating_sub(time_of(id))
-}
-
-/// When a request id was made, in milliseconds since the Unix epoch.
-fn time_of(id: &[u8; 16]) -> i64 {
     let [a, b, c, d, e, f, ..] = *id;
-    i64::from_be_bytes([0, 0, a, b, c, d, e, f])
+    time_ms.saturating_sub(i64::from_be_bytes([0, 0, a, b, c, d, e, f]))
 }

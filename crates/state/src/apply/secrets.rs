@@ -6,229 +6,191 @@ use pi_types::limits::{PAYLOAD_BYTES_MAX, SEAL_OVERHEAD_BYTES_MAX};
 use pi_types::planted::{self, Bug};
 use pi_types::{Annotations, Labels, Namespace, SecretName, SeedId, TenantId, Uid};
 
-use super::{Txn, invalid};
-use crate::command::SealedPayload;
-use crate::keys::{secret, tenant};
-use crate::query::ChangeKind;
-use crate::response::{Outcome, Reject, SecretMeta};
-use crate::store::Fatal;
+use super::{Handled, Stop, Txn, invalid, require};
+use crate::keys::records::ChangeKind;
+use crate::keys::{SECRETS, TENANTS, secret};
+use crate::{Fatal, Outcome, Reject, SealedPayload, SecretMeta};
 
-/// Where a secret is.
-#[derive(Clone, Copy)]
-pub(super) struct Place<'c> {
-    pub(super) tenant: &'c TenantId,
-    pub(super) namespace: &'c Namespace,
-    pub(super) name: &'c SecretName,
-}
+type SecretPath<'a> = (&'a TenantId, &'a Namespace, &'a SecretName);
 
-impl Place<'_> {
-    pub(super) fn key(&self) -> Vec<u8> {
-        secret::key(self.tenant, self.namespace, self.name)
-    }
-}
+/// The uid and the revision that the caller expects a secret to have.
+type Expected = (Option<Uid>, Option<u64>);
 
-/// Preconditions.
-#[derive(Clone, Copy)]
-pub(super) struct Expect {
-    pub(super) uid: Option<Uid>,
-    pub(super) revision: Option<u64>,
-}
-
-impl Expect {
-    fn check(&self, present: &SecretMeta) -> Result<(), Reject> {
-        let uid = self.uid.is_none_or(|uid| uid == present.uid);
-        let revision = self.revision.is_none_or(|revision| revision == present.revision);
-        if uid && revision {
-            Ok(())
-        } else {
-            Err(Reject::PreconditionFailed { uid: present.uid, revision: present.revision })
-        }
-    }
-}
-
-/// What an update replaces.
-#[derive(Clone, Copy)]
-pub(super) struct Update<'c> {
-    pub(super) payload: Option<&'c SealedPayload>,
-    pub(super) equal_to: Option<(Uid, u64)>,
-    pub(super) labels: Option<&'c Labels>,
-    pub(super) annotations: Option<&'c Annotations>,
+/// The fields of [`crate::CommandKind::UpdateSecret`] that describe the change.
+pub struct Update<'a> {
+    pub payload: &'a Option<SealedPayload>,
+    pub equal_to: &'a Option<(Uid, u64)>,
+    pub labels: &'a Option<Labels>,
+    pub annotations: &'a Option<Annotations>,
 }
 
 impl Txn<'_> {
-    /// Creates a secret. The order of the checks is the order of what a user can do about them: a name that is taken
-    /// stays so whatever the quota, and a payload that is too large never fits.
+    /// The quota is checked after name and size, because a higher quota would not fix those.
     pub(super) fn create_secret(
         &mut self,
-        revision: u64,
-        place: Place<'_>,
+        path: SecretPath<'_>,
         labels: &Labels,
         annotations: &Annotations,
         payload: &SealedPayload,
-    ) -> Result<Outcome, Fatal> {
-        if self.overlay.get(place.key())?.is_some() {
-            return Ok(Outcome::Rejected(Reject::AlreadyExists));
+    ) -> Handled {
+        let (tenant, namespace, name) = path;
+        require(!self.overlay.contains(SECRETS, path)?, Reject::AlreadyExists)?;
+        check_payload(payload)?;
+        let generation = payload.generation;
+        if generation != 1 {
+            let reason = format!("is sealed for generation {generation}; a new secret has generation 1");
+            return invalid("payload", reason);
         }
-        if let Err(reject) = check_payload(payload).and_then(|()| check_first_generation(payload)) {
-            return Ok(Outcome::Rejected(reject));
+        let record = self.tenant(Some(tenant))?;
+        let (used, quota) = (record.secrets, record.secrets_quota());
+        let skips_quota = planted::has(Bug::QuotaByProposer);
+        require(used < quota || skips_quota, Reject::QuotaExceeded { used, quota })?;
+        if let Some(seal_again) = self.refuse_seed(payload.seed_id)? {
+            return Ok(seal_again);
         }
-        let record = self.tenants.load(self.base, Some(place.tenant))?;
-        let (used, quota) = (record.used, record.quota());
-        let leaves_it_to_the_proposer = planted::has(Bug::QuotaByProposer);
-        if used >= quota && !leaves_it_to_the_proposer {
-            return Ok(Outcome::Rejected(Reject::QuotaExceeded { used, quota }));
-        }
-        if let Some(outcome) = self.refuse_seed(payload)? {
-            return Ok(outcome);
-        }
-        let record = self.tenants.load(self.base, Some(place.tenant))?;
-        record.used += 1;
-        let used = record.used;
-        assert!(used <= quota || leaves_it_to_the_proposer, "a create never exceeds the quota");
+        let record = self.tenant(Some(tenant))?;
+        record.secrets += 1;
+        assert!(record.secrets <= quota || skips_quota, "a create never exceeds the quota");
         let secret = SecretMeta {
-            namespace: place.namespace.clone(),
-            name: place.name.clone(),
+            namespace: namespace.clone(),
+            name: name.clone(),
             uid: payload.uid,
             labels: labels.clone(),
             annotations: annotations.clone(),
-            revision,
-            generation: payload.generation,
+            revision: self.entry_revision,
+            generation,
             create_time_ms: self.now_ms,
             update_time_ms: self.now_ms,
             payload_bytes: payload.plaintext_bytes,
             summary: payload.summary.clone(),
         };
-        self.overlay.write_known(place.key(), None, Some(secret::encode(&secret, payload)))?;
-        self.add_use(&payload.seed_id)?;
-        self.record_change(place.tenant, revision, ChangeKind::Created, &secret)?;
-        self.move_revision(revision);
-        Ok(Outcome::Created { secret, used, quota })
+        self.write_secret(path, &secret, payload)?;
+        self.secret_changed(tenant, ChangeKind::Created, &secret)?;
+        Ok(Outcome::Created { secret, used: used + 1, quota })
     }
 
-    /// Updates a secret. An update that finds everything as it asks changes nothing, not even the revision; one with a
-    /// payload always counts as a change, because ciphertexts cannot be compared (the node compares plaintexts before
-    /// it proposes).
+    /// An update that changes nothing moves no revision. A payload always counts as a change,
+    /// because ciphertexts cannot be compared. The node compares plaintexts before it proposes.
     pub(super) fn update_secret(
         &mut self,
-        revision: u64,
-        place: Place<'_>,
-        expect: Expect,
+        path: SecretPath<'_>,
+        expected: Expected,
         update: Update<'_>,
-    ) -> Result<Outcome, Fatal> {
-        let Some((present, seed_id)) = self.present(place)? else {
-            return Ok(Outcome::Rejected(Reject::NotFound));
-        };
-        if let Err(reject) = expect.check(&present) {
-            return Ok(Outcome::Rejected(reject));
-        }
+    ) -> Handled {
+        let (tenant, ..) = path;
+        let (mut secret, old_seed) = self.expected_secret(path, expected)?;
+        let SecretMeta { uid, generation, .. } = secret;
         if let Some(payload) = update.payload {
-            let next = present.generation.checked_add(1);
-            if payload.uid != present.uid || Some(payload.generation) != next {
-                return Ok(Outcome::Reseal { uid: present.uid, generation: present.generation });
+            if payload.uid != uid || Some(payload.generation) != generation.checked_add(1) {
+                return Ok(Outcome::Reseal { uid, generation });
             }
-            if let Err(reject) = check_payload(payload) {
-                return Ok(Outcome::Rejected(reject));
-            }
-            if let Some(outcome) = self.refuse_seed(payload)? {
-                return Ok(outcome);
+            check_payload(payload)?;
+            if let Some(seal_again) = self.refuse_seed(payload.seed_id)? {
+                return Ok(seal_again);
             }
         }
-        if update.equal_to.is_some_and(|seen| seen != (present.uid, present.generation)) {
-            return Ok(Outcome::Reseal { uid: present.uid, generation: present.generation });
+        if update.equal_to.is_some_and(|compared| compared != (uid, generation)) {
+            return Ok(Outcome::Reseal { uid, generation });
         }
-        let same_labels = update.labels.is_none_or(|labels| *labels == present.labels);
-        let same_annotations =
-            update.annotations.is_none_or(|annotations| *annotations == present.annotations);
-        if update.payload.is_none() && same_labels && same_annotations {
-            return Ok(Outcome::Updated { secret: present, changed: false });
+        let labels = update.labels.clone().filter(|new| *new != secret.labels);
+        let annotations = update.annotations.clone().filter(|new| *new != secret.annotations);
+        if update.payload.is_none() && labels.is_none() && annotations.is_none() {
+            return Ok(Outcome::Updated { secret, changed: false });
         }
-        assert!(revision > present.revision, "a secret's revision moves up");
-        let mut secret = present;
-        secret.revision = revision;
+        assert!(self.entry_revision > secret.revision, "a secret's revision moves up");
+        secret.revision = self.entry_revision;
         // Clocks may have been set back since its creation.
         secret.update_time_ms = self.now_ms.max(secret.create_time_ms);
-        if let Some(labels) = update.labels {
-            secret.labels = labels.clone();
-        }
-        if let Some(annotations) = update.annotations {
-            secret.annotations = annotations.clone();
-        }
+        secret.labels = labels.unwrap_or(secret.labels);
+        secret.annotations = annotations.unwrap_or(secret.annotations);
         if let Some(payload) = update.payload {
             secret.generation = payload.generation;
             secret.payload_bytes = payload.plaintext_bytes;
             secret.summary = payload.summary.clone();
-            self.overlay.write(place.key(), Some(secret::encode(&secret, payload)))?;
-            self.remove_use(&seed_id)?;
-            self.add_use(&payload.seed_id)?;
+            self.remove_use(old_seed)?;
+            self.write_secret(path, &secret, payload)?;
         } else {
-            let key = place.key();
-            let stored =
-                self.overlay.get(place.key())?.ok_or_else(|| Fatal::corrupt(&key, "it was there"))?;
-            let value = secret::encode_parts(&secret, &secret::decode_whole(&key, stored)?.1);
+            let key = SECRETS.key(path);
+            let old = self.overlay.read(key.clone())?.ok_or_else(|| Fatal::corrupt(&key, "it was there"))?;
+            let value = secret::encode(&secret, secret::decode(&key, old)?.1.sealed, old_seed);
             self.overlay.write(key, Some(value))?;
         }
-        self.record_change(place.tenant, revision, ChangeKind::Updated, &secret)?;
-        self.move_revision(revision);
+        self.secret_changed(tenant, ChangeKind::Updated, &secret)?;
         Ok(Outcome::Updated { secret, changed: true })
     }
 
-    /// Deletes a secret; its name is free at once.
-    pub(super) fn delete_secret(
-        &mut self,
-        revision: u64,
-        place: Place<'_>,
-        expect: Expect,
-    ) -> Result<Outcome, Fatal> {
-        let Some((secret, seed_id)) = self.present(place)? else {
-            return Ok(Outcome::Rejected(Reject::NotFound));
-        };
-        if let Err(reject) = expect.check(&secret) {
-            return Ok(Outcome::Rejected(reject));
-        }
-        let record = self.tenants.load(self.base, Some(place.tenant))?;
-        record.used = record.used.checked_sub(1).ok_or_else(|| {
-            Fatal::corrupt(&tenant::key(Some(place.tenant)), "a tenant has more secrets than it counts")
-        })?;
-        let (used, quota) = (record.used, record.quota());
-        self.overlay.write(place.key(), None)?;
-        self.remove_use(&seed_id)?;
-        self.record_change(place.tenant, revision, ChangeKind::Deleted, &secret)?;
-        self.move_revision(revision);
+    pub(super) fn delete_secret(&mut self, path: SecretPath<'_>, expected: Expected) -> Handled {
+        let (tenant, ..) = path;
+        let (secret, seed_id) = self.expected_secret(path, expected)?;
+        let record = self.tenant(Some(tenant))?;
+        let miscounted = || TENANTS.corrupt(Some(tenant), "a tenant has more secrets than it counts");
+        record.secrets = record.secrets.checked_sub(1).ok_or_else(miscounted)?;
+        let (used, quota) = (record.secrets, record.secrets_quota());
+        self.overlay.delete(SECRETS, path)?;
+        self.remove_use(seed_id)?;
+        self.secret_changed(tenant, ChangeKind::Deleted, &secret)?;
         Ok(Outcome::Deleted { secret, used, quota })
     }
 
-    /// The secret there, and the seed its payload is sealed with.
-    pub(super) fn present(&mut self, place: Place<'_>) -> Result<Option<(SecretMeta, SeedId)>, Fatal> {
-        let Some(value) = self.overlay.get(place.key())? else { return Ok(None) };
-        let (secret, payload) = secret::decode_whole(&place.key(), value)?;
-        Ok(Some((secret, payload.seed_id())))
+    /// Replaces a payload with the same plaintext under another seed. Users see no change.
+    pub(super) fn reseal(&mut self, path: SecretPath<'_>, old_seed: SeedId, new: &SealedPayload) -> Handled {
+        let (secret, seed_id) = self.secret(path)?.ok_or(Reject::ResealMissed)?;
+        let is_unchanged = (secret.uid, secret.generation, seed_id) == (new.uid, new.generation, old_seed);
+        require(is_unchanged, Reject::ResealMissed)?;
+        let (bytes, old_bytes) = (new.plaintext_bytes, secret.payload_bytes);
+        if bytes != old_bytes {
+            return invalid("payload", format!("has {bytes} bytes, the present one {old_bytes}"));
+        }
+        check_payload(new)?;
+        if let Some(seal_again) = self.refuse_seed(new.seed_id)? {
+            return Ok(seal_again);
+        }
+        self.remove_use(old_seed)?;
+        self.write_secret(path, &secret, new)?;
+        Ok(Outcome::Resealed)
+    }
+
+    /// A secret, and the seed of its payload.
+    fn secret(&mut self, path: SecretPath<'_>) -> Result<Option<(SecretMeta, SeedId)>, Fatal> {
+        let Some(value) = self.overlay.read(SECRETS.key(path))? else { return Ok(None) };
+        let (secret, payload) = secret::decode(&SECRETS.key(path), value)?;
+        Ok(Some((secret, payload.seed_id)))
+    }
+
+    fn expected_secret(
+        &mut self,
+        path: SecretPath<'_>,
+        (uid, revision): Expected,
+    ) -> Result<(SecretMeta, SeedId), Stop> {
+        let (secret, seed_id) = self.secret(path)?.ok_or(Reject::NotFound)?;
+        let holds = uid.is_none_or(|it| it == secret.uid) && revision.is_none_or(|it| it == secret.revision);
+        require(holds, Reject::PreconditionFailed { uid: secret.uid, revision: secret.revision })?;
+        Ok((secret, seed_id))
+    }
+
+    /// Stores a secret with a new payload, and counts the payload for its seed.
+    fn write_secret(
+        &mut self,
+        path: SecretPath<'_>,
+        meta: &SecretMeta,
+        new: &SealedPayload,
+    ) -> Result<(), Fatal> {
+        self.overlay.write(SECRETS.key(path), Some(secret::encode(meta, &new.sealed, new.seed_id)))?;
+        self.add_use(new.seed_id)
     }
 }
 
-/// The bounds of a payload, in the order: empty, too large, not what sealing makes of it.
-pub(super) fn check_payload(payload: &SealedPayload) -> Result<(), Reject> {
+fn check_payload(payload: &SealedPayload) -> Result<(), Stop> {
     let bytes = payload.plaintext_bytes;
     if bytes == 0 {
-        return Err(invalid("payload", "is empty; at least 1 byte is required".to_owned()));
+        return invalid("payload", "is empty; at least 1 byte is required");
     }
-    if bytes as usize > PAYLOAD_BYTES_MAX {
-        return Err(Reject::PayloadTooLarge { bytes });
-    }
-    let sealed = payload.sealed.len();
-    let sealed_max = bytes as usize + SEAL_OVERHEAD_BYTES_MAX;
-    if sealed > sealed_max {
-        let reason = format!(
-            "is {sealed} bytes sealed, more than the {sealed_max} that sealing {bytes} bytes may take"
-        );
-        return Err(invalid("payload", reason));
+    require(bytes as usize <= PAYLOAD_BYTES_MAX, Reject::PayloadTooLarge { bytes })?;
+    let (sealed, max) = (payload.sealed.len(), bytes as usize + SEAL_OVERHEAD_BYTES_MAX);
+    if sealed > max {
+        let reason =
+            format!("is {sealed} bytes sealed, more than the {max} that sealing {bytes} bytes may take");
+        return invalid("payload", reason);
     }
     Ok(())
-}
-
-fn check_first_generation(payload: &SealedPayload) -> Result<(), Reject> {
-    if payload.generation == 1 {
-        return Ok(());
-    }
-    let generation = payload.generation;
-    Err(invalid("payload", format!("is sealed for generation {generation}; a new secret has generation 1")))
 }

@@ -10,7 +10,7 @@ use pi_types::{
 use proptest::prelude::*;
 
 use crate::pod::{KubeletMeta, MachineMeta, PodMeta};
-use crate::response::SecretMeta;
+use crate::response::{Outcome, Reject, SecretMeta};
 
 fn name<T: std::str::FromStr + std::fmt::Debug>(pattern: &'static str) -> impl Strategy<Value = T> {
     pattern.prop_map(|name| name.parse().unwrap_or_else(|_| panic!("a valid name: {name}")))
@@ -208,4 +208,76 @@ pub(crate) fn machine() -> impl Strategy<Value = MachineMeta> {
             deleted_ms,
         },
     )
+}
+
+pub(crate) fn outcome() -> impl Strategy<Value = Outcome> {
+    let counts = any::<(u32, u32)>();
+    prop_oneof![
+        Just(Outcome::Blank),
+        (secret(), counts).prop_map(|(secret, (used, quota))| Outcome::Created { secret, used, quota }),
+        (secret(), any::<bool>()).prop_map(|(secret, changed)| Outcome::Updated { secret, changed }),
+        (secret(), counts).prop_map(|(secret, (used, quota))| Outcome::Deleted { secret, used, quota }),
+        counts.prop_map(|(used, quota)| Outcome::QuotaSet { used, quota }),
+        (uid(), any::<u64>()).prop_map(|(uid, generation)| Outcome::Reseal { uid, generation }),
+        (credential(), any::<bool>())
+            .prop_map(|(credential, changed)| Outcome::CredentialSet { credential, changed }),
+        credential().prop_map(|credential| Outcome::CredentialDeleted { credential }),
+        seed_id().prop_map(|active| Outcome::SeedPut { active }),
+        Just(Outcome::SeedRetired),
+        Just(Outcome::Resealed),
+        Just(Outcome::AuditHeadSet),
+        seed_id().prop_map(|active| Outcome::SealAgain { active }),
+        (pod(), counts).prop_map(|(pod, (used, quota))| Outcome::PodCreated { pod, used, quota }),
+        (pod(), counts).prop_map(|(pod, (used, quota))| Outcome::PodDeleted { pod, used, quota }),
+        (pod(), any::<bool>()).prop_map(|(pod, changed)| Outcome::PodSet { pod, changed }),
+        (machine(), any::<bool>()).prop_map(|(machine, changed)| Outcome::MachineSet { machine, changed }),
+        machine().prop_map(|machine| Outcome::MachineDeleted { machine }),
+        any::<u64>().prop_map(|node_id| Outcome::NodeReserved { node_id }),
+        any::<u32>().prop_map(|format| Outcome::FormatRaised { format }),
+        reject().prop_map(Outcome::Rejected),
+        security_reject().prop_map(Outcome::Rejected),
+    ]
+}
+
+fn reject() -> impl Strategy<Value = Reject> {
+    prop_oneof![
+        Just(Reject::AlreadyExists),
+        Just(Reject::NotFound),
+        any::<(u32, u32)>().prop_map(|(used, quota)| Reject::QuotaExceeded { used, quota }),
+        any::<u32>().prop_map(|bytes| Reject::PayloadTooLarge { bytes }),
+        (uid(), any::<u64>()).prop_map(|(uid, revision)| Reject::PreconditionFailed { uid, revision }),
+        any::<i64>().prop_map(|age_ms| Reject::RequestTooOld { age_ms }),
+        any::<i64>().prop_map(|age_ms| Reject::RequestLate { age_ms }),
+        any::<i64>().prop_map(|ahead_ms| Reject::RequestFromFuture { ahead_ms }),
+        Just(Reject::RequestReused),
+        Just(Reject::RequestTableFull),
+        any::<(String, String)>().prop_map(|(field, reason)| Reject::Invalid { field, reason }),
+    ]
+}
+
+fn security_reject() -> impl Strategy<Value = Reject> {
+    prop_oneof![
+        Just(Reject::CallerUnknown),
+        Just(Reject::CallerDisabled),
+        Just(Reject::NotPermitted),
+        Just(Reject::CredentialExists),
+        Just(Reject::CredentialNotFound),
+        Just(Reject::CredentialWasDeleted),
+        any::<u32>().prop_map(|limit| Reject::CredentialsFull { limit }),
+        any::<u32>().prop_map(|limit| Reject::TenantCredentialsFull { limit }),
+        any::<u32>().prop_map(|limit| Reject::SeedsFull { limit }),
+        Just(Reject::SeedNotFound),
+        seed_id().prop_map(|active| Reject::SeedMoved { active }),
+        any::<(u64, bool)>().prop_map(|(payloads, active)| Reject::SeedInUse { payloads, active }),
+        Just(Reject::ResealMissed),
+        any::<u64>().prop_map(|sequence| Reject::AuditHeadNotAhead { sequence }),
+        any::<u32>().prop_map(|limit| Reject::AuditHeadsFull { limit }),
+        Just(Reject::PodExists),
+        Just(Reject::PodNotFound),
+        any::<(u32, u32)>().prop_map(|(used, quota)| Reject::PodQuotaExceeded { used, quota }),
+        Just(Reject::NotPlaced),
+        any::<u32>().prop_map(|limit| Reject::MachinesFull { limit }),
+        Just(Reject::MachineTaken),
+        Just(Reject::MachineNotFound),
+    ]
 }

@@ -1,11 +1,9 @@
 //! When the credentials in secrets end, as far as they tell.
 
-use std::ops::ControlFlow;
-
 use pi_types::TenantId;
 
-use crate::keys::tenant::Tenant;
-use crate::keys::{Range, secret, tenant};
+use crate::keys::tenant::Feed;
+use crate::keys::{SECRETS, TENANTS, secret};
 use crate::store::{Fatal, Read};
 
 /// When the credentials of a tenant's secrets end.
@@ -31,25 +29,17 @@ pub struct End {
 /// Of each tenant whose secrets changed after a revision; 0: of all. Reads the record of every tenant, and the secrets of
 /// those.
 pub fn ends(state: &dyn Read, after_revision: u64) -> Result<Vec<TenantEnds>, Fatal> {
-    let mut changed = Vec::new();
-    let Range { from, to } = tenant::range();
-    state.scan(&from, &to, &mut |key, value| {
-        let revision = Tenant::decode(key, value)?.feed.last;
-        if revision > after_revision
-            && let Some(tenant) = tenant::decode_key(key)?
-        {
-            changed.push(TenantEnds { tenant, revision, ends: Vec::new() });
+    TENANTS.all().take(state, usize::MAX, |key, value| {
+        let revision = TENANTS.decode(key, value)?.bounds(Feed::Secrets).last;
+        if revision <= after_revision {
+            return Ok(None);
         }
-        Ok(ControlFlow::Continue(()))
-    })?;
-    for TenantEnds { tenant, ends, .. } in &mut changed {
-        let Range { from, to } = secret::range(tenant, None);
-        state.scan(&from, &to, &mut |key, value| {
-            let secret = secret::decode(key, value)?;
-            let end_ms = secret.summary.as_ref().and_then(|summary| summary.expire_time_ms());
-            ends.extend(end_ms.map(|end_ms| End { since_ms: secret.update_time_ms, end_ms }));
-            Ok(ControlFlow::Continue(()))
+        let Some(tenant) = TENANTS.decode_key(key)? else { return Ok(None) };
+        let ends = SECRETS.under(&tenant, None).take(state, usize::MAX, |key, value| {
+            let secret = secret::decode_meta(key, value)?;
+            let end_ms = secret.summary.and_then(|summary| summary.expire_time_ms());
+            Ok(end_ms.map(|end_ms| End { since_ms: secret.update_time_ms, end_ms }))
         })?;
-    }
-    Ok(changed)
+        Ok(Some(TenantEnds { tenant, revision, ends }))
+    })
 }

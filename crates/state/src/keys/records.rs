@@ -1,0 +1,117 @@
+//! The records that are plain data. [`crate::codec`] has the rules for changing one.
+
+use std::borrow::Cow;
+
+use minicbor::{Decode, Decoder, Encode, Encoder, decode, encode};
+use pi_types::pod::Event;
+use pi_types::{Namespace, PodName, SeedId, Uid};
+
+use crate::WrappedSeed;
+
+/// The record of an index whose keys hold all information. It has zero bytes.
+pub struct Empty;
+
+impl<C> Encode<C> for Empty {
+    fn encode<W: encode::Write>(&self, _: &mut Encoder<W>, _: &mut C) -> Result<(), encode::Error<W::Error>> {
+        Ok(())
+    }
+}
+
+impl<C> Decode<'_, C> for Empty {
+    fn decode(_: &mut Decoder<'_>, _: &mut C) -> Result<Self, decode::Error> {
+        Ok(Self)
+    }
+}
+
+/// What happened to a secret or a pod.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
+#[cbor(index_only)]
+pub enum ChangeKind {
+    /// It was created.
+    #[n(1)]
+    Created,
+    /// Its content, labels, annotations or status changed.
+    #[n(2)]
+    Updated,
+    /// It was deleted.
+    #[n(3)]
+    Deleted,
+}
+
+#[derive(Debug, PartialEq, Encode, Decode)]
+pub struct FeedEntry<'a, T: Clone> {
+    #[n(0)]
+    pub kind: ChangeKind,
+    /// The secret or pod after the change, or before its deletion.
+    #[n(1)]
+    pub meta: Cow<'a, T>,
+}
+
+#[derive(Debug, PartialEq, Encode, Decode)]
+pub struct StoredSeed {
+    #[n(0)]
+    pub wrapped: WrappedSeed,
+    #[n(1)]
+    pub created_ms: i64,
+}
+
+/// The number of payloads that are sealed with a seed.
+#[derive(Debug, PartialEq, Encode, Decode)]
+pub struct SeedUses(#[n(0)] pub u64);
+
+/// The last record of a node's audit log that the region knows of.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
+pub struct AuditHead {
+    /// The node. It is stored in the key only.
+    #[cbor(skip)]
+    pub node_id: u64,
+    /// The record's sequence number.
+    #[n(0)]
+    pub sequence: u64,
+    /// The record's hash, which covers all earlier records.
+    #[cbor(n(1), with = "minicbor::bytes")]
+    pub hash: [u8; 32],
+    /// The log's time when the head was stored, in milliseconds since 1970.
+    #[n(2)]
+    pub time_ms: i64,
+}
+
+/// The default value is not stored.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Encode, Decode)]
+pub struct Security {
+    /// The number of credentials, including deleted operators.
+    #[n(0)]
+    pub credentials: u32,
+    /// [`SeedId::NONE`] while the region has no seed.
+    #[n(1)]
+    pub active_seed: SeedId,
+}
+
+#[derive(Debug, PartialEq, Encode, Decode)]
+pub struct Manifest<'a> {
+    /// The pod that it belongs to.
+    #[n(0)]
+    pub uid: Uid,
+    #[n(1)]
+    pub json: Cow<'a, str>,
+}
+
+/// A pod's last events, oldest first.
+#[derive(Debug, Default, PartialEq, Encode, Decode)]
+pub struct Events(#[n(0)] pub Vec<Event>);
+
+/// The namespace and name of a bound pod.
+#[derive(Debug, PartialEq, Encode, Decode)]
+pub struct Binding(#[n(0)] pub Namespace, #[n(1)] pub PodName);
+
+/// The ids that the region has given to its nodes. An id is never reused: a second node with an
+/// old id could form a majority that lacks an acknowledged write.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Encode, Decode)]
+pub struct NodeIds {
+    /// The greatest id ever reserved or used; 0 in a region whose members never changed.
+    #[n(0)]
+    pub highest: u64,
+    /// Ids that are reserved and not used yet, ascending. No other id may join the region.
+    #[n(1)]
+    pub reserved: Vec<u64>,
+}

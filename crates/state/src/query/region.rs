@@ -1,0 +1,97 @@
+//! Reads of the region's own records: credentials, seeds, audit heads and node ids.
+
+use pi_types::credential::{AccessKeyId, CredentialRecord};
+use pi_types::{SeedId, TenantId};
+
+use crate::keys::records::{AuditHead, NodeIds, SeedUses, StoredSeed};
+use crate::keys::{
+    AUDIT_HEADS, CREDENTIALS, DELETED_OPERATORS, NODE_IDS, SECURITY, SEED_USES, SEEDS, TENANT_CREDENTIALS,
+};
+use crate::{Fatal, Read, WrappedSeed};
+
+/// Which credentials to list, in the order of access keys.
+#[derive(Clone, Copy, Debug)]
+pub struct CredentialsQuery<'a> {
+    /// Only this tenant's; `None`: all, kubelets' and operators' among them.
+    pub tenant: Option<&'a TenantId>,
+    /// Only those behind this one: the last one of the page before.
+    pub after: Option<&'a AccessKeyId>,
+    /// At most so many.
+    pub limit: usize,
+}
+
+/// The region's seeds.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Seeds {
+    /// The one to seal with; `None` when there is none.
+    pub active: Option<SeedId>,
+    /// All of them, in the order of ids.
+    pub seeds: Vec<Seed>,
+    /// Payloads that are not encrypted.
+    pub unsealed: u64,
+}
+
+/// A seed.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Seed {
+    /// Its id.
+    pub id: SeedId,
+    /// As the KMS wrapped it.
+    pub wrapped: WrappedSeed,
+    /// The log's time when it was added, in milliseconds since 1970.
+    pub created_ms: i64,
+    /// Payloads that are sealed with it.
+    pub payloads: u64,
+}
+
+/// The credential with this access key.
+pub fn credential(state: &dyn Read, id: &AccessKeyId) -> Result<Option<CredentialRecord>, Fatal> {
+    Ok(CREDENTIALS.get(state, *id)?.map(|stored| stored.with_id(*id)))
+}
+
+/// Whether this is the access key of a deleted operator, which can never be used again.
+pub fn credential_was_deleted(state: &dyn Read, id: &AccessKeyId) -> Result<bool, Fatal> {
+    DELETED_OPERATORS.contains(state, *id)
+}
+
+/// A page of credentials, and whether more follow.
+pub fn credentials(
+    state: &dyn Read,
+    query: &CredentialsQuery<'_>,
+) -> Result<(Vec<CredentialRecord>, bool), Fatal> {
+    let Some(tenant) = query.tenant else {
+        return CREDENTIALS.after(query.after.copied()).page(state, query.limit, |key, value| {
+            Ok(Some(CREDENTIALS.decode(key, value)?.with_id(CREDENTIALS.decode_key(key)?)))
+        });
+    };
+    let after = query.after.map(|id| TENANT_CREDENTIALS.key((tenant, *id)));
+    TENANT_CREDENTIALS.under(tenant).after(after).page(state, query.limit, |key, _| {
+        let (_, id) = TENANT_CREDENTIALS.decode_key(key)?;
+        let missing = || Fatal::corrupt(key, "a tenant has a credential that is not there");
+        credential(state, &id)?.ok_or_else(missing).map(Some)
+    })
+}
+
+/// The region's seeds and how many payloads are sealed with each.
+pub fn seeds(state: &dyn Read) -> Result<Seeds, Fatal> {
+    let active = SECURITY.get(state, ())?.map(|it| it.active_seed).filter(|id| *id != SeedId::NONE);
+    let uses = |id| SEED_USES.get(state, id).map(|uses| uses.map_or(0, |SeedUses(count)| count));
+    let mut seeds = Vec::new();
+    SEEDS.each(state, |_, id, StoredSeed { wrapped, created_ms }| {
+        seeds.push(Seed { id, wrapped, created_ms, payloads: uses(id)? });
+        Ok(())
+    })?;
+    Ok(Seeds { active, seeds, unsealed: uses(SeedId::NONE)? })
+}
+
+/// The head of each node's audit log, ordered by node id.
+pub fn audit_heads(state: &dyn Read) -> Result<Vec<AuditHead>, Fatal> {
+    AUDIT_HEADS.all().take(state, usize::MAX, |key, value| {
+        Ok(Some(AuditHead { node_id: AUDIT_HEADS.decode_key(key)?, ..AUDIT_HEADS.decode(key, value)? }))
+    })
+}
+
+/// The ids that the region has given to its nodes.
+pub fn node_ids(state: &dyn Read) -> Result<NodeIds, Fatal> {
+    Ok(NODE_IDS.get(state, ())?.unwrap_or_default())
+}

@@ -1,0 +1,76 @@
+//! Reads of secrets and their sealed payloads.
+
+use pi_types::{Namespace, SecretName, SeedId, TenantId};
+
+use super::{ListQuery, Place, Usage, list_range, read_tenant};
+use crate::keys::{SECRETS, secret};
+use crate::{Fatal, Read, SealedPayload, SecretMeta};
+
+/// The full name of a secret.
+pub type SecretPlace = Place<SecretName>;
+
+/// One batch of [`sealed_otherwise`].
+#[derive(Clone, Debug)]
+pub struct SealedOtherwise {
+    /// The payloads that are sealed with another seed.
+    pub found: Vec<(SecretPlace, SealedPayload)>,
+    /// The `after` of the next call; `None` at the end.
+    pub next: Option<SecretPlace>,
+}
+
+/// A secret without its payload.
+pub fn get(
+    state: &dyn Read,
+    tenant: &TenantId,
+    namespace: &Namespace,
+    name: &SecretName,
+) -> Result<Option<SecretMeta>, Fatal> {
+    let key = SECRETS.key((tenant, namespace, name));
+    state.get(&key)?.map(|value| secret::decode_meta(&key, &value)).transpose()
+}
+
+/// A secret with its sealed payload.
+pub fn payload(
+    state: &dyn Read,
+    tenant: &TenantId,
+    namespace: &Namespace,
+    name: &SecretName,
+) -> Result<Option<(SecretMeta, SealedPayload)>, Fatal> {
+    let key = SECRETS.key((tenant, namespace, name));
+    let Some(value) = state.get(&key)? else { return Ok(None) };
+    let (secret, payload) = secret::decode(&key, &value)?;
+    let sealed = payload.to_sealed(&secret);
+    Ok(Some((secret, sealed)))
+}
+
+/// A page of a tenant's secrets, and whether more follow.
+pub fn list(state: &dyn Read, query: &ListQuery<'_>) -> Result<(Vec<SecretMeta>, bool), Fatal> {
+    list_range(SECRETS, query).page(state, query.limit, |key, value| {
+        let secret = secret::decode_meta(key, value)?;
+        Ok(query.selector.matches(&secret.labels).then_some(secret))
+    })
+}
+
+/// How many secrets a tenant has, and may have. An unknown tenant has the default quota.
+pub fn usage(state: &dyn Read, tenant: &TenantId) -> Result<Usage, Fatal> {
+    let record = read_tenant(state, tenant)?;
+    Ok(Usage { used: record.secrets, quota: record.secrets_quota() })
+}
+
+/// Scans the next `scan_max` secrets of the region for payloads not sealed with `seed_id`.
+pub fn sealed_otherwise(
+    state: &dyn Read,
+    seed_id: &SeedId,
+    after: Option<&SecretPlace>,
+    scan_max: usize,
+) -> Result<SealedOtherwise, Fatal> {
+    let (scanned, more) = SECRETS.after(after.map(Place::key)).page(state, scan_max, |key, value| {
+        let (tenant, namespace, name) = SECRETS.decode_key(key)?;
+        let (secret, payload) = secret::decode(key, value)?;
+        let payload = (payload.seed_id != *seed_id).then(|| payload.to_sealed(&secret));
+        Ok(Some((Place { tenant, namespace, name }, payload)))
+    })?;
+    let next = scanned.last().filter(|_| more).map(|(place, _)| place.clone());
+    let found = scanned.into_iter().filter_map(|(place, payload)| Some((place, payload?))).collect();
+    Ok(SealedOtherwise { found, next })
+}
