@@ -12,12 +12,12 @@ use crate::store::Fatal;
 
 /// What one pair adds to the digest: all that must be known of it to take it away.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Weight(u128);
+pub(crate) struct PairHash(u128);
 
-impl Weight {
-    /// The weight of a pair.
+impl PairHash {
+    /// The hash of a pair.
     pub(crate) fn of(key: &[u8], value: &[u8]) -> Self {
-        Weight(hash(&mut Vec::with_capacity(4 + key.len() + value.len()), key, value))
+        PairHash(hash(&mut Vec::with_capacity(4 + key.len() + value.len()), key, value))
     }
 }
 
@@ -46,13 +46,12 @@ impl Digest {
 
     /// A pair ceased to be.
     pub(crate) fn remove(&mut self, key: &[u8], value: &[u8]) {
-        let weight = Weight(hash(&mut self.scratch, key, value));
-        self.remove_weight(weight);
+        self.sum = self.sum.wrapping_sub(hash(&mut self.scratch, key, value));
     }
 
-    /// A pair of this weight ceased to be.
-    pub(crate) fn remove_weight(&mut self, weight: Weight) {
-        self.sum = self.sum.wrapping_sub(weight.0);
+    /// A pair of this hash ceased to be.
+    pub(crate) fn remove_hash(&mut self, hash: PairHash) {
+        self.sum = self.sum.wrapping_sub(hash.0);
     }
 }
 

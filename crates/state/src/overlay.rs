@@ -8,7 +8,7 @@ use std::collections::btree_map::Entry;
 use std::ops::Bound;
 
 use crate::codec::{self, Record};
-use crate::digest::{Digest, Weight};
+use crate::digest::{Digest, PairHash};
 use crate::keys::records::Empty;
 use crate::keys::{Key, Range, Table};
 use crate::store::{Fatal, Ops, Read};
@@ -30,7 +30,7 @@ enum Before {
     /// This; the key was written.
     Was(Option<Vec<u8>>),
     /// A value that only the digest needs to know of; the key was written.
-    Weighs(Weight),
+    Hashed(PairHash),
 }
 
 impl Slot {
@@ -125,10 +125,10 @@ impl<'a> Overlay<'a> {
         Ok(())
     }
 
-    /// Deletes a key whose present pair has this weight, which saves the read.
-    pub fn delete_weighed(&mut self, key: Vec<u8>, weight: Weight) -> Result<(), Fatal> {
-        debug_assert_eq!(self.peek(&key)?.map(|value| Weight::of(&key, &value)), Some(weight));
-        self.slots.entry(key).or_insert(Slot { now: None, before: Before::Weighs(weight) }).write(None);
+    /// Deletes a key whose present pair has this hash, which saves the read.
+    pub fn delete_hashed(&mut self, key: Vec<u8>, hash: PairHash) -> Result<(), Fatal> {
+        debug_assert_eq!(self.peek(&key)?.map(|value| PairHash::of(&key, &value)), Some(hash));
+        self.slots.entry(key).or_insert(Slot { now: None, before: Before::Hashed(hash) }).write(None);
         Ok(())
     }
 
@@ -160,7 +160,7 @@ impl<'a> Overlay<'a> {
                 Before::Was(old) if old == now => return None,
                 Before::Was(None) => {}
                 Before::Was(Some(old)) => digest.remove(&key, &old),
-                Before::Weighs(weight) => digest.remove_weight(weight),
+                Before::Hashed(hash) => digest.remove_hash(hash),
             }
             if let Some(new) = &now {
                 digest.add(&key, new);

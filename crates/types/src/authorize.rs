@@ -278,7 +278,7 @@ impl Resource<'_> {
 pub trait Pods {
     /// Whether the pod with this uid is bound to this machine, is this tenant's, is in this namespace and names this
     /// secret among its pull secrets.
-    fn pods_name(
+    fn uses_secret(
         &self,
         node: &NodeName,
         tenant: &TenantId,
@@ -296,7 +296,7 @@ pub trait Pods {
 pub struct NoPods;
 
 impl Pods for NoPods {
-    fn pods_name(&self, _: &NodeName, _: &TenantId, _: &Namespace, _: &SecretName, _: Uid) -> bool {
+    fn uses_secret(&self, _: &NodeName, _: &TenantId, _: &Namespace, _: &SecretName, _: Uid) -> bool {
         false
     }
 
@@ -325,12 +325,12 @@ pub fn decide(
     here: &RegionName,
     pods: &dyn Pods,
 ) -> Decision {
-    let away = match caller {
+    let is_foreign = match caller {
         Caller::Kubelet { region, .. } | Caller::Node { region, .. } => region != here,
         Caller::Anonymous | Caller::Tenant { .. } | Caller::Operator { .. } | Caller::Gateway { .. } => false,
     };
     // Elsewhere a kubelet or node is nobody.
-    decide_here(if away { &Caller::Anonymous } else { caller }, action, resource, pods)
+    decide_here(if is_foreign { &Caller::Anonymous } else { caller }, action, resource, pods)
 }
 
 /// [`decide`], for who knows that the caller is of this region, if it is of one: the state machine, which keeps its own
@@ -376,7 +376,7 @@ fn for_tenant(own: &TenantId, action: Action, resource: &Resource<'_>) -> Decisi
 fn for_kubelet(node: &NodeName, resource: &Resource<'_>, pods: &dyn Pods) -> Decision {
     let is_allowed = match *resource {
         Resource::Secret { tenant, namespace, name, pod_uid } => {
-            pod_uid.is_some_and(|uid| pods.pods_name(node, tenant, namespace, name, uid))
+            pod_uid.is_some_and(|uid| pods.uses_secret(node, tenant, namespace, name, uid))
         }
         Resource::Pod { tenant, uid } => uid.is_some_and(|uid| pods.bound_to(node, tenant, uid)),
         Resource::Node(named) => named == node,

@@ -81,7 +81,7 @@ struct ThisPod {
 
 impl Pods for ThisPod {
     /// No command reads a secret.
-    fn pods_name(&self, _: &NodeName, _: &TenantId, _: &Namespace, _: &SecretName, _: Uid) -> bool {
+    fn uses_secret(&self, _: &NodeName, _: &TenantId, _: &Namespace, _: &SecretName, _: Uid) -> bool {
         false
     }
 

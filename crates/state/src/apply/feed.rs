@@ -10,7 +10,7 @@ use pi_types::limits::FEED_EVENTS_PER_TENANT_MAX;
 
 use super::Txn;
 use crate::codec::Record;
-use crate::digest::Weight;
+use crate::digest::PairHash;
 use crate::keys::records::{ChangeKind, FeedEntry};
 use crate::keys::tenant::Feed;
 use crate::keys::{FeedTable, POD_FEED, Range, SECRET_FEED, TENANTS};
@@ -69,17 +69,17 @@ impl Txn<'_> {
                 oldest.clear();
                 let range = Range { from: first_key.clone(), ..table.under(tenant) };
                 for (key, value) in self.overlay.scan(&range, READ_AHEAD)? {
-                    oldest.push_back((table.decode_key(&key)?.1, Weight::of(&key, &value)));
+                    oldest.push_back((table.decode_key(&key)?.1, PairHash::of(&key, &value)));
                 }
             }
-            let (Some((first, weight)), Some(&(next, _))) = (oldest.pop_front(), oldest.front()) else {
+            let (Some((first, hash)), Some(&(next, _))) = (oldest.pop_front(), oldest.front()) else {
                 return Err(TENANTS.corrupt(Some(tenant), "a tenant has fewer changes than it counts"));
             };
             if first != bounds.first {
                 let why = "a tenant's oldest change is not where its record says";
                 return Err(Fatal::corrupt(&first_key, why));
             }
-            self.overlay.delete_weighed(first_key, weight)?;
+            self.overlay.delete_hashed(first_key, hash)?;
             (bounds.compacted, bounds.first) = (first, next);
             assert!(bounds.first <= bounds.last, "the feed's bounds are in order");
         }

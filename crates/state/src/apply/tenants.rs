@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, VecDeque};
 
 use pi_types::TenantId;
 
-use crate::digest::Weight;
+use crate::digest::PairHash;
 use crate::keys::tenant::Tenant;
 use crate::keys::{TENANTS, scope};
 use crate::overlay::Overlay;
@@ -22,9 +22,9 @@ const RECORDS_MAX: usize = 4_096;
 pub struct CachedTenant {
     /// The current record, to be changed in place.
     pub record: Tenant,
-    /// For each `Feed`, the revision and weight of the oldest changes that were read ahead. They
+    /// For each `Feed`, the revision and hash of the oldest changes that were read ahead. They
     /// stay valid, because changes are never rewritten and are evicted in this order.
-    pub oldest: [VecDeque<(u64, Weight)>; 2],
+    pub oldest: [VecDeque<(u64, PairHash)>; 2],
     key: Vec<u8>,
     /// The value in the state.
     stored: Option<Vec<u8>>,

@@ -143,7 +143,7 @@ impl<'a> NodePods<'a> {
 }
 
 impl Pods for NodePods<'_> {
-    fn pods_name(
+    fn uses_secret(
         &self,
         node: &NodeName,
         tenant: &TenantId,

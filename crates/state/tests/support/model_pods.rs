@@ -151,7 +151,7 @@ impl Model {
         tenant: &TenantId,
         kind: &CommandKind,
     ) -> Option<Outcome> {
-        let (outcome, told) = match kind {
+        let (outcome, change) = match kind {
             CommandKind::CreatePod(_) => self.create_pod(index, tenant, kind),
             CommandKind::DeletePod { namespace, name, expect_uid } => {
                 self.delete_pod(tenant, namespace, name, *expect_uid)
@@ -164,7 +164,7 @@ impl Model {
             }
             _ => return None,
         };
-        if let Some(kind) = told {
+        if let Some(kind) = change {
             self.revision = index;
             let (Outcome::PodCreated { pod, .. }
             | Outcome::PodDeleted { pod, .. }

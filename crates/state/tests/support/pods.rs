@@ -263,7 +263,7 @@ impl Script {
                 let secret: SecretName = parse(args.take_key("secret").ok_or("secret=NAME")?);
                 let pods = NodePods::new(&self.state);
                 let (names, bound) = (
-                    pods.pods_name(&node, &tenant, &namespace, &secret, uid),
+                    pods.uses_secret(&node, &tenant, &namespace, &secret, uid),
                     pods.bound_to(&node, &tenant, uid),
                 );
                 pods.finish()?;

@@ -11,7 +11,7 @@ const POD: Uid = Uid::from_bytes([7; 16]);
 const OTHER_POD: Uid = Uid::from_bytes([8; 16]);
 
 impl Pods for OnePod {
-    fn pods_name(
+    fn uses_secret(
         &self,
         node: &NodeName,
         tenant: &TenantId,

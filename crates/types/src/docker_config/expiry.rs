@@ -17,7 +17,7 @@ const URL_SAFE: GeneralPurpose = decoder(&alphabet::URL_SAFE, DecodePaddingMode:
 
 /// As a token tells it, in seconds since the Unix epoch.
 #[derive(Deserialize)]
-struct Told {
+struct Claims {
     exp: Option<f64>,
     expiration: Option<f64>,
 }
@@ -33,6 +33,6 @@ pub(super) fn of(password: &str) -> Option<i64> {
     (1.0..=SECONDS_MAX).contains(&seconds).then_some((seconds * 1_000.0) as i64)
 }
 
-fn read(decoder: &GeneralPurpose, text: &str) -> Option<Told> {
+fn read(decoder: &GeneralPurpose, text: &str) -> Option<Claims> {
     serde_json::from_slice(&decode_base64(decoder, text.as_bytes())?).ok()
 }

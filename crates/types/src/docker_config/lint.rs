@@ -58,9 +58,9 @@ pub fn check(bytes: &[u8]) -> Result<Vec<String>, Invalid> {
 fn credential_warnings(entry: &RawEntry) -> Vec<String> {
     let path = &entry.path;
     let mut warnings = Vec::new();
-    let slips = [("username", slip(&entry.username)), ("password", slip(&entry.password))];
-    let slips = slips.into_iter().filter_map(|(name, slip)| Some(format!("{path}: the {name} {}", slip?)));
-    warnings.extend(slips);
+    let typos = [("username", typo(&entry.username)), ("password", typo(&entry.password))];
+    let typos = typos.into_iter().filter_map(|(name, typo)| Some(format!("{path}: the {name} {}", typo?)));
+    warnings.extend(typos);
     if entry.contradicts_auth && warnings.is_empty() {
         warnings.push(format!(
             "{path}: username and password differ from auth, which is the one that counts; a username with a ':' in \
@@ -78,7 +78,7 @@ fn credential_warnings(entry: &RawEntry) -> Vec<String> {
 }
 
 /// What a text has that nobody types into a password on purpose; registries compare every character.
-fn slip(text: &str) -> Option<&'static str> {
+fn typo(text: &str) -> Option<&'static str> {
     let line = text.trim_end_matches(['\r', '\n']);
     if line.contains('\n') {
         // A JSON key, for example: its reader ignores white space.

@@ -62,12 +62,12 @@ fn errors_and_warnings_never_show_the_content() {
         format!("{{\"auths\": {{\"quay.io\": {{\"password\": {CANARY}}}}}}}"),
     ];
     for document in &documents {
-        let said = match check(document.as_bytes()) {
+        let output = match check(document.as_bytes()) {
             Ok(warnings) => warnings.join("\n"),
             Err(invalid) => format!("{invalid} {invalid:?}"),
         };
-        assert!(!said.is_empty(), "{document} is remarked upon");
-        assert!(!said.contains(CANARY) && !said.contains(CANARY_BASE64), "{document}: {said}");
+        assert!(!output.is_empty(), "{document} is remarked upon");
+        assert!(!output.contains(CANARY) && !output.contains(CANARY_BASE64), "{document}: {output}");
         let refusal = Keyring::parse([document.as_bytes()]).err().map(|invalid| invalid.to_string());
         assert!(!refusal.unwrap_or_default().contains(CANARY));
     }
