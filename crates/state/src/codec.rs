@@ -6,16 +6,14 @@
 
 use minicbor::{Decode, Decoder, Encode};
 
-/// Enough for most records to need one allocation.
-pub const RECORD_CAPACITY: usize = 256;
-
 /// A type that can be stored, and read back without borrowing from the bytes.
 pub trait Record: Encode<()> + for<'b> Decode<'b, ()> {}
 
 impl<T: Encode<()> + for<'b> Decode<'b, ()>> Record for T {}
 
 pub fn encode(record: &impl Encode<()>) -> Vec<u8> {
-    let mut value = Vec::with_capacity(RECORD_CAPACITY);
+    // The size in memory is a cheap estimate of the encoded size.
+    let mut value = Vec::with_capacity(size_of_val(record));
     append(record, &mut value);
     value
 }

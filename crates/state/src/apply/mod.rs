@@ -54,8 +54,7 @@ pub struct Txn<'a> {
     base: &'a dyn Read,
     overlay: Overlay<'a>,
     cache: Cache,
-    /// The payload counts that this transaction loaded. `None` means that there is no record.
-    seed_uses: BTreeMap<SeedId, Option<u64>>,
+    seed_uses: BTreeMap<SeedId, seeds::CachedUses>,
     header: Header,
     header_before: Header,
     /// The revision that the current entry gets if it changes something.

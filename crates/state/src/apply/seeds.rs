@@ -14,6 +14,13 @@ use crate::keys::records::{Security, SeedUses, StoredSeed};
 use crate::keys::{SECURITY, SEED_USES, SEEDS};
 use crate::{Fatal, Outcome, Reject, WrappedSeed, codec};
 
+/// A seed's count; `None` if it has no record. Counts bypass the overlay until the transaction
+/// ends, so no other code may touch their keys.
+pub struct CachedUses {
+    stored: Option<u64>,
+    current: Option<u64>,
+}
+
 impl Txn<'_> {
     /// Adds a seed and activates it, or replaces the wrapped form of an existing seed.
     pub(super) fn put_seed(&mut self, id: SeedId, wrapped: WrappedSeed, expect_active: SeedId) -> Handled {
@@ -79,19 +86,21 @@ impl Txn<'_> {
 
     /// A seed's count, to be changed in place. It is written once per transaction.
     fn uses(&mut self, id: SeedId) -> Result<&mut Option<u64>, Fatal> {
-        Ok(match self.seed_uses.entry(id) {
+        let uses = match self.seed_uses.entry(id) {
             Entry::Occupied(entry) => entry.into_mut(),
-            Entry::Vacant(entry) => entry.insert(self.overlay.get(SEED_USES, id)?.map(|uses| uses.0)),
-        })
+            Entry::Vacant(entry) => {
+                let stored = SEED_USES.get(self.base, id)?.map(|uses| uses.0);
+                entry.insert(CachedUses { stored, current: stored })
+            }
+        };
+        Ok(&mut uses.current)
     }
 
     /// Writes the changed counts at the end of the transaction.
     pub(super) fn flush_uses(&mut self) -> Result<(), Fatal> {
-        for (id, uses) in &self.seed_uses {
-            let uses = uses.map(SeedUses);
-            if uses != self.overlay.get(SEED_USES, *id)? {
-                self.overlay.write(SEED_USES.key(*id), uses.as_ref().map(codec::encode))?;
-            }
+        let encode = |uses: Option<u64>| uses.map(|count| codec::encode(&SeedUses(count)));
+        for (id, uses) in self.seed_uses.iter().filter(|(_, uses)| uses.current != uses.stored) {
+            self.overlay.write_known(SEED_USES.key(*id), encode(uses.stored), encode(uses.current))?;
         }
         Ok(())
     }

@@ -15,6 +15,9 @@ pub trait Key: Sized + 'static {
     /// The borrowed form, so that a lookup copies no names.
     type Ref<'a>: Copy;
 
+    /// The encoded length, so that a key needs one exact allocation.
+    fn size(key: Self::Ref<'_>) -> usize;
+
     fn write(key: Self::Ref<'_>, bytes: &mut Vec<u8>);
 
     /// Takes the key from the front of `bytes`. The error describes the corruption.
@@ -39,6 +42,10 @@ pub fn scope(tenant: Option<&TenantId>) -> &str {
 impl<T: Name> Key for T {
     type Ref<'a> = &'a T;
 
+    fn size(name: &T) -> usize {
+        name.as_ref().len() + 1
+    }
+
     fn write(name: &T, bytes: &mut Vec<u8>) {
         write_text(name.as_ref(), bytes);
     }
@@ -53,6 +60,10 @@ impl<T: Name> Key for T {
 
 impl Key for Option<TenantId> {
     type Ref<'a> = Option<&'a TenantId>;
+
+    fn size(tenant: Option<&TenantId>) -> usize {
+        scope(tenant).len() + 1
+    }
 
     fn write(tenant: Option<&TenantId>, bytes: &mut Vec<u8>) {
         write_text(scope(tenant), bytes);
@@ -71,6 +82,10 @@ macro_rules! fixed_length {
     ($type:ty, $to_bytes:expr, $from_bytes:expr) => {
         impl Key for $type {
             type Ref<'a> = Self;
+
+            fn size(key: Self) -> usize {
+                $to_bytes(&key).len()
+            }
 
             fn write(key: Self, bytes: &mut Vec<u8>) {
                 bytes.extend_from_slice($to_bytes(&key).as_ref());
@@ -98,6 +113,10 @@ fixed_length!(AccessKeyId, AccessKeyId::as_str, |bytes: [u8; 24]| {
 impl<A: Key, B: Key> Key for (A, B) {
     type Ref<'a> = (A::Ref<'a>, B::Ref<'a>);
 
+    fn size((a, b): Self::Ref<'_>) -> usize {
+        A::size(a) + B::size(b)
+    }
+
     fn write((a, b): Self::Ref<'_>, bytes: &mut Vec<u8>) {
         A::write(a, bytes);
         B::write(b, bytes);
@@ -110,6 +129,10 @@ impl<A: Key, B: Key> Key for (A, B) {
 
 impl<A: Key, B: Key, C: Key> Key for (A, B, C) {
     type Ref<'a> = (A::Ref<'a>, B::Ref<'a>, C::Ref<'a>);
+
+    fn size((a, b, c): Self::Ref<'_>) -> usize {
+        A::size(a) + B::size(b) + C::size(c)
+    }
 
     fn write((a, b, c): Self::Ref<'_>, bytes: &mut Vec<u8>) {
         A::write(a, bytes);

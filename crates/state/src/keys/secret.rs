@@ -35,7 +35,7 @@ impl StoredPayload<'_> {
 }
 
 pub fn encode(secret: &SecretMeta, sealed: &[u8], seed_id: SeedId) -> Vec<u8> {
-    let mut value = Vec::with_capacity(codec::RECORD_CAPACITY + sealed.len());
+    let mut value = Vec::with_capacity(size_of_val(secret) + sealed.len());
     codec::append(secret, &mut value);
     codec::append(&StoredPayload { sealed, seed_id }, &mut value);
     value

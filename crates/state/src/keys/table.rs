@@ -7,9 +7,6 @@ use super::key::{Key, Name};
 use crate::codec::{self, Record};
 use crate::store::{Fatal, Read};
 
-/// Enough for keys with names of usual length to need one allocation.
-const KEY_CAPACITY: usize = 96;
-
 /// All pairs whose key begins with one ordinal. Keys have the type `K` and records the type `V`.
 pub struct Table<K, V> {
     ordinal: u8,
@@ -62,7 +59,7 @@ impl<K: Key, V> Table<K, V> {
     }
 
     fn prefix<P: Key>(&self, parts: P::Ref<'_>) -> Vec<u8> {
-        let mut bytes = Vec::with_capacity(KEY_CAPACITY);
+        let mut bytes = Vec::with_capacity(1 + P::size(parts));
         bytes.push(self.ordinal);
         P::write(parts, &mut bytes);
         bytes

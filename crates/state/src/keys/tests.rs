@@ -21,6 +21,7 @@ fn contains(range: Range, key: &Vec<u8>) -> bool {
 /// Keys round-trip, sort like their parts, and are corrupt when they are shorter or longer.
 fn assert_keys<K: Key + Ord + Debug, V>(table: Table<K, V>, [a, b]: &[K; 2], borrow: fn(&K) -> K::Ref<'_>) {
     let key = table.key(borrow(b));
+    assert_eq!(key.len(), 1 + K::size(borrow(b)));
     assert_eq!(&table.decode_key(&key).unwrap(), b);
     assert_eq!(table.key(borrow(a)).cmp(&key), a.cmp(b));
     assert!(contains(table.after(None), &key));
