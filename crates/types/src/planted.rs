@@ -1,88 +1,36 @@
-//! Bugs that are planted on purpose, to see that the tests catch them. Which test claims which is in `docs/testing.md`.
+//! Deliberate bugs that the simulation must catch, and cannot plant from outside the product.
 //!
-//! Only the simulation plants one, in its own process, and only a build with debug assertions can have one: a release build cannot.
+//! Each is one line in the code that it breaks. Only `pi-sim` turns one on, in its own process, and
+//! a release build has none. All planted bugs are listed in `tests/sim/src/planted.rs`.
 
-/// What the code then does wrong.
+use std::sync::OnceLock;
+
+/// A deliberate bug.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[repr(u8)]
 pub enum Bug {
-    /// A node answers reads without asking a majority whether it still leads.
-    ReadsAlone = 1,
-    /// Who proposes looks at the quota; who applies does not.
+    /// A node serves reads although no majority confirmed that it leads.
+    ReadsAlone,
+    /// The quota check overlooks the log entry before, as a check by the proposer would.
     QuotaByProposer,
-    /// What was answered to a request is not remembered.
-    ForgetsRequests,
-    /// Each try of a call is a new request.
-    RetriesAnew,
-    /// Log entries are acknowledged before they are on the disk.
-    AppendsUnsynced,
-    /// So are votes.
-    VotesUnsynced,
-    /// The log is purged before the state that it led to is on the disk.
-    PurgesEarly,
-    /// A snapshot says that it ends an entry earlier than it does.
-    SnapshotsMisdated,
-    /// Of a request that is repeated it is known that it was decided, not how.
-    ForgetsAnswers,
+    /// The client retries without the request id of its first attempt.
+    RetriesWithoutId,
     /// A payload is sealed without the name of its secret.
     SealsNameless,
-    /// An id that a node has is given to another one.
+    /// A node's id is given to another node.
     ReusesNodeIds,
 }
 
+static PLANTED: OnceLock<Bug> = OnceLock::new();
+
 impl Bug {
-    /// All of them.
-    pub const ALL: [Self; 11] = [
-        Self::ReadsAlone,
-        Self::QuotaByProposer,
-        Self::ForgetsRequests,
-        Self::RetriesAnew,
-        Self::AppendsUnsynced,
-        Self::VotesUnsynced,
-        Self::PurgesEarly,
-        Self::SnapshotsMisdated,
-        Self::ForgetsAnswers,
-        Self::SealsNameless,
-        Self::ReusesNodeIds,
-    ];
-
-    /// By which it is asked for.
-    #[must_use]
-    pub const fn name(self) -> &'static str {
-        match self {
-            Self::ReadsAlone => "reads-alone",
-            Self::QuotaByProposer => "quota-by-proposer",
-            Self::ForgetsRequests => "forgets-requests",
-            Self::RetriesAnew => "retries-anew",
-            Self::AppendsUnsynced => "appends-unsynced",
-            Self::VotesUnsynced => "votes-unsynced",
-            Self::PurgesEarly => "purges-early",
-            Self::SnapshotsMisdated => "snapshots-misdated",
-            Self::ForgetsAnswers => "forgets-answers",
-            Self::SealsNameless => "seals-nameless",
-            Self::ReusesNodeIds => "reuses-node-ids",
-        }
+    /// Whether this process has the bug.
+    #[inline]
+    pub fn is_planted(self) -> bool {
+        cfg!(debug_assertions) && PLANTED.get() == Some(&self)
     }
-}
 
-#[cfg(debug_assertions)]
-static PLANTED: std::sync::atomic::AtomicU8 = std::sync::atomic::AtomicU8::new(0);
-
-/// Whether this process has the bug.
-#[must_use]
-#[inline]
-pub fn has(bug: Bug) -> bool {
-    #[cfg(debug_assertions)]
-    return PLANTED.load(std::sync::atomic::Ordering::Relaxed) == bug as u8;
-    #[cfg(not(debug_assertions))]
-    {
-        let _ = bug;
-        false
+    /// Gives this process the bug, unless it already has one.
+    pub fn plant(self) {
+        PLANTED.get_or_init(|| self);
     }
-}
-
-/// Gives this process the bug, in place of the one it had.
-#[cfg(debug_assertions)]
-pub fn plant(bug: Bug) {
-    PLANTED.store(bug as u8, std::sync::atomic::Ordering::Relaxed);
 }

@@ -10,8 +10,9 @@ use pi_raft::types::{GroupId, Joined, LogId, SnapshotMeta, StoreId, StoredMember
 use pi_state::{Ops, Read};
 use pi_storage::PurgeLimit;
 use pi_storage::memory::MemoryStore;
-use pi_types::planted::{self, Bug};
 use rand::Rng;
+
+use crate::planted::{Bug, Forgetful, Misdated};
 
 /// See the module.
 pub struct Disk(Mutex<State>);
@@ -55,7 +56,7 @@ impl Disk {
     #[must_use]
     pub fn new(id: StoreId) -> Self {
         let purge_limit =
-            if planted::has(Bug::PurgesEarly) { PurgeLimit::Unchecked } else { PurgeLimit::Applied };
+            if Bug::PurgesEarly.is_planted() { PurgeLimit::Unchecked } else { PurgeLimit::Applied };
         Self(Mutex::new(State {
             synced: MemoryStore::with_id(id).with_purge_limit(purge_limit),
             behind: Vec::new(),
@@ -165,7 +166,7 @@ impl State {
     }
 
     fn sync(&mut self) -> io::Result<()> {
-        if !planted::has(Bug::PurgesEarly) {
+        if !Bug::PurgesEarly.is_planted() {
             return self.flush();
         }
         // As if the state were written beside the log, and whoever purges the log did not wait for it.
@@ -227,7 +228,7 @@ impl Mounted {
     }
 
     fn durability(bug: Bug) -> Durability {
-        if planted::has(bug) { Durability::Written } else { Durability::Synced }
+        if bug.is_planted() { Durability::Written } else { Durability::Synced }
     }
 }
 
@@ -291,7 +292,7 @@ impl Store for Mounted {
     }
 
     fn reader(&self) -> Arc<dyn Read + Send + Sync> {
-        self.live.reader()
+        Arc::new(Forgetful(self.live.reader()))
     }
 
     fn snapshot_reader(&self) -> io::Result<Box<dyn Read + Send + Sync>> {
@@ -300,7 +301,7 @@ impl Store for Mounted {
 
     fn freeze(&self) -> io::Result<Box<dyn StateView>> {
         let view = self.live.freeze()?;
-        Ok(if planted::has(Bug::SnapshotsMisdated) { Box::new(Misdated::new(view)) } else { view })
+        Ok(if Bug::SnapshotsMisdated.is_planted() { Box::new(Misdated::new(view)) } else { view })
     }
 
     fn publish(&self, view: Box<dyn StateView>) -> io::Result<()> {
@@ -327,32 +328,3 @@ impl Store for Mounted {
     }
 }
 
-/// A snapshot of [`Bug::SnapshotsMisdated`].
-struct Misdated {
-    view: Box<dyn StateView>,
-    meta: SnapshotMeta,
-}
-
-impl Misdated {
-    fn new(view: Box<dyn StateView>) -> Self {
-        let mut meta = view.meta().clone();
-        if let Some(last) = &mut meta.last_log_id {
-            last.index = last.index.saturating_sub(1);
-        }
-        Self { view, meta }
-    }
-}
-
-impl StateView for Misdated {
-    fn meta(&self) -> &SnapshotMeta {
-        &self.meta
-    }
-
-    fn totals(&self) -> io::Result<(u64, [u8; 16])> {
-        self.view.totals()
-    }
-
-    fn visit(&self, visit: &mut dyn FnMut(&[u8], &[u8]) -> io::Result<()>) -> io::Result<()> {
-        self.view.visit(visit)
-    }
-}

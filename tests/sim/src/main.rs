@@ -10,6 +10,7 @@ mod invariants;
 mod life;
 mod network;
 mod operator;
+mod planted;
 mod seeded;
 mod world;
 
@@ -20,10 +21,11 @@ use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, Result, anyhow, bail};
+use anyhow::{Context, Result, anyhow};
 use clap::Parser;
 use parking_lot::Mutex;
 
+use planted::Bug;
 use world::{Plan, Summary};
 
 /// Seeds that are run twice, and must give the same both times.
@@ -57,7 +59,7 @@ struct Arguments {
     jobs: Option<usize>,
     /// Plants a bug that must be caught: the exit code is 0 when it was. A release build can have none.
     #[arg(long, value_name = "BUG")]
-    planted: Option<String>,
+    planted: Option<Bug>,
     /// As what the bug must be caught: a rule of `pi_chaos::check`, such as `StaleRead`. Default: whatever is broken first.
     #[arg(long, value_name = "RULE", default_value = "", requires = "planted")]
     caught_as: String,
@@ -90,9 +92,7 @@ fn main() -> ExitCode {
 
 /// One seed, in this process.
 fn one(arguments: &Arguments, seed: u64) -> Result<bool> {
-    if let Some(name) = &arguments.planted {
-        plant(name)?;
-    }
+    arguments.planted.map_or(Ok(()), Bug::plant)?;
     if std::env::var_os("PI_LOG").is_some() {
         // By a thread of its own: the keys of this one's hash maps are drawn when it makes the first, and must come from the seed.
         let init = || pi_runtime::telemetry::init("pi-sim", &Default::default()).map(drop);
@@ -109,20 +109,6 @@ fn one(arguments: &Arguments, seed: u64) -> Result<bool> {
     Ok(summary.violations.is_empty())
 }
 
-#[cfg(debug_assertions)]
-fn plant(name: &str) -> Result<()> {
-    use pi_types::planted::{self, Bug};
-    let Some(bug) = Bug::ALL.into_iter().find(|bug| bug.name() == name) else {
-        bail!("there is no bug {name:?}; there are: {}", Bug::ALL.map(Bug::name).join(", "));
-    };
-    planted::plant(bug);
-    Ok(())
-}
-
-#[cfg(not(debug_assertions))]
-fn plant(_: &str) -> Result<()> {
-    bail!("a release build can have no planted bugs: build without --release")
-}
 
 /// Runs a seed in a process of its own. A panic is a violation like any other.
 fn run(arguments: &Arguments, seed: u64, faults: Option<usize>, out: Option<&PathBuf>) -> Result<Summary> {
@@ -132,7 +118,7 @@ fn run(arguments: &Arguments, seed: u64, faults: Option<usize>, out: Option<&Pat
         command.args(["--faults", &faults.to_string()]);
     }
     if let Some(bug) = &arguments.planted {
-        command.args(["--planted", bug]);
+        command.args(["--planted", &bug.to_string()]);
     }
     if let Some(out) = out {
         command.arg("--out").arg(out);
@@ -199,7 +185,7 @@ impl Total {
 
 fn all(arguments: &Arguments) -> Result<bool> {
     // Here too: a run that cannot have the bug would end like one that has it.
-    arguments.planted.as_deref().map_or(Ok(()), plant)?;
+    arguments.planted.map_or(Ok(()), Bug::plant)?;
     let clock = || std::time::UNIX_EPOCH.elapsed().map_or(0, |since| since.as_secs());
     let first = arguments.first_seed.unwrap_or_else(clock);
     let jobs = arguments.jobs.unwrap_or_else(|| thread::available_parallelism().map_or(1, Into::into));
@@ -243,7 +229,7 @@ fn all(arguments: &Arguments) -> Result<bool> {
     });
     let total = total.into_inner();
     if let Some(bug) = &arguments.planted {
-        return Ok(planted(bug, arguments, &total, begun));
+        return Ok(report_planted(*bug, arguments, &total, begun));
     }
     let by_itself = |it: &&Summary| it.violations.iter().any(|broken| !broken.starts_with(DIFFER));
     for summary in total.failed.iter().filter(by_itself).take(EXAMPLES) {
@@ -291,7 +277,7 @@ fn caught<'a>(arguments: &Arguments, total: &'a Total) -> Option<(u64, &'a Strin
     broken.find(|(_, broken)| broken.starts_with(&arguments.caught_as))
 }
 
-fn planted(bug: &str, arguments: &Arguments, total: &Total, begun: Instant) -> bool {
+fn report_planted(bug: Bug, arguments: &Arguments, total: &Total, begun: Instant) -> bool {
     let took = begun.elapsed().as_secs_f64();
     let caught = caught(arguments, total);
     match caught {

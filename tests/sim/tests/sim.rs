@@ -5,21 +5,20 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 
 use pi_dev::bin_dir;
-use pi_types::planted::Bug;
 
-/// Every bug of `pi_types::planted`, and as what it must be caught within [`WITHIN_S`].
-const PLANTED: [(Bug, &str); 11] = [
-    (Bug::ReadsAlone, "StaleRead"),
-    (Bug::QuotaByProposer, "OverQuota"),
-    (Bug::ForgetsRequests, "TwoAnswers"),
-    (Bug::RetriesAnew, "Phantom"),
-    (Bug::AppendsUnsynced, "Consensus"),
-    (Bug::VotesUnsynced, "Consensus"),
-    (Bug::PurgesEarly, "Ended"),
-    (Bug::SnapshotsMisdated, "Replicas"),
-    (Bug::ForgetsAnswers, "TwoAnswers"),
-    (Bug::SealsNameless, "State"),
-    (Bug::ReusesNodeIds, "Consensus"),
+/// Every planted bug, and the rule that must catch it within [`WITHIN_S`].
+const PLANTED: [(&str, &str); 11] = [
+    ("reads-alone", "StaleRead"),
+    ("quota-by-proposer", "OverQuota"),
+    ("forgets-requests", "TwoAnswers"),
+    ("retries-without-id", "Phantom"),
+    ("appends-unsynced", "Consensus"),
+    ("votes-unsynced", "Consensus"),
+    ("purges-early", "Ended"),
+    ("snapshots-misdated", "Replicas"),
+    ("forgets-answers", "TwoAnswers"),
+    ("seals-nameless", "State"),
+    ("reuses-node-ids", "Consensus"),
 ];
 /// Most take a few seconds; one that shows in every twentieth world takes a minute on a slow machine, and now and then several.
 const WITHIN_S: &str = "600";
@@ -63,9 +62,11 @@ fn every_promise_holds_in_simulated_worlds_and_every_planted_bug_is_caught() {
         .last()
         .and_then(|line| line.strip_prefix("sim: passed; ")?.split(' ').next()?.parse().ok());
     assert!(seeds.is_some_and(|seeds: usize| seeds >= SEEDS_LEAST), "{seeds:?} seeds");
-    assert_eq!(PLANTED.map(|(bug, _)| bug), Bug::ALL);
+    let help = run(&program, &["--help"]).split_whitespace().collect::<String>();
+    let tested = PLANTED.map(|(bug, _)| bug).join(",");
+    assert!(help.contains(&format!("values:{tested}]")), "PLANTED must list every bug");
     for (bug, rule) in PLANTED {
-        let planted = ["--planted", bug.name(), "--caught-as", rule];
+        let planted = ["--planted", bug, "--caught-as", rule];
         run(&program, &[&planted[..], &["--seeds", "100000", "--within", WITHIN_S]].concat());
     }
 }
