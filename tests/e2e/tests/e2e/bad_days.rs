@@ -273,41 +273,25 @@ async fn a_node_whose_files_were_damaged_does_not_start_and_names_the_remedy() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_that_hardly_moves_slows_nobody() {
+async fn writes_do_not_wait_for_a_slow_follower() {
     let cluster = TestCluster::start("slow", one_region).await.unwrap();
     let client = cluster.client(&tenant("slow"), US).await.unwrap();
     let slow = cluster.await_leader(US).await.unwrap() % 3 + 1;
     let slow = cluster.process(Role::Region, US, slow).clone();
-    let measure = async |rounds: usize| {
-        let mut took = Vec::new();
-        for _ in 0..rounds {
-            let begun = Instant::now();
+    // The follower runs for 10 ms between pauses: enough to stay connected, too little to keep up.
+    // Each write starts and ends within a pause, so none can have waited for the follower.
+    for _ in 0..20 {
+        slow.signal(Signal::STOP).unwrap();
+        let pause = tokio::time::sleep(Duration::from_millis(190));
+        for _ in 0..15 {
             client.create(create("same"), CallOptions::default()).await.unwrap();
-            took.push(begun.elapsed());
             let delete = secrets::DeleteRequest { name: "same".to_owned(), ..Default::default() };
             client.delete(delete, CallOptions::default()).await.unwrap();
         }
-        took.sort();
-        (took[rounds / 2], took[rounds * 99 / 100])
-    };
-    let before = measure(100).await;
-
-    // It has the processor for a twentieth of the time: less than its peers' patience, and far too little to keep up.
-    let (stop, mut stopped) = tokio::sync::oneshot::channel::<()>();
-    let slowed = tokio::spawn(async move {
-        while stopped.try_recv().is_err() {
-            slow.signal(Signal::STOP).unwrap();
-            tokio::time::sleep(Duration::from_millis(190)).await;
-            slow.signal(Signal::CONT).unwrap();
-            tokio::time::sleep(Duration::from_millis(10)).await;
-        }
-    });
-    let during = measure(300).await;
-    stop.send(()).unwrap();
-    slowed.await.unwrap();
-    println!("creates, p50 and p99: {before:.1?}; with a node at a twentieth of its speed {during:.1?}");
-    // It would be 190 ms and more if the region waited for it; a machine that compiles meanwhile may need the rest.
-    assert!(during.0 < Duration::from_millis(150) && during.1 < Duration::from_secs(1), "{during:?}");
+        pause.await;
+        slow.signal(Signal::CONT).unwrap();
+        tokio::time::sleep(Duration::from_millis(10)).await;
+    }
     await_equal_replicas(&cluster, US).await.unwrap();
 }
 

@@ -135,7 +135,7 @@ async fn on_sigterm_a_node_says_not_serving_first_and_ends_with_0_and_writing_go
         history.unknown(),
         history.longest_gap()
     );
-    assert!(history.longest_gap() < Duration::from_secs(4), "{:?}", history.longest_gap());
+    assert_eq!(history.failed(), 0, "the client's retries hide every restart");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

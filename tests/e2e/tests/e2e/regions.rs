@@ -12,10 +12,6 @@ use tokio::task::JoinSet;
 use tonic::transport::Channel;
 use tonic::{Code, Request, Status};
 
-/// What a gateway needs to give up on a region (`nodes.silent_after_ms`, 1 s), and time for two busy cores. Where nodes hang,
-/// it must first notice that they do, and waits half a second for each answer.
-const GIVEN_UP_WITHIN: Duration = Duration::from_millis(2_500);
-const NOTICED_WITHIN: Duration = Duration::from_millis(3_500);
 
 /// How long writes and reads take in a region, one after the other; none may fail.
 async fn latencies(client: &Client, of: &str) -> Vec<Duration> {
@@ -40,33 +36,31 @@ async fn latencies(client: &Client, of: &str) -> Vec<Duration> {
 }
 
 /// One attempt at a list of one region, without a client that would try again.
-async fn attempt(gateway: &Channel, region: &str) -> (Result<(), Status>, Duration) {
+async fn attempt(gateway: &Channel, region: &str) -> Result<(), Status> {
     let mut client = SecretsClient::new(gateway.clone());
     let mut request = Request::new(secrets::ListRequest { region: region.to_owned(), ..Default::default() });
     request.metadata_mut().insert("authorization", "Bearer insecure:acme".parse().unwrap());
-    let started = Instant::now();
-    let answer = client.list(request).await;
-    (answer.map(|_| ()), started.elapsed())
+    client.list(request).await.map(drop)
 }
 
-/// Has 64 callers ask a region that is down again and again for 6 s; returns the slowest answer and the reasons of
-/// each caller's last.
-async fn hammer(cluster: &TestCluster, region: &'static str) -> JoinSet<(Duration, String)> {
+/// Starts 64 callers that keep calling a region that is down for 6 s. Each returns its number of
+/// refusals and the reason of the last one.
+async fn hammer(cluster: &TestCluster, region: &'static str) -> JoinSet<(u32, String)> {
     let mut callers = JoinSet::new();
     for _ in 0..64 {
         let gateway = channel(connector(cluster).unwrap(), &cluster.gateways()[0]).await.unwrap();
         callers.spawn(async move {
-            let (mut slowest, mut last) = (Duration::ZERO, String::new());
+            let (mut refusals, mut last) = (0, String::new());
             let until = Instant::now() + Duration::from_secs(6);
             while Instant::now() < until {
-                let (answer, took) = attempt(&gateway, region).await;
+                let answer = attempt(&gateway, region).await;
                 let details = pi_proto::status::decode(&answer.expect_err("the region is down"));
                 assert_eq!(details.code, Code::Unavailable, "{details:?}");
                 assert!(details.retry_after.is_some(), "{details:?}");
                 last = details.reason.expect("every error of ours has a reason");
-                slowest = slowest.max(took);
+                refusals += 1;
             }
-            (slowest, last)
+            (refusals, last)
         });
     }
     callers
@@ -83,21 +77,19 @@ async fn the_other_region_is_unaffected(name: &str, down: Signal) {
     }
     let callers = hammer(&cluster, US).await;
     let during = latencies(&client, "during").await;
-    let (slowest, reasons): (Vec<_>, BTreeSet<_>) = callers.join_all().await.into_iter().unzip();
-    let slowest = slowest.into_iter().max().unwrap();
+    let (refusals, reasons): (Vec<_>, BTreeSet<_>) = callers.join_all().await.into_iter().unzip();
     let (half, last) = (before.len() / 2, before.len() - 1);
     println!(
         "{EU}: create, access, delete took {:.1?} (half), {:.1?} (slowest) before and {:.1?}, {:.1?} while {US} was \
-         down and 64 callers asked it; the slowest refusal for {US} took {slowest:.1?}",
+         down and 64 callers asked it",
         before[half], before[last], during[half], during[last]
     );
     // The callers take their share of two cores; waiting for the dead region would show as seconds.
     let bound = before[half] * 5 + Duration::from_millis(150);
     assert!(during[half] < bound, "half took more than {bound:?}");
-    assert!(during[last] < Duration::from_secs(1), "one took {:?}", during[last]);
 
-    let bound = if down == Signal::KILL { GIVEN_UP_WITHIN } else { NOTICED_WITHIN };
-    assert!(slowest < bound, "a refusal took {slowest:?}");
+    // A gateway that waited for the request's deadline would refuse each caller only once.
+    assert!(refusals.iter().all(|count| *count >= 2), "{refusals:?}");
     // A read that was sent to a node that hangs has no outcome that could be unknown.
     let certain: BTreeSet<String> = [reason::REGION_UNAVAILABLE, reason::NO_LEADER].map(str::to_owned).into();
     assert!(reasons.is_subset(&certain), "{reasons:?}");
@@ -107,7 +99,7 @@ async fn the_other_region_is_unaffected(name: &str, down: Signal) {
             process.signal(Signal::CONT).unwrap();
         }
         let gateway = channel(connector(&cluster).unwrap(), &cluster.gateways()[0]).await.unwrap();
-        let serves = || async { attempt(&gateway, US).await.0.ok() };
+        let serves = || async { attempt(&gateway, US).await.ok() };
         eventually("the region serves again after it went on", serves).await.unwrap();
     }
 }

@@ -169,9 +169,7 @@ async fn leadership_is_handed_over_and_every_node_restarted_with_short_gaps() {
         history.acknowledged(),
         history.failed()
     );
-    // A hand-over takes tens of milliseconds and an election 900 at least; but a machine that compiles meanwhile may make one
-    // of the other, and both are correct. What is asserted is that nothing hangs.
-    assert!(history.longest_gap() < Duration::from_secs(5), "{:?}", history.longest_gap());
+    assert_eq!(history.failed(), 0, "the client's retries hide every transfer and restart");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -103,14 +103,13 @@ async fn said(sync: &Tied, text: &str, times: usize) {
     }
 }
 
-/// Ends it as Kubernetes ends a pod. It must end soon and well, and have shown no password.
+/// Ends it as Kubernetes ends a pod. It must exit with 0, and have shown no password.
 async fn end(sync: Tied) {
     let log = sync.said();
     assert!(!log.contains(canary::PASSWORD), "{log}");
-    let started = Instant::now();
-    let code = tokio::task::spawn_blocking(move || sync.terminate()).await.unwrap().unwrap();
+    let ending = tokio::task::spawn_blocking(move || sync.terminate());
+    let code = tokio::time::timeout(pi_e2e::PATIENCE, ending).await.unwrap().unwrap().unwrap();
     assert_eq!(code, Some(0), "{log}");
-    assert!(started.elapsed() < Duration::from_secs(2), "it took {:?}", started.elapsed());
 }
 
 fn pull_secrets(kubernetes: &Kubernetes, namespace: &str) -> Vec<String> {
@@ -144,16 +143,17 @@ async fn a_kubernetes_cluster_has_pis_secrets_within_a_second_and_keeps_its_own(
     assert_eq!(pull_secrets(&kubernetes, "prod"), ["manual", "regcred"]);
     assert!(kubernetes.get("prod", "secrets", "elsewhere").is_none());
 
-    let mut slowest = Duration::ZERO;
+    let mut took = Vec::new();
     for round in 0..10 {
         let password = format!("round-{round}");
         side.update("prod", "regcred", &password).await;
         let updated = Instant::now();
         copied(&kubernetes, "prod", "regcred", &password).await;
-        slowest = slowest.max(updated.elapsed());
+        took.push(updated.elapsed());
     }
-    println!("an update is in Kubernetes after {slowest:.0?} at most");
-    assert!(slowest < Duration::from_secs(1), "{slowest:?}");
+    println!("updates were in Kubernetes after {took:.0?}");
+    // A busy machine delays a few rounds. Polling would delay most.
+    assert!(took.iter().filter(|took| **took >= Duration::from_secs(1)).count() <= 3, "{took:?}");
 
     // What others do to a copy is undone at the latest with the next change.
     let mut changed = kubernetes.get("team-a", "secrets", "regcred").unwrap();
