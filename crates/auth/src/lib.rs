@@ -1,10 +1,10 @@
-//! Who is calling, and what they may do: credentials and the tokens they sign, TLS between processes, and the table of
-//! authorization.
+//! Who is calling: credentials, the tokens that they sign, and TLS between processes.
 //!
-//! A user has a [`credential`]: an access key and an Ed25519 secret key. Its client signs a short-lived token for the
-//! region it talks to ([`jwt`]); the region verifies it with the public half that it stores. Processes of the cluster know
-//! each other by the identity in their TLS certificates ([`tls`]; the feature `pki` makes some). Either way a caller comes
-//! out, and [`authorize`] decides. Where credentials are stored, who listens where and what is audited is the caller's.
+//! A user has a [`credential`]: an access key and an Ed25519 secret key. The client signs a
+//! short-lived token for one region ([`jwt`]), which verifies it with the stored public key.
+//! The cluster's processes identify each other by their certificates ([`tls`]; the feature `pki`
+//! issues them). [`pi_types::authorize`] decides what a caller may do. Other crates store
+//! credentials, open sockets and audit.
 //!
 //! Tokens that only claim ([`InsecurePolicy`]) are for development on one machine.
 //!
@@ -12,7 +12,6 @@
 //! **Invariant:** a [`Token`] and a [`SecretKey`] have no `Debug`, `Display` or `Serialize` and are wiped from memory when
 //! dropped; no error of this crate quotes one.
 
-pub mod authorize;
 pub mod credential;
 pub mod jwt;
 #[cfg(feature = "pki")]
@@ -22,7 +21,7 @@ mod token;
 
 use std::net::IpAddr;
 
-use pi_types::{PrincipalName, TenantId};
+use pi_types::authorize::Caller;
 use serde::{Deserialize, Serialize};
 
 pub use credential::SecretKey;
@@ -35,23 +34,6 @@ const INSECURE_TENANT: &str = "insecure:";
 const INSECURE_OPERATOR: &str = "insecure-operator:";
 /// The principal's name behind every insecure tenant token.
 const INSECURE_NAME: &str = "insecure";
-
-/// Who a verified credential belongs to.
-#[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub enum Principal {
-    /// A user of one tenant.
-    Tenant {
-        /// Owns the secrets.
-        tenant: TenantId,
-        /// Which of the tenant's credentials this is.
-        name: PrincipalName,
-    },
-    /// Runs the region; owns no secrets and reads none.
-    Operator {
-        /// Which operator.
-        name: PrincipalName,
-    },
-}
 
 /// Whether tokens that prove nothing are accepted.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -98,19 +80,16 @@ impl Error {
 /// Identifies a caller from the value of its `authorization` metadata and the address its connection comes from.
 ///
 /// The peer of a request that came through a gateway is the gateway. An unknown peer (`None`) is not loopback.
-pub fn verify(
-    header: Option<&str>,
-    peer: Option<IpAddr>,
-    policy: &InsecurePolicy,
-) -> Result<Principal, Error> {
+pub fn verify(header: Option<&str>, peer: Option<IpAddr>, policy: &InsecurePolicy) -> Result<Caller, Error> {
     let token = strip_bearer(header.ok_or(Error::Missing)?).ok_or(Error::Malformed)?;
     // The operator's prefix is not a case of the tenant's: a tenant cannot name itself into an operator.
-    let principal = if let Some(name) = token.strip_prefix(INSECURE_OPERATOR) {
-        Principal::Operator { name: name.parse().map_err(|_| Error::Malformed)? }
+    let caller = if let Some(name) = token.strip_prefix(INSECURE_OPERATOR) {
+        Caller::Operator { name: name.parse().map_err(|_| Error::Malformed)? }
     } else if let Some(tenant) = token.strip_prefix(INSECURE_TENANT) {
-        Principal::Tenant {
+        Caller::Tenant {
             tenant: tenant.parse().map_err(|_| Error::Malformed)?,
             name: INSECURE_NAME.parse().map_err(|_| Error::Malformed)?,
+            roles: Roles::ALL,
         }
     } else {
         return Err(Error::Malformed);
@@ -119,7 +98,7 @@ pub fn verify(
     let is_loopback = peer.is_some_and(|peer| peer.to_canonical().is_loopback());
     match policy {
         InsecurePolicy::Refuse => Err(Error::InsecureRefused),
-        InsecurePolicy::LoopbackOnly if is_loopback => Ok(principal),
+        InsecurePolicy::LoopbackOnly if is_loopback => Ok(caller),
         InsecurePolicy::LoopbackOnly => Err(Error::NotLoopback),
     }
 }
@@ -143,17 +122,17 @@ mod tests {
 
     const LOCAL: Option<IpAddr> = Some(IpAddr::V4(std::net::Ipv4Addr::LOCALHOST));
 
-    fn on_loopback(header: &str) -> Result<Principal, Error> {
+    fn on_loopback(header: &str) -> Result<Caller, Error> {
         verify(Some(header), LOCAL, &InsecurePolicy::LoopbackOnly)
     }
 
     #[test]
     fn insecure_tokens_name_a_tenant_or_an_operator() {
         let tenant = on_loopback("Bearer insecure:acme").unwrap();
-        assert!(matches!(&tenant, Principal::Tenant { tenant, name }
+        assert!(matches!(&tenant, Caller::Tenant { tenant, name, roles: Roles::ALL }
             if tenant.as_str() == "acme" && name.as_str() == "insecure"));
         let operator = on_loopback("bearer insecure-operator:ops").unwrap();
-        assert!(matches!(&operator, Principal::Operator { name } if name.as_str() == "ops"));
+        assert!(matches!(&operator, Caller::Operator { name } if name.as_str() == "ops"));
     }
 
     #[test]

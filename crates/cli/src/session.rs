@@ -54,14 +54,8 @@ impl Session {
         let mut session = Session::anonymous(config::complete_settings(global, side, host)?)?;
         session.typed.clone_from(&global.typed);
         let several = !matches!(session.settings.regions()?, Regions::One(_));
-        let mut cluster = ListRegionsResponse::default();
-        if several || session.settings.asks_for_cluster_name() {
-            match fanout::wait_for(host, "the gateway", session.describe_cluster()).await {
-                // A node that was given instead of a gateway knows only its own region.
-                Err(Error::Refused(_)) if !several => {}
-                answer => cluster = answer?,
-            }
-        }
+        let discovery = session.client.discover(&session.settings, session.settings.read_timeout());
+        let cluster = fanout::wait_for(host, "the gateway", discovery).await?.unwrap_or_default();
         let regions = region_names(&cluster)?;
         if several && !session.settings.has_timeout() {
             session.down = cluster.regions.into_iter().filter(|it| !it.available).map(|it| it.name).collect();

@@ -11,7 +11,7 @@ use pi_proto::{metadata, reason};
 use pi_runtime::backoff::Backoff;
 use pi_types::RequestId;
 use pi_types::limits::CLIENT_MESSAGE_BYTES_MAX;
-use pi_types::planted::{self, Bug};
+use pi_types::planted::Bug;
 use prost::Message;
 use rand::SeedableRng;
 use rand::rngs::SmallRng;
@@ -52,16 +52,14 @@ impl Client {
         let mut attempts = Attempts::new(operation, region);
         let deadline = attempts.started + self.deadline(&options);
         let mutates = matches!(operation, Operation::Mutation(_));
-        let mut request_id = mutates.then(|| options.request_id.unwrap_or_else(new_request_id));
+        let request_id = mutates.then(|| options.request_id.unwrap_or_else(new_request_id));
         let mut may_have_happened = false;
         let mut last = Undecided::because("the deadline had passed before the first attempt");
         let mut delays = Backoff::default().iter(SmallRng::from_os_rng());
         while let Some(remaining) = deadline.checked_duration_since(Instant::now()).filter(|it| !it.is_zero())
         {
             attempts.count += 1;
-            if planted::has(Bug::RetriesAnew) && attempts.count > 1 {
-                request_id = request_id.map(|_| new_request_id());
-            }
+            let request_id = request_id.filter(|_| !Bug::RetriesWithoutId.is_planted());
             let mut prepared = self.prepare(request.clone(), audience.as_ref());
             if let Some(id) = request_id {
                 let value = id.to_string().try_into().expect("a hyphenated UUID is ASCII");

@@ -52,7 +52,7 @@ pub use key_file::{Connection, KeyFile, KeyFileError, plain};
 pub use pi_net::Pair;
 /// The messages of the service, for callers (`cli`, `dev`, `kubelet`) that do not depend on `pi-proto` themselves.
 pub use pi_proto::{
-    admin::v1 as admin, nodes::v1 as nodes, pods::v1 as pods, reason, regions::v1 as regions,
+    admin::v1 as admin, nodes::v1 as nodes, pods::v1 as pods, problem, reason, regions::v1 as regions,
     secrets::v1 as secrets,
 };
 pub use watch::{Link, Watch, Watched};

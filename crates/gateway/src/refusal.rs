@@ -1,7 +1,6 @@
 //! The errors that the gateway itself returns; those of nodes pass through unchanged. Codes,
 //! reasons and texts are in [`pi_proto::problem`].
 
-use http::{HeaderMap, HeaderValue, Response, StatusCode};
 use pi_proto::frame;
 use pi_proto::problem::{Capacity, Kind, Problem, Rate, Regions, Streams, Violation};
 use pi_proto::status::Details;
@@ -9,33 +8,7 @@ use pi_runtime::rate::Exceeded;
 use tonic::metadata::MetadataValue;
 use tonic::{Code, Status};
 
-use crate::body::Body;
 use crate::source::Source;
-
-/// An answer that consists of a status only.
-pub(crate) fn response(status: &Status) -> Response<Body> {
-    let mut response = Response::new(Body::complete(None, None));
-    *response.headers_mut() = trailers(status);
-    response.headers_mut().insert(http::header::CONTENT_TYPE, HeaderValue::from_static("application/grpc"));
-    response
-}
-
-/// A status as trailers.
-pub(crate) fn trailers(status: &Status) -> HeaderMap {
-    let mut headers = HeaderMap::with_capacity(4);
-    if status.add_header(&mut headers).is_err() {
-        // Cannot be: our texts are percent-encoded. A bare code is still an answer.
-        headers.insert("grpc-status", HeaderValue::from(status.code() as i32));
-    }
-    headers
-}
-
-/// HTTP 415, as gRPC requires: other HTTP clients would take a gRPC error's 200 for success.
-pub(crate) fn not_grpc() -> Response<Body> {
-    let mut response = response(&invalid("content-type", "expected a POST with application/grpc"));
-    *response.status_mut() = StatusCode::UNSUPPORTED_MEDIA_TYPE;
-    response
-}
 
 pub(crate) fn compressed(error: &frame::Error) -> Status {
     let mut refused = Status::from(Kind::Compressed(error.to_string()));

@@ -31,7 +31,6 @@ pub struct Config {
     /// The region whose pods run here.
     pub region: RegionName,
     /// This machine's name: the one its credential was made for (`pi credential create NAME --kubelet MACHINE`).
-    #[serde(with = "as_text")]
     pub node_name: NodeName,
     /// Gateways, `host:port`, used in turn.
     pub gateways: Vec<String>,
@@ -132,20 +131,6 @@ impl Default for Pull {
             registry_ca: None,
             insecure_registries: Vec::new(),
         }
-    }
-}
-
-/// A machine's name in a file.
-mod as_text {
-    use pi_types::credential::NodeName;
-    use serde::{Deserialize as _, Deserializer, Serializer, de};
-
-    pub(super) fn serialize<S: Serializer>(name: &NodeName, serializer: S) -> Result<S::Ok, S::Error> {
-        serializer.serialize_str(name.as_str())
-    }
-
-    pub(super) fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<NodeName, D::Error> {
-        String::deserialize(deserializer)?.parse().map_err(de::Error::custom)
     }
 }
 

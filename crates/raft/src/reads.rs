@@ -19,7 +19,7 @@ use openraft::ReadPolicy;
 use openraft::errors::LinearizableReadError::{ForwardToLeader, QuorumNotEnough};
 use openraft::errors::RaftError;
 use pi_state::Read;
-use pi_types::planted::{self, Bug};
+use pi_types::planted::Bug;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::Instant;
 
@@ -94,14 +94,11 @@ impl Reads {
     /// Joins the next round at once; what is returned waits for its end.
     pub(crate) fn join_round(&self) -> Result<impl Future<Output = Answer> + Send + use<>, ReadError> {
         let (answer, answered) = oneshot::channel();
-        let alone = planted::has(Bug::ReadsAlone);
-        if !alone {
-            self.waiting.try_send(answer).map_err(|error| match error {
-                mpsc::error::TrySendError::Full(_) => ReadError::Overloaded,
-                mpsc::error::TrySendError::Closed(_) => ReadError::Stopped,
-            })?;
-        }
-        Ok(async move { if alone { Ok(0) } else { answered.await.map_err(|_| ReadError::Stopped)? } })
+        self.waiting.try_send(answer).map_err(|error| match error {
+            mpsc::error::TrySendError::Full(_) => ReadError::Overloaded,
+            mpsc::error::TrySendError::Closed(_) => ReadError::Stopped,
+        })?;
+        Ok(async move { answered.await.map_err(|_| ReadError::Stopped)? })
     }
 }
 
@@ -147,6 +144,7 @@ async fn round<S: Store>(group: &Group<S>, readers: Vec<Reader>) {
     // Bounded by openraft: it answers at the latest when the leader's lease would have run out.
     let answer = match group.get_read_linearizer(ReadPolicy::ReadIndex).await {
         Ok(linearizer) => Ok(linearizer.read_log_id().index() + 1),
+        Err(_) if Bug::ReadsAlone.is_planted() => Ok(0),
         Err(RaftError::APIError(ForwardToLeader(to))) => Err(ReadError::NotLeader { leader: to.leader_id }),
         // This node may be cut off while another leads, so the reader should try elsewhere.
         Err(RaftError::APIError(QuorumNotEnough(_))) => Err(ReadError::NotLeader { leader: None }),

@@ -6,19 +6,19 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use pi_auth::authorize::{Action, Caller};
 use pi_auth::jwt;
 use pi_proto::reason;
 use pi_raft::{NodeId, ProposeError, ReadError};
 use pi_runtime::rate::Exceeded;
 use pi_seal::OpenError;
 use pi_state::{Fatal, KubeletMeta, Reject};
+use pi_types::authorize::{Action, Caller};
 use pi_types::credential::{AccessKeyId, NodeName};
 use pi_types::docker_config::ImageName;
 use pi_types::{Invalid, Namespace, PodName, SecretName};
 
 use crate::disk::Full;
-use crate::members::plan::Refusal;
+use crate::operations::members::plan::Refusal;
 use crate::sealing;
 
 /// Why a request has no answer.
@@ -258,7 +258,7 @@ impl Failure {
 
 /// What a request is about, for error texts. Filled in as far as the request got.
 #[derive(Clone, Debug, Default)]
-pub struct Scene {
+pub struct RequestInfo {
     /// The node's region.
     pub region: String,
     /// The caller's tenant.

@@ -42,11 +42,6 @@ pub mod parsers {
     pub use crate::validate::{Freshness, Target};
 }
 
-mod members {
-    pub use crate::operations::members::plan;
-    pub(crate) use crate::quorum;
-}
-
 use failure::Failure;
 
 type Result<T, E = Failure> = std::result::Result<T, E>;

@@ -21,7 +21,7 @@ use pi_runtime::shutdown::Shutdown;
 use pi_runtime::tasks::Supervisor;
 use pi_seal::kms::monitor::Monitor;
 use pi_storage::rocks::{self, RocksStore};
-use pi_transport::{Network, RaftService, ReportedHead};
+use pi_transport::{LocalNode, Network, ReportedHead};
 use tokio::sync::mpsc;
 
 use crate::config::{Checked, Config, Identity, Raft};
@@ -95,10 +95,11 @@ pub async fn run<S: Store>(config: Checked, store: Arc<S>, shutdown: Shutdown) -
     tasks.spawn("monitoring", monitor::serve(monitor_listener, monitoring.clone(), close.clone()));
     let (duties, fatal) = (operations.clone(), core.fatal().clone());
     let (heads, reports) = mpsc::channel(anchor::REPORTS_MAX);
-    let service = RaftService::new(peer, replica.raft().clone(), store, fatal, config.threads);
-    service.on_audit_head(heads);
-    service.on_duty(duties);
-    let served = pi_transport::serve(raft_listener, security.clone(), service, close.requested());
+    let raft_node =
+        LocalNode { identity: peer, raft: replica.raft().clone(), store, fatal, threads: config.threads };
+    let for_peers = pi_transport::Operations { duties, audit_heads: heads };
+    let served =
+        pi_transport::serve(raft_listener, security.clone(), raft_node, for_peers, close.requested());
     tasks.spawn("raft listener", served);
     tasks.spawn("certificates", pi_net::reload::follow(security, shutdown.clone()));
     tasks.spawn("health", health::run(monitoring.clone(), reporter, close));

@@ -5,28 +5,28 @@
 
 use std::time::Duration;
 
-use pi_auth::authorize::{Action, Caller};
 use pi_auth::jwt;
 pub(crate) use pi_proto::problem::span;
 use pi_proto::problem::{self, Kind, Object, Problem};
 use pi_proto::reason;
 use pi_raft::{NodeId, ProposeError, ReadError};
 use pi_state::Reject;
+use pi_types::authorize::{Action, Caller};
 use pi_types::docker_config::ImageName;
 use pi_types::{DEFAULT_SERVER, Namespace, RequestId, SecretName, limits};
 use tonic::{Code, Status};
 
-use crate::failure::{Failure, Lateness, Scene, Violation};
-use crate::members::plan::Refusal;
-use crate::members::quorum::majority;
+use crate::failure::{Failure, Lateness, RequestInfo, Violation};
+use crate::operations::members::plan::Refusal;
+use crate::quorum::majority;
 
 /// Turns a failure into the status that is sent.
-pub fn to_status(failure: &Failure, scene: &Scene) -> Status {
-    let kind = kind(failure, scene);
+pub fn to_status(failure: &Failure, info: &RequestInfo) -> Status {
+    let kind = kind(failure, info);
     let was_waiting = matches!(kind, Kind::CommitNotSeen(()) | Kind::LeadershipUnconfirmed(()));
-    let problem = Problem { request_id: scene.request_id.clone(), ..Problem::in_region(&scene.region, kind) };
+    let problem = Problem { request_id: info.request_id.clone(), ..Problem::in_region(&info.region, kind) };
     let mut details = problem.into_details();
-    if was_waiting && scene.late == Lateness::Late {
+    if was_waiting && info.late == Lateness::Late {
         details.code = Code::DeadlineExceeded;
     }
     let details = match failure {
@@ -37,7 +37,7 @@ pub fn to_status(failure: &Failure, scene: &Scene) -> Status {
         | Failure::Read(ReadError::Overloaded)
         | Failure::Unsettled
         | Failure::NodeWatches { .. }
-        | Failure::BackupUnderWay => details.not_proposed(scene.leader),
+        | Failure::BackupUnderWay => details.not_proposed(info.leader),
         // Another node may be able to answer. `Fatal` arises while reading, before any proposal.
         Failure::Propose(ProposeError::Stopped)
         | Failure::Read(ReadError::Timeout | ReadError::Stopped)
@@ -71,19 +71,19 @@ pub fn too_large(bytes: u64) -> Violation {
     Violation { reason: reason::PAYLOAD_TOO_LARGE, ..Violation::new("payload", description) }
 }
 
-fn kind(failure: &Failure, scene: &Scene) -> Kind {
+fn kind(failure: &Failure, info: &RequestInfo) -> Kind {
     let unreached = |members: &[String]| problem::Unreached { members: members.to_vec() };
     match failure {
         Failure::WrongRegion { asked } if asked.is_empty() => Kind::RegionRequired(()),
         Failure::WrongRegion { .. } => Kind::WrongRegion(()),
         Failure::Unauthenticated(error) => Kind::Unauthenticated(error.to_string()),
-        Failure::Token(error) => bad_token(error, scene),
+        Failure::Token(error) => bad_token(error, info),
         &Failure::RateLimited { per_s, retry_after } => {
             Kind::RateLimited(problem::Rate { source: None, per_s, wait_ns: retry_after.as_nanos() as u64 })
         }
         Failure::Denied { caller, action } => denied(caller, *action),
         Failure::Invalid(violations) => invalid(violations),
-        Failure::Rejected(reject) => rejected(reject, scene),
+        Failure::Rejected(reject) => rejected(reject, info),
         Failure::NoCredentialForImage { image, namespace, secrets } => {
             Kind::NoCredentialForImage(image_search(image, namespace, secrets))
         }
@@ -94,7 +94,7 @@ fn kind(failure: &Failure, scene: &Scene) -> Kind {
         | Failure::Read(ReadError::NotLeader { leader }) => {
             leader.map_or(Kind::NoLeader(()), Kind::NotLeader)
         }
-        Failure::Propose(ProposeError::Overloaded) if scene.late == Lateness::Late => {
+        Failure::Propose(ProposeError::Overloaded) if info.late == Lateness::Late => {
             Kind::TooLateToPropose(())
         }
         Failure::Propose(ProposeError::Overloaded) => Kind::TooManyProposals(()),
@@ -107,7 +107,7 @@ fn kind(failure: &Failure, scene: &Scene) -> Kind {
         Failure::Propose(ProposeError::Stopped)
         | Failure::Read(ReadError::Stopped)
         | Failure::ShuttingDown => Kind::ShuttingDown(()),
-        Failure::Unsettled => Kind::SecretContended(object(&scene.secret)),
+        Failure::Unsettled => Kind::SecretContended(object(&info.secret)),
         Failure::NotBootstrapped => Kind::NotBootstrapped(()),
         Failure::AlreadyBootstrapped => Kind::AlreadyBootstrapped(()),
         Failure::MembersAbsent(members) => Kind::MembersAbsent(unreached(members)),
@@ -123,20 +123,20 @@ fn kind(failure: &Failure, scene: &Scene) -> Kind {
         &Failure::WatchTooOld { revision, oldest } => {
             Kind::WatchTooOld(problem::History { revision, oldest })
         }
-        Failure::TenantWatches { limit } => Kind::TenantWatchesFull(reached(*limit as u64, scene)),
+        Failure::TenantWatches { limit } => Kind::TenantWatchesFull(reached(*limit as u64, info)),
         Failure::NodeWatches { limit } => Kind::NodeWatchesFull(*limit as u64),
         Failure::SlowWatcher => Kind::SlowWatcher(()),
         Failure::WatchDeadline => Kind::WatchDeadline(()),
         Failure::NoMachine => Kind::MachineNotRegistered(()),
         // The other kubelet's place and version were validated when it registered.
         Failure::MachineTaken(taken) => Kind::MachineTakenBy(problem::Kubelet {
-            machine: Some(machine(taken.silent, taken.grace, scene)),
+            machine: Some(machine(taken.silent, taken.grace, info)),
             place: taken.kubelet.place.clone(),
             version: taken.kubelet.version.clone(),
             instance: taken.kubelet.instance.to_string(),
             active_s: taken.acts_for.as_secs(),
         }),
-        Failure::MachineAlive { silent, grace } => Kind::MachineAlive(machine(*silent, *grace, scene)),
+        Failure::MachineAlive { silent, grace } => Kind::MachineAlive(machine(*silent, *grace, info)),
         Failure::BackupGivenUp => Kind::BackupAbandoned(()),
         Failure::BackupUnderWay => Kind::BackupRunning(()),
         Failure::StorageFull(full) => Kind::StorageFull(problem::Disks {
@@ -146,11 +146,11 @@ fn kind(failure: &Failure, scene: &Scene) -> Kind {
             refuses_deletes: full.wholly,
         }),
         Failure::DoesNotOpen(error) => {
-            let Object { namespace, name } = object(&scene.secret);
+            let Object { namespace, name } = object(&info.secret);
             Kind::PayloadUnreadable(problem::Unreadable { namespace, name, cause: error.to_string() })
         }
         // The cause may name files of the node, so tenants and kubelets do not get it.
-        Failure::SealUnavailable { .. } if scene.secret.is_some() || scene.tenant.is_some() => {
+        Failure::SealUnavailable { .. } if info.secret.is_some() || info.tenant.is_some() => {
             Kind::SealUnavailable(())
         }
         Failure::SealUnavailable { cause } => Kind::KeysUnusable(cause.clone()),
@@ -161,47 +161,47 @@ fn kind(failure: &Failure, scene: &Scene) -> Kind {
     }
 }
 
-fn rejected(reject: &Reject, scene: &Scene) -> Kind {
-    let usage = |used, quota| problem::Quota { tenant: or_unknown(&scene.tenant), used, quota };
-    let node_clocks_differ_s = scene.clocks_differ_by.map(|by| by.as_secs());
+fn rejected(reject: &Reject, info: &RequestInfo) -> Kind {
+    let usage = |used, quota| problem::Quota { tenant: or_unknown(&info.tenant), used, quota };
+    let node_clocks_differ_s = info.clocks_differ_by.map(|by| by.as_secs());
     let skew = |skew_ms, limit_ms| problem::Skew { skew_ms, limit_ms, node_clocks_differ_s };
     match *reject {
-        Reject::AlreadyExists => Kind::SecretExists(object(&scene.secret)),
-        Reject::NotFound => Kind::SecretNotFound(object(&scene.secret)),
+        Reject::AlreadyExists => Kind::SecretExists(object(&info.secret)),
+        Reject::NotFound => Kind::SecretNotFound(object(&info.secret)),
         Reject::QuotaExceeded { used, quota } => Kind::SecretQuota(usage(used, quota)),
         Reject::PayloadTooLarge { bytes } => invalid(&[too_large(bytes.into())]),
         Reject::Invalid { ref field, ref reason } => invalid(&[Violation::new(field, reason)]),
         Reject::PreconditionFailed { uid, revision } => {
             let uid = uid.to_string();
             let changed = |Object { namespace, name }| problem::Changed { namespace, name, uid, revision };
-            match scene.pod {
-                Some(_) => Kind::PodChanged(changed(object(&scene.pod))),
-                None => Kind::SecretChanged(changed(object(&scene.secret))),
+            match info.pod {
+                Some(_) => Kind::PodChanged(changed(object(&info.pod))),
+                None => Kind::SecretChanged(changed(object(&info.secret))),
             }
         }
-        Reject::RequestTooOld { age_ms } => forgotten(age_ms, scene),
+        Reject::RequestTooOld { age_ms } => forgotten(age_ms, info),
         Reject::RequestLate { age_ms } => Kind::RequestLate(skew(age_ms, limits::REQUEST_AGE_MS_MAX)),
         Reject::RequestFromFuture { ahead_ms } => {
             Kind::RequestFromFuture(skew(ahead_ms, limits::REQUEST_AHEAD_MS_MAX))
         }
         Reject::RequestReused => Kind::RequestReused(()),
-        Reject::RequestTableFull => Kind::RequestTableFull(reached(limits::REQUESTS_PER_TENANT_MAX, scene)),
+        Reject::RequestTableFull => Kind::RequestTableFull(reached(limits::REQUESTS_PER_TENANT_MAX, info)),
         // The credential changed between admission and apply. Both report it in the same words.
-        Reject::CallerUnknown => bad_token(&jwt::Error::UnknownKey, scene),
-        Reject::CallerDisabled => bad_token(&jwt::Error::Disabled, scene),
+        Reject::CallerUnknown => bad_token(&jwt::Error::UnknownKey, info),
+        Reject::CallerDisabled => bad_token(&jwt::Error::Disabled, info),
         Reject::NotPermitted => Kind::RolesChanged(()),
         Reject::CredentialExists => Kind::CredentialExists(()),
         Reject::CredentialWasDeleted => Kind::CredentialWasDeleted(()),
         Reject::CredentialNotFound => Kind::CredentialNotFound(()),
-        Reject::CredentialsFull { limit } => Kind::RegionCredentialsFull(reached(limit, scene)),
-        Reject::TenantCredentialsFull { limit } => Kind::TenantCredentialsFull(reached(limit, scene)),
-        Reject::SeedsFull { limit } => Kind::SeedsFull(reached(limit, scene)),
-        Reject::PodExists => Kind::PodExists(object(&scene.pod)),
-        Reject::PodNotFound => Kind::PodNotFound(object(&scene.pod)),
+        Reject::CredentialsFull { limit } => Kind::RegionCredentialsFull(reached(limit, info)),
+        Reject::TenantCredentialsFull { limit } => Kind::TenantCredentialsFull(reached(limit, info)),
+        Reject::SeedsFull { limit } => Kind::SeedsFull(reached(limit, info)),
+        Reject::PodExists => Kind::PodExists(object(&info.pod)),
+        Reject::PodNotFound => Kind::PodNotFound(object(&info.pod)),
         Reject::PodQuotaExceeded { used, quota } => Kind::PodQuota(usage(used, quota)),
-        Reject::MachinesFull { limit } => Kind::MachinesFull(reached(limit, scene)),
+        Reject::MachinesFull { limit } => Kind::MachinesFull(reached(limit, info)),
         Reject::MachineTaken => Kind::MachineTaken(()),
-        Reject::MachineNotFound => Kind::MachineNotFound(or_unknown(&scene.machine)),
+        Reject::MachineNotFound => Kind::MachineNotFound(or_unknown(&info.machine)),
         // The rest answers commands that a node proposes and handles itself.
         Reject::NotPlaced => Kind::PlacementChanged(()),
         Reject::SeedNotFound
@@ -213,11 +213,11 @@ fn rejected(reject: &Reject, scene: &Scene) -> Kind {
     }
 }
 
-fn bad_token(error: &jwt::Error, scene: &Scene) -> Kind {
+fn bad_token(error: &jwt::Error, info: &RequestInfo) -> Kind {
     let cause = error.to_string();
     match error {
         jwt::Error::Expired { .. } | jwt::Error::NotYetValid { .. } => {
-            let node_clocks_differ_s = scene.clocks_differ_by.map(|by| by.as_secs());
+            let node_clocks_differ_s = info.clocks_differ_by.map(|by| by.as_secs());
             Kind::TokenTime(problem::TokenTime { cause, node_clocks_differ_s })
         }
         jwt::Error::WrongAudience { token, here } if token.cluster != here.cluster => {
@@ -253,9 +253,9 @@ fn invalid(violations: &[Violation]) -> Kind {
     if is_too_large { Kind::PayloadTooLarge(all) } else { Kind::InvalidFields(all) }
 }
 
-fn forgotten(age_ms: i64, scene: &Scene) -> Kind {
+fn forgotten(age_ms: i64, info: &RequestInfo) -> Kind {
     let limit_ms = limits::REQUEST_AGE_MS_MAX;
-    let id = scene.request_id.as_deref().and_then(|id| id.parse::<RequestId>().ok());
+    let id = info.request_id.as_deref().and_then(|id| id.parse::<RequestId>().ok());
     let refused_until = id
         .and_then(|id| jiff::Timestamp::from_millisecond(id.time_ms().saturating_add(age_ms - limit_ms)).ok())
         .map(|time| format!("{time:.0}"));
@@ -271,13 +271,13 @@ fn image_search(image: &ImageName, namespace: &Namespace, secrets: &[SecretName]
     }
 }
 
-fn machine(age: Duration, timeout: Duration, scene: &Scene) -> problem::Machine {
-    let name = or_unknown(&scene.machine);
+fn machine(age: Duration, timeout: Duration, info: &RequestInfo) -> problem::Machine {
+    let name = or_unknown(&info.machine);
     problem::Machine { name, heartbeat_age_s: age.as_secs(), heartbeat_timeout_s: timeout.as_secs() }
 }
 
-fn reached(limit: impl Into<u64>, scene: &Scene) -> problem::Limit {
-    problem::Limit { tenant: scene.tenant.clone(), limit: limit.into() }
+fn reached(limit: impl Into<u64>, info: &RequestInfo) -> problem::Limit {
+    problem::Limit { tenant: info.tenant.clone(), limit: limit.into() }
 }
 
 fn object(named: &Option<(Namespace, impl ToString + Clone)>) -> Object {

@@ -2,29 +2,29 @@
 
 use std::sync::Arc;
 
-use pi_auth::authorize::{Action, Caller};
 use pi_auth::jwt;
 use pi_proto::status::{Details, decode};
+use pi_types::authorize::{Action, Caller};
 use pi_types::{Namespace, Uid};
 
 use super::*;
 use crate::disk::Full;
-use crate::members::plan::Refusal;
+use crate::operations::members::plan::Refusal;
 use crate::sealing;
 
-fn scene() -> Scene {
-    Scene {
+fn info() -> RequestInfo {
+    RequestInfo {
         region: "us-central1".into(),
         tenant: Some("acme".into()),
         request_id: Some("0190163d-8694-739b-aea5-966c26f8ad91".into()),
         secret: Some(("default".parse().unwrap(), "db".parse().unwrap())),
         leader: Some(7),
-        ..Scene::default()
+        ..RequestInfo::default()
     }
 }
 
 fn shown(failure: Failure) -> Details {
-    decode(&to_status(&failure, &scene()))
+    decode(&to_status(&failure, &info()))
 }
 
 fn full(wholly: bool) -> Failure {
@@ -511,7 +511,7 @@ fn every_failure_has_its_code_reason_and_text() {
 
 #[test]
 fn only_an_unknown_outcome_after_the_deadline_is_deadline_exceeded() {
-    let late = Scene { late: Lateness::Late, ..scene() };
+    let late = RequestInfo { late: Lateness::Late, ..info() };
     let unknown = Failure::Propose(ProposeError::Unknown("x".into()));
     let details = decode(&to_status(&unknown, &late));
     assert_eq!(details.code, Code::DeadlineExceeded);
@@ -523,7 +523,7 @@ fn only_an_unknown_outcome_after_the_deadline_is_deadline_exceeded() {
 
 #[test]
 fn a_deadline_that_passed_before_proposing_is_deadline_exceeded_and_nothing_was_proposed() {
-    let late = Scene { late: Lateness::Late, ..scene() };
+    let late = RequestInfo { late: Lateness::Late, ..info() };
     let details = decode(&to_status(&Failure::Propose(ProposeError::Overloaded), &late));
     assert_eq!((details.code, details.not_proposed), (Code::DeadlineExceeded, true));
     assert!(details.message.contains("the deadline passed"), "{}", details.message);

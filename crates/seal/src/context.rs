@@ -2,7 +2,7 @@
 //!
 //! Which secret a payload belongs to is the caller's knowledge; that it cannot be moved to another is this file's.
 
-use pi_types::planted::{self, Bug};
+use pi_types::planted::Bug;
 use pi_types::{ClusterName, Namespace, RegionName, SecretName, TenantId, Uid};
 
 /// Comes first in the associated data, so that nothing else that this project authenticates can pass for a payload.
@@ -35,7 +35,7 @@ impl SealContext<'_> {
     ///
     /// It is computed anew on both sides and never stored. It holds names, which are metadata, and nothing secret.
     pub fn associated_data(&self) -> Vec<u8> {
-        let name = if planted::has(Bug::SealsNameless) { "" } else { self.name.as_str() };
+        let name = if Bug::SealsNameless.is_planted() { "" } else { self.name.as_str() };
         associated_data(&[
             DOMAIN,
             self.cluster.as_str().as_bytes(),

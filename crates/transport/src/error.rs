@@ -4,6 +4,7 @@ use std::io;
 use std::time::Duration;
 
 use openraft::errors::{Fatal, RPCError, Unreachable};
+use pi_proto::problem::{Kind, Problem};
 use pi_proto::{reason, status};
 use pi_raft::types::{NodeId, TypeConfig};
 use tonic::{Code, Status};
@@ -17,15 +18,15 @@ pub(crate) type CallError = RPCError<TypeConfig>;
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum Error {
     /// The request is meant for another node, or its sender cannot be a peer.
-    #[error("wrong peer: {0}")]
+    #[error("{}", Problem::from(Kind::WrongPeer(.0.clone())))]
     WrongPeer(String),
-    #[error("node {0} was removed from this region; stop its process and destroy its key")]
+    #[error("{}", Problem::from(Kind::NodeRemoved(*.0)))]
     Removed(NodeId),
     /// Sender or receiver came back with another store, and has lost what it acknowledged.
-    #[error("wrong peer: {0}")]
+    #[error("{}", Problem::from(Kind::OtherStore(.0.clone())))]
     OtherStore(String),
     /// Sender or receiver is left from before the region was restored or recovered.
-    #[error("wrong peer: {0}")]
+    #[error("{}", Problem::from(Kind::OtherGroup(.0.clone())))]
     OtherGroup(String),
     #[error("malformed {what}: {reason}")]
     Malformed { what: &'static str, reason: String },
@@ -75,10 +76,10 @@ impl Error {
     /// The answer to the peer. It leaves out the causes, which concern only this node.
     pub(crate) fn to_status(&self) -> Status {
         let (code, reason) = match self {
-            Self::WrongPeer(_) => (Code::FailedPrecondition, reason::WRONG_PEER),
-            Self::OtherStore(_) => (Code::FailedPrecondition, reason::OTHER_STORE),
-            Self::Removed(_) => (Code::FailedPrecondition, reason::NODE_REMOVED),
-            Self::OtherGroup(_) => (Code::FailedPrecondition, reason::OTHER_GROUP),
+            Self::WrongPeer(cause) => return Kind::WrongPeer(cause.clone()).into(),
+            Self::OtherStore(cause) => return Kind::OtherStore(cause.clone()).into(),
+            Self::Removed(id) => return Kind::NodeRemoved(*id).into(),
+            Self::OtherGroup(cause) => return Kind::OtherGroup(cause.clone()).into(),
             Self::Malformed { .. } | Self::Frames(_) | Self::EntryTooLarge { .. } => {
                 (Code::InvalidArgument, reason::INVALID_ARGUMENT)
             }

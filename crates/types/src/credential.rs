@@ -14,7 +14,6 @@ use minicbor::{Decode, Encode};
 
 use crate::{PrincipalName, RegionName, TenantId};
 
-pub use crate::Invalid as InvalidNodeName;
 pub use crate::name::NodeName;
 pub use roles::{InvalidRoles, Role, Roles};
 

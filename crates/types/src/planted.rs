@@ -10,9 +10,9 @@ use std::sync::OnceLock;
 pub enum Bug {
     /// A node serves reads although no majority confirmed that it leads.
     ReadsAlone,
-    /// The quota check overlooks the log entry before, as a check by the proposer would.
+    /// Right after another change the quota is one too high, as if the proposer had checked it.
     QuotaByProposer,
-    /// The client retries without the request id of its first attempt.
+    /// The client sends no request id, so each retry is a new request.
     RetriesWithoutId,
     /// A payload is sealed without the name of its secret.
     SealsNameless,

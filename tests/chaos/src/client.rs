@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
+use pi_client::problem::Kind as Problem;
 use pi_client::secrets::watch_response::Kind as Told;
 use pi_client::{CallOptions, Client, Error, reason, regions, secrets as wire};
 use pi_types::RequestId;
@@ -34,14 +35,11 @@ pub async fn ask(client: &Client, id: OpId, ask: &Ask, request: RequestId, deadl
 
 /// How a request ended that was refused because its time is not that of the region.
 fn untimely(error: &Error) -> Option<End> {
-    let says = |words: &str| error.to_string().contains(words);
-    match error.reason()? {
-        reason::REQUEST_FROM_FUTURE => Some(End::Untimely),
-        reason::REQUEST_TOO_OLD if says("nothing was changed") => Some(End::Untimely),
-        reason::REQUEST_TOO_OLD => Some(End::Forgotten),
-        // No reason of its own tells a token that has expired from one that is wrong.
-        reason::UNAUTHENTICATED if says("clocks may differ") => Some(End::Untimely),
-        _ => None,
+    match error.details()?.problem.as_ref()?.kind.as_ref()? {
+        Problem::RequestFromFuture(_) | Problem::RequestLate(_) | Problem::TokenTime(_) => {
+            Some(End::Untimely)
+        }
+        _ => (error.reason() == Some(reason::REQUEST_TOO_OLD)).then_some(End::Forgotten),
     }
 }
 

@@ -327,4 +327,3 @@ impl Store for Mounted {
         Ok(self.disk.0.lock().free_bytes)
     }
 }
-

@@ -113,7 +113,7 @@ impl Machine {
             limits: Limits::default(),
             disk: Default::default(),
             // It has a thread of its own, and files.
-            audit: pi_region::audit::config::Config { enabled: false, ..Default::default() },
+            audit: pi_region::config::Audit { enabled: false, ..Default::default() },
             backup: Default::default(),
             traces: Default::default(),
             log: Default::default(),

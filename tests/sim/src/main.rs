@@ -109,7 +109,6 @@ fn one(arguments: &Arguments, seed: u64) -> Result<bool> {
     Ok(summary.violations.is_empty())
 }
 
-
 /// Runs a seed in a process of its own. A panic is a violation like any other.
 fn run(arguments: &Arguments, seed: u64, faults: Option<usize>, out: Option<&PathBuf>) -> Result<Summary> {
     let mut command = Command::new(std::env::current_exe()?);

@@ -51,7 +51,7 @@ pub fn set_clock(node: usize, skew_ms: i64) {
 #[must_use]
 pub fn clock(node: usize) -> fn() -> i64 {
     fn of<const NODE: usize>() -> i64 {
-        pi_region::services::now_ms() + SKEWS_MS[NODE].load(Relaxed)
+        pi_runtime::time::now_ms() + SKEWS_MS[NODE].load(Relaxed)
     }
     let clocks: [fn() -> i64; CLOCKS] = [
         of::<0>, of::<1>, of::<2>, of::<3>, of::<4>, of::<5>, of::<6>, of::<7>, of::<8>, of::<9>, of::<10>,

@@ -8,8 +8,8 @@ use anyhow::Context as _;
 use pi_audit::forward::{Forward, InvalidTarget};
 use pi_audit::options::SEGMENT_BYTES;
 use pi_audit::{NameKey, Names, Options, Origin};
-use pi_auth::tls::files;
 use pi_runtime::config::{Problem, Problems};
+use pi_runtime::files;
 use rand::TryRngCore as _;
 use serde::{Deserialize, Serialize};
 use zeroize::Zeroizing;
@@ -196,7 +196,7 @@ pub fn make_key(path: &Path) -> anyhow::Result<()> {
         }
     }
     text.push('\n');
-    files::create_private(path, text.as_bytes()).context("making the key of audit names")
+    files::create_key(path, text.as_bytes()).context("making the key of audit names")
 }
 
 fn read_key(path: &Path) -> anyhow::Result<NameKey> {

@@ -18,14 +18,14 @@ use std::time::Instant;
 
 use pi_audit::{Audit, Denied, Event, Head, Names, Resource};
 use pi_auth::AccessKeyId;
-use pi_auth::authorize::{Action, Caller};
 use pi_raft::ProposeError;
 use pi_runtime::time::now_ms;
 use pi_types::TenantId;
+use pi_types::authorize::{Action, Caller};
 use tokio::time::timeout_at;
 use tonic::Status;
 
-use crate::failure::Scene;
+use crate::failure::RequestInfo;
 use crate::{Failure, Result};
 
 /// Puts requests on record. Cheap to clone.
@@ -45,7 +45,7 @@ pub struct AuditContext<'a> {
     pub action: Action,
     /// `None` without a valid credential.
     pub caller: Option<&'a Caller>,
-    pub scene: &'a Scene,
+    pub info: &'a RequestInfo,
     pub notes: &'a Notes,
 }
 
@@ -201,15 +201,15 @@ impl Recorder {
     }
 
     fn body(&self, context: AuditContext<'_>, outcome: &str, revision: Option<u64>) -> pi_audit::Body {
-        let AuditContext { action, caller, scene, notes } = context;
+        let AuditContext { action, caller, info, notes } = context;
         let own = if let Some(Caller::Tenant { tenant, .. }) = caller { Some(tenant) } else { None };
         let tenant = notes.tenant.as_ref().or(own).map(TenantId::as_str);
         let hash = |namespace, name| self.0.names.hashed(tenant.unwrap_or_default(), namespace, name);
-        let secret = scene.secret.as_ref().map(|(namespace, name)| (namespace.as_str(), name.as_str()));
+        let secret = info.secret.as_ref().map(|(namespace, name)| (namespace.as_str(), name.as_str()));
         let hashed = secret.and_then(|(namespace, name)| hash(namespace, name));
         let (namespace, name) = secret.filter(|_| hashed.is_none()).unzip();
         // Pod names are hashed whenever secret names are.
-        let pod = scene.pod.as_ref().map(|(namespace, name)| {
+        let pod = info.pod.as_ref().map(|(namespace, name)| {
             hash(namespace.as_str(), name.as_str()).unwrap_or_else(|| format!("{namespace}/{name}"))
         });
         let (secret, credential) = (hashed.as_deref(), notes.credential.as_ref().map(AccessKeyId::as_str));
@@ -218,10 +218,10 @@ impl Recorder {
         let event = Event {
             principal: principal.as_deref(),
             outcome,
-            request_id: scene.request_id.as_deref(),
+            request_id: info.request_id.as_deref(),
             revision,
             // Usually the gateway's address, so it is recorded only if the caller is unknown.
-            peer: scene.peer.filter(|_| caller.is_none()),
+            peer: info.peer.filter(|_| caller.is_none()),
             detail: notes.detail.as_ref(),
             ..self.event(action.record_name(), resource)
         };

@@ -7,7 +7,7 @@ use pi_audit::{Options, Origin};
 use pi_state::Reject;
 
 use super::*;
-use crate::failure::Scene;
+use crate::failure::RequestInfo;
 use crate::status::to_status;
 
 struct Trail {
@@ -48,15 +48,15 @@ fn tenant() -> Caller {
 
 static NO_NOTES: Notes = Notes { tenant: None, credential: None, detail: None, shown_key: None };
 
-fn context<'a>(action: Action, caller: &'a Caller, scene: &'a Scene) -> AuditContext<'a> {
-    AuditContext { action, caller: Some(caller), scene, notes: &NO_NOTES }
+fn context<'a>(action: Action, caller: &'a Caller, info: &'a RequestInfo) -> AuditContext<'a> {
+    AuditContext { action, caller: Some(caller), info, notes: &NO_NOTES }
 }
 
-fn db() -> Scene {
-    Scene {
+fn db() -> RequestInfo {
+    RequestInfo {
         secret: Some(("default".parse().unwrap(), "db".parse().unwrap())),
         request_id: Some("0190163d-8694-739b-aea5-966c26f8ad91".to_owned()),
-        ..Scene::default()
+        ..RequestInfo::default()
     }
 }
 
@@ -122,7 +122,7 @@ async fn every_denial_is_recorded_and_refusals_only_of_what_would_have_been() {
     let trail = Trail::new(Names::Clear);
     let (principal, secret) = (tenant(), db());
     let refuse = |action, failure: Failure| {
-        let answer = to_status(&failure, &Scene::default());
+        let answer = to_status(&failure, &RequestInfo::default());
         trail.recorder.refused(context(action, &principal, &secret), &failure, &answer);
     };
     let denied = |action| Failure::Denied { caller: Box::new(tenant()), action };
@@ -135,10 +135,10 @@ async fn every_denial_is_recorded_and_refusals_only_of_what_would_have_been() {
     refuse(Action::UpdateSecret, Failure::Propose(ProposeError::NotLeader { leader: None }));
     refuse(Action::CreateSecret, Failure::invalid("name", "too long"));
     refuse(Action::AccessSecret, Failure::AuditUnavailable { cause: "full".into() });
-    let scene = Scene { secret: None, peer: Some([127, 0, 0, 1].into()), ..db() };
-    let unknown = AuditContext { caller: None, ..context(Action::AccessSecret, &principal, &scene) };
+    let info = RequestInfo { secret: None, peer: Some([127, 0, 0, 1].into()), ..db() };
+    let unknown = AuditContext { caller: None, ..context(Action::AccessSecret, &principal, &info) };
     let failure = Failure::Unauthenticated(pi_auth::Error::Malformed);
-    trail.recorder.refused(unknown, &failure, &to_status(&failure, &Scene::default()));
+    trail.recorder.refused(unknown, &failure, &to_status(&failure, &RequestInfo::default()));
     let records = trail.records().await;
     let told: Vec<_> = records
         .iter()
@@ -178,7 +178,7 @@ async fn a_record_tells_what_was_set_and_why_a_caller_was_not_let_in() {
         (unknown, Failure::Token(pi_auth::jwt::Error::Disabled)),
         (claimed, Failure::Unauthenticated(pi_auth::Error::InsecureRefused)),
     ] {
-        trail.recorder.refused(context, &failure, &to_status(&failure, &Scene::default()));
+        trail.recorder.refused(context, &failure, &to_status(&failure, &RequestInfo::default()));
     }
     let records = trail.records().await;
     let details: Vec<_> = records.iter().map(|record| record["detail"].clone()).collect();

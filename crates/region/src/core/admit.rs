@@ -4,11 +4,11 @@
 use std::net::IpAddr;
 use std::time::{Duration, Instant};
 
-use pi_auth::authorize::Action;
 use pi_net::ConnectInfo;
 use pi_proto::{metadata, timeout};
 use pi_raft::store::Store;
 use pi_types::RequestId;
+use pi_types::authorize::Action;
 use pi_types::docker_config::ImageName;
 use serde_json::json;
 use tonic::metadata::MetadataMap;
@@ -16,7 +16,7 @@ use tonic::{Request, Response, Status};
 
 use super::{Call, Core, Reply};
 use crate::audit::{AuditContext, Notes};
-use crate::failure::Scene;
+use crate::failure::RequestInfo;
 use crate::status::to_status;
 use crate::validate::Target;
 use crate::{Failure, Result};
@@ -41,44 +41,50 @@ impl<S: Store> Core<S> {
         named: impl FnOnce(&T) -> Option<Named>,
     ) -> Result<Call, Status> {
         let headers = request.metadata();
-        let mut scene = Scene {
+        let mut info = RequestInfo {
             region: self.region().to_string(),
             leader: self.replica.leader(),
             peer: peer(request),
             clocks_differ_by: self.clock.differ_by(),
-            ..Scene::default()
+            ..RequestInfo::default()
         };
-        let mut admitted = self.check(headers, region, action, &mut scene);
+        let mut admitted = self.check(headers, region, action, &mut info);
         // A node that lags, was just elected or has not joined yet may lack the caller's
         // credential, so only a confirmed leader refuses one. The exception is a node that forms a
         // region: no other node knows more than its configured operator.
         let forming = matches!(action, Action::Bootstrap | Action::ReadStatus) && self.is_pristine();
         if !forming && admitted.as_ref().is_err_and(Failure::is_by_credential) {
             let current = async { self.read(self.deadline(timeout_of(headers)?)).await }.await;
-            admitted = current.and_then(|_| self.check(headers, region, action, &mut scene));
+            admitted = current.and_then(|_| self.check(headers, region, action, &mut info));
         }
         admitted.map_err(|failure| {
-            let status = to_status(&failure, &scene);
+            let status = to_status(&failure, &info);
             let header = |name: &str| headers.get(name).and_then(|value| value.to_str().ok());
             // The header is untrusted text until it parses.
             let request_id = header(metadata::REQUEST_ID).filter(|id| id.parse::<RequestId>().is_ok());
-            scene.request_id = request_id.map(str::to_owned);
+            info.request_id = request_id.map(str::to_owned);
             let shown_key = header(metadata::AUTHORIZATION).and_then(pi_auth::jwt::shown_key);
             let mut notes = Notes { shown_key, ..Notes::default() };
             match named(request.get_ref()) {
-                Some(Named::Secret(target)) => scene.secret = Some((target.namespace, target.name)),
+                Some(Named::Secret(target)) => info.secret = Some((target.namespace, target.name)),
                 Some(Named::Image(image)) => notes.detail = Some(json!({ "image": image.as_str() })),
                 None => {}
             }
             let caller = if let Failure::Denied { caller, .. } = &failure { Some(&**caller) } else { None };
-            let context = AuditContext { action, caller, scene: &scene, notes: &notes };
+            let context = AuditContext { action, caller, info: &info, notes: &notes };
             self.audit.refused(context, &failure, &status);
             status
         })
     }
 
-    /// Runs the checks against what this node has applied. On success the call takes `scene`.
-    fn check(&self, headers: &MetadataMap, region: &str, action: Action, scene: &mut Scene) -> Result<Call> {
+    /// Runs the checks against what this node has applied. On success the call takes `info`.
+    fn check(
+        &self,
+        headers: &MetadataMap,
+        region: &str,
+        action: Action,
+        info: &mut RequestInfo,
+    ) -> Result<Call> {
         let timeout = timeout_of(headers)?;
         let deadline = self.deadline(timeout);
         // A timeout that overflows the clock means no deadline.
@@ -86,11 +92,11 @@ impl<S: Store> Core<S> {
         self.check_region(region)?;
         let token = headers.get(metadata::AUTHORIZATION).map(|value| value.to_str());
         let token = token.transpose().map_err(|_| pi_auth::Error::Malformed)?;
-        let identified = self.identities.identify(token, scene.peer, self.clock.now_ms())?;
-        scene.tenant = identified.tenant().map(ToString::to_string);
+        let identified = self.identities.identify(token, info.peer, self.clock.now_ms())?;
+        info.tenant = identified.tenant().map(ToString::to_string);
         self.identities.permit(&identified.caller, action)?;
         let request_id = request_id_of(headers)?.unwrap_or_else(|| self.clock.new_request_id());
-        scene.request_id = Some(request_id.to_string());
+        info.request_id = Some(request_id.to_string());
         Ok(Call {
             deadline,
             watch_until,
@@ -101,7 +107,7 @@ impl<S: Store> Core<S> {
             revision: None,
             notes: Notes::default(),
             audit: self.audit.clone(),
-            scene: std::mem::take(scene),
+            info: std::mem::take(info),
         })
     }
 

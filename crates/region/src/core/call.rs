@@ -2,8 +2,8 @@
 
 use std::time::Instant;
 
-use pi_auth::authorize::Action;
 use pi_raft::ProposeError;
+use pi_types::authorize::Action;
 use pi_types::credential::NodeName;
 use pi_types::{Namespace, PodName, RequestId, SecretName, TenantId};
 use serde_json::json;
@@ -11,7 +11,7 @@ use tonic::Status;
 
 use super::identity::Identified;
 use crate::audit::{AuditContext, Notes, Recorder};
-use crate::failure::{Lateness, Scene};
+use crate::failure::{Lateness, RequestInfo};
 use crate::status::to_status;
 use crate::{Failure, Result};
 
@@ -27,7 +27,7 @@ pub struct Call {
     /// The region's revision, for the audit record of a success.
     pub revision: Option<u64>,
     pub notes: Notes,
-    pub scene: Scene,
+    pub info: RequestInfo,
     /// The caller's request id, or a generated one.
     pub(super) request_id: RequestId,
     pub(super) action: Action,
@@ -45,15 +45,15 @@ impl Call {
     }
 
     pub fn about_secret(&mut self, namespace: &Namespace, name: &SecretName) {
-        self.scene.secret = Some((namespace.clone(), name.clone()));
+        self.info.secret = Some((namespace.clone(), name.clone()));
     }
 
     pub fn about_pod(&mut self, namespace: &Namespace, name: &PodName) {
-        self.scene.pod = Some((namespace.clone(), name.clone()));
+        self.info.pod = Some((namespace.clone(), name.clone()));
     }
 
     pub fn about_machine(&mut self, name: &NodeName) {
-        self.scene.machine = Some(name.clone());
+        self.info.machine = Some(name.clone());
         self.detail(json!({ "machine": name.as_str() }));
     }
 
@@ -100,9 +100,9 @@ impl Call {
     }
 
     pub(super) fn refuse(&self, failure: &Failure) -> Status {
-        let mut scene = self.scene.clone();
-        scene.late = if Instant::now() >= self.deadline { Lateness::Late } else { Lateness::InTime };
-        let status = to_status(failure, &scene);
+        let mut info = self.info.clone();
+        info.late = if Instant::now() >= self.deadline { Lateness::Late } else { Lateness::InTime };
+        let status = to_status(failure, &info);
         self.audit.refused(self.audit_context(), failure, &status);
         if failure.is_alarming() {
             let cause = std::error::Error::source(failure).map(ToString::to_string).unwrap_or_default();
@@ -115,7 +115,7 @@ impl Call {
 
     fn audit_context(&self) -> AuditContext<'_> {
         let caller = Some(&self.identified.caller);
-        AuditContext { action: self.action, caller, scene: &self.scene, notes: &self.notes }
+        AuditContext { action: self.action, caller, info: &self.info, notes: &self.notes }
     }
 }
 
@@ -150,7 +150,7 @@ mod tests {
             pi_audit::Options { segment_bytes: 256 * 1024, ..pi_audit::Options::new(dir.path().to_owned()) };
         let origin = pi_audit::Origin { region: "us-central1".into(), node: 1 };
         let trail = pi_audit::Audit::start(options, origin).unwrap();
-        let caller = pi_auth::authorize::Caller::Anonymous;
+        let caller = pi_types::authorize::Caller::Anonymous;
         let call = Call {
             deadline: Instant::now() + Duration::from_secs(20),
             watch_until: None,
@@ -161,7 +161,7 @@ mod tests {
             revision: None,
             notes: Notes::default(),
             audit: Recorder::new(trail, pi_audit::Names::Clear, "us-central1", 1),
-            scene: Scene::default(),
+            info: RequestInfo::default(),
         };
         let (may_leave, recorded) = call.record_ahead(7, async { Ok::<_, ()>(true) }).await;
         assert!(may_leave == Ok(true) && recorded.is_ok());

@@ -2,7 +2,7 @@
 //!
 //! A token that a credential signed is verified with the region's replicated records, as this node has applied them. A
 //! token that only claims is taken where the configuration says so. What a caller may do is decided by one table,
-//! [`pi_auth::authorize`], and more than once:
+//! [`pi_types::authorize`], and more than once:
 //! - here, before anything is done for it;
 //! - for a read, again with the credential as it stands in the very view that is answered from;
 //! - for a write, again by the state machine, at the command's place in the log;
@@ -13,12 +13,12 @@
 use std::net::IpAddr;
 use std::sync::{Arc, LazyLock};
 
-use pi_auth::authorize::{Action, Caller, Decision, NoPods, Resource, decide};
 use pi_auth::jwt::{Audience, Credentials, Verifier};
 use pi_auth::{AccessKeyId, CredentialRecord, Grant, InsecurePolicy, jwt};
 use pi_raft::Settled;
 use pi_runtime::rate::RateLimit;
 use pi_state::Reject;
+use pi_types::authorize::{Action, Caller, Decision, NoPods, Resource, decide};
 use pi_types::credential::NodeName;
 use pi_types::{Namespace, PrincipalName, RegionName, SecretName, TenantId};
 
@@ -79,8 +79,8 @@ impl Identities {
     /// Also enforces the credential's rate limit.
     pub fn identify(&self, header: Option<&str>, peer: Option<IpAddr>, now_ms: i64) -> Result<Identified> {
         if header.is_some_and(pi_auth::claims_only) {
-            let principal = pi_auth::verify(header, peer, &self.policy)?;
-            return Ok(Identified { caller: Caller::from(&principal), credential: None, since: None });
+            let caller = pi_auth::verify(header, peer, &self.policy)?;
+            return Ok(Identified { caller, credential: None, since: None });
         }
         // Before the record is looked up.
         let settled = self.verifier.credentials().credentials.settled();

@@ -35,7 +35,7 @@ impl<S: Store> Core<S> {
         Err(failure)
     }
 
-    pub fn command(&self, call: &Call, tenant: Option<&TenantId>, kind: CommandKind) -> Result<Command> {
+    fn command(&self, call: &Call, tenant: Option<&TenantId>, kind: CommandKind) -> Result<Command> {
         Ok(Command {
             time_ms: self.clock.now_ms(),
             tenant: tenant.cloned(),

@@ -7,11 +7,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-use pi_auth::authorize::{Decision, NoPods, Resource, decide};
 use pi_raft::store::Store;
 use pi_raft::{ReadAhead, ReadError};
 use pi_runtime::time::millis;
 use pi_state::{Read, Reject, query};
+use pi_types::authorize::{Decision, NoPods, Resource, decide};
 
 use super::{Call, Core};
 use crate::validate::Freshness;

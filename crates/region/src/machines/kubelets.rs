@@ -3,7 +3,6 @@
 
 use std::time::Duration;
 
-use pi_auth::authorize::{Action, Decision, Resource};
 use pi_proto::nodes::v1::nodes_server::Nodes;
 use pi_proto::nodes::v1::{
     DeleteRequest, DeleteResponse, HeartbeatRequest, HeartbeatResponse, ListRequest, ListResponse, Node,
@@ -13,6 +12,7 @@ use pi_raft::store::Store;
 use pi_runtime::time::{millis, now_ms};
 use pi_state::{CommandKind, KubeletMeta, NewKubelet, Outcome, Reject, query};
 use pi_types::Uid;
+use pi_types::authorize::{Action, Decision, Resource};
 use pi_types::credential::NodeName;
 use tonic::Request;
 

@@ -1,6 +1,5 @@
 //! `pi.pods.v1.Pods`: a tenant's pods. A pod may name secrets that do not exist yet.
 
-use pi_auth::authorize::Action;
 use pi_proto::pods::v1::pods_server::Pods;
 use pi_proto::pods::v1::{
     CreateRequest, CreateResponse, DeleteRequest, DeleteResponse, GetRequest, GetResponse, ListRequest,
@@ -10,6 +9,7 @@ use pi_raft::store::Store;
 use pi_state::query::Usage;
 use pi_state::{CommandKind, Header, NewPod, Outcome, PodMeta, Reject, query};
 use pi_types::Uid;
+use pi_types::authorize::Action;
 use tonic::Request;
 use uuid::Uuid;
 
@@ -156,7 +156,7 @@ impl<S: Store> Machines<S> {
 
     async fn watch_pods(&self, call: &mut Call, request: WatchRequest) -> Result<Messages<WatchResponse>> {
         let watch = Watch::read(&request.namespace, &request.name, &request.label_selector)?;
-        call.scene.pod = watch.namespace.clone().zip(request.name.parse().ok());
+        call.info.pod = watch.namespace.clone().zip(request.name.parse().ok());
         watch.start::<S, PodMeta>(&self.core, &self.watches, call.clone(), &request.resume_token).await
     }
 }

@@ -1,6 +1,5 @@
 //! `pi.admin.v1.Admin`. Quotas are set here; see `bootstrap`, `status` and `backup` for the rest.
 
-use pi_auth::authorize::Action;
 use pi_proto::admin::v1::admin_server::Admin;
 use pi_proto::admin::v1::{
     BackupRequest, BackupResponse, BootstrapRequest, BootstrapResponse, SetQuotaRequest, SetQuotaResponse,
@@ -10,6 +9,7 @@ use pi_raft::store::Store;
 use pi_state::query::Usage;
 use pi_state::{CommandKind, Outcome, query};
 use pi_types::TenantId;
+use pi_types::authorize::Action;
 use pi_types::limits::{PODS_QUOTA_MAX, SECRETS_QUOTA_MAX};
 use serde_json::json;
 use tonic::Request;

@@ -11,7 +11,7 @@ use tonic::{Request, Response, Streaming};
 
 use super::relay::{Relaying, Target};
 use crate::core::{Core, Reply};
-use crate::failure::Scene;
+use crate::failure::RequestInfo;
 use crate::operations::Operations;
 use crate::status::to_status;
 
@@ -32,8 +32,8 @@ impl<S: Store> Routing for RoutingService<S> {
 
     async fn get_members(&self, request: Request<GetMembersRequest>) -> Reply<GetMembersResponse> {
         let region = self.core.region();
-        let scene = Scene { region: region.to_string(), ..Scene::default() };
-        self.core.check_region(&request.get_ref().region).map_err(|failure| to_status(&failure, &scene))?;
+        let info = RequestInfo { region: region.to_string(), ..RequestInfo::default() };
+        self.core.check_region(&request.get_ref().region).map_err(|failure| to_status(&failure, &info))?;
         // Only gateways get here: the listener requires their certificate.
         self.operations.note_gateway_report(&request.get_ref().out_of_reach, outdated_seeds(&request));
         let members = self.core.replica().members();

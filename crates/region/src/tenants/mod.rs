@@ -12,7 +12,6 @@ mod write;
 
 use std::sync::Arc;
 
-use pi_auth::authorize::Action;
 use pi_proto::secrets::v1::secrets_server::Secrets;
 use pi_proto::secrets::v1::{
     AccessImageRequest, AccessImageResponse, AccessRequest, AccessResponse, CreateRequest, CreateResponse,
@@ -22,6 +21,7 @@ use pi_proto::secrets::v1::{
 use pi_raft::store::Store;
 use pi_state::{SealedPayload, SecretMeta};
 use pi_types::TenantId;
+use pi_types::authorize::Action;
 use tonic::Request;
 use zeroize::Zeroizing;
 

@@ -3,13 +3,13 @@
 //! The revision is read before the data. If the view advances in between, the answer reports an
 //! older revision than it has, never a newer one.
 
-use pi_auth::authorize::{Caller, Resource};
 use pi_proto::secrets::v1::{
     AccessRequest, AccessResponse, GetRequest, GetResponse, ListRequest, ListResponse, WatchRequest,
     WatchResponse,
 };
 use pi_raft::store::Store;
 use pi_state::{Header, Reject, SecretMeta, query};
+use pi_types::authorize::{Caller, Resource};
 use pi_types::{TenantId, Uid};
 
 use super::Tenants;
@@ -84,7 +84,7 @@ impl<S: Store> Tenants<S> {
     ) -> Result<Messages<WatchResponse>> {
         let watch = Watch::read(&request.namespace, &request.name, &request.label_selector)?;
         let mut call = call.clone();
-        call.scene.secret = watch.namespace.clone().zip(request.name.parse().ok());
+        call.info.secret = watch.namespace.clone().zip(request.name.parse().ok());
         watch.start::<S, SecretMeta>(&self.core, &self.watches, call, &request.resume_token).await
     }
 }

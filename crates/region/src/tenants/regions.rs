@@ -2,13 +2,13 @@
 //!
 //! Callers normally ask a gateway, which answers `ListRegions` itself, for all regions.
 
-use pi_auth::authorize::{Action, Caller};
 use pi_proto::regions::v1::regions_server::Regions;
 use pi_proto::regions::v1::{
     GetRegionRequest, GetRegionResponse, ListRegionsRequest, ListRegionsResponse, Node, Region,
 };
 use pi_raft::store::Store;
 use pi_state::{Header, query};
+use pi_types::authorize::{Action, Caller};
 use pi_types::credential::Role;
 use tonic::{Request, Response};
 

@@ -19,8 +19,7 @@ use pi_proto::secrets::v1::{
 use pi_raft::store::Store;
 use pi_state::{CommandKind, Outcome, Reject, SUMMARIES_AND_PULLERS, SealedPayload, SecretMeta, query};
 use pi_types::docker_config::Summary;
-use pi_types::planted::Bug;
-use pi_types::{Payload, SeedId, Uid, planted};
+use pi_types::{Payload, SeedId, Uid};
 use uuid::Uuid;
 
 use super::requests::{Create, Update};
@@ -56,14 +55,6 @@ impl<S: Store> Tenants<S> {
                 annotations: annotations.clone(),
                 payload: sealed,
             };
-            if planted::has(Bug::QuotaByProposer) {
-                let command = self.core.command(call, Some(tenant), kind.clone())?;
-                let view = self.core.replica().read_stale();
-                let query::Usage { used, quota } = query::usage(&*view, tenant)?;
-                if used >= quota && !query::is_answered(&*view, &command)? {
-                    return Err(Failure::Rejected(Reject::QuotaExceeded { used, quota }));
-                }
-            }
             let response = self.core.propose(call, Some(tenant), kind).await?;
             match response.outcome {
                 Outcome::Created { secret, used, quota } => {

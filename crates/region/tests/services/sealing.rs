@@ -83,7 +83,7 @@ fn plant(store: &MemoryStore, of: &str, kind: CommandKind) {
     let entry = pb::Entry {
         format: FORMAT,
         log_id: Some(pb::LogId { term, index: last + 1 }),
-        payload: Some(pb::entry::Payload::Command(encode_command(&command).0)),
+        payload: Some(pb::entry::Payload::Command(encode_command(command))),
     };
     let bytes = entry.encode_to_vec().into();
     store.append(&[LogRecord { index: last + 1, term, bytes }]).unwrap();

@@ -4,7 +4,7 @@
 //! an id whose node is gone never comes back.
 
 use pi_types::limits::{AUDIT_HEADS_MAX, NODE_IDS_RESERVED_MAX};
-use pi_types::planted::{self, Bug};
+use pi_types::planted::Bug;
 
 use super::{Handled, Txn, invalid};
 use crate::keys::{AUDIT_HEADS, NODE_IDS};
@@ -51,7 +51,7 @@ impl Txn<'_> {
     /// Gives out the next id. `above`: a region whose members were never changed has no record of their ids.
     pub(super) fn reserve_node(&mut self, above: u64) -> Handled {
         let mut ids = self.overlay.get(NODE_IDS, ())?.unwrap_or_default();
-        let step = u64::from(!planted::has(Bug::ReusesNodeIds));
+        let step = u64::from(!Bug::ReusesNodeIds.is_planted());
         let Some(node_id) = ids.highest.max(above).checked_add(step).filter(|id| *id <= ID_MAX) else {
             return invalid("node_id", format!("no id is left up to {ID_MAX}"));
         };

@@ -30,7 +30,6 @@
 //! the future.
 
 use pi_types::limits::{REQUEST_AGE_MS_MAX, REQUEST_AHEAD_MS_MAX, REQUESTS_PER_TENANT_MAX};
-use pi_types::planted::{self, Bug};
 use pi_types::{RequestId, TenantId};
 
 use super::{Stop, Txn, require};
@@ -89,9 +88,6 @@ impl Txn<'_> {
     /// Stores the answer to a new request, if its kind is remembered.
     pub(super) fn remember(&mut self, command: &Command, response: &Response) -> Result<(), Fatal> {
         let Some(target) = request::target(command) else { return Ok(()) };
-        if planted::has(Bug::ForgetsRequests) {
-            return Ok(());
-        }
         self.overlay.insert(REQUESTS, command.request_key(), &Request::new(target, response))?;
         self.tenant(command.tenant.as_ref())?.requests += 1;
         self.header.requests_from = self.header.requests_from.min(*command.request_id.as_bytes());
@@ -204,7 +200,7 @@ impl Txn<'_> {
 
 /// The first answer, unless the request id was used for another target.
 fn replay(first: Request<'_>, target: Target<'_>) -> Option<Response> {
-    (first.target() == target && !planted::has(Bug::ForgetsAnswers)).then(|| first.replay())
+    (first.target() == target).then(|| first.replay())
 }
 
 /// The remembered requests whose ids are not below these leading bytes.

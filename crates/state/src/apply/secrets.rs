@@ -3,7 +3,7 @@
 //! The node checks most of this before it proposes, as a courtesy; what counts is what is decided here.
 
 use pi_types::limits::{PAYLOAD_BYTES_MAX, SEAL_OVERHEAD_BYTES_MAX};
-use pi_types::planted::{self, Bug};
+use pi_types::planted::Bug;
 use pi_types::{Annotations, Labels, Namespace, SecretName, SeedId, TenantId, Uid};
 
 use super::{Handled, Stop, Txn, invalid, require};
@@ -43,14 +43,15 @@ impl Txn<'_> {
         }
         let record = self.tenant(Some(tenant))?;
         let (used, quota) = (record.secrets, record.secrets_quota());
-        let skips_quota = planted::has(Bug::QuotaByProposer);
-        require(used < quota || skips_quota, Reject::QuotaExceeded { used, quota })?;
+        let quota = quota
+            + u32::from(Bug::QuotaByProposer.is_planted() && self.revision() + 1 == self.entry_revision);
+        require(used < quota, Reject::QuotaExceeded { used, quota })?;
         if let Some(seal_again) = self.refuse_seed(payload.seed_id)? {
             return Ok(seal_again);
         }
         let record = self.tenant(Some(tenant))?;
         record.secrets += 1;
-        assert!(record.secrets <= quota || skips_quota, "a create never exceeds the quota");
+        assert!(record.secrets <= quota, "a create never exceeds the quota");
         let secret = SecretMeta {
             namespace: namespace.clone(),
             name: name.clone(),

@@ -13,7 +13,7 @@ fn log_id(index: u64) -> LogId {
 fn request(sizes: &[usize]) -> AppendEntriesRequest<TypeConfig> {
     let entries = sizes.iter().enumerate().map(|(offset, size)| Entry {
         log_id: log_id(11 + offset as u64),
-        payload: EntryPayload::Normal(EncodedCommand(vec![7; *size].into())),
+        payload: EntryPayload::Normal(EncodedCommand::new(vec![7; *size].into())),
     });
     AppendEntriesRequest {
         vote: Vote::new_committed(1, 1),

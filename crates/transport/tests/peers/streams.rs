@@ -32,7 +32,7 @@ fn append(indexes: std::ops::Range<u64>, bytes: usize) -> AppendEntriesRequest<T
                 log_id: LogId::new(1.into(), index),
                 payload: match bytes {
                     0 => EntryPayload::Blank,
-                    _ => EntryPayload::Normal(EncodedCommand(vec![7; bytes].into())),
+                    _ => EntryPayload::Normal(EncodedCommand::new(vec![7; bytes].into())),
                 },
             })
             .collect(),

@@ -1,6 +1,6 @@
 //! Processes killed under load: nothing acknowledged is lost, nothing happens twice, and writing goes on.
 
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use pi_client::secrets::watch_response::Kind;
 use pi_client::{CallOptions, secrets};

@@ -12,7 +12,6 @@ use tokio::task::JoinSet;
 use tonic::transport::Channel;
 use tonic::{Code, Request, Status};
 
-
 /// How long writes and reads take in a region, one after the other; none may fail.
 async fn latencies(client: &Client, of: &str) -> Vec<Duration> {
     let mut all = Vec::new();

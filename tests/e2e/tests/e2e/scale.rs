@@ -3,7 +3,7 @@
 
 use std::fs::Permissions;
 use std::os::unix::fs::PermissionsExt as _;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use pi_client::{CallOptions, secrets};
 use pi_dev::{Role, Spec, bin_dir};

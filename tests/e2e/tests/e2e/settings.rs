@@ -75,7 +75,7 @@ const PROGRAMS: [Program; 3] = [
             ("limits", "crates/region/src/config.rs", "Limits"),
             ("disk", "crates/region/src/disk/mod.rs", "Config"),
             ("audit", "crates/region/src/audit/config.rs", "Config"),
-            ("backup", "crates/region/src/backup/schedule.rs", "Config"),
+            ("backup", "crates/region/src/operations/backup/schedule.rs", "Config"),
             ("traces", "crates/net/src/trace.rs", "Config"),
             ("log", "crates/runtime/src/telemetry.rs", "Log"),
             ("monitor", "crates/net/src/monitor/config.rs", "Config"),

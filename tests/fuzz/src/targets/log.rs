@@ -194,9 +194,9 @@ fn regions_own() -> Vec<pb::command::Kind> {
 fn command(input: &[u8]) -> String {
     match codec::decode_command(input) {
         Ok(command) => {
-            let encoded = codec::encode_command(&command);
-            let again = codec::decode_command(&encoded.0).expect("what was encoded decodes");
-            assert_eq!(codec::encode_command(&again).0, encoded.0, "a command comes back as it was");
+            let encoded = codec::encode_command(command.clone());
+            let again = codec::decode_command(&encoded).expect("what was encoded decodes");
+            assert_eq!(codec::encode_command(again), encoded, "a command comes back as it was");
             format!("{:?}", std::mem::discriminant(&command.kind))
         }
         Err(error) => gist(&error.to_string()),

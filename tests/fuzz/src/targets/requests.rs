@@ -4,12 +4,11 @@ use pi_proto::admin::v1::{self as admin, BootstrapRequest, Member};
 use pi_proto::nodes::v1 as nodes;
 use pi_proto::secrets::v1 as wire;
 use pi_region::failure::Failure;
-use pi_region::services::admin::read_members;
-use pi_region::tokens::{Fingerprint, PageToken, ResumeToken};
-use pi_region::validate::credentials as validate;
-use pi_region::validate::machines;
-use pi_region::validate::pods::CreatePod;
-use pi_region::validate::{AccessImage, Create, Delete, Freshness, List, Target as Secret, Update, Watch};
+use pi_region::parsers::secrets::{self, AccessImage, Create, Update};
+use pi_region::parsers::tokens::{Fingerprint, PageToken, ResumeToken};
+use pi_region::parsers::{
+    Freshness, List, Target as Secret, Watch, credentials as validate, machines, read_members,
+};
 use pi_types::SecretName;
 use prost::Message;
 
@@ -116,7 +115,7 @@ fn bootstraps() -> Vec<Vec<u8>> {
 
 /// What a failure says, without what it quotes; and that a caller is told it.
 fn refused(failure: &Failure) -> String {
-    let status = pi_region::status::to_status(failure, &pi_region::failure::Scene::default());
+    let status = pi_region::status::to_status(failure, &pi_region::failure::RequestInfo::default());
     assert!(!status.message().is_empty() && status.metadata().len() < 16);
     match failure {
         Failure::Invalid(violations) => {
@@ -144,7 +143,7 @@ fn decoded<M: Message + Default>(input: &[u8], then: impl FnOnce(M) -> String) -
 
 fn create(input: &[u8]) -> String {
     decoded(input, |request: wire::CreateRequest| {
-        outcome(Create::try_from(request), |create| {
+        outcome(Create::read(request), |create| {
             assert!(create.payload.len() <= pi_types::limits::PAYLOAD_BYTES_MAX);
             format!("valid, {} warnings", create.warnings.len().min(5))
         })
@@ -153,7 +152,7 @@ fn create(input: &[u8]) -> String {
 
 fn update(input: &[u8]) -> String {
     decoded(input, |request: wire::UpdateRequest| {
-        outcome(Update::try_from(request), |update| {
+        outcome(Update::read(request), |update| {
             format!(
                 "valid {:?} {} {}",
                 update.payload.is_some(),
@@ -166,8 +165,8 @@ fn update(input: &[u8]) -> String {
 
 fn delete(input: &[u8]) -> String {
     decoded(input, |request: wire::DeleteRequest| {
-        outcome(Delete::try_from(request), |delete| {
-            format!("valid {} {}", delete.expect.uid.is_some(), delete.expect.revision.is_some())
+        outcome(secrets::delete(&request), |(_, uid, revision)| {
+            format!("valid {} {}", uid.is_some(), revision.is_some())
         })
     })
 }
@@ -182,7 +181,8 @@ fn get_and_access(input: &[u8]) -> String {
         })
     });
     let secret = decoded(input, |request: wire::GetRequest| {
-        let target = outcome(Secret::read(&request.namespace, &request.name), |_| "valid".to_owned());
+        let target =
+            outcome(Secret::<SecretName>::read(&request.namespace, &request.name), |_| "valid".to_owned());
         let freshness =
             outcome(Freshness::read(request.consistency), |freshness| freshness.is_stale().to_string());
         format!("{target} {freshness}")
@@ -218,13 +218,13 @@ fn pods() -> Vec<Vec<u8>> {
 fn pod(input: &[u8]) -> String {
     let manifest = String::from_utf8_lossy(input).into_owned();
     let request = pi_proto::pods::v1::CreateRequest { manifest, ..Default::default() };
-    outcome(CreatePod::try_from(request), |create| {
-        let json = create.manifest.json();
+    outcome(machines::create_pod(&request), |(_, manifest)| {
+        let json = manifest.json();
         assert!(json.len() <= pi_types::limits::POD_MANIFEST_BYTES_MAX);
         let again =
             pi_types::pod::Manifest::parse(json.as_bytes()).expect("what was accepted is accepted again");
-        assert!(again == create.manifest, "and means the same");
-        format!("valid {}", create.manifest.pull_secrets().len())
+        assert!(again == manifest, "and means the same");
+        format!("valid {}", manifest.pull_secrets().len())
     })
 }
 
@@ -258,7 +258,7 @@ fn credentials(input: &[u8]) -> String {
         outcome(validate::create(request, &here), |_| "valid".to_owned())
     });
     let list = decoded(input, |request: admin::ListCredentialsRequest| {
-        outcome(validate::ListCredentials::read(&request), |list| format!("valid {}", list.tenant.is_some()))
+        outcome(validate::list(&request), |(tenant, _)| format!("valid {}", tenant.is_some()))
     });
     let roles = decoded(input, |request: admin::SetCredentialRolesRequest| {
         outcome(validate::set_roles(&request), |_| "valid".to_owned())
@@ -292,7 +292,7 @@ fn some_kubelets() -> Vec<Vec<u8>> {
 /// The same bytes as each of the requests of `pi.nodes.v1.Nodes` that kubelets make.
 fn kubelets(input: &[u8]) -> String {
     let register = decoded(input, |request: nodes::RegisterRequest| {
-        outcome(machines::Register::try_from(request), |register| {
+        outcome(machines::Register::read(request), |register| {
             assert!(
                 !register.kubelet.place.contains(char::is_control),
                 "operators see it on their terminals"
@@ -301,7 +301,7 @@ fn kubelets(input: &[u8]) -> String {
         })
     });
     let report = decoded(input, |request: nodes::ReportPodRequest| {
-        outcome(machines::ReportPod::try_from(request), |_| "valid".to_owned())
+        outcome(machines::report_pod(request), |_| "valid".to_owned())
     });
     format!("{register}, {report}")
 }

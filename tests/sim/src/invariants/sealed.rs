@@ -2,7 +2,7 @@
 
 use anyhow::{Context, Result, ensure};
 use futures::FutureExt as _;
-use pi_region::sealing::keeper::wrapped;
+use pi_region::parsers::wrapped;
 use pi_seal::{Keyring, Kms, SealContext, kms};
 use pi_state::{Read, query};
 use pi_types::{ClusterName, RegionName, SecretName, SeedId};
@@ -16,7 +16,7 @@ pub fn check(state: &dyn Read, keys: &dyn Kms, cluster: &ClusterName, region: &R
     let seeds = query::seeds(state)?;
     ensure!(seeds.unsealed == 0, "{} payloads are not sealed", seeds.unsealed);
     for seed in seeds.seeds {
-        let wrapped = wrapped(&seed).with_context(|| format!("seed {} cannot be read", seed.id))?;
+        let wrapped = wrapped::decode(&seed).with_context(|| format!("seed {} cannot be read", seed.id))?;
         let opened = kms::unwrap_seed(keys, &wrapped).now_or_never().context("the KMS takes its time")?;
         keyring.insert(opened.with_context(|| format!("seed {}", seed.id))?);
     }

@@ -4,7 +4,6 @@ pub mod requests;
 
 use std::sync::Arc;
 
-use pi_auth::authorize::{Action, Decision, Resource};
 use pi_auth::{AccessKeyId, CredentialRecord, Grant};
 use pi_proto::admin::v1::{
     CreateCredentialRequest, CreateCredentialResponse, Credential, DeleteCredentialRequest,
@@ -13,6 +12,7 @@ use pi_proto::admin::v1::{
 };
 use pi_raft::store::Store;
 use pi_state::{CommandKind, Outcome, query};
+use pi_types::authorize::{Action, Decision, Resource};
 use pi_types::{PrincipalName, TenantId};
 use serde_json::json;
 use tokio::sync::{Mutex, MutexGuard};

@@ -8,7 +8,6 @@ pub mod reseal;
 
 use std::sync::Arc;
 
-use pi_auth::authorize::Action;
 use pi_proto::admin::v1::{
     GetRotationRequest, GetRotationResponse, RotateKeyRequest, RotateKeyResponse, SealingSeed, keys_server,
 };
@@ -17,6 +16,7 @@ use pi_seal::{SystemRandom, kms};
 use pi_state::query::{Seed, Seeds};
 use pi_state::{CommandKind, Outcome, Reject, query};
 use pi_types::SeedId;
+use pi_types::authorize::Action;
 use serde_json::json;
 use tonic::Request;
 

@@ -7,7 +7,6 @@
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
-use pi_auth::authorize::Action;
 use pi_proto::admin::v1::members_server::Members;
 use pi_proto::admin::v1::{
     AddNodeRequest, AddNodeResponse, DrainNodeRequest, DrainNodeResponse, FinalizeUpgradeRequest,
@@ -20,6 +19,7 @@ use pi_raft::store::Store;
 use pi_raft::{Change, ChangeError, Member, NodeId, ProposeError};
 use pi_state::{CommandKind, Outcome, query};
 use pi_transport::Duties as _;
+use pi_types::authorize::Action;
 use serde_json::json;
 use tonic::Request;
 
