@@ -216,6 +216,8 @@ impl Planner {
                 let Some(pod) = self.pods.get_mut(pod) else { continue };
                 pod.secret_changed();
                 if !pod.bound.without_secrets && pod.stop_pulls() {
+                    // The action also ends the report in flight, so its answer will never come.
+                    pod.abandon();
                     self.actions.push(Action::Abandon(pod.bound.key.clone()));
                 }
             }
