@@ -134,7 +134,7 @@ impl Puller {
                 Ok(pulled) => return Ok(timed(pulled)),
                 Err(refused) => refused,
             };
-            let registry_key = &entry.registry_key;
+            let registry_key = &entry.shown_registry().unwrap_or_else(|| reference.registry().to_owned());
             tracing::debug!(%tenant, image = name, registry_key, ?refused, "attempt failed");
             failures.push(Login::of(&secrets[entry.payload], registry_key).message(&refused, reference));
             if matches!(refused, Refused::Failed(_)) {

@@ -2,8 +2,8 @@
 
 use tokio::net::TcpSocket;
 
-use super::Machine;
 use super::mock::{Answer, Identity, Image, Server};
+use super::{Machine, PASSWORD, secret};
 
 async fn over_tls(identity: &Identity) -> Server {
     let image = Image::new(&[b"layer"]);
@@ -95,5 +95,15 @@ async fn statuses() {
         .await;
         let message = Machine::of(&server.address).fails(&server.address).await;
         assert!(message.starts_with(&expected.replace("HOST", &server.address)), "{message}");
+    }
+}
+
+#[tokio::test]
+async fn a_password_in_a_registry_key_is_not_shown() {
+    let server = Server::start(|_, _| Answer::status(401)).await;
+    let address = &server.address;
+    for key in [format!("https://bob:{PASSWORD}@{address}"), format!("{address}?token={PASSWORD}")] {
+        let failure = Machine::of(address).pull_with(address, vec![secret("hub", &key)]).await.unwrap_err();
+        assert!(failure.message.contains(&format!("registry key \"{address}\"")), "{failure:?}");
     }
 }
