@@ -4,6 +4,7 @@
 //! To cover something new, append a sample and run with `UPDATE_GOLDENFILES=1`.
 
 mod answers;
+mod clocks;
 mod history;
 #[path = "../support/mod.rs"]
 mod support;
