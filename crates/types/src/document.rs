@@ -44,14 +44,15 @@ impl Node {
         if let Node::Map(entries) = self { entries } else { &[] }
     }
 
-    /// Where a key stands that its object has twice, as a dotted path: two readers may take two values for it.
+    /// The dotted path of the first duplicate key, which parsers may resolve differently. Keys
+    /// that could be URLs with credentials are redacted.
     pub fn twice(&self) -> Option<String> {
         match self {
             Node::Map(entries) => {
                 if let Some(key) = twice(entries) {
-                    return Some(key.to_owned());
+                    return Some(redact(key).to_owned());
                 }
-                entries.iter().find_map(|(key, node)| Some(format!("{}.{}", key.as_str(), node.twice()?)))
+                entries.iter().find_map(|(key, node)| Some(format!("{}.{}", redact(key), node.twice()?)))
             }
             Node::Seq(items) => {
                 items.iter().enumerate().find_map(|(at, it)| Some(format!("{at}.{}", it.twice()?)))
@@ -91,6 +92,10 @@ impl Node {
             Node::Map(_) => "an object",
         }
     }
+}
+
+fn redact(key: &str) -> &str {
+    if key.contains(['@', '?', '#']) { "[redacted]" } else { key }
 }
 
 impl Serialize for Node {

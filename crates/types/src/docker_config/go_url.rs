@@ -4,6 +4,8 @@
 //! fragment) or unescapes changes which images a credential is for, so it is followed here; a stricter URL library
 //! would find other matches than the kubelet does.
 
+use zeroize::{Zeroize as _, Zeroizing};
+
 /// A parsed address.
 pub(super) struct GoUrl {
     /// With the port, without a user.
@@ -26,7 +28,8 @@ pub(super) fn parse(address: &str) -> Option<GoUrl> {
         return None;
     }
     let (address, fragment) = address.split_once('#').unwrap_or((address, ""));
-    unescape(fragment, Part::Path)?;
+    // The fragment and the user are only validated. Their copies may hold a password.
+    unescape(fragment, Part::Path)?.zeroize();
     let address = address.split_once('?').map_or(address, |(address, _query)| address);
     let slash = address.find('/').unwrap_or(address.len());
     let (authority, path) = address.split_at(slash);
@@ -34,7 +37,7 @@ pub(super) fn parse(address: &str) -> Option<GoUrl> {
     if !user.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-._:~!$&'()*+,;=%@".contains(&byte)) {
         return None;
     }
-    unescape(user, Part::Path)?;
+    unescape(user, Part::Path)?.zeroize();
     Some(GoUrl { host: parse_host(host)?, path: unescape(path, Part::Path)? })
 }
 
@@ -76,7 +79,7 @@ enum Part {
 
 /// Replaces `%41` by `A`. In a host only bytes outside ASCII may be escaped, and few symbols may stand as they are.
 fn unescape(text: &str, part: Part) -> Option<String> {
-    let mut out = Vec::with_capacity(text.len());
+    let mut out = Zeroizing::new(Vec::with_capacity(text.len()));
     let mut bytes = text.bytes();
     while let Some(byte) = bytes.next() {
         if byte == b'%' {
@@ -92,7 +95,7 @@ fn unescape(text: &str, part: Part) -> Option<String> {
             out.push(byte);
         }
     }
-    String::from_utf8(out).ok()
+    str::from_utf8(&out).ok().map(str::to_owned)
 }
 
 fn hex(byte: u8) -> Option<u8> {

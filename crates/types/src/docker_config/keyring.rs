@@ -29,8 +29,8 @@ pub struct Keyring {
 
 /// One credential of a [`Keyring`].
 pub struct Entry {
-    /// The registry's address as it stands in the payload.
-    pub registry_key: String,
+    /// The entry's key in `auths`. It is secret, because it may contain `user:password@`.
+    registry_key: Zeroizing<String>,
     /// Which of the payloads it comes from, counted from 0.
     pub payload: usize,
     username: Zeroizing<String>,
@@ -43,7 +43,14 @@ impl Entry {
         &self.username
     }
 
-    /// The registry's address as it may be shown: a user and a password may stand in it. `None`: it looks like no address.
+    /// The entry's key exactly as written. It may contain `user:password@` or a token, so never
+    /// log or display it: use [`Self::shown_registry`].
+    pub fn expose_registry_key(&self) -> &str {
+        &self.registry_key
+    }
+
+    /// The registry's address without credentials, for messages and logs. `None` if no part of
+    /// the key is safe to show.
     pub fn shown_registry(&self) -> Option<String> {
         summary::shown(&self.registry_key)
     }
@@ -85,7 +92,7 @@ impl Keyring {
         for raw in read::read(payload)?.entries.unwrap_or_default().into_iter().filter(|it| !it.is_empty()) {
             let Some(index_key) = index_key(&raw.key) else { continue };
             let entry = Entry {
-                registry_key: raw.key.as_str().to_owned(),
+                registry_key: raw.key,
                 payload: number,
                 username: raw.username,
                 password: raw.password,
@@ -164,8 +171,10 @@ pub(super) fn index_key(address: &str) -> Option<String> {
     Some(if path == "/" { url.host } else { url.host + path })
 }
 
-/// The registry and path that an address names, whatever its spelling: two addresses with the same one are for the same
-/// images. All names of Docker Hub give `index.docker.io`. `None` where the address is none.
+/// Normalizes an address to host and path, so that two spellings compare equal. All names of
+/// Docker Hub give `index.docker.io`. Returns `None` for an invalid address.
+///
+/// The result is not safe to show, because a misplaced password can parse as a host or path.
 pub fn registry(address: &str) -> Option<String> {
     let key = index_key(address)?;
     let key = key.trim_end_matches('/');

@@ -6,6 +6,7 @@
 use minicbor::{Decode, Decoder, Encode, decode};
 
 use super::expiry;
+use super::go_url::without_scheme;
 use super::image::ImageName;
 use super::keyring::registry;
 use super::read::{self, is_address};
@@ -75,6 +76,12 @@ impl Summary {
 pub(super) fn shown(key: &str) -> Option<String> {
     if is_address(key) {
         return Some(key.to_owned());
+    }
+    // A password with an unescaped `/`, `?` or `#` ends the authority early. The user and the
+    // start of the password would then be shown as host, port and path.
+    let (user_info, _) = without_scheme(key).unwrap_or(key).rsplit_once('@').unwrap_or_default();
+    if user_info.contains(['/', '?', '#']) {
+        return None;
     }
     let name = registry(key)?;
     let is_ipv6 =

@@ -16,7 +16,7 @@ fn payload(keys: &[&str]) -> String {
 fn found(keys: &[&str], image: &str) -> Vec<String> {
     let payload = payload(keys);
     let keyring = Keyring::parse([payload.as_bytes()]).unwrap();
-    keyring.lookup(image).into_iter().map(|entry| entry.registry_key.clone()).collect()
+    keyring.lookup(image).into_iter().map(|entry| entry.expose_registry_key().to_owned()).collect()
 }
 
 const HUB_IMAGE: &str = "docker.io/xjimmyshcn/alpine";

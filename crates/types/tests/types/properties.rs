@@ -66,7 +66,7 @@ proptest! {
         let keyring = Keyring::parse([&written[..]]).unwrap();
         for entry in keyring.lookup(&server) {
             prop_assert_eq!((entry.username(), entry.password()), expected);
-            prop_assert_eq!(&entry.registry_key, &server);
+            prop_assert_eq!(entry.expose_registry_key(), &server);
         }
     }
 

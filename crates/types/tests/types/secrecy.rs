@@ -2,7 +2,8 @@
 
 use std::fmt::{Debug, Display};
 
-use pi_types::docker_config::{Credential, Entry, Keyring, check};
+use pi_types::docker_config::{Credential, Entry, Keyring, check, shorten};
+use pi_types::document::Node;
 use pi_types::{Payload, limits};
 
 /// Fails to compile when `$type` has `$trait`: two implementations then fit the placeholder.
@@ -70,6 +71,36 @@ fn errors_and_warnings_never_show_the_content() {
         assert!(!output.contains(CANARY) && !output.contains(CANARY_BASE64), "{document}: {output}");
         let refusal = Keyring::parse([document.as_bytes()]).err().map(|invalid| invalid.to_string());
         assert!(!refusal.unwrap_or_default().contains(CANARY));
+    }
+}
+
+#[test]
+fn a_password_in_a_registry_key_is_never_shown() {
+    let host = Some("127.0.0.1:5000");
+    for (key, shown) in [
+        (format!("https://bob:{CANARY}@127.0.0.1:5000"), host),
+        (format!("bob:a@{CANARY}@127.0.0.1:5000/v2"), host),
+        (format!("127.0.0.1:5000?token={CANARY}"), host),
+        (format!("127.0.0.1:5000#{CANARY}"), host),
+        (format!("https://bob:1/{CANARY}@127.0.0.1:5000"), None),
+        (format!("https://bob:1/{CANARY}#x@127.0.0.1:5000"), None),
+        (format!("{CANARY}.a?x@127.0.0.1:5000"), None),
+    ] {
+        let entry = format!(r#""{key}":{{"auth":"Ym9iOnB3"}}"#);
+        let document = |entries: &str| format!(r#"{{"auths":{{{entries}}}}}"#).into_bytes();
+        let (payload, mut messages) = Payload::with_warnings(document(&entry)).unwrap();
+        let keyring = Keyring::parse([payload.expose()]).unwrap();
+        assert_eq!(keyring.entries().next().unwrap().shown_registry().as_deref(), shown, "{key}");
+        assert_eq!(payload.summary().registries(), shown.as_slice(), "{key}");
+
+        for entries in [format!("{entry},{entry}"), format!(r#""{key}":{{"auth":"","auth":""}}"#)] {
+            let duplicated = document(&entries);
+            messages.push(check(&duplicated).unwrap_err().to_string());
+            messages.push(serde_json::from_slice::<Node>(&duplicated).unwrap().twice().unwrap());
+        }
+        let oversized = document(&format!(r#""{key}":{{"email":"{}"}}"#, "x".repeat(5_000)));
+        messages.push(shorten(&oversized).err().unwrap().to_string());
+        assert!(!messages.concat().contains(CANARY), "{messages:?}");
     }
 }
 

@@ -9,7 +9,11 @@ fn credentials(payload: &[u8], images: &[&str]) -> Vec<(String, String, String)>
     let keyring = Keyring::parse([payload]).unwrap();
     let of = |image: &&str| {
         let found = keyring.lookup(image);
-        (found[0].registry_key.clone(), found[0].username().to_owned(), found[0].password().to_owned())
+        (
+            found[0].expose_registry_key().to_owned(),
+            found[0].username().to_owned(),
+            found[0].password().to_owned(),
+        )
     };
     images.iter().map(of).collect()
 }
