@@ -1,11 +1,12 @@
-//! How many creates a second one core applies, on a state in memory:
+//! Measures creates per second on one core, with the state in memory:
 //! `cargo run --release -p pi-state --example apply_speed`.
 //!
-//! 1,000 tenants with raised quotas, sealed payloads of 284 bytes (256 of plaintext), one entry a transaction and 64.
-//! *window filling*: nothing is old yet. *window full*: every create also makes an earlier request old, which is the
-//! steady state of a busy region. Counted is the time on the CPU, so that a busy machine does not distort it much; the
-//! share of `apply` leaves out the writing of the ops into the ordered map, which is storage's part. Once without
-//! credentials, and once with one for each tenant, by which every create is decided.
+//! The load is 1,000 tenants and sealed payloads of 284 bytes (256 of plaintext), with 1 or 64
+//! entries per transaction, with and without credentials. In "window filling" no request has
+//! expired yet. In "window full" each create also evicts one, as in a busy region.
+//!
+//! Rates use CPU time, so a busy machine distorts them little. The share of `apply` excludes
+//! writing to the map, which stands in for the storage.
 
 use std::error::Error;
 use std::time::Instant;
@@ -36,13 +37,13 @@ fn main() -> Result<(), Box<dyn Error>> {
     Ok(())
 }
 
-/// Seconds.
+/// Durations in seconds.
 struct Took {
     wall: f64,
     cpu: f64,
 }
 
-/// Applies the creates: what it took altogether, and the seconds by the clock in `apply`.
+/// Applies the creates. Returns the total duration, and the wall-clock seconds spent in `apply`.
 fn run(step_ms_per_100: i64, batch: usize, credentials: bool) -> Result<(Took, f64), Box<dyn Error>> {
     let mut state = MemoryState::new();
     let mut commands = Vec::new();
@@ -98,7 +99,8 @@ fn run(step_ms_per_100: i64, batch: usize, credentials: bool) -> Result<(Took, f
     Ok((total, applying))
 }
 
-/// Applies commands from `first` on; how many created something, and the seconds without the storing.
+/// Applies commands from index `first`. Returns the number of creates, and the seconds spent
+/// excluding storage.
 fn apply(
     state: &mut MemoryState,
     first: u64,
@@ -141,7 +143,7 @@ fn command(tenant: u64, number: u64, time_ms: i64, kind: CommandKind) -> Result<
     })
 }
 
-/// How long this thread was on a CPU (Linux).
+/// The CPU time of this thread. Linux only.
 fn cpu_seconds() -> Result<f64, Box<dyn Error>> {
     let schedstat = std::fs::read_to_string("/proc/thread-self/schedstat")?;
     let nanoseconds: u64 = schedstat.split(' ').next().ok_or("an empty schedstat")?.parse()?;

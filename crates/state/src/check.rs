@@ -45,16 +45,17 @@ pub struct Census {
 
 /// Checks every invariant of a state and counts its keys. Reads the whole state several times.
 ///
-/// - The header's digest is that of the keys, and its revision not below its base; no change is newer than its revision.
-/// - A tenant's counts are those of its keys, and its feed's bounds those of its events.
-/// - No remembered request is below where eviction starts.
-/// - Every tenant's credential is in its order and the other way round; a deleted one is not there; their number is the
-///   region's count.
-/// - Every seed has a count, which is the number of payloads with its id; every payload's seed is there; the active one is.
-/// - Every pod has a manifest of its uid, and is either unbound or among its machine's, whose count is right; no manifest,
-///   events or index entry is without its pod.
-/// - No id of a node is given out twice.
-/// - There is no key of any other kind.
+/// - The header's digest matches the pairs. Its revision is at least its base, and at least that of
+///   every change.
+/// - Each tenant's counts and feed bounds match its keys.
+/// - No remembered request is below the start of eviction.
+/// - Credentials match their index by tenant and the region's count. None is marked as deleted.
+/// - Each seed's count equals the number of its payloads. The active seed and every payload's seed
+///   exist.
+/// - Each pod has a manifest with its uid, and is in either the bound or the unbound index.
+///   Machines count their pods correctly. No manifest, event or index entry is orphaned.
+/// - No node id is reserved twice.
+/// - Every key belongs to a known table.
 pub fn check(state: &dyn Read) -> Result<Census, Fatal> {
     let header = Header::read(state)?;
     ensure(verify_digest(state)? == header.digest, header::KEY, "the digest is not that of the keys")?;

@@ -1,4 +1,4 @@
-//! What can be asked of the state machine.
+//! The commands that the state machine applies. `pi-raft` encodes them as log entries.
 
 use minicbor::{Decode, Encode};
 use pi_types::credential::{AccessKeyId, Grant, NodeName, PublicKey, Roles};
@@ -9,28 +9,28 @@ use pi_types::{
 
 use crate::pod::{NewKubelet, NewPod, Placement, PodReport};
 
-/// From this log format on, the log's time follows clocks that are set back (`crate::apply::requests`).
+/// The first log format in which the log time follows clocks that are set back. The rules are in
+/// `apply/requests.rs`.
 pub const CLOCKS_MAY_GO_BACK: u32 = 6;
 
-/// From this log format on, secrets keep a summary of their payload, and credentials may have the role `pull`. An older node
-/// would write secrets without the first, and could not read the second.
+/// The first log format with payload summaries and the role `pull`. An older node would drop
+/// summaries, and could not decode the role.
 pub const SUMMARIES_AND_PULLERS: u32 = 7;
 
-/// One proposal. Everything that is not a function of the state was stamped by the proposer.
+/// One proposal. The proposer supplies every nondeterministic input, such as time and uids.
 #[derive(Clone, Debug)]
 pub struct Command {
     /// The proposer's clock, milliseconds since the Unix epoch.
     pub time_ms: i64,
-    /// Whose secrets it changes, or, for an operator's command, whose quota; `None` for what is the region's: credentials
-    /// (also those of tenants), seeds, audit heads.
+    /// The affected tenant; `None` if the command is [region-wide](CommandKind::is_regions).
     pub tenant: Option<TenantId>,
-    /// Who asked.
+    /// The caller's name.
     pub principal: PrincipalName,
-    /// What entitles them to it.
+    /// How the caller authenticated.
     pub caller: Caller,
-    /// Names the mutation; see idempotency in `OVERVIEW.md`.
+    /// The idempotency key, which all retries share.
     pub request_id: RequestId,
-    /// The change itself.
+    /// The requested change.
     pub kind: CommandKind,
 }
 
@@ -41,25 +41,26 @@ impl Command {
     }
 }
 
-/// What entitles whoever asked; apply decides by it again.
+/// How a command's caller authenticated. Apply uses it to repeat the authorization.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Caller {
-    /// A credential of the region. What it may do now, its record says.
+    /// An API credential. Its record at apply time determines its permissions.
     Credential(AccessKeyId),
-    /// Nothing that is kept here: a token that only claims, which the node's configuration accepts. The node decided.
+    /// An unsigned token that the node's configuration accepts. The proposer has authorized it.
     Insecure,
-    /// The region's own node: its first operator, seeds, sealing anew, audit heads, where pods run, and nothing else.
+    /// One of the region's nodes. It may only add the first operator, manage seeds, reseal
+    /// payloads, store audit heads and place pods.
     Node,
 }
 
-/// The change itself.
+/// The change that a command requests.
 #[derive(Clone, Debug)]
 pub enum CommandKind {
     /// Creates a secret; its uid is `payload.uid`, `payload.generation` is 1.
     CreateSecret {
-        /// Where.
+        /// The secret's namespace.
         namespace: Namespace,
-        /// Its name.
+        /// The secret's name.
         name: SecretName,
         /// Labels.
         labels: Labels,
@@ -68,158 +69,158 @@ pub enum CommandKind {
         /// The sealed payload.
         payload: SealedPayload,
     },
-    /// Replaces what is `Some`.
+    /// Updates a secret. Fields that are `None` stay unchanged.
     UpdateSecret {
-        /// Where.
+        /// The secret's namespace.
         namespace: Namespace,
-        /// Its name.
+        /// The secret's name.
         name: SecretName,
-        /// Sealed for the present uid and the present generation + 1.
+        /// The new payload, sealed for the current uid and the next generation.
         payload: Option<SealedPayload>,
-        /// Without a `payload`: the payload asked for equals that of this uid and generation, so it need not travel.
-        /// Where another is there now, the answer is `Outcome::Reseal`.
+        /// Sent instead of `payload` if the requested payload equals that of this uid and
+        /// generation. If the secret has changed since, the answer is `Outcome::Reseal`.
         equal_to: Option<(Uid, u64)>,
         /// New labels.
         labels: Option<Labels>,
         /// New annotations.
         annotations: Option<Annotations>,
-        /// Only if the uid is this.
+        /// Precondition on the uid.
         expect_uid: Option<Uid>,
-        /// Only if the revision is this.
+        /// Precondition on the revision.
         expect_revision: Option<u64>,
     },
     /// Deletes a secret.
     DeleteSecret {
-        /// Where.
+        /// The secret's namespace.
         namespace: Namespace,
-        /// Its name.
+        /// The secret's name.
         name: SecretName,
-        /// Only if the uid is this.
+        /// Precondition on the uid.
         expect_uid: Option<Uid>,
-        /// Only if the revision is this.
+        /// Precondition on the revision.
         expect_revision: Option<u64>,
     },
-    /// Sets what is `Some` of the quotas of `Command::tenant`.
+    /// Sets the quotas of [`Command::tenant`]. Fields that are `None` stay unchanged.
     SetQuota {
         /// How many secrets the tenant may have.
         secrets_max: Option<u32>,
-        /// How many pods.
+        /// How many pods the tenant may have.
         pods_max: Option<u32>,
     },
-    /// Adds a credential, enabled. One that is there already with the same content is left as it is.
+    /// Adds an enabled credential. An existing one with equal content stays unchanged.
     PutCredential(NewCredential),
     /// Disables a credential, or enables it again.
     SetCredentialDisabled {
-        /// Which one.
+        /// The credential's id.
         access_key_id: AccessKeyId,
-        /// Whether it is refused from now on.
+        /// Whether to disable the credential.
         disabled: bool,
     },
     /// Replaces the roles of a tenant's credential.
     SetCredentialRoles {
-        /// Which one.
+        /// The credential's id.
         access_key_id: AccessKeyId,
-        /// All of them.
+        /// The complete new set of roles.
         roles: Roles,
     },
     /// Removes a credential.
     DeleteCredential {
-        /// Which one.
+        /// The credential's id.
         access_key_id: AccessKeyId,
     },
-    /// Adds a seed, which becomes the active one; or replaces the wrapped form of one that is there, which stays as
-    /// active as it is.
+    /// Adds a seed and activates it. For an existing seed, only replaces its wrapped form.
     PutSeed {
         /// The seed's id; not [`SeedId::NONE`].
         seed_id: SeedId,
         /// The seed, wrapped by a KMS.
         wrapped: WrappedSeed,
-        /// A new seed is added only if this one is active: of two nodes that draw a region's first seed, one succeeds.
-        /// [`SeedId::NONE`]: only if there is none.
+        /// A new seed is added only if this seed is active, so only one of two racing nodes
+        /// succeeds. [`SeedId::NONE`] expects a region without seeds.
         expect_active: SeedId,
     },
     /// Removes a seed that no payload is sealed with.
     RetireSeed {
-        /// Which one.
+        /// The seed to remove.
         seed_id: SeedId,
     },
-    /// Replaces a payload by the same one sealed anew: no change that a user sees, so no revision, time or event.
+    /// Re-encrypts a payload. Users see no change, so revision, times and feed are untouched.
     Reseal {
-        /// Where.
+        /// The secret's namespace.
         namespace: Namespace,
-        /// Its name.
+        /// The secret's name.
         name: SecretName,
-        /// Only if the payload is sealed with this seed now, and is that of `payload`'s uid and generation.
+        /// Precondition on the current seed. Uid and generation must also match `payload`.
         expect_seed: SeedId,
         /// The same plaintext, sealed with another seed.
         payload: SealedPayload,
     },
-    /// Notes how far a node's audit log has come.
+    /// Stores the head of a node's audit log.
     AuditHead {
         /// The node.
         node_id: u64,
-        /// Of the last record.
+        /// The last record's sequence number.
         sequence: u64,
-        /// Of the last record, over all before it.
+        /// The last record's hash, which covers all earlier records.
         hash: [u8; 32],
     },
-    /// Creates a pod. Whether the secrets that it names exist is not looked at.
+    /// Creates a pod. Its pull secrets need not exist.
     CreatePod(Box<NewPod>),
     /// Deletes a pod.
     DeletePod {
-        /// Where.
+        /// The pod's namespace.
         namespace: Namespace,
-        /// Its name.
+        /// The pod's name.
         name: PodName,
-        /// Only if the uid is this.
+        /// Precondition on the uid.
         expect_uid: Option<Uid>,
     },
-    /// A kubelet says what became of a pod that is bound to its machine.
+    /// Stores a kubelet's report on a pod that is bound to its machine.
     SetPodStatus {
-        /// Where.
+        /// The pod's namespace.
         namespace: Namespace,
-        /// Its name.
+        /// The pod's name.
         name: PodName,
-        /// Which life of it.
+        /// The pod's uid, which distinguishes it from a recreated pod.
         uid: Uid,
-        /// What the kubelet says.
+        /// The reported status and events.
         report: Box<PodReport>,
     },
-    /// The region's leader says where a pod shall run, or why nowhere.
+    /// Applies a scheduling decision of the leader.
     PlacePod {
-        /// Where.
+        /// The pod's namespace.
         namespace: Namespace,
-        /// Its name.
+        /// The pod's name.
         name: PodName,
-        /// Which life of it.
+        /// The pod's uid, which distinguishes it from a recreated pod.
         uid: Uid,
-        /// What was decided.
+        /// The decision.
         placement: Placement,
     },
-    /// A kubelet announces its machine.
+    /// Adds or updates a machine, on behalf of its kubelet.
     RegisterMachine {
         /// The machine.
         node_name: NodeName,
-        /// What pods choose by.
+        /// The labels that node selectors match.
         labels: Labels,
-        /// How many pods it has room for.
+        /// The machine's capacity in pods.
         pods_max: u32,
-        /// Which kubelet; `None`: of a version that did not say. That one takes nobody's place.
+        /// The registering kubelet. Older versions send `None`, which keeps the active kubelet.
         kubelet: Option<NewKubelet>,
     },
-    /// Deletes a machine. Its pods are released one by one ([`Placement::Released`]); it goes with the last.
+    /// Marks a machine as deleted. It is removed once each of its pods is
+    /// [released](Placement::Released).
     DeleteMachine {
         /// The machine.
         node_name: NodeName,
     },
-    /// Gives out the id of a node that is to be added to the region.
+    /// Reserves an id for a node that will join the region.
     ReserveNode {
-        /// The greatest id that the proposer knows of a node; the new one is greater.
+        /// The greatest node id known to the proposer. The new id is greater.
         above: u64,
     },
-    /// Lets the log hold commands of later formats from now on: all nodes read them.
+    /// Enables a newer log format, which all nodes must support.
     RaiseFormat {
-        /// The latest one.
+        /// The newest format to allow.
         format: u32,
     },
 }
@@ -230,7 +231,7 @@ impl CommandKind {
         matches!(self, Self::RaiseFormat { format } if *format >= CLOCKS_MAY_GO_BACK)
     }
 
-    /// Whether it is about the region itself: such a command names no tenant, every other one does.
+    /// Whether the command is region-wide. Exactly these commands have no tenant.
     pub const fn is_regions(&self) -> bool {
         match self {
             Self::PutCredential(_)
@@ -257,7 +258,7 @@ impl CommandKind {
     }
 }
 
-/// A wrapped seed: opaque here, and printed as its size.
+/// A seed encrypted by a KMS. `Debug` shows only its size.
 #[derive(Clone, PartialEq, Eq, Encode, Decode)]
 #[cbor(transparent)]
 pub struct WrappedSeed(#[cbor(n(0), with = "minicbor::bytes")] pub Vec<u8>);
@@ -268,16 +269,17 @@ impl std::fmt::Debug for WrappedSeed {
     }
 }
 
-/// A credential to be added. `created_ms` and `disabled` are the state machine's.
+/// A credential to add. The state machine sets `created_ms` and `disabled`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NewCredential {
-    /// Names it.
+    /// The credential's id.
     pub access_key_id: AccessKeyId,
-    /// Proves it.
+    /// The key that verifies the holder's tokens.
     pub public_key: PublicKey,
-    /// Who its holder is.
+    /// The holder's name.
     pub principal: PrincipalName,
-    /// What it is for. A kubelet's region is the proposer's to check; the state does not know its own.
+    /// The permissions. The proposer must check a kubelet's region, because the state does not know
+    /// its region's name.
     pub grant: Grant,
 }
 
@@ -294,7 +296,8 @@ pub struct SealedPayload {
     pub generation: u64,
     /// The seed it was sealed with; [`SeedId::NONE`] when it is not encrypted.
     pub seed_id: SeedId,
-    /// For the secret's metadata; `None` before log format [`SUMMARIES_AND_PULLERS`], and in a reseal, which changes none.
+    /// The summary for the secret's metadata; `None` in a reseal, and below log format
+    /// [`SUMMARIES_AND_PULLERS`].
     pub summary: Option<Summary>,
 }
 

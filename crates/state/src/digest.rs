@@ -1,8 +1,8 @@
-//! The digest of the state: one number that two replicas compare to find out whether they diverged.
+//! The state's digest, which replicas compare to detect divergence.
 //!
-//! It is the sum (modulo 2^128) of a hash of every key-value pair but the header, so that its order does not matter
-//! and a change costs only the pairs it touches. It finds divergence by accident (a bug, a flipped bit), not
-//! tampering: the hash is not cryptographic, and a sum of hashes can be balanced on purpose.
+//! It is the sum modulo 2^128 of the hashes of all pairs except the header, so a transaction only
+//! hashes the pairs that it changes. It detects bugs and flipped bits, but not tampering: neither
+//! the hash nor the sum is cryptographic.
 
 use xxhash_rust::xxh3::xxh3_128;
 
@@ -10,12 +10,11 @@ use crate::keys::header::{self, Header};
 use crate::keys::{END, FIRST, HEADER};
 use crate::store::Fatal;
 
-/// What one pair adds to the digest: all that must be known of it to take it away.
+/// A pair's contribution to the digest. It allows removing the pair without reading its value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct PairHash(u128);
 
 impl PairHash {
-    /// The hash of a pair.
     pub(crate) fn of(key: &[u8], value: &[u8]) -> Self {
         PairHash(hash(&mut Vec::with_capacity(4 + key.len() + value.len()), key, value))
     }
@@ -29,33 +28,29 @@ pub(crate) struct Digest {
 }
 
 impl Digest {
-    /// Goes on from a stored digest; all zeros is the digest of the empty state.
+    /// Resumes from a stored digest. The empty state's digest is all zeros.
     pub(crate) fn from_bytes(bytes: [u8; 16]) -> Self {
         Digest { sum: u128::from_be_bytes(bytes), scratch: Vec::new() }
     }
 
-    /// As it is stored.
     pub(crate) fn to_bytes(&self) -> [u8; 16] {
         self.sum.to_be_bytes()
     }
 
-    /// A pair came to be.
     pub(crate) fn add(&mut self, key: &[u8], value: &[u8]) {
         self.sum = self.sum.wrapping_add(hash(&mut self.scratch, key, value));
     }
 
-    /// A pair ceased to be.
     pub(crate) fn remove(&mut self, key: &[u8], value: &[u8]) {
         self.sum = self.sum.wrapping_sub(hash(&mut self.scratch, key, value));
     }
 
-    /// A pair of this hash ceased to be.
     pub(crate) fn remove_hash(&mut self, hash: PairHash) {
         self.sum = self.sum.wrapping_sub(hash.0);
     }
 }
 
-/// The length of the key comes first, so that no byte can move from key to value unseen.
+/// Includes the key's length, so that moving a byte from key to value changes the hash.
 fn hash(scratch: &mut Vec<u8>, key: &[u8], value: &[u8]) -> u128 {
     scratch.clear();
     scratch.extend_from_slice(&(key.len() as u32).to_be_bytes());
@@ -64,7 +59,7 @@ fn hash(scratch: &mut Vec<u8>, key: &[u8], value: &[u8]) -> u128 {
     xxh3_128(scratch)
 }
 
-/// Proves a whole state of which each pair passes by once: the digest in its header must be theirs.
+/// Verifies a stream of all of a state's pairs against the digest in its header.
 #[derive(Debug, Default)]
 pub struct DigestCheck {
     digest: Digest,
@@ -72,7 +67,7 @@ pub struct DigestCheck {
 }
 
 impl DigestCheck {
-    /// Takes a pair.
+    /// Adds the next pair.
     pub fn add(&mut self, key: &[u8], value: &[u8]) -> Result<(), Fatal> {
         if key == header::KEY {
             self.header = HEADER.decode(key, value)?;
@@ -82,17 +77,16 @@ impl DigestCheck {
         Ok(())
     }
 
-    /// The header, once it has passed: it is the first pair.
+    /// The state's header, available after the first pair.
     pub fn header(&self) -> &Header {
         &self.header
     }
 
-    /// The digest of the pairs that have passed.
     pub(crate) fn digest(&self) -> [u8; 16] {
         self.digest.to_bytes()
     }
 
-    /// Ends the state. The digest is not that of the pairs: [`Fatal::Corrupt`].
+    /// Returns the header, or [`Fatal::Corrupt`] if its digest does not match the pairs.
     pub fn finish(self) -> Result<Header, Fatal> {
         if self.digest() == self.header.digest {
             Ok(self.header)

@@ -1,22 +1,21 @@
-//! Which requests the region has forgotten, by the time that their ids carry.
+//! Tracks the time spans from which requests were evicted ("forgotten").
 //!
-//! A forgotten request must never run again. Its answer is gone, so all that is kept is the span of time in which it was
-//! made. In a region whose clocks are right there is one span, which grows at its end.
+//! An evicted request must never run again, so every unknown request id from these spans is
+//! refused. With correct clocks and steady traffic there is one span, which grows at its end.
 //!
-//! Clocks that are wrong for a while, and run ahead, leave a span of their own in the future, and a gap before it. Once
-//! they are right again, new requests are made in that gap, and run. So a gap must not be closed as long as its times may
-//! still come. The span behind a gap tells that: when it is as long as the gap, clocks that were ahead by the gap have been
-//! so for that long. Then the gap is closed, and clocks that were wrong refuse requests no longer than they were wrong.
+//! Clocks that run ahead create a second span in the future. Once they are corrected, new requests
+//! fall into the gap before it, so the gap must stay open. It is closed only when the span after it
+//! is as long as the gap. Wrong clocks therefore cause refusals for no longer than they were wrong.
 
 use minicbor::{Decode, Decoder, Encode, Encoder, decode, encode};
 
-/// Shorter gaps are not kept. A request is forgotten when the clocks have shown 10 minutes more, so clocks that were ahead by
-/// a shorter gap were so for longer.
+/// Gaps up to this length are closed. Eviction happens after 10 minutes, so clocks that were ahead
+/// by less have already been wrong for longer than the gap.
 const GAP_MS_MIN: i64 = 600_000;
-/// Beyond this the oldest gap is closed: its times have most probably passed.
+/// Above this number of spans the oldest gap is closed, because its time has most likely passed.
 const SPANS_MAX: usize = 32;
 
-/// Spans of time, first and last millisecond, in order and apart from each other.
+/// Sorted, disjoint, inclusive spans in milliseconds.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Forgotten(Vec<(i64, i64)>);
 
@@ -31,7 +30,7 @@ impl Forgotten {
         self.0.iter().any(|(from, to)| (*from..=*to).contains(&time_ms))
     }
 
-    /// Notes that a request made at this time is forgotten.
+    /// Records the eviction of a request that was made at this time.
     pub(crate) fn add(&mut self, time_ms: i64) {
         let spans = &mut self.0;
         let next = spans.partition_point(|(from, _)| *from <= time_ms);
@@ -49,7 +48,7 @@ impl Forgotten {
         if spans.get(at + 1).is_some_and(|(from, _)| from - time_ms <= GAP_MS_MIN) {
             self.close(at);
         }
-        // Gaps behind this time are the future's.
+        // Later gaps stay open, because their time may still come.
         for gap in (0..at).rev() {
             let (behind, (from, to)) = (self.0[gap].1, self.0[gap + 1]);
             if from - behind <= to - from {
@@ -61,7 +60,7 @@ impl Forgotten {
         }
     }
 
-    /// Closes the gap behind a span.
+    /// Merges the span at index `gap` with the next one.
     fn close(&mut self, gap: usize) {
         let (_, to) = self.0.remove(gap + 1);
         self.0[gap].1 = to;
@@ -96,7 +95,7 @@ mod tests {
     const MINUTE: i64 = 60_000;
     const DAY: i64 = 24 * 60 * MINUTE;
 
-    /// Every `step` from `from` on, for so long.
+    /// Adds a time every `step` ms, for `length` ms.
     fn run(forgotten: &mut Forgotten, from: i64, length: i64, step: i64) {
         for time in (from..=from + length).step_by(usize::try_from(step).unwrap()) {
             forgotten.add(time);
@@ -118,10 +117,10 @@ mod tests {
     fn a_period_with_clocks_ahead_leaves_the_times_before_it_usable() {
         let mut forgotten = Forgotten::default();
         run(&mut forgotten, DAY, DAY, 1_000);
-        // A day ahead, for half an hour.
+        // The clocks are a day ahead for half an hour.
         run(&mut forgotten, 3 * DAY, 30 * MINUTE, 5 * MINUTE);
         assert!(!forgotten.contains(2 * DAY + 1_000), "{forgotten:?}");
-        // They are right again, and the next day comes.
+        // The clocks are corrected, and a day passes.
         run(&mut forgotten, 2 * DAY + 31 * MINUTE, DAY - 45 * MINUTE, 1_000);
         assert!(
             !forgotten.contains(3 * DAY - 12 * MINUTE),
@@ -136,7 +135,7 @@ mod tests {
     fn clocks_that_jump_ahead_twice_leave_both_gaps_usable() {
         let mut forgotten = Forgotten::default();
         run(&mut forgotten, DAY, DAY, 1_000);
-        // An hour ahead for two minutes, then a day.
+        // The clocks are an hour ahead for two minutes, then a day ahead.
         run(&mut forgotten, 2 * DAY + 60 * MINUTE, 2 * MINUTE, 1_000);
         run(&mut forgotten, 3 * DAY, MINUTE, 1_000);
         for minutes in [14, 50, 70, 1_000] {
@@ -160,7 +159,7 @@ mod tests {
         let mut added = Vec::new();
         let mut time = 1_i64;
         for step in 0..2_000_i64 {
-            // Any times at all: a multiplicative generator.
+            // Pseudo-random times from a Lehmer generator.
             time = time * 48_271 % 2_147_483_647;
             let at = time * (1 + step % 7) * 1_000;
             forgotten.add(at);

@@ -1,10 +1,10 @@
 //! The deterministic state machine of a region. See `OVERVIEW.md`.
 //!
-//! Pure: no IO, no clock, no randomness, no wire types. One sequence of commands, one state, on every replica.
+//! It uses no IO, clock, randomness or wire types, so equal logs give equal states on all replicas.
 //!
-//! - What can be asked: [`Command`]. What is answered: [`Response`]; a refusal is a value, [`Fatal`] stops the node.
-//! - [`Txn`] applies committed entries to a [`Read`] view and yields [`Ops`] for the storage to commit.
-//! - [`query`] reads the same view; [`check`] holds it against its invariants.
+//! - A [`Command`] gets a [`Response`], even if it is refused. A [`Fatal`] error stops the node.
+//! - [`Txn`] applies committed entries to a [`Read`] view and yields [`Ops`] for the storage.
+//! - [`query`] reads a view, and [`check`] verifies its invariants.
 //! - The schema is in `keys/mod.rs`.
 
 mod apply;

@@ -15,7 +15,7 @@ impl MemoryState {
         Self::default()
     }
 
-    /// Carries out a transaction's writes.
+    /// Applies a transaction's writes.
     pub fn apply_ops(&mut self, ops: &Ops) {
         for (key, value) in ops {
             match value {
@@ -25,7 +25,7 @@ impl MemoryState {
         }
     }
 
-    /// Carries out a transaction's writes without copying them.
+    /// Applies a transaction's writes without copying them.
     pub fn absorb(&mut self, ops: Ops) {
         for (key, value) in ops {
             match value {

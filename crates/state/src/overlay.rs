@@ -1,7 +1,7 @@
-//! The writes of a transaction over the state they will be added to: reads see the writes before them, and what was
-//! read once is not read again.
+//! Buffers a transaction's writes on top of the stored state.
 //!
-//! It knows keys and values only; what they mean is the business of `apply`.
+//! Reads see earlier writes and are cached. The overlay keeps each written key's old value, so that
+//! it can update the digest at the end.
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
@@ -23,13 +23,13 @@ struct Slot {
     before: Before,
 }
 
-/// What the state below has at the key.
+/// The key's value in the stored state.
 enum Before {
-    /// The same as `now`: nothing was written.
+    /// The key was only read.
     Same,
-    /// This; the key was written.
+    /// The key was written, and had this value.
     Was(Option<Vec<u8>>),
-    /// A value that only the digest needs to know of; the key was written.
+    /// The key was written, and only the old pair's hash is known.
     Hashed(PairHash),
 }
 
@@ -107,13 +107,14 @@ impl<'a> Overlay<'a> {
         Ok(self.slot(key)?.now.as_deref())
     }
 
-    /// Writes a value, or deletes with `None`, whatever was there before.
+    /// Writes a value, or deletes with `None`. Reads the old value for the digest.
     pub fn write(&mut self, key: Vec<u8>, value: Option<Vec<u8>>) -> Result<(), Fatal> {
         self.slot(key)?.write(value);
         Ok(())
     }
 
-    /// Writes a value, or deletes with `None`, at a key whose present value the caller knows, which saves the read.
+    /// Writes a value, or deletes with `None`. The caller supplies the old value, which saves a
+    /// read.
     pub fn write_known(
         &mut self,
         key: Vec<u8>,
@@ -132,7 +133,7 @@ impl<'a> Overlay<'a> {
         Ok(())
     }
 
-    /// The first `limit` pairs of a range in key order. For small limits: it copies them.
+    /// Copies the first `limit` pairs of a range in key order. Use only with small limits.
     pub fn scan(&self, range: &Range, limit: usize) -> Result<Vec<Pair>, Fatal> {
         let Range { from, to } = range;
         if from >= to {
@@ -145,15 +146,16 @@ impl<'a> Overlay<'a> {
         let live =
             self.slots.range::<[u8], _>(bounds).filter_map(|(key, slot)| Some((key, slot.now.as_ref()?)));
         pairs.extend(live.take(limit).map(|(key, value)| (key.clone(), value.clone())));
-        // Each half holds its own first `limit` pairs, so together they hold the first `limit` of both.
+        // Each half holds its own first `limit` pairs, so together they hold the first `limit` of
+        // both.
         pairs.sort_unstable_by(|a, b| a.0.cmp(&b.0));
         pairs.truncate(limit);
         Ok(pairs)
     }
 
-    /// Ends the overlay: what it wrote, with the digest moved accordingly.
+    /// Returns the effective writes, and updates the digest with them.
     pub fn finish(self, digest: &mut Digest) -> Ops {
-        // Collected in key order, which builds the map in one go.
+        // Collecting in key order lets the map be bulk-built.
         let written = self.slots.into_iter().filter_map(|(key, Slot { now, before })| {
             match before {
                 Before::Same => return None,

@@ -1,31 +1,31 @@
-//! Pods and machines as the state machine knows them: what commands bring, and what is answered.
+//! The pod and machine types in commands, responses and stored records.
 //!
-//! A manifest is opaque here. What decides anything (labels, pull secrets, the node selector) was read from it by the
-//! proposer and stands beside it, so that two versions that read manifests differently still agree on the state.
+//! The state machine never parses a manifest. The proposer extracts labels, pull secrets and the
+//! node selector, so versions that parse manifests differently still reach the same state.
 
 use minicbor::{Decode, Encode};
 use pi_types::credential::NodeName;
 use pi_types::pod::{Event, Status};
 use pi_types::{Labels, Namespace, PodName, SecretName, Uid};
 
-/// A pod to be created. Printed without its manifest.
+/// A pod to create. `Debug` omits the manifest, which may contain passwords.
 #[derive(Clone, PartialEq, Eq)]
 pub struct NewPod {
-    /// Drawn by the proposer.
+    /// The uid that the proposer generated.
     pub uid: Uid,
-    /// Where.
+    /// The pod's namespace.
     pub namespace: Namespace,
-    /// Its name.
+    /// The pod's name.
     pub name: PodName,
-    /// Its labels.
+    /// The pod's labels.
     pub labels: Labels,
-    /// The secrets its images are pulled with, of its own namespace, in the manifest's order.
+    /// The pull secrets in the pod's namespace, in the manifest's order.
     pub pull_secrets: Vec<SecretName>,
     /// The labels that its machine must have.
     pub node_selector: Labels,
-    /// How many containers it has, init containers not counted.
+    /// The number of containers, excluding init containers.
     pub containers: u32,
-    /// JSON; opaque.
+    /// The manifest as JSON.
     pub manifest: String,
 }
 
@@ -44,56 +44,57 @@ impl std::fmt::Debug for NewPod {
     }
 }
 
-/// What a kubelet says of a pod. `status.node` and the condition `PodScheduled` are the region's and are passed over.
+/// A kubelet's report on a pod. `status.node` and the condition `PodScheduled` are ignored, because
+/// the region sets them.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PodReport {
-    /// Which kubelet says it: taken only from the one that acts for the machine. `None`: of a version that did not say.
+    /// The reporting kubelet, which must be the machine's active one. Older versions send `None`.
     pub instance: Option<Uid>,
-    /// All of what the kubelet knows.
+    /// The pod's complete status.
     pub status: Status,
-    /// What happened since its last report.
+    /// The events since the last report.
     pub events: Vec<Event>,
 }
 
-/// What the region itself decides about a pod.
+/// A scheduling decision about a pod.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Placement {
-    /// It shall run on this machine.
+    /// Bind the pod to this machine.
     Bind(NodeName),
-    /// It cannot be bound now, and why.
+    /// The pod cannot be scheduled, for this reason.
     Pending(String),
-    /// This machine, which it is bound to, has not been heard of for too long.
+    /// The heartbeats of the pod's machine timed out.
     Lost(NodeName),
-    /// This machine, which it is bound to, was deleted: it waits to be bound to another.
+    /// The pod's machine was deleted, so the pod must be scheduled again.
     Released(NodeName),
 }
 
-/// The kubelet that announces a machine, and wants to be the one that acts for it.
+/// A kubelet that registers to become its machine's active kubelet.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NewKubelet {
-    /// Drawn when its process started.
+    /// A random id that changes when the kubelet restarts.
     pub instance: Uid,
-    /// Where it runs, in its own words; for operators.
+    /// The kubelet's own description of where it runs, for operators.
     pub place: String,
-    /// Of its software.
+    /// The kubelet's software version.
     pub version: String,
-    /// The one whose place it takes: silent for too long, or known to have ended. Another one that acts is left alone.
+    /// The instance to replace, which timed out or exited. Registration fails if another is active.
     pub instead_of: Option<Uid>,
 }
 
-/// The kubelet that acts for a machine.
+/// A machine's active kubelet.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
 pub struct KubeletMeta {
-    /// One run of its process.
+    /// A random id that changes when the kubelet restarts.
     #[n(0)]
     pub instance: Uid,
-    /// Where it runs, in its own words.
+    /// The kubelet's own description of where it runs, for operators.
     #[n(1)]
     pub place: String,
-    /// Of its software.
+    /// The kubelet's software version.
     #[n(2)]
     pub version: String,
-    /// The log's time when it began to act for the machine, in milliseconds since 1970.
+    /// When the kubelet became active, in milliseconds since the Unix epoch.
     #[n(3)]
     pub since_ms: i64,
 }
@@ -101,25 +102,25 @@ pub struct KubeletMeta {
 /// A pod without its manifest and events.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
 pub struct PodMeta {
-    /// Where.
+    /// The pod's namespace.
     #[n(0)]
     pub namespace: Namespace,
-    /// Its name.
+    /// The pod's name.
     #[n(1)]
     pub name: PodName,
-    /// Fixed from create to delete.
+    /// The uid, fixed from create to delete.
     #[n(2)]
     pub uid: Uid,
-    /// Labels.
+    /// The pod's labels.
     #[n(3)]
     pub labels: Labels,
-    /// The secrets its images are pulled with.
+    /// The pull secrets in the pod's namespace, in the manifest's order.
     #[n(4)]
     pub pull_secrets: Vec<SecretName>,
     /// The labels that its machine must have.
     #[n(5)]
     pub node_selector: Labels,
-    /// How many containers it has.
+    /// The number of containers, excluding init containers.
     #[n(6)]
     pub containers: u32,
     /// Size of its manifest in bytes.
@@ -134,7 +135,7 @@ pub struct PodMeta {
     /// The log's time at the last change.
     #[n(10)]
     pub update_time_ms: i64,
-    /// What became of it.
+    /// The pod's current status.
     #[n(11)]
     pub status: Status,
 }
@@ -142,25 +143,26 @@ pub struct PodMeta {
 /// A machine that runs pods.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
 pub struct MachineMeta {
-    /// Its name.
+    /// The machine's name.
     #[n(0)]
     pub name: NodeName,
-    /// What pods choose by.
+    /// The labels that node selectors match.
     #[n(1)]
     pub labels: Labels,
-    /// How many pods it has room for.
+    /// The capacity in pods.
     #[n(2)]
     pub pods_max: u32,
-    /// How many are bound to it.
+    /// The number of bound pods.
     #[n(3)]
     pub pods: u32,
-    /// The log's time when it first registered, in milliseconds since 1970.
+    /// When the machine first registered, in milliseconds since the Unix epoch.
     #[n(4)]
     pub registered_ms: i64,
-    /// The kubelet that acts for it; `None` where that is of a version that did not say which it is.
+    /// The active kubelet; `None` if its version is too old to identify itself.
     #[n(5)]
     pub kubelet: Option<KubeletMeta>,
-    /// The log's time when an operator deleted it, in milliseconds since 1970. It gets no pods, and goes with its last one.
+    /// When an operator deleted the machine, in milliseconds since the Unix epoch. A deleted
+    /// machine gets no new pods, and is removed with its last pod.
     #[n(6)]
     pub deleted_ms: Option<i64>,
 }

@@ -63,13 +63,13 @@ fn list_range<N: Name, V>(table: Table<(TenantId, Namespace, N), V>, query: &Lis
 /// How much of its quota a tenant uses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Usage {
-    /// Secrets of the tenant, over all namespaces.
+    /// The tenant's number of secrets or pods, across all namespaces.
     pub used: u32,
-    /// How many it may have.
+    /// The maximum number allowed.
     pub quota: u32,
 }
 
-/// What all tenants have together, and how many of them may have no more.
+/// Sums over all tenants, for metrics.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Totals {
     /// Tenants that have a secret or a pod.
@@ -80,7 +80,7 @@ pub struct Totals {
     pub pods: u64,
     /// Tenants that have as many secrets as their quota allows.
     pub full_of_secrets: u64,
-    /// The same with pods.
+    /// Tenants that have as many pods as their quota allows.
     pub full_of_pods: u64,
 }
 

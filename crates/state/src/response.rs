@@ -1,6 +1,6 @@
-//! What the state machine answers.
+//! The state machine's responses.
 //!
-//! These types are also stored (a remembered answer, a secret, a change), hence the field numbers: append-only, see
+//! These types are also stored, so their field and variant numbers must never change. See
 //! `codec.rs`.
 
 use minicbor::{Decode, Encode};
@@ -19,47 +19,47 @@ pub struct Response {
     /// True when this is the stored answer of an earlier entry with the same request id.
     #[cbor(skip)]
     pub replayed: bool,
-    /// What happened.
+    /// The result of applying the entry.
     #[n(1)]
     pub outcome: Outcome,
 }
 
-/// What happened.
+/// The result of applying the entry.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
 pub enum Outcome {
-    /// Not a command: a blank or membership entry.
+    /// The entry was blank or a membership change.
     #[n(0)]
     Blank,
     /// The secret was created.
     #[n(1)]
     Created {
-        /// As it is now.
+        /// The new secret.
         #[n(0)]
         secret: SecretMeta,
-        /// Secrets of the tenant after it.
+        /// The tenant's number of secrets after the entry.
         #[n(1)]
         used: u32,
         /// The tenant's quota.
         #[n(2)]
         quota: u32,
     },
-    /// The secret was updated, or already was as asked.
+    /// The secret has the requested content.
     #[n(2)]
     Updated {
-        /// As it is now.
+        /// The secret after the update.
         #[n(0)]
         secret: SecretMeta,
-        /// False when it already was as asked: no revision moved.
+        /// False if nothing differed, in which case the revision is unchanged.
         #[n(1)]
         changed: bool,
     },
     /// The secret was deleted.
     #[n(3)]
     Deleted {
-        /// As it was.
+        /// The secret before its deletion.
         #[n(0)]
         secret: SecretMeta,
-        /// Secrets of the tenant after it.
+        /// The tenant's number of secrets after the entry.
         #[n(1)]
         used: u32,
         /// The tenant's quota.
@@ -69,147 +69,148 @@ pub enum Outcome {
     /// The quota was set.
     #[n(4)]
     QuotaSet {
-        /// Secrets of the tenant.
+        /// The tenant's number of secrets after the entry.
         #[n(0)]
         used: u32,
         /// The tenant's quota.
         #[n(1)]
         quota: u32,
     },
-    /// A domain refusal; nothing changed.
+    /// The command was refused.
     #[n(5)]
     Rejected(#[n(0)] Reject),
-    /// The payload was sealed for another uid or generation than the present one. Not stored as the request's answer:
-    /// the node re-reads, re-seals and proposes again under the same request id.
+    /// The payload was sealed for an outdated uid or generation. This answer is not remembered: the
+    /// node reseals and proposes again with the same request id.
     #[n(6)]
     Reseal {
-        /// The present uid.
+        /// The current uid.
         #[n(0)]
         uid: Uid,
-        /// The present generation.
+        /// The current generation.
         #[n(1)]
         generation: u64,
     },
-    /// A credential was added or changed, or already was as asked.
+    /// The credential exists with the requested content.
     #[n(7)]
     CredentialSet {
-        /// As it is now.
+        /// The credential after the command.
         #[n(0)]
         #[cbor(with = "crate::keys::credential")]
         credential: CredentialRecord,
-        /// False when it already was as asked: no revision moved.
+        /// False if nothing differed, in which case the revision is unchanged.
         #[n(1)]
         changed: bool,
     },
     /// A credential was removed.
     #[n(8)]
     CredentialDeleted {
-        /// As it was.
+        /// The credential before its deletion.
         #[n(0)]
         #[cbor(with = "crate::keys::credential")]
         credential: CredentialRecord,
     },
-    /// A seed was added, or its wrapped form replaced. This one is active. (Never stored.)
+    /// A seed was added or rewrapped. Never stored.
     #[n(9)]
     SeedPut {
-        /// The active one.
+        /// The active seed.
         #[n(0)]
         active: SeedId,
     },
-    /// A seed was removed. (Never stored.)
+    /// A seed was removed. Never stored.
     #[n(10)]
     SeedRetired,
-    /// A payload was sealed anew. (Never stored.)
+    /// A payload was resealed. Never stored.
     #[n(11)]
     Resealed,
-    /// A node's audit head moved, or was there already. (Never stored.)
+    /// The node's audit head has the requested value. Never stored.
     #[n(12)]
     AuditHeadSet,
-    /// The payload was sealed with a seed that is gone, or not encrypted although the region has a seed. Not stored as the
-    /// request's answer: the node seals with the active one and proposes again under the same request id.
+    /// The payload's seed does not exist, or the payload is unencrypted although the region has a
+    /// seed. This answer is not remembered: the node seals with the active seed and proposes again
+    /// with the same request id.
     #[n(13)]
     SealAgain {
-        /// The active one; [`SeedId::NONE`] when there is none.
+        /// The active seed, or [`SeedId::NONE`].
         #[n(0)]
         active: SeedId,
     },
     /// The pod was created.
     #[n(14)]
     PodCreated {
-        /// As it is now.
+        /// The new pod.
         #[n(0)]
         pod: PodMeta,
-        /// Pods of the tenant after it.
+        /// The tenant's number of pods after the entry.
         #[n(1)]
         used: u32,
-        /// How many it may have.
+        /// The tenant's quota of pods.
         #[n(2)]
         quota: u32,
     },
     /// The pod was deleted.
     #[n(15)]
     PodDeleted {
-        /// As it was.
+        /// The pod before its deletion.
         #[n(0)]
         pod: PodMeta,
-        /// Pods of the tenant after it.
+        /// The tenant's number of pods after the entry.
         #[n(1)]
         used: u32,
-        /// How many it may have.
+        /// The tenant's quota of pods.
         #[n(2)]
         quota: u32,
     },
-    /// The pod's status was set, or it was placed, or already was so. (Never stored.)
+    /// A status report or placement was accepted. Never stored.
     #[n(16)]
     PodSet {
-        /// As it is now.
+        /// The pod after the command.
         #[n(0)]
         pod: PodMeta,
-        /// False when it already was so: no revision moved.
+        /// False if nothing differed, in which case the revision is unchanged.
         #[n(1)]
         changed: bool,
     },
-    /// The machine was added or changed, or already was so. (Never stored.)
+    /// The machine is registered. Never stored.
     #[n(17)]
     MachineSet {
-        /// As it is now.
+        /// The machine after the command.
         #[n(0)]
         machine: MachineMeta,
-        /// False when it already was so: no revision moved.
+        /// False if nothing differed, in which case the revision is unchanged.
         #[n(1)]
         changed: bool,
     },
-    /// The machine was deleted; while it has pods it is there, and they are being released.
+    /// The machine is marked as deleted. It remains until its pods are released.
     #[n(18)]
     MachineDeleted {
-        /// As it was.
+        /// The machine before the command.
         #[n(0)]
         machine: MachineMeta,
     },
-    /// An id for a new node was given out.
+    /// An id was reserved for a new node.
     #[n(19)]
     NodeReserved {
-        /// Never given out or used before.
+        /// An id that was never reserved or used before.
         #[n(0)]
         node_id: u64,
     },
-    /// The log may hold commands up to this format, or already might.
+    /// The log format is at least the requested one.
     #[n(20)]
     FormatRaised {
-        /// The latest one.
+        /// The current log format.
         #[n(0)]
         format: u32,
     },
 }
 
 impl Outcome {
-    /// Whether a retry must get this very answer. Not when the request is to come again in another form.
+    /// Whether retries must get this answer. False if the node will reseal and propose again.
     pub(crate) fn is_final(&self) -> bool {
         !matches!(self, Self::Reseal { .. } | Self::SealAgain { .. })
     }
 }
 
-/// A domain refusal.
+/// Why a command was refused.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
 pub enum Reject {
     /// The name is taken in this namespace.
@@ -218,10 +219,10 @@ pub enum Reject {
     /// There is no such secret.
     #[n(1)]
     NotFound,
-    /// The tenant has as many secrets as it may.
+    /// The tenant has reached its quota of secrets.
     #[n(2)]
     QuotaExceeded {
-        /// Secrets of the tenant.
+        /// The tenant's number of secrets after the entry.
         #[n(0)]
         used: u32,
         /// The tenant's quota.
@@ -231,24 +232,24 @@ pub enum Reject {
     /// The payload is larger than the limit.
     #[n(3)]
     PayloadTooLarge {
-        /// Its size.
+        /// The plaintext's size.
         #[n(0)]
         bytes: u32,
     },
     /// `expect_uid` or `expect_revision` does not hold.
     #[n(4)]
     PreconditionFailed {
-        /// The present uid.
+        /// The current uid.
         #[n(0)]
         uid: Uid,
-        /// The present revision of the secret.
+        /// The current revision of the secret or pod.
         #[n(1)]
         revision: u64,
     },
-    /// The request id's time is too far behind the log's. Whether it ran is no longer known.
+    /// The request's answer may have been evicted, so it is unknown whether the request ran.
     #[n(5)]
     RequestTooOld {
-        /// How old, in milliseconds.
+        /// The request id's age in milliseconds.
         #[n(0)]
         age_ms: i64,
     },
@@ -265,24 +266,23 @@ pub enum Reject {
     /// The tenant's table of remembered requests is full.
     #[n(8)]
     RequestTableFull,
-    /// A bound that the node should have checked does not hold.
+    /// A value is invalid. The proposer should have refused it.
     #[n(9)]
     Invalid {
         /// The field.
         #[n(0)]
         field: String,
-        /// What is wrong with it.
+        /// The rule that the value breaks.
         #[n(1)]
         reason: String,
     },
-    /// The caller's credential is not there (any more). Like the next two, this changes nothing at all and is not stored
-    /// as the request's answer.
+    /// The caller's credential does not exist. This answer is not remembered.
     #[n(10)]
     CallerUnknown,
-    /// The caller's credential is disabled.
+    /// The caller's credential is disabled. This answer is not remembered.
     #[n(11)]
     CallerDisabled,
-    /// The caller's credential does not allow this.
+    /// The caller lacks the permission. This answer is not remembered.
     #[n(12)]
     NotPermitted,
     /// The access key is taken by a credential with other content.
@@ -291,24 +291,24 @@ pub enum Reject {
     /// There is no such credential.
     #[n(14)]
     CredentialNotFound,
-    /// The access key was an operator's and was deleted; it never comes back.
+    /// The access key belonged to a deleted operator, and can never be reused.
     #[n(15)]
     CredentialWasDeleted,
-    /// The region has as many credentials as it may.
+    /// The region has reached its limit of credentials.
     #[n(16)]
     CredentialsFull {
         /// The limit.
         #[n(0)]
         limit: u32,
     },
-    /// The tenant has as many credentials as it may.
+    /// The tenant has reached its limit of credentials.
     #[n(17)]
     TenantCredentialsFull {
         /// The limit.
         #[n(0)]
         limit: u32,
     },
-    /// The region has as many seeds as it may.
+    /// The region has reached its limit of seeds.
     #[n(18)]
     SeedsFull {
         /// The limit.
@@ -318,34 +318,34 @@ pub enum Reject {
     /// There is no such seed.
     #[n(19)]
     SeedNotFound,
-    /// Another seed is active than expected.
+    /// The active seed is not the expected one.
     #[n(20)]
     SeedMoved {
-        /// The active one; [`SeedId::NONE`] when there is none.
+        /// The active seed, or [`SeedId::NONE`].
         #[n(0)]
         active: SeedId,
     },
-    /// The seed cannot be retired: payloads are sealed with it, or the next ones will be.
+    /// The seed cannot be retired, because it is active or payloads use it.
     #[n(21)]
     SeedInUse {
-        /// Payloads that are.
+        /// The number of payloads that use the seed.
         #[n(0)]
         payloads: u64,
-        /// Whether it is the active one.
+        /// Whether the seed is active.
         #[n(1)]
         active: bool,
     },
-    /// The payload is not the expected one any more; nothing to do.
+    /// The payload changed or was deleted after the reseal read it. No retry is needed.
     #[n(22)]
     ResealMissed,
-    /// The node's audit head is further on, or at this sequence with another hash.
+    /// The stored audit head is newer, or has the same sequence number and another hash.
     #[n(23)]
     AuditHeadNotAhead {
-        /// Where it is.
+        /// The stored sequence number.
         #[n(0)]
         sequence: u64,
     },
-    /// The region keeps as many audit heads as it may.
+    /// The region has reached its limit of audit heads.
     #[n(24)]
     AuditHeadsFull {
         /// The limit.
@@ -355,39 +355,39 @@ pub enum Reject {
     /// The pod's name is taken in this namespace.
     #[n(25)]
     PodExists,
-    /// There is no such pod, or it is another life of it.
+    /// The pod does not exist, or has another uid.
     #[n(26)]
     PodNotFound,
-    /// The tenant has as many pods as it may.
+    /// The tenant has reached its quota of pods.
     #[n(27)]
     PodQuotaExceeded {
-        /// Pods of the tenant.
+        /// The tenant's number of pods after the entry.
         #[n(0)]
         used: u32,
-        /// How many it may have.
+        /// The tenant's quota of pods.
         #[n(1)]
         quota: u32,
     },
-    /// The pod, or the machine, is not as it was when its place was decided; nothing to do.
+    /// The pod or machine changed after the scheduler decided. No retry is needed.
     #[n(28)]
     NotPlaced,
-    /// The region has as many machines as it may.
+    /// The region has reached its limit of machines.
     #[n(29)]
     MachinesFull {
         /// The limit.
         #[n(0)]
         limit: u32,
     },
-    /// Another kubelet acts for the machine.
+    /// Another kubelet is active on the machine.
     #[n(30)]
     MachineTaken,
     /// There is no such machine.
     #[n(31)]
     MachineNotFound,
-    /// The request id's time is too far behind the log's, and no request of this id ever ran.
+    /// The request id is too old, and the request certainly never ran.
     #[n(32)]
     RequestLate {
-        /// How old, in milliseconds.
+        /// The request id's age in milliseconds.
         #[n(0)]
         age_ms: i64,
     },
@@ -396,13 +396,13 @@ pub enum Reject {
 /// A secret without its payload.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
 pub struct SecretMeta {
-    /// Where.
+    /// The secret's namespace.
     #[n(0)]
     pub namespace: Namespace,
-    /// Its name.
+    /// The secret's name.
     #[n(1)]
     pub name: SecretName,
-    /// Fixed from create to delete.
+    /// The uid, fixed from create to delete.
     #[n(2)]
     pub uid: Uid,
     /// Labels.
@@ -414,7 +414,7 @@ pub struct SecretMeta {
     /// The region's revision at its last change.
     #[n(5)]
     pub revision: u64,
-    /// +1 only when the payload changes.
+    /// The payload's version, counted from 1.
     #[n(6)]
     pub generation: u64,
     /// The log's time at creation, milliseconds since the Unix epoch.
@@ -426,7 +426,7 @@ pub struct SecretMeta {
     /// Size of the plaintext in bytes.
     #[n(9)]
     pub payload_bytes: u32,
-    /// What the payload tells of itself; `None` for one stored before regions kept it.
+    /// The payload's registries and expiry time; `None` if it was stored below log format 7.
     #[n(10)]
     pub summary: Option<Summary>,
 }

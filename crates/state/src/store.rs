@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 
-/// Something that must stop the node: the state cannot be read or does not make sense.
+/// An error that must stop the node: the state is unreadable or inconsistent.
 #[derive(Debug, thiserror::Error)]
 pub enum Fatal {
-    /// The storage below failed.
+    /// The underlying storage failed.
     #[error("state storage failed")]
     Storage(#[source] Box<dyn std::error::Error + Send + Sync>),
     /// A stored record does not decode, or contradicts another.
@@ -17,7 +17,7 @@ pub enum Fatal {
         /// What is wrong, without the record's content.
         why: &'static str,
     },
-    /// A committed command does not decode.
+    /// A committed command does not decode, or has an impossible index.
     #[error("corrupt command at log index {index}: {why}")]
     Command {
         /// The log index.
@@ -34,14 +34,15 @@ impl Fatal {
     }
 }
 
-/// What a scan calls for each pair; `Break` ends the scan.
+/// The callback of a scan. `Break` ends the scan.
 pub type Visit<'a> = dyn FnMut(&[u8], &[u8]) -> Result<ControlFlow<()>, Fatal> + 'a;
 
 /// An ordered key-value view.
 pub trait Read {
     /// The value at `key`.
     fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, Fatal>;
-    /// Visits the pairs with `from <= key < to` in key order until `visit` breaks.
+    /// Visits the pairs with `from <= key < to` in key order until `visit` breaks. `visit` may call
+    /// `get` and `scan` on the same view.
     fn scan(&self, from: &[u8], to: &[u8], visit: &mut Visit<'_>) -> Result<(), Fatal>;
 }
 

@@ -1,5 +1,5 @@
-//! What the state machine does while the region's clocks are wrong, and afterwards: no request runs twice, and nobody is
-//! refused for longer than the clocks were wrong.
+//! Tests with wrong clocks: no request runs twice, and refusals last no longer than the clocks were
+//! wrong.
 
 #[path = "support/mod.rs"]
 mod support;
@@ -17,7 +17,6 @@ const SECOND: i64 = 1_000;
 const MINUTE: i64 = 60 * SECOND;
 const DAY: i64 = 24 * 60 * MINUTE;
 
-/// A region, and what its nodes' and its clients' clocks show.
 struct Region {
     state: MemoryState,
     index: u64,
@@ -42,14 +41,15 @@ impl Region {
         response
     }
 
-    /// A request that a client made at `made_ms`, proposed at `now_ms`. Each time it runs, it gets another id.
+    /// Applies a request made at `made_ms` and proposed at `now_ms`. Each run reserves a new node
+    /// id.
     fn ask(&mut self, now_ms: i64, made_ms: i64, number: u64) -> Response {
         let kind = CommandKind::ReserveNode { above: 0 };
         let command = command(now_ms, "acme", "olga", request_id(made_ms, number), kind);
         self.apply(&Command { tenant: None, ..command })
     }
 
-    /// What a node asks for itself: both times are its own clock's.
+    /// Applies a node's own command, which takes both times from the node's clock.
     fn anchor(&mut self, now_ms: i64) -> Response {
         let kind = CommandKind::AuditHead { node_id: 1, sequence: self.index + 1, hash: [1; 32] };
         let command = command(now_ms, "acme", "node-1", request_id(now_ms, self.index), kind);
@@ -67,12 +67,12 @@ fn ran(response: &Response) -> bool {
     matches!(response.outcome, Outcome::NodeReserved { .. }) && !response.replayed
 }
 
-/// It is refused, and may have run.
+/// Whether the request was refused and may have run before.
 fn was_too_old(response: &Response) -> bool {
     matches!(response.outcome, Outcome::Rejected(Reject::RequestTooOld { .. }))
 }
 
-/// It is refused, and never ran.
+/// Whether the request was refused and never ran.
 fn was_late(response: &Response) -> bool {
     matches!(response.outcome, Outcome::Rejected(Reject::RequestLate { .. }))
 }
@@ -81,7 +81,8 @@ fn was_late(response: &Response) -> bool {
 fn nodes_a_day_ahead_refuse_clients_only_while_they_are() {
     let mut region = Region::new(CLOCKS_MAY_GO_BACK);
     assert!(ran(&region.ask(EPOCH_MS, EPOCH_MS, 1)));
-    // Most nodes are a day ahead for 100 s, clients are not. Meanwhile the region anchors its audit trail.
+    // Most nodes are a day ahead for 100 s, clients are not. Meanwhile the region anchors its audit
+    // trail.
     for now_ms in (EPOCH_MS..EPOCH_MS + 100 * SECOND).step_by(8_000) {
         assert!(was_late(&region.ask(now_ms + DAY, now_ms, 2)));
         assert_eq!(region.anchor(now_ms + DAY).outcome, Outcome::AuditHeadSet);
@@ -96,7 +97,7 @@ fn nodes_a_day_ahead_refuse_clients_only_while_they_are() {
 fn clocks_of_nodes_and_clients_that_were_a_day_ahead_refuse_nobody_afterwards() {
     let mut region = Region::new(CLOCKS_MAY_GO_BACK);
     assert!(ran(&region.ask(EPOCH_MS, EPOCH_MS, 1)));
-    // Long enough that also requests of the wrong time are forgotten.
+    // The clocks stay wrong until some requests made with the wrong time are evicted.
     let wrong = EPOCH_MS + DAY;
     for (at, now_ms) in (2..).zip((wrong..wrong + 30 * MINUTE).step_by(20_000)) {
         assert!(ran(&region.ask(now_ms, now_ms, at)));
@@ -108,7 +109,7 @@ fn clocks_of_nodes_and_clients_that_were_a_day_ahead_refuse_nobody_afterwards() 
     assert!(region.ask(right, last, 91).replayed, "its caller learns what became of it");
     let never = region.ask(right, last, 92).outcome;
     assert!(matches!(never, Outcome::Rejected(Reject::RequestFromFuture { .. })), "{never:?}");
-    // The wrong time comes: what was forgotten of it does not run again, and new requests do after as long.
+    // Real time reaches the wrong period. Evicted requests stay refused, and new ones run after it.
     assert!(was_too_old(&region.ask(wrong, wrong, 2)));
     let after = wrong + 31 * MINUTE;
     assert!(ran(&region.ask(after, after, 1_001)));
@@ -127,7 +128,7 @@ fn what_was_forgotten_while_clocks_were_ahead_does_not_run_again() {
     assert!(ran(&region.ask(EPOCH_MS + MINUTE, EPOCH_MS + MINUTE, 21)));
 }
 
-/// Under the rules of earlier versions, a node's own command confirmed its own wrong clock.
+/// Below log format 6, a node's own command can move the log time to its wrong clock.
 #[test]
 fn a_region_whose_time_an_earlier_version_moved_is_freed_by_ending_the_upgrade() {
     let mut region = Region::new(5);
@@ -150,7 +151,7 @@ fn ending_an_upgrade_in_good_order_refuses_nobody_and_forgets_nothing() {
     assert!(ran(&region.ask(EPOCH_MS + 2 * SECOND, EPOCH_MS + SECOND, 2)));
 }
 
-/// For so many seconds, the nodes' and the clients' clocks are so much ahead; and every so often a request is repeated.
+/// Length in seconds, the nodes' and the clients' skew in ms, and the number of steps per retry.
 type Period = (i64, i64, i64, usize);
 
 fn period() -> impl Strategy<Value = Period> {
@@ -158,7 +159,7 @@ fn period() -> impl Strategy<Value = Period> {
         prop_oneof![4 => Just(0), 2 => -3_600..3_600_i64, 1 => -200_000..200_000_i64].prop_map(|s| s * SECOND)
     };
     (1..2_400_i64, ahead(), ahead(), 1..9_usize).prop_map(|(length, nodes, clients, every)| {
-        // Mostly both are wrong alike, else little happens.
+        // Usually both have the same skew, because otherwise most requests are refused.
         (length, nodes, if every % 3 == 0 { clients } else { nodes }, every)
     })
 }
@@ -198,7 +199,7 @@ proptest! {
         }
         prop_assert!(runs.values().all(|runs| *runs == 1), "{runs:?}");
         check::check(&region.state).expect("sound");
-        // From here on all clocks are right. Together they refuse no longer than they were wrong, and a minute.
+        // With correct clocks, refusals last at most a minute longer than the clocks were wrong.
         let mut refused_ms = 0;
         let header = Header::read(&region.state).expect("a header");
         for number in 0..5_000_u64 {

@@ -1,5 +1,5 @@
-//! What the state machine does when what is below or before it is wrong: it stops, with the key and the reason, and
-//! never guesses. And what it does when a command is absurd: it answers.
+//! Tests with corrupt storage, invalid log indexes and absurd commands. The first two must stop the
+//! node with a reason. Any command must get an answer.
 
 #[path = "support/mod.rs"]
 mod support;
@@ -42,7 +42,7 @@ fn apply(state: &mut MemoryState, index: u64, command: &Command) -> Result<Respo
     Ok(response)
 }
 
-/// Two secrets, one of them updated, so that there is a key of every kind.
+/// A state with two secrets.
 fn populated() -> MemoryState {
     let mut state = MemoryState::new();
     for number in 1..=2 {
@@ -52,7 +52,7 @@ fn populated() -> MemoryState {
     state
 }
 
-/// [`populated`], with a key of each kind that is no tenant's.
+/// [`populated`], plus credentials, a seed, an audit head and a node id.
 fn populated_with_security() -> MemoryState {
     let mut state = populated();
     let credential = |number: u64, grant| {
@@ -86,7 +86,7 @@ fn populated_with_security() -> MemoryState {
     state
 }
 
-/// A key of each kind that there is because of pods: one that is bound, one that waits.
+/// A state with one bound and one unbound pod, so that every pod table has a key.
 fn populated_with_pods() -> MemoryState {
     let mut state = MemoryState::new();
     let kubelet = NewCredential {
@@ -140,13 +140,14 @@ fn populated_with_pods() -> MemoryState {
 #[test]
 fn the_check_finds_any_key_that_is_lost_changed_or_added() {
     let with_pods = populated_with_pods();
-    // Header; the tenant, and its two requests; the region's, and its one; the kubelet's credential and how many there are.
-    // Two pods, two manifests, events of one, three changes, one bound, one waits, a machine.
+    // Header, tenant, 2 requests, region, 1 request, credential and count, 2 pods, 2 manifests,
+    // events, 3 changes, bound index, unbound index, machine.
     assert_eq!(with_pods.pairs().count(), 1 + 1 + 2 + 1 + 1 + 2 + 2 + 2 + 1 + 3 + 1 + 1 + 1);
     find_any_fault(with_pods);
     let with_security = populated_with_security();
-    // Header, tenant, and for each secret: itself, request, change. The region's requests: their count, and four.
-    // The credential twice, the deleted one; the seed, two counts; the head; what is counted; the ids of nodes.
+    // 8: header, tenant, and record, request and change of both secrets. 5: the region and 4
+    // requests. 3: credential, index, deleted operator. 3: seed, 2 counts. 3: audit head, security,
+    // node ids.
     assert_eq!(with_security.pairs().count(), 8 + 5 + 3 + 3 + 3);
     find_any_fault(with_security);
 }
@@ -164,7 +165,7 @@ fn find_any_fault(state: MemoryState) {
             changed[at].1[byte] ^= 0x01;
             let changed: MemoryState = changed.into_iter().collect();
             let found = check::check(&changed).is_err();
-            // The bounds in the header that are merely loose are no contradiction.
+            // A flipped bit in the header may only loosen a bound, which is still consistent.
             let header = pairs[at].0 == [0x01];
             assert!(found || header, "byte {byte} of {:02x?}", pairs[at].0);
         }
@@ -173,7 +174,7 @@ fn find_any_fault(state: MemoryState) {
     assert!(check::check(&added).is_err());
 }
 
-/// With the digest made to fit, the other invariants still find what does not belong together.
+/// The digest is patched to match, so the other invariants must detect the lost key.
 #[test]
 fn the_check_does_not_live_by_the_digest_alone() {
     for state in [populated_with_security(), populated_with_pods()] {
@@ -185,7 +186,7 @@ fn find_what_is_lost(state: &MemoryState) {
     let pairs: Vec<(Vec<u8>, Vec<u8>)> =
         state.pairs().map(|(key, value)| (key.to_vec(), value.to_vec())).collect();
     let digest = Header::read(state).expect("a header").digest;
-    // Nothing else tells of an audit head, of a pod's events, or which ids nodes had.
+    // No other record refers to audit heads, pod events or node ids.
     for at in (1..pairs.len()).filter(|at| ![0x0d, 0x11, 0x16].contains(&pairs[*at].0[0])) {
         let without: MemoryState = pairs
             .iter()
@@ -239,28 +240,28 @@ fn a_corrupt_record_stops_the_node_with_the_key_and_without_the_content() {
             expect_uid: None,
             expect_revision: None,
         };
-        // For the request's record to be read, the request must be an old one.
+        // Only a retry reads a request's record.
         let number = if ordinal == 0x05 { 1 } else { 9 };
         let command = command(EPOCH_MS, "acme", "alice", request_id(EPOCH_MS, number), delete);
         let error = apply(&mut state, 3, &command).expect_err(what);
         assert!(matches!(error, Fatal::Corrupt { .. }), "{what}: {error}");
         assert!(!format!("{error:?} {error}").contains("hunter2"));
     }
-    // The last byte of a secret is its payload's.
+    // Truncating a secret's record damages its payload.
     let cut: MemoryState = populated()
         .pairs()
         .map(|(key, value)| (key.to_vec(), value[..value.len() - usize::from(key[0] == 0x03)].to_vec()))
         .collect();
     let read = query::payload(&cut, &parse("acme"), &Namespace::default(), &parse("s1"));
     assert!(matches!(read, Err(Fatal::Corrupt { .. })));
-    // A replica must not go on from a half-applied transaction either.
+    // A failed transaction must leave the state unchanged.
     let mut state = populated();
     let before = state.clone();
     assert!(apply(&mut state, 2, &create(7, "s7")).is_err(), "an index that was applied before");
     assert!(state == before);
 }
 
-/// What is merely waiting to be evicted, a tenant's own or others', refuses nobody.
+/// Expired requests that await eviction must not cause refusals.
 #[test]
 fn a_full_table_of_requests_refuses_its_tenant_alone_and_only_while_they_are_young() {
     let mut state = MemoryState::new();
@@ -367,7 +368,6 @@ fn absurd_times_are_answered_and_harm_nothing() {
     assert!(matches!(response.outcome, Outcome::Rejected(Reject::RequestFromFuture { .. })), "{response:?}");
 }
 
-/// Storage that fails: the error reaches the caller as it is.
 #[test]
 fn a_failing_storage_is_fatal() {
     struct Broken;
@@ -403,8 +403,7 @@ fn a_feed_without_changes_has_nothing_too_old() {
     assert_eq!(query::changes(&state, &parse("acme"), 0, 10).expect("readable"), Ok::<_, TooOld>(vec![]));
 }
 
-/// Looking for the oldest change costs far more than reading it. It was done for every change of a tenant whose feed was
-/// full, and took a third of a create's time.
+/// A seek costs far more than a read. One seek per change would take a third of a create's time.
 #[test]
 fn a_full_feed_is_looked_through_once_for_many_changes() {
     struct Counting<'a>(&'a MemoryState, Cell<usize>);
@@ -439,7 +438,7 @@ fn a_full_feed_is_looked_through_once_for_many_changes() {
     };
     let (header, scans) = apply_by(1);
     assert_eq!(scans, 10, "310 changes leave, 31 after each look");
-    // Some transactions drop changes from before them, look again, and drop changes of their own.
+    // Large transactions evict stored changes, scan again, and evict their own changes.
     for batch in [7, 200, 300, 439] {
         assert_eq!(apply_by(batch), (header.clone(), 10), "in batches of {batch}");
     }

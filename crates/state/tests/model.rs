@@ -1,7 +1,7 @@
-//! Holds the state machine against a naive model, command by command, over long random histories; and holds the same
-//! history against itself: one entry a transaction or many, the same answers and the same bytes.
+//! Compares the state machine with a naive model over more than 100,000 random commands. Also
+//! checks that answers and bytes do not depend on how entries are grouped into transactions.
 //!
-//! The histories together have more than 100,000 commands. proptest prints the seed of a failure and shrinks it.
+//! On failure, proptest prints the seed and shrinks the history.
 
 #[path = "support/model.rs"]
 mod model;
@@ -31,7 +31,7 @@ use support::{EPOCH_MS, access_key, labels, parse, payload, seed_id, uid};
 const HISTORIES: u32 = 110;
 const COMMANDS: usize = 1_000;
 
-/// One random step, before it is known which secrets exist: numbers that the test turns into a command.
+/// Random choices that [`command_of`] turns into a command for the current state.
 #[derive(Clone, Debug)]
 struct Step {
     tenant: u8,
@@ -39,22 +39,21 @@ struct Step {
     namespace: u8,
     name: u8,
     method: Method,
-    /// Milliseconds that the proposer's clock moves, mostly on.
+    /// How far the proposer's clock moves, usually forward.
     clock_ms: i64,
     request: Request,
     labels: Option<u8>,
     annotations: Option<u8>,
-    /// `Some`: sealed for the present uid and generation when true, for others when false.
+    /// Whether the payload is sealed for the correct generation, and its size.
     payload: Option<(bool, u32)>,
-    /// The same for preconditions.
+    /// Whether the precondition holds, if there is one.
     expect_uid: Option<bool>,
     expect_revision: Option<bool>,
     quota: u32,
-    /// Whose command it is: a credential's number, or else.
     caller: By,
-    /// The credential that it is about.
+    /// The credential that the command changes.
     credential: u8,
-    /// The seed that it is about or sealed with; `None`: the active one.
+    /// The seed to change or seal with; `None` for the active seed.
     seed: Option<u8>,
 }
 
@@ -96,11 +95,11 @@ enum By {
 /// Which request id a step has.
 #[derive(Clone, Copy, Debug)]
 enum Request {
-    /// A new one, so many milliseconds beside the proposer's clock.
+    /// A new id, with this offset in ms from the proposer's clock.
     New(i64),
-    /// The one of so many steps ago.
+    /// The id from this many steps ago.
     Again(usize),
-    /// The whole step of so many steps ago once more, as a retry does.
+    /// The whole command from this many steps ago.
     Retry(usize),
 }
 
@@ -137,7 +136,7 @@ fn step() -> impl Strategy<Value = Step> {
             Method::DeleteMachine,
         ]),
         1 => Just(Method::Reseal),
-        // Seldom, for each makes the payloads of others stale.
+        // New seeds are rare, because each makes all existing payloads outdated.
         1 => prop_oneof![3 => Just(Method::Reseal), 1 => Just(Method::PutSeed)],
     ];
     let caller = prop_oneof![
@@ -162,7 +161,7 @@ fn step() -> impl Strategy<Value = Step> {
         prop_oneof![8 => 1..64_u32, 1 => 4_000..=4_096_u32, 1 => 4_097..5_000_u32],
     ));
     let expect = || proptest::option::weighted(0.2, prop::bool::weighted(0.7));
-    // Mostly one tenant, so that its feed runs over.
+    // Mostly one tenant, so that its feed overflows.
     let tenant = prop_oneof![6 => Just(0_u8), 1 => Just(1), 1 => Just(2)];
     let place = (tenant, 0..2_u8, 0..2_u8, 0..7_u8);
     (
@@ -248,7 +247,7 @@ fn command_of(step: &Step, at: usize, clock_ms: i64, model: &mut Model, before: 
     let expect_revision = step.expect_revision.map(|right| if right { revision } else { revision + 1 });
     let sealed = |uid, generation, bytes: u32| SealedPayload {
         seed_id,
-        // Some proposers do not tell.
+        // Older proposers send no summary.
         summary: (!at.is_multiple_of(3)).then(|| summary_of(at)),
         ..payload(uid, generation, bytes, bytes as usize + 28)
     };
@@ -270,7 +269,7 @@ fn command_of(step: &Step, at: usize, clock_ms: i64, model: &mut Model, before: 
                 let next = if right { generation + 1 } else { generation };
                 sealed(present_uid, next, bytes)
             }),
-            // A third of those without a payload stand for one that was equal when the node looked.
+            // A third of the updates without a payload claim that it equals the stored one.
             equal_to: (step.payload.is_none() && at.is_multiple_of(3))
                 .then_some((present_uid, generation.saturating_sub(u64::from(at.is_multiple_of(2))))),
             labels: step.labels.map(labels_of),
@@ -281,7 +280,7 @@ fn command_of(step: &Step, at: usize, clock_ms: i64, model: &mut Model, before: 
         Method::Delete => CommandKind::DeleteSecret { namespace, name, expect_uid, expect_revision },
         Method::SetQuota => CommandKind::SetQuota {
             secrets_max: (step.labels != Some(0)).then_some(step.quota),
-            // Few, so that it is met; now and then too many.
+            // Usually small enough to be reached, and sometimes above the limit.
             pods_max: step.labels.map(|_| if step.quota > 12 { step.quota } else { 2 * step.quota }),
         },
         Method::Reseal => {
@@ -302,7 +301,7 @@ fn command_of(step: &Step, at: usize, clock_ms: i64, model: &mut Model, before: 
         method => regions_kind(method, step, active),
     };
     let (caller, principal) = match kind {
-        // Mostly by who may.
+        // Usually choose a caller that has the permission.
         CommandKind::PlacePod { .. } if !step.quota.is_multiple_of(8) => (Caller::Node, principal),
         CommandKind::SetPodStatus { .. } | CommandKind::RegisterMachine { .. }
             if !step.quota.is_multiple_of(4) =>
@@ -402,12 +401,12 @@ fn pods_kind(
     }
 }
 
-/// One of two runs of a kubelet, or one that does not say which it is.
+/// One of two kubelet instances, or `None` for an older kubelet.
 fn run_of(step: &Step) -> Option<Uid> {
     (!step.quota.is_multiple_of(5)).then(|| uid(u64::from(step.quota % 5 == 1)))
 }
 
-/// What credential `number` is for, and whose it is.
+/// The grant and principal of credential `number`.
 fn grant_of(number: u8) -> (Grant, PrincipalName) {
     let tenant = |tenant: &str, roles| Grant::Tenant { tenant: parse(tenant), roles };
     let (grant, principal) = match number {
@@ -422,7 +421,7 @@ fn grant_of(number: u8) -> (Grant, PrincipalName) {
     (grant, parse(principal))
 }
 
-/// Mostly with the principal that the credential has.
+/// The step's caller, usually with the principal that matches its credential.
 fn caller_of(step: &Step, principal: PrincipalName) -> (Caller, PrincipalName) {
     match step.caller {
         By::Insecure => (Caller::Insecure, principal),
@@ -435,10 +434,10 @@ fn caller_of(step: &Step, principal: PrincipalName) -> (Caller, PrincipalName) {
     }
 }
 
-/// A command that is no tenant's.
+/// A region-wide command.
 fn regions_kind(method: Method, step: &Step, active: SeedId) -> CommandKind {
     let access_key_id = access_key(step.credential.into());
-    // Never none: what is wrong with that is no matter of histories.
+    // The model does not cover the invalid id `SeedId::NONE`.
     let seed_id = seed_id(step.seed.unwrap_or(1).max(1));
     match method {
         Method::PutCredential => {
@@ -460,7 +459,7 @@ fn regions_kind(method: Method, step: &Step, active: SeedId) -> CommandKind {
         },
         Method::RetireSeed => CommandKind::RetireSeed { seed_id },
         Method::ReserveNode => CommandKind::ReserveNode { above: step.quota.into() },
-        // What the rules of time are beyond that, `clocks.rs` tests.
+        // `clocks.rs` covers the time rules of newer formats.
         Method::RaiseFormat => CommandKind::RaiseFormat { format: step.quota % CLOCKS_MAY_GO_BACK },
         Method::RegisterMachine => CommandKind::RegisterMachine {
             node_name: parse(if step.namespace == 0 { "m1" } else { "m2" }),
@@ -484,7 +483,7 @@ fn regions_kind(method: Method, step: &Step, active: SeedId) -> CommandKind {
     }
 }
 
-/// Applies commands from `first` on in one transaction, with what the one before left in `cache`.
+/// Applies commands from index `first` in one transaction, and updates `cache`.
 fn transact(
     state: &mut MemoryState,
     cache: &mut Cache,
@@ -500,7 +499,7 @@ fn transact(
     (responses, applied)
 }
 
-/// Everything a query can answer must be what the model says.
+/// Compares the result of every query with the model.
 fn assert_same(state: &MemoryState, model: &Model) {
     let census = check::check(state).expect("a state that holds its invariants");
     let header = Header::read(state).expect("a header");
@@ -673,7 +672,7 @@ proptest! {
             let command = command_of(step, at, clock_ms, &mut model, &commands);
             let index = at as u64 + 1;
             let expected = model.apply(index, &command);
-            // As a node does that starts anew before each entry.
+            // An empty cache, as if the node restarted before each entry.
             let mut cold = Cache::default();
             let (responses, applied) =
                 transact(&mut single, &mut cold, index, std::slice::from_ref(&command));
@@ -698,7 +697,7 @@ proptest! {
         }
         assert_same(&single, &model);
 
-        // The same log on two more replicas that cut it into other transactions and remember what they read.
+        // Two more replicas apply the log in other batches, and keep their caches.
         for mut cuts in [cuts.into_iter().collect::<Vec<_>>(), vec![commands.len()]] {
             let (mut batched, mut cache) = (MemoryState::new(), Cache::default());
             let mut batched_answers = Vec::new();

@@ -1,4 +1,4 @@
-//! How far each node's audit log has come, so that nothing can be cut off its end unnoticed.
+//! Stores the head of each node's audit log, so that truncating a log can be detected.
 
 use pi_types::limits::AUDIT_HEADS_MAX;
 

@@ -1,10 +1,10 @@
-//! Decides again, at a command's place in the log, whether its caller may do what it asks.
+//! Authorizes a command against the state at its position in the log.
 //!
-//! The node decided before it proposed; but a credential may have been disabled, deleted or robbed of a role since. The
-//! table is [`pi_types::authorize`]'s, the record the state's. A refusal here changes nothing at all, not even the log's
-//! time, and is not remembered: a credential that is enabled again can repeat its request.
+//! The proposer has already checked the same table ([`pi_types::authorize`]), but the credential
+//! may since have been disabled or deleted, or lost a role. A refusal here writes nothing and is
+//! not remembered, so the request can be retried once the credential is enabled.
 //!
-//! It comes before idempotency: the stored answer to a request is for a caller that may still make it.
+//! This check runs before idempotency, so a revoked caller cannot fetch a stored answer.
 
 use std::sync::Arc;
 

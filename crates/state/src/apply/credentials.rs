@@ -1,7 +1,8 @@
-//! Credentials: added, changed and deleted by operators; the first one by a node.
+//! Adds, changes and deletes API credentials. A node adds the first operator; operators do the
+//! rest.
 //!
-//! An operator's access key that was deleted stays taken for ever, so that a node's configuration, or a delayed request,
-//! does not bring it back. Others may be put again: whoever could is an operator.
+//! A deleted operator's access key can never be reused, so neither a node's configuration nor a
+//! delayed request restores it. Other keys may be added again, because only an operator can do so.
 
 use pi_types::credential::{AccessKeyId, CredentialRecord, Grant, Roles};
 use pi_types::limits::{CREDENTIALS_MAX, CREDENTIALS_PER_TENANT_MAX};

@@ -1,7 +1,7 @@
-//! The change feeds: the last changes of each tenant's secrets, and of its pods, kept in the state so that every replica, and every
-//! snapshot, tells the same history.
+//! Appends to the change feeds, which hold the last changes of each tenant's secrets and pods.
 //!
-//! It is bounded per tenant and not over all: how far back a tenant can look depends on its own changes only.
+//! Feeds are part of the state, so a watch can resume on any replica. The limit is per tenant, so
+//! one tenant's changes never evict another's history.
 
 use std::borrow::Cow;
 

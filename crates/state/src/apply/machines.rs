@@ -1,11 +1,11 @@
-//! Machines: announced by their kubelets, one of which acts for each; deleted by operators.
+//! Registers and deletes machines, and tracks the active kubelet of each.
 //!
-//! Two kubelets of one machine must never act at the same time. The order of the log says which does: one that announces
-//! itself names the one whose place it takes, and is refused when another has that place by now. Whether that one may lose
-//! it, because it is silent or known to have ended, is its proposer's to know; no beat is in the log.
+//! A machine must never have two active kubelets. A new kubelet names the one that it replaces, and
+//! is refused if a different one is active. The proposer decides whether the old one has timed out
+//! or exited, because heartbeats are not in the log.
 //!
-//! A deleted machine is there until its last pod was released, each by an entry of its own: a tenant's feed takes one change
-//! an entry, and ten thousand pods in one would hold everybody up.
+//! A deleted machine stays until its last pod is released. Each release is a separate entry: a feed
+//! takes one change per entry, and releasing 10,000 pods in one would stall the region.
 
 use pi_types::Labels;
 use pi_types::credential::NodeName;

@@ -1,16 +1,14 @@
-//! Applies committed entries: the only place where the state changes.
+//! Applies committed log entries. No other module changes the state.
 //!
-//! A [`Txn`] takes any number of entries in log order, each of which sees the ones before it, and ends as one batch of
-//! writes. What an entry does is a function of the state and the entry, and so is the answer; how entries are grouped
-//! into transactions makes no difference to either.
+//! A [`Txn`] applies entries in log order and produces one batch of writes. Each entry sees the
+//! earlier ones. Writes and answers must not depend on how entries are grouped into transactions.
 //!
-//! The way of a command, and what each step leaves to the next:
-//! 1. `enter`: the index moves on.
-//! 2. [`authorize`]: whether the caller may, by what the state says of its credential.
-//! 3. [`requests`]: refuse what is too old or from the future; then the log's time moves, what is old is evicted, and
-//!    it is decided whether the request may run or was answered before.
-//! 4. `execute`: the command's handler makes the change, or refuses it ([`refusal`]).
-//! 5. [`requests`] again: remember the answer.
+//! A command passes these steps:
+//! 1. `enter` checks its index and computes its revision.
+//! 2. [`authorize`] checks the caller's credential.
+//! 3. [`requests`] checks the request's time, evicts old requests, and answers a retry.
+//! 4. `execute` runs the handler, which makes the change or refuses it ([`refusal`]).
+//! 5. [`requests`] stores the answer for retries.
 
 mod audit;
 mod authorize;
@@ -41,15 +39,15 @@ use authorize::CachedCaller;
 use refusal::{Handled, Stop, invalid, require};
 use tenants::Tenants;
 
-/// What one transaction hands to the next on the same state, so that it reads less: never part of the state, and of no
-/// effect on it. Begin with [`Cache::default`] after the state was replaced or changed by other means.
+/// Decoded records that one transaction passes to the next, to save reads. The cache never affects
+/// results. Start from [`Cache::default`] after any other change of the state, such as a snapshot.
 #[derive(Debug, Default)]
 pub struct Cache {
     tenants: Tenants,
     callers: BTreeMap<AccessKeyId, CachedCaller>,
 }
 
-/// A batch of committed entries on its way into the state.
+/// A transaction that applies a batch of committed entries.
 pub struct Txn<'a> {
     base: &'a dyn Read,
     overlay: Overlay<'a>,
@@ -59,7 +57,7 @@ pub struct Txn<'a> {
     header_before: Header,
     /// The revision that the current entry gets if it changes something.
     entry_revision: u64,
-    /// The time that this entry's changes are dated with.
+    /// The timestamp for the current entry's changes.
     now_ms: i64,
     /// The last index that was applied or skipped here.
     last_index: Option<u64>,
@@ -70,24 +68,24 @@ pub struct Txn<'a> {
     pods_changed: bool,
 }
 
-/// The end of a transaction.
+/// The result of a transaction.
 #[derive(Debug)]
 pub struct Applied {
-    /// The writes, the header among them.
+    /// The writes, including the header.
     pub ops: Ops,
-    /// Tenants whose feeds, of secrets or of pods, have new events, each once, in order.
+    /// Tenants with new changes in a feed, sorted and unique.
     pub touched: Vec<TenantId>,
-    /// Credentials that were added, changed or deleted, each once, in order.
+    /// Credentials that were added, changed or deleted, sorted and unique.
     pub credentials: Vec<AccessKeyId>,
-    /// Whether seeds were added, removed or wrapped anew.
+    /// Whether seeds were added, removed or rewrapped.
     pub seeds_changed: bool,
-    /// Machines that have a pod more, less or otherwise, each once, in order.
+    /// Machines that changed or whose pods changed, sorted and unique.
     pub machines: Vec<NodeName>,
     /// Whether any pod or machine changed.
     pub pods_changed: bool,
-    /// The header as the writes leave it.
+    /// The header after the writes.
     pub header: Header,
-    /// For the next transaction, once the writes are committed.
+    /// The cache for the next transaction, valid once the writes are committed.
     pub cache: Cache,
 }
 
@@ -97,7 +95,8 @@ impl<'a> Txn<'a> {
         Self::begin_with(base, Cache::default())
     }
 
-    /// The same with what the transaction before it left; between the two the state must have changed by its writes only.
+    /// Begins a transaction with the previous one's cache. Only that transaction's writes may have
+    /// changed the state since.
     pub fn begin_with(base: &'a dyn Read, cache: Cache) -> Result<Txn<'a>, Fatal> {
         let header = Header::read(base)?;
         Ok(Txn {
@@ -118,8 +117,8 @@ impl<'a> Txn<'a> {
         })
     }
 
-    /// Applies the command at a log index. A command that is refused is an answer; an error means that this replica
-    /// must stop, and that the transaction must not be committed.
+    /// Applies the command at a log index. A refusal is a normal response. After an error, the
+    /// replica must stop without committing the transaction.
     pub fn apply(&mut self, index: u64, command: &Command) -> Result<Response, Fatal> {
         self.enter(index)?;
         if self.entry_revision == self.header.revision {
@@ -138,7 +137,7 @@ impl<'a> Txn<'a> {
         Ok(response)
     }
 
-    /// Passes over a blank entry, which changes nothing here. For a membership: [`Txn::members`].
+    /// Skips a blank entry. Membership entries need [`Txn::members`].
     pub fn skip(&mut self, index: u64) -> Result<Response, Fatal> {
         self.enter(index)?;
         Ok(self.respond(Outcome::Blank))
@@ -149,7 +148,7 @@ impl<'a> Txn<'a> {
         self.header.revision
     }
 
-    /// Ends the transaction.
+    /// Ends the transaction and returns the writes for the storage to commit.
     pub fn finish(mut self) -> Result<Applied, Fatal> {
         self.cache.tenants.flush(&mut self.overlay)?;
         self.flush_uses()?;
@@ -171,10 +170,10 @@ impl<'a> Txn<'a> {
         })
     }
 
-    /// Moves on to the entry at `index`.
+    /// Advances to the entry at `index`.
     ///
-    /// An entry from before the last change was applied before, or the log was exchanged under the state: applying it
-    /// would break every promise made with a revision.
+    /// An entry older than the last change was already applied, or belongs to another log. Applying
+    /// it would move the revision backwards.
     fn enter(&mut self, index: u64) -> Result<(), Fatal> {
         let error = |why: &str| Fatal::Command { index, why: why.to_owned() };
         if self.last_index.is_some_and(|last| index <= last) {
@@ -271,8 +270,8 @@ mod tests {
     use crate::memory::MemoryState;
     use crate::query::{self, TooOld};
 
-    /// A restored region counts log indexes from the start again and revisions from its base: they go on upwards, and
-    /// a watch from before must list anew.
+    /// A restored region restarts its log indexes. Revisions must keep increasing, and older
+    /// watches must relist.
     #[test]
     fn a_base_lifts_revisions_above_those_of_an_earlier_life() {
         let base = Header { revision: 1_000, revision_base: 1_000, ..Header::default() };

@@ -1,7 +1,7 @@
-//! Ids for the region's nodes: given out once, used once.
+//! Applies membership entries, reserves node ids and raises the log format.
 //!
-//! Who is a member, the group's own membership says, and nothing here does. Each membership entry uses up the ids in it, so that
-//! an id whose node is gone never comes back.
+//! Raft tracks the current members. The state only records which ids were reserved or used, so that
+//! a removed node's id is never reused.
 
 use pi_types::limits::{AUDIT_HEADS_MAX, NODE_IDS_RESERVED_MAX};
 use pi_types::planted::Bug;
@@ -13,11 +13,12 @@ use crate::{CLOCKS_MAY_GO_BACK, Fatal, Outcome, Response};
 /// Ids are configured as TOML integers, which have a sign.
 const ID_MAX: u64 = i64::MAX as u64;
 
-/// What a group may have written after the state that another one goes on from: five days of 10,000 entries a second.
+/// The revision gap after a restore. It must exceed what the old group wrote after the backup, and
+/// covers five days at 10,000 entries per second.
 const REVISIONS_BETWEEN_GROUPS: u64 = 1 << 32;
 
 impl Txn<'_> {
-    /// Passes over a membership entry, and uses up the ids of its nodes, learners among them.
+    /// Applies a membership entry: marks the ids of its voters and learners as used.
     pub fn members(&mut self, index: u64, ids: impl IntoIterator<Item = u64>) -> Result<Response, Fatal> {
         self.enter(index)?;
         let before = self.overlay.get(NODE_IDS, ())?.unwrap_or_default();
@@ -32,9 +33,10 @@ impl Txn<'_> {
         Ok(self.respond(Outcome::Blank))
     }
 
-    /// Passes over the membership entry with which a new group takes over the state, and moves revisions above all that the former
-    /// group may have given out after this state. The heads of its audit trails go: what the nodes write from now on begins trails of
-    /// its own, and the heads of the former ones are in the backup.
+    /// Applies the first membership entry of a new Raft group that takes over this state.
+    ///
+    /// Revisions jump above any that the old group may have issued. Audit heads are deleted,
+    /// because the new nodes start new trails. The old heads remain in the backup.
     pub fn found_group(&mut self, index: u64, ids: impl IntoIterator<Item = u64>) -> Result<Response, Fatal> {
         self.members(index, ids)?;
         let overflow = || Fatal::Command { index, why: "its revision exceeds 64 bits".to_owned() };
@@ -48,7 +50,8 @@ impl Txn<'_> {
         Ok(self.respond(Outcome::Blank))
     }
 
-    /// Gives out the next id. `above`: a region whose members were never changed has no record of their ids.
+    /// Reserves the next node id. `above` is needed because a region whose members never changed
+    /// has no record of their ids.
     pub(super) fn reserve_node(&mut self, above: u64) -> Handled {
         let mut ids = self.overlay.get(NODE_IDS, ())?.unwrap_or_default();
         let step = u64::from(!Bug::ReusesNodeIds.is_planted());
@@ -64,12 +67,12 @@ impl Txn<'_> {
         Ok(Outcome::NodeReserved { node_id })
     }
 
-    /// Begins with a log format that all of the region's first members read.
+    /// Sets the log format of a new region. All initial members must support it.
     pub fn begin_with_format(&mut self, format: u32) {
         self.header.log_format = self.header.log_format.max(format);
     }
 
-    /// Never lowers it: what the log holds, it holds.
+    /// The format never decreases, because the log may already hold entries that need it.
     pub(super) fn raise_format(&mut self, format: u32) -> Outcome {
         if format >= CLOCKS_MAY_GO_BACK && self.header.log_format < CLOCKS_MAY_GO_BACK {
             self.begin_to_note_forgotten();

@@ -1,4 +1,4 @@
-//! The quotas of a tenant, set by an operator.
+//! Sets a tenant's quotas of secrets and pods, on behalf of an operator.
 
 use pi_types::TenantId;
 use pi_types::limits::{PODS_QUOTA_MAX, SECRETS_QUOTA_MAX};

@@ -1,33 +1,28 @@
-//! Idempotency: which requests may run, what was answered before, and how long that is remembered.
+//! Idempotency: remembers answers by request id, so that no request runs twice.
 //!
-//! A request id carries its own time (UUIDv7), and a command its proposer's clock. The rules depend on these two and the
-//! state only:
-//! - The time to judge by is the log's or the proposer's, whichever is later.
-//! - Older than [`REQUEST_AGE_MS_MAX`] or further ahead than [`REQUEST_AHEAD_MS_MAX`]: refused, whatever is remembered.
-//!   Such a command changes nothing, the log's time included: a proposer's clock counts only when the request's own time
-//!   confirms it.
-//! - Within: remembered, and not evicted before it is too old.
-//! - A request that may have been forgotten ([`Forgotten`]) does not run.
+//! A request id (UUIDv7) contains the client's time, and a command carries the proposer's. The *log
+//! time* is the latest proposer time accepted so far. The *window* reaches from
+//! [`REQUEST_AGE_MS_MAX`] before to [`REQUEST_AHEAD_MS_MAX`] after the later of log time and
+//! proposer time.
 //!
-//! **The log's time goes back** when clocks that were ahead are set right: a request and its proposer agree on a time that
-//! is earlier by more than [`REQUEST_AHEAD_MS_MAX`], and nothing made at that time was forgotten. So wrong clocks refuse
-//! nobody after they were set right, and no request runs twice.
+//! - A request inside the window runs once, and its answer is kept while it is inside. It does not
+//!   run if an earlier answer may have been evicted ([`Forgotten`]).
+//! - A request outside the window changes nothing, so one wrong proposer clock cannot move the log
+//!   time. It gets its stored answer if there is one. Otherwise the refusal shows whether it may
+//!   have run ([`Reject::RequestTooOld`]) or never ran.
+//! - The log time moves back when fast clocks are corrected: client and proposer agree on a time
+//!   more than [`REQUEST_AHEAD_MS_MAX`] earlier, and no request from that time was evicted.
+//! - Commands that are safe to repeat ([`request::target`]) are not remembered, checked or allowed
+//!   to move the log time. A node's own command takes both times from one clock, so they would
+//!   always agree.
 //!
-//! A request outside the window gets its first answer, if it is remembered. Otherwise the refusal says whether it may have run
-//! and been forgotten ([`Reject::RequestTooOld`]) or never ran.
+//! Below log format [`CLOCKS_MAY_GO_BACK`], every command's time is checked, the log time never
+//! moves back, and every request before the window counts as forgotten.
 //!
-//! A command that is not remembered is safe to repeat (see [`request::target`]). Its times are not
-//! checked and do not move the log's time: a node's own command has both times from one clock, so
-//! they would always agree.
-//!
-//! Regions whose log format is below [`CLOCKS_MAY_GO_BACK`] have an earlier version's rules: every command is judged, the
-//! log's time never goes back, and what is older than the window counts as forgotten.
-//!
-//! Eviction is bounded work per entry and faster than growth: an entry adds at most one request and may remove
-//! [`EVICTED_PER_ENTRY`]. It goes over all tenants in order of age, so that also the requests of tenants that never
-//! come back go away. While old requests wait for it, a tenant's full table refuses nothing: what fills it may be what
-//! waits, and all tables together shrink with each entry. The same holds for requests that clocks which ran ahead left in
-//! the future.
+//! An entry adds at most one request and evicts up to [`EVICTED_PER_ENTRY`], oldest first across
+//! all tenants, so idle tenants are cleaned up too. A full table refuses nothing while expired
+//! requests, or those left by fast clocks, await eviction: they may be what fills it, and the total
+//! shrinks with each entry.
 
 use pi_types::limits::{REQUEST_AGE_MS_MAX, REQUEST_AHEAD_MS_MAX, REQUESTS_PER_TENANT_MAX};
 use pi_types::{RequestId, TenantId};
@@ -39,11 +34,11 @@ use crate::keys::{REQUESTS, Range, TENANTS};
 use crate::overlay::Pair;
 use crate::{CLOCKS_MAY_GO_BACK, Command, Fatal, Reject, Response};
 
-/// How many old requests one entry evicts at most: more than the one it may add, few enough to cost little.
+/// The maximum number of requests that one eviction removes. It bounds the work per entry.
 const EVICTED_PER_ENTRY: usize = 8;
 
-/// How much too old the oldest request must be before eviction starts, in milliseconds. On a busy region a lot is then
-/// old at once, so that it looks once for every [`EVICTED_PER_ENTRY`] it evicts and not for each.
+/// How long the oldest request must have been expired before eviction starts. The delay lets a busy
+/// region evict [`EVICTED_PER_ENTRY`] requests per scan instead of one.
 const EVICTION_SLACK_MS: i64 = 1_000;
 
 /// No remembered request has this id: a UUIDv7 is never all ones.
@@ -127,10 +122,12 @@ impl Txn<'_> {
         }))
     }
 
-    /// From here on it is noted what is forgotten. Under the former rules that was everything before the window.
+    /// Starts tracking forgotten requests when the log format is raised. Under the older format,
+    /// every request before the window may have been evicted.
     ///
-    /// Where clocks that ran ahead had moved the log's time, it is everything up to now, with what clients may be ahead.
-    /// Their own requests from that time, which the region may have forgotten, are out of reach until that time comes.
+    /// If fast clocks had advanced the log time, it is reset, and every request up to the end of
+    /// the current window counts as forgotten. Requests made by the fast clocks may have been
+    /// evicted too; they are refused as too far ahead until their time arrives.
     pub(super) fn begin_to_note_forgotten(&mut self) {
         let header = &mut self.header;
         let is_ahead = header.log_time_ms.saturating_sub(self.now_ms) > REQUEST_AHEAD_MS_MAX;

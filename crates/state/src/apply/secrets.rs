@@ -1,6 +1,7 @@
-//! Create, update and delete a secret: every check that must hold whatever races, and the change itself.
+//! Creates, updates, deletes and reseals secrets.
 //!
-//! The node checks most of this before it proposes, as a courtesy; what counts is what is decided here.
+//! The checks here are authoritative, because they run in log order. The proposer repeats most of
+//! them only to fail early.
 
 use pi_types::limits::{PAYLOAD_BYTES_MAX, SEAL_OVERHEAD_BYTES_MAX};
 use pi_types::planted::Bug;

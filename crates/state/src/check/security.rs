@@ -1,4 +1,4 @@
-//! Credentials, seeds, audit heads and the ids of nodes against their indexes and counts.
+//! Checks credentials, seeds, audit heads and node ids against their indexes and counts.
 
 use std::collections::BTreeMap;
 

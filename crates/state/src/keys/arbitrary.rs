@@ -1,5 +1,5 @@
-//! Random names, ids and secrets for the round-trip tests. Names are short and of few letters, so that some are equal
-//! and some are prefixes of others.
+//! Proptest strategies for keys and records. Names are short and use few letters, so that some are
+//! equal and some are prefixes of others.
 
 use pi_types::credential::{AccessKeyId, CredentialRecord, Grant, NodeName, PublicKey, Roles};
 use pi_types::docker_config::Summary;
@@ -24,7 +24,6 @@ pub(crate) fn scope() -> impl Strategy<Value = Option<TenantId>> {
     proptest::option::of(tenant())
 }
 
-/// Now and then [`SeedId::NONE`].
 pub(crate) fn seed_id() -> impl Strategy<Value = SeedId> {
     prop_oneof![1 => Just(SeedId::NONE), 4 => any::<[u8; 16]>().prop_map(SeedId::from_bytes)]
 }

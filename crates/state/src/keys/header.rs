@@ -7,37 +7,39 @@ use crate::codec;
 use crate::forgotten::Forgotten;
 use crate::store::{Fatal, Read};
 
-/// The only key of its kind.
 pub(crate) const KEY: &[u8] = &[0x01];
 
-/// What holds for the whole state.
+/// Metadata of the whole state.
 ///
 /// - `revision` never decreases.
-/// - `revision >= revision_base`: a restore moves both to the new base at once, so that a list after it gives a
-///   revision to watch from.
-/// - `digest` covers every key of the state machine but the header's own.
+/// - `revision >= revision_base`. A restore raises both together, so that a list after it returns a
+///   revision that can be watched.
+/// - `digest` covers every pair except the header.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
 pub struct Header {
-    /// `revision_base` + the log index of the last entry that changed something a user sees; 0 before the first.
+    /// `revision_base` + the log index of the last entry that changed something a user sees; 0
+    /// before the first.
     #[n(0)]
     pub revision: u64,
-    /// Added to log indexes to make revisions; moves up when the region is restored into a new group.
+    /// Added to log indexes to make revisions; moves up when the region is restored into a new
+    /// group.
     #[n(1)]
     pub revision_base: u64,
-    /// The time by which requests are judged, milliseconds since the Unix epoch: see [`crate::apply::requests`].
+    /// The time that request ids are checked against, in milliseconds since the Unix epoch. See
+    /// `apply/requests.rs`.
     #[n(2)]
     pub log_time_ms: i64,
     /// The digest of the state; it finds divergence, not tampering.
     #[cbor(n(3), with = "minicbor::bytes")]
     pub digest: [u8; 16],
-    /// The latest format of commands that the log may hold: every node reads it since an upgrade was ended. 0 before the first.
+    /// The newest command format allowed in the log, which every node supports; 0 if never set.
     #[cbor(n(5), with = "codec::optional", has_nil)]
     pub log_format: u32,
-    /// No remembered request has an id below this one. Where eviction starts to look, so that it neither looks when
-    /// nothing can be old nor wades through what it deleted before.
+    /// A lower bound of all remembered request ids. It lets eviction skip its scan when nothing has
+    /// expired, and avoid the tombstones of earlier evictions.
     #[cbor(n(4), with = "minicbor::bytes")]
     pub(crate) requests_from: [u8; 16],
-    /// When the requests were made that are remembered no longer. Kept from log format 6 on.
+    /// The time spans of evicted requests. Tracked from log format 6 on.
     #[cbor(n(6), with = "codec::optional", has_nil)]
     pub(crate) forgotten: Forgotten,
 }

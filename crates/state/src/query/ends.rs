@@ -1,4 +1,4 @@
-//! When the credentials in secrets end, as far as they tell.
+//! Reads the known expiry times of the credentials in secrets, for metrics.
 
 use pi_types::TenantId;
 
@@ -6,28 +6,28 @@ use crate::keys::tenant::Feed;
 use crate::keys::{SECRETS, TENANTS, secret};
 use crate::store::{Fatal, Read};
 
-/// When the credentials of a tenant's secrets end.
+/// The expiry times of one tenant's secrets.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TenantEnds {
-    /// Whose.
+    /// The owner.
     pub tenant: TenantId,
     /// The region's revision when a secret of the tenant last changed.
     pub revision: u64,
-    /// Of the secrets that tell it, in the order of namespace and name.
+    /// One item per secret with a known expiry time, ordered by namespace and name.
     pub ends: Vec<End>,
 }
 
-/// When the first credential of a secret ends.
+/// The earliest expiry among a secret's credentials.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct End {
     /// When the secret last changed, in milliseconds since 1970.
     pub since_ms: i64,
-    /// When the credential ends.
+    /// When the credential expires, in milliseconds since 1970.
     pub end_ms: i64,
 }
 
-/// Of each tenant whose secrets changed after a revision; 0: of all. Reads the record of every tenant, and the secrets of
-/// those.
+/// The expiry times of each tenant whose secrets changed after `after_revision`. Reads every
+/// tenant's record, and all secrets of the changed tenants.
 pub fn ends(state: &dyn Read, after_revision: u64) -> Result<Vec<TenantEnds>, Fatal> {
     TENANTS.all().take(state, usize::MAX, |key, value| {
         let revision = TENANTS.decode(key, value)?.bounds(Feed::Secrets).last;

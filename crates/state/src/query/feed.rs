@@ -11,22 +11,22 @@ use crate::{Fatal, Header, PodMeta, Read, SecretMeta};
 /// One change of a secret.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Change {
-    /// The region's revision of the change. Of a deletion it is greater than `secret.revision`.
+    /// The revision of the change. For a deletion it is greater than `secret.revision`.
     pub revision: u64,
-    /// What happened.
+    /// The kind of change.
     pub kind: ChangeKind,
-    /// The secret after the change; of a deletion, before it.
+    /// The secret after the change, or before its deletion.
     pub secret: SecretMeta,
 }
 
 /// One change of a pod.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PodChange {
-    /// The region's revision of the change. Of a deletion it is greater than `pod.revision`.
+    /// The revision of the change. For a deletion it is greater than `pod.revision`.
     pub revision: u64,
-    /// What happened.
+    /// The kind of change.
     pub kind: ChangeKind,
-    /// The pod after the change; of a deletion, before it.
+    /// The pod after the change, or before its deletion.
     pub pod: PodMeta,
 }
 

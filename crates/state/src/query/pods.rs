@@ -1,4 +1,4 @@
-//! What can be read of pods and machines; and what the node authorizer asks.
+//! Reads of pods and machines, including those that authorize kubelets.
 
 use std::cell::Cell;
 
@@ -21,7 +21,7 @@ pub type PodPlace = Place<PodName>;
 /// A pod with its full name.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct BoundPod {
-    /// Where it is.
+    /// The pod's tenant, namespace and name.
     pub place: PodPlace,
     /// The pod.
     pub pod: PodMeta,
@@ -116,20 +116,20 @@ pub fn machines(state: &dyn Read, after: Option<&NodeName>, limit: usize) -> Res
     MACHINES.after(after).take(state, limit, |key, value| MACHINES.decode(key, value).map(Some))
 }
 
-/// What the node authorizer must know, from one view of the state. A state that cannot be read denies; [`Self::finish`]
-/// says so.
+/// Looks up pods in one view of the state, to authorize a kubelet. A read error denies access, and
+/// [`Self::finish`] returns it.
 pub struct NodePods<'a> {
     state: &'a dyn Read,
     failed: Cell<Option<Fatal>>,
 }
 
 impl<'a> NodePods<'a> {
-    /// Answers from this view.
+    /// Wraps a view of the state.
     pub fn new(state: &'a dyn Read) -> Self {
         Self { state, failed: Cell::new(None) }
     }
 
-    /// Whether every question could be answered.
+    /// Returns the error if any lookup failed.
     pub fn finish(self) -> Result<(), Fatal> {
         self.failed.into_inner().map_or(Ok(()), Err)
     }

@@ -9,38 +9,38 @@ use crate::keys::{
 };
 use crate::{Fatal, Read, WrappedSeed};
 
-/// Which credentials to list, in the order of access keys.
+/// Selects a page of credentials, ordered by access key.
 #[derive(Clone, Copy, Debug)]
 pub struct CredentialsQuery<'a> {
-    /// Only this tenant's; `None`: all, kubelets' and operators' among them.
+    /// Filters by tenant. `None` lists all credentials, including kubelets and operators.
     pub tenant: Option<&'a TenantId>,
-    /// Only those behind this one: the last one of the page before.
+    /// The last access key of the previous page.
     pub after: Option<&'a AccessKeyId>,
-    /// At most so many.
+    /// The maximum number of items.
     pub limit: usize,
 }
 
 /// The region's seeds.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Seeds {
-    /// The one to seal with; `None` when there is none.
+    /// The seed for new payloads, if the region has one.
     pub active: Option<SeedId>,
-    /// All of them, in the order of ids.
+    /// All seeds, ordered by id.
     pub seeds: Vec<Seed>,
-    /// Payloads that are not encrypted.
+    /// The number of unencrypted payloads.
     pub unsealed: u64,
 }
 
-/// A seed.
+/// A seed, from which payload keys are derived.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Seed {
-    /// Its id.
+    /// The seed's id.
     pub id: SeedId,
-    /// As the KMS wrapped it.
+    /// The seed, encrypted by the KMS.
     pub wrapped: WrappedSeed,
     /// The log's time when it was added, in milliseconds since 1970.
     pub created_ms: i64,
-    /// Payloads that are sealed with it.
+    /// The number of payloads that are sealed with the seed.
     pub payloads: u64,
 }
 

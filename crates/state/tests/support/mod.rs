@@ -1,4 +1,4 @@
-//! What the tests of the state machine share: ids that are numbers, commands with defaults, answers as text.
+//! Shared test helpers: numbered ids, commands with defaults, and one-line formatting of answers.
 #![expect(dead_code, reason = "every test binary compiles this file and uses a part of it")]
 
 use pi_state::query::{Change, ChangeKind};
@@ -12,7 +12,6 @@ use pi_types::{Labels, PrincipalName, RequestId, SeedId, TenantId, Uid};
 /// The time that scripts count from.
 pub const EPOCH_MS: i64 = 1_700_000_000_000;
 
-/// A request id of a time and a number.
 pub fn request_id(time_ms: i64, number: u64) -> RequestId {
     let mut bytes = [0; 16];
     bytes[..6].copy_from_slice(&time_ms.to_be_bytes()[2..]);
@@ -22,27 +21,25 @@ pub fn request_id(time_ms: i64, number: u64) -> RequestId {
     RequestId::from_bytes(&bytes).expect("a UUIDv7")
 }
 
-/// The uid that is a number.
 pub fn uid(number: u64) -> Uid {
     let mut bytes = [0; 16];
     bytes[8..].copy_from_slice(&number.to_be_bytes());
     Uid::from_bytes(bytes)
 }
 
-/// The number that a uid is.
+/// The inverse of [`uid`].
 pub fn uid_number(uid: Uid) -> u64 {
     let (_, low) = uid.as_bytes().split_last_chunk::<8>().expect("16 bytes");
     u64::from_be_bytes(*low)
 }
 
-/// A payload of a size, "sealed" by appending a tag.
+/// A fake sealed payload, whose bytes depend on uid and generation.
 pub fn payload(uid: Uid, generation: u64, plaintext_bytes: u32, sealed_bytes: usize) -> SealedPayload {
     let fill = (uid_number(uid) as u8) ^ (generation as u8);
     let sealed = vec![fill; sealed_bytes];
     SealedPayload { sealed, plaintext_bytes, uid, generation, seed_id: SeedId::NONE, summary: None }
 }
 
-/// The access key that is a number.
 pub fn access_key(number: u64) -> AccessKeyId {
     let mut random = [0; 20];
     let mut rest = number;
@@ -53,20 +50,20 @@ pub fn access_key(number: u64) -> AccessKeyId {
     AccessKeyId::from_random(random)
 }
 
-/// The number that an access key is.
+/// The inverse of [`access_key`].
 pub fn access_key_number(id: &AccessKeyId) -> u64 {
     let digit = |char: u8| b"ABCDEFGHIJKLMNOPQRSTUVWXYZ234567".iter().position(|digit| *digit == char);
     id.as_str()[4..].bytes().fold(0, |number, char| number * 32 + digit(char).expect("base32") as u64)
 }
 
-/// The seed's id that is a number; 0 is [`SeedId::NONE`].
+/// Number 0 gives [`SeedId::NONE`].
 pub fn seed_id(number: u8) -> SeedId {
     let mut bytes = [0; 16];
     bytes[15] = number;
     SeedId::from_bytes(bytes)
 }
 
-/// The number that a seed's id is.
+/// The inverse of [`seed_id`].
 pub fn seed_number(id: SeedId) -> u8 {
     id.as_bytes()[15]
 }
@@ -80,7 +77,6 @@ pub fn labels(pairs: &[(&str, &str)]) -> Labels {
     Labels::from_map(map).expect("valid labels")
 }
 
-/// A command of `acme`'s `alice`, or of others.
 pub fn command(
     time_ms: i64,
     tenant: &str,
@@ -92,7 +88,6 @@ pub fn command(
     Command { time_ms, tenant: Some(tenant), principal, caller: Caller::Insecure, request_id, kind }
 }
 
-/// An answer on one line.
 pub fn show(response: &Response) -> String {
     let replayed = if response.replayed { " (replayed)" } else { "" };
     format!("@{} {}{replayed}", response.revision, show_outcome(&response.outcome))
@@ -146,7 +141,6 @@ fn show_outcome(outcome: &Outcome) -> String {
     }
 }
 
-/// A pod on one line.
 pub fn show_pod(pod: &PodMeta) -> String {
     let mut text = format!(
         "{}/{} uid={} revision={} bytes={} times={}..{} {}",
@@ -175,7 +169,6 @@ pub fn show_pod(pod: &PodMeta) -> String {
     text
 }
 
-/// A machine on one line.
 pub fn show_machine(machine: &MachineMeta) -> String {
     let labels: Vec<String> = machine.labels.iter().map(|(key, value)| format!("{key}:{value}")).collect();
     let (name, pods, room) = (&machine.name, machine.pods, machine.pods_max);
@@ -190,7 +183,6 @@ pub fn show_machine(machine: &MachineMeta) -> String {
     text
 }
 
-/// An event on one line.
 pub fn show_event(event: &Event) -> String {
     format!(
         "{} {} {:?} from {} times={}..{} count={}",
@@ -204,7 +196,6 @@ pub fn show_event(event: &Event) -> String {
     )
 }
 
-/// A credential on one line.
 pub fn show_credential(credential: &CredentialRecord) -> String {
     let grant = match &credential.grant {
         Grant::Tenant { tenant, roles } => format!("tenant={tenant} roles={roles}"),
@@ -230,7 +221,7 @@ fn show_reject(reject: &Reject) -> String {
     }
 }
 
-/// A secret on one line; times are relative to the epoch of the scripts.
+/// Times are relative to [`EPOCH_MS`].
 pub fn show_secret(secret: &SecretMeta) -> String {
     let mut text = format!(
         "{}/{} uid={} revision={} generation={} bytes={} times={}..{}",
@@ -258,7 +249,6 @@ pub fn show_secret(secret: &SecretMeta) -> String {
     text
 }
 
-/// A change on one line.
 pub fn show_change(change: &Change) -> String {
     let kind = match change.kind {
         ChangeKind::Created => "created",

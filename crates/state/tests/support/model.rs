@@ -1,5 +1,5 @@
-//! A second, naive implementation of what the state machine promises: plain maps, nothing incremental, nothing evicted
-//! but by looking at everything. It shares the answers' types with the real one and no logic.
+//! A naive reference implementation of the state machine, with plain maps and no indexes or caches.
+//! It shares types with the real one, but no logic.
 
 mod model_pods;
 
@@ -12,7 +12,6 @@ use pi_types::{Namespace, RequestId, SecretName, SeedId, TenantId};
 
 type Name = (Namespace, SecretName);
 
-/// One tenant of the model.
 #[derive(Default)]
 pub struct Tenant {
     pub secrets: BTreeMap<Name, (SecretMeta, SealedPayload)>,
@@ -22,7 +21,7 @@ pub struct Tenant {
     /// The revision of the last change that fell out of the feed.
     pub forgotten: u64,
     pub pods: model_pods::Pods,
-    /// By request and principal: what was asked, and the answer.
+    /// The target and answer of each request, by id and principal.
     pub requests: BTreeMap<(RequestId, String), (String, Response)>,
 }
 
@@ -36,13 +35,13 @@ impl Tenant {
     }
 }
 
-/// The whole region. Under the empty name, the requests that are no tenant's.
+/// The whole region. The tenant with the empty name holds the region-wide requests.
 #[derive(Default)]
 pub struct Model {
     pub tenants: BTreeMap<String, Tenant>,
     pub credentials: BTreeMap<AccessKeyId, CredentialRecord>,
     pub deleted: BTreeSet<AccessKeyId>,
-    /// Wrapped, and when they were added.
+    /// The wrapped form and creation time of each seed.
     pub seeds: BTreeMap<SeedId, (Vec<u8>, i64)>,
     pub active_seed: Option<SeedId>,
     /// Sequence, hash and time by node.
@@ -447,12 +446,12 @@ fn remember_change(tenant: &mut Tenant, revision: u64, outcome: &Outcome) {
 
 fn refuse_payload(payload: &SealedPayload) -> Option<Reject> {
     let bytes = payload.plaintext_bytes;
-    // The commands of the test have no other bad payload than one that is too large.
+    // The only invalid payloads that the test generates are oversized ones.
     assert!(bytes > 0 && payload.sealed.len() <= bytes as usize + 512);
     (bytes > 4_096).then_some(Reject::PayloadTooLarge { bytes })
 }
 
-/// What a request was for; `None` for what is not remembered.
+/// The request's method and object; `None` if its answer is not remembered.
 fn asked(kind: &CommandKind) -> Option<String> {
     Some(match kind {
         CommandKind::CreateSecret { namespace, name, .. } => format!("create {namespace}/{name}"),

@@ -1,4 +1,4 @@
-//! The naive model's pods and machines: nothing is indexed or counted, everything is looked for.
+//! Pods and machines in the reference model, which scans instead of keeping indexes and counts.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -18,7 +18,7 @@ pub struct Pods {
     pub forgotten: u64,
 }
 
-/// What is kept of a machine; how many pods it has is counted.
+/// A machine without its pod count, which is computed on demand.
 pub struct Machine {
     labels: Labels,
     pods_max: u32,
@@ -135,7 +135,7 @@ impl Model {
         Outcome::MachineDeleted { machine: before }
     }
 
-    /// Those that are deleted and have no pods.
+    /// Removes deleted machines that have no pods.
     fn forget_machines(&mut self) {
         let gone = |machine: &MachineMeta| machine.deleted_ms.is_some() && machine.pods == 0;
         let gone: Vec<MachineMeta> = self.machines().filter(gone).collect();
@@ -144,7 +144,7 @@ impl Model {
         }
     }
 
-    /// `None` for what is not about pods.
+    /// Returns `None` if the command is not about a pod.
     pub(super) fn decide_pods(
         &mut self,
         index: u64,

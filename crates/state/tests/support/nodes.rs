@@ -1,6 +1,8 @@
-//! The part of the scripts' language that is about the region's own nodes.
+//! Script commands for the region's nodes.
 //!
-//! `reserve N` gives out an id above N; `members 1,2` is a membership entry, in a transaction of its own. Question: `node_ids`.
+//! - `reserve N` reserves an id above N.
+//! - `members 1,2` applies a membership entry in its own transaction.
+//! - `node_ids` shows the highest and the reserved ids.
 
 use super::*;
 

@@ -1,15 +1,19 @@
-//! The part of the scripts' language that is about pods and machines.
+//! Script commands for pods and machines.
 //!
-//! - `pod NAME secrets=a,b selector=k:v labels=k:v bytes=N containers=N uid=N`, `delete_pod NAME expect_uid=N`
-//! - `machine NAME labels=k:v room=N`; `run=N instead_of=N`: of that run of its kubelet; `delete_machine NAME`
-//! - the leader's: `bind NAME to=MACHINE`, `pending NAME why=TEXT`, `lost NAME on=MACHINE`, `release NAME from=MACHINE`,
-//!   each of the present uid or `uid=N`, by the node unless `by=` says otherwise
-//! - a kubelet's: `status NAME phase=P reason=R message=M conditions=Kind:True,… waits=CONTAINER:REASON,…
-//!   event=REASON:MESSAGE run=N`, likewise
+//! - Users: `pod NAME secrets=a,b selector=k:v labels=k:v bytes=N containers=N uid=N` and
+//!   `delete_pod NAME expect_uid=N`. `fill_pods N` creates N pods.
+//! - Machines: `machine NAME labels=k:v room=N` and `delete_machine NAME`. `run=N instead_of=N`
+//!   name the kubelet instance and the one that it replaces.
+//! - Scheduler: `bind NAME to=MACHINE`, `pending NAME why=TEXT`, `lost NAME on=MACHINE` and
+//!   `release NAME from=MACHINE`. They default to `by=node`.
+//! - Kubelets: `status NAME phase=P reason=R message=M`, with `conditions=Kind:True,…`,
+//!   `waits=CONTAINER:REASON,…`, `event=REASON:MESSAGE` and `run=N`.
 //!
-//! `fill_pods N` creates N pods. Questions: `get_pod NAME`, `events NAME`, `list_pods`, `pod_usage`,
-//! `pod_changes after=N`, `machines`, `pods_of MACHINE`, `unbound`,
-//! `may MACHINE uid=N secret=NAME`: what the node authorizer is told.
+//! Scheduler and kubelet commands use the pod's current uid unless `uid=N` is given.
+//!
+//! Queries: `get_pod NAME`, `events NAME`, `list_pods`, `pod_usage`, `pod_changes after=N`,
+//! `machines`, `pods_of MACHINE` and `unbound`. `may MACHINE uid=N secret=NAME` shows the lookups
+//! that authorize a kubelet.
 
 use pi_state::query::{NodePods, PodListQuery};
 use pi_state::{NewKubelet, NewPod, Placement, PodReport};
@@ -21,11 +25,10 @@ use pi_types::{PodName, SecretName, Uid};
 use super::*;
 use crate::support::{show_event, show_machine, show_pod};
 
-/// The lines that are commands.
+/// The script commands that become log entries.
 pub const VERBS: [&str; 9] =
     ["pod", "delete_pod", "machine", "delete_machine", "bind", "pending", "lost", "release", "status"];
 
-/// Where a pod is.
 struct PodPlace {
     tenant: TenantId,
     namespace: Namespace,

@@ -1,28 +1,31 @@
-//! The language of the scripts.
+//! The interpreter for `tests/scripts`. It checks all invariants after every transaction.
 //!
-//! Changes, each its own transaction unless between `begin` and `commit`:
-//! - `create NAME`, `update NAME`, `delete NAME`, `quota N pods=N` (one of them will do), `blank`
-//! - who: `tenant=acme ns=default principal=alice by=insecure`; `by=node` or `by=KEY`, a credential's number
-//! - `req=LABEL`: the request id of that label, made at the time of its first use or at `req_at=MS`; without it a new
-//!   one each time
-//! - `size=BYTES sealed=BYTES uid=N generation=N`: the payload; `create` has one of 10 bytes by default, `update` has
-//!   one only with `size=`, for the present uid and next generation by default; `seed=N` for the seed, 0 is none
-//! - `registries=a,b ends=MS`: what the payload tells of itself; without the first nothing is kept
-//! - `labels=a:b,c:d annotations=…` (`labels=` for none), `expect_uid=N expect_revision=N`
+//! Each change is its own transaction, except between `begin` and `commit`:
+//! - Secrets: `create NAME`, `update NAME`, `delete NAME`, `quota [N] [pods=N]`.
+//! - Credentials: `credential KEY` with `tenant=acme roles=admin`, `kubelet=NODE` or
+//!   `operator=true`, and optionally `name=` and `public=N`. Also `disable KEY`, `enable KEY`,
+//!   `roles KEY ROLES` and `forget KEY`.
+//! - Seeds: `seed N expect=M bytes=N`, `retire N`, `reseal NAME from=N to=M`.
+//! - Others: `blank`, `head NODE sequence=N hash=N`, and those in `pods.rs` and `nodes.rs`.
+//! - Bulk: `fill N` sends N deletes of a missing secret, and `fill_credentials N` adds N
+//!   credentials. Both count the answers.
 //!
-//! - credentials: `credential KEY tenant=acme roles=admin`, `… kubelet=NODE`, `… operator=true`, each with `name=` and
-//!   `public=N`; `disable KEY`, `enable KEY`, `roles KEY ROLES`, `forget KEY`
-//! - `seed N expect=M bytes=N`, `retire N`, `reseal NAME from=N to=M` for the present uid and generation by default,
-//!   `head NODE sequence=N hash=N`
-//! - pods and machines: see `pods.rs`; the region's nodes: `nodes.rs`
+//! Options:
+//! - `tenant=acme ns=default principal=alice by=insecure` are the defaults. `by` may also be `node`
+//!   or a credential's number.
+//! - `req=LABEL` reuses a request id, which is dated at its first use or at `req_at=MS`.
+//! - `size=BYTES sealed=BYTES uid=N generation=N seed=N` describe the payload. By default it has
+//!   the correct uid and generation, and seed 0 (unencrypted). Without `size`, a create has 10
+//!   bytes and an update has no payload.
+//! - `registries=a,b [ends=MS]` add a payload summary.
+//! - `labels=a:b,c:d annotations=…` set metadata; `labels=` clears it.
+//! - `expect_uid=N expect_revision=N` are preconditions.
 //!
-//! Time: `at MS` sets the proposer's clock.
-//! `fill N` runs N deletes of a secret that does not exist, each under a new request id, and counts the answers.
-//! `fill_credentials N` puts N credentials of a tenant and counts the answers.
-//! Questions: `get NAME`, `payload NAME`, `list`, `usage`, `changes after=N`, `remembered`, `header`,
-//! `credentials tenant=T after=KEY limit=N`, `was_deleted KEY`, `seeds`, `sealed_otherwise N look_at=N`, `heads`.
+//! `at MS` sets the proposer's clock.
 //!
-//! Behind every transaction the whole state is checked against its invariants.
+//! Queries: `get NAME`, `payload NAME`, `list`, `usage`, `changes after=N`, `remembered`, `header`,
+//! `credentials tenant=T after=KEY limit=N`, `was_deleted KEY`, `seeds`,
+//! `sealed_otherwise N look_at=N`, `heads`.
 
 mod nodes;
 mod pods;
@@ -62,7 +65,7 @@ pub struct Script {
     batch: Option<Vec<Option<Command>>>,
 }
 
-/// Whose secret a line is about.
+/// A secret's full name.
 struct Place {
     tenant: TenantId,
     namespace: Namespace,
@@ -438,7 +441,7 @@ impl Script {
     }
 }
 
-/// Whose command a line is, and on whose authority.
+/// Parses `principal=` and `by=`.
 fn who(args: &mut ArgumentConsumer<'_>, otherwise: Caller) -> Result<(PrincipalName, Caller)> {
     let principal = parse(args.take_key("principal").unwrap_or("alice"));
     let caller = match args.take_key("by") {
@@ -454,7 +457,7 @@ fn seed_of(args: &mut ArgumentConsumer<'_>, key: &str) -> Result<SeedId> {
     Ok(seed_id(args.take_key(key).unwrap_or("0").parse()?))
 }
 
-/// The commands that are no tenant's.
+/// Parses a region-wide command.
 fn regions_kind(method: &str, args: &mut ArgumentConsumer<'_>) -> Result<CommandKind> {
     let number: u64 = args.next_pos().ok_or("a number is missing")?.parse()?;
     let access_key_id = access_key(number);
