@@ -1,17 +1,15 @@
-//! Who may do what: one pure table of (caller, action, resource), deny by default.
+//! The permission table: a pure function of caller, action and resource that denies by default.
 //!
-//! Responsible for the decision and nothing else: no IO, no clock, no policy of its own. Who the caller is was proven before
-//! (`pi_auth::jwt`, `pi_auth::tls`); which pods run where, the replicated state knows and tells through [`Pods`]. The same
-//! function decides in the service (reads, and writes before they are proposed) and in `apply` (writes, again).
+//! `pi-auth` authenticates the caller first, and the replicated state supplies pod bindings through
+//! [`Pods`]. Services check every request here, and the state machine rechecks writes at apply.
 //!
-//! The decision never depends on whether the resource exists, nor on another tenant's data: a refusal tells nothing but
-//! what the caller's own credential says. [`Decision::DenyAsAbsent`] is for what belongs to another tenant: the answer
-//! must be the one for a thing that does not exist.
+//! A decision never depends on whether the resource exists or on another tenant's data, so a
+//! refusal reveals neither. Another tenant's resource gets [`Decision::DenyAsAbsent`].
 //!
-//! The whole table is written out in `authorize/table.txt`, which a test compares with what [`decide`] says.
+//! `authorize/table.txt` lists every decision, and a test compares it with [`decide`].
 //!
-//! **Invariant:** an operator, a gateway and a node never touch a tenant's secret; a kubelet accesses only what pods
-//! bound to it name; nobody reaches another tenant.
+//! **Invariant:** operators, gateways and nodes have no permission for secrets. A kubelet accesses
+//! only the secrets that its pods name. A tenant never reaches another tenant.
 
 #[cfg(test)]
 mod tests;
@@ -19,50 +17,50 @@ mod tests;
 use crate::credential::{CredentialRecord, Grant, NodeName, Role, Roles};
 use crate::{Namespace, PrincipalName, RegionName, SecretName, TenantId, Uid};
 
-/// Who asks.
+/// The authenticated sender of a request.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum Caller {
-    /// Nobody: a request without a credential.
+    /// A request without a credential.
     Anonymous,
     /// A user of one tenant.
     Tenant {
-        /// Owns the secrets.
+        /// The user's tenant.
         tenant: TenantId,
-        /// Which of the tenant's credentials.
+        /// The credential's principal.
         name: PrincipalName,
-        /// What it may do.
+        /// The user's roles.
         roles: Roles,
     },
     /// The kubelet of one machine.
     Kubelet {
-        /// Which credential.
+        /// The credential's principal.
         name: PrincipalName,
         /// The machine.
         node_name: NodeName,
-        /// The only region that serves it.
+        /// The only region that accepts this kubelet.
         region: RegionName,
     },
-    /// Runs regions.
+    /// An operator, who administers regions.
     Operator {
-        /// Which operator.
+        /// The operator's name.
         name: PrincipalName,
     },
-    /// A gateway, by its certificate.
+    /// A gateway, identified by its certificate.
     Gateway {
-        /// Which gateway.
+        /// The gateway's name.
         name: PrincipalName,
     },
-    /// A node, by its certificate.
+    /// A region's node, identified by its certificate.
     Node {
-        /// The region it is a node of.
+        /// The node's region.
         region: RegionName,
-        /// Which node.
+        /// The node's Raft id.
         id: u64,
     },
 }
 
 impl From<&CredentialRecord> for Caller {
-    /// Ignores `disabled`: the verifier refuses such a credential, and `apply` must look itself.
+    /// Ignores `disabled`, which the token verifier and the state machine each check themselves.
     fn from(record: &CredentialRecord) -> Self {
         let name = record.principal.clone();
         match record.grant.clone() {
@@ -83,7 +81,7 @@ macro_rules! actions {
             /// Every action, for tests that must not miss one.
             pub const ALL: &[Self] = &[$(Self::$action),*];
 
-            /// The action in records and metrics; never renamed.
+            /// The name in audit records and metrics. It must never change.
             pub const fn record_name(self) -> &'static str {
                 match self { $(Self::$action => $record_name,)* }
             }
@@ -103,7 +101,7 @@ actions! {
     GetSecret "get_secret" => "read secrets",
     /// Reads a payload.
     AccessSecret "access_secret" => "access the payload of secrets",
-    /// Asks which credential pulls an image.
+    /// Reads the credential that matches an image.
     AccessImage "access_image" => "ask for the credential of an image",
     /// Lists metadata.
     ListSecrets "list_secrets" => "list secrets",
@@ -123,17 +121,17 @@ actions! {
     DeletePod "delete_pod" => "delete pods",
     /// Follows changes of pods.
     WatchPods "watch_pods" => "watch pods",
-    /// Reports what became of a pod.
+    /// Reports a pod's status.
     SetPodStatus "set_pod_status" => "report the status of pods",
-    /// Announces a machine.
+    /// Registers a machine.
     RegisterNode "register_node" => "register a machine",
-    /// Says that a machine lives.
+    /// Sends a machine's heartbeat.
     Heartbeat "heartbeat" => "report the heartbeat of a machine",
     /// Follows the pods bound to a machine, and the metadata of the secrets they name.
     WatchNode "watch_node" => "watch the pods of a machine",
     /// Lists machines.
     ListNodes "list_nodes" => "list machines",
-    /// Deletes a machine that is gone for good.
+    /// Deletes a decommissioned machine.
     DeleteNode "delete_node" => "delete machines",
     /// Lists the regions. Public.
     ListRegions "list_regions" => "list regions",
@@ -145,7 +143,7 @@ actions! {
     SetQuota "set_quota" => "set quotas",
     /// Reads a node's status.
     ReadStatus "read_status" => "read the node's status",
-    /// Makes a credential, of any kind.
+    /// Creates a credential of any kind.
     CreateCredential "create_credential" => "create credentials",
     /// Lists credentials, without their secret keys.
     ListCredentials "list_credentials" => "list credentials",
@@ -153,17 +151,17 @@ actions! {
     ChangeCredential "change_credential" => "change credentials",
     /// Deletes a credential.
     DeleteCredential "delete_credential" => "delete credentials",
-    /// Replaces the region's seed and seals every payload anew.
+    /// Replaces the region's seed and reseals every payload.
     RotateKey "rotate_key" => "rotate the region's key",
-    /// Adds, removes and promotes nodes, hands leadership over.
+    /// Adds, removes and promotes nodes, or transfers leadership.
     ChangeMembership "change_membership" => "change the region's members",
-    /// Takes a backup, payloads sealed.
+    /// Takes a backup, in which payloads stay sealed.
     Backup "backup" => "back up the region",
     /// The Raft protocol between the nodes of one region.
     Raft "raft" => "take part in the region's consensus",
-    /// Learns the region's members and leader in order to route.
+    /// Reads the region's members and leader, for routing.
     GetMembers "get_members" => "read the region's members",
-    /// Passes on requests of users, each with its own credential.
+    /// Relays users' requests, each with its own credential.
     Forward "forward" => "forward requests",
 }
 
@@ -232,30 +230,29 @@ impl Action {
     }
 }
 
-/// What is to be acted on. The node builds it from the request; for a tenant's request, `tenant` is the caller's own
-/// unless the request names another.
+/// The object of an action. `tenant` is the caller's own, unless the request names another.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Resource<'a> {
     /// The region as a whole.
     Region,
-    /// All that a tenant has of the kind that the action names; or its quota.
+    /// A tenant's quota, or its whole collection of secrets, pods or credentials.
     Tenant(&'a TenantId),
-    /// One secret, present or absent.
+    /// One secret, which need not exist.
     Secret {
-        /// Owns it.
+        /// The owner.
         tenant: &'a TenantId,
-        /// Where.
+        /// The secret's namespace.
         namespace: &'a Namespace,
-        /// Which.
+        /// The secret's name.
         name: &'a SecretName,
-        /// The pod for which a kubelet asks; `None` from anybody else.
+        /// The pod for which a kubelet needs the secret; `None` for other callers.
         pod_uid: Option<Uid>,
     },
-    /// One pod, present or absent.
+    /// One pod, which need not exist.
     Pod {
-        /// Owns it.
+        /// The owner.
         tenant: &'a TenantId,
-        /// Which life of it; a kubelet must say, users need not.
+        /// The pod's uid. Required only from kubelets.
         uid: Option<Uid>,
     },
     /// One machine.
@@ -274,10 +271,10 @@ impl Resource<'_> {
     }
 }
 
-/// What the node authorizer must know of pods; answered from replicated state.
+/// The lookups in the replicated state that are needed to authorize a kubelet.
 pub trait Pods {
-    /// Whether the pod with this uid is bound to this machine, is this tenant's, is in this namespace and names this
-    /// secret among its pull secrets.
+    /// Whether the pod with this uid is bound to this machine, is this tenant's, is in this
+    /// namespace and names this secret among its pull secrets.
     fn uses_secret(
         &self,
         node: &NodeName,
@@ -305,15 +302,15 @@ impl Pods for NoPods {
     }
 }
 
-/// The answer of the table.
+/// The result of an authorization check.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[must_use]
 pub enum Decision {
-    /// Go on.
+    /// The request may proceed.
     Allow,
-    /// PERMISSION_DENIED, before anything about the resource is looked at.
+    /// Return PERMISSION_DENIED without reading the resource.
     Deny,
-    /// The very answer for a resource that does not exist.
+    /// Return exactly the error that a missing resource would get.
     DenyAsAbsent,
 }
 
@@ -329,12 +326,12 @@ pub fn decide(
         Caller::Kubelet { region, .. } | Caller::Node { region, .. } => region != here,
         Caller::Anonymous | Caller::Tenant { .. } | Caller::Operator { .. } | Caller::Gateway { .. } => false,
     };
-    // Elsewhere a kubelet or node is nobody.
+    // Kubelets and nodes have no permissions outside their own region.
     decide_here(if is_foreign { &Caller::Anonymous } else { caller }, action, resource, pods)
 }
 
-/// [`decide`], for who knows that the caller is of this region, if it is of one: the state machine, which keeps its own
-/// region's credentials only.
+/// [`decide`] without the region check. The state machine uses it, because it stores only its own
+/// region's credentials.
 pub fn decide_here(caller: &Caller, action: Action, resource: &Resource<'_>, pods: &dyn Pods) -> Decision {
     let (kind, allowed) = action.rule();
     // A resource of the wrong kind is a bug in the service.

@@ -1,7 +1,7 @@
-//! What a region knows of an API credential: its access key, its public key, and what it is for.
+//! The public parts of an API credential: access key, public key and grant.
 //!
-//! Responsible for the forms alone. Drawing keys, the secret half and signatures are `pi-auth`'s; where records are kept and
-//! how they change is `pi-state`'s; what a grant allows is [`crate::authorize`]'s.
+//! `pi-auth` generates keys and signs tokens, `pi-state` stores the records, and
+//! [`crate::authorize`] defines what a grant allows.
 
 mod roles;
 
@@ -17,20 +17,19 @@ use crate::{PrincipalName, RegionName, TenantId};
 pub use crate::name::NodeName;
 pub use roles::{InvalidRoles, Role, Roles};
 
-/// How an access key begins.
 const ACCESS_PREFIX: &str = "PIAK";
-/// Base32 characters after it: 100 bits, so that one drawn at random is new.
+/// 20 base32 characters are 100 bits, so random keys do not collide.
 const ACCESS_RANDOM_CHARS: usize = 20;
 const ACCESS_CHARS: usize = ACCESS_PREFIX.len() + ACCESS_RANDOM_CHARS;
-/// RFC 4648: no 0, 1 or 8, which are read as letters.
+/// The RFC 4648 alphabet. It omits 0, 1 and 8, which look like letters.
 const BASE32: &[u8; 32] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZ234567";
 const KEY_BYTES: usize = 32;
 
-/// Names a credential: `PIAK` and 20 characters of base32. Not secret; logs and audits show it.
+/// A credential's id: `PIAK` and 20 base32 characters. It is not secret, and appears in logs.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct AccessKeyId([u8; ACCESS_CHARS]);
 
-/// The text is no access key.
+/// The error for a malformed access key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("an access key is {ACCESS_PREFIX} followed by {ACCESS_RANDOM_CHARS} of the characters A-Z and 2-7")]
 pub struct InvalidAccessKeyId;
@@ -41,7 +40,7 @@ impl AccessKeyId {
         str::from_utf8(&self.0).expect("the constructors take ASCII only")
     }
 
-    /// The access key made of these bytes, which must be drawn at random: then it is new.
+    /// Builds an access key from bytes, which must be random for the key to be unique.
     pub fn from_random(random: [u8; ACCESS_RANDOM_CHARS]) -> Self {
         let mut chars = [0_u8; ACCESS_CHARS];
         let (prefix, rest) = chars.split_at_mut(ACCESS_PREFIX.len());
@@ -79,13 +78,13 @@ impl fmt::Debug for AccessKeyId {
 #[cbor(transparent)]
 pub struct PublicKey(#[cbor(n(0), with = "minicbor::bytes")] [u8; KEY_BYTES]);
 
-/// Not 32 bytes in base64url.
+/// The error for a malformed public key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("a public key is 32 bytes, in text 43 characters of base64url")]
 pub struct InvalidPublicKey;
 
 impl PublicKey {
-    /// Takes any 32 bytes: one that is no point of the curve verifies nothing.
+    /// Accepts any 32 bytes. An invalid curve point fails every signature check.
     pub const fn from_bytes(bytes: [u8; KEY_BYTES]) -> Self {
         Self(bytes)
     }
@@ -120,16 +119,16 @@ impl fmt::Debug for PublicKey {
     }
 }
 
-/// What a credential is for. The numbers are stored on disk.
+/// A credential's kind and permissions. The numbers are stored on disk.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Encode, Decode)]
 pub enum Grant {
     /// A user of one tenant, in every region.
     #[n(1)]
     Tenant {
-        /// Owns the secrets.
+        /// The user's tenant.
         #[n(0)]
         tenant: TenantId,
-        /// What of the tenant's it may do.
+        /// The user's roles in that tenant.
         #[n(1)]
         roles: Roles,
     },
@@ -139,29 +138,29 @@ pub enum Grant {
         /// The machine.
         #[n(0)]
         node_name: NodeName,
-        /// The only region that serves it.
+        /// The only region that accepts this kubelet.
         #[n(1)]
         region: RegionName,
     },
-    /// Runs regions; owns no secrets and reads none.
+    /// An operator, who administers regions and cannot read secrets.
     #[n(3)]
     Operator,
 }
 
-/// What a region keeps of a credential: everything but the secret key.
+/// A credential as a region stores it, without the secret key.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct CredentialRecord {
-    /// Names it.
+    /// The credential's id.
     pub access_key_id: AccessKeyId,
-    /// Proves it.
+    /// The key that verifies the holder's tokens.
     pub public_key: PublicKey,
-    /// Who its holder is, within the tenant or among the operators.
+    /// The holder's name, within the tenant or among the operators.
     pub principal: PrincipalName,
-    /// What it is for.
+    /// The holder's permissions.
     pub grant: Grant,
-    /// Refused, but kept: its name stays taken and it can be enabled again.
+    /// A disabled credential is refused, but keeps its id and can be enabled again.
     pub disabled: bool,
-    /// When it was made, in milliseconds since 1970, by the region's clock.
+    /// The creation time by the region's clock, in milliseconds since 1970.
     pub created_ms: i64,
 }
 

@@ -1,15 +1,15 @@
-//! The format of a payload: a Docker configuration file with registry credentials (`.dockerconfigjson`).
+//! The payload format: a Docker configuration with registry credentials (`.dockerconfigjson`).
 //!
-//! - [`write`] makes one from a [`Credential`], with exactly the bytes that `kubectl create secret docker-registry` makes.
-//! - [`check`] judges one before it is stored. A kubelet drops *all* pull secrets of a pod when one of them is
-//!   malformed, and says nothing about one that never matches; both are found here, when the user can still act.
-//! - [`shorten`] makes a payload fit that says the same thing twice.
-//! - [`Keyring`] finds the credentials for an image as a kubelet does; [`registry`] compares addresses as it does;
-//!   [`ImageName`] reads what pullers call an image.
-//! - [`Summary`] is what may be known of a payload without reading it.
+//! - [`write()`] produces the same bytes as `kubectl create secret docker-registry`.
+//! - [`check`] validates a payload before it is stored. Kubernetes' kubelet drops *all* of a pod's
+//!   pull secrets if one is malformed, and silently ignores entries that never match.
+//! - [`shorten()`] removes redundancy from an oversized payload.
+//! - [`Keyring`] finds the credentials for an image by Kubernetes' rules. [`registry`] normalizes
+//!   addresses, and [`ImageName`] normalizes image names.
+//! - [`Summary`] is the non-secret metadata of a payload.
 //!
-//! Nothing here prints a credential: errors name the field by the registry's address at most. Copies made here are
-//! wiped when dropped; those that `serde_json` keeps for a moment while it unescapes a string are not.
+//! Errors quote at most a registry's address, never a credential. Copies of credentials are wiped
+//! on drop, except the temporary ones that `serde_json` makes to unescape a string.
 
 mod expiry;
 mod go_url;
@@ -28,5 +28,5 @@ pub use shorten::{Shortened, shorten};
 pub use summary::Summary;
 pub use write::{Credential, write};
 
-/// What errors about a payload call it: the field's name in the API.
+/// The API's name for the payload field, used in errors.
 pub(crate) const FIELD: &str = "payload";

@@ -1,7 +1,7 @@
-//! A JSON or YAML document of any shape, for those who must not take it for less, or for more, than it says.
+//! A JSON or YAML value tree for documents that may contain credentials.
 //!
-//! Unlike the parsers' own value types, its strings are wiped when dropped, a key that came twice is there twice, and it can
-//! be looked at without an error ever quoting a value. What may stand where is decided by those who read it.
+//! Unlike the parsers' own value types, it wipes its strings on drop and keeps duplicate keys, so
+//! that callers can refuse them. Inspecting it produces no errors that could quote a value.
 
 use std::fmt;
 
@@ -15,22 +15,22 @@ pub type Text = Zeroizing<String>;
 /// One node of a document. Has no `Debug`: it may hold a credential.
 #[derive(Clone)]
 pub enum Node {
-    /// Nothing.
+    /// The null value.
     Null,
-    /// true or false.
+    /// A boolean.
     Bool(bool),
-    /// A number, as JSON has them.
+    /// A number that JSON can represent.
     Number(serde_json::Number),
     /// A string.
     String(Text),
     /// A list.
     Seq(Vec<Node>),
-    /// An object, in the order written, keys that came twice included.
+    /// An object in document order, including duplicate keys.
     Map(Vec<(Text, Node)>),
 }
 
 impl Node {
-    /// The first value of a key; `None` when there is none, or this is no object.
+    /// The first value of a key; `None` if the key is missing or this is not an object.
     pub fn get(&self, key: &str) -> Option<&Node> {
         self.entries().iter().find(|(name, _)| name.as_str() == key).map(|(_, node)| node)
     }
@@ -61,27 +61,27 @@ impl Node {
         }
     }
 
-    /// Compact JSON, with each key as often as it came, in a buffer that is wiped when dropped.
+    /// Compact JSON including duplicate keys, in a buffer that is wiped on drop.
     pub fn to_bytes(&self) -> Zeroizing<Vec<u8>> {
-        // Measured first: growing would leave a copy behind that nobody wipes.
+        // Allocated at full size, because growing would leave an unwiped copy behind.
         let mut bytes = Zeroizing::new(Vec::with_capacity(self.bytes()));
         serde_json::to_writer(&mut *bytes, self).expect("every node is JSON, and a vector takes all bytes");
         bytes
     }
 
-    /// How many bytes [`Self::to_bytes`] has.
+    /// The length of [`Self::to_bytes`].
     pub fn bytes(&self) -> usize {
         let mut counter = Counter(0);
         serde_json::to_writer(&mut counter, self).expect("every node is JSON, and a counter takes all bytes");
         counter.0
     }
 
-    /// As JSON; its strings are not wiped any more, and of a key that came twice the last value counts.
+    /// Converts to a JSON value, whose strings are not wiped. The last duplicate key wins.
     pub fn to_json(&self) -> serde_json::Value {
         serde_json::to_value(self).expect("every node is JSON")
     }
 
-    /// What this is, for messages.
+    /// The node's type, for messages.
     pub fn kind(&self) -> &'static str {
         match self {
             Node::Null => "null",
@@ -113,7 +113,7 @@ impl Serialize for Node {
     }
 }
 
-/// Counts what is written to it.
+/// A writer that only counts bytes.
 struct Counter(usize);
 
 impl std::io::Write for Counter {
@@ -127,7 +127,8 @@ impl std::io::Write for Counter {
     }
 }
 
-/// Why a text is not JSON and where, without quoting it: `not valid JSON, at line 2 column 5: trailing comma`.
+/// Why a text is not JSON and where, without quoting it: `not valid JSON, at line 2 column 5:
+/// trailing comma`.
 pub fn not_json(text: &[u8], error: &serde_json::Error) -> String {
     let (line, column) = (error.line(), error.column());
     let at = text.split(|it| *it == b'\n').nth(line.saturating_sub(1)).unwrap_or_default();
@@ -139,7 +140,7 @@ pub fn not_json(text: &[u8], error: &serde_json::Error) -> String {
     } else if rest.starts_with("\u{201c}".as_bytes()) || rest.starts_with("\u{201d}".as_bytes()) {
         "write straight quotes".to_owned()
     } else if error.is_data() {
-        // These may quote the text.
+        // The messages of data errors may quote the input.
         "unexpected value".to_owned()
     } else {
         // serde_json exposes the cause only as text, with the position appended.
@@ -149,9 +150,9 @@ pub fn not_json(text: &[u8], error: &serde_json::Error) -> String {
     format!("not valid JSON, at line {line} column {column}: {cause}")
 }
 
-/// The first key that stands in an object for the second time.
+/// The first duplicate key of an object.
 pub fn twice(entries: &[(Text, Node)]) -> Option<&str> {
-    // Few keys, which is the rule, are compared without a set.
+    // Small objects are the common case, and need no allocation.
     const COMPARED_MAX: usize = 16;
     let key = |at: usize| entries[at].0.as_str();
     let mut all = 0..entries.len();

@@ -1,6 +1,6 @@
-//! Ids that are drawn, not chosen: of secrets ([`Uid`]), of mutations ([`RequestId`]) and of seeds ([`SeedId`]).
+//! Generated ids: of secrets and pods ([`Uid`]), mutations ([`RequestId`]) and seeds ([`SeedId`]).
 //!
-//! This crate reads and writes them; drawing one takes randomness and a clock, which the proposer and the client have.
+//! This crate only parses and formats them, because it has no randomness and no clock.
 
 use std::fmt;
 use std::str::FromStr;
@@ -12,9 +12,9 @@ use crate::invalid::quoted;
 
 const EXAMPLE: &str = "0190163d-8694-739b-aea5-966c26f8ad91";
 
-/// A secret's identity from create to delete; a re-created secret of the same name has another.
+/// The identity of a secret or pod. Recreating the same name gives a new uid.
 ///
-/// 128 bits, written as a UUID. Any bits are valid: whether they were ever given out, the state machine knows.
+/// Any 128 bits are valid. The text form is a UUID.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Encode, Decode)]
 #[cbor(transparent)]
 pub struct Uid(#[cbor(n(0), with = "minicbor::bytes")] [u8; 16]);
@@ -52,14 +52,15 @@ impl fmt::Debug for Uid {
     }
 }
 
-/// Names one mutation, so that a retry finds the answer of the first try: a UUID of version 7.
+/// The idempotency key of a mutation: a retry with the same id gets the first answer.
 ///
-/// Version 7 because its first 48 bits are the client's clock: the state machine forgets an id by its age alone.
+/// It is a UUIDv7, whose first 48 bits are the client's time, so the state machine can evict by
+/// age.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct RequestId([u8; 16]);
 
 impl RequestId {
-    /// The id with these bytes; refuses any but 16 that carry a UUID's variant and version 7.
+    /// Accepts only the 16 bytes of a UUIDv7.
     pub fn from_bytes(bytes: &[u8]) -> Result<Self, Invalid> {
         let id: [u8; 16] = bytes
             .try_into()
@@ -78,7 +79,7 @@ impl RequestId {
         &self.0
     }
 
-    /// When the client drew it, by the client's clock: milliseconds since the Unix epoch, 48 bits.
+    /// When the client generated the id by its own clock, in milliseconds since the Unix epoch.
     pub fn time_ms(&self) -> i64 {
         self.0[..6].iter().fold(0, |time_ms, byte| (time_ms << 8) | i64::from(*byte))
     }
@@ -109,14 +110,14 @@ impl fmt::Debug for RequestId {
     }
 }
 
-/// Names a seed, in the clear, beside every payload sealed with it. Derived from the seed; reveals nothing of it. Text: 32
-/// lower-case hexadecimal digits. The default is [`Self::NONE`].
+/// A seed's id, stored unencrypted with each payload. It is derived from the seed, but reveals
+/// nothing about it. The text form is 32 lower-case hex digits. The default is [`Self::NONE`].
 #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Encode, Decode)]
 #[cbor(transparent)]
 pub struct SeedId(#[cbor(n(0), with = "minicbor::bytes")] [u8; 16]);
 
 impl SeedId {
-    /// No seed's: beside a payload that is not encrypted.
+    /// Marks an unencrypted payload.
     pub const NONE: Self = Self([0; 16]);
 
     /// The id with these bytes.
@@ -152,7 +153,7 @@ impl fmt::Debug for SeedId {
     }
 }
 
-/// 8-4-4-4-12 hexadecimal digits of either case, and no other of the forms that UUID libraries accept: one id has one
+/// Parses 8-4-4-4-12 hex digits of either case. Other UUID forms are refused, so that an id has one
 /// spelling in logs and errors.
 fn parse_hyphenated(text: &str) -> Option<[u8; 16]> {
     let text = text.as_bytes();
@@ -171,7 +172,7 @@ fn parse_hex(mut digits: impl Iterator<Item = u8>) -> Option<[u8; 16]> {
     digits.next().is_none().then_some(number.to_be_bytes())
 }
 
-/// In one piece: every request writes a few, and a formatter that is called for each byte was 3 % of what an access costs a leader.
+/// Calls the formatter once. A call per byte costs 3 % of the leader's time for an access.
 fn write_hyphenated(bytes: &[u8; 16], f: &mut fmt::Formatter<'_>) -> fmt::Result {
     const DIGITS: &[u8; 16] = b"0123456789abcdef";
     let mut text = [b'-'; 36];

@@ -1,15 +1,15 @@
-//! The one error of this crate: a value that breaks a rule, and which rule.
+//! The validation error, and helpers that quote invalid values safely.
 
-/// A value was refused: which one, and why, in a sentence for the user.
+/// An invalid field, with a reason for the user.
 ///
-/// Names and labels are quoted in the reason (shortened and escaped); no part of a payload ever is, except the
-/// registry address by which a user finds the faulty entry.
+/// The reason may quote names and labels, shortened and escaped. It never quotes a payload, except
+/// for the registry address that identifies the faulty entry.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{field}: {reason}")]
 pub struct Invalid {
-    /// Where the value stood, such as `name` or `payload.auths["quay.io"].auth`.
+    /// The field's path, such as `name` or `payload.auths["quay.io"].auth`.
     pub field: String,
-    /// What is wrong with it and, where there is one, the limit it breaks.
+    /// The rule or limit that the value breaks.
     pub reason: String,
 }
 

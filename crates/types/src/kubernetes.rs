@@ -1,8 +1,8 @@
-//! Kubernetes' syntax rules for names and labels, with Kubernetes' own error texts.
+//! Kubernetes' syntax rules and error texts for names and labels.
 //!
-//! Ported from `k8s.io/apimachinery/pkg/util/validation`, so that a manifest that Kubernetes accepts is accepted here
-//! and a user who is refused reads the sentence that is known from there. Each function returns every rule that the
-//! value breaks, joined by "; ". Which field it was is left to the caller.
+//! Ported from `k8s.io/apimachinery/pkg/util/validation`, so that the same manifests are accepted
+//! and errors are familiar. Each function returns every broken rule, joined by "; ". The caller
+//! adds the field's name.
 
 use crate::limits;
 
@@ -33,7 +33,8 @@ pub(crate) fn label(value: &str) -> Result<(), String> {
     verdict(broken_rules(value, limits::NAMESPACE_BYTES_MAX, is_dns_label(value), LABEL))
 }
 
-/// The key of a label or annotation: an optional DNS-1123 subdomain and `/`, then a name of at most 63 bytes.
+/// The key of a label or annotation: an optional DNS-1123 subdomain and `/`, then a name of at most
+/// 63 bytes.
 pub(crate) fn qualified_name(value: &str) -> Result<(), String> {
     let mut parts = value.split('/');
     let (prefix, name) = match (parts.next(), parts.next(), parts.next()) {
@@ -66,7 +67,7 @@ pub(crate) fn label_value(value: &str) -> Result<(), String> {
     verdict(broken_rules(value, limits::LABEL_VALUE_BYTES_MAX, has_syntax, LABEL_VALUE))
 }
 
-/// Kubernetes says characters and counts bytes; what passes the other rules is ASCII, where they are the same.
+/// Like Kubernetes, counts bytes but reports "characters". Valid values are ASCII, so both agree.
 fn broken_rules(value: &str, bytes_max: usize, has_syntax: bool, syntax: &str) -> Vec<String> {
     let too_long = (value.len() > bytes_max).then(|| format!("must be no more than {bytes_max} characters"));
     too_long.into_iter().chain((!has_syntax).then(|| syntax.to_owned())).collect()

@@ -1,7 +1,6 @@
-//! Labels and annotations: what users and tools write beside a secret.
+//! Validated labels and annotations. A [`crate::Selector`] matches labels only.
 //!
-//! Labels choose ([`crate::Selector`]), annotations only inform. Neither is ever sealed: both are metadata, visible
-//! to everyone who may `get` the secret.
+//! Both are unencrypted metadata, visible to every caller that may `get` the object.
 
 use std::collections::BTreeMap;
 
@@ -9,7 +8,7 @@ use minicbor::{Decode, Decoder, Encode, decode};
 
 use crate::{Invalid, kubernetes, limits};
 
-/// A secret's labels: at most 32, keys and values by Kubernetes' rules, ordered by key.
+/// At most 32 labels that follow Kubernetes' rules, ordered by key.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Encode)]
 #[cbor(transparent)]
 pub struct Labels(#[n(0)] BTreeMap<String, String>);
@@ -27,10 +26,11 @@ impl Labels {
     }
 }
 
-/// A secret's annotations: at most 32, keys by the rules of label keys, values free text, together at most 4,096
-/// bytes, ordered by key.
+/// A secret's annotations: at most 32, keys by the rules of label keys, values free text, together
+/// at most 4,096 bytes, ordered by key.
 ///
-/// Unlike in Kubernetes an upper-case prefix is refused in keys too: one rule for both kinds of key.
+/// Unlike in Kubernetes an upper-case prefix is refused in keys too: one rule for both kinds of
+/// key.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Encode)]
 #[cbor(transparent)]
 pub struct Annotations(#[n(0)] BTreeMap<String, String>);
@@ -62,22 +62,22 @@ macro_rules! map_access {
                 self.0.get(key).map(String::as_str)
             }
 
-            /// All, ordered by key.
+            /// All pairs, ordered by key.
             pub fn iter(&self) -> impl ExactSizeIterator<Item = (&str, &str)> {
                 self.0.iter().map(|(key, value)| (key.as_str(), value.as_str()))
             }
 
-            /// All, as the map they came from.
+            /// The underlying map.
             pub fn as_map(&self) -> &BTreeMap<String, String> {
                 &self.0
             }
 
-            /// How many there are.
+            /// The number of pairs.
             pub fn len(&self) -> usize {
                 self.0.len()
             }
 
-            /// Whether there are none.
+            /// Whether there are no pairs.
             pub fn is_empty(&self) -> bool {
                 self.0.is_empty()
             }

@@ -1,26 +1,25 @@
-//! The vocabulary of Pi Secrets: domain types, their validation, every limit, and the `.dockerconfigjson` format.
+//! Domain types, their validation, every limit, and the `.dockerconfigjson` format.
 //!
-//! Pure: no IO, clock, randomness, async or wire types, so that the state machine, every service and every client
-//! agree on what a name, a label or a payload is. A value of a type in this crate is valid: each has private fields
-//! and one fallible constructor, and what it refuses it explains in an [`Invalid`].
+//! The state machine, services and clients all share this crate, so it uses no IO, clock,
+//! randomness, async or wire types. Validated types have private fields and a fallible constructor
+//! that returns [`Invalid`].
 //!
 //! Types that the state machine stores implement minicbor's `Encode` and `Decode`, and decoding
 //! validates them. Their encoding is a disk format, pinned by the test `stored_bytes` of
 //! `pi-state`. A [`Payload`] has no encoding.
 //!
-//! - [`limits`]: every bound, with its reason. `docs/reference/limits.md` is the table for users.
-//! - Names ([`SecretName`], [`Namespace`], [`TenantId`], [`RegionName`], [`ClusterName`], [`PrincipalName`]) and ids
-//!   ([`Uid`], [`RequestId`], [`SeedId`]).
-//! - [`credential`]: what a region knows of an API credential; [`authorize`]: who may do what, one table.
-//! - [`Labels`], [`Annotations`] and the [`Selector`] that chooses by labels.
-//! - [`pod`]: the `v1 Pod` manifest, and what becomes of a pod.
-//! - [`Payload`] and [`docker_config`]: what a secret holds, and which of its credentials fits which image.
-//! - [`planted`]: bugs that tests must catch; no shipped binary can have one.
-//! - [`document`]: JSON and YAML as it was written, for whoever must refuse what is ambiguous.
-//! - [`text`]: files and passwords in the encodings that people save them in.
+//! - [`limits`]: every limit with its reason.
+//! - Names such as [`SecretName`] and [`TenantId`], and ids such as [`Uid`] and [`RequestId`].
+//! - [`credential`] and [`authorize`]: API credentials and the permission table.
+//! - [`Labels`], [`Annotations`] and [`Selector`].
+//! - [`pod`]: `v1 Pod` manifests, status and events.
+//! - [`Payload`] and [`docker_config`]: a secret's content, and matching it with images.
+//! - [`planted`]: deliberate bugs for the simulation, disabled in release builds.
+//! - [`document`]: JSON and YAML trees that keep duplicate keys and wipe their strings.
+//! - [`text`]: decoding files and passwords from UTF-8 or UTF-16.
 //!
-//! Left to others: drawing uids and request ids (the proposer, the client), existence and quota (`pi-state`), sealing
-//! (`pi-seal`), error codes on the wire (`pi-region`).
+//! Existence and quota checks are in `pi-state`, encryption in `pi-seal`, and error codes in
+//! `pi-proto`.
 
 pub mod authorize;
 pub mod credential;
@@ -46,14 +45,14 @@ pub use name::{ClusterName, Namespace, PodName, PrincipalName, RegionName, Secre
 pub use payload::Payload;
 pub use selector::Selector;
 
-/// The only type of secret there is: a Docker configuration with registry credentials.
+/// The only supported secret type: a Docker configuration with registry credentials.
 pub const SECRET_TYPE: &str = "kubernetes.io/dockerconfigjson";
 
-/// The key of a Kubernetes secret's `data` under which the payload stands.
+/// The payload's key in a Kubernetes secret's `data`.
 pub const PAYLOAD_KEY: &str = ".dockerconfigjson";
 
-/// The registry that is meant when a user names none: Docker Hub, in the spelling every kubelet understands.
+/// The default registry: Docker Hub, in the spelling that every kubelet recognizes.
 pub const DEFAULT_SERVER: &str = "https://index.docker.io/v1/";
 
-/// The namespace that is meant when a user names none.
+/// The default namespace.
 pub const DEFAULT_NAMESPACE: &str = "default";

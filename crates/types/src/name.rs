@@ -1,6 +1,4 @@
-//! Names: what a user may call secrets, pods, namespaces, tenants, regions, clusters and principals.
-//!
-//! The rules themselves are in [`crate::kubernetes`]; here is which one binds which name.
+//! Validated name types. The syntax rules are in [`crate::kubernetes`].
 
 use std::fmt;
 use std::str::FromStr;
@@ -83,7 +81,8 @@ name! {
 }
 
 name! {
-    /// A pod's name: a DNS-1123 subdomain of 1 to 253 bytes, unique in tenant, region and namespace.
+    /// A pod's name: a DNS-1123 subdomain of 1 to 253 bytes, unique in tenant, region and
+    /// namespace.
     PodName, "name", kubernetes::subdomain
 }
 
@@ -93,7 +92,8 @@ name! {
 }
 
 name! {
-    /// A namespace: a DNS-1123 label of 1 to 63 bytes. It groups a tenant's secrets in a region and needs no creation.
+    /// A namespace: a DNS-1123 label of 1 to 63 bytes. It groups a tenant's secrets in a region and
+    /// needs no creation.
     Namespace, "namespace", kubernetes::label
 }
 
@@ -113,7 +113,8 @@ name! {
 }
 
 name! {
-    /// Who asks, within a tenant or among the operators: 1 to 128 printable ASCII characters without spaces.
+    /// A caller's name within a tenant or among operators: 1 to 128 printable ASCII characters
+    /// without spaces.
     PrincipalName, "principal", printable
 }
 

@@ -1,6 +1,6 @@
-//! A secret's payload in the clear: the only type through which plaintext moves.
+//! A secret's validated plaintext, in a type that cannot be printed and is wiped on drop.
 //!
-//! Sealing it, and who may see it, is decided elsewhere; here it is bounded, checked, never printed and wiped.
+//! Encryption is in `pi-seal`, and permissions are in [`crate::authorize`].
 
 use zeroize::Zeroizing;
 
@@ -9,17 +9,17 @@ use crate::{Invalid, docker_config, limits};
 
 /// The plaintext of a secret: a Docker configuration of 1 to 4,096 bytes that a kubelet can use.
 ///
-/// It is wiped when dropped and has no `Debug`, `Display`, `Serialize` or `PartialEq`; [`Payload::same_as`] compares
-/// in constant time.
+/// It is wiped when dropped and has no `Debug`, `Display`, `Serialize` or `PartialEq`;
+/// [`Payload::same_as`] compares in constant time.
 pub struct Payload(Zeroizing<Vec<u8>>);
 
 impl Payload {
-    /// Checks the size and the format ([`docker_config::check`]); what is refused is wiped too.
+    /// Checks the size and the format ([`docker_config::check`]). Refused bytes are wiped too.
     pub fn new(bytes: Vec<u8>) -> Result<Self, Invalid> {
         Self::with_warnings(bytes).map(|(payload, _)| payload)
     }
 
-    /// The same, and what is legal about it but probably not meant; reads the document once.
+    /// Like [`Self::new`], and also returns warnings about probable mistakes.
     pub fn with_warnings(bytes: Vec<u8>) -> Result<(Self, Vec<String>), Invalid> {
         let bytes = Zeroizing::new(bytes);
         check_size(docker_config::FIELD, bytes.len(), limits::PAYLOAD_BYTES_MAX)?;
@@ -27,7 +27,7 @@ impl Payload {
         Ok((Self(bytes), warnings))
     }
 
-    /// The plaintext. The name is a reminder: whoever calls this answers for where the bytes go.
+    /// The plaintext. The caller must not log it or leave unwiped copies.
     pub fn expose(&self) -> &[u8] {
         &self.0
     }
@@ -38,7 +38,7 @@ impl Payload {
         self.0.len()
     }
 
-    /// What its secret's metadata tells of it.
+    /// The registries and expiry time, for the secret's metadata.
     pub fn summary(&self) -> docker_config::Summary {
         docker_config::Summary::of(&self.0)
     }

@@ -1,11 +1,11 @@
-//! Pods: the names they have, and the `v1 Pod` manifest as users have them.
+//! A validated `v1 Pod` manifest.
 //!
-//! Responsible for reading a manifest: Kubernetes' rules for what Pi needs of it, in Kubernetes' words, and nothing else
-//! changed. A field that is not read here is kept and returned as it came, with a warning where Kubernetes does not know
-//! it. What only a server may write (`status`, uid, times, owners, the machine) is left out.
+//! The fields that Pi uses are checked with Kubernetes' rules and error texts. Other fields are
+//! kept unchanged, with a warning if Kubernetes does not know them. Fields that only a server
+//! writes (`status`, uid, times, owners, the machine) are removed.
 //!
-//! Left to others: whether the name is free and the quota allows it (`pi-state`), YAML (`pi`), whether a named secret
-//! exists: nobody checks that when a pod is created.
+//! The CLI converts YAML to JSON, and `pi-state` checks name and quota. Pull secrets need not
+//! exist.
 
 mod fields;
 mod read;
@@ -17,15 +17,15 @@ use crate::{Invalid, Labels, Namespace, PodName, SecretName};
 
 pub use status::{Condition, ConditionStatus, ContainerStatus, Event, EventKind, Phase, Status};
 
-/// The condition that says whether a pod is bound to a machine.
+/// The condition that is true when a pod is bound to a machine.
 pub const POD_SCHEDULED: &str = "PodScheduled";
-/// The annotation by which a pod says `"true"` where its images shall be pulled although not every pull secret that it
-/// names is there: public ones, that is.
+/// If this annotation is `"true"`, the kubelet pulls even while pull secrets are missing. It is
+/// meant for public images.
 pub const PULL_WITHOUT_SECRETS: &str = "kubelet.pi/pull-without-secrets";
-/// The condition that says whether a machine has every pull secret that a pod names.
+/// The condition that is true when the kubelet has all of a pod's pull secrets.
 pub const PULL_SECRETS_READY: &str = "PullSecretsReady";
 
-/// A valid `v1 Pod` manifest. Printed without its content: people write passwords into it.
+/// A valid `v1 Pod` manifest. `Debug` omits the content, which may contain passwords.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Manifest {
     name: PodName,
@@ -52,30 +52,30 @@ impl std::fmt::Debug for Manifest {
 /// A container of a manifest.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Container {
-    /// Its name, unique in the pod.
+    /// The container's name, unique in the pod.
     pub name: String,
-    /// Its image, as it stands in the manifest.
+    /// The image as written in the manifest.
     pub image: String,
     /// Whether it is among the `initContainers`.
     pub init: bool,
-    /// What the manifest says of when to pull; `None` leaves it to [`Container::pull_policy`].
+    /// The explicit `imagePullPolicy`. [`Container::pull_policy()`] applies the default.
     pub pull_policy: Option<PullPolicy>,
 }
 
 /// When an image is pulled.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum PullPolicy {
-    /// Each time, whatever is there.
+    /// Pull even if the machine has the image.
     Always,
-    /// Where it is not there.
+    /// Pull only if the machine lacks the image.
     IfNotPresent,
-    /// It must be there.
+    /// Fail if the machine lacks the image.
     Never,
 }
 
 impl Container {
-    /// When its image is pulled: as the manifest says; else, as in Kubernetes, each time where the image names neither a
-    /// digest nor a tag other than `latest`. The tag counts before the digest.
+    /// The effective policy. As in Kubernetes, the default is `Always` if the tag is `latest`, or
+    /// if the image has neither tag nor digest.
     pub fn pull_policy(&self) -> PullPolicy {
         let last = self.image.rsplit('/').next().unwrap_or_default();
         let (name, digest) = last.split_once('@').map_or((last, None), |(name, digest)| (name, Some(digest)));
@@ -89,10 +89,7 @@ impl Container {
 }
 
 impl Manifest {
-    /// Reads a manifest; every rule that it breaks is an error of its own.
-    ///
-    /// # Errors
-    /// What is wrong, in the order of the manifest; never empty.
+    /// Parses and validates a manifest. On failure, returns one error per broken rule.
     pub fn parse(json: &[u8]) -> Result<Self, Vec<Invalid>> {
         read::manifest(json)
     }
@@ -107,37 +104,37 @@ impl Manifest {
         self.namespace.as_ref()
     }
 
-    /// Its labels.
+    /// The pod's labels.
     pub fn labels(&self) -> &Labels {
         &self.labels
     }
 
-    /// Its annotations.
+    /// The pod's annotations.
     pub fn annotations(&self) -> &BTreeMap<String, String> {
         &self.annotations
     }
 
-    /// The secrets that it is pulled with, in the manifest's order, each once. All are of the pod's own namespace.
+    /// The pull secrets in the pod's namespace, in the manifest's order and without duplicates.
     pub fn pull_secrets(&self) -> &[SecretName] {
         &self.pull_secrets
     }
 
-    /// Which labels a machine must have.
+    /// The labels that the pod's machine must have.
     pub fn node_selector(&self) -> &Labels {
         &self.node_selector
     }
 
-    /// Its init containers and containers, in the order in which they would run.
+    /// The init containers, followed by the containers.
     pub fn containers(&self) -> &[Container] {
         &self.containers
     }
 
-    /// What is allowed but probably a mistake: unknown fields, and those that have no effect.
+    /// Warnings about unknown or ignored fields.
     pub fn warnings(&self) -> &[String] {
         &self.warnings
     }
 
-    /// The manifest as compact JSON, without what only a server may write.
+    /// The manifest as compact JSON, without the fields that only a server writes.
     pub fn json(&self) -> &str {
         &self.json
     }

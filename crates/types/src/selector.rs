@@ -1,8 +1,8 @@
-//! Label selectors: Kubernetes' little language for choosing secrets by their labels.
+//! Parses and evaluates label selectors.
 //!
-//! The grammar, its odd corners (`a in ()`, `(,x)`) and the error texts are those of Kubernetes, so that `-l` means
-//! here what it means there. Left out are `>` and `<`: no secret has an ordered label, and a silent difference
-//! would be worse than a refusal.
+//! The grammar, its edge cases (`a in ()`, `(,x)`) and the error texts follow Kubernetes, so `-l`
+//! behaves as in kubectl. `>` and `<` are refused explicitly, because secrets have no ordered
+//! labels.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -11,8 +11,7 @@ use std::str::FromStr;
 use crate::invalid::{check_size, quoted};
 use crate::{Invalid, Labels, kubernetes, limits};
 
-/// Which secrets a list or watch is about: all whose labels meet every requirement. The default has none and selects
-/// everything.
+/// Selects the objects whose labels meet every requirement. The default selects everything.
 ///
 /// `Display` writes a canonical form that parses to the same selector.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
@@ -24,18 +23,18 @@ struct Requirement {
     test: Test,
 }
 
-/// What is asked of the label under the requirement's key.
+/// The condition on one label.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 enum Test {
     Exists,
     Absent,
     In(BTreeSet<String>),
-    /// Met by a secret without the label, too; that is Kubernetes' rule.
+    /// Also matches if the label is absent, as in Kubernetes.
     NotIn(BTreeSet<String>),
 }
 
 impl Selector {
-    /// Whether a secret with these labels is selected.
+    /// Whether these labels meet every requirement.
     pub fn matches(&self, labels: &Labels) -> bool {
         self.0.iter().all(|requirement| {
             let value = labels.get(&requirement.key);
@@ -48,7 +47,7 @@ impl Selector {
         })
     }
 
-    /// Whether it selects every secret, labelled or not.
+    /// Whether the selector has no requirements.
     pub fn is_everything(&self) -> bool {
         self.0.is_empty()
     }
@@ -83,14 +82,14 @@ impl fmt::Display for Selector {
     }
 }
 
-/// The values with commas between; the empty one, if any, is the first and leaves its comma.
+/// Joins the values with commas. An empty value sorts first, which gives a leading comma.
 fn list(values: &BTreeSet<String>) -> String {
     values.iter().map(String::as_str).collect::<Vec<_>>().join(",")
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Token<'a> {
-    /// A key, a value, or one of the words `in` and `notin`, which are both where they stand for nothing else.
+    /// A key, a value, or the operator `in` or `notin`. The position determines which.
     Word(&'a str),
     Symbol(&'a str),
     End,
@@ -206,7 +205,7 @@ impl<'a> Parser<'a> {
         }
     }
 
-    /// One value, which may be left out and is empty then.
+    /// Parses one value. An omitted value is the empty string.
     fn exact_value(&mut self) -> Result<BTreeSet<String>, String> {
         match self.peek() {
             Token::End | Token::Symbol(",") | Token::Word(_) => Ok([self.word().unwrap_or_default()].into()),
@@ -214,7 +213,7 @@ impl<'a> Parser<'a> {
         }
     }
 
-    /// `(x,y)`. Between two commas, a comma and a parenthesis, or the two parentheses stands the empty value.
+    /// Parses `(x,y)`. An omitted value, as in `()` or `(,x)`, is the empty string.
     fn values(&mut self) -> Result<BTreeSet<String>, String> {
         if !self.symbol("(") {
             return Err(self.expected("'('"));

@@ -1,14 +1,14 @@
-//! Text that a person saved or typed: bytes in one of the usual encodings become UTF-8.
+//! Decodes users' files and passwords to UTF-8.
 //!
-//! Editors and shells on Windows write byte-order marks and UTF-16 without saying so. [`read`] accepts both, and refuses
-//! everything else with its cause. [`password`] also removes what editors and `echo` add to a password. No error quotes
-//! the text.
+//! Editors and shells on Windows often write byte-order marks and UTF-16. [`read`] accepts both,
+//! and refuses other encodings. [`password`] also strips the line break that editors and `echo`
+//! add. No error quotes the text.
 
 use zeroize::Zeroizing;
 
 use crate::document::Text;
 
-/// Why bytes are not the text that their author sees. Each message follows a file's name and a colon.
+/// Why bytes cannot be decoded. Each message is meant to follow a file's name and a colon.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum NotText {
     /// The text is in UTF-32.
@@ -20,7 +20,7 @@ pub enum NotText {
         /// The line, counted from 1.
         line: usize,
     },
-    /// The text is in an encoding that cannot be recognised, such as Windows-1252, or is no text at all.
+    /// The input is binary, or in an unsupported encoding such as Windows-1252.
     #[error("byte {byte} of line {line} is not UTF-8: save it as UTF-8")]
     Utf8 {
         /// The line, counted from 1.
@@ -28,7 +28,7 @@ pub enum NotText {
         /// The byte in the line, counted from 1.
         byte: usize,
     },
-    /// The text has a control character that text does not have.
+    /// The text contains a forbidden control character.
     #[error("line {line} contains the control character {name}: remove it")]
     Control {
         /// The line, counted from 1.
@@ -38,8 +38,8 @@ pub enum NotText {
     },
 }
 
-/// The text in `bytes`, without its byte-order mark: UTF-8, or UTF-16 in either byte order. UTF-16 without a mark is
-/// recognised when most of it is ASCII. Text with NUL characters is refused.
+/// The text in `bytes`, without its byte-order mark: UTF-8, or UTF-16 in either byte order. UTF-16
+/// without a mark is recognised when most of it is ASCII. Text with NUL characters is refused.
 pub fn read(bytes: &[u8]) -> Result<Text, NotText> {
     let text = match bytes {
         [0xff, 0xfe, 0, 0, ..] | [0, 0, 0xfe, 0xff, ..] => return Err(NotText::Utf32),
@@ -52,8 +52,8 @@ pub fn read(bytes: &[u8]) -> Result<Text, NotText> {
     Ok(text)
 }
 
-/// The password in `bytes`, read as [`read`] does, without one line break at its end. Line breaks and tabs within it
-/// stay, because JSON keys are used as passwords; other control characters are refused.
+/// Decodes a password with [`read`], and strips one final line break. Inner line breaks and tabs
+/// are allowed, because JSON keys serve as passwords. Other control characters are refused.
 pub fn password(bytes: &[u8]) -> Result<Text, NotText> {
     let text = read(bytes)?;
     let password = text.strip_suffix('\n').unwrap_or(&text);
@@ -82,7 +82,7 @@ fn without_mark(bytes: &[u8]) -> Result<Text, NotText> {
     let count = |first: usize| bytes.iter().skip(first).step_by(2).filter(|it| **it == 0).count();
     let (even, odd) = (count(0), count(1));
     let units = bytes.len() / 2;
-    // Two characters at least: a single one followed by NUL is a text that a C program ended.
+    // Require two units, because one character followed by NUL is more likely a C string.
     let is_text = bytes.len().is_multiple_of(2) && units >= 2;
     match (is_text, even, odd) {
         (true, 0, _) if odd * 2 > units => utf16(bytes, u16::from_le_bytes),
@@ -105,7 +105,7 @@ fn utf8(bytes: &[u8]) -> Result<Text, NotText> {
 
 fn utf16(bytes: &[u8], unit: fn([u8; 2]) -> u16) -> Result<Text, NotText> {
     let (pairs, rest) = bytes.as_chunks::<2>();
-    // A unit becomes three bytes at most; growing would leave a copy behind that nobody wipes.
+    // A unit takes at most three bytes. Growing the buffer would leave an unwiped copy behind.
     let mut text = Zeroizing::new(String::with_capacity(pairs.len() * 3));
     for c in char::decode_utf16(pairs.iter().map(|pair| unit(*pair))) {
         let c = c.map_err(|_| NotText::Utf16 { line: line_of(text.as_bytes()) })?;

@@ -1,10 +1,12 @@
-//! The whole table, written out: every caller, action and resource, compared with `table.txt`.
+//! Tests every combination of caller, action and resource, and compares the result with
+//! `table.txt`.
 
 use std::fmt::Write;
 
 use super::*;
 
-/// One pod, bound to machine `m1`, of tenant `acme`, in namespace `default`, naming secret `regcred`.
+/// One pod, bound to machine `m1`, of tenant `acme`, in namespace `default`, naming secret
+/// `regcred`.
 struct OnePod;
 
 const POD: Uid = Uid::from_bytes([7; 16]);
@@ -41,7 +43,7 @@ fn kubelet(node: &str, region: &str) -> Caller {
     }
 }
 
-/// In the order of the table's columns. Every set of roles is among the tenants in another test.
+/// The table's columns. A separate test covers combinations of roles.
 fn callers() -> Vec<(&'static str, Caller)> {
     let only = |role| tenant(Roles::NONE.with(role));
     vec![
@@ -127,7 +129,7 @@ fn decide_in_here(caller: &Caller, action: Action, resource: &Resource<'_>) -> D
     decide(caller, action, resource, &"here".parse().unwrap(), &OnePod)
 }
 
-/// Rows where everybody is denied are left out, and counted.
+/// Rows that deny every caller are only counted.
 fn render() -> String {
     let names = Names::new();
     let callers = callers();
@@ -164,7 +166,7 @@ fn render() -> String {
     table
 }
 
-/// To change the table: run with `PI_BLESS=1`, and read the difference.
+/// To change the table, run with `PI_BLESS=1` and review the diff.
 #[test]
 fn the_table_is_the_one_that_was_reviewed() {
     let path = std::env::var("CARGO_MANIFEST_DIR").expect("cargo sets it") + "/src/authorize/table.txt";

@@ -1,6 +1,6 @@
-//! What a tenant's credential may do, as a set.
+//! The roles of a tenant's credential, with their stable bit and text forms.
 //!
-//! Responsible for the set and its two stable forms, bits and text. What each role allows, [`crate::authorize`] says.
+//! [`crate::authorize`] defines what each role allows.
 
 use std::fmt;
 use std::str::FromStr;
@@ -10,15 +10,15 @@ use minicbor::{Decode, Decoder, Encode, decode};
 /// One permission of a tenant's credential. Its value is its stored bit: never change or reuse one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Role {
-    /// Everything that any role may, and the tenant's own credentials, listed. Text: `admin`.
+    /// Includes all other roles, and lists the tenant's credentials. Text: `admin`.
     Admin = 1,
     /// Creates, updates and deletes. Text: `write`.
     Writer = 2,
     /// Sees metadata: get, list, watch. Text: `read`.
     MetadataReader = 4,
-    /// Reads payloads, and what a puller may. Text: `access`.
+    /// Reads payloads, and includes [`Self::Puller`]. Text: `access`.
     Accessor = 8,
-    /// Asks for the credential that pulls an image, and for nothing else. Text: `pull`.
+    /// Only reads the credential that matches an image. Text: `pull`.
     Puller = 16,
 }
 
@@ -39,12 +39,12 @@ impl Role {
     }
 }
 
-/// A set of roles. The empty set is valid and allows nothing; its text, `none`, is written but not read.
+/// A set of roles. The empty set allows nothing. It displays as `none`, which does not parse.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Encode)]
 #[cbor(transparent)]
 pub struct Roles(#[n(0)] u8);
 
-/// The text is no set of roles.
+/// The error for a malformed list of roles.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("roles are one or more of admin, write, read, access and pull, separated by commas, each once")]
 pub struct InvalidRoles;
@@ -55,7 +55,7 @@ impl Roles {
     /// Every role.
     pub const ALL: Self = Self(0b1_1111);
 
-    /// Whether the set has this very role; that an admin may what others may is the table's business.
+    /// Whether the set has exactly this role, ignoring roles that include it.
     pub const fn contains(self, role: Role) -> bool {
         self.0 & role as u8 != 0
     }
@@ -66,7 +66,7 @@ impl Roles {
         is_included || self.contains(role) || self.contains(Role::Admin)
     }
 
-    /// The set with one role more.
+    /// The set with this role added.
     #[must_use]
     pub const fn with(self, role: Role) -> Self {
         Self(self.0 | role as u8)
@@ -77,13 +77,13 @@ impl Roles {
         self.0 == 0
     }
 
-    /// The form to store: one bit a role, stable for ever.
+    /// The stored form, with one bit per role.
     pub const fn bits(self) -> u8 {
         self.0
     }
 
-    /// Reads [`Self::bits`]. `None` when a bit is set that names no role: a set written by a newer version must not
-    /// shrink silently.
+    /// The inverse of [`Self::bits`]. Returns `None` for an unknown bit, so that a newer version's
+    /// role is not silently dropped.
     pub const fn from_bits(bits: u8) -> Option<Self> {
         if bits & !Self::ALL.0 == 0 { Some(Self(bits)) } else { None }
     }

@@ -1,7 +1,8 @@
-//! When a password ends, where it tells: passwords of Amazon ECR (base64 of JSON with `expiration`) and signed tokens
-//! (JWT with `exp`).
+//! Reads the expiry time from Amazon ECR passwords (base64 JSON with `expiration`) and JWTs
+//! (`exp`).
 //!
-//! A hint for people and caches, never a reason to refuse: no signature is verified, and what cannot be read has no end.
+//! No signature is verified, so the time is only a hint for users and caches, never a reason to
+//! refuse. Other passwords have no known expiry.
 
 use base64::alphabet;
 use base64::engine::{DecodePaddingMode, GeneralPurpose};
@@ -9,20 +10,20 @@ use serde::Deserialize;
 
 use super::read::{decode_base64, decoder};
 
-/// The last second of the year 9999: what is later is no time that a program could show.
+/// The last second of the year 9999. Later times cannot be formatted.
 const SECONDS_MAX: f64 = 253_402_300_799.0;
 
 const STANDARD: GeneralPurpose = decoder(&alphabet::STANDARD, DecodePaddingMode::Indifferent);
 const URL_SAFE: GeneralPurpose = decoder(&alphabet::URL_SAFE, DecodePaddingMode::Indifferent);
 
-/// As a token tells it, in seconds since the Unix epoch.
+/// Expiry times in seconds since the Unix epoch.
 #[derive(Deserialize)]
 struct Claims {
     exp: Option<f64>,
     expiration: Option<f64>,
 }
 
-/// When `password` ends, in milliseconds since the Unix epoch.
+/// When `password` expires, in milliseconds since the Unix epoch.
 pub(super) fn of(password: &str) -> Option<i64> {
     let mut parts = password.split('.');
     let seconds = match (parts.next(), parts.next(), parts.next(), parts.next()) {

@@ -1,12 +1,11 @@
-//! As much of Go's `net/url` and `path/filepath` as decides which registry address matches which image.
+//! The parts of Go's `net/url` and `path/filepath` that match registry addresses with images.
 //!
-//! A kubelet parses both with `url.Parse("https://" + address)`. What that function refuses, drops (user, query,
-//! fragment) or unescapes changes which images a credential is for, so it is followed here; a stricter URL library
-//! would find other matches than the kubelet does.
+//! Kubernetes' kubelet parses both with `url.Parse("https://" + address)`. This port refuses, drops
+//! (user, query, fragment) and unescapes the same things. A stricter URL library would match
+//! credentials with different images.
 
 use zeroize::{Zeroize as _, Zeroizing};
 
-/// A parsed address.
 pub(super) struct GoUrl {
     /// With the port, without a user.
     pub(super) host: String,
@@ -19,10 +18,9 @@ pub(super) fn without_scheme(address: &str) -> Option<&str> {
     address.strip_prefix("https://").or_else(|| address.strip_prefix("http://"))
 }
 
-/// Parses what follows `https://`; `None` where Go reports an error.
+/// Parses the text after `https://`. Returns `None` where Go reports an error.
 ///
-/// One deviation without effect: an address whose escapes decode to something other than UTF-8 is refused, where Go
-/// keeps bytes that no image name can contain.
+/// Unlike Go, it refuses escapes that decode to invalid UTF-8. No image name could match those.
 pub(super) fn parse(address: &str) -> Option<GoUrl> {
     if address.bytes().any(|byte| byte < b' ' || byte == 0x7f) {
         return None;
@@ -41,7 +39,7 @@ pub(super) fn parse(address: &str) -> Option<GoUrl> {
     Some(GoUrl { host: parse_host(host)?, path: unescape(path, Part::Path)? })
 }
 
-/// Splits a host into its labels and its port, as `net.SplitHostPort` does: what it cannot split has no port.
+/// Splits a host into labels and port. The port is empty if `net.SplitHostPort` would fail.
 pub(super) fn split_host(host: &str) -> (Vec<&str>, &str) {
     let (name, port) = split_port(host).unwrap_or((host, ""));
     (name.split('.').collect(), port)
@@ -77,7 +75,7 @@ enum Part {
     Path,
 }
 
-/// Replaces `%41` by `A`. In a host only bytes outside ASCII may be escaped, and few symbols may stand as they are.
+/// Decodes percent escapes. A host may escape only `%` and non-ASCII bytes, and allows few symbols.
 fn unescape(text: &str, part: Part) -> Option<String> {
     let mut out = Zeroizing::new(Vec::with_capacity(text.len()));
     let mut bytes = text.bytes();
@@ -106,12 +104,13 @@ fn may_stand_in_host(byte: u8) -> bool {
     byte.is_ascii_alphanumeric() || b"-_.~!$&'()*+,;=:[]<>\"".contains(&byte)
 }
 
-/// `filepath.Match` on one label of a host: `*`, `?` and classes such as `[a-z]`; a malformed pattern matches nothing.
+/// `filepath.Match` on one label of a host: `*`, `?` and classes such as `[a-z]`; a malformed
+/// pattern matches nothing.
 pub(super) fn glob(pattern: &str, text: &str) -> bool {
     let pattern: Vec<char> = pattern.chars().collect();
     let text: Vec<char> = text.chars().collect();
     let (mut p, mut t) = (0, 0);
-    // After the last `*`: where the pattern goes on, and where in the text the next try begins.
+    // The backtracking point: the pattern position after the last `*`, and its text position.
     let mut retry: Option<(usize, usize)> = None;
     loop {
         if pattern.get(p) == Some(&'*') {
@@ -134,7 +133,7 @@ pub(super) fn glob(pattern: &str, text: &str) -> bool {
     }
 }
 
-/// How many characters of the pattern match `c`, if they do.
+/// If the pattern's first element matches `c`, returns that element's length.
 fn match_one(pattern: &[char], c: char) -> Option<usize> {
     match pattern {
         ['?', ..] => Some(1),

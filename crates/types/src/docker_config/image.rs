@@ -1,8 +1,7 @@
-//! The name of an image, or of a registry alone, in the one form that credentials are matched with.
+//! Normalizes the name of an image or registry for [`super::Keyring::for_image`].
 //!
-//! Pullers spell it differently: a pod says `alpine:3.20`, docker asks its credential helper for
-//! `https://index.docker.io/v1/`, skopeo for `docker.io`. Left to the caller: which credential fits
-//! ([`super::Keyring::for_image`]).
+//! Clients spell Docker Hub differently: a pod has `alpine:3.20`, Docker asks its credential helper
+//! for `https://index.docker.io/v1/`, and skopeo asks for `docker.io`.
 
 use core::net::Ipv6Addr;
 use std::fmt;
@@ -14,10 +13,11 @@ use crate::{Invalid, limits};
 
 /// Docker Hub's host in the names of images.
 const HUB: &str = "docker.io";
-/// Where Docker Hub keeps images that are named by one word.
+/// Docker Hub's namespace for single-word image names.
 const HUB_LIBRARY: &str = "library";
 
-/// An image's registry and repository, without tag and digest, such as `docker.io/library/alpine`; or a registry alone.
+/// An image's registry and repository, without tag and digest, such as `docker.io/library/alpine`;
+/// or a registry alone.
 ///
 /// Its text form is read back as the same name.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -27,8 +27,8 @@ pub struct ImageName {
 }
 
 impl ImageName {
-    /// Reads what a registry's client asks a credential helper for: always a registry, though a path may follow. An image's
-    /// name differs where the registry has neither a dot nor a port: `nas` is a registry here and an image in a pod.
+    /// Parses the server that a client passes to a credential helper. The first component is always
+    /// a registry: `nas` is a registry here, but an image in a pod.
     pub fn of_server(server: &str) -> Result<Self, Invalid> {
         Self::read(without_scheme(server).unwrap_or(server), Kind::Server)
     }
@@ -79,7 +79,8 @@ impl ImageName {
             let reason = format!("Too long: has {bytes} bytes, the limit is {limit} bytes");
             return Err(Invalid::new("image", reason));
         }
-        // Without the slash, `nas:5000` would be read as an image with a tag, and `nas/app` as one on Docker Hub.
+        // Without the slash, `nas:5000` would be read as an image with a tag, and `nas/app` as one
+        // on Docker Hub.
         let is_clear = names_registry(host) || (host.contains(':') && !path.is_empty());
         let slash = if is_clear { "" } else { "/" };
         Ok(Self { text: format!("{host}{path}{slash}"), host_bytes: host.len() })
@@ -89,11 +90,8 @@ impl ImageName {
 impl FromStr for ImageName {
     type Err = Invalid;
 
-    /// Reads the name of an image as a pod has it, or only its beginning: a registry's host, also as docker spells Docker
-    /// Hub's (`https://index.docker.io/v1/`).
-    ///
-    /// # Errors
-    /// [`Invalid`] for `image`, without the value.
+    /// Parses an image name from a pod, or a registry's address such as
+    /// `https://index.docker.io/v1/`. The error never quotes the value.
     fn from_str(text: &str) -> Result<Self, Invalid> {
         match without_scheme(text) {
             Some(server) => Self::read(server, Kind::Server),
@@ -109,16 +107,16 @@ impl fmt::Display for ImageName {
     }
 }
 
-/// What the first part of a name is.
+/// How to interpret a name's first component.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Kind {
-    /// A registry in any case.
+    /// Always a registry.
     Server,
-    /// A registry only where it looks like one; otherwise a part of an image's name on Docker Hub.
+    /// A registry if it looks like one, and otherwise part of a repository on Docker Hub.
     Image,
 }
 
-/// Splits a name into registry and repository. The address of a registry's API is the registry.
+/// Splits a name into registry and repository. An API path (`/v1`, `/v2`) is not a repository.
 fn split(name: &str, kind: Kind) -> (&str, &str) {
     if kind == Kind::Server {
         let (host, path) = name.split_once('/').unwrap_or((name, ""));
@@ -132,7 +130,7 @@ fn split(name: &str, kind: Kind) -> (&str, &str) {
     }
 }
 
-/// Whether a first part without a slash behind it is a registry: what follows a colon may be a port or a tag.
+/// Whether a lone component is a registry. A colon does not decide it, because a tag has one too.
 fn names_registry(first: &str) -> bool {
     let name = first.split(':').next().unwrap_or_default();
     first.starts_with('[') || name.contains('.') || name == "localhost"

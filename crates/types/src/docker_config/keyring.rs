@@ -1,7 +1,6 @@
-//! Which credentials are for which image: a kubelet's rules, with its order and its surprises.
+//! Matches credentials with images, with the same rules, order and quirks as Kubernetes' kubelet.
 //!
-//! Left to the kubelet: naming the image (short names become `docker.io/library/…`), and trying the credentials in
-//! turn until a pull succeeds.
+//! The caller expands short names to `docker.io/library/…`, and tries the credentials in turn.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -12,16 +11,16 @@ use super::image::ImageName;
 use super::{expiry, go_url, lint, read, summary};
 use crate::Invalid;
 
-/// The index key under which credentials for Docker Hub stand when they are written in its own spelling.
+/// The [`index_key`] of Docker Hub's default address.
 pub(super) const HUB_KEY: &str = "index.docker.io";
 
-/// The credentials of some payloads, ready for look-ups by image.
+/// The credentials of several payloads, indexed for lookup by image.
 ///
-/// It has no `Debug`, and what it holds is wiped when dropped.
+/// It has no `Debug`, and its credentials are wiped on drop.
 #[derive(Default)]
 pub struct Keyring {
-    /// By index key in reverse order, so that `quay.io/coreos` comes before `quay.io` and that before `*.io`; under
-    /// one key in the order of the payloads and of their entries.
+    /// Keyed by [`index_key`] in reverse order, which gives `quay.io/coreos`, `quay.io`, `*.io`.
+    /// Entries with the same key keep the order of their payloads.
     entries: BTreeMap<Reverse<String>, Vec<Entry>>,
     /// How many payloads were added.
     payloads: usize,
@@ -31,7 +30,7 @@ pub struct Keyring {
 pub struct Entry {
     /// The entry's key in `auths`. It is secret, because it may contain `user:password@`.
     registry_key: Zeroizing<String>,
-    /// Which of the payloads it comes from, counted from 0.
+    /// The index of the payload that contains the entry.
     pub payload: usize,
     username: Zeroizing<String>,
     password: Zeroizing<String>,
@@ -55,12 +54,12 @@ impl Entry {
         summary::shown(&self.registry_key)
     }
 
-    /// The password or token. Whoever asks answers for where it goes.
+    /// The password or token. The caller must not log or display it.
     pub fn password(&self) -> &str {
         &self.password
     }
 
-    /// When the password ends, as far as it tells, in milliseconds since the Unix epoch.
+    /// When the password expires, if known, in milliseconds since the Unix epoch.
     pub fn expire_time_ms(&self) -> Option<i64> {
         expiry::of(&self.password)
     }
@@ -72,20 +71,20 @@ impl Entry {
 
 /// Several credentials fit an image equally well, and differ.
 pub struct Ambiguous<'a> {
-    /// All of them, in the order in which a kubelet tries them.
+    /// The candidates, in the order in which a kubelet tries them.
     pub entries: Vec<&'a Entry>,
 }
 
 impl Keyring {
-    /// Reads payloads, the first one first. One malformed payload refuses all, as in a kubelet. Entries without an
-    /// address or without a credential are passed over; a kubelet would pull with the latter anonymously.
+    /// Reads payloads in order. As in Kubernetes, one malformed payload fails the whole keyring.
+    /// Entries without a valid address or without a credential are skipped.
     pub fn parse<'a>(payloads: impl IntoIterator<Item = &'a [u8]>) -> Result<Self, Invalid> {
         let mut keyring = Self::default();
         payloads.into_iter().try_for_each(|payload| keyring.add(payload))?;
         Ok(keyring)
     }
 
-    /// Adds a payload behind the others. Nothing of a malformed one is added; it is counted all the same.
+    /// Appends a payload. A malformed one adds no entries, but still takes a payload index.
     pub fn add(&mut self, payload: &[u8]) -> Result<(), Invalid> {
         let number = self.payloads;
         self.payloads += 1;
@@ -107,8 +106,8 @@ impl Keyring {
         self.entries.values().flatten()
     }
 
-    /// All credentials for `image`, the repository's name without tag and digest, in the order in which they are to
-    /// be tried. None: pull anonymously.
+    /// All credentials for `image` (without tag and digest), in the order to try them. If there are
+    /// none, the caller pulls anonymously.
     pub fn lookup(&self, image: &str) -> Vec<&Entry> {
         let found: Vec<&Entry> = self.under(|key| matches(key, image)).map(|(_, entry)| entry).collect();
         if found.is_empty() && is_hub(image) {
@@ -117,11 +116,11 @@ impl Keyring {
         found
     }
 
-    /// The one credential for `image`, for pullers that take no more than one: of those that a kubelet would try, the one
-    /// for the longest path, and one that names the host rather than a pattern of hosts.
+    /// The best credential for `image`, for clients that accept only one. The longest path wins,
+    /// and then an exact host wins over a pattern.
     ///
-    /// Docker asks for a registry only, whatever it pulls. Where no credential is for all of the registry, one for a part of
-    /// it is answered.
+    /// Docker asks only for a registry. If no credential covers the whole registry, one for a path
+    /// within it is returned.
     pub fn for_image(&self, image: &ImageName) -> Result<Option<&Entry>, Ambiguous<'_>> {
         let name = image.as_str();
         let mut found: Vec<(&str, &Entry)> = self.under(|key| matches(key, name)).collect();
@@ -143,7 +142,7 @@ impl Keyring {
         }
     }
 
-    /// The entries whose index key passes, each with its key, in order.
+    /// The index keys that pass the filter, each paired with its entries in order.
     fn under(&self, passes: impl Fn(&str) -> bool) -> impl Iterator<Item = (&str, &Entry)> {
         let keys = self.entries.iter().filter(move |(key, _)| passes(&key.0));
         keys.flat_map(|(key, entries)| entries.iter().map(|entry| (key.0.as_str(), entry)))
@@ -154,14 +153,14 @@ fn host_of(index_key: &str) -> &str {
     index_key.split('/').next().unwrap_or_default()
 }
 
-/// How precisely an index key names the images it is for; more is greater.
+/// Ranks an index key: more specific keys are greater.
 fn precision(index_key: &str) -> (usize, bool) {
     let host = host_of(index_key);
     (index_key.len() - host.len(), !host.contains(['*', '?', '[']))
 }
 
-/// The form of an address that is matched with images: without scheme, user, query, and the `/v1` or `/v2` of a
-/// registry's API, which is dropped only where a slash follows.
+/// Normalizes an address for matching. Drops scheme, user and query, and also `/v1` or `/v2` if a
+/// slash follows.
 pub(super) fn index_key(address: &str) -> Option<String> {
     let url = go_url::parse(go_url::without_scheme(address).unwrap_or(address))?;
     let path = match url.path.as_str() {
@@ -186,8 +185,8 @@ pub fn registry(address: &str) -> Option<String> {
     (!host.is_empty()).then(|| format!("{}{path}", if is_hub { HUB_KEY } else { host }))
 }
 
-/// Ports textually equal, as many host labels on both sides, each matched as a glob, and the path of the key a raw
-/// prefix of the image's: `team-a` is for `team-ab/image`, too.
+/// The ports must be equal as text, and each host label must match as a glob. The key's path is a
+/// plain string prefix, so `team-a` also matches `team-ab/image`.
 fn matches(index_key: &str, image: &str) -> bool {
     let (Some(key), Some(image)) = (go_url::parse(index_key), go_url::parse(image)) else { return false };
     let (key_labels, key_port) = go_url::split_host(&key.host);

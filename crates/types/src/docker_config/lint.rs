@@ -1,21 +1,21 @@
-//! The judge before the store: refuses payloads that no kubelet could use, warns of those that never match.
+//! Validates a payload before it is stored, so that mistakes do not surface later as failed pulls.
 //!
-//! Both would otherwise be found hours later, as an image that cannot be pulled. A refusal is an error; a warning
-//! leaves the decision with the user, who may have a reader with other rules than a kubelet's.
+//! A payload that no kubelet can use is refused. An entry that never matches only gets a warning,
+//! because the user's client may have other rules.
 
 use super::FIELD;
 use super::go_url::{self, GoUrl};
 use super::read::{self, RawEntry};
 use crate::{DEFAULT_SERVER, Invalid};
 
-/// Hosts of Docker Hub that serve its API or website; images on the Hub are named by `docker.io` or by no host.
+/// Docker Hub's API and website hosts, which image names do not use.
 pub(super) const HUB_ALIASES: [&str; 4] =
     ["registry-1.docker.io", "registry.hub.docker.com", "hub.docker.com", "registry.docker.io"];
 
-/// Checks a payload's format (not its size): returns warnings, each a sentence with the right spelling.
+/// Checks a payload's format, but not its size. Returns warnings that suggest a correction.
 ///
-/// Refused are: what is not a JSON object; the same key twice; no or empty `auths`; an `auth` that does not decode to
-/// `username:password`; a document in which no entry has a credential, be it that a credential store holds them.
+/// It refuses anything but a JSON object, duplicate keys, missing or empty `auths`, an `auth` that
+/// does not decode to `username:password`, and a document without any inline credential.
 pub fn check(bytes: &[u8]) -> Result<Vec<String>, Invalid> {
     let document = read::read(bytes)?;
     let hint = if document.has_helpers {
@@ -45,7 +45,7 @@ pub fn check(bytes: &[u8]) -> Result<Vec<String>, Invalid> {
             if !has_credential {
                 return Err(Invalid::new(entry.path.clone(), reason));
             }
-            // Kubernetes takes it, and pulls from that registry anonymously.
+            // Kubernetes accepts such an entry, and pulls from its registry anonymously.
             warnings.push(format!("{}: {reason}", entry.path));
             continue;
         }
@@ -77,11 +77,11 @@ fn credential_warnings(entry: &RawEntry) -> Vec<String> {
     warnings
 }
 
-/// What a text has that nobody types into a password on purpose; registries compare every character.
+/// Describes a character that is probably accidental. Registries compare credentials exactly.
 fn typo(text: &str) -> Option<&'static str> {
     let line = text.trim_end_matches(['\r', '\n']);
     if line.contains('\n') {
-        // A JSON key, for example: its reader ignores white space.
+        // A multi-line password is probably a JSON key, in which white space does not matter.
         return None;
     }
     if line.len() < text.len() {
@@ -98,7 +98,7 @@ fn typo(text: &str) -> Option<&'static str> {
     (text.trim() != text).then_some("begins or ends with white space")
 }
 
-/// At most one warning for an entry's address: what keeps it from matching images, and how to write it.
+/// Explains why an entry's address matches no image, and how to correct it.
 fn key_warning(entry: &RawEntry) -> Option<String> {
     let path = &entry.path;
     let key = entry.key.as_str();
@@ -123,7 +123,7 @@ struct Misspelled {
     right: String,
 }
 
-/// What is wrong with an address that parses, if anything is.
+/// Finds mistakes in an address that is syntactically valid.
 fn misspelled(scheme: &str, url: &GoUrl) -> Option<Misspelled> {
     let host = url.host.to_ascii_lowercase();
     let (name, port) = host.rsplit_once(':').unwrap_or((&host, ""));

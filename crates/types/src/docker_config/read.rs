@@ -1,8 +1,8 @@
-//! The strict reader: from bytes to entries, as a kubelet reads them, refusing what is malformed or ambiguous.
+//! Parses a payload into entries, and refuses malformed or ambiguous JSON.
 //!
-//! A kubelet decodes with Go's `encoding/json`, which takes the last of two equal keys and field names in any case.
-//! Two readers of such a document could see two credentials, so this one refuses both. Whether an entry is of any
-//! use is left to [`super::lint`].
+//! Kubernetes uses Go's `encoding/json`, which keeps the last duplicate key and ignores the case of
+//! field names. Other parsers could find a different credential in such a document, so both are
+//! refused. [`super::lint`] checks whether the entries are usable.
 
 use base64::Engine as _;
 use base64::alphabet::{Alphabet, STANDARD};
@@ -14,27 +14,26 @@ use super::go_url::without_scheme;
 use crate::document::{self, Node, Text};
 use crate::{Invalid, limits};
 
-/// What was read.
 pub(super) struct Document {
     /// In the order of the document; `None` where there is no `auths`.
     pub(super) entries: Option<Vec<RawEntry>>,
-    /// `credsStore` or `credHelpers` is there: the credentials are somewhere on the user's machine.
+    /// `credsStore` or `credHelpers` is set, so credentials may be stored on the user's machine.
     pub(super) has_helpers: bool,
-    /// Registries stand beside `auths` instead of in it, as in the older format `.dockercfg`.
+    /// Registries appear at the top level, as in the older `.dockercfg` format.
     pub(super) has_bare_entries: bool,
 }
 
 /// One entry of `auths`.
 pub(super) struct RawEntry {
-    /// The registry's address as written.
+    /// The registry's address as written. It may contain a password, so messages must use `path`.
     pub(super) key: Zeroizing<String>,
-    /// Where the entry stands, for errors and warnings.
+    /// The entry's location, safe to show in errors and warnings.
     pub(super) path: String,
-    /// What a kubelet sends: from `auth` where there is one, else from the fields.
+    /// The effective username: from `auth` if set, otherwise from `username`.
     pub(super) username: Zeroizing<String>,
-    /// What a kubelet sends.
+    /// The effective password: from `auth` if set, otherwise from `password`.
     pub(super) password: Zeroizing<String>,
-    /// `username` and `password` are set and say something else than `auth`, which wins.
+    /// The field `username` or `password` differs from `auth`, which takes precedence.
     pub(super) contradicts_auth: bool,
     /// `identitytoken` or `registrytoken` is set, which kubelets ignore.
     pub(super) has_token: bool,
@@ -47,7 +46,7 @@ impl RawEntry {
     }
 }
 
-/// Reads a document; the error names the first place that is wrong and never shows what stands there.
+/// Parses a payload. The error names the first invalid field, but never its value.
 pub(super) fn read(bytes: &[u8]) -> Result<Document, Invalid> {
     let node: Node = serde_json::from_slice(bytes)
         .map_err(|error| Invalid::new(FIELD, format!("is {}", document::not_json(bytes, &error))))?;
@@ -94,7 +93,8 @@ fn read_entry(key: &Text, path: String, node: &Node) -> Result<RawEntry, Invalid
     Ok(RawEntry { key: key.clone(), path, username, password, contradicts_auth, has_token })
 }
 
-/// Go's decoder: padded or not, as the end of the text says; line breaks ignored; stray bits at the end too.
+/// Decodes `auth` as Kubernetes does: padding is optional, and line breaks and trailing bits are
+/// ignored.
 pub(super) fn decode_auth(auth: &str) -> Result<(Text, Text), &'static str> {
     const PADDED: GeneralPurpose = decoder(&STANDARD, DecodePaddingMode::RequireCanonical);
     const UNPADDED: GeneralPurpose = decoder(&STANDARD, DecodePaddingMode::RequireNone);
@@ -128,7 +128,7 @@ pub(super) const fn decoder(alphabet: &Alphabet, padding: DecodePaddingMode) -> 
     GeneralPurpose::new(alphabet, config)
 }
 
-/// A kubelet decodes `HttpHeaders` into a map of texts and gives up on the document when it is none.
+/// Kubernetes rejects the whole document unless `HttpHeaders` is a map of strings.
 fn check_headers(fields: &Fields<'_>) -> Result<(), Invalid> {
     let is_text = |node: &&Node| matches!(node, Node::String(_) | Node::Null);
     let wrong = match fields.get("HttpHeaders") {
@@ -146,7 +146,8 @@ struct Fields<'a> {
 }
 
 impl<'a> Fields<'a> {
-    /// Refuses duplicates, and names that differ from a known one in case only: a kubelet would take them for it.
+    /// Refuses duplicates, and names that differ from a known one only in case, which Go would
+    /// accept.
     fn new(path: &'a str, fields: &'a [(Text, Node)], known: &[&str]) -> Result<Self, Invalid> {
         check_duplicates(path, fields)?;
         for (key, _) in fields {
@@ -177,7 +178,8 @@ impl<'a> Fields<'a> {
     }
 }
 
-/// True for names that Go's `encoding/json` takes for the same: it folds simple Unicode case, such as `ſ` to `s`.
+/// Whether Go's `encoding/json` treats the names as equal. It folds Unicode case, such as `ſ` to
+/// `s`.
 fn same_folded(left: &str, right: &str) -> bool {
     if left.is_ascii() && right.is_ascii() {
         return left.eq_ignore_ascii_case(right);
@@ -197,8 +199,8 @@ fn check_duplicates(path: &str, fields: &[(Text, Node)]) -> Result<(), Invalid> 
     Err(Invalid::new(path, reason))
 }
 
-/// How errors name a key: itself where it looks like a registry's address or a field name, else by its position, for
-/// a user may have put anything there, even a URL with a password.
+/// Names a key for a message. Only addresses and known fields are quoted. Other keys are named by
+/// position, because they may contain a password.
 pub(super) fn shown_key(key: &str, at: usize) -> String {
     const FIELDS: [&str; 11] = [
         "auths",
@@ -216,8 +218,8 @@ pub(super) fn shown_key(key: &str, at: usize) -> String {
     if is_address(key) || FIELDS.contains(&key) { format!("{key:?}") } else { format!("entry {}", at + 1) }
 }
 
-/// Whether a text looks like a registry's address, so that it may be shown: dotted labels of a host, or a port, and
-/// no text beside them in which a user name, password or token could stand.
+/// Whether a key is a plain registry address that is safe to show: a dotted host, `localhost` or a
+/// host with a port, without user, query or fragment.
 pub(super) fn is_address(key: &str) -> bool {
     let address = without_scheme(key).unwrap_or(key);
     let host = address.split('/').next().unwrap_or_default();
@@ -229,5 +231,5 @@ pub(super) fn is_address(key: &str) -> bool {
         && port.is_none_or(|port| port.len() <= 5 && port.bytes().all(|byte| byte.is_ascii_digit()))
 }
 
-/// The domain name system's bound; the parts of a signed token, which are dotted too, are longer.
+/// The DNS limit. It excludes JWTs, whose dot-separated parts are longer.
 const HOST_LABEL_BYTES_MAX: usize = 63;

@@ -1,7 +1,7 @@
-//! Shorter forms of a payload that exceeds the limit.
+//! Shortens a payload that exceeds the size limit.
 //!
-//! kubectl writes each password twice: in `password` and, as base64, in `auth`. A kubelet needs one of the two. Only
-//! what says the same a second time is left out; all other fields stay.
+//! kubectl writes each password twice: in `password`, and as base64 in `auth`. A kubelet needs only
+//! one. Only such redundancy is removed; all other fields stay.
 
 use zeroize::Zeroizing;
 
@@ -15,17 +15,19 @@ use crate::limits::PAYLOAD_BYTES_MAX;
 pub struct Shortened {
     /// The payload, at most [`PAYLOAD_BYTES_MAX`] bytes.
     pub bytes: Zeroizing<Vec<u8>>,
-    /// How it is written, to be said behind "written", such as `with "auth" alone`.
+    /// A phrase that follows "written" in a message, such as `with "auth" alone`.
     pub form: &'static str,
 }
 
 /// Shortens the fields of one entry.
 type Shorten = fn(&mut Vec<(Text, Node)>);
 
-/// The first of these forms that fits: without white space; with `auth` alone, which most tools read; with `auth` or with
-/// `username` and `password`, whichever is shorter for each registry.
+/// Returns the first of these forms that fits:
+/// 1. without white space;
+/// 2. with `auth` alone, which most tools read;
+/// 3. with either `auth` or `username` and `password`, whichever is shorter for each registry.
 ///
-/// The error tells the size of the shortest form and what takes the most room in it.
+/// The error reports the size of the shortest form, and its largest part.
 pub fn shorten(bytes: &[u8]) -> Result<Shortened, Invalid> {
     let Ok(mut document) = serde_json::from_slice::<Node>(bytes) else {
         return Err(Invalid::new(FIELD, format!("has {} bytes{LIMIT}", bytes.len())));
@@ -64,7 +66,7 @@ fn auths(document: &mut Node) -> &mut [(Text, Node)] {
     }
 }
 
-/// What takes the most room: a registry, or a field beside `auths`.
+/// Describes the largest registry entry or other top-level field.
 fn largest(document: &mut Node) -> String {
     let shown = |at: usize, (key, node): &(Text, Node)| (node.bytes(), shown_key(key, at));
     let entry = auths(document).iter().enumerate().map(|(at, it)| shown(at, it)).max();
@@ -80,7 +82,7 @@ fn largest(document: &mut Node) -> String {
     }
 }
 
-/// Leaves out `username` and `password` where `auth` says the same.
+/// Removes `username` and `password` if `auth` contains the same values.
 fn auth_alone(fields: &mut Vec<(Text, Node)>) {
     if text(fields, "auth").is_some() && credential(fields).is_some() {
         fields.retain(|(key, _)| !matches!(key.as_str(), "username" | "password"));
@@ -109,12 +111,12 @@ fn credential(fields: &[(Text, Node)]) -> Option<(Text, Text)> {
         None => (username?.clone(), password?.clone()),
     };
     let agrees = |given: Option<&Text>, found: &Text| given.is_none_or(|it| it.as_str() == found.as_str());
-    // With a colon in it, a username cannot be told from the password in `auth`.
+    // `auth` cannot represent a username that contains a colon.
     let is_plain = !found.0.is_empty() && !found.0.contains(':') && !found.1.is_empty();
     (is_plain && agrees(username, &found.0) && agrees(password, &found.1)).then_some(found)
 }
 
-/// A field that is a text and not empty.
+/// The field's value, if it is a non-empty string.
 fn text<'a>(fields: &'a [(Text, Node)], name: &str) -> Option<&'a Text> {
     match fields.iter().find(|(key, _)| key.as_str() == name) {
         Some((_, Node::String(text))) if !text.is_empty() => Some(text),

@@ -1,7 +1,7 @@
-//! What the metadata of a secret tells of its payload: which registries it is for, and when it ends.
+//! Extracts a payload's registries and expiry time for the secret's metadata.
 //!
-//! It is read by many who may not read the payload, so no part of it may be a credential, whatever a user wrote where a
-//! registry's address belongs.
+//! Users who may not read the payload can read the summary. So it must never contain a credential,
+//! even one that was written into a registry's address.
 
 use minicbor::{Decode, Decoder, Encode, decode};
 
@@ -13,7 +13,7 @@ use super::read::{self, is_address};
 use crate::Invalid;
 use crate::limits::{NAME_BYTES_MAX, SECRET_REGISTRIES_MAX};
 
-/// What a payload tells of itself.
+/// The non-secret metadata of a payload.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Encode)]
 pub struct Summary {
     #[n(0)]
@@ -47,7 +47,7 @@ impl Summary {
         Ok(Self { registries, expire_time_ms })
     }
 
-    /// Reads a payload that was checked before; of any other nothing is told.
+    /// Summarizes a validated payload. A malformed one gives an empty summary.
     pub(crate) fn of(payload: &[u8]) -> Self {
         let entries = read::read(payload).ok().and_then(|document| document.entries).unwrap_or_default();
         let entries = || entries.iter().filter(|entry| !entry.is_empty());
@@ -60,19 +60,20 @@ impl Summary {
         Self { registries, expire_time_ms: entries().filter_map(|entry| expiry::of(&entry.password)).min() }
     }
 
-    /// The registries that it has credentials for, as the payload names them, in its order; without those that look like no
-    /// address.
+    /// The registries that have credentials, in the payload's order and spelling. Keys that do not
+    /// look like addresses are omitted.
     pub fn registries(&self) -> &[String] {
         &self.registries
     }
 
-    /// When the first of its credentials ends, as far as they tell, in milliseconds since the Unix epoch.
+    /// The earliest known expiry of a credential, in milliseconds since the Unix epoch.
     pub const fn expire_time_ms(&self) -> Option<i64> {
         self.expire_time_ms
     }
 }
 
-/// An address as it may be shown. One with a user or a query is shown without: a password may stand there.
+/// The address without user, query and fragment, which may contain a password. Returns `None` if no
+/// part is safe to show.
 pub(super) fn shown(key: &str) -> Option<String> {
     if is_address(key) {
         return Some(key.to_owned());

@@ -1,8 +1,8 @@
-//! The writer: bytes equal to kubectl's, so that a secret made here and one made there are the same secret.
+//! Writes payloads that equal kubectl's byte for byte, so that both tools produce the same secret.
 //!
-//! kubectl marshals a Go struct: compact, fields in the order username, password, email, auth, empty ones left out,
-//! no newline at the end, and strings escaped as Go's `encoding/json` does it for HTML's sake. `serde_json` escapes
-//! otherwise, hence the writer of its own.
+//! kubectl writes compact JSON without a final newline. The fields are username, password, email
+//! and auth, and empty ones are omitted. Strings use Go's HTML-safe escapes, which `serde_json`
+//! does not produce.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -12,18 +12,19 @@ use zeroize::Zeroizing;
 ///
 /// It has no `Debug`: the password must not be printed by accident.
 pub struct Credential {
-    /// The registry as the key of the entry, verbatim; [`crate::DEFAULT_SERVER`] where the user named none.
+    /// The entry's key, written verbatim. Callers default to [`crate::DEFAULT_SERVER`].
     pub server: String,
-    /// The user's name at the registry. One with a colon is written as kubectl writes it, and every reader then
-    /// takes what follows the colon for the password; [`super::check`] warns of it.
+    /// The user's name at the registry. Readers treat text after a colon as part of the password,
+    /// and [`super::check`] warns about it.
     pub username: String,
     /// The password or token.
     pub password: Zeroizing<String>,
-    /// Kept for compatibility; no registry looks at it.
+    /// Kept for compatibility. Registries ignore it.
     pub email: Option<String>,
 }
 
-/// The payload that `kubectl create secret docker-registry` makes of this credential, byte for byte.
+/// The payload that `kubectl create secret docker-registry` makes of this credential, byte for
+/// byte.
 pub fn write(credential: &Credential) -> Zeroizing<Vec<u8>> {
     Credential::write_all(std::slice::from_ref(credential))
 }

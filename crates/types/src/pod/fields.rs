@@ -1,8 +1,9 @@
 //! Finds misspelt and misplaced fields in a pod's manifest.
 //!
 //! Kubernetes keeps unknown fields out and warns about them. Here they are kept, so a misspelt
-//! `imagePullSecrets` would silently become an anonymous pull. The lists are those of Kubernetes 1.34.
-//! Only the objects that Pi reads are checked: the manifest, its metadata, its spec and its containers.
+//! `imagePullSecrets` would silently become an anonymous pull. The lists are those of Kubernetes
+//! 1.34. Only the objects that Pi reads are checked: the manifest, its metadata, its spec and its
+//! containers.
 
 use serde_json::{Map, Value};
 
@@ -100,8 +101,8 @@ const CONTAINER: &[&str] = &[
     "workingDir",
 ];
 
-/// Where each known field belongs, for fields that are found elsewhere. The spec comes first: its fields
-/// are the ones that are misplaced most.
+/// Where each known field belongs, for fields that are found elsewhere. The spec comes first: its
+/// fields are the ones that are misplaced most.
 const PLACES: [(&str, &[&str]); 4] =
     [("spec", SPEC), ("spec.containers[]", CONTAINER), ("metadata", METADATA), ("", TOP)];
 
@@ -142,14 +143,14 @@ fn join(path: &str, key: &str) -> String {
 
 /// The known field that a key is a misspelling of: at most two letters differ, whatever their case.
 fn likely<'a>(key: &str, known: &[&'a str]) -> Option<&'a str> {
-    // No field is longer, and the comparison takes the product of both lengths.
+    // No known field is longer, and the edit distance takes quadratic time.
     if key.len() > 40 {
         return None;
     }
     let key = key.to_ascii_lowercase();
     let differs_by = |field: &&str| strsim::osa_distance(&key, &field.to_ascii_lowercase());
     known.iter().copied().min_by_key(differs_by).filter(|field| {
-        // In a short name, two other letters make another word.
+        // Short names allow fewer edits, because two edits would give a different word.
         differs_by(field) <= (field.len() / 4).min(2)
     })
 }
@@ -162,7 +163,7 @@ fn place_of(key: &str) -> Option<(&'static str, &'static str)> {
     })
 }
 
-/// A key as messages show it: a manifest may have one of any length.
+/// Truncates a key for a message, because keys can have any length.
 fn shown(key: &str) -> String {
     match key.char_indices().nth(60) {
         None => key.to_owned(),

@@ -1,7 +1,7 @@
-//! What became of a pod: phase, conditions, containers, events; as stored and as shown.
+//! A pod's status and events, as stored and as shown to users.
 //!
-//! Texts come from a kubelet and are bounded here, so that no machine can make a pod's record grow.
-//! The numbers in `#[n(..)]` are stored on disk: never change or reuse one.
+//! Kubelets supply the texts, so their sizes are limited to keep a pod's record bounded. The
+//! numbers in `#[n(..)]` are stored on disk: never change or reuse one.
 
 use minicbor::{Decode, Encode};
 
@@ -13,30 +13,30 @@ use crate::limits::{
     POD_STATUS_BYTES_MAX,
 };
 
-/// Where a pod is in its life.
+/// The pod's lifecycle phase.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Encode, Decode)]
 #[cbor(index_only)]
 pub enum Phase {
-    /// Not all of its containers run.
+    /// Not all containers are running yet.
     #[default]
     #[n(0)]
     Pending,
-    /// Its containers run.
+    /// All containers are running.
     #[n(1)]
     Running,
-    /// All containers ended well.
+    /// All containers exited successfully.
     #[n(2)]
     Succeeded,
-    /// All containers ended, one of them badly.
+    /// All containers exited, and at least one failed.
     #[n(3)]
     Failed,
-    /// Its machine has not been heard of for too long.
+    /// The heartbeats of the pod's machine timed out.
     #[n(4)]
     Unknown,
 }
 
 impl Phase {
-    /// As Kubernetes writes it.
+    /// The name that Kubernetes uses.
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::Pending => "Pending",
@@ -52,19 +52,19 @@ impl Phase {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
 #[cbor(index_only)]
 pub enum ConditionStatus {
-    /// It holds.
+    /// The condition holds.
     #[n(0)]
     True,
-    /// It does not.
+    /// The condition does not hold.
     #[n(1)]
     False,
-    /// Nobody can tell.
+    /// The condition cannot be determined.
     #[n(2)]
     Unknown,
 }
 
 impl ConditionStatus {
-    /// As Kubernetes writes it.
+    /// The name that Kubernetes uses.
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::True => "True",
@@ -77,59 +77,59 @@ impl ConditionStatus {
 /// One condition of a pod.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
 pub struct Condition {
-    /// Such as `PodScheduled`; once in a pod.
+    /// The condition's type, such as `PodScheduled`. Unique within a pod.
     #[n(0)]
     pub kind: String,
-    /// Whether it holds.
+    /// Whether the condition holds.
     #[n(1)]
     pub status: ConditionStatus,
-    /// One word for programs.
+    /// A machine-readable cause.
     #[n(2)]
     pub reason: String,
-    /// A sentence for people.
+    /// A human-readable explanation.
     #[n(3)]
     pub message: String,
-    /// When `status` last changed, in milliseconds since 1970; kept by the state machine.
+    /// When `status` last changed, in milliseconds since 1970. Set by the state machine.
     #[n(4)]
     pub transition_ms: i64,
 }
 
-/// One container, as far as its machine has got.
+/// The status of one container.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
 pub struct ContainerStatus {
-    /// Its name.
+    /// The container's name.
     #[n(0)]
     pub name: String,
-    /// What is known of its image: a digest, once it was pulled.
+    /// The image's digest, once it is pulled.
     #[n(1)]
     pub image_id: String,
-    /// Why it waits, such as `ImagePullBackOff`; empty when it does not.
+    /// Why the container is waiting, such as `ImagePullBackOff`; otherwise empty.
     #[n(2)]
     pub reason: String,
-    /// The same in a sentence.
+    /// A human-readable explanation.
     #[n(3)]
     pub message: String,
 }
 
-/// What became of a pod.
+/// The status of a pod.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Encode, Decode)]
 pub struct Status {
-    /// Where it is in its life.
+    /// The pod's lifecycle phase.
     #[n(0)]
     pub phase: Phase,
-    /// The machine that it is bound to.
+    /// The machine that the pod is bound to.
     #[n(1)]
     pub node: Option<NodeName>,
-    /// One word for programs, and for the column STATUS; empty when the phase says it all.
+    /// A machine-readable cause, shown in the column STATUS. Empty if the phase suffices.
     #[n(2)]
     pub reason: String,
-    /// A sentence for people.
+    /// A human-readable explanation.
     #[n(3)]
     pub message: String,
-    /// At most one of a kind.
+    /// At most one condition of each kind.
     #[n(4)]
     pub conditions: Vec<Condition>,
-    /// As far as the machine has got.
+    /// The containers that the kubelet has reported.
     #[n(5)]
     pub containers: Vec<ContainerStatus>,
 }
@@ -140,7 +140,7 @@ impl Status {
         self.conditions.iter().find(|it| it.kind == kind)
     }
 
-    /// Sets a condition, in place or behind the others; `transition_ms` moves when its status does.
+    /// Replaces or appends a condition. Keeps the old `transition_ms` if the status is unchanged.
     pub fn set_condition(&mut self, mut condition: Condition) {
         match self.conditions.iter_mut().find(|it| it.kind == condition.kind) {
             Some(present) => {
@@ -153,7 +153,7 @@ impl Status {
         }
     }
 
-    /// Whether it may be stored.
+    /// Checks the size limits, and that conditions are unique.
     pub fn check(&self) -> Result<(), Invalid> {
         check_count("status.conditions", self.conditions.len(), POD_CONDITIONS_MAX)?;
         for (at, condition) in self.conditions.iter().enumerate() {
@@ -173,7 +173,7 @@ impl Status {
         Ok(())
     }
 
-    /// The bytes of all its texts.
+    /// The total size of all texts.
     fn bytes(&self) -> usize {
         let conditions = self.conditions.iter().flat_map(|it| [&it.kind, &it.reason, &it.message]);
         let containers =
@@ -182,11 +182,11 @@ impl Status {
     }
 }
 
-/// How serious an event is.
+/// The event's severity.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
 #[cbor(index_only)]
 pub enum EventKind {
-    /// As it should be.
+    /// Expected progress.
     #[n(0)]
     Normal,
     /// Something is wrong.
@@ -195,7 +195,7 @@ pub enum EventKind {
 }
 
 impl EventKind {
-    /// As Kubernetes writes it.
+    /// The name that Kubernetes uses.
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::Normal => "Normal",
@@ -207,31 +207,31 @@ impl EventKind {
 /// Something that happened to a pod.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
 pub struct Event {
-    /// How serious.
+    /// The event's severity.
     #[n(0)]
     pub kind: EventKind,
-    /// One word for programs, such as `Scheduled`.
+    /// A machine-readable cause, such as `Scheduled`.
     #[n(1)]
     pub reason: String,
-    /// A sentence for people.
+    /// A human-readable explanation.
     #[n(2)]
     pub message: String,
-    /// Who says so, such as `kubelet`.
+    /// The reporting component, such as `kubelet`.
     #[n(3)]
     pub source: String,
-    /// When it happened first, in milliseconds since 1970, by the clock of who says so.
+    /// The first occurrence by the reporter's clock, in milliseconds since 1970.
     #[n(4)]
     pub first_ms: i64,
-    /// When it happened last.
+    /// The latest occurrence.
     #[n(5)]
     pub last_ms: i64,
-    /// How often.
+    /// The number of occurrences.
     #[n(6)]
     pub count: u32,
 }
 
 impl Event {
-    /// Whether it may be stored.
+    /// Checks the size limits.
     pub fn check(&self) -> Result<(), Invalid> {
         check_size("events.reason", self.reason.len(), POD_REASON_BYTES_MAX)?;
         check_size("events.source", self.source.len(), POD_REASON_BYTES_MAX)?;

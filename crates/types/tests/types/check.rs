@@ -1,4 +1,4 @@
-//! The strict reader: what is refused, what is warned of, and in which words.
+//! Tests the errors and warnings of payload validation.
 
 use pi_types::docker_config::{Keyring, check};
 use pi_types::{DEFAULT_SERVER, Invalid, Payload};
@@ -19,7 +19,7 @@ const REFUSED: &[(&str, &str, &str)] = &[
     (r#"{"auths":{}}"#, "payload.auths", "at least one entry"),
     (r#"{"auths":[]}"#, "payload.auths", "must be a JSON object, but is or contains a list"),
     (r#"{"quay.io":{"auth":"Ym9iOnB3"}}"#, "payload.auths", r#"write {"auths": …} around it"#),
-    // The credentials are elsewhere.
+    // The credentials are in a credential store.
     (r#"{"credsStore":"desktop"}"#, "payload.auths", "--from-docker-config"),
     (r#"{"credHelpers":{"quay.io":"x"}}"#, "payload.auths", "--from-docker-config"),
     (r#"{"auths":{},"credsStore":"desktop"}"#, "payload.auths", "--from-docker-config"),
@@ -28,7 +28,7 @@ const REFUSED: &[(&str, &str, &str)] = &[
         r#"payload.auths["https://index.docker.io/v1/"]"#,
         "--from-docker-config",
     ),
-    // Entries without use.
+    // Entries without a credential.
     (r#"{"auths":{"quay.io":{}}}"#, r#"payload.auths["quay.io"]"#, "has no credential"),
     (r#"{"auths":{"quay.io":null}}"#, r#"payload.auths["quay.io"]"#, "has no credential"),
     (r#"{"auths":{"quay.io":{"email":"a@b"}}}"#, r#"payload.auths["quay.io"]"#, "has no credential"),
@@ -47,7 +47,7 @@ const REFUSED: &[(&str, &str, &str)] = &[
         r#"payload.auths["quay.io"].auth"#,
         "base64(username:password)",
     ),
-    // Wrong kinds, which make a kubelet give up on the document.
+    // Wrong JSON types, which make Kubernetes reject the document.
     (r#"{"auths":{"quay.io":"Ym9iOnB3"}}"#, r#"payload.auths["quay.io"]"#, "but is a string"),
     (r#"{"auths":{"quay.io":{"auth":1}}}"#, r#"payload.auths["quay.io"].auth"#, "must be a string"),
     (
@@ -98,7 +98,7 @@ const REFUSED: &[(&str, &str, &str)] = &[
         r#"payload.auths["quay.io"].username"#,
         r#"write "username""#,
     ),
-    // A key that is no address is named by its position.
+    // A key that is not a plain address is named by its position.
     (r#"{"auths":{"https://bob:pw@quay.io":{}}}"#, "payload.auths[entry 1]", "has no credential"),
     (
         r#"{"auths":{"quay.io":{"auth":"Ym9iOnB3"},"secret":{"auth":"!"}}}"#,
@@ -129,7 +129,7 @@ fn a_document_nested_without_end_is_refused() {
     assert_eq!(check("[".repeat(100_000).as_bytes()).unwrap_err().field, "payload");
 }
 
-/// Documents that are taken without a word.
+/// Documents that are accepted without warnings.
 const CLEAN: &[&str] = &[
     r#"{"auths":{"quay.io":{"auth":"Ym9iOnB3"}}}"#,
     "{\"auths\":{\"quay.io\":{\"auth\":\"Ym9iOnB3\"}}}\n",
@@ -153,7 +153,7 @@ fn usable_documents_pass_without_warnings() {
     }
 }
 
-/// A registry address, and the right spelling that its warning tells.
+/// A registry address, and the spelling that its warning suggests.
 const MISSPELLED: &[(&str, &str)] = &[
     ("https://index.docker.io/v1", "https://index.docker.io/v1/"),
     ("index.docker.io/v1", "https://index.docker.io/v1/"),
@@ -239,7 +239,7 @@ fn an_address_of_which_a_kubelet_drops_a_part_or_all_is_warned_of() {
 #[test]
 fn a_credential_that_is_not_what_its_fields_say_is_warned_of() {
     let cases = [
-        // `a:b` as username: kubectl writes it, every reader takes `b:pw` for the password.
+        // kubectl accepts the username `a:b`, but readers then see the password `b:pw`.
         (r#"{"username":"a:b","password":"pw","auth":"YTpiOnB3"}"#, "differ from auth"),
         (r#"{"username":"alice","auth":"Ym9iOnB3"}"#, "differ from auth"),
         (r#"{"password":"other","auth":"Ym9iOnB3"}"#, "differ from auth"),

@@ -1,4 +1,4 @@
-//! Names of images as pullers spell them, and the one credential for each.
+//! Tests image names, the choice of one credential per image, and payload summaries.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
@@ -76,7 +76,7 @@ fn what_names_no_image_is_refused_without_being_quoted() {
     }
 }
 
-/// A payload of entries `(registry, username)`; the password is the username's.
+/// A payload of `(registry, username)` entries. Each password is derived from the username.
 fn payload(entries: &[(&str, &str)]) -> String {
     let entries: Vec<_> = entries
         .iter()
@@ -85,7 +85,7 @@ fn payload(entries: &[(&str, &str)]) -> String {
     format!(r#"{{"auths":{{{}}}}}"#, entries.join(","))
 }
 
-/// The usernames that are answered for an image: one, none, or those among which nobody can decide.
+/// The username chosen for an image, or all candidates if the choice is ambiguous.
 fn users(entries: &[(&str, &str)], image: &str) -> Vec<String> {
     let keyring = Keyring::parse([payload(entries).as_bytes()]).unwrap();
     let image: ImageName = image.parse().unwrap();
@@ -129,7 +129,8 @@ fn for_a_host_alone_an_entry_for_a_part_of_the_registry_is_better_than_none() {
     assert!(users(&[("quay.io/team", "team")], "quay.io/other/app").is_empty());
 }
 
-/// A kubelet takes `registry` in an image without a slash for an image on Docker Hub; a registry that is asked for is none.
+/// Kubernetes treats any name without a slash as a Docker Hub image. A bare registry must not get
+/// the Hub's credential that way.
 #[test]
 fn docker_hubs_credential_is_for_docker_hub_alone() {
     for key in ["https://index.docker.io/v1/", "index.docker.io", "docker.io"] {

@@ -24,7 +24,7 @@ const ECR_IMAGE: &str = "450212345678.dkr.ecr.ap-southeast-1.amazonaws.com/busyb
 
 /// One registry in a payload, an image, and whether the credential is for it.
 const MATCHES: &[(&str, &str, bool)] = &[
-    // The table of facts/protocols.md, section 2.
+    // Common registries and spellings.
     ("https://index.docker.io/v1/", HUB_IMAGE, true),
     ("index.docker.io", HUB_IMAGE, true),
     ("https://index.docker.io/v1", HUB_IMAGE, false),
@@ -62,7 +62,7 @@ const MATCHES: &[(&str, &str, bool)] = &[
     ("r.example.com/*", "r.example.com/team", false),
     ("r.example.com/t%65am", "r.example.com/team", true),
     ("r.example.com/a", "r.example.com/a:1.2", true),
-    // What Go drops or refuses.
+    // Parts that Go's URL parser drops or refuses.
     ("bob:pw@r.example.com", "r.example.com/a", true),
     ("r.example.com?x", "r.example.com/a", true),
     ("r.example.com#x", "r.example.com/a", true),
@@ -132,7 +132,7 @@ fn several_credentials_for_one_registry_keep_the_order_of_their_payloads() {
 
 #[test]
 fn auth_counts_and_is_split_at_the_first_colon() {
-    // `bob:p:w` in auth, other fields beside it.
+    // `auth` holds `bob:p:w`, which contradicts the other fields.
     let payload = br#"{"auths":{"quay.io":{"username":"x","password":"y","auth":"Ym9iOnA6dw=="}}}"#;
     let keyring = Keyring::parse([&payload[..]]).unwrap();
     let entry = keyring.lookup("quay.io/a")[0];

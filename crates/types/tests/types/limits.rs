@@ -1,4 +1,4 @@
-//! The page for users and the constants say the same.
+//! Compares `docs/reference/limits.md` with the constants.
 
 use std::collections::BTreeMap;
 
@@ -84,7 +84,7 @@ fn the_page_lists_every_limit_with_its_value() {
     for row in PAGE.lines().filter(|line| line.starts_with("| `")) {
         let cells: Vec<&str> = row.trim_matches('|').split('|').map(str::trim).collect();
         if cells.len() == 3 {
-            // A setting of a process, not a limit of the project.
+            // Rows with three cells describe configuration settings.
             continue;
         }
         let value = cells[1].replace(',', "").parse::<i128>().unwrap_or_else(|_| panic!("a number: {row}"));

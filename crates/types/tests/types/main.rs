@@ -1,4 +1,4 @@
-//! The behaviour of pi-types from outside: one module per part, tables of cases first, properties in `properties`.
+//! Tests of the public API of `pi-types`, with one module per topic.
 
 mod check;
 mod ids;
@@ -17,7 +17,6 @@ mod write;
 
 use pi_types::docker_config::Credential;
 
-/// A credential for tests.
 fn credential(server: &str, username: &str, password: &str, email: Option<&str>) -> Credential {
     Credential {
         server: server.to_owned(),

@@ -1,4 +1,4 @@
-//! What is a pod's manifest, what is not, and in which words; and the bounds of a status.
+//! Tests the validation of pod manifests, and the size limits of a status.
 
 use pi_types::Invalid;
 use pi_types::limits::*;

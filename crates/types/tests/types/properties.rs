@@ -1,4 +1,4 @@
-//! Properties over arbitrary input: what is written is read back, and nothing that anybody sends makes a parser panic.
+//! Property tests: values round-trip, and no input makes a parser panic.
 
 use pi_types::docker_config::{Keyring, check, write};
 use pi_types::{Labels, Payload, RequestId, SecretName, Selector, Uid};
@@ -6,7 +6,7 @@ use proptest::prelude::*;
 
 use crate::credential;
 
-/// Strings with every kind of character, and such as look like parts of credentials and addresses.
+/// Arbitrary strings, mixed with some that resemble credentials and addresses.
 fn text() -> impl Strategy<Value = String> {
     prop_oneof![
         any::<String>(),
@@ -56,7 +56,7 @@ proptest! {
         let joined = format!("{username}:{password}");
         let expected = joined.split_once(':').unwrap();
         let written = write(&credential);
-        // Nothing but two empty halves of the decoded text is refused.
+        // Only a credential with an empty username and an empty password is refused.
         prop_assert_eq!(check(&written).is_ok(), expected != ("", ""));
         let json: serde_json::Value = serde_json::from_slice(&written).unwrap();
         let entry = &json["auths"][&server];

@@ -1,4 +1,4 @@
-//! Nothing secret is printable, and no error or warning shows what a payload holds.
+//! Tests that secret types cannot be printed, and that messages never quote a credential.
 
 use std::fmt::{Debug, Display};
 
@@ -6,7 +6,7 @@ use pi_types::docker_config::{Credential, Entry, Keyring, check, shorten};
 use pi_types::document::Node;
 use pi_types::{Payload, limits};
 
-/// Fails to compile when `$type` has `$trait`: two implementations then fit the placeholder.
+/// Fails to compile if `$type` implements `$trait`, because `Probe<_>` is then ambiguous.
 macro_rules! assert_lacks {
     ($type:ty: $($trait:path),+) => {
         $({
@@ -30,7 +30,7 @@ fn no_type_that_holds_a_credential_can_be_printed_serialized_or_compared_byte_by
 }
 
 const CANARY: &str = "hunter2canary";
-/// `bob:hunter2canary` in base64, as a whole and as a piece.
+/// `bob:hunter2canary` in base64.
 const CANARY_BASE64: &str = "Ym9iOmh1bnRlcjJjYW5hcnk=";
 
 #[test]

@@ -31,7 +31,7 @@ const SELECTS: &[(&str, &[&str], &[&str])] = &[
     ("!a", &["", "b=a"], &["a=", "a=b"]),
     ("! a", &[""], &["a=b"]),
     ("example.com/a=b", &["example.com/a=b"], &["a=b"]),
-    // `in` and `notin` are words like others where no operator can stand.
+    // `in` and `notin` are ordinary words outside the operator position.
     ("in in (in,notin),notin", &["in=notin notin=x"], &["in=x notin=x", "in=in"]),
     ("in", &["in=x"], &[""]),
     ("a=in", &["a=in"], &["a=b"]),
@@ -59,7 +59,7 @@ fn the_default_and_the_empty_text_select_everything() {
     assert!(!"a".parse::<Selector>().unwrap().is_everything());
 }
 
-/// A text that is no selector, and a part of the reason.
+/// An invalid selector, and a part of its error.
 const REFUSED: &[(&str, &str)] = &[
     (",a", "found ',', expected: !, identifier, or 'end of string'"),
     ("=a", "found '=', expected: !, identifier, or 'end of string'"),

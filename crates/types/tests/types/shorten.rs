@@ -1,4 +1,4 @@
-//! Payloads that exceed the limit because they say the same thing twice.
+//! Tests the shortening of oversized payloads.
 
 use pi_types::docker_config::{Keyring, shorten, write};
 

@@ -1,11 +1,11 @@
-//! The writer makes kubectl's bytes.
+//! Compares written payloads with bytes recorded from kubectl.
 
 use pi_types::docker_config::write;
 
 use crate::credential;
 
-/// Server, username, password, email, and what `kubectl create secret docker-registry` 1.32.4 stored for them
-/// (`--dry-run=client -o json`, decoded).
+/// Server, username, password, email, and what `kubectl create secret docker-registry` 1.32.4
+/// stored for them (`--dry-run=client -o json`, decoded).
 #[rustfmt::skip]
 const RECORDED: &[(&str, &str, &str, Option<&str>, &str)] = &[
     ("https://index.docker.io/v1/", "bob", "pw", None, "{\"auths\":{\"https://index.docker.io/v1/\":{\"username\":\"bob\",\"password\":\"pw\",\"auth\":\"Ym9iOnB3\"}}}"),
