@@ -63,7 +63,7 @@ mod tests {
     use super::*;
 
     #[derive(Debug, PartialEq, Encode, Decode)]
-    struct Today {
+    struct OldRecord {
         #[n(0)]
         number: u64,
         #[n(1)]
@@ -71,7 +71,7 @@ mod tests {
     }
 
     #[derive(Debug, PartialEq, Encode, Decode)]
-    struct Tomorrow {
+    struct NewRecord {
         #[n(0)]
         number: u64,
         #[n(1)]
@@ -81,23 +81,23 @@ mod tests {
     }
 
     #[test]
-    fn a_field_of_a_later_version_is_skipped_and_one_of_an_earlier_version_missed() {
-        let tomorrow = Tomorrow { number: 7, text: None, more: Some(vec![1, 2]) };
-        let read: Today = decode(&encode(&tomorrow)).unwrap();
-        assert_eq!(read, Today { number: 7, text: None });
-        let today = Today { number: 8, text: Some("t".to_owned()) };
-        let read: Tomorrow = decode(&encode(&today)).unwrap();
-        assert_eq!(read, Tomorrow { number: 8, text: Some("t".to_owned()), more: None });
+    fn unknown_fields_are_skipped_and_missing_fields_are_none() {
+        let new = NewRecord { number: 7, text: None, more: Some(vec![1, 2]) };
+        let read: OldRecord = decode(&encode(&new)).unwrap();
+        assert_eq!(read, OldRecord { number: 7, text: None });
+        let old = OldRecord { number: 8, text: Some("t".to_owned()) };
+        let read: NewRecord = decode(&encode(&old)).unwrap();
+        assert_eq!(read, NewRecord { number: 8, text: Some("t".to_owned()), more: None });
     }
 
     #[test]
-    fn a_record_that_is_cut_short_or_goes_on_is_corrupt() {
-        let value = encode(&Today { number: 1_000, text: Some("text".to_owned()) });
+    fn truncated_records_and_trailing_bytes_are_corrupt() {
+        let value = encode(&OldRecord { number: 1_000, text: Some("text".to_owned()) });
         for len in 0..value.len() {
-            assert!(decode::<Today>(&value[..len]).is_none(), "{len} bytes");
+            assert!(decode::<OldRecord>(&value[..len]).is_none(), "{len} bytes");
         }
         let longer = [value.as_slice(), &[0x00]].concat();
-        let table = crate::keys::Table::<(), Today>::new(0x02, "a record does not decode");
+        let table = crate::keys::Table::<(), OldRecord>::new(0x02, "a record does not decode");
         let error = table.decode(&[0x02, 0xff], &longer).unwrap_err();
         assert_eq!(error.to_string(), "corrupt state at key 02ff: a record does not decode");
     }

@@ -22,7 +22,7 @@ pub const SUMMARIES_AND_PULLERS: u32 = 7;
 pub struct Command {
     /// The proposer's clock, milliseconds since the Unix epoch.
     pub time_ms: i64,
-    /// The affected tenant; `None` if the command is [region-wide](CommandKind::is_regions).
+    /// The affected tenant; `None` if the command is [region-wide](CommandKind::is_region_wide).
     pub tenant: Option<TenantId>,
     /// The caller's name.
     pub principal: PrincipalName,
@@ -232,7 +232,7 @@ impl CommandKind {
     }
 
     /// Whether the command is region-wide. Exactly these commands have no tenant.
-    pub const fn is_regions(&self) -> bool {
+    pub const fn is_region_wide(&self) -> bool {
         match self {
             Self::PutCredential(_)
             | Self::SetCredentialDisabled { .. }

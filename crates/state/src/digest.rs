@@ -103,10 +103,10 @@ mod tests {
     use crate::memory::MemoryState;
 
     #[test]
-    fn a_state_that_lacks_a_pair_or_has_another_is_not_proven() {
+    fn a_missing_or_changed_pair_fails_the_digest_check() {
         let mut state = MemoryState::new();
         let mut txn = Txn::begin(&state).unwrap();
-        txn.found_group(1, [1, 2, 3]).unwrap();
+        txn.start_new_group(1, [1, 2, 3]).unwrap();
         let done = txn.finish().unwrap();
         state.apply_ops(&done.ops);
         let pairs: Vec<_> = done.ops.into_iter().map(|(key, value)| (key, value.unwrap())).collect();

@@ -50,8 +50,8 @@ impl Forgotten {
         }
         // Later gaps stay open, because their time may still come.
         for gap in (0..at).rev() {
-            let (behind, (from, to)) = (self.0[gap].1, self.0[gap + 1]);
-            if from - behind <= to - from {
+            let (gap_start, (from, to)) = (self.0[gap].1, self.0[gap + 1]);
+            if from - gap_start <= to - from {
                 self.close(gap);
             }
         }
@@ -103,7 +103,7 @@ mod tests {
     }
 
     #[test]
-    fn with_right_clocks_there_is_one_span_however_rare_requests_are() {
+    fn correct_clocks_keep_the_spans_merged() {
         for step in [1_000, 5 * MINUTE] {
             let mut forgotten = Forgotten::default();
             run(&mut forgotten, DAY, DAY, step);
@@ -122,10 +122,7 @@ mod tests {
         assert!(!forgotten.contains(2 * DAY + 1_000), "{forgotten:?}");
         // The clocks are corrected, and a day passes.
         run(&mut forgotten, 2 * DAY + 31 * MINUTE, DAY - 45 * MINUTE, 1_000);
-        assert!(
-            !forgotten.contains(3 * DAY - 12 * MINUTE),
-            "no longer refused than it lasted: {forgotten:?}"
-        );
+        assert!(!forgotten.contains(3 * DAY - 12 * MINUTE), "the gap is still open: {forgotten:?}");
         assert!(forgotten.contains(3 * DAY + 15 * MINUTE));
         run(&mut forgotten, 3 * DAY + 31 * MINUTE, 6 * MINUTE, 1_000);
         assert_eq!(forgotten.0, [(DAY, 3 * DAY + 37 * MINUTE)]);
@@ -144,7 +141,7 @@ mod tests {
     }
 
     #[test]
-    fn clocks_that_stay_ahead_for_as_long_as_they_are_ahead_are_believed() {
+    fn a_gap_closes_when_the_next_span_is_as_long() {
         let mut forgotten = Forgotten::default();
         forgotten.add(DAY);
         run(&mut forgotten, DAY + 60 * MINUTE, 59 * MINUTE, 1_000);
@@ -154,7 +151,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_added_stays_and_the_spans_stay_few_and_in_order() {
+    fn spans_stay_bounded_and_sorted_and_lose_no_time() {
         let mut forgotten = Forgotten::default();
         let mut added = Vec::new();
         let mut time = 1_i64;

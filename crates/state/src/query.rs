@@ -1,10 +1,10 @@
 //! Reads of the state.
 //!
-//! A query reads only what it returns, except for lists with a selector, [`totals`], [`ends()`]
+//! A query reads only what it returns, except for lists with a selector, [`totals`], [`expiries()`]
 //! and [`verify_digest`]. A query of several steps needs a view that does not change meanwhile;
 //! see the storage contract in `pi-raft`.
 
-mod ends;
+mod expiries;
 mod feed;
 mod pods;
 mod region;
@@ -17,7 +17,7 @@ use crate::keys::{END, FIRST, Name, REQUESTS, Range, TENANTS, Table};
 use crate::{Command, DigestCheck, Fatal, Read, Response};
 
 pub use crate::keys::records::{AuditHead, ChangeKind, NodeIds};
-pub use ends::*;
+pub use expiries::*;
 pub use feed::*;
 pub use pods::*;
 pub use region::*;

@@ -43,7 +43,7 @@ impl Region {
 
     /// Applies a request made at `made_ms` and proposed at `now_ms`. Each run reserves a new node
     /// id.
-    fn ask(&mut self, now_ms: i64, made_ms: i64, number: u64) -> Response {
+    fn request(&mut self, now_ms: i64, made_ms: i64, number: u64) -> Response {
         let kind = CommandKind::ReserveNode { above: 0 };
         let command = command(now_ms, "acme", "olga", request_id(made_ms, number), kind);
         self.apply(&Command { tenant: None, ..command })
@@ -78,77 +78,77 @@ fn was_late(response: &Response) -> bool {
 }
 
 #[test]
-fn nodes_a_day_ahead_refuse_clients_only_while_they_are() {
+fn fast_node_clocks_refuse_clients_only_until_corrected() {
     let mut region = Region::new(CLOCKS_MAY_GO_BACK);
-    assert!(ran(&region.ask(EPOCH_MS, EPOCH_MS, 1)));
+    assert!(ran(&region.request(EPOCH_MS, EPOCH_MS, 1)));
     // Most nodes are a day ahead for 100 s, clients are not. Meanwhile the region anchors its audit
     // trail.
     for now_ms in (EPOCH_MS..EPOCH_MS + 100 * SECOND).step_by(8_000) {
-        assert!(was_late(&region.ask(now_ms + DAY, now_ms, 2)));
+        assert!(was_late(&region.request(now_ms + DAY, now_ms, 2)));
         assert_eq!(region.anchor(now_ms + DAY).outcome, Outcome::AuditHeadSet);
     }
-    assert!(ran(&region.ask(EPOCH_MS + 101 * SECOND, EPOCH_MS + 101 * SECOND, 3)));
-    let again = region.ask(EPOCH_MS + 102 * SECOND, EPOCH_MS, 1);
+    assert!(ran(&region.request(EPOCH_MS + 101 * SECOND, EPOCH_MS + 101 * SECOND, 3)));
+    let again = region.request(EPOCH_MS + 102 * SECOND, EPOCH_MS, 1);
     assert!(again.replayed, "nothing was forgotten: {again:?}");
-    check::check(&region.state).expect("sound");
+    check::check(&region.state).expect("invariants hold");
 }
 
 #[test]
-fn clocks_of_nodes_and_clients_that_were_a_day_ahead_refuse_nobody_afterwards() {
+fn requests_run_after_all_clocks_are_set_back_a_day() {
     let mut region = Region::new(CLOCKS_MAY_GO_BACK);
-    assert!(ran(&region.ask(EPOCH_MS, EPOCH_MS, 1)));
+    assert!(ran(&region.request(EPOCH_MS, EPOCH_MS, 1)));
     // The clocks stay wrong until some requests made with the wrong time are evicted.
     let wrong = EPOCH_MS + DAY;
     for (at, now_ms) in (2..).zip((wrong..wrong + 30 * MINUTE).step_by(20_000)) {
-        assert!(ran(&region.ask(now_ms, now_ms, at)));
+        assert!(ran(&region.request(now_ms, now_ms, at)));
     }
     let right = EPOCH_MS + 30 * MINUTE;
-    assert!(ran(&region.ask(right, right, 1_000)));
-    assert!(was_too_old(&region.ask(right, EPOCH_MS, 1)), "it is older than the window");
+    assert!(ran(&region.request(right, right, 1_000)));
+    assert!(was_too_old(&region.request(right, EPOCH_MS, 1)), "it is older than the window");
     let last = wrong + 30 * MINUTE - 20_000;
-    assert!(region.ask(right, last, 91).replayed, "its caller learns what became of it");
-    let never = region.ask(right, last, 92).outcome;
+    assert!(region.request(right, last, 91).replayed, "the stored answer is returned");
+    let never = region.request(right, last, 92).outcome;
     assert!(matches!(never, Outcome::Rejected(Reject::RequestFromFuture { .. })), "{never:?}");
     // Real time reaches the wrong period. Evicted requests stay refused, and new ones run after it.
-    assert!(was_too_old(&region.ask(wrong, wrong, 2)));
+    assert!(was_too_old(&region.request(wrong, wrong, 2)));
     let after = wrong + 31 * MINUTE;
-    assert!(ran(&region.ask(after, after, 1_001)));
-    check::check(&region.state).expect("sound");
+    assert!(ran(&region.request(after, after, 1_001)));
+    check::check(&region.state).expect("invariants hold");
 }
 
 #[test]
-fn what_was_forgotten_while_clocks_were_ahead_does_not_run_again() {
+fn a_request_evicted_by_fast_clocks_does_not_run_again() {
     let mut region = Region::new(CLOCKS_MAY_GO_BACK);
-    assert!(ran(&region.ask(EPOCH_MS, EPOCH_MS, 1)));
+    assert!(ran(&region.request(EPOCH_MS, EPOCH_MS, 1)));
     for number in 2..20 {
-        assert!(ran(&region.ask(EPOCH_MS + DAY, EPOCH_MS + DAY, number)));
+        assert!(ran(&region.request(EPOCH_MS + DAY, EPOCH_MS + DAY, number)));
     }
-    let again = region.ask(EPOCH_MS + MINUTE, EPOCH_MS, 1);
+    let again = region.request(EPOCH_MS + MINUTE, EPOCH_MS, 1);
     assert!(was_too_old(&again), "it is a minute old, and its answer is forgotten: {again:?}");
-    assert!(ran(&region.ask(EPOCH_MS + MINUTE, EPOCH_MS + MINUTE, 21)));
+    assert!(ran(&region.request(EPOCH_MS + MINUTE, EPOCH_MS + MINUTE, 21)));
 }
 
 /// Below log format 6, a node's own command can move the log time to its wrong clock.
 #[test]
-fn a_region_whose_time_an_earlier_version_moved_is_freed_by_ending_the_upgrade() {
+fn raising_the_format_resets_a_log_time_in_the_future() {
     let mut region = Region::new(5);
-    assert!(ran(&region.ask(EPOCH_MS, EPOCH_MS, 1)));
+    assert!(ran(&region.request(EPOCH_MS, EPOCH_MS, 1)));
     assert_eq!(region.anchor(EPOCH_MS + DAY).outcome, Outcome::AuditHeadSet);
     let now_ms = EPOCH_MS + 5 * MINUTE;
-    assert!(was_too_old(&region.ask(now_ms, now_ms, 2)));
+    assert!(was_too_old(&region.request(now_ms, now_ms, 2)));
     assert_eq!(region.raise_format(now_ms).outcome, Outcome::FormatRaised { format: CLOCKS_MAY_GO_BACK });
-    assert!(was_too_old(&region.ask(now_ms, EPOCH_MS, 1)), "it ran before, and may be forgotten");
+    assert!(was_too_old(&region.request(now_ms, EPOCH_MS, 1)), "it ran before, and may be forgotten");
     let later_ms = now_ms + MINUTE + 1;
-    assert!(ran(&region.ask(later_ms, later_ms, 3)));
+    assert!(ran(&region.request(later_ms, later_ms, 3)));
 }
 
 #[test]
-fn ending_an_upgrade_in_good_order_refuses_nobody_and_forgets_nothing() {
+fn raising_the_format_with_correct_clocks_keeps_all_requests() {
     let mut region = Region::new(5);
-    assert!(ran(&region.ask(EPOCH_MS, EPOCH_MS, 1)));
+    assert!(ran(&region.request(EPOCH_MS, EPOCH_MS, 1)));
     region.raise_format(EPOCH_MS + SECOND);
-    assert!(region.ask(EPOCH_MS + 2 * SECOND, EPOCH_MS, 1).replayed);
-    assert!(ran(&region.ask(EPOCH_MS + 2 * SECOND, EPOCH_MS + SECOND, 2)));
+    assert!(region.request(EPOCH_MS + 2 * SECOND, EPOCH_MS, 1).replayed);
+    assert!(ran(&region.request(EPOCH_MS + 2 * SECOND, EPOCH_MS + SECOND, 2)));
 }
 
 /// Length in seconds, the nodes' and the clients' skew in ms, and the number of steps per retry.
@@ -168,7 +168,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 64, ..ProptestConfig::default() })]
 
     #[test]
-    fn whatever_clocks_do_no_request_runs_twice_and_right_ones_are_served(
+    fn random_clock_jumps_run_no_request_twice_and_refusals_end(
         periods in proptest::collection::vec(period(), 1..8),
         steps in proptest::collection::vec((1..30_i64, any::<prop::sample::Index>()), 60),
     ) {
@@ -189,7 +189,7 @@ proptest! {
                     _ => (true_ms + clients_ahead, made.len() as u64),
                 };
                 made.push(request);
-                if ran(&region.ask(true_ms + nodes_ahead, request.0, request.1)) {
+                if ran(&region.request(true_ms + nodes_ahead, request.0, request.1)) {
                     *runs.entry(request).or_default() += 1;
                 }
             }
@@ -198,13 +198,13 @@ proptest! {
             }
         }
         prop_assert!(runs.values().all(|runs| *runs == 1), "{runs:?}");
-        check::check(&region.state).expect("sound");
+        check::check(&region.state).expect("invariants hold");
         // With correct clocks, refusals last at most a minute longer than the clocks were wrong.
         let mut refused_ms = 0;
         let header = Header::read(&region.state).expect("a header");
         for number in 0..5_000_u64 {
             true_ms += MINUTE;
-            if !ran(&region.ask(true_ms, true_ms, 1_000_000 + number)) {
+            if !ran(&region.request(true_ms, true_ms, 1_000_000 + number)) {
                 refused_ms += MINUTE;
             }
         }

@@ -48,7 +48,7 @@ fn populated() -> MemoryState {
     for number in 1..=2 {
         apply(&mut state, number, &create(number, &format!("s{number}"))).expect("applied");
     }
-    check::check(&state).expect("sound");
+    check::check(&state).expect("invariants hold");
     state
 }
 
@@ -81,7 +81,7 @@ fn populated_with_security() -> MemoryState {
         let command = command(EPOCH_MS, "acme", "olga", request_id(EPOCH_MS, index), kind);
         apply(&mut state, index, &Command { tenant: None, caller, ..command }).expect("applied");
     }
-    let census = check::check(&state).expect("sound");
+    let census = check::check(&state).expect("invariants hold");
     assert_eq!((census.credentials, census.seeds, census.audit_heads), (1, 1, 1));
     state
 }
@@ -128,11 +128,11 @@ fn populated_with_pods() -> MemoryState {
     ];
     for ((caller, kind), index) in commands.into_iter().zip(1..) {
         let command = command(EPOCH_MS, "acme", "alice", request_id(EPOCH_MS, index), kind);
-        let tenant = command.tenant.clone().filter(|_| !command.kind.is_regions());
+        let tenant = command.tenant.clone().filter(|_| !command.kind.is_region_wide());
         let response = apply(&mut state, index, &Command { tenant, caller, ..command }).expect("applied");
         assert!(!matches!(response.outcome, Outcome::Rejected(_)), "{response:?}");
     }
-    let census = check::check(&state).expect("sound");
+    let census = check::check(&state).expect("invariants hold");
     assert_eq!((census.pods, census.pod_changes, census.machines), (2, 3, 1));
     state
 }
@@ -143,16 +143,16 @@ fn the_check_finds_any_key_that_is_lost_changed_or_added() {
     // Header, tenant, 2 requests, region, 1 request, credential and count, 2 pods, 2 manifests,
     // events, 3 changes, bound index, unbound index, machine.
     assert_eq!(with_pods.pairs().count(), 1 + 1 + 2 + 1 + 1 + 2 + 2 + 2 + 1 + 3 + 1 + 1 + 1);
-    find_any_fault(with_pods);
+    assert_faults_are_detected(with_pods);
     let with_security = populated_with_security();
     // 8: header, tenant, and record, request and change of both secrets. 5: the region and 4
     // requests. 3: credential, index, deleted operator. 3: seed, 2 counts. 3: audit head, security,
     // node ids.
     assert_eq!(with_security.pairs().count(), 8 + 5 + 3 + 3 + 3);
-    find_any_fault(with_security);
+    assert_faults_are_detected(with_security);
 }
 
-fn find_any_fault(state: MemoryState) {
+fn assert_faults_are_detected(state: MemoryState) {
     let pairs: Vec<(Vec<u8>, Vec<u8>)> =
         state.pairs().map(|(key, value)| (key.to_vec(), value.to_vec())).collect();
     for at in 0..pairs.len() {
@@ -176,13 +176,13 @@ fn find_any_fault(state: MemoryState) {
 
 /// The digest is patched to match, so the other invariants must detect the lost key.
 #[test]
-fn the_check_does_not_live_by_the_digest_alone() {
+fn the_check_finds_lost_keys_even_if_the_digest_matches() {
     for state in [populated_with_security(), populated_with_pods()] {
-        find_what_is_lost(&state);
+        assert_lost_keys_are_detected(&state);
     }
 }
 
-fn find_what_is_lost(state: &MemoryState) {
+fn assert_lost_keys_are_detected(state: &MemoryState) {
     let pairs: Vec<(Vec<u8>, Vec<u8>)> =
         state.pairs().map(|(key, value)| (key.to_vec(), value.to_vec())).collect();
     let digest = Header::read(state).expect("a header").digest;
@@ -212,7 +212,7 @@ fn find_what_is_lost(state: &MemoryState) {
 }
 
 #[test]
-fn keys_outside_the_state_machines_range_are_none_of_its_business() {
+fn keys_outside_the_state_machines_range_are_ignored() {
     let state = populated();
     let digest = query::verify_digest(&state).expect("readable");
     let foreign =
@@ -220,11 +220,11 @@ fn keys_outside_the_state_machines_range_are_none_of_its_business() {
     let pairs = state.pairs().map(|(key, value)| (key.to_vec(), value.to_vec()));
     let with: MemoryState = pairs.chain(foreign).collect();
     assert_eq!(query::verify_digest(&with).expect("readable"), digest);
-    check::check(&with).expect("sound");
+    check::check(&with).expect("invariants hold");
 }
 
 #[test]
-fn a_corrupt_record_stops_the_node_with_the_key_and_without_the_content() {
+fn a_corrupt_record_is_fatal_and_its_content_is_not_shown() {
     for (ordinal, what) in [(0x02, "tenant"), (0x03, "secret"), (0x05, "request")] {
         let state: MemoryState = populated()
             .pairs()
@@ -263,7 +263,7 @@ fn a_corrupt_record_stops_the_node_with_the_key_and_without_the_content() {
 
 /// Expired requests that await eviction must not cause refusals.
 #[test]
-fn a_full_table_of_requests_refuses_its_tenant_alone_and_only_while_they_are_young() {
+fn a_full_request_table_refuses_one_tenant_until_requests_expire() {
     let mut state = MemoryState::new();
     let set = |time_ms, tenant, number| {
         let kind = CommandKind::SetQuota { secrets_max: Some(9), pods_max: None };
@@ -287,7 +287,7 @@ fn a_full_table_of_requests_refuses_its_tenant_alone_and_only_while_they_are_you
     for index in made + 4..made + 40 {
         assert!(!refused(index, EPOCH_MS + REQUEST_AGE_MS_MAX + 1, "acme"), "request {index}");
     }
-    check::check(&state).expect("sound");
+    check::check(&state).expect("invariants hold");
 }
 
 #[test]
@@ -337,9 +337,9 @@ fn a_tenant_without_secrets_is_forgotten_with_its_last_request() {
     };
     let refused = command(EPOCH_MS, "zeta", "bob", request_id(EPOCH_MS, 1), kind);
     apply(&mut state, 1, &refused).expect("applied");
-    assert_eq!(check::check(&state).expect("sound").tenants, 1);
+    assert_eq!(check::check(&state).expect("invariants hold").tenants, 1);
     apply(&mut state, 2, &create_at(EPOCH_MS + 601_001, 2, "a")).expect("applied");
-    let census = check::check(&state).expect("sound");
+    let census = check::check(&state).expect("invariants hold");
     assert_eq!((census.tenants, census.requests), (1, 1));
 }
 
@@ -360,7 +360,7 @@ fn absurd_times_are_answered_and_harm_nothing() {
         } else {
             assert!(matches!(response.outcome, Outcome::Created { .. }), "{response:?}");
         }
-        check::check(&state).expect("sound");
+        check::check(&state).expect("invariants hold");
     }
     let mut far = create(9, "s9");
     far.request_id = request_id((1 << 48) - 1, 9);
@@ -398,14 +398,14 @@ fn a_scan_ends_where_the_visitor_breaks_and_at_the_bounds() {
 }
 
 #[test]
-fn a_feed_without_changes_has_nothing_too_old() {
+fn an_empty_feed_can_be_watched_from_revision_0() {
     let state = MemoryState::new();
     assert_eq!(query::changes(&state, &parse("acme"), 0, 10).expect("readable"), Ok::<_, TooOld>(vec![]));
 }
 
 /// A seek costs far more than a read. One seek per change would take a third of a create's time.
 #[test]
-fn a_full_feed_is_looked_through_once_for_many_changes() {
+fn a_full_feed_is_scanned_once_for_many_changes() {
     struct Counting<'a>(&'a MemoryState, Cell<usize>);
     impl Read for Counting<'_> {
         fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, Fatal> {
@@ -433,11 +433,11 @@ fn a_full_feed_is_looked_through_once_for_many_changes() {
             (cache, scans) = (done.cache, scans + counting.1.get());
             state.apply_ops(&done.ops);
         }
-        assert_eq!(check::check(&state).expect("sound").changes, full);
+        assert_eq!(check::check(&state).expect("invariants hold").changes, full);
         (Header::read(&state).unwrap(), scans)
     };
     let (header, scans) = apply_by(1);
-    assert_eq!(scans, 10, "310 changes leave, 31 after each look");
+    assert_eq!(scans, 10, "310 evictions, 31 per scan");
     // Large transactions evict stored changes, scan again, and evict their own changes.
     for batch in [7, 200, 300, 439] {
         assert_eq!(apply_by(batch), (header.clone(), 10), "in batches of {batch}");

@@ -298,7 +298,7 @@ fn command_of(step: &Step, at: usize, clock_ms: i64, model: &mut Model, before: 
         | Method::SetPodStatus => {
             pods_kind(step, at, clock_ms, namespace, &name, model.tenant(tenant.as_str()))
         }
-        method => regions_kind(method, step, active),
+        method => region_wide_kind(method, step, active),
     };
     let (caller, principal) = match kind {
         // Usually choose a caller that has the permission.
@@ -386,7 +386,7 @@ fn pods_kind(
                 containers: Vec::new(),
             };
             let events = if step.quota.is_multiple_of(3) { Vec::new() } else { vec![event] };
-            let report = Box::new(PodReport { instance: run_of(step), status, events });
+            let report = Box::new(PodReport { instance: instance_of(step), status, events });
             CommandKind::SetPodStatus { namespace, name, uid: wanted, report }
         }
         method => {
@@ -402,7 +402,7 @@ fn pods_kind(
 }
 
 /// One of two kubelet instances, or `None` for an older kubelet.
-fn run_of(step: &Step) -> Option<Uid> {
+fn instance_of(step: &Step) -> Option<Uid> {
     (!step.quota.is_multiple_of(5)).then(|| uid(u64::from(step.quota % 5 == 1)))
 }
 
@@ -435,7 +435,7 @@ fn caller_of(step: &Step, principal: PrincipalName) -> (Caller, PrincipalName) {
 }
 
 /// A region-wide command.
-fn regions_kind(method: Method, step: &Step, active: SeedId) -> CommandKind {
+fn region_wide_kind(method: Method, step: &Step, active: SeedId) -> CommandKind {
     let access_key_id = access_key(step.credential.into());
     // The model does not cover the invalid id `SeedId::NONE`.
     let seed_id = seed_id(step.seed.unwrap_or(1).max(1));
@@ -465,7 +465,7 @@ fn regions_kind(method: Method, step: &Step, active: SeedId) -> CommandKind {
             node_name: parse(if step.namespace == 0 { "m1" } else { "m2" }),
             labels: labels_of(step.labels.unwrap_or(1)),
             pods_max: if step.quota > 20 { 10_001 } else { step.quota },
-            kubelet: run_of(step).map(|instance| NewKubelet {
+            kubelet: instance_of(step).map(|instance| NewKubelet {
                 instance,
                 place: "host".to_owned(),
                 version: step.name.to_string(),
@@ -543,21 +543,25 @@ fn assert_same(state: &MemoryState, model: &Model) {
     assert_eq!(census.secrets, secrets);
     assert_same_pods(state, model, census);
     assert_same_totals(state, model);
-    assert_same_ends(state, model);
+    assert_same_expiries(state, model);
 }
 
-fn assert_same_ends(state: &MemoryState, model: &Model) {
+fn assert_same_expiries(state: &MemoryState, model: &Model) {
     for after in [0, model.revision / 2, model.revision] {
         let expected = model.tenants.iter().filter_map(|(id, tenant)| {
             let revision = tenant.feed.back()?.revision;
-            let ends = tenant.secrets.values().filter_map(|(secret, _)| {
-                let end_ms = secret.summary.as_ref()?.expire_time_ms()?;
-                Some(query::End { since_ms: secret.update_time_ms, end_ms })
+            let expiries = tenant.secrets.values().filter_map(|(secret, _)| {
+                let expire_time_ms = secret.summary.as_ref()?.expire_time_ms()?;
+                Some(query::SecretExpiry { since_ms: secret.update_time_ms, expire_time_ms })
             });
             let tenant = id.parse().expect("a tenant has a feed");
-            (revision > after).then(|| query::TenantEnds { tenant, revision, ends: ends.collect() })
+            (revision > after).then(|| query::TenantExpiries {
+                tenant,
+                revision,
+                expiries: expiries.collect(),
+            })
         });
-        assert_eq!(query::ends(state, after).expect("ends"), expected.collect::<Vec<_>>());
+        assert_eq!(query::expiries(state, after).expect("expiries"), expected.collect::<Vec<_>>());
     }
 }
 
@@ -606,7 +610,7 @@ fn assert_same_pods(state: &MemoryState, model: &Model, census: check::Census) {
             assert_eq!(query::pod_changes(state, &id, after, 1_000).expect("a feed"), expected);
         }
     }
-    let waiting = query::unbound_pods(state, None, 1_000).expect("those that wait");
+    let waiting = query::unbound_pods(state, None, 1_000).expect("unbound pods");
     assert!(waiting.iter().all(|it| it.pod.status.node.is_none()));
     assert_eq!((census.pods, census.machines), (pods, machines.len() as u64));
     let bound: u32 = machines.iter().map(|it| it.pods).sum();

@@ -26,7 +26,7 @@ pub type CachedCaller = Arc<(CredentialRecord, authorize::Caller)>;
 impl Txn<'_> {
     /// Refuses the command unless its caller may run it.
     pub(super) fn authorize(&mut self, command: &Command) -> Result<(), Stop> {
-        match (&command.tenant, command.kind.is_regions()) {
+        match (&command.tenant, command.kind.is_region_wide()) {
             (None, false) => return invalid("tenant", "Required value"),
             (Some(_), true) => return invalid("tenant", "must not be set for what is the region's"),
             (Some(_), false) | (None, true) => {}

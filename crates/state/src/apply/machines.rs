@@ -9,7 +9,7 @@
 
 use pi_types::Labels;
 use pi_types::credential::NodeName;
-use pi_types::limits::{KUBELET_WORDS_BYTES_MAX, MACHINE_PODS_MAX, MACHINES_MAX};
+use pi_types::limits::{KUBELET_INFO_BYTES_MAX, MACHINE_PODS_MAX, MACHINES_MAX};
 
 use super::{Handled, Stop, Txn, invalid, require};
 use crate::keys::MACHINES;
@@ -55,8 +55,8 @@ impl Txn<'_> {
     fn take_over(&self, active: Option<KubeletMeta>, new: NewKubelet) -> Result<KubeletMeta, Stop> {
         let NewKubelet { instance, place, version, instead_of } = new;
         for (field, bytes) in [("place", place.len()), ("version", version.len())] {
-            if bytes > KUBELET_WORDS_BYTES_MAX {
-                return invalid(field, format!("has {bytes} bytes, the limit is {KUBELET_WORDS_BYTES_MAX}"));
+            if bytes > KUBELET_INFO_BYTES_MAX {
+                return invalid(field, format!("has {bytes} bytes, the limit is {KUBELET_INFO_BYTES_MAX}"));
             }
         }
         let since_ms = match active {

@@ -273,7 +273,7 @@ mod tests {
     /// A restored region restarts its log indexes. Revisions must keep increasing, and older
     /// watches must relist.
     #[test]
-    fn a_base_lifts_revisions_above_those_of_an_earlier_life() {
+    fn revisions_keep_increasing_after_a_restore() {
         let base = Header { revision: 1_000, revision_base: 1_000, ..Header::default() };
         let state: MemoryState = [(header::KEY.to_vec(), codec::encode(&base))].into_iter().collect();
         let tenant: TenantId = "acme".parse().unwrap();

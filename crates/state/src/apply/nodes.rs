@@ -37,7 +37,11 @@ impl Txn<'_> {
     ///
     /// Revisions jump above any that the old group may have issued. Audit heads are deleted,
     /// because the new nodes start new trails. The old heads remain in the backup.
-    pub fn found_group(&mut self, index: u64, ids: impl IntoIterator<Item = u64>) -> Result<Response, Fatal> {
+    pub fn start_new_group(
+        &mut self,
+        index: u64,
+        ids: impl IntoIterator<Item = u64>,
+    ) -> Result<Response, Fatal> {
         self.members(index, ids)?;
         let overflow = || Fatal::Command { index, why: "its revision exceeds 64 bits".to_owned() };
         self.entry_revision =
@@ -75,7 +79,7 @@ impl Txn<'_> {
     /// The format never decreases, because the log may already hold entries that need it.
     pub(super) fn raise_format(&mut self, format: u32) -> Outcome {
         if format >= CLOCKS_MAY_GO_BACK && self.header.log_format < CLOCKS_MAY_GO_BACK {
-            self.begin_to_note_forgotten();
+            self.start_tracking_forgotten();
         }
         self.header.log_format = self.header.log_format.max(format);
         Outcome::FormatRaised { format: self.header.log_format }

@@ -128,7 +128,7 @@ impl Txn<'_> {
     /// If fast clocks had advanced the log time, it is reset, and every request up to the end of
     /// the current window counts as forgotten. Requests made by the fast clocks may have been
     /// evicted too; they are refused as too far ahead until their time arrives.
-    pub(super) fn begin_to_note_forgotten(&mut self) {
+    pub(super) fn start_tracking_forgotten(&mut self) {
         let header = &mut self.header;
         let is_ahead = header.log_time_ms.saturating_sub(self.now_ms) > REQUEST_AHEAD_MS_MAX;
         let forgotten_ms = if is_ahead {

@@ -9,9 +9,9 @@ use crate::{Fatal, Read, SealedPayload, SecretMeta};
 /// The full name of a secret.
 pub type SecretPlace = Place<SecretName>;
 
-/// One batch of [`sealed_otherwise`].
+/// One batch of [`payloads_to_reseal`].
 #[derive(Clone, Debug)]
-pub struct SealedOtherwise {
+pub struct ResealBatch {
     /// The payloads that are sealed with another seed.
     pub found: Vec<(SecretPlace, SealedPayload)>,
     /// The `after` of the next call; `None` at the end.
@@ -58,12 +58,12 @@ pub fn usage(state: &dyn Read, tenant: &TenantId) -> Result<Usage, Fatal> {
 }
 
 /// Scans the next `scan_max` secrets of the region for payloads not sealed with `seed_id`.
-pub fn sealed_otherwise(
+pub fn payloads_to_reseal(
     state: &dyn Read,
     seed_id: &SeedId,
     after: Option<&SecretPlace>,
     scan_max: usize,
-) -> Result<SealedOtherwise, Fatal> {
+) -> Result<ResealBatch, Fatal> {
     let (scanned, more) = SECRETS.after(after.map(Place::key)).page(state, scan_max, |key, value| {
         let (tenant, namespace, name) = SECRETS.decode_key(key)?;
         let (secret, payload) = secret::decode(key, value)?;
@@ -72,5 +72,5 @@ pub fn sealed_otherwise(
     })?;
     let next = scanned.last().filter(|_| more).map(|(place, _)| place.clone());
     let found = scanned.into_iter().filter_map(|(place, payload)| Some((place, payload?))).collect();
-    Ok(SealedOtherwise { found, next })
+    Ok(ResealBatch { found, next })
 }

@@ -94,7 +94,7 @@ impl Log {
     fn apply(&mut self, commands: impl IntoIterator<Item = Command>) {
         let mut txn = Txn::begin(&self.state).unwrap();
         for mut command in commands {
-            command.tenant = command.tenant.filter(|_| !command.kind.is_regions());
+            command.tenant = command.tenant.filter(|_| !command.kind.is_region_wide());
             self.index += 1;
             let response = txn.apply(self.index, &command).unwrap();
             self.hash.update(&minicbor::to_vec((&response, response.replayed)).unwrap());

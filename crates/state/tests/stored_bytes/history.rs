@@ -52,7 +52,7 @@ impl History {
         self.elapsed_ms += 1;
         let (index, time_ms) = (self.outcomes.len() as u64 + 1, EPOCH_MS + self.elapsed_ms);
         self.lines.push(variant(&kind));
-        let tenant = (!kind.is_regions()).then(|| parse("acme"));
+        let tenant = (!kind.is_region_wide()).then(|| parse("acme"));
         let command = command(time_ms, "acme", "alice", request_id(time_ms, index), kind);
         let mut txn = Txn::begin(&self.state).unwrap();
         let outcome = txn.apply(index, &Command { tenant, caller, ..command }).unwrap().outcome;

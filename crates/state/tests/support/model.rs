@@ -79,13 +79,13 @@ impl Model {
             return self.refuse(Reject::RequestFromFuture { ahead_ms: -age_ms });
         }
         self.time_ms = time_ms;
-        let asked = asked(&command.kind);
+        let target = target(&command.kind);
         let scope = command.tenant.as_ref().map_or("", TenantId::as_str).to_owned();
-        let remembered = command.caller != Caller::Node && asked.is_some();
-        let asked = asked.unwrap_or_default();
+        let remembered = command.caller != Caller::Node && target.is_some();
+        let target = target.unwrap_or_default();
         let request = (command.request_id, command.principal.to_string());
         if remembered && let Some((before, answer)) = self.tenant(&scope).requests.get(&request) {
-            if *before == asked {
+            if *before == target {
                 return Response { replayed: true, ..answer.clone() };
             }
             return self.refuse(Reject::RequestReused);
@@ -96,7 +96,7 @@ impl Model {
         };
         let response = Response { revision: self.revision, replayed: false, outcome };
         if remembered && !matches!(response.outcome, Outcome::Reseal { .. } | Outcome::SealAgain { .. }) {
-            self.tenant(&scope).requests.insert(request, (asked, response.clone()));
+            self.tenant(&scope).requests.insert(request, (target, response.clone()));
         }
         response
     }
@@ -157,12 +157,12 @@ impl Model {
     }
 
     fn seal_again(&self, payload: &SealedPayload) -> Option<Outcome> {
-        let there = if payload.seed_id == SeedId::NONE {
+        let is_usable = if payload.seed_id == SeedId::NONE {
             self.active_seed.is_none()
         } else {
             self.seeds.contains_key(&payload.seed_id)
         };
-        (!there).then(|| Outcome::SealAgain { active: self.active_seed.unwrap_or(SeedId::NONE) })
+        (!is_usable).then(|| Outcome::SealAgain { active: self.active_seed.unwrap_or(SeedId::NONE) })
     }
 
     fn set_credential(&mut self, index: u64, credential: CredentialRecord) -> Outcome {
@@ -381,7 +381,7 @@ impl Model {
                 {
                     return Outcome::Rejected(Reject::PreconditionFailed { uid, revision });
                 }
-                let (secret, _) = tenant.secrets.remove(&place).expect("it was there");
+                let (secret, _) = tenant.secrets.remove(&place).expect("checked above");
                 (Outcome::Deleted { secret, used: used - 1, quota }, true)
             }
             CommandKind::SetQuota { secrets_max, pods_max } => {
@@ -452,7 +452,7 @@ fn refuse_payload(payload: &SealedPayload) -> Option<Reject> {
 }
 
 /// The request's method and object; `None` if its answer is not remembered.
-fn asked(kind: &CommandKind) -> Option<String> {
+fn target(kind: &CommandKind) -> Option<String> {
     Some(match kind {
         CommandKind::CreateSecret { namespace, name, .. } => format!("create {namespace}/{name}"),
         CommandKind::UpdateSecret { namespace, name, .. } => format!("update {namespace}/{name}"),

@@ -40,7 +40,7 @@ impl Pods {
         self.pods[&(pod.namespace.clone(), pod.name.clone())].1.clone()
     }
 
-    fn tell(&mut self, revision: u64, kind: ChangeKind, pod: &PodMeta) {
+    fn push_change(&mut self, revision: u64, kind: ChangeKind, pod: &PodMeta) {
         self.feed.push_back(PodChange { revision, kind, pod: pod.clone() });
         if self.feed.len() > 128 {
             self.forgotten = self.feed.pop_front().expect("129 changes").revision;
@@ -50,7 +50,7 @@ impl Pods {
 
 impl Model {
     pub fn machines(&self) -> impl Iterator<Item = MachineMeta> {
-        self.machines.keys().map(|name| self.machine(name).expect("it is there"))
+        self.machines.keys().map(|name| self.machine(name).expect("the machine exists"))
     }
 
     pub fn pods_of(&self, node: &NodeName) -> BTreeMap<PodPlace, PodMeta> {
@@ -93,29 +93,29 @@ impl Model {
 
     pub(super) fn register_machine(&mut self, index: u64, kind: &CommandKind) -> Outcome {
         let CommandKind::RegisterMachine { node_name, labels, pods_max, kubelet } = kind else {
-            panic!("a machine's")
+            panic!("not a machine command")
         };
         if *pods_max > 10_000 {
             let reason = format!("{pods_max} is more than 10000, the most a machine can have");
             return Outcome::Rejected(Reject::Invalid { field: "pods_max".to_owned(), reason });
         }
         let before = self.machine(node_name);
-        let mut acting = before.as_ref().and_then(|before| before.kubelet.clone());
+        let mut active = before.as_ref().and_then(|before| before.kubelet.clone());
         if let Some(new) = kubelet {
-            let goes_on = acting.as_ref().filter(|acting| acting.instance == new.instance);
-            let since_ms = goes_on.map_or(self.time_ms, |acting| acting.since_ms);
-            let is_free = acting
+            let same_instance = active.as_ref().filter(|active| active.instance == new.instance);
+            let since_ms = same_instance.map_or(self.time_ms, |active| active.since_ms);
+            let is_free = active
                 .as_ref()
                 .is_none_or(|it| [Some(new.instance), new.instead_of].contains(&Some(it.instance)));
             if !is_free {
                 return Outcome::Rejected(Reject::MachineTaken);
             }
             let (place, version) = (new.place.clone(), new.version.clone());
-            acting = Some(KubeletMeta { instance: new.instance, place, version, since_ms });
+            active = Some(KubeletMeta { instance: new.instance, place, version, since_ms });
         }
         let registered_ms = before.as_ref().map_or(self.time_ms, |before| before.registered_ms);
         let (labels, pods_max) = (labels.clone(), *pods_max);
-        let machine = Machine { labels, pods_max, registered_ms, kubelet: acting, deleted_ms: None };
+        let machine = Machine { labels, pods_max, registered_ms, kubelet: active, deleted_ms: None };
         self.machines.insert(node_name.clone(), machine);
         let machine = self.machine(node_name).expect("it was inserted");
         let changed = before.as_ref() != Some(&machine);
@@ -128,7 +128,7 @@ impl Model {
     pub(super) fn delete_machine(&mut self, index: u64, name: &NodeName) -> Outcome {
         let Some(before) = self.machine(name) else { return Outcome::Rejected(Reject::MachineNotFound) };
         if before.deleted_ms.is_none() {
-            self.machines.get_mut(name).expect("it is there").deleted_ms = Some(self.time_ms);
+            self.machines.get_mut(name).expect("the machine exists").deleted_ms = Some(self.time_ms);
             self.revision = index;
             self.forget_machines();
         }
@@ -170,9 +170,9 @@ impl Model {
             | Outcome::PodDeleted { pod, .. }
             | Outcome::PodSet { pod, .. }) = &outcome
             else {
-                panic!("what is told is of a pod")
+                panic!("the outcome has no pod")
             };
-            self.tenant(tenant.as_str()).pods.tell(index, kind, pod);
+            self.tenant(tenant.as_str()).pods.push_change(index, kind, pod);
             self.forget_machines();
         }
         Some(outcome)
@@ -184,7 +184,7 @@ impl Model {
         tenant: &TenantId,
         kind: &CommandKind,
     ) -> (Outcome, Option<ChangeKind>) {
-        let CommandKind::CreatePod(new) = kind else { panic!("a pod's") };
+        let CommandKind::CreatePod(new) = kind else { panic!("not a pod command") };
         let time_ms = self.time_ms;
         let of_tenant = self.tenant(tenant.as_str());
         let quota = of_tenant.pods_quota.unwrap_or(20);
@@ -243,7 +243,7 @@ impl Model {
             let (uid, revision) = (pod.uid, pod.revision);
             return (Outcome::Rejected(Reject::PreconditionFailed { uid, revision }), None);
         }
-        let (pod, _) = pods.remove(&place).expect("it was there");
+        let (pod, _) = pods.remove(&place).expect("checked above");
         (Outcome::PodDeleted { pod, used: pods.len() as u32, quota }, Some(ChangeKind::Deleted))
     }
 
@@ -278,8 +278,8 @@ impl Model {
         let new_events = match kind {
             CommandKind::SetPodStatus { report, .. } => {
                 let machine = before.node.as_ref().and_then(|node| self.machine(node)).expect("it is bound");
-                let acting = machine.kubelet.map(|kubelet| kubelet.instance);
-                if report.instance.is_some() && report.instance != acting {
+                let active = machine.kubelet.map(|kubelet| kubelet.instance);
+                if report.instance.is_some() && report.instance != active {
                     return (Outcome::Rejected(Reject::MachineTaken), None);
                 }
                 let mut status = report.status.clone();
@@ -290,7 +290,7 @@ impl Model {
                     let same = held.filter(|held| held.status == condition.status);
                     condition.transition_ms = same.map_or(time_ms, |held| held.transition_ms);
                 }
-                let own = before.conditions.iter().find(|it| it.kind == "PodScheduled").expect("each has it");
+                let own = before.conditions.iter().find(|it| it.kind == "PodScheduled").expect("always set");
                 status.conditions.insert(0, own.clone());
                 pod.status = status;
                 report.events.clone()
@@ -299,8 +299,8 @@ impl Model {
                 let Some(machine) = self.machine(node) else { return moved };
                 let labelled =
                     pod.node_selector.as_map().iter().all(|it| machine.labels.get(it.0) == Some(it.1));
-                let is_going = machine.deleted_ms.is_some();
-                if before.node.is_some() || machine.pods >= machine.pods_max || !labelled || is_going {
+                let is_deleted = machine.deleted_ms.is_some();
+                if before.node.is_some() || machine.pods >= machine.pods_max || !labelled || is_deleted {
                     return moved;
                 }
                 pod.status.node = Some(node.clone());
@@ -347,7 +347,7 @@ impl Model {
                 let message = format!("machine {node} was deleted");
                 vec![by_region(EventKind::Warning, "MachineDeleted", &message)]
             }
-            _ => panic!("a pod's"),
+            _ => panic!("not a pod command"),
         };
         for event in new_events {
             let key = |it: &Event| {

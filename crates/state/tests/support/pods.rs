@@ -56,7 +56,7 @@ impl Script {
             "bind" | "pending" | "lost" | "release" => Caller::Node,
             _ => Caller::Insecure,
         };
-        let (principal, caller) = super::who(args, otherwise)?;
+        let (principal, caller) = super::parse_caller(args, otherwise)?;
         let request_id = self.request_id(args)?;
         let time_ms = EPOCH_MS + self.clock_ms;
         let (tenant, kind) = if let "machine" | "delete_machine" = verb {

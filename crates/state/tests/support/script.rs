@@ -25,7 +25,7 @@
 //!
 //! Queries: `get NAME`, `payload NAME`, `list`, `usage`, `changes after=N`, `remembered`, `header`,
 //! `credentials tenant=T after=KEY limit=N`, `was_deleted KEY`, `seeds`,
-//! `sealed_otherwise N look_at=N`, `heads`.
+//! `payloads_to_reseal N look_at=N`, `heads`.
 
 mod nodes;
 mod pods;
@@ -153,7 +153,7 @@ impl Script {
     }
 
     fn command(&mut self, method: &str, args: &mut ArgumentConsumer<'_>) -> Result<Command> {
-        let (principal, caller) = who(args, Caller::Insecure)?;
+        let (principal, caller) = parse_caller(args, Caller::Insecure)?;
         let request_id = self.request_id(args)?;
         let time_ms = EPOCH_MS + self.clock_ms;
         let (tenant, kind) = match method {
@@ -166,7 +166,7 @@ impl Script {
                 let place = place(args)?;
                 (Some(place.tenant.clone()), self.kind(method, place, args)?)
             }
-            _ => (None, regions_kind(method, args)?),
+            _ => (None, region_wide_kind(method, args)?),
         };
         Ok(Command { time_ms, tenant, principal, caller, request_id, kind })
     }
@@ -355,7 +355,7 @@ impl Script {
                 }
                 writeln!(output, "unsealed={}", seeds.unsealed)?;
             }
-            "sealed_otherwise" => self.sealed_otherwise(args, &mut output)?,
+            "payloads_to_reseal" => self.payloads_to_reseal(args, &mut output)?,
             "heads" => {
                 for head in query::audit_heads(&self.state)? {
                     let (node, hash) = (head.node_id, head.hash[0]);
@@ -376,19 +376,19 @@ impl Script {
         let (page, more) = query::credentials(&self.state, &query)?;
         for credential in &page {
             let found = query::credential(&self.state, &credential.access_key_id)?;
-            assert_eq!(found.as_ref(), Some(credential), "a page and a look-up say the same");
+            assert_eq!(found.as_ref(), Some(credential), "a page and a lookup agree");
             writeln!(output, "{}", show_credential(credential))?;
         }
         writeln!(output, "{}", if more { "more follow" } else { "end" })?;
         Ok(())
     }
 
-    fn sealed_otherwise(&self, args: &mut ArgumentConsumer<'_>, output: &mut String) -> Result<()> {
-        let seed = seed_id(args.next_pos().ok_or("sealed_otherwise N")?.parse()?);
+    fn payloads_to_reseal(&self, args: &mut ArgumentConsumer<'_>, output: &mut String) -> Result<()> {
+        let seed = seed_id(args.next_pos().ok_or("payloads_to_reseal N")?.parse()?);
         let look_at = args.take_key("look_at").unwrap_or("100").parse()?;
         let mut next = None;
         loop {
-            let step = query::sealed_otherwise(&self.state, &seed, next.as_ref(), look_at)?;
+            let step = query::payloads_to_reseal(&self.state, &seed, next.as_ref(), look_at)?;
             for (place, sealed) in &step.found {
                 let (tenant, namespace, name) = (&place.tenant, &place.namespace, &place.name);
                 let (uid, generation) = (uid_number(sealed.uid), sealed.generation);
@@ -442,7 +442,7 @@ impl Script {
 }
 
 /// Parses `principal=` and `by=`.
-fn who(args: &mut ArgumentConsumer<'_>, otherwise: Caller) -> Result<(PrincipalName, Caller)> {
+fn parse_caller(args: &mut ArgumentConsumer<'_>, otherwise: Caller) -> Result<(PrincipalName, Caller)> {
     let principal = parse(args.take_key("principal").unwrap_or("alice"));
     let caller = match args.take_key("by") {
         None => otherwise,
@@ -458,7 +458,7 @@ fn seed_of(args: &mut ArgumentConsumer<'_>, key: &str) -> Result<SeedId> {
 }
 
 /// Parses a region-wide command.
-fn regions_kind(method: &str, args: &mut ArgumentConsumer<'_>) -> Result<CommandKind> {
+fn region_wide_kind(method: &str, args: &mut ArgumentConsumer<'_>) -> Result<CommandKind> {
     let number: u64 = args.next_pos().ok_or("a number is missing")?.parse()?;
     let access_key_id = access_key(number);
     fn key(args: &mut ArgumentConsumer<'_>, key: &str, default: u64) -> Result<u64> {

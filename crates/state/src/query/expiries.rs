@@ -8,38 +8,39 @@ use crate::store::{Fatal, Read};
 
 /// The expiry times of one tenant's secrets.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct TenantEnds {
+pub struct TenantExpiries {
     /// The owner.
     pub tenant: TenantId,
     /// The region's revision when a secret of the tenant last changed.
     pub revision: u64,
     /// One item per secret with a known expiry time, ordered by namespace and name.
-    pub ends: Vec<End>,
+    pub expiries: Vec<SecretExpiry>,
 }
 
 /// The earliest expiry among a secret's credentials.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct End {
+pub struct SecretExpiry {
     /// When the secret last changed, in milliseconds since 1970.
     pub since_ms: i64,
     /// When the credential expires, in milliseconds since 1970.
-    pub end_ms: i64,
+    pub expire_time_ms: i64,
 }
 
 /// The expiry times of each tenant whose secrets changed after `after_revision`. Reads every
 /// tenant's record, and all secrets of the changed tenants.
-pub fn ends(state: &dyn Read, after_revision: u64) -> Result<Vec<TenantEnds>, Fatal> {
+pub fn expiries(state: &dyn Read, after_revision: u64) -> Result<Vec<TenantExpiries>, Fatal> {
     TENANTS.all().take(state, usize::MAX, |key, value| {
         let revision = TENANTS.decode(key, value)?.bounds(Feed::Secrets).last;
         if revision <= after_revision {
             return Ok(None);
         }
         let Some(tenant) = TENANTS.decode_key(key)? else { return Ok(None) };
-        let ends = SECRETS.under(&tenant, None).take(state, usize::MAX, |key, value| {
+        let expiries = SECRETS.under(&tenant, None).take(state, usize::MAX, |key, value| {
             let secret = secret::decode_meta(key, value)?;
-            let end_ms = secret.summary.and_then(|summary| summary.expire_time_ms());
-            Ok(end_ms.map(|end_ms| End { since_ms: secret.update_time_ms, end_ms }))
+            let expire_time_ms = secret.summary.and_then(|summary| summary.expire_time_ms());
+            Ok(expire_time_ms
+                .map(|expire_time_ms| SecretExpiry { since_ms: secret.update_time_ms, expire_time_ms }))
         })?;
-        Ok(Some(TenantEnds { tenant, revision, ends }))
+        Ok(Some(TenantExpiries { tenant, revision, expiries }))
     })
 }
