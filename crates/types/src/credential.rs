@@ -171,7 +171,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn keys_survive_their_text_forms() {
+    fn keys_round_trip_through_text() {
         let access = AccessKeyId::from_random(std::array::from_fn(|at| 13 * u8::try_from(at).unwrap()));
         assert_eq!(access.to_string().parse(), Ok(access));
         let public = PublicKey::from_bytes([7; 32]);
@@ -179,7 +179,7 @@ mod tests {
     }
 
     #[test]
-    fn texts_that_are_no_access_keys_are_refused() {
+    fn malformed_access_keys_are_refused() {
         for text in ["", "PIAK", "PIAKAAAAAAAAAAAAAAAAAAA", "PIAKAAAAAAAAAAAAAAAAAAAAA"] {
             assert_eq!(text.parse::<AccessKeyId>(), Err(InvalidAccessKeyId), "{text}");
         }
@@ -191,7 +191,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn no_text_makes_a_parser_panic_and_what_is_read_is_written_back(text in "(PIAK)?[A-Za-z2-7_=\u{e9}-]{0,60}|.*") {
+        fn parsers_never_panic_and_valid_keys_round_trip(text in "(PIAK)?[A-Za-z2-7_=\u{e9}-]{0,60}|.*") {
             if let Ok(access) = text.parse::<AccessKeyId>() {
                 prop_assert_eq!(access.as_str(), &text);
             }

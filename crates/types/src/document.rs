@@ -46,16 +46,18 @@ impl Node {
 
     /// The dotted path of the first duplicate key, which parsers may resolve differently. Keys
     /// that could be URLs with credentials are redacted.
-    pub fn twice(&self) -> Option<String> {
+    pub fn duplicate_key(&self) -> Option<String> {
         match self {
             Node::Map(entries) => {
-                if let Some(key) = twice(entries) {
+                if let Some(key) = duplicate_key(entries) {
                     return Some(redact(key).to_owned());
                 }
-                entries.iter().find_map(|(key, node)| Some(format!("{}.{}", redact(key), node.twice()?)))
+                entries
+                    .iter()
+                    .find_map(|(key, node)| Some(format!("{}.{}", redact(key), node.duplicate_key()?)))
             }
             Node::Seq(items) => {
-                items.iter().enumerate().find_map(|(at, it)| Some(format!("{at}.{}", it.twice()?)))
+                items.iter().enumerate().find_map(|(at, it)| Some(format!("{at}.{}", it.duplicate_key()?)))
             }
             Node::Null | Node::Bool(_) | Node::Number(_) | Node::String(_) => None,
         }
@@ -151,7 +153,7 @@ pub fn not_json(text: &[u8], error: &serde_json::Error) -> String {
 }
 
 /// The first duplicate key of an object.
-pub fn twice(entries: &[(Text, Node)]) -> Option<&str> {
+pub fn duplicate_key(entries: &[(Text, Node)]) -> Option<&str> {
     // Small objects are the common case, and need no allocation.
     const COMPARED_MAX: usize = 16;
     let key = |at: usize| entries[at].0.as_str();
@@ -250,7 +252,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_usual_faults_of_json_are_named() {
+    fn common_json_mistakes_are_explained() {
         let cause = |text: &str| match serde_json::from_str::<Node>(text) {
             Ok(_) => String::new(),
             Err(error) => not_json(text.as_bytes(), &error),
@@ -274,13 +276,13 @@ mod tests {
     }
 
     #[test]
-    fn a_key_that_came_twice_is_found_at_any_depth_and_in_objects_of_any_size() {
-        let twice = |json: &str| serde_json::from_str::<Node>(json).unwrap().twice();
-        assert_eq!(twice(r#"{"a":{"b":1},"b":[{"b":1}]}"#), None);
-        assert_eq!(twice(r#"{"a":1,"a":2}"#).as_deref(), Some("a"));
-        assert_eq!(twice(r#"{"a":[0,{"b":{"c":1,"d":2,"c":3}}]}"#).as_deref(), Some("a.1.b.c"));
+    fn duplicate_keys_are_found_at_any_depth_and_size() {
+        let duplicate_key = |json: &str| serde_json::from_str::<Node>(json).unwrap().duplicate_key();
+        assert_eq!(duplicate_key(r#"{"a":{"b":1},"b":[{"b":1}]}"#), None);
+        assert_eq!(duplicate_key(r#"{"a":1,"a":2}"#).as_deref(), Some("a"));
+        assert_eq!(duplicate_key(r#"{"a":[0,{"b":{"c":1,"d":2,"c":3}}]}"#).as_deref(), Some("a.1.b.c"));
         let many: String = (0..100).map(|n| format!("\"k{n}\":0,")).collect();
-        assert_eq!(twice(&format!("{{{many}\"z\":0}}")), None);
-        assert_eq!(twice(&format!("{{{many}\"k7\":0}}")).as_deref(), Some("k7"));
+        assert_eq!(duplicate_key(&format!("{{{many}\"z\":0}}")), None);
+        assert_eq!(duplicate_key(&format!("{{{many}\"k7\":0}}")).as_deref(), Some("k7"));
     }
 }

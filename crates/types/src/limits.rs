@@ -156,7 +156,7 @@ pub const MACHINES_MAX: usize = 5_000;
 pub const MACHINE_PODS_MAX: u32 = 10_000;
 
 /// The location and the version that a kubelet reports, each in bytes.
-pub const KUBELET_WORDS_BYTES_MAX: usize = 256;
+pub const KUBELET_INFO_BYTES_MAX: usize = 256;
 
 /// The largest metadata of a secret in bytes, excluding encoding overhead.
 pub const SECRET_META_BYTES_MAX: usize = NAME_BYTES_MAX
@@ -218,14 +218,11 @@ const _: () = {
     assert!(COMMAND_BYTES_MAX <= CLIENT_MESSAGE_BYTES_MAX, "the largest valid request is accepted");
     assert!(
         POD_COMMAND_BYTES_MAX <= CLIENT_MESSAGE_BYTES_MAX,
-        "the largest command about a pod is none too large"
+        "the largest command about a pod fits a message"
     );
     assert!(2 * POD_META_BYTES_MAX <= LIST_PAGE_BYTES_MAX, "every page holds a pod, so that lists end");
     assert!(COMMAND_BYTES_MAX <= APPEND_BYTES_MAX, "every entry fits an append request of its own");
-    assert!(
-        CLIENT_MESSAGE_BYTES_MAX <= APPEND_BYTES_MAX,
-        "no accepted request makes an entry that cannot travel"
-    );
+    assert!(CLIENT_MESSAGE_BYTES_MAX <= APPEND_BYTES_MAX, "no accepted request is too large to replicate");
     assert!(
         APPEND_BYTES_MAX + MIB <= PEER_MESSAGE_BYTES_MAX,
         "an append request with its envelope is accepted"

@@ -168,7 +168,7 @@ fn render() -> String {
 
 /// To change the table, run with `PI_BLESS=1` and review the diff.
 #[test]
-fn the_table_is_the_one_that_was_reviewed() {
+fn decisions_match_the_golden_table() {
     let path = std::env::var("CARGO_MANIFEST_DIR").expect("cargo sets it") + "/src/authorize/table.txt";
     let table = render();
     if std::env::var_os("PI_BLESS").is_some() {
@@ -190,15 +190,15 @@ fn a_set_of_roles_allows_what_its_roles_allow_and_nothing_more() {
                     |role: &Role| decide_in_here(&tenant(Roles::NONE.with(*role)), *action, &resource);
                 let held = Role::ALL.iter().filter(|role| roles.contains(**role));
                 let best = held.map(alone).find(|decision| *decision != Decision::Deny);
-                let nobody = decide_in_here(&tenant(Roles::NONE), *action, &resource);
-                assert_eq!(together, best.unwrap_or(nobody), "{roles} {action:?} {resource:?}");
+                let without_roles = decide_in_here(&tenant(Roles::NONE), *action, &resource);
+                assert_eq!(together, best.unwrap_or(without_roles), "{roles} {action:?} {resource:?}");
             }
         }
     }
 }
 
 #[test]
-fn nobody_but_a_tenant_or_a_kubelet_with_the_pod_accesses_a_payload() {
+fn only_the_tenant_and_the_pods_kubelet_access_a_payload() {
     let names = Names::new();
     for (name, caller) in callers() {
         for (kind, resource) in names.resources() {
@@ -216,7 +216,7 @@ fn nobody_but_a_tenant_or_a_kubelet_with_the_pod_accesses_a_payload() {
 }
 
 #[test]
-fn a_puller_asks_for_credentials_of_images_and_for_nothing_else_that_is_not_public() {
+fn the_role_pull_allows_only_access_image() {
     let names = Names::new();
     let puller = tenant(Roles::NONE.with(Role::Puller));
     for action in Action::ALL.iter().filter(|action| **action != Action::ListRegions) {
@@ -238,7 +238,7 @@ fn without_pods_a_kubelet_accesses_nothing() {
 }
 
 #[test]
-fn a_kubelet_is_never_told_that_something_is_absent() {
+fn a_kubelet_is_never_denied_as_absent() {
     let names = Names::new();
     for (name, caller) in callers().into_iter().filter(|(name, _)| name.starts_with("kub")) {
         for action in Action::ALL {
@@ -250,7 +250,7 @@ fn a_kubelet_is_never_told_that_something_is_absent() {
 }
 
 #[test]
-fn a_record_becomes_the_caller_that_its_grant_says() {
+fn the_grant_determines_the_kind_of_caller() {
     let record = |grant| CredentialRecord {
         access_key_id: "PIAKAAAAAAAAAAAAAAAAAAAA".parse().unwrap(),
         public_key: crate::credential::PublicKey::from_bytes([0; 32]),

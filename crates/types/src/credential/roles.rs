@@ -132,7 +132,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_set_but_the_empty_one_survives_text_and_every_set_survives_bits() {
+    fn roles_round_trip_through_bits_and_unless_empty_through_text() {
         for bits in 0..=0b1_1111 {
             let roles = Roles::from_bits(bits).unwrap();
             assert_eq!(Roles::from_bits(roles.bits()), Some(roles));
@@ -143,13 +143,13 @@ mod tests {
     }
 
     #[test]
-    fn the_stored_bits_are_these_for_ever() {
+    fn the_stored_bits_never_change() {
         let bits = Role::ALL.map(|role| (role.as_str(), Roles::NONE.with(role).bits()));
         assert_eq!(bits, [("admin", 1), ("write", 2), ("read", 4), ("access", 8), ("pull", 16)]);
     }
 
     #[test]
-    fn what_is_no_set_of_roles_is_refused() {
+    fn malformed_roles_are_refused() {
         for text in ["", "none", "Admin", "admin,", ",admin", "admin,admin", "admin, write", "owner"] {
             assert_eq!(text.parse::<Roles>(), Err(InvalidRoles), "{text}");
         }

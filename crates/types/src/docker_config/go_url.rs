@@ -87,7 +87,7 @@ fn unescape(text: &str, part: Part) -> Option<String> {
                 return None;
             }
             out.push(decoded);
-        } else if part == Part::Host && byte.is_ascii() && !may_stand_in_host(byte) {
+        } else if part == Part::Host && byte.is_ascii() && !is_allowed_in_host(byte) {
             return None;
         } else {
             out.push(byte);
@@ -100,7 +100,7 @@ fn hex(byte: u8) -> Option<u8> {
     char::from(byte).to_digit(16).and_then(|digit| u8::try_from(digit).ok())
 }
 
-fn may_stand_in_host(byte: u8) -> bool {
+fn is_allowed_in_host(byte: u8) -> bool {
     byte.is_ascii_alphanumeric() || b"-_.~!$&'()*+,;=:[]<>\"".contains(&byte)
 }
 

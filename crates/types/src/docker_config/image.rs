@@ -81,8 +81,8 @@ impl ImageName {
         }
         // Without the slash, `nas:5000` would be read as an image with a tag, and `nas/app` as one
         // on Docker Hub.
-        let is_clear = names_registry(host) || (host.contains(':') && !path.is_empty());
-        let slash = if is_clear { "" } else { "/" };
+        let is_unambiguous = names_registry(host) || (host.contains(':') && !path.is_empty());
+        let slash = if is_unambiguous { "" } else { "/" };
         Ok(Self { text: format!("{host}{path}{slash}"), host_bytes: host.len() })
     }
 }
@@ -173,6 +173,6 @@ fn is_valid_host(host: &str) -> bool {
 }
 
 fn is_valid_component(component: &str) -> bool {
-    let may_stand = |it: u8| it.is_ascii_lowercase() || it.is_ascii_digit() || b"._-".contains(&it);
-    !component.is_empty() && component.bytes().all(may_stand)
+    let is_allowed = |it: u8| it.is_ascii_lowercase() || it.is_ascii_digit() || b"._-".contains(&it);
+    !component.is_empty() && component.bytes().all(is_allowed)
 }

@@ -192,7 +192,7 @@ fn folded(name: &str) -> impl Iterator<Item = char> {
 }
 
 fn check_duplicates(path: &str, fields: &[(Text, Node)]) -> Result<(), Invalid> {
-    let Some(key) = document::twice(fields) else { return Ok(()) };
+    let Some(key) = document::duplicate_key(fields) else { return Ok(()) };
     let at = fields.iter().rposition(|(other, _)| other.as_str() == key).unwrap_or_default();
     let shown = shown_key(key, at);
     let reason = format!("has the same key twice ({shown}); readers disagree on which one counts");

@@ -11,7 +11,7 @@ use crate::limits::{POD_CONTAINERS_MAX, POD_MANIFEST_BYTES_MAX, POD_PULL_SECRETS
 use crate::{Invalid, Labels, SecretName, kubernetes};
 
 /// Metadata that only a server writes. An exported manifest has it, and a create drops it.
-const SERVERS_METADATA: [&str; 11] = [
+const SERVER_METADATA: [&str; 11] = [
     "uid",
     "resourceVersion",
     "creationTimestamp",
@@ -87,7 +87,7 @@ fn remove_server_fields(object: &mut Map<String, Value>, warnings: &mut Vec<Stri
     // In an exported pod a server chose the machine, so the user needs no warning about it.
     let is_exported = object.shift_remove("status").is_some();
     if let Some(Value::Object(metadata)) = object.get_mut("metadata") {
-        for key in SERVERS_METADATA {
+        for key in SERVER_METADATA {
             metadata.shift_remove(key);
         }
     }

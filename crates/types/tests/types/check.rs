@@ -108,7 +108,7 @@ const REFUSED: &[(&str, &str, &str)] = &[
 ];
 
 #[test]
-fn what_no_kubelet_could_use_is_refused_with_field_and_reason() {
+fn unusable_payloads_are_refused_with_field_and_reason() {
     for (document, field, reason) in REFUSED {
         let Invalid { field: actual_field, reason: actual_reason } =
             check(document.as_bytes()).expect_err(&format!("refused: {document}"));
@@ -123,7 +123,7 @@ fn text_that_is_not_utf8_is_refused() {
 }
 
 #[test]
-fn a_document_nested_without_end_is_refused() {
+fn a_deeply_nested_document_is_refused() {
     let nested = format!("{}{}", r#"{"a":"#.repeat(20_000), "}".repeat(20_000));
     assert_eq!(check(nested.as_bytes()).unwrap_err().field, "payload");
     assert_eq!(check("[".repeat(100_000).as_bytes()).unwrap_err().field, "payload");
@@ -177,7 +177,7 @@ const MISSPELLED: &[(&str, &str)] = &[
 ];
 
 #[test]
-fn an_address_that_never_matches_is_warned_of_with_the_right_spelling() {
+fn a_misspelled_address_gets_a_suggestion() {
     for (address, right) in MISSPELLED {
         let document = format!(r#"{{"auths":{{"{address}":{{"auth":"Ym9iOnB3"}}}}}}"#);
         let warnings = check(document.as_bytes()).unwrap();
@@ -191,7 +191,7 @@ fn an_address_that_never_matches_is_warned_of_with_the_right_spelling() {
 }
 
 #[test]
-fn a_kubelet_finds_the_right_spelling_and_not_the_one_warned_of() {
+fn only_the_suggested_spelling_matches_images() {
     for (address, right) in MISSPELLED {
         let image = match *right {
             DEFAULT_SERVER => "docker.io/library/alpine".to_owned(),
@@ -209,7 +209,7 @@ fn a_kubelet_finds_the_right_spelling_and_not_the_one_warned_of() {
 }
 
 #[test]
-fn the_right_spelling_is_itself_not_warned_of() {
+fn the_suggested_spelling_gets_no_warning() {
     for (_, right) in MISSPELLED {
         let document = format!(r#"{{"auths":{{"{right}":{{"auth":"Ym9iOnB3"}}}}}}"#);
         assert_eq!(check(document.as_bytes()), Ok(Vec::new()), "{right}");
@@ -217,7 +217,7 @@ fn the_right_spelling_is_itself_not_warned_of() {
 }
 
 #[test]
-fn an_address_of_which_a_kubelet_drops_a_part_or_all_is_warned_of() {
+fn an_invalid_or_partly_ignored_address_gets_a_warning() {
     let cases = [
         ("https://bob@quay.io", "ignore a user"),
         ("quay.io?x=y", "ignore a user"),
@@ -237,7 +237,7 @@ fn an_address_of_which_a_kubelet_drops_a_part_or_all_is_warned_of() {
 }
 
 #[test]
-fn a_credential_that_is_not_what_its_fields_say_is_warned_of() {
+fn an_inconsistent_or_mistyped_credential_gets_a_warning() {
     let cases = [
         // kubectl accepts the username `a:b`, but readers then see the password `b:pw`.
         (r#"{"username":"a:b","password":"pw","auth":"YTpiOnB3"}"#, "differ from auth"),
@@ -266,7 +266,7 @@ fn a_credential_that_is_not_what_its_fields_say_is_warned_of() {
 }
 
 #[test]
-fn an_entry_without_a_credential_is_taken_with_a_warning_beside_one_that_has_one() {
+fn an_empty_entry_beside_a_usable_one_only_gets_a_warning() {
     let document = r#"{"auths":{"quay.io":{"auth":"Ym9iOnB3"},"harbor.internal":{"username":"","auth":""}}}"#;
     let warnings = check(document.as_bytes()).unwrap();
     let expected =
@@ -290,7 +290,7 @@ fn document_of(bytes: usize) -> Vec<u8> {
 }
 
 #[test]
-fn a_payload_of_4096_bytes_is_taken_and_the_4097th_byte_is_refused() {
+fn a_payload_may_have_4096_bytes_but_not_4097() {
     assert_eq!(Payload::new(document_of(4_096)).map(|payload| payload.len()).unwrap(), 4_096);
     let refusal = Payload::new(document_of(4_097)).err().unwrap();
     assert_eq!(refusal.to_string(), "payload: has 4097 bytes, the limit is 4096 bytes");

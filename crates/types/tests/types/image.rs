@@ -50,7 +50,7 @@ fn an_image_has_one_name_however_it_is_spelled() {
 }
 
 #[test]
-fn what_names_no_image_is_refused_without_being_quoted() {
+fn invalid_image_names_are_refused_without_being_quoted() {
     let long = format!("r.example.com/{}", "a".repeat(250));
     for text in [
         "",
@@ -97,7 +97,7 @@ fn users(entries: &[(&str, &str)], image: &str) -> Vec<String> {
 }
 
 #[test]
-fn the_longest_path_counts_and_then_a_host_that_is_named() {
+fn the_longest_path_wins_and_then_the_exact_host() {
     let entries = [("*.example.com", "any"), ("r.example.com", "host"), ("r.example.com/team", "team")];
     for (image, expected) in [
         ("r.example.com/team/app:1", "team"),
@@ -112,7 +112,7 @@ fn the_longest_path_counts_and_then_a_host_that_is_named() {
 }
 
 #[test]
-fn equal_credentials_are_one_and_different_ones_are_not_chosen_from() {
+fn a_tie_is_ambiguous_only_if_the_credentials_differ() {
     let same = [("quay.io", "bob"), ("https://quay.io", "bob")];
     assert_eq!(users(&same, "quay.io/app"), ["bob"]);
     let different = [("quay.io", "bob"), ("https://quay.io", "eve")];
@@ -122,7 +122,7 @@ fn equal_credentials_are_one_and_different_ones_are_not_chosen_from() {
 }
 
 #[test]
-fn for_a_host_alone_an_entry_for_a_part_of_the_registry_is_better_than_none() {
+fn a_bare_host_falls_back_to_an_entry_with_a_path() {
     assert_eq!(users(&[("quay.io/team", "team")], "quay.io"), ["team"]);
     assert_eq!(users(&[("quay.io/team", "team"), ("quay.io", "host")], "quay.io"), ["host"]);
     assert_eq!(users(&[("quay.io/a", "a"), ("quay.io/team", "team")], "quay.io"), ["team", "a"]);
@@ -154,7 +154,7 @@ fn summary(entries: &[(&str, &str)]) -> Summary {
 }
 
 #[test]
-fn a_summary_names_registries_as_written_and_never_what_may_be_a_password() {
+fn a_summary_lists_registries_without_passwords() {
     let entries = [
         ("https://index.docker.io/v1/", "x"),
         ("r.example.com:5000/team", "x"),
@@ -182,7 +182,7 @@ fn jwt(claims: &str) -> String {
 }
 
 #[test]
-fn passwords_that_tell_their_end_are_believed_and_all_others_have_none() {
+fn only_jwts_and_ecr_passwords_have_an_expiry_time() {
     let ecr = STANDARD.encode(
         r#"{"payload":"AAAA","datakey":"BBBB","version":"2","type":"DATA_KEY","expiration":1790000000}"#,
     );
@@ -207,7 +207,7 @@ fn passwords_that_tell_their_end_are_believed_and_all_others_have_none() {
     }
     let (early, late) = (jwt(r#"{"exp":1790000000}"#), jwt(r#"{"exp":1790000009}"#));
     let all = summary(&[("a.io", &late), ("b.io", "never"), ("c.io", &early)]);
-    assert_eq!(all.expire_time_ms(), Some(1_790_000_000_000), "the first to end");
+    assert_eq!(all.expire_time_ms(), Some(1_790_000_000_000), "the earliest expiry");
 }
 
 #[test]
@@ -224,7 +224,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 2_000, failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
-    fn no_text_makes_the_reader_of_images_panic_and_a_name_is_read_back(
+    fn image_parsing_never_panics_and_names_round_trip(
         text in prop_oneof![any::<String>(), "(https?://)?[a-z0-9.:\\[\\]-]{0,12}(/[a-z0-9._:@-]{0,6}){0,3}"],
     ) {
         for image in [text.parse::<ImageName>(), ImageName::of_server(&text)].into_iter().flatten() {
@@ -234,7 +234,7 @@ proptest! {
     }
 
     #[test]
-    fn what_is_answered_for_an_image_is_what_a_kubelet_would_try(
+    fn the_chosen_credential_is_one_that_a_kubelet_would_try(
         keys in prop::collection::btree_set("(a|b|\\*)\\.(io|\\*)(/[ab]{1,3}){0,2}", 1..5),
         image in "(a|b)\\.io(/[ab]{1,3}){1,3}",
     ) {

@@ -131,7 +131,7 @@ fn several_credentials_for_one_registry_keep_the_order_of_their_payloads() {
 }
 
 #[test]
-fn auth_counts_and_is_split_at_the_first_colon() {
+fn auth_takes_precedence_and_is_split_at_the_first_colon() {
     // `auth` holds `bob:p:w`, which contradicts the other fields.
     let payload = br#"{"auths":{"quay.io":{"username":"x","password":"y","auth":"Ym9iOnA6dw=="}}}"#;
     let keyring = Keyring::parse([&payload[..]]).unwrap();

@@ -34,7 +34,7 @@ fn a_name_of_254_bytes_is_refused_with_the_limit() {
 }
 
 #[test]
-fn every_broken_rule_is_told() {
+fn every_broken_rule_is_reported() {
     let reason = SecretName::from_str(&"A".repeat(254)).unwrap_err().reason;
     assert!(reason.contains("253 characters") && reason.contains(SUBDOMAIN), "{reason}");
 }
@@ -76,7 +76,7 @@ fn the_default_namespace_is_default() {
 }
 
 #[test]
-fn both_constructors_judge_alike_and_names_print_bare() {
+fn both_constructors_agree_and_names_display_unquoted() {
     for name in ["my-secret", "Bad_Name", ""] {
         assert_eq!(SecretName::try_from(name.to_owned()), name.parse());
     }
@@ -85,7 +85,7 @@ fn both_constructors_judge_alike_and_names_print_bare() {
 }
 
 #[test]
-fn a_config_file_cannot_smuggle_in_a_bad_name() {
+fn deserializing_validates_names() {
     assert_eq!(serde_json::from_str::<RegionName>("\"us-central1\"").unwrap().as_str(), "us-central1");
     let error = serde_json::from_str::<RegionName>("\"US\"").unwrap_err();
     assert!(error.to_string().contains("RFC 1123 label"), "{error}");

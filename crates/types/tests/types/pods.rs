@@ -49,7 +49,7 @@ fn the_specifications_example_is_a_pod() {
 }
 
 #[test]
-fn what_is_not_known_is_kept_and_what_a_server_writes_is_not() {
+fn unknown_fields_are_kept_and_server_fields_removed() {
     let mut manifest = example();
     manifest["spec"]["tolerations"] = json!([{"operator": "Exists"}]);
     manifest["spec"]["containers"][0]["resources"] = json!({"limits": {"cpu": 2, "x": 1.5}});
@@ -63,7 +63,7 @@ fn what_is_not_known_is_kept_and_what_a_server_writes_is_not() {
 }
 
 #[test]
-fn refusals_are_kubernetes_own() {
+fn errors_use_kubernetes_wording() {
     let cases = [
         (with("/apiVersion", json!("v2")), "apiVersion: Unsupported value: \"v2\": supported values: \"v1\""),
         (with("/kind", json!("Job")), "kind: Unsupported value: \"Job\": supported values: \"Pod\""),
@@ -143,7 +143,7 @@ fn refusals_are_kubernetes_own() {
 }
 
 #[test]
-fn every_broken_rule_is_told_at_once() {
+fn all_broken_rules_are_reported_together() {
     let mut manifest = with("/metadata/name", json!("Foo"));
     manifest["spec"]["containers"][0]["image"] = json!("");
     manifest["spec"]["imagePullSecrets"] = json!("x");
@@ -151,7 +151,7 @@ fn every_broken_rule_is_told_at_once() {
 }
 
 #[test]
-fn a_pull_secret_that_is_named_twice_is_one() {
+fn pull_secrets_are_deduplicated() {
     let manifest = with("/spec/imagePullSecrets", json!([{"name": "b"}, {"name": "a"}, {"name": "b"}]));
     let names: Vec<String> =
         parse(&manifest).unwrap().pull_secrets().iter().map(ToString::to_string).collect();
@@ -184,7 +184,7 @@ fn a_manifest_of_exactly_the_limit_fits_and_one_byte_more_does_not() {
 }
 
 #[test]
-fn what_is_no_json_object_is_refused_without_a_panic() {
+fn a_manifest_must_be_a_json_object() {
     for text in ["", "{", "[]", "7", "null", "\"Pod\"", "{\"metadata\":[]}", "\u{1F980}"] {
         assert!(Manifest::parse(text.as_bytes()).is_err(), "{text}");
     }
@@ -208,7 +208,7 @@ fn a_conditions_time_moves_only_with_its_status() {
 }
 
 #[test]
-fn a_status_is_bounded_in_every_direction() {
+fn status_and_event_limits_are_enforced() {
     let mut status = Status::default();
     assert!(status.check().is_ok());
     status.conditions = vec![condition("A", ConditionStatus::True, 0); 2];

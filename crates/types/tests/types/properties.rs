@@ -48,7 +48,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 2_000, failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
-    fn what_is_written_is_valid_and_read_back(
+    fn written_payloads_are_valid_and_round_trip(
         server in text(), username in text(), password in text(), email in prop::option::of(text()),
     ) {
         prop_assume!(!(username.is_empty() && password.is_empty()));
@@ -78,7 +78,7 @@ proptest! {
     }
 
     #[test]
-    fn a_glob_matches_as_its_definition_says(pattern in "[ab*]{0,8}", label in "[ab]{0,10}") {
+    fn globs_match_like_the_reference_implementation(pattern in "[ab*]{0,8}", label in "[ab]{0,10}") {
         let written = write(&credential(&format!("x{pattern}.example.com"), "bob", "pw", None));
         let keyring = Keyring::parse([&written[..]]).unwrap();
         let is_found = !keyring.lookup(&format!("x{label}.example.com/a")).is_empty();

@@ -22,7 +22,7 @@ macro_rules! assert_lacks {
 }
 
 #[test]
-fn no_type_that_holds_a_credential_can_be_printed_serialized_or_compared_byte_by_byte() {
+fn secret_types_cannot_be_printed_serialized_or_compared() {
     assert_lacks!(Payload: Debug, Display, serde::Serialize, minicbor::Encode<()>, PartialEq, Clone);
     assert_lacks!(Credential: Debug, Display, serde::Serialize, minicbor::Encode<()>, PartialEq, Clone);
     assert_lacks!(Keyring: Debug, Display, serde::Serialize, minicbor::Encode<()>, PartialEq, Clone);
@@ -67,7 +67,7 @@ fn errors_and_warnings_never_show_the_content() {
             Ok(warnings) => warnings.join("\n"),
             Err(invalid) => format!("{invalid} {invalid:?}"),
         };
-        assert!(!output.is_empty(), "{document} is remarked upon");
+        assert!(!output.is_empty(), "{document} gets an error or a warning");
         assert!(!output.contains(CANARY) && !output.contains(CANARY_BASE64), "{document}: {output}");
         let refusal = Keyring::parse([document.as_bytes()]).err().map(|invalid| invalid.to_string());
         assert!(!refusal.unwrap_or_default().contains(CANARY));
@@ -96,7 +96,7 @@ fn a_password_in_a_registry_key_is_never_shown() {
         for entries in [format!("{entry},{entry}"), format!(r#""{key}":{{"auth":"","auth":""}}"#)] {
             let duplicated = document(&entries);
             messages.push(check(&duplicated).unwrap_err().to_string());
-            messages.push(serde_json::from_slice::<Node>(&duplicated).unwrap().twice().unwrap());
+            messages.push(serde_json::from_slice::<Node>(&duplicated).unwrap().duplicate_key().unwrap());
         }
         let oversized = document(&format!(r#""{key}":{{"email":"{}"}}"#, "x".repeat(5_000)));
         messages.push(shorten(&oversized).err().unwrap().to_string());

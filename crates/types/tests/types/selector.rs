@@ -92,7 +92,7 @@ const REFUSED: &[(&str, &str)] = &[
 ];
 
 #[test]
-fn what_kubernetes_refuses_is_refused_in_its_words() {
+fn invalid_selectors_get_kubernetes_errors() {
     for (text, why) in REFUSED {
         let error = text.parse::<Selector>().unwrap_err();
         assert_eq!(error.field, "label_selector");

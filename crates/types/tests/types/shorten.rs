@@ -50,7 +50,7 @@ fn a_password_full_of_escapes_is_shorter_in_auth() {
 }
 
 #[test]
-fn white_space_goes_first_and_nothing_else_then() {
+fn only_white_space_is_removed_if_that_suffices() {
     let short = r#"{"auths":{"a.io":{"username":"u","password":"p","auth":"dTpw"}}}"#;
     let long = short.replace(',', &format!(",\n{}", " ".repeat(4_000)));
     let shortened = shorten(long.as_bytes()).unwrap_or_else(|why| panic!("{why}"));
@@ -69,7 +69,7 @@ fn fields_that_contradict_auth_are_kept() {
 }
 
 #[test]
-fn what_does_not_fit_is_told_with_sizes_and_what_takes_the_room() {
+fn the_error_reports_sizes_and_the_largest_part() {
     let refused = |bytes: &[u8]| shorten(bytes).err().map(|it| it.to_string()).unwrap_or_default();
     let long = write(&credential("gcr.io", "AWS", &"x".repeat(4_096), None));
     assert_eq!(

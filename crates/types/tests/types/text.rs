@@ -42,7 +42,7 @@ fn other_encodings_are_refused_with_their_cause() {
 }
 
 #[test]
-fn a_password_loses_its_mark_and_one_line_break_and_has_no_control_characters() {
+fn passwords_are_trimmed_and_control_characters_refused() {
     let password = |bytes: &[u8]| text::password(bytes).map(|it| it.to_string()).map_err(|it| it.to_string());
     for bytes in [&b"pw"[..], b"pw\n", b"pw\r\n", b"\xef\xbb\xbfpw\r\n", b"\xff\xfep\0w\0\r\0\n\0", b"p\0w\0"]
     {
