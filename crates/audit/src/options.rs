@@ -30,6 +30,8 @@ pub struct Options {
     pub denials_per_second_max: u32,
     /// How often a failed trail is tried again, and housekeeping done.
     pub retry_every: Duration,
+    /// How long the writer collects records before a sync, unless a caller waits for one of them.
+    pub linger: Duration,
     /// The trail takes no room that would leave fewer bytes free on its disk.
     pub leave_free_bytes: u64,
     /// Where records are also sent.
@@ -49,6 +51,7 @@ impl Options {
             queue_records_max: 16_384,
             denials_per_second_max: 100,
             retry_every: Duration::from_secs(1),
+            linger: Duration::from_millis(10),
             leave_free_bytes: 0,
             forward: None,
         }

@@ -30,8 +30,6 @@ use crate::throttle::Throttle;
 
 /// Records written and synced together at most: bounds how long the first of them waits for the last.
 const BATCH_RECORDS_MAX: usize = 4_096;
-/// How long records that nobody waits for gather before they are synced, unless one comes that somebody waits for.
-const REST: Duration = Duration::from_millis(10);
 /// Syncs begin so far apart while many come to wait.
 const PACE: Duration = Duration::from_millis(1);
 /// So many in that time are many, however few of them a quick disk lets meet in one sync.
@@ -291,10 +289,10 @@ impl<S: Sink> Writer<S> {
         }
     }
 
-    /// Collects a batch: until `until` if a caller waits for it, and for [`REST`] otherwise.
+    /// Collects a batch: until `until` if a caller waits for it, and for [`Options::linger`] otherwise.
     fn gather(&self, first: Item, until: Instant, batch: &mut Vec<Pending>, items: &Queue) -> Option<Stop> {
         let mut stopped = take(first, batch, items);
-        let rested = Instant::now() + REST;
+        let rested = Instant::now() + self.options.linger;
         while stopped.is_none() && batch.len() < BATCH_RECORDS_MAX {
             let is_waited_for = waiting(batch) > 0;
             let end = if is_waited_for { until } else { rested };

@@ -97,28 +97,23 @@ async fn one_sync_serves_all_that_waited_for_it() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn records_that_nobody_waits_for_share_syncs_and_one_that_is_waited_for_takes_them_along_at_once() {
+async fn queued_records_share_the_sync_that_a_waiting_caller_triggers() {
     let dir = tempfile::tempdir().unwrap();
-    let (audit, faults) = Faulty::start(Options { segment_bytes: 16 << 20, ..options(dir.path()) });
+    let linger = Duration::from_secs(3_600);
+    let (audit, faults) = Faulty::start(Options { segment_bytes: 16 << 20, linger, ..options(dir.path()) });
     let before = faults.syncs.load(Ordering::SeqCst);
-    let started = std::time::Instant::now();
+    let syncs = || faults.syncs.load(Ordering::SeqCst) - before;
     for at in 0..200 {
         audit.record(body(at));
         tokio::time::sleep(Duration::from_micros(100)).await;
     }
-    let alone = faults.syncs.load(Ordering::SeqCst) - before;
-    let rests = started.elapsed().as_millis() / 10;
-    assert!(u128::from(alone) <= rests, "{alone} syncs in the time of {rests} rests");
-    // Each comes while the writer rests for 10 ms. A busy machine delays some rounds, but not all.
-    let mut short_rounds = 0;
+    assert_eq!(syncs(), 0);
     for at in 0..100 {
-        let started = std::time::Instant::now();
         audit.record(body(200 + 2 * at));
-        tokio::time::sleep(Duration::from_millis(1)).await;
-        audit.record_flushed(body(201 + 2 * at)).await.unwrap();
-        short_rounds += usize::from(at > 0 && started.elapsed() < Duration::from_millis(9));
+        let flushed = tokio::time::timeout(linger / 30, audit.record_flushed(body(201 + 2 * at)));
+        flushed.await.expect("the caller wakes the writer").unwrap();
     }
-    assert!(short_rounds > 0, "the rest was not ended");
+    assert_eq!(syncs(), 100);
     audit.stop().await;
     assert_eq!(verify(dir.path(), &[]).unwrap().records, 400 + 2);
 }
