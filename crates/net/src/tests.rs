@@ -122,10 +122,12 @@ async fn a_user_knows_a_server_by_the_name_it_dialled() {
     exchange(&connector, &address).await.unwrap();
     let port = address.rsplit_once(':').unwrap().1;
     exchange(&connector, &format!("localhost:{port}")).await.unwrap();
-    // Loopback too, and not in the certificate.
-    let error = exchange(&connector, &format!("127.0.0.2:{port}")).await.map(drop);
-    // Nobody listens there unless the listener is on every address of loopback.
-    assert!(error.is_err());
+    let identity = "pi://c/gateway/g".parse().unwrap();
+    let nameless = pki::issue(&authority.ca, &identity, &[], Validity::days(SystemTime::now(), 1)).unwrap();
+    let pair = Some(nameless.write(authority.dir.path(), "nameless").unwrap());
+    let other = echo(&Security::load(Paths { ca: None, pair }).unwrap(), ClientAuth::None).await;
+    let message = exchange(&connector, &other).await.unwrap_err().to_string();
+    assert!(message.contains("not valid for name"), "{message}");
     let stranger = Authority::new().user().connector(ServerAuth::Name).unwrap();
     let message = exchange(&stranger, &address).await.map(drop).unwrap_err().to_string();
     assert!(message.contains("comes from no authority that is trusted here"), "{message}");
