@@ -13,7 +13,8 @@ fn parse(text: &str) -> Result<Config, String> {
 fn a_provider_and_its_place_suffice_and_the_defaults_are_those_of_the_windows() {
     let config = parse("provider = \"key-file\"\npath = \"/etc/pi/seal.key\"").unwrap();
     assert_eq!(config, Config::key_file("/etc/pi/seal.key"));
-    assert_eq!(config.windows(), Windows::default());
+    let Windows { poll, poll_failing, write, read } = config.windows();
+    assert_eq!([poll, poll_failing, write, read].map(|window| window.as_secs()), [60, 10, 180, 86_400]);
     assert_eq!(config.check(), Ok(()));
     let config = parse("provider = \"kms-v2\"\nendpoint = \"unix:///run/kms.sock\"").unwrap();
     assert_eq!(config, Config::kms_v2("unix:///run/kms.sock"));

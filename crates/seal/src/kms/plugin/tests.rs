@@ -1,7 +1,6 @@
 //! The provider against a fake plugin over a real socket: well, unwell, slow, gone, and against the protocol.
 
 use std::path::PathBuf;
-use std::time::Instant;
 
 use tokio::io::AsyncWriteExt as _;
 use tokio::net::UnixListener;
@@ -154,11 +153,10 @@ async fn a_plugin_that_quotes_a_seed_is_not_quoted() {
 async fn a_slow_plugin_is_given_up_after_the_timeout() {
     let Harness { directory: _directory, fake, .. } = harness();
     let plugin = Plugin::new(&fake.endpoint(), Duration::from_millis(200)).unwrap();
+    // Without the timeout, the call would succeed after this delay.
     fake.behave(|b| b.delay = Duration::from_secs(60));
-    let start = Instant::now();
     let error = plugin.status().await.unwrap_err();
     assert!(matches!(error, Error::Unavailable { .. }), "{error}");
-    assert!(start.elapsed() < Duration::from_secs(10), "{:?}", start.elapsed());
 }
 
 #[tokio::test]
