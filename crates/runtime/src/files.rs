@@ -207,4 +207,19 @@ mod tests {
         assert!(matches!(read_private(Path::new("/dev/null")), Err(Error::NotRegular { .. })));
         assert!(matches!(read_private(&directory.path().join("absent")), Err(Error::Io { .. })));
     }
+
+    #[test]
+    fn all_readers_accept_a_read_only_file_behind_symlinks() {
+        // The layout of a Kubernetes secret volume.
+        let directory = tempfile::tempdir().unwrap();
+        let path = |name| directory.path().join(name);
+        fs::create_dir(path("..1")).unwrap();
+        create_private(&path("..1/key"), b"one").unwrap();
+        fs::set_permissions(path("..1/key"), Permissions::from_mode(0o400)).unwrap();
+        std::os::unix::fs::symlink("..1", path("..data")).unwrap();
+        std::os::unix::fs::symlink("..data/key", path("key")).unwrap();
+        assert_eq!(read_public(&path("key")).unwrap(), b"one");
+        assert_eq!(*read_private(&path("key")).unwrap(), b"one");
+        assert_eq!(*read_owned(&path("key"), 9).unwrap(), b"one");
+    }
 }
