@@ -1,7 +1,6 @@
-//! The one retry policy: exponential delays with a cap and jitter.
+//! Exponential backoff with a cap and jitter.
 //!
-//! Responsible for how long to wait. Whether to retry at all, and when to give up, is the caller's business: the
-//! sequence of delays never ends.
+//! The sequence of delays is endless: the caller decides whether to retry and when to give up.
 
 use std::time::Duration;
 
@@ -27,9 +26,9 @@ pub struct Invalid {
 }
 
 impl Backoff {
-    /// Delays start at `initial`, grow by `factor` and stop growing at `max`. Each is shortened by a random part of up
-    /// to `jitter` (0 = none, 1 = anything down to zero), so that callers that failed together do not return together.
-    /// Fails if a value breaks an invariant of the type.
+    /// Delays start at `initial` and grow by `factor` up to `max`. Each is shortened by a random
+    /// fraction of up to `jitter`, so that callers that failed together do not retry together.
+    /// Fails if a value breaks an invariant of the type, or if `max` exceeds one hour.
     pub fn new(initial: Duration, max: Duration, factor: f64, jitter: f64) -> Result<Self, Invalid> {
         let check =
             |holds: bool, field, expected| if holds { Ok(()) } else { Err(Invalid { field, expected }) };
@@ -41,20 +40,20 @@ impl Backoff {
         Ok(Self { initial, max, factor, jitter })
     }
 
-    /// The endless sequence of delays. The randomness is the caller's, so that a simulation can repeat it.
+    /// The endless sequence of delays. Takes the generator so that simulations are repeatable.
     pub fn iter<R: Rng>(&self, rng: R) -> Delays<R> {
         Delays { policy: *self, next: self.initial, rng }
     }
 }
 
-/// 20 ms, doubling up to 2 s, half of it jitter: right for calls between machines of one region.
+/// 20 ms, doubling up to 2 s, with 50% jitter. Suits calls within a region.
 impl Default for Backoff {
     fn default() -> Self {
         Self { initial: Duration::from_millis(20), max: Duration::from_secs(2), factor: 2.0, jitter: 0.5 }
     }
 }
 
-/// See [`Backoff::iter`].
+/// The iterator returned by [`Backoff::iter`].
 #[derive(Debug)]
 pub struct Delays<R> {
     policy: Backoff,
@@ -63,14 +62,14 @@ pub struct Delays<R> {
 }
 
 impl<R: Rng> Delays<R> {
-    /// The next delay; there always is one.
+    /// Returns the next delay.
     pub fn next_delay(&mut self) -> Duration {
         let full = self.next;
         self.next = full.mul_f64(self.policy.factor).min(self.policy.max);
         full.mul_f64(1.0 - self.policy.jitter * self.rng.random::<f64>())
     }
 
-    /// Starts again at `initial`; for after a success.
+    /// Restarts at the initial delay. Call it after a success.
     pub fn reset(&mut self) {
         self.next = self.policy.initial;
     }

@@ -1,8 +1,7 @@
-//! Configuration sources: a TOML file, then the environment, then `--set` flags; later ones win.
+//! Loads configuration from a TOML file, the environment and `--set` flags. Later sources win.
 //!
-//! Responsible for merging the sources and for errors that name the source, the key, what was found and what was
-//! expected, for all that is wrong at once. What the settings mean, their defaults and their validation belong to the type
-//! that is loaded ([`Settings`]).
+//! All problems are reported together, each with its source, key, and found and expected value. The
+//! loaded type ([`Settings`]) defines the keys, their defaults and their validation.
 
 mod problems;
 
@@ -18,14 +17,16 @@ use toml::{Table, Value};
 pub use problems::{Problem, Problems};
 use problems::{REPORTED_MAX, within};
 
-/// Where a server's configuration comes from, as its command line says it. Later sources win: file, environment, `--set`.
+/// Where a server's configuration comes from, as its command line says it. Later sources win: file,
+/// environment, `--set`.
 #[derive(Clone, Debug, Default, clap::Args)]
 pub struct Source {
     /// Configuration file (TOML).
     #[arg(long, value_name = "FILE")]
     config: Option<PathBuf>,
-    /// Overrides one setting of a section, `--set limits.drain_ms=500`, or of none. May be repeated. The environment does, too:
-    /// the program's name and the key, as in PI_GATEWAY_LIMITS__DRAIN_MS=500.
+    /// Overrides one setting of a section, `--set limits.drain_ms=500`, or of none. May be
+    /// repeated. The environment does, too: the program's name and the key, as in
+    /// PI_GATEWAY_LIMITS__DRAIN_MS=500.
     #[arg(long = "set", value_name = "KEY=VALUE", value_parser = key_value)]
     overrides: Vec<(String, String)>,
     /// Prints the effective configuration as TOML and exits.
@@ -34,26 +35,26 @@ pub struct Source {
 }
 
 impl Source {
-    /// [`load`]s from there.
+    /// Calls [`load`] with these command line options.
     pub fn load<T: Settings>(&self, env_prefix: &str) -> Result<T, Error> {
         load(self.config.as_deref(), env_prefix, &self.overrides)
     }
 }
 
-/// Reads the value of `--set`.
+/// Parses the `KEY=VALUE` argument of `--set`.
 pub fn key_value(text: &str) -> Result<(String, String), String> {
     let (key, value) = text.split_once('=').ok_or_else(|| format!("found `{text}`, expected KEY=VALUE"))?;
     Ok((key.to_owned(), value.to_owned()))
 }
 
-/// What a program can be told. Should have `deny_unknown_fields`, so that a misspelt key is an error from every source.
+/// A program's configuration. Should use `deny_unknown_fields`, so that misspelt keys are errors.
 pub trait Settings: DeserializeOwned + Serialize {
-    /// A configuration in which everything holds, in TOML, with each key that has no default, those of optional sections
-    /// included. Messages show from it what a missing key may look like, and it stands in for what cannot be read, so that
-    /// the rest can be checked.
+    /// A valid TOML configuration with every key that has no default, also in optional sections.
+    /// Errors quote it for missing keys. Its values also replace unparsable ones, so that the
+    /// remaining keys can still be checked.
     const EXAMPLE: &'static str;
 
-    /// What does not hold, all of it.
+    /// Validates the settings and returns every problem.
     fn problems(&self) -> Problems;
 }
 
@@ -66,16 +67,16 @@ pub enum Error {
     /// The file is not TOML. Lines count from 1.
     #[error("{0}: line {1}: {2}")]
     Syntax(PathBuf, usize, String),
-    /// Keys are unknown or missing, or hold what they cannot.
+    /// Keys are unknown, missing or invalid.
     #[error(transparent)]
     Settings(#[from] Problems),
 }
 
-/// Loads a configuration from `path`, from environment variables `PREFIX_SECTION__KEY` and from `overrides`
-/// (`("section.key", "value")`, from repeated `--set section.key=value`).
+/// Loads a configuration from `path`, environment variables `PREFIX_SECTION__KEY`, and `overrides`
+/// of the form `("section.key", "value")`.
 ///
-/// Values from the environment and from flags are read as TOML and, where they are not TOML, as strings:
-/// `--set listen=127.0.0.1:7000`, `--set limits.streams=100`, `--set 'regions=[{name="a", seeds=["b:1"]}]'`.
+/// Values of variables and overrides are parsed as TOML, or else taken as strings. For example:
+/// `listen=127.0.0.1:7000`, `limits.streams=100`, `regions=[{name="a", seeds=["b:1"]}]`.
 pub fn load<T: Settings>(
     path: Option<&Path>,
     env_prefix: &str,
@@ -123,7 +124,7 @@ fn syntax(path: &Path, text: &str, error: &toml::de::Error) -> Error {
     Error::Syntax(path.to_owned(), before.matches('\n').count() + 1, error.message().to_owned())
 }
 
-/// The sources laid over each other, and where each overridden key came from.
+/// The merged sources, and the origin of each overridden key.
 #[derive(Default)]
 struct Merged {
     table: Table,
@@ -140,8 +141,9 @@ impl Merged {
         }
     }
 
-    /// The settings, or all that is wrong with them. Where a key cannot be read, the example's value takes its place, so that
-    /// the rest can be looked at; of what does not hold then, only what does not come of that is told.
+    /// Deserializes and validates the settings. serde stops at the first bad key, so this replaces
+    /// that key with the example's value and retries. Problems that such a replacement may have
+    /// caused are not reported.
     fn read<T: Settings>(mut self) -> Result<T, Problems> {
         let mut values = Value::Table(std::mem::take(&mut self.table));
         let mut reported: Vec<String> =
@@ -159,7 +161,7 @@ impl Merged {
                 self.report(problem);
                 reported.push(key);
             }
-            // An element that the example has none for goes with its list: without it, the next would have its place.
+            // Without a replacement, drop the whole list: removing one element would shift indexes.
             while instead.is_none() && matches!(path.last(), Some(Segment::Seq { .. })) {
                 path.pop();
             }
@@ -179,16 +181,16 @@ impl Merged {
         }
     }
 
-    /// Adds a problem, with the source that its key has its value from.
+    /// Adds a problem, labelled with the source that set its key.
     fn report(&mut self, problem: Problem) {
-        // An override may have set the whole section in which the key lies.
+        // An override may have set the whole section that contains the key.
         let set_by = self.origins.iter().rev().find(|(set, _)| within(problem.key(), set));
         let origin = set_by.map_or(self.file.clone(), |(_, origin)| origin.clone());
         self.problems.push(Problem { origin, ..problem });
     }
 }
 
-/// Sets a key by its dotted path, and makes the sections on the way; the error says why it cannot be.
+/// Sets a key by its dotted path, creating sections as needed.
 fn insert(mut table: &mut Table, key: &str, value: Value) -> Result<(), &'static str> {
     let mut parts: Vec<_> = key.split('.').collect();
     if parts.iter().any(|part| part.is_empty()) {
@@ -203,7 +205,7 @@ fn insert(mut table: &mut Table, key: &str, value: Value) -> Result<(), &'static
     Ok(())
 }
 
-/// What could not be read, and where it is.
+/// Converts a deserialization error to a problem and the path of its key.
 fn unreadable<T: Settings>(error: &serde_path_to_error::Error<toml::de::Error>) -> (Problem, Vec<Segment>) {
     let place = |step: &&Segment| matches!(step, Segment::Map { .. } | Segment::Seq { .. });
     let mut path: Vec<Segment> = error.path().iter().filter(place).cloned().collect();
@@ -225,7 +227,7 @@ fn unreadable<T: Settings>(error: &serde_path_to_error::Error<toml::de::Error>) 
     (Problem::new(key, reason), path)
 }
 
-/// What the example has at a place. Its lists have one element, which stands for all.
+/// The example's value at `path`. The first element of a list stands for every index.
 fn example<T: Settings>(path: &[Segment]) -> Option<Value> {
     let example: Table = T::EXAMPLE.parse().expect("the example is TOML: a test of each program loads it");
     path.iter().try_fold(Value::Table(example), |at, step| match step {
@@ -234,7 +236,7 @@ fn example<T: Settings>(path: &[Segment]) -> Option<Value> {
     })
 }
 
-/// Puts a value where a path leads, or takes away the key that is there; false where it leads nowhere.
+/// Sets the value at `path`, or removes the key for `None`. Returns false if that is impossible.
 fn replace(at: &mut Value, path: &[Segment], value: Option<Value>) -> bool {
     match (at, path) {
         (Value::Table(table), [Segment::Map { key }]) => {
@@ -370,7 +372,7 @@ mod tests {
             sample(&file, &[], &[]).unwrap_err()
         };
         assert_eq!(of("1"), "pi.toml: key `limits.names`: found 2, expected at most limits.streams");
-        // Its default stands in, which is not the user's.
+        // `streams` falls back to 0, which must not cause a second problem about `names`.
         assert_eq!(of("'2'"), "pi.toml: key `limits.streams`: invalid type: string \"2\", expected u32");
     }
 

@@ -11,7 +11,7 @@ use rustix::fs::{Mode, OFlags};
 use rustix::io::Errno;
 use zeroize::Zeroizing;
 
-/// More than any chain, bundle or key, so that a wrong path does not fill the memory.
+/// Larger than any chain, bundle or key. Keeps a wrong path from exhausting memory.
 const FILE_BYTES_MAX: u64 = 4 * 1024 * 1024;
 
 /// Why the file at a path cannot be used.
@@ -20,18 +20,18 @@ pub enum Error {
     /// The operating system refused this action.
     #[error("{0}: cannot {1}")]
     Io(PathBuf, &'static str, #[source] io::Error),
-    /// Its permission bits give other users access.
+    /// The file's mode gives other users access.
     #[error(
         "{0}: has mode {1:04o}, and a file with keys must not be open to group or others: chmod 0600 {0}"
     )]
     Mode(PathBuf, u32),
-    /// This process cannot read it, or its owner could give others access.
+    /// Another user owns the file, so it is unreadable or that user could expose it.
     #[error(transparent)]
     Owner(#[from] WrongOwner),
-    /// It is a directory, pipe or device, or too long.
+    /// The path is a directory, pipe or device, or the file is too large.
     #[error("{0}: must be a regular file of at most {FILE_BYTES_MAX} bytes")]
     NotRegular(PathBuf),
-    /// It exists already, and may hold the only copy of a key.
+    /// The file already exists, and may hold the only copy of a key.
     #[error("{0}: exists, and is never overwritten: move it away first")]
     Exists(PathBuf),
 }
@@ -42,14 +42,14 @@ pub enum Error {
 pub struct WrongOwner {
     /// The file.
     pub path: PathBuf,
-    /// The id of its owner.
+    /// The uid of the file's owner.
     pub owner: u32,
-    /// The id that this process runs as.
+    /// This process's effective uid.
     pub user: u32,
 }
 
 impl WrongOwner {
-    /// What to do. A service must keep owning its files, so root is never advised to take one over.
+    /// The remedy. Never advises root to `chown` the file, because a service may need to own it.
     pub fn advice(&self) -> String {
         let (path, user) = (self.path.display(), self.user);
         let as_owner = format!("run the command as the owner: `sudo -u '#{}' COMMAND`", self.owner);
@@ -193,7 +193,7 @@ mod tests {
         let path = directory.path().join("key");
         create_private(&path, b"one").unwrap();
         assert_eq!(read_owned(&path, 2).unwrap().as_slice(), b"on");
-        // Only root can give a file away.
+        // Only root can change a file's owner.
         if std::os::unix::fs::chown(&path, Some(12_345), None).is_ok() {
             assert!(matches!(read_private(&path), Err(Error::Owner(_))));
             assert!(matches!(read_owned(&path, 2), Err(Error::Owner(_))));

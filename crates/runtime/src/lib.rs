@@ -1,11 +1,10 @@
-//! Plumbing without business meaning: configuration sources, hardening of the process, key files,
-//! logs, signals, supervised tasks, backoff, and limits on rates and concurrency.
+//! Infrastructure that all binaries share: configuration, process hardening, key files, logging,
+//! signals, supervised tasks, backoff, and limits on rates and concurrency.
 //!
-//! Responsible for doing each of these in one way for every binary. What a setting means, what is retried and what is
-//! logged is left to the crates that use this one.
+//! The calling crates decide what a setting means, what to retry and what to log.
 //!
-//! **Invariant:** only edge functions read the environment or signals (`config::load`, `server`,
-//! `telemetry::init`, `shutdown::on_signals`, `reload`, `notify`). Others take them as arguments.
+//! **Invariant:** only entry points read the environment or signals (`config::load`, `server`,
+//! `telemetry::init`, `shutdown::on_signals`, `reload`, `notify`). Other functions take arguments.
 
 pub mod backoff;
 pub mod causes;
@@ -24,9 +23,9 @@ pub mod time;
 
 /// Builds the Tokio runtime of a process.
 ///
-/// `worker_threads` of `Some(1)` gives the current-thread scheduler, which measured best on small machines (no
-/// cross-thread wake-ups: a create cost a fifth less CPU); `None` gives half of the machine's cores, at least 1: a server
-/// that writes has threads of its own beside the runtime's.
+/// `None` uses half of the cores, which leaves some for a server's storage threads. One thread
+/// means the current-thread scheduler. That avoids cross-thread wakeups, and saved a fifth of the
+/// CPU time of a create on small machines.
 pub fn build(worker_threads: Option<usize>) -> std::io::Result<tokio::runtime::Runtime> {
     let count = worker_threads
         .unwrap_or_else(|| std::thread::available_parallelism().map_or(1, |cores| cores.get() / 2));

@@ -1,5 +1,6 @@
-//! How many of something each may have at once: connections of an address, streams of one. A place is given back when it is
-//! dropped, and who has none is not remembered.
+//! A non-blocking semaphore per key, for example to limit the connections of each address.
+//!
+//! A key that holds no permit uses no memory.
 
 use std::collections::HashMap;
 use std::hash::Hash;
@@ -7,31 +8,31 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 
-/// The places of all.
+/// Limits how many permits each key holds concurrently.
 pub struct Places<K> {
-    /// 0: no limit, and nothing is counted.
+    /// 0 disables both the limit and the counting.
     max: usize,
     taken: Taken<K>,
 }
 
 type Taken<K> = Arc<Mutex<HashMap<K, usize>>>;
 
-/// One of them.
+/// Counts against its key's limit until it is dropped.
 #[derive(Debug)]
 pub struct Place<K: Eq + Hash>(Option<(Taken<K>, K)>);
 
 impl<K: Clone + Eq + Hash> Places<K> {
-    /// At most `max` for each; 0: unlimited.
+    /// Allows `max` permits per key. 0 means unlimited.
     pub fn new(max: usize) -> Self {
         Self { max, taken: Arc::default() }
     }
 
-    /// The limit.
+    /// The limit per key.
     pub const fn max(&self) -> usize {
         self.max
     }
 
-    /// Takes one, if there is one left.
+    /// Takes a permit, or returns `None` if the key is at its limit.
     #[must_use]
     pub fn take(&self, key: K) -> Option<Place<K>> {
         if self.max == 0 {

@@ -1,8 +1,7 @@
-//! What a process that handles secrets does to itself before anything else: no core dumps, no debugger of the same user,
-//! files for its own user alone.
+//! Hardens a process that handles secrets: no core dumps, no debuggers, and a private umask.
 //!
-//! Not done here: permissions of key files ([`crate::files`]), and what the service manager
-//! does better (`deploy/`): another user, a read-only root, no new privileges.
+//! [`crate::files`] checks the permissions of key files. The service manager (`deploy/`) provides a
+//! dedicated user, a read-only root file system and `NoNewPrivileges`.
 
 use std::path::Path;
 
@@ -10,27 +9,27 @@ use rustix::fs::Mode;
 use rustix::io::Errno;
 use rustix::process::{DumpableBehavior, Resource, Rlimit, set_dumpable_behavior, setrlimit, umask};
 
-/// A measure failed; the process must not go on without it.
+/// A hardening step failed. The process must exit.
 #[derive(Debug, thiserror::Error)]
 #[error("cannot {0}")]
 pub struct Error(&'static str, #[source] Errno);
 
-/// Turns core dumps off (they would hold payloads and keys), keeps other processes of the same user out of this one's
-/// memory, and makes files of this process readable for its user alone.
+/// Disables core dumps, which would contain payloads and keys. Prevents other processes of the same
+/// user from reading this one's memory, and sets the umask to 077.
 ///
-/// Once per process, before threads are started and files made.
+/// Call it once, before starting threads or creating files.
 pub fn harden() -> Result<(), Error> {
     let failed = |measure| move |source| Error(measure, source);
     setrlimit(Resource::Core, Rlimit { current: Some(0), maximum: Some(0) })
         .map_err(failed("turn core dumps off"))?;
-    // A core dump through a pipe (systemd-coredump) passes over the limit above; this stops that one too.
+    // Core dumps to a pipe (systemd-coredump) ignore the resource limit, but not this flag.
     set_dumpable_behavior(DumpableBehavior::NotDumpable).map_err(failed("make the process undumpable"))?;
     umask(Mode::RWXG | Mode::RWXO);
     Ok(())
 }
 
-/// Warns when the process runs as root outside a container: a flaw in it would then own the machine. Nothing here needs
-/// root.
+/// Warns when running as root outside a container. No program needs root, and a vulnerability would
+/// then compromise the whole machine.
 pub fn warn_of_root() {
     if rustix::process::geteuid().is_root()
         && !in_container(Path::new("/"), |name| std::env::var_os(name).is_some())
@@ -39,14 +38,14 @@ pub fn warn_of_root() {
     }
 }
 
-/// Whether a file or directory belongs to the user that this process runs as. What another user writes there, its owner may not be
-/// able to open.
+/// Whether this process's user owns `path`. If not, the owner may be unable to open files that this
+/// process creates there.
 pub fn owns(path: &Path) -> std::io::Result<bool> {
     use std::os::unix::fs::MetadataExt as _;
     Ok(std::fs::metadata(path)?.uid() == rustix::process::geteuid().as_raw())
 }
 
-/// Docker, Podman and Kubernetes leave these; systemd-nspawn and LXC set the variable.
+/// Docker and Podman create marker files. systemd-nspawn, LXC and Kubernetes set variables.
 fn in_container(root: &Path, has_variable: impl Fn(&str) -> bool) -> bool {
     [".dockerenv", "run/.containerenv"].iter().any(|file| root.join(file).exists())
         || ["container", "KUBERNETES_SERVICE_HOST"].iter().any(|name| has_variable(name))

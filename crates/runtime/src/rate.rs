@@ -1,9 +1,9 @@
-//! How often somebody may ask: a token bucket for each, so that one in a loop takes no other's turn.
+//! Rate limiting with one token bucket per key, so that one client cannot starve the others.
 //!
-//! The generic cell rate algorithm: for each who asks the moment at which its bucket is full again, and nothing else. One
-//! whose bucket is full is forgotten, so what is kept is bounded by those that asked within the last seconds. It has a
-//! fixed bound, too, for those that anybody can be as many of as he likes: who finds no room shares one bucket with all
-//! others that find none. So neither the memory nor what is let through grows with their number.
+//! It uses the generic cell rate algorithm (GCRA): a bucket is just the time at which it will be
+//! full again. Full buckets are dropped, so only recently active keys use memory. An attacker may
+//! be able to invent keys, so the table is also capped, and keys beyond the cap share one bucket
+//! per shard. Neither memory nor the admitted rate grows with their number.
 
 use std::collections::HashMap;
 use std::hash::{BuildHasher, Hash, RandomState};
@@ -11,50 +11,50 @@ use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 
-/// Locks to spread who asks over.
+/// Keys are spread over this many locks.
 const SHARDS: usize = 16;
-/// A shard is swept when it has grown to this many, or to twice what the last sweep left.
+/// A shard is swept when it has doubled since the last sweep and has at least this many keys.
 const SWEEP_MIN: usize = 256;
-/// A shard without room is swept this often, and not for each who finds none.
+/// Minimum interval between sweeps of a full shard, so that not every new key causes one.
 const SWEEP_EVERY_NS: u64 = 100_000_000;
 
-/// See the module.
+/// A rate limiter with one bucket per key.
 pub struct RateLimit<K> {
     /// 0 means unlimited.
     per_s: u32,
     /// How far one request moves the time at which its bucket is full.
     cost_ns: u64,
-    /// How far that time may be in the future.
+    /// How far in the future a bucket's full time may be. Determines the burst size.
     depth_ns: u64,
     started: Instant,
     hasher: RandomState,
     shards: Vec<Mutex<Shard<K>>>,
-    /// Of one shard.
+    /// Maximum number of keys per shard.
     kept_max: usize,
 }
 
 struct Shard<K> {
     /// When each bucket is full again, in nanoseconds since the start.
     full_at_ns: HashMap<K, u64>,
-    /// The bucket of those that find no room.
+    /// The shared bucket of keys that do not fit into the table.
     others_full_at_ns: u64,
     sweep_at: usize,
     swept_at_ns: u64,
 }
 
-/// There is no turn.
+/// The rate limit was exceeded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("more than {per_s} times a second")]
 pub struct Exceeded {
-    /// The limit.
+    /// The limit, in requests per second.
     pub per_s: u32,
-    /// Until there is one.
+    /// The time until the next request is allowed.
     pub retry_after: Duration,
 }
 
 impl<K: Copy + Eq + Hash> RateLimit<K> {
-    /// At most `per_s` times a second for each in the long run, and `burst` at once. 0 a second: unlimited. Buckets are
-    /// kept for about `kept_max` at once.
+    /// Allows each key `per_s` requests per second, with bursts of `burst`. A `per_s` of 0 means
+    /// unlimited. About `keys_max` keys get their own bucket.
     pub fn new(per_s: u32, burst: u32, kept_max: usize) -> Self {
         let cost_ns = 1_000_000_000 / u64::from(per_s.max(1));
         let depth_ns = cost_ns * u64::from(burst.max(1));
@@ -73,12 +73,12 @@ impl<K: Copy + Eq + Hash> RateLimit<K> {
         }
     }
 
-    /// No limit.
+    /// A limiter that allows everything.
     pub fn off() -> Self {
         Self::new(0, 0, 0)
     }
 
-    /// Takes a turn.
+    /// Takes one token from the key's bucket.
     pub fn take(&self, key: &K) -> Result<(), Exceeded> {
         self.take_at(key, self.started.elapsed())
     }
@@ -176,10 +176,10 @@ mod tests {
         let limit = RateLimit::new(10, 5, 160);
         let let_through =
             |from: u32, now| (from..from + 100_000).filter(|key| limit.take_at(key, now).is_ok()).count();
-        // One turn for each that found room; of the others, five of each shard.
+        // One request for each key in the table, plus one burst for each shard's shared bucket.
         assert_eq!(let_through(0, Duration::ZERO), 160 + SHARDS * 5);
         assert_eq!(limit.kept(), 160);
-        // All turns are taken back by then, and what is known is forgotten: the same once more, for others.
+        // After 10 s all buckets are full and get swept, so new keys get the same allowance.
         assert_eq!(let_through(1_000_000, Duration::from_secs(10)), 160 + SHARDS * 5);
         assert_eq!(limit.kept(), 160);
     }

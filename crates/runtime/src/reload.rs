@@ -12,13 +12,13 @@ use crate::config::{Error, Settings};
 
 static REQUESTED: Notify = Notify::const_new();
 
-/// Resolves at the next SIGHUP, for tasks that follow files of their own, such as certificates.
+/// Resolves at the next SIGHUP. For tasks that reload their own files, such as certificates.
 pub async fn requested() {
     REQUESTED.notified().await;
 }
 
-/// At each SIGHUP, calls `load` and passes a valid configuration to `apply`. `live` names the keys
-/// that `apply` takes over. Other keys that differ from `started` are logged as needing a restart.
+/// At each SIGHUP, calls `load` and passes a valid configuration to `apply`. `live` lists the keys
+/// that `apply` handles. Other keys that differ from `started` are logged as needing a restart.
 ///
 /// Must be called within a runtime.
 pub fn on_hangup<T: Settings>(

@@ -1,41 +1,40 @@
-//! The wish to stop, as a token that every task can hold.
-//!
-//! Responsible for turning signals into that wish. What a task does to stop in order is its own business.
+//! A cancellation token for graceful shutdown, and the signal handler that triggers it.
 
 use std::time::Duration;
 
 use tokio::signal::unix::{SignalKind, signal};
 use tokio_util::sync::CancellationToken;
 
-/// Exit code when a second signal cuts the orderly shutdown short: 128 + SIGINT, as shells report it.
+/// Exit code when a second signal cuts the orderly shutdown short: 128 + SIGINT, as shells report
+/// it.
 const EXIT_SECOND_SIGNAL: i32 = 130;
 
-/// A cheap, cloneable token. All clones see one request; a request is never taken back.
+/// A shutdown token. Clones are cheap and share their state. Triggering is permanent.
 #[derive(Clone, Debug, Default)]
 pub struct Shutdown(CancellationToken);
 
 impl Shutdown {
-    /// A token that nobody has triggered.
+    /// Creates an untriggered token.
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// A token that follows this one but can be triggered on its own, for parts that stop at different moments.
+    /// A token that this one triggers, but not the reverse. For stopping components in stages.
     pub fn child(&self) -> Self {
         Self(self.0.child_token())
     }
 
-    /// Asks everyone to stop. Asking again does nothing.
+    /// Requests shutdown. Idempotent.
     pub fn trigger(&self) {
         self.0.cancel();
     }
 
-    /// True once the request was made.
+    /// Whether shutdown was requested.
     pub fn is_requested(&self) -> bool {
         self.0.is_cancelled()
     }
 
-    /// Resolves when the request is made; at once when it already was. Owned, so that it can move into a server.
+    /// Resolves once shutdown is requested. The future is `'static`, so a server can own it.
     pub fn requested(&self) -> impl Future<Output = ()> + Send + 'static {
         self.0.clone().cancelled_owned()
     }
@@ -51,7 +50,7 @@ impl Shutdown {
     }
 }
 
-/// A token that SIGTERM and SIGINT trigger. A second signal ends the process at once with code 130.
+/// A token that SIGTERM and SIGINT trigger. A second signal exits immediately with code 130.
 ///
 /// Must be called within a runtime.
 pub fn on_signals() -> std::io::Result<Shutdown> {

@@ -1,7 +1,7 @@
-//! Supervised tasks: the parts of a process that must run as long as the process does.
+//! Supervises the tasks that must run as long as the process does.
 //!
-//! Responsible for noticing that one of them failed, panicked or ended early, stopping the others and reporting it.
-//! Restarting is left to whoever started the process: a process that limps is worse than one that is restarted.
+//! If one fails, panics or ends early, the supervisor stops the others and returns an error. It
+//! restarts nothing: a full restart by the service manager is safer than a partly working process.
 
 use std::collections::HashMap;
 use std::time::Duration;
@@ -10,7 +10,7 @@ use tokio::task::{Id, JoinError, JoinSet};
 
 use crate::shutdown::Shutdown;
 
-/// Why the supervised tasks did not stop in order. Each variant names the task.
+/// Why the supervised tasks did not stop cleanly. Each variant names the task.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     /// A task returned an error.
@@ -36,13 +36,14 @@ pub struct Supervisor {
 }
 
 impl Supervisor {
-    /// Tasks are stopped through `shutdown`, which this also triggers when one of them fails.
+    /// Creates a supervisor that triggers `shutdown` when a task fails. Tasks must watch that
+    /// token.
     pub fn new(shutdown: Shutdown) -> Self {
         Self { shutdown, tasks: JoinSet::new(), names: HashMap::new() }
     }
 
-    /// Starts a task that must run until shutdown is requested: that it ends before is a failure of the process. Work
-    /// that ends by itself belongs into a plain `tokio::spawn`.
+    /// Starts a task that must run until shutdown. Use `tokio::spawn` for work that may end
+    /// earlier.
     pub fn spawn<E>(&mut self, name: &'static str, task: impl Future<Output = Result<(), E>> + Send + 'static)
     where
         E: Into<anyhow::Error> + 'static,
@@ -51,8 +52,8 @@ impl Supervisor {
         self.names.insert(handle.id(), name);
     }
 
-    /// Waits until all tasks ended, and after the request to stop no longer than `drain`.
-    /// Returns the first failure, after which the process should exit with a code other than 0.
+    /// Waits for all tasks to end, but at most `drain` after shutdown is requested. Returns the
+    /// first failure, after which the process should exit with a non-zero code.
     pub async fn run(mut self, drain: Duration) -> Result<(), Error> {
         let mut first_error = None;
         if let Some(Some(ended)) = self.shutdown.run(self.tasks.join_next_with_id()).await {
@@ -73,7 +74,7 @@ impl Supervisor {
         first_error.map_or(Ok(()), Err)
     }
 
-    /// What the end of a task means.
+    /// Logs and returns an error, unless the task ended cleanly during shutdown.
     fn failure_of(&mut self, ended: Result<(Id, anyhow::Result<()>), JoinError>) -> Option<Error> {
         let id = ended.as_ref().map_or_else(JoinError::id, |(id, _)| *id);
         let task = self.names.remove(&id).unwrap_or("unnamed");

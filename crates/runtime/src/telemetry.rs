@@ -1,7 +1,7 @@
-//! Logs to stderr, and what a panic leaves behind.
+//! Sets up logging to stderr, and the panic hook.
 //!
-//! Responsible for the form of log lines. What is logged is the callers' business; payloads and tokens never are, and
-//! because a panic message may quote any value, the panic hook writes the place and never the message.
+//! Payloads and tokens must never be logged. A panic message can quote any value, so the hook logs
+//! a panic's location but not its message.
 
 use std::io::IsTerminal;
 use std::time::{Duration, Instant};
@@ -15,11 +15,11 @@ use tracing_subscriber::{EnvFilter, Registry, fmt, reload};
 
 use crate::config::{Problem, Problems};
 
-/// The environment variable with the filter, in the syntax of `tracing_subscriber::EnvFilter`; the default is [`DEFAULT_FILTER`].
+/// Overrides [`DEFAULT_FILTER`], in the syntax of [`EnvFilter`].
 const FILTER_ENV: &str = "PI_LOG";
-/// What is logged unless `PI_LOG` says otherwise. openraft tells its inner life at `info`; what an operator needs of it
-/// (leaders, terms, snapshots) our own crates say. Of a peer that is away it warns at every try, hundreds of times a
-/// second under load; `pi-transport` says it once.
+/// Quiets openraft. It logs internals at `info`, while our crates already log leaders, terms and
+/// snapshots. It also warns at every attempt to reach a peer that is down, hundreds of times per
+/// second under load, which `pi-transport` logs once.
 const DEFAULT_FILTER: &str = "info,openraft=warn,openraft::core::heartbeat=error,openraft::replication=error,\
                                   openraft::engine::handler::replication_handler=error";
 
@@ -29,12 +29,13 @@ const DEFAULT_FILTER: &str = "info,openraft=warn,openraft::core::heartbeat=error
 pub struct Log {
     /// The form of log lines.
     pub format: Format,
-    /// What is logged. SIGHUP applies a change. Default: the environment variable `PI_LOG`, or "info".
+    /// What is logged. SIGHUP applies a change. Default: the environment variable `PI_LOG`, or
+    /// "info".
     pub level: Option<String>,
 }
 
 impl Log {
-    /// Checks the level.
+    /// Validates the level.
     pub fn check(&self, problems: &mut Problems) {
         let Some(level) = &self.level else { return };
         // The parser would take a misspelt level for a module's name, and log nothing.
@@ -61,7 +62,7 @@ impl Log {
 pub struct Level(reload::Handle<EnvFilter, Registry>);
 
 impl Level {
-    /// Applies the level of a checked section.
+    /// Applies the level of a validated section.
     pub fn set(&self, log: &Log) {
         match log.filter() {
             // Fails only if the subscriber is gone, and a global one never is.
@@ -82,7 +83,7 @@ pub enum Format {
     Json,
 }
 
-/// Limits a log line that clients can cause to one a second.
+/// Limits a log line that clients can cause to one per second.
 #[derive(Debug, Default)]
 pub struct LogThrottle {
     logged_at: Option<Instant>,
@@ -122,8 +123,8 @@ fn filter(found: Option<String>) -> anyhow::Result<EnvFilter> {
     EnvFilter::try_new(&found).map_err(|error| anyhow!("{FILTER_ENV}: found `{found}`, {expected}: {error}"))
 }
 
-/// Replaces the default hook, which prints the panic's message, and ends the process: a node that lost a task to a
-/// panic must not go on half alive, in development builds (which unwind) no more than in release builds.
+/// Replaces the default hook, which prints the panic's message. Aborts even in builds that unwind,
+/// because a node must not keep running after it has lost a task.
 fn install_panic_hook(service: &'static str) {
     std::panic::set_hook(Box::new(move |info| {
         let place = info.location().map_or_else(|| "unknown".to_owned(), ToString::to_string);

@@ -1,11 +1,11 @@
-//! A hardened process, looked at from inside and outside.
+//! Tests process hardening in a child process, because hardening cannot be undone.
 
 use std::os::unix::fs::PermissionsExt as _;
 use std::process::Command;
 
 use rustix::process::{DumpableBehavior, Resource, dumpable_behavior, getrlimit};
 
-/// The child of the test below: it cannot be undone, so it is done in a process of its own.
+/// Runs only as the child process of the other test in this file.
 #[test]
 fn child_that_hardens_itself() {
     let Some(dir) = std::env::var_os("PI_RUNTIME_TEST_CHILD") else { return };

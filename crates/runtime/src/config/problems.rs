@@ -1,35 +1,35 @@
-//! What is wrong with settings, collected: whoever starts a program for the first time learns all of it at once.
+//! Collects configuration problems, so that a user sees all of them in one run.
 
 use std::fmt;
 use std::ops::RangeInclusive;
 use std::path::Path;
 
-/// Problems told at most; a file of another kind altogether would have thousands.
+/// Maximum number of reported problems. An unrelated TOML file could cause thousands.
 pub(super) const REPORTED_MAX: usize = 50;
 
-/// A setting that is missing, or cannot be as it is.
+/// A missing or invalid setting.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Problem {
     pub(super) key: String,
     pub(super) reason: String,
-    /// The file, environment variable or flag that it comes from; empty until the loader says so.
+    /// The file, environment variable or flag that set the key. Filled in by the loader.
     pub(super) origin: String,
-    /// Another key that it is held against.
+    /// Another key that the value conflicts with.
     pub(super) against: Option<&'static str>,
 }
 
 impl Problem {
-    /// `key` is its dotted path; `reason` says what was found and what is expected, and never quotes a secret.
+    /// `key` is a dotted path. `reason` gives the found and expected value, but never a secret.
     pub fn new(key: impl Into<String>, reason: impl Into<String>) -> Self {
         Self { key: key.into(), reason: reason.into(), origin: String::new(), against: None }
     }
 
-    /// The usual form of a reason.
+    /// A problem with the reason "found X, expected Y".
     pub fn found(key: impl Into<String>, found: impl fmt::Display, expected: impl fmt::Display) -> Self {
         Self::new(key, format!("found {found}, expected {expected}"))
     }
 
-    /// Says that the setting is only wrong beside another one. Where that one is wrong itself, this is not told.
+    /// Marks this as a conflict with `key`. It is not reported if `key` itself cannot be parsed.
     #[must_use]
     pub fn against(self, key: &'static str) -> Self {
         Self { against: Some(key), ..self }
@@ -40,7 +40,7 @@ impl Problem {
         &self.key
     }
 
-    /// Whether it comes of `key`, which was told before and has an example's value since.
+    /// Whether this problem may result from the loader replacing the unparsable value of `key`.
     pub(super) fn is_caused_by(&self, key: &str) -> bool {
         let key = without_indexes(key);
         let touches = |other: &str| {
@@ -60,22 +60,22 @@ impl fmt::Display for Problem {
     }
 }
 
-/// All that is wrong with a program's settings; one is told on one line, several on a line each.
+/// All problems of a configuration. Displays one per line.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Problems(pub(super) Vec<Problem>);
 
 impl Problems {
-    /// Adds one.
+    /// Adds a problem.
     pub fn push(&mut self, problem: Problem) {
         self.0.push(problem);
     }
 
-    /// The value, or nothing and what is wrong with it.
+    /// Returns the value, or adds the error's problems and returns `None`.
     pub fn keep<T>(&mut self, result: Result<T, impl Into<Self>>) -> Option<T> {
         result.map_err(|problems| self.extend(problems.into())).ok()
     }
 
-    /// Holds a number against its bounds.
+    /// Adds a problem if `found` is out of bounds.
     pub fn within(&mut self, key: &'static str, found: u64, bounds: RangeInclusive<u64>) {
         if !bounds.contains(&found) {
             let (min, max) = bounds.into_inner();
@@ -84,24 +84,24 @@ impl Problems {
         }
     }
 
-    /// Refuses a path that depends on where the process was started.
+    /// Adds a problem if `path` is relative, and so would depend on the working directory.
     pub fn absolute(&mut self, key: &'static str, path: &Path) {
         if !path.is_absolute() {
             self.push(Problem::found(key, path.display(), "an absolute path"));
         }
     }
 
-    /// Whether nothing is wrong.
+    /// Whether there are no problems.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
-    /// Nothing, if nothing is wrong.
+    /// Returns the problems as an error, if there are any.
     pub fn finish(self) -> Result<(), Self> {
         if self.is_empty() { Ok(()) } else { Err(self) }
     }
 
-    /// One after the other.
+    /// The problems in the order in which they were added.
     pub fn iter(&self) -> impl Iterator<Item = &Problem> {
         self.0.iter()
     }
@@ -143,12 +143,12 @@ impl fmt::Display for Problems {
 
 impl std::error::Error for Problems {}
 
-/// Whether `key` is `section` or lies in it.
+/// Whether `key` equals `section` or is nested in it.
 pub(super) fn within(key: &str, section: &str) -> bool {
     key.strip_prefix(section).is_some_and(|rest| rest.is_empty() || rest.starts_with(['.', '[']))
 }
 
-/// `regions[3].name` as checks call it: `regions.name`.
+/// Turns `regions[3].name` into `regions.name`, the form that validation uses.
 fn without_indexes(key: &str) -> String {
     let mut parts = key.split('[');
     let first = parts.next().unwrap_or_default().to_owned();
