@@ -1,4 +1,4 @@
-//! The settings of every server of ours: where its certificates are, or that it does without.
+//! The settings `[tls]` and `insecure_plaintext`, which all servers share.
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -21,12 +21,12 @@ pub struct Files {
     pub key: PathBuf,
 }
 
-/// How a server is configured to speak.
+/// A server's validated choice between TLS and plaintext.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Mode {
-    /// By these files.
+    /// TLS with these files.
     Tls(Files),
-    /// In the clear.
+    /// No encryption, on loopback only.
     Plaintext,
 }
 
@@ -36,7 +36,7 @@ const LOOPBACK: &str = "a loopback address (127.0.0.1 or ::1), because insecure_
 const TLS: &str = "[tls] with ca, certificate and key (make them with `pi-region cert`), or insecure_plaintext = true for \
                    development on one machine";
 
-/// Holds the keys `tls` and `insecure_plaintext`, and the addresses listened on, against each other.
+/// Requires exactly one of `tls` and `insecure_plaintext`, and loopback listeners for plaintext.
 pub fn check(
     files: Option<&Files>,
     insecure_plaintext: bool,
@@ -62,7 +62,7 @@ pub fn check(
     problems.finish().map(|()| files.cloned().map_or(Mode::Plaintext, Mode::Tls))
 }
 
-/// An address on this machine's loopback, for what is spoken in plaintext; empty text for none.
+/// Parses a setting that must be a loopback address or empty.
 pub fn loopback(key: &'static str, text: &str, expected: &str) -> Result<Option<SocketAddr>, Problems> {
     if text.is_empty() {
         return Ok(None);
@@ -72,7 +72,7 @@ pub fn loopback(key: &'static str, text: &str, expected: &str) -> Result<Option<
 }
 
 impl Mode {
-    /// Reads the files; says so aloud where there are none.
+    /// Loads the certificates, or logs a warning about plaintext.
     pub fn load(&self) -> Result<Security, Error> {
         match self {
             Self::Tls(files) => Security::load(Paths::peer(&files.ca, &files.certificate, &files.key)),

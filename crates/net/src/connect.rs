@@ -1,4 +1,4 @@
-//! The way out: a TCP connection and its handshake.
+//! Outgoing connections: TCP, the TLS handshake, and explanations of common failures.
 
 use std::io;
 use std::net::IpAddr;
@@ -16,12 +16,12 @@ use tower::Service;
 
 use crate::{Socket, Stream};
 
-/// Makes connections to servers of one kind. Cheap to clone; a `tower` service of `tonic`'s channels, too. It has no
-/// deadline of its own: the caller's covers the handshake as well.
+/// Opens connections to one kind of server, directly or for a tonic channel. Cheap to clone. It has
+/// no timeout, so the caller's deadline must cover the handshake.
 #[derive(Clone)]
 pub struct Connector {
     tls: Option<(TlsConnector, Arc<Material>)>,
-    /// Whether the server is to be known by the name that was dialled.
+    /// Whether the server is verified by the dialled name instead of its peer identity.
     by_name: bool,
     reloads: bool,
 }
@@ -33,7 +33,8 @@ impl Connector {
         Ok(Self { tls: config.map(TlsConnector::from).zip(material.cloned()), by_name, reloads: false })
     }
 
-    /// Makes it look for new certificates before each connection; for processes without [`crate::reload::follow`].
+    /// Reloads certificates before each connection, for processes without
+    /// [`crate::reload::follow`].
     #[must_use]
     pub fn reloading(self) -> Self {
         Self { reloads: true, ..self }
@@ -54,7 +55,7 @@ impl Connector {
             return Stream::plain(io, remote?, &format!("{address} {refusal}"));
         };
         if self.reloads {
-            // Files that cannot be used leave what there was; whoever replaced them sees it by the old ones' end.
+            // Invalid files are ignored, and the loaded ones stay in use until they expire.
             _ = material.poll();
         }
         let name = if self.by_name { server_name(address)? } else { peer_server_name() };
@@ -81,20 +82,20 @@ impl Service<Uri> for Connector {
     }
 }
 
-/// The host of `host:port`, as certificates name it.
+/// The host of `host:port` as a TLS server name.
 fn server_name(address: &str) -> io::Result<ServerName<'static>> {
     let host = host(address);
     ServerName::try_from(host.to_owned())
         .map_err(|_| invalid(format!("{host:?} is neither a DNS name nor an IP address")))
 }
 
-/// Without port and brackets.
+/// Strips the port and IPv6 brackets.
 fn host(address: &str) -> &str {
     let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
     host.strip_prefix('[').and_then(|rest| rest.strip_suffix(']')).unwrap_or(host)
 }
 
-/// Whether `host:port` names this machine's loopback, as far as the text says: an address of it, or `localhost`.
+/// Whether `host:port` names a loopback address or `localhost`. Does not resolve names.
 pub fn is_loopback_host(address: &str) -> bool {
     let host = host(address);
     host == "localhost" || host.parse::<IpAddr>().is_ok_and(|ip| ip.to_canonical().is_loopback())
@@ -104,21 +105,20 @@ fn invalid(text: String) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidInput, text)
 }
 
-/// A host that is not found, or does not answer.
+/// Formats a connect error for users: lowercase, and without the redundant `(os error N)`.
 fn unreachable(error: io::Error) -> io::Error {
     let text = error.to_string();
-    // The number says nothing that the words do not.
     io::Error::new(error.kind(), text.split(" (os error").next().unwrap_or(&text).to_lowercase())
 }
 
-/// The two sides do not agree on TLS: a wrong certificate, authority, address or protocol. The same
-/// attempt fails again until somebody changes that.
+/// A handshake failed because of a wrong certificate, CA, address or protocol. Retrying does not
+/// help until the configuration changes.
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
 pub struct Refused(String);
 
 impl Refused {
-    /// Whether it is among the causes of an error.
+    /// Whether a `Refused` is among the causes of `error`.
     pub fn is_cause(error: &(dyn std::error::Error + 'static)) -> bool {
         causes::chain(error)
             .filter_map(|error| error.downcast_ref::<io::Error>()?.get_ref())
@@ -136,7 +136,7 @@ pub enum Mismatch {
 }
 
 impl Mismatch {
-    /// Looks for one among the causes of a failed request. `plaintext` describes the client.
+    /// Finds a mismatch among the causes of a failed request. `plaintext` describes the client.
     pub fn of(error: &(dyn std::error::Error + 'static), plaintext: bool) -> Option<Self> {
         let mut chain = causes::chain(error);
         if plaintext {
@@ -150,7 +150,7 @@ impl Mismatch {
     }
 }
 
-/// A failed handshake, with the likely mistake where the cause alone does not name it.
+/// Adds the likely misconfiguration to a handshake error.
 fn explain(error: io::Error) -> io::Error {
     let Some(cause) = cause(&error) else {
         return io::Error::new(error.kind(), format!("TLS connect error: {error}"));
@@ -168,7 +168,7 @@ fn explain(error: io::Error) -> io::Error {
     io::Error::new(error.kind(), Refused(format!("TLS connect error: {error}{hint}")))
 }
 
-/// rustls's error within one of `tokio_rustls`.
+/// Extracts the rustls error that `tokio_rustls` wraps in an IO error.
 pub(crate) fn cause(error: &io::Error) -> Option<&rustls::Error> {
     error.get_ref()?.downcast_ref()
 }

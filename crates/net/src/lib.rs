@@ -1,15 +1,15 @@
-//! Connections between processes: TLS in front of every HTTP/2 server and client, and plaintext only where somebody
-//! asked for it on loopback.
+//! Connections between processes, up to the point where HTTP/2 begins.
 //!
-//! Responsible for sockets up to the point where HTTP/2 begins: the handshake with its deadline, who the other side is
-//! ([`ConnectInfo`]), the settings that every server of ours shares ([`config`]), and looking for new certificates
-//! ([`reload`]); what monitoring reads ([`monitor`]), and traces ([`trace`]). Who is accepted, and what a certificate must look
-//! like, `pi_auth::tls` decides; what is said over a connection is the caller's.
+//! [`Acceptor`] and [`Connector`] do the handshake, and return a [`Stream`] that knows its peer
+//! ([`ConnectInfo`]). `pi_auth::tls` decides which certificates are accepted. The crate also has
+//! what all servers share: TLS settings ([`config`]), certificate [`reload`], the monitoring
+//! listener ([`monitor`]) and request tracing ([`trace`]).
 //!
-//! Nothing is paid per request but the encryption of records: a [`Stream`] gathers what HTTP/2 writes until it flushes,
-//! so that it becomes one record and one system call.
+//! Encryption is the only cost per request: a [`Stream`] buffers writes until HTTP/2 flushes, so
+//! that they become one TLS record and one system call.
 //!
-//! **Invariant:** a connection is in TLS, or [`Security::Plaintext`] was asked for by name and both ends are on loopback.
+//! **Invariant:** a connection uses TLS, unless [`Security::Plaintext`] was chosen explicitly and
+//! both ends are on loopback.
 
 pub mod config;
 mod connect;
@@ -34,17 +34,17 @@ pub use pi_auth::tls::{ClientAuth, Error, Expected, Pair, Paths, PeerIdentity, S
 pub use socket::{Listener, Socket};
 pub use stream::{ConnectInfo, Stream};
 
-/// How a process speaks to others.
+/// How a process secures its connections.
 #[derive(Clone, Debug)]
 pub enum Security {
-    /// By its certificates.
+    /// TLS with these certificates.
     Tls(Arc<Material>),
-    /// In the clear, with others on the same machine.
+    /// No encryption, on loopback only.
     Plaintext,
 }
 
 impl Security {
-    /// Reads the files.
+    /// Loads certificates from PEM files.
     pub fn load(paths: Paths) -> Result<Self, Error> {
         Material::load(paths).map(Self::Tls)
     }
@@ -54,25 +54,24 @@ impl Security {
         Material::of_authorities(pem).map(Self::Tls)
     }
 
-    /// For a listener.
+    /// Creates the acceptor for a listener.
     pub fn acceptor(&self, clients: ClientAuth) -> Result<Acceptor, Error> {
         let config = self.material().map(|material| tls::server_config(material, clients)).transpose()?;
         Ok(Acceptor { tls: config.map(TlsAcceptor::from) })
     }
 
-    /// For connections to servers of one kind.
+    /// Creates a connector for one kind of server.
     pub fn connector(&self, servers: ServerAuth) -> Result<Connector, Error> {
         Connector::new(self.material(), servers)
     }
 
-    /// When this process's certificate or a trusted authority's ends, whichever is first, in milliseconds since 1970; `None` in
-    /// plaintext.
+    /// The earliest expiry of this process's certificate and its CAs, in milliseconds since 1970.
     pub fn end_ms(&self) -> Option<i64> {
         let material = self.material()?;
         material.not_after_ms().into_iter().chain(material.ca_not_after_ms()).min()
     }
 
-    /// Why the certificate files cannot be used, while those that were loaded before stay in use.
+    /// Why the last reload failed. The previous certificates stay in use.
     pub fn failure(&self) -> Option<String> {
         self.material()?.failure()
     }
@@ -82,7 +81,7 @@ impl Security {
         self.material().and_then(|material| material.not_after_ms()).is_some_and(|end_ms| end_ms < now_ms())
     }
 
-    /// Who this process is to its peers; `None` in plaintext, or by a certificate that names no peer.
+    /// This process's identity, if it has a certificate that names a peer.
     pub fn identity(&self) -> Option<PeerIdentity> {
         self.material()?.identity()
     }

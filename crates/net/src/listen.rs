@@ -1,4 +1,4 @@
-//! The way in: handshakes of accepted connections, many at a time, none for ever.
+//! Incoming connections: concurrent handshakes, with a timeout and a limit per address.
 
 use std::convert::Infallible;
 use std::future::ready;
@@ -16,14 +16,13 @@ use tokio_rustls::{TlsAcceptor, TlsStream};
 use crate::connect::cause;
 use crate::{Listener, Socket, Stream};
 
-/// Longest a client may take for its part of a handshake.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
-/// Handshakes under way at once on a listener for peers; further connections wait in the kernel's queue.
+/// Maximum number of concurrent handshakes. Further connections wait in the kernel's queue.
 const HANDSHAKES_MAX: usize = 1_024;
-/// Connections of one address to such a listener, handshakes among them: a peer has a handful, and one address that is silent on
-/// many, before anybody knows it, keeps no other one waiting.
+/// Maximum number of connections from one address, including handshakes. A peer needs only a few,
+/// and one unauthenticated client must not occupy all handshakes with idle connections.
 pub(crate) const CONNECTIONS_PER_ADDRESS_MAX: usize = 128;
-/// After a failure to accept, such as no file descriptors left.
+/// Pause after `accept` fails, for example for lack of file descriptors.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
 /// The server's side of handshakes. Cheap to clone.
@@ -33,8 +32,8 @@ pub struct Acceptor {
 }
 
 impl Acceptor {
-    /// Takes a socket through its handshake, within five seconds.
-    /// Refuses a client that is not an expected one, and plaintext from another machine.
+    /// Does the handshake, within five seconds. Refuses unexpected clients, and plaintext from
+    /// another machine.
     pub async fn accept(&self, socket: Socket) -> io::Result<Stream> {
         let (remote, io) = (socket.peer_addr(), socket.into_io()?);
         let Some(tls) = &self.tls else {
@@ -48,8 +47,8 @@ impl Acceptor {
     }
 }
 
-/// What arrives, as connections whose handshake is done, for `tonic`'s servers. The kernel asks one that is silent for `keepalive`
-/// for a sign of life. `name` is the listener's in the log of who is refused there.
+/// Yields a listener's connections after their handshakes, for a tonic server. `keepalive` is the
+/// idle time before TCP keepalive probes. `name` identifies the listener in logs.
 pub fn incoming(
     listener: Listener,
     keepalive: Option<Duration>,
@@ -64,7 +63,7 @@ pub fn incoming(
         .map(move |socket| {
             let (acceptor, refused) = (acceptor.clone(), refused.clone());
             let remote = socket.peer_addr().ok();
-            // Before the handshake costs anything. Who left already has no address, and no handshake.
+            // Checked before the costly handshake. A socket without an address is already closed.
             let place = remote.map(|remote| places.take(remote.ip().to_canonical()));
             async move {
                 let accepted = match place? {
@@ -91,7 +90,7 @@ pub(crate) async fn or_pause<T>(listener: &str, accepted: io::Result<T>) -> Opti
     accepted.ok()
 }
 
-/// Adds what the likely mistake is where the cause alone does not say it.
+/// Adds the likely misconfiguration to a handshake error.
 pub(crate) fn explain(error: io::Error) -> io::Error {
     match cause(&error) {
         Some(rustls::Error::InvalidMessage(_)) => {
@@ -107,7 +106,7 @@ pub(crate) struct RefusalLog(Mutex<LogThrottle>);
 
 impl RefusalLog {
     pub(crate) fn log(&self, listener: &str, remote: Option<SocketAddr>, error: &io::Error) {
-        // Probes connect and leave; that is no refusal.
+        // TCP health probes disconnect immediately, and should not cause warnings.
         if matches!(error.kind(), io::ErrorKind::UnexpectedEof | io::ErrorKind::ConnectionReset) {
             tracing::debug!(listener, ?remote, %error, "a client left during the handshake");
         } else if let Some(others) = self.0.lock().allow() {

@@ -1,14 +1,14 @@
-//! What monitoring reads of a process: `/livez`, `/readyz` and `/metrics`, on a listener of its own.
+//! The HTTP listener for `/livez`, `/readyz` and `/metrics`.
 //!
-//! Responsible for the listener, its bounds and the form of the answers. What there is to tell, a process says by
-//! [`Monitored`]; what it counts as it happens is in [`count`].
+//! A process supplies the content by implementing [`Monitored`]. [`count`] has shared metrics.
 //!
-//! **Invariant:** this listener changes nothing. It is on loopback, or uses TLS, or the operator
-//! has set `monitor.insecure_plaintext`.
-//! **Invariant:** over TLS, a client without a scraper's certificate or a token learns only
-//! whether the process is alive and ready, which is what a Kubernetes probe needs.
-//! **Invariant:** no text of a caller's is in an answer: checks are constants, and labels have values that are known from the
-//! code or the configuration. So nothing secret is in it, no tenant is named, and there are only so many time series.
+//! - **Invariant:** this listener changes nothing. It is on loopback, or uses TLS, or the operator
+//!   has set `monitor.insecure_plaintext`.
+//! - **Invariant:** over TLS, a client without a scraper's certificate or a token learns only
+//!   whether the process is alive and ready, which is what a Kubernetes probe needs.
+//! - **Invariant:** checks and label values come from code or configuration, never from a request.
+//!   Responses therefore contain no secret or tenant name, and the number of time series is
+//!   bounded.
 
 mod config;
 pub mod count;
@@ -51,48 +51,47 @@ const KEY: &str = "monitor_listen";
 const CONNECTIONS_MAX: usize = 64;
 /// Maximum size of a request's line and headers.
 const HEAD_BYTES_MAX: usize = 32 * 1024;
-/// A connection is for one request, and answered from memory.
+/// Maximum lifetime of a connection. Each serves one request, from memory.
 const CONNECTION_TIME_MAX: Duration = Duration::from_secs(10);
-/// What [`encode_registry`] writes.
+/// The content type of [`encode_registry`]'s output.
 const OPEN_METRICS: HeaderValue =
     HeaderValue::from_static("application/openmetrics-text; version=1.0.0; charset=utf-8");
 const TEXT: HeaderValue = HeaderValue::from_static("text/plain; charset=utf-8");
 
-/// A process that tells how it is.
+/// A process's metrics and readiness checks.
 pub trait Monitored: Send + Sync + 'static {
-    /// What was counted since the start.
+    /// The metrics that are updated as events happen.
     fn counted(&self) -> &Registry;
 
-    /// What holds now, read for this one answer.
-    /// The text of an error is for the log.
+    /// Collects the metrics that are computed at each scrape. An error is logged.
     fn measure(&self) -> Result<Registry, String>;
 
-    /// What there is to say about being ready, read for this one answer.
+    /// Evaluates the readiness checks.
     fn checks(&self) -> Vec<Check>;
 }
 
 /// One line of `/readyz?verbose`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Check {
-    /// What was looked at: from the code, or the configuration.
+    /// The check's name, from code or configuration.
     pub name: String,
-    /// How it is.
+    /// The check's result.
     pub found: Found,
 }
 
-/// How something is that was looked at.
+/// The result of a readiness check.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Found {
-    /// As it should be.
+    /// The check passed.
     Well,
-    /// Not as it should be, but sending requests elsewhere would not mend it.
+    /// A problem that sending requests elsewhere would not solve. The process stays ready.
     Noted(&'static str),
-    /// Requests should go elsewhere.
+    /// A problem that makes the process not ready.
     Unready(&'static str),
 }
 
 impl Check {
-    /// A check that is well, or else `otherwise`.
+    /// A check with the result `otherwise` unless it `passed`.
     pub fn new(name: impl Into<String>, well: bool, otherwise: Found) -> Self {
         Self { name: name.into(), found: if well { Found::Well } else { otherwise } }
     }
@@ -115,8 +114,8 @@ pub struct Listener {
     guard: Option<Arc<Guard>>,
 }
 
-/// Takes the address, apart from serving, so that a taken one fails before anything else starts. Says where it is: the
-/// configuration may leave the port to the system (0).
+/// Binds the listener. Separate from [`serve`], so that a port conflict fails startup early. Logs
+/// the address, because the configured port may be 0.
 pub async fn bind(address: Option<Address>) -> io::Result<Option<Listener>> {
     let Some(Address { socket: address, tls }) = address else { return Ok(None) };
     let guard = tls.map(Guard::load).transpose().map_err(io::Error::other)?.map(Arc::new);
@@ -134,7 +133,7 @@ pub async fn bind(address: Option<Address>) -> io::Result<Option<Listener>> {
     Ok(Some(Listener { socket, guard }))
 }
 
-/// Answers until `stop` is requested; without a listener, waits for that.
+/// Serves until `stop` is requested. Without a listener, it only waits for `stop`.
 pub async fn serve(
     listener: Option<Listener>,
     process: Arc<dyn Monitored>,
@@ -191,7 +190,7 @@ async fn connection(
 ) {
     let Some(guard) = guard else { return respond(stream, process, |_| true).await };
     let Some(stream) = guard.handshake(stream, remote).await else { return };
-    // The handshake accepts no other certificate than a scraper's.
+    // The handshake accepts only a scraper's certificate.
     let is_scraper = stream.get_ref().1.peer_certificates().is_some_and(|chain| !chain.is_empty());
     respond(stream, process, move |headers| is_scraper || guard.has_token(headers)).await;
 }
@@ -218,7 +217,7 @@ fn answer<B>(request: &Request<B>, process: &dyn Monitored, authorized: bool) ->
         return refused;
     }
     match request.uri().path() {
-        // That it answers is the answer.
+        // Being able to respond is the only liveness check.
         "/livez" => text(StatusCode::OK, "ok\n"),
         "/readyz" => {
             let mut parameters = request.uri().query().unwrap_or_default().split('&');

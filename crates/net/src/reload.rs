@@ -1,4 +1,4 @@
-//! Takes over new certificates without a restart, and warns before certificates expire.
+//! Reloads certificates without a restart, and warns before they expire.
 //!
 //! Open connections keep the certificate that they started with.
 
@@ -47,7 +47,7 @@ pub(crate) async fn follow_files(material: &Arc<Material>) {
                 tracing::info!(valid_until, valid_until_ms, "new certificates are in use");
             }
             Ok(Err(error)) => {
-                // Once for each kind of error: a text that names an age differs at every poll.
+                // Logged once per kind of error, because a text with an age differs at every poll.
                 let kind = std::mem::discriminant(&error);
                 if failure.replace(kind) != Some(kind) {
                     let error = material.failure();

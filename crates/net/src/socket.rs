@@ -1,7 +1,7 @@
-//! Sockets: what every listener accepts and every connection begins with.
+//! TCP sockets and listeners that a simulation can replace.
 //!
-//! They are the kernel's, unless the process has been given another network first ([`simulate`]): then a whole region, its
-//! gateways and its clients run over that one, and nobody above notices (`tests/sim`).
+//! They use the kernel unless [`simulate`] has installed another network. That lets `tests/sim` run
+//! unmodified nodes, gateways and clients in one process.
 
 use std::fmt::{self, Debug};
 use std::io;
@@ -17,30 +17,30 @@ use tokio::net::{TcpListener, TcpStream, ToSocketAddrs, lookup_host};
 use tokio_util::either::Either;
 use tonic::transport::server::TcpIncoming;
 
-/// A network that takes the kernel's place.
+/// A simulated network.
 pub trait Network: Send + Sync {
     /// Connects to `host:port`.
     fn connect(&self, address: &str) -> BoxFuture<'static, io::Result<Socket>>;
-    /// Takes an address to listen on.
+    /// Listens on an address.
     fn bind(&self, address: SocketAddr) -> BoxFuture<'static, io::Result<Box<dyn Accept>>>;
 }
 
 /// A listener of a [`Network`].
 pub trait Accept: Send + Sync {
-    /// The next connection and where it comes from.
+    /// Returns the next connection and its remote address.
     fn accept(&self) -> BoxFuture<'_, io::Result<(Socket, SocketAddr)>>;
-    /// The address that was taken.
+    /// The bound address.
     fn local_addr(&self) -> SocketAddr;
 }
 
-/// The bytes of a connection of a [`Network`].
+/// The byte stream of a simulated connection.
 pub trait Bytes: AsyncRead + AsyncWrite + Send + Sync + Unpin + Debug {}
 
 impl<T: AsyncRead + AsyncWrite + Send + Sync + Unpin + Debug> Bytes for T {}
 
 static SIMULATED: OnceLock<Box<dyn Network>> = OnceLock::new();
 
-/// Has every later connection and listener of this process made by `network`. For simulations; the first call counts.
+/// Makes all later sockets of this process use `network`. Only the first call has an effect.
 pub fn simulate(network: Box<dyn Network>) {
     _ = SIMULATED.set(network);
 }
@@ -48,25 +48,25 @@ pub fn simulate(network: Box<dyn Network>) {
 /// A TCP connection before its handshake.
 #[derive(Debug)]
 pub enum Socket {
-    /// The kernel's.
+    /// A real connection.
     Kernel(TcpStream),
-    /// Another network's, and the other side's address.
+    /// A simulated connection and its remote address.
     Simulated(BufReader<Box<dyn Bytes>>, SocketAddr),
 }
 
-/// The bytes of a [`Socket`].
+/// The byte stream of a [`Socket`].
 pub(crate) type Io = Either<TcpStream, BufReader<Box<dyn Bytes>>>;
 
-/// Where connections arrive.
+/// A TCP listener.
 pub enum Listener {
-    /// The kernel's.
+    /// A real listener.
     Kernel(TcpListener),
-    /// Another network's.
+    /// A simulated listener.
     Simulated(Box<dyn Accept>),
 }
 
 impl Socket {
-    /// One of a [`Network`].
+    /// Wraps a connection of a [`Network`].
     pub fn simulated(bytes: Box<dyn Bytes>, remote: SocketAddr) -> Self {
         Self::Simulated(BufReader::new(bytes), remote)
     }
@@ -94,7 +94,7 @@ impl Socket {
         }
     }
 
-    /// Waits until the other side has sent something, and leaves it there to be read. `false`: it has gone without.
+    /// Waits for the first byte without consuming it. Returns `false` if the peer closes first.
     pub async fn has_begun(&mut self) -> io::Result<bool> {
         match self {
             Self::Kernel(socket) => socket.peek(&mut [0]).await.map(|bytes| bytes > 0),
@@ -110,7 +110,7 @@ impl From<TcpStream> for Socket {
 }
 
 impl Listener {
-    /// Takes an address.
+    /// Listens on an address.
     pub async fn bind(address: impl ToSocketAddrs) -> io::Result<Self> {
         let Some(network) = SIMULATED.get() else {
             return TcpListener::bind(address).await.map(Self::Kernel);
@@ -119,7 +119,7 @@ impl Listener {
         network.bind(address).await.map(Self::Simulated)
     }
 
-    /// The address, with the port that the system chose where none was named.
+    /// The bound address, with the actual port if 0 was requested.
     pub fn local_addr(&self) -> io::Result<SocketAddr> {
         match self {
             Self::Kernel(listener) => listener.local_addr(),
@@ -127,7 +127,7 @@ impl Listener {
         }
     }
 
-    /// The next connection and where it comes from.
+    /// Returns the next connection and its remote address.
     pub async fn accept(&self) -> io::Result<(Socket, SocketAddr)> {
         match self {
             Self::Kernel(listener) => listener.accept().await.map(|(socket, remote)| (socket.into(), remote)),
@@ -135,7 +135,7 @@ impl Listener {
         }
     }
 
-    /// All connections that arrive. The kernel asks one that is silent for `keepalive` for a sign of life.
+    /// Yields accepted connections. `keepalive` is the idle time before TCP keepalive probes.
     pub(crate) fn incoming(self, keepalive: Option<Duration>) -> BoxStream<'static, io::Result<Socket>> {
         match self {
             Self::Kernel(listener) => {

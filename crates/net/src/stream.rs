@@ -1,4 +1,4 @@
-//! A connection's bytes, and what is known of its other side.
+//! An established connection with buffered writes, and its peer's address and identity.
 
 use std::io;
 use std::net::{IpAddr, SocketAddr};
@@ -15,27 +15,28 @@ use tonic::transport::server::Connected;
 
 use crate::socket::Io;
 
-/// The other side of a connection. In the extensions of every request that tonic serves on it.
+/// The remote side of a connection. tonic adds it to the extensions of every request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ConnectInfo {
-    /// Its address; `None` when the system does not tell, as for a connection that is already broken.
+    /// The remote address; `None` if the connection was already broken.
     pub remote: Option<SocketAddr>,
-    /// Who it is by its certificate, which was verified; `None` when it showed none of a peer.
+    /// The verified identity, if the remote side presented a peer's certificate.
     pub peer: Option<Arc<PeerIdentity>>,
 }
 
-/// Bytes written that gather before they become a record and a system call: two of HTTP/2's frames.
+/// The size of two HTTP/2 frames.
 const WRITE_BUFFER_BYTES: usize = 32 * 1024;
 
-/// A connection, its handshake done. What is written leaves when it is flushed, or when [`WRITE_BUFFER_BYTES`] are full.
+/// A connection after its handshake. Writes are sent on flush, or when the buffer is full.
 ///
-/// It takes no vectored writes, and says so: h2 would then write each answer of 256 bytes or more by itself, one record and one
-/// system call each, where it copies up to 1,024 bytes otherwise and writes what is ready together.
+/// It deliberately does not support vectored writes. With them, h2 would write each payload of 256
+/// bytes or more separately, at one TLS record and system call each. Without them, h2 copies
+/// payloads of up to 1,024 bytes and writes them together.
 #[derive(Debug)]
 pub struct Stream {
     bytes: BufWriter<Either<Box<TlsStream<Io>>, Io>>,
     info: ConnectInfo,
-    /// Among the connections of its address, where those are counted.
+    /// Counts this connection against the limit for its address until it is dropped.
     _place: Option<Place<IpAddr>>,
 }
 
@@ -60,7 +61,7 @@ impl Stream {
         Self { _place: Some(place), ..self }
     }
 
-    /// The other side.
+    /// The remote side's address and identity.
     pub const fn info(&self) -> &ConnectInfo {
         &self.info
     }

@@ -1,4 +1,4 @@
-//! Real sockets and handshakes.
+//! Tests of acceptors, connectors and streams over real loopback sockets.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -18,7 +18,7 @@ use super::*;
 
 const TIMEOUT: Duration = Duration::from_secs(20);
 
-/// A CA, and what it issued, in a directory.
+/// A CA and its certificates in a temporary directory.
 struct Authority {
     dir: TempDir,
     ca: Ca,
@@ -46,7 +46,7 @@ impl Authority {
     }
 }
 
-/// A listener whose connections give back what they get. Returns its address.
+/// Starts an echo server and returns its address.
 async fn echo(security: &Security, clients: ClientAuth) -> String {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap().to_string();
@@ -144,7 +144,7 @@ async fn tls_and_plaintext_do_not_meet_and_say_why() {
     stream.write_all(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n").await.unwrap();
     stream.flush().await.unwrap();
     let mut answer = Vec::new();
-    // An alert at most, then the end.
+    // The server sends at most an alert before it closes the connection.
     tokio::time::timeout(TIMEOUT, stream.read_to_end(&mut answer)).await.expect("it is closed").ok();
     assert!(answer.len() < 16, "{answer:?}");
 
@@ -160,7 +160,7 @@ async fn tls_and_plaintext_do_not_meet_and_say_why() {
     let address = http2.local_addr().unwrap().to_string();
     tokio::spawn(async move {
         let (mut socket, _) = http2.accept().await.unwrap();
-        // Its first words: an empty SETTINGS frame.
+        // An HTTP/2 server starts with a SETTINGS frame.
         socket.write_all(&[0, 0, 0, 4, 0, 0, 0, 0, 0]).await.unwrap();
         socket.read_to_end(&mut Vec::new()).await.ok();
     });
@@ -207,7 +207,7 @@ async fn a_client_that_is_silent_delays_nobody() {
     exchange(&connector, &address).await.unwrap();
 }
 
-/// Application records sent so far, by the form of what crosses a relay: type 1, version 2, length 2, then as many bytes.
+/// Counts TLS application records. A record's header has type (1 byte), version (2) and length (2).
 fn records(bytes: &[u8]) -> usize {
     let (mut at, mut count) = (0, 0);
     while let Some(head) = bytes.get(at..at + 5) {
@@ -253,7 +253,7 @@ async fn what_is_written_before_a_flush_is_one_record() {
     assert_eq!(records(&sent.lock()), before + 1);
 }
 
-/// As certificate managers do: a new file, renamed over the old one.
+/// Replaces certificate and key by renaming, as certificate managers do.
 fn replace(dir: &Path, stem: &str, issued: &Issued) {
     use std::os::unix::fs::PermissionsExt;
     for (ending, text) in [("crt", issued.certificate_pem.as_str()), ("key", issued.key_pem.as_str())] {

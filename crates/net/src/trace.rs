@@ -1,11 +1,12 @@
-//! Traces of requests, for an OpenTelemetry collector on this machine.
+//! Exports request traces to an OpenTelemetry collector on this machine.
 //!
-//! A traced request has a span in each process that it passes, tied together by the header `traceparent` (W3C Trace Context), by
-//! which a caller may tie them to its own. What a change waits for in its region is told in spans below that of the leader
-//! (`pi-raft`). A thread of the library's sends them, out of a bounded queue; what finds no room there, or no collector, is dropped.
+//! A traced request has one span in each process. The `traceparent` header (W3C Trace Context)
+//! links them to each other and to the caller's trace. `pi-raft` adds child spans on the leader. A
+//! thread of the SDK exports spans from a bounded queue, and drops them if the queue is full or the
+//! collector is down.
 //!
-//! **Invariant:** of a request a span tells method, region, request id and outcome, and nothing of what it is about.
-//! **Invariant:** without a collector nothing is traced, and a request pays for a comparison.
+//! - **Invariant:** a span contains only a request's method, region, id and outcome.
+//! - **Invariant:** without a collector nothing is traced, and a request costs one extra branch.
 
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -33,9 +34,9 @@ use crate::{Security, ServerAuth};
 
 const KEY: &str = "traces.collector";
 const EXPECTED: &str = "IP:port on this machine's loopback, such as 127.0.0.1:4317, because it is sent to in plaintext; or \"\" for none";
-/// How long the collector may take for a batch.
+/// Timeout for exporting one batch.
 const SEND_WITHIN: Duration = Duration::from_secs(10);
-/// How long a process that stops waits for the last ones to be sent.
+/// How long shutdown waits for the remaining spans to be exported.
 const STOP_WITHIN: Duration = Duration::from_secs(1);
 /// The headers of W3C Trace Context.
 pub const HEADERS: [&str; 2] = ["traceparent", "tracestate"];
@@ -44,9 +45,11 @@ pub const HEADERS: [&str; 2] = ["traceparent", "tracestate"];
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Config {
-    /// An OpenTelemetry collector that takes OTLP over gRPC, in plaintext: `IP:port` on loopback; empty: nothing is traced.
+    /// An OpenTelemetry collector that takes OTLP over gRPC, in plaintext: `IP:port` on loopback;
+    /// empty: nothing is traced.
     pub collector: String,
-    /// The share of the requests that are traced, where their callers do not say whether they are (`traceparent`).
+    /// The share of the requests that are traced, where their callers do not say whether they are
+    /// (`traceparent`).
     pub ratio: f64,
 }
 
@@ -57,7 +60,7 @@ impl Default for Config {
 }
 
 impl Config {
-    /// Holds the section against its bounds.
+    /// Validates the section.
     pub fn check(&self, problems: &mut Problems) {
         problems.keep(loopback(KEY, &self.collector, EXPECTED));
         if !(0.0..=1.0).contains(&self.ratio) {
@@ -65,7 +68,8 @@ impl Config {
         }
     }
 
-    /// Begins to trace, if there is a collector; once a process, within its runtime. `place` says which process this is.
+    /// Starts tracing if a collector is configured. Call it once per process, within the runtime.
+    /// `attributes` identify the process.
     pub fn start(&self, service: &'static str, place: &[(&'static str, String)]) -> Result<Option<Traces>> {
         let Some(collector) = loopback(KEY, &self.collector, EXPECTED)? else { return Ok(None) };
         let endpoint =
@@ -81,14 +85,14 @@ impl Config {
             .with_resource(resource)
             .with_batch_exporter(Exporter { exporter, collector, failing: AtomicBool::new(false) })
             .build();
-        // For spans of those who know no process.
+        // For crates such as `pi-raft`, which have no `Traces` handle.
         global::set_tracer_provider(provider.clone());
         tracing::info!(%collector, ratio = self.ratio, "requests are traced");
         Ok(Some(Traces { tracer: provider.tracer(service), provider }))
     }
 }
 
-/// Makes spans. Cheap to clone.
+/// Creates the spans of requests. Cheap to clone.
 #[derive(Clone, Debug)]
 pub struct Traces {
     provider: SdkTracerProvider,
@@ -96,8 +100,8 @@ pub struct Traces {
 }
 
 impl Traces {
-    /// A request for this path begins here, with these headers, one of which names it. They say from now on that what follows
-    /// belongs to it.
+    /// Starts a request's span, and rewrites `traceparent` in `headers` to make it the parent of
+    /// later spans. `request_id` is the name of the header that holds the request's id.
     #[must_use]
     pub fn begin(&self, path: &str, region: &str, request_id: &str, headers: &mut HeaderMap) -> Traced {
         let propagator = TraceContextPropagator::new();
@@ -114,9 +118,9 @@ impl Traces {
         Traced(context)
     }
 
-    /// Sends what is left, as far as that takes no time.
+    /// Exports the remaining spans, waiting at most one second.
     pub async fn stop(self) {
-        // It waits for a thread that waits for this runtime.
+        // The call blocks on the export thread, which needs this runtime to make progress.
         let stopped = tokio::task::spawn_blocking(move || self.provider.shutdown_with_timeout(STOP_WITHIN));
         if let Ok(Err(error)) = stopped.await {
             tracing::debug!(%error, "the last traces were not sent");
@@ -124,22 +128,22 @@ impl Traces {
     }
 }
 
-/// A request that is being served. It ends with this value, without an outcome where nobody waits for one any more.
+/// A request's span. Dropping it, as on cancellation, ends the span without a status.
 #[derive(Debug)]
 pub struct Traced(Context);
 
 impl Traced {
-    /// Does a part of the work: what it traces in turn belongs to this request.
+    /// Runs `work` with this span as the parent of any new spans.
     pub async fn during<F: Future>(&self, work: F) -> F::Output {
         work.with_context(self.0.clone()).await
     }
 
-    /// The request was answered with this code.
+    /// Ends the span with this status code.
     pub fn end(self, code: Code) {
         use Code::{DataLoss, DeadlineExceeded, Internal, Unavailable, Unimplemented, Unknown};
         let span = self.0.span();
         span.set_attribute(KeyValue::new("rpc.grpc.status_code", i64::from(code as i32)));
-        // Those that are not their callers' mistakes, as OpenTelemetry counts them.
+        // The codes that OpenTelemetry's conventions count as server errors.
         if matches!(code, Unknown | DeadlineExceeded | Unimplemented | Internal | Unavailable | DataLoss) {
             span.set_status(Status::error(format!("{code:?}")));
         }
@@ -147,12 +151,12 @@ impl Traced {
     }
 }
 
-/// Whoever calls may write anything there.
+/// Keeps arbitrary text in the request id header out of traces.
 fn is_uuid(text: &str) -> bool {
     text.len() == 36 && text.bytes().all(|byte| byte.is_ascii_hexdigit() || byte == b'-')
 }
 
-/// [`HEADERS`] among the headers of a request, and none of the others.
+/// Gives the propagator access to only the trace [`HEADERS`] of a request.
 struct Headers<T>(T);
 
 impl Extractor for Headers<&mut HeaderMap> {
@@ -175,7 +179,7 @@ impl Injector for Headers<&mut HeaderMap> {
     }
 }
 
-/// Says once that the collector takes nothing, and once that it does again.
+/// Wraps the exporter to log once when exports start failing, and once when they recover.
 #[derive(Debug)]
 struct Exporter {
     exporter: SpanExporter,
@@ -237,7 +241,7 @@ mod tests {
         assert!(!passed_on.contains("b7ad6b7169203331"), "the next one's parent is this span: {passed_on}");
         assert!(traced.during(async { Context::current().span().span_context().is_sampled() }).await);
         assert!(!Context::current().has_active_span());
-        // Of those who say nothing, none is traced here, and nobody behind decides otherwise.
+        // Without `traceparent`, the ratio of 0 applies, and that decision is passed downstream.
         let mut headers = HeaderMap::new();
         drop(traces.begin("/pi.x.v1.X/Do", "eu", "id", &mut headers));
         assert!(headers["traceparent"].to_str().unwrap().ends_with("-00"));

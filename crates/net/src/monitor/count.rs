@@ -1,7 +1,7 @@
-//! What is counted as it happens: requests, with how long they took, and changes of leader.
+//! Metrics that nodes and gateways share: request counts, latencies and leader changes.
 //!
-//! A request costs two reads of the clock, a look-up, an atomic addition and a short lock. Time series begin to exist with
-//! their first request.
+//! A request costs two clock reads, a lookup, an atomic addition and a short lock. A time series is
+//! created by its first request.
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -17,7 +17,7 @@ use tonic::Code;
 /// Names and values of labels.
 pub type Labels<const N: usize> = [(&'static str, String); N];
 
-/// gRPC's names, by number.
+/// The names of gRPC status codes, indexed by code.
 const CODES: [&str; 17] = [
     "OK",
     "CANCELLED",
@@ -39,21 +39,21 @@ const CODES: [&str; 17] = [
 ];
 /// Bounds of the histogram, in seconds: from a read in memory to the longest usual deadline.
 const SECONDS: [f64; 13] = [0.001, 0.002, 0.005, 0.01, 0.02, 0.05, 0.1, 0.2, 0.5, 1.0, 2.0, 5.0, 10.0];
-/// The value of whatever was not announced, so that no caller makes time series.
+/// Replaces unregistered label values, so that callers cannot create time series.
 const OTHER: &str = "other";
 
-/// Requests by one label and their gRPC code, and how long they took by that label.
+/// Request counts by one label and gRPC code, and latencies by that label.
 #[derive(Debug)]
 pub struct Requests {
     label: &'static str,
     counts: Family<Labels<2>, Counter>,
     durations: Family<Labels<1>, Histogram>,
     indexes: HashMap<String, usize>,
-    /// One for each value of the label, then one for all others.
+    /// One entry for each registered label value, then one for [`OTHER`].
     kinds: Vec<Series>,
 }
 
-/// The time series of one value, as far as they exist.
+/// The lazily created time series of one label value.
 #[derive(Debug, Default)]
 struct Series {
     value: String,
@@ -62,7 +62,8 @@ struct Series {
 }
 
 impl Requests {
-    /// Registers `requests_total{LABEL, code}` and `request_duration_seconds{LABEL}`, for these values of the label.
+    /// Registers `requests_total{LABEL, code}` and `request_duration_seconds{LABEL}`. `values` are
+    /// the label's allowed values.
     pub fn new(
         registry: &mut Registry,
         label: &'static str,
@@ -81,7 +82,7 @@ impl Requests {
         Arc::new(Self { label, counts, durations, indexes, kinds })
     }
 
-    /// A request begins.
+    /// Starts timing a request with this label value.
     #[must_use]
     pub fn begin(self: &Arc<Self>, value: &str) -> Running {
         let kind = self.indexes.get(value).copied().unwrap_or(self.kinds.len() - 1);
@@ -89,7 +90,7 @@ impl Requests {
     }
 }
 
-/// A request that was not answered yet. It is counted when this is dropped: as cancelled, unless it ended before.
+/// A request in progress. Dropping it without [`Running::end`] counts the request as cancelled.
 #[derive(Debug)]
 pub struct Running {
     requests: Arc<Requests>,
@@ -99,7 +100,7 @@ pub struct Running {
 }
 
 impl Running {
-    /// The request was answered with this code.
+    /// Counts the request with this status code.
     pub fn end(mut self, code: Code) {
         self.code = code;
     }
@@ -116,16 +117,16 @@ impl Drop for Running {
     }
 }
 
-/// Counts how often another node leads a region than before, as seen from here.
+/// Counts the leader changes that this process observes in a region.
 #[derive(Debug, Default)]
 pub struct Leaders {
-    /// The last one known; 0 before the first.
+    /// The id of the last known leader, or 0.
     last: AtomicU64,
     changes: AtomicU64,
 }
 
 impl Leaders {
-    /// This node leads; 0 when none is known, which is no change yet.
+    /// Records the current leader. 0 means unknown, and does not count as a change.
     pub fn saw(&self, leader: u64) {
         if leader != 0 {
             let before = self.last.swap(leader, Ordering::Relaxed);
@@ -133,7 +134,7 @@ impl Leaders {
         }
     }
 
-    /// How often so far.
+    /// The number of changes so far.
     pub fn changes(&self) -> u64 {
         self.changes.load(Ordering::Relaxed)
     }

@@ -1,4 +1,4 @@
-//! Which settings the monitoring listener takes, and which client can read what.
+//! Tests of the monitoring listener's settings, access control and connection limit.
 
 use std::path::Path;
 use std::time::SystemTime;
