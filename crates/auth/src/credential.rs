@@ -1,10 +1,9 @@
 //! The secret key of an API credential, and the generation of new credentials.
 //!
-//! Responsible for keeping the secret half out of sight. What a region keeps of a credential is `pi-types`'
-//! ([`pi_types::credential`]).
+//! A region stores only the public key, in a record defined by [`pi_types::credential`].
 //!
-//! **Invariant:** a [`SecretKey`] has no `Debug`, `Display`, `Serialize` or `==`, and is wiped when dropped; no error
-//! quotes one. The region never has it: it stores the public half.
+//! **Invariant:** a [`SecretKey`] has no `Debug`, `Display`, `Serialize` or `==`, and is wiped when
+//! dropped. No error quotes one.
 
 use aws_lc_rs::signature::{Ed25519KeyPair, KeyPair};
 use base64::Engine;
@@ -15,29 +14,28 @@ use zeroize::Zeroizing;
 
 use crate::{AccessKeyId, PublicKey};
 
-/// How a secret key begins, so that scanners of repositories and logs can find one that got lost.
+/// Lets secret scanners find leaked keys in repositories and logs.
 const SECRET_PREFIX: &str = "pisk_";
 const KEY_BYTES: usize = 32;
 
-/// An Ed25519 private key: `pisk_` and the 32-byte seed in base64url without padding. Never shown again after it was
-/// made.
+/// An Ed25519 private key. Its text form is `pisk_` and the 32-byte seed in unpadded base64url.
 #[derive(Clone)]
 pub struct SecretKey(Box<Zeroizing<[u8; KEY_BYTES]>>);
 
-/// The text is no secret key. It is not quoted.
+/// The text is not a valid secret key. The error does not quote it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
     "a secret key is {SECRET_PREFIX} followed by 43 characters of base64url, as `pi credential create` printed it"
 )]
 pub struct InvalidSecretKey;
 
-/// The operating system gave no randomness.
+/// The operating system's random number generator failed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("the operating system gave no randomness")]
 pub struct NoRandomness;
 
 impl SecretKey {
-    /// Reads the text form.
+    /// Parses the text form.
     pub fn parse(text: &str) -> Result<Self, InvalidSecretKey> {
         let encoded = text.strip_prefix(SECRET_PREFIX).ok_or(InvalidSecretKey)?;
         let mut seed = Box::new(Zeroizing::new([0_u8; KEY_BYTES]));
@@ -49,27 +47,27 @@ impl SecretKey {
 
     /// The text form, to show once and to write into a file of mode 0600; do not log it.
     pub fn to_text(&self) -> Zeroizing<String> {
-        // Sized before, so that growing leaves no copies behind.
+        // Preallocated, because growing would leave a copy in freed memory.
         let mut text = Zeroizing::new(String::with_capacity(SECRET_PREFIX.len() + 44));
         text.push_str(SECRET_PREFIX);
         URL_SAFE_NO_PAD.encode_string(self.0.as_slice(), &mut text);
         text
     }
 
-    /// The half that a region stores.
+    /// The public key, which a region stores.
     pub fn public_key(&self) -> PublicKey {
         let pair = self.key_pair();
         let bytes = pair.public_key().as_ref().try_into();
         PublicKey::from_bytes(bytes.expect("an Ed25519 public key has 32 bytes"))
     }
 
-    /// The pair that signs; it keeps its own copy of the key, which aws-lc wipes when the pair is dropped.
+    /// The signing key pair. It holds a copy of the key, which aws-lc wipes on drop.
     pub(crate) fn key_pair(&self) -> Ed25519KeyPair {
         Ed25519KeyPair::from_seed_unchecked(self.0.as_slice()).expect("any 32 bytes are a seed of Ed25519")
     }
 }
 
-/// Draws a credential: a new access key and its secret key.
+/// Generates a random access key id and secret key.
 pub fn generate() -> Result<(AccessKeyId, SecretKey), NoRandomness> {
     let mut random = [0_u8; 20];
     OsRng.try_fill_bytes(&mut random).map_err(|_| NoRandomness)?;

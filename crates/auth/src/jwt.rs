@@ -1,15 +1,14 @@
-//! Short-lived tokens: a client signs them with its secret key, a region verifies them with the public half.
+//! Short-lived tokens, which a client signs with its secret key and a region verifies.
 //!
 //! A token is a JWT (RFC 7519) signed with EdDSA over Ed25519 (RFC 8037); `docs/api.md` lists its
 //! members. Unknown claims are ignored, as the standard requires. A future claim that restricts a
 //! token must therefore come with a `crit` header, which this version refuses.
 //!
-//! The codec is ours, on aws-lc-rs and serde_json, which the workspace has anyway: the crate `jsonwebtoken` would add
-//! its own key and algorithm zoo and reads the system's clock, which tests and the simulation must set. The subset is
-//! small: one algorithm, and keys from the region's records alone.
+//! We need only one algorithm, and keys come only from the region's records. The `jsonwebtoken`
+//! crate would add many more, and reads the system clock, which tests and the simulation must set.
 //!
-//! The token is what it proves for its life, not the connection nor a request: one that is stolen works until it
-//! expires, in the regions that it names. That is why it is short-lived, travels in TLS alone, and is never logged.
+//! A token is not bound to a connection or request: a stolen one works in the regions that it names
+//! until it expires. Tokens are therefore short-lived, sent over TLS, and never logged.
 
 mod cache;
 mod codec;
@@ -29,14 +28,14 @@ pub use error::Error;
 pub use signer::Signer;
 pub use verifier::{Credentials, Verified, Verifier};
 
-/// How long a token lives at most, in seconds.
+/// Maximum lifetime of a token, in seconds.
 pub const LIFETIME_S_MAX: i64 = 300;
-/// How far the clocks of client and region may be apart, either way, in seconds.
+/// Maximum clock skew between client and region in either direction, in seconds.
 pub const SKEW_S_MAX: i64 = 30;
-/// Longer tokens are refused unread. Ours have about 350 bytes; the longest names make 450.
+/// Longer tokens are refused without parsing. Ours have about 350 bytes, and at most 450.
 pub const TOKEN_BYTES_MAX: usize = 2_048;
 
-/// The access key that a request's `authorization` metadata names, of which nothing is proven: for the record of a refusal.
+/// The access key id in an `authorization` header, not verified. For auditing a refusal.
 pub fn shown_key(header: &str) -> Option<AccessKeyId> {
     Some(codec::parse(crate::strip_bearer(header)?).ok()?.access_key_id)
 }
@@ -50,7 +49,7 @@ pub struct Audience {
     pub region: RegionName,
 }
 
-/// The text is no audience.
+/// The text is not a valid audience.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("an audience is <cluster>/<region>")]
 pub struct InvalidAudience;

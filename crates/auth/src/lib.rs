@@ -1,16 +1,16 @@
-//! Who is calling: credentials, the tokens that they sign, and TLS between processes.
+//! Authentication: credentials, the tokens that they sign, and TLS between processes.
 //!
 //! A user has a [`credential`]: an access key and an Ed25519 secret key. The client signs a
-//! short-lived token for one region ([`jwt`]), which verifies it with the stored public key.
-//! The cluster's processes identify each other by their certificates ([`tls`]; the feature `pki`
-//! issues them). [`pi_types::authorize`] decides what a caller may do. Other crates store
-//! credentials, open sockets and audit.
+//! short-lived token for one region ([`jwt`]), which verifies it with the stored public key. The
+//! cluster's processes identify each other by their certificates ([`tls`]; the feature `pki` issues
+//! them). [`pi_types::authorize`] decides what a caller may do. Other crates store credentials,
+//! open sockets and audit.
 //!
-//! Tokens that only claim ([`InsecurePolicy`]) are for development on one machine.
+//! This file handles unsigned tokens ([`InsecurePolicy`]), for development on one machine.
 //!
-//! **Invariant:** identity comes from the credential alone, never from a field of a request.
-//! **Invariant:** a [`Token`] and a [`SecretKey`] have no `Debug`, `Display` or `Serialize` and are wiped from memory when
-//! dropped; no error of this crate quotes one.
+//! - **Invariant:** identity comes only from the credential, never from a field of a request.
+//! - **Invariant:** [`Token`] and [`SecretKey`] have no `Debug`, `Display` or `Serialize`, and are
+//!   wiped when dropped. No error of this crate quotes one.
 
 pub mod credential;
 pub mod jwt;
@@ -32,14 +32,14 @@ pub use token::{Token, bearer};
 const INSECURE_TENANT: &str = "insecure:";
 /// Prefix of an insecure token for an operator: `insecure-operator:<name>`.
 const INSECURE_OPERATOR: &str = "insecure-operator:";
-/// The principal's name behind every insecure tenant token.
+/// The principal name of every insecure tenant token.
 const INSECURE_NAME: &str = "insecure";
 
-/// Whether tokens that prove nothing are accepted.
+/// Whether unsigned tokens are accepted.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum InsecurePolicy {
-    /// Never. The default.
+    /// Unsigned tokens are refused.
     #[default]
     Refuse,
     /// Only on connections from a loopback address; for development on one machine.
@@ -66,7 +66,7 @@ pub enum Error {
 }
 
 impl Error {
-    /// One stable word for audit, logs and metrics, as [`jwt::Error::cause`].
+    /// A stable label for audit, logs and metrics, like [`jwt::Error::cause`].
     pub const fn cause(&self) -> &'static str {
         match self {
             Self::Missing => "missing",
@@ -77,12 +77,13 @@ impl Error {
     }
 }
 
-/// Identifies a caller from the value of its `authorization` metadata and the address its connection comes from.
+/// Identifies a caller by the unsigned token in its `authorization` header.
 ///
-/// The peer of a request that came through a gateway is the gateway. An unknown peer (`None`) is not loopback.
+/// `peer` is the connection's remote address, so for a forwarded request it is the gateway's. An
+/// unknown peer does not count as loopback.
 pub fn verify(header: Option<&str>, peer: Option<IpAddr>, policy: &InsecurePolicy) -> Result<Caller, Error> {
     let token = strip_bearer(header.ok_or(Error::Missing)?).ok_or(Error::Malformed)?;
-    // The operator's prefix is not a case of the tenant's: a tenant cannot name itself into an operator.
+    // Neither prefix starts with the other, so no tenant name can produce an operator token.
     let caller = if let Some(name) = token.strip_prefix(INSECURE_OPERATOR) {
         Caller::Operator { name: name.parse().map_err(|_| Error::Malformed)? }
     } else if let Some(tenant) = token.strip_prefix(INSECURE_TENANT) {
@@ -103,8 +104,8 @@ pub fn verify(header: Option<&str>, peer: Option<IpAddr>, policy: &InsecurePolic
     }
 }
 
-/// Whether the value of the `authorization` metadata is a token that only claims, whatever it claims: [`verify`] judges it,
-/// and [`jwt::Verifier`] all others.
+/// Whether an `authorization` header holds an unsigned token, valid or not. [`verify`] checks
+/// those, and [`jwt::Verifier`] checks all others.
 pub fn claims_only(header: &str) -> bool {
     strip_bearer(header)
         .is_some_and(|token| token.starts_with(INSECURE_TENANT) || token.starts_with(INSECURE_OPERATOR))

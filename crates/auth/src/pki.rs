@@ -1,11 +1,11 @@
-//! A small certificate authority: for `pi-dev`, and for `pi-region cert` where an organisation has none.
+//! A small certificate authority (CA) for `pi-dev` and `pi-region cert`.
 //!
-//! Responsible for a CA in a directory and for certificates with the identities that [`crate::tls`] expects. Everything
-//! is ECDSA P-256, made here, written with mode 0600 and never overwritten. Any other CA serves as well, as long as
-//! the leaf has the right URI among its subject alternative names.
+//! It issues certificates with the identities that [`crate::tls`] expects. Keys are ECDSA P-256.
+//! Files have mode 0600 and are never overwritten. Any other CA works too, if its leaf certificates
+//! have the right URI among their subject alternative names.
 //!
-//! The CA's key is what the whole cluster's TLS rests on: whoever has it is any node and any gateway. Take `ca.key` off
-//! the machines that run nodes, once their certificates are issued.
+//! The CA's key can impersonate every node and gateway. Remove `ca.key` from the nodes' machines
+//! once their certificates are issued.
 
 use std::fs::DirBuilder;
 use std::net::IpAddr;
@@ -31,57 +31,57 @@ pub const CA_KEY_FILE: &str = "ca.key";
 /// The name by which scrapers verify monitoring listeners, whatever their addresses. No client
 /// can dial it, so a certificate with only this name cannot pass for a gateway's.
 pub const MONITOR_NAME: &str = "pi-monitor.invalid";
-/// Ten years: replacing an authority is work on every machine.
+/// Ten years, because replacing a CA requires changes on every machine.
 const CA_DAYS: u32 = 3_650;
-/// Certificates begin this much in the past, for machines whose clocks are late.
+/// Certificates are backdated by this much, for machines whose clocks are behind.
 const BACKDATED: Duration = Duration::from_secs(3_600);
 const DAY: Duration = Duration::from_secs(86_400);
 
-/// The CA could not be made or used.
+/// Why a CA or certificate could not be created or opened.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// A file cannot be read or written, or is there already.
+    /// A file cannot be read or written, or already exists.
     #[error(transparent)]
     File(#[from] files::Error),
     /// The file is not part of a CA that this module made.
     #[error("{0}: holds no certificate authority made by `pi-region cert` or `pi-dev`")]
     NotOurs(PathBuf),
-    /// A certificate for another cluster.
+    /// The requested identity belongs to another cluster.
     #[error("this authority is of cluster {ca}: it issues nothing for cluster {wanted}")]
     OtherCluster {
-        /// Whose it is.
+        /// The CA's cluster.
         ca: ClusterName,
-        /// What was asked for.
+        /// The identity's cluster.
         wanted: ClusterName,
     },
-    /// Neither a DNS name nor an IP address.
+    /// A subject name is neither a DNS name nor an IP address.
     #[error("{0:?} is neither a DNS name nor an IP address (no port, no scheme)")]
     Name(String),
     /// The name of a scraper or monitoring listener is invalid.
     #[error("invalid name {0:?}: use a short name of letters, digits, `.`, `_` and `-`")]
     Holder(String),
-    /// Ends before it begins, or outlives what can be written.
+    /// The validity period is empty, or ends later than X.509 can encode.
     #[error("a certificate must end after it begins, and before the year 9999")]
     Validity,
-    /// It would still be valid when its issuer no longer is.
+    /// The certificate would expire after its CA.
     #[error("the certificate would outlive its authority {0}: choose fewer days, or make a new authority")]
     Outlives(PathBuf),
-    /// Making keys or signing failed.
+    /// Key generation or signing failed.
     #[error("the certificate could not be made")]
     Crypto(#[from] rcgen::Error),
 }
 
-/// From when until when a certificate is valid.
+/// A certificate's validity period.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Validity {
-    /// First moment.
+    /// The start, inclusive.
     pub not_before: SystemTime,
-    /// Last moment.
+    /// The end, inclusive.
     pub not_after: SystemTime,
 }
 
 impl Validity {
-    /// So many days from now; it begins an hour ago.
+    /// A period from one hour before `now` until `days` after it.
     pub fn days(now: SystemTime, days: u32) -> Self {
         Self { not_before: now - BACKDATED, not_after: now + DAY * days }
     }
@@ -97,7 +97,7 @@ impl Validity {
     }
 }
 
-/// A CA, opened. No `Debug`.
+/// A CA loaded from its directory. Has no `Debug`, because it holds the private key.
 pub struct Ca {
     cluster: ClusterName,
     certificate: CertificateDer<'static>,
@@ -107,14 +107,13 @@ pub struct Ca {
 
 /// A new certificate and its key.
 pub struct Issued {
-    /// One certificate, PEM.
+    /// The certificate, in PEM.
     pub certificate_pem: String,
-    /// PKCS#8, PEM.
+    /// The private key, in PKCS#8 PEM.
     pub key_pem: Zeroizing<String>,
 }
 
-/// Makes a CA for a cluster: `ca.crt` and `ca.key` in `dir`, which is made when absent (mode 0700).
-/// Fails, and leaves nothing behind, if one of the files exists or cannot be written.
+/// Creates a cluster's CA as `ca.crt` and `ca.key` in `dir`. Fails like [`Issued::write`].
 pub fn create_ca(dir: &Path, cluster: &ClusterName, now: SystemTime) -> Result<Ca, Error> {
     let key = generate_key()?;
     let mut params = ca_params(cluster, &key)?;
@@ -137,19 +136,19 @@ impl Ca {
         Ok(Self { cluster, certificate, path, key: Zeroizing::new(key.ok_or(Error::NotOurs(key_path))?) })
     }
 
-    /// The cluster whose peers it vouches for.
+    /// The cluster that this CA issues certificates for.
     pub const fn cluster(&self) -> &ClusterName {
         &self.cluster
     }
 
-    /// Its certificate's file.
+    /// The path of `ca.crt`.
     pub fn certificate_path(&self) -> &Path {
         &self.path
     }
 }
 
-/// Issues a certificate for a node or a gateway, for use as server and as client. `names`, DNS names (`*.` in front is
-/// possible) and IP addresses, matter to users of a gateway alone: peers look at the identity.
+/// Issues a server and client certificate for a node or gateway. `names` are DNS names (wildcards
+/// allowed) and IP addresses. Only a gateway's users check them; peers check the identity.
 pub fn issue(ca: &Ca, peer: &PeerIdentity, names: &[String], validity: Validity) -> Result<Issued, Error> {
     if peer.cluster() != &ca.cluster {
         return Err(Error::OtherCluster { ca: ca.cluster.clone(), wanted: peer.cluster().clone() });
@@ -212,8 +211,8 @@ impl Issued {
         Self { certificate_pem: certificate.pem(), key_pem: Zeroizing::new(key.serialize_pem()) }
     }
 
-    /// Writes `<stem>.crt` and `<stem>.key` into `dir`, which is made when absent (mode 0700).
-    /// Fails, and leaves nothing behind, if one of the files exists or cannot be written.
+    /// Writes `<stem>.crt` and `<stem>.key` into `dir`, which is created with mode 0700 if missing.
+    /// Fails, and leaves no new file, if one of the files exists or cannot be written.
     pub fn write(&self, dir: &Path, stem: &str) -> Result<Pair, Error> {
         DirBuilder::new().recursive(true).mode(0o700).create(dir).map_err(files::Error::io(dir, "create"))?;
         let pair =
@@ -264,14 +263,14 @@ fn cluster_of(certificate: &CertificateDer<'_>) -> Option<ClusterName> {
     uris.find_map(|uri| uri.strip_prefix("pi://")?.strip_suffix("/ca")?.parse().ok())
 }
 
-/// That peers will accept it: a key of another CA would be found out here.
+/// Checks that peers will accept `leaf`. Detects a `ca.key` that belongs to another CA.
 fn check(ca: &Ca, leaf: &CertificateDer<'_>, usage: KeyUsage, validity: Validity) -> Result<(), Error> {
     let not_ours = || Error::NotOurs(ca.path.clone());
     let roots = [webpki::anchor_from_trusted_cert(&ca.certificate).map_err(|_| not_ours())?];
     let algorithms = rustls::crypto::aws_lc_rs::default_provider().signature_verification_algorithms;
     let parsed = webpki::EndEntityCert::try_from(leaf).map_err(|_| not_ours())?;
     let last = validity.not_after.duration_since(SystemTime::UNIX_EPOCH).map_err(|_| Error::Validity)?;
-    // The check of a chain looks at no authority's dates.
+    // webpki does not check the dates of a trust anchor.
     let (_, ca_not_after_ms) = dates(&ca.certificate).ok_or_else(not_ours)?;
     if last.as_millis() > u128::try_from(ca_not_after_ms).unwrap_or_default() {
         return Err(Error::Outlives(ca.path.clone()));

@@ -1,16 +1,15 @@
-//! TLS: who may connect to whom, with certificates that are replaced without a restart.
+//! The rustls configurations of all listeners and clients. Certificates reload without a restart.
 //!
-//! Responsible for the configurations that every listener and every connection of ours uses: TLS 1.3 alone, aws-lc-rs
-//! alone, HTTP/2 by ALPN, no resumption (each connection is decided anew, by the authorities of that moment), no early data
-//! (it can be replayed). Sockets are the caller's: give the configuration to `tokio_rustls::TlsAcceptor` or
-//! `TlsConnector`, and put a deadline on the handshake.
+//! They use only TLS 1.3 and aws-lc-rs. Resumption is off, so that every connection is verified
+//! against the current CAs. Early data is off, because it can be replayed. The caller opens the
+//! sockets and must put a deadline on the handshake.
 //!
-//! Between our processes both sides show a certificate of the cluster's authority with an identity ([`PeerIdentity`]),
-//! and each side says whom it expects ([`Expected`]). A user verifies a gateway by its DNS name instead and shows no
-//! certificate: its credential is a token ([`crate::jwt`]).
+//! Nodes and gateways use mutual TLS: each presents a [`PeerIdentity`] signed by the cluster's CA,
+//! and accepts only [`Expected`] peers. A user verifies a gateway by its DNS name, and
+//! authenticates with a token ([`crate::jwt`]) instead of a certificate.
 //!
-//! Absent on purpose: revocation lists. A node or gateway whose key got lost is cut off by replacing the authority (load
-//! the bundle of both, issue anew, load the new one alone), a node also by removing it from its group.
+//! There are deliberately no revocation lists. To revoke a leaked key, replace the CA: trust both
+//! CAs, reissue the certificates, then drop the old CA. A node can also be removed from its group.
 
 mod identity;
 mod material;
@@ -34,29 +33,27 @@ use verify::{Clients, Verifier};
 #[cfg(feature = "pki")]
 pub(crate) use {identity::parse_name, material::dates};
 
-/// What both sides speak.
 const ALPN: &[u8] = b"h2";
 const NO_CA: Error = Error::NotConfigured("the certificate of a CA (ca)");
 const NO_CERTIFICATE: Error = Error::NotConfigured("a certificate and its key");
 
 static PROVIDER: LazyLock<Arc<CryptoProvider>> = LazyLock::new(|| Arc::new(aws_lc_rs::default_provider()));
 
-/// Whose certificate a server asks for.
+/// Which clients a server accepts.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ClientAuth {
-    /// Clients must show a certificate of an expected peer: listeners of nodes.
+    /// Clients must present the certificate of an expected peer. Used by nodes.
     Required(Expected),
-    /// Nobody is asked: a gateway's listener for users.
+    /// No client certificate is requested. Used by a gateway's listener for users.
     None,
 }
 
-/// Whom a client accepts as its server.
+/// Which servers a client accepts.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ServerAuth {
-    /// This peer, by the identity in its certificate. The name given to the connector is not used: give
-    /// [`peer_server_name`].
+    /// A peer with the expected identity. The server name is ignored; pass [`peer_server_name`].
     Peer(Expected),
-    /// Whoever has a certificate for the name or address given to the connector.
+    /// A server with a certificate for the name or address that was dialled.
     Name,
 }
 
@@ -93,12 +90,12 @@ pub enum Error {
     /// A required file is not configured.
     #[error("TLS needs {0}, and none is configured")]
     NotConfigured(&'static str),
-    /// rustls refused the combination.
+    /// rustls refused the configuration.
     #[error("TLS cannot be configured")]
     Config(#[source] rustls::Error),
 }
 
-/// The name to give to a connector for a peer. It is not sent and not checked; rustls wants one.
+/// A placeholder server name for dialling peers. rustls requires one; it is not sent or checked.
 pub fn peer_server_name() -> ServerName<'static> {
     ServerName::try_from("peer.pi.invalid").expect("a DNS name")
 }
@@ -111,9 +108,9 @@ pub fn server_config(material: &Arc<Material>, clients: ClientAuth) -> Result<Ar
     }
 }
 
-/// The configuration of a monitoring listener, for HTTP/1.1. Clients may present no certificate.
-/// A connection that has a client certificate is that of a scraper (`pi://<cluster>/scraper/…`):
-/// any other fails the handshake. Without a CA in the material, no certificate is requested.
+/// The HTTP/1.1 configuration of a monitoring listener. A client certificate is optional, but any
+/// other than a scraper's (`pi://<cluster>/scraper/…`) fails the handshake. Without a CA in the
+/// material, no certificate is requested.
 pub fn monitor_config(material: &Arc<Material>) -> Result<Arc<ServerConfig>, Error> {
     server_config_with(material, material.trust().map(|_| Clients::Scrapers), b"http/1.1")
 }

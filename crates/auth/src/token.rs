@@ -1,25 +1,22 @@
-//! A credential as a client holds and sends it.
-//!
-//! Responsible for keeping it out of logs and memory dumps as far as a process can. Where it comes from is the caller's
-//! business.
+//! A bearer token type that keeps its text out of logs and freed memory.
 
 use http::HeaderValue;
 use zeroize::Zeroizing;
 
-/// More than any token of ours, and well inside the header limit of 16 KiB.
+/// Longer than any token that we sign, and well below the header limit of 16 KiB.
 const TOKEN_BYTES_MAX: usize = 8_192;
 
 /// A bearer token. No `Debug`, no `Display`, no `Serialize`; wiped when dropped.
 #[derive(Clone)]
 pub struct Token(Zeroizing<String>);
 
-/// The text is no token.
+/// The text is not a valid token. The error does not quote it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("a token is 1 to {TOKEN_BYTES_MAX} visible ASCII characters without spaces")]
 pub struct InvalidToken;
 
 impl Token {
-    /// Takes over the text.
+    /// Checks that the text can be sent in a header.
     pub fn new(text: String) -> Result<Self, InvalidToken> {
         let text = Zeroizing::new(text);
         let visible = text.bytes().all(|byte| byte.is_ascii_graphic());
@@ -27,14 +24,14 @@ impl Token {
         if visible && fits { Ok(Self(text)) } else { Err(InvalidToken) }
     }
 
-    /// The text itself, for building credentials; do not log it.
+    /// The token's text. Do not log it.
     pub fn expose(&self) -> &str {
         &self.0
     }
 }
 
-/// The value of the `authorization` metadata, marked sensitive so that no layer prints it and HTTP/2 never puts it into
-/// its compression table.
+/// Builds an `authorization` header value. It is marked sensitive, so that `Debug` hides it and
+/// HPACK does not index it.
 pub fn bearer(token: &Token) -> HeaderValue {
     let text = Zeroizing::new(format!("Bearer {}", token.expose()));
     let mut value = HeaderValue::from_str(&text).expect("a token is visible ASCII: Token::new checked it");

@@ -1,10 +1,10 @@
-//! Tokens whose signature was verified, by their SHA-256: the token itself is not kept.
+//! A cache of verified tokens, keyed by SHA-256 so that no token is kept in memory.
 //!
-//! Two generations stand for least-recently-used: what is used moves into the young one; when that is full it becomes the
-//! old one, and the old one goes. Every step is O(1), and the size is at most twice the capacity.
+//! Two generations approximate LRU. A hit moves its entry to the young generation. When that is
+//! full, it replaces the old one. Operations are O(1), and the size is at most twice the capacity.
 //!
-//! **Invariant:** only a token that its credential's key signed gets in, so nobody without a credential can push others
-//! out.
+//! **Invariant:** only validly signed tokens are inserted, so a client without a credential cannot
+//! evict entries.
 
 use std::collections::HashMap;
 
@@ -14,11 +14,11 @@ use crate::{AccessKeyId, PublicKey};
 /// SHA-256 of a token.
 pub(super) type Hash = [u8; 32];
 
-/// What was found out about a token for good.
+/// The result of verifying a token's signature and audience.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Proof {
     pub(super) access_key_id: AccessKeyId,
-    /// The key that verified it.
+    /// The key that verified the signature.
     pub(super) public_key: PublicKey,
     pub(super) times: Times,
 }

@@ -14,15 +14,15 @@ use serde_json::{Value, json};
 use super::{Audience, Error, LIFETIME_S_MAX, TOKEN_BYTES_MAX};
 use crate::AccessKeyId;
 
-/// The one algorithm.
+/// The only accepted algorithm.
 pub(super) const ALGORITHM: &str = "EdDSA";
 /// The fully specified name of the same algorithm. Older regions refuse it, so it is only read.
 const ALGORITHM_ALIAS: &str = "Ed25519";
-/// Of Ed25519.
+/// The length of an Ed25519 signature.
 const SIGNATURE_BYTES: usize = 64;
 /// Header members that change how a token must be processed, or that bring a key of their own.
 const REFUSED_HEADERS: [&str; 8] = ["crit", "b64", "enc", "zip", "jwk", "jku", "x5c", "x5u"];
-/// Values of `typ`, in any case. Others mark a token that was made for another purpose.
+/// Accepted values of `typ`, ignoring case. Others mark a token that was made for another purpose.
 const TYPES: [&str; 2] = ["JWT", "application/jwt"];
 
 /// A token's times, in seconds since 1970.
@@ -34,16 +34,16 @@ pub(super) struct Times {
     pub(super) expires_s: i64,
 }
 
-/// A token of the right form, of which nothing is proven yet.
+/// A well-formed token whose signature has not been checked.
 pub(super) struct Unverified<'a> {
     pub(super) access_key_id: AccessKeyId,
-    /// What was signed: header and claims as they came.
+    /// The signed bytes: header and claims as received.
     pub(super) message: &'a [u8],
     pub(super) signature: [u8; SIGNATURE_BYTES],
     claims: &'a str,
 }
 
-/// Makes a token of the longest lifetime.
+/// Signs a token with the maximum lifetime.
 pub(super) fn sign(id: &AccessKeyId, key: &Ed25519KeyPair, audience: &Audience, now_s: i64) -> String {
     let header = json!({ "alg": ALGORITHM, "typ": "JWT", "kid": id.as_str() });
     let claims = json!({ "aud": audience.to_string(), "iat": now_s, "exp": now_s + LIFETIME_S_MAX });
@@ -54,7 +54,7 @@ pub(super) fn sign(id: &AccessKeyId, key: &Ed25519KeyPair, audience: &Audience, 
     token
 }
 
-/// Reads form, algorithm and access key.
+/// Splits a token and checks its header.
 pub(super) fn parse(token: &str) -> Result<Unverified<'_>, Error> {
     if token.len() > TOKEN_BYTES_MAX {
         return Err(Error::TooLong);
@@ -63,7 +63,7 @@ pub(super) fn parse(token: &str) -> Result<Unverified<'_>, Error> {
     let (header, claims) = message.split_once('.').ok_or(Error::Malformed)?;
     let header = object(header)?;
     let text = |name: &str| header.get(name).and_then(Value::as_str).ok_or(Error::Malformed);
-    // The algorithm first and alone: a token of another one has other members, and its sender deserves to learn why.
+    // Checked first: another algorithm's header members would cause a less helpful error.
     if ![ALGORITHM, ALGORITHM_ALIAS].contains(&text("alg")?) {
         return Err(Error::WrongAlgorithm);
     }

@@ -1,9 +1,9 @@
 //! Why a token was refused.
 //!
-//! Two audiences: `Display` is the answer to the caller, who may be an attacker; [`Error::cause`] is for audit, logs and
-//! metrics. The answer is precise only where the caller has proven that it holds the key (times, audience, disabled), or
-//! where it can see the matter itself (form, algorithm). Whether a key is unknown or the signature wrong, it learns not.
-//! No text names a command: the caller may be a person, a kubelet or any other program.
+//! `Display` is sent to the caller, who may be an attacker. It gives details only if the signature
+//! is valid (times, audience, disabled), or if the token itself shows them (format, algorithm). It
+//! suggests no command, because the caller may be a program. [`Error::cause`] is the exact reason,
+//! for audit, logs and metrics.
 
 use super::{Audience, LIFETIME_S_MAX, SKEW_S_MAX, TOKEN_BYTES_MAX};
 
@@ -18,51 +18,51 @@ pub enum Error {
         "malformed credential: expected `authorization: Bearer <token>` with a token signed for this region"
     )]
     Malformed,
-    /// Well signed, but a claim is missing or has the wrong form.
+    /// The signature is valid, but a claim is missing or malformed.
     #[error("the token's claim `{name}` is missing or invalid: expected {expected}")]
     InvalidClaim {
-        /// The claim.
+        /// The claim's name.
         name: &'static str,
-        /// Its valid form.
+        /// A description of valid values.
         expected: &'static str,
     },
     /// Longer than [`TOKEN_BYTES_MAX`].
     #[error("the token is longer than {TOKEN_BYTES_MAX} bytes")]
     TooLong,
-    /// A token of another algorithm, `none` among them.
+    /// The token uses another algorithm, such as `none`.
     #[error("the token's algorithm is not accepted: sign it with EdDSA (Ed25519)")]
     WrongAlgorithm,
     /// No credential has this access key.
     #[error("the credential is not accepted here: check access key and secret key")]
     UnknownKey,
     /// Not signed by the credential's secret key.
-    // The same words as for an unknown key, so that nobody can try out which access keys exist.
+    // Same text as `UnknownKey`, so that callers cannot probe which access keys exist.
     #[error("the credential is not accepted here: check access key and secret key")]
     BadSignature,
-    /// Well signed, but the credential was disabled.
+    /// The signature is valid, but the credential is disabled.
     #[error("this credential is disabled: ask an operator, or use another one")]
     Disabled,
-    /// For another region.
+    /// The token is for another region or cluster.
     #[error("the token is for {token}, but this is {here}: sign one for this region")]
     WrongAudience {
-        /// Where it is valid.
+        /// The token's audience.
         token: Box<Audience>,
-        /// Where it was shown.
+        /// The verifier's audience.
         here: Box<Audience>,
     },
-    /// Lives too long, or ends before it begins.
+    /// The lifetime is too long, or not positive.
     #[error("the token lives {lifetime_s} s, allowed are 1 to {LIFETIME_S_MAX} s: sign short-lived ones")]
     WrongLifetime {
-        /// From `iat` to `exp`.
+        /// Seconds from `iat` to `exp`.
         lifetime_s: i64,
     },
-    /// Expired, beyond what clocks may differ.
+    /// The token has expired, even allowing for clock skew.
     #[error("the token expired {ago_s} s ago; clocks may differ by {SKEW_S_MAX} s")]
     Expired {
         /// Seconds since `exp`.
         ago_s: i64,
     },
-    /// Issued in the future, beyond what clocks may differ.
+    /// The token is not valid yet, even allowing for clock skew.
     #[error("the token begins in {ahead_s} s; clocks may differ by {SKEW_S_MAX} s")]
     NotYetValid {
         /// Seconds until `iat` or `nbf`, whichever is later.
@@ -71,13 +71,12 @@ pub enum Error {
 }
 
 impl Error {
-    /// True where it depends on the credential's record, and not on the token and the clock alone: another record, or one
-    /// where there was none, may let the same token in.
+    /// Whether the refusal depends on the stored credential, so that newer state might reverse it.
     pub const fn is_by_record(&self) -> bool {
         matches!(self, Self::UnknownKey | Self::BadSignature | Self::Disabled)
     }
 
-    /// One stable word for audit, logs and metrics; not for the caller.
+    /// A stable label for audit, logs and metrics. Must not be sent to the caller.
     pub const fn cause(&self) -> &'static str {
         match self {
             Self::Missing => "missing",

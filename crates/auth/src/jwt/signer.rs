@@ -1,4 +1,4 @@
-//! The client's side: tokens signed when needed, used again while they are fresh.
+//! Signs a client's tokens on demand, and caches one per region.
 
 use std::collections::HashMap;
 
@@ -10,13 +10,12 @@ use super::codec;
 use super::{Audience, LIFETIME_S_MAX};
 use crate::{AccessKeyId, SecretKey, Token, bearer};
 
-/// A token is used for this long, in seconds: 60 % of its life, so that one is never near its end when a request that
-/// waits or retries arrives.
+/// A token is renewed after 60% of its lifetime, which leaves time for slow or retried requests.
 const RENEW_AFTER_S: i64 = LIFETIME_S_MAX * 60 / 100;
-/// A client speaks to a handful of regions; more tokens than this are not kept.
+/// Maximum number of cached tokens. A client normally uses only a few regions.
 const AUDIENCES_MAX: usize = 64;
 
-/// Holds one credential and makes its tokens. No `Debug`. Share it in an `Arc`.
+/// Signs the tokens of one credential. Has no `Debug`, because it holds the secret key.
 pub struct Signer {
     access_key_id: AccessKeyId,
     pair: Ed25519KeyPair,
@@ -29,13 +28,13 @@ struct Fresh {
 }
 
 impl Signer {
-    /// Takes over a credential.
+    /// Creates a signer with a copy of the secret key.
     pub fn new(access_key_id: AccessKeyId, secret_key: &SecretKey) -> Self {
         Self { access_key_id, pair: secret_key.key_pair(), tokens: Mutex::default() }
     }
 
-    /// The value of the `authorization` metadata for a request to this region, marked sensitive. Signed at most once in
-    /// 3 minutes for each region; otherwise the cost is a look-up and the clone of a shared buffer.
+    /// Returns the `authorization` header for a region, marked sensitive. The token is cached for 3
+    /// minutes, so most calls cost a lookup and the clone of a shared buffer.
     pub fn authorization(&self, audience: &Audience, now_ms: i64) -> HeaderValue {
         let now_s = now_ms.div_euclid(1_000);
         let mut tokens = self.tokens.lock();
@@ -52,14 +51,13 @@ impl Signer {
         value
     }
 
-    /// A new token, of the longest life, not kept.
+    /// Signs a new token with the maximum lifetime, without caching it.
     pub fn sign(&self, audience: &Audience, now_ms: i64) -> Token {
         let token = codec::sign(&self.access_key_id, &self.pair, audience, now_ms.div_euclid(1_000));
         Token::new(token).expect("base64url and dots are visible ASCII, and names are bounded")
     }
 
-    /// Forgets the tokens that are kept, so that the next one is signed anew: for a client that was told its token is
-    /// not accepted.
+    /// Clears the cached tokens. Call it when a region has refused one.
     pub fn forget(&self) {
         self.tokens.lock().clear();
     }

@@ -1,4 +1,4 @@
-//! Every way in which a token is refused, what the clock does to it, and what the cache must not do.
+//! Tests of signing and verifying tokens: refusals, clock skew and caching.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -11,7 +11,7 @@ use proptest::prelude::*;
 use super::*;
 use crate::{AccessKeyId, CredentialRecord, Grant, Roles, SecretKey, credential};
 
-/// 2026-11-24.
+/// November 2026.
 const NOW_S: i64 = 1_795_000_000;
 const NOW_MS: i64 = NOW_S * 1_000;
 
@@ -62,7 +62,7 @@ impl World {
         self.verifier.verify_token(token, NOW_MS)
     }
 
-    /// The refusal of a token with these claims, signed by the right key; "ok" for none.
+    /// Signs these claims with the right key. Returns the cause of the refusal, or "ok".
     fn cause_of(&self, claims: &str) -> &'static str {
         cause(&self.verify(&self.with_claims(claims)))
     }
@@ -334,7 +334,7 @@ fn a_warm_token_is_not_verified_again() {
         world.verify(&good).unwrap();
         world.verifier.cache.lock().get(&verifier::hash(&good)).expect("remembered")
     };
-    // With the proof under its hash, even a token whose signature is wrong passes: so none is checked.
+    // A planted cache entry admits a wrong signature, which shows that a hit skips that check.
     let unsigned = format!("{}.AAAA", good.rsplit_once('.').unwrap().0);
     assert!(world.verify(&unsigned).is_err());
     world.verifier.cache.lock().insert(verifier::hash(&unsigned), proof);

@@ -1,9 +1,10 @@
-//! The region's side: from the `authorization` metadata to the credential's record.
+//! Verifies a request's `authorization` header in a region, and returns the caller's credential.
 //!
-//! Order: size and form, algorithm, access key, signature, disabled, audience, times. What costs nothing comes before the
-//! signature, and what tells the caller something after it. A verified token is remembered by its hash, so that a warm
-//! request costs one SHA-256 and two look-ups; whether the credential still exists, is enabled and has the same key is
-//! looked up every time, and so are the times.
+//! The order of checks is: size and format, algorithm, access key, signature, disabled, audience,
+//! times. Cheap checks come before the signature, and checks that reveal information come after it.
+//!
+//! A cached token costs one SHA-256 and two lookups. Every request still checks the times, and that
+//! the credential exists, is enabled and has the same key.
 
 use std::sync::Arc;
 
@@ -15,19 +16,18 @@ use super::codec::{self, Times};
 use super::{Audience, Error, LIFETIME_S_MAX, SKEW_S_MAX, TOKEN_BYTES_MAX};
 use crate::{AccessKeyId, CredentialRecord};
 
-/// Where the verifier finds records: the region's replicated state, as far as this node applied it. Called on every
-/// request, so it must be fast and must not block.
+/// The credentials in this node's applied state. Read on every request, so it must not block.
 pub trait Credentials: Send + Sync + 'static {
-    /// The record now, or `None` when there is none. Never an older one than was returned before.
+    /// Returns the current record. Must never return an older one than a previous call did.
     fn lookup(&self, access_key_id: &AccessKeyId) -> Option<Arc<CredentialRecord>>;
 }
 
-/// A caller who proved a credential.
+/// An authenticated caller.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Verified {
-    /// The record at this moment. For writes, the state machine decides again with its own.
+    /// The credential's current record. For writes, the state machine checks it again at apply.
     pub record: Arc<CredentialRecord>,
-    /// Until when the token is good, in seconds since 1970. A watch outlives it (it ends with the credential).
+    /// The token's expiry, in seconds since 1970. A watch outlives it and ends with the credential.
     pub expires_s: i64,
 }
 
@@ -39,16 +39,16 @@ pub struct Verifier<C> {
 }
 
 impl<C: Credentials> Verifier<C> {
-    /// Tokens remembered when the caller does not choose: about 100 bytes each, twice over.
+    /// Default cache capacity. An entry takes about 100 bytes.
     pub const CACHED_TOKENS_DEFAULT: usize = 8_192;
 
-    /// A verifier for this region, with records from there. It remembers between `cached_tokens` and twice as many
-    /// tokens; 0 remembers none.
+    /// Creates a verifier for the region `here`. It caches between `cached_tokens` and twice as
+    /// many tokens; 0 disables the cache.
     pub fn new(here: Audience, credentials: C, cached_tokens: usize) -> Self {
         Self { here, credentials, cache: Mutex::new(Cache::new(cached_tokens)) }
     }
 
-    /// Where its records come from.
+    /// The source of credential records.
     pub const fn credentials(&self) -> &C {
         &self.credentials
     }
@@ -89,7 +89,7 @@ impl<C: Credentials> Verifier<C> {
     }
 }
 
-/// The last check, that of the times. The arithmetic saturates because the caller chose them.
+/// Checks a token's times. The arithmetic saturates because the client chooses them.
 fn admit(record: Arc<CredentialRecord>, times: Times, now_s: i64) -> Result<Verified, Error> {
     let Times { issued_s, begins_s, expires_s } = times;
     let lifetime_s = expires_s.saturating_sub(issued_s);

@@ -1,4 +1,4 @@
-//! What the CA writes, and what it refuses to.
+//! Tests of the certificate authority: its files, and the requests that it refuses.
 
 use std::os::unix::fs::PermissionsExt;
 

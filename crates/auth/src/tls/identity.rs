@@ -1,7 +1,7 @@
-//! Who a peer is, as its certificate says: one URI among the subject alternative names.
+//! A peer's identity: a `pi://` URI among its certificate's subject alternative names.
 //!
-//! Responsible for reading that URI and for holding it against what was expected. That the certificate is genuine, the
-//! verifiers check first.
+//! This file parses the URI and compares it with the expected peer. Callers must verify the
+//! certificate chain first.
 
 use std::fmt;
 use std::str::FromStr;
@@ -9,9 +9,9 @@ use std::str::FromStr;
 use pi_types::{ClusterName, PrincipalName, RegionName};
 use rustls::pki_types::CertificateDer;
 
-/// How our URIs begin. Others may stand beside ours (SPIFFE ids, say) and mean nothing here.
+/// URIs with other schemes, such as SPIFFE ids, are ignored.
 const SCHEME: &str = "pi://";
-/// As for members of a group: 1 to 2^63-1.
+/// The same limit as for the members of a Raft group.
 const NODE_ID_MAX: u64 = i64::MAX as u64;
 
 /// A peer: `pi://<cluster>/region/<region>/node/<id>` or `pi://<cluster>/gateway/<name>`.
@@ -23,41 +23,41 @@ pub enum PeerIdentity {
         cluster: ClusterName,
         /// The region.
         region: RegionName,
-        /// 1 to 2^63-1.
+        /// The node's id, from 1 to 2^63-1.
         id: u64,
     },
     /// A gateway.
     Gateway {
         /// The cluster.
         cluster: ClusterName,
-        /// Letters, digits, `.`, `_` and `-`.
+        /// The gateway's name: letters, digits, `.`, `_` and `-`.
         name: PrincipalName,
     },
 }
 
-/// The certificate names no peer, or several.
+/// Why a certificate's identity was refused.
 #[derive(Clone, PartialEq, Eq, thiserror::Error)]
 pub enum IdentityError {
-    /// The URI is not of ours.
+    /// The URI names neither a node nor a gateway.
     #[error(
         "a peer's URI is pi://<cluster>/region/<region>/node/<id> or pi://<cluster>/gateway/<name>, and this is neither"
     )]
     Malformed,
-    /// No URI of ours: a certificate for something else, a user-facing listener say.
+    /// The certificate has no `pi://` URI. It may be for a user-facing listener.
     #[error("the certificate has no subject alternative name URI:pi://…: it is not one of a node or gateway")]
     None,
-    /// More than one.
+    /// The certificate has several `pi://` URIs.
     #[error("the certificate has more than one subject alternative name URI:pi://…")]
     Several,
-    /// Not a certificate.
+    /// The certificate cannot be parsed.
     #[error("the certificate cannot be read")]
     Unreadable,
-    /// Another peer than expected. `wanted` and `got` in words.
+    /// The identity is not the expected one.
     #[error("expected {wanted}, but the peer is {got}")]
     Other {
-        /// What was expected.
+        /// The expected URI pattern.
         wanted: String,
-        /// What came.
+        /// The presented identity.
         got: String,
     },
 }
@@ -69,20 +69,20 @@ impl PeerIdentity {
         read_uri(certificate)?.parse()
     }
 
-    /// The identity of the other side of a finished handshake; `None` when it showed no certificate or one without
-    /// identity. With a config that requires peers, it is always there, and verified.
+    /// The remote identity after a handshake, if the other side presented one. With a configuration
+    /// that requires peers, it is always present and verified.
     pub fn of_connection(connection: &rustls::CommonState) -> Option<Self> {
         Self::of_certificate(connection.peer_certificates()?.first()?).ok()
     }
 
-    /// The cluster.
+    /// The peer's cluster.
     pub const fn cluster(&self) -> &ClusterName {
         match self {
             Self::Node { cluster, .. } | Self::Gateway { cluster, .. } => cluster,
         }
     }
 
-    /// Whether this is that very node; for checking the ids inside each RPC against the connection.
+    /// Checks that this is the given node. Used to match an RPC's sender against its connection.
     pub fn expect_node(
         &self,
         cluster: &ClusterName,
@@ -145,7 +145,7 @@ fn read_uri(certificate: &CertificateDer<'_>) -> Result<String, IdentityError> {
     if ours.next().is_some() { Err(IdentityError::Several) } else { Ok(uri.to_owned()) }
 }
 
-/// One form for each id, so that equal identities are equal texts.
+/// Accepts only the canonical spelling, so that equal identities have equal URIs.
 fn parse_id(text: &str) -> Option<u64> {
     let canonical = !text.starts_with('0') && text.bytes().all(|byte| byte.is_ascii_digit());
     text.parse().ok().filter(|id| canonical && *id <= NODE_ID_MAX)
@@ -166,7 +166,7 @@ impl fmt::Display for PeerIdentity {
     }
 }
 
-/// Which peers are accepted, besides having a certificate of the CA.
+/// Which identities are accepted in a certificate from a trusted CA.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Expected {
     /// The node with this id: for connections to a member of a group.
@@ -178,17 +178,17 @@ pub enum Expected {
 }
 
 impl Expected {
-    /// [`Self::Node`].
+    /// Expects one specific node.
     pub fn node(cluster: &ClusterName, region: &RegionName, id: u64) -> Self {
         Self::Node(cluster.clone(), region.clone(), id)
     }
 
-    /// [`Self::NodeOf`].
+    /// Expects any node of a region.
     pub fn node_of(cluster: &ClusterName, region: &RegionName) -> Self {
         Self::NodeOf(cluster.clone(), region.clone())
     }
 
-    /// [`Self::Gateway`].
+    /// Expects any gateway of a cluster.
     pub fn gateway(cluster: &ClusterName) -> Self {
         Self::Gateway(cluster.clone())
     }

@@ -1,7 +1,7 @@
-//! Certificates, keys and authorities: read from PEM files, checked, and replaced while connections go on.
+//! Loads, validates and reloads a process's certificate, key and trusted CAs from PEM files.
 //!
-//! Responsible for having material that belongs together at every moment. A reload that fails leaves what there was.
-//! When to look is the caller's: [`Material::poll`] costs three `stat` calls, so once in some seconds is right.
+//! The three are replaced atomically, and a failed reload keeps the previous set. The caller should
+//! call [`Material::poll`] every few seconds; without changes it costs three `stat` calls.
 
 use std::fmt;
 use std::os::unix::fs::MetadataExt;
@@ -23,12 +23,12 @@ use zeroize::Zeroize;
 
 use super::{Error, IdentityError, PROVIDER, PeerIdentity};
 
-/// Where the PEM files are.
+/// The paths of the PEM files.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Paths {
-    /// Certificates of the authorities that other sides' certificates must come from. Needed to verify anybody.
+    /// The trusted CAs. Required to verify the other side.
     pub ca: Option<PathBuf>,
-    /// What this side shows. Needed by servers, and by clients of servers that ask for it.
+    /// This process's certificate and key. Required for servers and for mutual TLS.
     pub pair: Option<Pair>,
 }
 
@@ -70,29 +70,29 @@ impl Paths {
 pub enum Reload {
     /// No file changed.
     Unchanged,
-    /// The new files are in use, for new connections; worth a line in the log.
+    /// New connections use the new files.
     Reloaded,
 }
 
-/// Loaded material. The configurations made from it follow its reloads.
+/// The loaded certificate, key and CAs. TLS configurations built from it follow its reloads.
 #[derive(Default)]
 pub struct Material {
     paths: Paths,
     current: ArcSwap<Loaded>,
-    /// Of the files that `current` came from; also keeps two reloads apart.
+    /// The stamps of the files that `current` was loaded from. The lock also serializes reloads.
     stamps: Mutex<Vec<Stamp>>,
     /// Why the last poll failed.
     failure: Mutex<Option<String>>,
 }
 
-/// Replaced as a whole.
+/// The part of [`Material`] that a reload swaps atomically.
 #[derive(Default)]
 struct Loaded {
     trust: Option<Arc<Trust>>,
     local: Option<Local>,
 }
 
-/// The authorities, in the forms in which rustls asks for them.
+/// The trusted CAs, and rustls's verifiers for them.
 pub(super) struct Trust {
     pub(super) roots: Arc<RootCertStore>,
     pub(super) clients: Arc<dyn ClientCertVerifier>,
@@ -107,7 +107,8 @@ struct Local {
     not_after_ms: i64,
 }
 
-/// Changes when a file is written or replaced, also through a symbolic link as Kubernetes does.
+/// A file's device, inode and size, then its mtime and ctime. Changes when the file is written or
+/// replaced, also by switching a symbolic link as Kubernetes does.
 type Stamp = ([u64; 3], [i64; 4]);
 
 impl Material {
@@ -128,10 +129,10 @@ impl Material {
         }))
     }
 
-    /// Looks whether a file changed, and takes over the new material for new connections. Blocks on the file system,
-    /// briefly.
-    /// If the new files cannot be used, the loaded ones stay in use and the next poll retries.
-    /// A certificate with another identity is refused: that needs a restart.
+    /// Reloads the files if one has changed. Blocks briefly on the file system.
+    ///
+    /// If the new files cannot be used, the loaded ones stay in use and the next poll retries. A
+    /// certificate with another identity is refused: that needs a restart.
     pub fn poll(&self) -> Result<Reload, Error> {
         let polled = self.reload_if_changed();
         *self.failure.lock() = polled.as_ref().err().map(|error| causes::text(error));
@@ -159,12 +160,12 @@ impl Material {
         Ok(Reload::Reloaded)
     }
 
-    /// Who this side is to its peers; `None` without a certificate, or with one that names no peer.
+    /// This process's identity, if it has a certificate that names a peer.
     pub fn identity(&self) -> Option<PeerIdentity> {
         self.current.load().local.as_ref()?.identity.clone()
     }
 
-    /// When this side's certificate expires, in milliseconds since 1970.
+    /// When this process's certificate expires, in milliseconds since 1970.
     pub fn not_after_ms(&self) -> Option<i64> {
         self.current.load().local.as_ref().map(|local| local.not_after_ms)
     }
@@ -244,7 +245,7 @@ impl Local {
         let signing = signing.map_err(|error| Error::Unusable(pair.key.clone(), error))?;
         let key = CertifiedKey::new(chain.clone(), signing);
         key.keys_match().map_err(|_| Error::KeyMismatch(pair.clone()))?;
-        // A wrong issuer is reported here, not by every peer. A certificate may be only a client's.
+        // Reports a wrong issuer before peers do. The certificate may be valid only for clients.
         if let Some(trust) = trust
             && let Err(error) = trust.verify_server_chain(leaf, intermediates, UnixTime::now())
             && trust.clients.verify_client_cert(leaf, intermediates, UnixTime::now()).is_err()

@@ -1,5 +1,4 @@
-//! Real handshakes over loopback sockets, with certificates of a real CA: who gets in, who does not, and what a reload
-//! changes.
+//! Tests of authentication and certificate reloads, with real handshakes over loopback.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -20,7 +19,7 @@ const NODE_2: &str = "pi://prod/region/us/node/2";
 const GATEWAY: &str = "pi://prod/gateway/gw-1";
 const TIMEOUT: Duration = Duration::from_secs(10);
 
-/// CAs and certificates in a directory of their own.
+/// A CA and its certificates in a temporary directory.
 struct Authority {
     dir: TempDir,
     ca: Ca,
@@ -52,7 +51,7 @@ impl Authority {
         Material::load(self.paths(stem, uri)).unwrap()
     }
 
-    /// What a user has.
+    /// A user's material: only the CA.
     fn user(&self) -> Arc<Material> {
         Material::load(Paths { ca: Some(self.ca.certificate_path().to_owned()), pair: None }).unwrap()
     }
@@ -74,7 +73,7 @@ fn gateways() -> Expected {
     Expected::gateway(&"prod".parse().unwrap())
 }
 
-/// What each side said at the end: the identity it saw, or its error.
+/// Each side's result of a handshake: the identity that it saw, or its error.
 #[derive(Debug)]
 struct Outcome {
     server: Result<Option<PeerIdentity>, String>,
@@ -108,7 +107,7 @@ async fn handshake(server: Arc<ServerConfig>, client: Arc<ClientConfig>) -> Outc
     handshake_as(server, client, peer_server_name()).await
 }
 
-/// A handshake and a byte each way: in TLS 1.3 a client learns with its first read that it was refused.
+/// Also exchanges a byte, because a TLS 1.3 client only sees a refusal at its first read.
 async fn handshake_as(
     server: Arc<ServerConfig>,
     client: Arc<ClientConfig>,
@@ -144,7 +143,7 @@ fn text(error: std::io::Error) -> String {
     error.to_string()
 }
 
-/// A server that asks for `clients`, and a client that expects `servers`.
+/// Connects a client that expects `servers` to a server that expects `clients`.
 async fn meet(
     server: &Arc<Material>,
     clients: Expected,
@@ -206,14 +205,14 @@ async fn certificates_of_another_authority_are_refused_by_both_sides() {
     let (one, two) = (authority.peer("one", NODE_1), authority.peer("two", NODE_2));
     let (false_one, false_two) = (impostor.peer("one", NODE_1), impostor.peer("two", NODE_2));
     meet(&false_one, nodes(), &two, node(1)).await.client_refuses("UnknownIssuer");
-    // A client that trusts the server and shows the certificate of the impostor.
+    // This client trusts the server, but presents a certificate from the impostor's CA.
     let mixed = client_with(&authority, &impostor.issue(NODE_2, days(1)));
     let server = server_config(&one, ClientAuth::Required(nodes())).unwrap();
     handshake(server, mixed).await.server_refuses("UnknownIssuer");
     meet(&one, nodes(), &false_two, node(1)).await.client_refuses("UnknownIssuer");
 }
 
-/// A client without our checks of its own certificate.
+/// A client that presents any certificate, even one that [`Material::load`] would refuse.
 fn client_with(trusts: &Authority, shows: &pki::Issued) -> Arc<ClientConfig> {
     use rustls::pki_types::pem::PemObject;
     use rustls::pki_types::{CertificateDer, PrivateKeyDer};
@@ -308,7 +307,7 @@ async fn tls_1_2_is_refused_on_both_sides() {
     assert!(outcome.server.is_err() && outcome.client.is_err(), "{outcome:?}");
 }
 
-/// Puts a new pair in the place of the old one, as an operator or a tool would.
+/// Replaces certificate and key by renaming, as certificate managers do.
 fn replace(paths: &Paths, issued: &pki::Issued) {
     let pair = paths.pair.as_ref().unwrap();
     let fresh = |path: &PathBuf, text: &str| {
@@ -393,7 +392,7 @@ fn a_reload_that_fails_changes_nothing_and_is_tried_again() {
     let one = Material::load(paths.clone()).unwrap();
     let end = one.not_after_ms();
     let certificate = &paths.pair.as_ref().unwrap().certificate;
-    // The new certificate is there, its key not yet.
+    // The certificate is replaced before its key.
     let issued = authority.issue(NODE_1, days(90));
     std::fs::write(certificate, &issued.certificate_pem).unwrap();
     assert!(matches!(one.poll(), Err(Error::KeyMismatch { .. })));
