@@ -3,7 +3,7 @@
 #[path = "../proto/foreign.rs"]
 mod foreign;
 
-/// Messages that carry a seed in the clear: `src/kms/wire.rs` implements `Debug` for each, without it.
+/// Messages that carry a plaintext seed. `src/kms/wire.rs` gives them a redacted `Debug`.
 const REDACTED: [&str; 2] = ["v2.EncryptRequest", "v2.DecryptResponse"];
 
 fn main() -> anyhow::Result<()> {

@@ -1,6 +1,4 @@
-//! The configuration of sealing: its fields, their defaults, and what must hold between them.
-//!
-//! Where values come from (file, environment, `--set`) is `pi-runtime`'s business.
+//! The `[seal]` section of a node's configuration: its defaults and its validation.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -13,8 +11,8 @@ use crate::kms::key_file::KeyFile;
 use crate::kms::plugin::Plugin;
 use crate::kms::{self, Kms};
 
-/// How this node seals payloads: the `[seal]` section of a node's configuration. The same provider, and for a key file
-/// the same keys, on every node of a region.
+/// How this node seals payloads: the `[seal]` section of a node's configuration. The same provider,
+/// and for a key file the same keys, on every node of a region.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Config {
@@ -35,10 +33,12 @@ pub struct Config {
     /// How often while it is not, in milliseconds.
     #[serde(default = "poll_failing_ms")]
     pub poll_failing_ms: u64,
-    /// Payloads are sealed for so long after the provider's last good status, in milliseconds; then writes fail.
+    /// Payloads are sealed for so long after the provider's last good status, in milliseconds; then
+    /// writes fail.
     #[serde(default = "write_window_ms")]
     pub write_window_ms: u64,
-    /// Payloads are opened for so long after the provider's last good status, in milliseconds; then accesses fail.
+    /// Payloads are opened for so long after the provider's last good status, in milliseconds; then
+    /// accesses fail.
     #[serde(default = "read_window_ms")]
     pub read_window_ms: u64,
 }
@@ -53,11 +53,11 @@ pub enum Provider {
     KmsV2,
 }
 
-/// A field that cannot be as it is, below the section's own key.
+/// An invalid setting in `[seal]`.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("key `seal.{key}`: {why}")]
 pub struct Invalid {
-    /// The field.
+    /// The key, without the `seal.` prefix.
     pub key: &'static str,
     /// What was found and what is expected.
     pub why: String,
@@ -66,21 +66,21 @@ pub struct Invalid {
 /// Why the configured provider cannot be used.
 #[derive(Debug, thiserror::Error)]
 pub enum OpenError {
-    /// The configuration contradicts itself.
+    /// The configuration is invalid.
     #[error(transparent)]
     Config(#[from] Invalid),
-    /// The provider refused.
+    /// The key file or the plugin's endpoint cannot be used.
     #[error(transparent)]
     Kms(#[from] kms::Error),
 }
 
 impl Config {
-    /// With a key file, everything else by default.
+    /// The default configuration for a key file.
     pub fn key_file(path: impl Into<PathBuf>) -> Self {
         Self { path: Some(path.into()), ..Self::of(Provider::KeyFile) }
     }
 
-    /// With a KMS v2 plugin, everything else by default.
+    /// The default configuration for a KMS v2 plugin.
     pub fn kms_v2(endpoint: impl Into<String>) -> Self {
         Self { endpoint: Some(endpoint.into()), ..Self::of(Provider::KmsV2) }
     }
@@ -98,12 +98,12 @@ impl Config {
         }
     }
 
-    /// Checks what can be checked without the provider.
+    /// Returns the first of [`Self::problems`] as an error.
     pub fn check(&self) -> Result<(), Invalid> {
         self.problems().into_iter().next().map_or(Ok(()), Err)
     }
 
-    /// Every field that cannot be as it is.
+    /// Lists all invalid settings, without contacting the provider.
     pub fn problems(&self) -> Vec<Invalid> {
         let mut problems = Vec::new();
         let mut wrong = |key, why: String| problems.push(Invalid { key, why });
@@ -128,7 +128,7 @@ impl Config {
         if timeout > TIMEOUT_MS_MAX {
             wrong("timeout_ms", format!("found {timeout}, expected at most {TIMEOUT_MS_MAX}"));
         }
-        // Else a healthy provider would run out of its window between two polls.
+        // Otherwise the write window of a healthy provider could expire between two polls.
         let (write, read) = (self.write_window_ms, self.read_window_ms);
         let least = poll.saturating_add(timeout);
         if write <= least {
@@ -151,8 +151,8 @@ impl Config {
         }
     }
 
-    /// Opens the provider: reads and checks the key file; a plugin is first connected when it is called. Needs a tokio
-    /// runtime, and blocks for as long as reading a small file takes.
+    /// Opens the provider. Reads a key file immediately, which blocks briefly. A plugin is
+    /// connected at its first call. Needs a tokio runtime.
     pub fn open(&self) -> Result<Arc<dyn Kms>, OpenError> {
         self.check()?;
         Ok(match (&self.path, &self.endpoint) {

@@ -1,24 +1,22 @@
-//! What a sealed payload belongs to, and the associated data that makes it open nowhere else.
-//!
-//! Which secret a payload belongs to is the caller's knowledge; that it cannot be moved to another is this file's.
+//! The AEAD associated data that binds a sealed payload to one version of one secret.
 
 use pi_types::planted::Bug;
 use pi_types::{ClusterName, Namespace, RegionName, SecretName, TenantId, Uid};
 
-/// Comes first in the associated data, so that nothing else that this project authenticates can pass for a payload.
+/// Domain separation: no other data that this project authenticates can pass for a payload.
 const DOMAIN: &[u8] = b"pi-secrets/payload/v1";
 
-/// The one place a payload belongs to: exactly these fields are authenticated with it (architecture, decision 10).
+/// The fields that are authenticated with a payload. It opens only with the same values.
 ///
-/// The uid is new with each re-creation and the generation with each update, so an old payload of the same secret
-/// does not open in the place of the present one.
+/// Re-creating a secret changes its uid, and an update changes its generation. An old payload
+/// therefore cannot be substituted for the current one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SealContext<'a> {
     /// The cluster.
     pub cluster: &'a ClusterName,
     /// The region.
     pub region: &'a RegionName,
-    /// The owner.
+    /// The tenant that owns the secret.
     pub tenant: &'a TenantId,
     /// The secret's namespace.
     pub namespace: &'a Namespace,
@@ -26,14 +24,13 @@ pub struct SealContext<'a> {
     pub name: &'a SecretName,
     /// The secret's uid.
     pub uid: Uid,
-    /// The generation whose payload it is.
+    /// The secret's generation.
     pub generation: u64,
 }
 
 impl SealContext<'_> {
-    /// The associated data: the domain tag and the fields in the order above, each behind its length.
-    ///
-    /// It is computed anew on both sides and never stored. It holds names, which are metadata, and nothing secret.
+    /// Encodes the domain tag and all fields. The result contains only metadata. It is never
+    /// stored: sealing and opening each compute it.
     pub fn associated_data(&self) -> Vec<u8> {
         let name = if Bug::SealsNameless.is_planted() { "" } else { self.name.as_str() };
         associated_data(&[
@@ -49,7 +46,7 @@ impl SealContext<'_> {
     }
 }
 
-/// Fields behind their lengths (4 bytes, big endian): no two lists of fields give the same bytes.
+/// Prefixes each field with its length (4 bytes, big endian), which makes the encoding injective.
 pub(crate) fn associated_data(fields: &[&[u8]]) -> Vec<u8> {
     let mut bytes = Vec::with_capacity(fields.iter().map(|field| 4 + field.len()).sum());
     for field in fields {
@@ -66,7 +63,7 @@ mod tests {
 
     use super::*;
 
-    /// The inverse. That one exists is what "injective" means.
+    /// Decodes the output of [`associated_data`].
     fn fields(mut bytes: &[u8]) -> Vec<Vec<u8>> {
         let mut fields = Vec::new();
         while let Some((length, rest)) = bytes.split_first_chunk::<4>() {

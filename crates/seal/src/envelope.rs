@@ -1,15 +1,15 @@
-//! The format of a sealed payload, and the cryptography: one key per write, as Kubernetes' KMS v2 derives it.
+//! The format and encryption of a sealed payload: one key per write, as in Kubernetes' KMS v2.
 //!
 //! ```text
 //! version 1 | seed id 16 | info 32 | nonce 12 | ciphertext, as long as the plaintext | tag 16
 //! ```
 //!
-//! key = HKDF-SHA256-Expand(seed, info); AES-256-GCM over the plaintext with that key, the nonce and the associated
-//! data of [`SealContext`]. Info and nonce are random. A key is used once, so no number of writes wears a seed out.
-//! Nothing of the head is in the associated data: another info or seed is another key, another nonce does not open,
-//! and the version is part of the associated data's domain tag.
+//! The key is HKDF-SHA256-Expand(seed, info). The cipher is AES-256-GCM, with the associated data
+//! of [`SealContext`]. Info and nonce are random. Each key is used once, so GCM's limit on messages
+//! per key does not apply to a seed.
 //!
-//! Which seed to use is the keyring's choice.
+//! The header need not be in the associated data. A changed seed id or info gives another key, a
+//! changed nonce fails authentication, and the domain tag contains the version.
 
 use aws_lc_rs::aead::{AES_256_GCM, Aad, LessSafeKey, NONCE_LEN, Nonce, Tag, UnboundKey};
 use pi_types::limits::SEAL_OVERHEAD_BYTES_MAX;
@@ -19,7 +19,7 @@ use crate::context::SealContext;
 use crate::random::{NoRandomness, Random};
 use crate::seed::{Seed, SeedId};
 
-/// The first byte of every sealed payload. No release has used another; the `plain-v0` of development began with `p`.
+/// The first byte of every sealed payload. Differs from the `p` of the unreleased `plain-v0`.
 pub const VERSION: u8 = 1;
 
 pub(crate) const INFO_BYTES: usize = 32;
@@ -33,38 +33,38 @@ type Plain = Zeroizing<Vec<u8>>;
 pub const OVERHEAD_BYTES: usize = 1 + SEED_ID_BYTES + INFO_BYTES + NONCE_LEN + TAG_BYTES;
 const _: () = assert!(OVERHEAD_BYTES < 128 && OVERHEAD_BYTES <= SEAL_OVERHEAD_BYTES_MAX);
 
-/// Why a payload was not sealed. Shows nothing of it.
+/// Why a payload could not be sealed. Never quotes the payload.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum SealError {
-    /// The keyring has no active seed: the node has not opened the region's yet.
+    /// The keyring has no active seed, because the node has not unwrapped the region's seed yet.
     #[error("this node has no seed to seal with: it has not opened the region's seed yet")]
     NoActiveSeed,
-    /// See [`NoRandomness`].
+    /// The random number generator failed.
     #[error("cannot seal: {0}")]
     NoRandomness(#[from] NoRandomness),
 }
 
-/// Why a sealed payload did not open. Shows nothing of it.
+/// Why a sealed payload could not be opened. Never quotes the payload.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum OpenError {
-    /// It was changed, cut short, or sealed for another context. Which of these, nobody can tell.
+    /// Authentication failed: the payload was changed, truncated, or sealed for another context.
     #[error("the stored payload does not belong to this secret, or was changed")]
     DoesNotOpen,
-    /// Sealed with a seed that the keyring does not hold.
+    /// The keyring lacks the payload's seed.
     #[error("the stored payload is sealed with seed {seed_id}, which this node has not opened")]
     UnknownSeed {
-        /// The seed it names.
+        /// The seed id in the payload's header.
         seed_id: SeedId,
     },
-    /// Not of this format: written by another version of this program, or not sealed at all.
+    /// The payload was written by another version of this program, or is not sealed.
     #[error("the stored payload has format {version}, which this version does not know; it knows {VERSION}")]
     UnknownVersion {
-        /// Its first byte.
+        /// The payload's first byte.
         version: u8,
     },
 }
 
-/// A sealed payload, taken apart; nothing in it is believed yet.
+/// The fields of a sealed payload, not yet authenticated.
 pub(crate) struct Parts<'a> {
     pub(crate) seed_id: SeedId,
     info: &'a [u8; INFO_BYTES],
@@ -94,7 +94,7 @@ impl<'a> Parts<'a> {
     }
 }
 
-/// Seals with a seed and its id, [`Seed::id`], which the caller has at hand.
+/// Seals a payload. `seed_id` must be [`Seed::id`]; passing it saves deriving it again.
 pub(crate) fn seal(
     (seed_id, seed): (SeedId, &Seed),
     random: &dyn Random,
@@ -105,7 +105,7 @@ pub(crate) fn seal(
     random.fill(&mut info)?;
     random.fill(&mut nonce)?;
 
-    // At its final size at once: growing would leave plaintext behind in freed memory.
+    // Preallocated, because growing would leave plaintext in freed memory.
     let mut sealed = Vec::with_capacity(OVERHEAD_BYTES + plaintext.len());
     sealed.push(VERSION);
     sealed.extend_from_slice(seed_id.as_bytes());
@@ -137,7 +137,7 @@ pub(crate) fn encrypt(key: &LessSafeKey, nonce: [u8; NONCE_LEN], data: &[u8], te
 
 /// Decrypts `text`, which ends with its tag.
 pub(crate) fn decrypt(key: &LessSafeKey, nonce: [u8; NONCE_LEN], data: &[u8], text: &[u8]) -> Option<Plain> {
-    // Wiped from the start: a failed decryption may leave part of the plaintext in it.
+    // Also wiped on failure, which may leave part of the plaintext in the buffer.
     let mut buffer = Zeroizing::new(text.to_vec());
     let bytes =
         key.open_in_place(Nonce::assume_unique_for_key(nonce), Aad::from(data), &mut buffer).ok()?.len();

@@ -1,8 +1,8 @@
-//! For how long a KMS may be silent: a pure tracker of its polls.
+//! Decides from a KMS's poll results whether payloads may still be sealed and opened.
 //!
-//! Opened seeds stay in memory, so a silent KMS stops nothing at once; but what it revoked must not be used for ever.
-//! Writes end first: data sealed under a key that is gone may never open again. Time is passed in; polling is the
-//! monitor's (`kms::monitor`).
+//! Unwrapped seeds stay in memory, so a node can work through a KMS outage. But a revoked key must
+//! not stay usable forever. Writes stop first, because data sealed under a lost key may never open
+//! again. This file does no IO and reads no clock; `kms::monitor` polls.
 
 use std::time::{Duration, Instant};
 
@@ -11,9 +11,9 @@ use crate::kms::{Error, Status};
 /// How often a KMS is polled, and for how long its last good status counts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Windows {
-    /// Between polls while it is well.
+    /// Poll interval while the KMS is healthy.
     pub poll: Duration,
-    /// Between polls while it is not.
+    /// Poll interval after a failed poll.
     pub poll_failing: Duration,
     /// Writes end this long after the last good status.
     pub write: Duration,
@@ -21,21 +21,21 @@ pub struct Windows {
     pub read: Duration,
 }
 
-/// What a KMS's last answers allow.
+/// What the recent polls of a KMS allow.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum State {
-    /// The last poll was good: everything goes on.
+    /// The last poll succeeded.
     Healthy,
-    /// The last poll was not good, but a good one is recent: everything goes on.
+    /// The last poll failed, but sealing and opening are still allowed.
     Failing,
-    /// No good poll within the write window: payloads are opened, none is sealed.
+    /// The write window has expired: payloads can be opened, but not sealed.
     ReadOnly,
-    /// No good poll within the read window, or none ever: payloads are neither sealed nor opened.
+    /// The read window has expired, or no poll has succeeded yet: sealing and opening both fail.
     Stopped,
 }
 
 impl State {
-    /// As metrics and status pages show it.
+    /// The name used in metrics and status output.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Healthy => "healthy",
@@ -46,30 +46,30 @@ impl State {
     }
 }
 
-/// Refused, because the KMS has not been well for longer than the window. Tells cause, limit and remedy.
+/// The KMS has been failing for longer than the window. The text gives cause, limit and remedy.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Unavailable {
-    /// Sealing.
+    /// Sealing is refused.
     #[error("payloads are not sealed at present: {0}")]
     Write(String),
-    /// Opening.
+    /// Opening is refused.
     #[error("payloads are not opened at present: {0}")]
     Read(String),
 }
 
-/// What a KMS's polls have shown.
+/// The latest poll results of a KMS.
 #[derive(Clone, Debug)]
 pub(crate) struct Health {
     pub(crate) windows: Windows,
     polled: Option<Instant>,
     good: Option<Instant>,
-    /// Why the last poll was not good.
+    /// Why the last poll failed.
     failure: Option<String>,
     key_id: Option<String>,
 }
 
 impl Health {
-    /// Of a KMS not polled yet: nothing is allowed.
+    /// Allows nothing until the first successful poll.
     pub fn new(windows: Windows) -> Self {
         Self { windows, polled: None, good: None, failure: None, key_id: None }
     }
@@ -99,7 +99,6 @@ impl Health {
         self.within(now, self.windows.read).map_err(Unavailable::Read)
     }
 
-    /// What is allowed now.
     pub fn state(&self, now: Instant) -> State {
         match (self.may_read(now), self.may_write(now), &self.failure) {
             (Err(_), _, _) => State::Stopped,
@@ -109,8 +108,8 @@ impl Health {
         }
     }
 
-    /// One line for readiness, with the reason and what ends when. Liveness must not look here: a restart mends no KMS,
-    /// and a node that restarts meanwhile cannot open its seeds.
+    /// One line for readiness reports, with the cause and the remaining time. Liveness must not
+    /// depend on the KMS: a node that restarts during an outage cannot unwrap its seeds.
     pub fn describe(&self, now: Instant) -> String {
         let (reason, silent) = (self.reason(), self.silent_for(now).unwrap_or_default());
         let writes = self.windows.write.saturating_sub(silent).as_secs();

@@ -1,6 +1,4 @@
-//! The opened seeds of a node: one seals, all open.
-//!
-//! Where seeds come from, and when they change, is the node's business; a keyring is a value that it replaces.
+//! A node's unwrapped seeds. The active seed seals new payloads, and all seeds can open payloads.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -12,11 +10,10 @@ use crate::envelope::{self, OpenError, Parts, SealError};
 use crate::random::{Random, SystemRandom};
 use crate::seed::{Seed, SeedId};
 
-/// Opened seeds by id, one of them active. Cloning is cheap and copies no seed, so that a node changes a copy and swaps
-/// it in while others seal and open with the old one.
+/// Unwrapped seeds by id. Cloning is cheap and copies no seed, so a node can modify a clone and
+/// swap it in while requests still use the old keyring.
 ///
-/// - The active seed is in the keyring.
-/// - A seed's id is computed from it, so none is filed under another's.
+/// The active seed is always in the keyring. Ids are derived from seeds, so they always match.
 #[derive(Clone)]
 pub struct Keyring {
     seeds: BTreeMap<SeedId, Arc<Seed>>,
@@ -25,17 +22,17 @@ pub struct Keyring {
 }
 
 impl Keyring {
-    /// Without seeds, with this randomness.
+    /// An empty keyring with the given source of randomness.
     pub fn new(random: Arc<dyn Random>) -> Self {
         Self { seeds: BTreeMap::new(), active: None, random }
     }
 
-    /// Without seeds, with the randomness of production.
+    /// An empty keyring that uses the operating system's randomness.
     pub fn system() -> Self {
         Self::new(Arc::new(SystemRandom))
     }
 
-    /// Adds a seed, for opening; sealing stays with the active one. The id is the seed's.
+    /// Adds a seed without activating it, and returns its id.
     pub fn insert(&mut self, seed: Seed) -> SeedId {
         let id = seed.id();
         self.seeds.entry(id).or_insert_with(|| Arc::new(seed));
@@ -52,45 +49,45 @@ impl Keyring {
         Ok(())
     }
 
-    /// Forgets a seed: what is sealed with it does not open any more. Forgetting the active one leaves none active.
+    /// Removes a seed, so that its payloads cannot be opened. If it was active, sealing stops.
     pub fn remove(&mut self, seed_id: SeedId) {
         self.seeds.remove(&seed_id);
         self.active.take_if(|active| *active == seed_id);
     }
 
-    /// Seals with none from now on; what was sealed still opens.
+    /// Stops sealing. Existing payloads can still be opened.
     pub fn deactivate(&mut self) {
         self.active = None;
     }
 
-    /// An opened seed, to be wrapped again.
+    /// Returns a seed, for rewrapping.
     pub fn get(&self, seed_id: SeedId) -> Option<Arc<Seed>> {
         self.seeds.get(&seed_id).cloned()
     }
 
-    /// The seed that seals.
+    /// The id of the seed that seals new payloads.
     pub fn active(&self) -> Option<SeedId> {
         self.active
     }
 
-    /// Whether payloads of this seed open.
+    /// Whether the keyring holds this seed.
     pub fn contains(&self, seed_id: SeedId) -> bool {
         self.seeds.contains_key(&seed_id)
     }
 
-    /// The seeds held, in the order of their ids.
+    /// The ids of all seeds, in ascending order.
     pub fn seed_ids(&self) -> impl Iterator<Item = SeedId> {
         self.seeds.keys().copied()
     }
 
-    /// Seals a payload for one context with the active seed; [`envelope::OVERHEAD_BYTES`] longer than the plaintext.
+    /// Seals a payload with the active seed. Adds [`envelope::OVERHEAD_BYTES`] to its length.
     pub fn seal(&self, context: &SealContext<'_>, plaintext: &[u8]) -> Result<Vec<u8>, SealError> {
         let active = self.active.and_then(|id| self.seeds.get(&id).map(|seed| (id, seed)));
         let (id, seed) = active.ok_or(SealError::NoActiveSeed)?;
         envelope::seal((id, seed), self.random.as_ref(), context, plaintext)
     }
 
-    /// Opens what [`Keyring::seal`] made for the same context, with whichever seed of this keyring it names.
+    /// Opens a payload that was sealed for the same context with any seed of this keyring.
     pub fn open(&self, context: &SealContext<'_>, sealed: &[u8]) -> Result<Zeroizing<Vec<u8>>, OpenError> {
         let parts = Parts::of(sealed)?;
         let seed_id = parts.seed_id;
@@ -98,7 +95,7 @@ impl Keyring {
     }
 }
 
-/// The seed that a sealed payload names: what a re-seal compares. The payload may still not open.
+/// Reads a sealed payload's seed id without authenticating it. Used to find payloads to reseal.
 pub fn seed_id_of(sealed: &[u8]) -> Result<SeedId, OpenError> {
     Parts::of(sealed).map(|parts| parts.seed_id)
 }

@@ -1,21 +1,21 @@
 //! Envelope encryption of payloads: sealed before they are proposed, opened after they are read.
 //!
-//! A region has a *seed*, wrapped by a KMS and stored in its replicated state. Each node unwraps it at the start and
-//! holds it in a [`Keyring`]; each write derives a key of its own from it. So log, state, snapshots, backups and peers
-//! see ciphertext only, and a KMS is never asked for a payload. `OVERVIEW.md` is the longer story.
+//! A region has a *seed*, which a key management service (KMS) wraps for storage in the replicated
+//! state. Each node unwraps it at startup, and each write derives its own key from it. Log, state,
+//! snapshots, backups and peers see only ciphertext, and no payload needs a KMS call. See
+//! `OVERVIEW.md` for details.
 //!
-//! - [`SealContext`]: what a payload belongs to; it opens nowhere else.
-//! - [`Keyring`]: seals and opens. [`envelope`] is the format.
-//! - [`kms`]: providers that wrap seeds, and the [`kms::monitor::Monitor`] that polls one.
-//! - [`health`]: for how long a silent KMS is put up with. Pure.
-//! - [`Config`]: the `[seal]` section.
+//! - [`SealContext`] binds a payload to its secret.
+//! - [`Keyring`] seals and opens payloads in the format of [`envelope`].
+//! - [`kms`] has the providers that wrap seeds, and the monitor that polls them.
+//! - [`health`] decides how long a KMS outage is tolerated.
+//! - [`Config`] is the `[seal]` section.
 //!
-//! Which seeds a region has and which is active, when payloads are sealed anew, and who may access one, is decided by
-//! the node and its state machine, not here.
+//! The node and its state machine choose the active seed, reseal payloads and authorize access.
 //!
-//! **Invariant:** only `pi-region` links this crate; no other binary can open a payload at rest.
-//! **Invariant:** seeds and keys have no `Debug`, `Display` or `Serialize`, and are wiped when dropped; no error shows
-//! one, nor any plaintext.
+//! - **Invariant:** only `pi-region` links this crate, so no other binary can open stored payloads.
+//! - **Invariant:** seeds and keys have no `Debug`, `Display` or `Serialize`, and are wiped when
+//!   dropped. No error contains a seed, a key or plaintext.
 
 pub mod config;
 mod context;

@@ -1,15 +1,14 @@
-//! Where randomness comes from: injected, so that a simulation draws its own.
+//! The source of randomness for seeds and nonces. A trait, so that simulations can replace it.
 
 use rand::TryRngCore as _;
 use rand::rngs::OsRng;
 
-/// A source of bytes that nobody can predict.
+/// A cryptographically secure random number generator.
 ///
-/// Two seals with the same bytes from here are the same key and nonce, so an implementation that repeats itself is for
-/// tests and simulation alone.
+/// Repeated output would reuse a key and nonce, so deterministic implementations are for tests
+/// only.
 pub trait Random: Send + Sync + 'static {
-    /// Fills `bytes`.
-    /// After an error, they must not be used.
+    /// Fills `bytes`. After an error, they must not be used.
     fn fill(&self, bytes: &mut [u8]) -> Result<(), NoRandomness>;
 }
 
@@ -18,9 +17,9 @@ pub trait Random: Send + Sync + 'static {
 #[error("the operating system gave no randomness")]
 pub struct NoRandomness;
 
-/// The operating system's generator, asked each time. The only one in production.
+/// Calls the operating system's generator every time. The only implementation used in production.
 ///
-/// A generator within the process would repeat itself in each copy of a machine that is resumed from one snapshot.
+/// An in-process generator would repeat its output in machines resumed from the same snapshot.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct SystemRandom;
 

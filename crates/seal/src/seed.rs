@@ -1,6 +1,5 @@
-//! Seeds: the secret that every payload's key is derived from, its id, and its wrapped form.
-//!
-//! How a seed is wrapped is a provider's business (`kms`); what is derived from it for a payload is `envelope`'s.
+//! A seed is the secret from which payload keys are derived. This file defines it, its id, and its
+//! wrapped form. `kms` does the wrapping, and `envelope` derives the keys.
 
 use std::collections::BTreeMap;
 
@@ -11,20 +10,21 @@ pub use pi_types::SeedId;
 
 use crate::random::{NoRandomness, Random};
 
-/// Bytes of a seed.
+/// The length of a seed.
 pub const SEED_BYTES: usize = 32;
 
-/// What an id is derived with. No payload's key is: their info has 32 bytes, this has not.
+/// The HKDF info for a seed's id. Its length differs from a payload's info, so they cannot collide.
 const ID_INFO: &[u8] = b"pi-secrets/seed-id/v1";
 const _: () = assert!(ID_INFO.len() != crate::envelope::INFO_BYTES);
 
-/// A region's seed in the clear: 32 random bytes. Whoever has it opens every payload sealed with it.
+/// An unwrapped seed: 32 random bytes that can decrypt every payload sealed with them.
 ///
-/// It is on the heap so that moving it leaves no copies, wiped when dropped, and has no `Debug`, `Clone` or `PartialEq`.
+/// Boxed so that moves leave no copies, and wiped when dropped. Deliberately has no `Debug`,
+/// `Clone` or `PartialEq`.
 pub struct Seed(Box<Zeroizing<[u8; SEED_BYTES]>>);
 
 impl Seed {
-    /// Draws a new seed.
+    /// Generates a random seed.
     pub fn generate(random: &dyn Random) -> Result<Self, NoRandomness> {
         let mut seed = Box::new(Zeroizing::new([0; SEED_BYTES]));
         random.fill(seed.as_mut_slice())?;
@@ -41,20 +41,21 @@ impl Seed {
         Some(Self(seed))
     }
 
-    /// The bytes. The name is a reminder: only a KMS provider, to wrap them, has a reason to call this.
+    /// The secret bytes. Only a KMS provider should need them, for wrapping.
     pub fn expose(&self) -> &[u8; SEED_BYTES] {
         &self.0
     }
 
-    /// The id, which is a function of the seed: a provider that answers with another seed is found out, and two seeds
-    /// cannot share an id.
+    /// Derives the seed's id. Different seeds have different ids, which exposes a provider that
+    /// returns the wrong seed.
     pub fn id(&self) -> SeedId {
         let mut id = [0; 16];
         self.expand(ID_INFO, &mut id);
         SeedId::from_bytes(id)
     }
 
-    /// HKDF-SHA256-Expand(seed, info). There is no extract step: a seed is uniformly random already.
+    /// HKDF-SHA256-Expand(seed, info). There is no extract step: a seed is uniformly random
+    /// already.
     pub(crate) fn expand(&self, info: &[u8], out: &mut [u8]) {
         struct Length(usize);
         impl hkdf::KeyType for Length {
@@ -69,21 +70,21 @@ impl Seed {
     }
 }
 
-/// A seed as the replicated state stores it: wrapped by a KMS, so in logs, snapshots and backups it opens nothing.
-/// Its fields are within the size limits of KMS v2.
+/// A seed as the replicated state stores it: encrypted by a KMS, so it is safe in logs, snapshots
+/// and backups. Its fields are within the size limits of KMS v2.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct WrappedSeed {
-    /// Of the seed within; checked when it is unwrapped.
+    /// The seed's id, verified after unwrapping.
     pub seed_id: SeedId,
-    /// The provider that wrapped it, [`crate::kms::Kms::name`]. No other can unwrap it.
+    /// The [`crate::kms::Kms::name`] of the only provider that can unwrap the seed.
     pub provider: String,
-    /// The provider's key that wrapped it. Another than the provider's present one means: wrap again.
+    /// The wrapping key. If it is not the provider's current key, the seed needs rewrapping.
     pub key_id: String,
     /// The wrapped seed.
     pub ciphertext: Vec<u8>,
-    /// What the provider wants back with the ciphertext; in the clear.
+    /// Unencrypted metadata that the provider needs for unwrapping.
     pub annotations: BTreeMap<String, Vec<u8>>,
-    /// When the seed was drawn, in milliseconds since 1970; for operators.
+    /// When the seed was generated, in milliseconds since 1970; for operators.
     pub created_ms: i64,
 }
 
@@ -99,7 +100,8 @@ mod tests {
         assert_ne!(one.id().as_bytes()[..], one.expose()[..16]);
     }
 
-    /// RFC 5869 has no vector for Expand alone with 32 bytes of info; its test case 1 gives PRK, info and OKM.
+    /// RFC 5869 has no vector for Expand alone with 32 bytes of info; its test case 1 gives PRK,
+    /// info and OKM.
     #[test]
     fn derivation_is_hkdf_sha256_expand_of_rfc_5869() {
         let prk = hex("077709362c2e32df0ddc3f0dc47bba6390b6c73bb50f9c3122ec844ad7c2b3e5");

@@ -1,4 +1,4 @@
-//! The `[seal]` section: what it takes, what it refuses, and that the example in the documentation is one.
+//! Tests of parsing and validating the `[seal]` section.
 
 use pi_seal::Config;
 use pi_seal::config::{OpenError, Provider};

@@ -1,4 +1,4 @@
-//! The key file: who may read it, what may be in it, how its keys rotate.
+//! Tests of the key file: permissions, format and key rotation.
 
 #[path = "common/mod.rs"]
 #[expect(dead_code, reason = "other tests use the rest")]
@@ -99,7 +99,7 @@ fn a_file_of_another_user_is_refused_with_the_command() {
     let directory = directory();
     let path = file_of(&directory, &[1]);
     if std::os::unix::fs::chown(&path, Some(12_345), None).is_err() {
-        // Only root can give a file away.
+        // Only root can change a file's owner.
         return;
     }
     let error = error(&path);
@@ -124,7 +124,7 @@ fn only_a_regular_file_is_read_and_nothing_blocks() {
         "{absent}"
     );
 
-    // Kubernetes and secret stores mount files through links; what counts is the file at the end.
+    // Kubernetes and secret stores mount files through symlinks, so only the target is checked.
     let link = directory.path().join("link");
     std::os::unix::fs::symlink(file_of(&directory, &[1]), &link).unwrap();
     assert!(KeyFile::open(&link).is_ok());
@@ -258,7 +258,7 @@ async fn wrapped_seeds_have_the_format_of_the_golden_file() {
         created_ms: 0,
     };
     assert_eq!(unwrap_seed(&file, &wrapped).await.unwrap().expose(), seed.expose());
-    // Its nonce is drawn anew each time, so writing is compared by shape.
+    // The nonce is random, so only length and version can be compared.
     let again = wrap_seed(&file, &seed, 0).await.unwrap();
     assert_eq!(again.ciphertext.len(), wrapped.ciphertext.len());
     assert_eq!(again.ciphertext[0], wrapped.ciphertext[0]);

@@ -1,4 +1,4 @@
-//! Sealing and opening: what opens, and everything that does not.
+//! Tests of sealing and opening payloads: round trips, tampering, rotation and the stored format.
 
 #[path = "common/mod.rs"]
 mod common;
@@ -61,7 +61,7 @@ fn a_payload_moved_along_any_part_of_its_context_does_not_open() {
         assert_ne!(elsewhere.context(), home.context(), "{what}");
         let opened = keyring.open(&elsewhere.context(), &sealed);
         assert_eq!(opened.err(), Some(OpenError::DoesNotOpen), "moved along {what}");
-        // And back: it is bound to where it was sealed, not to where it was first.
+        // The reverse direction fails too.
         let sealed = keyring.seal(&elsewhere.context(), PLAINTEXT).unwrap();
         assert_eq!(
             keyring.open(&home.context(), &sealed).err(),
@@ -91,7 +91,7 @@ fn no_bit_can_be_flipped() {
         let mut changed = sealed.clone();
         changed[bit / 8] ^= 1 << (bit % 8);
         let error = keyring.open(&owned.context(), &changed).expect_err("a flipped bit is found");
-        // What names the format and the seed is told apart, since an operator can act on it; nothing else is.
+        // Only version and seed id have their own errors, because an operator can act on those.
         match bit / 8 {
             0 => assert_eq!(error, OpenError::UnknownVersion { version: changed[0] }),
             1..=16 => assert_eq!(error, OpenError::UnknownSeed { seed_id: seed_id_of(&changed).unwrap() }),
@@ -208,7 +208,7 @@ fn without_randomness_nothing_is_sealed() {
 
 #[test]
 fn a_payload_that_was_never_sealed_is_told_apart() {
-    // What development stored before payloads were sealed.
+    // The unencrypted format of unreleased versions.
     let opened = keyring(1).open(&Owned::new().context(), b"pi:plain-v0................{}");
     assert_eq!(opened.err(), Some(OpenError::UnknownVersion { version: b'p' }));
 }
@@ -255,7 +255,8 @@ proptest! {
         let _ = seed_id_of(&bytes);
     }
 
-    /// Past the checks of version and seed, where arbitrary bytes hardly ever come.
+    /// Arbitrary bytes almost never pass the checks of version and seed id, so this adds valid
+    /// ones.
     #[test]
     fn arbitrary_bytes_behind_a_good_head_neither_open_nor_panic(
         bytes in prop::collection::vec(any::<u8>(), 0..300)

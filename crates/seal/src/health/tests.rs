@@ -1,4 +1,4 @@
-//! For how long a silent KMS is put up with: tables over time.
+//! Tests of poll intervals, and of the write and read windows during a KMS outage.
 
 use super::*;
 

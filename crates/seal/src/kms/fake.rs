@@ -1,6 +1,6 @@
-//! A KMS v2 plugin for tests: a real gRPC server on a real unix socket, which misbehaves on request.
+//! A KMS v2 plugin for tests: a real gRPC server on a Unix socket, which misbehaves on request.
 //!
-//! It "encrypts" by XOR with a hash of the key's id: enough to need the right key, and no protection whatever.
+//! It "encrypts" by XOR with a hash of the key id. That requires the right key, but is not secure.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -24,43 +24,43 @@ use super::wire::{
 /// What the plugin answers. Change it while the plugin runs with [`FakePlugin::behave`].
 #[derive(Clone, Debug)]
 pub struct Behaviour {
-    /// Ids of the keys it holds; the first wraps.
+    /// The plugin's key ids. Encrypt uses the first.
     pub keys: Vec<String>,
-    /// Of a status: this key id, whichever key wraps.
+    /// Overrides the key id that Status returns.
     pub status_key: Option<String>,
     /// When Encrypt was called.
     pub encrypted_at: Vec<Instant>,
-    /// Of a status: its version.
+    /// The version that Status returns.
     pub version: String,
-    /// Of a status: its health.
+    /// The health that Status returns.
     pub healthz: String,
-    /// Waited before each answer.
+    /// Delay before each response.
     pub delay: Duration,
     /// Every call fails with this code and message.
     pub refuse: Option<(Code, String)>,
-    /// Of Encrypt: this ciphertext, whatever the plaintext is.
+    /// Overrides the ciphertext that Encrypt returns.
     pub ciphertext: Option<Vec<u8>>,
-    /// Of Encrypt: its annotations.
+    /// The annotations that Encrypt returns and Decrypt requires.
     pub annotations: BTreeMap<String, Vec<u8>>,
-    /// Of Encrypt: the ciphertext is the plaintext.
+    /// Whether Encrypt leaks the plaintext.
     pub leak: Leak,
-    /// Of Decrypt: this plaintext, whatever the ciphertext is.
+    /// Overrides the plaintext that Decrypt returns.
     pub plaintext: Option<Vec<u8>>,
 }
 
-/// Whether the plugin encrypts at all.
+/// How Encrypt leaks the plaintext.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Leak {
-    /// It does.
+    /// No leak.
     #[default]
     None,
-    /// It answers with what it was given.
+    /// Encrypt returns the plaintext as the ciphertext.
     Ciphertext,
-    /// It refuses, and quotes what it was given in the message.
+    /// Encrypt fails with a message that quotes the plaintext.
     Message,
 }
 
-/// Well, with one key `key-1`.
+/// A healthy plugin with the single key `key-1`.
 impl Default for Behaviour {
     fn default() -> Self {
         Self {
@@ -88,10 +88,7 @@ pub struct FakePlugin {
 }
 
 impl FakePlugin {
-    /// Listens on `path`, in place of whatever is there.
-    ///
-    /// # Panics
-    /// When the socket cannot be made: a test cannot go on then.
+    /// Listens on `path`, replacing any existing file. Panics if the socket cannot be bound.
     pub fn start(path: &Path) -> Self {
         _ = std::fs::remove_file(path);
         let listener = UnixListener::bind(path).expect("the test's directory takes a socket");
@@ -106,17 +103,17 @@ impl FakePlugin {
         Self { path: path.to_owned(), behaviour, stop: Some(stop), server }
     }
 
-    /// As a configuration names it.
+    /// The value for `seal.endpoint`.
     pub fn endpoint(&self) -> String {
         format!("unix://{}", self.path.display())
     }
 
-    /// Changes what it answers from now on.
+    /// Changes the plugin's behaviour for later calls.
     pub fn behave(&self, change: impl FnOnce(&mut Behaviour)) {
         change(&mut self.behaviour.lock());
     }
 
-    /// Ends it, its connections and its socket.
+    /// Stops the server and removes its socket.
     pub async fn stop(mut self) {
         drop(self.stop.take());
         _ = (&mut self.server).await;

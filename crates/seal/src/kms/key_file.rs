@@ -1,4 +1,4 @@
-//! The provider without a KMS: keys in a file that only this program's user can read.
+//! The `key-file` provider: wraps seeds with keys from a file that only the node's user can read.
 //!
 //! ```text
 //! # comments and empty lines
@@ -7,12 +7,12 @@
 //! <32 random bytes in base64>        every key unwraps
 //! ```
 //!
-//! A key's id is the start of its SHA-256. All nodes of a region need the same keys. To rotate: add the new key at the
-//! end of every node's file, so that all can unwrap with it; move it to the front of every file; let the region wrap its
-//! seeds again; take the old key out.
+//! All nodes of a region need the same keys. To rotate, append the new key on every node, so that
+//! all can unwrap with it. Then move it to the front on every node, wait until the region has
+//! rewrapped its seeds, and remove the old key.
 //!
-//! The file protects stolen disks, snapshots and backups of the data directory as far as it is kept apart from them; it
-//! does not protect from whoever can read it, and losing it loses every payload.
+//! The file protects stolen disks, snapshots and backups only if it is stored apart from them. An
+//! attacker who can read it can decrypt them. Losing the file loses every payload.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -35,22 +35,22 @@ use crate::seed::{SEED_BYTES, Seed, SeedId, WrappedSeed};
 /// [`Kms::name`] of this provider.
 pub const NAME: &str = "key-file";
 
-/// The first line that is no comment.
+/// The first line that is not a comment.
 const HEADER: &str = "pi-secrets-keys-v1";
-/// What a wrapped seed's ciphertext begins with: AES-256-GCM with a random nonce. A key wraps a seed when one is made
-/// or a key rotates, so 2^32 random nonces are out of reach.
+/// The first byte of a wrapped seed. Version 1 is AES-256-GCM with a random nonce. Seeds are
+/// wrapped only at creation and rotation, so a key stays far below GCM's limit of 2^32 nonces.
 const WRAP_VERSION: u8 = 1;
-/// Separates what a file's key authenticates from everything else.
+/// Domain separation for the associated data of wrapped seeds.
 const DOMAIN: &[u8] = b"pi-secrets/wrapped-seed/v1";
-/// Keys a file may hold: rotations overlap by two; more are forgotten ones.
+/// Maximum number of keys in a file. A rotation needs only two.
 pub const KEYS_MAX: usize = 16;
-/// Bytes a file may have: the keys, and room for comments.
+/// Maximum size of a key file, including comments.
 pub const FILE_BYTES_MAX: usize = 16 * 1_024;
 
-/// Why a key file cannot be used. Never shows what is in it.
+/// Why a key file cannot be used. Never quotes its content.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// It cannot be read or created, or other users have access to it.
+    /// The file cannot be read or created, or other users have access to it.
     #[error("{}", describe(.0))]
     File(files::Error),
     /// This line, counted from 1, is invalid.
@@ -75,7 +75,7 @@ fn describe(error: &files::Error) -> String {
     }
 }
 
-/// Makes a key file with one new key, readable by its owner only. Returns the key's id.
+/// Creates a key file with one new key and mode 0600. Returns the key's id.
 pub fn create_key_file(path: &Path) -> Result<String, super::Error> {
     let mut key = Zeroizing::new([0; KEY_BYTES]);
     SystemRandom.fill(key.as_mut_slice())?;
@@ -99,8 +99,8 @@ fn key_id(key: &[u8; KEY_BYTES]) -> String {
     digest.as_ref().iter().take(8).map(|byte| format!("{byte:02x}")).collect()
 }
 
-/// Keys from a file. The file is read when it is opened and again at every [`Kms::status`], so a rotated key is taken
-/// up without a restart, and a file that a restart would not find is noticed before.
+/// The `key-file` provider. Every [`Kms::status`] rereads the file, so a rotation needs no restart,
+/// and a missing file is noticed before a restart would fail on it.
 pub struct KeyFile {
     path: PathBuf,
     /// In the file's order; never empty.
@@ -123,7 +123,7 @@ impl KeyFile {
         self.keys.read().iter().find(|key| key.id == key_id).cloned()
     }
 
-    /// Reads the file again, off the runtime's threads. What was loaded stays when that fails.
+    /// Rereads the file on a blocking thread. After an error, the loaded keys stay in use.
     async fn reload(&self) -> Result<(), super::Error> {
         let (path, endpoint) = (self.path.clone(), self.path.display().to_string());
         let Ok(keys) = tokio::task::spawn_blocking(move || read(&path)).await else {
@@ -159,7 +159,7 @@ impl Kms for KeyFile {
     async fn unwrap(&self, wrapped: &WrappedSeed) -> Result<Seed, super::Error> {
         let (seed_id, key_id) = (wrapped.seed_id, wrapped.key_id.clone());
         if self.find(&key_id).is_none() {
-            // Another node may have rotated to a key that was put here since the last poll.
+            // Another node may already use a key that was added to the file since our last poll.
             self.reload().await?;
         }
         match self.find(&key_id) {

@@ -19,54 +19,53 @@ use std::path::PathBuf;
 use crate::random::{NoRandomness, Random};
 use crate::seed::{Seed, SeedId, WrappedSeed};
 
-/// A provider that answered as it should, and is well. An unwell one is an [`Error`].
+/// The status of a healthy provider. An unhealthy provider returns an [`Error`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Status {
-    /// The key that wraps now. A change means that the key was rotated: seeds are then to be wrapped again.
+    /// The current wrapping key. When it changes, the seeds must be rewrapped.
     pub key_id: String,
     /// The protocol's version, for operators.
     pub version: String,
 }
 
-/// What a provider makes of a seed. See [`WrappedSeed`], which the fields become part of.
+/// The result of [`Kms::wrap`]. Stored as part of a [`WrappedSeed`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Wrapped {
-    /// The key that wrapped.
+    /// The key that wrapped the seed.
     pub key_id: String,
     /// The wrapped seed.
     pub ciphertext: Vec<u8>,
-    /// What the provider wants back with the ciphertext.
+    /// Metadata that the provider needs for unwrapping.
     pub annotations: BTreeMap<String, Vec<u8>>,
 }
 
-/// Wraps and unwraps seeds. An implementation bounds its own time.
+/// Wraps and unwraps seeds. Implementations enforce their own timeouts.
 #[tonic::async_trait]
 pub trait Kms: Send + Sync + 'static {
-    /// Names the kind of provider, in configuration and in what it wrapped: "key-file".
+    /// The provider's name in the configuration and in wrapped seeds, such as "key-file".
     fn name(&self) -> &'static str;
 
-    /// Whether it can serve, and with which key.
+    /// Checks the provider's health and returns its current key.
     async fn status(&self) -> Result<Status, Error>;
 
-    /// Wraps a seed with the present key.
+    /// Wraps a seed with the current key.
     async fn wrap(&self, seed: &Seed) -> Result<Wrapped, Error>;
 
-    /// Unwraps what this kind of provider wrapped, with whichever key. Call [`unwrap_seed`] instead, which checks the
-    /// answer.
+    /// Unwraps a seed with the key that it names. Use [`unwrap_seed`], which checks the result.
     async fn unwrap(&self, wrapped: &WrappedSeed) -> Result<Seed, Error>;
 }
 
-/// Why a provider did not serve.
+/// Why a call to a provider failed.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// It could not be reached, or gave no answer in time. Worth trying again.
+    /// The provider is unreachable, timed out, or returned an error. Worth retrying.
     #[error("KMS `{provider}` at {endpoint} does not answer: {why}")]
     Unavailable {
-        /// [`Kms::name`].
+        /// The provider's [`Kms::name`].
         provider: &'static str,
         /// The socket or file.
         endpoint: String,
-        /// What happened.
+        /// The cause.
         why: String,
     },
     /// The plugin at this endpoint reports that it cannot serve. Worth retrying.
@@ -96,22 +95,20 @@ pub enum Error {
     /// The configured endpoint is invalid.
     #[error("seal.endpoint {0:?} {1}; expected unix:///absolute/path/of/the/socket")]
     Endpoint(String, &'static str),
-    /// See [`NoRandomness`].
+    /// The random number generator failed.
     #[error(transparent)]
     NoRandomness(#[from] NoRandomness),
 }
 
-/// Draws a seed and wraps it: what a region does at its birth and when it rotates its seed.
-///
-/// The seed is unwrapped once as a test: payloads under a seed that does not unwrap would be lost.
+/// Generates and wraps a seed, for a new region or a seed rotation.
 pub async fn new_seed(kms: &dyn Kms, random: &dyn Random, now_ms: i64) -> Result<(Seed, WrappedSeed), Error> {
     let seed = Seed::generate(random)?;
     let wrapped = wrap_seed(kms, &seed, now_ms).await?;
     Ok((seed, wrapped))
 }
 
-/// Wraps a seed with the provider's present key, and makes sure that it unwraps: for a new seed, and again for an old
-/// one when the provider rotated its key.
+/// Wraps a seed with the provider's current key, and unwraps it once as a test: payloads under a
+/// seed that does not unwrap would be lost.
 pub async fn wrap_seed(kms: &dyn Kms, seed: &Seed, created_ms: i64) -> Result<WrappedSeed, Error> {
     let Wrapped { key_id, ciphertext, annotations } = kms.wrap(seed).await?;
     let provider = kms.name().to_owned();
@@ -120,8 +117,7 @@ pub async fn wrap_seed(kms: &dyn Kms, seed: &Seed, created_ms: i64) -> Result<Wr
     Ok(wrapped)
 }
 
-/// Unwraps a seed and checks that it is the one.
-/// Payloads sealed with a wrong seed would open on no other node.
+/// Unwraps a seed and verifies its id. No other node could open payloads sealed with a wrong seed.
 pub async fn unwrap_seed(kms: &dyn Kms, wrapped: &WrappedSeed) -> Result<Seed, Error> {
     if wrapped.provider != kms.name() {
         return Err(Error::WrongProvider(wrapped.seed_id, wrapped.provider.clone(), kms.name()));

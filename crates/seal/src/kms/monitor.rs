@@ -1,7 +1,6 @@
-//! Polls a provider and keeps its health, which decides whether payloads may be sealed and opened.
+//! Polls a provider and tracks its health, which decides whether payloads may be sealed and opened.
 //!
-//! What follows from a rotated key (wrapping the seeds again) is the node's business; it is told through
-//! [`Monitor::key_ids`].
+//! The node watches [`Monitor::key_ids`] to rewrap its seeds after a key rotation.
 
 use std::sync::Arc;
 use std::time::Instant;
@@ -12,7 +11,7 @@ use tokio::sync::watch;
 use super::{Error, Kms, Status};
 use crate::health::{Health, State, Unavailable, Windows};
 
-/// A provider and what its polls have shown. Shared by reference; time is tokio's, so a paused clock governs it.
+/// A provider and its health. Uses tokio's clock, so tests can pause time.
 pub struct Monitor {
     kms: Arc<dyn Kms>,
     health: Mutex<Health>,
@@ -20,7 +19,7 @@ pub struct Monitor {
 }
 
 impl Monitor {
-    /// For this provider, not polled yet.
+    /// Creates a monitor that has not polled yet.
     pub fn new(kms: Arc<dyn Kms>, windows: Windows) -> Self {
         Self { kms, health: Mutex::new(Health::new(windows)), key_ids: watch::Sender::new(None) }
     }
@@ -35,7 +34,7 @@ impl Monitor {
         self.health.lock().windows
     }
 
-    /// Polls once, now. A node does so before it opens its seeds at the start.
+    /// Polls once. A node calls this at startup, before it unwraps its seeds.
     pub async fn poll(&self) -> Result<Status, Error> {
         let status = self.kms.status().await;
         let changed = self.health.lock().record(now(), &status);
@@ -45,9 +44,8 @@ impl Monitor {
         status
     }
 
-    /// Polls whenever it is time. Never returns; drop it to end it.
-    ///
-    /// `report` is called after a poll that changed the state, with the state and a line for the log.
+    /// Polls at the configured intervals until the future is dropped. Calls `report` with the state
+    /// and a log line whenever the state changes.
     pub async fn run(&self, mut report: impl FnMut(State, &str)) {
         let mut reported = None;
         loop {

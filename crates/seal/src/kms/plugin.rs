@@ -1,7 +1,7 @@
-//! The provider for a KMS: a Kubernetes KMS v2 plugin on a unix socket of this machine.
+//! The `kms-v2` provider: a client for a Kubernetes KMS v2 plugin on a local Unix socket.
 //!
-//! Any plugin written for the Kubernetes API server serves. Its answers are untrusted until checked: sizes as the API
-//! server checks them, and in [`super::unwrap_seed`] that a seed is the one that was wrapped.
+//! Any plugin for the Kubernetes API server works. Its responses are untrusted: this file validates
+//! them as the API server does, and [`super::unwrap_seed`] verifies each unwrapped seed.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -22,14 +22,14 @@ const NAME: &str = "kms-v2";
 const CIPHERTEXT_BYTES_MAX: usize = 1_024;
 const KEY_ID_BYTES_MAX: usize = 1_024;
 const ANNOTATIONS_BYTES_MAX: usize = 32 * 1_024;
-/// The largest answer read: annotations, ciphertext and key id at their limits fit twice.
+/// Maximum gRPC message size: twice what the largest valid fields need.
 const MESSAGE_BYTES_MAX: usize = 2 * (ANNOTATIONS_BYTES_MAX + CIPHERTEXT_BYTES_MAX + KEY_ID_BYTES_MAX);
-/// Versions of the protocol that are the same to us.
+/// Accepted protocol versions, which are equivalent.
 const VERSIONS: [&str; 2] = ["v2", "v2beta1"];
-/// So much of a plugin's own words is passed on, in characters.
+/// Maximum number of characters of a plugin's text that an error quotes.
 const EXCERPT_CHARS_MAX: usize = 200;
 
-/// A plugin's socket. Connected when first needed, and again after it broke.
+/// A client for a plugin. Connects lazily, and reconnects after a failure.
 pub struct Plugin {
     endpoint: String,
     client: KeyManagementServiceClient<Channel>,
@@ -37,10 +37,10 @@ pub struct Plugin {
 }
 
 impl Plugin {
-    /// For an endpoint `unix:///absolute/path`. Nothing is connected yet, but a tokio runtime must be present.
+    /// Creates a client for `unix:///absolute/path` without connecting. Needs a tokio runtime.
     ///
-    /// Abstract sockets (`unix:///@name`) are refused: they have no permissions, so that any program on the machine
-    /// could be the plugin.
+    /// Refuses abstract sockets (`unix:///@name`): they have no permissions, so any local program
+    /// could impersonate the plugin.
     pub fn new(endpoint: &str, timeout: Duration) -> Result<Self, Error> {
         let wrong = |why| Error::Endpoint(endpoint.to_owned(), why);
         check_endpoint(endpoint).map_err(wrong)?;
@@ -54,14 +54,14 @@ impl Plugin {
         Ok(Self { endpoint: endpoint.to_owned(), client, timeout })
     }
 
-    /// The timeout goes along, so that the plugin too can give up.
+    /// Sends the timeout with the request, so that the plugin can give up too.
     fn request<T>(&self, message: T) -> Request<T> {
         let mut request = Request::new(message);
         request.set_timeout(self.timeout);
         request
     }
 
-    /// One call under the timeout, which covers connecting too.
+    /// Runs a call with the timeout, which includes connecting.
     async fn call<T>(
         &self,
         text: ErrorText,
@@ -145,7 +145,7 @@ fn check_size(field: &str, bytes: usize, bytes_max: usize) -> Result<(), String>
 fn check_wrapped(wrapped: &Wrapped, seed: &Seed) -> Result<(), String> {
     check_size("key_id", wrapped.key_id.len(), KEY_ID_BYTES_MAX)?;
     check_size("ciphertext", wrapped.ciphertext.len(), CIPHERTEXT_BYTES_MAX)?;
-    // Not in the API server's checks: a plugin that does not encrypt would put the seed into log, snapshots and backups.
+    // Stricter than the API server: an unencrypted seed would reach log, snapshots and backups.
     let parts = [wrapped.ciphertext.as_slice(), wrapped.key_id.as_bytes()];
     let mut clear = parts.into_iter().chain(wrapped.annotations.values().map(Vec::as_slice));
     if clear.any(|bytes| bytes.windows(seed.expose().len()).any(|window| window == seed.expose())) {
@@ -164,7 +164,7 @@ fn check_annotations(annotations: &BTreeMap<String, Vec<u8>>) -> Result<(), Stri
     invalid.map_or(Ok(()), |key| Err(format!("annotation {:?} is not {expected}", excerpt(key))))
 }
 
-/// A fully qualified domain name as Kubernetes checks it: at least two DNS labels; a dot may end it.
+/// Kubernetes' check for a fully qualified domain name: at least two labels, optional final dot.
 fn is_domain_name(name: &str) -> bool {
     let name = name.strip_suffix('.').unwrap_or(name);
     let label = |label: &str| {
@@ -176,7 +176,7 @@ fn is_domain_name(name: &str) -> bool {
     name.len() <= 253 && name.contains('.') && name.split('.').all(label)
 }
 
-/// Whether a plugin's own words may be passed on. One that was handed a seed could quote it.
+/// Whether an error may quote the plugin's message. After Encrypt, that could contain the seed.
 #[derive(Clone, Copy)]
 enum ErrorText {
     Quoted,
@@ -195,12 +195,12 @@ fn refusal(text: ErrorText, status: &tonic::Status) -> String {
     }
 }
 
-/// A plugin's own words, on one line and of bounded length.
+/// Truncates a plugin's text and replaces its control characters.
 fn excerpt(text: &str) -> String {
     text.chars().take(EXCERPT_CHARS_MAX).map(|c| if c.is_control() { ' ' } else { c }).collect()
 }
 
-/// Names one call in the plugin's log.
+/// An id for one call, for the plugin's log.
 fn call_id() -> String {
     uuid::Uuid::new_v4().to_string()
 }

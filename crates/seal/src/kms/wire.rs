@@ -1,4 +1,4 @@
-//! The generated messages and client of KMS v2, and `Debug` without seeds for those that carry one.
+//! The generated KMS v2 code, and redacted `Debug` for the messages that carry a seed.
 
 use std::fmt;
 

@@ -1,4 +1,4 @@
-//! What several tests need: a context that owns its names, randomness that repeats itself, golden files.
+//! Test helpers: an owned context, deterministic randomness, and a parser for golden files.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU8, Ordering};
@@ -44,7 +44,7 @@ impl Owned {
     }
 }
 
-/// Gives 0x40, 0x41, … from the first byte asked for.
+/// A fake generator that returns the bytes 0x40, 0x41, and so on.
 pub struct Counting(AtomicU8);
 
 impl Counting {

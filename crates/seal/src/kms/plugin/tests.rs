@@ -1,4 +1,4 @@
-//! The provider against a fake plugin over a real socket: well, unwell, slow, gone, and against the protocol.
+//! Tests the `kms-v2` provider against a fake plugin that is healthy, failing, slow or invalid.
 
 use std::path::PathBuf;
 
