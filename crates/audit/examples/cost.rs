@@ -1,6 +1,7 @@
-//! What a record costs: µs for formatting, for chaining, and records a second at 64 callers who wait for the disk.
+//! Benchmarks the audit trail: formatting, chaining, and synced writes with 1 and 64 callers.
 //!
-//! `cargo run --release -p pi-audit --example cost [DIR]`; the disk measured is DIR's.
+//! `cargo run --release -p pi-audit --example cost [DIR]` measures the disk that holds DIR, and
+//! deletes DIR afterwards.
 
 use std::hint::black_box;
 use std::path::PathBuf;

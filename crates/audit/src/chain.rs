@@ -1,18 +1,18 @@
-//! The chain: how a record becomes a line that names its place and the line before it.
+//! The hash chain that links the lines of an audit trail.
 //!
-//! A line is the record's JSON object with `seq` put in front and `prev` and `hash` behind:
+//! A line is the record's JSON object, with `seq` prepended and `prev` and `hash` appended:
 //!
 //! ```text
 //! {"seq":17,"time":…,…,"prev":"<hash of line 16>","hash":"<hash of this line>"}
 //! ```
 //!
-//! `hash` is BLAKE3 over the line's bytes before `,"hash":`. So it can be recomputed with nothing but `b3sum`, and no two
-//! readers can disagree about a canonical form. It is not keyed: whoever can write the files can also hash. What keeps
-//! such a one from rewriting the trail are the heads committed in the region's log.
+//! `hash` is BLAKE3 over the line's bytes before `","hash":`, so `b3sum` can recompute it and no
+//! canonical JSON form is needed. The hash is not keyed: an attacker who can write the files can
+//! rebuild the chain. The heads committed in the region's Raft log expose such a rewrite.
 
 use std::io::{self, BufRead, Read as _, Write as _};
 
-/// The hash of a line, 32 bytes.
+/// The BLAKE3 hash of a line.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Hash(pub [u8; 32]);
 
@@ -22,7 +22,7 @@ const PREV: &[u8] = b",\"prev\":\"";
 const HASH: &[u8] = b"\",\"hash\":\"";
 const END: &[u8] = b"\"}";
 
-/// No line is longer, newline included; a longer one is no record of ours.
+/// Maximum length of a line, including its newline.
 pub const LINE_BYTES_MAX: usize = 16 * 1024;
 
 impl Hash {
@@ -30,7 +30,7 @@ impl Hash {
         Self(*blake3::hash(bytes).as_bytes())
     }
 
-    /// Reads 64 hexadecimal digits, lower case.
+    /// Parses 64 lowercase hexadecimal digits.
     pub fn from_hex(digits: &[u8]) -> Option<Self> {
         if digits.len() != HEX || digits.iter().any(u8::is_ascii_uppercase) {
             return None;
@@ -55,11 +55,11 @@ pub struct Head {
 }
 
 impl Head {
-    /// Before the first record.
+    /// The head of an empty chain.
     pub const GENESIS: Head = Head { sequence: 0, hash: Hash([0; 32]) };
 
-    /// Appends `body` (a JSON object with at least one member) to `lines` as the next line, newline included, and becomes
-    /// its head.
+    /// Appends `body` to `lines` as the next line, with a newline, and advances the head. `body`
+    /// must be a non-empty JSON object.
     pub fn append(&mut self, body: &[u8], lines: &mut Vec<u8>) {
         debug_assert!(body.len() > 2 && body.starts_with(b"{") && body.ends_with(b"}"), "a JSON object");
         let start = lines.len();
@@ -77,8 +77,8 @@ impl Head {
         *self = Self { sequence, hash };
     }
 
-    /// Takes the next line (without newline), when it is the next one.
-    /// After an error, the head is unchanged.
+    /// Checks that `line` (without newline) continues the chain, and advances the head. After an
+    /// error, the head is unchanged.
     pub fn follow(&mut self, line: &[u8]) -> Result<(), BadLine> {
         let link = Link::read(line)?;
         let expected = self.sequence + 1;
@@ -97,35 +97,35 @@ fn push_hex(hash: Hash, lines: &mut Vec<u8>) {
     lines.extend_from_slice(blake3::Hash::from_bytes(hash.0).to_hex().as_bytes());
 }
 
-/// What a line says of its place; its own hash holds.
+/// The chain fields of a line whose hash has been verified.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Link {
-    /// Its number.
+    /// The record's number.
     pub sequence: u64,
-    /// The hash of the line before.
+    /// The hash of the previous line.
     pub prev: Hash,
-    /// Its own.
+    /// The hash of this line.
     pub hash: Hash,
 }
 
 /// Why a line does not continue a chain.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum BadLine {
-    /// Longer than any record, or not of the form of one.
+    /// The line is too long, or lacks the chain fields.
     #[error("is not an audit record")]
     Malformed,
-    /// Its hash is not that of its bytes.
+    /// The line's hash does not match its content.
     #[error("was changed: its hash is not that of its content (record {0})")]
     Hash(u64),
-    /// Its number is not the next.
+    /// The record's number is out of order.
     #[error("is record {found}, and record {expected} belongs here")]
     Sequence {
-        /// Its number.
+        /// The number in the line.
         found: u64,
-        /// The next number.
+        /// The number that follows the head.
         expected: u64,
     },
-    /// It does not follow the line before.
+    /// `prev` is not the hash of the previous line.
     #[error("does not follow the record before it: its `prev` is another hash (record {0})")]
     Prev(u64),
 }
@@ -144,7 +144,7 @@ impl Link {
         Ok(line.strip_suffix(b"\n").and_then(|line| Self::read(line).ok()))
     }
 
-    /// The chain's head before this line. Reading refuses the number 0.
+    /// The chain's head before this line. Cannot underflow: [`Self::read`] refuses number 0.
     pub(crate) fn before(&self) -> Head {
         Head { sequence: self.sequence - 1, hash: self.prev }
     }

@@ -1,19 +1,17 @@
-//! Where a trail lies, and how room is kept for it.
+//! The files of an audit trail: recovery, rotation, preallocation and retention.
 //!
-//! | file | is |
+//! | file | content |
 //! |---|---|
-//! | `audit-<number of its first record>.jsonl` | a segment: records, one a line; the last one is open |
-//! | `reserve` | room for the next segment, taken from the file system in advance |
-//! | `cut-….bytes` | whole lines that were no valid records and were cut off at a start, kept for whoever investigates |
+//! | `audit-<first record>.jsonl` | a segment, one record per line; the last segment is open |
+//! | `reserve` | preallocated space for the next segment |
+//! | `cut-….bytes` | invalid lines that were truncated at startup, kept as evidence |
 //! | `forwarded` | the cursor of [`crate::forward`] |
-//! | `LOCK` | held while a process writes |
+//! | `LOCK` | locked by the writing process |
 //!
-//! Room is taken by `fallocate` without making the file longer: what lies in a segment is text to its end, and a full
-//! disk is met when the reserve is made, while room is still left, not when an access waits.
-//! The open segment and the reserve each hold at least twice the trail's size, from 4 MiB up to a
-//! whole segment, so that a trail that is hardly used takes little.
-//!
-//! [`Sink`] is what the writer needs of all this, so that tests can put failures in between.
+//! `fallocate` preallocates space without changing a file's length, so a segment has no padding. A
+//! full disk is detected when preallocation fails, before any access has to be refused. The open
+//! segment and the reserve each get at least twice the trail's size, from 4 MiB up to a whole
+//! segment, so that a rarely used trail stays small.
 
 use std::fs::{self, DirBuilder, File, OpenOptions, TryLockError};
 use std::io::{self, BufReader};
@@ -33,23 +31,23 @@ const SUFFIX: &str = ".jsonl";
 const RESERVE: &str = "reserve";
 const FILE_MODE: u32 = 0o600;
 const DIR_MODE: u32 = 0o700;
-/// The room of each of an empty trail's two files: about 9,000 records.
+/// Initial preallocation of the open segment and of the reserve: about 9,000 records each.
 const ROOM_BYTES_MIN: u64 = 4 * 1024 * 1024;
 
-/// A segment as it lies on the disk.
+/// A segment file's metadata.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Segment {
-    /// The number of its first record, as its name says.
+    /// The number of the first record, from the file name.
     pub first: u64,
-    /// The file.
+    /// The file's path.
     pub path: PathBuf,
-    /// Its bytes.
+    /// The file's length.
     pub bytes: u64,
-    /// When it was last written.
+    /// The file's modification time.
     pub modified: SystemTime,
 }
 
-/// The segments of a directory in the order of their records.
+/// Lists the segments in `dir`, oldest first.
 pub fn segments(dir: &Path) -> io::Result<Vec<Segment>> {
     let mut found = Vec::new();
     for entry in fs::read_dir(dir)? {
@@ -73,63 +71,62 @@ pub fn segment_path(dir: &Path, first: u64) -> PathBuf {
 /// Lines that are written together.
 #[derive(Debug, Default)]
 pub struct Batch {
-    /// The number of the first one.
+    /// The number of the first record.
     pub first: u64,
-    /// All of them, each with its newline.
+    /// The concatenated lines, each with its newline.
     pub lines: Vec<u8>,
-    /// Where each ends in `lines`.
+    /// The end offset of each line in `lines`.
     pub ends: Vec<usize>,
 }
 
-/// What a trail was found to be when it was opened.
+/// The result of opening a trail.
 #[derive(Debug, Default)]
 pub struct Opened {
-    /// Its last record.
+    /// The last valid record.
     pub head: Head,
-    /// How many bytes after that record were cut off.
+    /// The number of bytes that were truncated after `head`.
     pub cut_bytes: u64,
-    /// Where those bytes are kept, if they included whole lines. A torn write rarely does.
+    /// A copy of the truncated bytes, if they included whole lines. A torn write rarely does.
     pub cut_kept_in: Option<PathBuf>,
 }
 
-/// Segments that retention lets go.
+/// Segments that retention may delete.
 #[derive(Debug)]
 pub struct Removal {
-    /// The last record in them.
+    /// The last record in these segments.
     pub through: Head,
     /// The files, oldest first.
     pub files: Vec<PathBuf>,
 }
 
-/// What the writer needs of the disk.
+/// The writer's storage. A trait so that tests can inject failures.
 pub trait Sink: Send + 'static {
-    /// Opens the trail and finds its end. With `known`, records behind that one are cut off too: they were written but
-    /// never acknowledged, and what a failed sync left of them is anybody's guess.
+    /// Opens the trail and finds its end. Also truncates any records after `known`: they were never
+    /// acknowledged, and a failed sync may have left them incomplete.
     fn open(&mut self, known: Option<Head>) -> io::Result<Opened>;
 
-    /// Writes lines and syncs them. Answers whether a segment was begun for them.
-    /// After an error, some lines may be on disk; [`Sink::open`] cuts them off.
+    /// Writes and syncs a batch. Returns whether it started a new segment. After an error, some
+    /// lines may be on disk; [`Sink::open`] truncates them.
     fn append(&mut self, batch: &Batch) -> io::Result<bool>;
 
-    /// Makes the reserve if there is none, and takes more room as the trail grows.
-    /// After an error, writing continues until the open segment is full.
+    /// Creates the reserve if it is missing, and preallocates more as the trail grows. After an
+    /// error, writing continues until the preallocated space is full.
     fn reserve(&mut self) -> io::Result<()>;
 
-    /// What retention lets go now, of the records up to number `through_max`.
+    /// Finds the segments that retention may delete, up to record `through_max`.
     fn expired(&mut self, now: SystemTime, through_max: u64) -> io::Result<Option<Removal>>;
 
-    /// Deletes it.
-    /// After an error, some files may be gone.
+    /// Deletes segments. After an error, some may have been deleted.
     fn remove(&mut self, removal: &Removal) -> io::Result<()>;
 }
 
-/// The trail in its directory.
+/// The [`Sink`] that stores a trail in a directory.
 #[derive(Debug)]
 pub struct Files {
     options: Options,
     lock: Option<File>,
     open: Option<OpenSegment>,
-    /// The reserve, empty, its room taken.
+    /// The empty, preallocated file that becomes the next segment.
     reserve: Option<Allocated>,
     /// The trail's bytes when it was opened, and those written since.
     written: u64,
@@ -143,7 +140,7 @@ struct Allocated {
 }
 
 impl Allocated {
-    /// Opens or creates a file. It keeps the room it has: a full disk might not give it again.
+    /// Opens or creates a file. Keeps its allocation, which a full disk might not grant again.
     fn open(path: &Path, options: &Options) -> io::Result<Self> {
         let file = private().open(path)?;
         // Rounded down, because the count includes blocks of the file system's own bookkeeping.
@@ -155,7 +152,7 @@ impl Allocated {
         if room <= self.room {
             return Ok(());
         }
-        // Checked first, because a failed `fallocate` may keep all the room that was left.
+        // Checked first, because a failed `fallocate` may keep all the remaining free space.
         let disk = fstatvfs(&self.file)?;
         let needed = (room - self.room).saturating_add(options.leave_free_bytes);
         if disk.f_blocks > 0 && disk.f_bavail.saturating_mul(disk.f_frsize) < needed {
@@ -177,7 +174,7 @@ struct OpenSegment {
 }
 
 impl Files {
-    /// Nothing is touched before [`Sink::open`].
+    /// Does not access the disk; [`Sink::open`] does.
     pub fn new(options: Options) -> Self {
         Self { options, lock: None, open: None, reserve: None, written: 0 }
     }
@@ -203,7 +200,7 @@ impl Files {
         Ok(())
     }
 
-    /// Finds the last valid record, and cuts off what is behind it.
+    /// Finds the last valid record, and truncates everything after it.
     fn find_end(&self, known: Option<Head>) -> io::Result<(Opened, Option<Segment>)> {
         let mut opened = Opened::default();
         for segment in segments(&self.options.dir)?.into_iter().rev() {
@@ -222,7 +219,7 @@ impl Files {
             if !rest.is_empty() {
                 let Allocated { file, room } = Allocated::open(&segment.path, &self.options)?;
                 file.set_len(valid as u64)?;
-                // Cutting frees the room behind the end, too. If it is gone, `reserve` reports that.
+                // Truncating also frees the preallocation. `reserve` reports a lack of space.
                 _ = take_room(&file, room);
                 file.sync_all()?;
             }
@@ -232,7 +229,7 @@ impl Files {
     }
 
     fn keep(&self, segment: &Segment, at: usize, bytes: &[u8]) -> io::Result<PathBuf> {
-        // The same place may be cut more than once; nothing is overwritten.
+        // The same offset can be truncated repeatedly, and earlier copies must survive.
         for attempt in 0.. {
             let path = self.options.dir.join(format!("cut-{:020}-{at}-{attempt}.bytes", segment.first));
             match create_private(&path, bytes) {
@@ -256,7 +253,7 @@ impl Files {
         let space = self.reserve.take().ok_or_else(|| io::Error::other("there is no reserve"))?;
         sync_dir(&self.options.dir)?;
         if let Some(closed) = self.open.replace(OpenSegment { space, bytes: 0, begun: SystemTime::now() }) {
-            // Gives back the room behind its end; without that it is only wasted.
+            // Releases the unused preallocation.
             if let Err(error) = closed.space.file.set_len(closed.bytes) {
                 tracing::warn!(%error, "a closed audit segment keeps its unused room");
             }
@@ -268,7 +265,7 @@ impl Files {
         self.reserve.as_ref().is_some_and(|reserve| reserve.room > 0)
     }
 
-    /// Whether the open segment takes another line of so many bytes.
+    /// Whether a line of this length can be appended without rotating.
     fn has_room(&self, bytes: u64) -> bool {
         self.open.as_ref().is_some_and(|open| {
             let aged = open.begun.elapsed().unwrap_or_default() >= self.options.segment_age;
@@ -293,12 +290,12 @@ impl Sink for Files {
             None => self.rotate(head.sequence + 1)?,
             Some(segment) => {
                 let space = Allocated::open(&segment.path, &self.options)?;
-                // What a process before this one wrote and did not sync is built upon from here on.
+                // New records depend on what the previous process wrote but may not have synced.
                 space.file.sync_all()?;
                 let metadata = space.file.metadata()?;
                 let begun = metadata.created().or_else(|_| metadata.modified())?;
                 self.open = Some(OpenSegment { space, bytes: segment.bytes, begun });
-                // On a full disk the trail opens with the room it has. The writer reports the rest.
+                // A full disk must not prevent opening. The writer retries and logs the failure.
                 _ = self.reserve();
             }
         }
@@ -316,7 +313,7 @@ impl Sink for Files {
             let open = self.open.as_mut().ok_or_else(|| io::Error::other("the audit trail is not open"))?;
             let room = open.space.room.saturating_sub(open.bytes);
             let fit = batch.ends[next..].iter().take_while(|end| (**end - from) as u64 <= room).count();
-            // A line longer than a segment cannot be: see `options::SEGMENT_BYTES` and `chain::LINE_BYTES_MAX`.
+            // A line always fits an empty segment: compare `SEGMENT_BYTES` and `LINE_BYTES_MAX`.
             next += fit.max(1);
             let lines = &batch.lines[from..batch.ends[next - 1]];
             open.space.file.write_all_at(lines, open.bytes)?;
@@ -371,15 +368,15 @@ impl Sink for Files {
     }
 }
 
-/// Opens for reading and writing, makes it when it is missing, for the owner alone.
+/// Options that open a file for reading and writing, or create it with mode 0600.
 pub(crate) fn private() -> OpenOptions {
     let mut options = OpenOptions::new();
     options.read(true).write(true).create(true).truncate(false).mode(FILE_MODE);
     options
 }
 
-/// Takes room for a file from the file system, without making the file longer. On a file system that cannot, nothing is
-/// taken: the trail works, and a full disk is met only when it is full.
+/// Preallocates space without changing the file's length. On a file system without `fallocate` the
+/// trail still works, but a full disk is not detected in advance.
 fn take_room(file: &File, bytes: u64) -> io::Result<()> {
     match fallocate(file, FallocateFlags::KEEP_SIZE, 0, bytes) {
         Err(Errno::OPNOTSUPP) => {
@@ -392,7 +389,7 @@ fn take_room(file: &File, bytes: u64) -> io::Result<()> {
     }
 }
 
-/// The last of the valid records with which a segment begins, and their bytes.
+/// Returns the last record and the length of a segment's valid prefix.
 fn valid_part(bytes: &[u8], first: u64, known: Option<Head>) -> (Option<Head>, usize) {
     let (mut head, mut valid) = (None, 0);
     for line in bytes.split_inclusive(|byte| *byte == b'\n') {

@@ -1,25 +1,22 @@
-//! The audit trail of one node: who did what, in lines that prove their own order and completeness.
+//! A node's audit trail: hash-chained JSON lines that record who did what.
 //!
-//! | to see | read |
+//! | module | topic |
 //! |---|---|
-//! | what a record says | [`record`] |
-//! | how records are linked | [`chain`] |
-//! | where they lie, how room is kept for them, what is deleted | [`files`] |
-//! | who writes, what is waited for, what happens when the disk fails | [`writer`] |
-//! | how records reach stdout, syslog or a socket | [`forward`] |
-//! | how a trail is proven | [`verify()`] |
+//! | [`record`] | the fields of a record |
+//! | [`chain`] | the hash chain |
+//! | [`files`] | segments, preallocation and retention |
+//! | [`writer`] | group commit and disk failures |
+//! | [`forward`] | forwarding to stdout, syslog or a socket |
+//! | [`verify()`] | detecting tampering |
 //!
-//! What holds:
+//! - **Invariant:** a node's records are numbered from 1 without gaps, across restarts, rotations
+//!   and failures. Each contains the hash of the previous one.
+//! - **Invariant:** [`Audit::record_flushed`] returns `Ok` only after the record is synced. One
+//!   sync covers all records that were queued during the previous sync.
+//! - **Invariant:** [`Audit::record`] never blocks. Dropped records are counted, and the count is
+//!   recorded as soon as the trail is writable.
 //!
-//! - **Invariant:** records of one node are numbered from 1 without a gap, over restarts, rotations and failures; each
-//!   contains the hash of the one before it.
-//! - **Invariant:** [`Audit::record_flushed`] answers `Ok` only when the record is on the disk. One sync serves all that
-//!   queued while the last one ran.
-//! - **Invariant:** [`Audit::record`] never waits, whatever the disk does. What it had to drop is counted, and the count
-//!   becomes a record as soon as records can be written again.
-//!
-//! Left to others: what deserves a record and in which words (`pi-region`), committing heads through the region's log,
-//! the key with which names are hashed.
+//! `pi-region` decides what to record, commits heads to the Raft log, and supplies the name key.
 
 pub mod chain;
 pub mod files;

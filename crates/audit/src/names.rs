@@ -1,11 +1,12 @@
-//! How a secret is named in the trail: hashed under a key, or in the clear.
+//! Names of secrets in the audit trail: keyed hashes or plain text.
 //!
-//! A hash lets whoever holds the key ask "who accessed this secret?" and tells others nothing but that two records are of
-//! the same one. Tenants and principals are always in the clear: the trail would be of no use without them.
+//! With the key, an auditor can find the records of a given secret. Without it, a reader learns
+//! only that two records concern the same secret. Tenants and principals are never hashed, because
+//! the trail would be useless without them.
 
 use zeroize::Zeroizing;
 
-/// Bytes of a hash that are shown; 128 bits.
+/// Hashes are truncated to this many bytes.
 const SHOWN: usize = 16;
 
 /// The key with which names are hashed. No `Debug`; wiped when dropped.
@@ -13,10 +14,10 @@ const SHOWN: usize = 16;
 pub struct NameKey(Zeroizing<[u8; 32]>);
 
 impl NameKey {
-    /// Bytes of a key.
+    /// The length of a key.
     pub const BYTES: usize = 32;
 
-    /// Takes over a key.
+    /// Wraps the bytes of a key.
     pub fn new(key: Zeroizing<[u8; 32]>) -> Self {
         Self(key)
     }
@@ -32,12 +33,12 @@ pub enum Names {
 }
 
 impl Names {
-    /// The hashed name, such as `h:5d3f…` with 32 hexadecimal digits; `None` when names are in the clear.
+    /// Returns `h:` and 32 hexadecimal digits, or `None` if names are not hashed.
     pub fn hashed(&self, tenant: &str, namespace: &str, name: &str) -> Option<String> {
         let Self::Hashed(key) = self else { return None };
         let mut hasher = blake3::Hasher::new_keyed(&key.0);
         for part in [tenant, namespace, name] {
-            // Length first, so that no two triples are confused by moving bytes between parts.
+            // The length prefix keeps ("ab", "c") distinct from ("a", "bc").
             hasher.update(&(part.len() as u64).to_be_bytes());
             hasher.update(part.as_bytes());
         }

@@ -1,45 +1,47 @@
-//! How a trail is kept: sizes, ages, bounds.
+//! The settings of an audit trail: rotation, retention and limits.
 
 use std::path::PathBuf;
 use std::time::Duration;
 
 use crate::forward::Forward;
 
-/// Bounds of [`Options::segment_bytes`]: room for some hundred records; what a scan at start reads in a second.
+/// Allowed values of [`Options::segment_bytes`]: from a few hundred records up to what the scan at
+/// startup reads in a second.
 pub const SEGMENT_BYTES: std::ops::RangeInclusive<u64> = 256 * 1024..=256 * 1024 * 1024;
 
-/// How a trail is kept.
+/// The settings of an audit trail.
 #[derive(Clone, Debug)]
 pub struct Options {
-    /// The directory; made with mode 0700 when it is missing.
+    /// The trail's directory. Created with mode 0700 if missing.
     pub dir: PathBuf,
-    /// A segment (a file) holds at most so many bytes; within [`SEGMENT_BYTES`].
+    /// Maximum size of a segment file, within [`SEGMENT_BYTES`].
     pub segment_bytes: u64,
-    /// A segment is closed when its first record is so old, if not before.
+    /// The age at which the open segment is rotated.
     pub segment_age: Duration,
-    /// The oldest segments are deleted while all of them have more bytes; `None`: never for that reason.
+    /// Maximum total size of the segments. The oldest are deleted first.
     pub keep_bytes: Option<u64>,
-    /// Segments closed so long ago are deleted; `None`: never for that reason.
+    /// How long a closed segment is kept.
     pub keep_age: Option<Duration>,
-    /// So many closed segments are kept beside the open one; `None`: as many as there are.
+    /// Maximum number of closed segments.
     pub keep_segments: Option<u64>,
-    /// Records that may wait for the writer. An access beyond it is refused, another record dropped and counted.
+    /// Capacity of the writer's queue. When it is full, accesses are refused, and other records are
+    /// dropped and counted.
     pub queue_records_max: usize,
-    /// Denials of callers recorded per second; the others are counted in one record each second. So that nobody without
-    /// a credential can fill the disk or push history out of retention.
+    /// Maximum number of denials recorded per second; the excess is only counted. Prevents
+    /// unauthenticated clients from filling the disk or pushing history out of retention.
     pub denials_per_second_max: u32,
-    /// How often a failed trail is tried again, and housekeeping done.
+    /// Interval between retries after a failure, and between idle maintenance runs.
     pub retry_every: Duration,
     /// How long the writer collects records before a sync, unless a caller waits for one of them.
     pub linger: Duration,
-    /// The trail takes no room that would leave fewer bytes free on its disk.
+    /// Preallocation leaves at least this many bytes free on the disk.
     pub leave_free_bytes: u64,
     /// Where records are also sent.
     pub forward: Option<Forward>,
 }
 
 impl Options {
-    /// The defaults, in this directory.
+    /// The default settings for a trail in `dir`.
     pub fn new(dir: PathBuf) -> Self {
         Self {
             dir,

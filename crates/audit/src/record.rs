@@ -1,16 +1,15 @@
-//! What a record says, and its JSON.
+//! The fields of an audit record, and their JSON form.
 //!
-//! Formatted by whoever reports the event, once, into one buffer; the writer's thread only puts number and hashes
-//! around it.
+//! The caller formats the record, so that the single writer thread only adds number and hashes.
 
 use std::net::IpAddr;
 
 use jiff::Timestamp;
 use serde::{Serialize, Serializer};
 
-/// Longer bodies are cut by leaving the resource out; no event of ours comes near.
+/// A longer record loses its detail, then its principal and resource. Normal ones are far shorter.
 const BODY_BYTES_MAX: usize = 8 * 1024;
-/// Room for a usual record, so that formatting allocates once.
+/// Fits a typical record, so that formatting allocates once.
 const BODY_BYTES_USUAL: usize = 384;
 
 /// One event. Absent members are left out of the JSON.
@@ -21,13 +20,13 @@ pub struct Event<'a> {
     pub time_ms: i64,
     /// The region.
     pub region: &'a str,
-    /// The node that served it.
+    /// The node that served the request.
     pub node: u64,
-    /// Who asked, such as `tenant:acme/ci`; `null` for one without a valid credential.
+    /// The caller, such as `tenant:acme/ci`; `null` if unauthenticated.
     pub principal: Option<&'a str>,
-    /// What was asked, such as `access_secret`.
+    /// The operation, such as `access_secret`.
     pub action: &'a str,
-    /// Of what.
+    /// The target of the operation.
     #[serde(skip_serializing_if = "Resource::is_empty")]
     pub resource: Resource<'a>,
     /// `OK`, or the reason of the refusal.
@@ -38,18 +37,18 @@ pub struct Event<'a> {
     /// The region's revision that the answer belongs to.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub revision: Option<u64>,
-    /// Where the connection came from.
+    /// The connection's remote address.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub peer: Option<IpAddr>,
-    /// What was set, or why a caller was not let in; and what the audit trail says of itself.
+    /// Data specific to the action, such as new settings or why authentication failed.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub detail: Option<&'a serde_json::Value>,
 }
 
-/// What an event is about.
+/// The target of an operation.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
 pub struct Resource<'a> {
-    /// Whose.
+    /// The owning tenant.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub tenant: Option<&'a str>,
     /// A secret by its hashed namespace and name ([`crate::Names::Hashed`]).
@@ -61,7 +60,7 @@ pub struct Resource<'a> {
     /// A secret's name, in the clear.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub name: Option<&'a str>,
-    /// A pod: NAMESPACE/NAME, or hashed as a secret's.
+    /// A pod's `NAMESPACE/NAME`, or its hash.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub pod: Option<&'a str>,
     /// A credential's access key id.
@@ -80,20 +79,20 @@ impl Resource<'_> {
 pub struct Body(Vec<u8>);
 
 impl Body {
-    /// Its bytes.
+    /// The JSON text.
     pub fn as_bytes(&self) -> &[u8] {
         &self.0
     }
 }
 
 impl Event<'_> {
-    /// Formats.
+    /// Formats the event, and shortens it if it is too long.
     pub fn body(&self) -> Body {
         let body = self.format();
         if body.len() <= BODY_BYTES_MAX {
             return Body(body);
         }
-        // Details go first: they may be whoever asked's own words, and who that was must stay.
+        // The detail is dropped first: a caller may control it, and must not displace its own name.
         let detail = serde_json::json!({ "cut": "the record was longer than a record may be" });
         let cut = Event { detail: Some(&detail), ..*self };
         let body = cut.format();
@@ -111,7 +110,7 @@ impl Event<'_> {
     }
 }
 
-/// `2026-11-24T12:00:00.123Z`.
+/// Serializes a time as `2026-11-24T12:00:00.123Z`.
 fn rfc3339<S: Serializer>(time_ms: &i64, serializer: S) -> Result<S::Ok, S::Error> {
     let time = Timestamp::from_millisecond(*time_ms).unwrap_or(Timestamp::UNIX_EPOCH);
     serializer.collect_str(&format_args!("{time:.3}"))
@@ -167,7 +166,7 @@ mod tests {
         let body = Event { principal: Some(&long), ..EVENT }.body();
         assert!(body.0.len() < 1_000);
         assert!(String::from_utf8(body.0).unwrap().contains("\"cut\""));
-        // Nobody gets his name out of the trail by a long request.
+        // A long request must not remove the caller's name from the record.
         let detail = serde_json::json!({ "address": long });
         let body = Event { detail: Some(&detail), ..EVENT }.body();
         let text = String::from_utf8(body.0).unwrap();

@@ -1,4 +1,4 @@
-//! A limit per second, with a count of what exceeded it.
+//! Limits how many denials are recorded per second, and counts the excess.
 
 use std::time::{Duration, Instant};
 

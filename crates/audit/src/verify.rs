@@ -1,13 +1,10 @@
-//! Proves a trail: nothing changed, cut out, moved or put in between its first and its last record, and what the region's
-//! log says of it is so.
+//! Verifies that no record of an audit trail was changed, removed, moved or inserted.
 //!
-//! What can be proven, and by what:
-//!
-//! - **Between two records that are there**: by the chain. Every line is hashed, every link and number compared, over all
-//!   segments.
-//! - **That the end is the end**: by the heads committed in the region's log ([`Anchor`]). Records behind the last of them
-//!   could have been cut off or rewritten by whoever controls the node; the report names how many there are, and since when.
-//! - **That the beginning is the beginning**: by number 1, or by a record of retention that names what was let go.
+//! - **The middle** is verified by the hash chain, across all segments.
+//! - **The end** is verified by the heads committed in the region's Raft log ([`Anchor`]). An
+//!   attacker who controls the node can remove or rewrite records after the last anchor, so the
+//!   report gives their number and the time of the first.
+//! - **The start** must be record 1, or a retention record must account for the missing ones.
 
 use std::fs::File;
 use std::io::{self, BufRead, BufReader, Read};
@@ -18,18 +15,18 @@ use serde::{Deserialize, Serialize};
 use crate::chain::{BadLine, Hash, Head, LINE_BYTES_MAX, Link};
 use crate::files::segments;
 
-/// A head that the region's log holds: this record of this node had this hash.
+/// A head of a node's trail that was committed in the region's Raft log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Anchor {
-    /// The node.
+    /// The node that owns the trail.
     pub node: u64,
-    /// The record.
+    /// The record's number and hash.
     pub head: Head,
-    /// When it was proposed, milliseconds since the Unix epoch.
+    /// When the anchor was proposed, in milliseconds since the Unix epoch.
     pub time_ms: i64,
 }
 
-/// An anchor's form in files: one JSON object a line.
+/// An anchor's form in files: one JSON object per line.
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 struct AnchorLine {
@@ -40,14 +37,14 @@ struct AnchorLine {
 }
 
 impl Anchor {
-    /// The line that [`Anchor::read`] reads.
+    /// Formats the anchor as one line of JSON.
     pub fn line(&self) -> String {
         let Self { node, head, time_ms } = *self;
         let line = AnchorLine { node, seq: head.sequence, hash: head.hash.to_string(), time_ms };
         serde_json::to_string(&line).expect("numbers and a string are JSON")
     }
 
-    /// Reads a line.
+    /// Parses the output of [`Anchor::line`].
     pub fn read(line: &str) -> Result<Self, String> {
         let line: AnchorLine = serde_json::from_str(line).map_err(|error| error.to_string())?;
         let hash = Hash::from_hex(line.hash.as_bytes());
@@ -57,31 +54,31 @@ impl Anchor {
     }
 }
 
-/// What a whole trail proves.
+/// The summary of an intact trail.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Report {
-    /// The node whose trail it is; 0 when there are no records.
+    /// The node that owns the trail; 0 if there are no records.
     pub node: u64,
-    /// Segments.
+    /// The number of segments.
     pub segments: u64,
-    /// Records.
+    /// The number of records.
     pub records: u64,
-    /// The first record that is there; greater than 1 after retention.
+    /// The number of the first record; greater than 1 after retention.
     pub first: u64,
-    /// The last one.
+    /// The last record.
     pub head: Head,
-    /// The last record that the region's log vouches for; 0 when there is none.
+    /// The last record that matches an anchor, or 0.
     pub anchored: u64,
-    /// When the first record behind that was written, as it says.
+    /// The timestamp of the first record after `anchored`.
     pub unanchored_since: Option<String>,
-    /// Bytes behind the last record that are no whole line: a write that was torn or is under way.
+    /// The length of an incomplete last line, from a torn or ongoing write.
     pub torn_bytes: u64,
-    /// What the trail says of itself that an auditor should know: what was cut at a start, dropped, refused.
+    /// Incidents for the auditor: truncations, dropped records and refused accesses.
     pub notes: Vec<String>,
 }
 
 impl Report {
-    /// Records that are proven by the chain alone.
+    /// The number of records after the last anchor, which only the hash chain protects.
     pub fn unanchored(&self) -> u64 {
         self.head.sequence.saturating_sub(self.anchored.max(self.first.saturating_sub(1)))
     }
@@ -95,7 +92,7 @@ pub struct Broken {
     pub path: PathBuf,
     /// Counted from 1; `None` if the fault concerns the whole file.
     pub line: Option<u64>,
-    /// What is wrong there.
+    /// The kind of damage.
     pub fault: Fault,
 }
 
@@ -129,7 +126,7 @@ pub enum Fault {
     /// An anchor has another hash for the record.
     #[error("record {0} is not the one that was committed in the region's log: the trail was rewritten")]
     Anchor(u64),
-    /// The operating system refused.
+    /// The file or directory cannot be read.
     #[error("cannot be read: {0}")]
     Io(io::Error),
 }
@@ -150,7 +147,7 @@ struct Record {
     detail: serde_json::Value,
 }
 
-/// A walk over a trail.
+/// The state of a verification in progress.
 #[derive(Default)]
 struct Walk<'a> {
     anchors: &'a [Anchor],

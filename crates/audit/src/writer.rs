@@ -1,13 +1,14 @@
-//! The writer: one thread that puts records on the disk, and the handle by which everybody else reaches it.
+//! The thread that writes the audit trail, and its handle, [`Audit`].
 //!
-//! The thread takes all that is queued, chains it, writes it, syncs once, and answers those who wait; meanwhile the next
-//! ones queue up. So the price of a sync is shared. Where nobody waits, it rests first, so that a stream of changes is synced
-//! a hundred times a second and not thousands of times; and where many come to wait, syncs are a millisecond apart, because
-//! each costs processor time that those who wait could use. One who waits alone is served at once.
+//! The thread does group commit: it drains the queue, chains and writes the records, syncs once,
+//! and answers the waiting callers. Each sync costs CPU time, so the thread lingers for more
+//! records while no caller waits, and spaces syncs 1 ms apart while many do. A single waiting
+//! caller is served immediately.
 //!
-//! When the disk fails, the trail is *failing*: who waits is refused at once, other records are kept in memory (bounded;
-//! the rest is counted), and every [`Options::retry_every`] the trail is opened anew and cut back to the last record that
-//! was acknowledged. When that works, what was kept is written behind a record that says what was missed.
+//! After a disk error the trail is *failing*. Waiting callers are refused, and other records go to
+//! a bounded backlog whose overflow is counted. Every [`Options::retry_every`], the thread reopens
+//! the trail and truncates it to the last acknowledged record. It then writes a record about the
+//! outage, followed by the backlog.
 
 use std::io;
 use std::sync::Arc;
@@ -28,65 +29,65 @@ use crate::options::Options;
 use crate::record::{Body, Event};
 use crate::throttle::Throttle;
 
-/// Records written and synced together at most: bounds how long the first of them waits for the last.
+/// Maximum number of records per sync. Bounds the latency of a batch's first record.
 const BATCH_RECORDS_MAX: usize = 4_096;
-/// Syncs begin so far apart while many come to wait.
+/// Minimum interval between syncs under load.
 const PACE: Duration = Duration::from_millis(1);
-/// So many in that time are many, however few of them a quick disk lets meet in one sync.
+/// This many waiting callers within [`PACE`] count as load, even if each gets its own sync.
 const MANY_WAITERS: usize = 4;
-/// Records kept in memory while the trail fails.
+/// Maximum number of records kept in memory while the trail is failing.
 const BACKLOG_RECORDS_MAX: usize = 16_384;
-/// How often it is looked whether retention lets something go; after each rotation too.
+/// Interval between retention runs. Retention also runs after each rotation.
 const RETENTION_EVERY: Duration = Duration::from_secs(60);
 
-/// Whose trail it is: what every record repeats.
+/// The node that owns a trail. Every record names it.
 #[derive(Clone, Debug)]
 pub struct Origin {
-    /// The region.
+    /// The node's region.
     pub region: String,
-    /// The node.
+    /// The node's id.
     pub node: u64,
 }
 
-/// A record could not be put on the disk; what it would have stated must not happen.
+/// A record could not be synced, so the operation that it describes must be refused.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("the audit trail cannot be written: {cause}")]
 pub struct Unavailable {
-    /// Why, for operators.
+    /// The cause, for operators.
     pub cause: String,
 }
 
 /// Whether records can be written.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub enum State {
-    /// There is no trail, by configuration.
+    /// Auditing is disabled.
     #[default]
     Off,
-    /// They can.
+    /// Records are being written.
     Working,
-    /// They cannot.
+    /// The trail cannot be opened or written.
     Failing {
-        /// Since when, milliseconds since the Unix epoch.
+        /// The start of the outage, in milliseconds since the Unix epoch.
         since_ms: i64,
-        /// Why.
+        /// The latest error.
         cause: String,
     },
 }
 
-/// How the trail is.
+/// A trail's state and counters, for monitoring.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Status {
     /// Whether records can be written.
     pub state: State,
     /// The last record on the disk.
     pub head: Head,
-    /// Why no more room can be reserved; the trail fails when it has used what it holds.
+    /// Why preallocation fails. The trail fails once its preallocated space is used up.
     pub no_reserve: Option<String>,
-    /// How often the disk was asked to sync.
+    /// The number of batches synced.
     pub syncs: u64,
 }
 
-/// A node's audit trail. Cheap to clone; the last clone that goes ends the writer.
+/// A handle to a node's audit trail. Cheap to clone; dropping the last clone stops the writer.
 #[derive(Clone)]
 pub struct Audit {
     handle: Option<Arc<Handle>>,
@@ -104,23 +105,23 @@ struct Handle {
 #[derive(Default)]
 struct Shared {
     status: Mutex<Status>,
-    /// The same as in `status`, for the way of every access.
+    /// Mirrors `status.state`, so that accesses need not take the lock.
     failing: AtomicBool,
-    /// Whether the writer rests until somebody waits.
+    /// Whether the writer is lingering, so that a waiting caller must unpark it.
     resting: AtomicBool,
     lost: AtomicU64,
     refused: AtomicU64,
-    /// Of strangers, and of callers who are known: the noise of the ones must not hide the others.
+    /// Indexed by [`Denied`], so that unauthenticated clients cannot crowd out other denials.
     denials: [Mutex<Throttle>; 2],
     progress: Arc<Progress>,
 }
 
-/// Who was denied something.
+/// The kind of client whose request was denied.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Denied {
-    /// Nobody knows who asked.
+    /// A client that failed authentication.
     Stranger,
-    /// A caller who is known.
+    /// An authenticated client that lacks a permission.
     Caller,
 }
 
@@ -137,17 +138,17 @@ enum Item {
 }
 
 impl Audit {
-    /// No trail: every record is dropped, and nobody refused.
+    /// A disabled trail, which discards every record and never fails.
     pub fn off() -> Self {
         Self { handle: None }
     }
 
-    /// Opens the trail and starts its writer. A trail that cannot be opened is failing, and tried again.
+    /// Opens the trail and starts its writer. If opening fails, the writer keeps retrying.
     pub fn start(options: Options, origin: Origin) -> io::Result<Self> {
         Self::start_on(Files::new(options.clone()), options, origin)
     }
 
-    /// [`Audit::start`] on another sink.
+    /// Like [`Audit::start`], with the given storage.
     pub fn start_on<S: Sink>(sink: S, options: Options, origin: Origin) -> io::Result<Self> {
         let (queue, items) = sync_channel(options.queue_records_max);
         let (shared, denials_per_s) = (Arc::<Shared>::default(), options.denials_per_second_max);
@@ -163,7 +164,7 @@ impl Audit {
             counts_at: Instant::now(),
             batch: Batch::default(),
         };
-        // Before anybody asks: whether it works is known from the first request on.
+        // Opened before the thread starts, so that the first request sees the real state.
         writer.begin();
         let forwarder = Forwarder::start(&writer.options, &shared.progress)?;
         let thread = std::thread::Builder::new().name("audit".to_owned());
@@ -171,7 +172,7 @@ impl Audit {
         Ok(Self { handle: Some(Arc::new(Handle { queue, shared, writer, forwarder, denials_per_s })) })
     }
 
-    /// Records something that has happened. Never waits; what finds no room is counted instead.
+    /// Queues a record without blocking. If the queue is full, the record is dropped and counted.
     pub fn record(&self, body: Body) {
         let Some(handle) = &self.handle else { return };
         if handle.queue.try_send(Item::Record((body, None))).is_err() {
@@ -179,8 +180,8 @@ impl Audit {
         }
     }
 
-    /// [`Audit::record`] for what anybody can cause: bounded per second, the rest is counted. The body is made only when it
-    /// is needed.
+    /// Like [`Audit::record`], but rate limited, because any client can cause denials. Those above
+    /// the limit are counted, and `body` is not called.
     pub fn record_denial(&self, of: Denied, body: impl FnOnce() -> Body) {
         let Some(handle) = &self.handle else { return };
         if handle.shared.denials[of as usize].lock().pass(Instant::now(), handle.denials_per_s) {
@@ -188,8 +189,8 @@ impl Audit {
         }
     }
 
-    /// Records, and waits until the record is on the disk.
-    /// After an error, the caller must not do what the record states.
+    /// Queues a record and waits until it is synced. After an error, the caller must not perform
+    /// the recorded operation.
     pub async fn record_flushed(&self, body: Body) -> Result<(), Unavailable> {
         let Some(handle) = &self.handle else { return Ok(()) };
         if handle.shared.failing.load(Ordering::Acquire) {
@@ -200,7 +201,7 @@ impl Audit {
             handle.shared.refused.fetch_add(1, Ordering::Relaxed);
             return Err(Unavailable { cause: "more records wait for the disk than may".to_owned() });
         }
-        // Pairs with the fence in `gather`: the writer finds the record, or this finds it resting.
+        // Pairs with the fence in `gather`: the writer sees the record, or we see it lingering.
         fence(Ordering::SeqCst);
         if handle.shared.resting.load(Ordering::Relaxed) {
             handle.writer.unpark();
@@ -208,7 +209,7 @@ impl Audit {
         done.await.unwrap_or_else(|_| Err(Unavailable { cause: "the audit trail was closed".to_owned() }))
     }
 
-    /// How the trail is.
+    /// The current state and counters.
     pub fn status(&self) -> Status {
         self.handle.as_ref().map(|handle| handle.shared.status.lock().clone()).unwrap_or_default()
     }
@@ -219,12 +220,12 @@ impl Audit {
         forwarding.map_or(0, |handle| handle.shared.progress.pending())
     }
 
-    /// Writes what is queued, says in the trail that it ends here, and ends the writer. Later records are dropped.
+    /// Writes the queued records and `audit_stopped`, then stops. Later records are dropped.
     pub async fn stop(&self) {
         let Some(handle) = &self.handle else { return };
         let queue = handle.queue.clone();
         let (stopped, done) = oneshot::channel();
-        // The queue may be full: then this waits for room, off the runtime's threads.
+        // `send` blocks while the queue is full.
         let sent = tokio::task::spawn_blocking(move || queue.send(Item::Stop(stopped)).is_ok());
         if sent.await.unwrap_or(false) {
             _ = done.await;
@@ -280,7 +281,7 @@ impl<S: Sink> Writer<S> {
             self.write(&mut batch);
             if let Some(stopped) = stopped {
                 self.end();
-                // The directory is free before anybody hears of it.
+                // Releases the directory's lock before `stop` returns.
                 drop(self);
                 _ = stopped.send(());
                 return;
@@ -289,7 +290,8 @@ impl<S: Sink> Writer<S> {
         }
     }
 
-    /// Collects a batch: until `until` if a caller waits for it, and for [`Options::linger`] otherwise.
+    /// Collects a batch: until `until` if a caller waits for it, and for [`Options::linger`]
+    /// otherwise.
     fn gather(&self, first: Item, until: Instant, batch: &mut Vec<Pending>, items: &Queue) -> Option<Stop> {
         let mut stopped = take(first, batch, items);
         let rested = Instant::now() + self.options.linger;
@@ -314,14 +316,14 @@ impl<S: Sink> Writer<S> {
         self.shared.failing.load(Ordering::Relaxed)
     }
 
-    /// Opens the trail, or notes why not.
+    /// Opens the trail, or marks it as failing.
     fn begin(&mut self) {
         if let Err(error) = self.open() {
             self.fail(&error);
         }
     }
 
-    /// Opens the trail and says in it how that went. What waited follows.
+    /// Opens the trail, and writes a record about the start or recovery, then the backlog.
     fn open(&mut self) -> io::Result<()> {
         let Opened { head, cut_bytes, cut_kept_in } = self.sink.open(self.head)?;
         let action = if self.head.replace(head).is_none() { "audit_started" } else { "audit_recovered" };
@@ -353,7 +355,7 @@ impl<S: Sink> Writer<S> {
         Ok(())
     }
 
-    /// Writes a batch and answers those who wait for it.
+    /// Writes a batch and answers its waiting callers.
     fn write(&mut self, batch: &mut Vec<Pending>) {
         let now = Instant::now();
         if self.is_failing() && now >= self.retry_at {
@@ -402,7 +404,7 @@ impl<S: Sink> Writer<S> {
         Ok(head)
     }
 
-    /// Refuses those who wait, keeps the other records.
+    /// Refuses the waiting callers, and moves the other records to the backlog.
     fn defer(&mut self, batch: &mut Vec<Pending>) {
         for (body, flushed) in batch.drain(..) {
             if let Some(flushed) = flushed {
@@ -415,7 +417,7 @@ impl<S: Sink> Writer<S> {
         }
     }
 
-    /// Turns what was dropped into records that say how much.
+    /// Adds the counts of dropped and suppressed records to the backlog.
     fn note_counts(&mut self) {
         let lost = self.shared.lost.swap(0, Ordering::Relaxed);
         let suppressed = self.shared.denials.iter().map(|denials| denials.lock().take_suppressed()).sum();
@@ -427,7 +429,7 @@ impl<S: Sink> Writer<S> {
         }
     }
 
-    /// What is due while nothing is written.
+    /// Runs preallocation and retention between batches.
     fn maintain(&mut self) {
         if self.is_failing() {
             return;
@@ -457,7 +459,7 @@ impl<S: Sink> Writer<S> {
         }
     }
 
-    /// Says what goes, then lets it go: so that a trail without its beginning can be told from one that was cut.
+    /// Deletes expired segments. Records that first, so that `verify` does not report tampering.
     fn retain(&mut self) -> io::Result<()> {
         let through_max = match &self.options.forward {
             Some(forward) if forward.holds_retention => {
@@ -517,12 +519,12 @@ impl<S: Sink> Writer<S> {
     }
 }
 
-/// When the next sync may begin, by how many came to wait in the last [`PACE`].
+/// Spaces syncs under load, based on the number of waiting callers in the last [`PACE`].
 struct Pace {
-    /// When the present stretch of time began, and how many came in it.
+    /// The start of the window in which `waiters` is counted.
     began: Instant,
     waiters: usize,
-    /// Whether they were many in the one before.
+    /// Whether the previous window was under load.
     many: bool,
 }
 
@@ -531,29 +533,29 @@ impl Pace {
         Self { began: now, waiters: 0, many: false }
     }
 
-    /// The next sync begins then, or at once when that has passed.
+    /// The earliest time for the next sync. May be in the past.
     fn next(&self) -> Instant {
         if self.many { self.began + PACE } else { self.began }
     }
 
-    /// Notes a sync that begins now.
+    /// Counts a sync that starts now.
     fn sync(&mut self, now: Instant, waiters: usize) {
         self.waiters += waiters;
         let lasted = now.saturating_duration_since(self.began);
         if lasted >= PACE {
-            // A long stretch with many in it was no rush.
+            // Many callers spread over a long window are not load.
             self.many = lasted < 2 * PACE && self.waiters >= MANY_WAITERS;
             (self.began, self.waiters) = (now, 0);
         }
     }
 }
 
-/// How many wait for a batch.
+/// The number of callers that wait for a batch.
 fn waiting(batch: &[Pending]) -> usize {
     batch.iter().filter(|(_, waiter)| waiter.is_some()).count()
 }
 
-/// Takes all that is queued; returns whom to tell when it ends with a request to stop.
+/// Moves queued records into `batch` until it is full. Ends at a stop request, and returns it.
 fn take(first: Item, batch: &mut Vec<Pending>, items: &Queue) -> Option<Stop> {
     for item in std::iter::once(first).chain(items.try_iter()).take(BATCH_RECORDS_MAX - batch.len()) {
         match item {
@@ -568,13 +570,13 @@ fn take(first: Item, batch: &mut Vec<Pending>, items: &Queue) -> Option<Stop> {
 mod tests {
     use super::*;
 
-    /// How many syncs a trail makes in 100 ms on a disk that takes 50 µs for one, when so many records come to wait each millisecond.
+    /// Simulates 100 ms of load on a disk that syncs in 50 µs. Returns the number of syncs.
     fn syncs(waiters_per_ms: u32) -> usize {
         let (start, quick) = (Instant::now(), Duration::from_micros(50));
         let each = PACE / waiters_per_ms;
         let (mut pace, mut now, mut served, mut syncs) = (Pace::new(start), start, 0, 0);
         while now < start + 100 * PACE {
-            // The first that comes begins the next sync, unless it is not time yet.
+            // The next caller starts a sync as soon as the pace allows.
             now = now.max(start + each * (served + 1)).max(pace.next());
             let come = u32::try_from((now - start).as_nanos() / each.as_nanos()).unwrap() - served;
             pace.sync(now, come as usize);
@@ -583,7 +585,7 @@ mod tests {
         syncs
     }
 
-    /// Each sync costs processor time, so a disk that is quick enough for one a record is not asked for as many.
+    /// Each sync costs CPU time, so even a fast disk must not sync once per record.
     #[test]
     fn under_load_syncs_are_a_millisecond_apart_and_who_is_alone_is_served_at_once() {
         assert_eq!(syncs(1), 100);

@@ -28,7 +28,7 @@ pub use target::{InvalidTarget, Target};
 
 /// The file with number and hash of the last delivered record.
 const CURSOR: &str = "forwarded";
-/// How long new records gather when the receiver has all earlier ones.
+/// Poll interval while no records are pending.
 const IDLE: Duration = Duration::from_millis(200);
 /// How long a stop waits for the receiver. The rest is sent after the next start.
 const STOP_TIMEOUT: Duration = Duration::from_secs(2);
@@ -150,11 +150,11 @@ impl Worker {
         Ok(())
     }
 
-    /// Where the last process stopped; the oldest record if the cursor does not fit this trail.
+    /// Returns the saved position, or the trail's start if the cursor does not match this trail.
     fn resume(&self, synced: u64) -> io::Result<Position> {
         let oldest = Position::behind(Head::GENESIS);
         let Some(saved) = read_cursor(&self.dir) else { return Ok(oldest) };
-        // Each start writes a record, so a valid cursor always has one behind it.
+        // Each startup writes a record, so at least one record follows a valid cursor.
         match reader::read(&self.dir, Position::behind(saved), synced)? {
             Some(next) if next.start.head == saved => Ok(next.start),
             Some(next) if next.start.head.sequence > saved.sequence => Ok(Position::behind(saved)),
@@ -187,8 +187,8 @@ fn read_cursor(dir: &Path) -> Option<Head> {
     Some(Head { sequence: sequence.parse().ok()?, hash: Hash::from_hex(hash.as_bytes())? })
 }
 
-/// Overwrites in place, which needs no room on a full disk. Does not sync, which would delay the
-/// writer's syncs: an outdated or torn cursor only repeats records.
+/// Overwrites in place, which works on a full disk. Does not sync, which would delay the writer's
+/// syncs: an outdated or torn cursor only repeats records.
 fn write_cursor(dir: &Path, head: Head) -> io::Result<()> {
     let text = format!("{:020} {}\n", head.sequence, head.hash);
     crate::files::private().open(dir.join(CURSOR))?.write_all_at(text.as_bytes(), 0)

@@ -10,7 +10,7 @@ use crate::files::{Segment, segments};
 /// A batch ends at this size. Bounds memory, and what is repeated after a failed delivery.
 const BATCH_BYTES: usize = 256 * 1024;
 
-/// The place behind a record.
+/// The position just after a record.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Position {
     pub(super) head: Head,
@@ -31,7 +31,7 @@ pub(super) struct Records {
     pub(super) lines: Vec<u8>,
 }
 
-/// The next records behind `from`, up to number `synced`. Skips deleted and damaged ones.
+/// Reads the records after `from`, up to number `synced`. Skips deleted and damaged ones.
 pub(super) fn read(dir: &Path, from: Position, synced: u64) -> io::Result<Option<Records>> {
     let all = segments(dir)?;
     let begun = all.partition_point(|segment| segment.first.saturating_sub(1) <= from.head.sequence);

@@ -17,26 +17,26 @@ const SYSLOG_PRIORITY: u8 = 10 * 8 + 6;
 /// A receiver on this machine. Records travel unencrypted.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Target {
-    /// Standard output, one record a line. Delivered: written to it.
+    /// Standard output, one record per line. Delivered once written.
     Stdout,
-    /// A syslog daemon's datagram socket, one record a message. Delivered: queued on the socket.
+    /// A syslog datagram socket, one record per message. Delivered once queued on the socket.
     Syslog(PathBuf),
-    /// A Unix stream socket, one connection a batch. Delivered: the receiver read all and closed.
+    /// A Unix stream socket, one connection per batch. Delivered once the receiver closes it.
     Unix(PathBuf),
-    /// A loopback address, one connection a batch. Delivered: the receiver read all and closed.
+    /// A loopback address, one connection per batch. Delivered once the receiver closes it.
     Tcp(SocketAddr),
 }
 
-/// The text names no [`Target`]. Displays what was expected.
+/// The text is not a valid [`Target`]. Displays what was expected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum InvalidTarget {
-    /// It has none of the known forms.
+    /// The syntax is unknown.
     #[error("`stdout`, `syslog`, `syslog:///PATH`, `unix:///PATH` or `tcp://127.0.0.1:PORT`")]
     Form,
-    /// No socket can have this path.
+    /// The socket path is relative or too long.
     #[error("an absolute socket path of at most 107 bytes, as in `unix:///run/audit.sock`")]
     Path,
-    /// The address may be another machine's.
+    /// The address is not a loopback address.
     #[error("a loopback address, because records are not encrypted. Run a log shipper on this machine")]
     Remote,
 }
@@ -70,9 +70,9 @@ impl Target {
         let mut each = lines.split_inclusive(|byte| *byte == b'\n');
         match self {
             Self::Stdout => {
-                // A descriptor of its own, so that a blocked write does not hold the lock of stdout.
+                // A separate descriptor, so that a blocked write does not hold stdout's lock.
                 let mut out = File::from(io::stdout().as_fd().try_clone_to_owned()?);
-                // One write a line, so that a log that shares the pipe falls between records.
+                // One write per line, so that log output on the same pipe does not split a record.
                 each.try_for_each(|line| out.write_all(line))
             }
             Self::Syslog(path) => {

@@ -1,4 +1,4 @@
-//! Trails for tests: small segments, records with a number in them, a sink that fails on demand.
+//! Test helpers: trails with small segments, numbered records, and a sink that fails on demand.
 
 use std::io;
 use std::path::Path;
@@ -22,7 +22,7 @@ pub fn origin() -> Origin {
     Origin { region: "us-central1".into(), node: 1 }
 }
 
-/// A trail that works. A process that another test just forked holds every lock until it execs: hence the tries.
+/// Starts a working trail. Retries, because another test's forked child holds locks until it execs.
 pub fn start(options: Options) -> Audit {
     for _ in 0..100 {
         let audit = Audit::start(options.clone(), origin()).unwrap();
@@ -57,7 +57,7 @@ pub fn body(number: usize) -> Body {
     event.body()
 }
 
-/// The number of [`body`].
+/// Extracts the number that was passed to [`body`].
 pub fn number(line: &str) -> Option<usize> {
     let value: serde_json::Value = serde_json::from_str(line).ok()?;
     value["request_id"].as_str()?.rsplit('-').next()?.parse().ok()
@@ -93,7 +93,7 @@ pub async fn until_working(audit: &Audit) {
     until("the trail works", || audit.status().state == State::Working).await;
 }
 
-/// Which failure comes next.
+/// Switches and counters of a [`Faulty`] sink.
 #[derive(Debug, Default)]
 pub struct Faults {
     /// Opening fails.
@@ -104,13 +104,13 @@ pub struct Faults {
     pub append: AtomicBool,
     /// Appending fails although everything was written: a sync that reports an error.
     pub sync: AtomicBool,
-    /// How often lines were synced.
+    /// The number of batches synced.
     pub syncs: AtomicU64,
-    /// How long each takes at least, in microseconds.
+    /// Extra delay of each sync, in microseconds.
     pub slow_us: AtomicU64,
 }
 
-/// [`Files`] behind failures.
+/// [`Files`] with injected failures.
 pub struct Faulty {
     files: Files,
     faults: Arc<Faults>,

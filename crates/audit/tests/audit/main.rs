@@ -1,4 +1,4 @@
-//! A node's audit trail on real files: what is written when, and what tampering is found.
+//! Tests of the audit trail on real files: writing, forwarding and tamper detection.
 
 mod forwarding;
 mod harness;

@@ -1,4 +1,4 @@
-//! Every way to tamper with a trail that an auditor would think of, and what `verify` says to it.
+//! Tampers with audit trails in many ways, and checks what `verify` reports.
 
 use std::path::{Path, PathBuf};
 
@@ -29,7 +29,7 @@ impl Trail {
         }
         audit.stop().await;
         anchors.pop();
-        // Of no concern here.
+        // Another node's anchor, which must be ignored.
         anchors.push(Anchor { node: 2, head: Head { sequence: 1_000_000, ..Head::GENESIS }, time_ms: 0 });
         let trail = Self { end: audit.status().head, dir, anchors };
         assert!(trail.segments().len() >= 3);
@@ -58,7 +58,7 @@ fn read(path: &Path) -> String {
     std::fs::read_to_string(path).unwrap()
 }
 
-/// The lines again, chained anew from the one before them: what one does who can hash.
+/// Rebuilds the hash chain from line `from` on, as an attacker could.
 fn forge(lines: &mut [String], from: usize) {
     let before: serde_json::Value = serde_json::from_str(&lines[from - 1]).unwrap();
     let hash = pi_audit::Hash::from_hex(before["hash"].as_str().unwrap().as_bytes()).unwrap();

@@ -1,4 +1,4 @@
-//! The writer on real files: what is on the disk when, after what was done to it.
+//! Tests of the audit writer: durability, batching, disk failures, rotation and retention.
 
 use std::collections::BTreeSet;
 use std::io::{BufRead, BufReader, Write};
@@ -90,7 +90,7 @@ async fn one_sync_serves_all_that_waited_for_it() {
         client.await.unwrap();
     }
     let syncs = faults.syncs.load(Ordering::SeqCst) - before;
-    // 64 wait at once, so about 2 rounds of waiting each: far below one sync a record, whatever the machine.
+    // 64 concurrent clients share each sync, so this bound holds on any machine.
     assert!(syncs <= 1_280 / 8, "{syncs} syncs for 1280 records of 64 clients");
     audit.stop().await;
     assert_eq!(verify(dir.path(), &[]).unwrap().records, 1_280 + 2);
@@ -266,7 +266,7 @@ async fn retention_lets_go_of_the_oldest_and_the_trail_says_so() {
     let report = verify(dir.path(), &[]).unwrap();
     assert!(report.first > 1 && report.head.sequence > 8_000, "{report:?}");
 
-    // By age: everything that is closed.
+    // A maximum age of zero deletes every closed segment.
     let audit = start(Options { keep_age: Some(Duration::ZERO), keep_segments: None, ..keep });
     audit.record_flushed(body(0)).await.unwrap();
     until("closed segments are gone", || segments(dir.path()).unwrap().len() == 1).await;
@@ -284,14 +284,14 @@ async fn a_segment_is_closed_by_age_and_the_next_is_reserved_before_it_is_needed
     }
     until("a reserve", || dir.path().join("reserve").exists()).await;
     let reserve = std::fs::metadata(dir.path().join("reserve")).unwrap();
-    // Room is taken, and the file is empty all the same.
+    // Preallocation must not change the file's length.
     assert_eq!(reserve.len(), 0);
     assert!(std::os::unix::fs::MetadataExt::blocks(&reserve) * 512 >= 256 * 1024);
     audit.stop().await;
     assert!(verify(dir.path(), &[]).unwrap().segments >= 4);
 }
 
-/// The child of the test below: writes and says what is on the disk, until it is killed.
+/// The child process of the SIGKILL test. Prints the number of each synced record until killed.
 #[test]
 fn child_that_is_killed() {
     let Some(dir) = std::env::var_os("PI_AUDIT_TEST_CHILD") else { return };
@@ -329,7 +329,6 @@ fn what_was_flushed_survives_kill_9_and_the_trail_goes_on() {
                 seen += 1;
             }
             if seen == wanted {
-                // SIGKILL: nothing of it runs any more.
                 child.kill().unwrap();
             }
         }
@@ -368,7 +367,7 @@ async fn a_full_disk_is_met_with_a_whole_segment_left() {
     let dir = disk.path().join("audit");
     let audit = start(options(&dir));
     until("a reserve", || dir.join("reserve").exists()).await;
-    // Whatever else lives on the disk fills it up.
+    // Another program fills the disk.
     let mut filler = std::fs::File::create(disk.path().join("filler")).unwrap();
     while filler.write_all(&[0; 4_096]).is_ok() {}
     let mut written = 0;
@@ -438,7 +437,7 @@ impl SmallDisk {
 
 impl Drop for SmallDisk {
     fn drop(&mut self) {
-        // Detached, so that files still open do not keep it.
+        // A lazy unmount also works while files are open.
         _ = Command::new("umount").arg("-l").arg(self.0.path()).status();
     }
 }
