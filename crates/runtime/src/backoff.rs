@@ -102,7 +102,7 @@ mod tests {
     }
 
     #[test]
-    fn jitter_shortens_by_at_most_its_part_and_one_seed_gives_one_sequence() {
+    fn jitter_is_bounded_and_repeatable() {
         let policy = Backoff::new(ms(100), ms(100), 2.0, 0.5).unwrap();
         let run = || policy.iter(StdRng::seed_from_u64(7)).take(100).collect::<Vec<_>>();
         let delays = run();

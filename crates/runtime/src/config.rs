@@ -155,17 +155,17 @@ impl Merged {
             };
             let (problem, mut path) = unreadable::<T>(&error);
             let key = problem.key().to_owned();
-            let instead = example::<T>(&path);
+            let replacement = example::<T>(&path);
             let is_new = !reported.contains(&key);
             if is_new {
                 self.report(problem);
                 reported.push(key);
             }
             // Without a replacement, drop the whole list: removing one element would shift indexes.
-            while instead.is_none() && matches!(path.last(), Some(Segment::Seq { .. })) {
+            while replacement.is_none() && matches!(path.last(), Some(Segment::Seq { .. })) {
                 path.pop();
             }
-            if !is_new || self.problems.0.len() >= REPORTED_MAX || !replace(&mut values, &path, instead) {
+            if !is_new || self.problems.0.len() >= REPORTED_MAX || !replace(&mut values, &path, replacement) {
                 break None;
             }
         };
@@ -207,8 +207,8 @@ fn insert(mut table: &mut Table, key: &str, value: Value) -> Result<(), &'static
 
 /// Converts a deserialization error to a problem and the path of its key.
 fn unreadable<T: Settings>(error: &serde_path_to_error::Error<toml::de::Error>) -> (Problem, Vec<Segment>) {
-    let place = |step: &&Segment| matches!(step, Segment::Map { .. } | Segment::Seq { .. });
-    let mut path: Vec<Segment> = error.path().iter().filter(place).cloned().collect();
+    let is_key_or_index = |step: &&Segment| matches!(step, Segment::Map { .. } | Segment::Seq { .. });
+    let mut path: Vec<Segment> = error.path().iter().filter(is_key_or_index).cloned().collect();
     let reason = error.inner().message();
     // serde reports a missing key only as text, and with the path of its section.
     let missing = reason.strip_prefix("missing field `").and_then(|rest| rest.strip_suffix('`'));
@@ -341,13 +341,13 @@ mod tests {
     }
 
     #[test]
-    fn a_flag_overrides_one_key_by_whatever_follows_the_first_equals_sign() {
+    fn an_override_is_split_at_the_first_equals_sign() {
         assert_eq!(key_value("a.b=c=d"), Ok(("a.b".to_owned(), "c=d".to_owned())));
         assert!(key_value("a.b").unwrap_err().contains("KEY=VALUE"));
     }
 
     #[test]
-    fn all_that_is_wrong_is_told_at_once_with_the_source_of_each() {
+    fn all_problems_are_reported_with_their_sources() {
         let file = "listne = 'a:1'\n[limits]\nstream = 1\nnames = [1, 2]\n";
         let error =
             sample(file, &[("PI_TEST_LIMITS__STREAMS", "10")], &[("limits.names.x", "1")]).unwrap_err();
@@ -366,7 +366,7 @@ mod tests {
     }
 
     #[test]
-    fn what_only_comes_of_a_wrong_setting_is_not_told_beside_it() {
+    fn an_unparsable_key_causes_no_follow_up_problems() {
         let of = |streams: &str| {
             let file = format!("listen = 'a:1'\n[limits]\nnames = ['a', 'b']\nstreams = {streams}\n");
             sample(&file, &[], &[]).unwrap_err()
@@ -377,14 +377,14 @@ mod tests {
     }
 
     #[test]
-    fn a_file_of_another_kind_is_not_told_in_full() {
+    fn the_number_of_reported_problems_is_limited() {
         let file: String = (0..1_000).map(|key| format!("key{key} = 1\n")).collect();
         let error = sample(&file, &[], &[]).unwrap_err();
         assert_eq!(error.lines().count(), REPORTED_MAX + 1);
     }
 
     #[test]
-    fn what_is_dumped_loads_as_the_same() {
+    fn a_dumped_configuration_loads_unchanged() {
         let config = sample(FILE, &[], &[]).unwrap();
         assert_eq!(sample(&dump(&config), &[], &[]).unwrap(), config);
     }

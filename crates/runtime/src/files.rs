@@ -154,7 +154,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_private_file_is_made_for_the_owner_alone_and_never_overwritten() {
+    fn a_private_file_has_mode_0600_and_is_never_overwritten() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("key");
         create_private(&path, b"one").unwrap();
@@ -164,7 +164,7 @@ mod tests {
     }
 
     #[test]
-    fn a_private_file_that_others_can_read_is_refused_with_the_command_that_helps() {
+    fn a_key_that_others_can_access_is_refused_with_a_chmod_hint() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("key");
         create_private(&path, b"one").unwrap();
@@ -201,7 +201,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_regular_file_is_not_read() {
+    fn only_regular_files_are_read() {
         let directory = tempfile::tempdir().unwrap();
         assert!(matches!(read_public(directory.path()), Err(Error::NotRegular { .. })));
         assert!(matches!(read_private(Path::new("/dev/null")), Err(Error::NotRegular { .. })));

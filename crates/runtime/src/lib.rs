@@ -11,7 +11,7 @@ pub mod causes;
 pub mod config;
 pub mod files;
 pub mod notify;
-pub mod places;
+pub mod permits;
 pub mod process;
 pub mod rate;
 pub mod reload;

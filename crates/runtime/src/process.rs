@@ -30,7 +30,7 @@ pub fn harden() -> Result<(), Error> {
 
 /// Warns when running as root outside a container. No program needs root, and a vulnerability would
 /// then compromise the whole machine.
-pub fn warn_of_root() {
+pub fn warn_if_root() {
     if rustix::process::geteuid().is_root()
         && !in_container(Path::new("/"), |name| std::env::var_os(name).is_some())
     {
@@ -56,7 +56,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_container_is_known_by_the_files_and_variables_its_runtime_leaves() {
+    fn containers_are_detected_by_marker_files_and_variables() {
         let root = tempfile::tempdir().unwrap();
         assert!(!in_container(root.path(), |_| false));
         assert!(in_container(root.path(), |name| name == "KUBERNETES_SERVICE_HOST"));

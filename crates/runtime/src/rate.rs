@@ -30,14 +30,14 @@ pub struct RateLimit<K> {
     hasher: RandomState,
     shards: Vec<Mutex<Shard<K>>>,
     /// Maximum number of keys per shard.
-    kept_max: usize,
+    keys_max: usize,
 }
 
 struct Shard<K> {
     /// When each bucket is full again, in nanoseconds since the start.
     full_at_ns: HashMap<K, u64>,
     /// The shared bucket of keys that do not fit into the table.
-    others_full_at_ns: u64,
+    overflow_full_at_ns: u64,
     sweep_at: usize,
     swept_at_ns: u64,
 }
@@ -55,13 +55,13 @@ pub struct Exceeded {
 impl<K: Copy + Eq + Hash> RateLimit<K> {
     /// Allows each key `per_s` requests per second, with bursts of `burst`. A `per_s` of 0 means
     /// unlimited. About `keys_max` keys get their own bucket.
-    pub fn new(per_s: u32, burst: u32, kept_max: usize) -> Self {
+    pub fn new(per_s: u32, burst: u32, keys_max: usize) -> Self {
         let cost_ns = 1_000_000_000 / u64::from(per_s.max(1));
         let depth_ns = cost_ns * u64::from(burst.max(1));
         let empty =
-            || Shard { full_at_ns: HashMap::new(), others_full_at_ns: 0, sweep_at: 0, swept_at_ns: 0 };
+            || Shard { full_at_ns: HashMap::new(), overflow_full_at_ns: 0, sweep_at: 0, swept_at_ns: 0 };
         let shards = (0..SHARDS).map(|_| Mutex::new(empty())).collect();
-        let kept_max = kept_max.div_ceil(SHARDS).max(1);
+        let keys_max = keys_max.div_ceil(SHARDS).max(1);
         Self {
             per_s,
             cost_ns,
@@ -69,7 +69,7 @@ impl<K: Copy + Eq + Hash> RateLimit<K> {
             started: Instant::now(),
             hasher: RandomState::new(),
             shards,
-            kept_max,
+            keys_max,
         }
     }
 
@@ -90,8 +90,8 @@ impl<K: Copy + Eq + Hash> RateLimit<K> {
         let now_ns = u64::try_from(now.as_nanos()).unwrap_or(u64::MAX);
         let at = usize::try_from(self.hasher.hash_one(key) % SHARDS as u64).unwrap_or_default();
         let mut shard = self.shards[at].lock();
-        shard.sweep(now_ns, self.kept_max);
-        let bucket = shard.bucket(key, self.kept_max);
+        shard.sweep(now_ns, self.keys_max);
+        let bucket = shard.bucket(key, self.keys_max);
         let next_ns = (*bucket).max(now_ns).saturating_add(self.cost_ns);
         let over_ns = next_ns.saturating_sub(now_ns.saturating_add(self.depth_ns));
         if over_ns > 0 {
@@ -102,25 +102,25 @@ impl<K: Copy + Eq + Hash> RateLimit<K> {
     }
 
     #[cfg(test)]
-    fn kept(&self) -> usize {
+    fn key_count(&self) -> usize {
         self.shards.iter().map(|shard| shard.lock().full_at_ns.len()).sum()
     }
 }
 
 impl<K: Copy + Eq + Hash> Shard<K> {
-    fn sweep(&mut self, now_ns: u64, kept_max: usize) {
-        let kept = self.full_at_ns.len();
-        let is_full = kept >= kept_max && now_ns.saturating_sub(self.swept_at_ns) >= SWEEP_EVERY_NS;
-        if is_full || (kept < kept_max && kept >= self.sweep_at.max(SWEEP_MIN)) {
+    fn sweep(&mut self, now_ns: u64, keys_max: usize) {
+        let key_count = self.full_at_ns.len();
+        let is_full = key_count >= keys_max && now_ns.saturating_sub(self.swept_at_ns) >= SWEEP_EVERY_NS;
+        if is_full || (key_count < keys_max && key_count >= self.sweep_at.max(SWEEP_MIN)) {
             self.full_at_ns.retain(|_, full_at_ns| *full_at_ns > now_ns);
             self.sweep_at = self.full_at_ns.len() * 2;
             self.swept_at_ns = now_ns;
         }
     }
 
-    fn bucket(&mut self, key: &K, kept_max: usize) -> &mut u64 {
-        if self.full_at_ns.len() >= kept_max && !self.full_at_ns.contains_key(key) {
-            return &mut self.others_full_at_ns;
+    fn bucket(&mut self, key: &K, keys_max: usize) -> &mut u64 {
+        if self.full_at_ns.len() >= keys_max && !self.full_at_ns.contains_key(key) {
+            return &mut self.overflow_full_at_ns;
         }
         self.full_at_ns.entry(*key).or_default()
     }
@@ -130,7 +130,7 @@ impl<K: Copy + Eq + Hash> Shard<K> {
 mod tests {
     use super::*;
 
-    const KEPT_MAX: usize = 1 << 20;
+    const KEYS_MAX: usize = 1 << 20;
 
     fn wait_ms(result: Result<(), Exceeded>) -> u128 {
         match result {
@@ -141,19 +141,19 @@ mod tests {
     }
 
     #[test]
-    fn a_burst_is_let_through_and_then_the_rate() {
-        let limit = RateLimit::new(10, 5, KEPT_MAX);
+    fn a_burst_is_allowed_and_then_the_rate_applies() {
+        let limit = RateLimit::new(10, 5, KEYS_MAX);
         let take = |at_ms| wait_ms(limit.take_at(&1, Duration::from_millis(at_ms)));
         assert_eq!([0; 5].map(take), [0; 5]);
         assert_eq!((take(0), take(99), take(100), take(100)), (100, 1, 0, 100));
-        assert_eq!(wait_ms(limit.take_at(&2, Duration::ZERO)), 0, "another one has its own");
-        assert_eq!([10_000; 5].map(take), [0; 5], "the bucket is full again, and no fuller");
+        assert_eq!(wait_ms(limit.take_at(&2, Duration::ZERO)), 0, "each key has its own bucket");
+        assert_eq!([10_000; 5].map(take), [0; 5], "the bucket refills only up to the burst");
         assert_eq!(take(10_000), 100);
     }
 
     #[test]
-    fn a_clock_at_its_end_and_no_limit_at_all_refuse_nothing_wrongly() {
-        let limit = RateLimit::new(10, 5, KEPT_MAX);
+    fn a_saturated_clock_or_disabled_limit_refuses_nothing() {
+        let limit = RateLimit::new(10, 5, KEYS_MAX);
         assert_eq!(wait_ms(limit.take_at(&1, Duration::MAX)), 0);
         let off = RateLimit::off();
         for _ in 0..10_000 {
@@ -162,30 +162,30 @@ mod tests {
     }
 
     #[test]
-    fn those_that_do_not_ask_any_more_are_forgotten() {
-        let limit = RateLimit::new(10, 5, KEPT_MAX);
+    fn idle_keys_are_removed() {
+        let limit = RateLimit::new(10, 5, KEYS_MAX);
         for number in 0..100_000_u32 {
             let now = Duration::from_millis(u64::from(number) * 10);
             assert_eq!(wait_ms(limit.take_at(&number, now)), 0);
         }
-        assert!(limit.kept() <= SHARDS * SWEEP_MIN, "{}", limit.kept());
+        assert!(limit.key_count() <= SHARDS * SWEEP_MIN, "{}", limit.key_count());
     }
 
     #[test]
-    fn beyond_the_room_all_others_share_one_bucket_and_nothing_grows() {
+    fn keys_beyond_the_capacity_share_a_bucket() {
         let limit = RateLimit::new(10, 5, 160);
-        let let_through =
+        let admitted =
             |from: u32, now| (from..from + 100_000).filter(|key| limit.take_at(key, now).is_ok()).count();
         // One request for each key in the table, plus one burst for each shard's shared bucket.
-        assert_eq!(let_through(0, Duration::ZERO), 160 + SHARDS * 5);
-        assert_eq!(limit.kept(), 160);
+        assert_eq!(admitted(0, Duration::ZERO), 160 + SHARDS * 5);
+        assert_eq!(limit.key_count(), 160);
         // After 10 s all buckets are full and get swept, so new keys get the same allowance.
-        assert_eq!(let_through(1_000_000, Duration::from_secs(10)), 160 + SHARDS * 5);
-        assert_eq!(limit.kept(), 160);
+        assert_eq!(admitted(1_000_000, Duration::from_secs(10)), 160 + SHARDS * 5);
+        assert_eq!(limit.key_count(), 160);
     }
 
     #[test]
-    fn who_is_known_keeps_its_own_bucket_while_others_find_no_room() {
+    fn a_known_key_keeps_its_bucket_when_the_table_is_full() {
         let limit = RateLimit::new(10, 5, SHARDS);
         assert_eq!(wait_ms(limit.take_at(&0, Duration::ZERO)), 0);
         for key in 1..100_000 {

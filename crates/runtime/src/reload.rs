@@ -54,14 +54,14 @@ pub fn on_hangup<T: Settings>(
 
 /// Every value of a configuration, with its dotted key.
 fn values(config: &impl Settings) -> BTreeSet<(String, String)> {
-    fn below(key: &str, value: &Value) -> Vec<(String, String)> {
+    fn flatten(key: &str, value: &Value) -> Vec<(String, String)> {
         match value {
             Value::Table(table) => {
-                table.iter().flat_map(|(name, it)| below(&format!("{key}.{name}"), it)).collect()
+                table.iter().flat_map(|(name, it)| flatten(&format!("{key}.{name}"), it)).collect()
             }
-            Value::Array(items) => items.iter().flat_map(|item| below(key, item)).collect(),
+            Value::Array(items) => items.iter().flat_map(|item| flatten(key, item)).collect(),
             value => vec![(key.trim_start_matches('.').to_owned(), value.to_string())],
         }
     }
-    Value::try_from(config).iter().flat_map(|all| below("", all)).collect()
+    Value::try_from(config).iter().flat_map(|all| flatten("", all)).collect()
 }

@@ -15,7 +15,7 @@ const BLOCKED_MAX: Duration = Duration::from_secs(5);
 pub fn prepare(program: &'static str, log: &telemetry::Log) -> anyhow::Result<telemetry::Level> {
     process::harden()?;
     let level = telemetry::init(program, log)?;
-    process::warn_of_root();
+    process::warn_if_root();
     Ok(level)
 }
 

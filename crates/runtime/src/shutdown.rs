@@ -82,7 +82,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn every_clone_sees_the_request_and_a_child_does_not_pass_it_upwards() {
+    async fn clones_share_the_trigger_but_a_child_does_not_trigger_its_parent() {
         let shutdown = Shutdown::new();
         let (clone, child) = (shutdown.clone(), shutdown.child());
         child.trigger();

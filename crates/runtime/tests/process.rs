@@ -18,7 +18,7 @@ fn child_that_hardens_itself() {
 }
 
 #[test]
-fn a_hardened_process_dumps_no_core_and_makes_files_for_its_user_alone() {
+fn a_hardened_process_dumps_no_core_and_creates_private_files() {
     let dir = tempfile::tempdir().unwrap();
     let child = Command::new(std::env::current_exe().unwrap())
         .args(["--exact", "child_that_hardens_itself"])

@@ -160,7 +160,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn one_is_told_on_one_line_and_several_on_a_line_each() {
+    fn problems_are_displayed_one_per_line() {
         let mut problems = Problems::default();
         assert!(problems.clone().finish().is_ok());
         problems.within("streams", 0, 1..=9);
@@ -174,7 +174,7 @@ mod tests {
     }
 
     #[test]
-    fn what_comes_of_a_wrong_setting_is_known_by_either_key() {
+    fn a_problem_depends_on_its_own_key_and_the_conflicting_key() {
         let name = Problem::new("regions.name", "twice");
         assert!(name.is_caused_by("regions[3].name") && name.is_caused_by("regions"));
         assert!(!name.is_caused_by("regions[3].seeds") && !name.is_caused_by("region"));

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 
 /// Limits how many permits each key holds concurrently.
-pub struct Places<K> {
+pub struct Permits<K> {
     /// 0 disables both the limit and the counting.
     max: usize,
     taken: Taken<K>,
@@ -19,9 +19,9 @@ type Taken<K> = Arc<Mutex<HashMap<K, usize>>>;
 
 /// Counts against its key's limit until it is dropped.
 #[derive(Debug)]
-pub struct Place<K: Eq + Hash>(Option<(Taken<K>, K)>);
+pub struct Permit<K: Eq + Hash>(Option<(Taken<K>, K)>);
 
-impl<K: Clone + Eq + Hash> Places<K> {
+impl<K: Clone + Eq + Hash> Permits<K> {
     /// Allows `max` permits per key. 0 means unlimited.
     pub fn new(max: usize) -> Self {
         Self { max, taken: Arc::default() }
@@ -34,9 +34,9 @@ impl<K: Clone + Eq + Hash> Places<K> {
 
     /// Takes a permit, or returns `None` if the key is at its limit.
     #[must_use]
-    pub fn take(&self, key: K) -> Option<Place<K>> {
+    pub fn take(&self, key: K) -> Option<Permit<K>> {
         if self.max == 0 {
-            return Some(Place(None));
+            return Some(Permit(None));
         }
         let mut taken = self.taken.lock();
         let count = taken.entry(key.clone()).or_default();
@@ -44,11 +44,11 @@ impl<K: Clone + Eq + Hash> Places<K> {
             return None;
         }
         *count += 1;
-        Some(Place(Some((Arc::clone(&self.taken), key))))
+        Some(Permit(Some((Arc::clone(&self.taken), key))))
     }
 }
 
-impl<K: Eq + Hash> Drop for Place<K> {
+impl<K: Eq + Hash> Drop for Permit<K> {
     fn drop(&mut self) {
         let Some((taken, key)) = self.0.take() else { return };
         let mut taken = taken.lock();
@@ -66,21 +66,21 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_has_places_of_its_own_and_nothing_is_kept_of_those_that_have_left() {
-        let places = Places::new(2);
-        let (first, second) = (places.take("a"), places.take("a"));
-        assert!(first.is_some() && second.is_some() && places.take("a").is_none());
-        assert!(places.take("b").is_some());
+    fn limits_are_per_key_and_idle_keys_are_removed() {
+        let permits = Permits::new(2);
+        let (first, second) = (permits.take("a"), permits.take("a"));
+        assert!(first.is_some() && second.is_some() && permits.take("a").is_none());
+        assert!(permits.take("b").is_some());
         drop(first);
-        assert!(places.take("a").is_some());
+        assert!(permits.take("a").is_some());
         drop(second);
-        assert!(places.taken.lock().is_empty());
+        assert!(permits.taken.lock().is_empty());
     }
 
     #[test]
-    fn zero_is_no_limit() {
-        let places = Places::new(0);
-        let all: Vec<_> = (0..1_000).map(|_| places.take("a").unwrap()).collect();
-        assert!(places.taken.lock().is_empty(), "{} are not counted", all.len());
+    fn zero_means_unlimited() {
+        let permits = Permits::new(0);
+        let all: Vec<_> = (0..1_000).map(|_| permits.take("a").unwrap()).collect();
+        assert!(permits.taken.lock().is_empty(), "{} are not counted", all.len());
     }
 }
