@@ -100,7 +100,7 @@ mod tests {
     }
 
     #[test]
-    fn tls_goes_anywhere_and_plaintext_stays_on_loopback() {
+    fn tls_allows_any_address_and_plaintext_only_loopback() {
         assert_eq!(check(Some(&files()), false, &at("0.0.0.0:1")), Ok(Mode::Tls(files())));
         for address in ["127.0.0.1:1", "127.9.9.9:1", "[::1]:1", "[::ffff:127.0.0.1]:1"] {
             assert_eq!(check(None, true, &at(address)), Ok(Mode::Plaintext), "{address}");
@@ -113,7 +113,7 @@ mod tests {
     }
 
     #[test]
-    fn one_of_the_two_must_be_said() {
+    fn exactly_one_of_tls_and_plaintext_must_be_configured() {
         let message = check(None, false, &at("127.0.0.1:1")).unwrap_err().to_string();
         assert!(
             message.contains("pi-region cert") && message.contains("insecure_plaintext = true"),

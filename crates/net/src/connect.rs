@@ -48,7 +48,7 @@ impl Connector {
     /// Connects to `host:port`.
     /// Fails if the server is not the expected one, or if plaintext would leave loopback.
     pub async fn connect(&self, address: &str) -> io::Result<Stream> {
-        let socket = Socket::connect(address).await.map_err(unreachable)?;
+        let socket = Socket::connect(address).await.map_err(connect_error)?;
         let (remote, io) = (socket.peer_addr(), socket.into_io()?);
         let Some((tls, material)) = &self.tls else {
             let refusal = "is not on this machine, and plaintext does not leave it: configure TLS";
@@ -106,7 +106,7 @@ fn invalid(text: String) -> io::Error {
 }
 
 /// Formats a connect error for users: lowercase, and without the redundant `(os error N)`.
-fn unreachable(error: io::Error) -> io::Error {
+fn connect_error(error: io::Error) -> io::Error {
     let text = error.to_string();
     io::Error::new(error.kind(), text.split(" (os error").next().unwrap_or(&text).to_lowercase())
 }

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use futures::StreamExt as _;
 use parking_lot::Mutex;
-use pi_runtime::places::Places;
+use pi_runtime::permits::Permits;
 use pi_runtime::telemetry::LogThrottle;
 use tokio_rustls::{TlsAcceptor, TlsStream};
 
@@ -56,7 +56,7 @@ pub fn incoming(
     name: &'static str,
 ) -> impl futures::Stream<Item = Result<Stream, Infallible>> + Send {
     let refused = Arc::new(RefusalLog::default());
-    let places = Places::new(CONNECTIONS_PER_ADDRESS_MAX);
+    let permits = Permits::new(CONNECTIONS_PER_ADDRESS_MAX);
     listener
         .incoming(keepalive)
         .filter_map(move |socket| or_pause(name, socket))
@@ -64,10 +64,10 @@ pub fn incoming(
             let (acceptor, refused) = (acceptor.clone(), refused.clone());
             let remote = socket.peer_addr().ok();
             // Checked before the costly handshake. A socket without an address is already closed.
-            let place = remote.map(|remote| places.take(remote.ip().to_canonical()));
+            let permit = remote.map(|remote| permits.take(remote.ip().to_canonical()));
             async move {
-                let accepted = match place? {
-                    Some(place) => acceptor.accept(socket).await.map(|stream| stream.holding(place)),
+                let accepted = match permit? {
+                    Some(permit) => acceptor.accept(socket).await.map(|stream| stream.holding(permit)),
                     None => {
                         let max = CONNECTIONS_PER_ADDRESS_MAX;
                         let text = format!("it has {max} connections here, the limit for one address");

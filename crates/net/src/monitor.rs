@@ -76,33 +76,33 @@ pub struct Check {
     /// The check's name, from code or configuration.
     pub name: String,
     /// The check's result.
-    pub found: Found,
+    pub result: CheckResult,
 }
 
 /// The result of a readiness check.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Found {
+pub enum CheckResult {
     /// The check passed.
-    Well,
+    Passed,
     /// A problem that sending requests elsewhere would not solve. The process stays ready.
-    Noted(&'static str),
+    Warning(&'static str),
     /// A problem that makes the process not ready.
     Unready(&'static str),
 }
 
 impl Check {
     /// A check with the result `otherwise` unless it `passed`.
-    pub fn new(name: impl Into<String>, well: bool, otherwise: Found) -> Self {
-        Self { name: name.into(), found: if well { Found::Well } else { otherwise } }
+    pub fn new(name: impl Into<String>, passed: bool, otherwise: CheckResult) -> Self {
+        Self { name: name.into(), result: if passed { CheckResult::Passed } else { otherwise } }
     }
 }
 
 impl fmt::Display for Check {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self.found {
-            Found::Well => write!(f, "[+] {}: ok", self.name),
-            Found::Noted(why) => write!(f, "[!] {}: {why}", self.name),
-            Found::Unready(why) => write!(f, "[-] {}: {why}", self.name),
+        match self.result {
+            CheckResult::Passed => write!(f, "[+] {}: ok", self.name),
+            CheckResult::Warning(why) => write!(f, "[!] {}: {why}", self.name),
+            CheckResult::Unready(why) => write!(f, "[-] {}: {why}", self.name),
         }
     }
 }
@@ -246,7 +246,7 @@ fn answer<B>(request: &Request<B>, process: &dyn Monitored, authorized: bool) ->
 }
 
 fn readiness(checks: &[Check], verbose: bool, authorized: bool) -> Response<Full<Bytes>> {
-    let ready = !checks.iter().any(|check| matches!(check.found, Found::Unready(_)));
+    let ready = !checks.iter().any(|check| matches!(check.result, CheckResult::Unready(_)));
     let mut body = String::new();
     if authorized && (verbose || !ready) {
         body.extend(checks.iter().map(|check| format!("{check}\n")));

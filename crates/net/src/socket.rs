@@ -95,7 +95,7 @@ impl Socket {
     }
 
     /// Waits for the first byte without consuming it. Returns `false` if the peer closes first.
-    pub async fn has_begun(&mut self) -> io::Result<bool> {
+    pub async fn wait_for_data(&mut self) -> io::Result<bool> {
         match self {
             Self::Kernel(socket) => socket.peek(&mut [0]).await.map(|bytes| bytes > 0),
             Self::Simulated(bytes, _) => bytes.fill_buf().await.map(|sent| !sent.is_empty()),

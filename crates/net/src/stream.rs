@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 
 use pi_auth::tls::PeerIdentity;
-use pi_runtime::places::Place;
+use pi_runtime::permits::Permit;
 use tokio::io::{AsyncRead, AsyncWrite, BufWriter, ReadBuf};
 use tokio_rustls::TlsStream;
 use tokio_util::either::Either;
@@ -37,14 +37,14 @@ pub struct Stream {
     bytes: BufWriter<Either<Box<TlsStream<Io>>, Io>>,
     info: ConnectInfo,
     /// Counts this connection against the limit for its address until it is dropped.
-    _place: Option<Place<IpAddr>>,
+    _permit: Option<Permit<IpAddr>>,
 }
 
 impl Stream {
     pub(crate) fn tls(stream: TlsStream<Io>, remote: Option<SocketAddr>) -> Self {
         let peer = PeerIdentity::of_connection(stream.get_ref().1).map(Arc::new);
         let bytes = BufWriter::with_capacity(WRITE_BUFFER_BYTES, Either::Left(Box::new(stream)));
-        Self { bytes, info: ConnectInfo { remote, peer }, _place: None }
+        Self { bytes, info: ConnectInfo { remote, peer }, _permit: None }
     }
 
     /// Fails with the text `refusal` unless the other side is on loopback, whatever is configured.
@@ -53,12 +53,12 @@ impl Stream {
             return Err(io::Error::new(io::ErrorKind::PermissionDenied, refusal));
         }
         let bytes = BufWriter::with_capacity(WRITE_BUFFER_BYTES, Either::Right(io));
-        Ok(Self { bytes, info: ConnectInfo { remote: Some(remote), peer: None }, _place: None })
+        Ok(Self { bytes, info: ConnectInfo { remote: Some(remote), peer: None }, _permit: None })
     }
 
-    /// Keeps `place` until the connection ends.
-    pub(crate) fn holding(self, place: Place<IpAddr>) -> Self {
-        Self { _place: Some(place), ..self }
+    /// Keeps `permit` until the connection ends.
+    pub(crate) fn holding(self, permit: Permit<IpAddr>) -> Self {
+        Self { _permit: Some(permit), ..self }
     }
 
     /// The remote side's address and identity.

@@ -76,7 +76,7 @@ async fn exchange(connector: &Connector, address: &str) -> std::io::Result<Strea
 }
 
 #[tokio::test]
-async fn one_address_has_so_many_connections_and_gets_new_ones_as_old_ones_end() {
+async fn concurrent_connections_are_limited_per_address() {
     let address = echo(&Security::Plaintext, ClientAuth::None).await;
     let connector = Security::Plaintext.connector(ServerAuth::Name).unwrap();
     let mut held = Vec::new();
@@ -86,7 +86,7 @@ async fn one_address_has_so_many_connections_and_gets_new_ones_as_old_ones_end()
     assert!(exchange(&connector, &address).await.is_err());
     held.pop();
     let again = async { while exchange(&connector, &address).await.is_err() {} };
-    tokio::time::timeout(TIMEOUT, again).await.expect("the place of the one that ended is free");
+    tokio::time::timeout(TIMEOUT, again).await.expect("a closed connection frees its permit");
 }
 
 fn nodes() -> Expected {
@@ -96,7 +96,7 @@ fn nodes() -> Expected {
 const NODE: &str = "pi://c/region/r/node/1";
 
 #[tokio::test]
-async fn each_side_knows_the_other() {
+async fn both_sides_see_the_peers_identity_and_address() {
     let authority = Authority::new();
     let node = authority.peer("node", NODE);
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
@@ -115,7 +115,7 @@ async fn each_side_knows_the_other() {
 }
 
 #[tokio::test]
-async fn a_user_knows_a_server_by_the_name_it_dialled() {
+async fn a_user_verifies_a_server_by_the_dialled_name() {
     let authority = Authority::new();
     let address = echo(&authority.peer("gateway", "pi://c/gateway/g"), ClientAuth::None).await;
     let connector = authority.user().connector(ServerAuth::Name).unwrap();
@@ -134,13 +134,13 @@ async fn a_user_knows_a_server_by_the_name_it_dialled() {
 }
 
 #[tokio::test]
-async fn tls_and_plaintext_do_not_meet_and_say_why() {
+async fn mixing_tls_and_plaintext_fails_with_a_hint() {
     let authority = Authority::new();
     let node = authority.peer("node", NODE);
-    let in_tls = echo(&node, ClientAuth::Required(nodes())).await;
-    let in_the_clear = echo(&Security::Plaintext, ClientAuth::None).await;
+    let tls_address = echo(&node, ClientAuth::Required(nodes())).await;
+    let plain_address = echo(&Security::Plaintext, ClientAuth::None).await;
     let plain = Security::Plaintext.connector(ServerAuth::Name).unwrap();
-    let mut stream = plain.connect(&in_tls).await.unwrap();
+    let mut stream = plain.connect(&tls_address).await.unwrap();
     stream.write_all(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n").await.unwrap();
     stream.flush().await.unwrap();
     let mut answer = Vec::new();
@@ -150,8 +150,8 @@ async fn tls_and_plaintext_do_not_meet_and_say_why() {
 
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let acceptor = node.acceptor(ClientAuth::Required(nodes())).unwrap();
-    let mut speaker = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
-    speaker.write_all(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n").await.unwrap();
+    let mut client = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
+    client.write_all(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n").await.unwrap();
     let message =
         acceptor.accept(listener.accept().await.unwrap().0.into()).await.map(drop).unwrap_err().to_string();
     assert!(message.contains("speaks no TLS"), "{message}");
@@ -167,7 +167,7 @@ async fn tls_and_plaintext_do_not_meet_and_say_why() {
     let secure = node.connector(ServerAuth::Peer(nodes())).unwrap();
     let message = exchange(&secure, &address).await.map(drop).unwrap_err().to_string();
     assert!(message.contains("does it speak plaintext?"), "{message}");
-    exchange(&plain, &in_the_clear).await.unwrap();
+    exchange(&plain, &plain_address).await.unwrap();
 }
 
 /// How a gRPC request to a server that requires client certificates fails.
@@ -195,7 +195,7 @@ async fn a_mismatch_is_found_in_the_error_of_the_first_request() {
 }
 
 #[tokio::test]
-async fn a_client_that_is_silent_delays_nobody() {
+async fn idle_clients_do_not_block_other_handshakes() {
     let authority = Authority::new();
     let node = authority.peer("node", NODE);
     let address = echo(&node, ClientAuth::Required(nodes())).await;
@@ -219,7 +219,7 @@ fn records(bytes: &[u8]) -> usize {
 }
 
 #[tokio::test]
-async fn what_is_written_before_a_flush_is_one_record() {
+async fn writes_before_a_flush_become_one_tls_record() {
     let authority = Authority::new();
     let node = authority.peer("node", NODE);
     let target = echo(&node, ClientAuth::Required(nodes())).await;
@@ -265,7 +265,7 @@ fn replace(dir: &Path, stem: &str, issued: &Issued) {
 }
 
 #[tokio::test]
-async fn new_files_are_shown_to_new_connections_and_old_ones_go_on() {
+async fn a_certificate_reload_keeps_open_connections_working() {
     let authority = Authority::new();
     let server = authority.peer("server", NODE);
     let address = echo(&server, ClientAuth::Required(nodes())).await;
@@ -287,11 +287,11 @@ async fn new_files_are_shown_to_new_connections_and_old_ones_go_on() {
     old.flush().await.unwrap();
     old.read_exact(&mut [0]).await.unwrap();
     stop.trigger();
-    tokio::time::timeout(TIMEOUT, task).await.expect("it ends").unwrap().unwrap();
+    tokio::time::timeout(TIMEOUT, task).await.expect("the reload task ends").unwrap().unwrap();
 }
 
 #[tokio::test]
-async fn a_connector_of_a_process_without_the_task_looks_by_itself() {
+async fn a_reloading_connector_picks_up_a_new_ca() {
     let authority = Authority::new();
     let address = echo(&authority.peer("gateway", "pi://c/gateway/g"), ClientAuth::None).await;
     let ca = authority.dir.path().join("trusted.crt");
@@ -307,7 +307,7 @@ async fn a_connector_of_a_process_without_the_task_looks_by_itself() {
 }
 
 #[test]
-fn loopback_is_told_by_the_text_of_an_address() {
+fn loopback_hosts_are_recognized_without_dns() {
     for address in ["127.0.0.1:1", "127.1.2.3:1", "localhost:1", "[::1]:1", "[::ffff:127.0.0.1]:1"] {
         assert!(is_loopback_host(address), "{address}");
     }

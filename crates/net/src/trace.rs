@@ -35,9 +35,9 @@ use crate::{Security, ServerAuth};
 const KEY: &str = "traces.collector";
 const EXPECTED: &str = "IP:port on this machine's loopback, such as 127.0.0.1:4317, because it is sent to in plaintext; or \"\" for none";
 /// Timeout for exporting one batch.
-const SEND_WITHIN: Duration = Duration::from_secs(10);
+const EXPORT_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long shutdown waits for the remaining spans to be exported.
-const STOP_WITHIN: Duration = Duration::from_secs(1);
+const STOP_TIMEOUT: Duration = Duration::from_secs(1);
 /// The headers of W3C Trace Context.
 pub const HEADERS: [&str; 2] = ["traceparent", "tracestate"];
 
@@ -70,16 +70,21 @@ impl Config {
 
     /// Starts tracing if a collector is configured. Call it once per process, within the runtime.
     /// `attributes` identify the process.
-    pub fn start(&self, service: &'static str, place: &[(&'static str, String)]) -> Result<Option<Traces>> {
+    pub fn start(
+        &self,
+        service: &'static str,
+        attributes: &[(&'static str, String)],
+    ) -> Result<Option<Traces>> {
         let Some(collector) = loopback(KEY, &self.collector, EXPECTED)? else { return Ok(None) };
         let endpoint =
             Endpoint::from_shared(format!("http://{collector}")).context(format!("key `{KEY}`"))?;
         let connector = Security::Plaintext.connector(ServerAuth::Name)?;
-        let channel = endpoint.timeout(SEND_WITHIN).connect_with_connector_lazy(connector);
+        let channel = endpoint.timeout(EXPORT_TIMEOUT).connect_with_connector_lazy(connector);
         let exporter = SpanExporter::builder().with_tonic().with_channel(channel);
         let exporter = exporter.build().context("traces cannot be exported")?;
-        let place = place.iter().map(|(name, value)| KeyValue::new(*name, value.clone()));
-        let resource = Resource::builder_empty().with_service_name(service).with_attributes(place).build();
+        let attributes = attributes.iter().map(|(name, value)| KeyValue::new(*name, value.clone()));
+        let resource =
+            Resource::builder_empty().with_service_name(service).with_attributes(attributes).build();
         let provider = SdkTracerProvider::builder()
             .with_sampler(Sampler::ParentBased(Box::new(Sampler::TraceIdRatioBased(self.ratio))))
             .with_resource(resource)
@@ -121,7 +126,7 @@ impl Traces {
     /// Exports the remaining spans, waiting at most one second.
     pub async fn stop(self) {
         // The call blocks on the export thread, which needs this runtime to make progress.
-        let stopped = tokio::task::spawn_blocking(move || self.provider.shutdown_with_timeout(STOP_WITHIN));
+        let stopped = tokio::task::spawn_blocking(move || self.provider.shutdown_with_timeout(STOP_TIMEOUT));
         if let Ok(Err(error)) = stopped.await {
             tracing::debug!(%error, "the last traces were not sent");
         }
@@ -212,7 +217,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_collector_is_on_this_machine_and_a_ratio_is_a_share() {
+    fn the_collector_must_be_on_loopback_and_the_ratio_in_range() {
         let message = |collector: &str, ratio| {
             let mut problems = Problems::default();
             Config { collector: collector.to_owned(), ratio }.check(&mut problems);
@@ -229,7 +234,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_follows_a_request_belongs_to_its_callers_trace_and_anybodys_text_is_no_request_id() {
+    async fn spans_continue_the_callers_trace_and_sampling_decision() {
         let config = Config { collector: "127.0.0.1:1".to_owned(), ratio: 0.0 };
         let traces = config.start("test", &[]).unwrap().unwrap();
         let mut headers = HeaderMap::new();
@@ -238,7 +243,7 @@ mod tests {
         let traced = traces.begin("/pi.x.v1.X/Do", "eu", "id", &mut headers);
         let passed_on = headers["traceparent"].to_str().unwrap().to_owned();
         assert!(passed_on.starts_with(&format!("00-{trace}-")) && passed_on.ends_with("-01"), "{passed_on}");
-        assert!(!passed_on.contains("b7ad6b7169203331"), "the next one's parent is this span: {passed_on}");
+        assert!(!passed_on.contains("b7ad6b7169203331"), "this span must be the new parent: {passed_on}");
         assert!(traced.during(async { Context::current().span().span_context().is_sampled() }).await);
         assert!(!Context::current().has_active_span());
         // Without `traceparent`, the ratio of 0 applies, and that decision is passed downstream.

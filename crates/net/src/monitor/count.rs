@@ -86,7 +86,7 @@ impl Requests {
     #[must_use]
     pub fn begin(self: &Arc<Self>, value: &str) -> Running {
         let kind = self.indexes.get(value).copied().unwrap_or(self.kinds.len() - 1);
-        Running { requests: Arc::clone(self), kind, begun: Instant::now(), code: Code::Cancelled }
+        Running { requests: Arc::clone(self), kind, started: Instant::now(), code: Code::Cancelled }
     }
 }
 
@@ -95,7 +95,7 @@ impl Requests {
 pub struct Running {
     requests: Arc<Requests>,
     kind: usize,
-    begun: Instant,
+    started: Instant,
     code: Code,
 }
 
@@ -110,7 +110,7 @@ impl Drop for Running {
     fn drop(&mut self) {
         let Requests { label, counts, durations, kinds, .. } = &*self.requests;
         let Series { value, codes, duration } = &kinds[self.kind];
-        let (code, seconds) = (self.code as usize, self.begun.elapsed().as_secs_f64());
+        let (code, seconds) = (self.code as usize, self.started.elapsed().as_secs_f64());
         let labels = || [(*label, value.clone()), ("code", CODES[code].to_owned())];
         codes[code].get_or_init(|| counts.get_or_create_owned(&labels())).inc();
         duration.get_or_init(|| durations.get_or_create_owned(&[(*label, value.clone())])).observe(seconds);
@@ -127,7 +127,7 @@ pub struct Leaders {
 
 impl Leaders {
     /// Records the current leader. 0 means unknown, and does not count as a change.
-    pub fn saw(&self, leader: u64) {
+    pub fn observe(&self, leader: u64) {
         if leader != 0 {
             let before = self.last.swap(leader, Ordering::Relaxed);
             self.changes.fetch_add(u64::from(before != 0 && before != leader), Ordering::Relaxed);

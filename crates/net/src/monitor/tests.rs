@@ -28,7 +28,7 @@ impl Monitored for Unready {
     }
 
     fn checks(&self) -> Vec<Check> {
-        vec![Check::new("leader", false, Found::Unready("unknown"))]
+        vec![Check::new("leader", false, CheckResult::Unready("unknown"))]
     }
 }
 
@@ -190,7 +190,7 @@ async fn only_a_valid_scraper_certificate_of_the_cluster_is_accepted() {
 }
 
 #[tokio::test]
-async fn certificates_for_monitoring_open_no_listener_for_peers() {
+async fn peer_listeners_refuse_monitoring_certificates() {
     let site = Site::new("prod");
     let [ca, certificate, key] = ["ca.crt", "node.crt", "node.key"].map(|name| site.dir.path().join(name));
     let material = Material::load(Paths::peer(&ca, &certificate, &key)).unwrap();
