@@ -83,7 +83,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_drawn_credential_survives_its_text_forms_and_no_two_are_equal() {
+    fn generated_credentials_are_distinct_and_round_trip_as_text() {
         let (access, secret) = generate().unwrap();
         assert_eq!(access.to_string().parse(), Ok(access));
         let text = secret.to_text();
@@ -96,7 +96,7 @@ mod tests {
     }
 
     #[test]
-    fn the_public_half_is_that_of_rfc_8032() {
+    fn the_public_key_matches_rfc_8032() {
         // Section 7.1, test 1: 9d61b19deffd5a60ba844af492ec2cc44449c5697b326919703bac031cae7f60.
         let secret = SecretKey::parse("pisk_nWGxne_9WmC6hEr0kuwsxERJxWl7MmkZcDusAxyuf2A").unwrap();
         let public = "11qYAYKxCrfVS_7TyWQHOg7hcvPapiMlrwIaaPcHURo".parse().unwrap();
@@ -104,7 +104,7 @@ mod tests {
     }
 
     #[test]
-    fn texts_that_are_no_keys_are_refused_without_being_quoted() {
+    fn invalid_keys_are_refused_without_being_quoted() {
         let body = "A".repeat(43);
         let secrets = [
             String::new(),
@@ -126,7 +126,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn no_text_makes_a_parser_panic_and_what_is_read_is_written_back(text in "(pisk_)?[A-Za-z2-7_=\u{e9}-]{0,60}|.*") {
+        fn parsing_never_panics_and_valid_keys_round_trip(text in "(pisk_)?[A-Za-z2-7_=\u{e9}-]{0,60}|.*") {
             if let Ok(secret) = SecretKey::parse(&text) {
                 prop_assert!(*secret.to_text() == text);
             }

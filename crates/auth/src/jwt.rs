@@ -36,7 +36,7 @@ pub const SKEW_S_MAX: i64 = 30;
 pub const TOKEN_BYTES_MAX: usize = 2_048;
 
 /// The access key id in an `authorization` header, not verified. For auditing a refusal.
-pub fn shown_key(header: &str) -> Option<AccessKeyId> {
+pub fn unverified_key_id(header: &str) -> Option<AccessKeyId> {
     Some(codec::parse(crate::strip_bearer(header)?).ok()?.access_key_id)
 }
 

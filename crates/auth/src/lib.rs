@@ -106,7 +106,7 @@ pub fn verify(header: Option<&str>, peer: Option<IpAddr>, policy: &InsecurePolic
 
 /// Whether an `authorization` header holds an unsigned token, valid or not. [`verify`] checks
 /// those, and [`jwt::Verifier`] checks all others.
-pub fn claims_only(header: &str) -> bool {
+pub fn is_insecure_token(header: &str) -> bool {
     strip_bearer(header)
         .is_some_and(|token| token.starts_with(INSECURE_TENANT) || token.starts_with(INSECURE_OPERATOR))
 }
@@ -148,17 +148,17 @@ mod tests {
     }
 
     #[test]
-    fn a_token_that_only_claims_is_told_from_others_by_its_prefix() {
+    fn insecure_tokens_are_recognized_by_their_prefix() {
         for header in ["Bearer insecure:acme", "bearer insecure-operator:", "Bearer insecure:UPPER"] {
-            assert!(claims_only(header), "{header}");
+            assert!(is_insecure_token(header), "{header}");
         }
         for header in ["", "insecure:acme", "Basic insecure:acme", "Bearer eyJ.eyJ.abc", "Bearer insecur"] {
-            assert!(!claims_only(header), "{header}");
+            assert!(!is_insecure_token(header), "{header}");
         }
     }
 
     #[test]
-    fn missing_and_malformed_credentials_are_told_apart() {
+    fn missing_and_malformed_credentials_have_distinct_errors() {
         assert_eq!(verify(None, LOCAL, &InsecurePolicy::LoopbackOnly), Err(Error::Missing));
         for header in
             ["", "Bearer", "Basic insecure:acme", "Bearer x", "Bearer insecure:", "Bearer insecure:UPPER"]

@@ -79,7 +79,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_used_stays_while_ten_times_the_capacity_passes_through() {
+    fn recently_used_entries_survive_eviction() {
         let mut cache = Cache::new(8);
         cache.insert(hash(0), proof(7));
         for number in 1..=80 {
@@ -92,7 +92,7 @@ mod tests {
     }
 
     #[test]
-    fn without_capacity_nothing_is_kept() {
+    fn zero_capacity_disables_the_cache() {
         let mut cache = Cache::new(0);
         cache.insert(hash(0), proof(1));
         assert_eq!((cache.get(&hash(0)), cache.len()), (None, 0));

@@ -72,7 +72,7 @@ pub enum Error {
 
 impl Error {
     /// Whether the refusal depends on the stored credential, so that newer state might reverse it.
-    pub const fn is_by_record(&self) -> bool {
+    pub const fn depends_on_record(&self) -> bool {
         matches!(self, Self::UnknownKey | Self::BadSignature | Self::Disabled)
     }
 

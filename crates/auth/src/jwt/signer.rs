@@ -19,10 +19,10 @@ const AUDIENCES_MAX: usize = 64;
 pub struct Signer {
     access_key_id: AccessKeyId,
     pair: Ed25519KeyPair,
-    tokens: Mutex<HashMap<Audience, Fresh>>,
+    tokens: Mutex<HashMap<Audience, CachedToken>>,
 }
 
-struct Fresh {
+struct CachedToken {
     value: HeaderValue,
     issued_s: i64,
 }
@@ -39,7 +39,7 @@ impl Signer {
         let now_s = now_ms.div_euclid(1_000);
         let mut tokens = self.tokens.lock();
         // After the clock was set back the age is negative, and regions would refuse the token.
-        let is_fresh = |token: &&Fresh| (0..RENEW_AFTER_S).contains(&(now_s - token.issued_s));
+        let is_fresh = |token: &&CachedToken| (0..RENEW_AFTER_S).contains(&(now_s - token.issued_s));
         if let Some(token) = tokens.get(audience).filter(is_fresh) {
             return token.value.clone();
         }
@@ -47,7 +47,7 @@ impl Signer {
         if tokens.len() >= AUDIENCES_MAX {
             tokens.clear();
         }
-        tokens.insert(audience.clone(), Fresh { value: value.clone(), issued_s: now_s });
+        tokens.insert(audience.clone(), CachedToken { value: value.clone(), issued_s: now_s });
         value
     }
 
@@ -63,7 +63,7 @@ impl Signer {
     }
 
     #[cfg(test)]
-    pub(super) fn kept(&self) -> usize {
+    pub(super) fn cached_count(&self) -> usize {
         self.tokens.lock().len()
     }
 }

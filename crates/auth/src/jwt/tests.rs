@@ -30,7 +30,7 @@ impl Records {
     }
 }
 
-struct World {
+struct Fixture {
     records: Records,
     verifier: Verifier<Records>,
     kid: AccessKeyId,
@@ -39,7 +39,7 @@ struct World {
     here: Audience,
 }
 
-impl World {
+impl Fixture {
     fn new() -> Self {
         let (kid, secret) = credential::generate().unwrap();
         let record = CredentialRecord {
@@ -96,11 +96,11 @@ fn cause(result: &Result<Verified, Error>) -> &'static str {
 }
 
 #[test]
-fn a_signed_token_names_its_record_and_its_end() {
-    let world = World::new();
-    let header = world.signer.authorization(&world.here, NOW_MS);
+fn a_valid_token_returns_its_record_and_expiry() {
+    let fixture = Fixture::new();
+    let header = fixture.signer.authorization(&fixture.here, NOW_MS);
     assert!(header.is_sensitive());
-    let verified = world.verifier.verify(Some(header.to_str().unwrap()), NOW_MS).unwrap();
+    let verified = fixture.verifier.verify(Some(header.to_str().unwrap()), NOW_MS).unwrap();
     assert_eq!(verified.record.principal.as_str(), "alice");
     assert_eq!(verified.expires_s, NOW_S + LIFETIME_S_MAX);
     assert!(header.len() < 500, "{} bytes", header.len());
@@ -108,18 +108,18 @@ fn a_signed_token_names_its_record_and_its_end() {
 
 #[test]
 fn the_header_must_be_a_bearer_token() {
-    let world = World::new();
-    let good = world.good();
-    assert!(world.verifier.verify(Some(&format!("bearer {good}")), NOW_MS).is_ok());
-    assert_eq!(world.verifier.verify(None, NOW_MS), Err(Error::Missing));
+    let fixture = Fixture::new();
+    let good = fixture.good();
+    assert!(fixture.verifier.verify(Some(&format!("bearer {good}")), NOW_MS).is_ok());
+    assert_eq!(fixture.verifier.verify(None, NOW_MS), Err(Error::Missing));
     for header in [good.clone(), format!("Basic {good}"), "Bearer".to_owned(), "Bearer ".to_owned()] {
-        assert_eq!(cause(&world.verifier.verify(Some(&header), NOW_MS)), "malformed", "{header}");
+        assert_eq!(cause(&fixture.verifier.verify(Some(&header), NOW_MS)), "malformed", "{header}");
     }
 }
 
 #[test]
 fn standard_headers_are_accepted_with_one_algorithm() {
-    let world = World::new();
+    let fixture = Fixture::new();
     for (header, expected) in [
         (r#"{"alg":"EdDSA","typ":"JWT","kid":"KID"}"#, "ok"),
         (r#"{"alg":"EdDSA","kid":"KID"}"#, "ok"),
@@ -153,13 +153,13 @@ fn standard_headers_are_accepted_with_one_algorithm() {
         ("", "malformed"),
         ("null", "malformed"),
     ] {
-        assert_eq!(cause(&world.verify(&world.with_header(header))), expected, "{header}");
+        assert_eq!(cause(&fixture.verify(&fixture.with_header(header))), expected, "{header}");
     }
 }
 
 #[test]
 fn standard_claims_are_accepted_and_invalid_ones_refused() {
-    let world = World::new();
+    let fixture = Fixture::new();
     let times = format!(r#""iat":{NOW_S},"exp":{}"#, NOW_S + 300);
     for (claims, expected) in [
         (format!(r#"{{"aud":"prod/us-central1",{times}}}"#), "ok"),
@@ -189,29 +189,29 @@ fn standard_claims_are_accepted_and_invalid_ones_refused() {
         ("{}".to_owned(), "malformed"),
         (String::new(), "malformed"),
     ] {
-        assert_eq!(world.cause_of(&claims), expected, "{claims}");
+        assert_eq!(fixture.cause_of(&claims), expected, "{claims}");
     }
 }
 
 #[test]
 fn fractions_and_nbf_never_extend_a_token_also_when_it_is_cached() {
-    let world = World::new();
-    let token = |times: &str| world.with_claims(&format!(r#"{{"aud":"prod/us-central1",{times}}}"#));
+    let fixture = Fixture::new();
+    let token = |times: &str| fixture.with_claims(&format!(r#"{{"aud":"prod/us-central1",{times}}}"#));
     let late = token(r#""iat":1795000000.9,"nbf":1.7950001e9,"exp":1795000300.9"#);
-    let at = |seconds: i64| cause(&world.verifier.verify_token(&late, (NOW_S + seconds) * 1_000));
+    let at = |seconds: i64| cause(&fixture.verifier.verify_token(&late, (NOW_S + seconds) * 1_000));
     assert_eq!([69, 70, 69, 329, 330].map(at), ["not_yet_valid", "ok", "not_yet_valid", "ok", "expired"]);
     let early = token(r#""iat":1795000100,"nbf":0,"exp":1795000200"#);
-    assert_eq!(cause(&world.verify(&early)), "not_yet_valid");
+    assert_eq!(cause(&fixture.verify(&early)), "not_yet_valid");
     let long = token(r#""iat":1795000000.5,"nbf":1795000010,"exp":1795000301.5"#);
-    assert_eq!(cause(&world.verify(&long)), "wrong_lifetime");
-    let error = world.verify(&token(r#""exp":1795000300"#)).unwrap_err().to_string();
+    assert_eq!(cause(&fixture.verify(&long)), "wrong_lifetime");
+    let error = fixture.verify(&token(r#""exp":1795000300"#)).unwrap_err().to_string();
     assert!(error.contains("claim `iat` is missing"), "{error}");
 }
 
 #[test]
 fn the_parts_of_a_token_are_strict_base64url() {
-    let world = World::new();
-    let good = world.good();
+    let fixture = Fixture::new();
+    let good = fixture.good();
     let [header, claims, signature] = good.split('.').collect::<Vec<_>>().try_into().unwrap();
     for (token, expected) in [
         (format!("{header}.{claims}.{signature}"), "ok"),
@@ -232,62 +232,62 @@ fn the_parts_of_a_token_are_strict_base64url() {
         ("a".repeat(TOKEN_BYTES_MAX + 1), "too_long"),
         ("insecure:acme".to_owned(), "malformed"),
     ] {
-        assert_eq!(cause(&world.verify(&token)), expected, "{token}");
+        assert_eq!(cause(&fixture.verify(&token)), expected, "{token}");
     }
 }
 
 #[test]
 fn no_byte_of_a_token_can_be_changed() {
-    let world = World::new();
-    let good = world.good();
-    assert!(world.verify(&good).is_ok());
+    let fixture = Fixture::new();
+    let good = fixture.good();
+    assert!(fixture.verify(&good).is_ok());
     for at in 0..good.len() {
         let mut bytes = good.clone().into_bytes();
         bytes[at] = if bytes[at] == b'A' { b'B' } else { b'A' };
         let changed = String::from_utf8(bytes).unwrap();
-        assert!(world.verify(&changed).is_err(), "byte {at}");
+        assert!(fixture.verify(&changed).is_err(), "byte {at}");
     }
 }
 
 #[test]
-fn a_token_of_another_key_is_refused_in_the_words_of_an_unknown_key() {
-    let world = World::new();
+fn a_bad_signature_and_an_unknown_key_have_the_same_message() {
+    let fixture = Fixture::new();
     let (other_kid, other_secret) = credential::generate().unwrap();
-    let stolen_name = Signer::new(world.kid, &other_secret).sign(&world.here, NOW_MS);
-    let bad = world.verify(stolen_name.expose()).unwrap_err();
-    let nobody = Signer::new(other_kid, &other_secret).sign(&world.here, NOW_MS);
-    let unknown = world.verify(nobody.expose()).unwrap_err();
+    let stolen_name = Signer::new(fixture.kid, &other_secret).sign(&fixture.here, NOW_MS);
+    let bad = fixture.verify(stolen_name.expose()).unwrap_err();
+    let unregistered = Signer::new(other_kid, &other_secret).sign(&fixture.here, NOW_MS);
+    let unknown = fixture.verify(unregistered.expose()).unwrap_err();
     assert_eq!((bad.cause(), unknown.cause()), ("bad_signature", "unknown_key"));
     assert_eq!(bad.to_string(), unknown.to_string());
 }
 
 #[test]
-fn the_access_key_that_a_token_shows_can_be_told_also_when_it_proves_nothing() {
-    let world = World::new();
+fn the_access_key_id_can_be_read_from_a_forged_token() {
+    let fixture = Fixture::new();
     let (_, other_secret) = credential::generate().unwrap();
-    let forged = Signer::new(world.kid, &other_secret).sign(&world.here, NOW_MS);
-    assert_eq!(super::shown_key(&format!("Bearer {}", forged.expose())), Some(world.kid));
+    let forged = Signer::new(fixture.kid, &other_secret).sign(&fixture.here, NOW_MS);
+    assert_eq!(super::unverified_key_id(&format!("Bearer {}", forged.expose())), Some(fixture.kid));
     for header in ["", "Bearer x.y.z", "Bearer insecure:acme"] {
-        assert_eq!(super::shown_key(header), None, "{header}");
+        assert_eq!(super::unverified_key_id(header), None, "{header}");
     }
 }
 
 #[test]
-fn whoever_has_not_proven_the_key_does_not_learn_that_it_is_disabled() {
-    let world = World::new();
-    world.records.change(&world.kid, |record| record.disabled = true);
+fn only_a_valid_signature_reveals_that_a_key_is_disabled() {
+    let fixture = Fixture::new();
+    fixture.records.change(&fixture.kid, |record| record.disabled = true);
     let (_, other_secret) = credential::generate().unwrap();
-    let forged = Signer::new(world.kid, &other_secret).sign(&world.here, NOW_MS);
-    assert_eq!(cause(&world.verify(forged.expose())), "bad_signature");
-    assert_eq!(cause(&world.verify(&world.good())), "disabled");
+    let forged = Signer::new(fixture.kid, &other_secret).sign(&fixture.here, NOW_MS);
+    assert_eq!(cause(&fixture.verify(forged.expose())), "bad_signature");
+    assert_eq!(cause(&fixture.verify(&fixture.good())), "disabled");
 }
 
 #[test]
 fn a_token_for_another_region_or_cluster_is_refused_and_both_are_named() {
-    let world = World::new();
+    let fixture = Fixture::new();
     for audience in ["prod/eu-west1", "test/us-central1"] {
-        let token = world.signer.sign(&audience.parse().unwrap(), NOW_MS);
-        let error = world.verify(token.expose()).unwrap_err();
+        let token = fixture.signer.sign(&audience.parse().unwrap(), NOW_MS);
+        let error = fixture.verify(token.expose()).unwrap_err();
         assert_eq!(error.cause(), "wrong_audience");
         let text = error.to_string();
         assert!(text.contains(audience) && text.contains("prod/us-central1"), "{text}");
@@ -295,8 +295,8 @@ fn a_token_for_another_region_or_cluster_is_refused_and_both_are_named() {
 }
 
 #[test]
-fn times_are_held_against_the_clock_with_thirty_seconds_of_difference_allowed() {
-    let world = World::new();
+fn time_checks_allow_thirty_seconds_of_clock_skew() {
+    let fixture = Fixture::new();
     for (iat, exp, expected) in [
         (0, 300, "ok"),
         (0, 1, "ok"),
@@ -312,114 +312,115 @@ fn times_are_held_against_the_clock_with_thirty_seconds_of_difference_allowed() 
         (-330, -30, "expired"),
         (-3_600, -3_500, "expired"),
     ] {
-        let token = world.with_times(NOW_S + iat, NOW_S + exp);
-        assert_eq!(cause(&world.verify(&token)), expected, "iat {iat} exp {exp}");
+        let token = fixture.with_times(NOW_S + iat, NOW_S + exp);
+        assert_eq!(cause(&fixture.verify(&token)), expected, "iat {iat} exp {exp}");
     }
     for (iat, exp) in
         [(i64::MIN, i64::MAX), (i64::MAX, i64::MIN), (i64::MIN, i64::MIN + 1), (i64::MAX - 1, i64::MAX)]
     {
-        assert!(world.verify(&world.with_times(iat, exp)).is_err());
+        assert!(fixture.verify(&fixture.with_times(iat, exp)).is_err());
     }
-    let error = world.verify(&world.with_times(NOW_S - 400, NOW_S - 100)).unwrap_err();
+    let error = fixture.verify(&fixture.with_times(NOW_S - 400, NOW_S - 100)).unwrap_err();
     assert_eq!(error, Error::Expired { ago_s: 100 });
-    let error = world.verify(&world.with_times(NOW_S + 100, NOW_S + 200)).unwrap_err();
+    let error = fixture.verify(&fixture.with_times(NOW_S + 100, NOW_S + 200)).unwrap_err();
     assert_eq!(error, Error::NotYetValid { ahead_s: 100 });
 }
 
 #[test]
-fn a_warm_token_is_not_verified_again() {
-    let world = World::new();
-    let good = world.good();
+fn a_cached_token_skips_the_signature_check() {
+    let fixture = Fixture::new();
+    let good = fixture.good();
     let proof = {
-        world.verify(&good).unwrap();
-        world.verifier.cache.lock().get(&verifier::hash(&good)).expect("remembered")
+        fixture.verify(&good).unwrap();
+        fixture.verifier.cache.lock().get(&verifier::hash(&good)).expect("the token is cached")
     };
     // A planted cache entry admits a wrong signature, which shows that a hit skips that check.
     let unsigned = format!("{}.AAAA", good.rsplit_once('.').unwrap().0);
-    assert!(world.verify(&unsigned).is_err());
-    world.verifier.cache.lock().insert(verifier::hash(&unsigned), proof);
-    assert!(world.verify(&unsigned).is_ok());
+    assert!(fixture.verify(&unsigned).is_err());
+    fixture.verifier.cache.lock().insert(verifier::hash(&unsigned), proof);
+    assert!(fixture.verify(&unsigned).is_ok());
 }
 
 #[test]
 fn the_cache_never_outlives_disabling_deletion_a_new_key_or_expiry() {
-    let world = World::new();
-    let good = world.good();
-    let warm = || cause(&world.verify(&good));
+    let fixture = Fixture::new();
+    let good = fixture.good();
+    let warm = || cause(&fixture.verify(&good));
     assert_eq!(warm(), "ok");
-    world.records.change(&world.kid, |record| record.disabled = true);
+    fixture.records.change(&fixture.kid, |record| record.disabled = true);
     assert_eq!(warm(), "disabled");
-    world.records.change(&world.kid, |record| record.disabled = false);
+    fixture.records.change(&fixture.kid, |record| record.disabled = false);
     assert_eq!(warm(), "ok");
     let (_, other) = credential::generate().unwrap();
-    world.records.change(&world.kid, |record| record.public_key = other.public_key());
+    fixture.records.change(&fixture.kid, |record| record.public_key = other.public_key());
     assert_eq!(warm(), "bad_signature");
-    world.records.change(&world.kid, |record| record.public_key = world.secret.public_key());
+    fixture.records.change(&fixture.kid, |record| record.public_key = fixture.secret.public_key());
     assert_eq!(warm(), "ok");
-    let at = |seconds: i64| cause(&world.verifier.verify_token(&good, (NOW_S + seconds) * 1_000));
+    let at = |seconds: i64| cause(&fixture.verifier.verify_token(&good, (NOW_S + seconds) * 1_000));
     assert_eq!((at(329), at(330), at(0), at(-31)), ("ok", "expired", "ok", "not_yet_valid"));
-    world.records.0.lock().clear();
+    fixture.records.0.lock().clear();
     assert_eq!(warm(), "unknown_key");
 }
 
 #[test]
-fn a_warm_token_gets_the_record_as_it_is_now() {
-    let world = World::new();
-    let good = world.good();
-    world.verify(&good).unwrap();
+fn a_cached_token_returns_the_current_record() {
+    let fixture = Fixture::new();
+    let good = fixture.good();
+    fixture.verify(&good).unwrap();
     let grant = Grant::Tenant { tenant: "acme".parse().unwrap(), roles: Roles::NONE };
-    world.records.change(&world.kid, |record| record.grant = grant.clone());
-    assert_eq!(world.verify(&good).unwrap().record.grant, grant);
+    fixture.records.change(&fixture.kid, |record| record.grant = grant.clone());
+    assert_eq!(fixture.verify(&good).unwrap().record.grant, grant);
 }
 
 #[test]
-fn what_is_refused_takes_no_place_in_the_cache_and_the_rest_is_bounded() {
-    let world = World::new();
+fn the_cache_is_bounded_and_holds_no_refused_tokens() {
+    let fixture = Fixture::new();
     for ahead in 31..60 {
-        assert!(world.verify(&world.with_times(NOW_S + ahead, NOW_S + 100)).is_err());
+        assert!(fixture.verify(&fixture.with_times(NOW_S + ahead, NOW_S + 100)).is_err());
     }
-    assert_eq!(world.verifier.cache.lock().len(), 0);
+    assert_eq!(fixture.verifier.cache.lock().len(), 0);
     for exp in 1..100 {
-        assert!(world.verify(&world.with_times(NOW_S, NOW_S + exp)).is_ok());
+        assert!(fixture.verify(&fixture.with_times(NOW_S, NOW_S + exp)).is_ok());
     }
-    assert!(world.verifier.cache.lock().len() <= 8, "twice the capacity");
+    assert!(fixture.verifier.cache.lock().len() <= 8, "twice the capacity");
 }
 
 #[test]
-fn the_signer_signs_anew_after_three_minutes_for_another_region_and_when_the_clock_was_set_back() {
-    let world = World::new();
-    let at = |seconds: i64| world.signer.authorization(&world.here, NOW_MS + seconds * 1_000);
+fn the_signer_reuses_only_a_fresh_token_for_the_same_region() {
+    let fixture = Fixture::new();
+    let at = |seconds: i64| fixture.signer.authorization(&fixture.here, NOW_MS + seconds * 1_000);
     let first = at(0);
     assert_eq!(at(179), first);
     let second = at(180);
     assert_ne!(second, first);
     assert_ne!(at(179), second, "one second before it was issued");
-    let elsewhere = world.signer.authorization(&"prod/eu-west1".parse().unwrap(), NOW_MS);
+    let elsewhere = fixture.signer.authorization(&"prod/eu-west1".parse().unwrap(), NOW_MS);
     assert_ne!(elsewhere, at(0));
     let before = at(0);
     assert_eq!(at(5), before);
-    world.signer.forget();
+    fixture.signer.forget();
     assert_ne!(at(5), before);
 }
 
 #[test]
-fn a_signer_does_not_grow_with_the_regions_that_a_server_makes_up() {
-    let world = World::new();
+fn the_signers_cache_is_bounded() {
+    let fixture = Fixture::new();
     for number in 0..1_000 {
         let audience = format!("prod/region-{number}").parse().unwrap();
-        _ = world.signer.authorization(&audience, NOW_MS);
-        assert!(world.signer.kept() <= 64);
+        _ = fixture.signer.authorization(&audience, NOW_MS);
+        assert!(fixture.signer.cached_count() <= 64);
     }
 }
 
 #[test]
 fn no_error_quotes_the_token() {
-    let world = World::new();
-    let mut bad = world.good();
+    let fixture = Fixture::new();
+    let mut bad = fixture.good();
     bad.truncate(bad.len() - 2);
-    let marked = world.with_header(r#"{"alg":"MARKER","kid":"KID"}"#);
-    for token in [bad, marked, format!("MARKER{}", "x".repeat(3_000)), world.with_claims(r#"{"MARKER":1}"#)] {
-        let error = world.verify(&token).unwrap_err();
+    let marked = fixture.with_header(r#"{"alg":"MARKER","kid":"KID"}"#);
+    for token in [bad, marked, format!("MARKER{}", "x".repeat(3_000)), fixture.with_claims(r#"{"MARKER":1}"#)]
+    {
+        let error = fixture.verify(&token).unwrap_err();
         for text in [error.to_string(), format!("{error:?}")] {
             assert!(!text.contains("MARKER") && !text.contains(&token[..20]), "{text}");
         }
@@ -429,17 +430,17 @@ fn no_error_quotes_the_token() {
 proptest! {
     #[test]
     fn no_bytes_make_the_verifier_panic_or_pass(token in "[A-Za-z0-9_-]{0,80}(\\.[A-Za-z0-9_-]{0,80}){0,4}|.*") {
-        let world = World::new();
-        prop_assert!(world.verify(&token).is_err());
-        prop_assert!(world.verifier.verify(Some(&token), NOW_MS).is_err());
+        let fixture = Fixture::new();
+        prop_assert!(fixture.verify(&token).is_err());
+        prop_assert!(fixture.verifier.verify(Some(&token), NOW_MS).is_err());
         _ = token.parse::<Audience>();
     }
 
     #[test]
     fn no_json_signed_by_the_right_key_makes_the_verifier_panic(header in "\\PC{0,60}", claims in "\\PC{0,60}", number in any::<i64>()) {
-        let world = World::new();
-        _ = world.verify(&forge(&header, &claims, &world.secret));
-        prop_assert!(world.verify(&world.with_claims(&claims)).is_err());
-        _ = world.verify(&world.with_times(number, number.wrapping_add(300)));
+        let fixture = Fixture::new();
+        _ = fixture.verify(&forge(&header, &claims, &fixture.secret));
+        prop_assert!(fixture.verify(&fixture.with_claims(&claims)).is_err());
+        _ = fixture.verify(&fixture.with_times(number, number.wrapping_add(300)));
     }
 }

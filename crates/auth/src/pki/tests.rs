@@ -18,7 +18,7 @@ fn days(days: u32) -> Validity {
 }
 
 #[test]
-fn everything_is_written_for_the_owner_alone_and_loads() {
+fn issued_files_are_private_and_can_be_loaded() {
     let directory = tempfile::tempdir().unwrap();
     let dir = directory.path().join("pki");
     let ca = ca(&dir).unwrap();
@@ -36,7 +36,7 @@ fn everything_is_written_for_the_owner_alone_and_loads() {
 }
 
 #[test]
-fn nothing_is_ever_overwritten_and_no_half_is_left() {
+fn an_existing_file_is_kept_and_no_partial_pair_is_left() {
     let directory = tempfile::tempdir().unwrap();
     let dir = directory.path();
     let authority = ca(dir).unwrap();
@@ -51,7 +51,7 @@ fn nothing_is_ever_overwritten_and_no_half_is_left() {
 }
 
 #[test]
-fn a_ca_opened_again_issues_what_the_first_one_did() {
+fn a_reopened_ca_can_issue_certificates() {
     let directory = tempfile::tempdir().unwrap();
     ca(directory.path()).unwrap();
     let again = Ca::open(directory.path()).unwrap();
@@ -60,7 +60,7 @@ fn a_ca_opened_again_issues_what_the_first_one_did() {
 }
 
 #[test]
-fn what_is_no_ca_of_ours_is_refused() {
+fn invalid_or_mismatched_ca_files_are_refused() {
     let directory = tempfile::tempdir().unwrap();
     let dir = directory.path();
     let authority = ca(dir).unwrap();

@@ -226,14 +226,14 @@ mod tests {
     const GATEWAY: &str = "pi://prod/gateway/gw-1";
 
     #[test]
-    fn identities_survive_their_text() {
+    fn identities_round_trip_as_uris() {
         for uri in [NODE, GATEWAY, "pi://a/region/b/node/9223372036854775807"] {
             assert_eq!(uri.parse::<PeerIdentity>().unwrap().to_string(), uri);
         }
     }
 
     #[test]
-    fn what_is_no_identity_is_refused() {
+    fn malformed_identities_are_refused() {
         for uri in [
             "",
             "pi://",

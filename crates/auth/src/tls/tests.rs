@@ -83,14 +83,14 @@ struct Outcome {
 impl Outcome {
     #[track_caller]
     fn server_refuses(&self, why: &str) {
-        let error = self.server.as_ref().expect_err("the server let it in");
+        let error = self.server.as_ref().expect_err("the server accepted the client");
         assert!(error.contains(why), "server: {error}");
         assert!(self.client.is_err(), "the client noticed nothing");
     }
 
     #[track_caller]
     fn client_refuses(&self, why: &str) {
-        let error = self.client.as_ref().expect_err("the client went on");
+        let error = self.client.as_ref().expect_err("the client accepted the server");
         assert!(error.contains(why), "client: {error}");
         assert!(self.server.is_err(), "the server noticed nothing");
     }
@@ -144,7 +144,7 @@ fn text(error: std::io::Error) -> String {
 }
 
 /// Connects a client that expects `servers` to a server that expects `clients`.
-async fn meet(
+async fn connect_peers(
     server: &Arc<Material>,
     clients: Expected,
     client: &Arc<Material>,
@@ -156,17 +156,17 @@ async fn meet(
 }
 
 #[tokio::test]
-async fn peers_of_one_cluster_know_each_other() {
+async fn peers_of_one_cluster_authenticate_each_other() {
     let authority = Authority::new();
     let (one, two) = (authority.peer("one", NODE_1), authority.peer("two", NODE_2));
     let gateway = authority.peer("gateway", GATEWAY);
-    meet(&one, nodes(), &two, node(1)).await.both_accept(Some(NODE_2), Some(NODE_1));
-    meet(&one, gateways(), &gateway, nodes()).await.both_accept(Some(GATEWAY), Some(NODE_1));
-    meet(&one, gateways(), &gateway, node(1)).await.both_accept(Some(GATEWAY), Some(NODE_1));
+    connect_peers(&one, nodes(), &two, node(1)).await.both_accept(Some(NODE_2), Some(NODE_1));
+    connect_peers(&one, gateways(), &gateway, nodes()).await.both_accept(Some(GATEWAY), Some(NODE_1));
+    connect_peers(&one, gateways(), &gateway, node(1)).await.both_accept(Some(GATEWAY), Some(NODE_1));
 }
 
 #[tokio::test]
-async fn a_node_refuses_clients_that_are_not_who_it_expects() {
+async fn a_node_refuses_clients_with_an_unexpected_identity() {
     let authority = Authority::new();
     let one = authority.peer("one", NODE_1);
     for (stem, uri, expected) in [
@@ -176,13 +176,13 @@ async fn a_node_refuses_clients_that_are_not_who_it_expects() {
         ("third", "pi://prod/region/us/node/3", node(2)),
     ] {
         let client = authority.peer(stem, uri);
-        let outcome = meet(&one, expected.clone(), &client, node(1)).await;
+        let outcome = connect_peers(&one, expected.clone(), &client, node(1)).await;
         outcome.server_refuses(&format!("expected {expected}, but the peer is {uri}"));
     }
 }
 
 #[tokio::test]
-async fn a_client_refuses_servers_that_are_not_who_it_expects() {
+async fn a_client_refuses_servers_with_an_unexpected_identity() {
     let authority = Authority::new();
     let two = authority.peer("two", NODE_2);
     for (stem, uri, expected) in [
@@ -194,7 +194,7 @@ async fn a_client_refuses_servers_that_are_not_who_it_expects() {
         ("node", NODE_1, gateways()),
     ] {
         let server = authority.peer(stem, uri);
-        let outcome = meet(&server, nodes(), &two, expected.clone()).await;
+        let outcome = connect_peers(&server, nodes(), &two, expected.clone()).await;
         outcome.client_refuses(&format!("expected {expected}, but the peer is {uri}"));
     }
 }
@@ -204,21 +204,21 @@ async fn certificates_of_another_authority_are_refused_by_both_sides() {
     let (authority, impostor) = (Authority::new(), Authority::new());
     let (one, two) = (authority.peer("one", NODE_1), authority.peer("two", NODE_2));
     let (false_one, false_two) = (impostor.peer("one", NODE_1), impostor.peer("two", NODE_2));
-    meet(&false_one, nodes(), &two, node(1)).await.client_refuses("UnknownIssuer");
+    connect_peers(&false_one, nodes(), &two, node(1)).await.client_refuses("UnknownIssuer");
     // This client trusts the server, but presents a certificate from the impostor's CA.
     let mixed = client_with(&authority, &impostor.issue(NODE_2, days(1)));
     let server = server_config(&one, ClientAuth::Required(nodes())).unwrap();
     handshake(server, mixed).await.server_refuses("UnknownIssuer");
-    meet(&one, nodes(), &false_two, node(1)).await.client_refuses("UnknownIssuer");
+    connect_peers(&one, nodes(), &false_two, node(1)).await.client_refuses("UnknownIssuer");
 }
 
 /// A client that presents any certificate, even one that [`Material::load`] would refuse.
-fn client_with(trusts: &Authority, shows: &pki::Issued) -> Arc<ClientConfig> {
+fn client_with(trusts: &Authority, presents: &pki::Issued) -> Arc<ClientConfig> {
     use rustls::pki_types::pem::PemObject;
     use rustls::pki_types::{CertificateDer, PrivateKeyDer};
     let material = trusts.user();
-    let chain = vec![CertificateDer::from_pem_slice(shows.certificate_pem.as_bytes()).unwrap()];
-    let key = PrivateKeyDer::from_pem_slice(shows.key_pem.as_bytes()).unwrap();
+    let chain = vec![CertificateDer::from_pem_slice(presents.certificate_pem.as_bytes()).unwrap()];
+    let key = PrivateKeyDer::from_pem_slice(presents.key_pem.as_bytes()).unwrap();
     let verifier = Verifier { material, accepts: ServerAuth::Peer(nodes()) };
     let config = ClientConfig::builder_with_provider(PROVIDER.clone())
         .with_protocol_versions(&[&rustls::version::TLS13])
@@ -320,7 +320,7 @@ fn replace(paths: &Paths, issued: &pki::Issued) {
 }
 
 #[tokio::test]
-async fn a_reload_shows_the_new_certificate_without_a_new_configuration() {
+async fn an_existing_configuration_presents_the_reloaded_certificate() {
     let authority = Authority::new();
     let paths = authority.paths("one", NODE_1);
     let one = Material::load(paths.clone()).unwrap();
@@ -331,7 +331,7 @@ async fn a_reload_shows_the_new_certificate_without_a_new_configuration() {
     assert_eq!(leaf_seen(&server, &client).await, before);
 
     replace(&paths, &authority.issue(NODE_1, days(90)));
-    assert_eq!(leaf_seen(&server, &client).await, before, "nobody looked yet");
+    assert_eq!(leaf_seen(&server, &client).await, before, "no poll has run yet");
     let old_end = one.not_after_ms().unwrap();
     assert_eq!(one.poll().unwrap(), Reload::Reloaded);
     assert_eq!(one.poll().unwrap(), Reload::Unchanged);
@@ -386,7 +386,7 @@ async fn an_authority_is_replaced_through_a_bundle_of_both() {
 }
 
 #[test]
-fn a_reload_that_fails_changes_nothing_and_is_tried_again() {
+fn a_failed_reload_changes_nothing_and_is_retried() {
     let authority = Authority::new();
     let paths = authority.paths("one", NODE_1);
     let one = Material::load(paths.clone()).unwrap();
@@ -396,7 +396,7 @@ fn a_reload_that_fails_changes_nothing_and_is_tried_again() {
     let issued = authority.issue(NODE_1, days(90));
     std::fs::write(certificate, &issued.certificate_pem).unwrap();
     assert!(matches!(one.poll(), Err(Error::KeyMismatch { .. })));
-    assert!(matches!(one.poll(), Err(Error::KeyMismatch { .. })), "it must not be taken as seen");
+    assert!(matches!(one.poll(), Err(Error::KeyMismatch { .. })), "a failed reload is retried");
     assert_eq!(one.not_after_ms(), end);
     std::fs::remove_file(certificate).unwrap();
     assert!(matches!(one.poll(), Err(Error::File(_))));
@@ -409,16 +409,16 @@ fn a_reload_that_fails_changes_nothing_and_is_tried_again() {
 }
 
 #[test]
-fn material_that_no_peer_would_accept_is_refused_at_start_naming_the_file() {
+fn unusable_certificates_and_keys_are_refused_at_load() {
     use std::os::unix::fs::PermissionsExt;
     let (authority, other) = (Authority::new(), Authority::new());
     let good = authority.paths("good", NODE_1);
     let pair = good.pair.clone().unwrap();
     let refusal = |paths: Paths| Material::load(paths).expect_err("must be refused");
     let with_pair = |pair: Pair| Paths { ca: good.ca.clone(), pair: Some(pair) };
-    let strange = other.issue(NODE_1, days(1)).write(authority.dir.path(), "strange").unwrap();
-    assert!(matches!(refusal(with_pair(strange.clone())), Error::NotOfCa { .. }));
-    let mixed = Pair { key: strange.key, ..pair.clone() };
+    let foreign = other.issue(NODE_1, days(1)).write(authority.dir.path(), "strange").unwrap();
+    assert!(matches!(refusal(with_pair(foreign.clone())), Error::NotOfCa { .. }));
+    let mixed = Pair { key: foreign.key, ..pair.clone() };
     assert!(matches!(refusal(with_pair(mixed)), Error::KeyMismatch { .. }));
     let swapped = Pair { certificate: pair.key.clone(), key: pair.key.clone() };
     assert!(matches!(refusal(with_pair(swapped)), Error::NoPem(_, "CERTIFICATE")));
@@ -439,18 +439,21 @@ fn material_that_no_peer_would_accept_is_refused_at_start_naming_the_file() {
 }
 
 #[test]
-fn a_configuration_that_needs_an_absent_file_says_which() {
+fn a_configuration_without_a_required_file_is_refused() {
     let authority = Authority::new();
     let user = authority.user();
     assert!(matches!(server_config(&user, ClientAuth::None), Err(Error::NotConfigured { .. })));
     assert!(matches!(client_config(&user, ServerAuth::Peer(node(1))), Err(Error::NotConfigured { .. })));
     let pair = authority.issue(GATEWAY, days(1)).write(authority.dir.path(), "gateway").unwrap();
-    let shown = Material::load(Paths { ca: None, pair: Some(pair) }).unwrap();
-    assert!(server_config(&shown, ClientAuth::None).is_ok());
-    assert!(matches!(server_config(&shown, ClientAuth::Required(nodes())), Err(Error::NotConfigured { .. })));
-    assert!(matches!(client_config(&shown, ServerAuth::Name), Err(Error::NotConfigured { .. })));
+    let without_ca = Material::load(Paths { ca: None, pair: Some(pair) }).unwrap();
+    assert!(server_config(&without_ca, ClientAuth::None).is_ok());
+    assert!(matches!(
+        server_config(&without_ca, ClientAuth::Required(nodes())),
+        Err(Error::NotConfigured { .. })
+    ));
+    assert!(matches!(client_config(&without_ca, ServerAuth::Name), Err(Error::NotConfigured { .. })));
     let gateway: PeerIdentity = GATEWAY.parse().unwrap();
-    assert_eq!((shown.identity(), shown.ca_not_after_ms()), (Some(gateway), None));
+    assert_eq!((without_ca.identity(), without_ca.ca_not_after_ms()), (Some(gateway), None));
 }
 
 #[test]
