@@ -95,7 +95,7 @@ mod tests {
     }
 
     #[test]
-    fn bytes_that_move_between_neighbouring_fields_change_the_associated_data() {
+    fn field_boundaries_change_the_associated_data() {
         assert_ne!(associated_data(&[b"ab", b"c"]), associated_data(&[b"a", b"bc"]));
         assert_ne!(associated_data(&[b"a", b""]), associated_data(&[b"a"]));
     }

@@ -111,9 +111,9 @@ impl Health {
     /// One line for readiness reports, with the cause and the remaining time. Liveness must not
     /// depend on the KMS: a node that restarts during an outage cannot unwrap its seeds.
     pub fn describe(&self, now: Instant) -> String {
-        let (reason, silent) = (self.reason(), self.silent_for(now).unwrap_or_default());
-        let writes = self.windows.write.saturating_sub(silent).as_secs();
-        let reads = self.windows.read.saturating_sub(silent).as_secs();
+        let (reason, elapsed) = (self.reason(), self.since_good(now).unwrap_or_default());
+        let writes = self.windows.write.saturating_sub(elapsed).as_secs();
+        let reads = self.windows.read.saturating_sub(elapsed).as_secs();
         match self.state(now) {
             State::Healthy => format!("KMS healthy, key {}", self.key_id.as_deref().unwrap_or("unknown")),
             State::Failing => format!("KMS failing; writes end in {writes} s, reads in {reads} s: {reason}"),
@@ -123,17 +123,17 @@ impl Health {
     }
 
     fn within(&self, now: Instant, window: Duration) -> Result<(), String> {
-        let when = match self.silent_for(now) {
-            Some(silent) if silent < window => return Ok(()),
-            Some(silent) => {
-                format!("last well {} s ago, the limit is {} s", silent.as_secs(), window.as_secs())
+        let when = match self.since_good(now) {
+            Some(elapsed) if elapsed < window => return Ok(()),
+            Some(elapsed) => {
+                format!("last well {} s ago, the limit is {} s", elapsed.as_secs(), window.as_secs())
             }
             None => "not well since this node started".to_owned(),
         };
         Err(format!("the KMS was {when}; {}; mend the KMS, it is tried again by itself", self.reason()))
     }
 
-    fn silent_for(&self, now: Instant) -> Option<Duration> {
+    fn since_good(&self, now: Instant) -> Option<Duration> {
         self.good.map(|good| now.saturating_duration_since(good))
     }
 

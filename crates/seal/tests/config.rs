@@ -10,7 +10,7 @@ fn parse(text: &str) -> Result<Config, String> {
 }
 
 #[test]
-fn a_provider_and_its_place_suffice_and_the_defaults_are_those_of_the_windows() {
+fn only_the_provider_and_its_location_are_required() {
     let config = parse("provider = \"key-file\"\npath = \"/etc/pi/seal.key\"").unwrap();
     assert_eq!(config, Config::key_file("/etc/pi/seal.key"));
     let Windows { poll, poll_failing, write, read } = config.windows();
@@ -20,7 +20,7 @@ fn a_provider_and_its_place_suffice_and_the_defaults_are_those_of_the_windows() 
     assert_eq!(config, Config::kms_v2("unix:///run/kms.sock"));
     assert_eq!(config.provider, Provider::KmsV2);
     assert_eq!(config.check(), Ok(()));
-    assert_eq!(parse(&toml::to_string(&config).unwrap()).unwrap(), config, "what is dumped can be read");
+    assert_eq!(parse(&toml::to_string(&config).unwrap()).unwrap(), config, "a dump can be parsed");
 }
 
 #[test]
@@ -61,7 +61,7 @@ fn fields_that_contradict_each_other_are_named() {
 }
 
 #[test]
-fn all_that_is_wrong_is_told() {
+fn all_invalid_settings_are_reported() {
     let config =
         Config { path: None, endpoint: Some("unix:///k".into()), poll_ms: 0, ..Config::key_file("k") };
     let keys: Vec<_> = config.problems().into_iter().map(|problem| problem.key).collect();

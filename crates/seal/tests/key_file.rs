@@ -45,7 +45,7 @@ fn error(path: &Path) -> Error {
 }
 
 #[tokio::test]
-async fn a_made_file_is_for_its_owner_only_and_wraps_and_unwraps() {
+async fn a_new_key_file_is_private_and_wraps_and_unwraps() {
     let directory = directory();
     let path = directory.path().join("seal.key");
     let key_id = create_key_file(&path).unwrap();
@@ -74,7 +74,7 @@ fn a_file_is_never_overwritten_and_two_files_have_two_keys() {
 }
 
 #[test]
-fn a_file_that_others_can_reach_is_refused_with_its_mode_and_the_command() {
+fn a_file_that_others_can_access_is_refused_with_a_chmod_hint() {
     let directory = directory();
     let path = file_of(&directory, &[1]);
     for mode in [0o640, 0o604, 0o620, 0o601, 0o660, 0o644, 0o666, 0o777] {
@@ -131,7 +131,7 @@ fn only_a_regular_file_is_read_and_nothing_blocks() {
 }
 
 #[test]
-fn content_that_is_not_keys_is_refused_with_its_line_and_never_quoted() {
+fn invalid_content_is_reported_by_line_and_never_quoted() {
     let key = line(1);
     let many: Vec<String> = (0..=KEYS_MAX).map(|key| line(key as u8)).collect();
     let cases = [
@@ -171,7 +171,7 @@ fn a_file_written_by_hand_or_by_another_system_is_read() {
 }
 
 #[tokio::test]
-async fn the_first_key_wraps_every_key_unwraps_and_a_rotation_needs_no_restart() {
+async fn keys_rotate_without_a_restart() {
     let directory = directory();
     let path = file_of(&directory, &[1]);
     let file = KeyFile::open(&path).unwrap();
@@ -204,7 +204,7 @@ async fn a_key_that_another_node_rotated_to_is_found_before_the_next_poll() {
 }
 
 #[tokio::test]
-async fn a_file_that_became_unusable_is_unhealthy_and_what_is_loaded_goes_on() {
+async fn an_unusable_file_fails_the_status_but_loaded_keys_still_work() {
     let directory = directory();
     let path = file_of(&directory, &[1]);
     let file = KeyFile::open(&path).unwrap();

@@ -5,7 +5,7 @@ mod common;
 
 use std::sync::Arc;
 
-use common::{Counting, Owned, golden, hex};
+use common::{Counting, OwnedContext, golden, hex};
 use pi_seal::envelope::{OVERHEAD_BYTES, VERSION};
 use pi_seal::{Keyring, NoRandomness, OpenError, Random, SealError, Seed, seed_id_of};
 use pi_types::Uid;
@@ -22,8 +22,8 @@ fn keyring(seed: u8) -> Keyring {
 }
 
 #[test]
-fn a_payload_of_any_allowed_size_opens_to_itself_and_the_overhead_is_constant() {
-    let (keyring, owned) = (keyring(1), Owned::new());
+fn payloads_of_all_sizes_round_trip_with_constant_overhead() {
+    let (keyring, owned) = (keyring(1), OwnedContext::new());
     for bytes in [0, 1, 15, 16, 17, 4_095, PAYLOAD_BYTES_MAX] {
         let plaintext = vec![0x5a; bytes];
         let sealed = keyring.seal(&owned.context(), &plaintext).unwrap();
@@ -33,16 +33,16 @@ fn a_payload_of_any_allowed_size_opens_to_itself_and_the_overhead_is_constant() 
 }
 
 #[test]
-fn the_plaintext_is_not_in_what_is_stored() {
-    let sealed = keyring(1).seal(&Owned::new().context(), PLAINTEXT).unwrap();
+fn a_sealed_payload_contains_no_plaintext() {
+    let sealed = keyring(1).seal(&OwnedContext::new().context(), PLAINTEXT).unwrap();
     for part in PLAINTEXT.windows(6) {
         assert!(!sealed.windows(6).any(|window| window == part));
     }
 }
 
 #[test]
-fn a_payload_moved_along_any_part_of_its_context_does_not_open() {
-    type Move = fn(&mut Owned);
+fn a_payload_does_not_open_if_any_context_field_differs() {
+    type Move = fn(&mut OwnedContext);
     let moves: [(&str, Move); 7] = [
         ("cluster", |c| c.cluster = "other".parse().unwrap()),
         ("region", |c| c.region = "eu-west1".parse().unwrap()),
@@ -52,7 +52,7 @@ fn a_payload_moved_along_any_part_of_its_context_does_not_open() {
         ("uid", |c| c.uid = Uid::from_bytes([9; 16])),
         ("generation", |c| c.generation += 1),
     ];
-    let (keyring, home) = (keyring(1), Owned::new());
+    let (keyring, home) = (keyring(1), OwnedContext::new());
     let sealed = keyring.seal(&home.context(), PLAINTEXT).unwrap();
     assert!(keyring.open(&home.context(), &sealed).is_ok());
     for (what, change) in moves {
@@ -74,10 +74,10 @@ fn a_payload_moved_along_any_part_of_its_context_does_not_open() {
 #[test]
 fn a_letter_moved_from_one_name_to_the_next_does_not_open() {
     let keyring = keyring(1);
-    let with = |tenant: &str, namespace: &str| Owned {
+    let with = |tenant: &str, namespace: &str| OwnedContext {
         tenant: tenant.parse().unwrap(),
         namespace: namespace.parse().unwrap(),
-        ..Owned::new()
+        ..OwnedContext::new()
     };
     let sealed = keyring.seal(&with("ab", "c").context(), PLAINTEXT).unwrap();
     assert_eq!(keyring.open(&with("a", "bc").context(), &sealed).err(), Some(OpenError::DoesNotOpen));
@@ -85,7 +85,7 @@ fn a_letter_moved_from_one_name_to_the_next_does_not_open() {
 
 #[test]
 fn no_bit_can_be_flipped() {
-    let (keyring, owned) = (keyring(1), Owned::new());
+    let (keyring, owned) = (keyring(1), OwnedContext::new());
     let sealed = keyring.seal(&owned.context(), PLAINTEXT).unwrap();
     for bit in 0..sealed.len() * 8 {
         let mut changed = sealed.clone();
@@ -102,7 +102,7 @@ fn no_bit_can_be_flipped() {
 
 #[test]
 fn no_byte_can_be_cut_off_or_added() {
-    let (keyring, owned) = (keyring(1), Owned::new());
+    let (keyring, owned) = (keyring(1), OwnedContext::new());
     let sealed = keyring.seal(&owned.context(), PLAINTEXT).unwrap();
     for bytes in 0..sealed.len() {
         let opened = keyring.open(&owned.context(), &sealed[..bytes]);
@@ -116,8 +116,8 @@ fn no_byte_can_be_cut_off_or_added() {
 }
 
 #[test]
-fn a_seed_that_is_not_held_is_named() {
-    let (owned, other) = (Owned::new(), keyring(2));
+fn an_unknown_seed_is_named_in_the_error() {
+    let (owned, other) = (OwnedContext::new(), keyring(2));
     let sealed = other.seal(&owned.context(), PLAINTEXT).unwrap();
     let seed_id = other.active().unwrap();
     let error = keyring(1).open(&owned.context(), &sealed).err().unwrap();
@@ -127,7 +127,7 @@ fn a_seed_that_is_not_held_is_named() {
 
 #[test]
 fn a_payload_under_another_seeds_id_does_not_open() {
-    let owned = Owned::new();
+    let owned = OwnedContext::new();
     let mut both = keyring(1);
     let second = both.insert(Seed::from_bytes(&[2; 32]).unwrap());
     let mut sealed = both.seal(&owned.context(), PLAINTEXT).unwrap();
@@ -137,7 +137,7 @@ fn a_payload_under_another_seeds_id_does_not_open() {
 
 #[test]
 fn after_a_rotation_old_payloads_open_and_new_ones_use_the_new_seed() {
-    let owned = Owned::new();
+    let owned = OwnedContext::new();
     let mut keyring = keyring(1);
     let first = keyring.active().unwrap();
     let before = keyring.seal(&owned.context(), PLAINTEXT).unwrap();
@@ -160,13 +160,13 @@ fn after_a_rotation_old_payloads_open_and_new_ones_use_the_new_seed() {
 }
 
 #[test]
-fn a_copy_of_a_keyring_changes_by_itself() {
+fn changing_a_cloned_keyring_leaves_the_original_intact() {
     let keyring = keyring(1);
     let mut copy = keyring.clone();
     copy.remove(keyring.active().unwrap());
     assert_eq!(copy.active(), None);
-    assert!(keyring.seal(&Owned::new().context(), PLAINTEXT).is_ok());
-    assert_eq!(copy.seal(&Owned::new().context(), PLAINTEXT).err(), Some(SealError::NoActiveSeed));
+    assert!(keyring.seal(&OwnedContext::new().context(), PLAINTEXT).is_ok());
+    assert_eq!(copy.seal(&OwnedContext::new().context(), PLAINTEXT).err(), Some(SealError::NoActiveSeed));
 }
 
 #[test]
@@ -181,7 +181,7 @@ fn only_a_seed_that_is_held_can_be_active() {
 
 #[test]
 fn two_seals_of_the_same_payload_share_nothing_but_version_and_seed() {
-    let (keyring, owned) = (keyring(1), Owned::new());
+    let (keyring, owned) = (keyring(1), OwnedContext::new());
     let one = keyring.seal(&owned.context(), PLAINTEXT).unwrap();
     let two = keyring.seal(&owned.context(), PLAINTEXT).unwrap();
     assert_eq!(one[..17], two[..17]);
@@ -192,31 +192,31 @@ fn two_seals_of_the_same_payload_share_nothing_but_version_and_seed() {
 
 #[test]
 fn without_randomness_nothing_is_sealed() {
-    struct Dry;
-    impl Random for Dry {
+    struct FailingRandom;
+    impl Random for FailingRandom {
         fn fill(&self, _: &mut [u8]) -> Result<(), NoRandomness> {
             Err(NoRandomness)
         }
     }
-    let mut keyring = Keyring::new(Arc::new(Dry));
+    let mut keyring = Keyring::new(Arc::new(FailingRandom));
     let id = keyring.insert(Seed::from_bytes(&[1; 32]).unwrap());
     keyring.activate(id).unwrap();
-    let sealed = keyring.seal(&Owned::new().context(), PLAINTEXT);
+    let sealed = keyring.seal(&OwnedContext::new().context(), PLAINTEXT);
     assert_eq!(sealed.err(), Some(SealError::NoRandomness(NoRandomness)));
-    assert!(Seed::generate(&Dry).is_err());
+    assert!(Seed::generate(&FailingRandom).is_err());
 }
 
 #[test]
-fn a_payload_that_was_never_sealed_is_told_apart() {
+fn an_unsealed_payload_is_reported_as_an_unknown_version() {
     // The unencrypted format of unreleased versions.
-    let opened = keyring(1).open(&Owned::new().context(), b"pi:plain-v0................{}");
+    let opened = keyring(1).open(&OwnedContext::new().context(), b"pi:plain-v0................{}");
     assert_eq!(opened.err(), Some(OpenError::UnknownVersion { version: b'p' }));
 }
 
 #[test]
-fn the_format_is_the_one_of_the_golden_file() {
+fn the_format_matches_the_golden_file() {
     let golden = golden(include_str!("golden/sealed-v1.txt"));
-    let owned = Owned::new();
+    let owned = OwnedContext::new();
     for (key, value) in [
         ("cluster", owned.cluster.to_string()),
         ("region", owned.region.to_string()),
@@ -243,27 +243,27 @@ fn the_format_is_the_one_of_the_golden_file() {
 
 proptest! {
     #[test]
-    fn any_payload_opens_to_itself(plaintext in prop::collection::vec(any::<u8>(), 0..PAYLOAD_BYTES_MAX)) {
-        let (keyring, owned) = (keyring(1), Owned::new());
+    fn any_payload_round_trips(plaintext in prop::collection::vec(any::<u8>(), 0..PAYLOAD_BYTES_MAX)) {
+        let (keyring, owned) = (keyring(1), OwnedContext::new());
         let sealed = keyring.seal(&owned.context(), &plaintext).unwrap();
         prop_assert_eq!(&*keyring.open(&owned.context(), &sealed).unwrap(), &plaintext);
     }
 
     #[test]
     fn arbitrary_bytes_neither_open_nor_panic(bytes in prop::collection::vec(any::<u8>(), 0..300)) {
-        prop_assert!(keyring(1).open(&Owned::new().context(), &bytes).is_err());
+        prop_assert!(keyring(1).open(&OwnedContext::new().context(), &bytes).is_err());
         let _ = seed_id_of(&bytes);
     }
 
     /// Arbitrary bytes almost never pass the checks of version and seed id, so this adds valid
     /// ones.
     #[test]
-    fn arbitrary_bytes_behind_a_good_head_neither_open_nor_panic(
+    fn arbitrary_bytes_after_a_valid_header_neither_open_nor_panic(
         bytes in prop::collection::vec(any::<u8>(), 0..300)
     ) {
         let keyring = keyring(1);
         let head = [&[VERSION][..], keyring.active().unwrap().as_bytes()].concat();
-        let opened = keyring.open(&Owned::new().context(), &[head, bytes].concat());
+        let opened = keyring.open(&OwnedContext::new().context(), &[head, bytes].concat());
         prop_assert_eq!(opened.err(), Some(OpenError::DoesNotOpen));
     }
 }

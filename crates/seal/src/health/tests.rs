@@ -75,7 +75,7 @@ fn nothing_is_allowed_before_the_first_good_status() {
 }
 
 #[test]
-fn one_good_status_ends_a_failure_and_starts_the_windows_anew() {
+fn one_good_status_ends_a_failure_and_restarts_the_windows() {
     let start = Instant::now();
     let mut health = Health::new(Windows::default());
     health.record(start, &good("k"));
@@ -89,14 +89,14 @@ fn one_good_status_ends_a_failure_and_starts_the_windows_anew() {
 }
 
 #[test]
-fn it_is_polled_at_once_then_every_minute_while_well_and_every_ten_seconds_while_not() {
+fn polls_are_more_frequent_after_a_failure() {
     let start = Instant::now();
     let mut health = Health::new(Windows::default());
     assert_eq!(health.next_poll(start), Duration::ZERO);
     health.record(start, &good("k"));
     assert_eq!(health.next_poll(start), ms(MINUTE));
     assert_eq!(health.next_poll(start + ms(MINUTE - 1)), ms(1));
-    assert_eq!(health.next_poll(start + ms(2 * MINUTE)), Duration::ZERO, "late is at once");
+    assert_eq!(health.next_poll(start + ms(2 * MINUTE)), Duration::ZERO, "an overdue poll runs immediately");
     health.record(start + ms(MINUTE), &bad());
     assert_eq!(health.next_poll(start + ms(MINUTE)), ms(10_000));
     health.record(start + ms(MINUTE + 10_000), &good("k"));
@@ -104,7 +104,7 @@ fn it_is_polled_at_once_then_every_minute_while_well_and_every_ten_seconds_while
 }
 
 #[test]
-fn a_poller_that_died_ends_writes_too_and_is_told_apart() {
+fn a_stopped_poller_ends_writes_with_its_own_message() {
     let start = Instant::now();
     let mut health = Health::new(Windows::default());
     health.record(start, &good("k"));
@@ -113,7 +113,7 @@ fn a_poller_that_died_ends_writes_too_and_is_told_apart() {
 }
 
 #[test]
-fn an_error_tells_cause_limit_value_and_what_to_do() {
+fn an_error_gives_cause_limit_value_and_remedy() {
     let start = Instant::now();
     let mut health = Health::new(Windows::default());
     health.record(start, &good("k"));
@@ -127,7 +127,7 @@ fn an_error_tells_cause_limit_value_and_what_to_do() {
 }
 
 #[test]
-fn a_rotated_key_is_told_once() {
+fn a_rotated_key_is_reported_once() {
     let start = Instant::now();
     let mut health = Health::new(Windows::default());
     assert_eq!(health.record(start, &good("a")), Some("a".to_owned()));

@@ -8,7 +8,7 @@ use pi_types::{ClusterName, Namespace, RegionName, SecretName, TenantId, Uid};
 
 /// A [`SealContext`] that owns its names.
 #[derive(Clone)]
-pub struct Owned {
+pub struct OwnedContext {
     pub cluster: ClusterName,
     pub region: RegionName,
     pub tenant: TenantId,
@@ -18,7 +18,7 @@ pub struct Owned {
     pub generation: u64,
 }
 
-impl Owned {
+impl OwnedContext {
     pub fn new() -> Self {
         Self {
             cluster: "pi".parse().unwrap(),

@@ -30,7 +30,7 @@ fn harness() -> Harness {
 }
 
 #[tokio::test]
-async fn a_healthy_plugin_tells_its_key_and_wraps_and_unwraps_a_seed() {
+async fn a_healthy_plugin_reports_its_key_and_wraps_and_unwraps() {
     let Harness { directory: _directory, fake, plugin } = harness();
     fake.behave(|b| b.annotations = [("version.kms.example.com".to_owned(), b"7".to_vec())].into());
     let expected = Status { key_id: "key-1".to_owned(), version: "v2".to_owned() };
@@ -47,7 +47,7 @@ async fn a_healthy_plugin_tells_its_key_and_wraps_and_unwraps_a_seed() {
 }
 
 #[tokio::test]
-async fn a_rotated_key_shows_in_the_status_and_seeds_are_wrapped_again_under_it() {
+async fn a_rotated_key_appears_in_the_status_and_rewraps_seeds() {
     let Harness { directory: _directory, fake, plugin } = harness();
     let (seed, old) = new_seed(&plugin, &SystemRandom, 0).await.unwrap();
     fake.behave(|b| b.keys.insert(0, "key-2".to_owned()));
@@ -63,7 +63,7 @@ async fn a_rotated_key_shows_in_the_status_and_seeds_are_wrapped_again_under_it(
 }
 
 #[tokio::test]
-async fn a_plugin_that_is_not_well_is_an_error_with_its_words() {
+async fn an_unhealthy_plugins_message_is_quoted() {
     let Harness { directory: _directory, fake, plugin } = harness();
     fake.behave(|b| b.healthz = "HSM offline\nfor long".to_owned());
     let error = plugin.status().await.unwrap_err();
@@ -77,7 +77,7 @@ async fn a_plugin_that_is_not_well_is_an_error_with_its_words() {
 }
 
 #[tokio::test]
-async fn a_status_against_the_protocol_is_refused() {
+async fn an_invalid_status_response_is_refused() {
     type Case = (&'static str, fn(&mut Behaviour), &'static str);
     let cases: [Case; 5] = [
         ("another version", |b| b.version = "v1".to_owned(), "\"v1\""),
@@ -86,11 +86,11 @@ async fn a_status_against_the_protocol_is_refused() {
         ("a key id over the limit", |b| b.keys = vec!["k".repeat(1_025)], "1025"),
         ("no health", |b| b.healthz.clear(), "healthz"),
     ];
-    for (what, change, told) in cases {
+    for (what, change, expected) in cases {
         let Harness { directory: _directory, fake, plugin } = harness();
         fake.behave(change);
         let error = plugin.status().await.unwrap_err().to_string();
-        assert!(error.contains(told), "{what}: {error}");
+        assert!(error.contains(expected), "{what}: {error}");
     }
     let Harness { directory: _directory, fake, plugin } = harness();
     fake.behave(|b| b.keys = vec!["k".repeat(1_024)]);
@@ -98,7 +98,7 @@ async fn a_status_against_the_protocol_is_refused() {
 }
 
 #[tokio::test]
-async fn a_wrapping_against_the_protocol_is_refused() {
+async fn an_invalid_encrypt_response_is_refused() {
     let annotation = |key: &str, bytes: usize| BTreeMap::from([(key.to_owned(), vec![0; bytes])]);
     type Case = (&'static str, Box<dyn FnOnce(&mut Behaviour)>, &'static str);
     let cases: [Case; 8] = [
@@ -111,16 +111,16 @@ async fn a_wrapping_against_the_protocol_is_refused() {
         ("not encrypted", Box::new(|b| b.leak = Leak::Ciphertext), "in the clear"),
         ("nothing that unwraps", Box::new(|b| b.ciphertext = Some(vec![1; 32])), "does not unwrap"),
     ];
-    for (what, change, told) in cases {
+    for (what, change, expected) in cases {
         let Harness { directory: _directory, fake, plugin } = harness();
         fake.behave(change);
         let error = new_seed(&plugin, &SystemRandom, 0).await.err().expect(what).to_string();
-        assert!(error.contains(told), "{what}: {error}");
+        assert!(error.contains(expected), "{what}: {error}");
     }
 }
 
 #[tokio::test]
-async fn an_unwrapped_seed_that_is_not_the_one_is_never_used() {
+async fn a_wrong_unwrapped_seed_is_refused() {
     let Harness { directory: _directory, fake, plugin } = harness();
     let (_, wrapped) = new_seed(&plugin, &SystemRandom, 0).await.unwrap();
     for bytes in [0, 1, 31, 33, 1_000] {
@@ -150,7 +150,7 @@ async fn a_plugin_that_quotes_a_seed_is_not_quoted() {
 }
 
 #[tokio::test]
-async fn a_slow_plugin_is_given_up_after_the_timeout() {
+async fn a_call_to_a_slow_plugin_times_out() {
     let Harness { directory: _directory, fake, .. } = harness();
     let plugin = Plugin::new(&fake.endpoint(), Duration::from_millis(200)).unwrap();
     // Without the timeout, the call would succeed after this delay.
@@ -160,7 +160,7 @@ async fn a_slow_plugin_is_given_up_after_the_timeout() {
 }
 
 #[tokio::test]
-async fn a_missing_plugin_is_told_with_its_cause_and_found_again_when_it_comes_back() {
+async fn a_stopped_plugin_is_reported_and_reconnected_after_its_restart() {
     let Harness { directory, fake, plugin } = harness();
     assert!(plugin.status().await.is_ok());
     fake.stop().await;
@@ -170,7 +170,7 @@ async fn a_missing_plugin_is_told_with_its_cause_and_found_again_when_it_comes_b
     assert!(gone.contains("No such file") && gone.contains("kms.sock"), "{gone}");
 
     let _fake = FakePlugin::start(&socket(&directory));
-    assert!(plugin.status().await.is_ok(), "the connection is made anew");
+    assert!(plugin.status().await.is_ok(), "the client reconnects");
 }
 
 #[tokio::test]
@@ -189,7 +189,7 @@ async fn a_socket_that_speaks_no_grpc_is_an_error() {
 }
 
 #[tokio::test]
-async fn a_monitor_follows_its_plugin_down_and_up_and_tells_of_a_rotated_key() {
+async fn a_monitor_reports_failure_recovery_and_key_rotation() {
     let Harness { directory: _directory, fake, plugin } = harness();
     let windows = Windows {
         poll: Duration::from_millis(20),
@@ -248,7 +248,7 @@ fn annotation_keys_are_fully_qualified_domain_names() {
 }
 
 #[test]
-fn a_plugins_words_are_one_bounded_line() {
+fn an_excerpt_is_one_line_of_bounded_length() {
     assert_eq!(excerpt("a\nb\u{1b}[31m"), "a b [31m");
     assert_eq!(excerpt(&"é".repeat(1_000)).chars().count(), EXCERPT_CHARS_MAX);
 }
