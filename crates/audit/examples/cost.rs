@@ -19,19 +19,19 @@ fn main() {
     let names = Names::Hashed(NameKey::new([7; 32].into()));
     let body = body(&names);
     println!("a record is {} bytes, its line {}", body.as_bytes().len(), line_bytes(&body));
-    let each = |begun: Instant| begun.elapsed().as_secs_f64() * 1e6 / f64::from(RECORDS);
-    let begun = Instant::now();
+    let each = |started: Instant| started.elapsed().as_secs_f64() * 1e6 / f64::from(RECORDS);
+    let started = Instant::now();
     for _ in 0..RECORDS {
         black_box(self::body(black_box(&names)));
     }
-    println!("caller:  {:.2} µs to hash the name and format", each(begun));
+    println!("caller:  {:.2} µs to hash the name and format", each(started));
     let (mut head, mut lines) = (Head::GENESIS, Vec::new());
-    let begun = Instant::now();
+    let started = Instant::now();
     for _ in 0..RECORDS {
         lines.clear();
         head.append(black_box(body.as_bytes()), &mut lines);
     }
-    println!("writer:  {:.2} µs to chain", each(begun));
+    println!("writer:  {:.2} µs to chain", each(started));
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build();
     runtime.expect("threads").block_on(flush(dir, body));
 }
@@ -45,7 +45,7 @@ async fn flush(dir: PathBuf, body: Body) {
             let (audit, body) = (audit.clone(), body.clone());
             tokio::spawn(async move {
                 while Instant::now() < until {
-                    audit.record_flushed(body.clone()).await.expect("the disk takes it");
+                    audit.record_flushed(body.clone()).await.expect("the record is written");
                 }
             })
         });
@@ -63,7 +63,7 @@ async fn flush(dir: PathBuf, body: Body) {
     }
     audit.stop().await;
     println!("proven:  {:?}", pi_audit::verify(&dir, &[]).map(|report| report.records));
-    std::fs::remove_dir_all(dir).expect("it was made here");
+    std::fs::remove_dir_all(dir).expect("the directory can be removed");
 }
 
 fn body(names: &Names) -> Body {

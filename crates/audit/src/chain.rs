@@ -193,7 +193,7 @@ mod tests {
     }
 
     #[test]
-    fn a_line_has_the_form_that_is_documented() {
+    fn a_line_has_the_documented_format() {
         let (lines, head) = lines(&[r#"{"a":1}"#.to_owned()]);
         let zeros = "0".repeat(64);
         let hashed = format!(r#"{{"seq":1,"a":1,"prev":"{zeros}"#);
@@ -204,7 +204,7 @@ mod tests {
     }
 
     #[test]
-    fn a_sequence_has_one_way_to_be_written() {
+    fn non_canonical_sequence_numbers_are_refused() {
         for digits in ["01", "0", "", "-1", "+1", "1.0", " 1", "99999999999999999999"] {
             let zeros = "0".repeat(64);
             let hashed = format!(r#"{{"seq":{digits},"a":1,"prev":"{zeros}"#);
@@ -224,7 +224,7 @@ mod tests {
         #![proptest_config(ProptestConfig { failure_persistence: None, ..ProptestConfig::default() })]
 
         #[test]
-        fn a_chain_follows_itself_to_its_head(bodies in bodies()) {
+        fn an_intact_chain_verifies_up_to_its_head(bodies in bodies()) {
             let (lines, head) = lines(&bodies);
             prop_assert_eq!(follow(&lines), Ok(head));
         }

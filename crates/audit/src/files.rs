@@ -32,7 +32,7 @@ const RESERVE: &str = "reserve";
 const FILE_MODE: u32 = 0o600;
 const DIR_MODE: u32 = 0o700;
 /// Initial preallocation of the open segment and of the reserve: about 9,000 records each.
-const ROOM_BYTES_MIN: u64 = 4 * 1024 * 1024;
+const CAPACITY_BYTES_MIN: u64 = 4 * 1024 * 1024;
 
 /// A segment file's metadata.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -136,7 +136,7 @@ pub struct Files {
 #[derive(Debug)]
 struct Allocated {
     file: File,
-    room: u64,
+    capacity: u64,
 }
 
 impl Allocated {
@@ -144,24 +144,24 @@ impl Allocated {
     fn open(path: &Path, options: &Options) -> io::Result<Self> {
         let file = private().open(path)?;
         // Rounded down, because the count includes blocks of the file system's own bookkeeping.
-        let room = (file.metadata()?.blocks() * 512) & !0xffff;
-        Ok(Self { file, room: room.min(options.segment_bytes) })
+        let capacity = (file.metadata()?.blocks() * 512) & !0xffff;
+        Ok(Self { file, capacity: capacity.min(options.segment_bytes) })
     }
 
-    fn grow(&mut self, room: u64, options: &Options) -> io::Result<()> {
-        if room <= self.room {
+    fn grow(&mut self, capacity: u64, options: &Options) -> io::Result<()> {
+        if capacity <= self.capacity {
             return Ok(());
         }
         // Checked first, because a failed `fallocate` may keep all the remaining free space.
         let disk = fstatvfs(&self.file)?;
-        let needed = (room - self.room).saturating_add(options.leave_free_bytes);
+        let needed = (capacity - self.capacity).saturating_add(options.leave_free_bytes);
         if disk.f_blocks > 0 && disk.f_bavail.saturating_mul(disk.f_frsize) < needed {
             let text = format!("less than {} MiB are free on its disk", needed.div_ceil(1 << 20));
             return Err(io::Error::new(io::ErrorKind::StorageFull, text));
         }
-        take_room(&self.file, room)?;
+        preallocate(&self.file, capacity)?;
         self.file.sync_all()?;
-        self.room = room;
+        self.capacity = capacity;
         Ok(())
     }
 }
@@ -170,7 +170,7 @@ impl Allocated {
 struct OpenSegment {
     space: Allocated,
     bytes: u64,
-    begun: SystemTime,
+    created: SystemTime,
 }
 
 impl Files {
@@ -217,10 +217,10 @@ impl Files {
                 continue;
             };
             if !rest.is_empty() {
-                let Allocated { file, room } = Allocated::open(&segment.path, &self.options)?;
+                let Allocated { file, capacity } = Allocated::open(&segment.path, &self.options)?;
                 file.set_len(valid as u64)?;
                 // Truncating also frees the preallocation. `reserve` reports a lack of space.
-                _ = take_room(&file, room);
+                _ = preallocate(&file, capacity);
                 file.sync_all()?;
             }
             return Ok((Opened { head, ..opened }, Some(Segment { bytes: valid as u64, ..segment })));
@@ -252,7 +252,7 @@ impl Files {
         fs::rename(self.options.dir.join(RESERVE), path)?;
         let space = self.reserve.take().ok_or_else(|| io::Error::other("there is no reserve"))?;
         sync_dir(&self.options.dir)?;
-        if let Some(closed) = self.open.replace(OpenSegment { space, bytes: 0, begun: SystemTime::now() }) {
+        if let Some(closed) = self.open.replace(OpenSegment { space, bytes: 0, created: SystemTime::now() }) {
             // Releases the unused preallocation.
             if let Err(error) = closed.space.file.set_len(closed.bytes) {
                 tracing::warn!(%error, "a closed audit segment keeps its unused room");
@@ -262,15 +262,15 @@ impl Files {
     }
 
     fn has_reserve(&self) -> bool {
-        self.reserve.as_ref().is_some_and(|reserve| reserve.room > 0)
+        self.reserve.as_ref().is_some_and(|reserve| reserve.capacity > 0)
     }
 
     /// Whether a line of this length can be appended without rotating.
     fn has_room(&self, bytes: u64) -> bool {
         self.open.as_ref().is_some_and(|open| {
-            let aged = open.begun.elapsed().unwrap_or_default() >= self.options.segment_age;
+            let aged = open.created.elapsed().unwrap_or_default() >= self.options.segment_age;
             // Without a reserve, an old segment is continued: closing it would refuse accesses.
-            open.bytes + bytes <= open.space.room && (!aged || open.bytes == 0 || !self.has_reserve())
+            open.bytes + bytes <= open.space.capacity && (!aged || open.bytes == 0 || !self.has_reserve())
         })
     }
 }
@@ -293,8 +293,8 @@ impl Sink for Files {
                 // New records depend on what the previous process wrote but may not have synced.
                 space.file.sync_all()?;
                 let metadata = space.file.metadata()?;
-                let begun = metadata.created().or_else(|_| metadata.modified())?;
-                self.open = Some(OpenSegment { space, bytes: segment.bytes, begun });
+                let created = metadata.created().or_else(|_| metadata.modified())?;
+                self.open = Some(OpenSegment { space, bytes: segment.bytes, created });
                 // A full disk must not prevent opening. The writer retries and logs the failure.
                 _ = self.reserve();
             }
@@ -311,8 +311,8 @@ impl Sink for Files {
                 rotated = true;
             }
             let open = self.open.as_mut().ok_or_else(|| io::Error::other("the audit trail is not open"))?;
-            let room = open.space.room.saturating_sub(open.bytes);
-            let fit = batch.ends[next..].iter().take_while(|end| (**end - from) as u64 <= room).count();
+            let capacity = open.space.capacity.saturating_sub(open.bytes);
+            let fit = batch.ends[next..].iter().take_while(|end| (**end - from) as u64 <= capacity).count();
             // A line always fits an empty segment: compare `SEGMENT_BYTES` and `LINE_BYTES_MAX`.
             next += fit.max(1);
             let lines = &batch.lines[from..batch.ends[next - 1]];
@@ -330,13 +330,14 @@ impl Sink for Files {
             let mut reserve = Allocated::open(&self.options.dir.join(RESERVE), &self.options)?;
             if reserve.file.metadata()?.len() > 0 {
                 reserve.file.set_len(0)?;
-                reserve.room = 0;
+                reserve.capacity = 0;
             }
             self.reserve = Some(reserve);
         }
-        let room = (2 * self.written).next_power_of_two().max(ROOM_BYTES_MIN).min(self.options.segment_bytes);
+        let capacity =
+            (2 * self.written).next_power_of_two().max(CAPACITY_BYTES_MIN).min(self.options.segment_bytes);
         let open = self.open.iter_mut().map(|open| &mut open.space);
-        open.chain(&mut self.reserve).try_for_each(|space| space.grow(room, &self.options))
+        open.chain(&mut self.reserve).try_for_each(|space| space.grow(capacity, &self.options))
     }
 
     fn expired(&mut self, now: SystemTime, through_max: u64) -> io::Result<Option<Removal>> {
@@ -377,7 +378,7 @@ pub(crate) fn private() -> OpenOptions {
 
 /// Preallocates space without changing the file's length. On a file system without `fallocate` the
 /// trail still works, but a full disk is not detected in advance.
-fn take_room(file: &File, bytes: u64) -> io::Result<()> {
+fn preallocate(file: &File, bytes: u64) -> io::Result<()> {
     match fallocate(file, FallocateFlags::KEEP_SIZE, 0, bytes) {
         Err(Errno::OPNOTSUPP) => {
             tracing::warn!(

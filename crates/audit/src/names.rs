@@ -7,7 +7,7 @@
 use zeroize::Zeroizing;
 
 /// Hashes are truncated to this many bytes.
-const SHOWN: usize = 16;
+const HASH_BYTES: usize = 16;
 
 /// The key with which names are hashed. No `Debug`; wiped when dropped.
 #[derive(Clone)]
@@ -43,7 +43,7 @@ impl Names {
             hasher.update(part.as_bytes());
         }
         let hex = hasher.finalize().to_hex();
-        Some(format!("h:{}", &hex[..2 * SHOWN]))
+        Some(format!("h:{}", &hex[..2 * HASH_BYTES]))
     }
 }
 

@@ -105,7 +105,7 @@ impl Event<'_> {
     fn format(&self) -> Vec<u8> {
         let mut bytes = Vec::with_capacity(BODY_BYTES_USUAL);
         serde_json::to_writer(&mut bytes, self)
-            .expect("strings and numbers are JSON, and a Vec takes them all");
+            .expect("serializing strings and numbers into a Vec cannot fail");
         bytes
     }
 }
@@ -161,7 +161,7 @@ mod tests {
     }
 
     #[test]
-    fn a_record_that_would_be_too_long_says_that_it_was_cut() {
+    fn an_oversized_record_is_shortened_and_marked() {
         let long = "x".repeat(100_000);
         let body = Event { principal: Some(&long), ..EVENT }.body();
         assert!(body.0.len() < 1_000);

@@ -34,7 +34,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_above_the_bound_is_counted_and_the_next_second_begins_anew() {
+    fn excess_events_are_counted_and_the_limit_resets_each_second() {
         let mut throttle = Throttle::default();
         let now = Instant::now();
         assert_eq!([0; 5].map(|_| throttle.pass(now, 2)), [true, true, false, false, false]);

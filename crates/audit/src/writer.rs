@@ -108,7 +108,7 @@ struct Shared {
     /// Mirrors `status.state`, so that accesses need not take the lock.
     failing: AtomicBool,
     /// Whether the writer is lingering, so that a waiting caller must unpark it.
-    resting: AtomicBool,
+    lingering: AtomicBool,
     lost: AtomicU64,
     refused: AtomicU64,
     /// Indexed by [`Denied`], so that unauthenticated clients cannot crowd out other denials.
@@ -120,7 +120,7 @@ struct Shared {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Denied {
     /// A client that failed authentication.
-    Stranger,
+    Unauthenticated,
     /// An authenticated client that lacks a permission.
     Caller,
 }
@@ -165,7 +165,7 @@ impl Audit {
             batch: Batch::default(),
         };
         // Opened before the thread starts, so that the first request sees the real state.
-        writer.begin();
+        writer.try_open();
         let forwarder = Forwarder::start(&writer.options, &shared.progress)?;
         let thread = std::thread::Builder::new().name("audit".to_owned());
         let writer = thread.spawn(move || writer.run(&items))?.thread().clone();
@@ -182,9 +182,9 @@ impl Audit {
 
     /// Like [`Audit::record`], but rate limited, because any client can cause denials. Those above
     /// the limit are counted, and `body` is not called.
-    pub fn record_denial(&self, of: Denied, body: impl FnOnce() -> Body) {
+    pub fn record_denial(&self, client: Denied, body: impl FnOnce() -> Body) {
         let Some(handle) = &self.handle else { return };
-        if handle.shared.denials[of as usize].lock().pass(Instant::now(), handle.denials_per_s) {
+        if handle.shared.denials[client as usize].lock().pass(Instant::now(), handle.denials_per_s) {
             self.record(body());
         }
     }
@@ -203,7 +203,7 @@ impl Audit {
         }
         // Pairs with the fence in `gather`: the writer sees the record, or we see it lingering.
         fence(Ordering::SeqCst);
-        if handle.shared.resting.load(Ordering::Relaxed) {
+        if handle.shared.lingering.load(Ordering::Relaxed) {
             handle.writer.unpark();
         }
         done.await.unwrap_or_else(|_| Err(Unavailable { cause: "the audit trail was closed".to_owned() }))
@@ -294,11 +294,11 @@ impl<S: Sink> Writer<S> {
     /// otherwise.
     fn gather(&self, first: Item, until: Instant, batch: &mut Vec<Pending>, items: &Queue) -> Option<Stop> {
         let mut stopped = take(first, batch, items);
-        let rested = Instant::now() + self.options.linger;
+        let linger_until = Instant::now() + self.options.linger;
         while stopped.is_none() && batch.len() < BATCH_RECORDS_MAX {
             let is_waited_for = waiting(batch) > 0;
-            let end = if is_waited_for { until } else { rested };
-            self.shared.resting.store(!is_waited_for, Ordering::Relaxed);
+            let end = if is_waited_for { until } else { linger_until };
+            self.shared.lingering.store(!is_waited_for, Ordering::Relaxed);
             fence(Ordering::SeqCst);
             match items.try_recv() {
                 Ok(item) => stopped = take(item, batch, items),
@@ -308,7 +308,7 @@ impl<S: Sink> Writer<S> {
                 Err(_) => break,
             }
         }
-        self.shared.resting.store(false, Ordering::Relaxed);
+        self.shared.lingering.store(false, Ordering::Relaxed);
         stopped
     }
 
@@ -317,7 +317,7 @@ impl<S: Sink> Writer<S> {
     }
 
     /// Opens the trail, or marks it as failing.
-    fn begin(&mut self) {
+    fn try_open(&mut self) {
         if let Err(error) = self.open() {
             self.fail(&error);
         }
@@ -342,7 +342,7 @@ impl<S: Sink> Writer<S> {
             "accesses_refused": refused,
         });
         let opening = self.system_record(action, &detail);
-        self.note_counts();
+        self.record_counts();
         let head = self.append(Some(&opening), &[])?.sequence;
         self.shared.refused.fetch_sub(refused, Ordering::Relaxed);
         if since_ms.is_some() {
@@ -359,14 +359,14 @@ impl<S: Sink> Writer<S> {
     fn write(&mut self, batch: &mut Vec<Pending>) {
         let now = Instant::now();
         if self.is_failing() && now >= self.retry_at {
-            self.begin();
+            self.try_open();
         }
         if self.is_failing() {
             return self.defer(batch);
         }
         if now >= self.counts_at {
             self.counts_at = now + Duration::from_secs(1);
-            self.note_counts();
+            self.record_counts();
         }
         if let Err(error) = self.append(None, batch) {
             self.fail(&error);
@@ -418,7 +418,7 @@ impl<S: Sink> Writer<S> {
     }
 
     /// Adds the counts of dropped and suppressed records to the backlog.
-    fn note_counts(&mut self) {
+    fn record_counts(&mut self) {
         let lost = self.shared.lost.swap(0, Ordering::Relaxed);
         let suppressed = self.shared.denials.iter().map(|denials| denials.lock().take_suppressed()).sum();
         for (action, count) in [("audit_lost", lost), ("denials_suppressed", suppressed)] {
@@ -436,7 +436,7 @@ impl<S: Sink> Writer<S> {
         }
         self.reserve();
         if Instant::now() >= self.retention_at {
-            if let Err(error) = self.retain() {
+            if let Err(error) = self.apply_retention() {
                 tracing::error!(%error, "old audit segments cannot be deleted");
             }
             self.retention_at = Instant::now() + RETENTION_EVERY;
@@ -460,7 +460,7 @@ impl<S: Sink> Writer<S> {
     }
 
     /// Deletes expired segments. Records that first, so that `verify` does not report tampering.
-    fn retain(&mut self) -> io::Result<()> {
+    fn apply_retention(&mut self) -> io::Result<()> {
         let through_max = match &self.options.forward {
             Some(forward) if forward.holds_retention => {
                 self.shared.progress.forwarded.load(Ordering::Acquire)
@@ -496,7 +496,7 @@ impl<S: Sink> Writer<S> {
             tracing::error!(records, "the audit trail ends while it fails: what it held in memory is lost");
             return;
         }
-        self.note_counts();
+        self.record_counts();
         self.backlog.push(self.system_record("audit_stopped", &serde_json::Value::Null));
         if let Err(error) = self.append(None, &[]) {
             tracing::error!(%error, "the end of the audit trail was not written");
@@ -522,30 +522,30 @@ impl<S: Sink> Writer<S> {
 /// Spaces syncs under load, based on the number of waiting callers in the last [`PACE`].
 struct Pace {
     /// The start of the window in which `waiters` is counted.
-    began: Instant,
+    window_start: Instant,
     waiters: usize,
     /// Whether the previous window was under load.
-    many: bool,
+    under_load: bool,
 }
 
 impl Pace {
     fn new(now: Instant) -> Self {
-        Self { began: now, waiters: 0, many: false }
+        Self { window_start: now, waiters: 0, under_load: false }
     }
 
     /// The earliest time for the next sync. May be in the past.
     fn next(&self) -> Instant {
-        if self.many { self.began + PACE } else { self.began }
+        if self.under_load { self.window_start + PACE } else { self.window_start }
     }
 
     /// Counts a sync that starts now.
     fn sync(&mut self, now: Instant, waiters: usize) {
         self.waiters += waiters;
-        let lasted = now.saturating_duration_since(self.began);
+        let lasted = now.saturating_duration_since(self.window_start);
         if lasted >= PACE {
             // Many callers spread over a long window are not load.
-            self.many = lasted < 2 * PACE && self.waiters >= MANY_WAITERS;
-            (self.began, self.waiters) = (now, 0);
+            self.under_load = lasted < 2 * PACE && self.waiters >= MANY_WAITERS;
+            (self.window_start, self.waiters) = (now, 0);
         }
     }
 }
@@ -572,26 +572,26 @@ mod tests {
 
     /// Simulates 100 ms of load on a disk that syncs in 50 µs. Returns the number of syncs.
     fn syncs(waiters_per_ms: u32) -> usize {
-        let (start, quick) = (Instant::now(), Duration::from_micros(50));
+        let (start, sync_time) = (Instant::now(), Duration::from_micros(50));
         let each = PACE / waiters_per_ms;
         let (mut pace, mut now, mut served, mut syncs) = (Pace::new(start), start, 0, 0);
         while now < start + 100 * PACE {
             // The next caller starts a sync as soon as the pace allows.
             now = now.max(start + each * (served + 1)).max(pace.next());
-            let come = u32::try_from((now - start).as_nanos() / each.as_nanos()).unwrap() - served;
-            pace.sync(now, come as usize);
-            (served, syncs, now) = (served + come, syncs + 1, now + quick);
+            let arrived = u32::try_from((now - start).as_nanos() / each.as_nanos()).unwrap() - served;
+            pace.sync(now, arrived as usize);
+            (served, syncs, now) = (served + arrived, syncs + 1, now + sync_time);
         }
         syncs
     }
 
     /// Each sync costs CPU time, so even a fast disk must not sync once per record.
     #[test]
-    fn under_load_syncs_are_a_millisecond_apart_and_who_is_alone_is_served_at_once() {
+    fn syncs_are_paced_only_under_load() {
         assert_eq!(syncs(1), 100);
         assert_eq!(syncs(2), 200);
-        for many in [5, 10, 20] {
-            assert!((95..=125).contains(&syncs(many)), "{} syncs for {many} a millisecond", syncs(many));
+        for rate in [5, 10, 20] {
+            assert!((95..=125).contains(&syncs(rate)), "{} syncs for {rate} per millisecond", syncs(rate));
         }
     }
 }

@@ -152,12 +152,12 @@ impl Worker {
 
     /// Returns the saved position, or the trail's start if the cursor does not match this trail.
     fn resume(&self, synced: u64) -> io::Result<Position> {
-        let oldest = Position::behind(Head::GENESIS);
+        let oldest = Position::after(Head::GENESIS);
         let Some(saved) = read_cursor(&self.dir) else { return Ok(oldest) };
         // Each startup writes a record, so at least one record follows a valid cursor.
-        match reader::read(&self.dir, Position::behind(saved), synced)? {
+        match reader::read(&self.dir, Position::after(saved), synced)? {
             Some(next) if next.start.head == saved => Ok(next.start),
-            Some(next) if next.start.head.sequence > saved.sequence => Ok(Position::behind(saved)),
+            Some(next) if next.start.head.sequence > saved.sequence => Ok(Position::after(saved)),
             _ => {
                 tracing::warn!(
                     record = saved.sequence,

@@ -19,7 +19,7 @@ pub(super) struct Position {
 }
 
 impl Position {
-    pub(super) const fn behind(head: Head) -> Self {
+    pub(super) const fn after(head: Head) -> Self {
         Self { head, at: None }
     }
 }
@@ -34,8 +34,8 @@ pub(super) struct Records {
 /// Reads the records after `from`, up to number `synced`. Skips deleted and damaged ones.
 pub(super) fn read(dir: &Path, from: Position, synced: u64) -> io::Result<Option<Records>> {
     let all = segments(dir)?;
-    let begun = all.partition_point(|segment| segment.first.saturating_sub(1) <= from.head.sequence);
-    let rest = &all[begun.saturating_sub(1)..];
+    let started = all.partition_point(|segment| segment.first.saturating_sub(1) <= from.head.sequence);
+    let rest = &all[started.saturating_sub(1)..];
     rest.iter().find_map(|segment| read_segment(segment, from, synced).transpose()).transpose()
 }
 

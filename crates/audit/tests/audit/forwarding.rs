@@ -112,7 +112,7 @@ async fn records_that_a_tcp_receiver_left_unread_are_sent_again() {
 }
 
 #[tokio::test]
-async fn syslog_gets_one_message_a_record() {
+async fn syslog_gets_one_message_per_record() {
     let dir = tempfile::tempdir().unwrap();
     let daemon = UnixDatagram::bind(socket(dir.path())).unwrap();
     let audit = start(to(Target::Syslog(socket(dir.path())), dir.path()));
@@ -127,7 +127,7 @@ async fn syslog_gets_one_message_a_record() {
 }
 
 #[tokio::test]
-async fn retention_waits_for_the_receiver_only_if_told_to() {
+async fn retention_waits_for_the_receiver_only_if_configured() {
     for holds_retention in [true, false] {
         let dir = tempfile::tempdir().unwrap();
         let forward = Some(Forward { target: Target::Unix(socket(dir.path())), holds_retention });

@@ -79,9 +79,9 @@ pub fn actions(dir: &Path) -> Vec<String> {
     lines(dir).into_iter().map(action).collect()
 }
 
-pub async fn until(what: &str, mut holds: impl FnMut() -> bool) {
+pub async fn until(what: &str, mut condition: impl FnMut() -> bool) {
     for _ in 0..1_000 {
-        if holds() {
+        if condition() {
             return;
         }
         tokio::time::sleep(Duration::from_millis(10)).await;
@@ -125,7 +125,7 @@ impl Faulty {
 }
 
 fn failed() -> io::Error {
-    io::Error::new(io::ErrorKind::StorageFull, "no room, says the test")
+    io::Error::new(io::ErrorKind::StorageFull, "injected disk failure")
 }
 
 impl Sink for Faulty {

@@ -72,7 +72,7 @@ fn forge(lines: &mut [String], from: usize) {
 }
 
 #[tokio::test]
-async fn an_untouched_trail_is_proven_to_its_anchor_and_the_rest_is_named() {
+async fn an_intact_trail_verifies_and_reports_unanchored_records() {
     let trail = Trail::new().await;
     let report = trail.verify().unwrap();
     assert_eq!((report.head, report.anchored), (trail.end, trail.anchors[0].head.sequence));
@@ -168,7 +168,7 @@ const TABLE: &[Tamper] = &[
         |broken| matches!(broken.fault, Fault::End(10, _)),
     ),
     (
-        "a forged line is put behind the end",
+        "a forged line is appended",
         |trail| {
             let last = trail.segments().len() - 1;
             trail.edit(last, |lines| lines.push(lines[0].clone()));
@@ -176,7 +176,7 @@ const TABLE: &[Tamper] = &[
         |broken| matches!(broken.fault, Fault::Line(..)),
     ),
     (
-        "a line that is no record is put behind the end",
+        "an invalid line is appended",
         |trail| {
             let last = trail.segments().len() - 1;
             trail.edit(last, |lines| lines.push("{}".to_owned()));
@@ -184,7 +184,7 @@ const TABLE: &[Tamper] = &[
         |broken| matches!(broken.fault, Fault::Line(..)),
     ),
     (
-        "everything is rewritten by one who can hash",
+        "the whole chain is rebuilt",
         |trail| {
             let paths = trail.segments();
             let mut lines: Vec<_> = paths
@@ -223,7 +223,7 @@ const TABLE: &[Tamper] = &[
         |broken| matches!(broken.fault, Fault::Beginning(..)),
     ),
     (
-        "records of another node are put behind the end",
+        "records of another node are appended",
         |trail| {
             let last = trail.segments().len() - 1;
             trail.edit(last, |lines| {
@@ -237,7 +237,7 @@ const TABLE: &[Tamper] = &[
 ];
 
 #[tokio::test]
-async fn every_tampering_of_the_table_is_found_at_its_place() {
+async fn every_kind_of_tampering_is_detected_and_located() {
     for (what, tamper, found) in TABLE {
         let trail = Trail::new().await;
         tamper(&trail);
@@ -255,7 +255,7 @@ async fn every_tampering_of_the_table_is_found_at_its_place() {
 }
 
 #[tokio::test]
-async fn what_is_cut_off_or_forged_behind_the_anchor_is_what_the_report_names_as_not_yet_proven() {
+async fn truncation_after_the_last_anchor_is_not_detected() {
     let trail = Trail::new().await;
     let last = trail.segments().len() - 1;
     trail.edit(last, |lines| lines.truncate(lines.len() - 20));
@@ -265,7 +265,7 @@ async fn what_is_cut_off_or_forged_behind_the_anchor_is_what_the_report_names_as
 }
 
 #[test]
-fn an_anchor_in_a_file_reads_back_and_anything_else_is_refused() {
+fn anchors_round_trip_and_invalid_lines_are_refused() {
     let anchor = Anchor { node: 3, head: Head { sequence: 9, hash: pi_audit::Hash([7; 32]) }, time_ms: 1 };
     assert_eq!(Anchor::read(&anchor.line()), Ok(anchor));
     for line in ["", "{}", &anchor.line().replace("07", "7"), &anchor.line().replace("seq", "sequence")] {
@@ -274,7 +274,7 @@ fn an_anchor_in_a_file_reads_back_and_anything_else_is_refused() {
 }
 
 #[test]
-fn a_directory_without_a_trail_is_no_whole_one() {
+fn a_directory_without_segments_fails_verification() {
     let dir = tempfile::tempdir().unwrap();
     std::fs::write(dir.path().join("notes.txt"), "not a segment").unwrap();
     let message = verify(dir.path(), &[]).unwrap_err().to_string();

@@ -13,7 +13,7 @@ use pi_audit::files::segments;
 use pi_audit::{Audit, Denied, Options, State, verify};
 
 #[tokio::test]
-async fn a_flushed_record_is_on_the_disk_and_a_stopped_trail_is_whole() {
+async fn a_flushed_record_is_on_disk_and_a_stopped_trail_verifies() {
     let dir = tempfile::tempdir().unwrap();
     let audit = start(options(dir.path()));
     audit.record(body(1));
@@ -26,7 +26,7 @@ async fn a_flushed_record_is_on_the_disk_and_a_stopped_trail_is_whole() {
 }
 
 #[tokio::test]
-async fn numbers_go_on_over_restarts_and_rotations() {
+async fn numbering_continues_across_restarts_and_rotations() {
     let dir = tempfile::tempdir().unwrap();
     for round in 0..3 {
         let audit = start(options(dir.path()));
@@ -43,7 +43,7 @@ async fn numbers_go_on_over_restarts_and_rotations() {
 }
 
 #[tokio::test]
-async fn only_the_owner_may_read_it() {
+async fn only_the_owner_can_read_the_trail() {
     let parent = tempfile::tempdir().unwrap();
     let dir = parent.path().join("audit");
     let audit = start(options(&dir));
@@ -56,7 +56,7 @@ async fn only_the_owner_may_read_it() {
     }
     std::fs::set_permissions(&dir, PermissionsExt::from_mode(0o755)).unwrap();
     start(options(&dir)).stop().await;
-    assert_eq!(mode(&dir), 0o700, "one that was opened up is closed again");
+    assert_eq!(mode(&dir), 0o700, "a loose mode is tightened at startup");
 }
 
 #[tokio::test]
@@ -73,7 +73,7 @@ async fn two_writers_never_share_a_trail() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn one_sync_serves_all_that_waited_for_it() {
+async fn concurrent_callers_share_syncs() {
     let dir = tempfile::tempdir().unwrap();
     let (audit, faults) = Faulty::start(Options { segment_bytes: 16 << 20, ..options(dir.path()) });
     faults.slow_us.store(2_000, Ordering::SeqCst);
@@ -119,7 +119,7 @@ async fn queued_records_share_the_sync_that_a_waiting_caller_triggers() {
 }
 
 #[tokio::test]
-async fn while_the_disk_fails_accesses_are_refused_and_nothing_else_waits() {
+async fn a_disk_failure_refuses_accesses_and_buffers_other_records() {
     for fault in ["append", "tear", "sync"] {
         let dir = tempfile::tempdir().unwrap();
         let (audit, faults) = Faulty::start(options(dir.path()));
@@ -132,7 +132,7 @@ async fn while_the_disk_fails_accesses_are_refused_and_nothing_else_waits() {
         which.store(true, Ordering::SeqCst);
         faults.open.store(true, Ordering::SeqCst);
         let refused = audit.record_flushed(body(2)).await.unwrap_err();
-        assert!(refused.cause.contains("no room, says the test"), "{refused}");
+        assert!(refused.cause.contains("injected disk failure"), "{refused}");
         assert!(matches!(audit.status().state, State::Failing { .. }));
         audit.record(body(3));
         assert!(audit.record_flushed(body(4)).await.is_err());
@@ -154,7 +154,7 @@ async fn while_the_disk_fails_accesses_are_refused_and_nothing_else_waits() {
 }
 
 #[tokio::test]
-async fn what_finds_no_room_in_memory_is_counted_and_the_count_is_a_record() {
+async fn queue_overflow_is_counted_and_recorded() {
     let dir = tempfile::tempdir().unwrap();
     let (audit, faults) = Faulty::start(Options { queue_records_max: 8, ..options(dir.path()) });
     faults.slow_us.store(200_000, Ordering::SeqCst);
@@ -178,11 +178,11 @@ async fn what_finds_no_room_in_memory_is_counted_and_the_count_is_a_record() {
 }
 
 #[tokio::test]
-async fn denials_above_the_bound_are_counted_so_that_nobody_fills_the_disk() {
+async fn denials_above_the_rate_limit_are_only_counted() {
     let dir = tempfile::tempdir().unwrap();
     let audit = start(Options { denials_per_second_max: 10, ..options(dir.path()) });
     for at in 0..10_000 {
-        audit.record_denial(Denied::Stranger, || body(at));
+        audit.record_denial(Denied::Unauthenticated, || body(at));
     }
     until("the count is on record", || actions(dir.path()).contains(&"denials_suppressed".to_owned())).await;
     audit.stop().await;
@@ -192,7 +192,7 @@ async fn denials_above_the_bound_are_counted_so_that_nobody_fills_the_disk() {
 }
 
 #[tokio::test]
-async fn a_trail_that_cannot_be_opened_at_start_opens_by_itself_later() {
+async fn a_failed_open_at_startup_is_retried() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("audit");
     std::fs::write(&path, "in the way").unwrap();
@@ -208,7 +208,7 @@ async fn a_trail_that_cannot_be_opened_at_start_opens_by_itself_later() {
 }
 
 #[tokio::test]
-async fn a_torn_tail_is_cut_at_the_next_start_and_that_is_on_record() {
+async fn a_torn_tail_is_truncated_and_recorded_at_startup() {
     let dir = tempfile::tempdir().unwrap();
     let audit = start(options(dir.path()));
     audit.record(body(1));
@@ -231,7 +231,7 @@ async fn a_torn_tail_is_cut_at_the_next_start_and_that_is_on_record() {
 }
 
 #[tokio::test]
-async fn whole_lines_that_are_cut_at_a_start_are_kept_for_whoever_investigates() {
+async fn invalid_lines_found_at_startup_are_kept_as_evidence() {
     let dir = tempfile::tempdir().unwrap();
     let audit = start(options(dir.path()));
     audit.record(body(1));
@@ -251,7 +251,7 @@ async fn whole_lines_that_are_cut_at_a_start_are_kept_for_whoever_investigates()
 }
 
 #[tokio::test]
-async fn retention_lets_go_of_the_oldest_and_the_trail_says_so() {
+async fn retention_deletes_the_oldest_segments_and_records_it() {
     let dir = tempfile::tempdir().unwrap();
     let keep = Options { keep_segments: Some(2), ..options(dir.path()) };
     let audit = start(keep.clone());
@@ -275,7 +275,7 @@ async fn retention_lets_go_of_the_oldest_and_the_trail_says_so() {
 }
 
 #[tokio::test]
-async fn a_segment_is_closed_by_age_and_the_next_is_reserved_before_it_is_needed() {
+async fn segments_rotate_by_age_and_the_next_is_preallocated() {
     let dir = tempfile::tempdir().unwrap();
     let audit = start(Options { segment_age: Duration::from_millis(1), ..options(dir.path()) });
     for at in 0..5 {
@@ -309,7 +309,7 @@ fn child_that_is_killed() {
 }
 
 #[test]
-fn what_was_flushed_survives_kill_9_and_the_trail_goes_on() {
+fn flushed_records_survive_sigkill() {
     let dir = tempfile::tempdir().unwrap();
     let mut flushed = BTreeSet::new();
     for _ in 0..5 {
@@ -334,8 +334,8 @@ fn what_was_flushed_survives_kill_9_and_the_trail_goes_on() {
         }
         child.wait().unwrap();
         assert!(seen >= wanted);
-        let there: BTreeSet<_> = lines_of(dir.path());
-        assert!(flushed.is_subset(&there), "lost: {:?}", flushed.difference(&there).collect::<Vec<_>>());
+        let on_disk: BTreeSet<_> = numbers_on_disk(dir.path());
+        assert!(flushed.is_subset(&on_disk), "lost: {:?}", flushed.difference(&on_disk).collect::<Vec<_>>());
         verify(dir.path(), &[]).unwrap();
     }
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
@@ -345,12 +345,12 @@ fn what_was_flushed_survives_kill_9_and_the_trail_goes_on() {
     assert_eq!(report.torn_bytes, 0);
 }
 
-fn lines_of(dir: &Path) -> BTreeSet<usize> {
+fn numbers_on_disk(dir: &Path) -> BTreeSet<usize> {
     lines(dir).iter().filter_map(|line| number(line)).collect()
 }
 
 #[tokio::test]
-async fn without_a_trail_nothing_is_recorded_and_nobody_refused() {
+async fn a_disabled_trail_accepts_and_discards_records() {
     let audit = Audit::off();
     audit.record(body(1));
     audit.record_flushed(body(2)).await.unwrap();
@@ -359,7 +359,7 @@ async fn without_a_trail_nothing_is_recorded_and_nobody_refused() {
 }
 
 #[tokio::test]
-async fn a_full_disk_is_met_with_a_whole_segment_left() {
+async fn preallocated_space_stays_writable_on_a_full_disk() {
     let Some(disk) = SmallDisk::mount() else {
         eprintln!("skipped: this needs root and tmpfs");
         return;
@@ -373,10 +373,10 @@ async fn a_full_disk_is_met_with_a_whole_segment_left() {
     let mut written = 0;
     while audit.record_flushed(body(written)).await.is_ok() {
         written += 1;
-        assert!(written < 100_000, "a disk without end");
+        assert!(written < 100_000, "the disk never filled up");
     }
     // The open segment and the reserve: 512 KiB of records of about 500 bytes.
-    assert!(written >= 900, "only {written} records found room that was reserved");
+    assert!(written >= 900, "only {written} records fit the preallocated space");
     assert!(audit.status().no_reserve.is_some());
     drop(filler);
     std::fs::remove_file(disk.path().join("filler")).unwrap();
@@ -389,13 +389,13 @@ async fn a_full_disk_is_met_with_a_whole_segment_left() {
 }
 
 #[tokio::test]
-async fn the_reserved_room_grows_with_the_trail_up_to_two_segments() {
+async fn preallocation_grows_with_the_trail_up_to_two_segments() {
     let dir = tempfile::tempdir().unwrap();
     let audit = start(Options { segment_bytes: 12 << 20, ..options(dir.path()) });
     let files = [pi_audit::files::segment_path(dir.path(), 1), dir.path().join("reserve")];
     let mib = |path: &Path| std::os::unix::fs::MetadataExt::blocks(&path.metadata().unwrap()) / 2_048;
     for expected in [4, 8, 12] {
-        until("room is taken", || files.iter().all(|path| mib(path) == expected)).await;
+        until("space is preallocated", || files.iter().all(|path| mib(path) == expected)).await;
         (0..6_000).for_each(|at| audit.record(body(at)));
         audit.record_flushed(body(0)).await.unwrap();
     }
@@ -404,7 +404,7 @@ async fn the_reserved_room_grows_with_the_trail_up_to_two_segments() {
 }
 
 #[tokio::test]
-async fn a_trail_that_may_take_no_more_room_restarts_and_uses_all_that_it_holds() {
+async fn a_restart_without_free_space_uses_the_existing_preallocation() {
     let dir = tempfile::tempdir().unwrap();
     start(options(dir.path())).stop().await;
     let audit = start(Options { segment_bytes: 64 << 20, leave_free_bytes: u64::MAX, ..options(dir.path()) });
