@@ -92,7 +92,9 @@ async fn store_pairs(
         };
         (decoder, receiver) = blocking(node.threads, put).await??;
     }
-    decoder.finish()?;
+    let complete = decoder.finish();
+    tracing::debug!(complete = complete.is_ok(), "a snapshot's stream ended");
+    complete?;
     let received = blocking(node.threads, move || receiver.finish(meta, keys, digest)).await?;
     received.map_err(|source| match TotalsDiffer::of(&source) {
         // The sender's mistake, which must not stop this node.
