@@ -102,6 +102,7 @@ async fn a_request_for_another_node_is_refused_with_its_reason() {
         ("cluster", pb::Peer { cluster: "other".into(), ..peer(1, 2) }),
         ("region", pb::Peer { region: "elsewhere".into(), ..peer(1, 2) }),
         ("this is node 2", peer(1, 3)),
+        ("the connection's certificate is", peer(3, 2)),
         ("wired to itself", peer(2, 3)),
         ("wired to itself", peer(2, 2)),
     ];
