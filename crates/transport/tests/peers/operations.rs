@@ -28,6 +28,7 @@ const HEAD: ReportedHead = ReportedHead { node_id: 1, sequence: 7, hash: [9; 32]
 pub struct FakeDuties {
     drained: AtomicBool,
     disk_full: AtomicBool,
+    pub room_checked: AtomicBool,
 }
 
 impl Duties for FakeDuties {
@@ -52,6 +53,7 @@ impl Duties for FakeDuties {
     }
 
     fn has_room(&self, _: Sent) -> Result<(), String> {
+        self.room_checked.store(true, Relaxed);
         if self.disk_full.load(Relaxed) { Err("0 bytes are free".to_owned()) } else { Ok(()) }
     }
 }

@@ -20,7 +20,7 @@ use pi_transport::frames::Encoder;
 use tonic::Code;
 
 use crate::support::{Link, Node, State, eventually};
-use crate::wire::{is_unharmed, member, network, option, peer, raft};
+use crate::wire::{is_unharmed, member, network, option, peer, raft, short_option};
 
 /// Entries without bytes are blank, and may be committed.
 fn append(indexes: std::ops::Range<u64>, bytes: usize) -> AppendEntriesRequest<TypeConfig> {
@@ -77,7 +77,7 @@ async fn requests_are_sent_without_waiting_for_answers() {
         counter.fetch_add(1, Ordering::Relaxed);
         append(index..index + 1, 10)
     });
-    let mut results = client.stream_append(requests, option()).await.unwrap();
+    let mut results = client.stream_append(requests, short_option()).await.unwrap();
     // The stream stands; nothing comes back any more.
     link.set(State::Silent);
     let error = results.next().await.unwrap().unwrap_err();
@@ -164,7 +164,7 @@ async fn a_stream_that_gets_no_answers_ends_and_the_next_works() {
         let (sender, requests) = tokio::sync::mpsc::channel(4);
         let requests = tokio_stream::wrappers::ReceiverStream::new(requests);
         sender.send(append(0..1, 10)).await.unwrap();
-        let mut results = client.stream_append(requests, option()).await.unwrap();
+        let mut results = client.stream_append(requests, short_option()).await.unwrap();
         results.next().await.unwrap().unwrap().unwrap();
         link.set(state);
         sender.send(append(1..2, 10)).await.unwrap();
@@ -203,7 +203,7 @@ async fn single_appends_get_their_own_answers_also_after_one_that_nobody_waited_
         let ahead = client.append_entries(append(next + 5..next + 6, 10), option()).await;
         assert!(matches!(ahead, Ok(Conflict)), "{ahead:?}");
         link.set(state);
-        client.append_entries(append(next..next + 1, 10), option()).await.unwrap_err();
+        client.append_entries(append(next..next + 1, 10), short_option()).await.unwrap_err();
         link.set(State::Open);
         let deadline = tokio::time::Instant::now() + Duration::from_secs(10);
         while let Err(error) = client.append_entries(append(next..next + 1, 10), option()).await {
@@ -301,7 +301,7 @@ async fn one_snapshot_is_received_at_a_time_and_a_given_up_one_makes_room() {
     let stuck = futures::stream::iter(whole[..2].to_vec()).chain(futures::stream::pending());
     let mut client = raft(&node.address);
     let first = tokio::spawn(async move { client.install_snapshot(stuck).await });
-    tokio::time::sleep(Duration::from_millis(300)).await;
+    eventually("the first snapshot's chunk", || node.duties.room_checked.load(Ordering::Relaxed)).await;
     let truncated = || futures::stream::iter(snapshot_frames().into_iter().take(2));
     let status = raft(&node.address).install_snapshot(truncated()).await.unwrap_err();
     assert_eq!(status::decode(&status).reason.as_deref(), Some(reason::OVERLOADED), "{status}");
@@ -366,11 +366,12 @@ async fn a_cancelled_snapshot_stops_the_reader_and_a_silent_peer_does_not_make_i
     });
     eventually("the first chunks", || read.load(Ordering::Relaxed) > 1_000).await;
     link.set(State::Silent);
-    tokio::time::sleep(Duration::from_millis(500)).await;
-    let before = read.load(Ordering::Relaxed);
-    tokio::time::sleep(Duration::from_millis(300)).await;
-    assert_eq!(read.load(Ordering::Relaxed), before, "backpressure must reach the reader");
-    assert!(before < ENDLESS - 1);
+    let mut before = 0;
+    while before != read.load(Ordering::Relaxed) {
+        before = read.load(Ordering::Relaxed);
+        tokio::time::sleep(Duration::from_millis(300)).await;
+    }
+    assert!(before < ENDLESS - 1, "backpressure must stop the reader");
 
     cancel.send(()).unwrap();
     let error = tokio::time::timeout(Duration::from_secs(20), sending).await.unwrap().unwrap().unwrap_err();

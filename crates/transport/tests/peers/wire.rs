@@ -20,7 +20,13 @@ use prost::Message;
 use tonic::transport::{Channel, Endpoint};
 use tonic::{Code, Request, Status};
 
+/// A deadline that a busy machine meets.
 pub fn option() -> RPCOption {
+    RPCOption::new(Duration::from_secs(20))
+}
+
+/// A deadline for calls that are expected to time out.
+pub fn short_option() -> RPCOption {
     RPCOption::new(Duration::from_millis(400))
 }
 
@@ -156,9 +162,9 @@ async fn an_unreachable_peer_grants_nothing() {
     let link = Link::to(node.address.clone()).await;
     link.set(State::Silent);
     let mut client = network(1).new_client(2, &member(&link.address)).await;
-    let error = client.pre_vote(request(), option()).await.unwrap_err();
+    let error = client.pre_vote(request(), short_option()).await.unwrap_err();
     let openraft::errors::RPCError::Timeout(waited) = error else { panic!("{error}") };
-    assert!(waited.timeout < option().hard_ttl(), "it must fail before openraft cuts it off");
+    assert!(waited.timeout < short_option().hard_ttl(), "it must fail before openraft cuts it off");
     node.stop().await;
 }
 
