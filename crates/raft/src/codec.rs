@@ -1,12 +1,11 @@
-//! Log entries, commands, votes and snapshot metadata to and from `pi.raft.v1`: the same bytes on disk and on the wire.
+//! Converts log entries, votes and snapshot metadata to and from `pi.raft.v1`. The disk and the
+//! wire use the same bytes. Commands are converted in `codec/command.rs`.
 //!
-//! Decoding is total: every input yields a value or an [`Error`], never a panic, because the bytes come from a disk or
-//! a peer. It checks form only; what a command may do is decided by apply.
+//! Decoding never panics, because the bytes come from a disk or a peer. It checks only the form;
+//! the state machine decides what a command may do.
 //!
-//! Evolution: an entry or command of a later `format` is refused. A node that meets one stops ([`Error::Format`]), for
-//! it cannot know what its newer peers did with it; upgrade every node before a command of a new format is proposed.
-//!
-//! Commands are in [`command`]; everything else is here.
+//! An entry or command of a newer format fails with [`Error::Format`] and stops the node, which
+//! cannot know how its peers applied it. So every node must be upgraded before a format is used.
 
 mod command;
 
@@ -31,7 +30,7 @@ pub const FORMAT: u32 = 1;
 /// The most bytes that an entry adds to its payload: tags, lengths, format and log id.
 pub(crate) const ENTRY_OVERHEAD_BYTES_MAX: usize = 64;
 
-/// Why bytes are not what they should be. Never shows a payload.
+/// A decoding error. Never contains a payload.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     /// Not a protobuf message of the expected type.
@@ -40,11 +39,11 @@ pub enum Error {
     /// A format that this build does not read.
     #[error("{what} has format {found}; this build reads format {read}: upgrade this node")]
     Format {
-        /// What it is.
+        /// The kind of message.
         what: &'static str,
-        /// The format it has.
+        /// The message's format.
         found: u32,
-        /// The latest that this build reads.
+        /// The latest format that this build reads.
         read: u32,
     },
     /// A message lacks a required field.
@@ -73,49 +72,48 @@ fn check_format(what: &'static str, found: u32) -> Result<()> {
     if found == FORMAT { Ok(()) } else { Err(Error::Format { what, found, read: FORMAT }) }
 }
 
-/// Exactly `N` bytes.
 fn exactly<const N: usize>(what: &'static str, bytes: &[u8]) -> Result<[u8; N]> {
     bytes.try_into().map_err(|_| invalid(what, format!("{} bytes instead of {N}", bytes.len())))
 }
 
 // === Log positions and votes ===
 
-/// To the wire.
+/// Converts a log id to its wire message.
 pub fn log_id_to_proto(log_id: &LogId) -> pb::LogId {
     pb::LogId { term: *log_id.leader_id, index: log_id.index }
 }
 
-/// From the wire.
+/// Converts a wire message to a log id.
 pub fn log_id_from_proto(log_id: &pb::LogId) -> LogId {
     LogId::new(log_id.term.into(), log_id.index)
 }
 
-/// To the wire.
+/// Converts a vote to its wire message.
 pub fn vote_to_proto(vote: &Vote) -> pb::Vote {
     pb::Vote { term: vote.leader_id.term, node_id: vote.leader_id.voted_for, committed: vote.committed }
 }
 
-/// From the wire.
+/// Converts a wire message to a vote.
 pub fn vote_from_proto(vote: &pb::Vote) -> Vote {
     Vote { committed: vote.committed, ..Vote::new(vote.term, vote.node_id) }
 }
 
-/// For the disk.
+/// Encodes a vote for the disk.
 pub fn encode_vote(vote: &Vote) -> Bytes {
     vote_to_proto(vote).encode_to_vec().into()
 }
 
-/// From the disk.
+/// Decodes a stored vote.
 pub fn decode_vote(bytes: &[u8]) -> Result<Vote> {
     Ok(vote_from_proto(&decode("vote", bytes)?))
 }
 
-/// For the disk.
+/// Encodes a log id for the disk.
 pub fn encode_log_id(log_id: &LogId) -> Bytes {
     log_id_to_proto(log_id).encode_to_vec().into()
 }
 
-/// From the disk.
+/// Decodes a stored log id.
 pub fn decode_log_id(bytes: &[u8]) -> Result<LogId> {
     Ok(log_id_from_proto(&decode("log id", bytes)?))
 }
@@ -160,36 +158,36 @@ fn stored_membership_from_proto(stored: &pb::StoredMembership) -> Result<StoredM
     Ok(StoredMembership::new(log_id, membership_from_proto(membership)?))
 }
 
-/// For the disk.
+/// Encodes a membership and its log id for the disk.
 pub fn encode_stored_membership(stored: &StoredMembership) -> Bytes {
     stored_membership_to_proto(stored).encode_to_vec().into()
 }
 
-/// From the disk.
+/// Decodes a stored membership.
 pub fn decode_stored_membership(bytes: &[u8]) -> Result<StoredMembership> {
     stored_membership_from_proto(&decode("stored membership", bytes)?)
 }
 
 // === Snapshot metadata ===
 
-/// What a snapshot's manifest says beyond openraft's metadata.
+/// Describes a snapshot: openraft's metadata, its origin, and totals to verify it by.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SnapshotManifest {
-    /// The cluster it was taken in.
+    /// The cluster that the snapshot was taken in.
     pub cluster: String,
-    /// The region it was taken in.
+    /// The region that the snapshot was taken in.
     pub region: String,
-    /// What it covers.
+    /// The applied position and the membership.
     pub meta: SnapshotMeta,
-    /// Names one transfer or one directory; means nothing else.
+    /// An opaque name for one transfer or directory.
     pub snapshot_id: String,
-    /// How many pairs it has.
+    /// The number of key-value pairs.
     pub keys: u64,
-    /// The state's digest.
+    /// The digest of all pairs.
     pub digest: [u8; 16],
 }
 
-/// To the wire.
+/// Converts a manifest to its wire message.
 pub fn snapshot_to_proto(manifest: &SnapshotManifest) -> pb::SnapshotMeta {
     pb::SnapshotMeta {
         format: FORMAT,
@@ -203,7 +201,7 @@ pub fn snapshot_to_proto(manifest: &SnapshotManifest) -> pb::SnapshotMeta {
     }
 }
 
-/// From the wire.
+/// Converts a wire message to a manifest.
 pub fn snapshot_from_proto(snapshot: &pb::SnapshotMeta) -> Result<SnapshotManifest> {
     const WHAT: &str = "snapshot manifest";
     check_format(WHAT, snapshot.format)?;
@@ -223,7 +221,7 @@ pub fn snapshot_from_proto(snapshot: &pb::SnapshotMeta) -> Result<SnapshotManife
 
 // === Entries ===
 
-/// For the disk and the wire.
+/// Encodes an entry for the disk and the wire.
 pub fn encode_entry(entry: &Entry) -> Bytes {
     let payload = match &entry.payload {
         EntryPayload::Blank => Payload::Blank(pb::Blank {}),
@@ -234,7 +232,7 @@ pub fn encode_entry(entry: &Entry) -> Bytes {
     pb::Entry { format: FORMAT, log_id, payload: Some(payload) }.encode_to_vec().into()
 }
 
-/// From the disk or the wire. Given [`Bytes`], the command is a slice of them, not a copy; it is not decoded.
+/// Decodes an entry, but not its command. If the input is [`Bytes`], the command is not copied.
 pub fn decode_entry(bytes: impl Buf) -> Result<Entry> {
     const WHAT: &str = "log entry";
     let entry: pb::Entry = decode(WHAT, bytes)?;

@@ -1,9 +1,9 @@
-//! What a replica counts as it works, for whoever shows it as metrics: how long the disk takes, and snapshots.
+//! A replica's metrics: disk latencies and snapshot counts. `pi-region` exports them.
 
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
 
-/// Shared by its clones. Timing costs two reads of the clock and a short lock a batch.
+/// A replica's metrics, shared by all clones. Timing a batch costs two clock reads and a lock.
 #[derive(Clone, Debug)]
 pub struct Counts {
     /// Seconds until a batch of log entries was durable.
@@ -12,7 +12,7 @@ pub struct Counts {
     pub applies: Histogram,
     /// Snapshots taken of this node's state.
     pub snapshots_taken: Counter,
-    /// Snapshots of other nodes that replaced this node's state.
+    /// Snapshots received from a peer and installed.
     pub snapshots_installed: Counter,
 }
 

@@ -1,11 +1,10 @@
-//! The region's credentials in memory, as far as this node has applied the log: what every request's token is verified
-//! with, without reading the disk.
+//! An in-memory copy of the region's credentials, so that verifying a token needs no disk read.
 //!
-//! The state machine updates it after each batch is committed and before anybody is answered or a read may see the batch,
-//! so that a credential that is disabled is refused here from the moment of the answer on. Bounded by
-//! [`CREDENTIALS_MAX`](pi_types::limits::CREDENTIALS_MAX), about 300 bytes each.
+//! The state machine updates the copy after it commits a batch, and before it answers a proposer or
+//! releases a reader. So once a caller learns that a credential is disabled, this node refuses it.
 //!
-//! It tells what this node knows; whether that is the region's latest, only a linearizable view tells.
+//! The copy is only as current as this node's applied state. It holds at most
+//! [`CREDENTIALS_MAX`](pi_types::limits::CREDENTIALS_MAX) records of about 300 bytes.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -16,24 +15,23 @@ use pi_state::query::{self, CredentialsQuery};
 use pi_state::{Fatal, Read};
 use pi_types::credential::{AccessKeyId, CredentialRecord, Grant};
 
-/// Credentials read at once when all are.
+/// The page size for loading all credentials.
 const PAGE: usize = 1_000;
 
-/// See the module.
+/// The credentials of this node's applied state, in memory.
 #[derive(Default)]
 pub struct Credentials {
     records: RwLock<BTreeMap<AccessKeyId, Arc<CredentialRecord>>>,
-    /// Counts each change twice: before the state has it, and when it is here too. So it is odd in between.
+    /// A seqlock counter. It is odd from before the state changes until `records` has the change.
     changes: AtomicU64,
 }
 
-/// A moment in which the state's credentials and the ones here were the same.
+/// Identifies a period in which [`Credentials`] equalled the credentials in the state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Settled(u64);
 
 impl Credentials {
-    /// A credential as this node knows it now; never an older one than was returned before, except when the node's state
-    /// is replaced by a snapshot, which is newer as a whole.
+    /// Looks up a credential. Never returns an older record than an earlier call did.
     pub fn get(&self, id: &AccessKeyId) -> Option<Arc<CredentialRecord>> {
         self.records.read().get(id).map(Arc::clone)
     }
@@ -45,30 +43,30 @@ impl Credentials {
         operators.map(|record| record.access_key_id).collect()
     }
 
-    /// The present moment; `None` while a change is on its way.
+    /// The current version; `None` while a change is in progress.
     pub fn settled(&self) -> Option<Settled> {
         let changes = self.changes.load(Ordering::Acquire);
         changes.is_multiple_of(2).then_some(Settled(changes))
     }
 
-    /// Whether no credential has changed since: a view of the state that was taken in between holds those that were
-    /// here all the while.
+    /// Whether no credential has changed since `then`. If so, any view of the state taken in
+    /// between has the same credentials as this copy.
     pub fn unchanged_since(&self, then: Settled) -> bool {
         self.changes.load(Ordering::Acquire) == then.0
     }
 
-    /// Before the state changes in a credential. [`Credentials::load`] or [`Credentials::update`] follows; if none does,
-    /// nothing is settled any more, and each reader looks into its view.
+    /// Must be called before a credential changes in the state, and be followed by [`Self::load`]
+    /// or [`Self::update`]. Until then there is no version, so readers check their own view.
     pub(crate) fn about_to_change(&self) {
         self.changes.fetch_or(1, Ordering::AcqRel);
     }
 
     fn have_changed(&self) {
-        // From odd to the next even number; a start's load, before which nothing was announced, by two.
+        // Advance to the next even number. The load at startup begins at an even one.
         _ = self.changes.fetch_update(Ordering::AcqRel, Ordering::Acquire, |changes| Some((changes | 1) + 1));
     }
 
-    /// Replaces all by what a state holds.
+    /// Replaces all records by those in `state`.
     pub(crate) fn load(&self, state: &dyn Read) -> Result<(), Fatal> {
         let mut records = BTreeMap::new();
         let mut more = true;
@@ -84,7 +82,7 @@ impl Credentials {
         Ok(())
     }
 
-    /// Takes over what changed, from the state after it.
+    /// Reloads the `changed` credentials from `state`.
     pub(crate) fn update(&self, state: &dyn Read, changed: &[AccessKeyId]) -> Result<(), Fatal> {
         for id in changed {
             match query::credential(state, id)? {
@@ -121,7 +119,7 @@ mod tests {
         })
     }
 
-    /// Applies commands as one batch; returns what the state machine says has changed.
+    /// Applies commands as one batch, and returns the ids of the changed credentials.
     fn apply(state: &mut MemoryState, first: u64, kinds: Vec<CommandKind>) -> Vec<AccessKeyId> {
         let mut txn = Txn::begin(state).unwrap();
         for (kind, index) in kinds.into_iter().zip(first..) {
@@ -177,7 +175,7 @@ mod tests {
         credentials.update(&MemoryState::new(), &[key(1)]).unwrap();
         let second = credentials.settled().unwrap();
         assert!(credentials.unchanged_since(second) && !credentials.unchanged_since(first));
-        // Of all credentials, and unannounced: at a start.
+        // At startup, `load` runs without `begin_change`.
         credentials.load(&MemoryState::new()).unwrap();
         assert!(credentials.settled().is_some() && !credentials.unchanged_since(second));
     }

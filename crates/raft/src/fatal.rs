@@ -1,22 +1,21 @@
-//! The signal that this node must stop: tripped once, never reset.
+//! The signal that this node must stop. It is tripped once and never reset.
 //!
-//! A storage error is never retried (a failed fsync may have dropped the pages it reports) and never survived: whoever
-//! meets one trips this signal, and the process ends with a non-zero exit code. Ending it is left to the binary, which
-//! waits on [`crate::Replica::fatal`].
+//! Every storage error trips it. None is retried, because a failed fsync may have dropped the dirty
+//! pages. The binary waits on [`crate::Replica::fatal`] and exits with a non-zero code.
 
 use std::sync::Arc;
 use std::{fmt, io};
 
 use tokio::sync::watch;
 
-/// Why the node must stop; cheap to clone, all clones are one signal.
+/// Signals that the node must stop, and why. All clones share one signal.
 #[derive(Clone, Debug, Default)]
 pub struct FatalSignal {
     reason: watch::Sender<Option<Arc<str>>>,
 }
 
 impl FatalSignal {
-    /// Trips the signal. The first reason stays.
+    /// Trips the signal. Only the first reason is kept.
     pub fn trip(&self, reason: impl fmt::Display) {
         let first = self.reason.send_if_modified(|current| {
             let first = current.is_none();
@@ -28,7 +27,7 @@ impl FatalSignal {
         }
     }
 
-    /// The reason, when tripped.
+    /// The reason, if the signal was tripped.
     pub fn tripped(&self) -> Option<Arc<str>> {
         self.reason.borrow().clone()
     }
@@ -38,7 +37,7 @@ impl FatalSignal {
         result.inspect_err(|error| self.trip(format!("could not {action}: {}", chain(error))))
     }
 
-    /// Waits until tripped.
+    /// Waits until the signal is tripped, and returns the reason.
     pub async fn wait(&self) -> Arc<str> {
         // `self` holds a sender, so the channel cannot close.
         let _ = self.reason.subscribe().wait_for(Option::is_some).await;
@@ -46,7 +45,7 @@ impl FatalSignal {
     }
 }
 
-/// An error and everything it came from, on one line, for a log line or a stop reason.
+/// Formats an error and its sources on one line.
 pub(crate) fn chain(error: &dyn std::error::Error) -> String {
     let causes = std::iter::successors(Some(error), |error| (*error).source());
     causes.map(ToString::to_string).collect::<Vec<_>>().join(": ")

@@ -1,11 +1,14 @@
-//! Founding a new group on what a store holds, offline: after a restore, and when a majority is lost for good.
+//! Founds a new Raft group on an existing store, offline: after a restore from a backup, or after
+//! the permanent loss of a majority.
 //!
-//! The rest of the log is applied, committed or not: nobody is left who could decide otherwise. Then comes one entry, the new group's
-//! members; with it all revisions move above those that the former group can have given out. The log before it is purged, so that
-//! whoever joins gets the whole state, and not entries whose revisions it would count otherwise.
+//! 1. The rest of the log is applied, committed or not, because no quorum is left to overrule it.
+//! 2. An entry with the new members is appended. It raises the revision above any that the former
+//!    group can have issued.
+//! 3. The log is purged, so that new members receive a snapshot. Replaying the old entries would
+//!    give them different revisions.
 //!
-//! Left to the caller: that the store belongs to the new group *before* this begins (the former group's nodes must have no part in
-//! it), and that no node runs on it before this has ended.
+//! The caller must first assign the store to the new group, which locks out the former nodes. No
+//! node may run on the store until founding has finished.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -18,35 +21,35 @@ use crate::store::{LogRecord, Store};
 use crate::threads::Threads;
 use crate::types::{Entry, EntryPayload, LogId, Member, Membership, NodeId, Vote, end_of};
 
-/// Bytes of the log that are read at once.
+/// Maximum bytes per read of the log.
 const READ_BYTES_MAX: usize = 4 * 1024 * 1024;
 
-/// What was found and made.
+/// The result of [`found`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Founded {
-    /// The entry with the members: the last one.
+    /// The position of the new membership entry, which is the last entry.
     pub at: LogId,
 }
 
-/// What a store holds, for whoever must choose between several.
+/// A summary of a store, for an operator who must choose which node to recover from.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Survey {
-    /// The last entry of its log.
+    /// The last entry of the log.
     pub last: Option<LogId>,
-    /// Up to here the group had committed, as far as this node applied it.
+    /// The last applied index. The group has committed at least up to it.
     pub committed: u64,
     /// The last membership in the log.
     pub membership: Membership,
-    /// The latest clock of a proposer, milliseconds since the Unix epoch; 0 when no entry tells.
+    /// The latest time of any command, in milliseconds since the Unix epoch; 0 without commands.
     pub last_ms: i64,
 }
 
-/// Looks, and changes nothing.
+/// Summarizes a store without changing it.
 pub fn survey<S: Store>(store: &S) -> io::Result<Survey> {
     let (applied, membership) = store.applied()?;
     let committed = applied.map_or(0, |log_id| log_id.index);
     let header = pi_state::Header::read(&*store.reader()).map_err(io::Error::other)?;
-    // A node that ended between installing a snapshot and purging its log has applied more than that log holds.
+    // After a crash between installing a snapshot and purging, the state is ahead of the log.
     let last = store.log_bounds()?.last.max(applied);
     let membership = membership.membership().clone();
     let mut survey = Survey { last, committed, membership, last_ms: header.log_time_ms };
@@ -63,8 +66,8 @@ pub fn survey<S: Store>(store: &S) -> io::Result<Survey> {
     Ok(survey)
 }
 
-/// Makes `members`, all of them voters, the new group of what `store` holds. `node_id` is the store's own node, and one of them.
-/// Fails if the store is empty.
+/// Founds a group with `members` as voters. `node_id` is the store's own node and must be one of
+/// them. Fails if the store is empty.
 pub fn found<S: Store>(
     store: &Arc<S>,
     node_id: NodeId,
@@ -72,7 +75,7 @@ pub fn found<S: Store>(
 ) -> io::Result<Founded> {
     let mut machine = Machine::open(Arc::clone(store), FatalSignal::default(), Threads::Inline)?;
     let from = store.applied()?.0;
-    // As openraft does at every start: see `survey`.
+    // If an installed snapshot is ahead of the log, finish its purge, as openraft does at startup.
     if let Some(applied) =
         from.filter(|applied| store.log_bounds().is_ok_and(|log| log.last < Some(*applied)))
     {
@@ -83,7 +86,7 @@ pub fn found<S: Store>(
     let at = LogId::new(last.leader_id, last.index + 1);
     let voters = members.keys().copied().collect();
     let membership = Membership::new(vec![voters], members).map_err(io::Error::other)?;
-    // Terms go on from here. A node that has voted in that term, or a later one, has done enough.
+    // The new group continues from the log's last term, so the vote must have reached that term.
     let term = *last.leader_id;
     if store.read_vote()?.is_none_or(|vote| vote.leader_id.term < term) {
         store.save_vote(&Vote::new(term, node_id))?;

@@ -1,8 +1,8 @@
-//! Wakes watchers: one channel per tenant that somebody watches, carrying the region's latest revision for it.
+//! Notifies watchers of changes. Each watched tenant has one channel, which carries the revision of
+//! its latest change; watchers read the change itself from the state.
 //!
-//! Channels come into being with their first watcher and go when the last one left: at the tenant's next change, or
-//! when enough new ones have come to make a sweep worth it. Bounded by the number of live watchers, which the services
-//! bound. What changed is read from the state; nothing here carries it.
+//! A channel without watchers is removed at the tenant's next change or by a periodic sweep. So
+//! memory is proportional to the number of watchers, which the services limit.
 
 use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash, Hasher};
@@ -11,9 +11,9 @@ use parking_lot::Mutex;
 use pi_types::TenantId;
 use tokio::sync::watch;
 
-/// Locks to spread tenants over; publishing happens on one thread, subscribing on all.
+/// Tenants are spread over this many locks, because all threads subscribe.
 const SHARDS: usize = 16;
-/// A shard is swept when it has grown to this many channels, or to twice what the last sweep left.
+/// A shard is swept when it has doubled since the last sweep and has at least this many channels.
 const SWEEP_MIN: usize = 64;
 
 #[derive(Default)]
@@ -28,8 +28,8 @@ struct Shard {
 }
 
 impl Hub {
-    /// A receiver that changes after each batch that changed something of `tenant`. Its first value is 0 or an earlier
-    /// revision: read the state after calling this, then wait for changes, and none is missed.
+    /// A receiver that is notified after each batch that changes `tenant`. Its initial value is 0
+    /// or an old revision. To miss no change, subscribe before reading the state.
     pub(crate) fn subscribe(&self, tenant: &TenantId) -> watch::Receiver<u64> {
         let mut shard = self.shard(tenant).lock();
         if let Some(sender) = shard.channels.get(tenant) {
@@ -42,19 +42,19 @@ impl Hub {
         shard.channels.entry(tenant.clone()).or_default().subscribe()
     }
 
-    /// Wakes who watches one of `tenants`. Called after the change can be read.
+    /// Wakes the watchers of `tenants`. The change must already be readable.
     pub(crate) fn publish(&self, tenants: &[TenantId], revision: u64) {
         for tenant in tenants {
             let mut shard = self.shard(tenant).lock();
             let Some(sender) = shard.channels.get(tenant) else { continue };
-            // Fails when nobody watches any more.
+            // Fails if the last watcher has left.
             if sender.send(revision).is_err() {
                 shard.channels.remove(tenant);
             }
         }
     }
 
-    /// Wakes everyone: the whole state was replaced.
+    /// Wakes all watchers, after a snapshot has replaced the state.
     pub(crate) fn publish_all(&self, revision: u64) {
         for shard in &self.shards {
             shard.lock().channels.retain(|_, sender| sender.send(revision).is_ok());

@@ -1,13 +1,13 @@
-//! What consensus means here: one Raft group per region, on openraft. See `OVERVIEW.md`.
+//! One node's part in its region's Raft group, built on openraft. See `OVERVIEW.md`.
 //!
-//! - [`Replica`] is what services use: propose, read linearizably, watch, form the group, report.
-//! - [`types`] says which openraft types we use; no other file chooses one.
-//! - [`store`] is the storage contract; [`log`] and [`machine`] are openraft's two storage halves over any of it.
-//! - [`found`] begins a new group on what a store holds, offline.
-//! - [`codec`] turns entries, commands and votes into the bytes on disk and wire.
+//! - [`Replica`] is the handle for services: proposals, reads, watches, bootstrap and status.
+//! - [`types`] chooses openraft's types.
+//! - [`store`] is the storage contract. [`log`] and [`machine`] adapt it to openraft's traits.
+//! - [`found`] starts a new group on an existing store, offline.
+//! - [`codec`] defines the bytes of entries, commands and votes.
 //!
-//! Left to others: the disk (`pi-storage`), the wire (`pi-transport`), what a command does (`pi-state`), who may ask
-//! and what an error looks like to a client (`pi-region`).
+//! Not here: the disk (`pi-storage`), the network (`pi-transport`), the effect of commands
+//! (`pi-state`), authorization and errors for clients (`pi-region`).
 
 pub mod codec;
 mod counts;

@@ -1,17 +1,16 @@
 //! openraft's log storage over any [`Store`].
 //!
-//! Three parts: [`LogStore`] is what openraft writes through, [`LogReader`] what replication and apply read through,
-//! and the log writer (`writer.rs`) is the only one that touches the store's log. Between them lies the tail
-//! (`tail.rs`): the newest entries and the bounds of the log, in memory.
+//! openraft writes through [`LogStore`] and reads through [`LogReader`]. Both use the tail
+//! (`log/tail.rs`), which keeps the newest entries in memory. Only the log writer (`log/writer.rs`)
+//! writes to the store's log.
 //!
-//! - `append` puts entries into the tail, so that they can be read at once, and queues them; it waits for no disk.
-//! - The writer puts everything that queued while the last sync ran into one `Store::append` (group commit), then
-//!   reports it flushed.
-//! - A vote and a truncation wait for the disk; a purge does not, it only keeps its place in the order.
-//! - Reads of fresh entries never reach the store.
-//! - The committed position is not written, as openraft would allow: the store's state holds its applied position, and is in the same
-//!   write-ahead log. A write of its own would cost each node one more for every batch. Without it, a node whose power was cut shows stale
-//!   readers its state without the last batches until it hears a leader, which is what they asked for.
+//! - `append` adds entries to the tail, where they are readable immediately, and queues them.
+//! - The writer stores all queued entries with one sync (group commit) and reports them flushed.
+//! - Votes and truncations wait for the disk. A purge is only queued in order.
+//!
+//! The committed position is not saved, which avoids one write per batch; the applied position is
+//! stored with the state. So after a power cut, stale reads may lack the last batches until a
+//! leader contacts the node.
 
 mod tail;
 mod writer;
@@ -35,15 +34,15 @@ use crate::store::{LogRecord, Store};
 use crate::threads::Threads;
 use crate::types::{Entry, LogId, TypeConfig, Vote};
 
-/// Entries that one read of the apply stream takes at most.
+/// Maximum entries per read of the apply stream.
 const STREAM_ENTRIES_MAX: u64 = 256;
-/// Bytes after which one read of the apply stream stops.
+/// A read of the apply stream stops after this many bytes.
 const STREAM_BYTES_MAX: usize = 1024 * 1024;
-/// How often a read starts over because a purge or truncation overtook it. Both are rare and ordered; meeting several
-/// in one read means that something else is wrong.
+/// Maximum attempts of a read that races with a purge or truncation. Both are rare, so reaching
+/// this limit indicates a bug.
 const READ_ATTEMPTS_MAX: usize = 8;
 
-/// What openraft writes the log and the vote through.
+/// openraft's handle for writing the log and the vote.
 pub struct LogStore<S: Store> {
     pub(crate) reader: Arc<LogReader<S>>,
     ops: mpsc::Sender<Op>,
@@ -53,16 +52,16 @@ pub struct LogStore<S: Store> {
 pub struct LogReader<S: Store> {
     store: Arc<S>,
     tail: Mutex<Tail>,
-    /// The node's state machine counts here too.
+    /// Shared with the node's state machine.
     pub(crate) counts: Counts,
 }
 
-/// Resolves when the log writer has ended and let go of the store.
+/// Resolves when the log writer has ended and released the store.
 #[derive(Clone)]
 pub struct WriterEnded(watch::Receiver<()>);
 
 impl WriterEnded {
-    /// Waits for it.
+    /// Waits until the writer has ended.
     pub async fn wait(mut self) {
         // The writer never sends; the channel closes when it ends.
         while self.0.changed().await.is_ok() {}
@@ -124,22 +123,23 @@ impl<S: Store> RaftLogStorage<TypeConfig> for LogStore<S> {
     }
 
     async fn purge(&mut self, upto: LogId) -> io::Result<()> {
-        // The bounds move first, so that no reader looks for an entry that is about to go.
+        // Move the bounds first, so that no reader looks for an entry that is being removed.
         self.reader.tail.lock().purge(upto);
         self.send(Op::Purge { upto }).await
     }
 }
 
 impl<S: Store> LogReader<S> {
-    /// Reads what the log holds of `start..end`, in order, stopping after the entry that exceeds `bytes_max`.
+    /// Reads `start..end` in order, and stops after the entry that exceeds `bytes_max`.
     ///
-    /// Entries may be absent at the front (purged) and at the back (not appended, or truncated), never in between.
+    /// The result may lack entries at the front (purged) and at the back (truncated or not yet
+    /// appended), but has no gap.
     fn read(&self, start: u64, end: u64, bytes_max: usize) -> io::Result<Vec<Entry>> {
         for _ in 0..READ_ATTEMPTS_MAX {
             let segment = self.tail.lock().segment(start, end, bytes_max);
             let epoch = segment.epoch;
             match self.read_segment(segment, bytes_max) {
-                // What was to be read has just been purged or truncated: the bounds have moved, look again.
+                // A concurrent purge or truncation removed the entries. Retry with the new bounds.
                 Err(_) if self.tail.lock().epoch != epoch => {}
                 result => return result,
             }
@@ -171,7 +171,7 @@ impl<S: Store> LogReader<S> {
     }
 }
 
-/// Decodes a stored record and holds it to its place.
+/// Decodes a stored record and checks its index and term.
 fn decode_record(record: &LogRecord, index: u64) -> io::Result<Entry> {
     let entry = codec::decode_entry(record.bytes.clone())?;
     if record.index != index || entry.log_id.index != index || *entry.log_id.leader_id != record.term {

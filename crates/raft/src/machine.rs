@@ -1,13 +1,11 @@
-//! openraft's state machine over `pi_state` and any [`Store`].
+//! openraft's state machine, over `pi_state` and any [`Store`]. Any failure here stops the node.
 //!
-//! Apply: entries that are ready are taken together, run through one `pi_state::Txn`, committed to the store in one
-//! atomic batch with the applied position and the membership, and only then published to verifiers of tokens, answered,
-//! and published to watchers.
+//! All ready entries run in one `pi_state::Txn`, which decides their effects. The changes, the
+//! applied position and the membership are committed atomically. Then, in this order, the in-memory
+//! credentials are updated, proposers are answered and watchers are woken.
 //!
-//! Snapshots: the view is frozen inside `get_snapshot_builder`, which openraft calls between two applies, so
-//! what it holds is exactly the state at the position it names; the slow part runs beside apply.
-//!
-//! A failure here stops the node. Deciding what a command does, and refusing what it may not, is left to `pi_state`.
+//! A snapshot's view is frozen between two applies, so its content matches its position. The slow
+//! part of building it runs concurrently with apply.
 
 use std::io;
 use std::sync::Arc;
@@ -30,27 +28,27 @@ use crate::store::{ReceivedSnapshot, StateView, Store};
 use crate::threads::Threads;
 use crate::types::{EntryPayload, LogId, Membership, SnapshotMeta, StoredMembership, TypeConfig, end_of};
 
-/// Entries applied in one store transaction at most: bounds how long readers of the newest state and a snapshot wait.
+/// Maximum entries per transaction. Bounds how long readers and snapshots wait for a batch.
 pub const APPLY_ENTRIES_MAX: usize = 256;
 
-/// Batches that a slow listener may be behind; then it is told that it missed some.
+/// Maximum batches that a subscriber may lag. A slower one receives `RecvError::Lagged`.
 const TOUCHED_MAX: usize = 256;
 
-/// What a batch of entries changed.
+/// The part of the state that a batch of entries changed.
 #[derive(Clone, Debug)]
 pub enum Touched {
-    /// Everything: the whole state was replaced.
+    /// A snapshot replaced the whole state.
     All,
-    /// Secrets or pods of these tenants; pods of these machines.
+    /// Only some tenants and machines changed.
     Some {
-        /// Each once.
+        /// The tenants whose secrets or pods changed, without duplicates.
         tenants: Arc<[TenantId]>,
-        /// Each once.
+        /// The machines whose pods changed, without duplicates.
         machines: Arc<[NodeName]>,
     },
 }
 
-/// A snapshot on its way.
+/// The data of an outgoing or incoming snapshot.
 pub enum SnapshotSource {
     /// From this node: a frozen view, to be streamed to a peer.
     Sending(Arc<dyn StateView>),
@@ -60,17 +58,15 @@ pub enum SnapshotSource {
 
 type OpenraftSnapshot = openraft::type_config::alias::SnapshotOf<TypeConfig, SnapshotSource>;
 
-/// What the machine publishes to the rest of this crate.
+/// The values and notifications that the state machine shares with the replica.
 pub(crate) struct Progress {
     /// The index after the last applied entry.
     pub(crate) applied_end: watch::Sender<u64>,
-    /// The region's revision. It moves before `applied_end` does, and before anybody is answered.
+    /// The region's revision. Updated before `applied_end` and before proposers are answered.
     pub(crate) revision: AtomicU64,
-    /// Watchers of tenants.
     pub(crate) hub: Hub,
-    /// The credentials of the applied state.
     pub(crate) credentials: Arc<Credentials>,
-    /// Told what each batch touched, for who watches more than one tenant.
+    /// Announces each batch's changes, for watchers of more than one tenant.
     pub(crate) touched: broadcast::Sender<Touched>,
     /// Counts batches that changed pods or machines.
     pub(crate) pods: watch::Sender<u64>,
@@ -79,7 +75,6 @@ pub(crate) struct Progress {
     pub(crate) counts: Counts,
     /// The latest format of commands that the log may hold.
     pub(crate) log_format: AtomicU32,
-    /// Tripped by the first failure.
     pub(crate) fatal: FatalSignal,
 }
 
@@ -100,19 +95,19 @@ impl Progress {
     }
 }
 
-/// See the module.
+/// openraft's state machine: applies committed entries, and builds and installs snapshots.
 pub struct Machine<S: Store> {
     store: Arc<S>,
     threads: Threads,
     pub(crate) progress: Arc<Progress>,
     applied: Option<LogId>,
     membership: StoredMembership,
-    /// Of the present state; a new one when the state is replaced.
+    /// Must be reset when a snapshot replaces the state.
     cache: pi_state::Cache,
 }
 
 impl<S: Store> Machine<S> {
-    /// A machine on what the store holds. Failures trip `fatal`.
+    /// Opens the state in `store`. Later failures trip `fatal`.
     pub fn open(store: Arc<S>, fatal: FatalSignal, threads: Threads) -> io::Result<Self> {
         Self::with_progress(store, Progress::new(fatal, Counts::default()), threads)
     }
@@ -126,8 +121,8 @@ impl<S: Store> Machine<S> {
         Ok(machine)
     }
 
-    /// Tells how far the state is. Refuses one whose log may hold what this build does not read: it would stop in the midst
-    /// of it.
+    /// Publishes the applied position, revision and log format. Fails if the log's format is too
+    /// new for this build, which would otherwise stop at some later entry.
     fn report_applied(&self, header: &Header) -> io::Result<()> {
         let (found, read) = (header.log_format, codec::command_format());
         if found > read {
@@ -139,7 +134,7 @@ impl<S: Store> Machine<S> {
         Ok(())
     }
 
-    /// Applies one batch, commits it, and answers it.
+    /// Applies and commits one batch, and answers its proposers.
     pub(crate) fn apply_batch(&mut self, batch: Vec<EntryResponder<TypeConfig>>) -> io::Result<()> {
         let Some(applied) = batch.last().map(|(last, _)| last.log_id) else { return Ok(()) };
         assert!(self.applied < Some(batch[0].0.log_id), "entries are applied once, in order");
@@ -175,7 +170,7 @@ impl<S: Store> Machine<S> {
         self.store.commit(&done.ops, applied, &self.membership)?;
         self.progress.counts.applies.observe(begun.elapsed().as_secs_f64());
 
-        // Before the batch can be read and before anybody is answered: see `Credentials`.
+        // Before readers and proposers continue, so that they find a disabled credential disabled.
         if !done.credentials.is_empty() {
             self.progress.credentials.update(&*reader, &done.credentials).map_err(io::Error::other)?;
         }
@@ -192,7 +187,6 @@ impl<S: Store> Machine<S> {
         if done.pods_changed {
             self.progress.pods.send_modify(|changes| *changes += 1);
         }
-        // An error means that nobody listens.
         let has_changes = !done.touched.is_empty() || !done.machines.is_empty();
         if has_changes && self.progress.touched.receiver_count() > 0 {
             let (tenants, machines) = (done.touched.into(), done.machines.into());
@@ -234,12 +228,12 @@ impl<S: Store> Machine<S> {
     }
 }
 
-/// Receives what is not received yet, installs it, and makes it the current snapshot.
+/// Installs a snapshot and makes it the current one.
 fn install_blocking<S: Store>(store: &S, meta: &SnapshotMeta, snapshot: SnapshotSource) -> io::Result<()> {
     let received = match snapshot {
         SnapshotSource::Received(received) => received,
         SnapshotSource::Sending(view) => {
-            // A view from this process is received like a peer's.
+            // A view from this process is copied through a receiver, like a peer's.
             let (keys, digest) = view.totals()?;
             let mut receiver = store.receive()?;
             view.visit(&mut |key, value| receiver.put(key, value))?;
@@ -250,7 +244,7 @@ fn install_blocking<S: Store>(store: &S, meta: &SnapshotMeta, snapshot: Snapshot
         return Err(io::Error::other(format!("snapshot {} came with the metadata of {meta}", received.meta)));
     }
     store.install(received)?;
-    // openraft expects what was installed to be the current snapshot.
+    // openraft expects the installed snapshot to be the current one.
     if store.current()?.is_none_or(|view| view.meta() != meta) {
         store.publish(store.freeze()?)?;
     }
@@ -313,7 +307,8 @@ impl<S: Store> Builder<S> {
         let current =
             self.threads.blocking(move || store.publish(view).and_then(|()| store.current())).await?;
         let current = current.ok_or_else(|| io::Error::other("a published snapshot is not there"))?;
-        // A snapshot installed meanwhile may be newer; openraft asks for the current one when it sends.
+        // A concurrent install may have left a newer snapshot. That is fine, because openraft asks
+        // for the current one before sending.
         if current.meta().last_log_id < meta.last_log_id {
             return Err(io::Error::other(format!("published {meta}, but the current snapshot is older")));
         }

@@ -1,7 +1,7 @@
-//! Changing who belongs to the group, one step at a time. Each is guarded by the membership it was decided on, so that two who
-//! change it at the same time cannot undo each other.
+//! Changes the group's membership, one step at a time.
 //!
-//! Left to others: whether a step is wise, and which comes next (`pi-region`).
+//! Each step requires the membership that it was planned on, so concurrent changes cannot undo each
+//! other. `pi-region` decides which step is safe and comes next.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -17,41 +17,41 @@ use crate::Replica;
 use crate::store::Store;
 use crate::types::{Member, NodeId, TypeConfig};
 
-/// One step.
+/// One step of a membership change.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Change {
-    /// A node receives the log from now on, without a vote.
+    /// Adds a learner, which receives the log but does not vote.
     Join(NodeId, Member),
-    /// A learner votes from now on.
+    /// Makes a learner a voter.
     Promote {
-        /// Which one.
+        /// The learner.
         node: NodeId,
         /// A voter that becomes a learner in the same change.
         instead_of: Option<NodeId>,
     },
-    /// A voter goes on to receive the log, and votes no more.
+    /// Makes a voter a learner.
     Demote(NodeId),
-    /// A learner is no member any more.
+    /// Removes a learner.
     Leave(NodeId),
-    /// A member has new addresses, or its store has become known.
+    /// Updates a member's addresses or store id.
     Update(NodeId, Member),
-    /// Ends a change of voters that was interrupted between its two entries.
+    /// Leaves a joint configuration that an interrupted change of voters left behind.
     Settle,
 }
 
-/// Why a step was not taken, as far as is known. It can be decided on and tried again.
+/// Why a step failed or may have failed. The caller can plan again and retry.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ChangeError {
-    /// This node does not lead (any more).
+    /// This node is not the leader.
     #[error("this node does not lead")]
     NotLeader {
-        /// Who may lead.
+        /// The presumed leader.
         leader: Option<NodeId>,
     },
-    /// The members are others than those it was decided on, or another change is under way.
+    /// The membership changed after the step was planned, or another change is in progress.
     #[error("the members changed meanwhile: {0}")]
     Moved(String),
-    /// It may have happened, or may yet.
+    /// The step may have taken effect, or may still.
     #[error("the outcome is unknown: {0}")]
     Unknown(String),
     /// The group has stopped on this node.
@@ -60,8 +60,8 @@ pub enum ChangeError {
 }
 
 impl<S: Store> Replica<S> {
-    /// Takes one step on the leader, if the membership is still that of the log index `decided_on`
-    /// ([`crate::Members::membership_index`]), and waits until it is committed.
+    /// Executes one step on the leader and waits until it is committed. Fails unless `decided_on`
+    /// is still the [`crate::Members::membership_index`].
     pub async fn change_members(
         &self,
         change: Change,
@@ -74,7 +74,7 @@ impl<S: Store> Replica<S> {
         }
         let guard = Precondition::LastMembershipLogId { last_membership_log_id: now };
         let group = self.raft().clone();
-        // A task of its own: a change of voters is two entries, and whoever asked may go away between them.
+        // Spawned, because a change of voters is two entries and must survive a cancelled caller.
         let changing =
             tokio::spawn(async move { group.change_membership_if(members(change), true, [guard]).await });
         match tokio::time::timeout_at(deadline.into(), changing).await {
@@ -87,13 +87,15 @@ impl<S: Store> Replica<S> {
     }
 }
 
-/// Whether an id that is no member's was one's before. Ids are used once: one that was given out and waits for no node had one.
+/// Whether `node`, which is not a member, used to be one. Ids are never reused, so an id that was
+/// issued and is not reserved belonged to a removed member.
 pub fn has_left<S: Store>(store: &S, node: NodeId) -> io::Result<bool> {
     let ids = query::node_ids(&*store.reader()).map_err(io::Error::other)?;
     Ok(node <= ids.highest && !ids.reserved.contains(&node))
 }
 
-/// In openraft's words. Voters that go are kept as learners: a node that was told so calls no elections.
+/// Converts a step for openraft. A removed voter stays a learner, so that it learns of its demotion
+/// and starts no elections.
 fn members(change: Change) -> ChangeMembers<NodeId, Member> {
     match change {
         Change::Join(node, member) => ChangeMembers::AddNodes(BTreeMap::from([(node, member)])),
@@ -102,8 +104,8 @@ fn members(change: Change) -> ChangeMembers<NodeId, Member> {
             ChangeMembers::RemoveVoters(instead_of.into_iter().collect()),
         ]),
         Change::Demote(node) => ChangeMembers::RemoveVoters(BTreeSet::from([node])),
-        // openraft warns that two nodes could then answer to one id. Here only the node with the
-        // member's store answers, whatever the address.
+        // openraft warns that `SetNodes` can let two nodes share an id. That cannot happen here,
+        // because the transport checks the member's store id.
         Change::Update(node, member) => ChangeMembers::SetNodes(BTreeMap::from([(node, member)])),
         Change::Leave(node) => ChangeMembers::RemoveNodes(BTreeSet::from([node])),
         Change::Settle => ChangeMembers::AddVoterIds(BTreeSet::new()),

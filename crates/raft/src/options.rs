@@ -1,7 +1,7 @@
-//! What a replica can be told: timing, bounds, and the openraft configuration they become.
+//! A replica's timing and limits, and their conversion to openraft's configuration.
 //!
-//! What may not be chosen is fixed here with its reason: Pre-Vote on, leadership never restored without an election,
-//! log reversion refused. Reads are never served by lease, which is no option at all (`reads.rs`).
+//! Three settings are fixed: Pre-Vote is on, a restarted leader needs an election, and a follower's
+//! log may not revert. There is no option for lease reads; `reads.rs` explains why.
 
 use openraft::{Config, SnapshotPolicy};
 use pi_types::limits::{APPEND_BYTES_MAX, CLIENT_MESSAGE_BYTES_MAX, PEER_MESSAGE_BYTES_MAX};
@@ -10,13 +10,13 @@ use crate::codec::ENTRY_OVERHEAD_BYTES_MAX;
 use crate::replica::StartError;
 use crate::threads::Threads;
 
-/// A command's size in the log at most, in bytes: what a client may send is the larger of what becomes one.
+/// Maximum size of an encoded command. Every valid request yields a smaller one.
 pub(crate) const COMMAND_BYTES_MAX: usize = CLIENT_MESSAGE_BYTES_MAX;
 /// Maximum bytes of all pending proposals; more are refused as overload.
 pub(crate) const PROPOSAL_BYTES_MAX: usize = 64 * 1024 * 1024;
 
-// openraft has no byte cap and repeats a message that a peer refuses for ever: what a read for replication returns, one
-// entry over the cut included, must fit into a message between peers.
+// openraft has no byte limit and retries a refused message forever. So a read for replication,
+// which may exceed its limit by one entry, must fit into a peer message.
 const _: () = {
     let entry = COMMAND_BYTES_MAX + ENTRY_OVERHEAD_BYTES_MAX;
     assert!(entry <= APPEND_BYTES_MAX, "an entry fits an append request");
@@ -24,18 +24,19 @@ const _: () = {
     assert!(COMMAND_BYTES_MAX <= PROPOSAL_BYTES_MAX, "the largest command can be proposed");
 };
 
-/// When nodes send heartbeats and call elections, in milliseconds.
+/// Heartbeat and election timing, in milliseconds.
 ///
-/// A follower that hears nothing elects itself after `election_max` + a random time of `election_min..election_max`.
+/// Without contact to a leader, openraft starts an election after `election_max_ms` plus a random
+/// time in `election_min_ms..election_max_ms`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Timing {
-    /// Between two heartbeats; also the deadline of each. Must exceed a peer's round trip and fsync at their p99.9.
+    /// The interval and deadline of heartbeats. Must exceed the p99.9 of round trip plus fsync.
     pub heartbeat_ms: u64,
     /// Lower bound of the random election timeout; more than two heartbeats.
     pub election_min_ms: u64,
-    /// Upper bound of it, and the leader's lease.
+    /// Upper bound of the random election timeout, and the length of the leader's lease.
     pub election_max_ms: u64,
-    /// For sending and installing one whole snapshot.
+    /// The deadline for sending and installing a snapshot.
     pub snapshot_ms: u64,
 }
 
@@ -45,20 +46,20 @@ impl Default for Timing {
     }
 }
 
-/// What a replica can be told.
+/// A replica's settings.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Options {
     /// Heartbeats and elections.
     pub timing: Timing,
-    /// Entries after which a snapshot is taken.
+    /// The number of entries between two snapshots.
     pub snapshot_every: u64,
-    /// Entries kept behind a snapshot, for followers that are a little behind.
+    /// Entries kept although a snapshot covers them, for slightly lagging followers.
     pub keep_logs: u64,
-    /// Proposals that wait for their answer at most; more are refused as overload.
+    /// Maximum pending proposals; more are refused as overload.
     pub proposals_max: usize,
-    /// Reads that wait for a confirmation of leadership at most; more are refused at once.
+    /// Maximum reads queued for a confirmation of leadership; more are refused as overload.
     pub reads_max: usize,
-    /// Whether to use threads; a simulation does not.
+    /// Where blocking work runs.
     pub threads: Threads,
 }
 
@@ -77,7 +78,7 @@ impl Default for Options {
 }
 
 impl Options {
-    /// Checks them and turns them into openraft's configuration.
+    /// Validates the options and converts them to openraft's configuration.
     pub(crate) fn config(&self, group: &str) -> Result<Config, StartError> {
         let Timing { heartbeat_ms, election_min_ms, election_max_ms, snapshot_ms } = self.timing;
         let bounds = [
@@ -102,18 +103,19 @@ impl Options {
             max_payload_entries: 1_024,
             snapshot_policy: SnapshotPolicy::LogsSinceLast(self.snapshot_every),
             max_in_snapshot_log_to_keep: self.keep_logs,
-            // A follower that is further behind than this gets a snapshot even while its log still exists.
+            // A follower that is further behind than this gets a snapshot even while its log still
+            // exists.
             replication_lag_threshold: self.snapshot_every.saturating_add(self.keep_logs).saturating_mul(2),
-            // One purge a batch, not one an entry: each is a write of its own.
+            // Each purge is a separate write, so purge in batches.
             purge_batch_size: 1_024.min(self.snapshot_every),
-            // A node that was cut off must not force an election when it comes back.
+            // A partitioned node must not force an election when it reconnects.
             enable_pre_vote: Some(true),
-            // A leader whose messages get out but whose answers do not come back must fall silent, so that the others
-            // can elect; the least that openraft allows.
+            // A leader that can send but not receive must pause its heartbeats, so that the others
+            // can elect a new one. This is the minimum that openraft allows.
             quorum_loss_probe_interval: Some(2 * election_max_ms),
-            // A restarted leader stands for election like everyone.
+            // A restarted leader must win an election again.
             enable_leader_restore: Some(false),
-            // A follower whose log went backwards lost data it acknowledged; it must never count again.
+            // A follower whose log shrank has lost acknowledged data and must not count again.
             allow_log_reversion: Some(false),
             ..Config::default()
         };

@@ -1,9 +1,9 @@
-//! A command on its way from its proposer through openraft to apply, and its answer's way back.
+//! Carries a command from its proposer through openraft to apply, and the response back.
 //!
 //! The proposer decodes the bytes that it encoded, because an undecodable entry would stop every
 //! node. Apply reuses that result, so the leader decodes once and applies exactly what followers
-//! decode. The [`Responder`] owns the result and the log entry only points to it: it counts against
-//! the limits on proposals, and is freed even though the log keeps the entry in memory.
+//! decode. The [`Responder`] owns the decoded command and the log entry has only a weak reference.
+//! So the command is freed with the proposal's permits, even if the entry stays in memory.
 
 use std::fmt;
 use std::sync::{Arc, Weak};

@@ -1,14 +1,11 @@
-//! Linearizable reads: leadership is confirmed once for all readers that wait for it.
+//! Linearizable reads by ReadIndex, with one confirmation of leadership shared by many readers.
 //!
-//! A reader must be covered by a confirmation (ReadIndex: a quorum acknowledges a heartbeat sent after the reader
-//! arrived) that *started* after it arrived. Rounds take whoever waits when they start. openraft batches the heartbeats
-//! themselves, but each of its requests is a message to its core; here a burst of readers costs one.
+//! A confirmation (a *round*) covers a reader only if it started after the reader arrived. Each
+//! round takes all waiting readers, so a burst costs one message to openraft's core. A few rounds
+//! may overlap, so that a reader need not wait for the end of one that it just missed.
 //!
-//! A few rounds may be under way at once, so that a reader does not wait for the end of a round that began just before
-//! it: with few readers each has its own, with many the rounds grow.
-//!
-//! Never by lease: openraft forgets its lease at a restart, so a restarted follower could vote inside it, and a
-//! suspended clock breaks it too.
+//! Reads never rely on the leader's lease. A restarted follower forgets the lease and may vote
+//! during it, and a suspended clock breaks it too.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -27,22 +24,22 @@ use crate::Group;
 use crate::store::Store;
 use crate::types::NodeId;
 
-/// Rounds under way at once at most. More than one hides the wait for the next round; many would be many messages.
+/// Maximum concurrent rounds. More rounds shorten the wait but cost more messages.
 const ROUNDS_MAX: usize = 4;
 
-/// Why a linearizable read was not possible. Nothing was changed by it; it may be repeated anywhere.
+/// Why a linearizable read failed. It is safe to retry on any node.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ReadError {
     /// This node does not lead, or cannot confirm that it still does.
     #[error("this node cannot confirm that it leads")]
     NotLeader {
-        /// Who may lead.
+        /// The presumed leader.
         leader: Option<NodeId>,
     },
-    /// Leadership was not confirmed, or the state not caught up, by the deadline.
+    /// The deadline passed before leadership was confirmed and the state had caught up.
     #[error("leadership was not confirmed by the deadline")]
     Timeout,
-    /// As many readers wait as may. Says nothing about who leads.
+    /// Too many reads are pending. This node may or may not be the leader.
     #[error("as many reads wait as may")]
     Overloaded,
     /// The group has stopped on this node.
@@ -50,11 +47,11 @@ pub enum ReadError {
     Stopped,
 }
 
-/// The end up to which entries must be applied before the reader may read.
+/// A round's result: all entries below this index must be applied before reading.
 type Answer = Result<u64, ReadError>;
 type Reader = oneshot::Sender<Answer>;
 
-/// Where readers queue.
+/// The queue of readers that wait for a round.
 pub(crate) struct Reads {
     waiting: mpsc::Sender<Reader>,
     applied_end: watch::Receiver<u64>,
@@ -71,12 +68,12 @@ impl Reads {
         Self { waiting, applied_end, rounds }
     }
 
-    /// Waits until what this node has applied covers every write acknowledged before the call.
+    /// Waits until this node has applied every write that was acknowledged before the call.
     pub(crate) async fn confirm(&self, deadline: Instant) -> Result<(), ReadError> {
         let confirmed = async {
             let wanted_end = self.join_round()?.await?;
-            // Each reader waits for apply by itself, within its own deadline: were it part of the round, a leader that
-            // is deposed before its first entry commits would keep the round, and all behind it, waiting.
+            // Each reader waits for apply outside the round. Otherwise a leader that is deposed
+            // before its first entry commits would block this round and the following ones.
             if self.applied_end() >= wanted_end {
                 return Ok(());
             }
@@ -86,12 +83,12 @@ impl Reads {
         tokio::time::timeout_at(deadline, confirmed).await.unwrap_or(Err(ReadError::Timeout))
     }
 
-    /// The index after the last applied entry. A view that is taken after this was read holds all before it.
+    /// The index after the last applied entry. Any later view contains all entries below it.
     pub(crate) fn applied_end(&self) -> u64 {
         *self.applied_end.borrow()
     }
 
-    /// Joins the next round at once; what is returned waits for its end.
+    /// Joins the next round immediately. The returned future waits for the round's result.
     pub(crate) fn join_round(&self) -> Result<impl Future<Output = Answer> + Send + use<>, ReadError> {
         let (answer, answered) = oneshot::channel();
         self.waiting.try_send(answer).map_err(|error| match error {
@@ -102,20 +99,21 @@ impl Reads {
     }
 }
 
-/// A view that was taken before it is known whether it is current: see [`crate::Replica::read_ahead`].
+/// A speculative view, not yet confirmed as current. See [`crate::Replica::read_ahead`].
 pub struct ReadAhead {
-    /// The view.
+    /// The state at the time of the call.
     pub view: Arc<dyn Read + Send + Sync>,
-    /// The region's revision when it was taken, or a moment before; known without reading it.
+    /// The view's revision or a slightly older one, available without reading the view.
     pub revision: u64,
-    /// It holds all entries before this one.
+    /// The view contains all entries below this index.
     pub(crate) end: u64,
     pub(crate) answer: BoxFuture<'static, Answer>,
     pub(crate) deadline: Instant,
 }
 
 impl ReadAhead {
-    /// Whether the view covers every write acknowledged before it was asked for. Nothing of it may be told before.
+    /// Whether the view has every write that was acknowledged before it was requested. No data from
+    /// the view may be returned to a client until this is true.
     pub async fn is_current(self) -> Result<bool, ReadError> {
         let answer = tokio::time::timeout_at(self.deadline, self.answer).await;
         answer.unwrap_or(Err(ReadError::Timeout)).map(|wanted_end| self.end >= wanted_end)
@@ -141,7 +139,7 @@ async fn serve<S: Store>(group: Group<S>, mut arrivals: mpsc::Receiver<Reader>, 
 }
 
 async fn round<S: Store>(group: &Group<S>, readers: Vec<Reader>) {
-    // Bounded by openraft: it answers at the latest when the leader's lease would have run out.
+    // Needs no timeout: openraft answers within the length of the leader's lease.
     let answer = match group.get_read_linearizer(ReadPolicy::ReadIndex).await {
         Ok(linearizer) => Ok(linearizer.read_log_id().index() + 1),
         Err(_) if Bug::ReadsAlone.is_planted() => Ok(0),
@@ -151,7 +149,7 @@ async fn round<S: Store>(group: &Group<S>, readers: Vec<Reader>) {
         Err(RaftError::Fatal(_)) => Err(ReadError::Stopped),
     };
     for reader in readers {
-        // A reader that gave up is gone.
+        // Fails if the reader has already timed out.
         let _ = reader.send(answer.clone());
     }
 }

@@ -1,7 +1,7 @@
-//! One node's part in its region's group, for the services above: propose, read, watch, form the group, report.
+//! [`Replica`], the handle through which services propose, read, watch and bootstrap.
 //!
-//! Responsible for saying of every proposal that was not answered whether it *cannot* have happened or *may* have.
-//! Left to others: who may ask, request ids and deadlines (`pi-region`), exactly-once (`pi-state`).
+//! Every failed proposal reports whether it *cannot* have been applied or *may* have been.
+//! Authorization, request ids and deadlines come from `pi-region`; `pi-state` deduplicates retries.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -30,35 +30,35 @@ use crate::status::{self, Members, Status};
 use crate::store::Store;
 use crate::types::{EncodedCommand, GroupId, Member, NodeId, TypeConfig};
 
-/// How often openraft's own state is looked at: its death must end the process, and nothing announces it.
+/// How often openraft's health is polled. Its failure must end the process, and has no callback.
 const WATCHDOG_INTERVAL: Duration = Duration::from_millis(100);
-/// How long a stopping replica waits for its log writer to let go of the store.
+/// How long shutdown waits for the log writer to release the store.
 const WRITER_END_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Why a proposal has no answer.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ProposeError {
-    /// Definitely not proposed: this node does not lead, or may not admit writes now.
+    /// Not proposed: this node is not the leader, or does not accept writes at the moment.
     #[error("not proposed: this node does not lead")]
     NotLeader {
-        /// Who may lead.
+        /// The presumed leader.
         leader: Option<NodeId>,
     },
-    /// It may have happened, or may yet: only a retry with the same request id tells.
+    /// The command may have been applied, or may still be. Retry with the same request id.
     #[error("the outcome is unknown: {0}")]
     Unknown(String),
-    /// Definitely not proposed: as many proposals wait as may, or the deadline has passed.
+    /// Not proposed: too many proposals are pending, or the deadline has passed.
     #[error("not proposed: too many proposals are under way")]
     Overloaded,
-    /// Definitely not proposed: a node of the version before could not read it, and the upgrade was not ended.
+    /// Not proposed: older nodes cannot read the command, and the upgrade is not finalized.
     #[error("not proposed: it needs log format {needed}, and the region's log may hold up to {allowed}")]
     TooNew {
-        /// The earliest format that has it.
+        /// The earliest format that can express the command.
         needed: u32,
-        /// The latest that the log may hold.
+        /// The latest format that the log may hold.
         allowed: u32,
     },
-    /// Definitely not proposed: the group had stopped on this node before.
+    /// Not proposed: the group had already stopped on this node.
     #[error("not proposed: the group has stopped on this node")]
     Stopped,
 }
@@ -70,7 +70,7 @@ pub enum StartError {
     Bound(&'static str),
     #[error("raft options are refused")]
     Openraft(#[source] openraft::ConfigError),
-    /// The store cannot be read, or contradicts itself.
+    /// The store is unreadable or inconsistent.
     #[error("the store cannot be read")]
     Store(#[from] std::io::Error),
     #[error("the group does not start on what the store holds: {0}")]
@@ -80,13 +80,13 @@ pub enum StartError {
 /// Why the group was not formed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum BootstrapError {
-    /// This node has a log or has voted: the group exists.
+    /// This node already has a log, a vote or another group.
     #[error("this node already belongs to a group")]
     AlreadyBootstrapped,
-    /// The asked node must be one of the members.
+    /// The node that bootstraps must be one of the members.
     #[error("node {node_id} is not among the members")]
     NotAMember {
-        /// The asked node.
+        /// This node.
         node_id: NodeId,
     },
     /// The group has stopped on this node.
@@ -112,19 +112,18 @@ struct Inner<S: Store> {
     reads: Reads,
     progress: Arc<Progress>,
     writer_ended: WriterEnded,
-    /// Room for proposals, by count and by bytes.
+    /// Limits the number of pending proposals.
     proposals: Arc<Semaphore>,
     proposals_max: usize,
     proposal_bytes: Arc<Semaphore>,
-    /// Set when the replica is shut down.
     stopping: AtomicBool,
 }
 
 impl<S: Store> Replica<S> {
-    /// Starts this node's part on what `store` holds.
+    /// Starts a replica on `store`. A new node waits to be bootstrapped or added to a group.
     ///
-    /// A pristine node waits to be bootstrapped or to be added by others. Returns before the node has caught up:
-    /// [`Replica::read`] waits for it, [`Replica::read_stale`] does not.
+    /// Returns before the node has caught up. [`Replica::read`] waits for that, but
+    /// [`Replica::read_stale`] does not.
     pub async fn start<N>(
         cluster: ClusterName,
         region: RegionName,
@@ -201,7 +200,7 @@ impl<S: Store> Replica<S> {
         }
     }
 
-    /// A view of the state that covers every write acknowledged before the call, fixed at one moment.
+    /// A linearizable read: an immutable view with every write acknowledged before the call.
     pub async fn read(&self, deadline: impl Into<Instant>) -> Result<Arc<dyn Read + Send + Sync>, ReadError> {
         if self.stopped() {
             return Err(ReadError::Stopped);
@@ -210,28 +209,29 @@ impl<S: Store> Replica<S> {
         self.view().ok_or(ReadError::Stopped)
     }
 
-    /// A view of this node's own state, which is most probably as good as that of [`Replica::read`], and what tells
-    /// whether it is: while that is found out, the reader goes on. `None` while this node does not lead, or something is
-    /// being written: then it would most probably not be.
+    /// Returns a view immediately and confirms leadership concurrently, so that the caller can work
+    /// meanwhile. The caller must check [`ReadAhead::is_current`] before it responds.
+    ///
+    /// `None` if the view would probably be stale: this node does not lead, or a write is pending.
     pub fn read_ahead(&self, deadline: impl Into<Instant>) -> Option<ReadAhead> {
         let idle = self.inner.proposals.available_permits() == self.inner.proposals_max;
         if !idle || self.stopped() || self.leader() != Some(self.inner.node_id) {
             return None;
         }
-        // In this order: the revision holds all before the end, and the view all before the revision.
+        // The order matters: the revision must cover `end`, and the view must cover the revision.
         let end = self.inner.reads.applied_end();
         let revision = self.inner.progress.revision.load(Ordering::Acquire);
         let answer = self.inner.reads.join_round().ok()?.boxed();
         Some(ReadAhead { view: self.view()?, revision, end, answer, deadline: deadline.into() })
     }
 
-    /// A view of this node's own state, however old, fixed at one moment.
+    /// An immutable view of this node's state, which may be arbitrarily stale.
     pub fn read_stale(&self) -> Arc<dyn Read + Send + Sync> {
         self.view().unwrap_or_else(|| self.inner.store.reader())
     }
 
-    /// A receiver that changes after each batch that changed something of `tenant` on this node. Read the state after
-    /// calling this, then wait for changes, and none is missed.
+    /// A receiver that is notified after each applied batch that changes `tenant`. To miss no
+    /// change, call this before reading the state.
     pub fn changed(&self, tenant: &TenantId) -> watch::Receiver<u64> {
         self.inner.progress.hub.subscribe(tenant)
     }
@@ -241,30 +241,32 @@ impl<S: Store> Replica<S> {
         &self.inner.progress.credentials
     }
 
-    /// The latest format of commands that the region's log may hold, as far as this node has applied it.
+    /// The latest format of commands that the region's log may hold, as far as this node has
+    /// applied it.
     pub fn log_format(&self) -> u32 {
         self.inner.progress.log_format.load(Ordering::Relaxed)
     }
 
-    /// Told what each batch touched on this node. Read the state after calling this, then listen, and none is missed.
+    /// Subscribes to each applied batch's changes. To miss none, call this before reading.
     pub fn touched(&self) -> tokio::sync::broadcast::Receiver<crate::Touched> {
         self.inner.progress.touched.subscribe()
     }
 
-    /// A receiver that changes after each batch that changed pods or machines on this node.
+    /// A receiver that is notified after each applied batch that changes pods or machines.
     pub fn pods_changed(&self) -> watch::Receiver<u64> {
         self.inner.progress.pods.subscribe()
     }
 
-    /// A receiver that changes after each batch that changed the seeds on this node. Read the seeds after calling this,
-    /// then wait for changes, and none is missed.
+    /// A receiver that is notified after each applied batch that changes the seeds. To miss no
+    /// change, call this before reading them.
     pub fn seeds_changed(&self) -> watch::Receiver<u64> {
         self.inner.progress.seeds.subscribe()
     }
 
-    /// Forms the group, once, through one pristine node that is one of its members.
+    /// Forms the group. Call it once, on a new node that is one of `members`.
     ///
-    /// Never called by a node on its own: one that lost its data would found a second group (P19).
+    /// A node must never call this automatically: after losing its data it would form a second
+    /// group.
     pub async fn bootstrap(&self, members: BTreeMap<NodeId, Member>) -> Result<(), BootstrapError> {
         let node_id = self.inner.node_id;
         if !members.contains_key(&node_id) {
@@ -288,15 +290,14 @@ impl<S: Store> Replica<S> {
         status::members(&self.inner.group.metrics().borrow_watched())
     }
 
-    /// Who leads, as far as this node knows; [`Replica::members`] without the members. Never blocks.
+    /// The leader as far as this node knows. Cheaper than [`Replica::members`]. Never blocks.
     pub fn leader(&self) -> Option<NodeId> {
         self.inner.group.metrics().borrow_watched().current_leader
     }
 
-    /// What this node knows of itself and the group.
-    /// Fails if the store cannot be read, or changed during every attempt to read it.
+    /// This node's status. Fails if the store cannot be read, or changed during every attempt.
     pub fn status(&self) -> std::io::Result<Status> {
-        // Cloned: the store is read below, and a guard held meanwhile would block openraft (P20).
+        // Cloned, because holding the guard while the store is read would block openraft.
         let metrics = self.inner.group.metrics().borrow_watched().clone();
         status::status(&metrics, &*self.inner.store)
     }
@@ -311,33 +312,33 @@ impl<S: Store> Replica<S> {
         &self.inner.store
     }
 
-    /// Asks the leader, which must be this node, to hand leadership to `to`. Returns when the hand-over has begun;
-    /// [`Replica::members`] tells when it is done.
+    /// Starts transferring leadership from this node to `to`, and returns without waiting.
+    /// [`Replica::leader`] shows the result.
     pub async fn transfer_leader(&self, to: NodeId) -> Result<(), ReadError> {
         self.inner.group.trigger().transfer_leader(to).await.map_err(|_| ReadError::Stopped)
     }
 
-    /// What this node's part counted since the start.
+    /// This replica's metrics.
     pub fn counts(&self) -> &Counts {
         &self.inner.progress.counts
     }
 
-    /// How many rounds of confirming leadership reads have cost.
+    /// The number of ReadIndex rounds started so far.
     pub fn read_rounds(&self) -> u64 {
         self.inner.reads.rounds.load(Ordering::Relaxed)
     }
 
-    /// Resolves with the reason when the group has died on this node; the process must then end. Not by
-    /// [`Replica::shutdown`].
+    /// Resolves with the reason after a fatal error; the process must then exit.
+    /// [`Replica::shutdown`] does not trigger it.
     pub fn fatal(&self) -> impl Future<Output = Arc<str>> + Send + use<S> {
         let fatal = self.inner.progress.fatal.clone();
         async move { fatal.wait().await }
     }
 
-    /// Stops this node's part and waits until its store is let go of by the log writer.
+    /// Stops the replica and waits until the log writer has released the store.
     pub async fn shutdown(&self) {
         self.inner.stopping.store(true, Ordering::Relaxed);
-        // An error means that openraft's task has ended before, which `fatal` reports.
+        // An error means that openraft's task had already ended, which `fatal` reports.
         let _ = self.inner.group.shutdown().await;
         let ended = self.inner.writer_ended.clone().wait();
         if tokio::time::timeout(WRITER_END_TIMEOUT, ended).await.is_err() {
@@ -377,14 +378,14 @@ fn propose_error(error: ClientWriteError<TypeConfig>) -> ProposeError {
         ClientWriteError::LogEntryDiscarded(_) => {
             ProposeError::Unknown("leadership changed before it was committed here".into())
         }
-        // Not answered to a plain write; if they were, nothing would say that it was not appended.
+        // openraft does not return these for a normal write, so assume the worst.
         error @ (ClientWriteError::ChangeMembershipError(_) | ClientWriteError::PreconditionFailed(_)) => {
             ProposeError::Unknown(error.to_string())
         }
     }
 }
 
-/// Trips `fatal` when openraft has died; ends when it was shut down.
+/// Trips `fatal` if openraft fails. Returns after a normal shutdown.
 async fn watch_openraft<S: Store>(group: Group<S>, fatal: FatalSignal) {
     let mut metrics = group.metrics();
     drop(group);

@@ -1,4 +1,4 @@
-//! What a replica knows of itself and its group.
+//! A replica's role, members and log positions, from openraft's metrics and the store.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -9,26 +9,26 @@ use pi_state::Header;
 use crate::store::Store;
 use crate::types::{Member, NodeId, TypeConfig};
 
-/// How often a consistent pair of applied position and state is looked for.
+/// Maximum attempts to read an applied position and a header that belong together.
 const PAIR_ATTEMPTS_MAX: usize = 16;
 
-/// What a node is in its group.
+/// A node's role in its group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Role {
-    /// It admits writes.
+    /// Accepts writes.
     Leader,
-    /// It votes and follows.
+    /// Receives the log and votes.
     Follower,
-    /// It stands for election.
+    /// Is running an election.
     Candidate,
-    /// It follows without a vote, or belongs to no group yet.
+    /// Receives the log without voting, or has no group yet.
     Learner,
-    /// It has stopped.
+    /// Has stopped.
     Shutdown,
 }
 
 impl Role {
-    /// The word for it in `pi.admin.v1.StatusResponse.role`.
+    /// The value of `pi.admin.v1.StatusResponse.role`.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Leader => "leader",
@@ -45,22 +45,22 @@ impl Role {
 pub struct Members {
     /// Voters and learners.
     pub nodes: BTreeMap<NodeId, Member>,
-    /// Who votes; during a change, in either set.
+    /// The voters. In a joint configuration, the union of both sets.
     pub voters: BTreeSet<NodeId>,
     /// The sets of voters, each of which needs a majority: one, or two during a change.
     pub voter_sets: Vec<BTreeSet<NodeId>>,
-    /// Who leads, as far as this node knows.
+    /// The leader, as far as this node knows.
     pub leader: Option<NodeId>,
-    /// The term this node is in.
+    /// This node's current term.
     pub term: u64,
-    /// The log index of the membership, 0 when there is none.
+    /// The log index of the membership; 0 without a membership.
     pub membership_index: u64,
 }
 
-/// All that `pi.admin.v1.StatusResponse` tells of the group. Indexes are 0 where there is nothing yet.
+/// The Raft part of `pi.admin.v1.StatusResponse`. An index is 0 if no such entry exists yet.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Status {
-    /// What this node is.
+    /// This node's role.
     pub role: Role,
     /// Members and leader.
     pub members: Members,
@@ -113,7 +113,7 @@ pub(crate) fn status<S: Store>(metrics: &RaftMetrics<TypeConfig>, store: &S) -> 
     })
 }
 
-/// The applied index and the header of the same moment: apply may move on between the two reads.
+/// Reads the applied index and the matching header. Retries if a batch is applied in between.
 fn applied_pair<S: Store>(store: &S) -> io::Result<(u64, Header)> {
     for _ in 0..PAIR_ATTEMPTS_MAX {
         let (before, _) = store.applied()?;

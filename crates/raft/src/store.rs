@@ -1,20 +1,16 @@
-//! The storage contract of one node, synchronous and free of openraft's machinery.
+//! The storage contract of one node: synchronous, and independent of openraft's traits.
 //!
-//! [`crate::log::LogStore`] and [`crate::machine::Machine`] turn any [`Store`] into openraft's log storage and state
-//! machine; `pi-storage` implements [`Store`] on RocksDB and in memory, and one conformance suite holds both to what
-//! is written here.
+//! [`crate::log::LogStore`] and [`crate::machine::Machine`] adapt any [`Store`] to openraft.
+//! `pi-storage` implements it on RocksDB and in memory, and tests both against these rules:
 //!
-//! What every implementation must hold:
-//! 1. A method with *durable* in its doc returns `Ok` only after what it wrote, and everything written before it,
-//!    survives a power cut.
-//! 2. Writes take effect in the order of the calls: after a crash the store is as after some prefix of them, and that
-//!    prefix contains every durable one.
-//! 3. The log has no hole between `purged + 1` and `last`; an entry's index equals its key; a read that finds
-//!    otherwise is an error, never a shorter answer.
-//! 4. An error is final, [`TotalsDiffer`] alone excepted: the caller stops the process. No implementation retries a
-//!    failed sync.
-//! 5. Log writes come from one thread at a time, state writes from one thread at a time (another one); readers from
-//!    any.
+//! 1. A method marked *durable* returns `Ok` only when its write and all earlier ones would survive
+//!    a power cut.
+//! 2. Writes take effect in call order. A crash leaves a prefix that includes every durable write.
+//! 3. The log has no gap between `purged + 1` and `last`, and an entry's index equals its key. A
+//!    read that finds a violation fails instead of returning fewer entries.
+//! 4. Every error except [`TotalsMismatch`] is fatal: the caller stops the process. A failed sync
+//!    is never retried.
+//! 5. One thread at a time writes the log, and another one the state. Any thread may read.
 
 use std::io;
 use std::path::PathBuf;
@@ -31,25 +27,25 @@ pub struct LogRecord {
     pub index: u64,
     /// The entry's term, the same as inside `bytes`.
     pub term: u64,
-    /// The encoded entry; the same bytes travel between nodes.
+    /// The encoded entry, as it is also sent to peers.
     pub bytes: Bytes,
 }
 
-/// What the log holds.
+/// The two ends of the log.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct LogBounds {
     /// The last purged position, if any was purged.
     pub purged: Option<LogId>,
-    /// The last position, `purged` when the log is empty behind it.
+    /// The last position. Equals `purged` if the log is empty.
     pub last: Option<LogId>,
 }
 
-/// A frozen view of the replicated state for a snapshot; dropping it frees what it pins.
+/// An immutable view of the state, for a snapshot. Dropping it releases the pinned data.
 pub trait StateView: Send + Sync + 'static {
-    /// Last applied, membership: read from the view itself, never from the live state.
+    /// The applied position and membership. Must come from the view, never from the live state.
     fn meta(&self) -> &SnapshotMeta;
-    /// How many keys the view holds, and a digest over all its pairs in key order: what a sender announces and
-    /// [`StateReceiver::finish`] checks. (Not the digest in the state's header, which leaves the header out.)
+    /// The number of pairs and their digest in key order, which [`StateReceiver::finish`] checks.
+    /// Unlike the digest in the state's header, this one also covers the header.
     fn totals(&self) -> io::Result<(u64, [u8; 16])>;
     /// Calls `visit(key, value)` for every pair in key order.
     #[expect(
@@ -59,12 +55,12 @@ pub trait StateView: Send + Sync + 'static {
     fn visit(&self, visit: &mut dyn FnMut(&[u8], &[u8]) -> io::Result<()>) -> io::Result<()>;
 }
 
-/// Receives a snapshot's pairs; nothing of it is visible before [`Store::install`].
+/// Stages a snapshot's pairs. They are not visible before [`Store::install`].
 pub trait StateReceiver: Send + 'static {
     /// Takes the next pair; keys must ascend.
     fn put(&mut self, key: &[u8], value: &[u8]) -> io::Result<()>;
-    /// Ends the stream: makes what was received durable on the side and returns it. `keys` is the sender's count; a
-    /// different count or digest is an error that wraps [`TotalsDiffer`].
+    /// Makes the staged pairs durable. Fails with [`TotalsMismatch`] if they do not match the
+    /// sender's `keys` and `digest`.
     fn finish(
         self: Box<Self>,
         meta: SnapshotMeta,
@@ -73,25 +69,25 @@ pub trait StateReceiver: Send + 'static {
     ) -> io::Result<ReceivedSnapshot>;
 }
 
-/// What a sender announced of a snapshot does not hold for what it sent: the sender's mistake, or damage on the way. The
-/// one error of a store that is no failure of it.
+/// A received snapshot does not match the sender's totals. The fault lies with the sender or the
+/// network, so this is the only store error that is not fatal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum TotalsDiffer {
-    /// The number of keys.
+    /// The number of keys differs.
     #[error("{received} keys came, the sender announced {announced}")]
     Keys {
-        /// What the sender says.
+        /// The sender's count.
         announced: u64,
-        /// What came.
+        /// The receiver's count.
         received: u64,
     },
-    /// The digest over all pairs.
+    /// The digest of the pairs differs.
     #[error("the digest of the pairs is not the one the sender announced")]
     Digest,
 }
 
 impl TotalsDiffer {
-    /// Finds it in what [`StateReceiver::finish`] returned.
+    /// Extracts this error from one that [`StateReceiver::finish`] returned.
     pub fn of(error: &io::Error) -> Option<Self> {
         error.get_ref().and_then(|inner| inner.downcast_ref()).copied()
     }
@@ -103,14 +99,14 @@ impl From<TotalsDiffer> for io::Error {
     }
 }
 
-/// A complete, checked snapshot on the side, ready to install; its files are removed when it is dropped.
+/// A verified, staged snapshot that is ready to install. Dropping it removes its files.
 #[derive(Debug)]
 pub struct ReceivedSnapshot {
-    /// What the snapshot covers.
+    /// The applied position and the membership.
     pub meta: SnapshotMeta,
-    /// The directory that holds it; `None` in memory.
+    /// The staging directory; `None` for the in-memory store.
     pub dir: Option<PathBuf>,
-    /// The pairs, for the memory implementation.
+    /// The pairs, for the in-memory store.
     pub pairs: Vec<(Vec<u8>, Vec<u8>)>,
 }
 
@@ -125,7 +121,7 @@ impl Drop for ReceivedSnapshot {
     }
 }
 
-/// What a store takes and how large it is, for metrics. All 0 where nobody knows.
+/// A store's memory and disk usage, for metrics. Unknown values are 0.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Stats {
     /// Memory of memtables, in bytes.
@@ -134,36 +130,37 @@ pub struct Stats {
     pub block_cache_bytes: u64,
     /// Memory of open files' indexes and filters outside the cache, in bytes.
     pub table_reader_bytes: u64,
-    /// Size of the log's files, in bytes, without what is only in the write-ahead log yet.
+    /// Size of the log's files in bytes, excluding the write-ahead log.
     pub log_file_bytes: u64,
-    /// Size of the state's files, in bytes, without what is only in the write-ahead log yet.
+    /// Size of the state's files in bytes, excluding the write-ahead log.
     pub state_file_bytes: u64,
-    /// Pinned moments: the current snapshot, those being sent, and reads of several steps under way.
+    /// The number of pinned views: the current snapshot, outgoing snapshots and running reads.
     pub pinned_views: u64,
 }
 
 /// One node's storage: vote, log, replicated state and snapshots.
 pub trait Store: Send + Sync + 'static {
-    /// Which store this is, drawn when it was made; never another one for the same data. [`StoreId::UNKNOWN`] where
-    /// nothing outlives the process.
+    /// The permanent id chosen when the store was formatted. May be [`StoreId::UNKNOWN`] in memory.
     fn id(&self) -> StoreId;
-    /// The group that the store belongs to, now and whenever it joins one.
+    /// A handle to the store's group id. It also reflects a later [`Store::join_group`].
     fn group(&self) -> Joined;
-    /// *Durable.* Joins `group`, for ever. `false`: the store belongs to another one. One that is not known is joined by none.
+    /// *Durable.* Joins `group` permanently. Returns `false` if the store has another group.
+    /// [`GroupId::UNKNOWN`] changes nothing and returns `true`.
     fn join_group(&self, group: GroupId) -> io::Result<bool>;
 
     // The log.
 
-    /// The present bounds.
+    /// The log's current bounds.
     fn log_bounds(&self) -> io::Result<LogBounds>;
     /// *Durable.* Appends records whose indexes follow the last one without a gap.
     fn append(&self, records: &[LogRecord]) -> io::Result<()>;
-    /// *Durable.* Removes every record behind `last` (all, when `None`).
+    /// *Durable.* Removes every record after `last`, or all records for `None`.
     fn truncate_after(&self, last: Option<LogId>) -> io::Result<()>;
-    /// Removes every record up to and including `upto`, and remembers it as purged. Refuses to purge behind the
-    /// applied position.
+    /// Removes the records up to and including `upto`, and saves that position. Refuses to purge
+    /// beyond the applied position.
     fn purge(&self, upto: LogId) -> io::Result<()>;
-    /// Reads the records `from..to`, stopping early only after at least one and only when `bytes_max` is exceeded.
+    /// Reads the records `from..to`. Stops early only to stay within `bytes_max`, and never before
+    /// the first record.
     fn read_log(&self, from: u64, to: u64, bytes_max: usize) -> io::Result<Vec<LogRecord>>;
     /// *Durable.* Saves the vote; a vote below the saved one is an error.
     fn save_vote(&self, vote: &Vote) -> io::Result<()>;
@@ -172,28 +169,29 @@ pub trait Store: Send + Sync + 'static {
 
     // The state.
 
-    /// The last applied position and the membership of the state; never behind what a reader made before shows.
+    /// The applied position and the membership. Never older than what a reader has already seen.
     fn applied(&self) -> io::Result<(Option<LogId>, StoredMembership)>;
-    /// Writes a batch of state changes together with the applied position and membership, atomically. Visible to
-    /// readers when it returns; durable no later than the next durable log write.
+    /// Writes a batch of state changes together with the applied position and membership,
+    /// atomically. Visible to readers when it returns; durable no later than the next durable log
+    /// write.
     fn commit(&self, ops: &pi_state::Ops, applied: LogId, membership: &StoredMembership) -> io::Result<()>;
-    /// The live state, for reads: each call of the returned reader sees the latest committed batch.
+    /// A reader of the live state. Each read sees the latest committed batch.
     fn reader(&self) -> Arc<dyn pi_state::Read + Send + Sync>;
-    /// A consistent view of the state for one read of several steps.
+    /// A reader of the current state that later commits do not affect.
     fn snapshot_reader(&self) -> io::Result<Box<dyn pi_state::Read + Send + Sync>>;
 
     // Snapshots.
 
-    /// Freezes the state as it is now. Called between two [`Store::commit`] calls; must return within 50 ms.
+    /// Freezes the current state. Called between two commits; must return within 50 ms.
     fn freeze(&self) -> io::Result<Box<dyn StateView>>;
     /// *Durable.* Makes a frozen view this node's current snapshot, replacing the one before.
     fn publish(&self, view: Box<dyn StateView>) -> io::Result<()>;
     /// The current snapshot, if there is one.
     fn current(&self) -> io::Result<Option<Arc<dyn StateView>>>;
-    /// Begins to receive a snapshot on the side.
+    /// Starts staging a received snapshot.
     fn receive(&self) -> io::Result<Box<dyn StateReceiver>>;
-    /// *Durable.* Replaces the whole state, with applied position and membership, by a received snapshot, in one
-    /// atomic step. The log is not touched.
+    /// *Durable.* Atomically replaces the state, the applied position and the membership by a
+    /// received snapshot. Does not change the log.
     fn install(&self, snapshot: ReceivedSnapshot) -> io::Result<()>;
 
     // Health.
@@ -201,13 +199,13 @@ pub trait Store: Send + Sync + 'static {
     /// Free bytes on the store's file system; `u64::MAX` in memory.
     fn free_bytes(&self) -> io::Result<u64>;
 
-    /// Holds exactly so many bytes of the file system unused: fewer than before give back the rest. Whoever opens the store
-    /// the next time gives back all of it first. Without effect where there is no file system, or none that can.
+    /// Sets the amount of reserved disk space, which the next open releases. Has no effect in
+    /// memory, or on a file system that cannot preallocate.
     fn reserve(&self, _bytes: u64) -> io::Result<()> {
         Ok(())
     }
 
-    /// The store's size and memory; nothing in memory.
+    /// The store's memory and disk usage; all 0 for the in-memory store.
     fn stats(&self) -> io::Result<Stats> {
         Ok(Stats::default())
     }

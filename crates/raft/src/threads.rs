@@ -1,18 +1,17 @@
-//! The one place that decides whether work runs on threads of its own.
+//! Chooses where blocking work runs: the log writer, and building or installing snapshots.
 //!
-//! Production uses real threads for what blocks: the log writer, building and installing snapshots. A simulation runs
-//! everything on its single thread, so that one seed gives one schedule; then the log writer is a task and blocking
-//! work runs in place. Nothing else in this crate starts a thread.
+//! Production uses threads. A simulation runs everything on one thread, so that a seed determines
+//! the schedule. Every thread that this crate starts must depend on this choice.
 
 use std::io;
 
 /// Where blocking work runs.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Threads {
-    /// On threads of its own.
+    /// On separate threads.
     #[default]
     Real,
-    /// On the caller's runtime, in place: deterministic on a current-thread runtime.
+    /// Directly on the caller's runtime, which is deterministic if that has one thread.
     Inline,
 }
 

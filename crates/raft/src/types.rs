@@ -1,4 +1,4 @@
-//! The one place that says which openraft types we use.
+//! The choice of openraft's types, and the ids of nodes, stores and groups.
 //!
 //! Leader ids are standard Raft's (one leader per term), node ids are `u64`, commands are bytes.
 
@@ -14,7 +14,7 @@ use crate::proposal::Responder;
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct TypeConfig;
 
-// By hand: openraft's macro takes no generic `Responder`.
+// Written out, because openraft's macro does not accept a generic `Responder`.
 impl openraft::RaftTypeConfig for TypeConfig {
     type D = EncodedCommand;
     type R = pi_state::Response;
@@ -31,20 +31,20 @@ impl openraft::RaftTypeConfig for TypeConfig {
     type ErrorSource = openraft::impls::BoxedErrorSource;
 }
 
-/// Where a node of the group is reached.
+/// A node's record in the membership.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Member {
     /// `host:port` of the Raft listener.
     pub raft_address: String,
     /// `host:port` of the listener for clients and gateways.
     pub client_address: String,
-    /// The store it had when it became a member.
+    /// The id of the store that the node joined with.
     pub store: StoreId,
-    /// Of the region's first members alone: the latest format of commands that all of them read; else 0.
+    /// For the region's first members, the latest command format that all of them read; else 0.
     pub log_format: u32,
 }
 
-/// An id of 16 bytes that is drawn once and means nothing else.
+/// Defines an opaque id of 16 bytes.
 macro_rules! random_id {
     ($(#[$doc:meta])* $name:ident) => {
         $(#[$doc])*
@@ -52,30 +52,30 @@ macro_rules! random_id {
         pub struct $name([u8; 16]);
 
         impl $name {
-            /// Not known; nothing is concluded from it.
+            /// The unknown id, which contradicts no other.
             pub const UNKNOWN: Self = Self([0; 16]);
 
-            /// From its bytes, those of a UUID.
+            /// Creates an id from the bytes of a UUID.
             pub const fn from_bytes(bytes: [u8; 16]) -> Self {
                 Self(bytes)
             }
 
-            /// Its bytes.
+            /// The id's bytes.
             pub const fn to_bytes(self) -> [u8; 16] {
                 self.0
             }
 
-            /// From the wire: 16 bytes, or none when it is not known.
+            /// Parses 16 bytes, or an empty slice as [`Self::UNKNOWN`].
             pub fn from_wire(bytes: &[u8]) -> Option<Self> {
                 if bytes.is_empty() { Some(Self::UNKNOWN) } else { bytes.try_into().ok().map(Self) }
             }
 
-            /// To the wire.
+            /// The id's 16 bytes, or no bytes for [`Self::UNKNOWN`].
             pub fn to_wire(self) -> Bytes {
                 if self == Self::UNKNOWN { Bytes::new() } else { Bytes::copy_from_slice(&self.0) }
             }
 
-            /// True when both are known and differ.
+            /// Whether both ids are known and differ.
             pub fn contradicts(self, other: Self) -> bool {
                 self != other && self != Self::UNKNOWN && other != Self::UNKNOWN
             }
@@ -100,23 +100,24 @@ macro_rules! random_id {
 }
 
 random_id! {
-    /// Tells the life of one data directory from every other: drawn when the directory was formatted.
+    /// Identifies a data directory. Chosen randomly when the directory is formatted.
     ///
-    /// A member that comes back with another one has lost what it acknowledged and voted; counting it would let a majority
-    /// form that knows nothing of an acknowledged write (pitfall P4).
+    /// A member that returns with another id has lost its log and its vote. Counting it could form
+    /// a majority that lacks an acknowledged write.
     StoreId
 }
 
 random_id! {
-    /// Tells one life of a region's group from every other: a region that is restored from a backup, or goes on after its majority
-    /// was lost, begins a new one, and nodes of the former one have no part in it. The later one is the greater: it begins with its time
-    /// (UUIDv7), the first one with zeros.
+    /// Identifies one incarnation of a region's group. A restore or a recovery starts a new one,
+    /// which excludes the former nodes.
+    ///
+    /// Later ids are greater: they start with a timestamp (UUIDv7), and the first id with zeros.
     GroupId
 }
 
 impl GroupId {
-    /// That of a group which these members found. A function of their stores, so that two nodes that are told to found it at once,
-    /// or one that is told twice, found the same.
+    /// The id of a region's first group. It depends only on the members' store ids, so concurrent
+    /// or repeated bootstraps agree on it.
     pub fn of<'a>(members: impl IntoIterator<Item = &'a Member>) -> Self {
         let mut id = [0; 16];
         for member in members {
@@ -127,7 +128,7 @@ impl GroupId {
     }
 }
 
-/// Which group a store belongs to, shared with whoever speaks for the node. It is learnt once, and then never another one.
+/// A store's group id, shared with the transport. It is set at most once.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Joined(Arc<OnceLock<GroupId>>);
 
@@ -137,7 +138,7 @@ impl Joined {
         self.0.get().copied().unwrap_or(GroupId::UNKNOWN)
     }
 
-    /// Learns the group. `false`: it is another one.
+    /// Sets the group. Returns `false` if another one is already set.
     #[must_use]
     pub fn learn(&self, group: GroupId) -> bool {
         group == GroupId::UNKNOWN || *self.0.get_or_init(|| group) == group
@@ -160,7 +161,7 @@ pub type Vote = openraft::type_config::alias::VoteOf<TypeConfig>;
 pub type Entry = openraft::type_config::alias::EntryOf<TypeConfig>;
 /// A log entry's payload.
 pub type EntryPayload = openraft::type_config::alias::PayloadOf<TypeConfig>;
-/// Voters, during a change two sets of them, and learners.
+/// The learners and the voters, of which a joint configuration has two sets.
 pub type Membership = openraft::Membership<NodeId, Member>;
 /// A membership with the log id that set it.
 pub type StoredMembership = openraft::type_config::alias::StoredMembershipOf<TypeConfig>;

@@ -1,4 +1,4 @@
-//! Three replicas in one process: what a service may rely on.
+//! Tests the guarantees of `Replica` with three nodes in one process.
 
 mod common;
 
@@ -39,7 +39,7 @@ async fn a_write_is_answered_by_the_leader_and_read_there_and_others_name_the_le
         let error = follower.read(soon()).await.err().unwrap();
         assert_eq!(error, ReadError::NotLeader { leader: Some(leader) });
     }
-    // What a follower has applied can be read there, and is the same.
+    // Followers reach the same state and serve it to stale reads.
     cluster
         .eventually("every node has applied the write", |cluster| {
             cluster.nodes.values().all(|node| used(&*node.read_stale(), "acme") == 1)
@@ -143,7 +143,7 @@ async fn a_lost_leader_is_replaced_and_nothing_acknowledged_is_lost() {
     cluster.write(&create("acme", "two")).await;
     assert_eq!(used(&*cluster.nodes[&second].read(soon()).await.unwrap(), "acme"), 2);
 
-    // The old one comes back and catches up.
+    // The former leader restarts and catches up.
     cluster.start_node(first).await;
     cluster.recovered(first).await;
     cluster
@@ -180,7 +180,7 @@ async fn a_retried_request_happens_once_and_returns_its_first_answer() {
     assert!(again.replayed && !first.replayed);
     assert_eq!((&first.outcome, first.revision), (&again.outcome, again.revision));
 
-    // Also on another leader.
+    // A new leader replays the response too.
     let leader = cluster.leader().await;
     cluster.stop_node(leader).await;
     let elsewhere = cluster.write(&request).await;
@@ -197,7 +197,7 @@ async fn a_leader_cut_off_serves_no_reads_and_its_write_is_unknown_not_failed() 
     let node = cluster.nodes[&old].clone();
     cluster.router.isolate(old);
     let ahead = node.read_ahead(soon()).expect("it believes that it leads");
-    // Still within its lease, so it is appended here; it can never commit here.
+    // The lease still holds, so the old leader appends the entry, but it cannot commit it.
     let lost = create("acme", "lost");
     let write = tokio::spawn({
         let (node, lost) = (node.clone(), lost.clone());
@@ -215,7 +215,7 @@ async fn a_leader_cut_off_serves_no_reads_and_its_write_is_unknown_not_failed() 
                 .any(|node| node.node_id() != old && node.members().leader == Some(node.node_id()))
         })
         .await;
-    // Once the lease is over nothing is appended any more, and it says so.
+    // After its lease has expired, the old leader refuses proposals without appending them.
     let refused = node.propose(create("acme", "refused"), soon()).await.unwrap_err();
     assert!(matches!(refused, ProposeError::NotLeader { .. }), "{refused:?}");
 
@@ -223,7 +223,7 @@ async fn a_leader_cut_off_serves_no_reads_and_its_write_is_unknown_not_failed() 
     cluster.router.heal();
     let outcome = write.await.unwrap().unwrap_err();
     assert!(matches!(outcome, ProposeError::Unknown(_)), "{outcome:?}");
-    // The retry decides.
+    // A retry resolves the unknown outcome.
     cluster.write(&lost).await;
     assert_eq!(used(&*cluster.nodes[&cluster.leader().await].read(soon()).await.unwrap(), "acme"), 2);
 }
@@ -232,7 +232,7 @@ async fn a_leader_cut_off_serves_no_reads_and_its_write_is_unknown_not_failed() 
 async fn a_leader_whose_answers_do_not_come_back_is_replaced() {
     let cluster = Cluster::formed(options()).await;
     let old = cluster.leader().await;
-    // Its heartbeats arrive and renew everyone's lease; it hears nothing.
+    // The leader's heartbeats still renew its lease on the followers, but it gets no responses.
     for other in (1..=3).filter(|id| *id != old) {
         cluster.router.cut(other, old);
     }
@@ -275,7 +275,7 @@ async fn a_follower_behind_the_purged_log_catches_up_by_snapshot() {
             response.unwrap();
         }
     }
-    // Last, so that the secrets before it may be unsealed.
+    // The seed comes last, because unsealed secrets are refused once there is one.
     cluster.write(&put_credential()).await;
     cluster.write(&put_seed()).await;
     let seeds = cluster.nodes[&away].seeds_changed();
@@ -288,7 +288,7 @@ async fn a_follower_behind_the_purged_log_catches_up_by_snapshot() {
     let mut changed = cluster.nodes[&away].changed(&tenant("acme"));
     changed.mark_unchanged();
     cluster.router.heal();
-    // Writes go on meanwhile.
+    // Writes continue while the follower catches up.
     cluster.write(&set_quota("last", 1)).await;
     cluster
         .eventually("the follower has everything", |cluster| {
@@ -335,7 +335,7 @@ async fn a_failed_log_write_stops_the_node_and_is_not_acknowledged() {
     let leader = cluster.leader().await;
     let node = &cluster.nodes[&leader];
     let fatal = node.fatal();
-    // With two followers at hand the entry may be committed, rightly, before the leader's own write fails.
+    // Two followers are a majority and could commit the entry before the leader's write fails.
     let away = cluster.nodes.keys().copied().find(|id| *id != leader).unwrap();
     cluster.router.isolate(away);
     cluster.stores[&leader].broken.store(true, Ordering::SeqCst);
@@ -375,7 +375,7 @@ async fn too_many_proposals_and_late_ones_are_refused_unproposed() {
     let results: Vec<_> = (0..5).map(propose).collect();
     let overloaded = results.iter().filter(|result| **result == Some(Err(ProposeError::Overloaded))).count();
     assert_eq!(overloaded, 3, "{results:?}");
-    // Those that gave up still occupy their room.
+    // Abandoned proposals still hold their permits.
     assert_eq!(node.propose(create("acme", "more"), soon()).await.unwrap_err(), ProposeError::Overloaded);
     cluster.stores.values().for_each(|store| store.stalled.store(false, Ordering::SeqCst));
     cluster.write(&create("acme", "later")).await;
@@ -408,7 +408,7 @@ async fn a_change_wakes_its_tenants_watchers_on_every_node() {
     assert!(!other.has_changed().unwrap());
 }
 
-/// Verifiers of tokens look here, and nobody else needs to be asked.
+/// Token verification relies on the in-memory credentials alone.
 #[tokio::test]
 async fn whoever_is_answered_that_a_credential_is_disabled_finds_it_so_and_a_restart_forgets_nothing() {
     let mut cluster = Cluster::formed(options()).await;
@@ -442,7 +442,7 @@ async fn leadership_is_handed_over_on_request() {
     let cluster = Cluster::formed(options()).await;
     let old = cluster.leader().await;
     let next = (1..=3).find(|id| *id != old).unwrap();
-    // Once it is up to date.
+    // Bring the target up to date first.
     cluster.write(&create("acme", "one")).await;
     cluster.nodes[&old].transfer_leader(next).await.unwrap();
     cluster

@@ -1,4 +1,4 @@
-//! Reads are never served by lease (`docs/internals/raft-pitfalls.md`, P11): no source file may ask for it.
+//! Checks that no source file uses lease reads. `src/reads.rs` explains why they are unsafe.
 
 use std::fs;
 use std::path::Path;

@@ -1,4 +1,5 @@
-//! What openraft makes of an answer that a peer gave before a read began. `pi-transport` must make up for it.
+//! Shows that openraft confirms a read with a response that a follower sent before the read began.
+//! `pi-transport` must work around that.
 
 mod common;
 
@@ -24,18 +25,19 @@ use pi_raft::types::{LogId, Member, NodeId, TypeConfig, Vote};
 use pi_raft::{Options, Replica, SnapshotSource, Timing};
 use tokio::sync::{Mutex, mpsc};
 
-/// More than this test has under way.
+/// Large enough that no queue fills up.
 const QUEUE: usize = 1_024;
 
 type Answers<'a> = BoxStream<'a, Result<StreamAppendResult<TypeConfig>, RPCError<TypeConfig>>>;
 
-/// Followers that vote for whoever asks, and answer appends at once or when the test says so. Heartbeats they never answer.
+/// Fake followers. They grant every vote and ignore heartbeats. They answer appends either
+/// immediately or when the test sends an answer.
 #[derive(Clone)]
 struct Followers {
     prompt: Arc<AtomicBool>,
-    /// Whom a request was sent to, how many entries it has, and its position.
+    /// Reports each request's target, number of entries and last position.
     asked: mpsc::Sender<(NodeId, usize, Option<LogId>)>,
-    /// Answers from the test, of nodes 2 and 3.
+    /// The answers that the test sends for nodes 2 and 3.
     answers: [Arc<Mutex<mpsc::Receiver<Option<LogId>>>>; 2],
 }
 
@@ -89,7 +91,7 @@ impl RaftNetworkV2<TypeConfig> for Link {
             let answer = answers.lock().await.recv().await?;
             Some((answer, answers))
         });
-        // They end with the requests: openraft begins with a stream of one.
+        // The answers must end with the requests, because openraft's first stream has only one.
         let at_once = at_once.map(Some).chain(stream::once(ready(None)));
         let answers = stream::select(at_once, later.map(Some)).take_while(|answer| ready(answer.is_some()));
         let answers: Answers<'s> = Box::pin(answers.filter_map(ready).map(|matching| Ok(Ok(matching))));
@@ -123,11 +125,13 @@ impl RaftNetworkV2<TypeConfig> for Link {
     }
 }
 
-/// Both followers have stored a write and answered, and the answers are on their way: behind a leader's pause, in which the two may
-/// have elected another. The leader takes node 2's and commits; openraft makes a request that tells node 3 of it; and then node 3's old
-/// answer counts for that new request, and confirms a read that began before it was made.
+/// Both followers have acknowledged a write, but the leader is paused and has not seen the
+/// responses. The followers may have elected another leader since. A read begins. The leader
+/// commits on node 2's response and sends the commit index to node 3. openraft then counts node 3's
+/// old response for that new request, which confirms the read.
 ///
-/// When this fails, openraft has learned better, and `pi-transport` need not keep such answers back (`append.rs`).
+/// If this test fails, openraft is fixed and `crates/transport/src/append.rs` can stop withholding
+/// such responses.
 #[tokio::test]
 async fn openraft_confirms_a_read_by_an_answer_from_before_it() {
     let (asked, mut requests) = mpsc::channel(QUEUE);
@@ -141,7 +145,7 @@ async fn openraft_confirms_a_read_by_an_answer_from_before_it() {
     };
     let (cluster, region) = ("test".parse().unwrap(), "here".parse().unwrap());
     let store = Arc::new(TestStore::default());
-    // Long, because a read is given up after it.
+    // A long election timeout, because it also limits how long a read waits.
     let timing = Timing { election_min_ms: 2_000, election_max_ms: 3_000, ..options().timing };
     let options = Options { timing, ..options() };
     let node = Replica::start(cluster, region, 1, store, followers, options).await.unwrap();

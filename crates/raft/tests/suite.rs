@@ -1,4 +1,4 @@
-//! openraft's own storage suite over [`LogStore`] and [`Machine`] on the store in memory, and what it does not ask.
+//! Tests [`LogStore`] and [`Machine`] on the in-memory store: openraft's suite and our own cases.
 
 mod common;
 
@@ -23,7 +23,7 @@ struct Builder(Threads);
 
 impl StoreBuilder<TypeConfig, LogStore<TestStore>, Machine<TestStore>> for Builder {
     async fn build(&self) -> Result<((), LogStore<TestStore>, Machine<TestStore>), StorageError<TypeConfig>> {
-        // The suite purges what was never applied.
+        // The suite purges entries that it never applied.
         let store = Arc::new(TestStore::over(MemoryStore::new().with_purge_limit(PurgeLimit::Unchecked)));
         let fatal = FatalSignal::default();
         let (log, _) = LogStore::open(Arc::clone(&store), fatal.clone(), self.0).unwrap();
@@ -109,7 +109,7 @@ async fn a_reopened_log_reads_from_the_store_what_it_wrote() {
     assert_eq!(log.get_log_state().await.unwrap().last_log_id, Some(LogId::new(2.into(), 950)));
     let mut reader = log.get_log_reader().await;
     assert_eq!(reader.read_vote().await.unwrap(), Some(Vote::new_committed(1, 7)));
-    // Part from the store, part from memory.
+    // The read spans the store and the in-memory tail.
     append(&mut log, vec![entry(2, 951, 100)]).await.unwrap();
     let entries = reader.try_get_log_entries(0..=951).await.unwrap();
     let expected = (0..950).map(|index| entry(1, index, 100)).chain([entry(2, 950, 100), entry(2, 951, 100)]);
@@ -175,14 +175,14 @@ async fn the_first_storage_error_is_final() {
     store.broken.store(true, Ordering::SeqCst);
     assert!(append(&mut log, vec![entry(1, 1, 8)]).await.is_err());
     assert!(fatal.wait().await.contains("injected failure"));
-    // The disk seems to work again; what was lost is not known, so nothing more is written.
+    // The disk recovers, but data may have been lost, so writes must still fail.
     store.broken.store(false, Ordering::SeqCst);
     assert!(append(&mut log, vec![entry(1, 2, 8)]).await.is_err());
     assert!(log.save_vote(&Vote::new(9, 1)).await.is_err());
     assert_eq!(store.entries.load(Ordering::SeqCst), 1);
 }
 
-/// A committed command at an index from 1 (0 is the first membership), as openraft hands it over.
+/// An entry with a valid command. `index` starts at 1, because 0 is the first membership.
 fn command(index: u64, owner: &str) -> Entry {
     let payload = EntryPayload::Normal(EncodedCommand::new(pi_raft::codec::encode_command(
         common::set_quota(owner, 5),
@@ -205,7 +205,7 @@ async fn a_snapshot_holds_exactly_the_state_at_the_position_it_names() {
     apply(&mut machine, (1..=10).map(|index| command(index, "before"))).await.unwrap();
     let frozen = store.freeze().unwrap().totals().unwrap();
 
-    // openraft builds in another task, while apply goes on.
+    // openraft builds the snapshot in another task while apply continues.
     let mut builder = machine.try_create_snapshot_builder(true).await.unwrap();
     apply(&mut machine, (11..20).map(|index| command(index, "after"))).await.unwrap();
     let snapshot = builder.build_snapshot().await.unwrap();
@@ -235,7 +235,7 @@ async fn an_entry_that_cannot_be_decoded_stops_the_node_before_anything_of_its_b
     assert_eq!(store.applied().unwrap().0, None);
 }
 
-/// Purges the log the first time it is read, as if the purge had overtaken the reader.
+/// A hook purges the log between the reader's lookup and its read from the store.
 #[tokio::test]
 async fn a_read_that_a_purge_overtakes_starts_over() {
     let store = Arc::new(TestStore::over(MemoryStore::new().with_purge_limit(PurgeLimit::Unchecked)));

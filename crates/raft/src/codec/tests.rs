@@ -1,4 +1,4 @@
-//! Every value comes back from its bytes, and no bytes are too strange.
+//! Codec tests: every value round-trips, and no input makes a decoder panic.
 
 mod golden;
 
@@ -199,7 +199,7 @@ fn kind() -> impl Strategy<Value = CommandKind> {
             expect_revision,
         },
     );
-    // Never neither: it would say nothing.
+    // At least one of the two quotas is set.
     let quota = (any::<u32>(), any::<Option<u32>>(), any::<bool>()).prop_map(|(quota, pods_max, both)| {
         let secrets_max = (both || pods_max.is_none()).then_some(quota);
         CommandKind::SetQuota { secrets_max, pods_max }
@@ -317,7 +317,7 @@ fn command() -> impl Strategy<Value = Command> {
     let caller =
         prop_oneof![Just(Caller::Insecure), access_key().prop_map(Caller::Credential), Just(Caller::Node),];
     (any::<i64>(), any::<[u8; 16]>(), caller, kind).prop_map(|(time_ms, mut id, caller, (tenant, kind))| {
-        // A UUIDv7.
+        // Set the version and variant bits of a UUIDv7.
         id[6] = id[6] & 0x0f | 0x70;
         id[8] = id[8] & 0x3f | 0x80;
         Command {
@@ -331,7 +331,7 @@ fn command() -> impl Strategy<Value = Command> {
     })
 }
 
-/// A command's `Debug` shows everything but the sealed bytes, and manifests.
+/// A comparable form of a command: its `Debug` text, and the bytes that `Debug` hides.
 fn fingerprint(command: &Command) -> (String, Vec<u8>) {
     let sealed = match &command.kind {
         CommandKind::CreateSecret { payload, .. }
@@ -420,7 +420,7 @@ fn another_format_is_refused_with_what_to_do() {
     }
 }
 
-/// Written by the version before credentials and seeds: `pi.raft.v1.Command` with `format` 1.
+/// The bytes come from a release that had neither credentials nor seeds.
 #[test]
 fn a_command_of_format_1_is_read_as_one_without_credential_or_seed() {
     let bytes = [
@@ -522,7 +522,7 @@ fn the_largest_command_leaves_room_in_a_clients_message() {
     assert!(around.len() - bytes <= ENTRY_OVERHEAD_BYTES_MAX);
 }
 
-/// So that a region whose nodes are upgraded one by one goes on until the first pod is created.
+/// A rolling upgrade depends on this: older nodes keep working until a new feature is used.
 #[test]
 fn commands_that_an_older_node_knows_are_written_as_it_reads_them() {
     let of = |kind| pb::Command::decode(encoded(&command_of(kind))).unwrap().format;
@@ -562,7 +562,7 @@ fn commands_that_an_older_node_knows_are_written_as_it_reads_them() {
     assert_eq!(of(put), 7);
 }
 
-/// These bytes are from before there was a quota of pods; 0 took none of them.
+/// The bytes come from a release without a pod quota, which wrote no field for a quota of 0.
 #[test]
 fn a_quota_of_zero_in_an_old_log_is_still_one_of_secrets() {
     let mut bytes = b"\x08\x02\x10\x01\x22\x02op\x2a\x10".to_vec();

@@ -1,13 +1,12 @@
-//! The newest entries of the log, its bounds and the vote, in memory.
+//! The newest log entries, the log's bounds and the vote, in memory.
 //!
-//! openraft must be able to read an entry as soon as `append` returns, which is before it is durable, and replication
-//! and apply read almost only fresh entries: both are served from here. Old durable entries are dropped when there are
-//! too many.
+//! openraft must be able to read an entry as soon as `append` returns, before it is durable.
+//! Replication and apply also read mostly new entries. Old durable entries are evicted.
 //!
 //! Invariants:
-//! - The entries are consecutive and end with `last`.
-//! - Every entry of the log that is not durable is here; so what is not here can be read from the store.
-//! - `purged < first entry`, when there is one.
+//! - The entries are consecutive and end with `bounds.last`.
+//! - Every entry that is not yet durable is here, so all others can be read from the store.
+//! - No purged entry is here.
 
 use std::collections::VecDeque;
 use std::io;
@@ -17,11 +16,11 @@ use crate::codec::ENTRY_OVERHEAD_BYTES_MAX;
 use crate::store::LogBounds;
 use crate::types::{Entry, EntryPayload, LogId, Vote, end_of};
 
-/// Durable entries kept at most, by count: more than all followers of a healthy group lag behind.
+/// Maximum number of durable entries kept. Healthy followers lag by fewer.
 const KEPT_ENTRIES_MAX: usize = 16_384;
-/// Durable entries kept at most, by size.
+/// Maximum bytes of durable entries kept.
 const KEPT_BYTES_MAX: usize = 16 * 1024 * 1024;
-/// What a membership entry counts for; it is rare and small.
+/// The estimated size of a membership entry. They are rare and small.
 const MEMBERSHIP_BYTES: usize = 1024;
 
 pub(super) struct Tail {
@@ -29,22 +28,22 @@ pub(super) struct Tail {
     bytes: usize,
     /// Everything below this index is durable.
     durable_end: u64,
-    /// The first index there may be: behind `purged`, or where an empty log began.
+    /// The log's first index: the one after `purged`, or where an empty log began.
     start: u64,
     pub(super) bounds: LogBounds,
     /// The last durable vote.
     pub(super) vote: Option<Vote>,
-    /// Counts purges and truncations, so that a reader notices that one overtook it.
+    /// Counts purges and truncations, so that a reader can detect a concurrent one.
     pub(super) epoch: u64,
 }
 
-/// Where a range of the log is to be found.
+/// A range of the log, split into a stored part and an in-memory part.
 pub(super) struct Segment {
-    /// The part to read from the store; comes first.
+    /// The first part, which the caller reads from the store.
     pub(super) stored: Range<u64>,
-    /// The part that was in memory.
+    /// The rest, copied from memory.
     pub(super) tail: Vec<Entry>,
-    /// Of the moment at which it was looked up.
+    /// The tail's epoch at the time of the lookup.
     pub(super) epoch: u64,
 }
 
@@ -57,7 +56,7 @@ impl Tail {
     /// Adds entries, which must follow the last one.
     pub(super) fn append(&mut self, entries: &[Entry]) -> io::Result<()> {
         for entry in entries {
-            // An empty log may begin anywhere; after that there is no hole.
+            // An empty log may begin at any index. Later entries must leave no gap.
             if self.bounds.last.is_some() && entry.log_id.index != end_of(self.bounds.last) {
                 let reason = format!("entry {} does not follow {:?}", entry.log_id, self.bounds.last);
                 return Err(io::Error::new(io::ErrorKind::InvalidInput, reason));
@@ -74,7 +73,7 @@ impl Tail {
         Ok(())
     }
 
-    /// Forgets what is behind `last`.
+    /// Removes the entries after `last`.
     pub(super) fn truncate_after(&mut self, last: Option<LogId>) {
         if end_of(last) >= end_of(self.bounds.last) {
             return;
@@ -88,7 +87,7 @@ impl Tail {
         self.check();
     }
 
-    /// Forgets what is not behind `upto`, which may be beyond the last entry.
+    /// Removes the entries up to and including `upto`, which may be beyond the last entry.
     pub(super) fn purge(&mut self, upto: LogId) {
         if end_of(Some(upto)) <= end_of(self.bounds.purged) {
             return;
@@ -116,12 +115,12 @@ impl Tail {
         }
     }
 
-    /// The writer has removed everything at and behind `end`.
+    /// Notes that the store has removed all entries from `end` on.
     pub(super) fn truncated(&mut self, end: u64) {
         self.durable_end = self.durable_end.min(end.max(end_of(self.bounds.purged)));
     }
 
-    /// Finds what the log holds of `start..end`; stops in memory after the entry that exceeds `bytes_max`.
+    /// Locates `start..end`. The in-memory part stops after the entry that exceeds `bytes_max`.
     pub(super) fn segment(&self, start: u64, end: u64, bytes_max: usize) -> Segment {
         let start = start.max(self.start);
         let end = end.min(end_of(self.bounds.last)).max(start);
@@ -129,7 +128,7 @@ impl Tail {
         let stored = start..memory_start.clamp(start, end);
         let mut tail = Vec::new();
         if stored.end < end {
-            // Not negative: `memory_start <= stored.end`, because otherwise `stored.end == end`.
+            // Cannot underflow: `stored.end < end` implies `memory_start <= stored.end`.
             let skip = (stored.end - memory_start) as usize;
             let count = (end - stored.end) as usize;
             let mut bytes = 0;
@@ -144,7 +143,7 @@ impl Tail {
         Segment { stored, tail, epoch: self.epoch }
     }
 
-    /// The module's invariants.
+    /// Asserts the module's invariants.
     fn check(&self) {
         if let (Some(first), Some(last)) = (self.entries.front(), self.entries.back()) {
             assert_eq!(Some(last.log_id), self.bounds.last, "the tail ends with the log");

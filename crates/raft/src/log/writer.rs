@@ -1,9 +1,7 @@
-//! The log writer: the one place that writes the log and the vote, in the order they came.
+//! The log writer: the only writer of the log and the vote. It runs operations in queue order.
 //!
-//! Group commit: whatever queued while the last sync ran goes into one `Store::append`.
-//!
-//! After the first storage error nothing is written any more: everything queued then and later fails, and the fatal
-//! signal is tripped.
+//! All entries that queued during the last sync go into one `Store::append` (group commit). The
+//! first storage error trips the fatal signal, and every later operation fails without writing.
 
 use std::io;
 use std::sync::Arc;
@@ -19,9 +17,9 @@ use crate::store::{LogRecord, Store};
 use crate::threads::Threads;
 use crate::types::{Entry, LogId, TypeConfig, Vote, end_of};
 
-/// Operations queued at most; then `append` waits, which slows openraft down as it should.
+/// When the queue is full, `append` waits, which applies backpressure to openraft.
 const QUEUE_OPS_MAX: usize = 1_024;
-/// Bytes after which a batch is written without looking for more.
+/// A batch is written as soon as it reaches this size.
 const BATCH_BYTES_MAX: usize = 8 * 1024 * 1024;
 
 /// One write. `done` and `flushed` are answered when it is durable.
@@ -63,7 +61,7 @@ struct Writer<S: Store> {
     /// Encoded, not yet written.
     records: Vec<LogRecord>,
     bytes: usize,
-    /// To be told when `records` are durable.
+    /// Callbacks to complete when `records` are durable.
     flushed: Vec<IOFlushed<TypeConfig>>,
     failed: Option<(io::ErrorKind, String)>,
     /// Dropped last, so that [`WriterEnded`] resolves after the store is released.
@@ -71,7 +69,7 @@ struct Writer<S: Store> {
 }
 
 impl<S: Store> Writer<S> {
-    /// Takes `first` and what else is queued, and writes all of it.
+    /// Executes `first` and the operations that are already queued.
     fn batch(&mut self, first: Op, queue: &mut mpsc::Receiver<Op>) {
         self.take(first);
         for op in (1..QUEUE_OPS_MAX).map_while(|_| queue.try_recv().ok()) {
@@ -97,7 +95,7 @@ impl<S: Store> Writer<S> {
             }
             Op::Purge { upto } => {
                 self.flush();
-                // A failure is remembered and tripped; nobody waits.
+                // No caller waits for a purge. A failure has tripped the fatal signal.
                 let _ = self.attempt("purge the log", |store| store.purge(upto));
             }
         }
@@ -115,7 +113,7 @@ impl<S: Store> Writer<S> {
         }
     }
 
-    /// Makes the collected entries durable, and tells who waits.
+    /// Makes the collected entries durable and completes their callbacks.
     fn flush(&mut self) {
         self.bytes = 0;
         if self.flushed.is_empty() {
@@ -136,7 +134,8 @@ impl<S: Store> Writer<S> {
         }
     }
 
-    /// Runs one store operation, unless an earlier one failed; the first failure trips the fatal signal.
+    /// Runs one store operation, unless an earlier one failed; the first failure trips the fatal
+    /// signal.
     fn attempt(&mut self, what: &str, operation: impl FnOnce(&S) -> io::Result<()>) -> io::Result<()> {
         self.failed_before()?;
         operation(&self.log.store).inspect_err(|error| {

@@ -1,4 +1,4 @@
-//! A group in one process: replicas over a counting store in memory, joined by a network that can be cut.
+//! A Raft group in one process, with in-memory stores and a network that tests can partition.
 #![expect(dead_code, reason = "each test file uses a part of it")]
 
 pub mod net;
@@ -18,11 +18,11 @@ use tokio::time::Instant;
 use net::Router;
 use store::TestStore;
 
-/// Longer than anything here may take, on a busy machine.
+/// Long enough for any step on a busy machine.
 pub const PATIENCE: Duration = Duration::from_secs(20);
 
 pub fn options() -> Options {
-    // Relaxed: the tests share a small machine with compilers.
+    // Generous, because tests may run on a busy machine.
     let timing =
         Timing { heartbeat_ms: 100, election_min_ms: 300, election_max_ms: 600, ..Timing::default() };
     Options { timing, ..Options::default() }
@@ -36,7 +36,7 @@ pub struct Cluster {
 }
 
 impl Cluster {
-    /// Three started nodes that are no group yet.
+    /// Three running nodes that have not been bootstrapped.
     pub async fn start(options: Options) -> Self {
         let stores = (1..=3).map(|id| (id, Arc::new(TestStore::default()))).collect();
         let mut cluster = Self { router: Arc::default(), stores, nodes: BTreeMap::new(), options };
@@ -89,7 +89,7 @@ impl Cluster {
         panic!("no leader: {:?}", self.nodes.values().map(|node| node.members()).collect::<Vec<_>>());
     }
 
-    /// Proposes on whoever leads, again with the same command after anything but an answer.
+    /// Proposes on the current leader, and retries until there is a response.
     pub async fn write(&self, command: &Command) -> Response {
         let deadline = Instant::now() + PATIENCE;
         while Instant::now() < deadline {
@@ -102,7 +102,6 @@ impl Cluster {
         panic!("not written");
     }
 
-    /// Waits until `holds`.
     pub async fn eventually(&self, what: &str, holds: impl Fn(&Self) -> bool) {
         let deadline = Instant::now() + PATIENCE;
         while !holds(self) {
@@ -143,7 +142,7 @@ fn now_ms() -> i64 {
     SystemTime::UNIX_EPOCH.elapsed().unwrap().as_millis() as i64
 }
 
-/// A UUIDv7 that no other call gives.
+/// A unique UUIDv7.
 pub fn request_id() -> RequestId {
     static NEXT: AtomicU64 = AtomicU64::new(1);
     let mut bytes = [0; 16];

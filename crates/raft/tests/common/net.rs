@@ -1,4 +1,4 @@
-//! A network of function calls that can be cut, one direction at a time.
+//! An in-process network of function calls, in which each direction of a link can be cut.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::Future;
@@ -34,7 +34,7 @@ impl Router {
         self.groups.lock().remove(&id);
     }
 
-    /// Messages from `from` no longer reach `to`; answers to `to`'s messages are lost as well.
+    /// Drops all requests and responses that `from` sends to `to`.
     pub fn cut(&self, from: NodeId, to: NodeId) {
         self.cut.lock().insert((from, to));
     }

@@ -1,4 +1,4 @@
-//! The store in memory, counting and slowing its appends, and failing on request.
+//! An in-memory store that counts calls, and that tests can slow down, stall or break.
 
 use std::io;
 use std::sync::Arc;
@@ -18,13 +18,13 @@ pub struct TestStore {
     inner: MemoryStore,
     /// Calls of `append`.
     pub appends: AtomicU64,
-    /// Entries they brought.
+    /// Entries appended.
     pub entries: AtomicU64,
     /// Calls of `read_log`.
     pub log_reads: AtomicU64,
     /// Calls of `commit`.
     pub commits: AtomicU64,
-    /// What a sync takes.
+    /// The simulated duration of a sync.
     pub sync_ms: AtomicU64,
     /// Log writes wait while this is set.
     pub stalled: AtomicBool,

@@ -14,7 +14,7 @@ use pi_types::{Invalid, RequestId, SeedId, Uid};
 use super::{CONDITIONS, PHASES, command_format};
 use crate::codec::{Error, Result, decode, exactly, invalid};
 
-// What error messages call the commands.
+// The names of commands in error messages.
 const COMMAND: &str = "command";
 const CREATE: &str = "create command";
 const UPDATE: &str = "update command";

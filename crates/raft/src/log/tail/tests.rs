@@ -1,4 +1,4 @@
-//! The tail against a model: at any moment, what is not in memory can be read from what is durable.
+//! Checks the tail against a model: every entry is always in memory or durable.
 
 use proptest::prelude::*;
 
@@ -13,9 +13,9 @@ fn entry(term: u64, index: u64) -> Entry {
 #[derive(Clone, Debug)]
 enum Step {
     Append(u64),
-    /// The writer catches up.
+    /// The writer makes all entries durable.
     Write,
-    /// openraft waits for it: the writer catches up, then truncates.
+    /// The writer makes all entries durable and then truncates, while openraft waits.
     Truncate(u64),
     Purge(u64),
     Read(u64, u64, usize),
@@ -31,7 +31,7 @@ fn step() -> impl Strategy<Value = Step> {
     ]
 }
 
-/// What the log should hold, and what the store does.
+/// The expected log, and its stored part.
 #[derive(Default)]
 struct Model {
     log: Vec<Entry>,
