@@ -1,8 +1,8 @@
-//! What applying creates costs a node's processor, on RocksDB, and reading them back:
-//! `cargo run --release -p pi-storage --example creates [DIRECTORY]`.
+//! Measures the CPU cost of applying creates on RocksDB, and of reading the secrets back: `cargo
+//! run --release -p pi-storage --example creates [DIRECTORY]`.
 //!
-//! 150,000 secrets of 1,000 tenants, ten entries a transaction, as `pi-bench` makes them; the log is left out. Counted is time on
-//! the CPU, so that a busy machine distorts it little. The directory should lie on the disk that a node would use.
+//! It creates 150,000 secrets for 1,000 tenants like `pi-bench`, ten per transaction and without a
+//! log. CPU time depends little on other load. Use a directory on the disk that a node would use.
 
 use std::error::Error;
 use std::path::Path;
@@ -17,7 +17,7 @@ use pi_types::{Annotations, Labels, Namespace, RequestId, SeedId, TenantId, Uid}
 const TENANTS: u64 = 1_000;
 const CREATES: u64 = 150_000;
 const BATCH: u64 = 10;
-/// Creates, and reads, of which the cost is taken together.
+/// Operations per measurement.
 const WINDOW: u64 = 10_000;
 const START_MS: i64 = 1_700_000_000_000;
 
@@ -65,7 +65,7 @@ fn measure(store: &RocksStore) -> Result<(), Box<dyn Error>> {
     for window in 0..CREATES / WINDOW {
         let before = cpu()?.0;
         for number in 0..WINDOW {
-            // In no order, of the oldest, which lie in files by now.
+            // Read the oldest secrets, which have been flushed to files, in scattered order.
             let number = (window + number * 7_919) % WINDOW;
             let (tenant, name) = (tenant_of(number)?, format!("registry-{number}").parse()?);
             let found = query::payload(&*store.reader(), &tenant, &Namespace::default(), &name)?;
@@ -107,7 +107,7 @@ fn create(number: u64) -> Result<Command, Box<dyn Error>> {
     command(number, TENANTS + number, kind)
 }
 
-/// Neighbours in the log belong to tenants that are none.
+/// Scatters consecutive entries over the tenants.
 fn tenant_of(number: u64) -> Result<TenantId, Box<dyn Error>> {
     Ok(format!("tenant-{}", number * 619 % TENANTS).parse()?)
 }
@@ -116,7 +116,7 @@ fn command(number: u64, request: u64, kind: CommandKind) -> Result<Command, Box<
     let time_ms = START_MS + i64::try_from(request)? / 5;
     let mut id = [0; 16];
     id[..6].copy_from_slice(&time_ms.to_be_bytes()[2..]);
-    // As random as a UUIDv7 is behind its time.
+    // Imitates the random part of a UUIDv7.
     id[6..14].copy_from_slice(&request.wrapping_mul(0x9e37_79b9_7f4a_7c15).to_be_bytes());
     (id[6], id[8]) = (0x70 | id[6] & 0x0f, 0x80 | id[8] & 0x3f);
     Ok(Command {
@@ -129,7 +129,7 @@ fn command(number: u64, request: u64, kind: CommandKind) -> Result<Command, Box<
     })
 }
 
-/// Seconds that this thread, and that all others of the process, were on a CPU (Linux).
+/// The CPU seconds of this thread, and of all other threads of the process. Linux only.
 fn cpu() -> Result<(f64, f64), Box<dyn Error>> {
     let seconds = |path: &Path| -> Result<f64, Box<dyn Error>> {
         let schedstat = std::fs::read_to_string(path)?;

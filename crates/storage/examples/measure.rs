@@ -1,7 +1,7 @@
-//! Measures what the design depends on: synced appends, commits, freeze, snapshot transfer, open.
+//! Measures synced appends, commits, freezing, snapshot transfer and opening, for `OVERVIEW.md`:
+//! `cargo run -p pi-storage --example measure [DIRECTORY]`.
 //!
-//! `cargo run -p pi-storage --example measure [DIRECTORY]`; figures go to `OVERVIEW.md`. The directory should lie on the
-//! disk that a node would use; it is made, filled with about 300 MB and removed.
+//! Use a directory on the disk that a node would use. The run writes about 300 MB and removes it.
 
 use std::time::{Duration, Instant};
 
@@ -24,7 +24,7 @@ fn ops(index: u64, keys: u64) -> Ops {
         .collect()
 }
 
-/// Runs `work` for a second; prints calls a second and percentiles.
+/// Repeats `work` for one second, and prints its rate and latency percentiles.
 fn timed(what: &str, per_call: u64, mut work: impl FnMut()) {
     let (mut took, begun) = (Vec::new(), Instant::now());
     while begun.elapsed() < Duration::from_secs(1) {

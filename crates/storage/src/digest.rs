@@ -1,7 +1,7 @@
-//! The digest of a snapshot's pairs: sender and receiver compute it over the same stream and compare.
+//! The digest of a snapshot's pairs, which sender and receiver compute and compare.
 //!
-//! Unlike the digest in the state's header it covers the header too and depends on the order; it finds damage between
-//! disk and disk (a flipped bit, a lost or repeated pair), not tampering.
+//! It detects flipped bits and lost or repeated pairs, but not tampering. Unlike the digest in the
+//! state's header, it covers the header too and depends on the order.
 
 use std::io;
 
@@ -28,7 +28,7 @@ pub(crate) struct PairsDigest {
 }
 
 impl PairsDigest {
-    /// Takes the next pair. Lengths go in first, so that no byte can move from key to value unseen.
+    /// Adds a pair. The lengths are hashed too, to cover the boundary between key and value.
     pub(crate) fn add(&mut self, key: &[u8], value: &[u8]) {
         self.hash.update(&(key.len() as u64).to_be_bytes());
         self.hash.update(&(value.len() as u64).to_be_bytes());
@@ -37,13 +37,12 @@ impl PairsDigest {
         self.keys += 1;
     }
 
-    /// How many pairs there were, and their digest.
     pub(crate) fn totals(&self) -> (u64, [u8; 16]) {
         (self.keys, self.hash.digest128().to_be_bytes())
     }
 }
 
-/// Checks a snapshot's stream as it comes: ascending keys, then count and digest.
+/// Verifies an incoming snapshot: ascending keys, and finally count and digest.
 #[derive(Default)]
 pub(crate) struct StreamCheck {
     digest: PairsDigest,

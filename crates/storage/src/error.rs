@@ -13,7 +13,7 @@ use crate::position::Refused;
 
 pub type Result<T, E = Error> = std::result::Result<T, E>;
 
-/// What can go wrong in a store.
+/// An error of the RocksDB store.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     /// A file operation failed.
@@ -28,7 +28,7 @@ pub enum Error {
          node in its place (`pi cluster replace-node`, /usr/share/doc/pi-secrets/operating/scaling.md)"
     )]
     Corrupt { place: String, why: String },
-    /// The database came back older than what this node had acknowledged.
+    /// The database lacks a vote or entries that this node acknowledged.
     #[error(
         "{path} records {recorded}, but the database comes back with {found}: acknowledged data is lost, and voting on \
          could lose the region's; keep the directory, and put a new node in its place (`pi cluster replace-node`, \
@@ -57,7 +57,7 @@ pub enum Error {
     /// The marker cannot be read.
     #[error("{path} cannot be read ({why}); check the path and its permissions, and do not format over it")]
     UnreadableMarker { path: PathBuf, why: String },
-    /// The marker is another's.
+    /// The marker names another cluster, region or node.
     #[error(
         "{path}: {field} is {found}, the configuration says {expected}; point data_dir at this node's own directory, or \
          `pi-region init --config FILE` an empty one for a new node"
@@ -68,17 +68,17 @@ pub enum Error {
         "{path}: format version {found}, this build reads {read}; use the build that wrote it, or upgrade this one"
     )]
     Format { path: PathBuf, found: u32, read: u32 },
-    /// A new group was being founded on the directory, and was not finished.
+    /// A restore or a recovery was interrupted.
     #[error(
         "{path}: `pi-region {work}` did not finish on this directory, and no node may run on it; {remedy}"
     )]
     Unfinished { path: PathBuf, work: &'static str, remedy: &'static str },
-    /// `format` was given a directory with something in it.
+    /// `format` requires an empty directory.
     #[error(
         "{path} is not empty (it contains {entry}). `pi-region init` and `restore` need an empty directory"
     )]
     NotEmpty { path: PathBuf, entry: String },
-    /// Something beside the marker belongs to another store.
+    /// The database or the high-water file belongs to another store than the marker.
     #[error(
         "{path} belongs to store {found}, the marker names {expected}: files of two data directories are mixed; put a new \
          node in its place (`pi cluster replace-node`, /usr/share/doc/pi-secrets/operating/scaling.md)"

@@ -1,13 +1,13 @@
-//! Named steps at which a crash test lets the process die.
+//! Named steps at which a crash test can abort the process.
 //!
-//! A step costs nothing and does nothing unless this is a test build or the feature `failpoints` is on. Then
-//! `PI_STORAGE_CRASH_AT=name` aborts at the first time the step is reached, `name:3` at the third.
+//! They are compiled only in tests and with the feature `failpoints`. `PI_STORAGE_CRASH_AT=name`
+//! aborts when the step is first reached, and `name:3` the third time.
 
 /// The environment variable that names the step.
 #[cfg(any(test, feature = "failpoints"))]
 pub(crate) const CRASH_AT: &str = "PI_STORAGE_CRASH_AT";
 
-/// A step: dies here when told to.
+/// Aborts the process if the environment names this step.
 #[cfg(any(test, feature = "failpoints"))]
 pub(crate) fn reach(step: &str) {
     use std::sync::LazyLock;
@@ -24,11 +24,10 @@ pub(crate) fn reach(step: &str) {
 
     let Some((name, nth)) = &*TARGET else { return };
     if name == step && REACHED.fetch_add(1, Ordering::Relaxed) + 1 == *nth {
-        // Not a panic: nothing may run any more, no destructor and no flush.
+        // Not a panic, because no destructor or flush may run.
         std::process::abort();
     }
 }
 
-/// A step: nothing in this build.
 #[cfg(not(any(test, feature = "failpoints")))]
 pub(crate) fn reach(_step: &str) {}

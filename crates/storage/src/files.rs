@@ -1,14 +1,14 @@
-//! Where things lie in a data directory, the lock that keeps a second process out, and durable file operations.
+//! The layout of a data directory, its lock, and durable file operations.
 //!
-//! | path | is |
+//! | path | purpose |
 //! |---|---|
 //! | `LOCK` | held while a process uses the directory |
-//! | `marker.json` | whose data it is ([`crate::marker`]) |
-//! | `FORMATTING` | there only while `format` has not finished |
-//! | `high-water` | what was acknowledged ([`crate::high_water`]) |
+//! | `marker.json` | names the node that owns the data ([`crate::marker`]) |
+//! | `FORMATTING` | exists until `format` has finished |
+//! | `high-water` | the acknowledged vote and log end ([`crate::high_water`]) |
 //! | `db/` | the RocksDB database |
-//! | `incoming/` | snapshots being received; emptied at open |
-//! | `reserve` | room taken in advance; given back at open, which needs some |
+//! | `incoming/` | snapshots being received; removed at open |
+//! | `reserve` | preallocated space, released so that an open works on a full disk |
 
 use std::fs::{self, File, OpenOptions, TryLockError};
 use std::io::{self, Write};
@@ -47,12 +47,12 @@ impl Layout {
     }
 }
 
-/// Attaches what was tried, and on what, to an error of the system.
+/// Adds the action and the path to an I/O error.
 pub(crate) fn at<'a>(action: &'static str, path: &'a Path) -> impl FnOnce(io::Error) -> Error + 'a {
     move |source| Error::File { action, path: path.to_owned(), source }
 }
 
-/// Takes the directory's lock, or says who should have it. It is freed when the file is dropped or the process dies.
+/// Locks the directory without waiting, until the file is dropped or the process exits.
 pub(crate) fn lock(path: &Path) -> Result<File> {
     let file = open_or_create(path).map_err(at("open the lock file", path))?;
     match file.try_lock() {
@@ -85,7 +85,7 @@ pub(crate) fn sync_file(path: &Path) -> Result<()> {
     File::open(path).and_then(|file| file.sync_all()).map_err(at("sync", path))
 }
 
-/// Writes a file so that after a crash it is there whole or not at all: temporary name, sync, rename, sync.
+/// Durably replaces a file. A crash leaves either the old content or the new one.
 pub(crate) fn write_atomically(path: &Path, content: &[u8]) -> Result<()> {
     let temporary = path.with_extension("tmp");
     let mut file = File::create(&temporary).map_err(at("create", &temporary))?;
@@ -94,7 +94,7 @@ pub(crate) fn write_atomically(path: &Path, content: &[u8]) -> Result<()> {
     sync_dir(path.parent().unwrap_or(Path::new(".")))
 }
 
-/// Removes a directory and what is in it; fine when it is not there.
+/// Removes a directory recursively, if it exists.
 pub(crate) fn remove_dir(dir: &Path) -> Result<()> {
     match fs::remove_dir_all(dir) {
         Err(source) if !is_absent(&source) => Err(at("remove", dir)(source)),
@@ -102,7 +102,7 @@ pub(crate) fn remove_dir(dir: &Path) -> Result<()> {
     }
 }
 
-/// Removes a file; fine when it is not there.
+/// Removes a file, if it exists.
 pub(crate) fn remove_file(path: &Path) -> Result<()> {
     match fs::remove_file(path) {
         Err(source) if !is_absent(&source) => Err(at("remove", path)(source)),
@@ -116,8 +116,7 @@ pub(crate) fn free_bytes(dir: &Path) -> Result<u64> {
     Ok(stat.f_bavail.saturating_mul(stat.f_frsize))
 }
 
-/// Makes a file take exactly so many bytes of its file system; 0 removes it.
-/// If it cannot grow, it keeps its size.
+/// Preallocates a file of exactly `bytes`; 0 removes it. If it cannot grow, it keeps its size.
 pub(crate) fn reserve_space(path: &Path, bytes: u64) -> Result<()> {
     if bytes == 0 {
         return remove_file(path);

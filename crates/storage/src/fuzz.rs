@@ -1,4 +1,4 @@
-//! Ways to this crate's decoders for fuzzing (`tests/fuzz`), which live behind the store otherwise. Not for other use.
+//! Exposes the private record decoder to `tests/fuzz`. Not for other use.
 
 use bytes::Bytes;
 use pi_raft::store::LogRecord;
@@ -6,7 +6,7 @@ use pi_raft::store::LogRecord;
 use crate::error::Result;
 use crate::record::{CHAIN_START, decode_log, encode_log, log_key};
 
-/// The bytes that are stored for a record of the log.
+/// Encodes a log record as it is stored.
 #[must_use]
 pub fn log_record(index: u64, term: u64, entry: &'static [u8]) -> Vec<u8> {
     let mut bytes = Vec::new();
@@ -14,10 +14,7 @@ pub fn log_record(index: u64, term: u64, entry: &'static [u8]) -> Vec<u8> {
     bytes
 }
 
-/// Reads such bytes.
-///
-/// # Errors
-/// They are damaged.
+/// Decodes a stored log record. Fails if it is corrupt.
 pub fn read_log_record(index: u64, bytes: &[u8]) -> Result<()> {
     decode_log(index, &log_key(index), bytes).map(drop)
 }

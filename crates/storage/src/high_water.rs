@@ -1,21 +1,20 @@
-//! The high-water file: a second, independent witness of what this node acknowledged.
+//! The high-water file: a record of the acknowledged vote and log end, kept outside RocksDB.
 //!
-//! RocksDB decides what its own write-ahead log still holds; should it ever drop synced records without an error, a
-//! node would vote twice or forget entries it acknowledged, and the region could lose data. So vote and last log
-//! position are also kept here, in a file of their own, and `open` refuses a database that comes back below them.
+//! If RocksDB silently dropped synced records, the node could vote twice or forget acknowledged
+//! entries, and the region could lose data. So `open` refuses a database that is behind this file.
 //!
-//! **What it catches.** Every lost vote: the file is synced at each change of the vote, before the vote is
-//! acknowledged. Every lost log tail that reaches below the recorded position, which trails the acknowledged end of
-//! the log by at most [`LAG_ENTRIES`] entries or the appends of [`LAG_TIME`], whichever is less (and not at all after
-//! an orderly close). **What it does not catch.** The loss of only the newest appends within that lag, which the
-//! write-ahead log itself shows if anything was written after them (`rocks/wal/`); a whole data directory put back from
-//! an older copy, since the file is part of it.
+//! **Detected:** every lost vote, because the file is synced before a vote is acknowledged. Also
+//! any loss of entries up to the recorded position. That position lags by at most [`LAG_ENTRIES`]
+//! entries or the appends of [`LAG_TIME`], and not at all after a clean close.
 //!
-//! **Cost.** One `pwrite` and `fdatasync` of a preallocated file (about 0.15 ms) for a vote or truncation, and at most
-//! one a [`LAG_TIME`] or [`LAG_ENTRIES`] for appends: below 0.1 % of the syncs under load.
+//! **Not detected:** the loss of only the appends within that lag, which `rocks/wal/` detects if a
+//! later write survived. Nor a whole data directory that was restored from an older copy.
 //!
-//! The file never claims more than the database holds: it is raised after the database's sync and lowered before a
-//! truncation. Two slots are written in turn, each with a checksum, so that a torn write leaves the other one.
+//! **Cost:** a `pwrite` and an `fdatasync` (about 0.15 ms) per vote, truncation or expired lag.
+//! That is below 0.1 % of the syncs under load.
+//!
+//! The file is never ahead of the database: it is raised after a sync and lowered before a
+//! truncation. Two checksummed slots are written alternately, so a torn write leaves one intact.
 
 use std::fs::{File, OpenOptions};
 use std::os::unix::fs::FileExt;
@@ -30,24 +29,23 @@ use crate::error::{Error, Result};
 use crate::files::{Layout, at, sync_dir};
 use crate::position::{log_id, show, term};
 
-/// The recorded log position trails the acknowledged one by at most this many entries ...
+/// An append updates the file once this many entries are unrecorded.
 pub(crate) const LAG_ENTRIES: u64 = 4_096;
-/// ... and by no append that follows another by more than this.
+/// An append updates the file if the last update is at least this old.
 pub(crate) const LAG_TIME: Duration = Duration::from_millis(1_000);
 
-/// Slots lie on pages of their own, so that writing one cannot tear the other.
+/// Each slot has its own page, so that writing one cannot tear the other.
 const SLOT_STRIDE: u64 = 4_096;
 const SLOT_BYTES: usize = 80;
 const MAGIC: &[u8; 8] = b"PIHIGH01";
 
-/// What is recorded.
+/// The content of a slot.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub(crate) struct Mark {
     pub(crate) vote: Option<Vote>,
     pub(crate) last: Option<LogId>,
 }
 
-/// The open file.
 #[derive(Debug)]
 pub(crate) struct HighWater {
     file: File,
@@ -101,7 +99,7 @@ impl HighWater {
         self.recorded
     }
 
-    /// The error of a database that comes back below what is recorded.
+    /// The error for a database that is behind the recorded mark.
     pub(crate) fn below(&self, found: Mark) -> Error {
         let describe = |mark: Mark| {
             let vote = mark.vote.map_or_else(|| "none".to_owned(), |vote| vote.to_string());
@@ -111,8 +109,8 @@ impl HighWater {
         Error::BelowHighWater { path: self.path.clone(), recorded, found }
     }
 
-    /// Notes where the log durably ends, at or ahead of what is recorded: after an open, or a purge that moved the end.
-    /// A close records it as it is here, so the database must have synced it before.
+    /// Notes the log's end after an open or a purge. It must not be before the recorded position.
+    /// It must be durable in the database, because a close will record it.
     pub(crate) fn resume(&mut self, last: Option<LogId>) {
         self.log_end = last;
     }
@@ -122,7 +120,8 @@ impl HighWater {
         self.write(Mark { vote: Some(vote), last: self.log_end })
     }
 
-    /// Notes that the database durably holds `entries` more entries, up to `last`; records it when the lag is spent.
+    /// Notes a durable append of `entries` entries up to `last`. Writes the file if it lags too
+    /// far.
     pub(crate) fn appended(&mut self, last: LogId, entries: u64) -> Result<()> {
         self.log_end = Some(last);
         self.entries_since += entries;
@@ -132,7 +131,7 @@ impl HighWater {
         Ok(())
     }
 
-    /// Lowers the recorded position to `last`, durably, before the database removes what is behind it.
+    /// Durably lowers the recorded position. Call it before removing the entries after `last`.
     pub(crate) fn lower(&mut self, last: Option<LogId>) -> Result<()> {
         self.log_end = last;
         if last.map(|last| last.index) < self.recorded.last.map(|last| last.index) {

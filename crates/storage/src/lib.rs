@@ -1,8 +1,8 @@
-//! What a node keeps: vote, log, replicated state and snapshots. See `OVERVIEW.md`.
+//! A node's storage: vote, log, replicated state and snapshots. See `OVERVIEW.md`.
 //!
-//! Two implementations of [`pi_raft::store::Store`], held to one suite: [`rocks::RocksStore`] on disk and
-//! [`memory::MemoryStore`] for tests and simulation. [`marker`] says whose directory it is and refuses every other.
-//! What a log entry or a pair of the state means is left to `pi-raft` and `pi-state`; nothing here looks inside.
+//! [`pi_raft::store::Store`] is implemented by [`rocks::RocksStore`] on disk, and by
+//! [`memory::MemoryStore`] for tests and simulation. [`marker`] ties a directory to one node. Log
+//! entries and the state's pairs are opaque bytes here.
 
 #[cfg(any(test, feature = "conformance"))]
 pub mod conformance;

@@ -1,8 +1,8 @@
-//! The marker: a small file that says whose data a directory holds.
+//! The marker file, which names the node that owns a data directory.
 //!
-//! `format` writes it last and durably, `open` reads it before anything else. A node never formats by itself: a wiped
-//! disk under an old node id would vote again in terms it has voted in, and could make the region forget what it
-//! acknowledged. So a missing or foreign marker is an error that names the way out, which is always a new node.
+//! `format` writes it last and `open` reads it first. A node never formats automatically: with a
+//! wiped disk and its old id it could vote twice in a term, and the region could lose acknowledged
+//! writes. So a missing or foreign marker is an error, and a node that lost its data is replaced.
 
 use std::fmt::Display;
 use std::fs;
@@ -26,28 +26,28 @@ const FORMAT: u32 = 3;
 pub enum Founding {
     /// The region's state comes from a backup.
     Restore,
-    /// The region's majority is lost, and this node goes on without it.
+    /// The region's majority is lost, and this node continues without it.
     Recover,
 }
 
-/// Whose data a directory holds.
+/// The owner and identity of a data directory.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Marker {
     /// The cluster.
     pub cluster: ClusterName,
     /// The region.
     pub region: RegionName,
-    /// The node, an id that is never used twice.
+    /// The node's id, which is never reused.
     pub node_id: u64,
-    /// Drawn at `format`: tells two lives of one directory apart, and files that do not belong together.
+    /// Chosen randomly for each `format`. Detects a reformatted directory and mixed-up files.
     pub store_uuid: Uuid,
-    /// Which life of the region's group the data belongs to; unknown before the node has joined one.
+    /// The Raft group that the data belongs to; unknown until the node joins one.
     pub group: GroupId,
     /// Set while a new group is being founded on the data: no node may run on it.
     pub founding: Option<Founding>,
 }
 
-/// What a configuration says the directory must be.
+/// The owner that the configuration expects in the marker.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Expect {
     /// The cluster.
@@ -59,13 +59,13 @@ pub struct Expect {
 }
 
 impl Expect {
-    /// What a configuration says.
+    /// Expects the given node.
     pub fn new(cluster: &ClusterName, region: &RegionName, node_id: u64) -> Self {
         Expect { cluster: cluster.clone(), region: region.clone(), node_id }
     }
 }
 
-/// The marker as it is written: JSON, for a person to read.
+/// The marker's file format. It is JSON so that operators can read it.
 #[derive(Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 struct MarkerJson {
@@ -78,7 +78,7 @@ struct MarkerJson {
     founding: Option<Founding>,
 }
 
-/// Only the version, to refuse a newer format by name rather than for an unknown field.
+/// Parsed first, so that a newer format is reported as such and not as an unknown field.
 #[derive(Deserialize)]
 struct Version {
     format: u32,

@@ -1,7 +1,7 @@
-//! The storage contract in memory: for tests and simulation. Nothing survives the value.
+//! The storage contract in memory, for tests and simulation.
 //!
-//! Everything is one [`Image`] behind a lock, so each call is atomic; the state is shared copy-on-write, so that
-//! freezing it costs nothing.
+//! One lock guards all data, so each call is atomic. The state is copy-on-write, so freezing it is
+//! cheap.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -24,7 +24,7 @@ pub struct MemoryStore {
     purge_limit: PurgeLimit,
     id: StoreId,
     group: Joined,
-    /// What [`MemoryStore::fill`] took of `u64::MAX` bytes.
+    /// Simulated disk usage, out of `u64::MAX` bytes.
     taken: AtomicU64,
 }
 
@@ -34,18 +34,18 @@ impl MemoryStore {
         Self::default()
     }
 
-    /// The same with another purge limit.
+    /// Sets the purge limit.
     #[must_use]
     pub fn with_purge_limit(self, purge_limit: PurgeLimit) -> Self {
         MemoryStore { purge_limit, ..self }
     }
 
-    /// An empty store that has an id, as one on disk has.
+    /// An empty store with an id, like a formatted one on disk.
     pub fn with_id(id: StoreId) -> Self {
         MemoryStore { id, ..Self::default() }
     }
 
-    /// Another store that holds the same now. What becomes of one later does not change the other.
+    /// An independent copy of this store.
     #[must_use]
     pub fn fork(&self) -> Self {
         MemoryStore {
@@ -57,16 +57,14 @@ impl MemoryStore {
         }
     }
 
-    /// Says from now on that so many bytes are free, as a disk that fills up does.
+    /// Sets the free space that the store reports, to simulate a filling disk.
     pub fn fill(&self, free_bytes: u64) {
         self.taken.store(u64::MAX - free_bytes, Ordering::Relaxed);
     }
 }
 
-/// All that the store holds.
-///
-/// - `log` has no hole, and starts right behind `purged` when anything was purged.
-/// - `snapshot` covers at least `purged`.
+/// The store's data. `log` has no gap and starts right after `purged`, if that is set. `snapshot`
+/// covers at least `purged`.
 #[derive(Clone, Default)]
 struct Image {
     log: BTreeMap<u64, LogRecord>,

@@ -1,19 +1,19 @@
-//! What a log record and a meta value look like on disk.
+//! The on-disk format of log records and meta values.
 //!
-//! A log record is stored under its index, big-endian, as
+//! A log record's key is its big-endian index. Its value is:
 //!
-//! | bytes | |
+//! | bytes | field |
 //! |--:|---|
 //! | 1 | format, 1 |
 //! | 8 | term |
-//! | 4 | checksum of the record before it (the *chain*) |
-//! | 4 | its own CRC-32C, over index, format, term, chain and entry |
+//! | 4 | the previous record's checksum (the *chain*) |
+//! | 4 | CRC-32C of index, format, term, chain and entry |
 //! | … | the encoded entry |
 //!
-//! RocksDB checks its own blocks; this finds what lies above and below them: a record under a wrong key, one from
-//! another history, one that was lost between two others, a bit flipped in memory before RocksDB saw it.
+//! This detects errors that RocksDB's block checksums cannot: a record under the wrong key, a
+//! record from a diverged log, a missing record, and a bit that flipped in memory before the write.
 //!
-//! A meta value is followed by the CRC-32C of its key and itself.
+//! A meta value is followed by the CRC-32C of its key and value.
 
 use bytes::{Buf, Bytes};
 use pi_raft::store::LogRecord;
@@ -24,25 +24,24 @@ use crate::error::{Error, Result};
 const FORMAT: u8 = 1;
 const HEADER_BYTES: usize = 1 + 8 + 4 + 4;
 
-/// The chain value before the first record of a log that starts from nothing.
+/// The chain value of the first record of a log that was never purged.
 pub(crate) const CHAIN_START: u32 = 0;
 
-/// The key of a log record.
 pub(crate) fn log_key(index: u64) -> [u8; 8] {
     index.to_be_bytes()
 }
 
-/// A record read back.
+/// A decoded record with its checksums.
 #[derive(Debug)]
 pub(crate) struct Stored {
     pub(crate) record: LogRecord,
-    /// The checksum of the record before it.
+    /// The previous record's checksum.
     pub(crate) chain: u32,
-    /// Its own checksum.
+    /// This record's checksum.
     pub(crate) crc: u32,
 }
 
-/// Writes a record into `out`, replacing what is there; returns its checksum, the chain value for the next.
+/// Overwrites `out` with the encoded record. Returns its checksum, the next record's chain value.
 pub(crate) fn encode_log(record: &LogRecord, chain: u32, out: &mut Vec<u8>) -> u32 {
     let crc = checksum(record.index, record.term, chain, &record.bytes);
     out.clear();
@@ -54,7 +53,7 @@ pub(crate) fn encode_log(record: &LogRecord, chain: u32, out: &mut Vec<u8>) -> u
     crc
 }
 
-/// Reads the record stored under `key`, which must be `index`.
+/// Decodes and verifies a record. Fails if `key` is not that of `index`.
 pub(crate) fn decode_log(index: u64, key: &[u8], value: &[u8]) -> Result<Stored> {
     if key != log_key(index) {
         let key = Bytes::copy_from_slice(key);
@@ -92,7 +91,7 @@ fn checksum(index: u64, term: u64, chain: u32, entry: &[u8]) -> u32 {
     crc32c::crc32c_append(crc32c::crc32c(&head), entry)
 }
 
-/// A meta value with its checksum.
+/// Appends the checksum to a meta value.
 pub(crate) fn encode_meta(key: &str, value: &[u8]) -> Vec<u8> {
     [value, &meta_checksum(key, value)].concat()
 }
@@ -103,7 +102,6 @@ pub(crate) fn decode_meta<'a>(key: &str, stored: &'a [u8]) -> Result<&'a [u8], &
     if meta_checksum(key, value) == *crc { Ok(value) } else { Err("its checksum does not match") }
 }
 
-/// A number in a meta value.
 pub(crate) fn decode_u64(value: &[u8]) -> Result<u64, &'static str> {
     value.try_into().map(u64::from_be_bytes).map_err(|_| "not a number")
 }

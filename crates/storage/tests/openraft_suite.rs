@@ -13,8 +13,8 @@ use pi_storage::PurgeLimit;
 use pi_storage::marker::{Expect, Marker};
 use pi_storage::rocks::{Options, RocksStore};
 
-/// Keeps the ends of all log writers, which close the databases on their own threads: the process may not end before
-/// them, or RocksDB's globals go first ("pthread lock: Invalid argument").
+/// Collects the log writers, which close the databases on their own threads. The test must wait for
+/// them, or RocksDB's globals are destroyed first ("pthread lock: Invalid argument").
 struct Builder(Arc<Mutex<Vec<WriterEnded>>>);
 
 type Built = (tempfile::TempDir, LogStore<RocksStore>, Machine<RocksStore>);
@@ -24,7 +24,7 @@ impl StoreBuilder<TypeConfig, LogStore<RocksStore>, Machine<RocksStore>, tempfil
         let dir = tempfile::tempdir().unwrap();
         let (cluster, region) = ("c1".parse().unwrap(), "eu-west1".parse().unwrap());
         RocksStore::format(dir.path(), &Marker::new(&cluster, &region, 1)).unwrap();
-        // The suite purges what was never applied.
+        // The suite purges entries that it never applied.
         let options = Options { purge_limit: PurgeLimit::Unchecked, ..Options::default() };
         let store =
             Arc::new(RocksStore::open(dir.path(), &Expect::new(&cluster, &region, 1), options).unwrap());

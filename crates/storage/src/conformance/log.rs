@@ -1,4 +1,4 @@
-//! What the contract says about log and vote.
+//! Conformance cases for the log and the vote.
 
 use pi_raft::store::{LogBounds, Store};
 use pi_raft::types::{GroupId, Vote};

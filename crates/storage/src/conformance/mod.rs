@@ -1,7 +1,7 @@
-//! The contract of [`pi_raft::store`], as tests that every implementation passes.
+//! The conformance suite for the contract in [`pi_raft::store`].
 //!
-//! Each case states one promise and gets a fresh store. What a crash leaves is not here: it needs a store that can be
-//! opened again.
+//! Each case checks one guarantee on a new store. Crash tests need a store that can be reopened, so
+//! they are in `src/tests/`.
 
 mod log;
 mod snapshots;
@@ -18,7 +18,7 @@ use crate::position::log_id;
 
 type Case<S> = (&'static str, fn(&S));
 
-/// Runs every case, each on a store from `make`. Panics at the first broken promise, after naming the case.
+/// Runs each case on a store from `make`. Prints each case's name, and panics at the first failure.
 pub fn run<S: Store>(make: &dyn Fn() -> S) {
     let cases: Vec<Case<S>> = [log::cases(), state::cases(), snapshots::cases()].concat();
     for (name, case) in cases {
@@ -27,7 +27,7 @@ pub fn run<S: Store>(make: &dyn Fn() -> S) {
     }
 }
 
-/// A log record whose entry is recognisable and `bytes` long.
+/// A log record of `bytes` bytes whose content depends on its index.
 pub(crate) fn record_of(term: u64, index: u64, bytes: usize) -> LogRecord {
     LogRecord { index, term, bytes: Bytes::from(vec![index as u8; bytes]) }
 }
@@ -36,13 +36,12 @@ pub(crate) fn record(term: u64, index: u64) -> LogRecord {
     record_of(term, index, 10)
 }
 
-/// Appends records of `term` at `indexes`.
 pub(crate) fn append<S: Store>(store: &S, term: u64, indexes: std::ops::RangeInclusive<u64>) {
     let records: Vec<LogRecord> = indexes.map(|index| record(term, index)).collect();
     store.append(&records).unwrap();
 }
 
-/// The indexes and terms of a read.
+/// The term and index of each record in `from..to`.
 pub(crate) fn read<S: Store>(store: &S, from: u64, to: u64) -> Vec<(u64, u64)> {
     let records = store.read_log(from, to, usize::MAX).unwrap();
     records.iter().map(|record| (record.term, record.index)).collect()
@@ -92,7 +91,7 @@ pub(crate) fn text(pairs: &[(&str, &str)]) -> Vec<(String, String)> {
     pairs.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned())).collect()
 }
 
-/// Sends a view to a store, as two nodes would.
+/// Transfers a view to a store, as the transport would.
 pub(crate) fn send<S: Store>(view: &dyn StateView, to: &S) -> std::io::Result<ReceivedSnapshot> {
     let (keys, digest) = view.totals()?;
     let mut receiver = to.receive()?;

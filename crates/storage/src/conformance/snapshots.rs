@@ -1,4 +1,4 @@
-//! What the contract says about snapshots.
+//! Conformance cases for snapshots.
 
 use std::time::{Duration, Instant};
 
@@ -8,7 +8,7 @@ use pi_raft::types::{SnapshotMeta, Vote};
 use super::{Case, append, commit, live, membership, pairs, puts, read, send, text};
 use crate::position::log_id;
 
-/// What the contract allows a freeze to take.
+/// The contract's time limit for a freeze.
 const FREEZE_MAX: Duration = Duration::from_millis(50);
 
 pub(super) fn cases<S: Store>() -> Vec<Case<S>> {
@@ -93,7 +93,7 @@ fn publish<S: Store>(store: &S) {
     store.publish(store.freeze().unwrap()).unwrap();
     let second = store.current().unwrap().unwrap();
     assert_eq!(second.meta().last_log_id, Some(log_id(1, 2)));
-    // Who is still sending the first one is not disturbed.
+    // A transfer of the first snapshot can continue.
     assert_eq!(pairs(&*first), text(&[("a", "1")]));
     assert_eq!(pairs(&*second), text(&[("a", "2")]));
 }
@@ -120,7 +120,7 @@ fn snapshot<S: Store>(store: &S, at: (u64, u64), entries: &[(&str, &str)]) -> Re
     receiver.finish(scratch.meta, keys, digest).unwrap()
 }
 
-/// What another node would announce for these pairs.
+/// Computes the totals that a sender would announce for these pairs.
 struct Scratch<'a> {
     meta: SnapshotMeta,
     entries: &'a [(&'a str, &'a str)],
@@ -164,7 +164,7 @@ fn install_current<S: Store>(store: &S) {
     let current = store.current().unwrap().unwrap();
     assert_eq!(current.meta().last_log_id, Some(log_id(1, 5)));
     assert_eq!(pairs(&*current), text(&[("b", "2")]));
-    // A view that was being built when the snapshot came.
+    // This view was frozen before the install.
     store.publish(older).unwrap();
     assert_eq!(store.current().unwrap().unwrap().meta().last_log_id, Some(log_id(1, 5)));
 }

@@ -1,4 +1,4 @@
-//! What the contract says about commits and readers.
+//! Conformance cases for commits and readers.
 
 use std::ops::ControlFlow;
 
@@ -104,8 +104,8 @@ fn snapshot_reader<S: Store>(store: &S) {
     assert_eq!(keys(&*reader, "a", "z", 9), ["a", "b"]);
 }
 
-/// Between the same position twice, a reader shows exactly the state of that position, whatever is committed meanwhile:
-/// how a node tells its state's digest and the index it belongs to.
+/// If the applied position is the same before and after a read, the read shows the state at that
+/// position. A node's status relies on this to pair its digest with an index.
 fn applied_keeps_up<S: Store>(store: &S) {
     commit(store, 1, &puts(&["a"], "1"));
     std::thread::scope(|scope| {

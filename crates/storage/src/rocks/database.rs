@@ -1,4 +1,6 @@
-//! The open database: column families, meta values, the one way to write, and the reader of the newest state.
+//! Wraps the open RocksDB: column families, meta values, writes and syncs, and live state reads.
+//!
+//! Every write to a formatted store must use [`Database::write`], which hole detection relies on.
 
 use std::fmt::Display;
 use std::fs::File;
@@ -22,16 +24,16 @@ pub(super) const FIRST_STATE: u64 = 1;
 
 /// RocksDB in the mode that can add and drop column families while it is shared.
 pub(super) type Db = rocksdb::DBWithThreadMode<rocksdb::MultiThreaded>;
-/// A column family's handle; it stays usable while a view holds it, even after the family was dropped.
+/// A column family's handle. It stays readable even after RocksDB drops the family.
 pub(super) type Family<'a> = Arc<BoundColumnFamily<'a>>;
 type Decode<T, E> = fn(&[u8]) -> Result<T, E>;
 
 /// Whether a write waits for the disk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Durability {
-    /// It survives a power cut when the call returns.
+    /// The write survives a power cut once the call returns.
     Synced,
-    /// It is in the same write-ahead log, so it survives when a later synced write does.
+    /// The write becomes durable with the next sync of the shared write-ahead log.
     Buffered,
 }
 
@@ -39,11 +41,10 @@ pub(super) enum Durability {
 pub(crate) mod key {
     /// The store's uuid.
     pub(crate) const STORE: &str = "store";
-    /// The vote.
     pub(crate) const VOTE: &str = "vote";
-    /// The last purged position, and the chain value behind it.
+    /// The last purged position, and the chain value of the record after it.
     pub(crate) const PURGED: &str = "purged";
-    /// The first index of a log of which nothing was purged.
+    /// The first index of a log that was never purged.
     pub(crate) const START: &str = "start";
     /// The number of the current state.
     pub(crate) const STATE: &str = "state";
@@ -53,26 +54,26 @@ pub(crate) mod key {
     pub(crate) const MEMBERSHIP: &str = "membership";
 }
 
-/// One open database, shared by the store, its readers and its views; closed, and the directory's lock freed, when the
-/// last of them is gone.
+/// An open database, shared by the store, its readers and its views. Dropping the last of them
+/// closes it and unlocks the directory.
 pub(super) struct Database {
     pub(super) db: Db,
     pub(super) setup: Setup,
     pub(super) layout: Layout,
-    /// The number of the current state. Locked while the pointer moves, so that nobody pairs the old family with the
-    /// new meta values.
+    /// The number of the current state. Write-locked during a switch, so that no view combines the
+    /// old column family with the new meta values.
     state: RwLock<u64>,
     poisoned: AtomicBool,
-    /// Up to which of RocksDB's sequence numbers everything is on the disk.
+    /// The highest RocksDB sequence number that is known to be durable.
     synced: AtomicU64,
-    /// Dropped last: nobody may open the directory before the database is closed.
+    /// Dropped last, so that the directory stays locked until the database is closed.
     _lock: Option<File>,
 }
 
 impl Database {
     pub(super) fn new(db: Db, setup: Setup, layout: &Layout, lock: Option<File>) -> Self {
         let (state, poisoned) = (RwLock::new(FIRST_STATE), AtomicBool::new(false));
-        // An open writes what it replayed to files.
+        // RocksDB flushes the replayed data when it opens, so everything is durable.
         let synced = AtomicU64::new(db.latest_sequence_number());
         Database { db, setup, layout: layout.clone(), state, poisoned, synced, _lock: lock }
     }
@@ -121,15 +122,15 @@ impl Database {
         Ok(())
     }
 
-    /// Writes a batch. After a failure nothing is written any more: what reached the disk is unknown, and a second
-    /// sync that succeeds would prove nothing about the first.
+    /// Writes a batch. After a failure all writes are refused: the disk's content is unknown, and a
+    /// later successful sync would prove nothing about the failed one.
     pub(super) fn write(&self, action: &'static str, mut batch: WriteBatch, mode: Durability) -> Result<()> {
         if self.poisoned.load(Ordering::Acquire) {
             return Err(Error::Poisoned);
         }
         put_synced(&mut batch, self.synced.load(Ordering::Acquire));
-        // Synced in a step of its own: with `set_sync` RocksDB syncs inside its queue of writers, and the state's
-        // batches, which need no sync, would wait behind every fsync of the log's.
+        // Sync separately. With `set_sync`, RocksDB syncs inside its writer queue, so the state's
+        // unsynced batches would wait for every fsync of the log.
         self.poison_on_error(self.db.write(batch).map_err(self.rocks(action)))?;
         match mode {
             Durability::Synced => self.sync(),
@@ -142,14 +143,14 @@ impl Database {
         if self.poisoned.load(Ordering::Acquire) {
             return Err(Error::Poisoned);
         }
-        // Read before the sync: what is written meanwhile may not be part of it.
+        // Read before the sync, which may not cover concurrent writes.
         let written = self.db.latest_sequence_number();
         self.poison_on_error(self.db.flush_wal(true).map_err(self.rocks("sync the write-ahead log")))?;
         self.synced.fetch_max(written, Ordering::AcqRel);
         Ok(())
     }
 
-    /// Lets a failed write be the last.
+    /// Makes all later writes fail if `result` is an error.
     pub(super) fn poison_on_error<T>(&self, result: Result<T>) -> Result<T> {
         result.inspect_err(|_| self.poisoned.store(true, Ordering::Release))
     }
@@ -216,7 +217,7 @@ pub(super) fn scan<'a>(
         }
         pairs.next();
     }
-    // An iterator also ends where it cannot read on.
+    // An iterator also ends at a read error.
     pairs.status().map_err(fatal)
 }
 

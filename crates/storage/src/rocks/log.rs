@@ -30,7 +30,7 @@ pub(super) struct Log {
     database: Arc<Database>,
 }
 
-/// What only the writing thread needs.
+/// State that only the writing thread uses.
 struct Writer {
     /// The checksum of the last record, which the next one carries.
     chain: u32,
@@ -48,8 +48,8 @@ struct Bounds {
 }
 
 impl Log {
-    /// Reads the whole log once, record by record, and refuses one with a hole, a foreign record, or less than what
-    /// the high-water file says was acknowledged.
+    /// Verifies the whole log. Refuses a gap, a broken checksum chain, and a log or vote that is
+    /// behind the high-water file.
     pub(super) fn open(database: Arc<Database>, mut high_water: HighWater) -> Result<Self> {
         let vote = database.meta(key::VOTE, codec::decode_vote)?;
         let (purged, mut chain) = read_purged(&database)?;
@@ -131,7 +131,7 @@ impl Log {
         }
         let mut batch = WriteBatch::default();
         batch.delete_range_cf(&self.database.family(LOG)?, log_key(from), log_key(last.index + 1));
-        // Lowered first: the file must never claim more than the database holds.
+        // Lower the high-water file first, because it must never be ahead of the database.
         self.database.poison_on_error(writer.high_water.lower(kept))?;
         let _removal = self.removal.write();
         failpoint::reach("truncate.before");
@@ -142,7 +142,8 @@ impl Log {
         Ok(())
     }
 
-    /// Removes up to `upto`. A log that has another entry there is of another history than the state: all of it goes.
+    /// Removes the records up to and including `upto`. If the log has another term at that index,
+    /// it has diverged from the state and is removed entirely.
     pub(super) fn purge(&self, upto: LogId) -> Result<()> {
         let mut writer = self.writer.lock();
         let bounds = *self.bounds.lock();
@@ -165,8 +166,8 @@ impl Log {
         if chain.is_none() && bounds.last.is_some_and(|last| last.index > upto.index) {
             self.database.poison_on_error(writer.high_water.lower(bounds.purged))?;
         }
-        // A purge that is lost is done again, unless it moved the log's end: the high-water file may record that end at
-        // any time from here on, and must never claim more than the database holds durably.
+        // A lost purge is simply repeated, so it needs no sync. But if it moves the log's end, the
+        // high-water file may record that end at any time, so it must be durable first.
         let durability = if last == bounds.last { Durability::Buffered } else { Durability::Synced };
         let _removal = self.removal.write();
         failpoint::reach("purge.before");
@@ -241,8 +242,8 @@ impl Log {
     }
 }
 
-/// Visits the records from `from` on, each checked to be the one that must follow; an end before `to` is left to the
-/// caller to judge.
+/// Visits records starting at `from`, and checks that they are consecutive. The caller must check
+/// whether they reached `to`.
 fn scan(
     database: &Database,
     from: u64,
@@ -250,7 +251,7 @@ fn scan(
     visit: &mut dyn FnMut(Stored) -> Result<ControlFlow<()>>,
 ) -> Result<()> {
     let mut options = ReadOptions::default();
-    // Who reads the log from disk reads it once: a follower catching up, or an open.
+    // Only an open or a lagging follower reads the stored log, and only once.
     options.fill_cache(false);
     if let Some(to) = to {
         options.set_iterate_upper_bound(log_key(to));
@@ -259,7 +260,7 @@ fn scan(
     if to.is_some() {
         records.seek(log_key(from));
     } else {
-        // At open, whatever lies before the first record is found too.
+        // At open, also detect stray records before the first index.
         records.seek_to_first();
     }
     let mut index = from;
@@ -273,7 +274,7 @@ fn scan(
     records.status().map_err(database.rocks("read the log"))
 }
 
-/// The chain value behind a position whose record this log never had: any that both sides of a restart agree on.
+/// The chain value after a position that this log never held. It only has to be deterministic.
 fn initial_chain(upto: LogId) -> u32 {
     crc32c::crc32c(&[term(upto).to_be_bytes(), upto.index.to_be_bytes()].concat())
 }
@@ -282,7 +283,7 @@ fn encode_purged(upto: &LogId, chain: u32) -> Vec<u8> {
     [&chain.to_be_bytes()[..], &codec::encode_log_id(upto)].concat()
 }
 
-/// The last purged position and the chain value behind it.
+/// The last purged position, and the chain value of the record after it.
 fn read_purged(database: &Database) -> Result<(Option<LogId>, u32)> {
     let purged = database.meta(key::PURGED, |value| -> Result<_, String> {
         let (chain, id) = value.split_first_chunk().ok_or("too short")?;

@@ -1,7 +1,7 @@
-//! The storage contract on RocksDB: one database, one write-ahead log, for vote, log and state of a node.
+//! The storage contract on RocksDB. Vote, log and state share one database and write-ahead log.
 //!
-//! This file passes each call to [`log`] or [`state`]; [`open`] formats and opens a directory.
-//! `OVERVIEW.md` lists what is written when, and what a crash at each step leaves.
+//! This file passes each call to `log.rs` or `state.rs`; `open.rs` formats and opens a directory.
+//! `OVERVIEW.md` lists each call's writes and the effect of a crash during it.
 
 mod database;
 mod log;
@@ -32,14 +32,14 @@ use options::{LOG, META, state_name};
 use receiver::Receiver;
 use state::State;
 
-/// A store on RocksDB. Dropping it, its readers and its views closes the database and frees the directory.
+/// A store on RocksDB. The directory stays locked until it, its readers and its views are dropped.
 pub struct RocksStore {
     state: State,
     log: Log,
     database: Arc<Database>,
     id: StoreId,
     group: Joined,
-    /// As it is on the disk.
+    /// A copy of the marker file.
     marker: Mutex<Marker>,
     /// Counts snapshot receivers, to name their directories.
     receivers: AtomicU64,
@@ -168,7 +168,7 @@ impl RocksStore {
         self.database.setup.db.get_ticker_count(rocksdb::statistics::Ticker::WalFileSynced)
     }
 
-    /// Lets every write fail from now on, as after a failed sync.
+    /// Makes every later write fail, as a failed sync does.
     pub(crate) fn fail_next_writes(&self) {
         let _ = self.database.poison_on_error::<()>(Err(crate::error::Error::Poisoned));
     }

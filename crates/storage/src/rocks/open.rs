@@ -1,8 +1,9 @@
-//! Formatting and opening a data directory.
+//! Formats and opens a data directory. The order of the steps makes both crash-safe.
 //!
-//! Order matters. Format: `FORMATTING`, database and high-water file, marker, `FORMATTING` removed. Open: lock, marker, the
-//! reserve given back, high-water file, holes in the write-ahead logs ([`super::wal`]), database, its
-//! identity, then what a crash left half done is removed.
+//! Format writes `FORMATTING`, the database, the high-water file and the marker, and then removes
+//! `FORMATTING`. Open locks the directory, checks the marker, releases the reserve, reads the
+//! high-water file and repairs the write-ahead logs ([`super::wal`]). Then it opens the database,
+//! checks its store id, removes a crash's leftovers and verifies the log.
 
 use std::fs::{self, File};
 use std::path::Path;
@@ -29,14 +30,14 @@ impl RocksStore {
     pub fn format(data_dir: &Path, marker: &Marker) -> Result<()> {
         fs::create_dir_all(data_dir).map_err(at("create", data_dir))?;
         let layout = Layout::of(data_dir);
-        // Before the lock, so that a directory that is not ours is left exactly as it was.
+        // Check before locking too, so that no lock file is created in a foreign directory.
         check_empty(&layout)?;
         let _lock = lock(&layout.lock)?;
         check_empty(&layout)?;
 
         write_atomically(&layout.formatting, b"pi-region init has not finished; repeat it\n")?;
         failpoint::reach("format.begun");
-        // An interrupted format never wrote a marker, so what it left was never a node's data.
+        // An interrupted format wrote no marker, so its files never held a node's data.
         remove_dir(&layout.db)?;
         remove_file(&layout.high_water)?;
         create_database(&layout, marker.store_uuid)?;
@@ -96,7 +97,7 @@ impl RocksStore {
 /// Locks the expected node's directory and reads its marker.
 fn claim(data_dir: &Path, expect: &Expect) -> Result<(Layout, File, Marker)> {
     let layout = Layout::of(data_dir);
-    // The marker first: not even a lock file may appear in a directory that is not ours.
+    // Check before locking too, so that no lock file is created in a foreign directory.
     Marker::check(data_dir, expect)?;
     let lock = lock(&layout.lock)?;
     Ok((layout, lock, Marker::check(data_dir, expect)?))

@@ -1,8 +1,7 @@
-//! What can be set on a RocksDB store, and how RocksDB is set up.
+//! RocksDB's configuration.
 //!
-//! Three settings are not for tuning, because data depends on them (`OVERVIEW.md`, "What RocksDB must be told"):
-//! the recovery mode, the tracking of write-ahead logs in the manifest, and that nothing resumes by itself after a
-//! failed write.
+//! Three settings protect data and must not be tuned: the recovery mode, the tracking of
+//! write-ahead logs in the manifest, and `max_bgerror_resume_count`. See `OVERVIEW.md`.
 
 use rocksdb::{
     BlockBasedIndexType, BlockBasedOptions, Cache, ColumnFamilyDescriptor, DBCompactionStyle,

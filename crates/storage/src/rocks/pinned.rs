@@ -1,4 +1,4 @@
-//! The state pinned at one moment, for reads of several steps and for snapshots.
+//! Immutable views of the state, backed by RocksDB snapshots, for reads and for Raft snapshots.
 
 #![expect(clippy::disallowed_methods, reason = "self_cell forgets a guard on success, which holds no secret")]
 

@@ -1,10 +1,9 @@
-//! Reads the state of a data directory and changes no byte of it: what an auditor needs of a disk
-//! that is evidence, and what can be asked beside the node that runs.
+//! Reads a data directory's state without changing any file: next to a running node, or on a disk
+//! that is evidence in an audit.
 //!
-//! No lock is taken, no leftover removed, no log of RocksDB's written; what the write-ahead log
-//! holds is replayed in memory alone. If a power cut left a hole in it, a copy is cut off there and
-//! replayed ([`super::wal`]). What an open for writing refuses because the node must not go on with
-//! it (a database that came back older) is no reason not to look.
+//! It takes no lock, removes no leftovers, and replays the write-ahead log only in memory. If that
+//! log has a hole, a truncated copy is replayed ([`super::wal`]). Unlike a normal open, it accepts
+//! a database that has lost acknowledged data.
 
 use std::fs;
 use std::path::{Path, PathBuf};

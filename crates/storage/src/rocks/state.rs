@@ -1,9 +1,9 @@
-//! The replicated state on RocksDB: commits, and snapshots as pinned views.
+//! The replicated state on RocksDB: commits, and taking and installing snapshots.
 //!
-//! A snapshot is a pinned moment of the database, not a directory: taking one costs microseconds, and vote and log
-//! cannot travel because a view sees the state's column family only. A pin ends with the process, but the state it
-//! showed does not: at open the state itself, which covers all that was purged, becomes the current snapshot.
-//! (`docs/adr/0003-snapshots-are-pinned-views.md`.)
+//! A snapshot is a pinned view, so taking one costs microseconds. A view exposes only the state's
+//! column family, so vote and log never leave the node. Pins do not survive a restart; the state
+//! itself, which covers all purged entries, then becomes the current snapshot. See
+//! `docs/adr/0003-snapshots-are-pinned-views.md`.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -157,8 +157,8 @@ fn ingest(database: &Database, dir: &Path, number: u64) -> Result<()> {
     files.sort();
     let mut options = IngestExternalFileOptions::default();
     options.set_move_files(true);
-    // No older view reads the new family. Otherwise RocksDB would give the files a sequence number
-    // that is in no log, which looks like a lost batch (`wal`).
+    // Safe, because no older view reads the new family. With the default, RocksDB would give the
+    // files a sequence number that is in no write-ahead log, which `wal` would take for a hole.
     options.set_snapshot_consistency(false);
     let ingested = database.db.ingest_external_file_cf_opts(&database.family(&name)?, &options, files);
     ingested.map_err(database.rocks("ingest a received snapshot"))

@@ -1,4 +1,4 @@
-//! Damage on disk: an open or a read refuses it, and never answers something else than what was written.
+//! Corrupts files on disk. An open or a read must then fail, and never return wrong data.
 
 use std::fs;
 use std::path::Path;
@@ -31,7 +31,7 @@ fn fill(store: &RocksStore) {
     store.save_vote(&Vote::new_committed(3, 2)).unwrap();
 }
 
-/// Whether a store that opened has exactly what [`fill`] wrote, or says that it cannot read it.
+/// Whether every read either fails or returns exactly the data that [`fill`] wrote.
 fn is_right_or_refuses(store: &RocksStore) -> bool {
     let end = LogBounds { purged: None, last: Some(log_id(1, 19)) };
     let log = store.read_log(0, 20, usize::MAX).map_or(true, |records| {
@@ -49,13 +49,13 @@ fn is_right_or_refuses(store: &RocksStore) -> bool {
         && store.read_vote().unwrap() == Some(Vote::new_committed(3, 2))
 }
 
-/// What became of stores with a wrong bit in their write-ahead log.
+/// The outcomes of opening stores with one flipped bit in the write-ahead log.
 #[derive(Debug, Default)]
 struct Flips {
     all: usize,
-    /// RocksDB did not open it.
+    /// The database did not open.
     unreadable: usize,
-    /// It came back below what the node had acknowledged, and the mark beside it tells.
+    /// The database opened without acknowledged data, which the high-water file detected.
     below_high_water: usize,
     wrong: Vec<usize>,
 }
@@ -91,7 +91,7 @@ fn a_flipped_bit_in_the_write_ahead_log_is_never_a_wrong_answer() {
     assert!(flips.unreadable > flips.all / 2, "{flips:?}");
 }
 
-/// RocksDB's default: it opens nearly always, without what was behind the bit. Then only the mark beside the database knows.
+/// In its default mode, RocksDB nearly always opens and drops everything after the flipped bit.
 #[test]
 fn with_another_recovery_mode_only_the_high_water_mark_would_find_it() {
     let flips = flip_through_the_write_ahead_log(Some(DBRecoveryMode::PointInTime));
@@ -99,8 +99,8 @@ fn with_another_recovery_mode_only_the_high_water_mark_would_find_it() {
     assert!(flips.below_high_water > flips.all / 2, "{flips:?}");
 }
 
-/// With one other bit in its kind, RocksDB takes a record for one of a log that reuses a file. It
-/// then ignores the log, or its open never returns.
+/// One flipped bit can make a record's kind that of a recycled file. RocksDB then ignores the log,
+/// or hangs in open.
 #[test]
 fn a_flipped_bit_in_the_kind_or_length_of_a_record_is_refused() {
     let dir = Dir::formatted();
@@ -135,7 +135,7 @@ fn a_flipped_bit_in_a_data_file_is_never_a_wrong_answer() {
     let store = dir.open();
     fill(&store);
     drop(store);
-    // A second open flushes what the first left in the write-ahead log.
+    // Reopening flushes the write-ahead log to table files.
     drop(dir.open());
     let files = dir.files("sst");
     assert!(files.len() >= 3, "log, meta and state have a file each: {files:?}");
@@ -161,7 +161,7 @@ fn a_flipped_bit_in_a_data_file_is_never_a_wrong_answer() {
     assert!(refused > 30, "{refused} refusals");
 }
 
-/// Opens the database behind the store's back.
+/// Changes the database directly, bypassing the store.
 fn meddle(dir: &Dir, work: impl FnOnce(&DBWithThreadMode<MultiThreaded>)) {
     let path = dir.path().join("db");
     let names = DBWithThreadMode::<MultiThreaded>::list_cf(&rocksdb::Options::default(), &path).unwrap();

@@ -1,8 +1,8 @@
-//! The process is killed at each durable step and the store opened again: nothing acknowledged is lost, there is no
-//! hole, the state is a whole commit, and leftovers are gone.
+//! Kills a process at each write step and reopens its store. No acknowledged write may be lost, the
+//! log must have no gap, the state must match one commit, and leftovers must be removed.
 //!
-//! The test runs its own binary as a child, which does a fixed run of calls and says on stdout which came back; the
-//! environment names the step at which it dies.
+//! The test binary runs itself as the child, which makes a fixed series of calls and prints each
+//! one that returned. An environment variable names the step at which it aborts.
 
 use std::fmt::Write as _;
 use std::io::Write as _;
@@ -21,14 +21,14 @@ use crate::rocks::RocksStore;
 
 const CHILD_DIR: &str = "PI_STORAGE_CRASH_DIR";
 
-/// Says that a call came back: what it did must survive.
+/// Reports to the parent that a call returned, so its effect must survive.
 fn acknowledge(what: &str) {
     let mut stdout = std::io::stdout();
     writeln!(stdout, "ack {what}").unwrap();
     stdout.flush().unwrap();
 }
 
-/// What the child does. Not a test of its own: it runs only when a parent names a directory.
+/// The child process. It does nothing unless a parent test passes a directory.
 #[test]
 #[ignore = "run by the other tests of this file in a process of its own"]
 fn child() {
@@ -76,7 +76,7 @@ impl Outcome {
     }
 }
 
-/// Runs the child on `dir` and lets it die at `step`.
+/// Runs the child on `dir` until it aborts at `step`.
 fn run_child(dir: &Path, step: &str) -> Outcome {
     let output = Command::new(std::env::current_exe().unwrap())
         .args(["--exact", "tests::crash::child", "--ignored", "--nocapture", "--test-threads=1"])
@@ -95,7 +95,7 @@ fn applied_index(store: &RocksStore) -> u64 {
     store.applied().unwrap().0.map_or(0, |applied| applied.index)
 }
 
-/// Opens what the child left and holds it against what was acknowledged.
+/// Opens the child's store and checks it against the acknowledged calls.
 fn check(dir: &Path, outcome: &Outcome) -> String {
     let store = try_open(dir).unwrap();
     let mut found = String::new();
@@ -143,7 +143,7 @@ fn check(dir: &Path, outcome: &Outcome) -> String {
     assert!(!dir.join("incoming").exists(), "received snapshots are removed");
     write!(found, "vote {vote}, log {first}..{end}, applied {applied}").unwrap();
 
-    // It goes on: the same node, the same directory.
+    // The recovered store accepts writes.
     store.append(&[crate::conformance::record(9, end)]).unwrap();
     store.save_vote(&Vote::new(10, 1)).unwrap();
     store.commit(&Default::default(), log_id(9, applied + 1), &Default::default()).unwrap();
@@ -208,7 +208,7 @@ fn without_a_crash_the_run_ends() {
     check(dir.path(), &outcome);
 }
 
-/// Formats; not a test of its own.
+/// A child process that formats the directory that a parent test passes.
 #[test]
 #[ignore = "run by the other tests of this file in a process of its own"]
 fn formatting_child() {

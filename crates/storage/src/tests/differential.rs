@@ -1,4 +1,4 @@
-//! Random calls on both stores: the same answers, the same refusals, the same content, restarts included.
+//! Makes random calls, including restarts, on both stores and compares results and content.
 
 use std::collections::BTreeSet;
 
@@ -63,7 +63,7 @@ fn transfer<S: Store>(store: &S, term: u64, index: u64) -> std::io::Result<Recei
     send(&*scratch.freeze()?, store)
 }
 
-/// Carries out a call; what it answered, for comparison. Errors compare as refusals only: their texts may differ.
+/// Makes a call and formats its result. Error texts are dropped, because they may differ.
 fn answer<S: Store>(store: &S, call: &Call, views: &mut Vec<Box<dyn StateView>>) -> Result<String, ()> {
     let last = store.log_bounds().unwrap().last.map_or(0, |last| last.index + 1);
     let applied = store.applied().unwrap().0.map_or(0, |applied| applied.index);
@@ -105,7 +105,7 @@ fn answer<S: Store>(store: &S, call: &Call, views: &mut Vec<Box<dyn StateView>>)
     done.map_err(|_| ())
 }
 
-/// Everything that can be seen of a store.
+/// A store's observable content.
 fn content<S: Store>(store: &S) -> String {
     let bounds = store.log_bounds().unwrap();
     let first = bounds.purged.map_or(0, |purged| purged.index + 1);
@@ -146,7 +146,7 @@ fn compare(calls: &[Call]) {
     }
 }
 
-/// How many runs: few, because each opens a database; more by `PROPTEST_CASES`.
+/// Few cases by default, because each opens a database. `PROPTEST_CASES` overrides the number.
 fn cases() -> u32 {
     std::env::var("PROPTEST_CASES").ok().and_then(|cases| cases.parse().ok()).unwrap_or(60)
 }

@@ -1,4 +1,4 @@
-//! A disk that is full, a real one: what a store needs to open there, and where it has it from.
+//! Opens a store on a file system that is really full, with and without reserved space.
 
 use std::fs::File;
 use std::path::Path;
@@ -14,11 +14,11 @@ use crate::rocks::{Options, RocksStore};
 
 const MIB: u64 = 1 << 20;
 
-/// A file system of its own in memory, gone with this value.
+/// A tmpfs that is unmounted on drop.
 struct Disk(tempfile::TempDir);
 
 impl Disk {
-    /// `None` where this process may not mount.
+    /// `None` if this process may not mount.
     fn of(mib: u64) -> Option<Self> {
         let dir = tempfile::tempdir().unwrap();
         let size = format!("size={mib}m");
@@ -31,7 +31,7 @@ impl Disk {
         self.0.path()
     }
 
-    /// Takes all the room that is left.
+    /// Uses up all free space.
     fn fill(&self) {
         let filler = File::create(self.path().join("filler")).unwrap();
         fallocate(&filler, FallocateFlags::empty(), 0, free_bytes(self.path()).unwrap()).unwrap();
@@ -74,7 +74,7 @@ fn a_store_opens_on_a_full_disk_by_its_reserve_with_all_that_was_acknowledged() 
     assert_eq!(store.read_log(0, 1_100, usize::MAX).unwrap().len(), 1_100);
     drop(store);
 
-    // Without one it says what is missing, and opens as soon as it is there.
+    // Without a reserve, the open reports the full disk, and succeeds once there is space.
     std::fs::remove_file(disk.path().join("filler")).unwrap();
     disk.fill();
     let refused = open().err().expect("there is no room to open").to_string();

@@ -1,8 +1,7 @@
-//! Power cuts after which the disk kept later parts of the write-ahead log and lost earlier ones.
+//! Simulates power cuts that keep later pages of the write-ahead log and lose earlier ones.
 //!
-//! Simulated: of what was written after the last sync, any pages are replaced by zeros. The store
-//! must open, with everything that was synced, and its state must be one that it had after a whole
-//! commit.
+//! Unsynced pages are replaced by zeros. The store must open with all synced data, and its state
+//! must match one complete commit.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -23,8 +22,7 @@ use crate::rocks::{Options, RocksStore};
 const SECTOR: usize = 512;
 const PAGE: usize = 4_096;
 const BLOCK: usize = 32 << 10;
-/// A commit of one key takes so many bytes of the log beside the value, which must be 128 to 16,383
-/// bytes long.
+/// Value sizes whose length is a two-byte varint, so that a commit's overhead is constant.
 const VALUE_LIMITS: Range<usize> = 128..16_384;
 
 fn wal(dir: &Dir) -> PathBuf {
@@ -51,18 +49,18 @@ fn files(dir: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
         if path.is_dir() {
             found.extend(files(&path));
         } else if !path.file_name().unwrap().to_string_lossy().starts_with("LOG") {
-            // RocksDB's own messages are the one thing that a refused open may add to.
+            // A refused open may only add to RocksDB's info logs, which are skipped here.
             found.insert(path.clone(), fs::read(path).unwrap());
         }
     }
     found
 }
 
-/// A store in the making, and what must be found of it after a power cut.
+/// An open store, and the expectations for it after a power cut.
 struct Written {
     dir: Dir,
     store: RocksStore,
-    /// How long the write-ahead log was when the last acknowledged write had been synced.
+    /// The length of the write-ahead log at the last sync.
     synced: usize,
     /// Where each commit begins in the write-ahead log.
     begins: BTreeMap<u64, usize>,
@@ -72,7 +70,7 @@ struct Written {
 /// The state after each commit, by its position.
 type States = BTreeMap<u64, Vec<(String, String)>>;
 
-/// Makes commit number `index`.
+/// Makes the next commit and returns its index.
 fn write(store: &impl Store, states: &mut States, value_bytes: usize) -> u64 {
     let index = states.len() as u64;
     let key = format!("key-{:03}", index % 7);
@@ -81,8 +79,8 @@ fn write(store: &impl Store, states: &mut States, value_bytes: usize) -> u64 {
     index
 }
 
-/// Opens what a power cut has left: the log up to entry 9, the vote, and the state after one of the
-/// commits, which is returned.
+/// Opens a directory after a power cut. Checks the vote, the log up to entry 9, and that the state
+/// matches a commit. Returns that commit's index.
 fn check(left: &Dir, states: &States, what: &str) -> u64 {
     let store = try_open(left.path()).unwrap_or_else(|error| panic!("{what}: {error}"));
     assert_eq!(store.read_vote().unwrap(), Some(Vote::new(2, 1)), "{what}");
@@ -111,9 +109,9 @@ impl Written {
         self.begins.insert(index, begins);
     }
 
-    /// Commits until the write-ahead log ends where a block does.
+    /// Commits until the write-ahead log ends at a block boundary.
     fn fill_block(&mut self) {
-        // The first one also sets the membership.
+        // The first commit is larger, because it also stores the membership.
         self.commit(1_000);
         let before = wal_len(&self.dir);
         self.commit(1_000);
@@ -129,7 +127,7 @@ impl Written {
         }
     }
 
-    /// Loses parts of what was written after the last sync.
+    /// Zeroes ranges in a copy of the write-ahead log, checks it and returns the applied index.
     fn lose(&self, lost: &[Range<usize>]) -> u64 {
         let left = self.dir.copy();
         lost.iter().for_each(|part| lose(&left, part.clone()));
@@ -140,7 +138,7 @@ impl Written {
         self.lose(&[lost])
     }
 
-    /// What was written after the last sync, by the page.
+    /// The unsynced part of the write-ahead log, split into pages.
     fn pages(&self) -> Vec<Range<usize>> {
         let end = wal_len(&self.dir);
         let first = self.synced..self.synced.next_multiple_of(PAGE).min(end);
@@ -149,7 +147,7 @@ impl Written {
     }
 }
 
-/// RocksDB alone would skip the lost commit and go on with the next block, without an error.
+/// Without the repair, RocksDB would silently skip the lost commit and replay the next block.
 #[test]
 fn a_commit_that_was_lost_up_to_the_end_of_its_block_ends_the_log() {
     let mut written = Written::new();
@@ -166,7 +164,7 @@ fn a_record_that_lost_its_first_page_does_not_keep_a_node_from_starting() {
     let mut written = Written::new();
     written.fill_block();
     let end = wal_len(&written.dir);
-    // The next one crosses from a block to another.
+    // The third of these commits crosses a block boundary.
     written.commit(16_000);
     written.commit(15_000);
     let crossing = wal_len(&written.dir);
@@ -198,7 +196,7 @@ fn lost_sectors_around_the_end_of_a_block_are_holes() {
     let mut written = Written::new();
     written.fill_block();
     let block_end = wal_len(&written.dir);
-    // The first record behind the block is small, or crosses into the one after that.
+    // After the boundary come a small record and one that crosses into the following block.
     written.commit(300);
     written.commit(40_000);
     written.commit(300);
@@ -225,8 +223,7 @@ fn a_log_that_lost_pages_and_its_end_opens() {
     }
 }
 
-/// The entries that were being appended when the power failed were never acknowledged. They may
-/// come back or not.
+/// Entries that were being appended were never acknowledged, so they may or may not survive.
 #[test]
 fn a_hole_before_an_append_under_way_is_cut_off() {
     let mut written = Written::new();
@@ -240,7 +237,7 @@ fn a_hole_before_an_append_under_way_is_cut_off() {
     assert_eq!(written.lose_one(before..wal_len(&written.dir)), 1);
 }
 
-/// Refuses to open, names the way out, and changes nothing.
+/// Asserts that the open fails, names the remedy and changes no file.
 fn refused(left: &Dir, what: &str) -> Error {
     let before = files(left.path());
     let error = try_open(left.path()).err().unwrap_or_else(|| panic!("{what}: it opened"));
@@ -257,8 +254,7 @@ fn a_hole_in_what_was_synced_is_refused_and_nothing_changes() {
         written.store.append(&[record_of(2, index, 1_000)]).unwrap();
         ends.push(wal_len(&written.dir));
     }
-    // The last append can have been under way. That of the one before it had ended, or the last had
-    // not begun.
+    // Only the last append may have been unsynced. Its mark proves that the others were synced.
     for pair in ends[..ends.len() - 1].windows(2) {
         let left = written.dir.copy();
         lose(&left, pair[0]..pair[1]);
@@ -269,7 +265,7 @@ fn a_hole_in_what_was_synced_is_refused_and_nothing_changes() {
     assert_eq!(try_open(left.path()).unwrap().log_bounds().unwrap().last, Some(log_id(2, 28)));
 }
 
-/// Commits are not synced themselves, but each says what had been synced before it.
+/// Commits are not synced, but each records how far the log was synced before it.
 #[test]
 fn a_commit_behind_a_lost_append_tells_that_it_was_synced() {
     let mut written = Written::new();
@@ -282,7 +278,7 @@ fn a_commit_behind_a_lost_append_tells_that_it_was_synced() {
     refused(&left, "a synced append");
 }
 
-/// RocksDB goes on in another file whenever a memtable is full.
+/// RocksDB starts a new log file whenever a memtable is full.
 #[test]
 fn a_hole_in_an_older_log_that_was_synced_is_refused() {
     let dir = Dir::formatted();
@@ -320,13 +316,12 @@ fn a_hole_in_an_older_log_that_was_synced_is_refused() {
     refused(&left, "an older log was cut");
 }
 
-/// RocksDB goes on in another log at any time. The rest of the older one may be lost without a
-/// trace in it.
+/// RocksDB may start a new log file at any time. The old one can then lose its end and look intact.
 #[test]
 fn an_older_log_that_lost_its_end_ends_the_log() {
     let mut written = Written::new();
     [300, 5_000, 300, 300].iter().for_each(|size| written.commit(*size));
-    // Within the first block a record looks the same wherever it lies.
+    // Within the first block, records can be moved to another file without being re-encoded.
     let bytes = fs::read(wal(&written.dir)).unwrap();
     assert!(bytes.len() < BLOCK);
     for (next, begins) in written.begins.clone() {
@@ -364,7 +359,7 @@ fn a_directory_that_must_not_change_is_read_up_to_the_hole() {
     assert!(files(left.path()) == before, "something was written");
 }
 
-/// What an older build wrote does not say what was synced before it.
+/// Batches of this older build have no synced mark.
 #[test]
 fn data_of_a_released_build_opens_whichever_unsynced_pages_are_lost() {
     const SYNCED: usize = 465;
@@ -384,7 +379,7 @@ fn data_of_a_released_build_opens_whichever_unsynced_pages_are_lost() {
     }
 }
 
-/// A log whose content is in files is deleted a little later. It was never synced as a whole.
+/// A flushed log is deleted only a little later, and may never have been fully synced.
 #[test]
 fn a_hole_in_a_log_that_is_no_longer_replayed_changes_nothing() {
     let mut written = Written::new();

@@ -1,4 +1,4 @@
-//! Tests that need more than one file: the suite on both stores, both side by side, restarts, crashes, corruption.
+//! Tests of whole stores: conformance, differential runs, restarts, crashes and corruption.
 
 #[cfg(feature = "rocksdb")]
 mod corruption;
@@ -37,7 +37,7 @@ fn the_rocksdb_store_keeps_the_contract() {
     });
 }
 
-/// A formatted directory and how to open it.
+/// Temporary data directories.
 #[cfg(feature = "rocksdb")]
 mod fixture {
     use std::path::{Path, PathBuf};
@@ -70,8 +70,8 @@ mod fixture {
             Dir { dir }
         }
 
-        /// Waits a little for the lock: a child that another test is starting holds copies of all our files, locked ones
-        /// too, until it becomes another program.
+        /// Retries while the directory is locked: a child that another test has forked holds copies
+        /// of our file descriptors until it calls exec.
         pub(super) fn open(&self) -> RocksStore {
             let until = std::time::Instant::now() + std::time::Duration::from_secs(5);
             loop {
@@ -88,13 +88,13 @@ mod fixture {
             self.dir.path()
         }
 
-        /// A copy of the directory as a crash of the process now would leave it.
+        /// Copies the directory in the state that a process crash would leave.
         pub(super) fn copy(&self) -> Dir {
             Dir::copy_of(self.path())
         }
 
         pub(super) fn copy_of(path: &Path) -> Dir {
-            // A running RocksDB replaces files in the background. No crash leaves half of that.
+            // Retry if RocksDB replaced files during the copy: no crash leaves such a mixture.
             loop {
                 let (dir, before) = (tempfile::tempdir().unwrap(), sizes(&path.join("db")));
                 copy_tree(path, dir.path());
@@ -104,7 +104,7 @@ mod fixture {
             }
         }
 
-        /// The write-ahead logs and data files of the database, in order of their numbers.
+        /// The database's files with this extension, sorted by number.
         pub(super) fn files(&self, extension: &str) -> Vec<PathBuf> {
             let entries = std::fs::read_dir(self.path().join("db")).unwrap();
             let mut files: Vec<PathBuf> = entries
@@ -129,7 +129,7 @@ mod fixture {
             if entry.file_type().unwrap().is_dir() {
                 copy_tree(&entry.path(), &target);
             } else if let Err(error) = std::fs::copy(entry.path(), target) {
-                // A running RocksDB removes what it needs no more.
+                // A running RocksDB may delete obsolete files.
                 assert_eq!(error.kind(), std::io::ErrorKind::NotFound, "{error}");
             }
         }

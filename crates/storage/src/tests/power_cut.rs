@@ -1,5 +1,5 @@
-//! A power cut loses what was written and not synced. Simulated: the write-ahead log is cut at every length between
-//! its last synced end and its full length, and everything durable must be there, and what is there must be a prefix.
+//! Simulates power cuts by truncating the write-ahead log at every length after its last sync. All
+//! durable writes must survive, and the surviving writes must be a prefix of all writes.
 
 use std::fs;
 
@@ -55,7 +55,7 @@ fn a_cut_anywhere_behind_the_last_sync_leaves_a_prefix() {
     assert!(seen.iter().all(|count| *count > 0), "every outcome was met: {seen:?}");
 }
 
-/// The system may give a file its new size and never write its last pages.
+/// The file system may persist a file's new size but not its last pages.
 #[test]
 fn pages_that_were_never_written_are_a_torn_end_and_no_damage() {
     let dir = Dir::formatted();
@@ -78,9 +78,9 @@ fn pages_that_were_never_written_are_a_torn_end_and_no_damage() {
     assert_eq!(live(&store), text(&[]));
 }
 
-/// After a snapshot that reaches beyond the log, the purge moves the log's end. An orderly close records that end in
-/// the high-water file, so the purge itself must be durable by then: otherwise a power cut behind the close leaves a
-/// node that says it lost what it acknowledged, and never starts again.
+/// A purge after a snapshot can move the log's end, which a clean close records in the high-water
+/// file. If the purge were not durable, a later power cut would leave the file ahead of the
+/// database, and the node would never start again.
 #[test]
 fn a_close_after_a_purge_beyond_the_log_records_no_more_than_is_durable() {
     let sender = MemoryStore::new();

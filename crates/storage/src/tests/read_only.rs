@@ -1,4 +1,4 @@
-//! Reading a data directory that must stay as it is.
+//! Tests `RocksStore::read_only`, which must not change the directory.
 
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
@@ -46,7 +46,7 @@ fn the_state_is_read_and_no_byte_of_its_directory_changes() {
     let store = dir.open();
     append(&store, 1, 0..=9);
     commit(&store, 5, &puts(&["a", "b"], "1"));
-    // As a power cut leaves it, most of it in the write-ahead log; and after an orderly stop.
+    // One directory as after a crash, with its data in the write-ahead log, and one closed cleanly.
     let cut = dir.copy();
     drop(store);
     for evidence in [&cut, &dir] {
@@ -57,7 +57,7 @@ fn the_state_is_read_and_no_byte_of_its_directory_changes() {
         drop(state);
         assert!(files(evidence.path()) == before, "something was written");
     }
-    // And it is still a store.
+    // A normal open still works afterwards.
     assert_eq!(cut.open().log_bounds().unwrap().last.unwrap().index, 9);
 }
 
@@ -68,8 +68,8 @@ fn a_store_is_read_beside_the_node_that_writes_it() {
     commit(&store, 1, &puts(&["a"], "1"));
     let (done, looks) = (AtomicBool::new(false), AtomicU64::new(0));
     std::thread::scope(|scope| {
-        // Installing replaces the whole state, and its files: far more often than any node does it, and once for each look, so that
-        // the next one is not disturbed for ever.
+        // An install replaces the state's files. Only one runs per read, so that the reader's
+        // retries can succeed.
         scope.spawn(|| {
             let mut installed_at = u64::MAX;
             for index in 2.. {
@@ -97,7 +97,7 @@ fn a_store_is_read_beside_the_node_that_writes_it() {
     });
 }
 
-/// Ends the writer, also when the reader fails.
+/// Stops the writer on drop, even if the reader panics.
 struct Done<'a>(&'a AtomicBool);
 
 impl Drop for Done<'_> {

@@ -1,4 +1,4 @@
-//! What is there after an orderly close, and what an open refuses.
+//! Tests that data survives a clean close, and that an open refuses the wrong directories.
 
 use std::fs;
 
@@ -194,7 +194,7 @@ fn a_database_that_comes_back_older_is_refused() {
     assert!(matches!(try_open(dir.path()), Err(Error::BelowHighWater { .. })));
 }
 
-/// Replaces a directory's database, and only it, by an older one.
+/// Replaces only the `db` subdirectory by an older copy.
 fn put_back(old: &Dir, dir: &Dir) {
     let copy = old.copy();
     fs::remove_dir_all(dir.path().join("db")).unwrap();

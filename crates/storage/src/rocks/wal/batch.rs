@@ -1,16 +1,15 @@
-//! What is read of a batch in the write-ahead log: its sequence numbers, and what had been synced
-//! before it.
+//! Reads a write batch's sequence numbers and its *synced mark* from the write-ahead log.
 //!
-//! RocksDB numbers all changes. Each batch of this store also says up to which number the log was
-//! synced when the batch was written. RocksDB calls this *log data*: it is written to the log,
-//! takes no number, and is ignored when the log is replayed, by older builds too. It costs 4 to 7
-//! bytes a batch. After a power cut it proves that a hole lies in what was synced ([`super`]).
+//! Every batch of this store records the highest sequence number that was synced when it was
+//! written. After a power cut, this mark shows whether a hole is in synced data ([`super`]). The
+//! mark takes 4 to 7 bytes. It is RocksDB *log data*, which has no sequence number and is ignored
+//! by replay, also in older builds.
 
 use rocksdb::WriteBatch;
 
 use super::decode::Decoder;
 
-/// The operations that this store writes, as RocksDB tags them.
+/// RocksDB's tags for the operations that this store writes.
 mod tag {
     pub(super) const LOG_DATA: u8 = 0x03;
     pub(super) const DELETE: u8 = 0x04;
@@ -18,15 +17,15 @@ mod tag {
     pub(super) const DELETE_RANGE: u8 = 0x0e;
 }
 
-/// Has a batch say up to which sequence number the log is synced.
+/// Adds the synced mark to a batch.
 pub(crate) fn put_synced(batch: &mut WriteBatch, synced: u64) {
-    // Without the zeros at its end, so that a batch never ends in zeros: those were never written.
+    // Omit trailing zeros, because a batch that ends in zeros could look like an unwritten sector.
     let bytes = synced.to_le_bytes();
     let len = bytes.iter().rposition(|byte| *byte != 0).map_or(0, |last| last + 1);
     batch.put_log_data(&bytes[..len]);
 }
 
-/// A batch in the write-ahead log. RocksDB may have made one of several.
+/// A batch in the write-ahead log. RocksDB may have merged several of ours into it.
 pub(super) struct Batch<'a> {
     /// The sequence number of its first change.
     pub(super) first: u64,
@@ -35,7 +34,7 @@ pub(super) struct Batch<'a> {
 }
 
 impl<'a> Batch<'a> {
-    /// `None` if it is too short to be one.
+    /// `None` if the record is shorter than a batch's header.
     pub(super) fn read(record: &'a [u8]) -> Option<Self> {
         let (first, rest) = record.split_first_chunk()?;
         let (changes, operations) = rest.split_first_chunk()?;
@@ -48,8 +47,7 @@ impl<'a> Batch<'a> {
         self.first.saturating_add(self.changes)
     }
 
-    /// Up to which sequence number the log was synced when this was written; `None` in a batch of
-    /// an older build.
+    /// The batch's highest synced mark; `None` if an older build wrote it.
     pub(super) fn synced(&self) -> Option<u64> {
         let (mut operations, mut synced) = (Decoder(self.operations), None);
         while let Some(tag) = operations.byte() {

@@ -1,6 +1,6 @@
 //! RocksDB's encodings of numbers and byte strings.
 
-/// Bytes that are read from the front. Every method is `None` where they end too early.
+/// A cursor over bytes. Every read returns `None` if the input ends too early.
 pub(super) struct Decoder<'a>(pub(super) &'a [u8]);
 
 impl<'a> Decoder<'a> {
@@ -12,7 +12,7 @@ impl<'a> Decoder<'a> {
         self.0.split_off_first().copied()
     }
 
-    /// A number in groups of seven bits, the lowest first.
+    /// Reads a varint.
     pub(super) fn number(&mut self) -> Option<u64> {
         let mut number = 0;
         for shift in (0..u64::BITS).step_by(7) {
@@ -25,7 +25,7 @@ impl<'a> Decoder<'a> {
         None
     }
 
-    /// Bytes behind their length.
+    /// Reads a length-prefixed byte string.
     pub(super) fn bytes(&mut self) -> Option<&'a [u8]> {
         let length = usize::try_from(self.number()?).ok()?;
         self.0.split_off(..length)

@@ -1,5 +1,5 @@
-//! What RocksDB's manifest says of the write-ahead logs. It is read for that only when one of them
-//! has a hole.
+//! Reads RocksDB's manifest. Every open checks its records for corruption. If a write-ahead log has
+//! a hole, the manifest also shows which logs are replayed and how far each was synced.
 
 use std::collections::BTreeMap;
 use std::ffi::OsStr;
@@ -12,7 +12,7 @@ use super::records::{Found, Records};
 use crate::error::{Error, Result};
 use crate::files::at;
 
-/// What the records of a manifest consist of, as RocksDB tags it.
+/// RocksDB's tags for the fields of a manifest record.
 mod tag {
     pub(super) const COMPARATOR: u64 = 1;
     pub(super) const LOG_NUMBER: u64 = 2;
@@ -28,15 +28,15 @@ mod tag {
     pub(super) const FAMILY_DROPPED: u64 = 202;
     pub(super) const LAST_FAMILY: u64 = 203;
     pub(super) const GROUP: u64 = 300;
-    /// From here on tags are followed by the length of what they tag.
+    /// Fields with a higher tag are length-prefixed, so unknown ones can be skipped.
     pub(super) const OPTIONAL: u64 = 1 << 13;
     pub(super) const LOG_SYNCED: u64 = OPTIONAL + 7;
 }
 
-/// What a manifest says of the write-ahead logs.
+/// The manifest's information about write-ahead logs.
 #[derive(Debug, Default)]
 pub(super) struct Manifest {
-    /// For each column family the first log with changes that are in none of its files.
+    /// For each column family, the first log with unflushed changes.
     logs: BTreeMap<u64, u64>,
     first_log: u64,
     /// The sequence number of the last change when the manifest was written.
@@ -68,7 +68,7 @@ impl Manifest {
     pub(super) fn read(db: &Path) -> Result<Self> {
         let path = manifest_path(db)?;
         let mut records = Records::open(&path)?;
-        // The default family is there without being added.
+        // The default column family exists without a record that adds it.
         let mut manifest = Manifest { logs: [(0, 0)].into(), ..Manifest::default() };
         while let Found::Record(record) = records.next()? {
             let why = "it has a record that this build does not know";
@@ -77,13 +77,12 @@ impl Manifest {
         Ok(manifest)
     }
 
-    /// The first log that is replayed at an open. What older ones hold is in files.
+    /// The first log that an open replays. Older logs are fully flushed.
     pub(super) fn first_log(&self) -> u64 {
         self.first_log.max(self.logs.values().copied().min().unwrap_or(0))
     }
 
-    /// Up to where a log is known to have been synced. Only noted when RocksDB had gone on in
-    /// another one.
+    /// The length of a log that is known to be synced. RocksDB records it only for closed logs.
     pub(super) fn synced(&self, log: u64) -> u64 {
         self.synced.get(&log).copied().unwrap_or(0)
     }
@@ -128,7 +127,7 @@ impl Manifest {
     }
 }
 
-/// Reads past a file that was added.
+/// Skips the fields that describe a new table file.
 fn new_file(record: &mut Decoder<'_>) -> Option<()> {
     const END: u64 = 1;
     let (_level, _number, _size) = (record.number()?, record.number()?, record.number()?);

@@ -1,21 +1,17 @@
-//! The holes that a power cut leaves in RocksDB's write-ahead logs: found before each open, and cut
-//! off.
+//! Finds holes that a power cut left in RocksDB's write-ahead logs, and truncates the logs there.
 //!
-//! A disk writes what was not synced in any order. After a power cut it may have kept later parts
-//! of a log and lost earlier ones, which are zeros then. RocksDB skips zeros to the end of their
-//! block without an error, and replays what follows: the state would lack a commit and have later
-//! ones. No recovery mode changes that. So [`repair`] cuts at the first hole, and what the state
-//! then lacks comes back from the region's log.
+//! A disk writes unsynced pages in any order, so a power cut can keep later pages and leave earlier
+//! ones as zeros. In every recovery mode, RocksDB silently skips such zeros and replays the next
+//! block. The state would then lack one commit but have later ones. So [`repair`] truncates at the
+//! first hole before each open, and Raft applies the lost entries again.
 //!
-//! **A hole** is a place that the system never wrote ([`records`]), and a log that another one
-//! follows without its last batches: sequence numbers are missing then. A wrong checksum elsewhere
-//! is damage. It is left to RocksDB, which refuses it.
+//! **A hole** is an unwritten sector ([`records`]), or a gap in the sequence numbers between two
+//! logs. Any other wrong checksum is corruption, and the open is refused.
 //!
-//! **A hole in what was synced** means that the disk lost what this node acknowledged. The node
-//! must not go on, and nothing is changed. Two things prove it: the manifest, which notes how much
-//! of a log was synced when RocksDB went on in another; and any batch behind the hole, because each
-//! says up to where the log was synced before it ([`batch`]). If the disk lost the last synced
-//! write and nothing was written after it, only the high-water mark can tell.
+//! **A hole in synced data** means that the disk lost acknowledged writes. The open then fails
+//! without changing anything. Two sources show that data was synced: the manifest has the synced
+//! length of each closed log, and every batch after the hole has a synced mark ([`batch`]). If no
+//! later write survived, only the high-water file can detect the loss.
 
 mod batch;
 mod decode;
@@ -52,20 +48,20 @@ struct Hole {
     /// Where the last whole record before the hole ends in that log.
     offset: u64,
     behind: Vec<Wal>,
-    /// Whether the hole lies in what was synced.
+    /// Whether the lost data had been synced.
     was_synced: bool,
 }
 
-/// Cuts the logs of a database off at their first hole, which a power cut has left.
-/// Fails without a change if the hole lies in data that was synced.
+/// Truncates a database's write-ahead logs at their first hole.
+///
+/// Fails without a change if the hole is in synced data.
 pub(crate) fn repair(db: &Path) -> Result<()> {
     let Some(hole) = find(db)? else { return Ok(()) };
     let wal = &hole.wal;
     if hole.was_synced {
         return Err(Error::LostSynced { path: wal.path.clone(), offset: hole.offset });
     }
-    // From the last one on, and the hole itself at the end: an open that is interrupted in between
-    // finds it again.
+    // Truncate from the last log backwards, so that an interrupted repair finds the hole again.
     let mut cut_bytes = 0;
     for behind in hole.behind.iter().rev() {
         cut_bytes += cut(&behind.path, 0)?;
@@ -80,7 +76,7 @@ pub(crate) fn repair(db: &Path) -> Result<()> {
     Ok(())
 }
 
-/// Cuts a log off; how many bytes it lost.
+/// Durably truncates a file. Returns the number of bytes removed.
 fn cut(path: &Path, offset: u64) -> Result<u64> {
     let file = OpenOptions::new().write(true).open(path).map_err(at("open", path))?;
     let len = file.metadata().map_err(at("look at", path))?.len();
@@ -90,7 +86,7 @@ fn cut(path: &Path, offset: u64) -> Result<u64> {
     Ok(len.saturating_sub(offset))
 }
 
-/// Copies of write-ahead logs, cut off at their first hole. Removed when dropped.
+/// A directory with copies of write-ahead logs, truncated at their first hole. Removed on drop.
 pub(crate) struct Copies(pub(crate) PathBuf);
 
 impl Copies {
@@ -120,13 +116,13 @@ impl Drop for Copies {
     }
 }
 
-/// What ends the part of the logs that can be replayed.
+/// The first defect in a sequence of logs.
 enum Ending {
-    /// A hole, behind `offset` of the log at `log`.
+    /// A hole after `offset` in the log at index `log`. `next` is the first lost sequence number.
     Hole { log: usize, offset: u64, next: Option<u64>, records: Option<Records> },
-    /// Damage that RocksDB finds itself.
+    /// Corruption that RocksDB reports itself.
     Damage,
-    /// Damage that it would not report.
+    /// Corruption that RocksDB would not report.
     Unreported(Error),
 }
 
@@ -135,8 +131,7 @@ fn find(db: &Path) -> Result<Option<Hole>> {
     if ending(&logs)?.is_none() {
         return Ok(None);
     }
-    // Logs that are not replayed any more may have holes: their content was written to files, and
-    // they were never synced.
+    // Ignore logs that are fully flushed. They may never have been synced, so they may have holes.
     let manifest = Manifest::read(db)?;
     let replayed = logs.partition_point(|log| log.number < manifest.first_log());
     let (at, offset, next, records) = match ending(&logs[replayed..])? {
@@ -165,7 +160,7 @@ fn logs(db: &Path) -> Result<Vec<Wal>> {
     Ok(logs)
 }
 
-/// Reads the logs up to the first thing that is no record.
+/// Reads the logs up to their first defect, if any.
 fn ending(logs: &[Wal]) -> Result<Option<Ending>> {
     // Where the last batch ends, and the sequence number that the next one must have.
     let (mut last, mut next) = ((0, 0), None);
@@ -184,8 +179,8 @@ fn ending(logs: &[Wal]) -> Result<Option<Ending>> {
                 }
             };
             let Some(batch) = batch else { return Ok(Some(Ending::Damage)) };
-            // Builds that did not say what was synced left out numbers when they installed a
-            // snapshot.
+            // Only for batches with a synced mark: older builds skipped sequence numbers when they
+            // installed a snapshot.
             if is_first && next.is_some_and(|next| next < batch.first) && batch.synced().is_some() {
                 let (log, offset) = last;
                 return Ok(Some(Ending::Hole { log, offset, next, records: None }));
@@ -198,8 +193,8 @@ fn ending(logs: &[Wal]) -> Result<Option<Ending>> {
     Ok(None)
 }
 
-/// Whether a batch behind a hole says that the log was synced beyond the hole's begin. `missing` is
-/// the sequence number that follows in the hole.
+/// Whether a batch after a hole has a synced mark of at least `missing`, the first sequence number
+/// that was lost.
 fn is_synced_behind(hole: Option<Records>, behind: &[Wal], mut missing: u64) -> Result<bool> {
     let others = behind.iter().map(|log| Records::open(&log.path));
     for records in hole.map(Ok).into_iter().chain(others) {
@@ -208,7 +203,8 @@ fn is_synced_behind(hole: Option<Records>, behind: &[Wal], mut missing: u64) -> 
             match records.next()? {
                 Found::Record(record) => {
                     let Some(batch) = Batch::read(record) else { continue };
-                    // If nothing is known of what the hole follows, then it is before this one.
+                    // `missing` is an estimate if no batch precedes the hole. It cannot exceed the
+                    // sequence number of a later batch.
                     missing = missing.min(batch.first);
                     if batch.synced().is_some_and(|synced| synced >= missing) {
                         return Ok(true);
@@ -234,7 +230,7 @@ mod tests {
     use crate::position::log_id;
     use crate::rocks::{Options, RocksStore};
 
-    /// Otherwise an open would take the place for a hole.
+    /// An open would mistake a gap for a hole.
     #[test]
     fn no_sequence_number_is_missing_in_the_log_whatever_a_store_does() {
         let dir = tempfile::tempdir().unwrap();

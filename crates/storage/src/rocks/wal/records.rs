@@ -1,15 +1,14 @@
-//! Reads a file of RocksDB's log format, record by record: a write-ahead log, or a manifest.
+//! Reads the records of a file in RocksDB's log format: a write-ahead log or a manifest.
 //!
-//! A file consists of blocks of 32 KiB, a block of fragments, and a record is one fragment or goes
-//! on in those of the next blocks. What is left at the end of a block and too short for a header is
-//! not used. A fragment has
+//! A file consists of 32 KiB blocks of fragments. A record is one fragment, or spans fragments in
+//! consecutive blocks. The end of a block is padding if no header fits there. A fragment is:
 //!
-//! | bytes | |
+//! | bytes | field |
 //! |--:|---|
-//! | 4 | CRC-32C of kind and content, masked |
+//! | 4 | masked CRC-32C of kind and content |
 //! | 2 | length of the content |
 //! | 1 | kind |
-//! | 4 | number of the log; only in logs that reuse a file, which this store has none of |
+//! | 4 | log number; only in recycled files, which this store does not use |
 //! | … | content |
 
 use std::fs::File;
@@ -22,48 +21,48 @@ use crate::files::at;
 
 const BLOCK_BYTES: usize = 32 << 10;
 const HEADER_BYTES: usize = 7;
-/// What a disk writes as a whole or not at all.
+/// The unit that a disk writes atomically.
 const SECTOR_BYTES: usize = 512;
 
-/// The kinds of fragments that make up records. Others carry what RocksDB notes for itself.
+/// The kinds of fragments that form records. Other kinds carry RocksDB's own metadata.
 mod kind {
     pub(super) const WHOLE: u8 = 1;
     pub(super) const FIRST: u8 = 2;
     pub(super) const MIDDLE: u8 = 3;
     pub(super) const LAST: u8 = 4;
-    /// The four above, in a log that reuses a file, have this added.
+    /// Added to the kind in a recycled file.
     pub(super) const REUSED: u8 = 4;
 }
 
-/// What comes next in a file.
+/// The result of reading the next record.
 #[derive(Debug)]
 pub(super) enum Found<'a> {
     /// A record's content.
     Record(&'a [u8]),
-    /// The file's end, behind a whole record.
+    /// The end of the file, after a complete record.
     End,
-    /// Something that was never written, or not to its end.
+    /// A record that never reached the disk, or only in part.
     Unwritten,
-    /// Something that was written and is not what it was. RocksDB refuses it.
+    /// Corruption that RocksDB reports.
     Damaged,
-    /// The same, but RocksDB would not report it: it drops what follows, or does not return.
+    /// Corruption that RocksDB would not report: it would drop the rest of the file, or hang.
     Unreported,
 }
 
-/// What lies at a place of a block.
+/// The result of parsing a fragment. The failures correspond to those of [`Found`].
 enum Fragment {
     Intact {
         kind: u8,
         content: Range<usize>,
     },
     Unwritten,
-    /// Something that is longer than the file.
+    /// The fragment's length reaches beyond the end of the file.
     TooLong,
     Damaged,
     Unreported,
 }
 
-/// A file that is being read, with one block and one record of it in memory.
+/// A record reader that keeps one block and one record in memory.
 pub(super) struct Records {
     file: File,
     path: PathBuf,
@@ -72,7 +71,7 @@ pub(super) struct Records {
     next_block: u64,
     /// Whether `block` is the last one.
     is_last: bool,
-    /// What of `block` was read.
+    /// The read position within `block`.
     read: usize,
     record: Vec<u8>,
     record_end: u64,
@@ -95,18 +94,18 @@ impl Records {
         Ok(records)
     }
 
-    /// Where the last whole record ends that [`Records::next`] came past.
+    /// The file offset after the last complete record that was read.
     pub(super) fn record_end(&self) -> u64 {
         self.record_end
     }
 
-    /// The error of damage behind the last whole record.
+    /// The error for corruption after the last complete record.
     pub(super) fn damaged(&self) -> Error {
         let place = format!("{} behind byte {}", self.path.display(), self.record_end);
         Error::corrupt(place, "a checksum does not match")
     }
 
-    /// Reads on. Behind anything but a record, [`Records::skip`] must be called first.
+    /// Reads the next record. After a defect, call [`Records::skip`] before reading on.
     pub(super) fn next(&mut self) -> Result<Found<'_>> {
         self.record.clear();
         let mut begun = false;
@@ -120,7 +119,7 @@ impl Records {
             let (kind, content) = match self.fragment(self.read) {
                 Fragment::Intact { kind, content } => (kind, content),
                 Fragment::Unwritten => return Ok(Found::Unwritten),
-                // If something follows, then the file has its end, and the length is damaged.
+                // Intact fragments follow, so the length is corrupt and the file is not truncated.
                 Fragment::TooLong if self.next_intact(self.read + 1).is_some() => {
                     return Ok(Found::Unreported);
                 }
@@ -147,9 +146,8 @@ impl Records {
         }
     }
 
-    /// Goes on behind what is no record, where fragments follow each other again to the end of what
-    /// was written to the block; else with the next block. Content that looks like a fragment is
-    /// not taken for one, because something else follows it.
+    /// Skips a defect. Resumes where intact fragments run to the end of the block's data, or else
+    /// at the next block. Requiring the whole run rules out content that resembles a fragment.
     pub(super) fn skip(&mut self) -> Result<()> {
         match self.next_intact(self.read) {
             Some(at) => self.read = at,
@@ -159,7 +157,7 @@ impl Records {
         Ok(())
     }
 
-    /// Where in the block fragments follow each other again.
+    /// The first offset from which intact fragments run to the end of the block's data.
     fn next_intact(&self, from: usize) -> Option<usize> {
         (from..self.block.len()).find(|at| self.is_intact_from(*at))
     }
@@ -180,7 +178,7 @@ impl Records {
         let checksum = u32::from_le_bytes([header[0], header[1], header[2], header[3]]);
         let length = usize::from(u16::from_le_bytes([header[4], header[5]]));
         let kind = header[6];
-        // RocksDB takes this for the end of the block, whatever the checksum.
+        // RocksDB treats this as the end of the block, regardless of the checksum.
         if length == 0 && kind == 0 {
             return Fragment::Unwritten;
         }
@@ -203,9 +201,8 @@ impl Records {
         if masked_crc(&self.block[checked..]) == checksum { Fragment::Unreported } else { Fragment::TooLong }
     }
 
-    /// Whether a sector that a fragment lies in has nothing but zeros from the fragment's begin on.
-    /// Whole records are written, so a sector that was not written again ends in zeros, also behind
-    /// the fragment.
+    /// Whether the fragment touches a sector that is all zeros from the fragment's start on. A lost
+    /// write leaves zeros up to the end of the sector, even beyond the fragment.
     fn was_never_written(&self, fragment: Range<usize>) -> bool {
         let mut from = fragment.start;
         while from < fragment.end.min(self.block.len()) {
@@ -233,13 +230,12 @@ fn is_zero(bytes: &[u8]) -> bool {
     bytes.iter().all(|byte| *byte == 0)
 }
 
-/// Whether a fragment of this kind has the number of its log in the header.
+/// Whether this kind belongs to a recycled file, and so has a log number in its header.
 fn is_reused(kind: u8) -> bool {
     matches!(kind, 5..=8 | 11 | 131)
 }
 
-/// RocksDB's checksum: masked, so that a checksum of data that contains checksums is as good as
-/// any.
+/// RocksDB masks its CRCs, because a CRC over data that contains CRCs is weak.
 fn masked_crc(bytes: &[u8]) -> u32 {
     crc32c::crc32c(bytes).rotate_right(15).wrapping_add(0xa282_ead8)
 }
