@@ -1,18 +1,17 @@
 //! The sending half of a pipelined append stream.
 //!
-//! openraft hands over a stream of requests and wants a stream of results in the same order. [`Pipeline`] sends
-//! requests without waiting for earlier answers, at most [`Window`]'s bounds ahead, pairs the answers in order, and
-//! gives up when answers are due and none comes.
+//! openraft provides a stream of requests and expects results in the same order. [`Pipeline`] sends
+//! ahead within the limits of a [`Window`], matches answers to requests, and times out if an answer
+//! is overdue.
 //!
-//! Easy to get wrong:
-//! - The input is polled here, never by tonic. tonic's body task can outlive the call by seconds on a dead
-//!   connection, and the input holds a lock that openraft's next session needs.
-//! - openraft takes an answer for one to every request up to its position, and dates by the newest of them until when the
-//!   peer followed this leader: by one that the peer may not have seen. A leader that was deposed during a pause would
-//!   confirm a read with answers from before it. So an answer is not handed on when openraft has made a newer request over
-//!   the same position; the next answer says the same. A write may wait for that one: the price is less than a round trip.
-//! - A request above [`APPEND_BYTES_MAX`] is cut into several, each with a result of its own. The follower acknowledges
-//!   positions, not requests, so openraft sees progress and need not know.
+//! - The input is polled here, never by tonic. On a dead connection tonic's body task can outlive
+//!   the call by seconds, and the input holds a lock that openraft's next session needs.
+//! - openraft credits an answer to *every* request up to its log position, including newer ones
+//!   that the peer has not seen. A leader that was deposed during a pause could then confirm a read
+//!   with old answers. So an answer is withheld if openraft has made a newer request for the same
+//!   position. The next answer replaces it, which delays a write by less than a round trip.
+//! - A request above [`APPEND_BYTES_MAX`] is split into pieces with one result each. openraft
+//!   accepts that, because results acknowledge positions and not requests.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -35,18 +34,18 @@ use crate::error::{CallError, Error};
 use crate::frames::CHUNK_BYTES_MAX;
 use crate::peer::Peer;
 
-/// Requests sent and not yet answered, per stream. Enough to keep a follower's disk busy over a round trip.
+/// Maximum unanswered requests per stream: enough to keep a follower's disk busy for a round trip.
 const IN_FLIGHT_MAX: usize = 16;
-/// Bytes of entries sent and not yet answered, per stream: bounds memory on both sides when entries are large.
+/// Maximum bytes of unanswered entries per stream. Bounds memory on both sides.
 const IN_FLIGHT_BYTES_MAX: usize = 4 * APPEND_BYTES_MAX;
-/// Entries of one request on the wire, whatever their size.
+/// Maximum entries per request. Bounds the total size of their tags and lengths.
 const ENTRIES_PER_REQUEST_MAX: usize = 65_536;
 /// Everything in a request but the entries: identity, votes, positions, tags and lengths.
 const OVERHEAD_BYTES_MAX: usize = 1024 * 1024;
 /// The largest entry that can be sent.
 const ENTRY_BYTES_MAX: usize = PEER_MESSAGE_BYTES_MAX - OVERHEAD_BYTES_MAX;
 
-// A message that is too large for the peer would be retried for ever.
+// A message that is too large for the peer would be retried forever.
 const _: () = {
     assert!(APPEND_BYTES_MAX + OVERHEAD_BYTES_MAX <= PEER_MESSAGE_BYTES_MAX);
     assert!(2 * CLIENT_MESSAGE_BYTES_MAX <= APPEND_BYTES_MAX);
@@ -55,18 +54,18 @@ const _: () = {
     assert!(ENTRIES_PER_REQUEST_MAX * 8 < OVERHEAD_BYTES_MAX);
 };
 
-/// How long a request that only tells of a commit waits for entries to travel with. Only stale reads get older by it; by itself the
-/// request would wake both sides once more, just when the leader has a client to answer.
+/// How long a commit-only request waits for entries to piggyback on. This delays only stale reads.
+/// Sending it immediately would wake both nodes just when the leader is answering a client.
 const COMMIT_DELAY: Duration = Duration::from_millis(10);
 
-/// The log positions that one request covers: it follows `prev` and ends with `last` (`prev` when it has no entries).
+/// The log positions that a request covers. Without entries, `last` equals `prev`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Range {
     pub(crate) prev: Option<LogId>,
     pub(crate) last: Option<LogId>,
 }
 
-/// One request as it goes on the wire.
+/// One wire request: the whole or a part of a request from openraft.
 #[derive(Debug)]
 pub(crate) struct Piece {
     pub(crate) request: pb::AppendRequest,
@@ -74,8 +73,8 @@ pub(crate) struct Piece {
     pub(crate) bytes: usize,
 }
 
-/// Cuts a request into pieces whose entries together have at most [`APPEND_BYTES_MAX`] bytes; an entry above that
-/// travels alone. There is always at least one piece. No piece names a peer.
+/// Splits a request into one or more pieces with at most [`APPEND_BYTES_MAX`] bytes of entries. A
+/// larger entry gets its own piece. The pieces' `peer` field is not set.
 pub(crate) fn cut(request: &AppendEntriesRequest<TypeConfig>) -> Result<VecDeque<Piece>, Error> {
     let piece = |prev: Option<LogId>| Piece {
         request: pb::AppendRequest {
@@ -110,7 +109,7 @@ pub(crate) fn cut(request: &AppendEntriesRequest<TypeConfig>) -> Result<VecDeque
     Ok(pieces)
 }
 
-/// What is sent and not yet answered.
+/// The requests that are sent but not yet answered.
 #[derive(Debug, Default)]
 struct Window {
     sent: VecDeque<Sent>,
@@ -121,12 +120,12 @@ struct Window {
 struct Sent {
     range: Range,
     bytes: usize,
-    /// openraft has made a newer request over the same position.
+    /// openraft has made a newer request for the same position.
     is_repeated: bool,
 }
 
 impl Window {
-    /// One request always has room when nothing is in flight, however large.
+    /// An empty window accepts a request of any size.
     fn has_room(&self, bytes: usize) -> bool {
         self.sent.is_empty() || self.sent.len() < IN_FLIGHT_MAX && self.bytes + bytes <= IN_FLIGHT_BYTES_MAX
     }
@@ -142,14 +141,14 @@ impl Window {
         Some(sent)
     }
 
-    /// Notes that there is a newer request over `position`.
+    /// Marks the in-flight requests that end at `position` as superseded.
     fn repeat(&mut self, position: Option<LogId>) {
         let over_it = self.sent.iter_mut().rev().take_while(|sent| sent.range.last == position);
         over_it.for_each(|sent| sent.is_repeated = true);
     }
 }
 
-/// Whether the stream goes on behind a result.
+/// Whether the stream continues after a result.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Flow {
     Continue,
@@ -158,7 +157,7 @@ pub(crate) enum Flow {
 
 type Answered = (StreamAppendResult<TypeConfig>, Flow);
 
-/// Reads the answer to the request over `range`. `Err` if it cannot be an answer to that request.
+/// Converts the answer to the request for `range`. Fails if it is impossible for that request.
 pub(crate) fn read_answer(answer: pb::AppendResponse, range: Range) -> Result<Answered, &'static str> {
     use pb::append_response::Result as Wire;
     let matching = match answer.result.ok_or("it has no result")? {
@@ -176,7 +175,7 @@ pub(crate) fn read_answer(answer: pb::AppendResponse, range: Range) -> Result<An
     if matching > range.last {
         return Err("it acknowledges more than was sent");
     }
-    // What follows in the pipeline builds on entries that were not stored: openraft starts again from `matching`.
+    // After a partial success, later requests would leave a gap. openraft restarts at `matching`.
     let flow = if matching == range.last { Flow::Continue } else { Flow::End };
     Ok((Ok(matching), flow))
 }
@@ -225,21 +224,21 @@ pub(crate) async fn open(
 struct Pipeline<'a, S> {
     peer: &'a Peer,
     lease: Lease,
-    /// `None` once it has ended.
+    /// `None` once openraft's stream has ended.
     input: Option<S>,
-    /// Cut and waiting for room in the window.
+    /// Pieces that wait for room in the window.
     ready: VecDeque<Piece>,
-    /// Tells of a commit only; leaves at this time, unless a newer request does before.
+    /// A commit-only request, and the time at which it is sent unless a newer one replaces it.
     held: Option<(Piece, Instant)>,
-    /// The end of what was sent.
+    /// The last log position that was sent.
     sent_to: Option<LogId>,
     window: Window,
     /// `None` once everything is sent. Its capacity is the window's, so it always has room.
     outgoing: Option<mpsc::Sender<pb::AppendRequest>>,
     incoming: Streaming<pb::AppendResponse>,
-    /// Longest wait for an answer while one is due.
+    /// The timeout for each answer.
     stall: Duration,
-    /// When the wait for the next answer ends; meaningless while nothing is in flight.
+    /// The deadline for the next answer. Meaningless while nothing is in flight.
     due: Instant,
     first: bool,
 }
@@ -256,7 +255,7 @@ impl<S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Unpin> Pipeline<'_, S>
                 }
             }
             let input = self.input.as_mut().filter(|_| self.ready.is_empty()).map(StreamExt::next);
-            // `select!` also creates the futures of disabled branches, so there must be a time.
+            // `select!` also creates the futures of disabled branches, so this needs a fallback.
             let release_at = self.held.as_ref().map_or(self.due, |(_, until)| *until);
             tokio::select! {
                 biased;
@@ -281,7 +280,7 @@ impl<S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Unpin> Pipeline<'_, S>
         }
     }
 
-    /// Queues pieces, or holds one that only carries a commit. They supersede what was held.
+    /// Queues a request's pieces, or holds a commit-only request. Drops the previously held one.
     fn take(&mut self, mut pieces: VecDeque<Piece>, commit: Option<LogId>) {
         let held = self.held.take();
         let only_commit =
@@ -291,7 +290,8 @@ impl<S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Unpin> Pipeline<'_, S>
             return;
         }
         self.window.repeat(self.sent_to);
-        // Where an entry under way is not committed, somebody waits for the next answer.
+        // Do not hold it while an uncommitted entry is in flight: that entry's answer will be
+        // withheld, so its proposer depends on this request's answer.
         if self.window.sent.is_empty() || commit >= self.sent_to {
             let until = held.map_or_else(|| Instant::now() + COMMIT_DELAY, |(_, until)| until);
             self.held = pieces.pop_front().map(|piece| (piece, until));
@@ -300,7 +300,7 @@ impl<S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Unpin> Pipeline<'_, S>
         }
     }
 
-    /// Has what is held sent next.
+    /// Queues the held request.
     fn release(&mut self) {
         self.ready.extend(self.held.take().map(|(piece, _)| piece));
     }
@@ -318,14 +318,14 @@ impl<S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Unpin> Pipeline<'_, S>
             self.sent_to = piece.range.last;
             self.window.push(piece.range, piece.bytes);
             if outgoing.try_send(piece.request).is_err() {
-                // tonic dropped the body: the connection is gone, and the answers will say how. If they do not, the
-                // stall ends the wait.
+                // tonic dropped the body because the connection broke. The response stream will
+                // report the error, or else the timeout will fire.
                 self.outgoing = None;
             }
         }
     }
 
-    /// `None` for an answer that is withheld because there is a newer request over its position.
+    /// Returns `None` to withhold a successful answer to a superseded request.
     fn on_answer(
         &mut self,
         answer: Result<Option<pb::AppendResponse>, Status>,

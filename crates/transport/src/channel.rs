@@ -1,8 +1,8 @@
-//! Connections to peers: one per peer and purpose, made when first needed, dropped when they fail.
+//! The pool of connections to peers: one per peer and purpose, opened on first use.
 //!
-//! A purpose has a connection of its own so that a heartbeat never waits behind a 4 MiB append or a snapshot. A
-//! pooled connection to a peer that is gone must not outlive the failure that shows it (it would make a restarted
-//! follower a perpetual candidate), so an error drops it, and HTTP/2 keepalive finds silent death within three seconds.
+//! Separate connections keep heartbeats from waiting behind large appends or snapshots. A failed
+//! connection is dropped, because reusing it would leave a restarted follower a candidate forever.
+//! HTTP/2 keepalive detects an unresponsive peer within three seconds.
 
 use std::collections::{BTreeSet, HashMap};
 use std::time::Duration;
@@ -19,26 +19,26 @@ use crate::identity::Identity;
 
 pub(crate) type Client = RaftClient<Channel>;
 
-/// Longest wait for a connection and its handshake; the calls that wait for it have deadlines of their own.
+/// The timeout for connecting, including the handshake. Calls also have their own deadlines.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
-/// An idle or stuck connection is probed this often …
+/// The interval between HTTP/2 pings.
 pub(crate) const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(1);
-/// … and given up when the probe is unanswered this long.
+/// A connection is closed if a ping stays unanswered this long.
 pub(crate) const KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(2);
-/// So many deadlines in a row drop a connection that reports no error: one is a slow disk over there, several may be
-/// a black hole. Faster than keepalive at heartbeat pace.
+/// Consecutive timeouts that close a connection. One may be a slow disk, but several suggest
+/// dropped packets. For heartbeats this is faster than keepalive.
 const TIMEOUTS_IN_A_ROW_MAX: u32 = 5;
-/// So many different causes of one connection's failures are told until it works again.
+/// Maximum distinct causes that are logged for a connection until it works again.
 const CAUSES_LOGGED_MAX: usize = 4;
 
-/// What a connection is for.
+/// The kind of traffic that a connection carries.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum Purpose {
-    /// Appends, votes, leader transfer.
+    /// Appends, votes, leader transfer and operational requests.
     Append,
     Heartbeat,
     Snapshot,
-    /// Looking for a peer at an address that is not known to be its own. Never redirected.
+    /// Checks whether a peer is at an unconfirmed address. Never redirected.
     Probe,
 }
 
@@ -54,10 +54,9 @@ pub(crate) struct Channels {
 struct State {
     open: HashMap<(NodeId, Purpose), Open>,
     opened: u64,
-    /// The addresses of peers that have moved. They replace those that callers name.
+    /// The new addresses of peers that have moved. They override the address that a caller passes.
     moved: HashMap<NodeId, String>,
-    /// Whose connection for what failed and has not worked since, and the causes told so far: once each, where openraft
-    /// would say every try.
+    /// The failing connections and their logged causes, so that retries do not repeat a log line.
     failing: HashMap<(NodeId, Purpose), BTreeSet<String>>,
 }
 
@@ -68,7 +67,7 @@ struct Open {
     timeouts_in_a_row: u32,
 }
 
-/// A connection in use. Reports go by its number, so a late one cannot drop a newer connection.
+/// A handle to a pooled connection. Its number keeps a late failure from closing a newer one.
 #[derive(Clone, Debug)]
 pub(crate) struct Lease {
     channel: Channel,
@@ -89,8 +88,8 @@ impl Channels {
         Self { identity, security, state: Mutex::default() }
     }
 
-    /// The one place where a connection to a peer is made. Whoever answers must have the certificate of that very node:
-    /// an address that leads elsewhere, to another region or back here say, gets no further than the handshake.
+    /// Creates a lazy connection. The handshake fails unless the server has `peer`'s certificate,
+    /// so a wrong address cannot reach another node or region.
     fn connect(&self, peer: NodeId, address: &str) -> Result<Channel, Error> {
         let expected = Expected::node(&self.identity.cluster, &self.identity.region, peer);
         let connector = self.security.connector(ServerAuth::Peer(expected))?;
@@ -110,7 +109,7 @@ impl Channels {
         self.state.lock().moved.insert(peer, address.to_owned());
     }
 
-    /// The connection to `peer` for `purpose`; a new one when there is none or the peer's address changed.
+    /// Returns the pooled connection, or a new one if none is open or the address has changed.
     pub(crate) fn lease(&self, peer: NodeId, purpose: Purpose, address: &str) -> Result<Lease, Error> {
         let key = (peer, purpose);
         let state = &mut *self.state.lock();
@@ -126,7 +125,7 @@ impl Channels {
         Ok(lease)
     }
 
-    /// A call got an answer.
+    /// Records that the peer answered.
     pub(crate) fn worked(&self, lease: &Lease) {
         let mut state = self.state.lock();
         let Some(open) = state.connection(lease) else { return };
@@ -137,7 +136,7 @@ impl Channels {
         }
     }
 
-    /// The connection broke or could not be made.
+    /// Closes a connection that broke or could not be established.
     pub(crate) fn failed(&self, lease: &Lease, cause: &str) {
         self.state.lock().close(lease, cause);
     }

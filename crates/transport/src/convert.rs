@@ -1,8 +1,9 @@
-//! openraft's messages to and from `pi.raft.v1`, beyond what `pi_raft::codec` does.
+//! Converts openraft's requests and responses to and from `pi.raft.v1`.
 //!
-//! What arrives is checked for everything that openraft takes for granted (it asserts some of it and would stop the
-//! node): a leader's message has a committed vote of its sender, a candidate's an uncommitted one; entries follow
-//! `prev_log_id` without a gap, with terms that never fall nor exceed the vote's.
+//! Incoming requests are checked against openraft's assumptions, because a failed assertion there
+//! would stop the node. A vote must be the sender's own: committed for a leader, uncommitted for a
+//! candidate. Entries must follow `prev_log_id` without a gap, and their terms must neither
+//! decrease nor exceed the vote's.
 
 use openraft::raft::{
     AppendEntriesRequest, AppendEntriesResponse, StreamAppendError, StreamAppendResult, TransferLeaderError,
@@ -29,7 +30,7 @@ pub(crate) fn last_log_id(request: &AppendEntriesRequest<TypeConfig>) -> Option<
     request.entries.last().map(|entry| entry.log_id).or(request.prev_log_id)
 }
 
-/// A leader's vote: committed, and its sender's own.
+/// Converts a leader's vote, which must be committed and the sender's own.
 pub(crate) fn leader_vote(what: &'static str, vote: Option<&pb::Vote>, from: NodeId) -> Result<Vote, Error> {
     let vote = own_vote(what, vote, from)?;
     if !vote.committed {
@@ -73,7 +74,6 @@ pub(crate) fn append_from_proto(
     Ok(AppendEntriesRequest { vote, prev_log_id, entries, leader_commit })
 }
 
-/// The answer to one request of a stream.
 pub(crate) fn stream_result_to_proto(result: &StreamAppendResult<TypeConfig>) -> pb::AppendResponse {
     let result = match result {
         Ok(matching) => Wire::Success(Success { matching: matching.as_ref().map(log_id_to_proto) }),
@@ -83,7 +83,7 @@ pub(crate) fn stream_result_to_proto(result: &StreamAppendResult<TypeConfig>) ->
     pb::AppendResponse { result: Some(result) }
 }
 
-/// The answer to one append whose last log id was `last`.
+/// Converts the response to a unary append that ended at `last`.
 pub(crate) fn append_response_to_proto(
     response: &AppendEntriesResponse<TypeConfig>,
     last: Option<LogId>,
@@ -93,7 +93,7 @@ pub(crate) fn append_response_to_proto(
         AppendEntriesResponse::PartialSuccess(Some(matching)) => {
             Wire::PartialSuccess(log_id_to_proto(matching))
         }
-        // Nothing was stored, so nothing is known to match: the same as a conflict, from which the leader probes.
+        // No position is known to match. Report a conflict, so that the leader probes for one.
         AppendEntriesResponse::PartialSuccess(None) => Wire::Conflict(Conflict {}),
         AppendEntriesResponse::Conflict => Wire::Conflict(Conflict {}),
         AppendEntriesResponse::HigherVote(vote) => Wire::HigherVote(vote_to_proto(vote)),
@@ -136,7 +136,7 @@ pub(crate) fn vote_response_to_proto(response: &VoteResponse<TypeConfig>) -> pb:
     }
 }
 
-/// A peer's answer to a vote request; `None` when it lacks a vote.
+/// `None` if the response lacks a vote.
 pub(crate) fn vote_response_from_proto(response: &pb::VoteResponse) -> Option<VoteResponse<TypeConfig>> {
     let vote = vote_from_proto(response.vote.as_ref()?);
     Some(VoteResponse::new(vote, optional_log_id(response.last_log_id.as_ref()), response.granted))
@@ -178,7 +178,7 @@ pub(crate) fn transfer_response_to_proto(
     pb::TransferLeaderResponse { refusal }
 }
 
-/// A peer's answer to a leader transfer; `None` when a refusal lacks its votes.
+/// `None` if a refusal lacks its votes.
 pub(crate) fn transfer_response_from_proto(
     response: &pb::TransferLeaderResponse,
 ) -> Option<TransferLeaderResponse<TypeConfig>> {

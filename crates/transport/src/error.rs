@@ -1,4 +1,4 @@
-//! Why this node refuses a peer's request, or cannot send one of its own.
+//! Errors of serving a peer's request or preparing one, and their conversion to gRPC statuses.
 
 use std::io;
 use std::time::Duration;
@@ -22,10 +22,10 @@ pub(crate) enum Error {
     WrongPeer(String),
     #[error("{}", Problem::from(Kind::NodeRemoved(*.0)))]
     Removed(NodeId),
-    /// Sender or receiver came back with another store, and has lost what it acknowledged.
+    /// The sender or the receiver has a new store, so it has lost its acknowledged data.
     #[error("{}", Problem::from(Kind::OtherStore(.0.clone())))]
     OtherStore(String),
-    /// Sender or receiver is left from before the region was restored or recovered.
+    /// The sender or the receiver belongs to the group from before a restore or recovery.
     #[error("{}", Problem::from(Kind::OtherGroup(.0.clone())))]
     OtherGroup(String),
     #[error("malformed {what}: {reason}")]

@@ -1,13 +1,11 @@
-//! A snapshot as frames: `Begin`, chunks of pairs, `End`. Two state machines that know nothing of transports or disks.
+//! Encodes a snapshot as frames, and decodes them: `Begin`, chunks of pairs, `End`. Does no I/O.
 //!
-//! The contract between them:
-//! 1. Frames arrive in the order they were made. Anything else (a frame missing, twice, or out of order) is refused.
-//! 2. Every byte is covered by a checksum: a chunk by its own, everything by the running one in `End`, which begins
-//!    with the encoded `Begin`. A stream that ends before `End` is refused.
-//! 3. A pair is handed on only from a chunk whose checksum held, in ascending key order. What was handed on counts for
-//!    nothing until [`Decoder::finish`] says that the stream was complete.
+//! 1. A missing, repeated or reordered frame is refused, and so is a stream without `End`.
+//! 2. Each chunk has a checksum. `End` has a running checksum of `Begin` and all chunks.
+//! 3. The decoder emits pairs only from verified chunks, in ascending key order. The caller must
+//!    not use them until [`Decoder::finish`] succeeds.
 //!
-//! The checksums find accidents, not attackers: whose frames are acted on is the service's business.
+//! The checksums detect corruption, not tampering. The service authenticates the sender.
 
 use std::io;
 
@@ -15,10 +13,10 @@ use bytes::{Buf, BufMut, Bytes, BytesMut};
 use pi_proto::raft::v1::snapshot_frame::{Begin, Chunk, End, Frame};
 use prost::Message;
 
-/// The most bytes of pairs in one chunk.
+/// Maximum bytes of pairs in one chunk.
 pub const CHUNK_BYTES_MAX: usize = 1024 * 1024;
 
-/// Whoever takes a received pair: its key, then its value.
+/// The callback for each decoded key and value.
 pub type Put<'a> = dyn FnMut(&[u8], &[u8]) -> io::Result<()> + 'a;
 
 /// Two lengths of 4 bytes before each pair.
@@ -68,13 +66,14 @@ pub struct Encoder {
 }
 
 impl Encoder {
-    /// A stream that begins with `begin`, which the caller sends first.
+    /// Starts a stream. The caller must send `begin` as its first frame.
     pub fn new(begin: &Begin) -> Self {
         let crc32c = crc32c::crc32c(&begin.encode_to_vec());
         Self { pending: BytesMut::with_capacity(CHUNK_BYTES_MAX), chunks: 0, keys: 0, crc32c }
     }
 
-    /// Takes the next pair; returns a frame when one is full. Keys must ascend, or the receiver refuses.
+    /// Takes the next pair; returns a frame when one is full. Keys must ascend, or the receiver
+    /// refuses.
     pub fn pair(&mut self, key: &[u8], value: &[u8]) -> Result<Option<Frame>, Error> {
         let bytes = PAIR_OVERHEAD_BYTES + key.len() + value.len();
         check_size("a pair", bytes)?;
@@ -88,7 +87,7 @@ impl Encoder {
         Ok(full)
     }
 
-    /// The last frames: what is pending, then `End`.
+    /// Returns the last chunk, if there is one, and the `End` frame.
     #[must_use]
     pub fn end(mut self) -> (Option<Frame>, Frame) {
         let last = (!self.pending.is_empty()).then(|| self.flush());
@@ -108,9 +107,9 @@ impl Encoder {
 /// Whether a stream is complete.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Progress {
-    /// More frames must come.
+    /// More frames are expected.
     Incomplete,
-    /// `End` came and everything adds up; nothing may follow.
+    /// `End` was received and verified. No frame may follow.
     Complete,
 }
 
@@ -127,7 +126,7 @@ pub struct Decoder {
 }
 
 impl Decoder {
-    /// Expects what follows `begin`.
+    /// Creates a decoder for the frames after `begin`.
     pub fn new(begin: &Begin) -> Self {
         Self {
             progress: Some(Progress::Incomplete),
@@ -139,7 +138,7 @@ impl Decoder {
         }
     }
 
-    /// Takes the next frame and hands its pairs to `put`.
+    /// Verifies the next frame and passes its pairs to `put`.
     pub fn frame(&mut self, frame: Frame, put: &mut Put<'_>) -> Result<Progress, Error> {
         if self.progress.take() != Some(Progress::Incomplete) {
             return Err(Error::unexpected("nothing more", &frame));

@@ -1,6 +1,8 @@
-//! Who speaks to whom. Every request names cluster, region, sender and receiver; a node acts only on what is meant for
-//! it, and only if the certificate of the connection is the sender's. That the certificate is of this region, the
-//! handshake has checked.
+//! Checks the sender and the receiver of requests between nodes.
+//!
+//! Every request names its cluster, region, group, sender and receiver. A node accepts it only if
+//! it is the receiver and the connection has the sender's certificate. The TLS handshake has
+//! already checked that the certificate belongs to this region.
 
 use pi_net::PeerIdentity;
 use pi_proto::raft::v1 as pb;
@@ -9,7 +11,7 @@ use pi_types::{ClusterName, RegionName};
 
 use crate::error::Error;
 
-/// This node's place.
+/// This node's identity.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Identity {
     /// The cluster.
@@ -18,14 +20,14 @@ pub struct Identity {
     pub region: RegionName,
     /// The node within the region.
     pub node_id: NodeId,
-    /// The node's store.
+    /// The id of the node's store.
     pub store: StoreId,
-    /// The life of the region's group that the store belongs to.
+    /// The Raft group that the store belongs to.
     pub group: Joined,
 }
 
 impl Identity {
-    /// What a request from this node to `target` carries; `store` is the one `target` became a member with.
+    /// The `peer` field of a request to `target`, which joined the group with `store`.
     pub(crate) fn to(&self, target: NodeId, store: StoreId) -> pb::Peer {
         pb::Peer {
             cluster: self.cluster.as_str().to_owned(),
@@ -38,8 +40,9 @@ impl Identity {
         }
     }
 
-    /// Who sent a request, if it is meant for this node. `certificate` is who the other side of the connection is, and
-    /// `None` only in plaintext; `joined_with` knows the store that a member joined with, and refuses who is none any more.
+    /// Checks a request's `peer` field and returns the sender. `certificate` is `None` only on
+    /// plaintext connections. `joined_with` returns a member's store id and fails for removed
+    /// nodes.
     pub(crate) fn check(
         &self,
         peer: Option<&pb::Peer>,
@@ -49,7 +52,8 @@ impl Identity {
         let peer =
             peer.ok_or_else(|| Error::WrongPeer("the request does not say who sends it".to_owned()))?;
         self.check_addresses(peer, certificate).map_err(Error::WrongPeer)?;
-        // Before the stores: what another group's node knows of them is of another life.
+        // Check the group first, because store ids from another group would give a misleading
+        // error.
         let group = group_of(Some(peer))?;
         if group.contradicts(self.group.get()) {
             return Err(self.other_group(peer.from, group));
@@ -167,16 +171,16 @@ mod tests {
 
     #[test]
     fn a_node_that_came_back_with_another_store_is_neither_heard_nor_asked() {
-        // What the peers of a wiped node 2 say to it …
+        // A request to the wiped node 2.
         let to_it = node(1).to(2, OLD);
         let wiped = Identity { store: NEW, ..node(2) };
         let refusal = wiped.check(Some(&to_it), None, unknown).unwrap_err().to_string();
         assert!(refusal.contains("node 2 became a member with store 07070707-"), "{refusal}");
-        // … and what it says to them.
+        // A request from the wiped node.
         let from_it = wiped.to(1, StoreId::UNKNOWN);
         let refusal = node(1).check(Some(&from_it), None, |_| Ok(OLD)).unwrap_err().to_string();
         assert!(refusal.contains("is now store 08080808-"), "{refusal}");
-        // The same store, or nothing known, is no contradiction.
+        // Equal or unknown store ids are accepted.
         assert_eq!(node(1).check(Some(&from_it), None, |_| Ok(NEW)).unwrap(), 2);
         assert_eq!(Identity { store: OLD, ..node(2) }.check(Some(&to_it), None, unknown).unwrap(), 1);
     }
@@ -191,7 +195,7 @@ mod tests {
             refused(of(1, 1), Identity { store: NEW, ..of(2, 2) }).unwrap_err().contains("to group 0202")
         );
         assert_eq!(refused(of(1, 1), of(2, 1)), Ok(1));
-        // One that has joined none is known by its store alone.
+        // A node without a group is checked only by its store id.
         assert!(refused(of(1, 1), Identity { store: NEW, ..node(2) }).unwrap_err().contains("is now store"));
     }
 

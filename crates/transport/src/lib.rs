@@ -1,10 +1,10 @@
-//! How the nodes of one region reach each other, over tonic. See `OVERVIEW.md`.
+//! The gRPC transport between the nodes of a region. See `OVERVIEW.md`.
 //!
 //! [`Network`] calls peers and [`serve`] answers them. Two services share these connections: Raft
 //! itself, and [`Operations`] for status, drain, clocks and audit heads.
 //!
-//! Not here: what the messages decide (openraft), the bytes of entries and votes
-//! (`pi_raft::codec`), storage (`pi_raft::store`), handshakes and certificates (`pi_net`).
+//! Not here: consensus logic (openraft), the bytes of entries and votes (`pi_raft::codec`), storage
+//! (`pi_raft::store`), handshakes and certificates (`pi_net`).
 
 mod append;
 mod channel;

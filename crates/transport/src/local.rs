@@ -1,4 +1,4 @@
-//! The node that serves: which peers it accepts, and how it refuses. Both services use it.
+//! The context that both services share: checks of a request's sender, and logging of refusals.
 
 use std::sync::Arc;
 
@@ -28,7 +28,7 @@ pub struct LocalNode<S: Store> {
     pub threads: Threads,
 }
 
-/// What a peer sends for this node to store.
+/// The kind of data that a peer asks this node to store.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Sent {
     /// Log entries.
@@ -37,7 +37,7 @@ pub enum Sent {
     Snapshot,
 }
 
-/// Refuses what the disk has no room for, because a failed write would stop this node. The sender
+/// Refuses data if the disk is too full, because a failed write would stop this node. The sender
 /// retries.
 pub(crate) type CheckRoom = dyn Fn(Sent) -> Result<(), Error> + Send + Sync;
 

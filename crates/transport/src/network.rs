@@ -30,14 +30,14 @@ use crate::identity::Identity;
 use crate::peer::{Failure, Peer};
 use crate::{convert, send};
 
-/// Shortest wait for an answer on an append stream before the stream is given up.
+/// The minimum timeout for an answer on an append stream.
 ///
-/// openraft suggests the heartbeat interval, which a follower's disk exceeds now and then. Giving
-/// up would send the same entries again to a disk that is already slow. Failure detection does not
-/// depend on this, because heartbeats have their own connection and deadline.
+/// openraft suggests the heartbeat interval, which a follower's disk sometimes exceeds. Timing out
+/// would resend the same entries to a disk that is already slow. Failure detection does not depend
+/// on this, because heartbeats have their own connection and deadline.
 const STREAM_STALL_MIN: Duration = Duration::from_millis(500);
 
-/// The calls of one node to its peers.
+/// A node's client for calling its peers. Clones share the connections.
 #[derive(Clone, Debug)]
 pub struct Network {
     channels: Arc<Channels>,

@@ -1,4 +1,5 @@
-//! Calls to one peer: their deadlines, and what a failure means for the connection and openraft.
+//! Makes calls to one peer with a deadline. Records failures in the connection pool and converts
+//! them to openraft's errors.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,7 +13,7 @@ use tonic::{Code, Response, Status};
 use crate::channel::{Channels, Client, Lease, Purpose};
 use crate::error::{CallError, Error};
 
-/// A peer, as it is called for one purpose.
+/// A peer, and the purpose that selects the connection to it.
 #[derive(Debug)]
 pub(crate) struct Peer {
     pub(crate) channels: Arc<Channels>,

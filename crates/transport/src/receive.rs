@@ -1,7 +1,7 @@
 //! Receives a snapshot, with one frame in memory at a time.
 //!
-//! The pairs are stored beside the node's state. openraft gets the snapshot only when it is
-//! complete and checked, and decides whether to install it.
+//! The pairs are staged apart from the node's state. openraft gets the snapshot only when it is
+//! complete and verified, and decides whether to install it.
 
 use std::sync::Arc;
 use std::time::Duration;

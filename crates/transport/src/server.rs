@@ -1,4 +1,4 @@
-//! The Raft listener: who may connect, limits, keepalive and an end that does not wait for peers.
+//! Runs the listener for peers: client authentication, HTTP/2 limits, keepalive and shutdown.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,18 +18,18 @@ use crate::routes::Routes;
 use crate::service::RaftService;
 use crate::succession::replace_lost_leaders;
 
-/// Streams that a peer opened and reset before they were looked at; more end the connection.
+/// Maximum streams that a peer resets before they are accepted. More close the connection.
 const PENDING_RESETS_MAX: usize = 64;
-/// Streams of one connection. A peer needs one append stream and a few unary calls.
+/// Maximum streams per connection. A peer needs one append stream and a few unary calls.
 const STREAMS_MAX: u32 = 64;
-/// Calls of one connection that are worked on at the same time.
+/// Maximum concurrent calls per connection.
 const CONCURRENCY_MAX: usize = 64;
-/// Metadata of one call.
+/// Maximum size of a call's metadata.
 const HEADER_BYTES_MAX: u32 = 16 * 1024;
-/// What a peer may send ahead: a whole append without waiting for a window update.
+/// Large enough for a whole append, so that the sender does not wait for a window update.
 const STREAM_WINDOW_BYTES: u32 = APPEND_BYTES_MAX as u32;
 const CONNECTION_WINDOW_BYTES: u32 = 2 * STREAM_WINDOW_BYTES;
-/// How long connections may take to end once asked.
+/// How long shutdown waits for connections to close.
 const DRAIN: Duration = Duration::from_secs(2);
 
 /// Opens the Raft listener.

@@ -53,7 +53,7 @@ impl<S: Store> RaftService<S> {
     ) -> BoxStream<'static, Result<pb::AppendResponse, Status>> {
         let (_, connection, messages) = request.into_parts();
         let appends = Appends { service: Arc::clone(self), connection, messages, open: None };
-        // openraft's input cannot carry an error, so a refusal takes this way around it.
+        // openraft's input stream cannot carry an error, so a refusal uses this side channel.
         let (refuse, mut refusal) = oneshot::channel();
         let requests = stream::unfold((appends, refuse), |(mut appends, refuse)| async move {
             match appends.next().await {

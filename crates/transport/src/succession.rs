@@ -1,13 +1,13 @@
-//! What a follower does when its leader ends or falls silent.
+//! Starts an early election when a follower loses its leader.
 //!
-//! openraft waits until the lease is over that the follower granted, and then for the election timeout: a second without
-//! writes. This node does not wait so long. It ends the lease and stands for election
-//! - at once when the leader's process is dead: the kernel ends its connections and refuses new ones;
-//! - after half of that time when the leader says nothing more: it is frozen, its machine lost, or the network cut.
+//! openraft waits for the leader's lease and then for the election timeout, about one second
+//! without writes. This module ends the lease and campaigns sooner:
+//! - immediately if the leader's process is dead: its streams end and its port refuses connections;
+//! - after half that time if the leader sends nothing, because it is frozen, down or partitioned.
 //!
-//! **Invariant:** one node's mistake deposes nobody. It stands by pre-vote, which the others refuse while they hear the
-//! leader ([`LeaderContact::is_active`]), and it gives up as soon as the leader speaks to it again. Nothing but availability rests on the
-//! lease: a read asks a quorum each time.
+//! **Invariant:** one mistaken follower cannot depose a leader. It uses Pre-Vote, which the others
+//! refuse while the leader is active ([`LeaderContact::is_active`]), and it stops at the leader's
+//! next request. Ending the lease is safe, because reads never rely on it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
@@ -27,36 +27,36 @@ use pi_raft::types::{NodeId, TypeConfig, Vote};
 use tokio::sync::Notify;
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep, timeout, timeout_at};
 
-/// Who accepts a connection and says nothing for so long is alive: a dying process resets it.
+/// A process that keeps a new connection open this long is alive. A dying one resets it.
 const ALIVE_AFTER: Duration = Duration::from_millis(30);
-/// Longest wait for a connection. A machine that is gone refuses none.
+/// The timeout for a probe's connection. A machine that is down does not even refuse it.
 const CONNECT_WITHIN: Duration = Duration::from_millis(200);
-/// How often a port is tried that accepts connections and closes them, a millisecond apart. Either its process is just dying, or
-/// a proxy in front of it is left.
+/// Maximum probes, 1 ms apart, of a port that accepts connections and closes them. Then the leader
+/// counts as dead: either it is still exiting, or only a proxy in front of it is left.
 const PROBES_MAX: u32 = 20;
-/// Between the candidacies of two survivors, so that they do not split the votes.
+/// The delay between the campaigns of two followers, so that they do not split the vote.
 const STAGGER: Duration = Duration::from_millis(20);
-/// Between the first two candidacies of one survivor, and twice as long each time: its peer may notice a little later, and
-/// refuses until then.
+/// The first delay between a follower's attempts; it doubles each time. Retries are needed because
+/// the other followers refuse until they notice the loss too.
 const RETRY_AFTER: Duration = Duration::from_millis(25);
 const CANDIDACIES_MAX: u32 = 5;
-/// So many heartbeats may be missing from a leader that speaks: fewer than make another node stand for election.
+/// Missed heartbeats after which a leader is not active. Fewer than make a follower campaign.
 const MISSED_MAX: u32 = 3;
 
 type Metrics = WatchReceiverOf<TypeConfig, openraft::RaftMetrics<TypeConfig>>;
 
-/// What is heard of the leader, the only peer that sends append requests.
+/// Tracks contact with the leader, the only peer that sends append requests.
 #[derive(Debug, Default)]
 pub(crate) struct LeaderContact {
-    /// When the last request came.
+    /// The time of the last append request.
     last: Mutex<Option<Instant>>,
     /// How many append streams each peer has open to this node.
     streams: Mutex<BTreeMap<NodeId, usize>>,
-    /// A peer's last stream ended.
+    /// Notified when a peer's last stream ends.
     disconnected: Notify,
 }
 
-/// One of a peer's streams; it counts until it is dropped.
+/// Counts as an open append stream of `from` until it is dropped.
 #[derive(Debug)]
 pub(crate) struct OpenStream {
     contact: Arc<LeaderContact>,
@@ -64,14 +64,13 @@ pub(crate) struct OpenStream {
 }
 
 impl LeaderContact {
-    /// A request to append has come.
+    /// Records an append request.
     pub(crate) fn request(&self) {
         *self.last.lock() = Some(Instant::now());
     }
 
-    /// Whether `leader` speaks to this node.
-    ///
-    /// A node that hears its leader grants no pre-vote. openraft goes by the lease, and does not renew one that was ended.
+    /// Whether `leader` has an open stream and sent a request recently. If so, pre-votes must be
+    /// refused. openraft's own check is not enough, because it does not renew an ended lease.
     pub(crate) fn is_active(&self, leader: NodeId, heartbeat: Duration) -> bool {
         self.streams.lock().contains_key(&leader)
             && self.last().is_some_and(|last| last.elapsed() < MISSED_MAX * heartbeat)
@@ -86,9 +85,8 @@ impl LeaderContact {
         *self.last.lock()
     }
 
-    /// Resolves when nothing has come for so many ticks.
-    ///
-    /// Ticks are counted, not time: while this process itself stands still, it hears nobody.
+    /// Resolves after `ticks` ticks without a request. It counts ticks instead of elapsed time, so
+    /// that a pause of this process is not blamed on the leader.
     async fn silence(&self, tick: Duration, ticks: u64) {
         let mut clock = interval(tick);
         clock.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -114,7 +112,7 @@ impl Drop for OpenStream {
     }
 }
 
-/// Has a leader replaced that has ended or fallen silent, for as long as this node runs.
+/// Campaigns whenever the leader dies or stops sending. Runs as long as the node does.
 pub(crate) async fn replace_lost_leaders<S: Store>(raft: &Group<S>, contact: &LeaderContact) -> Infallible {
     let config = raft.config();
     let tick_ms = (config.heartbeat_interval / 2).max(1);
@@ -127,7 +125,7 @@ pub(crate) async fn replace_lost_leaders<S: Store>(raft: &Group<S>, contact: &Le
             () = contact.silence(tick, ticks) => LostLeader::of_leader(&raft.metrics(), contact),
         };
         let Some(lost) = lost else { continue };
-        // Once, however often it stands in vain.
+        // Log once per lost leader, not for every campaign.
         if logged.replace(lost.vote) != Some(lost.vote) {
             tracing::info!(leader = lost.leader, "the leader is lost; standing for election");
         }
@@ -137,20 +135,20 @@ pub(crate) async fn replace_lost_leaders<S: Store>(raft: &Group<S>, contact: &Le
     }
 }
 
-/// The place of a leader that seems lost.
+/// A leader that seems lost, and this node's state when it noticed.
 struct LostLeader {
     leader: NodeId,
     address: String,
-    /// What this node had voted when it noticed; another vote means that somebody stands.
+    /// This node's vote. A change means that an election has started.
     vote: Vote,
-    /// When it had last been heard; a later request means that it is there.
+    /// The time of the leader's last request. A change means that the leader is alive.
     last: Option<Instant>,
-    /// This node's place among the survivors.
+    /// This node's rank by id among the remaining voters.
     rank: u32,
 }
 
 impl LostLeader {
-    /// `None` without another node that leads, or without a vote of this one.
+    /// `None` unless this node is a voter and follows a known leader.
     fn of_leader(metrics: &Metrics, contact: &LeaderContact) -> Option<Self> {
         let now = metrics.borrow_watched();
         let leader = now.current_leader.filter(|leader| *leader != now.id)?;
@@ -168,7 +166,7 @@ impl LostLeader {
         is_dead.then_some(lost)
     }
 
-    /// Stands for election until somebody does, or the leader is heard again.
+    /// Campaigns until an election starts, the leader sends a request or the attempts run out.
     async fn campaign<S: Store>(
         &self,
         raft: &Group<S>,
@@ -190,15 +188,15 @@ impl LostLeader {
         Ok(())
     }
 
-    /// openraft has no call for this. But a node that learns that its leader hands over to another one ends the lease, and does
-    /// no more.
+    /// openraft has no call to end the lease. But that is the only effect of a leader transfer on a
+    /// node that is not its target, so this fakes one.
     async fn end_lease<S: Store>(&self, raft: &Group<S>) -> Result<(), Fatal<TypeConfig>> {
         let handed_over = TransferLeaderRequest::new(self.vote, self.leader, None);
-        // The refusals that it may answer are for the node that is to lead.
+        // Only the target of a transfer can refuse it.
         raft.handle_transfer_leader(handed_over).await.map(drop)
     }
 
-    /// Whether somebody stands for election `within` that time.
+    /// Waits up to `within` for this node's vote to change.
     async fn vote_changes(&self, metrics: &mut Metrics, within: Duration) -> bool {
         let until = Instant::now() + within;
         while metrics.borrow_watched().vote == self.vote {
@@ -210,7 +208,7 @@ impl LostLeader {
     }
 }
 
-/// Whether nobody answers at an address any more.
+/// Whether the process at `address` is dead. `false` if that cannot be determined.
 async fn is_gone(address: &str) -> bool {
     for _ in 0..PROBES_MAX {
         let was_closed = match timeout(CONNECT_WITHIN, Socket::connect(address)).await {
@@ -246,7 +244,7 @@ mod tests {
         };
         let began = Instant::now();
         tokio::join!(contact.silence(TICK, 9), speaking);
-        // It spoke last after 80 ticks.
+        // The last request came after 80 ticks.
         let ticks = began.elapsed().as_millis() / TICK.as_millis();
         assert!((88..=90).contains(&ticks), "{ticks} ticks");
     }

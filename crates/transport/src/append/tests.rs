@@ -1,4 +1,4 @@
-//! Cutting, the window, and what answers mean.
+//! Tests the splitting of requests, the window's limits and the conversion of answers.
 
 use pi_raft::types::{EncodedCommand, Entry, EntryPayload, Vote};
 use proptest::prelude::*;
@@ -26,7 +26,7 @@ fn request(sizes: &[usize]) -> AppendEntriesRequest<TypeConfig> {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(64))]
 
-    /// Nothing is lost, reordered or oversized, and each piece follows the one before: also through the receiver's
+    /// No entry is lost or reordered, and every piece passes the size limit and the receiver's
     /// checks.
     #[test]
     fn pieces_together_are_the_request(sizes in proptest::collection::vec(0usize..2_000_000, 0..12)) {

@@ -1,4 +1,4 @@
-//! Whole streams over a vector: complete ones arrive, damaged ones are refused.
+//! Tests that intact frame streams round-trip and damaged ones are refused.
 
 use pi_proto::raft::v1::{LogId, Peer, SnapshotMeta, Vote};
 use proptest::prelude::*;
@@ -34,7 +34,7 @@ fn encode(pairs: &[(Vec<u8>, Vec<u8>)]) -> Vec<Frame> {
     frames
 }
 
-/// What a receiver does: the pairs, or why the stream is refused.
+/// Decodes a stream as a receiver does.
 fn decode(frames: Vec<Frame>) -> Result<Pairs, Error> {
     let mut frames = frames.into_iter();
     let mut decoder = Decoder::new(&expect_begin(frames.next())?);
@@ -58,7 +58,7 @@ fn pairs() -> impl Strategy<Value = Pairs> {
         .prop_map(|map| map.into_iter().collect())
 }
 
-/// Flips one bit of the encoded stream; `None` when the frame no longer decodes, which is a refusal too.
+/// Flips one bit of a frame. `None` if protobuf then rejects the frame.
 fn flip(frames: &[Frame], frame: usize, bit: usize) -> Option<Vec<Frame>> {
     let mut damaged = frames.to_vec();
     let target = &mut damaged[frame % frames.len()];
@@ -111,8 +111,7 @@ proptest! {
     fn a_flipped_bit_is_refused(pairs in pairs(), frame in any::<usize>(), bit in any::<usize>()) {
         let original = encode(&pairs);
         if let Some(frames) = flip(&original, frame, bit) {
-            // A flip may turn a known field into an unknown one and leave the meaning unchanged only if it decodes
-            // to the very same frame.
+            // Skip flips that decode to an identical frame.
             prop_assume!(frames != original);
             prop_assert!(decode(frames).is_err());
         }

@@ -14,16 +14,16 @@ use crate::peer::{Failure, Peer, with_causes};
 
 const IDENTIFY_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// What a node reports about itself before it is a member.
+/// A node's description of itself, which it gives even before it is a member.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Identified {
-    /// Its store.
+    /// The id of the node's store.
     pub store: StoreId,
-    /// Whether it belongs to a group already.
+    /// Whether the node already belongs to a group.
     pub formed: bool,
-    /// `host:port` of its listener for clients; empty from an older version.
+    /// `host:port` of the node's client listener; empty from an older version.
     pub client_address: String,
-    /// The latest format of commands that it reads; 0 from an older version.
+    /// The latest command format that the node reads; 0 from an older version.
     pub log_format: u32,
 }
 

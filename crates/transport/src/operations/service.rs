@@ -13,30 +13,31 @@ use crate::local::{LocalNode, Sent};
 
 /// The service for requests outside consensus.
 pub struct Operations {
-    /// Provides the answers.
+    /// Executes the requests.
     pub duties: Arc<dyn Duties>,
     /// Receives the followers' audit heads. If it is full a head is dropped; followers repeat it.
     pub audit_heads: mpsc::Sender<ReportedHead>,
 }
 
-/// What a node does for its peers. The methods run on the async runtime and must not block.
+/// The node's side of operational requests. The methods run on the async runtime and must not
+/// block.
 pub trait Duties: Send + Sync + 'static {
     /// The node's status, or why it cannot be read.
     fn status(&self) -> Result<StatusResponse, String>;
 
-    /// `host:port` of its listener for clients.
+    /// `host:port` of the node's client listener.
     fn client_address(&self) -> String;
 
-    /// Its machine's clock, in milliseconds since the Unix epoch.
+    /// The machine's clock, in milliseconds since the Unix epoch.
     fn clock_ms(&self) -> i64;
 
-    /// Prepares it for being stopped, until it is restarted or undrained.
+    /// Prepares the node for being stopped, until it is restarted or undrained.
     fn drain(&self);
 
-    /// Puts it back into service.
+    /// Puts the node back into service.
     fn undrain(&self);
 
-    /// Checks that its disk has room for what a peer sends. The error describes the free space.
+    /// Checks that the disk has room for a peer's data. The error describes the free space.
     fn has_room(&self, sent: Sent) -> Result<(), String>;
 }
 

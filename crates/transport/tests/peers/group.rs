@@ -1,4 +1,4 @@
-//! A group over real sockets: elects, replicates, survives cut links.
+//! Tests a group over real sockets: elections, replication and partitions.
 
 use std::time::Duration;
 
@@ -60,7 +60,7 @@ async fn a_follower_behind_the_purged_log_catches_up_by_snapshot_while_writes_go
     group.stop().await;
 }
 
-/// Both kinds of isolation, because they end differently: a broken link fails at once, a silent one by deadlines.
+/// Runs for both kinds of partition: a broken link fails immediately, a stalled one by timeouts.
 async fn rejoins_quietly(state: State) {
     let group = Group::start(Options::default()).await;
     group.write(0, None).await;
@@ -70,7 +70,7 @@ async fn rejoins_quietly(state: State) {
     let before = term(leader);
 
     group.isolate(away, state);
-    // Several election timeouts; without Pre-Vote the term over there would climb at each.
+    // Several election timeouts. Without Pre-Vote, each would raise the isolated node's term.
     tokio::time::sleep(Duration::from_secs(4)).await;
     group.write(1, Some(away)).await;
     assert_eq!(term(away), before, "an isolated node must not raise its term");
@@ -139,7 +139,7 @@ async fn a_follower_that_only_its_leader_cannot_reach_deposes_nobody() {
     let away = if leader == 3 { 2 } else { 3 };
     let term = |id: u64| group.nodes[&id].replica.status().unwrap().members.term;
     let before = term(leader);
-    // It can still ask the others for votes; they hear from a leader and grant none.
+    // The follower can still request votes, but the others have a leader and refuse.
     group.link(leader, away).set(State::Silent);
     tokio::time::sleep(Duration::from_secs(3)).await;
     group.write(1, Some(away)).await;
@@ -149,7 +149,7 @@ async fn a_follower_that_only_its_leader_cannot_reach_deposes_nobody() {
     group.stop().await;
 }
 
-/// It holds what openraft does besides what it is asked for: a node that hears of a handover ends the lease.
+/// Pins a side effect that `succession.rs` relies on: a leader transfer ends a follower's lease.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_leader_whose_process_ends_is_replaced_long_before_its_lease_is_over() {
     let timing = Timing { election_min_ms: 60_000, election_max_ms: 90_000, ..Timing::default() };
@@ -157,7 +157,7 @@ async fn a_leader_whose_process_ends_is_replaced_long_before_its_lease_is_over()
     group.write(0, None).await;
     let old = group.leader(None).await;
     group.nodes.remove(&old).unwrap().stop().await;
-    // Waits for 20 seconds at most.
+    // Waits at most 20 s, far less than the election timeout.
     let new = group.leader(None).await;
     assert_ne!(new, old);
     group.write(1, None).await;
@@ -172,7 +172,7 @@ async fn followers_that_take_their_leader_for_dead_by_mistake_depose_nobody() {
     let followers: Vec<_> = [1, 2, 3].into_iter().filter(|id| *id != leader).collect();
     let term = |group: &Group| group.nodes[&leader].replica.status().unwrap().members.term;
     let before = term(&group);
-    // Its port refuses everybody, and the connections of one follower after the other end.
+    // The leader's port refuses connections, and its links to the followers break in turn.
     group.nodes.get_mut(&leader).unwrap().close().await;
     for number in 1..20 {
         let mistaken = followers[usize::try_from(number).unwrap() % followers.len()];

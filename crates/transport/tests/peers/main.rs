@@ -1,4 +1,4 @@
-//! Nodes over real sockets, in one process: a whole group, single requests, streams and snapshots.
+//! Tests with nodes in one process that communicate over loopback sockets.
 
 mod group;
 mod operations;

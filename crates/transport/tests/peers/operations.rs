@@ -1,4 +1,4 @@
-//! The operations service: its answers, who may call it, and its paths on the wire.
+//! Tests the operations service: its answers, its permission checks and its paths on the wire.
 
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;

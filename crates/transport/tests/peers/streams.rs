@@ -1,4 +1,4 @@
-//! Append streams that meet limits and silence; snapshot streams that are not whole.
+//! Tests append streams at their limits and on failing links, and damaged snapshot streams.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -22,7 +22,7 @@ use tonic::Code;
 use crate::support::{Link, Node, State, eventually};
 use crate::wire::{is_unharmed, member, network, option, peer, raft, short_option};
 
-/// Entries without bytes are blank, and may be committed.
+/// With `bytes` = 0 the entries are blank. Only those can be committed, as others do not decode.
 fn append(indexes: std::ops::Range<u64>, bytes: usize) -> AppendEntriesRequest<TypeConfig> {
     AppendEntriesRequest {
         vote: Vote::new_committed(1, 1),
@@ -44,7 +44,7 @@ fn append(indexes: std::ops::Range<u64>, bytes: usize) -> AppendEntriesRequest<T
 async fn a_request_larger_than_a_message_arrives_in_pieces() {
     let node = Node::alone(2).await;
     let mut client = network(1).new_client(2, &member(&node.address)).await;
-    // 24 MiB, then 1 MiB behind it.
+    // 24 MiB, then 1 MiB.
     let requests = futures::stream::iter([append(0..24, 1 << 20), append(24..25, 1 << 20)]);
     let results: Vec<_> = client.stream_append(requests, option()).await.unwrap().collect().await;
     assert!(results.len() > 2, "several pieces: {results:?}");
@@ -57,7 +57,7 @@ async fn a_request_larger_than_a_message_arrives_in_pieces() {
     assert_eq!(acknowledged, Some(LogId::new(1.into(), 24)));
     assert_eq!(node.replica.status().unwrap().last_log_index, 24);
 
-    // A single append sends what fits and says how far that was.
+    // A single append sends only the first piece and reports a partial success.
     let answer = client.append_entries(append(25..49, 1 << 20), option()).await.unwrap();
     let openraft::raft::AppendEntriesResponse::PartialSuccess(Some(partial)) = answer else {
         panic!("a partial success: {answer:?}")
@@ -78,7 +78,7 @@ async fn requests_are_sent_without_waiting_for_answers() {
         append(index..index + 1, 10)
     });
     let mut results = client.stream_append(requests, short_option()).await.unwrap();
-    // The stream stands; nothing comes back any more.
+    // The stream is open, but gets no answers.
     link.set(State::Silent);
     let error = results.next().await.unwrap().unwrap_err();
     assert!(matches!(error, openraft::errors::RPCError::Timeout(_)), "{error}");
@@ -88,7 +88,7 @@ async fn requests_are_sent_without_waiting_for_answers() {
     node.stop().await;
 }
 
-/// A request of a leader that has committed so much, and has nothing to send.
+/// A commit-only request.
 fn commit(index: u64) -> AppendEntriesRequest<TypeConfig> {
     let at = Some(LogId::new(1.into(), index));
     AppendEntriesRequest { prev_log_id: at, leader_commit: at, ..append(0..0, 0) }
@@ -104,7 +104,7 @@ async fn word_of_a_commit_travels_with_entries_or_by_itself_a_little_later() {
     let mut results = client.stream_append(requests, option()).await.unwrap();
     let log_id = |index| Some(LogId::new(1.into(), index));
     assert_eq!(results.next().await.unwrap().unwrap().unwrap(), log_id(0));
-    // Both are there before the stream is asked again.
+    // Both requests are queued before the stream is polled again.
     sender.send(commit(0)).await.unwrap();
     sender.send(append(1..2, 0)).await.unwrap();
     assert_eq!(results.next().await.unwrap().unwrap().unwrap(), log_id(1), "the first was not sent");
@@ -112,7 +112,7 @@ async fn word_of_a_commit_travels_with_entries_or_by_itself_a_little_later() {
     assert_eq!(results.next().await.unwrap().unwrap().unwrap(), log_id(1));
     let committed = || node.replica.raft().metrics().borrow_watched().local_committed;
     eventually("the commit", || committed() == log_id(1)).await;
-    // Nothing is kept back when there is nothing to wait for.
+    // A held request is sent immediately when the input ends.
     sender.send(commit(1)).await.unwrap();
     drop(sender);
     assert_eq!(results.next().await.unwrap().unwrap().unwrap(), log_id(1));
@@ -121,11 +121,12 @@ async fn word_of_a_commit_travels_with_entries_or_by_itself_a_little_later() {
     node.stop().await;
 }
 
-/// openraft takes an answer for one to every request over the same position (`pi-raft`'s `tests/old_answers.rs`).
+/// openraft credits an answer to every request for the same position; see
+/// `crates/raft/tests/old_answers.rs`.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_answer_does_not_speak_for_a_newer_request() {
     let log_id = |index| LogId::new(1.into(), index);
-    // Word of a commit leaves at once, is held to the end, or gives way to entries.
+    // The commit-only request is sent immediately, held until the end, or replaced by entries.
     for (committed, entries) in [(None, None), (Some(1), None), (Some(1), Some(append(2..3, 0)))] {
         let node = Node::alone(2).await;
         let link = Link::to(node.address.clone()).await;
@@ -173,7 +174,7 @@ async fn a_stream_that_gets_no_answers_ends_and_the_next_works() {
         drop(results);
         assert!(sender.is_closed(), "the input must be free for the next session at once");
         link.set(State::Open);
-        // Connections that were silent may take some deadlines until they are dropped.
+        // A failed connection may take several calls to be replaced.
         let deadline = tokio::time::Instant::now() + Duration::from_secs(10);
         loop {
             let answer = client.append_entries(append(0..1, 10), option()).await;
@@ -186,7 +187,7 @@ async fn a_stream_that_gets_no_answers_ends_and_the_next_works() {
     node.stop().await;
 }
 
-/// They share a stream, so that an answer which came too late would be taken for the next one's.
+/// Single appends share one stream, so a late answer could be mistaken for the next one's.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn single_appends_get_their_own_answers_also_after_one_that_nobody_waited_for() {
     use openraft::raft::AppendEntriesResponse::{Conflict, Success};
@@ -214,8 +215,8 @@ async fn single_appends_get_their_own_answers_also_after_one_that_nobody_waited_
     node.stop().await;
 }
 
-/// openraft waits between tries where it hands a request out. A stream that fails before it asked for one is tried
-/// again at once, for as long as the peer is away.
+/// openraft backs off only when a request is taken from it. A stream that failed before taking one
+/// would be retried in a busy loop while the peer is down.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_stream_to_a_peer_that_is_away_takes_a_request_before_it_fails() {
     let nobody = std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().to_string();
@@ -232,7 +233,7 @@ async fn a_stream_to_a_peer_that_is_away_takes_a_request_before_it_fails() {
 
 type Frames = Vec<pb::SnapshotFrame>;
 
-/// A snapshot of two pairs that covers index 10, as node 1 would send it; its digest is that of nothing real.
+/// A snapshot from node 1 with two pairs at index 10. Its digest is wrong.
 fn snapshot_frames() -> Frames {
     use pb::snapshot_frame::{Begin, Frame};
     let voters = pb::VoterSet { node_ids: vec![1, 2] };
@@ -266,7 +267,7 @@ async fn a_snapshot_stream_that_is_not_whole_changes_nothing() {
     let node = Node::alone(2).await;
     let whole = snapshot_frames();
     let mut refused: Vec<Frames> = (0..whole.len()).map(|keep| whole[..keep].to_vec()).collect();
-    // Whole, but the announced digest is not that of the pairs.
+    // Complete, but with a wrong digest.
     refused.push(whole.clone());
     refused.push(vec![whole[0].clone(), whole[2].clone()]);
     refused.push(vec![whole[0].clone(), whole[1].clone(), whole[1].clone(), whole[2].clone()]);
@@ -282,7 +283,7 @@ async fn a_snapshot_stream_that_is_not_whole_changes_nothing() {
     if let Some(pb::snapshot_frame::Frame::Begin(begin)) = &mut later[0].frame
         && let Some(meta) = &mut begin.meta
     {
-        // openraft would stop the node on this.
+        // A term beyond the leader's would fail an assertion in openraft.
         meta.last_applied = Some(pb::LogId { term: 9, index: 10 });
     }
     refused.push(later);
@@ -319,7 +320,7 @@ async fn one_snapshot_is_received_at_a_time_and_a_given_up_one_makes_room() {
     node.stop().await;
 }
 
-/// A view of many pairs, which counts how many were read and is slow enough to be caught reading.
+/// A view that is too large to finish during a test, and counts the pairs that were read.
 struct Endless {
     meta: SnapshotMeta,
     read: Arc<AtomicUsize>,

@@ -1,7 +1,6 @@
-//! A group of nodes in one process, over real sockets and TLS, with links that can be cut.
+//! Runs nodes in one process, over real sockets and TLS.
 //!
-//! Each node reaches each other through a [`Link`] of its own, so that a test can isolate one node in both directions
-//! or starve one direction.
+//! Each ordered pair of nodes has its own [`Link`], so a test can cut one direction or both.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, LazyLock};
@@ -26,18 +25,18 @@ use tokio::time::Instant;
 
 use crate::operations::FakeDuties;
 
-/// What a link does to its connections.
+/// How a link treats its connections.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum State {
-    /// Passes bytes on.
+    /// Forwards bytes.
     Open,
-    /// Breaks what is connected and refuses what comes, as a dead process does.
+    /// Closes existing and new connections, like a dead process.
     Broken,
-    /// Keeps connections and passes nothing on, as a lost network does.
+    /// Keeps connections open but forwards nothing, like a partition.
     Silent,
 }
 
-/// A way from one node to another.
+/// A TCP proxy from one node to another.
 pub struct Link {
     pub address: String,
     state: watch::Sender<State>,
@@ -130,7 +129,7 @@ impl RaftNetworkFactory<TypeConfig> for Via {
     }
 }
 
-/// A certificate authority whose files are gone as soon as they are loaded.
+/// A certificate authority that is kept in memory.
 pub struct Authority {
     ca: Ca,
     pem: String,
@@ -144,12 +143,12 @@ impl Authority {
         Self { ca, pem }
     }
 
-    /// What the peer named by `uri` has.
+    /// TLS settings with a certificate for `uri`.
     pub fn security(&self, uri: &str) -> Security {
         self.security_until(uri, SystemTime::now() + Duration::from_secs(86_400))
     }
 
-    /// The same, with a certificate that ends then.
+    /// TLS settings with a certificate for `uri` that expires at `not_after`.
     pub fn security_until(&self, uri: &str, not_after: SystemTime) -> Security {
         let dir = tempfile::tempdir().unwrap();
         let not_before = SystemTime::now() - Duration::from_secs(60);
@@ -162,10 +161,10 @@ impl Authority {
     }
 }
 
-/// The authority of the cluster that all tests are about.
+/// The test cluster's certificate authority.
 pub static AUTHORITY: LazyLock<Authority> = LazyLock::new(|| Authority::of("test"));
 
-/// What node `node_id` has.
+/// The TLS settings of a node of the test region.
 pub fn security(node_id: NodeId) -> Security {
     AUTHORITY.security(&format!("pi://test/region/here/node/{node_id}"))
 }
@@ -191,7 +190,7 @@ pub struct Node {
 }
 
 impl Node {
-    /// A pristine node that reaches others through `addresses`.
+    /// Starts a new node that reaches its peers through `addresses`.
     pub async fn start(
         node_id: NodeId,
         listener: Listener,
@@ -201,7 +200,7 @@ impl Node {
         Self::start_as(node_id, security(node_id), listener, addresses, options).await
     }
 
-    /// The same with other certificates, or none.
+    /// Starts a new node with the given certificates, or in plaintext.
     pub async fn start_as(
         node_id: NodeId,
         security: Security,
@@ -233,7 +232,7 @@ impl Node {
         Self::start_with(node_id, security(node_id)).await
     }
 
-    /// One node that belongs to no group, with other certificates, or none.
+    /// One node that belongs to no group, with the given certificates or in plaintext.
     pub async fn start_with(node_id: NodeId, security: Security) -> Self {
         let listener = listen("127.0.0.1:0").await.unwrap();
         Self::start_as(node_id, security, listener, BTreeMap::new(), Options::default()).await
@@ -244,7 +243,7 @@ impl Node {
         self.replica.shutdown().await;
     }
 
-    /// Ends its listener; it goes on speaking to others.
+    /// Stops the node's listener. The node still calls its peers.
     pub async fn close(&mut self) {
         self.shutdown.trigger();
         if !self.server.is_finished() {
@@ -304,7 +303,7 @@ impl Group {
         &self.links[&(from, to)]
     }
 
-    /// The node that leads and knows it, once there is one; not `except`.
+    /// Waits until a node other than `except` considers itself the leader.
     pub async fn leader(&self, except: Option<NodeId>) -> NodeId {
         let mut found = None;
         eventually("a leader", || {
@@ -318,7 +317,7 @@ impl Group {
         found.unwrap()
     }
 
-    /// Proposes at whoever leads until it succeeds; the request id makes repeats harmless.
+    /// Proposes on the current leader until it succeeds. The request id makes retries safe.
     pub async fn write(&self, number: u64, except: Option<NodeId>) {
         let command = set_quota(number);
         let deadline = Instant::now() + Duration::from_secs(20);
@@ -334,7 +333,7 @@ impl Group {
         }
     }
 
-    /// Waits until `node` has applied what `other` has, and compares their digests.
+    /// Waits until both nodes have the same applied index and digest.
     pub async fn same_state(&self, node: NodeId, other: NodeId) {
         let status = |id: NodeId| self.nodes[&id].replica.status().unwrap();
         eventually("the same state", || {
@@ -373,7 +372,7 @@ pub fn set_quota(number: u64) -> Command {
     }
 }
 
-/// Waits up to 20 s for something to hold.
+/// Waits up to 20 s for a condition.
 pub async fn eventually(what: &str, mut holds: impl FnMut() -> bool) {
     let deadline = Instant::now() + Duration::from_secs(20);
     while !holds() {

@@ -1,4 +1,4 @@
-//! Who is let in, and whom a node calls: by certificates, on both sides.
+//! Tests that both ends of a connection check the other's certificate.
 
 use std::time::{Duration, SystemTime};
 
@@ -14,13 +14,13 @@ use tonic::{Code, Status};
 use crate::support::{AUTHORITY, Authority, Node, security};
 use crate::wire::{channel_as, is_unharmed, member, network, option, peer, vote_request};
 
-/// A right request from node 1 to node 2, from whoever has this.
+/// Sends a valid request from node 1 to node 2, with the certificate in `security`.
 async fn ask(security: &Security, node: &Node) -> Result<(), Status> {
     let mut raft = RaftClient::new(channel_as(security, &node.address));
     raft.pre_vote(vote_request(peer(1, 2))).await.map(drop)
 }
 
-/// Not an answer of the node: the connection itself was refused.
+/// Asserts that the connection was refused, so the status did not come from the service.
 #[track_caller]
 fn is_cut_off(what: &str, refused: Result<(), Status>) {
     let status = refused.expect_err(what);
@@ -33,7 +33,7 @@ async fn only_nodes_of_this_region_are_let_in() {
     for uri in ["pi://test/gateway/gw-1", "pi://test/region/elsewhere/node/1"] {
         is_cut_off(uri, ask(&AUTHORITY.security(uri), &node).await);
     }
-    // Its own authority, the same names.
+    // The right names, signed by another authority.
     let impostor = Authority::of("test").security("pi://test/region/here/node/1");
     is_cut_off("another authority", ask(&impostor, &node).await);
     let other = Authority::of("other").security("pi://other/region/here/node/1");
@@ -55,7 +55,7 @@ async fn a_client_in_plaintext_is_refused() {
 #[tokio::test]
 async fn an_expired_certificate_is_refused() {
     let node = Node::alone(2).await;
-    // A node does not load one that has expired, so this one does so while it is in use.
+    // An expired certificate cannot be loaded, so this one expires while it is in use.
     let ends = SystemTime::now() + Duration::from_secs(2);
     let expiring = AUTHORITY.security_until("pi://test/region/here/node/1", ends);
     let mut accepted = 0;
@@ -83,7 +83,7 @@ async fn a_request_that_names_another_sender_than_its_certificate_is_refused() {
     node.stop().await;
 }
 
-/// What node 1 is told when node 2's address leads to whoever has this.
+/// The error that node 1 gets if the server at node 2's address has these certificates.
 async fn told_of(answering: Security) -> String {
     let node = Node::start_with(2, answering).await;
     let mut client = network(1).new_client(2, &member(&node.address)).await;

@@ -1,4 +1,4 @@
-//! What a node does with requests it should not get, and what a client makes of a peer it cannot reach.
+//! Tests misaddressed and malformed requests, and calls to unreachable peers.
 
 use std::sync::LazyLock;
 use std::time::Duration;
@@ -30,12 +30,11 @@ pub fn short_option() -> RPCOption {
     RPCOption::new(Duration::from_millis(400))
 }
 
-/// openraft's network of a node.
 pub fn network(node_id: NodeId) -> Network {
     Network::new(identity(node_id), security(node_id), Threads::Real)
 }
 
-/// A channel of whoever has this, to whoever is of this region.
+/// A channel with the certificate in `security`, which accepts any node of the region.
 pub fn channel_as(security: &Security, address: &str) -> Channel {
     let id = identity(1);
     let expected = Expected::node_of(&id.cluster, &id.region);
@@ -43,7 +42,7 @@ pub fn channel_as(security: &Security, address: &str) -> Channel {
     Endpoint::from_shared(format!("https://{address}")).unwrap().connect_with_connector_lazy(connector)
 }
 
-/// Node 1's.
+/// A channel with node 1's certificate.
 pub fn channel(address: &str) -> Channel {
     static NODE_1: LazyLock<Security> = LazyLock::new(|| security(1));
     channel_as(&NODE_1, address)
@@ -74,7 +73,7 @@ pub fn vote_request(peer: pb::Peer) -> pb::VoteRequest {
     }
 }
 
-/// The node is alive, has taken nothing and still answers a right request.
+/// Asserts that the node is running, has stored nothing and still answers a valid request.
 pub async fn is_unharmed(node: &Node) {
     assert_eq!(node.fatal.tripped(), None);
     assert_eq!(node.replica.status().unwrap().last_log_index, 0);
@@ -88,9 +87,9 @@ async fn a_node_joins_one_life_of_its_regions_group_and_hears_no_other() {
     let node = Node::alone(2).await;
     let of = |group: u8| vote_request(pb::Peer { group: vec![group; 16].into(), ..peer(1, 2) });
     let mut raft = raft(&node.address);
-    // Whoever has joined none is heard, before and after.
+    // A sender without a group is always accepted.
     raft.pre_vote(vote_request(peer(1, 2))).await.unwrap();
-    // A question binds nobody; a vote does.
+    // A vote binds the node to the sender's group; a pre-vote does not.
     raft.pre_vote(of(2)).await.unwrap();
     raft.vote(of(1)).await.unwrap();
     let refused = raft.pre_vote(of(2)).await.unwrap_err();
@@ -188,7 +187,7 @@ const METHODS: [&str; 6] = ["Append", "AppendStream", "Vote", "PreVote", "Transf
 async fn malformed_bytes_are_answered_with_an_error_at_every_method() {
     let node = Node::alone(2).await;
     let channel = channel(&node.address);
-    // A fixed pseudo-random sequence: a failure is the same tomorrow.
+    // A fixed pseudo-random sequence, so that failures are reproducible.
     let mut state = 0x9e37_79b9_7f4a_7c15_u64;
     let mut next = || {
         state ^= state << 13;
@@ -201,7 +200,7 @@ async fn malformed_bytes_are_answered_with_an_error_at_every_method() {
             let length = (next() % 60) as usize;
             let mut message: Vec<u8> = (0..length).map(|_| next() as u8).collect();
             if round % 2 == 0 {
-                // A right peer first, so that what follows is looked at.
+                // Start with a valid peer, so that the remaining fields are checked.
                 let mut with_peer =
                     pb::VoteRequest { peer: Some(peer(1, 2)), ..Default::default() }.encode_to_vec();
                 with_peer.append(&mut message);
