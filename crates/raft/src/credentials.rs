@@ -28,7 +28,7 @@ pub struct Credentials {
 
 /// Identifies a period in which [`Credentials`] equalled the credentials in the state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Settled(u64);
+pub struct CredentialsVersion(u64);
 
 impl Credentials {
     /// Looks up a credential. Never returns an older record than an earlier call did.
@@ -44,24 +44,24 @@ impl Credentials {
     }
 
     /// The current version; `None` while a change is in progress.
-    pub fn settled(&self) -> Option<Settled> {
+    pub fn version(&self) -> Option<CredentialsVersion> {
         let changes = self.changes.load(Ordering::Acquire);
-        changes.is_multiple_of(2).then_some(Settled(changes))
+        changes.is_multiple_of(2).then_some(CredentialsVersion(changes))
     }
 
     /// Whether no credential has changed since `then`. If so, any view of the state taken in
     /// between has the same credentials as this copy.
-    pub fn unchanged_since(&self, then: Settled) -> bool {
+    pub fn unchanged_since(&self, then: CredentialsVersion) -> bool {
         self.changes.load(Ordering::Acquire) == then.0
     }
 
     /// Must be called before a credential changes in the state, and be followed by [`Self::load`]
     /// or [`Self::update`]. Until then there is no version, so readers check their own view.
-    pub(crate) fn about_to_change(&self) {
+    pub(crate) fn begin_change(&self) {
         self.changes.fetch_or(1, Ordering::AcqRel);
     }
 
-    fn have_changed(&self) {
+    fn end_change(&self) {
         // Advance to the next even number. The load at startup begins at an even one.
         _ = self.changes.fetch_update(Ordering::AcqRel, Ordering::Acquire, |changes| Some((changes | 1) + 1));
     }
@@ -78,7 +78,7 @@ impl Credentials {
             records.extend(page.into_iter().map(|record| (record.access_key_id, Arc::new(record))));
         }
         *self.records.write() = records;
-        self.have_changed();
+        self.end_change();
         Ok(())
     }
 
@@ -90,7 +90,7 @@ impl Credentials {
                 None => self.records.write().remove(id),
             };
         }
-        self.have_changed();
+        self.end_change();
         Ok(())
     }
 }
@@ -142,7 +142,7 @@ mod tests {
     }
 
     #[test]
-    fn all_pages_are_loaded_and_changes_are_taken_over() {
+    fn load_reads_all_pages_and_update_applies_changes() {
         let mut state = MemoryState::new();
         let credentials = Credentials::default();
         apply(&mut state, 1, (0..2 * PAGE + 1).map(put).collect());
@@ -153,7 +153,7 @@ mod tests {
         let disable = CommandKind::SetCredentialDisabled { access_key_id: key(7), disabled: true };
         let delete = CommandKind::DeleteCredential { access_key_id: key(8) };
         let changed = apply(&mut state, 10_000, vec![disable, delete, put(9), put(5_000)]);
-        assert_eq!(changed.len(), 3, "what is there with the same content has not changed");
+        assert_eq!(changed.len(), 3, "putting an identical credential is not a change");
         credentials.update(&state, &changed).unwrap();
         assert!(credentials.get(&key(7)).unwrap().disabled);
         assert_eq!(credentials.get(&key(8)), None);
@@ -165,18 +165,18 @@ mod tests {
     }
 
     #[test]
-    fn a_moment_is_settled_until_the_next_change_begins_and_not_before_it_has_ended() {
+    fn a_version_is_valid_only_between_changes() {
         let credentials = Credentials::default();
-        let first = credentials.settled().unwrap();
+        let first = credentials.version().unwrap();
         assert!(credentials.unchanged_since(first));
-        credentials.about_to_change();
-        assert!(credentials.settled().is_none());
-        assert!(!credentials.unchanged_since(first), "the state may have it already");
+        credentials.begin_change();
+        assert!(credentials.version().is_none());
+        assert!(!credentials.unchanged_since(first), "the state may already have the change");
         credentials.update(&MemoryState::new(), &[key(1)]).unwrap();
-        let second = credentials.settled().unwrap();
+        let second = credentials.version().unwrap();
         assert!(credentials.unchanged_since(second) && !credentials.unchanged_since(first));
         // At startup, `load` runs without `begin_change`.
         credentials.load(&MemoryState::new()).unwrap();
-        assert!(credentials.settled().is_some() && !credentials.unchanged_since(second));
+        assert!(credentials.version().is_some() && !credentials.unchanged_since(second));
     }
 }

@@ -17,7 +17,7 @@ const SHARDS: usize = 16;
 const SWEEP_MIN: usize = 64;
 
 #[derive(Default)]
-pub(crate) struct Hub {
+pub(crate) struct WatchHub {
     shards: [Mutex<Shard>; SHARDS],
 }
 
@@ -27,7 +27,7 @@ struct Shard {
     sweep_at: usize,
 }
 
-impl Hub {
+impl WatchHub {
     /// A receiver that is notified after each batch that changes `tenant`. Its initial value is 0
     /// or an old revision. To miss no change, subscribe before reading the state.
     pub(crate) fn subscribe(&self, tenant: &TenantId) -> watch::Receiver<u64> {
@@ -73,7 +73,7 @@ impl Hub {
 mod tests {
     use super::*;
 
-    fn channels(hub: &Hub) -> usize {
+    fn channels(hub: &WatchHub) -> usize {
         hub.shards.iter().map(|shard| shard.lock().channels.len()).sum()
     }
 
@@ -83,7 +83,7 @@ mod tests {
 
     #[test]
     fn a_change_wakes_the_tenants_watchers_and_no_others() {
-        let hub = Hub::default();
+        let hub = WatchHub::default();
         let (mut one, mut two) = (hub.subscribe(&tenant(1)), hub.subscribe(&tenant(2)));
         hub.publish(&[tenant(1)], 7);
         assert!(one.has_changed().unwrap());
@@ -95,7 +95,7 @@ mod tests {
 
     #[test]
     fn a_second_watcher_shares_the_channel_and_starts_unchanged() {
-        let hub = Hub::default();
+        let hub = WatchHub::default();
         let _first = hub.subscribe(&tenant(1));
         hub.publish(&[tenant(1)], 3);
         let second = hub.subscribe(&tenant(1));
@@ -106,7 +106,7 @@ mod tests {
 
     #[test]
     fn unwatched_channels_are_freed() {
-        let hub = Hub::default();
+        let hub = WatchHub::default();
         drop(hub.subscribe(&tenant(1)));
         hub.publish(&[tenant(1)], 1);
         assert_eq!(channels(&hub), 0, "freed by the next change");
@@ -118,8 +118,8 @@ mod tests {
     }
 
     #[test]
-    fn a_sweep_spares_the_watched() {
-        let hub = Hub::default();
+    fn a_sweep_keeps_watched_channels() {
+        let hub = WatchHub::default();
         let watched: Vec<_> = (0..2_000).map(|number| hub.subscribe(&tenant(number))).collect();
         for number in 2_000..10_000 {
             drop(hub.subscribe(&tenant(number)));

@@ -10,7 +10,6 @@
 //! (`pi-state`), authorization and errors for clients (`pi-region`).
 
 pub mod codec;
-mod counts;
 mod credentials;
 mod fatal;
 pub mod found;
@@ -18,6 +17,7 @@ mod hub;
 pub mod log;
 pub mod machine;
 mod membership;
+mod metrics;
 mod options;
 mod proposal;
 mod reads;
@@ -27,17 +27,17 @@ pub mod store;
 mod threads;
 pub mod types;
 
-pub use counts::Counts;
-pub use credentials::{Credentials, Settled};
+pub use credentials::{Credentials, CredentialsVersion};
 pub use fatal::FatalSignal;
 pub use machine::{SnapshotSource, Touched};
 pub use membership::{Change, ChangeError, has_left};
+pub use metrics::ReplicaMetrics;
 pub use options::{Options, Timing};
 pub use reads::{ReadAhead, ReadError};
 pub use replica::{BootstrapError, ProposeError, Replica};
 pub use status::{Members, Role, Status};
 pub use threads::Threads;
-pub use types::{GroupId, Joined, Member, NodeId, StoreId};
+pub use types::{GroupId, JoinedGroup, Member, NodeId, StoreId};
 
 /// openraft's handle on a region's group, for the transport.
 pub type Group<S> = openraft::Raft<types::TypeConfig, machine::Machine<S>>;

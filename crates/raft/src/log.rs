@@ -28,8 +28,8 @@ use tokio::sync::{mpsc, oneshot, watch};
 use self::tail::{Segment, Tail};
 use self::writer::Op;
 use crate::codec;
-use crate::counts::Counts;
 use crate::fatal::FatalSignal;
+use crate::metrics::ReplicaMetrics;
 use crate::store::{LogRecord, Store};
 use crate::threads::Threads;
 use crate::types::{Entry, LogId, TypeConfig, Vote};
@@ -53,7 +53,7 @@ pub struct LogReader<S: Store> {
     store: Arc<S>,
     tail: Mutex<Tail>,
     /// Shared with the node's state machine.
-    pub(crate) counts: Counts,
+    pub(crate) metrics: ReplicaMetrics,
 }
 
 /// Resolves when the log writer has ended and released the store.
@@ -72,7 +72,7 @@ impl<S: Store> LogStore<S> {
     /// Loads the log's bounds and the vote, and starts the log writer.
     pub fn open(store: Arc<S>, fatal: FatalSignal, threads: Threads) -> io::Result<(Self, WriterEnded)> {
         let tail = Mutex::new(Tail::new(store.log_bounds()?, store.read_vote()?));
-        let reader = Arc::new(LogReader { store, tail, counts: Counts::default() });
+        let reader = Arc::new(LogReader { store, tail, metrics: ReplicaMetrics::default() });
         let (ops, ended) = writer::start(Arc::clone(&reader), fatal, threads)?;
         Ok((Self { reader, ops }, ended))
     }
@@ -81,7 +81,7 @@ impl<S: Store> LogStore<S> {
         self.ops.send(op).await.map_err(|_| writer_gone())
     }
 
-    async fn durably(&self, op: impl FnOnce(oneshot::Sender<io::Result<()>>) -> Op) -> io::Result<()> {
+    async fn send_and_wait(&self, op: impl FnOnce(oneshot::Sender<io::Result<()>>) -> Op) -> io::Result<()> {
         let (done, waiting) = oneshot::channel();
         self.send(op(done)).await?;
         waiting.await.map_err(|_| writer_gone())?
@@ -105,7 +105,7 @@ impl<S: Store> RaftLogStorage<TypeConfig> for LogStore<S> {
     }
 
     async fn save_vote(&mut self, vote: &Vote) -> io::Result<()> {
-        self.durably(|done| Op::Vote { vote: *vote, done }).await
+        self.send_and_wait(|done| Op::Vote { vote: *vote, done }).await
     }
 
     async fn append<I>(&mut self, entries: I, callback: IOFlushed<TypeConfig>) -> io::Result<()>
@@ -119,7 +119,7 @@ impl<S: Store> RaftLogStorage<TypeConfig> for LogStore<S> {
 
     async fn truncate_after(&mut self, last: Option<LogId>) -> io::Result<()> {
         self.reader.tail.lock().truncate_after(last);
-        self.durably(|done| Op::Truncate { last, done }).await
+        self.send_and_wait(|done| Op::Truncate { last, done }).await
     }
 
     async fn purge(&mut self, upto: LogId) -> io::Result<()> {

@@ -20,10 +20,10 @@ use pi_types::credential::NodeName;
 use tokio::sync::{broadcast, watch};
 
 use crate::codec;
-use crate::counts::Counts;
 use crate::credentials::Credentials;
 use crate::fatal::FatalSignal;
-use crate::hub::Hub;
+use crate::hub::WatchHub;
+use crate::metrics::ReplicaMetrics;
 use crate::store::{ReceivedSnapshot, StateView, Store};
 use crate::threads::Threads;
 use crate::types::{EntryPayload, LogId, Membership, SnapshotMeta, StoredMembership, TypeConfig, end_of};
@@ -64,7 +64,7 @@ pub(crate) struct Progress {
     pub(crate) applied_end: watch::Sender<u64>,
     /// The region's revision. Updated before `applied_end` and before proposers are answered.
     pub(crate) revision: AtomicU64,
-    pub(crate) hub: Hub,
+    pub(crate) hub: WatchHub,
     pub(crate) credentials: Arc<Credentials>,
     /// Announces each batch's changes, for watchers of more than one tenant.
     pub(crate) touched: broadcast::Sender<Touched>,
@@ -72,23 +72,23 @@ pub(crate) struct Progress {
     pub(crate) pods: watch::Sender<u64>,
     /// Counts changes of the seeds.
     pub(crate) seeds: watch::Sender<u64>,
-    pub(crate) counts: Counts,
+    pub(crate) metrics: ReplicaMetrics,
     /// The latest format of commands that the log may hold.
     pub(crate) log_format: AtomicU32,
     pub(crate) fatal: FatalSignal,
 }
 
 impl Progress {
-    pub(crate) fn new(fatal: FatalSignal, counts: Counts) -> Self {
+    pub(crate) fn new(fatal: FatalSignal, metrics: ReplicaMetrics) -> Self {
         Self {
             applied_end: watch::Sender::new(0),
             revision: AtomicU64::new(0),
-            hub: Hub::default(),
+            hub: WatchHub::default(),
             credentials: Arc::default(),
             touched: broadcast::Sender::new(TOUCHED_MAX),
             pods: watch::Sender::new(0),
             seeds: watch::Sender::new(0),
-            counts,
+            metrics,
             log_format: AtomicU32::new(0),
             fatal,
         }
@@ -109,7 +109,7 @@ pub struct Machine<S: Store> {
 impl<S: Store> Machine<S> {
     /// Opens the state in `store`. Later failures trip `fatal`.
     pub fn open(store: Arc<S>, fatal: FatalSignal, threads: Threads) -> io::Result<Self> {
-        Self::with_progress(store, Progress::new(fatal, Counts::default()), threads)
+        Self::with_progress(store, Progress::new(fatal, ReplicaMetrics::default()), threads)
     }
 
     pub(crate) fn with_progress(store: Arc<S>, progress: Progress, threads: Threads) -> io::Result<Self> {
@@ -117,13 +117,13 @@ impl<S: Store> Machine<S> {
         progress.credentials.load(&*store.reader()).map_err(io::Error::other)?;
         let (progress, cache) = (Arc::new(progress), pi_state::Cache::default());
         let machine = Self { store, threads, progress, applied, membership, cache };
-        machine.report_applied(&Header::read(&*machine.store.reader()).map_err(io::Error::other)?)?;
+        machine.publish_applied(&Header::read(&*machine.store.reader()).map_err(io::Error::other)?)?;
         Ok(machine)
     }
 
     /// Publishes the applied position, revision and log format. Fails if the log's format is too
     /// new for this build, which would otherwise stop at some later entry.
-    fn report_applied(&self, header: &Header) -> io::Result<()> {
+    fn publish_applied(&self, header: &Header) -> io::Result<()> {
         let (found, read) = (header.log_format, codec::command_format());
         if found > read {
             return Err(codec::Error::Format { what: "the region's log", found, read }.into());
@@ -139,7 +139,7 @@ impl<S: Store> Machine<S> {
         let Some(applied) = batch.last().map(|(last, _)| last.log_id) else { return Ok(()) };
         assert!(self.applied < Some(batch[0].0.log_id), "entries are applied once, in order");
 
-        let begun = Instant::now();
+        let started = Instant::now();
         let reader = self.store.reader();
         let mut txn = Txn::begin_with(&*reader, std::mem::take(&mut self.cache)).map_err(io::Error::other)?;
         let mut answers = Vec::with_capacity(batch.len());
@@ -165,10 +165,10 @@ impl<S: Store> Machine<S> {
         }
         let done = txn.finish().map_err(io::Error::other)?;
         if !done.credentials.is_empty() {
-            self.progress.credentials.about_to_change();
+            self.progress.credentials.begin_change();
         }
         self.store.commit(&done.ops, applied, &self.membership)?;
-        self.progress.counts.applies.observe(begun.elapsed().as_secs_f64());
+        self.progress.metrics.applies.observe(started.elapsed().as_secs_f64());
 
         // Before readers and proposers continue, so that they find a disabled credential disabled.
         if !done.credentials.is_empty() {
@@ -179,7 +179,7 @@ impl<S: Store> Machine<S> {
         }
         self.cache = done.cache;
         self.applied = Some(applied);
-        self.report_applied(&done.header)?;
+        self.publish_applied(&done.header)?;
         for (responder, response) in answers {
             responder.send(response);
         }
@@ -206,7 +206,7 @@ impl<S: Store> Machine<S> {
 
     async fn install(&mut self, meta: &SnapshotMeta, snapshot: SnapshotSource) -> io::Result<()> {
         self.cache = pi_state::Cache::default();
-        self.progress.credentials.about_to_change();
+        self.progress.credentials.begin_change();
         let store = Arc::clone(&self.store);
         let expected = meta.clone();
         self.threads.blocking(move || install_blocking(&*store, &expected, snapshot)).await?;
@@ -219,11 +219,11 @@ impl<S: Store> Machine<S> {
         self.applied = applied;
         self.membership = membership;
         let header = Header::read(&*self.store.reader()).map_err(io::Error::other)?;
-        self.report_applied(&header)?;
+        self.publish_applied(&header)?;
         self.progress.hub.publish_all(header.revision);
         self.progress.pods.send_modify(|changes| *changes += 1);
         let _ = self.progress.touched.send(Touched::All);
-        self.progress.counts.snapshots_installed.inc();
+        self.progress.metrics.snapshots_installed.inc();
         Ok(())
     }
 }
@@ -312,7 +312,7 @@ impl<S: Store> Builder<S> {
         if current.meta().last_log_id < meta.last_log_id {
             return Err(io::Error::other(format!("published {meta}, but the current snapshot is older")));
         }
-        self.progress.counts.snapshots_taken.inc();
+        self.progress.metrics.snapshots_taken.inc();
         Ok(Snapshot { meta, snapshot: SnapshotSource::Sending(current) })
     }
 }

@@ -128,7 +128,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_defaults_are_valid_and_fix_what_may_not_be_chosen() {
+    fn the_defaults_are_valid_and_include_the_fixed_settings() {
         let config = Options::default().config("c/r").unwrap();
         assert_eq!(config.enable_pre_vote, Some(true));
         assert_eq!(config.enable_leader_restore, Some(false));

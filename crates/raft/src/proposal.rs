@@ -128,7 +128,7 @@ mod tests {
     }
 
     #[test]
-    fn the_leader_applies_what_followers_decode_without_decoding_it_again() {
+    fn the_leader_reuses_a_decoded_command_equal_to_the_followers() {
         let (proposed, decoded) = EncodedCommand::checked(empty_quota()).unwrap();
         let (leader, follower) = (proposed.clone(), EncodedCommand::new(proposed.bytes));
         let text = |entry: &EncodedCommand| entry.with_decoded(|command| format!("{command:?}")).unwrap();

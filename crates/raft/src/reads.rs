@@ -71,14 +71,14 @@ impl Reads {
     /// Waits until this node has applied every write that was acknowledged before the call.
     pub(crate) async fn confirm(&self, deadline: Instant) -> Result<(), ReadError> {
         let confirmed = async {
-            let wanted_end = self.join_round()?.await?;
+            let required_end = self.join_round()?.await?;
             // Each reader waits for apply outside the round. Otherwise a leader that is deposed
             // before its first entry commits would block this round and the following ones.
-            if self.applied_end() >= wanted_end {
+            if self.applied_end() >= required_end {
                 return Ok(());
             }
             let mut applied_end = self.applied_end.clone();
-            applied_end.wait_for(|end| *end >= wanted_end).await.map(|_| ()).map_err(|_| ReadError::Stopped)
+            applied_end.wait_for(|end| *end >= required_end).await.map(|_| ()).map_err(|_| ReadError::Stopped)
         };
         tokio::time::timeout_at(deadline, confirmed).await.unwrap_or(Err(ReadError::Timeout))
     }
@@ -116,7 +116,7 @@ impl ReadAhead {
     /// the view may be returned to a client until this is true.
     pub async fn is_current(self) -> Result<bool, ReadError> {
         let answer = tokio::time::timeout_at(self.deadline, self.answer).await;
-        answer.unwrap_or(Err(ReadError::Timeout)).map(|wanted_end| self.end >= wanted_end)
+        answer.unwrap_or(Err(ReadError::Timeout)).map(|required_end| self.end >= required_end)
     }
 }
 
@@ -163,7 +163,7 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn a_view_is_current_only_when_it_holds_all_that_was_committed_when_leadership_was_confirmed() {
+    async fn a_view_is_current_only_if_it_covers_the_read_index() {
         let ahead = |answer: BoxFuture<'static, Answer>| {
             let deadline = Instant::now() + std::time::Duration::from_secs(1);
             ReadAhead { view: Arc::new(MemoryState::new()), revision: 5, end: 7, answer, deadline }

@@ -18,11 +18,11 @@ use tokio::time::{Duration, Instant};
 
 use crate::Group;
 use crate::codec;
-use crate::counts::Counts;
 use crate::credentials::Credentials;
 use crate::fatal::{FatalSignal, chain};
 use crate::log::{LogStore, WriterEnded};
 use crate::machine::{Machine, Progress, SnapshotSource};
+use crate::metrics::ReplicaMetrics;
 use crate::options::{Options, PROPOSAL_BYTES_MAX};
 use crate::proposal::{Permits, Responder};
 use crate::reads::{ReadAhead, ReadError, Reads};
@@ -139,7 +139,7 @@ impl<S: Store> Replica<S> {
         let config = Arc::new(options.config(&format!("{cluster}/{region}"))?);
         let fatal = FatalSignal::default();
         let (log, writer_ended) = LogStore::open(Arc::clone(&store), fatal.clone(), options.threads)?;
-        let progress = Progress::new(fatal.clone(), log.reader.counts.clone());
+        let progress = Progress::new(fatal.clone(), log.reader.metrics.clone());
         let machine = Machine::with_progress(Arc::clone(&store), progress, options.threads)?;
         let progress = Arc::clone(&machine.progress);
         let group = Group::new(node_id, config, network, log, machine).await;
@@ -319,8 +319,8 @@ impl<S: Store> Replica<S> {
     }
 
     /// This replica's metrics.
-    pub fn counts(&self) -> &Counts {
-        &self.inner.progress.counts
+    pub fn metrics(&self) -> &ReplicaMetrics {
+        &self.inner.progress.metrics
     }
 
     /// The number of ReadIndex rounds started so far.

@@ -10,7 +10,7 @@ use crate::store::Store;
 use crate::types::{Member, NodeId, TypeConfig};
 
 /// Maximum attempts to read an applied position and a header that belong together.
-const PAIR_ATTEMPTS_MAX: usize = 16;
+const READ_ATTEMPTS_MAX: usize = 16;
 
 /// A node's role in its group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -93,7 +93,7 @@ pub(crate) fn members(metrics: &RaftMetrics<TypeConfig>) -> Members {
 }
 
 pub(crate) fn status<S: Store>(metrics: &RaftMetrics<TypeConfig>, store: &S) -> io::Result<Status> {
-    let (applied_index, header) = applied_pair(store)?;
+    let (applied_index, header) = applied_index_and_header(store)?;
     Ok(Status {
         role: match metrics.state {
             ServerState::Leader => Role::Leader,
@@ -114,8 +114,8 @@ pub(crate) fn status<S: Store>(metrics: &RaftMetrics<TypeConfig>, store: &S) -> 
 }
 
 /// Reads the applied index and the matching header. Retries if a batch is applied in between.
-fn applied_pair<S: Store>(store: &S) -> io::Result<(u64, Header)> {
-    for _ in 0..PAIR_ATTEMPTS_MAX {
+fn applied_index_and_header<S: Store>(store: &S) -> io::Result<(u64, Header)> {
+    for _ in 0..READ_ATTEMPTS_MAX {
         let (before, _) = store.applied()?;
         let header = Header::read(&*store.snapshot_reader()?).map_err(io::Error::other)?;
         let (after, _) = store.applied()?;

@@ -18,7 +18,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use crate::types::{GroupId, Joined, LogId, SnapshotMeta, StoreId, StoredMembership, Vote};
+use crate::types::{GroupId, JoinedGroup, LogId, SnapshotMeta, StoreId, StoredMembership, Vote};
 
 /// One encoded log entry (`pi.raft.v1.Entry`) and its index.
 #[derive(Clone, Debug)]
@@ -72,7 +72,7 @@ pub trait StateReceiver: Send + 'static {
 /// A received snapshot does not match the sender's totals. The fault lies with the sender or the
 /// network, so this is the only store error that is not fatal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum TotalsDiffer {
+pub enum TotalsMismatch {
     /// The number of keys differs.
     #[error("{received} keys came, the sender announced {announced}")]
     Keys {
@@ -86,16 +86,16 @@ pub enum TotalsDiffer {
     Digest,
 }
 
-impl TotalsDiffer {
+impl TotalsMismatch {
     /// Extracts this error from one that [`StateReceiver::finish`] returned.
     pub fn of(error: &io::Error) -> Option<Self> {
         error.get_ref().and_then(|inner| inner.downcast_ref()).copied()
     }
 }
 
-impl From<TotalsDiffer> for io::Error {
-    fn from(differ: TotalsDiffer) -> Self {
-        Self::new(io::ErrorKind::InvalidData, differ)
+impl From<TotalsMismatch> for io::Error {
+    fn from(mismatch: TotalsMismatch) -> Self {
+        Self::new(io::ErrorKind::InvalidData, mismatch)
     }
 }
 
@@ -143,7 +143,7 @@ pub trait Store: Send + Sync + 'static {
     /// The permanent id chosen when the store was formatted. May be [`StoreId::UNKNOWN`] in memory.
     fn id(&self) -> StoreId;
     /// A handle to the store's group id. It also reflects a later [`Store::join_group`].
-    fn group(&self) -> Joined;
+    fn group(&self) -> JoinedGroup;
     /// *Durable.* Joins `group` permanently. Returns `false` if the store has another group.
     /// [`GroupId::UNKNOWN`] changes nothing and returns `true`.
     fn join_group(&self, group: GroupId) -> io::Result<bool>;

@@ -130,9 +130,9 @@ impl GroupId {
 
 /// A store's group id, shared with the transport. It is set at most once.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Joined(Arc<OnceLock<GroupId>>);
+pub struct JoinedGroup(Arc<OnceLock<GroupId>>);
 
-impl Joined {
+impl JoinedGroup {
     /// The group, [`GroupId::UNKNOWN`] before the store has joined one.
     pub fn get(&self) -> GroupId {
         self.0.get().copied().unwrap_or(GroupId::UNKNOWN)
@@ -140,12 +140,12 @@ impl Joined {
 
     /// Sets the group. Returns `false` if another one is already set.
     #[must_use]
-    pub fn learn(&self, group: GroupId) -> bool {
+    pub fn set(&self, group: GroupId) -> bool {
         group == GroupId::UNKNOWN || *self.0.get_or_init(|| group) == group
     }
 }
 
-impl From<GroupId> for Joined {
+impl From<GroupId> for JoinedGroup {
     fn from(group: GroupId) -> Self {
         if group == GroupId::UNKNOWN { Self::default() } else { Self(Arc::new(group.into())) }
     }

@@ -23,7 +23,7 @@ fn used(view: &dyn Read, owner: &str) -> u32 {
 }
 
 #[tokio::test]
-async fn a_write_is_answered_by_the_leader_and_read_there_and_others_name_the_leader() {
+async fn the_leader_serves_writes_and_reads_and_followers_redirect() {
     let cluster = Cluster::formed(options()).await;
     let leader = cluster.leader().await;
     let node = &cluster.nodes[&leader];
@@ -94,7 +94,7 @@ async fn concurrent_writes_share_log_writes_and_state_commits() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn concurrent_reads_share_confirmations_and_see_every_write_before_them() {
+async fn concurrent_reads_share_rounds_and_see_earlier_writes() {
     let cluster = Cluster::formed(options()).await;
     let node = cluster.nodes[&cluster.leader().await].clone();
     node.propose(create("acme", "one"), soon()).await.unwrap();
@@ -107,12 +107,12 @@ async fn concurrent_reads_share_confirmations_and_see_every_write_before_them() 
 }
 
 #[tokio::test]
-async fn a_leader_at_rest_is_read_ahead_of_its_confirmation_and_nobody_else_is() {
+async fn an_idle_leader_reads_ahead_and_followers_do_not() {
     let cluster = Cluster::formed(options()).await;
     let leader = cluster.leader().await;
     let node = &cluster.nodes[&leader];
     let created = node.propose(create("acme", "one"), soon()).await.unwrap();
-    let ahead = node.read_ahead(soon()).expect("nothing is written, and it leads");
+    let ahead = node.read_ahead(soon()).expect("an idle leader reads ahead");
     assert_eq!((used(&*ahead.view, "acme"), ahead.revision), (1, created.revision));
     assert_eq!(ahead.is_current().await, Ok(true));
 
@@ -122,13 +122,13 @@ async fn a_leader_at_rest_is_read_ahead_of_its_confirmation_and_nobody_else_is()
 }
 
 #[tokio::test]
-async fn a_read_beyond_what_may_wait_is_refused_as_overload_not_as_a_late_one() {
+async fn reads_beyond_the_limit_are_refused_as_overload() {
     let cluster = Cluster::formed(Options { reads_max: 1, ..options() }).await;
     let node = cluster.nodes[&cluster.leader().await].clone();
     let results = join_all((0..64).map(|_| node.read(soon()))).await;
     assert!(results.iter().any(Result::is_ok));
     let refused: Vec<_> = results.into_iter().filter_map(Result::err).collect();
-    assert!(!refused.is_empty(), "64 at once must not fit");
+    assert!(!refused.is_empty(), "64 concurrent reads exceed the limit");
     assert!(refused.iter().all(|error| *error == ReadError::Overloaded), "{refused:?}");
 }
 
@@ -147,14 +147,14 @@ async fn a_lost_leader_is_replaced_and_nothing_acknowledged_is_lost() {
     cluster.start_node(first).await;
     cluster.recovered(first).await;
     cluster
-        .eventually("the returned node has both", |cluster| {
+        .eventually("the restarted node has both secrets", |cluster| {
             used(&*cluster.nodes[&first].read_stale(), "acme") == 2
         })
         .await;
 }
 
 #[tokio::test]
-async fn a_group_that_stopped_as_a_whole_resumes_with_everything() {
+async fn restarting_all_nodes_loses_no_data() {
     let mut cluster = Cluster::formed(options()).await;
     for number in 0..8 {
         cluster.write(&create("acme", &format!("s{number}"))).await;
@@ -191,12 +191,12 @@ async fn a_retried_request_happens_once_and_returns_its_first_answer() {
 }
 
 #[tokio::test]
-async fn a_leader_cut_off_serves_no_reads_and_its_write_is_unknown_not_failed() {
+async fn a_partitioned_leader_refuses_reads_and_reports_writes_as_unknown() {
     let cluster = Cluster::formed(options()).await;
     let old = cluster.leader().await;
     let node = cluster.nodes[&old].clone();
     cluster.router.isolate(old);
-    let ahead = node.read_ahead(soon()).expect("it believes that it leads");
+    let ahead = node.read_ahead(soon()).expect("the node still considers itself the leader");
     // The lease still holds, so the old leader appends the entry, but it cannot commit it.
     let lost = create("acme", "lost");
     let write = tokio::spawn({
@@ -208,7 +208,7 @@ async fn a_leader_cut_off_serves_no_reads_and_its_write_is_unknown_not_failed() 
     assert!(matches!(ahead.is_current().await, Err(ReadError::NotLeader { .. })));
 
     cluster
-        .eventually("another leads", |cluster| {
+        .eventually("another node leads", |cluster| {
             cluster
                 .nodes
                 .values()
@@ -229,7 +229,7 @@ async fn a_leader_cut_off_serves_no_reads_and_its_write_is_unknown_not_failed() 
 }
 
 #[tokio::test]
-async fn a_leader_whose_answers_do_not_come_back_is_replaced() {
+async fn a_leader_that_can_send_but_not_receive_is_replaced() {
     let cluster = Cluster::formed(options()).await;
     let old = cluster.leader().await;
     // The leader's heartbeats still renew its lease on the followers, but it gets no responses.
@@ -237,7 +237,7 @@ async fn a_leader_whose_answers_do_not_come_back_is_replaced() {
         cluster.router.cut(other, old);
     }
     cluster
-        .eventually("another leads", |cluster| {
+        .eventually("another node leads", |cluster| {
             cluster
                 .nodes
                 .values()
@@ -247,14 +247,14 @@ async fn a_leader_whose_answers_do_not_come_back_is_replaced() {
 }
 
 #[tokio::test]
-async fn a_node_cut_off_forces_no_election_when_it_returns() {
+async fn a_partitioned_node_forces_no_election_when_it_returns() {
     let cluster = Cluster::formed(options()).await;
     let leader = cluster.leader().await;
     let term = cluster.nodes[&leader].members().term;
-    let outsider = (1..=3).find(|id| *id != leader).unwrap();
-    cluster.router.isolate(outsider);
+    let isolated = (1..=3).find(|id| *id != leader).unwrap();
+    cluster.router.isolate(isolated);
     tokio::time::sleep(Duration::from_secs(4)).await;
-    assert_eq!(cluster.nodes[&outsider].members().term, term, "its term does not climb");
+    assert_eq!(cluster.nodes[&isolated].members().term, term, "its term does not climb");
     cluster.router.heal();
     tokio::time::sleep(Duration::from_secs(1)).await;
     assert_eq!((cluster.leader().await, cluster.nodes[&leader].members().term), (leader, term));
@@ -264,9 +264,9 @@ async fn a_node_cut_off_forces_no_election_when_it_returns() {
 async fn a_follower_behind_the_purged_log_catches_up_by_snapshot() {
     let cluster = Cluster::formed(Options { snapshot_every: 100, keep_logs: 10, ..options() }).await;
     let leader = cluster.leader().await;
-    let away = (1..=3).find(|id| *id != leader).unwrap();
+    let isolated = (1..=3).find(|id| *id != leader).unwrap();
     cluster.write(&set_quota("acme", 1_000)).await;
-    cluster.router.isolate(away);
+    cluster.router.isolate(isolated);
     let node = cluster.nodes[&leader].clone();
     for round in 0..10 {
         let writes =
@@ -278,38 +278,38 @@ async fn a_follower_behind_the_purged_log_catches_up_by_snapshot() {
     // The seed comes last, because unsealed secrets are refused once there is one.
     cluster.write(&put_credential()).await;
     cluster.write(&put_seed()).await;
-    let seeds = cluster.nodes[&away].seeds_changed();
-    let behind = cluster.nodes[&away].status().unwrap().last_log_index;
+    let seeds = cluster.nodes[&isolated].seeds_changed();
+    let behind = cluster.nodes[&isolated].status().unwrap().last_log_index;
     cluster
         .eventually("the leader's log is purged beyond the follower", |cluster| {
             cluster.nodes[&leader].status().unwrap().purged_index > behind + 100
         })
         .await;
-    let mut changed = cluster.nodes[&away].changed(&tenant("acme"));
+    let mut changed = cluster.nodes[&isolated].changed(&tenant("acme"));
     changed.mark_unchanged();
     cluster.router.heal();
     // Writes continue while the follower catches up.
     cluster.write(&set_quota("last", 1)).await;
     cluster
         .eventually("the follower has everything", |cluster| {
-            query::usage(&*cluster.nodes[&away].read_stale(), &tenant("last")).unwrap().quota == 1
+            query::usage(&*cluster.nodes[&isolated].read_stale(), &tenant("last")).unwrap().quota == 1
         })
         .await;
-    assert_eq!(used(&*cluster.nodes[&away].read_stale(), "acme"), 500);
-    assert!(cluster.nodes[&away].credentials().get(&access_key()).is_some(), "credentials come with it");
-    assert!(seeds.has_changed().unwrap(), "and so do seeds");
-    assert!(cluster.nodes[&away].status().unwrap().snapshot_index > behind, "by snapshot");
+    assert_eq!(used(&*cluster.nodes[&isolated].read_stale(), "acme"), 500);
+    assert!(cluster.nodes[&isolated].credentials().get(&access_key()).is_some(), "credentials are loaded");
+    assert!(seeds.has_changed().unwrap(), "watchers of the seeds are notified");
+    assert!(cluster.nodes[&isolated].status().unwrap().snapshot_index > behind, "by snapshot");
     assert!(changed.has_changed().unwrap(), "an installed snapshot wakes watchers");
     let statuses = cluster.statuses();
-    if statuses[&away].applied_index == statuses[&leader].applied_index {
-        assert_eq!(statuses[&away].state_digest, statuses[&leader].state_digest);
+    if statuses[&isolated].applied_index == statuses[&leader].applied_index {
+        assert_eq!(statuses[&isolated].state_digest, statuses[&leader].state_digest);
     }
-    let view = cluster.nodes[&away].read_stale();
+    let view = cluster.nodes[&isolated].read_stale();
     assert_eq!(query::verify_digest(&*view).unwrap(), pi_state::Header::read(&*view).unwrap().digest);
 }
 
 #[tokio::test]
-async fn a_purged_node_restarts() {
+async fn a_node_restarts_with_a_purged_log() {
     let mut cluster = Cluster::formed(Options { snapshot_every: 50, keep_logs: 5, ..options() }).await;
     cluster.write(&set_quota("acme", 1_000)).await;
     let leader = cluster.leader().await;
@@ -336,12 +336,12 @@ async fn a_failed_log_write_stops_the_node_and_is_not_acknowledged() {
     let node = &cluster.nodes[&leader];
     let fatal = node.fatal();
     // Two followers are a majority and could commit the entry before the leader's write fails.
-    let away = cluster.nodes.keys().copied().find(|id| *id != leader).unwrap();
-    cluster.router.isolate(away);
+    let isolated = cluster.nodes.keys().copied().find(|id| *id != leader).unwrap();
+    cluster.router.isolate(isolated);
     cluster.stores[&leader].broken.store(true, Ordering::SeqCst);
     let outcome = node.propose(create("acme", "one"), soon()).await.unwrap_err();
     assert!(matches!(outcome, ProposeError::Unknown(_)), "{outcome:?}");
-    let reason = tokio::time::timeout(common::PATIENCE, fatal).await.unwrap();
+    let reason = tokio::time::timeout(common::TIMEOUT, fatal).await.unwrap();
     assert!(reason.contains("injected failure"), "{reason}");
     assert_eq!(node.propose(create("acme", "two"), soon()).await.unwrap_err(), ProposeError::Stopped);
     assert_eq!(node.read(soon()).await.err().unwrap(), ReadError::Stopped);
@@ -355,12 +355,12 @@ async fn a_failed_state_write_stops_the_node_and_is_not_acknowledged() {
     cluster.stores[&leader].state_broken.store(true, Ordering::SeqCst);
     let outcome = node.propose(create("acme", "one"), soon()).await.unwrap_err();
     assert!(matches!(outcome, ProposeError::Unknown(_)), "{outcome:?}");
-    let reason = tokio::time::timeout(common::PATIENCE, node.fatal()).await.unwrap();
+    let reason = tokio::time::timeout(common::TIMEOUT, node.fatal()).await.unwrap();
     assert!(reason.contains("injected failure"), "{reason}");
 }
 
 #[tokio::test]
-async fn too_many_proposals_and_late_ones_are_refused_unproposed() {
+async fn excess_and_expired_proposals_are_refused_as_overload() {
     let cluster = Cluster::formed(Options { proposals_max: 2, ..options() }).await;
     let leader = cluster.leader().await;
     let node = cluster.nodes[&leader].clone();
@@ -402,7 +402,7 @@ async fn a_change_wakes_its_tenants_watchers_on_every_node() {
     let other = cluster.nodes[&1].changed(&tenant("other"));
     let response = cluster.write(&create("acme", "one")).await;
     for watcher in &mut watchers {
-        let seen = tokio::time::timeout(common::PATIENCE, watcher.wait_for(|at| *at >= response.revision));
+        let seen = tokio::time::timeout(common::TIMEOUT, watcher.wait_for(|at| *at >= response.revision));
         seen.await.unwrap().unwrap();
     }
     assert!(!other.has_changed().unwrap());
@@ -410,7 +410,7 @@ async fn a_change_wakes_its_tenants_watchers_on_every_node() {
 
 /// Token verification relies on the in-memory credentials alone.
 #[tokio::test]
-async fn whoever_is_answered_that_a_credential_is_disabled_finds_it_so_and_a_restart_forgets_nothing() {
+async fn a_credential_is_disabled_before_the_response_and_after_a_restart() {
     let mut cluster = Cluster::formed(options()).await;
     let leader = cluster.leader().await;
     let node = cluster.nodes[&leader].clone();
@@ -421,20 +421,20 @@ async fn whoever_is_answered_that_a_credential_is_disabled_finds_it_so_and_a_res
     node.propose(put_seed(), soon()).await.unwrap();
     assert!(seeds.has_changed().unwrap());
     seeds.mark_unchanged();
-    let before = node.credentials().settled().unwrap();
+    let before = node.credentials().version().unwrap();
     node.propose(disable_credential(), soon()).await.unwrap();
-    assert!(!node.credentials().unchanged_since(before), "who was let in before it has to look again");
+    assert!(!node.credentials().unchanged_since(before), "earlier checks are invalidated");
     assert!(node.credentials().get(&access_key()).unwrap().disabled);
     assert!(!seeds.has_changed().unwrap());
     cluster
-        .eventually("the others know it too", |cluster| {
+        .eventually("the credential is disabled on all nodes", |cluster| {
             cluster.nodes.values().all(|n| n.credentials().get(&access_key()).is_some_and(|c| c.disabled))
         })
         .await;
     drop(node);
     cluster.stop_node(leader).await;
     cluster.start_node(leader).await;
-    assert!(cluster.nodes[&leader].credentials().get(&access_key()).unwrap().disabled, "from the start on");
+    assert!(cluster.nodes[&leader].credentials().get(&access_key()).unwrap().disabled, "after a restart");
 }
 
 #[tokio::test]
@@ -446,13 +446,13 @@ async fn leadership_is_handed_over_on_request() {
     cluster.write(&create("acme", "one")).await;
     cluster.nodes[&old].transfer_leader(next).await.unwrap();
     cluster
-        .eventually("the other leads", |cluster| cluster.nodes[&next].members().leader == Some(next))
+        .eventually("the target leads", |cluster| cluster.nodes[&next].members().leader == Some(next))
         .await;
     assert_eq!(used(&*cluster.nodes[&next].read(soon()).await.unwrap(), "acme"), 1);
 }
 
 #[test]
-fn a_group_runs_on_one_thread_alone() {
+fn a_group_runs_on_a_single_thread() {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     runtime.block_on(async {
         let options = Options { threads: Threads::Inline, snapshot_every: 20, keep_logs: 5, ..options() };
@@ -470,12 +470,12 @@ fn a_group_runs_on_one_thread_alone() {
 }
 
 #[tokio::test]
-async fn shutdown_lets_go_of_the_store() {
+async fn shutdown_releases_the_store() {
     let mut cluster = Cluster::formed(options()).await;
     let store = Arc::clone(&cluster.stores[&2]);
     cluster.stop_node(2).await;
     cluster.stores.remove(&2);
-    let deadline = Instant::now() + common::PATIENCE;
+    let deadline = Instant::now() + common::TIMEOUT;
     while Arc::strong_count(&store) > 1 {
         assert!(Instant::now() < deadline, "{} handles are left", Arc::strong_count(&store));
         tokio::time::sleep(Duration::from_millis(10)).await;

@@ -22,7 +22,7 @@ fn visit(dir: &Path, seen: &mut usize) {
 }
 
 #[test]
-fn no_source_file_asks_for_a_read_by_lease() {
+fn no_source_file_uses_lease_reads() {
     let crates = Path::new(&std::env::var_os("CARGO_MANIFEST_DIR").expect("cargo sets it")).join("..");
     let mut seen = 0;
     for entry in fs::read_dir(crates).unwrap() {

@@ -34,9 +34,9 @@ type Answers<'a> = BoxStream<'a, Result<StreamAppendResult<TypeConfig>, RPCError
 /// immediately or when the test sends an answer.
 #[derive(Clone)]
 struct Followers {
-    prompt: Arc<AtomicBool>,
+    auto_answer: Arc<AtomicBool>,
     /// Reports each request's target, number of entries and last position.
-    asked: mpsc::Sender<(NodeId, usize, Option<LogId>)>,
+    observed: mpsc::Sender<(NodeId, usize, Option<LogId>)>,
     /// The answers that the test sends for nodes 2 and 3.
     answers: [Arc<Mutex<mpsc::Receiver<Option<LogId>>>>; 2],
 }
@@ -82,18 +82,18 @@ impl RaftNetworkV2<TypeConfig> for Link {
             return Box::pin(std::future::pending());
         }
         let (to, followers) = (self.to, &self.followers);
-        let at_once = requests.filter_map(move |request| {
+        let immediate = requests.filter_map(move |request| {
             let last = request.entries.last().map(|entry| entry.log_id).or(request.prev_log_id);
-            _ = followers.asked.try_send((to, request.entries.len(), last));
-            ready(followers.prompt.load(Ordering::SeqCst).then_some(last))
+            _ = followers.observed.try_send((to, request.entries.len(), last));
+            ready(followers.auto_answer.load(Ordering::SeqCst).then_some(last))
         });
         let later = stream::unfold(Arc::clone(&followers.answers[to as usize - 2]), |answers| async move {
             let answer = answers.lock().await.recv().await?;
             Some((answer, answers))
         });
         // The answers must end with the requests, because openraft's first stream has only one.
-        let at_once = at_once.map(Some).chain(stream::once(ready(None)));
-        let answers = stream::select(at_once, later.map(Some)).take_while(|answer| ready(answer.is_some()));
+        let immediate = immediate.map(Some).chain(stream::once(ready(None)));
+        let answers = stream::select(immediate, later.map(Some)).take_while(|answer| ready(answer.is_some()));
         let answers: Answers<'s> = Box::pin(answers.filter_map(ready).map(|matching| Ok(Ok(matching))));
         Box::pin(ready(Ok(answers)))
     }
@@ -133,14 +133,14 @@ impl RaftNetworkV2<TypeConfig> for Link {
 /// If this test fails, openraft is fixed and `crates/transport/src/append.rs` can stop withholding
 /// such responses.
 #[tokio::test]
-async fn openraft_confirms_a_read_by_an_answer_from_before_it() {
-    let (asked, mut requests) = mpsc::channel(QUEUE);
+async fn openraft_confirms_a_read_with_an_older_response() {
+    let (observed, mut requests) = mpsc::channel(QUEUE);
     let (answers, answered): (Vec<_>, Vec<_>) = (0..2).map(|_| mpsc::channel(QUEUE)).unzip();
     let answered: Vec<_> = answered.into_iter().map(|answers| Arc::new(Mutex::new(answers))).collect();
-    let prompt = Arc::new(AtomicBool::new(true));
+    let auto_answer = Arc::new(AtomicBool::new(true));
     let followers = Followers {
-        prompt: Arc::clone(&prompt),
-        asked,
+        auto_answer: Arc::clone(&auto_answer),
+        observed,
         answers: answered.try_into().expect("two followers"),
     };
     let (cluster, region) = ("test".parse().unwrap(), "here".parse().unwrap());
@@ -153,7 +153,7 @@ async fn openraft_confirms_a_read_by_an_answer_from_before_it() {
     while node.propose(create("acme", "first"), soon()).await.is_err() {
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
-    prompt.store(false, Ordering::SeqCst);
+    auto_answer.store(false, Ordering::SeqCst);
     let writer = node.clone();
     let write = tokio::spawn(async move { writer.propose(create("acme", "second"), soon()).await });
     let written = node.status().unwrap().last_log_index + 1;
@@ -174,8 +174,8 @@ async fn openraft_confirms_a_read_by_an_answer_from_before_it() {
     answers[0].try_send(position).unwrap();
     write.await.unwrap().unwrap();
     while requests.recv().await.unwrap() != (3, 0, position) {}
-    assert!(!read.is_finished(), "nobody has answered since it began");
+    assert!(!read.is_finished(), "no follower has confirmed the read");
     answers[1].try_send(position).unwrap();
-    assert_eq!(read.await.unwrap(), Ok(()), "openraft counts the old answer no more");
+    assert_eq!(read.await.unwrap(), Ok(()), "openraft ignored the old response");
     node.shutdown().await;
 }

@@ -59,7 +59,7 @@ async fn append(log: &mut LogStore<TestStore>, entries: Vec<Entry>) -> std::io::
 }
 
 #[tokio::test]
-async fn entries_are_readable_when_append_returns_and_without_the_store() {
+async fn appended_entries_are_readable_from_memory_before_the_sync() {
     let store = Arc::new(TestStore::default());
     store.stalled.store(true, Ordering::SeqCst);
     let (mut log, _) = open(&store);
@@ -78,7 +78,7 @@ async fn entries_are_readable_when_append_returns_and_without_the_store() {
 }
 
 #[tokio::test]
-async fn what_queues_during_a_sync_goes_into_one_append() {
+async fn entries_queued_during_a_sync_share_one_append() {
     let store = Arc::new(TestStore::default());
     store.stalled.store(true, Ordering::SeqCst);
     let (mut log, _) = open(&store);
@@ -97,7 +97,7 @@ async fn what_queues_during_a_sync_goes_into_one_append() {
 }
 
 #[tokio::test]
-async fn a_reopened_log_reads_from_the_store_what_it_wrote() {
+async fn a_reopened_log_reads_its_entries_from_the_store() {
     let store = Arc::new(TestStore::default());
     let (mut log, _) = open(&store);
     log.save_vote(&Vote::new_committed(1, 7)).await.unwrap();
@@ -117,7 +117,7 @@ async fn a_reopened_log_reads_from_the_store_what_it_wrote() {
 }
 
 #[tokio::test]
-async fn a_read_for_replication_is_cut_by_bytes_and_never_empty() {
+async fn a_replication_read_is_limited_by_bytes_and_never_empty() {
     let store = Arc::new(TestStore::default());
     let (mut log, _) = open(&store);
     let large = APPEND_BYTES_MAX / 4;
@@ -130,13 +130,13 @@ async fn a_read_for_replication_is_cut_by_bytes_and_never_empty() {
         assert_eq!(
             reader.limited_get_log_entries(20, 21).await.unwrap().len(),
             1,
-            "a larger entry travels alone"
+            "a larger entry is returned alone"
         );
     }
 }
 
 #[tokio::test]
-async fn memory_keeps_a_bounded_tail_and_reads_go_on_to_the_store() {
+async fn evicted_entries_are_read_from_the_store() {
     let store = Arc::new(TestStore::default());
     let (mut log, _) = open(&store);
     let mut reader = log.get_log_reader().await;
@@ -226,7 +226,7 @@ async fn ready_entries_share_commits_and_the_position_is_in_the_same_commit() {
 }
 
 #[tokio::test]
-async fn an_entry_that_cannot_be_decoded_stops_the_node_before_anything_of_its_batch_is_committed() {
+async fn an_undecodable_entry_stops_the_node_without_committing_its_batch() {
     let store = Arc::new(TestStore::default());
     let fatal = FatalSignal::default();
     let mut machine = Machine::open(Arc::clone(&store), fatal.clone(), Threads::Real).unwrap();
@@ -237,7 +237,7 @@ async fn an_entry_that_cannot_be_decoded_stops_the_node_before_anything_of_its_b
 
 /// A hook purges the log between the reader's lookup and its read from the store.
 #[tokio::test]
-async fn a_read_that_a_purge_overtakes_starts_over() {
+async fn a_read_is_retried_after_a_concurrent_purge() {
     let store = Arc::new(TestStore::over(MemoryStore::new().with_purge_limit(PurgeLimit::Unchecked)));
     append(&mut open(&store).0, (0..100).map(|index| entry(1, index, 8)).collect()).await.unwrap();
     // Reopened, so that nothing is in memory.

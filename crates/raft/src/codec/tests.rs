@@ -346,14 +346,14 @@ fn fingerprint(command: &Command) -> (String, Vec<u8>) {
 
 proptest! {
     #[test]
-    fn an_entry_comes_back_from_its_bytes(entry in entry()) {
+    fn an_entry_round_trips(entry in entry()) {
         let bytes = encode_entry(&entry);
         prop_assert_eq!(&decode_entry(&bytes[..]).unwrap(), &entry);
         prop_assert_eq!(encode_entry(&decode_entry(bytes.clone()).unwrap()), bytes);
     }
 
     #[test]
-    fn a_command_comes_back_from_its_bytes(command in command()) {
+    fn a_command_round_trips(command in command()) {
         let bytes = encoded(&command);
         let decoded = decode_command(&bytes).unwrap();
         prop_assert_eq!(fingerprint(&decoded), fingerprint(&command));
@@ -361,14 +361,14 @@ proptest! {
     }
 
     #[test]
-    fn votes_positions_and_memberships_come_back(vote in vote(), log_id in log_id(), stored in stored_membership()) {
+    fn votes_log_ids_and_memberships_round_trip(vote in vote(), log_id in log_id(), stored in stored_membership()) {
         prop_assert_eq!(decode_vote(&encode_vote(&vote)).unwrap(), vote);
         prop_assert_eq!(decode_log_id(&encode_log_id(&log_id)).unwrap(), log_id);
         prop_assert_eq!(decode_stored_membership(&encode_stored_membership(&stored)).unwrap(), stored);
     }
 
     #[test]
-    fn a_manifest_comes_back(last in option::of(log_id()), stored in stored_membership(), keys: u64, digest: [u8; 16]) {
+    fn a_manifest_round_trips(last in option::of(log_id()), stored in stored_membership(), keys: u64, digest: [u8; 16]) {
         let manifest = SnapshotManifest {
             cluster: "c".into(),
             region: "r".into(),
@@ -381,7 +381,7 @@ proptest! {
     }
 
     #[test]
-    fn no_bytes_make_a_decoder_panic(bytes in vec(any::<u8>(), 0..300)) {
+    fn decoders_do_not_panic_on_random_bytes(bytes in vec(any::<u8>(), 0..300)) {
         let _ = decode_entry(&bytes[..]);
         let _ = decode_command(&bytes);
         let _ = decode_vote(&bytes);
@@ -393,7 +393,7 @@ proptest! {
     }
 
     #[test]
-    fn no_damage_makes_a_decoder_panic(entry in entry(), command in command(), at: prop::sample::Index, byte: u8) {
+    fn decoders_do_not_panic_on_corrupted_messages(entry in entry(), command in command(), at: prop::sample::Index, byte: u8) {
         for whole in [encode_entry(&entry), encoded(&command)] {
             let mut bytes = whole.to_vec();
             let at = at.index(bytes.len());
@@ -407,7 +407,7 @@ proptest! {
 }
 
 #[test]
-fn another_format_is_refused_with_what_to_do() {
+fn an_unknown_format_is_refused_with_an_upgrade_hint() {
     let entry = pb::Entry { format: 2, log_id: Some(pb::LogId::default()), payload: None };
     let error = decode_entry(&entry.encode_to_vec()[..]).unwrap_err();
     assert_eq!(error.to_string(), "log entry has format 2; this build reads format 1: upgrade this node");
@@ -422,7 +422,7 @@ fn another_format_is_refused_with_what_to_do() {
 
 /// The bytes come from a release that had neither credentials nor seeds.
 #[test]
-fn a_command_of_format_1_is_read_as_one_without_credential_or_seed() {
+fn a_format_1_command_decodes_without_credential_or_seed() {
     let bytes = [
         b"\x08\x01\x10\x01\x1a\x04acme\x22\x03bob\x2a\x10".as_slice(),
         b"\x01\x9a\0\0\0\0\x70\0\x80\0\0\0\0\0\0\0",
@@ -437,7 +437,7 @@ fn a_command_of_format_1_is_read_as_one_without_credential_or_seed() {
 }
 
 #[test]
-fn what_is_the_regions_names_no_tenant_and_what_is_a_tenants_does() {
+fn only_region_commands_may_lack_a_tenant() {
     let command = command_of(CommandKind::RetireSeed { seed_id: SeedId::from_bytes([1; 16]) });
     assert!(decode_command(&encoded(&command)).is_ok());
     let kind = CommandKind::SetQuota { secrets_max: Some(1), pods_max: None };
@@ -454,7 +454,7 @@ fn an_entry_without_position_or_payload_is_refused() {
 }
 
 #[test]
-fn a_membership_that_cannot_be_is_refused() {
+fn an_invalid_membership_is_refused() {
     let node = pb::Node { id: 1, ..pb::Node::default() };
     let voters = |node_ids: &[u64]| pb::VoterSet { node_ids: node_ids.to_vec() };
     let stranger = pb::Membership { configs: vec![voters(&[1, 2])], nodes: vec![node.clone()] };
@@ -466,7 +466,7 @@ fn a_membership_that_cannot_be_is_refused() {
 }
 
 #[test]
-fn an_operators_command_names_its_tenant_as_object() {
+fn set_quota_does_not_name_the_tenant_as_its_author() {
     let command = command_of(CommandKind::SetQuota { secrets_max: Some(9), pods_max: None });
     let wire = pb::Command::decode(&encoded(&command)[..]).unwrap();
     assert_eq!(wire.tenant, "");
@@ -475,7 +475,7 @@ fn an_operators_command_names_its_tenant_as_object() {
 }
 
 #[test]
-fn a_wanted_revision_of_zero_does_not_become_none() {
+fn an_expected_revision_of_zero_stays_a_precondition() {
     let kind = CommandKind::DeleteSecret {
         namespace: Namespace::default(),
         name: "n".parse().unwrap(),
@@ -524,7 +524,7 @@ fn the_largest_command_leaves_room_in_a_clients_message() {
 
 /// A rolling upgrade depends on this: older nodes keep working until a new feature is used.
 #[test]
-fn commands_that_an_older_node_knows_are_written_as_it_reads_them() {
+fn commands_use_the_earliest_possible_format() {
     let of = |kind| pb::Command::decode(encoded(&command_of(kind))).unwrap().format;
     let quota = |pods_max| CommandKind::SetQuota { secrets_max: Some(1), pods_max };
     assert_eq!(of(quota(None)), 2);
@@ -564,7 +564,7 @@ fn commands_that_an_older_node_knows_are_written_as_it_reads_them() {
 
 /// The bytes come from a release without a pod quota, which wrote no field for a quota of 0.
 #[test]
-fn a_quota_of_zero_in_an_old_log_is_still_one_of_secrets() {
+fn an_old_empty_quota_command_means_zero_secrets() {
     let mut bytes = b"\x08\x02\x10\x01\x22\x02op\x2a\x10".to_vec();
     bytes.extend([0x01, 0x9a, 0, 0, 0, 0, 0x70, 0, 0x80, 0, 0, 0, 0, 0, 0, 0]);
     bytes.extend(b"\x9a\x01\x06\x0a\x04acme");

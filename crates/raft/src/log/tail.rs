@@ -106,7 +106,7 @@ impl Tail {
     }
 
     /// Notes that all entries below `end` are durable, and evicts the oldest if there are too many.
-    pub(super) fn durable(&mut self, end: u64) {
+    pub(super) fn mark_durable(&mut self, end: u64) {
         self.durable_end = self.durable_end.max(end);
         while (self.entries.len() > KEPT_ENTRIES_MAX || self.bytes > KEPT_BYTES_MAX)
             && let Some(entry) = self.entries.pop_front_if(|entry| entry.log_id.index < self.durable_end)
@@ -116,7 +116,7 @@ impl Tail {
     }
 
     /// Notes that the store has removed all entries from `end` on.
-    pub(super) fn truncated(&mut self, end: u64) {
+    pub(super) fn mark_truncated(&mut self, end: u64) {
         self.durable_end = self.durable_end.min(end.max(end_of(self.bounds.purged)));
     }
 
@@ -150,7 +150,7 @@ impl Tail {
             let span = last.log_id.index - first.log_id.index + 1;
             assert_eq!(span, self.entries.len() as u64, "the tail has no hole");
             assert!(first.log_id.index >= end_of(self.bounds.purged), "nothing purged is in the tail");
-            assert!(first.log_id.index <= self.durable_end, "what is not durable is in the tail");
+            assert!(first.log_id.index <= self.durable_end, "every unsynced entry is in the tail");
         }
     }
 }

@@ -81,7 +81,7 @@ impl<S: Store> Writer<S> {
 
     fn take(&mut self, op: Op) {
         match op {
-            Op::Append { entries, flushed } => self.take_append(&entries, flushed),
+            Op::Append { entries, flushed } => self.buffer_append(&entries, flushed),
             Op::Vote { vote, done } => {
                 self.flush();
                 let result = self.attempt("save the vote", |store| store.save_vote(&vote));
@@ -91,7 +91,7 @@ impl<S: Store> Writer<S> {
             Op::Truncate { last, done } => {
                 self.flush();
                 let result = self.attempt("truncate the log", |store| store.truncate_after(last));
-                let _ = done.send(result.map(|()| self.log.tail.lock().truncated(end_of(last))));
+                let _ = done.send(result.map(|()| self.log.tail.lock().mark_truncated(end_of(last))));
             }
             Op::Purge { upto } => {
                 self.flush();
@@ -101,7 +101,7 @@ impl<S: Store> Writer<S> {
         }
     }
 
-    fn take_append(&mut self, entries: &[Entry], flushed: IOFlushed<TypeConfig>) {
+    fn buffer_append(&mut self, entries: &[Entry], flushed: IOFlushed<TypeConfig>) {
         for entry in entries {
             let bytes = codec::encode_entry(entry);
             self.bytes += bytes.len();
@@ -120,12 +120,12 @@ impl<S: Store> Writer<S> {
             return;
         }
         let records = std::mem::take(&mut self.records);
-        let begun = Instant::now();
+        let started = Instant::now();
         let result = match records.last() {
-            None => self.failed_before(),
+            None => self.check_not_failed(),
             Some(last) => self.attempt("append to the log", |store| store.append(&records)).map(|()| {
-                self.log.counts.appends.observe(begun.elapsed().as_secs_f64());
-                self.log.tail.lock().durable(last.index + 1);
+                self.log.metrics.appends.observe(started.elapsed().as_secs_f64());
+                self.log.tail.lock().mark_durable(last.index + 1);
             }),
         };
         for flushed in self.flushed.drain(..) {
@@ -137,7 +137,7 @@ impl<S: Store> Writer<S> {
     /// Runs one store operation, unless an earlier one failed; the first failure trips the fatal
     /// signal.
     fn attempt(&mut self, what: &str, operation: impl FnOnce(&S) -> io::Result<()>) -> io::Result<()> {
-        self.failed_before()?;
+        self.check_not_failed()?;
         operation(&self.log.store).inspect_err(|error| {
             let reason = format!("could not {what}: {}", chain(error));
             self.fatal.trip(&reason);
@@ -145,7 +145,7 @@ impl<S: Store> Writer<S> {
         })
     }
 
-    fn failed_before(&self) -> io::Result<()> {
+    fn check_not_failed(&self) -> io::Result<()> {
         self.failed.clone().map_or(Ok(()), |(kind, reason)| Err(io::Error::new(kind, reason)))
     }
 }

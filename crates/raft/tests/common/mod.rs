@@ -19,7 +19,7 @@ use net::Router;
 use store::TestStore;
 
 /// Long enough for any step on a busy machine.
-pub const PATIENCE: Duration = Duration::from_secs(20);
+pub const TIMEOUT: Duration = Duration::from_secs(20);
 
 pub fn options() -> Options {
     // Generous, because tests may run on a busy machine.
@@ -71,12 +71,12 @@ impl Cluster {
 
     /// Waits until a restarted node has applied all that it may have applied before.
     pub async fn recovered(&self, id: NodeId) {
-        self.nodes[&id].raft().wait_for_recovery(Some(PATIENCE)).await.unwrap();
+        self.nodes[&id].raft().wait_for_recovery(Some(TIMEOUT)).await.unwrap();
     }
 
     /// Waits until a node confirms by a linearizable read that it leads.
     pub async fn leader(&self) -> NodeId {
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + TIMEOUT;
         while Instant::now() < deadline {
             for (id, node) in &self.nodes {
                 let soon = Instant::now() + Duration::from_millis(500);
@@ -91,7 +91,7 @@ impl Cluster {
 
     /// Proposes on the current leader, and retries until there is a response.
     pub async fn write(&self, command: &Command) -> Response {
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + TIMEOUT;
         while Instant::now() < deadline {
             let leader = self.leader().await;
             let soon = Instant::now() + Duration::from_secs(2);
@@ -99,13 +99,13 @@ impl Cluster {
                 return response;
             }
         }
-        panic!("not written");
+        panic!("the write did not succeed in time");
     }
 
     pub async fn eventually(&self, what: &str, holds: impl Fn(&Self) -> bool) {
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + TIMEOUT;
         while !holds(self) {
-            assert!(Instant::now() < deadline, "{what} does not come true: {:?}", self.statuses());
+            assert!(Instant::now() < deadline, "timed out waiting until {what}: {:?}", self.statuses());
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
     }
@@ -183,7 +183,7 @@ pub fn access_key() -> AccessKeyId {
 }
 
 pub fn put_credential() -> Command {
-    of_the_region(CommandKind::PutCredential(NewCredential {
+    region_command(CommandKind::PutCredential(NewCredential {
         access_key_id: access_key(),
         public_key: PublicKey::from_bytes([1; 32]),
         principal: "olga".parse().unwrap(),
@@ -192,18 +192,18 @@ pub fn put_credential() -> Command {
 }
 
 pub fn disable_credential() -> Command {
-    of_the_region(CommandKind::SetCredentialDisabled { access_key_id: access_key(), disabled: true })
+    region_command(CommandKind::SetCredentialDisabled { access_key_id: access_key(), disabled: true })
 }
 
 pub fn put_seed() -> Command {
-    of_the_region(CommandKind::PutSeed {
+    region_command(CommandKind::PutSeed {
         seed_id: SeedId::from_bytes([1; 16]),
         wrapped: WrappedSeed(vec![1]),
         expect_active: SeedId::NONE,
     })
 }
 
-fn of_the_region(kind: CommandKind) -> Command {
+fn region_command(kind: CommandKind) -> Command {
     Command { tenant: None, ..command("acme", request_id(), kind) }
 }
 

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use pi_raft::store::{LogBounds, LogRecord, ReceivedSnapshot, StateReceiver, StateView, Store};
-use pi_raft::types::{GroupId, Joined, LogId, StoreId, StoredMembership, Vote};
+use pi_raft::types::{GroupId, JoinedGroup, LogId, StoreId, StoredMembership, Vote};
 use pi_state::{Ops, Read};
 use pi_storage::memory::MemoryStore;
 
@@ -65,7 +65,7 @@ impl Store for TestStore {
         self.inner.id()
     }
 
-    fn group(&self) -> Joined {
+    fn group(&self) -> JoinedGroup {
         self.inner.group()
     }
 

@@ -60,7 +60,7 @@ impl Model {
                 self.write(tail);
                 self.log.retain(|entry| entry.log_id.index <= keep);
                 self.stored.retain(|entry| entry.log_id.index <= keep);
-                tail.truncated(keep + 1);
+                tail.mark_truncated(keep + 1);
                 self.next = keep + 1;
                 self.term += 1;
             }
@@ -82,7 +82,7 @@ impl Model {
 
     fn write(&mut self, tail: &mut Tail) {
         self.stored = self.log.clone();
-        tail.durable(self.next);
+        tail.mark_durable(self.next);
     }
 
     fn read(&self, tail: &Tail, start: u64, end: u64, bytes_max: usize) {
@@ -91,21 +91,25 @@ impl Model {
             .stored
             .clone()
             .map(|index| {
-                self.stored.iter().find(|entry| entry.log_id.index == index).expect("it is durable").clone()
+                self.stored
+                    .iter()
+                    .find(|entry| entry.log_id.index == index)
+                    .expect("the entry is stored")
+                    .clone()
             })
             .collect();
         let got: Vec<_> = stored.into_iter().chain(segment.tail.clone()).collect();
         let expected: Vec<_> =
             self.log.iter().filter(|entry| (start..end).contains(&entry.log_id.index)).cloned().collect();
-        assert!(expected.starts_with(&got), "{got:?} is not how {expected:?} begins");
+        assert!(expected.starts_with(&got), "{got:?} is not a prefix of {expected:?}");
         let cut = segment.tail.iter().map(entry_bytes).sum::<usize>() > bytes_max;
-        assert!(cut || got.len() == expected.len(), "it is complete unless cut");
+        assert!(cut || got.len() == expected.len(), "only the byte limit shortens a read");
     }
 }
 
 proptest! {
     #[test]
-    fn what_is_not_in_memory_is_durable(steps in prop::collection::vec(step(), 1..60)) {
+    fn every_entry_is_in_memory_or_durable(steps in prop::collection::vec(step(), 1..60)) {
         let mut tail = Tail::new(LogBounds::default(), None);
         let mut model = Model::default();
         for step in steps {
@@ -120,14 +124,14 @@ fn only_durable_entries_are_evicted() {
     let mut tail = Tail::new(LogBounds::default(), None);
     let count = 2 * KEPT_ENTRIES_MAX as u64;
     tail.append(&(0..count).map(|index| entry(1, index)).collect::<Vec<_>>()).unwrap();
-    tail.durable(100);
+    tail.mark_durable(100);
     assert_eq!(tail.segment(0, count, usize::MAX).stored, 0..100);
-    tail.durable(count);
+    tail.mark_durable(count);
     assert_eq!(tail.segment(0, count, usize::MAX).stored, 0..count - KEPT_ENTRIES_MAX as u64);
 }
 
 #[test]
-fn purging_beyond_the_end_leaves_an_empty_log_that_goes_on_there() {
+fn appends_continue_after_a_purge_beyond_the_end() {
     let mut tail = Tail::new(LogBounds::default(), None);
     tail.append(&[entry(1, 0), entry(1, 1)]).unwrap();
     tail.purge(LogId::new(2.into(), 20));

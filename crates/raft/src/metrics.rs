@@ -5,7 +5,7 @@ use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
 
 /// A replica's metrics, shared by all clones. Timing a batch costs two clock reads and a lock.
 #[derive(Clone, Debug)]
-pub struct Counts {
+pub struct ReplicaMetrics {
     /// Seconds until a batch of log entries was durable.
     pub appends: Histogram,
     /// Seconds until a batch of committed entries was applied to the state.
@@ -16,7 +16,7 @@ pub struct Counts {
     pub snapshots_installed: Counter,
 }
 
-impl Default for Counts {
+impl Default for ReplicaMetrics {
     fn default() -> Self {
         // From 1 ms to 4 s: a leader whose disk takes longer has lost its followers.
         let durations = || Histogram::new(exponential_buckets(0.001, 2.0, 13));
