@@ -51,7 +51,7 @@ fn measure(store: &RocksStore) -> Result<(), Box<dyn Error>> {
         let quota = CommandKind::SetQuota { secrets_max: Some(1_000_000), pods_max: None };
         apply(&[command(tenant, tenant, quota)?])?;
     }
-    let (mut applying, mut behind) = (Vec::new(), Vec::new());
+    let (mut applying, mut background) = (Vec::new(), Vec::new());
     for window in 0..CREATES / WINDOW {
         let creates =
             (0..WINDOW).map(|number| create(window * WINDOW + number)).collect::<Result<Vec<_>, _>>()?;
@@ -59,7 +59,7 @@ fn measure(store: &RocksStore) -> Result<(), Box<dyn Error>> {
         creates.chunks(BATCH as usize).try_for_each(&mut apply)?;
         let after = cpu()?;
         applying.push(after.0 - before.0);
-        behind.push(after.1 - before.1);
+        background.push(after.1 - before.1);
     }
     let mut reading = Vec::new();
     for window in 0..CREATES / WINDOW {
@@ -74,7 +74,7 @@ fn measure(store: &RocksStore) -> Result<(), Box<dyn Error>> {
         reading.push(cpu()?.0 - before);
     }
     print("applied", applying);
-    print("flushed and compacted, behind it", behind);
+    print("flushed and compacted, behind it", background);
     print("read", reading);
     Ok(())
 }

@@ -5,7 +5,7 @@
 
 use std::io;
 
-use pi_raft::store::{StateView, TotalsDiffer};
+use pi_raft::store::{StateView, TotalsMismatch};
 use xxhash_rust::xxh3::Xxh3;
 
 use crate::position::Refused;
@@ -59,10 +59,10 @@ impl StreamCheck {
         Ok(())
     }
 
-    pub(crate) fn finish(&self, keys: u64, digest: [u8; 16]) -> Result<(), TotalsDiffer> {
+    pub(crate) fn finish(&self, keys: u64, digest: [u8; 16]) -> Result<(), TotalsMismatch> {
         match self.digest.totals() {
-            (received, _) if received != keys => Err(TotalsDiffer::Keys { announced: keys, received }),
-            (_, received) if received != digest => Err(TotalsDiffer::Digest),
+            (received, _) if received != keys => Err(TotalsMismatch::Keys { announced: keys, received }),
+            (_, received) if received != digest => Err(TotalsMismatch::Digest),
             _ => Ok(()),
         }
     }
@@ -79,7 +79,7 @@ mod tests {
     }
 
     #[test]
-    fn every_byte_its_place_and_the_order_count() {
+    fn the_digest_covers_content_boundaries_and_order() {
         let whole = of(&[(b"ab", b"c"), (b"d", b"e")]);
         assert_eq!(whole, of(&[(b"ab", b"c"), (b"d", b"e")]));
         assert_ne!(whole, of(&[(b"a", b"bc"), (b"d", b"e")]));

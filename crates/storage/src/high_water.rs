@@ -111,7 +111,7 @@ impl HighWater {
 
     /// Notes the log's end after an open or a purge. It must not be before the recorded position.
     /// It must be durable in the database, because a close will record it.
-    pub(crate) fn resume(&mut self, last: Option<LogId>) {
+    pub(crate) fn set_log_end(&mut self, last: Option<LogId>) {
         self.log_end = last;
     }
 
@@ -216,7 +216,7 @@ mod tests {
     }
 
     #[test]
-    fn a_vote_is_recorded_at_once_and_an_append_within_the_lag() {
+    fn votes_are_recorded_immediately_and_appends_within_the_lag() {
         let (_dir, layout, store) = fresh();
         let mut file = HighWater::open(&layout, store).unwrap();
         file.vote(Vote::new_committed(3, 2)).unwrap();
@@ -249,7 +249,7 @@ mod tests {
     }
 
     #[test]
-    fn a_torn_slot_leaves_the_one_before_and_two_are_an_error() {
+    fn one_torn_slot_is_tolerated_but_two_are_an_error() {
         let (_dir, layout, store) = fresh();
         let mut file = HighWater::open(&layout, store).unwrap();
         file.vote(Vote::new(1, 1)).unwrap();

@@ -173,7 +173,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_written_is_read_back() {
+    fn a_marker_round_trips() {
         let dir = tempfile::tempdir().unwrap();
         let mut marker = marker(3);
         marker.write(&Layout::of(dir.path())).unwrap();
@@ -184,7 +184,7 @@ mod tests {
     }
 
     #[test]
-    fn another_nodes_marker_is_refused_with_file_found_expected_and_remedy() {
+    fn a_foreign_marker_is_refused_with_details_and_a_remedy() {
         let dir = tempfile::tempdir().unwrap();
         marker(3).write(&Layout::of(dir.path())).unwrap();
         let message = Marker::check(dir.path(), &expect(4)).unwrap_err().to_string();
@@ -204,7 +204,7 @@ mod tests {
     }
 
     #[test]
-    fn a_missing_marker_is_never_an_invitation_to_format() {
+    fn the_missing_marker_error_warns_against_reusing_the_id() {
         let dir = tempfile::tempdir().unwrap();
         let message = Marker::check(dir.path(), &expect(3)).unwrap_err().to_string();
         for part in

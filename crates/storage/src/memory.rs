@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use parking_lot::RwLock;
 use pi_raft::store::{LogBounds, LogRecord, ReceivedSnapshot, StateReceiver, StateView, Store};
-use pi_raft::types::{GroupId, Joined, LogId, SnapshotMeta, StoreId, StoredMembership, Vote};
+use pi_raft::types::{GroupId, JoinedGroup, LogId, SnapshotMeta, StoreId, StoredMembership, Vote};
 use pi_state::memory::MemoryState;
 use pi_state::{Fatal, Ops, Read, Visit};
 
@@ -23,7 +23,7 @@ pub struct MemoryStore {
     image: Arc<RwLock<Image>>,
     purge_limit: PurgeLimit,
     id: StoreId,
-    group: Joined,
+    group: JoinedGroup,
     /// Simulated disk usage, out of `u64::MAX` bytes.
     taken: AtomicU64,
 }
@@ -163,12 +163,12 @@ impl Store for MemoryStore {
         self.id
     }
 
-    fn group(&self) -> Joined {
+    fn group(&self) -> JoinedGroup {
         self.group.clone()
     }
 
     fn join_group(&self, group: GroupId) -> io::Result<bool> {
-        Ok(self.group.learn(group))
+        Ok(self.group.set(group))
     }
 
     fn log_bounds(&self) -> io::Result<LogBounds> {

@@ -119,7 +119,7 @@ mod tests {
     }
 
     #[test]
-    fn a_record_comes_back_as_it_went() {
+    fn a_log_record_round_trips() {
         let mut out = Vec::new();
         let crc = encode_log(&record(7), 42, &mut out);
         let stored = decode_log(7, &log_key(7), &out).unwrap();
@@ -152,7 +152,7 @@ mod tests {
     }
 
     #[test]
-    fn a_meta_value_belongs_to_its_key() {
+    fn a_meta_checksum_covers_the_key() {
         let stored = encode_meta("vote", b"x");
         assert_eq!(decode_meta("vote", &stored).unwrap(), b"x");
         assert!(decode_meta("applied", &stored).is_err());

@@ -13,9 +13,9 @@ const FREEZE_MAX: Duration = Duration::from_millis(50);
 
 pub(super) fn cases<S: Store>() -> Vec<Case<S>> {
     vec![
-        ("a frozen view stays as it was while commits go on", freeze),
+        ("a frozen view is not affected by later commits", freeze),
         ("a freeze is quick however much is unflushed", freeze_is_quick),
-        ("totals count and digest what is visited", totals),
+        ("totals are the count and digest of the pairs", totals),
         ("an error of the visitor ends the visit", visitor_error),
         ("the published view is the current snapshot, and the next replaces it", publish),
         ("an older view does not replace a newer snapshot", publish_older),
@@ -23,12 +23,12 @@ pub(super) fn cases<S: Store>() -> Vec<Case<S>> {
         ("an installed snapshot replaces the state and leaves vote and log", install),
         ("an installed snapshot is the current one", install_current),
         ("readers and views survive an install", install_under_readers),
-        ("commits, purges and a second install follow an install", install_and_go_on),
+        ("commits, purges and a second install follow an install", writes_after_install),
         ("an empty state can be sent and installed", install_empty),
-        ("an older snapshot, or one of nothing, is refused", install_older),
+        ("an older snapshot, or one without a position, is refused", install_older),
         ("a missing, extra, changed or repeated pair is refused", damaged_streams),
         ("a receiver or a received snapshot that is dropped leaves nothing", dropped),
-        ("two snapshots can be received at once", two_at_once),
+        ("two snapshots can be received concurrently", concurrent_receivers),
     ]
 }
 
@@ -180,7 +180,7 @@ fn install_under_readers<S: Store>(store: &S) {
     assert_eq!(view.totals().unwrap().0, 1);
 }
 
-fn install_and_go_on<S: Store>(store: &S) {
+fn writes_after_install<S: Store>(store: &S) {
     append(store, 1, 0..=4);
     store.install(snapshot(store, (2, 9), &[("b", "x")])).unwrap();
     store.purge(log_id(2, 9)).unwrap();
@@ -256,7 +256,7 @@ fn dropped<S: Store>(store: &S) {
     assert!(dir.is_none_or(|dir| !dir.exists()));
 }
 
-fn two_at_once<S: Store>(store: &S) {
+fn concurrent_receivers<S: Store>(store: &S) {
     let meta = |index| SnapshotMeta { last_log_id: Some(log_id(1, index)), ..SnapshotMeta::default() };
     let (mut first, mut second) = (store.receive().unwrap(), store.receive().unwrap());
     first.put(b"a", b"1").unwrap();

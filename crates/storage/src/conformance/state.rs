@@ -10,19 +10,19 @@ use crate::position::log_id;
 
 pub(super) fn cases<S: Store>() -> Vec<Case<S>> {
     vec![
-        ("a commit changes state, position and membership together", commit_is_one),
+        ("a commit changes state, position and membership together", commit_is_atomic),
         ("a commit deletes and overwrites", commit_deletes),
         ("a position that does not advance is refused and changes nothing", commit_once),
-        ("a reader sees each commit at once", live_reader),
-        ("a scan visits the range in order and ends when told", scan),
+        ("a reader sees each commit immediately", live_reader),
+        ("a scan visits the range in order and can stop early", scan),
         ("a visitor may read again", nested_read),
         ("a snapshot reader sees one moment", snapshot_reader),
-        ("the applied position is never behind what a reader shows", applied_keeps_up),
-        ("log and state do not touch each other", apart),
+        ("the applied position is never older than a reader's view", applied_keeps_up),
+        ("log and state do not touch each other", log_and_state_are_independent),
     ]
 }
 
-fn commit_is_one<S: Store>(store: &S) {
+fn commit_is_atomic<S: Store>(store: &S) {
     let (position, members) = (log_id(3, 7), membership(log_id(3, 6), 2));
     store.commit(&puts(&["a", "b"], "1"), position, &members).unwrap();
     assert_eq!(store.applied().unwrap(), (Some(position), members));
@@ -126,7 +126,7 @@ fn applied_keeps_up<S: Store>(store: &S) {
     });
 }
 
-fn apart<S: Store>(store: &S) {
+fn log_and_state_are_independent<S: Store>(store: &S) {
     super::append(store, 1, 0..=4);
     commit(store, 3, &puts(&["a"], "1"));
     store.truncate_after(Some(log_id(1, 3))).unwrap();

@@ -73,7 +73,7 @@ impl Log {
         if !log_reaches || !vote_reaches {
             return Err(high_water.below(Mark { vote, last }));
         }
-        high_water.resume(last);
+        high_water.set_log_end(last);
         let writer = Writer { chain, vote, high_water, scratch: Vec::new() };
         let bounds = Bounds { purged, first, last };
         Ok(Log { writer: Mutex::new(writer), removal: RwLock::new(()), bounds: Mutex::new(bounds), database })
@@ -156,13 +156,13 @@ impl Log {
             (None, None) => (Some(upto), upto.index + 1),
             (None, Some(last)) => (Some(upto), last.index.max(upto.index) + 1),
         };
-        let chain_behind = chain.unwrap_or_else(|| initial_chain(upto));
+        let next_chain = chain.unwrap_or_else(|| initial_chain(upto));
 
         let mut batch = WriteBatch::default();
         if bounds.last != bounds.purged {
             batch.delete_range_cf(&self.database.family(LOG)?, log_key(bounds.first), log_key(purge_end));
         }
-        self.database.put_meta(&mut batch, key::PURGED, Some(&encode_purged(&upto, chain_behind)))?;
+        self.database.put_meta(&mut batch, key::PURGED, Some(&encode_purged(&upto, next_chain)))?;
         if chain.is_none() && bounds.last.is_some_and(|last| last.index > upto.index) {
             self.database.poison_on_error(writer.high_water.lower(bounds.purged))?;
         }
@@ -174,9 +174,9 @@ impl Log {
         self.database.write("purge the log", batch, durability)?;
         failpoint::reach("purge.written");
         if chain.is_none() {
-            writer.chain = chain_behind;
+            writer.chain = next_chain;
         }
-        writer.high_water.resume(last);
+        writer.high_water.set_log_end(last);
         *self.bounds.lock() = Bounds { purged: Some(upto), first: upto.index + 1, last };
         Ok(())
     }

@@ -19,7 +19,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use parking_lot::Mutex;
 use pi_raft::store::{LogBounds, LogRecord, ReceivedSnapshot, StateReceiver, StateView, Stats, Store};
-use pi_raft::types::{GroupId, Joined, LogId, StoreId, StoredMembership, Vote};
+use pi_raft::types::{GroupId, JoinedGroup, LogId, StoreId, StoredMembership, Vote};
 use pi_state::{Ops, Read};
 
 use crate::error::Result;
@@ -38,7 +38,7 @@ pub struct RocksStore {
     log: Log,
     database: Arc<Database>,
     id: StoreId,
-    group: Joined,
+    group: JoinedGroup,
     /// A copy of the marker file.
     marker: Mutex<Marker>,
     /// Counts snapshot receivers, to name their directories.
@@ -50,7 +50,7 @@ impl Store for RocksStore {
         self.id
     }
 
-    fn group(&self) -> Joined {
+    fn group(&self) -> JoinedGroup {
         self.group.clone()
     }
 
@@ -64,7 +64,7 @@ impl Store for RocksStore {
             marker.group = group;
             self.database.poison_on_error(marker.write(&self.database.layout))?;
         }
-        Ok(self.group.learn(marker.group) && marker.group == group)
+        Ok(self.group.set(marker.group) && marker.group == group)
     }
 
     fn log_bounds(&self) -> io::Result<LogBounds> {

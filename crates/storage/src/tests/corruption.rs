@@ -32,7 +32,7 @@ fn fill(store: &RocksStore) {
 }
 
 /// Whether every read either fails or returns exactly the data that [`fill`] wrote.
-fn is_right_or_refuses(store: &RocksStore) -> bool {
+fn is_correct_or_fails(store: &RocksStore) -> bool {
     let end = LogBounds { purged: None, last: Some(log_id(1, 19)) };
     let log = store.read_log(0, 20, usize::MAX).map_or(true, |records| {
         records.len() == 20
@@ -76,7 +76,7 @@ fn flip_through_the_write_ahead_log(recovery_mode: Option<DBRecoveryMode>) -> Fl
         match RocksStore::open(damaged.path(), &expect(), Options { recovery_mode, ..Options::default() }) {
             Err(Error::BelowHighWater { .. }) => flips.below_high_water += 1,
             Err(_) => flips.unreadable += 1,
-            Ok(store) if is_right_or_refuses(&store) => {}
+            Ok(store) if is_correct_or_fails(&store) => {}
             Ok(_) => flips.wrong.push(offset),
         }
     }
@@ -93,7 +93,7 @@ fn a_flipped_bit_in_the_write_ahead_log_is_never_a_wrong_answer() {
 
 /// In its default mode, RocksDB nearly always opens and drops everything after the flipped bit.
 #[test]
-fn with_another_recovery_mode_only_the_high_water_mark_would_find_it() {
+fn in_the_default_recovery_mode_only_high_water_detects_corruption() {
     let flips = flip_through_the_write_ahead_log(Some(DBRecoveryMode::PointInTime));
     assert!(flips.wrong.is_empty(), "{flips:?}");
     assert!(flips.below_high_water > flips.all / 2, "{flips:?}");
@@ -150,7 +150,7 @@ fn a_flipped_bit_in_a_data_file_is_never_a_wrong_answer() {
                 Ok(store) => {
                     refused += usize::from(store.reader().get(b"b").is_err());
                     assert!(
-                        is_right_or_refuses(&store),
+                        is_correct_or_fails(&store),
                         "a bit flipped at {offset} of {len} in {}",
                         file.display()
                     );
@@ -162,7 +162,7 @@ fn a_flipped_bit_in_a_data_file_is_never_a_wrong_answer() {
 }
 
 /// Changes the database directly, bypassing the store.
-fn meddle(dir: &Dir, work: impl FnOnce(&DBWithThreadMode<MultiThreaded>)) {
+fn edit_database(dir: &Dir, work: impl FnOnce(&DBWithThreadMode<MultiThreaded>)) {
     let path = dir.path().join("db");
     let names = DBWithThreadMode::<MultiThreaded>::list_cf(&rocksdb::Options::default(), &path).unwrap();
     let db = DBWithThreadMode::<MultiThreaded>::open_cf(&rocksdb::Options::default(), &path, names).unwrap();
@@ -175,7 +175,7 @@ fn refused_after(work: impl FnOnce(&DBWithThreadMode<MultiThreaded>)) -> String 
     append(&store, 1, 0..=9);
     commit(&store, 5, &puts(&["a"], "1"));
     drop(store);
-    meddle(&dir, work);
+    edit_database(&dir, work);
     let error = try_open(dir.path()).err().expect("a damaged store is refused");
     assert!(matches!(error, Error::Corrupt { .. } | Error::BelowHighWater { .. }), "{error}");
     error.to_string()
@@ -219,7 +219,7 @@ fn damaged_meta_values_are_found() {
 }
 
 #[test]
-fn a_failed_write_is_the_last() {
+fn all_writes_fail_after_a_failed_write() {
     let dir = Dir::formatted();
     let store = dir.open();
     append(&store, 1, 0..=1);

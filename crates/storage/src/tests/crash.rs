@@ -120,7 +120,7 @@ fn check(dir: &Path, outcome: &Outcome) -> String {
     let at_least = acknowledged_end.iter().find(|(what, _)| outcome.has(what)).map_or(0, |(_, end)| *end);
     assert!(last >= at_least, "the log ends at {last}, {at_least} was acknowledged");
     if outcome.has("truncate 7") && !outcome.has("install 20") && applied_index(&store) < 20 {
-        assert_eq!(last, 7, "what was truncated stays truncated");
+        assert_eq!(last, 7, "a truncation is durable");
     }
 
     // A killed process loses nothing that it wrote, synced or not.
@@ -136,7 +136,7 @@ fn check(dir: &Path, outcome: &Outcome) -> String {
         other => panic!("never committed: {other}"),
     };
     assert_eq!(live(&store), expected, "data, position and membership are of one commit");
-    assert!(bounds.purged.is_none_or(|purged| purged.index <= applied), "purged only what is applied");
+    assert!(bounds.purged.is_none_or(|purged| purged.index <= applied), "only applied entries are purged");
     if applied > 0 {
         assert_eq!(pairs(&*store.current().unwrap().unwrap()), expected);
     }
@@ -188,7 +188,7 @@ const STEPS: [&str; 26] = [
 ];
 
 #[test]
-fn killed_at_each_step_nothing_acknowledged_is_lost() {
+fn a_kill_at_any_step_loses_no_acknowledged_write() {
     for step in STEPS {
         let dir = tempfile::tempdir().unwrap();
         RocksStore::format(dir.path(), &marker()).unwrap();
@@ -200,7 +200,7 @@ fn killed_at_each_step_nothing_acknowledged_is_lost() {
 }
 
 #[test]
-fn without_a_crash_the_run_ends() {
+fn the_child_completes_without_a_failpoint() {
     let dir = tempfile::tempdir().unwrap();
     RocksStore::format(dir.path(), &marker()).unwrap();
     let outcome = run_child(dir.path(), "never");
@@ -217,7 +217,7 @@ fn formatting_child() {
 }
 
 #[test]
-fn a_format_that_was_killed_may_be_repeated_and_never_looks_whole() {
+fn an_interrupted_format_cannot_be_opened_but_can_be_repeated() {
     for step in ["format.begun", "format.filled", "format.marked"] {
         let dir = tempfile::tempdir().unwrap();
         let status = Command::new(std::env::current_exe().unwrap())

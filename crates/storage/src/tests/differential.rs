@@ -155,7 +155,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: cases(), failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
-    fn both_stores_answer_alike(calls in proptest::collection::vec(call(), 1..60)) {
+    fn both_stores_behave_identically(calls in proptest::collection::vec(call(), 1..60)) {
         compare(&calls);
     }
 }

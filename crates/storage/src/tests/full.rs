@@ -46,7 +46,7 @@ impl Drop for Disk {
 }
 
 #[test]
-fn a_store_opens_on_a_full_disk_by_its_reserve_with_all_that_was_acknowledged() {
+fn the_reserve_lets_a_store_open_on_a_full_disk_without_data_loss() {
     let Some(disk) = Disk::of(96) else {
         println!("skipped: this process may not mount a file system of its own; run the test as root");
         return;
@@ -68,7 +68,7 @@ fn a_store_opens_on_a_full_disk_by_its_reserve_with_all_that_was_acknowledged() 
     append(&store, 1, 1_000..=1_099);
     drop(store);
 
-    let store = open().expect("the reserve is given back first");
+    let store = open().expect("the open releases the reserve");
     assert_eq!(reserved(), 0);
     assert_eq!(store.log_bounds().unwrap().last.map(|last| last.index), Some(1_099));
     assert_eq!(store.read_log(0, 1_100, usize::MAX).unwrap().len(), 1_100);

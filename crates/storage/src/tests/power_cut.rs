@@ -16,7 +16,7 @@ fn wal_len(dir: &Dir) -> u64 {
 }
 
 #[test]
-fn a_cut_anywhere_behind_the_last_sync_leaves_a_prefix() {
+fn truncation_after_the_last_sync_leaves_a_prefix() {
     let dir = Dir::formatted();
     let store = dir.open();
     append(&store, 1, 0..=5);
@@ -52,12 +52,12 @@ fn a_cut_anywhere_behind_the_last_sync_leaves_a_prefix() {
         }
         seen[which] += 1;
     }
-    assert!(seen.iter().all(|count| *count > 0), "every outcome was met: {seen:?}");
+    assert!(seen.iter().all(|count| *count > 0), "every outcome occurred: {seen:?}");
 }
 
 /// The file system may persist a file's new size but not its last pages.
 #[test]
-fn pages_that_were_never_written_are_a_torn_end_and_no_damage() {
+fn unwritten_last_pages_are_not_corruption() {
     let dir = Dir::formatted();
     let store = dir.open();
     append(&store, 1, 0..=5);
@@ -82,7 +82,7 @@ fn pages_that_were_never_written_are_a_torn_end_and_no_damage() {
 /// file. If the purge were not durable, a later power cut would leave the file ahead of the
 /// database, and the node would never start again.
 #[test]
-fn a_close_after_a_purge_beyond_the_log_records_no_more_than_is_durable() {
+fn a_purge_beyond_the_log_is_durable_before_a_close_records_it() {
     let sender = MemoryStore::new();
     commit(&sender, 20, &puts(&["a"], "1"));
     let dir = Dir::formatted();

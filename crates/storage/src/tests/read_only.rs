@@ -41,7 +41,7 @@ fn pairs(state: &impl Read) -> Vec<(String, String)> {
 }
 
 #[test]
-fn the_state_is_read_and_no_byte_of_its_directory_changes() {
+fn read_only_changes_no_file() {
     let dir = Dir::formatted();
     let store = dir.open();
     append(&store, 1, 0..=9);
@@ -62,11 +62,11 @@ fn the_state_is_read_and_no_byte_of_its_directory_changes() {
 }
 
 #[test]
-fn a_store_is_read_beside_the_node_that_writes_it() {
+fn read_only_works_while_the_node_writes() {
     let dir = Dir::formatted();
     let store = dir.open();
     commit(&store, 1, &puts(&["a"], "1"));
-    let (done, looks) = (AtomicBool::new(false), AtomicU64::new(0));
+    let (done, reads) = (AtomicBool::new(false), AtomicU64::new(0));
     std::thread::scope(|scope| {
         // An install replaces the state's files. Only one runs per read, so that the reader's
         // retries can succeed.
@@ -77,10 +77,10 @@ fn a_store_is_read_beside_the_node_that_writes_it() {
                     break;
                 }
                 commit(&store, index, &puts(&["a"], &index.to_string()));
-                let looks = looks.load(Ordering::Relaxed);
-                if index % 64 == 0 && installed_at != looks {
+                let reads = reads.load(Ordering::Relaxed);
+                if index % 64 == 0 && installed_at != reads {
                     store.install(send(&*store.freeze().unwrap(), &store).unwrap()).unwrap();
-                    installed_at = looks;
+                    installed_at = reads;
                 }
             }
         });
@@ -88,7 +88,7 @@ fn a_store_is_read_beside_the_node_that_writes_it() {
         let mut last = 0;
         for _ in 0..20 {
             let state = RocksStore::read_only(dir.path(), &expect()).unwrap();
-            looks.fetch_add(1, Ordering::Relaxed);
+            reads.fetch_add(1, Ordering::Relaxed);
             let now = String::from_utf8(state.get(b"a").unwrap().unwrap()).unwrap();
             let now: u64 = now.parse().unwrap();
             assert!(now >= last, "{now} after {last}");
@@ -107,7 +107,7 @@ impl Drop for Done<'_> {
 }
 
 #[test]
-fn what_is_no_store_of_this_node_is_refused_and_left_as_it_is() {
+fn read_only_refuses_a_foreign_or_missing_store() {
     let dir = Dir::formatted();
     let other = Expect { node_id: 4, ..expect() };
     let refused = RocksStore::read_only(dir.path(), &other).err().unwrap();
@@ -115,5 +115,5 @@ fn what_is_no_store_of_this_node_is_refused_and_left_as_it_is() {
     let db = dir.path().join("db");
     std::fs::remove_dir_all(&db).unwrap();
     assert!(matches!(RocksStore::read_only(dir.path(), &expect()), Err(Error::File { .. })));
-    assert!(!db.exists(), "a look makes nothing");
+    assert!(!db.exists(), "read_only creates no directory");
 }

@@ -13,7 +13,7 @@ use crate::position::log_id;
 use crate::rocks::{Options, RocksStore};
 
 #[test]
-fn everything_is_there_again() {
+fn log_state_and_vote_survive_a_reopen() {
     let dir = Dir::formatted();
     let store = dir.open();
     append(&store, 1, 0..=9);
@@ -38,7 +38,7 @@ fn everything_is_there_again() {
 }
 
 #[test]
-fn a_group_is_remembered_and_one_that_is_being_founded_is_opened_by_no_node() {
+fn the_group_persists_and_an_unfinished_founding_is_refused() {
     let dir = Dir::formatted();
     let ours = GroupId::from_bytes([1; 16]);
     assert!(dir.open().join_group(ours).unwrap());
@@ -57,7 +57,7 @@ fn a_group_is_remembered_and_one_that_is_being_founded_is_opened_by_no_node() {
 }
 
 #[test]
-fn a_log_that_starts_behind_nothing_or_was_moved_is_there_again() {
+fn a_log_with_a_nonzero_first_index_survives_a_reopen() {
     let dir = Dir::formatted();
     let store = dir.open();
     append(&store, 1, 4..=6);
@@ -74,7 +74,7 @@ fn a_log_that_starts_behind_nothing_or_was_moved_is_there_again() {
 }
 
 #[test]
-fn after_a_restart_the_state_is_the_current_snapshot_and_covers_the_purged_log() {
+fn after_a_restart_the_state_is_the_current_snapshot() {
     let dir = Dir::formatted();
     let store = dir.open();
     append(&store, 1, 0..=5);
@@ -91,7 +91,7 @@ fn after_a_restart_the_state_is_the_current_snapshot_and_covers_the_purged_log()
 }
 
 #[test]
-fn an_installed_state_is_there_again_and_the_old_one_is_gone() {
+fn only_the_installed_state_survives_a_reopen() {
     let source = Dir::formatted();
     let sender = source.open();
     commit(&sender, 9, &puts(&["b", "c"], "x"));
@@ -112,7 +112,7 @@ fn an_installed_state_is_there_again_and_the_old_one_is_gone() {
 }
 
 #[test]
-fn a_large_snapshot_goes_through_several_files() {
+fn a_large_snapshot_is_split_into_several_files() {
     let (source, target) = (Dir::formatted(), Dir::formatted());
     let sender = source.open();
     let options = Options { snapshot_file_bytes: 10_000, ..Options::default() };
@@ -128,7 +128,7 @@ fn a_large_snapshot_goes_through_several_files() {
 }
 
 #[test]
-fn a_second_process_is_kept_out_until_the_last_view_is_gone() {
+fn the_directory_is_locked_until_the_last_reader_is_dropped() {
     let dir = Dir::formatted();
     let store = dir.open();
     let message = try_open(dir.path()).err().unwrap();
@@ -142,7 +142,7 @@ fn a_second_process_is_kept_out_until_the_last_view_is_gone() {
 }
 
 #[test]
-fn another_nodes_directory_a_wiped_one_and_a_full_one_are_refused() {
+fn foreign_wiped_and_nonempty_directories_are_refused() {
     let dir = Dir::formatted();
     let other = Expect { node_id: 4, ..expect() };
     let refused = RocksStore::open(dir.path(), &other, Options::default()).err().unwrap();
@@ -158,7 +158,7 @@ fn another_nodes_directory_a_wiped_one_and_a_full_one_are_refused() {
 }
 
 #[test]
-fn the_database_of_another_store_or_none_is_refused() {
+fn a_missing_or_foreign_database_is_refused() {
     let (dir, other) = (Dir::formatted(), Dir::formatted());
     let db = dir.path().join("db");
     fs::remove_dir_all(&db).unwrap();
@@ -170,7 +170,7 @@ fn the_database_of_another_store_or_none_is_refused() {
 }
 
 #[test]
-fn a_database_that_comes_back_older_is_refused() {
+fn a_rolled_back_database_is_refused() {
     let dir = Dir::formatted();
     let store = dir.open();
     store.save_vote(&Vote::new(3, 1)).unwrap();
@@ -180,7 +180,7 @@ fn a_database_that_comes_back_older_is_refused() {
     let store = dir.open();
     store.save_vote(&Vote::new(4, 2)).unwrap();
     drop(store);
-    put_back(&old, &dir);
+    roll_back_database(&old, &dir);
     let refused = try_open(dir.path()).err().unwrap();
     assert!(matches!(&refused, Error::BelowHighWater { .. }), "{refused}");
     let message = refused.to_string();
@@ -190,19 +190,19 @@ fn a_database_that_comes_back_older_is_refused() {
     let store = dir.open();
     append(&store, 3, 10..=12);
     drop(store);
-    put_back(&old, &dir);
+    roll_back_database(&old, &dir);
     assert!(matches!(try_open(dir.path()), Err(Error::BelowHighWater { .. })));
 }
 
 /// Replaces only the `db` subdirectory by an older copy.
-fn put_back(old: &Dir, dir: &Dir) {
+fn roll_back_database(old: &Dir, dir: &Dir) {
     let copy = old.copy();
     fs::remove_dir_all(dir.path().join("db")).unwrap();
     fs::rename(copy.path().join("db"), dir.path().join("db")).unwrap();
 }
 
 #[test]
-fn truncations_and_moves_never_trip_the_high_water_check() {
+fn truncations_and_purges_pass_the_high_water_check() {
     let dir = Dir::formatted();
     let store = dir.open();
     append(&store, 1, 0..=5_000);
@@ -222,7 +222,7 @@ fn truncations_and_moves_never_trip_the_high_water_check() {
 }
 
 #[test]
-fn what_is_durable_syncs_and_what_is_not_does_not() {
+fn only_durable_operations_sync() {
     let dir = Dir::formatted();
     let store = dir.open();
     let syncs = |work: &dyn Fn()| {
@@ -243,7 +243,7 @@ fn what_is_durable_syncs_and_what_is_not_does_not() {
 }
 
 #[test]
-fn stats_tell_what_is_pinned_and_stored() {
+fn stats_report_pinned_views_and_memtable_size() {
     let dir = Dir::formatted();
     let store = dir.open();
     let before = store.stats().unwrap();

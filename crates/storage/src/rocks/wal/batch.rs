@@ -75,7 +75,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_batch_says_what_was_synced_before_it() {
+    fn the_synced_mark_round_trips() {
         for synced in [0, 1, 255, 256, 65_536, 1_234_567, u64::MAX] {
             let mut batch = WriteBatch::default();
             put_synced(&mut batch, synced);

@@ -102,7 +102,7 @@ impl Manifest {
                 tag::COMPARATOR | tag::FAMILY_ADDED => drop(record.bytes()?),
                 tag::COMPACTED_TO => drop((record.number()?, record.bytes()?)),
                 tag::DELETED_FILE => drop((record.number()?, record.number()?)),
-                tag::NEW_FILE => new_file(&mut record)?,
+                tag::NEW_FILE => skip_new_file(&mut record)?,
                 tag if tag > tag::OPTIONAL => drop(record.bytes()?),
                 _ => return None,
             }
@@ -128,7 +128,7 @@ impl Manifest {
 }
 
 /// Skips the fields that describe a new table file.
-fn new_file(record: &mut Decoder<'_>) -> Option<()> {
+fn skip_new_file(record: &mut Decoder<'_>) -> Option<()> {
     const END: u64 = 1;
     let (_level, _number, _size) = (record.number()?, record.number()?, record.number()?);
     let (_smallest, _largest) = (record.bytes()?, record.bytes()?);

@@ -47,7 +47,7 @@ struct Hole {
     wal: Wal,
     /// Where the last whole record before the hole ends in that log.
     offset: u64,
-    behind: Vec<Wal>,
+    later: Vec<Wal>,
     /// Whether the lost data had been synced.
     was_synced: bool,
 }
@@ -63,10 +63,10 @@ pub(crate) fn repair(db: &Path) -> Result<()> {
     }
     // Truncate from the last log backwards, so that an interrupted repair finds the hole again.
     let mut cut_bytes = 0;
-    for behind in hole.behind.iter().rev() {
-        cut_bytes += cut(&behind.path, 0)?;
+    for later in hole.later.iter().rev() {
+        cut_bytes += truncate(&later.path, 0)?;
     }
-    cut_bytes += cut(&wal.path, hole.offset)?;
+    cut_bytes += truncate(&wal.path, hole.offset)?;
     tracing::warn!(
         path = %wal.path.display(),
         offset = hole.offset,
@@ -77,7 +77,7 @@ pub(crate) fn repair(db: &Path) -> Result<()> {
 }
 
 /// Durably truncates a file. Returns the number of bytes removed.
-fn cut(path: &Path, offset: u64) -> Result<u64> {
+fn truncate(path: &Path, offset: u64) -> Result<u64> {
     let file = OpenOptions::new().write(true).open(path).map_err(at("open", path))?;
     let len = file.metadata().map_err(at("look at", path))?.len();
     if len > offset {
@@ -100,8 +100,8 @@ impl Copies {
         for wal in hole.before.iter().chain([&hole.wal]) {
             fs::copy(&wal.path, copy_of(wal)).map_err(at("copy a write-ahead log to", &copy_of(wal)))?;
         }
-        cut(&copy_of(&hole.wal), hole.offset)?;
-        for empty in hole.behind.iter().map(copy_of) {
+        truncate(&copy_of(&hole.wal), hole.offset)?;
+        for empty in hole.later.iter().map(copy_of) {
             File::create(&empty).map_err(at("create", &empty))?;
         }
         Ok(Some(copies))
@@ -117,7 +117,7 @@ impl Drop for Copies {
 }
 
 /// The first defect in a sequence of logs.
-enum Ending {
+enum Defect {
     /// A hole after `offset` in the log at index `log`. `next` is the first lost sequence number.
     Hole { log: usize, offset: u64, next: Option<u64>, records: Option<Records> },
     /// Corruption that RocksDB reports itself.
@@ -128,23 +128,23 @@ enum Ending {
 
 fn find(db: &Path) -> Result<Option<Hole>> {
     let mut logs = logs(db)?;
-    if ending(&logs)?.is_none() {
+    if first_defect(&logs)?.is_none() {
         return Ok(None);
     }
     // Ignore logs that are fully flushed. They may never have been synced, so they may have holes.
     let manifest = Manifest::read(db)?;
     let replayed = logs.partition_point(|log| log.number < manifest.first_log());
-    let (at, offset, next, records) = match ending(&logs[replayed..])? {
-        None | Some(Ending::Damage) => return Ok(None),
-        Some(Ending::Unreported(error)) => return Err(error),
-        Some(Ending::Hole { log, offset, next, records }) => (replayed + log, offset, next, records),
+    let (at, offset, next, records) = match first_defect(&logs[replayed..])? {
+        None | Some(Defect::Damage) => return Ok(None),
+        Some(Defect::Unreported(error)) => return Err(error),
+        Some(Defect::Hole { log, offset, next, records }) => (replayed + log, offset, next, records),
     };
-    let behind = logs.split_off(at + 1);
+    let later = logs.split_off(at + 1);
     let wal = logs.remove(at);
     let was_synced = manifest.synced(wal.number) > offset
-        || behind.iter().any(|log| manifest.synced(log.number) > 0)
-        || is_synced_behind(records, &behind, next.unwrap_or(manifest.last_sequence + 1))?;
-    Ok(Some(Hole { before: logs, wal, offset, behind, was_synced }))
+        || later.iter().any(|log| manifest.synced(log.number) > 0)
+        || later_batch_proves_sync(records, &later, next.unwrap_or(manifest.last_sequence + 1))?;
+    Ok(Some(Hole { before: logs, wal, offset, later, was_synced }))
 }
 
 /// The write-ahead logs, in order.
@@ -161,7 +161,7 @@ fn logs(db: &Path) -> Result<Vec<Wal>> {
 }
 
 /// Reads the logs up to their first defect, if any.
-fn ending(logs: &[Wal]) -> Result<Option<Ending>> {
+fn first_defect(logs: &[Wal]) -> Result<Option<Defect>> {
     // Where the last batch ends, and the sequence number that the next one must have.
     let (mut last, mut next) = ((0, 0), None);
     for (log, wal) in logs.iter().enumerate() {
@@ -171,19 +171,19 @@ fn ending(logs: &[Wal]) -> Result<Option<Ending>> {
             let batch = match records.next()? {
                 Found::Record(record) => Batch::read(record),
                 Found::End => break,
-                Found::Damaged => return Ok(Some(Ending::Damage)),
-                Found::Unreported => return Ok(Some(Ending::Unreported(records.damaged()))),
+                Found::Damaged => return Ok(Some(Defect::Damage)),
+                Found::Unreported => return Ok(Some(Defect::Unreported(records.damaged()))),
                 Found::Unwritten => {
                     let offset = records.record_end();
-                    return Ok(Some(Ending::Hole { log, offset, next, records: Some(records) }));
+                    return Ok(Some(Defect::Hole { log, offset, next, records: Some(records) }));
                 }
             };
-            let Some(batch) = batch else { return Ok(Some(Ending::Damage)) };
+            let Some(batch) = batch else { return Ok(Some(Defect::Damage)) };
             // Only for batches with a synced mark: older builds skipped sequence numbers when they
             // installed a snapshot.
             if is_first && next.is_some_and(|next| next < batch.first) && batch.synced().is_some() {
                 let (log, offset) = last;
-                return Ok(Some(Ending::Hole { log, offset, next, records: None }));
+                return Ok(Some(Defect::Hole { log, offset, next, records: None }));
             }
             is_first = false;
             next = Some(batch.next());
@@ -195,8 +195,8 @@ fn ending(logs: &[Wal]) -> Result<Option<Ending>> {
 
 /// Whether a batch after a hole has a synced mark of at least `missing`, the first sequence number
 /// that was lost.
-fn is_synced_behind(hole: Option<Records>, behind: &[Wal], mut missing: u64) -> Result<bool> {
-    let others = behind.iter().map(|log| Records::open(&log.path));
+fn later_batch_proves_sync(hole: Option<Records>, later: &[Wal], mut missing: u64) -> Result<bool> {
+    let others = later.iter().map(|log| Records::open(&log.path));
     for records in hole.map(Ok).into_iter().chain(others) {
         let mut records = records?;
         loop {
@@ -232,7 +232,7 @@ mod tests {
 
     /// An open would mistake a gap for a hole.
     #[test]
-    fn no_sequence_number_is_missing_in_the_log_whatever_a_store_does() {
+    fn no_operation_leaves_a_gap_in_the_sequence_numbers() {
         let dir = tempfile::tempdir().unwrap();
         let (cluster, region) = ("c1".parse().unwrap(), "r1".parse().unwrap());
         RocksStore::format(dir.path(), &Marker::new(&cluster, &region, 1)).unwrap();

@@ -31,7 +31,7 @@ mod kind {
     pub(super) const MIDDLE: u8 = 3;
     pub(super) const LAST: u8 = 4;
     /// Added to the kind in a recycled file.
-    pub(super) const REUSED: u8 = 4;
+    pub(super) const RECYCLED: u8 = 4;
 }
 
 /// The result of reading the next record.
@@ -108,13 +108,13 @@ impl Records {
     /// Reads the next record. After a defect, call [`Records::skip`] before reading on.
     pub(super) fn next(&mut self) -> Result<Found<'_>> {
         self.record.clear();
-        let mut begun = false;
+        let mut in_record = false;
         loop {
             if BLOCK_BYTES - self.read < HEADER_BYTES && !self.is_last {
                 self.read_block()?;
             }
             if BLOCK_BYTES - self.read < HEADER_BYTES || self.read == self.block.len() {
-                return Ok(if begun { Found::Unwritten } else { Found::End });
+                return Ok(if in_record { Found::Unwritten } else { Found::End });
             }
             let (kind, content) = match self.fragment(self.read) {
                 Fragment::Intact { kind, content } => (kind, content),
@@ -128,16 +128,16 @@ impl Records {
                 Fragment::Unreported => return Ok(Found::Unreported),
             };
             self.read = content.end;
-            let part = if is_reused(kind) { kind - kind::REUSED } else { kind };
-            match (part, begun) {
+            let part = if is_recycled(kind) { kind - kind::RECYCLED } else { kind };
+            match (part, in_record) {
                 (kind::WHOLE | kind::FIRST, false) | (kind::MIDDLE | kind::LAST, true) => {
                     self.record.extend_from_slice(&self.block[content]);
                 }
                 (kind::WHOLE..=kind::LAST, _) | (_, true) => return Ok(Found::Damaged),
                 (_, false) => {}
             }
-            begun = matches!(part, kind::FIRST | kind::MIDDLE);
-            if !begun {
+            in_record = matches!(part, kind::FIRST | kind::MIDDLE);
+            if !in_record {
                 self.record_end = self.next_block - BLOCK_BYTES as u64 + self.read as u64;
             }
             if matches!(part, kind::WHOLE | kind::LAST) {
@@ -182,7 +182,7 @@ impl Records {
         if length == 0 && kind == 0 {
             return Fragment::Unwritten;
         }
-        let begin = at + HEADER_BYTES + if is_reused(kind) { 4 } else { 0 };
+        let begin = at + HEADER_BYTES + if is_recycled(kind) { 4 } else { 0 };
         let end = begin + length;
         let checked = at + HEADER_BYTES - 1;
         if self.block.get(checked..end).is_some_and(|checked| masked_crc(checked) == checksum) {
@@ -191,7 +191,7 @@ impl Records {
         if self.was_never_written(at..end) {
             return Fragment::Unwritten;
         }
-        if is_reused(kind) {
+        if is_recycled(kind) {
             return Fragment::Unreported;
         }
         if end <= self.block.len() || !self.is_last {
@@ -231,7 +231,7 @@ fn is_zero(bytes: &[u8]) -> bool {
 }
 
 /// Whether this kind belongs to a recycled file, and so has a log number in its header.
-fn is_reused(kind: u8) -> bool {
+fn is_recycled(kind: u8) -> bool {
     matches!(kind, 5..=8 | 11 | 131)
 }
 
