@@ -75,7 +75,7 @@ pub(crate) struct Piece {
 
 /// Splits a request into one or more pieces with at most [`APPEND_BYTES_MAX`] bytes of entries. A
 /// larger entry gets its own piece. The pieces' `peer` field is not set.
-pub(crate) fn cut(request: &AppendEntriesRequest<TypeConfig>) -> Result<VecDeque<Piece>, Error> {
+pub(crate) fn split(request: &AppendEntriesRequest<TypeConfig>) -> Result<VecDeque<Piece>, Error> {
     let piece = |prev: Option<LogId>| Piece {
         request: pb::AppendRequest {
             peer: None,
@@ -112,16 +112,16 @@ pub(crate) fn cut(request: &AppendEntriesRequest<TypeConfig>) -> Result<VecDeque
 /// The requests that are sent but not yet answered.
 #[derive(Debug, Default)]
 struct Window {
-    sent: VecDeque<Sent>,
+    sent: VecDeque<InFlight>,
     bytes: usize,
 }
 
 #[derive(Debug)]
-struct Sent {
+struct InFlight {
     range: Range,
     bytes: usize,
     /// openraft has made a newer request for the same position.
-    is_repeated: bool,
+    is_superseded: bool,
 }
 
 impl Window {
@@ -132,19 +132,19 @@ impl Window {
 
     fn push(&mut self, range: Range, bytes: usize) {
         self.bytes += bytes;
-        self.sent.push_back(Sent { range, bytes, is_repeated: false });
+        self.sent.push_back(InFlight { range, bytes, is_superseded: false });
     }
 
-    fn pop(&mut self) -> Option<Sent> {
+    fn pop(&mut self) -> Option<InFlight> {
         let sent = self.sent.pop_front()?;
         self.bytes -= sent.bytes;
         Some(sent)
     }
 
     /// Marks the in-flight requests that end at `position` as superseded.
-    fn repeat(&mut self, position: Option<LogId>) {
-        let over_it = self.sent.iter_mut().rev().take_while(|sent| sent.range.last == position);
-        over_it.for_each(|sent| sent.is_repeated = true);
+    fn supersede(&mut self, position: Option<LogId>) {
+        let same_position = self.sent.iter_mut().rev().take_while(|sent| sent.range.last == position);
+        same_position.for_each(|sent| sent.is_superseded = true);
     }
 }
 
@@ -188,15 +188,16 @@ pub(crate) type Results<'a> = BoxStream<'a, Result<StreamAppendResult<TypeConfig
 pub(crate) async fn open(
     peer: &Peer,
     mut input: impl Stream<Item = AppendEntriesRequest<TypeConfig>> + Send + Unpin + 'static,
-    stall: Duration,
+    answer_timeout: Duration,
 ) -> Result<Results<'_>, CallError> {
     // Taken before anything can fail, because openraft backs off only where it hands out requests.
     // Otherwise a peer that refuses connections is tried thousands of times a second.
     let Some(first) = input.next().await else { return Ok(stream::empty().boxed()) };
     let lease = peer.lease()?;
     let (outgoing, requests) = mpsc::channel(IN_FLIGHT_MAX);
-    let opened =
-        peer.within(&lease, stall, lease.client().append_stream(ReceiverStream::new(requests))).await;
+    let opened = peer
+        .within(&lease, answer_timeout, lease.client().append_stream(ReceiverStream::new(requests)))
+        .await;
     let incoming = opened.map_err(|failure| peer.error(RPCTypes::AppendEntries, failure))?;
     let pipeline = Pipeline {
         peer,
@@ -208,8 +209,8 @@ pub(crate) async fn open(
         window: Window::default(),
         outgoing: Some(outgoing),
         incoming: incoming.into_inner(),
-        stall,
-        due: Instant::now(),
+        answer_timeout,
+        deadline: Instant::now(),
         first: true,
     };
     // Boxed, because the state is moved for every result.
@@ -237,9 +238,9 @@ struct Pipeline<'a, S> {
     outgoing: Option<mpsc::Sender<pb::AppendRequest>>,
     incoming: Streaming<pb::AppendResponse>,
     /// The timeout for each answer.
-    stall: Duration,
+    answer_timeout: Duration,
     /// The deadline for the next answer. Meaningless while nothing is in flight.
-    due: Instant,
+    deadline: Instant,
     first: bool,
 }
 
@@ -256,7 +257,7 @@ impl<S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Unpin> Pipeline<'_, S>
             }
             let input = self.input.as_mut().filter(|_| self.ready.is_empty()).map(StreamExt::next);
             // `select!` also creates the futures of disabled branches, so this needs a fallback.
-            let release_at = self.held.as_ref().map_or(self.due, |(_, until)| *until);
+            let release_at = self.held.as_ref().map_or(self.deadline, |(_, until)| *until);
             tokio::select! {
                 biased;
                 answer = self.incoming.message() => {
@@ -265,15 +266,15 @@ impl<S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Unpin> Pipeline<'_, S>
                     }
                 }
                 Some(request) = OptionFuture::from(input) => match request {
-                    Some(request) => self.take(cut(&request)?, request.leader_commit),
+                    Some(request) => self.take(split(&request)?, request.leader_commit),
                     None => {
                         self.input = None;
                         self.release();
                     }
                 },
                 () = sleep_until(release_at), if self.held.is_some() => self.release(),
-                () = sleep_until(self.due), if !self.window.sent.is_empty() => {
-                    let stalled = self.peer.timed_out(&self.lease, self.stall);
+                () = sleep_until(self.deadline), if !self.window.sent.is_empty() => {
+                    let stalled = self.peer.timed_out(&self.lease, self.answer_timeout);
                     return Err(self.peer.error(RPCTypes::AppendEntries, stalled));
                 }
             }
@@ -289,7 +290,7 @@ impl<S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Unpin> Pipeline<'_, S>
             self.ready = pieces;
             return;
         }
-        self.window.repeat(self.sent_to);
+        self.window.supersede(self.sent_to);
         // Do not hold it while an uncommitted entry is in flight: that entry's answer will be
         // withheld, so its proposer depends on this request's answer.
         if self.window.sent.is_empty() || commit >= self.sent_to {
@@ -313,7 +314,7 @@ impl<S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Unpin> Pipeline<'_, S>
                 piece.request.peer = Some(self.peer.header());
             }
             if self.window.sent.is_empty() {
-                self.due = Instant::now() + self.stall;
+                self.deadline = Instant::now() + self.answer_timeout;
             }
             self.sent_to = piece.range.last;
             self.window.push(piece.range, piece.bytes);
@@ -334,11 +335,11 @@ impl<S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Unpin> Pipeline<'_, S>
         let answer = answer
             .and_then(|answer| answer.ok_or_else(|| Status::aborted("it ended the append stream")))
             .map_err(|status| peer.error(RPCTypes::AppendEntries, peer.failed(&self.lease, status)))?;
-        peer.channels.worked(&self.lease);
-        self.due = Instant::now() + self.stall;
+        peer.channels.succeeded(&self.lease);
+        self.deadline = Instant::now() + self.answer_timeout;
         let sent = self.window.pop().ok_or_else(|| peer.bad_answer("nothing was asked"))?;
         match read_answer(answer, sent.range).map_err(|what| peer.bad_answer(what))? {
-            (Ok(_), Flow::Continue) if sent.is_repeated => Ok(None),
+            (Ok(_), Flow::Continue) if sent.is_superseded => Ok(None),
             answered => Ok(Some(answered)),
         }
     }

@@ -27,7 +27,7 @@ pub(crate) const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(1);
 pub(crate) const KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(2);
 /// Consecutive timeouts that close a connection. One may be a slow disk, but several suggest
 /// dropped packets. For heartbeats this is faster than keepalive.
-const TIMEOUTS_IN_A_ROW_MAX: u32 = 5;
+const CONSECUTIVE_TIMEOUTS_MAX: u32 = 5;
 /// Maximum distinct causes that are logged for a connection until it works again.
 const CAUSES_LOGGED_MAX: usize = 4;
 
@@ -64,7 +64,7 @@ struct State {
 struct Open {
     lease: Lease,
     address: String,
-    timeouts_in_a_row: u32,
+    consecutive_timeouts: u32,
 }
 
 /// A handle to a pooled connection. Its number keeps a late failure from closing a newer one.
@@ -120,16 +120,16 @@ impl Channels {
         }
         state.opened += 1;
         let lease = Lease { channel: self.connect(peer, address)?, key, number: state.opened };
-        let open = Open { lease: lease.clone(), address: address.to_owned(), timeouts_in_a_row: 0 };
+        let open = Open { lease: lease.clone(), address: address.to_owned(), consecutive_timeouts: 0 };
         state.open.insert(key, open);
         Ok(lease)
     }
 
     /// Records that the peer answered.
-    pub(crate) fn worked(&self, lease: &Lease) {
+    pub(crate) fn succeeded(&self, lease: &Lease) {
         let mut state = self.state.lock();
         let Some(open) = state.connection(lease) else { return };
-        open.timeouts_in_a_row = 0;
+        open.consecutive_timeouts = 0;
         if !state.failing.is_empty() && state.failing.remove(&lease.key).is_some() {
             let (peer, purpose) = lease.key;
             tracing::info!(peer, ?purpose, "peer reached again");
@@ -144,8 +144,8 @@ impl Channels {
     pub(crate) fn timed_out(&self, lease: &Lease) {
         let mut state = self.state.lock();
         let Some(open) = state.connection(lease) else { return };
-        open.timeouts_in_a_row += 1;
-        if open.timeouts_in_a_row >= TIMEOUTS_IN_A_ROW_MAX {
+        open.consecutive_timeouts += 1;
+        if open.consecutive_timeouts >= CONSECUTIVE_TIMEOUTS_MAX {
             state.close(lease, "no answer in time");
         }
     }
@@ -170,7 +170,7 @@ impl State {
 
 #[cfg(test)]
 mod tests {
-    use pi_raft::{Joined, StoreId};
+    use pi_raft::{JoinedGroup, StoreId};
 
     use super::*;
 
@@ -180,7 +180,7 @@ mod tests {
             region: "r".parse().unwrap(),
             node_id: 7,
             store: StoreId::UNKNOWN,
-            group: Joined::default(),
+            group: JoinedGroup::default(),
         };
         Channels::new(identity, Security::Plaintext)
     }
@@ -206,7 +206,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_peer_is_away_from_its_first_failure_to_its_next_answer() {
+    async fn a_peer_counts_as_failing_until_its_next_answer() {
         let channels = channels();
         let lease = || channels.lease(1, Purpose::Append, "127.0.0.1:1").unwrap();
         let failing = || channels.state.lock().failing.len();
@@ -218,32 +218,32 @@ mod tests {
             channels.failed(&lease(), &format!("cause {number}"));
         }
         let logged = channels.state.lock().failing.values().next().unwrap().len();
-        assert_eq!(logged, CAUSES_LOGGED_MAX, "a cause is logged once, and not any number of them");
+        assert_eq!(logged, CAUSES_LOGGED_MAX, "the number of logged causes is limited");
         channels.timed_out(&lease());
-        assert_eq!(failing(), 1, "a deadline is no answer");
-        channels.worked(&lease());
+        assert_eq!(failing(), 1, "a timeout is not a success");
+        channels.succeeded(&lease());
         assert_eq!(failing(), 0);
     }
 
     #[tokio::test]
-    async fn only_deadlines_in_a_row_drop_a_connection() {
+    async fn only_consecutive_timeouts_drop_a_connection() {
         let channels = channels();
         let lease = || channels.lease(1, Purpose::Heartbeat, "127.0.0.1:1").unwrap();
         let first = lease();
-        for _ in 0..TIMEOUTS_IN_A_ROW_MAX - 1 {
+        for _ in 0..CONSECUTIVE_TIMEOUTS_MAX - 1 {
             channels.timed_out(&first);
         }
-        channels.worked(&first);
+        channels.succeeded(&first);
         channels.timed_out(&first);
         assert_eq!(lease().number, first.number);
-        for _ in 1..TIMEOUTS_IN_A_ROW_MAX {
+        for _ in 1..CONSECUTIVE_TIMEOUTS_MAX {
             channels.timed_out(&first);
         }
         assert_ne!(lease().number, first.number);
     }
 
     #[tokio::test]
-    async fn a_new_address_is_a_new_connection_and_a_bad_one_an_error() {
+    async fn a_new_address_reconnects_and_an_invalid_one_fails() {
         let channels = channels();
         let first = channels.lease(1, Purpose::Append, "127.0.0.1:1").unwrap();
         assert_ne!(channels.lease(1, Purpose::Append, "127.0.0.1:2").unwrap().number, first.number);

@@ -49,7 +49,7 @@ pub(crate) enum Error {
     #[error("the stream broke: {0}")]
     Broken(String),
     #[error("the sender was silent for {0:?}")]
-    Silent(Duration),
+    Stalled(Duration),
     #[error("this node is stopping: {0}")]
     Stopped(String),
 }
@@ -86,7 +86,7 @@ impl Error {
             Self::Broken(_) => (Code::Aborted, reason::OUTCOME_UNKNOWN),
             Self::Busy => (Code::ResourceExhausted, reason::OVERLOADED),
             Self::Full(_) => (Code::ResourceExhausted, reason::STORAGE_FULL),
-            Self::Silent(_) => (Code::DeadlineExceeded, reason::OVERLOADED),
+            Self::Stalled(_) => (Code::DeadlineExceeded, reason::OVERLOADED),
             Self::Stopped(_) | Self::Storage { .. } | Self::Address { .. } | Self::Tls(_) => {
                 (Code::Unavailable, reason::SHUTTING_DOWN)
             }

@@ -6,7 +6,7 @@
 
 use pi_net::PeerIdentity;
 use pi_proto::raft::v1 as pb;
-use pi_raft::types::{GroupId, Joined, NodeId, StoreId};
+use pi_raft::types::{GroupId, JoinedGroup, NodeId, StoreId};
 use pi_types::{ClusterName, RegionName};
 
 use crate::error::Error;
@@ -23,7 +23,7 @@ pub struct Identity {
     /// The id of the node's store.
     pub store: StoreId,
     /// The Raft group that the store belongs to.
-    pub group: Joined,
+    pub group: JoinedGroup,
 }
 
 impl Identity {
@@ -146,7 +146,7 @@ mod tests {
             region: "r".parse().unwrap(),
             node_id: id,
             store: StoreId::UNKNOWN,
-            group: Joined::default(),
+            group: JoinedGroup::default(),
         }
     }
 
@@ -155,7 +155,7 @@ mod tests {
     }
 
     #[test]
-    fn only_what_is_meant_for_this_node_is_accepted() {
+    fn only_requests_for_this_node_are_accepted() {
         let refused = |peer: pb::Peer| node(2).check(Some(&peer), None, unknown).unwrap_err().to_string();
         let good = node(1).to(2, StoreId::UNKNOWN);
         assert_eq!(node(2).check(Some(&good), None, unknown).unwrap(), 1);
@@ -170,7 +170,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_that_came_back_with_another_store_is_neither_heard_nor_asked() {
+    fn requests_to_and_from_a_node_with_a_new_store_are_refused() {
         // A request to the wiped node 2.
         let to_it = node(1).to(2, OLD);
         let wiped = Identity { store: NEW, ..node(2) };
@@ -186,7 +186,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_of_another_life_of_the_group_is_refused_for_that_whatever_it_knows_of_stores() {
+    fn the_group_is_checked_before_the_store_ids() {
         let of = |id, group| Identity { group: GroupId::from_bytes([group; 16]).into(), ..node(id) };
         let refused = |from: Identity, to: Identity| {
             to.check(Some(&from.to(to.node_id, OLD)), None, |_| Ok(NEW)).map_err(|error| error.to_string())
@@ -200,15 +200,15 @@ mod tests {
     }
 
     #[test]
-    fn the_sender_is_whoever_the_certificate_says() {
+    fn the_sender_must_match_the_certificate() {
         let request = node(1).to(2, StoreId::UNKNOWN);
         let check = |uri: &str| node(2).check(Some(&request), Some(&uri.parse().unwrap()), unknown);
         assert_eq!(check("pi://c/region/r/node/1").unwrap(), 1);
         for other in
             ["pi://c/region/r/node/3", "pi://c/region/s/node/1", "pi://d/region/r/node/1", "pi://c/gateway/g"]
         {
-            let told = check(other).unwrap_err().to_string();
-            assert!(told.contains("from node 1") && told.contains(other), "{told}");
+            let message = check(other).unwrap_err().to_string();
+            assert!(message.contains("from node 1") && message.contains(other), "{message}");
         }
     }
 }

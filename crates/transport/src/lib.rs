@@ -24,8 +24,8 @@ mod service;
 mod succession;
 
 pub use identity::Identity;
-pub use local::{LocalNode, Sent};
+pub use local::{IncomingData, LocalNode};
 pub use network::Network;
-pub use operations::client::{Identified, Silence};
-pub use operations::service::{Duties, Operations, ReportedHead};
+pub use operations::client::{PeerError, PeerInfo};
+pub use operations::service::{Operations, OperationsHandler, ReportedHead};
 pub use server::{listen, serve};

@@ -30,7 +30,7 @@ pub struct LocalNode<S: Store> {
 
 /// The kind of data that a peer asks this node to store.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Sent {
+pub enum IncomingData {
     /// Log entries.
     Entries,
     /// A snapshot: a whole state.
@@ -39,7 +39,7 @@ pub enum Sent {
 
 /// Refuses data if the disk is too full, because a failed write would stop this node. The sender
 /// retries.
-pub(crate) type CheckRoom = dyn Fn(Sent) -> Result<(), Error> + Send + Sync;
+pub(crate) type CheckRoom = dyn Fn(IncomingData) -> Result<(), Error> + Send + Sync;
 
 impl<S: Store> LocalNode<S> {
     /// Checks a request's `peer` field against this node and the connection's certificate.

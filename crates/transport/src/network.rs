@@ -23,7 +23,7 @@ use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status, Streaming};
 
-use crate::append::{self, Flow, Piece, cut, read_answer};
+use crate::append::{self, Flow, Piece, read_answer, split};
 use crate::channel::{Channels, Client, Lease, Purpose};
 use crate::error::CallError;
 use crate::identity::Identity;
@@ -126,7 +126,7 @@ impl PeerClient {
         };
         let exchanged = peer.within(&lease, limit, std::pin::pin!(exchange)).await;
         let (answer, stream) = exchanged.map_err(|failure| peer.error(RPCTypes::AppendEntries, failure))?;
-        peer.channels.worked(&lease);
+        peer.channels.succeeded(&lease);
         let (result, flow) = read_answer(answer, range).map_err(|what| peer.bad_answer(what))?;
         self.heartbeats = (flow == Flow::Continue).then_some((lease, stream));
         Ok(result)
@@ -158,7 +158,7 @@ impl RaftNetworkV2<TypeConfig> for PeerClient {
         option: RPCOption,
     ) -> Result<AppendEntriesResponse<TypeConfig>, CallError> {
         // Only the first piece is sent. openraft sends the rest after the partial success.
-        let piece = cut(&rpc)?.pop_front().ok_or_else(|| self.peer.bad_answer("nothing to send"))?;
+        let piece = split(&rpc)?.pop_front().ok_or_else(|| self.peer.bad_answer("nothing to send"))?;
         let last = convert::last_log_id(&rpc);
         Ok(match self.exchange(piece, option.soft_ttl()).await? {
             Ok(matching) if matching != last => AppendEntriesResponse::PartialSuccess(matching),

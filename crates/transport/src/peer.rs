@@ -51,7 +51,7 @@ impl Peer {
     ) -> Result<T, Failure> {
         let lease = self.lease().map_err(Failure::NotSent)?;
         let answer = self.within(&lease, limit, call(lease.client())).await?;
-        self.channels.worked(&lease);
+        self.channels.succeeded(&lease);
         Ok(answer.into_inner())
     }
 
@@ -75,7 +75,7 @@ impl Peer {
     /// older version does not know the method.
     pub(crate) fn failed(&self, lease: &Lease, status: Status) -> Failure {
         if status.code() == Code::Unimplemented || pi_proto::status::decode(&status).reason.is_some() {
-            self.channels.worked(lease);
+            self.channels.succeeded(lease);
         } else {
             self.channels.failed(lease, &with_causes(&status));
         }

@@ -10,7 +10,7 @@ use openraft::Snapshot;
 use pi_proto::raft::v1 as pb;
 use pi_proto::raft::v1::snapshot_frame::{Begin, Frame};
 use pi_raft::codec::{SnapshotManifest, snapshot_from_proto};
-use pi_raft::store::{ReceivedSnapshot, Store, TotalsDiffer};
+use pi_raft::store::{ReceivedSnapshot, Store, TotalsMismatch};
 use pi_raft::types::Vote;
 use pi_raft::{SnapshotSource, Threads};
 use tokio::sync::Semaphore;
@@ -20,10 +20,10 @@ use crate::convert;
 use crate::error::Error;
 use crate::frames::{self, Decoder};
 use crate::identity::Identity;
-use crate::local::{CheckRoom, LocalNode, Sent};
+use crate::local::{CheckRoom, IncomingData, LocalNode};
 
 /// Longest wait for the next frame.
-const SILENCE_MAX: Duration = Duration::from_secs(10);
+const FRAME_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Receives and installs a snapshot, holding a permit of `receiving`. Returns this node's vote.
 pub(crate) async fn snapshot(
@@ -84,7 +84,7 @@ async fn store_pairs(
     let receiver = blocking(node.threads, move || store.receive()).await?;
     let mut receiver = receiver.map_err(Error::storage("preparing to receive a snapshot"))?;
     while let Some(frame) = next_frame(&mut stream).await? {
-        check_room(Sent::Snapshot)?;
+        check_room(IncomingData::Snapshot)?;
         let put = move || match decoder.frame(frame, &mut |key, value| receiver.put(key, value)) {
             Ok(_) => Ok((decoder, receiver)),
             Err(frames::Error::Put(source)) => Err(Error::Storage { doing: "receiving a snapshot", source }),
@@ -96,21 +96,21 @@ async fn store_pairs(
     tracing::debug!(complete = complete.is_ok(), "a snapshot's stream ended");
     complete?;
     let received = blocking(node.threads, move || receiver.finish(meta, keys, digest)).await?;
-    received.map_err(|source| match TotalsDiffer::of(&source) {
+    received.map_err(|source| match TotalsMismatch::of(&source) {
         // The sender's mistake, which must not stop this node.
-        Some(differ) => Error::malformed("snapshot", differ.to_string()),
+        Some(mismatch) => Error::malformed("snapshot", mismatch.to_string()),
         None => Error::Storage { doing: "completing a received snapshot", source },
     })
 }
 
 /// `None` at the end of the stream.
 async fn next_frame(stream: &mut Streaming<pb::SnapshotFrame>) -> Result<Option<Frame>, Error> {
-    match tokio::time::timeout(SILENCE_MAX, stream.message()).await {
+    match tokio::time::timeout(FRAME_TIMEOUT, stream.message()).await {
         Ok(Ok(Some(pb::SnapshotFrame { frame: Some(frame) }))) => Ok(Some(frame)),
         Ok(Ok(Some(_))) => Err(Error::malformed("snapshot stream", "a frame is empty")),
         Ok(Ok(None)) => Ok(None),
         Ok(Err(status)) => Err(Error::of_stream("snapshot stream", &status)),
-        Err(_) => Err(Error::Silent(SILENCE_MAX)),
+        Err(_) => Err(Error::Stalled(FRAME_TIMEOUT)),
     }
 }
 

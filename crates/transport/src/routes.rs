@@ -91,12 +91,12 @@ impl<S: Store> pb::raft_server::Raft for Routes<S> {
 
     async fn drain(&self, request: Request<pb::DrainRequest>) -> Answer<pb::DrainResponse> {
         let from = self.sender(&request, &request.get_ref().peer)?;
-        self.answer(self.operations.change_drain(&self.node, from, |duties| duties.drain()))
+        self.answer(self.operations.change_drain(&self.node, from, |handler| handler.drain()))
     }
 
     async fn undrain(&self, request: Request<pb::DrainRequest>) -> Answer<pb::DrainResponse> {
         let from = self.sender(&request, &request.get_ref().peer)?;
-        self.answer(self.operations.change_drain(&self.node, from, |duties| duties.undrain()))
+        self.answer(self.operations.change_drain(&self.node, from, |handler| handler.undrain()))
     }
 
     async fn report_audit_head(

@@ -66,7 +66,7 @@ pub(crate) async fn snapshot(
         }
     };
     let answer = answer.map_err(|status| failed(peer.failed(&lease, status)))?;
-    peer.channels.worked(&lease);
+    peer.channels.succeeded(&lease);
     let vote = answer.into_inner().vote.ok_or_else(|| peer.bad_answer("it has no vote"))?;
     Ok(SnapshotResponse::new(vote_from_proto(&vote)))
 }

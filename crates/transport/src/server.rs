@@ -49,8 +49,8 @@ pub async fn serve<S: Store>(
 ) -> anyhow::Result<()> {
     let peers = ClientAuth::Required(Expected::node_of(&node.identity.cluster, &node.identity.region));
     let acceptor = security.acceptor(peers).map_err(Error::Tls)?;
-    let (node, duties) = (Arc::new(node), Arc::clone(&operations.duties));
-    let check_room = Box::new(move |sent| duties.has_room(sent).map_err(Error::Full));
+    let (node, handler) = (Arc::new(node), Arc::clone(&operations.handler));
+    let check_room = Box::new(move |data| handler.has_room(data).map_err(Error::Full));
     let raft = Arc::new(RaftService::new(Arc::clone(&node), check_room));
     let routes = RaftServer::new(Routes { node: Arc::clone(&node), raft: Arc::clone(&raft), operations })
         .max_decoding_message_size(PEER_MESSAGE_BYTES_MAX)

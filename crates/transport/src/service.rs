@@ -19,7 +19,7 @@ use tokio::sync::{Semaphore, oneshot};
 use tonic::{Extensions, Request, Status, Streaming};
 
 use crate::error::Error;
-use crate::local::{CheckRoom, LocalNode, Sent};
+use crate::local::{CheckRoom, IncomingData, LocalNode};
 use crate::succession::{LeaderContact, OpenStream};
 use crate::{convert, receive};
 
@@ -82,13 +82,16 @@ impl<S: Store> RaftService<S> {
         self.node.join_group_of(from, request.peer.as_ref())?;
         let request = self.accept_append(from, request)?;
         let last = convert::last_log_id(&request);
-        Ok(convert::append_response_to_proto(&ask(self.node.raft.append_entries(request)).await?, last))
+        Ok(convert::append_response_to_proto(
+            &with_timeout(self.node.raft.append_entries(request)).await?,
+            last,
+        ))
     }
 
     fn accept_append(&self, from: NodeId, request: pb::AppendRequest) -> Result<Append, Error> {
-        self.contact.request();
+        self.contact.record_request();
         if !request.entries.is_empty() {
-            (self.check_room)(Sent::Entries)?;
+            (self.check_room)(IncomingData::Entries)?;
         }
         convert::append_from_proto(request, from)
     }
@@ -100,7 +103,7 @@ impl<S: Store> RaftService<S> {
     ) -> Result<pb::VoteResponse, Error> {
         self.node.join_group_of(from, request.peer.as_ref())?;
         let request = convert::vote_request_from_proto(request, from)?;
-        Ok(convert::vote_response_to_proto(&ask(self.node.raft.vote(request)).await?))
+        Ok(convert::vote_response_to_proto(&with_timeout(self.node.raft.vote(request)).await?))
     }
 
     /// Grants nothing while the leader is active; `succession.rs` relies on that.
@@ -115,7 +118,7 @@ impl<S: Store> RaftService<S> {
             (Some(leader), vote) if self.contact.is_active(leader, heartbeat) => {
                 VoteResponse::new(vote, None, false)
             }
-            _ => ask(self.node.raft.pre_vote(request)).await?,
+            _ => with_timeout(self.node.raft.pre_vote(request)).await?,
         };
         Ok(convert::vote_response_to_proto(&answer))
     }
@@ -126,7 +129,9 @@ impl<S: Store> RaftService<S> {
         request: &pb::TransferLeaderRequest,
     ) -> Result<pb::TransferLeaderResponse, Error> {
         let request = convert::transfer_from_proto(request, from)?;
-        Ok(convert::transfer_response_to_proto(ask(self.node.raft.handle_transfer_leader(request)).await?))
+        Ok(convert::transfer_response_to_proto(
+            with_timeout(self.node.raft.handle_transfer_leader(request)).await?,
+        ))
     }
 
     pub(crate) async fn install_snapshot(
@@ -167,7 +172,7 @@ impl<S: Store> Appends<S> {
 }
 
 /// Waits a bounded time for an answer of openraft.
-async fn ask<T>(answer: impl Future<Output = Result<T, impl ToString>>) -> Result<T, Error> {
+async fn with_timeout<T>(answer: impl Future<Output = Result<T, impl ToString>>) -> Result<T, Error> {
     match tokio::time::timeout(UNARY_MAX, answer).await {
         Ok(answer) => answer.map_err(|fatal| Error::Stopped(fatal.to_string())),
         Err(_) => Err(Error::Stopped(format!("no answer from the Raft core within {UNARY_MAX:?}"))),

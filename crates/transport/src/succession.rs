@@ -39,7 +39,7 @@ const STAGGER: Duration = Duration::from_millis(20);
 /// The first delay between a follower's attempts; it doubles each time. Retries are needed because
 /// the other followers refuse until they notice the loss too.
 const RETRY_AFTER: Duration = Duration::from_millis(25);
-const CANDIDACIES_MAX: u32 = 5;
+const ATTEMPTS_MAX: u32 = 5;
 /// Missed heartbeats after which a leader is not active. Fewer than make a follower campaign.
 const MISSED_MAX: u32 = 3;
 
@@ -65,7 +65,7 @@ pub(crate) struct OpenStream {
 
 impl LeaderContact {
     /// Records an append request.
-    pub(crate) fn request(&self) {
+    pub(crate) fn record_request(&self) {
         *self.last.lock() = Some(Instant::now());
     }
 
@@ -87,14 +87,14 @@ impl LeaderContact {
 
     /// Resolves after `ticks` ticks without a request. It counts ticks instead of elapsed time, so
     /// that a pause of this process is not blamed on the leader.
-    async fn silence(&self, tick: Duration, ticks: u64) {
+    async fn timed_out(&self, tick: Duration, ticks: u64) {
         let mut clock = interval(tick);
         clock.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        let (mut silent, mut before) = (0, self.last());
-        while silent < ticks {
+        let (mut idle, mut before) = (0, self.last());
+        while idle < ticks {
             clock.tick().await;
             let last = self.last();
-            silent = if last == before { silent + 1 } else { 0 };
+            idle = if last == before { idle + 1 } else { 0 };
             before = last;
         }
     }
@@ -116,13 +116,13 @@ impl Drop for OpenStream {
 pub(crate) async fn replace_lost_leaders<S: Store>(raft: &Group<S>, contact: &LeaderContact) -> Infallible {
     let config = raft.config();
     let tick_ms = (config.heartbeat_interval / 2).max(1);
-    let patience_ms = (config.election_timeout_min + config.election_timeout_max) / 2;
-    let (tick, ticks) = (Duration::from_millis(tick_ms), patience_ms.div_ceil(tick_ms));
+    let timeout_ms = (config.election_timeout_min + config.election_timeout_max) / 2;
+    let (tick, ticks) = (Duration::from_millis(tick_ms), timeout_ms.div_ceil(tick_ms));
     let mut logged = None;
     loop {
         let lost = tokio::select! {
             () = contact.disconnected.notified() => LostLeader::after_death(&raft.metrics(), contact).await,
-            () = contact.silence(tick, ticks) => LostLeader::of_leader(&raft.metrics(), contact),
+            () = contact.timed_out(tick, ticks) => LostLeader::of_leader(&raft.metrics(), contact),
         };
         let Some(lost) = lost else { continue };
         // Log once per lost leader, not for every campaign.
@@ -162,7 +162,8 @@ impl LostLeader {
     /// `None` if the leader has a stream to this node, or its process still runs.
     async fn after_death(metrics: &Metrics, contact: &LeaderContact) -> Option<Self> {
         let lost = Self::of_leader(metrics, contact)?;
-        let is_dead = !contact.streams.lock().contains_key(&lost.leader) && is_gone(&lost.address).await;
+        let is_dead =
+            !contact.streams.lock().contains_key(&lost.leader) && is_process_dead(&lost.address).await;
         is_dead.then_some(lost)
     }
 
@@ -175,15 +176,15 @@ impl LostLeader {
         let mut metrics = raft.metrics();
         self.end_lease(raft).await?;
         let mut pause = STAGGER * self.rank;
-        for candidacy in 0..=CANDIDACIES_MAX {
+        for attempt in 0..=ATTEMPTS_MAX {
             if self.vote_changes(&mut metrics, pause).await || contact.last() != self.last {
                 break;
             }
-            if candidacy < CANDIDACIES_MAX {
+            if attempt < ATTEMPTS_MAX {
                 self.end_lease(raft).await?;
                 raft.trigger().elect(true).await?;
             }
-            pause = RETRY_AFTER * 2_u32.pow(candidacy);
+            pause = RETRY_AFTER * 2_u32.pow(attempt);
         }
         Ok(())
     }
@@ -209,7 +210,7 @@ impl LostLeader {
 }
 
 /// Whether the process at `address` is dead. `false` if that cannot be determined.
-async fn is_gone(address: &str) -> bool {
+async fn is_process_dead(address: &str) -> bool {
     for _ in 0..PROBES_MAX {
         let was_closed = match timeout(CONNECT_WITHIN, Socket::connect(address)).await {
             Ok(Ok(mut socket)) => timeout(ALIVE_AFTER, socket.has_begun()).await.is_ok(),
@@ -233,24 +234,24 @@ mod tests {
     const TICK: Duration = Duration::from_millis(50);
 
     #[tokio::test(start_paused = true)]
-    async fn a_leader_that_speaks_now_and_then_is_not_silent() {
+    async fn each_request_restarts_the_leader_timeout() {
         let contact = Arc::new(LeaderContact::default());
-        let speaker = Arc::clone(&contact);
-        let speaking = async move {
+        let leader = Arc::clone(&contact);
+        let sending = async move {
             for _ in 0..20 {
                 sleep(4 * TICK).await;
-                speaker.request();
+                leader.record_request();
             }
         };
         let began = Instant::now();
-        tokio::join!(contact.silence(TICK, 9), speaking);
+        tokio::join!(contact.timed_out(TICK, 9), sending);
         // The last request came after 80 ticks.
         let ticks = began.elapsed().as_millis() / TICK.as_millis();
         assert!((88..=90).contains(&ticks), "{ticks} ticks");
     }
 
     #[test]
-    fn a_peer_is_cut_off_with_its_last_stream() {
+    fn a_peer_is_disconnected_when_its_last_stream_ends() {
         let contact = Arc::new(LeaderContact::default());
         let (first, second) = (contact.stream(3), contact.stream(3));
         drop(first);

@@ -29,11 +29,11 @@ proptest! {
     /// No entry is lost or reordered, and every piece passes the size limit and the receiver's
     /// checks.
     #[test]
-    fn pieces_together_are_the_request(sizes in proptest::collection::vec(0usize..2_000_000, 0..12)) {
+    fn splitting_preserves_the_request(sizes in proptest::collection::vec(0usize..2_000_000, 0..12)) {
         let request = request(&sizes);
         let mut entries = Vec::new();
         let mut prev = request.prev_log_id;
-        for mut piece in cut(&request).unwrap() {
+        for mut piece in split(&request).unwrap() {
             prop_assert_eq!(piece.range.prev, prev);
             prop_assert!(piece.bytes <= APPEND_BYTES_MAX || piece.request.entries.len() == 1);
             piece.request.peer = None;
@@ -48,16 +48,16 @@ proptest! {
 }
 
 #[test]
-fn a_large_entry_travels_alone_and_one_beyond_the_message_limit_is_refused() {
-    let pieces = cut(&request(&[10, APPEND_BYTES_MAX + 1, 10])).unwrap();
+fn a_large_entry_is_sent_alone_and_an_oversized_one_is_refused() {
+    let pieces = split(&request(&[10, APPEND_BYTES_MAX + 1, 10])).unwrap();
     assert_eq!(pieces.iter().map(|piece| piece.request.entries.len()).collect::<Vec<_>>(), [1, 1, 1]);
-    let error = cut(&request(&[10, ENTRY_BYTES_MAX])).unwrap_err().to_string();
+    let error = split(&request(&[10, ENTRY_BYTES_MAX])).unwrap_err().to_string();
     assert!(error.contains("index 12"), "{error}");
 }
 
 #[test]
 fn a_request_without_entries_is_one_piece() {
-    let pieces = cut(&request(&[])).unwrap();
+    let pieces = split(&request(&[])).unwrap();
     assert_eq!(pieces.len(), 1);
     assert_eq!(pieces[0].range, Range { prev: Some(log_id(10)), last: Some(log_id(10)) });
 }
@@ -84,7 +84,7 @@ fn answer(result: pb::append_response::Result) -> pb::AppendResponse {
 }
 
 #[test]
-fn answers_mean_what_openraft_expects() {
+fn answers_convert_to_openraft_results() {
     use pb::append_response::{Conflict, Result as Wire, Success};
     let range = || Range { prev: Some(log_id(10)), last: Some(log_id(12)) };
     let success = |index| answer(Wire::Success(Success { matching: Some(log_id_to_proto(&log_id(index))) }));

@@ -143,7 +143,7 @@ fn a_pair_that_fits_no_chunk_is_refused_by_the_sender() {
 }
 
 #[test]
-fn after_a_refusal_nothing_is_taken() {
+fn the_decoder_refuses_all_frames_after_an_error() {
     let mut decoder = Decoder::new(&begin(0));
     let wrong = Chunk { sequence: 7, ..Chunk::default() };
     decoder.frame(Frame::Chunk(wrong), &mut |_, _| Ok(())).unwrap_err();

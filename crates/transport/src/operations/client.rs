@@ -16,7 +16,7 @@ const IDENTIFY_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A node's description of itself, which it gives even before it is a member.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Identified {
+pub struct PeerInfo {
     /// The id of the node's store.
     pub store: StoreId,
     /// Whether the node already belongs to a group.
@@ -30,14 +30,14 @@ pub struct Identified {
 /// A peer refused a request, or did not answer in time.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{text}")]
-pub struct Silence {
+pub struct PeerError {
     /// One of `pi_proto::reason` if the peer refused; `None` if it was not reached.
     pub reason: Option<String>,
     /// The message for operators.
     pub text: String,
 }
 
-impl From<Failure> for Silence {
+impl From<Failure> for PeerError {
     fn from(failure: Failure) -> Self {
         let (reason, text) = match failure {
             Failure::NotSent(error) => (None, error.to_string()),
@@ -50,19 +50,19 @@ impl From<Failure> for Silence {
 
 impl Network {
     /// Identifies the node at `member`'s address, within two seconds.
-    pub async fn identify(&self, target: NodeId, member: &Member) -> Result<Identified, String> {
-        identified(ask_identity(self.peer(target, member, Purpose::Append)).await?)
+    pub async fn identify(&self, target: NodeId, member: &Member) -> Result<PeerInfo, String> {
+        peer_info(call_identify(self.peer(target, member, Purpose::Append)).await?)
     }
 
     /// Identifies a peer at a new address, without disturbing the connections to its present one.
-    pub async fn probe(&self, target: NodeId, member: &Member) -> Result<Identified, String> {
-        identified(ask_identity(self.peer(target, member, Purpose::Probe)).await?)
+    pub async fn probe(&self, target: NodeId, member: &Member) -> Result<PeerInfo, String> {
+        peer_info(call_identify(self.peer(target, member, Purpose::Probe)).await?)
     }
 
     /// A peer's clock during this call, in milliseconds since the Unix epoch. `None` from an older
     /// version.
     pub async fn time_ms(&self, target: NodeId, member: &Member) -> Result<Option<i64>, String> {
-        let answer = ask_identity(self.peer(target, member, Purpose::Append)).await?;
+        let answer = call_identify(self.peer(target, member, Purpose::Append)).await?;
         Ok(Some(answer.time_ms).filter(|time_ms| *time_ms != 0))
     }
 
@@ -72,14 +72,14 @@ impl Network {
         target: NodeId,
         member: &Member,
         limit: Duration,
-    ) -> Result<StatusResponse, Silence> {
+    ) -> Result<StatusResponse, PeerError> {
         let peer = self.peer(target, member, Purpose::Append);
         let request = pb::GetStatusRequest { peer: Some(peer.header()) };
         Ok(peer.call(limit, async |mut client| client.get_status(request).await).await?)
     }
 
     /// Prepares a peer for being stopped.
-    pub async fn drain(&self, target: NodeId, member: &Member, limit: Duration) -> Result<(), Silence> {
+    pub async fn drain(&self, target: NodeId, member: &Member, limit: Duration) -> Result<(), PeerError> {
         let peer = self.peer(target, member, Purpose::Append);
         let request = pb::DrainRequest { peer: Some(peer.header()) };
         peer.call(limit, async |mut client| client.drain(request).await).await?;
@@ -87,7 +87,7 @@ impl Network {
     }
 
     /// Puts a drained peer back into service.
-    pub async fn undrain(&self, target: NodeId, member: &Member, limit: Duration) -> Result<(), Silence> {
+    pub async fn undrain(&self, target: NodeId, member: &Member, limit: Duration) -> Result<(), PeerError> {
         let peer = self.peer(target, member, Purpose::Append);
         let request = pb::DrainRequest { peer: Some(peer.header()) };
         peer.call(limit, async |mut client| client.undrain(request).await).await?;
@@ -101,7 +101,7 @@ impl Network {
         member: &Member,
         head: &ReportedHead,
         limit: Duration,
-    ) -> Result<(), Silence> {
+    ) -> Result<(), PeerError> {
         let peer = self.peer(leader, member, Purpose::Append);
         let hash = head.hash.to_vec().into();
         let request = pb::ReportAuditHeadRequest { peer: Some(peer.header()), sequence: head.sequence, hash };
@@ -110,14 +110,14 @@ impl Network {
     }
 }
 
-async fn ask_identity(peer: Peer) -> Result<pb::IdentifyResponse, String> {
+async fn call_identify(peer: Peer) -> Result<pb::IdentifyResponse, String> {
     let request = pb::IdentifyRequest { peer: Some(peer.header()) };
     let answer = peer.call(IDENTIFY_TIMEOUT, async |mut client| client.identify(request).await).await;
     answer.map_err(|failure| peer.error(RPCTypes::Vote, failure).to_string())
 }
 
-fn identified(answer: pb::IdentifyResponse) -> Result<Identified, String> {
+fn peer_info(answer: pb::IdentifyResponse) -> Result<PeerInfo, String> {
     let pb::IdentifyResponse { store, formed, client_address, log_format, .. } = answer;
     let store = StoreId::from_wire(&store).ok_or("it answered with a malformed store id")?;
-    Ok(Identified { store, formed, client_address, log_format })
+    Ok(PeerInfo { store, formed, client_address, log_format })
 }

@@ -9,19 +9,19 @@ use pi_raft::types::NodeId;
 use tokio::sync::mpsc;
 
 use crate::error::Error;
-use crate::local::{LocalNode, Sent};
+use crate::local::{IncomingData, LocalNode};
 
 /// The service for requests outside consensus.
 pub struct Operations {
     /// Executes the requests.
-    pub duties: Arc<dyn Duties>,
+    pub handler: Arc<dyn OperationsHandler>,
     /// Receives the followers' audit heads. If it is full a head is dropped; followers repeat it.
     pub audit_heads: mpsc::Sender<ReportedHead>,
 }
 
 /// The node's side of operational requests. The methods run on the async runtime and must not
 /// block.
-pub trait Duties: Send + Sync + 'static {
+pub trait OperationsHandler: Send + Sync + 'static {
     /// The node's status, or why it cannot be read.
     fn status(&self) -> Result<StatusResponse, String>;
 
@@ -38,7 +38,7 @@ pub trait Duties: Send + Sync + 'static {
     fn undrain(&self);
 
     /// Checks that the disk has room for a peer's data. The error describes the free space.
-    fn has_room(&self, sent: Sent) -> Result<(), String>;
+    fn has_room(&self, data: IncomingData) -> Result<(), String>;
 }
 
 /// The last record of a peer's audit trail.
@@ -57,15 +57,15 @@ impl Operations {
         pb::IdentifyResponse {
             store: node.identity.store.to_wire(),
             formed: node.metrics(|now| now.membership_config.membership().nodes().next().is_some()),
-            time_ms: self.duties.clock_ms(),
-            client_address: self.duties.client_address(),
+            time_ms: self.handler.clock_ms(),
+            client_address: self.handler.client_address(),
             log_format: pi_raft::codec::command_format(),
         }
     }
 
     /// Any peer may ask, because a node that is joining knows no members yet.
     pub(crate) fn status(&self) -> Result<StatusResponse, Error> {
-        self.duties.status().map_err(Error::Stopped)
+        self.handler.status().map_err(Error::Stopped)
     }
 
     /// Drains or undrains this node. Only members may ask, not a node that waits to join.
@@ -73,13 +73,13 @@ impl Operations {
         &self,
         node: &LocalNode<impl Store>,
         from: NodeId,
-        change: fn(&dyn Duties),
+        change: fn(&dyn OperationsHandler),
     ) -> Result<pb::DrainResponse, Error> {
         if node.store_of_member(from).is_none() {
             let text = format!("node {from} is no member of this region and may drain nobody");
             return Err(Error::WrongPeer(text));
         }
-        change(&*self.duties);
+        change(&*self.handler);
         Ok(pb::DrainResponse {})
     }
 

@@ -18,7 +18,7 @@ async fn a_group_elects_replicates_and_agrees() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn many_writers_at_once_are_replicated() {
+async fn concurrent_writes_are_replicated() {
     let group = Group::start(Options::default()).await;
     let leader = group.leader(None).await;
     let replica = &group.nodes[&leader].replica;
@@ -35,7 +35,7 @@ async fn many_writers_at_once_are_replicated() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_follower_behind_the_purged_log_catches_up_by_snapshot_while_writes_go_on() {
+async fn a_follower_catches_up_by_snapshot_during_writes() {
     let options = Options { snapshot_every: 100, keep_logs: 10, ..Options::default() };
     let group = Group::start(options).await;
     group.write(0, None).await;
@@ -61,23 +61,23 @@ async fn a_follower_behind_the_purged_log_catches_up_by_snapshot_while_writes_go
 }
 
 /// Runs for both kinds of partition: a broken link fails immediately, a stalled one by timeouts.
-async fn rejoins_quietly(state: State) {
+async fn rejoins_without_an_election(state: State) {
     let group = Group::start(Options::default()).await;
     group.write(0, None).await;
     let leader = group.leader(None).await;
-    let away = if leader == 3 { 2 } else { 3 };
+    let isolated = if leader == 3 { 2 } else { 3 };
     let term = |id: u64| group.nodes[&id].replica.status().unwrap().members.term;
     let before = term(leader);
 
-    group.isolate(away, state);
+    group.isolate(isolated, state);
     // Several election timeouts. Without Pre-Vote, each would raise the isolated node's term.
     tokio::time::sleep(Duration::from_secs(4)).await;
-    group.write(1, Some(away)).await;
-    assert_eq!(term(away), before, "an isolated node must not raise its term");
+    group.write(1, Some(isolated)).await;
+    assert_eq!(term(isolated), before, "an isolated node must not raise its term");
 
-    group.isolate(away, State::Open);
+    group.isolate(isolated, State::Open);
     group.write(2, None).await;
-    group.same_state(away, leader).await;
+    group.same_state(isolated, leader).await;
     assert_eq!(group.leader(None).await, leader, "the rejoining node must not depose the leader");
     assert_eq!(term(leader), before);
     group.stop().await;
@@ -85,12 +85,12 @@ async fn rejoins_quietly(state: State) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_follower_with_broken_links_rejoins_without_an_election() {
-    rejoins_quietly(State::Broken).await;
+    rejoins_without_an_election(State::Broken).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_follower_with_silent_links_rejoins_without_an_election() {
-    rejoins_quietly(State::Silent).await;
+async fn a_follower_with_stalled_links_rejoins_without_an_election() {
+    rejoins_without_an_election(State::Stalled).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -98,7 +98,7 @@ async fn a_lost_leader_is_replaced_and_follows_when_it_returns() {
     let group = Group::start(Options::default()).await;
     group.write(0, None).await;
     let old = group.leader(None).await;
-    group.isolate(old, State::Silent);
+    group.isolate(old, State::Stalled);
     group.write(1, Some(old)).await;
     let new = group.leader(Some(old)).await;
     assert_ne!(new, old);
@@ -121,7 +121,7 @@ async fn leadership_can_be_handed_over() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_server_ends_although_its_peers_keep_their_streams() {
+async fn shutdown_does_not_wait_for_open_peer_streams() {
     let mut group = Group::start(Options::default()).await;
     group.write(0, None).await;
     let leader = group.leader(None).await;
@@ -132,26 +132,26 @@ async fn a_server_ends_although_its_peers_keep_their_streams() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_follower_that_only_its_leader_cannot_reach_deposes_nobody() {
+async fn a_follower_that_the_leader_cannot_reach_does_not_depose_it() {
     let group = Group::start(Options::default()).await;
     group.write(0, None).await;
     let leader = group.leader(None).await;
-    let away = if leader == 3 { 2 } else { 3 };
+    let isolated = if leader == 3 { 2 } else { 3 };
     let term = |id: u64| group.nodes[&id].replica.status().unwrap().members.term;
     let before = term(leader);
     // The follower can still request votes, but the others have a leader and refuse.
-    group.link(leader, away).set(State::Silent);
+    group.link(leader, isolated).set(State::Stalled);
     tokio::time::sleep(Duration::from_secs(3)).await;
-    group.write(1, Some(away)).await;
-    assert_eq!((group.leader(None).await, term(leader), term(away)), (leader, before, before));
-    group.link(leader, away).set(State::Open);
-    group.same_state(away, leader).await;
+    group.write(1, Some(isolated)).await;
+    assert_eq!((group.leader(None).await, term(leader), term(isolated)), (leader, before, before));
+    group.link(leader, isolated).set(State::Open);
+    group.same_state(isolated, leader).await;
     group.stop().await;
 }
 
 /// Pins a side effect that `succession.rs` relies on: a leader transfer ends a follower's lease.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_leader_whose_process_ends_is_replaced_long_before_its_lease_is_over() {
+async fn a_dead_leader_is_replaced_before_its_lease_expires() {
     let timing = Timing { election_min_ms: 60_000, election_max_ms: 90_000, ..Timing::default() };
     let mut group = Group::start(Options { timing, ..Options::default() }).await;
     group.write(0, None).await;
@@ -165,7 +165,7 @@ async fn a_leader_whose_process_ends_is_replaced_long_before_its_lease_is_over()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn followers_that_take_their_leader_for_dead_by_mistake_depose_nobody() {
+async fn a_wrongly_suspected_leader_is_not_deposed() {
     let mut group = Group::start(Options::default()).await;
     group.write(0, None).await;
     let leader = group.leader(None).await;

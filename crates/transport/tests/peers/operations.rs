@@ -9,7 +9,7 @@ use pi_proto::admin::v1::StatusResponse;
 use pi_proto::raft::v1 as pb;
 use pi_proto::{reason, status};
 use pi_raft::{Options, Threads};
-use pi_transport::{Duties, Network, ReportedHead, Sent};
+use pi_transport::{IncomingData, Network, OperationsHandler, ReportedHead};
 use prost::Message;
 use tonic::Status;
 use tonic::service::Routes;
@@ -25,13 +25,13 @@ const LIMIT: Duration = Duration::from_secs(20);
 const HEAD: ReportedHead = ReportedHead { node_id: 1, sequence: 7, hash: [9; 32] };
 
 #[derive(Default)]
-pub struct FakeDuties {
+pub struct FakeHandler {
     drained: AtomicBool,
     disk_full: AtomicBool,
     pub room_checked: AtomicBool,
 }
 
-impl Duties for FakeDuties {
+impl OperationsHandler for FakeHandler {
     fn status(&self) -> Result<StatusResponse, String> {
         Ok(StatusResponse { node_id: 42, ..StatusResponse::default() })
     }
@@ -52,14 +52,14 @@ impl Duties for FakeDuties {
         self.drained.store(false, Relaxed);
     }
 
-    fn has_room(&self, _: Sent) -> Result<(), String> {
+    fn has_room(&self, _: IncomingData) -> Result<(), String> {
         self.room_checked.store(true, Relaxed);
         if self.disk_full.load(Relaxed) { Err("0 bytes are free".to_owned()) } else { Ok(()) }
     }
 }
 
 #[tokio::test]
-async fn a_node_serves_the_paths_that_released_nodes_call_and_checks_the_sender() {
+async fn a_node_serves_the_released_paths_and_checks_the_sender() {
     let node = Node::alone(2).await;
     // Field 1 of every request is the peer. The connection has the certificate of node 1.
     let request = pb::IdentifyRequest { peer: Some(peer(3, 2)) }.encode_to_vec();
@@ -96,8 +96,8 @@ async fn a_node_calls_the_paths_that_released_nodes_serve() {
 async fn a_node_without_a_group_answers_any_peer_of_its_region() {
     let mut node = Node::alone(2).await;
     let (network, member) = (network(1), member(&node.address));
-    let identified = network.identify(2, &member).await.unwrap();
-    assert_eq!((identified.formed, identified.client_address.as_str()), (false, "127.0.0.1:1"));
+    let peer_info = network.identify(2, &member).await.unwrap();
+    assert_eq!((peer_info.formed, peer_info.client_address.as_str()), (false, "127.0.0.1:1"));
     assert_eq!(network.time_ms(2, &member).await, Ok(Some(1_234)));
     assert_eq!(network.status(2, &member, LIMIT).await.unwrap().node_id, 42);
     network.report_audit_head(2, &member, &HEAD, LIMIT).await.unwrap();
@@ -110,7 +110,7 @@ async fn only_members_drain_and_undrain_a_node() {
     let group = Group::start(Options::default()).await;
     group.write(0, None).await;
     let node = &group.nodes[&1];
-    let (member, drained) = (member(&node.address), || node.duties.drained.load(Relaxed));
+    let (member, drained) = (member(&node.address), || node.handler.drained.load(Relaxed));
     let refused = network(4).drain(1, &member, LIMIT).await.unwrap_err();
     assert_eq!((refused.reason.as_deref(), drained()), (Some(reason::WRONG_PEER), false));
     network(2).drain(1, &member, LIMIT).await.unwrap();
@@ -124,7 +124,7 @@ async fn only_members_drain_and_undrain_a_node() {
 #[tokio::test]
 async fn a_full_disk_refuses_entries_but_not_heartbeats() {
     let node = Node::alone(2).await;
-    node.duties.disk_full.store(true, Relaxed);
+    node.handler.disk_full.store(true, Relaxed);
     let vote = Some(pb::Vote { term: 1, node_id: 1, committed: true });
     let heartbeat = pb::AppendRequest { peer: Some(peer(1, 2)), vote, ..Default::default() };
     let entries = pb::AppendRequest { entries: vec![Default::default()], ..heartbeat.clone() };

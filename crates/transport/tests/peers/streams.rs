@@ -20,7 +20,7 @@ use pi_transport::frames::Encoder;
 use tonic::Code;
 
 use crate::support::{Link, Node, State, eventually};
-use crate::wire::{is_unharmed, member, network, option, peer, raft, short_option};
+use crate::wire::{assert_unchanged, member, network, option, peer, raft, short_option};
 
 /// With `bytes` = 0 the entries are blank. Only those can be committed, as others do not decode.
 fn append(indexes: std::ops::Range<u64>, bytes: usize) -> AppendEntriesRequest<TypeConfig> {
@@ -79,7 +79,7 @@ async fn requests_are_sent_without_waiting_for_answers() {
     });
     let mut results = client.stream_append(requests, short_option()).await.unwrap();
     // The stream is open, but gets no answers.
-    link.set(State::Silent);
+    link.set(State::Stalled);
     let error = results.next().await.unwrap().unwrap_err();
     assert!(matches!(error, openraft::errors::RPCError::Timeout(_)), "{error}");
     let taken = taken.load(Ordering::Relaxed);
@@ -95,7 +95,7 @@ fn commit(index: u64) -> AppendEntriesRequest<TypeConfig> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn word_of_a_commit_travels_with_entries_or_by_itself_a_little_later() {
+async fn a_commit_index_is_sent_with_entries_or_after_a_delay() {
     let node = Node::alone(2).await;
     let mut client = network(1).new_client(2, &member(&node.address)).await;
     let (sender, requests) = tokio::sync::mpsc::channel(4);
@@ -107,7 +107,7 @@ async fn word_of_a_commit_travels_with_entries_or_by_itself_a_little_later() {
     // Both requests are queued before the stream is polled again.
     sender.send(commit(0)).await.unwrap();
     sender.send(append(1..2, 0)).await.unwrap();
-    assert_eq!(results.next().await.unwrap().unwrap().unwrap(), log_id(1), "the first was not sent");
+    assert_eq!(results.next().await.unwrap().unwrap().unwrap(), log_id(1), "the commit was not sent");
     sender.send(commit(1)).await.unwrap();
     assert_eq!(results.next().await.unwrap().unwrap().unwrap(), log_id(1));
     let committed = || node.replica.raft().metrics().borrow_watched().local_committed;
@@ -124,7 +124,7 @@ async fn word_of_a_commit_travels_with_entries_or_by_itself_a_little_later() {
 /// openraft credits an answer to every request for the same position; see
 /// `crates/raft/tests/old_answers.rs`.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_answer_does_not_speak_for_a_newer_request() {
+async fn the_answer_to_a_superseded_request_is_withheld() {
     let log_id = |index| LogId::new(1.into(), index);
     // The commit-only request is sent immediately, held until the end, or replaced by entries.
     for (committed, entries) in [(None, None), (Some(1), None), (Some(1), Some(append(2..3, 0)))] {
@@ -136,7 +136,7 @@ async fn an_answer_does_not_speak_for_a_newer_request() {
         let requests = tokio_stream::wrappers::ReceiverStream::new(requests);
         let mut results = client.stream_append(requests, option()).await.unwrap();
         results.next().await.unwrap().unwrap().unwrap();
-        link.set(State::Silent);
+        link.set(State::Stalled);
         sender.send(append(1..2, 0)).await.unwrap();
         sender
             .send(AppendEntriesRequest { leader_commit: committed.map(log_id), ..commit(1) })
@@ -161,7 +161,7 @@ async fn a_stream_that_gets_no_answers_ends_and_the_next_works() {
     let node = Node::alone(2).await;
     let link = Link::to(node.address.clone()).await;
     let mut client = network(1).new_client(2, &member(&link.address)).await;
-    for state in [State::Silent, State::Broken] {
+    for state in [State::Stalled, State::Broken] {
         let (sender, requests) = tokio::sync::mpsc::channel(4);
         let requests = tokio_stream::wrappers::ReceiverStream::new(requests);
         sender.send(append(0..1, 10)).await.unwrap();
@@ -169,10 +169,11 @@ async fn a_stream_that_gets_no_answers_ends_and_the_next_works() {
         results.next().await.unwrap().unwrap().unwrap();
         link.set(state);
         sender.send(append(1..2, 10)).await.unwrap();
-        let ended = tokio::time::timeout(Duration::from_secs(20), results.next()).await.expect("no wedge");
+        let ended =
+            tokio::time::timeout(Duration::from_secs(20), results.next()).await.expect("the stream ends");
         ended.unwrap().unwrap_err();
         drop(results);
-        assert!(sender.is_closed(), "the input must be free for the next session at once");
+        assert!(sender.is_closed(), "the input must be released immediately");
         link.set(State::Open);
         // A failed connection may take several calls to be replaced.
         let deadline = tokio::time::Instant::now() + Duration::from_secs(10);
@@ -189,13 +190,13 @@ async fn a_stream_that_gets_no_answers_ends_and_the_next_works() {
 
 /// Single appends share one stream, so a late answer could be mistaken for the next one's.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn single_appends_get_their_own_answers_also_after_one_that_nobody_waited_for() {
+async fn single_appends_get_their_own_answers_after_a_timeout() {
     use openraft::raft::AppendEntriesResponse::{Conflict, Success};
     let node = Node::alone(2).await;
     let link = Link::to(node.address.clone()).await;
     let mut client = network(1).new_heartbeat_client(2, &member(&link.address)).await;
     let mut next = 0;
-    for state in [State::Silent, State::Broken] {
+    for state in [State::Stalled, State::Broken] {
         for _ in 0..3 {
             let answer = client.append_entries(append(next..next + 1, 10), option()).await;
             assert!(matches!(answer, Ok(Success)), "{next}: {answer:?}");
@@ -218,9 +219,9 @@ async fn single_appends_get_their_own_answers_also_after_one_that_nobody_waited_
 /// openraft backs off only when a request is taken from it. A stream that failed before taking one
 /// would be retried in a busy loop while the peer is down.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_stream_to_a_peer_that_is_away_takes_a_request_before_it_fails() {
-    let nobody = std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().to_string();
-    let mut client = network(1).new_client(2, &member(&nobody)).await;
+async fn a_stream_to_an_unreachable_peer_takes_a_request_before_failing() {
+    let closed_port = std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().to_string();
+    let mut client = network(1).new_client(2, &member(&closed_port)).await;
     let taken = Arc::new(AtomicUsize::new(0));
     let counter = Arc::clone(&taken);
     let requests = futures::stream::iter(0..9).map(move |index| {
@@ -263,7 +264,7 @@ fn snapshot_frames() -> Frames {
 }
 
 #[tokio::test]
-async fn a_snapshot_stream_that_is_not_whole_changes_nothing() {
+async fn a_damaged_snapshot_stream_changes_nothing() {
     let node = Node::alone(2).await;
     let whole = snapshot_frames();
     let mut refused: Vec<Frames> = (0..whole.len()).map(|keep| whole[..keep].to_vec()).collect();
@@ -291,18 +292,18 @@ async fn a_snapshot_stream_that_is_not_whole_changes_nothing() {
         let status = raft(&node.address).install_snapshot(futures::stream::iter(frames)).await.unwrap_err();
         assert_eq!(status.code(), Code::InvalidArgument, "{status}");
     }
-    is_unharmed(&node).await;
+    assert_unchanged(&node).await;
     node.stop().await;
 }
 
 #[tokio::test]
-async fn one_snapshot_is_received_at_a_time_and_a_given_up_one_makes_room() {
+async fn a_second_snapshot_is_refused_until_the_first_is_aborted() {
     let node = Node::alone(2).await;
     let whole = snapshot_frames();
     let stuck = futures::stream::iter(whole[..2].to_vec()).chain(futures::stream::pending());
     let mut client = raft(&node.address);
     let first = tokio::spawn(async move { client.install_snapshot(stuck).await });
-    eventually("the first snapshot's chunk", || node.duties.room_checked.load(Ordering::Relaxed)).await;
+    eventually("the first snapshot's chunk", || node.handler.room_checked.load(Ordering::Relaxed)).await;
     let truncated = || futures::stream::iter(snapshot_frames().into_iter().take(2));
     let status = raft(&node.address).install_snapshot(truncated()).await.unwrap_err();
     assert_eq!(status::decode(&status).reason.as_deref(), Some(reason::OVERLOADED), "{status}");
@@ -316,7 +317,7 @@ async fn one_snapshot_is_received_at_a_time_and_a_given_up_one_makes_room() {
         assert!(tokio::time::Instant::now() < deadline, "{status}");
         tokio::time::sleep(Duration::from_millis(100)).await;
     }
-    is_unharmed(&node).await;
+    assert_unchanged(&node).await;
     node.stop().await;
 }
 
@@ -347,7 +348,7 @@ impl StateView for Endless {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_cancelled_snapshot_stops_the_reader_and_a_silent_peer_does_not_make_it_read_ahead() {
+async fn backpressure_and_cancellation_stop_the_snapshot_reader() {
     let node = Node::alone(2).await;
     let link = Link::to(node.address.clone()).await;
     let mut client = network(1).new_snapshot_client(2, &member(&link.address)).await;
@@ -359,14 +360,14 @@ async fn a_cancelled_snapshot_stops_the_reader_and_a_silent_peer_does_not_make_i
     let (cancel, cancelled) = tokio::sync::oneshot::channel::<()>();
     let cancelled = async move {
         let _ = cancelled.await;
-        ReplicationClosed::new("the test says so")
+        ReplicationClosed::new("cancelled by the test")
     };
     let option = RPCOption::new(Duration::from_secs(60));
     let sending = tokio::spawn(async move {
         client.full_snapshot(Vote::new_committed(1, 1), snapshot, cancelled, option).await
     });
     eventually("the first chunks", || read.load(Ordering::Relaxed) > 1_000).await;
-    link.set(State::Silent);
+    link.set(State::Stalled);
     let mut before = 0;
     while before != read.load(Ordering::Relaxed) {
         before = read.load(Ordering::Relaxed);
@@ -377,14 +378,14 @@ async fn a_cancelled_snapshot_stops_the_reader_and_a_silent_peer_does_not_make_i
     cancel.send(()).unwrap();
     let error = tokio::time::timeout(Duration::from_secs(20), sending).await.unwrap().unwrap().unwrap_err();
     assert!(matches!(error, StreamingError::Closed(_)), "{error}");
-    eventually("the view let go of", || alive.upgrade().is_none()).await;
+    eventually("the release of the view", || alive.upgrade().is_none()).await;
     link.set(State::Broken);
-    is_unharmed(&node).await;
+    assert_unchanged(&node).await;
     node.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_view_that_cannot_be_read_is_a_storage_error_here_and_nothing_there() {
+async fn an_unreadable_view_fails_only_the_sender() {
     struct Broken(SnapshotMeta);
     impl StateView for Broken {
         fn meta(&self) -> &SnapshotMeta {
@@ -409,6 +410,6 @@ async fn a_view_that_cannot_be_read_is_a_storage_error_here_and_nothing_there() 
     let option = RPCOption::new(Duration::from_secs(60));
     let error = client.full_snapshot(vote, snapshot, std::future::pending(), option).await.unwrap_err();
     assert!(matches!(error, StreamingError::StorageError(_)), "{error}");
-    is_unharmed(&node).await;
+    assert_unchanged(&node).await;
     node.stop().await;
 }

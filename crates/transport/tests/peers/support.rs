@@ -11,7 +11,7 @@ use pi_auth::pki::{self, Ca, Validity};
 use pi_net::{Listener, Paths, Security};
 use pi_raft::store::Store as _;
 use pi_raft::types::{Member, NodeId, TypeConfig};
-use pi_raft::{FatalSignal, Joined, Options, Replica, StoreId, Threads};
+use pi_raft::{FatalSignal, JoinedGroup, Options, Replica, StoreId, Threads};
 use pi_runtime::shutdown::Shutdown;
 use pi_state::{Caller, Command, CommandKind};
 use pi_storage::memory::MemoryStore;
@@ -23,7 +23,7 @@ use tokio::sync::{mpsc, watch};
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
-use crate::operations::FakeDuties;
+use crate::operations::FakeHandler;
 
 /// How a link treats its connections.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -33,7 +33,7 @@ pub enum State {
     /// Closes existing and new connections, like a dead process.
     Broken,
     /// Keeps connections open but forwards nothing, like a partition.
-    Silent,
+    Stalled,
 }
 
 /// A TCP proxy from one node to another.
@@ -99,18 +99,18 @@ async fn pump(
 }
 
 /// The node's network, with every peer's address replaced by the link that leads there.
-pub struct Via {
+pub struct ProxiedNetwork {
     network: Network,
     addresses: BTreeMap<NodeId, String>,
 }
 
-impl Via {
+impl ProxiedNetwork {
     fn member(&self, target: NodeId) -> Member {
         Member { raft_address: self.addresses[&target].clone(), ..Member::default() }
     }
 }
 
-impl RaftNetworkFactory<TypeConfig> for Via {
+impl RaftNetworkFactory<TypeConfig> for ProxiedNetwork {
     type Network = <Network as RaftNetworkFactory<TypeConfig>>::Network;
 
     async fn new_client(&mut self, target: NodeId, _: &Member) -> Self::Network {
@@ -175,7 +175,7 @@ pub fn identity(node_id: NodeId) -> Identity {
         region: "here".parse().unwrap(),
         node_id,
         store: StoreId::UNKNOWN,
-        group: Joined::default(),
+        group: JoinedGroup::default(),
     }
 }
 
@@ -183,7 +183,7 @@ pub struct Node {
     pub replica: Replica<MemoryStore>,
     pub address: String,
     pub fatal: FatalSignal,
-    pub duties: Arc<FakeDuties>,
+    pub handler: Arc<FakeHandler>,
     pub reported_heads: mpsc::Receiver<ReportedHead>,
     shutdown: Shutdown,
     server: JoinHandle<()>,
@@ -211,20 +211,21 @@ impl Node {
         let store = Arc::new(MemoryStore::new());
         let id = Identity { group: store.group(), ..identity(node_id) };
         let address = listener.local_addr().unwrap().to_string();
-        let network = Via { network: Network::new(id.clone(), security.clone(), Threads::Real), addresses };
+        let network =
+            ProxiedNetwork { network: Network::new(id.clone(), security.clone(), Threads::Real), addresses };
         let (cluster, region) = (id.cluster.clone(), id.region.clone());
         let replica =
             Replica::start(cluster, region, node_id, Arc::clone(&store), network, options).await.unwrap();
         let fatal = FatalSignal::default();
         let raft = replica.raft().clone();
         let node = LocalNode { identity: id, raft, store, fatal: fatal.clone(), threads: Threads::Real };
-        let duties = Arc::new(FakeDuties::default());
+        let handler = Arc::new(FakeHandler::default());
         let (audit_heads, reported_heads) = mpsc::channel(1);
-        let operations = Operations { duties: duties.clone(), audit_heads };
+        let operations = Operations { handler: handler.clone(), audit_heads };
         let shutdown = Shutdown::new();
         let served = serve(listener, security, node, operations, shutdown.requested());
         let server = tokio::spawn(async { served.await.unwrap() });
-        Self { replica, address, fatal, duties, reported_heads, shutdown, server }
+        Self { replica, address, fatal, handler, reported_heads, shutdown, server }
     }
 
     /// One node that belongs to no group.
@@ -376,7 +377,7 @@ pub fn set_quota(number: u64) -> Command {
 pub async fn eventually(what: &str, mut holds: impl FnMut() -> bool) {
     let deadline = Instant::now() + Duration::from_secs(20);
     while !holds() {
-        assert!(Instant::now() < deadline, "waited in vain for {what}");
+        assert!(Instant::now() < deadline, "timed out waiting for {what}");
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
 }

@@ -12,33 +12,33 @@ use pi_raft::types::Vote;
 use tonic::{Code, Status};
 
 use crate::support::{AUTHORITY, Authority, Node, security};
-use crate::wire::{channel_as, is_unharmed, member, network, option, peer, vote_request};
+use crate::wire::{assert_unchanged, channel_as, member, network, option, peer, vote_request};
 
 /// Sends a valid request from node 1 to node 2, with the certificate in `security`.
-async fn ask(security: &Security, node: &Node) -> Result<(), Status> {
+async fn send_pre_vote(security: &Security, node: &Node) -> Result<(), Status> {
     let mut raft = RaftClient::new(channel_as(security, &node.address));
     raft.pre_vote(vote_request(peer(1, 2))).await.map(drop)
 }
 
 /// Asserts that the connection was refused, so the status did not come from the service.
 #[track_caller]
-fn is_cut_off(what: &str, refused: Result<(), Status>) {
+fn assert_connection_refused(what: &str, refused: Result<(), Status>) {
     let status = refused.expect_err(what);
     assert_eq!(status::decode(&status).reason, None, "{what}: {status}");
 }
 
 #[tokio::test]
-async fn only_nodes_of_this_region_are_let_in() {
+async fn only_nodes_of_this_region_can_connect() {
     let node = Node::alone(2).await;
     for uri in ["pi://test/gateway/gw-1", "pi://test/region/elsewhere/node/1"] {
-        is_cut_off(uri, ask(&AUTHORITY.security(uri), &node).await);
+        assert_connection_refused(uri, send_pre_vote(&AUTHORITY.security(uri), &node).await);
     }
     // The right names, signed by another authority.
     let impostor = Authority::of("test").security("pi://test/region/here/node/1");
-    is_cut_off("another authority", ask(&impostor, &node).await);
+    assert_connection_refused("another authority", send_pre_vote(&impostor, &node).await);
     let other = Authority::of("other").security("pi://other/region/here/node/1");
-    is_cut_off("another cluster", ask(&other, &node).await);
-    is_unharmed(&node).await;
+    assert_connection_refused("another cluster", send_pre_vote(&other, &node).await);
+    assert_unchanged(&node).await;
     node.stop().await;
 }
 
@@ -47,8 +47,8 @@ async fn a_client_in_plaintext_is_refused() {
     let node = Node::alone(2).await;
     let endpoint = tonic::transport::Endpoint::from_shared(format!("http://{}", node.address)).unwrap();
     let mut raft = RaftClient::new(endpoint.connect_lazy());
-    is_cut_off("plaintext", raft.pre_vote(vote_request(peer(1, 2))).await.map(drop));
-    is_unharmed(&node).await;
+    assert_connection_refused("plaintext", raft.pre_vote(vote_request(peer(1, 2))).await.map(drop));
+    assert_unchanged(&node).await;
     node.stop().await;
 }
 
@@ -60,32 +60,32 @@ async fn an_expired_certificate_is_refused() {
     let expiring = AUTHORITY.security_until("pi://test/region/here/node/1", ends);
     let mut accepted = 0;
     let until = tokio::time::Instant::now() + Duration::from_secs(20);
-    while let Ok(()) = ask(&expiring, &node).await {
+    while let Ok(()) = send_pre_vote(&expiring, &node).await {
         accepted += 1;
-        assert!(tokio::time::Instant::now() < until, "still accepted long after its end");
+        assert!(tokio::time::Instant::now() < until, "still accepted long after its expiry");
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
-    assert!(accepted > 0, "it was good before it ended");
-    assert!(SystemTime::now() + Duration::from_secs(1) >= ends, "refused before it ended");
-    is_unharmed(&node).await;
+    assert!(accepted > 0, "the certificate was accepted before its expiry");
+    assert!(SystemTime::now() + Duration::from_secs(1) >= ends, "refused before its expiry");
+    assert_unchanged(&node).await;
     node.stop().await;
 }
 
 #[tokio::test]
-async fn a_request_that_names_another_sender_than_its_certificate_is_refused() {
+async fn a_sender_that_differs_from_its_certificate_is_refused() {
     let node = Node::alone(2).await;
-    let status = ask(&security(3), &node).await.unwrap_err();
+    let status = send_pre_vote(&security(3), &node).await.unwrap_err();
     assert_eq!(status.code(), Code::FailedPrecondition, "{status}");
     assert_eq!(status::decode(&status).reason.as_deref(), Some(reason::WRONG_PEER));
-    let told = status.message();
-    assert!(told.contains("from node 1") && told.contains("pi://test/region/here/node/3"), "{told}");
-    is_unharmed(&node).await;
+    let message = status.message();
+    assert!(message.contains("from node 1") && message.contains("pi://test/region/here/node/3"), "{message}");
+    assert_unchanged(&node).await;
     node.stop().await;
 }
 
 /// The error that node 1 gets if the server at node 2's address has these certificates.
-async fn told_of(answering: Security) -> String {
-    let node = Node::start_with(2, answering).await;
+async fn error_from(security: Security) -> String {
+    let node = Node::start_with(2, security).await;
     let mut client = network(1).new_client(2, &member(&node.address)).await;
     let error = client.vote(VoteRequest::new(Vote::new(1, 1), None), option()).await.unwrap_err();
     node.stop().await;
@@ -93,7 +93,7 @@ async fn told_of(answering: Security) -> String {
 }
 
 #[tokio::test]
-async fn a_node_calls_nobody_but_the_node_it_means_and_says_who_answered() {
+async fn a_caller_rejects_and_names_an_unexpected_server() {
     let expected = "pi://test/region/here/node/2";
     for answers in [
         "pi://test/region/here/node/1",
@@ -101,12 +101,12 @@ async fn a_node_calls_nobody_but_the_node_it_means_and_says_who_answered() {
         "pi://test/region/elsewhere/node/2",
         "pi://test/gateway/gw-1",
     ] {
-        let told = told_of(AUTHORITY.security(answers)).await;
-        assert!(told.contains(expected) && told.contains(answers), "{told}");
-        assert!(told.contains("leads to another server"), "{told}");
+        let message = error_from(AUTHORITY.security(answers)).await;
+        assert!(message.contains(expected) && message.contains(answers), "{message}");
+        assert!(message.contains("leads to another server"), "{message}");
     }
-    let told = told_of(Authority::of("test").security(expected)).await;
-    assert!(told.contains("comes from no authority that is trusted here"), "{told}");
-    let told = told_of(Security::Plaintext).await;
-    assert!(told.contains("plaintext"), "{told}");
+    let message = error_from(Authority::of("test").security(expected)).await;
+    assert!(message.contains("comes from no authority that is trusted here"), "{message}");
+    let message = error_from(Security::Plaintext).await;
+    assert!(message.contains("plaintext"), "{message}");
 }

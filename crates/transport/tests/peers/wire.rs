@@ -74,7 +74,7 @@ pub fn vote_request(peer: pb::Peer) -> pb::VoteRequest {
 }
 
 /// Asserts that the node is running, has stored nothing and still answers a valid request.
-pub async fn is_unharmed(node: &Node) {
+pub async fn assert_unchanged(node: &Node) {
     assert_eq!(node.fatal.tripped(), None);
     assert_eq!(node.replica.status().unwrap().last_log_index, 0);
     assert_eq!(node.replica.status().unwrap().applied_index, 0);
@@ -83,7 +83,7 @@ pub async fn is_unharmed(node: &Node) {
 }
 
 #[tokio::test]
-async fn a_node_joins_one_life_of_its_regions_group_and_hears_no_other() {
+async fn a_node_joins_one_group_and_refuses_others() {
     let node = Node::alone(2).await;
     let of = |group: u8| vote_request(pb::Peer { group: vec![group; 16].into(), ..peer(1, 2) });
     let mut raft = raft(&node.address);
@@ -96,7 +96,7 @@ async fn a_node_joins_one_life_of_its_regions_group_and_hears_no_other() {
     assert_eq!(status::decode(&refused).reason.as_deref(), Some(reason::OTHER_GROUP));
     assert!(refused.message().contains("group 02020202-"), "{}", refused.message());
     raft.pre_vote(of(1)).await.unwrap();
-    is_unharmed(&node).await;
+    assert_unchanged(&node).await;
     node.stop().await;
 }
 
@@ -130,12 +130,12 @@ async fn a_request_for_another_node_is_refused_with_its_reason() {
         let frame = pb::SnapshotFrame { frame: Some(pb::snapshot_frame::Frame::Begin(begin)) };
         refused(raft.install_snapshot(futures::stream::iter([frame])).await.unwrap_err());
     }
-    is_unharmed(&node).await;
+    assert_unchanged(&node).await;
     node.stop().await;
 }
 
 #[tokio::test]
-async fn in_plaintext_too_a_node_wired_to_itself_gets_an_error_not_a_vote() {
+async fn a_node_that_calls_itself_in_plaintext_gets_no_vote() {
     let node = Node::start_with(1, Security::Plaintext).await;
     // Node 2's address leads to node 1.
     let network = Network::new(identity(1), Security::Plaintext, Threads::Real);
@@ -148,8 +148,8 @@ async fn in_plaintext_too_a_node_wired_to_itself_gets_an_error_not_a_vote() {
 
 #[tokio::test]
 async fn an_unreachable_peer_grants_nothing() {
-    let nobody = std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().to_string();
-    let mut client = network(1).new_client(2, &member(&nobody)).await;
+    let closed_port = std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().to_string();
+    let mut client = network(1).new_client(2, &member(&closed_port)).await;
     let request = || VoteRequest::new(Vote::new(1, 1), None);
     assert!(matches!(
         client.pre_vote(request(), option()).await.unwrap_err(),
@@ -159,7 +159,7 @@ async fn an_unreachable_peer_grants_nothing() {
 
     let node = Node::alone(2).await;
     let link = Link::to(node.address.clone()).await;
-    link.set(State::Silent);
+    link.set(State::Stalled);
     let mut client = network(1).new_client(2, &member(&link.address)).await;
     let error = client.pre_vote(request(), short_option()).await.unwrap_err();
     let openraft::errors::RPCError::Timeout(waited) = error else { panic!("{error}") };
@@ -207,16 +207,16 @@ async fn malformed_bytes_are_answered_with_an_error_at_every_method() {
                 message = with_peer;
             }
             let ended = raw(&channel, method, message.into()).await;
-            let status = ended.expect_err("nothing random is a right request");
+            let status = ended.expect_err("random bytes are not a valid request");
             assert_ne!(status.code(), Code::Unavailable, "{method}: the connection must live: {status}");
         }
     }
-    is_unharmed(&node).await;
+    assert_unchanged(&node).await;
     node.stop().await;
 }
 
 #[tokio::test]
-async fn well_formed_nonsense_is_refused_before_openraft_sees_it() {
+async fn inconsistent_requests_are_refused_before_openraft_sees_them() {
     let node = Node::alone(2).await;
     let leader = pb::Vote { term: 5, node_id: 1, committed: true };
     let log_id = |term, index| Some(pb::LogId { term, index });
@@ -254,12 +254,12 @@ async fn well_formed_nonsense_is_refused_before_openraft_sees_it() {
     assert_eq!(raft.vote(request).await.unwrap_err().code(), Code::InvalidArgument);
     let request = pb::VoteRequest { last_log_id: log_id(9, 9), ..vote_request(peer(1, 2)) };
     assert_eq!(raft.vote(request).await.unwrap_err().code(), Code::InvalidArgument);
-    is_unharmed(&node).await;
+    assert_unchanged(&node).await;
     node.stop().await;
 }
 
 #[tokio::test]
-async fn a_message_beyond_the_limit_is_refused_and_the_node_lives() {
+async fn an_oversized_message_is_refused_without_stopping_the_node() {
     let node = Node::alone(2).await;
     let huge = pb::AppendRequest {
         peer: Some(peer(1, 2)),
@@ -268,6 +268,6 @@ async fn a_message_beyond_the_limit_is_refused_and_the_node_lives() {
     };
     let status = raft(&node.address).append(huge).await.unwrap_err();
     assert!(matches!(status.code(), Code::OutOfRange | Code::ResourceExhausted), "{status}");
-    is_unharmed(&node).await;
+    assert_unchanged(&node).await;
     node.stop().await;
 }
