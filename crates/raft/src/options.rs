@@ -103,8 +103,7 @@ impl Options {
             max_payload_entries: 1_024,
             snapshot_policy: SnapshotPolicy::LogsSinceLast(self.snapshot_every),
             max_in_snapshot_log_to_keep: self.keep_logs,
-            // A follower that is further behind than this gets a snapshot even while its log still
-            // exists.
+            // openraft uses this only to decide when a blocking `add_learner` has caught up.
             replication_lag_threshold: self.snapshot_every.saturating_add(self.keep_logs).saturating_mul(2),
             // Each purge is a separate write, so purge in batches.
             purge_batch_size: 1_024.min(self.snapshot_every),
