@@ -5,6 +5,7 @@ use std::error::Error as _;
 use std::time::{Duration, Instant};
 
 use pi_net::{Mismatch, Refused};
+use pi_proto::problem::Kind;
 use pi_proto::reason;
 use pi_proto::status::{Details, decode};
 use pi_runtime::causes;
@@ -32,6 +33,8 @@ impl Operation {
 #[derive(Default)]
 pub(crate) struct Undecided {
     pub cause: String,
+    /// Replaces `cause` in an unknown outcome; see [`neutral_cause`].
+    pub neutral_cause: Option<&'static str>,
     /// False only if the attempt certainly did not reach the log.
     pub may_have_happened: bool,
     pub retry_after: Duration,
@@ -108,14 +111,43 @@ impl Client {
                 return Err(Box::new(details));
             }
         };
-        let cause = match details.problem {
+        let cause = match &details.problem {
             Some(problem) => problem.cause(),
             None if expects_tls => format!("{} expects TLS", self.inner.endpoints.join(",")),
             None => with_root_cause(status),
         };
-        let (reason, retry_after) = (details.reason, details.retry_after.unwrap_or_default());
-        Ok(Undecided { cause, may_have_happened, retry_after, reason, no_connection, tls_refused, mismatch })
+        Ok(Undecided {
+            cause,
+            neutral_cause: neutral_cause(&details),
+            may_have_happened,
+            retry_after: details.retry_after.unwrap_or_default(),
+            reason: details.reason,
+            no_connection,
+            tls_refused,
+            mismatch,
+        })
     }
+}
+
+/// Words the cause from the reason if the server's text may claim that nothing changed. That claim
+/// covers one attempt, so it must not appear in an outcome that an earlier attempt left unknown.
+pub(crate) fn neutral_cause(details: &Details) -> Option<&'static str> {
+    let kind = details.problem.as_ref().and_then(|problem| problem.kind.as_ref());
+    Some(match (details.reason.as_deref()?, kind) {
+        // For these, `Problem::cause` has more detail and makes no such claim.
+        (reason::REGION_UNAVAILABLE, Some(_))
+        | (_, Some(Kind::LeaderUnreachable(()) | Kind::RequestForgotten(_) | Kind::KeysUnusable(_))) => {
+            return None;
+        }
+        (reason::REGION_UNAVAILABLE, _) => "the region is unavailable",
+        (reason::NO_LEADER, _) => "the region has no leader that answers",
+        (reason::OVERLOADED, _) => "the region or the gateway is overloaded",
+        (reason::RATE_LIMITED, _) => "the rate limit was exceeded",
+        (reason::SEAL_UNAVAILABLE, _) => "the region cannot use its encryption keys",
+        (reason::STORAGE_FULL, _) => "the region's disks are full",
+        (reason::REQUEST_TOO_OLD, _) => "the request id is too old by the region's clock",
+        _ => return None,
+    })
 }
 
 /// The message of a status and its innermost cause, such as "connection refused".

@@ -21,7 +21,7 @@ use tonic::transport::Channel;
 use tonic::{Request, Response, Status};
 use uuid::{NoContext, Timestamp, Uuid};
 
-use crate::attempt::{Attempts, Operation, Undecided};
+use crate::attempt::{Attempts, Operation, Undecided, neutral_cause};
 use crate::error::message;
 use crate::{CallOptions, Client, Error};
 
@@ -72,7 +72,7 @@ impl Client {
                 Ok(Err(status)) => match self.classify(&status) {
                     Ok(undecided) => undecided,
                     Err(refusal) if may_have_happened && !answers_earlier_attempts(&refusal) => {
-                        last.cause = message(&refusal);
+                        (last.cause, last.neutral_cause) = (message(&refusal), neutral_cause(&refusal));
                         break;
                     }
                     Err(refusal) => return Err(Error::Refused(refusal)),
@@ -93,8 +93,8 @@ impl Client {
         }
         Err(match request_id {
             Some(request_id) if may_have_happened => {
-                let operation = operation.title();
-                Error::Unknown { request_id, operation, region: attempts.region, cause: last.cause }
+                let cause = last.neutral_cause.map_or(last.cause, str::to_owned);
+                Error::Unknown { request_id, operation: operation.title(), region: attempts.region, cause }
             }
             _ => attempts.unavailable(self, last).into(),
         })

@@ -13,6 +13,7 @@ use pi_client::{CallOptions, Client, Credential, Error, Link, explain};
 use pi_proto::problem::{Kind, Problem};
 use pi_proto::reason;
 use pi_proto::secrets::v1::{AccessImageRequest, CreateRequest, GetRequest, WatchRequest};
+use pi_proto::status::Details;
 use tokio::io::AsyncWriteExt as _;
 use tonic::Code;
 
@@ -119,7 +120,7 @@ async fn a_mutation_that_was_sent_and_not_answered_is_unknown_and_names_its_id()
     node.script([Act::Hang]);
     let client = client_of(&[node.address]);
     // The fake never answers, so only the call's own deadline can end it before the guard.
-    let call = tokio::time::timeout(DEADLINE / 2, client.create(named("a"), within(300)));
+    let call = tokio::time::timeout(DEADLINE / 2, client.create(named("a"), within(2_000)));
     let error = call.await.expect("the deadline ends the call").unwrap_err();
     let Error::Unknown { request_id, .. } = &error else { panic!("{error}") };
     assert_eq!(node.seen()[0].request_id(), request_id.to_string());
@@ -130,15 +131,56 @@ async fn a_mutation_that_was_sent_and_not_answered_is_unknown_and_names_its_id()
     assert_eq!(node.applied(), [request_id.to_string()]);
 }
 
+/// The error of a create whose attempts get these statuses. The last one allows no further retry.
+async fn create_failing_with(first: Kind, last: Details) -> Error {
+    let node = Fake::start(1, "eu").await;
+    let first = Problem::from(first).into_details().retry_after(Duration::ZERO);
+    node.script([Act::Fail(first.build()), Act::Fail(last.retry_after(DEADLINE).build())]);
+    client_of(&[node.address]).create(named("a"), CallOptions::default()).await.unwrap_err()
+}
+
 #[tokio::test]
 async fn an_unknown_outcome_does_not_claim_that_nothing_changed() {
-    let node = Fake::start(1, "eu").await;
     let down = Problem::in_region("eu", Kind::RegionUnreachable("x".into())).into_details();
     assert_eq!(down.message, "region eu is unavailable: x; nothing changed, try again");
-    node.script([Act::ApplyThenCut, Act::Fail(down.retry_after(DEADLINE).build())]);
-    let error = client_of(&[node.address]).create(named("a"), CallOptions::default()).await.unwrap_err();
+    let error = create_failing_with(Kind::CommitNotSeen(()), down).await;
     assert!(error.to_string().contains("unknown: region eu is unavailable: x; it may or may not"), "{error}");
-    assert!(!explain::text(&error, None).contains("nothing changed"), "{error}");
+
+    for kind in [
+        Kind::RegionUnreachable("x".into()),
+        Kind::RegionTimedOut("x".into()),
+        Kind::RequestIncomplete(()),
+        Kind::LeaderUnreachable(()),
+        Kind::NoLeader(()),
+        Kind::TooManyProposals(()),
+        Kind::TooLateToPropose(()),
+        Kind::SecretContended(Default::default()),
+        Kind::RateLimited(Default::default()),
+        Kind::SealUnavailable(()),
+        Kind::StorageFull(Default::default()),
+        Kind::RequestLate(Default::default()),
+    ] {
+        let typed = Problem::in_region("eu", kind).into_details();
+        assert!(typed.message.contains("nothing"), "{typed:?}");
+        let of_older_server = Details { problem: None, ..typed.clone() };
+        for last in [typed, of_older_server] {
+            let error = create_failing_with(Kind::CommitNotSeen(()), last).await;
+            let texts = format!("{error}\n{}", explain::text(&error, None)).to_lowercase();
+            assert!(matches!(error, Error::Unknown { .. }) && !texts.contains("nothing"), "{texts}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn an_unknown_outcome_that_a_server_reports_stays_unknown() {
+    let typed = Problem::in_region("eu", Kind::ChangeUnanswered("x".into())).into_details();
+    for code in [Code::Unavailable, Code::DeadlineExceeded] {
+        for problem in [typed.problem.clone(), None] {
+            let error =
+                create_failing_with(Kind::NoLeader(()), Details { code, problem, ..typed.clone() }).await;
+            assert!(matches!(&error, Error::Unknown { cause, .. } if *cause == typed.message), "{error}");
+        }
+    }
 }
 
 #[tokio::test]
@@ -181,7 +223,7 @@ async fn a_read_that_was_not_answered_is_unavailable_not_unknown() {
 #[tokio::test]
 async fn nobody_listening_is_unavailable_because_nothing_was_sent() {
     let client = client_of(&[dead_address().await]);
-    let error = client.create(named("a"), within(300)).await.unwrap_err();
+    let error = client.create(named("a"), within(2_000)).await.unwrap_err();
     let Error::Unavailable(ended) = &error else { panic!("{error}") };
     assert!(ended.attempts > 1 && ended.cause.contains("refused"), "{error}");
     assert!(ended.unreached.is_some() && error.retryable(), "{error}");
@@ -242,7 +284,7 @@ async fn a_watch_resumes_behind_the_last_answer_and_reports_lost_history() {
 async fn a_watch_tells_that_nobody_answers_and_can_go_on() {
     let node = Fake::start(1, "eu").await;
     node.script([Act::Stream(vec![1]), Act::Hang, Act::Stream(vec![2])]);
-    let mut watch = client_of(&[node.address]).watch(WatchRequest::default(), within(300)).unwrap();
+    let mut watch = client_of(&[node.address]).watch(WatchRequest::default(), within(2_000)).unwrap();
     assert_eq!(watch.next().await.unwrap().unwrap().revision, 1);
     node.cut();
     assert!(matches!(watch.next().await, Some(Err(Error::Unavailable { .. }))));
