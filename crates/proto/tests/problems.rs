@@ -57,6 +57,7 @@ fn through_headers(details: Details) -> Status {
 fn every_reason_survives_the_wire_as_data() {
     let mut reasons = BTreeSet::new();
     for (_, problem) in every_kind() {
+        assert!(!problem.cause().is_empty(), "problem/text.rs has no text for {problem:?}");
         let sent = problem.clone().into_details();
         let status = through_headers(sent.clone());
         assert_eq!(decode(&status), sent);

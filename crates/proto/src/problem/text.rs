@@ -31,14 +31,24 @@ impl Problem {
     /// attempt, so a client that made several must not pass it on.
     pub fn cause(&self) -> String {
         let request_id = self.request_id.as_deref().unwrap_or("?");
-        self.kind.as_ref().map(|kind| text(kind, &self.region, request_id)).unwrap_or_default()
+        self.kind.as_ref().and_then(|kind| text(kind, &self.region, request_id)).unwrap_or_default()
     }
 }
 
-/// One table in the order of `errors.proto`, so that the compiler reports a kind without a text.
-fn text(kind: &Kind, region: &str, request_id: &str) -> String {
-    match kind {
-        // Secrets, pods and machines.
+/// Tries the groups of `errors.proto` in order. `tests/problems.rs` fails if a kind has no text.
+fn text(kind: &Kind, region: &str, request_id: &str) -> Option<String> {
+    secrets(kind, region)
+        .or_else(|| pods_and_machines(kind, region))
+        .or_else(|| request_form(kind, region))
+        .or_else(|| credentials_and_keys(kind, region))
+        .or_else(|| load_and_watches(kind, region))
+        .or_else(|| node_state(kind, region, request_id))
+        .or_else(|| gateway(kind, region, request_id))
+        .or_else(|| between_nodes(kind))
+}
+
+fn secrets(kind: &Kind, region: &str) -> Option<String> {
+    Some(match kind {
         Kind::SecretExists(Object { namespace, name }) => format!(
             "secret \"{name}\" already exists in region {region}, namespace {namespace}. To change it: \
              `pi secret update {name} -n {namespace} -r {region}`"
@@ -56,6 +66,12 @@ fn text(kind: &Kind, region: &str, request_id: &str) -> String {
         ),
         Kind::NoCredentialForImage(it) => no_credential(it, region),
         Kind::SeveralCredentialsForImage(it) => several_credentials(it, region),
+        _ => return None,
+    })
+}
+
+fn pods_and_machines(kind: &Kind, region: &str) -> Option<String> {
+    Some(match kind {
         Kind::PodExists(Object { namespace, name }) => format!(
             "pod \"{name}\" already exists in region {region}, namespace {namespace}. Use another name, or \
              delete it: `pi pod delete {name} -n {namespace} -r {region}`"
@@ -87,8 +103,12 @@ fn text(kind: &Kind, region: &str, request_id: &str) -> String {
         Kind::MachinesFull(Limit { limit, .. }) => {
             format!("region {region} has {limit} machines, the limit; use another region")
         }
+        _ => return None,
+    })
+}
 
-        // The form of a request, and its id.
+fn request_form(kind: &Kind, region: &str) -> Option<String> {
+    Some(match kind {
         Kind::InvalidFields(it) | Kind::PayloadTooLarge(it) => {
             format!("invalid request: {}", join(&it.violations, "; "))
         }
@@ -129,8 +149,12 @@ fn text(kind: &Kind, region: &str, request_id: &str) -> String {
              with the same id",
             tenant.as_deref().unwrap_or("?")
         ),
+        _ => return None,
+    })
+}
 
-        // Credentials and keys.
+fn credentials_and_keys(kind: &Kind, region: &str) -> Option<String> {
+    Some(match kind {
         Kind::Unauthenticated(cause) | Kind::WrongCluster(WrongCluster { cause, .. }) => cause.clone(),
         Kind::TokenTime(it) => format!("{}; {}", it.cause, clock_advice(it.node_clocks_differ_s, region)),
         Kind::Denied(it) => denied(it, region),
@@ -184,8 +208,12 @@ fn text(kind: &Kind, region: &str, request_id: &str) -> String {
              list and delete work; try again, and tell an operator \
              (/usr/share/doc/pi-secrets/operating/audit.md)"
         ),
+        _ => return None,
+    })
+}
 
-        // Load and watches.
+fn load_and_watches(kind: &Kind, region: &str) -> Option<String> {
+    Some(match kind {
         Kind::RateLimited(it) => rate_limited(it, region),
         Kind::TooManyRequests(limit) => format!(
             "overloaded: this node of region {region} already works on {limit} requests, its limit; try \
@@ -225,8 +253,12 @@ fn text(kind: &Kind, region: &str, request_id: &str) -> String {
         Kind::BackupRunning(()) => {
             format!("this node of region {region} is taking a backup already; try again when it is done")
         }
+        _ => return None,
+    })
+}
 
-        // The state of a node or its region.
+fn node_state(kind: &Kind, region: &str, request_id: &str) -> Option<String> {
+    Some(match kind {
         Kind::NotLeader(id) => {
             format!("this node does not lead region {region}, node {id} does; ask that one or a gateway")
         }
@@ -279,8 +311,12 @@ fn text(kind: &Kind, region: &str, request_id: &str) -> String {
              needs log format {needed}, and the region's log has {allowed}. Nothing was changed. When all \
              nodes are upgraded for good: `pi cluster upgrade finalize -r {region}`"
         ),
+        _ => return None,
+    })
+}
 
-        // From a gateway.
+fn gateway(kind: &Kind, region: &str, request_id: &str) -> Option<String> {
+    Some(match kind {
         Kind::GatewayFull(Capacity { resource, limit }) => {
             let scope = if region.is_empty() { String::new() } else { format!("region {region}: ") };
             format!("{scope}{limit} {resource} are open at this gateway, which is its limit; try again")
@@ -306,15 +342,20 @@ fn text(kind: &Kind, region: &str, request_id: &str) -> String {
         Kind::ReadBrokenOff(cause) => {
             format!("the answer broke off: {cause}; ask again; a watch goes on behind its last resume token")
         }
+        _ => return None,
+    })
+}
 
-        // Between nodes.
+fn between_nodes(kind: &Kind) -> Option<String> {
+    Some(match kind {
         Kind::WrongPeer(cause) | Kind::OtherStore(cause) | Kind::OtherGroup(cause) => {
             format!("wrong peer: {cause}")
         }
         Kind::NodeRemoved(id) => {
             format!("node {id} was removed from this region; stop its process and destroy its key")
         }
-    }
+        _ => return None,
+    })
 }
 
 fn not_found(noun: &str, Object { namespace, name }: &Object, region: &str) -> String {
