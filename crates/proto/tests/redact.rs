@@ -5,6 +5,7 @@ use pi_proto::raft::v1::{
     AppendRequest, Command, CreateSecret, Entry, SealedPayload, SnapshotFrame, command, entry, snapshot_frame,
 };
 use pi_proto::secrets::v1::{AccessImageResponse, AccessResponse, CreateRequest, UpdateRequest};
+use pi_proto::{pods::v1 as pods, raft::v1 as raft};
 use prost::Message;
 
 const CANARY: &[u8] = b"canary";
@@ -37,6 +38,19 @@ fn payloads_are_not_printed() {
     assert_hidden(&AppendRequest { entries: vec![entry.encode_to_vec().into()], ..Default::default() });
     let chunk = snapshot_frame::Chunk { data: Bytes::from_static(CANARY), ..Default::default() };
     assert_hidden(&SnapshotFrame { frame: Some(snapshot_frame::Frame::Chunk(chunk)) });
+}
+
+#[test]
+fn manifests_seeds_and_relayed_bytes_are_not_printed() {
+    assert_hidden(&pods::CreateRequest { manifest: "canary".into(), ..Default::default() });
+    assert_hidden(&pods::Pod { manifest: "canary".into(), ..Default::default() });
+    assert_hidden(&raft::CreatePod { manifest: "canary".into(), ..Default::default() });
+    assert_hidden(&raft::PutSeed { wrapped: CANARY.into(), ..Default::default() });
+    let annotations = [("key".to_owned(), CANARY.into())].into();
+    assert_hidden(&raft::WrappedSeed { ciphertext: CANARY.into(), annotations, ..Default::default() });
+    let headers = vec![raft::RelayHeader { name: "authorization".into(), value: CANARY.into() }];
+    assert_hidden(&raft::RelayRequest { headers, body: CANARY.into(), ..Default::default() });
+    assert_hidden(&raft::RelayAnswer { body: CANARY.into(), ..Default::default() });
 }
 
 #[test]
