@@ -544,6 +544,21 @@ fn a_refusal_for_overload_names_the_leader_so_that_a_gateway_keeps_it() {
 }
 
 #[test]
+fn internal_causes_and_unvalidated_input_stay_out_of_the_details() {
+    for failure in [
+        Failure::WrongRegion { asked: "canary".into() },
+        Failure::SealUnavailable { cause: "canary".into() },
+        Failure::AuditUnavailable { cause: "canary".into() },
+        Failure::Status(std::io::Error::other("canary")),
+        ProposeError::Unknown("canary".into()).into(),
+        pi_state::Fatal::Corrupt { key: "canary".into(), why: "canary" }.into(),
+    ] {
+        let details = format!("{:?}", shown(failure));
+        assert!(!details.contains("canary"), "{details}");
+    }
+}
+
+#[test]
 fn no_text_names_a_command_that_this_version_lacks() {
     for (failure, ..) in all() {
         let message = shown(failure).message;
