@@ -2,10 +2,10 @@
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::time::Duration;
 
-use pi_proto::admin::v1::{BootstrapRequest, SetQuotaRequest, StatusRequest};
+use pi_proto::admin::v1::{BootstrapRequest, StatusRequest};
 use pi_proto::secrets::v1::{AccessImageRequest, AccessRequest, DeleteRequest, GetRequest, UpdateRequest};
+use pi_raft::store::Store as _;
 use tonic::Code;
 use tonic_health::pb::HealthCheckRequest;
 use tonic_health::pb::health_check_response::ServingStatus;
@@ -47,6 +47,16 @@ fn get(name: &str) -> GetRequest {
     GetRequest { region: REGION.into(), name: name.into(), ..Default::default() }
 }
 
+/// Waits for an audit record with this principal, action and outcome.
+pub async fn wait_for_record(node: &Harness, wanted: [&str; 3]) {
+    let wanted = wanted.map(str::to_owned).into();
+    retry("write the audit record", || async {
+        let found = records(&trail(node));
+        if found.contains(&wanted) { Ok(()) } else { Err(found) }
+    })
+    .await;
+}
+
 async fn health_of_access(node: &Harness) -> ServingStatus {
     let request = HealthCheckRequest { service: "pi.secrets.v1.Secrets/Access".into() };
     HealthClient::new(node.channel.clone()).check(request).await.unwrap().into_inner().status()
@@ -62,12 +72,7 @@ async fn a_day_of_a_node_is_on_record_and_whole() {
     node.secrets().access(tenant("acme", access("other"))).await.unwrap_err();
     node.secrets().access(operator(access("db"))).await.unwrap_err();
     node.secrets().access(with_token("Bearer nonsense", access("db"))).await.unwrap_err();
-    let quota = SetQuotaRequest {
-        region: REGION.into(),
-        tenant: "acme".into(),
-        secrets_max: Some(9),
-        pods_max: None,
-    };
+    let quota = quota_request(9);
     node.admin().set_quota(operator(quota)).await.unwrap();
     let mut checked = create_request("checked");
     checked.validate_only = true;
@@ -251,11 +256,12 @@ async fn whoever_hangs_up_on_a_change_is_on_record_with_it() {
         node.stop().await.unwrap();
     }
     // Proposed, and committed by nobody while its caller is there.
-    tokio::time::timeout(Duration::from_millis(300), leader.create("other")).await.unwrap_err();
-    let wanted = ["tenant:acme/insecure", "create_secret", "OUTCOME_UNKNOWN"].map(str::to_owned).into();
-    retry("put it on record", || async {
-        let found = records(&trail(&leader));
-        if found.contains(&wanted) { Ok(()) } else { Err(found) }
-    })
-    .await;
+    let last_index = || leader.store.log_bounds().unwrap().last.unwrap().index;
+    let before = last_index();
+    let appended = retry("append", || async { (last_index() > before).then_some(()).ok_or(before) });
+    tokio::select! {
+        answer = leader.create("other") => panic!("answered without a majority: {answer:?}"),
+        () = appended => {}
+    }
+    wait_for_record(&leader, ["tenant:acme/insecure", "create_secret", "OUTCOME_UNKNOWN"]).await;
 }

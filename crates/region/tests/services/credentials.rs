@@ -5,8 +5,7 @@ use std::time::Duration;
 use pi_proto::admin::v1::create_credential_request::Grant;
 use pi_proto::admin::v1::{
     CreateCredentialRequest, Credential, DeleteCredentialRequest, KubeletGrant, ListCredentialsRequest,
-    OperatorGrant, Role, SetCredentialDisabledRequest, SetCredentialRolesRequest, SetQuotaRequest,
-    TenantGrant,
+    OperatorGrant, Role, SetCredentialDisabledRequest, SetCredentialRolesRequest, TenantGrant,
 };
 use pi_proto::regions::v1::GetRegionRequest;
 use pi_proto::secrets::v1::watch_response::Kind;
@@ -17,7 +16,7 @@ use pi_proto::secrets::v1::{
 use pi_region::config::Limits;
 use tonic::{Code, Status, Streaming};
 
-use crate::audit::{records, trail};
+use crate::audit::wait_for_record;
 use crate::harness::*;
 
 async fn secure() -> (Harness, Holder) {
@@ -97,6 +96,7 @@ fn is(code: Code, reason: &str) -> (Code, String) {
 #[tokio::test]
 async fn a_region_is_formed_and_run_by_its_configured_operator_who_reads_no_payload() {
     let (node, operator) = secure().await;
+    wait_for_record(&node, ["system", "create_credential", "OK"]).await;
     let alice = holder(&node, &operator, "acme", &[Role::Admin]).await;
     let created = node.secrets().create(alice.sign(create_request("db"))).await.unwrap().into_inner();
     assert_eq!(created.secret.unwrap().name, "db");
@@ -104,12 +104,7 @@ async fn a_region_is_formed_and_run_by_its_configured_operator_who_reads_no_payl
     assert_eq!(access.payload, payload("pw"));
     let denied = node.secrets().access(operator.sign(access_request("db"))).await;
     assert_eq!(refused(denied), is(Code::PermissionDenied, "PERMISSION_DENIED"));
-    let quota = SetQuotaRequest {
-        region: REGION.into(),
-        tenant: "acme".into(),
-        secrets_max: Some(1),
-        pods_max: None,
-    };
+    let quota = quota_request(1);
     node.admin().set_quota(operator.sign(quota.clone())).await.unwrap();
     assert_eq!(
         refused(node.admin().set_quota(alice.sign(quota)).await),
@@ -274,14 +269,7 @@ async fn watch(node: &Harness, holder: &Holder) -> Streaming<WatchResponse> {
 
 /// How a watch ended. It must end within four of its periodic checks.
 async fn ended(mut stream: Streaming<WatchResponse>) -> (Code, String) {
-    let ended = async {
-        loop {
-            if let Err(status) = stream.message().await {
-                break status;
-            }
-        }
-    };
-    refused::<()>(Err(within_ticks(200, ended).await))
+    refused::<()>(Err(within_ticks(200, final_status(&mut stream)).await))
 }
 
 #[tokio::test]
@@ -366,12 +354,7 @@ async fn operators_list_all_credentials_in_pages_and_an_admin_its_tenants() {
     assert_eq!(list(&node, &admin, "").await.unwrap(), own);
     assert_eq!(list(&node, &admin, "acme").await.unwrap(), own);
     assert_eq!(list(&node, &admin, "zeta").await.unwrap(), Vec::<String>::new());
-    let denied = ["tenant:acme/alice", "list_credentials", "PERMISSION_DENIED"].map(str::to_owned).into();
-    retry("put it on record", || async {
-        let found = records(&trail(&node));
-        if found.contains(&denied) { Ok(()) } else { Err(found) }
-    })
-    .await;
+    wait_for_record(&node, ["tenant:acme/alice", "list_credentials", "PERMISSION_DENIED"]).await;
     node.stop().await.unwrap();
 }
 
@@ -414,17 +397,5 @@ async fn a_credential_that_asks_too_often_is_told_when_to_come_back() {
     let retry_after = details.retry_after.expect("when to come back");
     assert!(retry_after <= Duration::from_secs(1), "{retry_after:?}");
     node.secrets().list(bob.sign(list_request())).await.expect("another credential has its own rate");
-    node.stop().await.unwrap();
-}
-
-#[tokio::test]
-async fn the_operator_whom_the_configuration_brings_in_is_on_record() {
-    let (node, _) = secure().await;
-    let made = ["system", "create_credential", "OK"].map(str::to_owned).into();
-    retry("put it on record", || async {
-        let found = records(&trail(&node));
-        if found.contains(&made) { Ok(()) } else { Err(found) }
-    })
-    .await;
     node.stop().await.unwrap();
 }

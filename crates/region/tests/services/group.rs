@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use pi_proto::admin::v1::{SetQuotaRequest, StatusRequest, StatusResponse};
+use pi_proto::admin::v1::{StatusRequest, StatusResponse};
 use pi_proto::raft::v1::raft_client::RaftClient;
 use pi_proto::raft::v1::routing_client::RoutingClient;
 use pi_proto::raft::v1::{GetMembersRequest, Peer, TransferLeaderRequest, Vote};
@@ -123,12 +123,7 @@ async fn only_the_leader_says_who_is_not_let_in() {
     assert_eq!(details.reason.as_deref(), Some("NOT_BOOTSTRAPPED"));
     assert!(details.not_proposed);
     let quota = || {
-        let request = SetQuotaRequest {
-            region: REGION.into(),
-            tenant: "acme".into(),
-            secrets_max: Some(1),
-            pods_max: None,
-        };
+        let request = quota_request(1);
         tenant("acme", request)
     };
     for follower in &nodes {
@@ -162,12 +157,7 @@ async fn answers_and_watches_go_on_with_the_next_leader() {
         }
     };
     leader.shutdown.trigger();
-    let ended = loop {
-        match stream.message().await {
-            Ok(message) => assert!(message.is_some(), "ended without a reason"),
-            Err(status) => break status,
-        }
-    };
+    let ended = final_status(&mut stream).await;
     assert_eq!(ended.code(), Code::Unavailable);
     drop(stream);
     leader.stop().await.unwrap();
@@ -217,16 +207,8 @@ async fn a_leader_cut_from_its_majority_ends_its_watches() {
     for node in nodes {
         node.stop().await.unwrap();
     }
-    let ended = async {
-        loop {
-            match stream.message().await {
-                Ok(message) => assert!(message.is_some(), "ended without a reason"),
-                Err(status) => break status,
-            }
-        }
-    };
     // About 2 s by design; the rest is for a busy machine.
-    let ended = within_ticks(400, ended).await;
+    let ended = within_ticks(400, final_status(&mut stream)).await;
     let details = refusal::<()>(Err(ended));
     assert_eq!((details.code, details.reason.as_deref()), (Code::Unavailable, Some("NO_LEADER")));
 }
@@ -256,14 +238,7 @@ async fn a_watch_of_a_busy_tenant_ends_on_a_leader_that_was_deposed() {
     });
     let request = WatchRequest { region: REGION.into(), ..Default::default() };
     let mut stream = leader.secrets().watch(tenant("acme", request)).await.unwrap().into_inner();
-    let reading = tokio::spawn(async move {
-        loop {
-            match stream.message().await {
-                Ok(message) => assert!(message.is_some(), "ended without a reason"),
-                Err(status) => return status,
-            }
-        }
-    });
+    let reading = tokio::spawn(async move { final_status(&mut stream).await });
     depose(&leader, &nodes).await;
     let before = written.load(Ordering::Relaxed);
     let ended =

@@ -10,7 +10,7 @@ use pi_proto::admin::v1::admin_client::AdminClient;
 use pi_proto::admin::v1::credentials_client::CredentialsClient;
 use pi_proto::admin::v1::keys_client::KeysClient;
 use pi_proto::admin::v1::members_client::MembersClient;
-use pi_proto::admin::v1::{BootstrapRequest, Member};
+use pi_proto::admin::v1::{BootstrapRequest, Member, SetQuotaRequest};
 use pi_proto::raft::v1::GetMembersRequest;
 use pi_proto::raft::v1::routing_client::RoutingClient;
 use pi_proto::regions::v1::regions_client::RegionsClient;
@@ -426,6 +426,22 @@ pub fn create_request(name: &str) -> CreateRequest {
         name: name.into(),
         payload: payload("pw"),
         ..CreateRequest::default()
+    }
+}
+
+/// Sets the secret quota of tenant acme.
+pub fn quota_request(secrets_max: u32) -> SetQuotaRequest {
+    let (region, tenant) = (REGION.into(), "acme".into());
+    SetQuotaRequest { region, tenant, secrets_max: Some(secrets_max), pods_max: None }
+}
+
+/// Reads a watch to its end, which must be an error.
+pub async fn final_status<T>(stream: &mut tonic::Streaming<T>) -> Status {
+    loop {
+        match stream.message().await {
+            Ok(message) => assert!(message.is_some(), "the watch ended without an error"),
+            Err(status) => return status,
+        }
     }
 }
 

@@ -2,7 +2,6 @@
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use pi_proto::admin::v1::SetQuotaRequest;
 use pi_proto::secrets::v1::watch_response::Kind;
 use pi_proto::secrets::v1::{
     AccessImageRequest, AccessImageResponse, CreateRequest, DeleteRequest, GetRequest, Secret, UpdateRequest,
@@ -110,12 +109,7 @@ async fn who_gets_no_credential_learns_what_to_do() {
 #[tokio::test]
 async fn of_a_large_namespace_the_secrets_to_look_in_are_named() {
     let node = Harness::start().await;
-    let quota = SetQuotaRequest {
-        region: REGION.into(),
-        tenant: "acme".into(),
-        secrets_max: Some(200),
-        pods_max: None,
-    };
+    let quota = quota_request(200);
     node.admin().set_quota(operator(quota)).await.unwrap();
     for number in 0..128 {
         create(&node, "default", &format!("s{number}"), &format!("{HOST}/{number}/")).await;

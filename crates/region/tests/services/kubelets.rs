@@ -97,12 +97,7 @@ async fn a_restarted_kubelet_follows_the_one_before_at_once_and_a_new_leader_kee
     announce(&node, &holder, SECOND, &[RUN]).await.unwrap();
     // A beat that was on its way, and a stream that lives on.
     assert_eq!(denied(&beat(&node, &holder, RUN).await.unwrap_err()), taken());
-    let ended = loop {
-        let message = tokio::time::timeout(Duration::from_secs(20), stream.message());
-        if let Err(status) = message.await.expect("it ends") {
-            break status;
-        }
-    };
+    let ended = within_ticks(2_000, final_status(&mut stream)).await;
     assert_eq!(denied(&ended), taken());
     beat(&node, &holder, SECOND).await.unwrap();
 

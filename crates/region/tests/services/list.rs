@@ -1,6 +1,5 @@
 //! List: pages, tokens, selectors, namespaces.
 
-use pi_proto::admin::v1::SetQuotaRequest;
 use pi_proto::secrets::v1::{CreateRequest, ListRequest};
 
 use crate::harness::*;
@@ -13,12 +12,7 @@ async fn names(node: &Harness, request: ListRequest) -> (Vec<String>, String) {
 
 async fn with_secrets(count: usize) -> Harness {
     let node = Harness::start().await;
-    let request = SetQuotaRequest {
-        region: REGION.into(),
-        tenant: "acme".into(),
-        secrets_max: Some(1_000),
-        pods_max: None,
-    };
+    let request = quota_request(1_000);
     node.admin().set_quota(operator(request)).await.unwrap();
     let creates = (0..count).map(|i| {
         let namespace = if i % 2 == 0 { "a" } else { "b" };

@@ -48,13 +48,7 @@ async fn a_node_that_is_asked_to_stop_ends_its_watches_and_then_itself() {
     let mut stream = node.secrets().watch(tenant("acme", request)).await.unwrap().into_inner();
     stream.message().await.unwrap().expect("synced");
     node.shutdown.trigger();
-    let status = loop {
-        match stream.message().await {
-            Ok(Some(_)) => {}
-            Ok(None) => panic!("ended without a reason"),
-            Err(status) => break status,
-        }
-    };
+    let status = final_status(&mut stream).await;
     let details = pi_proto::status::decode(&status);
     assert_eq!((details.code, details.reason.as_deref()), (Code::Unavailable, Some("SHUTTING_DOWN")));
     drop(stream);

@@ -177,8 +177,7 @@ async fn tenants_may_not_administer_and_operators_may_not_touch_secrets() {
     let region = || REGION.to_owned();
     let access = AccessRequest { region: region(), name: "db".into(), ..Default::default() };
     let watch = WatchRequest { region: region(), ..Default::default() };
-    let quota =
-        SetQuotaRequest { region: region(), tenant: "acme".into(), secrets_max: Some(9), pods_max: None };
+    let quota = quota_request(9);
     let bootstrap = BootstrapRequest { region: region(), members: vec![] };
     for details in [
         refusal(secrets.create(operator(create_request("db"))).await),

@@ -18,29 +18,16 @@ fn id_at(shift_s: i64) -> String {
 async fn a_repeated_create_returns_the_first_answer_and_counts_once() {
     let node = Harness::start().await;
     let id = new_id();
-    let mut answers = Vec::new();
-    for _ in 0..3 {
+    let create = || async {
         let request = with_id(&id, tenant("acme", create_request("db")));
-        answers.push(node.secrets().create(request).await.unwrap().into_inner());
-    }
+        node.secrets().create(request).await.unwrap().into_inner()
+    };
+    let mut answers = futures::future::join_all((0..16).map(|_| create())).await;
+    answers.extend([create().await, create().await]);
     assert!(answers.iter().all(|answer| *answer == answers[0]), "the same uid, revision and count");
     assert_eq!(answers[0].quota_used, 1);
     let other = with_id(&new_id(), tenant("acme", create_request("db")));
     assert_eq!(refusal(node.secrets().create(other).await).reason.as_deref(), Some("SECRET_EXISTS"));
-}
-
-#[tokio::test]
-async fn concurrent_tries_under_one_id_are_one_create() {
-    let node = Harness::start().await;
-    let id = new_id();
-    let tries = (0..16).map(|_| {
-        let mut secrets = node.secrets();
-        let request = with_id(&id, tenant("acme", create_request("db")));
-        async move { secrets.create(request).await.map(|r| r.into_inner().secret.unwrap().uid) }
-    });
-    let uids: Vec<_> =
-        futures::future::join_all(tries).await.into_iter().map(|result| result.unwrap()).collect();
-    assert!(uids.iter().all(|uid| *uid == uids[0]), "{uids:?}");
 }
 
 #[tokio::test]

@@ -23,7 +23,8 @@ use tonic_health::pb::HealthCheckRequest;
 use tonic_health::pb::health_client::HealthClient;
 
 use crate::harness::{
-    Harness, REGION, create_request, list_request, new_id, operator, payload, refusal, retry, tenant,
+    Harness, REGION, create_request, list_request, new_id, operator, payload, quota_request, refusal, retry,
+    tenant,
 };
 
 fn access(region: &str, namespace: &str, name: &str) -> AccessRequest {
@@ -266,12 +267,7 @@ async fn a_rotation_seals_every_payload_anew_and_nobody_sees_it() {
 #[tokio::test]
 async fn writes_and_rotations_at_the_same_time_lose_nothing() {
     let node = Harness::start().await;
-    let request = pi_proto::admin::v1::SetQuotaRequest {
-        region: REGION.into(),
-        tenant: "acme".into(),
-        secrets_max: Some(1_000),
-        pods_max: None,
-    };
+    let request = quota_request(1_000);
     node.admin().set_quota(operator(request)).await.unwrap();
     let writers = (0..4).map(|writer| {
         let secrets = node.secrets();
@@ -343,6 +339,7 @@ async fn a_rotated_key_of_the_key_file_wraps_the_seeds_again_without_a_restart()
 async fn a_node_without_the_regions_key_says_so_and_serves_all_but_payloads() {
     let node = Harness::start().await;
     node.create("db").await.unwrap();
+    let lost = rotation(&node).await.active_seed;
     let dir = tempfile::tempdir().unwrap();
     let other = dir.path().join("keys");
     create_key_file(&other).unwrap();
@@ -371,18 +368,7 @@ async fn a_node_without_the_regions_key_says_so_and_serves_all_but_payloads() {
     let status = pi_proto::admin::v1::StatusRequest { region: REGION.into() };
     let seal = node.admin().status(operator(status)).await.unwrap().into_inner().seal.unwrap();
     assert!(!seal.seals && !seal.opens && seal.detail.contains("put that key back"), "{seal:?}");
-}
 
-#[tokio::test]
-async fn where_the_key_is_lost_a_rotation_lets_the_region_write_again() {
-    let node = Harness::start().await;
-    node.create("db").await.unwrap();
-    let lost = rotation(&node).await.active_seed;
-    let dir = tempfile::tempdir().unwrap();
-    let other = dir.path().join("keys");
-    create_key_file(&other).unwrap();
-    let node = node.restart_after(|config, _| config.seal = Some(pi_seal::Config::key_file(&other))).await;
-    serving(&node, REGION).await;
     assert!(rotate(&node, &lost).await.rotated);
     retry("write", || async { node.create("new").await }).await;
     assert!(opens(&node, REGION, "acme", "default", "new").await);

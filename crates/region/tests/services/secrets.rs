@@ -1,6 +1,6 @@
 //! What each RPC does when all is well.
 
-use pi_proto::admin::v1::{SetQuotaRequest, StatusRequest};
+use pi_proto::admin::v1::StatusRequest;
 use pi_proto::raft::v1::GetMembersRequest;
 use pi_proto::raft::v1::routing_client::RoutingClient;
 use pi_proto::regions::v1::{GetRegionRequest, ListRegionsRequest};
@@ -160,12 +160,7 @@ async fn regions_routing_quota_and_status_answer() {
     assert_eq!((members.leader_id, members.nodes.len()), (1, 1));
     assert_eq!(members.nodes[0].client_address, node.member.client_address);
 
-    let request = SetQuotaRequest {
-        region: REGION.into(),
-        tenant: "acme".into(),
-        secrets_max: Some(0),
-        pods_max: None,
-    };
+    let request = quota_request(0);
     let set = node.admin().set_quota(operator(request)).await.unwrap().into_inner();
     assert_eq!((set.secrets_used, set.secrets_max), (1, 0));
     let full = refusal(node.create("more").await);

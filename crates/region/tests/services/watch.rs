@@ -164,19 +164,18 @@ async fn a_quiet_watch_gets_fresh_tokens() {
 
 #[tokio::test]
 async fn watches_are_bounded_per_tenant_and_places_come_back() {
-    let node = Harness::start_with(Limits { watches_per_tenant_max: 1, ..Limits::default() }).await;
+    let node =
+        Harness::start_with(Limits { watches_per_tenant_max: 1, watches_max: 2, ..Limits::default() }).await;
     let stream = watch(&node, watch_request()).await;
     let details = refusal(node.secrets().watch(tenant("acme", watch_request())).await);
     assert_eq!((details.code, details.reason.as_deref()), (Code::ResourceExhausted, Some("OVERLOADED")));
-    assert!(node.secrets().watch(tenant("other", watch_request())).await.is_ok());
+    let _other = node.secrets().watch(tenant("other", watch_request())).await.unwrap();
+
+    let details = refusal(node.secrets().watch(tenant("third", watch_request())).await);
+    assert_eq!((details.code, details.reason.as_deref()), (Code::Unavailable, Some("OVERLOADED")));
+    assert_eq!((details.not_proposed, details.leader), (true, Some(1)), "a full node names the leader");
     drop(stream);
-    for _ in 0..100 {
-        if node.secrets().watch(tenant("acme", watch_request())).await.is_ok() {
-            return;
-        }
-        tokio::time::sleep(Duration::from_millis(50)).await;
-    }
-    panic!("a dropped watch did not give its place back within 5 s");
+    retry("free the slot", || async { node.secrets().watch(tenant("acme", watch_request())).await }).await;
 }
 
 #[tokio::test]
@@ -194,16 +193,6 @@ async fn bad_arguments_and_tokens_are_refused_before_the_stream() {
 }
 
 #[tokio::test]
-async fn a_watch_ends_at_its_own_deadline() {
-    let node = Harness::start().await;
-    let mut request = tenant("acme", watch_request());
-    request.metadata_mut().insert("grpc-timeout", "700m".parse().unwrap());
-    let mut stream = node.secrets().watch(request).await.unwrap().into_inner();
-    assert_eq!(next(&mut stream).await.unwrap().kind(), Kind::Synced);
-    assert_eq!(next(&mut stream).await.unwrap_err().code(), Code::DeadlineExceeded);
-}
-
-#[tokio::test]
 async fn the_deadline_of_a_watch_is_the_callers_whatever_other_requests_are_bounded_to() {
     let limits = Limits { deadline_default_ms: 300, deadline_max_ms: 300, ..Limits::default() };
     let node = Harness::start_with(limits).await;
@@ -218,15 +207,6 @@ async fn the_deadline_of_a_watch_is_the_callers_whatever_other_requests_are_boun
     assert!(begun.elapsed() > Duration::from_millis(1_900), "ended after {:?}", begun.elapsed());
     node.create("a").await.unwrap();
     assert_eq!(event(&mut unlimited).await, (Kind::Created, "a".into()));
-}
-
-#[tokio::test]
-async fn a_node_full_of_watches_names_itself_as_the_leader() {
-    let node = Harness::start_with(Limits { watches_max: 1, ..Limits::default() }).await;
-    let _stream = watch(&node, watch_request()).await;
-    let details = refusal(node.secrets().watch(tenant("other", watch_request())).await);
-    assert_eq!((details.code, details.reason.as_deref()), (Code::Unavailable, Some("OVERLOADED")));
-    assert_eq!((details.not_proposed, details.leader), (true, Some(1)));
 }
 
 #[tokio::test]
