@@ -1,4 +1,5 @@
-//! Compiles `/proto` with protox (no `protoc` needed) into clients, servers and the file descriptor set.
+//! Compiles `/proto` with protox (no `protoc` needed) into clients, servers and the file descriptor
+//! set.
 
 use std::path::Path;
 
@@ -18,7 +19,7 @@ const FILES: &[&str] = &[
     "pi/raft/v1/raft.proto",
 ];
 
-/// Messages whose bytes must not reach a log line: `src/redact.rs` implements `Debug` for each and for its oneofs.
+/// Messages whose content must not be logged. `src/redact.rs` implements their `Debug`.
 const REDACTED: [&str; 16] = [
     "pi.secrets.v1.CreateRequest",
     "pi.secrets.v1.UpdateRequest",
@@ -42,14 +43,14 @@ const REDACTED: [&str; 16] = [
 const NO_SIDE_EFFECTS: i32 = 1;
 
 fn main() -> anyhow::Result<()> {
-    // Asked at run time: checkouts that share a target directory share this compiled script too.
+    // Not `env!`: checkouts that share a target directory also share this compiled script.
     let manifest = std::env::var("CARGO_MANIFEST_DIR").context("CARGO_MANIFEST_DIR is set by cargo")?;
     let root = Path::new(&manifest).join("../../proto");
     println!("cargo::rerun-if-changed={}", root.display());
     println!("cargo::rerun-if-changed=build.rs");
 
     let mut compiler = protox::Compiler::new([&root]).context("opening /proto")?;
-    // Source info carries the comments into the generated code; imports make the set complete for reflection.
+    // Source info carries the comments into the generated code. Reflection needs the imports.
     compiler.include_source_info(true).include_imports(true);
     compiler.open_files(FILES).context("compiling /proto")?;
     let out = std::env::var("OUT_DIR").context("OUT_DIR is set by cargo")?;
@@ -103,7 +104,7 @@ fn unary_methods<'a>(package: &str, service: &str, methods: impl Iterator<Item =
     source + "]\n}\n"
 }
 
-/// `SetQuota` to `set_quota`, as tonic names what it generates.
+/// Converts `SetQuota` to `set_quota`, to match the names that tonic generates.
 fn snake_case(name: &str) -> String {
     let mut snake = String::new();
     for letter in name.chars() {

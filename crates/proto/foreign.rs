@@ -1,14 +1,14 @@
-//! Compiles a protocol of others (`/proto/cri`, `/proto/kms`) with protox, no `protoc` needed: part of the build scripts of the
-//! crates that speak one. `pi-proto`'s own script compiles ours.
+//! Compiles a third-party protocol (`/proto/cri`, `/proto/kms`) with protox. The build scripts of
+//! `pi-kubelet` and `pi-seal` include this file.
 
 use std::path::Path;
 
 use anyhow::Context;
 
-/// Makes code of `file`, a path in `/proto`. Messages in `redacted` get no `Debug`: the crate implements it, without what is
-/// secret in them.
+/// Generates code for `file`, a path in `/proto`. Messages in `redacted` get no derived `Debug`;
+/// the crate must implement one that hides their secrets.
 pub fn compile(file: &str, redacted: &[&str]) -> anyhow::Result<()> {
-    // Asked at run time: checkouts that share a target directory share this compiled script too.
+    // Not `env!`: checkouts that share a target directory also share this compiled script.
     let manifest = std::env::var("CARGO_MANIFEST_DIR").context("CARGO_MANIFEST_DIR is set by cargo")?;
     let crates = Path::new(&manifest).join("..");
     let root = crates.join("../proto");

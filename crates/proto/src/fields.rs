@@ -1,10 +1,8 @@
 //! Reads field 1 of an encoded message without decoding the rest.
 //!
-//! Field 1 of every public request is its region, and the gateway routes by it: it needs no message type, allocates
-//! nothing, and answers the same as a full decode by prost would for every message that prost accepts. What it does
-//! not do: validate the other fields. A message that prost refuses may still yield a region here; the node refuses it.
-//!
-//! Total on arbitrary bytes: every input yields a value or an [`Error`], in time linear in its length.
+//! The gateway routes by field 1, which is the region in every public request. The scan needs no
+//! message type and agrees with prost on every message that prost accepts. It does not validate
+//! other fields; the node does. It never panics or allocates, and takes linear time.
 
 /// Why the bytes are not an encoded message with a string in field 1.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -24,12 +22,12 @@ pub enum Error {
     /// Field 1 is not UTF-8.
     #[error("field 1 (region) is not valid UTF-8")]
     NotUtf8,
-    /// A group is closed that is not open, or is nested deeper than protobuf allows.
+    /// A group is unbalanced or nested too deeply.
     #[error("the message holds an invalid group")]
     Group,
 }
 
-/// The depth to which prost follows groups, so that both refuse the same.
+/// Equals prost's recursion limit, so that both reject the same messages.
 const GROUP_DEPTH_MAX: usize = 100;
 
 const VARINT: u64 = 0;
@@ -39,10 +37,8 @@ const GROUP_START: u64 = 3;
 const GROUP_END: u64 = 4;
 const FIXED32: u64 = 5;
 
-/// The region of an encoded request: the last occurrence of field 1 counts, as in protobuf. `None` when the field is
-/// absent, which in proto3 means the empty string.
-///
-/// Every occurrence is checked to be UTF-8, because prost checks every one.
+/// Returns the region of an encoded request, or `None` if field 1 is absent. As in prost, the last
+/// occurrence wins and every occurrence must be UTF-8.
 pub fn region_of(message: &[u8]) -> Result<Option<&str>, Error> {
     let mut rest = message;
     let mut region = None;
@@ -89,7 +85,7 @@ fn skip(rest: &mut &[u8], mut field: u64, mut wire_type: u64) -> Result<(), Erro
     }
 }
 
-/// A tag: field number and wire type.
+/// Returns the field number and the wire type.
 fn take_tag(rest: &mut &[u8]) -> Result<(u64, u64), Error> {
     let tag = take_varint(rest)?;
     let (field, wire_type) = (tag >> 3, tag & 7);

@@ -1,22 +1,22 @@
-//! The gRPC wire format around messages: five bytes before each, for who handles bodies without tonic's codecs.
+//! gRPC's length-prefixed message framing, for code that handles bodies without tonic's codecs.
 
 use bytes::{BufMut, Bytes, BytesMut};
 
 /// One flag byte and four bytes of length.
 pub const PREFIX_BYTES: usize = 5;
 
-/// Why a request's body is not one plain message.
+/// Why a request body is not a single uncompressed message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
-    /// Its length says otherwise, or it has an unknown flag.
+    /// The length prefix does not match the body, or the flag is unknown.
     #[error("the request is not exactly one gRPC message")]
     NotOneMessage,
-    /// Its flag says so.
+    /// The compression flag is set.
     #[error("compressed requests are not accepted; send `grpc-encoding: identity`")]
     Compressed,
 }
 
-/// The message within a body that holds exactly one.
+/// Returns the message of a body that must hold exactly one.
 pub fn message_of(body: &[u8]) -> Result<&[u8], Error> {
     let (prefix, message) = body.split_first_chunk::<PREFIX_BYTES>().ok_or(Error::NotOneMessage)?;
     match prefix[0] {
@@ -26,14 +26,14 @@ pub fn message_of(body: &[u8]) -> Result<&[u8], Error> {
     }
 }
 
-/// Where the first message of a body ends, which may be further than what is here; `None` while that cannot be told.
+/// The end offset of the first message, possibly beyond `body`. `None` if the prefix is incomplete.
 pub fn first_message_end(body: &[u8]) -> Option<usize> {
     let prefix = body.first_chunk::<PREFIX_BYTES>()?;
     let length = u32::from_be_bytes([prefix[1], prefix[2], prefix[3], prefix[4]]);
     PREFIX_BYTES.checked_add(usize::try_from(length).ok()?)
 }
 
-/// A body with one message.
+/// Encodes a message with its prefix.
 pub fn encode(message: &impl prost::Message) -> Bytes {
     let length = message.encoded_len();
     let mut body = BytesMut::with_capacity(PREFIX_BYTES + length);

@@ -1,4 +1,4 @@
-//! What travels between processes: code generated from `/proto`, metadata keys and errors.
+//! The wire protocol: code generated from `/proto`, metadata keys and errors.
 //!
 //! Conversions to domain types are here only if several crates need them (`pod_status.rs`).
 //! Messages that carry a payload or a manifest print without it (`redact.rs`).

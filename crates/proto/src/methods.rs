@@ -1,9 +1,9 @@
-//! What is known of methods without knowing their messages.
+//! Which services are public and which methods are read-only. `build.rs` generates the lists.
 
-/// Paths of methods that `/proto` marks with `idempotency_level = NO_SIDE_EFFECTS`, in order.
+/// Sorted paths of the methods with `idempotency_level = NO_SIDE_EFFECTS`.
 const READS: &[&str] = include!(concat!(env!("OUT_DIR"), "/reads.rs"));
 
-/// Every service for clients, as `package.Service`. Forwarding, health and reflection go by this list.
+/// All services for clients, as `package.Service`. Used for forwarding, health and reflection.
 pub const PUBLIC_SERVICES: &[&str] = include!(concat!(env!("OUT_DIR"), "/services.rs"));
 
 /// Whether a package, such as `pi.secrets.v1`, is for clients.
@@ -13,8 +13,8 @@ pub fn is_public(package: &str) -> bool {
         || PUBLIC_SERVICES.iter().any(|service| service.rsplit_once('.').is_some_and(|(of, _)| of == package))
 }
 
-/// Whether a method changes nothing, so that an attempt without an answer leaves no question behind. `path` is
-/// `/package.Service/Method`; of one that this build does not know, the answer is no.
+/// Whether `/package.Service/Method` is read-only, so that its outcome is never unknown. False for
+/// a method that this build does not know.
 pub fn only_reads(path: &str) -> bool {
     READS.binary_search(&path).is_ok()
 }

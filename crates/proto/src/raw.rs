@@ -1,10 +1,10 @@
-//! Bytes as messages, for tests that send what no message encodes to.
+//! A pass-through codec, for tests that send malformed messages.
 
 use bytes::{Buf as _, BufMut as _, Bytes};
 use tonic::Status;
 use tonic::codec::{Codec, DecodeBuf, Decoder, EncodeBuf, Encoder};
 
-/// Sends and receives bytes as they are.
+/// Sends and receives bytes unchanged.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Raw;
 

@@ -1,6 +1,6 @@
-//! `Debug` of the messages that carry a payload: sizes in place of bytes, so that no log line, panic or error text
-//! can hold one. Sealed payloads are treated like plain ones: what is not needed in a log has no place there. Manifests are,
-//! too: people write passwords into the environment of containers.
+//! `Debug` for sensitive messages. It prints sizes instead of content, so that no log line, panic
+//! or error can leak a secret. Sealed payloads are hidden too, because no log needs them, and so
+//! are manifests, because container environments often contain passwords.
 
 use std::fmt;
 
@@ -46,7 +46,7 @@ redact!(pods::v1::Pod, show: [namespace, name, uid, revision, pull_secrets, stat
 redact!(raft::v1::CreatePod, show: [namespace, name], hide: [manifest]);
 redact!(raft::v1::SealedPayload, show: [plaintext_bytes, generation, summary], hide: [sealed, uid, seed_id]);
 redact!(raft::v1::PutSeed, show: [seed_id, expect_active], hide: [wrapped]);
-// A value may be a token.
+// A header value may be a token.
 redact!(raft::v1::RelayHeader, show: [name], hide: [value]);
 redact!(raft::v1::RelayRequest, show: [id, path, headers], hide: [body]);
 redact!(raft::v1::RelayAnswer, show: [id, trailers, not_relayed], hide: [body]);

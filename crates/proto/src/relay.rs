@@ -1,4 +1,4 @@
-//! gRPC metadata within `pi.raft.v1` Relay messages, which both ends of a relay write and read.
+//! Converts gRPC metadata to and from the messages of `pi.raft.v1.Routing/Relay`.
 
 use bytes::Bytes;
 use tonic::codegen::http::{HeaderMap, HeaderName, HeaderValue};
@@ -6,7 +6,7 @@ use tonic::codegen::http::{HeaderMap, HeaderName, HeaderValue};
 use crate::metadata::AUTHORIZATION;
 use crate::raft::v1::RelayHeader;
 
-/// To the wire, in the map's order.
+/// Encodes headers in the map's order.
 pub fn to_wire(headers: &HeaderMap) -> Vec<RelayHeader> {
     let wire = |(name, value): (&HeaderName, &HeaderValue)| RelayHeader {
         name: name.as_str().to_owned(),
@@ -15,8 +15,7 @@ pub fn to_wire(headers: &HeaderMap) -> Vec<RelayHeader> {
     headers.iter().map(wire).collect()
 }
 
-/// From the wire; `None` when a name or a value is none that HTTP knows. A token prints as little as it does when it comes
-/// on a stream of its own.
+/// Decodes headers, or returns `None` if one is invalid in HTTP. Marks the token as sensitive.
 pub fn from_wire(wire: Vec<RelayHeader>) -> Option<HeaderMap> {
     let mut headers = HeaderMap::with_capacity(wire.len());
     for RelayHeader { name, value } in wire {

@@ -1,4 +1,4 @@
-//! The form of the header `grpc-timeout`, as gRPC over HTTP/2 specifies it: at most 8 digits and a unit.
+//! Parses and formats the `grpc-timeout` header.
 
 use std::time::Duration;
 
@@ -23,7 +23,7 @@ pub fn parse(value: &[u8]) -> Option<Duration> {
     })
 }
 
-/// Writes a `grpc-timeout` of at least 1 ms: in milliseconds, or where 8 digits do not hold them in seconds.
+/// Formats a timeout of at least 1 ms. Uses seconds if the milliseconds exceed 8 digits.
 pub fn format(timeout: Duration) -> String {
     const COUNT_MAX: u64 = 99_999_999;
     match u64::try_from(timeout.as_millis()) {

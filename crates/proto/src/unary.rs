@@ -1,9 +1,7 @@
-//! The unary methods of the services for users, each to be called with the bytes of its message.
+//! Calls the unary methods of the public services directly with an encoded message.
 //!
-//! For requests that do not come on a stream of their own (`pi.raft.v1` Relay): tonic's servers read a message from an HTTP body,
-//! and write one, which costs more than most requests do.
-//!
-//! There is a function for each service, generated from `/proto`; it lists the service's methods.
+//! Relayed requests (`pi.raft.v1.Routing/Relay`) use this to bypass tonic's HTTP bodies, which cost
+//! more than most requests do. `build.rs` generates one function per service to list its methods.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -14,15 +12,15 @@ use tonic::{Request, Response, Status};
 
 use crate::frame;
 
-/// What a method is called with: the message, as it is encoded, and what came with it.
+/// An encoded message with its metadata and extensions.
 pub type Encoded = Request<Bytes>;
-/// A complete gRPC body, or why there is none.
+/// The future of a complete gRPC response body.
 pub type Answering = Pin<Box<dyn Future<Output = Result<Bytes, Status>> + Send>>;
 /// A method of a trait that tonic generated.
 type Handler<T, Q, A> =
     for<'a> fn(&'a T, Request<Q>) -> Pin<Box<dyn Future<Output = Result<Response<A>, Status>> + Send + 'a>>;
 
-/// A unary method of a service that runs here.
+/// A unary method bound to a service instance.
 #[derive(Clone)]
 pub struct Method {
     /// `/package.Service/Method`.
@@ -48,7 +46,7 @@ impl Method {
             let service = Arc::clone(&service);
             Box::pin(async move {
                 let (metadata, extensions, message) = request.into_parts();
-                // As tonic has it: without details, which the server adds.
+                // Matches tonic's decode error. The server adds the details.
                 let message = Q::decode(message).map_err(|error| Status::internal(error.to_string()))?;
                 let request = Request::from_parts(metadata, extensions, message);
                 Ok(frame::encode(handler(&service, request).await?.get_ref()))
@@ -62,7 +60,7 @@ impl Method {
         self.path.trim_start_matches('/').split('/').next().unwrap_or_default()
     }
 
-    /// Its name in the service.
+    /// The method's name without its service.
     pub fn name(&self) -> &'static str {
         self.path.rsplit('/').next().unwrap_or_default()
     }

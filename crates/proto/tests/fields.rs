@@ -1,11 +1,11 @@
-//! `fields::region_of` against prost: total on arbitrary bytes, and the same answer for every request type.
+//! Checks that `fields::region_of` never panics and agrees with prost.
 
 use pi_proto::fields::{Error, region_of};
 use pi_proto::{admin, raft, regions, secrets};
 use proptest::prelude::*;
 use prost::Message;
 
-/// Where prost accepts the bytes as `M`, ours must yield the region that prost saw.
+/// If prost decodes the bytes as `M`, `region_of` must return the same region.
 fn agrees<M: Message + Default>(bytes: &[u8], region: impl Fn(M) -> String) -> Result<(), TestCaseError> {
     if let Ok(message) = M::decode(bytes) {
         let expected = region(message);
@@ -29,7 +29,8 @@ fn agrees_for_every_request(bytes: &[u8]) -> Result<(), TestCaseError> {
     agrees::<raft::v1::GetMembersRequest>(bytes, |m| m.region)
 }
 
-/// Bytes that look like messages: a few fields of any number, wire type and content, perhaps cut short.
+/// Bytes that look like messages: a few fields of any number, wire type and content, perhaps cut
+/// short.
 fn message_like() -> impl Strategy<Value = Vec<u8>> {
     let field =
         (1u32..12, 0u32..7, proptest::collection::vec(any::<u8>(), 0..12), "[a-z0-9-]{0,8}", any::<bool>());
@@ -65,7 +66,7 @@ proptest! {
     #[test]
     fn the_last_region_counts(first in "[a-z]{0,9}", last in "[a-z]{0,9}", name in "[a-z]{0,9}") {
         let one = secrets::v1::GetRequest { region: first, name, ..Default::default() }.encode_to_vec();
-        // An empty string is not encoded by prost; other encoders may write it, so it is written by hand here.
+        // prost omits an empty string but other encoders may not, so encode the field by hand.
         let mut both = one.clone();
         prost::encoding::string::encode(1, &last, &mut both);
         prop_assert_eq!(region_of(&both), Ok(Some(last.as_str())));

@@ -1,4 +1,4 @@
-//! No `Debug` of a message that carries a payload shows it; all of them are found through the descriptors.
+//! Checks that `Debug` hides the sensitive fields of messages.
 
 use bytes::Bytes;
 use pi_proto::raft::v1::{
@@ -13,7 +13,7 @@ const CANARY: &[u8] = b"canary";
 fn assert_hidden(message: &impl std::fmt::Debug) {
     for text in [format!("{message:?}"), format!("{message:#?}")] {
         assert!(!text.contains("canary"), "{text}");
-        // As numbers, the way Vec<u8> prints.
+        // `Vec<u8>` would print the canary as numbers.
         assert!(!text.contains("99, 97, 110"), "{text}");
         assert!(text.contains("bytes]"), "{text}");
     }
