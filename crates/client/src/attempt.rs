@@ -13,7 +13,7 @@ use tonic::{Code, Status};
 
 use crate::{Client, Unavailable};
 
-/// What a call does, with its title for messages.
+/// The kind of a call, with its title for error messages.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Operation {
     /// A get or a list, for which a stale read is an alternative.

@@ -1,4 +1,4 @@
-//! Putting a client together.
+//! Builds a [`Client`]: validates the endpoints and sets up TLS and keepalives.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -13,11 +13,11 @@ use tonic::transport::Endpoint;
 use crate::settings::Authority;
 use crate::{Client, Credential, Error, Inner};
 
-/// How long a call may take when nothing else is said: long enough for an election (0.3 to 0.6 s) and several retries.
+/// Long enough for an election (0.3 to 0.6 s) and several retries.
 const DEADLINE_DEFAULT: Duration = Duration::from_secs(10);
-/// A connection that takes longer, its handshake included, will not come.
+/// Includes the TLS handshake.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
-/// How a connection that has silently gone is noticed: a ping when nothing was received for the interval.
+/// Idle time after which a ping checks that the connection is alive.
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(10);
 const KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -48,7 +48,7 @@ impl Builder {
         self.credential(Credential::Token(token))
     }
 
-    /// The region of calls that name none.
+    /// The default region of calls.
     pub fn region(self, region: RegionName) -> Self {
         Self { region: Some(region), ..self }
     }

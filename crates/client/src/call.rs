@@ -27,8 +27,8 @@ use crate::{CallOptions, Client, Error};
 
 /// A fresh id for one mutation, for callers that want to know it before the call.
 pub fn new_request_id() -> RequestId {
-    // Not `now_v7`: its ids never go back in time. After a clock that ran ahead was set right, a region would refuse them until that
-    // time comes.
+    // Not `now_v7`, which is monotonic: after a fast clock is corrected, its ids would stay in the
+    // future, and regions would refuse them.
     let id = Uuid::new_v7(Timestamp::now(NoContext));
     RequestId::from_bytes(id.as_bytes()).expect("it is a UUIDv7: made on the line above")
 }
@@ -113,7 +113,7 @@ impl Client {
         options.deadline.unwrap_or(self.inner.deadline)
     }
 
-    /// Where the tokens of a call must be valid; see [`crate::Credential`].
+    /// The audience to sign a call's tokens for; see [`crate::Credential`].
     pub(crate) fn audience(&self, region: &str) -> Result<Option<Audience>, Error> {
         self.credential.as_ref().map_or(Ok(None), |credential| credential.audience(region))
     }
@@ -131,7 +131,7 @@ impl Client {
     }
 }
 
-/// A refusal also answers earlier attempts, unless it is made before the request id is looked up.
+/// Whether a refusal also settles earlier attempts. It does if the region looked up the request id.
 fn answers_earlier_attempts(refusal: &Details) -> bool {
     let before_lookup =
         [reason::UNAUTHENTICATED, reason::PERMISSION_DENIED, reason::REQUEST_TOO_OLD, reason::STORAGE_FULL];

@@ -1,8 +1,8 @@
-//! The configuration file (`~/.pi/config`, or what `PI_CONFIG` names): clusters, users and contexts, shaped like a
-//! kubeconfig. A file of `pi credential create` is read as a configuration with one of each.
+//! Reads and formats the configuration file (`~/.pi/config` or `PI_CONFIG`), which has clusters,
+//! users and contexts like a kubeconfig. A credential file counts as a configuration with one of
+//! each.
 //!
-//! Responsible for its form, for reading it (refused when others can read the file), and for showing it with its secrets
-//! hidden. Which of its values apply to a run is decided in [`crate::settings`]; `pi config` changes it.
+//! [`crate::settings`] decides which values apply, and `pi config` edits the file.
 
 use std::path::{Path, PathBuf};
 
@@ -15,10 +15,10 @@ use zeroize::Zeroizing;
 use crate::settings::{Authority, Unusable, Var};
 use crate::{Hidden, KeyFile};
 
-/// More than any hand-kept configuration has.
+/// Far larger than any hand-written configuration.
 const CONFIG_BYTES_MAX: u64 = 1024 * 1024;
 
-/// What `view` prints in place of a secret key or token; kubectl's word.
+/// Replaces secret keys and tokens in `pi config view`, as in kubectl.
 pub const REDACTED: &str = "REDACTED";
 
 /// The whole file.
@@ -38,7 +38,8 @@ pub struct Config {
     pub current_context: String,
     /// Always `Config`.
     pub kind: String,
-    /// The context that operators' commands use when nothing else is asked for; empty: the current one.
+    /// The context that operators' commands use when nothing else is asked for; empty: the current
+    /// one.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub operator_context: String,
     /// What kubectl writes into such files; read over.
@@ -63,7 +64,8 @@ pub struct NamedCluster {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default, rename_all = "kebab-case")]
 pub struct Cluster {
-    /// File with the certificates (PEM) that the gateway's must come from; a relative path is relative to this file.
+    /// File with the certificates (PEM) that the gateway's must come from; a relative path is
+    /// relative to this file.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub certificate_authority: Option<PathBuf>,
     /// The certificates themselves: PEM in base64, as in a kubeconfig. The file comes first.
@@ -80,7 +82,7 @@ pub struct Cluster {
 }
 
 impl Cluster {
-    /// The certificates that the gateway's must come from.
+    /// The configured CA certificates for verifying the gateway.
     pub fn authority(&self) -> Result<Option<Authority>, Unusable> {
         if let Some(file) = &self.certificate_authority {
             return Ok(Some(Authority::File(file.clone())));
@@ -112,14 +114,15 @@ pub struct NamedContext {
 pub struct Context {
     /// Name of a cluster; empty: the file's only one.
     pub cluster: String,
-    /// The secret in which `docker login` keeps credentials, and `docker logout` deletes them; absent: neither is allowed.
+    /// The secret in which `docker login` keeps credentials, and `docker logout` deletes them;
+    /// absent: neither is allowed.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub login_secret: Option<String>,
     /// The namespace commands work in; absent: `default`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub namespace: Option<String>,
-    /// The secrets (separated by commas) in which the plugins of Docker and Kubernetes look for credentials; absent: all of
-    /// the namespace.
+    /// The secrets (separated by commas) in which the plugins of Docker and Kubernetes look for
+    /// credentials; absent: all of the namespace.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub pull_secrets: Option<String>,
     /// The region (or regions, separated by commas) commands work in; absent: the user's.
@@ -149,7 +152,8 @@ pub struct User {
     /// Its secret key.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub secret_key: Option<Hidden>,
-    /// Claims, without proof, to be an operator of this name; for development clusters on the same machine.
+    /// Claims, without proof, to be an operator of this name; for development clusters on the same
+    /// machine.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub insecure_operator: Option<String>,
     /// Claims, without proof, to be this tenant; for development clusters on the same machine.
@@ -164,7 +168,7 @@ pub struct User {
 }
 
 impl User {
-    /// Takes the keys of an API credential in place of whatever the user was known by.
+    /// Replaces the user's credential with these keys.
     pub fn set_keys(&mut self, access_key: &str, secret_key: Hidden) {
         let region = self.region.take();
         let (access_key, secret_key) = (Some(Hidden::new(access_key)), Some(secret_key));
@@ -216,7 +220,7 @@ impl Config {
         Ok(config)
     }
 
-    /// The configuration that the file of an API credential stands for.
+    /// Converts a credential file to a configuration.
     fn of_key_file(file: &KeyFile) -> Result<Config, String> {
         let connection = file.connection.as_ref().ok_or(
             "a credential without the cluster's address. To add it to your configuration: 'pi config set-credentials NAME \
@@ -243,15 +247,15 @@ impl Config {
         Ok(config)
     }
 
-    /// The file's text.
+    /// Serializes the configuration, including its secrets.
     pub fn to_yaml(&self) -> Result<Zeroizing<String>, Unusable> {
         let options = serde_saphyr::ser_options! { compact_list_indent: true, prefer_block_scalars: false };
         let text = serde_saphyr::to_string_with_options(self, options);
         text.map(Zeroizing::new).map_err(|error| Unusable::configured(format!("cannot write YAML: {error}")))
     }
 
-    /// The same with every secret key and token replaced by [`REDACTED`]. An access key is a name and stays; what is none may be
-    /// the secret key in the wrong place.
+    /// A copy with secret keys and tokens replaced by [`REDACTED`]. A valid access key is public.
+    /// An invalid one is hidden too, because it may be a misplaced secret key.
     #[must_use]
     pub fn redacted(&self) -> Config {
         let mut shown = self.clone();
@@ -266,7 +270,7 @@ impl Config {
         shown
     }
 
-    /// The same with paths that are relative to the configuration file's directory made relative to nothing.
+    /// Resolves relative paths against the directory of `file`.
     #[must_use]
     pub fn resolved(mut self, file: &Path) -> Config {
         let directory = file.parent().unwrap_or(Path::new(""));
@@ -278,7 +282,7 @@ impl Config {
         self
     }
 
-    /// Names the only cluster in the contexts that name none, before there is another one.
+    /// Writes the only cluster's name into contexts that omit it. Call it before adding a cluster.
     pub fn name_only_cluster(&mut self) {
         if let [only] = self.clusters.as_slice() {
             for it in self.contexts.iter_mut().filter(|it| it.context.cluster.is_empty()) {
@@ -287,22 +291,22 @@ impl Config {
         }
     }
 
-    /// The cluster of this name.
+    /// Looks up a cluster.
     pub fn cluster(&self, name: &str) -> Option<&Cluster> {
         self.clusters.iter().find(|it| it.name == name).map(|it| &it.cluster)
     }
 
-    /// The context of this name.
+    /// Looks up a context.
     pub fn context(&self, name: &str) -> Option<&Context> {
         self.contexts.iter().find(|it| it.name == name).map(|it| &it.context)
     }
 
-    /// The user of this name.
+    /// Looks up a user.
     pub fn user(&self, name: &str) -> Option<&User> {
         self.users.iter().find(|it| it.name == name).map(|it| &it.user)
     }
 
-    /// The cluster of this name, made when absent.
+    /// Looks up a cluster, and inserts it if it is missing.
     pub fn cluster_entry(&mut self, name: &str) -> &mut Cluster {
         let at = self.clusters.iter().position(|it| it.name == name).unwrap_or_else(|| {
             self.clusters.push(NamedCluster { name: name.to_owned(), cluster: Cluster::default() });
@@ -311,7 +315,7 @@ impl Config {
         &mut self.clusters[at].cluster
     }
 
-    /// The context of this name, made when absent.
+    /// Looks up a context, and inserts it if it is missing.
     pub fn context_entry(&mut self, name: &str) -> &mut Context {
         let at = self.contexts.iter().position(|it| it.name == name).unwrap_or_else(|| {
             self.contexts.push(NamedContext { name: name.to_owned(), context: Context::default() });
@@ -320,7 +324,7 @@ impl Config {
         &mut self.contexts[at].context
     }
 
-    /// The user of this name, made when absent.
+    /// Looks up a user, and inserts it if it is missing.
     pub fn user_entry(&mut self, name: &str) -> &mut User {
         let at = self.users.iter().position(|it| it.name == name).unwrap_or_else(|| {
             self.users.push(NamedUser { name: name.to_owned(), user: User::default() });
@@ -330,18 +334,18 @@ impl Config {
     }
 }
 
-/// Whether a text is a file of `pi credential create`.
+/// Whether `text` is a credential file as `pi credential create` writes it.
 pub fn is_key_file(text: &str) -> bool {
     #[derive(Deserialize)]
     struct Kind {
         kind: String,
     }
-    // Every run reads the configuration, which is then parsed only once.
+    // The substring check avoids parsing an ordinary configuration twice on every run.
     text.contains("Credential")
         && serde_saphyr::from_str::<Kind>(text).is_ok_and(|it| it.kind == "Credential")
 }
 
-/// Where the configuration is: what `PI_CONFIG` names, else `~/.pi/config`.
+/// The configuration's path: `PI_CONFIG`, or else `~/.pi/config`.
 pub fn path(var: Var<'_>) -> Result<PathBuf, Unusable> {
     if let Some(path) = var("PI_CONFIG") {
         return Ok(PathBuf::from(path));
@@ -354,8 +358,8 @@ pub fn path(var: Var<'_>) -> Result<PathBuf, Unusable> {
     Ok(Path::new(&home).join(".pi").join("config"))
 }
 
-/// Reads the configuration at `path`. A missing file is an empty configuration. `explain` says what is wrong with a text
-/// that is not YAML, where the program can tell better than the parser.
+/// Reads the configuration, and refuses a file that other users can access. A missing file counts
+/// as empty. If parsing fails, `explain` gets the text and may return a better error message.
 pub fn load(path: &Path, explain: impl Fn(&str) -> Option<String>) -> Result<Config, Unusable> {
     let bytes = crate::key_file::read_private(path, CONFIG_BYTES_MAX, "configuration")
         .map_err(|error| Unusable::configured(error.to_string()))?;

@@ -1,7 +1,5 @@
-//! Who a client calls as.
-//!
-//! Responsible for the `authorization` metadata of each attempt: one token for all regions, or one signed for the region
-//! that is called. Where the secret key comes from is the caller's business; when a token is signed anew, the signer's.
+//! Produces the `authorization` metadata of each attempt: a fixed token, or one signed for the
+//! region that is called. [`Signer`] caches and renews signed tokens.
 
 use std::sync::Arc;
 
@@ -13,22 +11,23 @@ use tonic::codegen::http::HeaderValue;
 
 use crate::Error;
 
-/// What proves who calls. No `Debug`: it holds a key.
+/// Authenticates the caller. Has no `Debug` because it holds a key.
 #[derive(Clone)]
 pub enum Credential {
-    /// The same token in every region, sent as it is: one that only claims, on loopback.
+    /// A fixed token for every region, such as an unsigned development token.
     Token(Token),
-    /// An API credential: signs a token for each region, and again when it is three minutes old.
+    /// An API credential. It signs a token for each region and renews it after three minutes.
     Signer {
-        /// Holds the secret key. Clients may share it, and with it its tokens.
+        /// Holds the secret key and the token cache. Clients may share it.
         signer: Arc<Signer>,
-        /// The cluster whose regions are called, half of what a token is valid for.
+        /// The cluster part of each token's audience.
         cluster: ClusterName,
     },
 }
 
 impl Credential {
-    /// Where a call's token must be valid; `None` where every token is, and for calls without a region, which are public.
+    /// The audience to sign for. `None` for a fixed token and for public calls, which lack a
+    /// region.
     pub(crate) fn audience(&self, region: &str) -> Result<Option<Audience>, Error> {
         match self {
             Self::Signer { cluster, .. } if !region.is_empty() => {
@@ -41,7 +40,7 @@ impl Credential {
         }
     }
 
-    /// The value of the `authorization` metadata, marked sensitive; `None` for a public call of a signer.
+    /// The `authorization` value, marked sensitive. A signer returns `None` for a public call.
     pub(crate) fn authorization(&self, audience: Option<&Audience>) -> Option<HeaderValue> {
         match self {
             Self::Token(token) => Some(pi_auth::bearer(token)),
@@ -49,8 +48,8 @@ impl Credential {
         }
     }
 
-    /// The value of the `authorization` metadata of a request to a region, marked sensitive: for those who speak gRPC without
-    /// this client.
+    /// The `authorization` value for a region, marked sensitive. For callers that use gRPC
+    /// directly.
     pub fn header(&self, region: &RegionName) -> HeaderValue {
         match self {
             Self::Token(token) => pi_auth::bearer(token),
@@ -61,7 +60,7 @@ impl Credential {
         }
     }
 
-    /// A region did not accept the token: the next attempt signs a new one, by the clock as it is then.
+    /// Drops the cached tokens after one was refused, so that the next is signed with a fresh time.
     pub(crate) fn forget_tokens(&self) {
         if let Self::Signer { signer, .. } = self {
             signer.forget();

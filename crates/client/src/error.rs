@@ -1,4 +1,4 @@
-//! How a call can fail, worded for logs. [`crate::explain`] words the same for a person.
+//! The errors of a call, worded for logs. [`crate::explain`] adds advice for interactive users.
 
 use std::time::Duration;
 
@@ -10,10 +10,10 @@ use tonic::Code;
 
 use crate::attempt::Operation;
 
-/// How a call ended when it did not succeed.
+/// Why a call failed.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// The service decided against it; nothing changed. Trying the same again gives the same answer.
+    /// The service refused the request, and nothing changed. A retry gets the same answer.
     #[error("{}", refused(.0))]
     Refused(Box<Details>),
     /// The mutation may or may not have happened.
@@ -23,27 +23,27 @@ pub enum Error {
         in_region(.region)
     )]
     Unknown {
-        /// Retrying with it cannot do the thing twice.
+        /// A retry with this id applies the mutation at most once.
         request_id: RequestId,
-        /// What was tried.
+        /// The call's title, such as "create secret".
         operation: &'static str,
-        /// Where; empty when the call has no region.
+        /// Empty if the call has no region.
         region: String,
-        /// What the last attempt ended with.
+        /// Why the last attempt failed.
         cause: String,
     },
-    /// Nobody who could decide answered in time; nothing changed.
+    /// No server could handle the request before the deadline. Nothing changed.
     #[error("{0}")]
     Unavailable(Box<Unavailable>),
-    /// The call cannot be made as asked; nothing was sent.
+    /// The request or the client's setup is invalid. Nothing was sent.
     #[error("{reason}")]
     Invalid {
-        /// What was found and what is expected.
+        /// The invalid value and the expected form.
         reason: String,
     },
 }
 
-/// A call that nobody answered who could decide it.
+/// The details of [`Error::Unavailable`].
 #[derive(Debug, thiserror::Error)]
 #[error(
     "{}{}: unavailable: {cause} (attempts: {attempts}, in {:.1} s). Nothing changed",
@@ -76,7 +76,7 @@ impl Error {
         Self::Invalid { reason: reason.into() }
     }
 
-    /// What was refused, when it was refused.
+    /// The details of a refusal.
     pub fn details(&self) -> Option<&Details> {
         match self {
             Self::Refused(details) => Some(details),
@@ -93,7 +93,7 @@ impl Error {
         }
     }
 
-    /// The gRPC code that says the same.
+    /// The closest gRPC code.
     pub fn code(&self) -> Code {
         match self {
             Self::Refused(details) => details.code,
@@ -103,7 +103,7 @@ impl Error {
         }
     }
 
-    /// True when the same call may succeed later. With [`Error::Unknown`] only under the same request id.
+    /// Whether a retry may succeed. After [`Error::Unknown`] it must use the same request id.
     pub fn retryable(&self) -> bool {
         match self {
             Self::Unknown { .. } => true,

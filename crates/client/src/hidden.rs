@@ -1,4 +1,4 @@
-//! A secret as text: a password, a key, a token.
+//! A string type for passwords, keys and tokens.
 
 use std::convert::Infallible;
 use std::fmt;
@@ -7,23 +7,23 @@ use std::str::FromStr;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use zeroize::Zeroizing;
 
-/// A secret. Its `Debug` shows nothing, it has no `Display`, and its memory is wiped on drop. It can be serialized only
-/// because the configuration file is where keys and tokens are kept.
+/// A secret string: redacted in `Debug`, without `Display`, and wiped on drop. It is serializable
+/// because the configuration file and the plugins' responses contain secrets.
 #[derive(Clone, Default, PartialEq, Eq)]
 pub struct Hidden(Zeroizing<String>);
 
 impl Hidden {
-    /// Takes over the secret.
+    /// Wraps a secret.
     pub fn new(secret: impl Into<String>) -> Hidden {
         Hidden(Zeroizing::new(secret.into()))
     }
 
-    /// The secret itself. Whoever calls this answers for where it goes.
+    /// The plaintext. The caller must not log it or leave unwiped copies.
     pub fn expose(&self) -> &str {
         &self.0
     }
 
-    /// True when there is nothing in it.
+    /// Whether the secret is the empty string.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }

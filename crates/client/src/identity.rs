@@ -1,5 +1,5 @@
-//! Who a run calls as: which of options, environment and configuration file say it, and the credential made of that.
-//! A pure choice; where the values come from is `settings`' business, what they sign the client's.
+//! Chooses the caller's credential from options, environment and configuration file, on behalf of
+//! [`crate::settings`]. Does no IO.
 
 use std::sync::Arc;
 
@@ -11,26 +11,27 @@ use crate::config::User;
 use crate::settings::{Options, Unusable, Var, given};
 use crate::{Credential, Hidden};
 
-/// What the three sources say of who calls.
+/// The chosen credential, not yet validated.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Identity {
     Missing,
-    /// A bearer token, sent as it is.
+    /// A bearer token, sent unchanged.
     Token(Hidden),
-    /// An API credential, perhaps with one half missing.
+    /// An API credential. One of its keys may be missing.
     Keys {
         access_key: Option<Hidden>,
         secret_key: Option<Hidden>,
     },
 }
 
-/// How a credential is configured; ends errors about a missing one.
+/// The advice in errors about a missing credential.
 pub const HOW_TO_SET: &str = "'pi config set-credentials NAME --access-key KEY' and 'pi config set-context NAME --user NAME', or \
                               PI_ACCESS_KEY and PI_SECRET_KEY";
 
 impl Identity {
-    /// Chooses. Each key comes from an option, else the environment, else the user; where an option gives a key, tokens
-    /// do not count, and where an option names the user (`explicit_user`), the environment does not.
+    /// Takes each key from an option, else the environment, else `user`. A key in an option
+    /// overrides tokens. If an option selects the user (`explicit_user`), the environment is
+    /// ignored.
     pub(crate) fn choose(
         options: &Options,
         var: Var<'_>,
@@ -61,7 +62,7 @@ impl Identity {
         of_user(user)
     }
 
-    /// The credential, for regions of `cluster`.
+    /// Validates the identity and builds the credential for `cluster`.
     pub fn credential(&self, cluster: &str) -> Result<Credential, Unusable> {
         match self {
             Identity::Missing => Err(missing()),
@@ -80,7 +81,7 @@ impl Identity {
     }
 }
 
-/// Reads both halves of an API credential. Neither is quoted in the error.
+/// Parses both keys of an API credential. The error quotes neither.
 pub fn parse_keys(access_key: &str, secret_key: &Hidden) -> Result<(AccessKeyId, SecretKey), Unusable> {
     Ok((
         access_key.trim().parse().map_err(|invalid| unusable("access key", invalid))?,

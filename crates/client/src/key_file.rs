@@ -1,5 +1,7 @@
-//! The file in which `pi credential create` hands out an API credential, and a kubelet gets its own: both keys, and what it is for, so that regions
-//! which were away can be told later (`--resume`). YAML, of mode 0600, and refused where others can read it.
+//! The YAML credential file that `pi credential create` writes for users and kubelets.
+//!
+//! It holds both keys and also the grant, so that `--resume` can register the credential in regions
+//! that were down. It has mode 0600 and is refused if other users can access it.
 
 use std::io::{self, Read as _};
 use std::os::unix::fs::PermissionsExt as _;
@@ -15,11 +17,11 @@ use zeroize::Zeroizing;
 use crate::credential::Credential;
 use crate::hidden::Hidden;
 
-/// More than any such file has.
+/// Larger than any valid credential file.
 const KEY_FILE_BYTES_MAX: u64 = 16 * 1024;
 const KIND: &str = "Credential";
 
-/// A file of keys that cannot be used. No text quotes what is in it: a value may be the secret key in the wrong place.
+/// An unusable credential file. The text quotes no value, which could be a misplaced secret key.
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
 pub struct KeyFileError(String);
@@ -74,18 +76,18 @@ pub fn plain(cause: &io::Error) -> String {
 
 /// An API credential with its secret key. No `Debug`.
 pub struct KeyFile {
-    /// Names it.
+    /// The credential's public id.
     pub access_key: AccessKeyId,
     secret_key: SecretKey,
-    /// Whose it is.
+    /// The holder's name.
     pub principal: PrincipalName,
-    /// What it is for.
+    /// The holder's permissions.
     pub grant: Grant,
-    /// How the cluster is reached, so that its holder needs nothing else.
+    /// Connection settings, which let the holder work without a configuration file.
     pub connection: Option<Connection>,
 }
 
-/// How a cluster is reached.
+/// The settings for connecting to a cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default, rename_all = "kebab-case")]
 pub struct Connection {
@@ -93,15 +95,15 @@ pub struct Connection {
     pub server: String,
     /// The cluster's name.
     pub cluster_name: String,
-    /// The certificates that the gateway's must come from, as PEM; `None` where it is spoken to without TLS.
+    /// The CA certificates for verifying the gateway, as PEM. `None` means plaintext.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub certificate_authority_data: Option<String>,
-    /// The region its holder mostly works in.
+    /// The holder's default region.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub region: Option<String>,
 }
 
-/// The file's fields.
+/// The serialized form of [`KeyFile`].
 #[derive(Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default, rename_all = "kebab-case")]
 struct Fields {
@@ -124,33 +126,33 @@ struct Fields {
 }
 
 impl KeyFile {
-    /// Makes a new credential's keys.
+    /// Generates a credential with new keys.
     pub fn generate(principal: PrincipalName, grant: Grant) -> Result<Self, KeyFileError> {
         let (access_key, secret_key) = pi_auth::credential::generate().map_err(KeyFileError::cannot_make)?;
         Ok(Self { access_key, secret_key, principal, grant, connection: None })
     }
 
-    /// What signs; whoever takes it answers for where it goes.
+    /// The signing key. The caller must not log it or leave unwiped copies.
     pub const fn secret_key(&self) -> &SecretKey {
         &self.secret_key
     }
 
-    /// What regions are told.
+    /// The key that regions store to verify tokens.
     pub fn public_key(&self) -> PublicKey {
         self.secret_key.public_key()
     }
 
-    /// Both keys, as the configuration keeps them.
+    /// The access key and the secret key as text, for the configuration file.
     pub fn keys(&self) -> (String, Hidden) {
         (self.access_key.to_string(), Hidden::new(self.secret_key.to_text().as_str()))
     }
 
-    /// What a client of this cluster signs with.
+    /// A credential that signs tokens for `cluster`.
     pub fn credential(&self, cluster: ClusterName) -> Credential {
         Credential::Signer { signer: Arc::new(Signer::new(self.access_key, &self.secret_key)), cluster }
     }
 
-    /// The file's text.
+    /// Serializes the file, including the secret key.
     pub fn to_yaml(&self) -> Result<Zeroizing<String>, KeyFileError> {
         let (access_key, secret_key) = self.keys();
         let mut fields = Fields {
@@ -177,13 +179,13 @@ impl KeyFile {
         text.map(Zeroizing::new).map_err(KeyFileError::cannot_make)
     }
 
-    /// Writes a new file of mode 0600; one that is there is not replaced.
+    /// Creates the file with mode 0600. Fails if it exists.
     pub fn write(&self, path: &Path) -> Result<(), KeyFileError> {
         pi_runtime::files::create_private(path, self.to_yaml()?.as_bytes())
             .map_err(|cause| KeyFileError::io("writing", path, &cause))
     }
 
-    /// Reads such a file.
+    /// Reads a credential file and checks its mode.
     pub fn read(path: &Path) -> Result<Self, KeyFileError> {
         let bytes = read_private(path, KEY_FILE_BYTES_MAX, "file")?
             .ok_or_else(|| KeyFileError::io("reading", path, &io::Error::from_raw_os_error(2)))?;
@@ -193,7 +195,7 @@ impl KeyFile {
             .map_err(|reason| KeyFileError(format!("{}: {reason}", path.display())))
     }
 
-    /// Reads its text. Errors quote no value: one may be the secret key in the wrong place.
+    /// Parses a credential file. Errors quote no value, which could be a misplaced secret key.
     pub fn parse(text: &str) -> Result<Self, String> {
         let fields = serde_saphyr::from_str::<Fields>(text).ok().filter(|it| it.kind == KIND).ok_or(
             "not a file of 'pi credential create' (kind Credential with access-key, secret-key, principal \

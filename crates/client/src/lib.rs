@@ -1,15 +1,13 @@
-//! The one typed client of Pi Secrets: the CLI, the tests and the kubelet call the service through it.
+//! The typed client of Pi Secrets, used by the CLI, the plugins, the kubelet and the tests.
 //!
-//! Responsible for what every caller needs and nobody should write twice: the region of a call, deadlines, request ids,
-//! retries that cannot do a thing twice, the three outcomes *done*, *refused* and *unknown*, and errors that say what to
-//! do next. It speaks to gateways; given a node's address it speaks to the node just as well.
+//! It handles regions, deadlines, request ids and safe retries, and distinguishes the outcomes
+//! *done*, *refused* and *unknown*. It connects to gateways, or directly to a node. Programs for
+//! users also get their configuration ([`config`], [`settings`]) and advice ([`explain`]) here.
 //!
-//! For programs that people configure: the file and variables that say whom to ask and as whom (`config`, `settings`), and
-//! what to do about an error (`explain`).
-//!
-//! **Invariant:** every attempt of one mutation carries the same request id.
-//! **Invariant:** an outcome is *unavailable* only if no attempt can have reached the log; else it is *unknown*.
-//! **Invariant:** no error, log line or `Debug` of this crate shows a payload or a token.
+//! Invariants:
+//! - Every attempt of one mutation carries the same request id.
+//! - A mutation is *unavailable* only if no attempt can have reached the log, otherwise *unknown*.
+//! - No error, log line or `Debug` of this crate shows a payload or a token.
 
 mod attempt;
 mod backup;
@@ -50,7 +48,7 @@ pub use hidden::Hidden;
 pub use key_file::{Connection, KeyFile, KeyFileError, plain};
 /// A certificate and its key, for [`Builder::certificate`].
 pub use pi_net::Pair;
-/// The messages of the service, for callers (`cli`, `dev`, `kubelet`) that do not depend on `pi-proto` themselves.
+/// The wire messages, for crates that do not depend on `pi-proto`.
 pub use pi_proto::{
     admin::v1 as admin, nodes::v1 as nodes, pods::v1 as pods, problem, reason, regions::v1 as regions,
     secrets::v1 as secrets,
@@ -59,21 +57,21 @@ pub use watch::{Link, Watch, Watched};
 
 use attempt::Operation;
 
-/// The largest answer taken: a full page of the largest secrets with room to spare.
+/// The response size limit, well above a full page of the largest secrets.
 const ANSWER_BYTES_MAX: usize = 16 * 1024 * 1024;
 
-/// What one call may say beside its request. Everything left `None` comes from the client.
+/// Per-call overrides of the client's defaults.
 #[derive(Clone, Debug, Default)]
 pub struct CallOptions {
-    /// Where to; used when the request's own `region` is empty.
+    /// Used if the request's own `region` is empty.
     pub region: Option<RegionName>,
-    /// Names the mutation; give the one of an [`Error::Unknown`] to learn its outcome. Reads ignore it.
+    /// The mutation's id. Pass that of an [`Error::Unknown`] to learn its outcome. Reads ignore it.
     pub request_id: Option<RequestId>,
-    /// How long to try in all.
+    /// The total time for all attempts.
     pub deadline: Option<Duration>,
 }
 
-/// A cheap, cloneable handle. Connections are made when first needed and mended in the background.
+/// A handle that is cheap to clone. It connects lazily and reconnects automatically.
 #[derive(Clone)]
 pub struct Client {
     inner: Arc<Inner>,
@@ -102,24 +100,24 @@ impl std::fmt::Debug for Client {
 }
 
 impl Client {
-    /// Starts a client.
+    /// Returns a builder with default settings.
     pub fn builder() -> Builder {
         Builder::default()
     }
 
-    /// The same connections with another credential.
+    /// A client that shares this one's connections and uses another credential.
     #[must_use]
     pub fn with_credential(&self, credential: Credential) -> Self {
         let turn = Arc::new(self.turn.load(Ordering::Relaxed).into());
         Self { inner: Arc::clone(&self.inner), credential: Some(Arc::new(credential)), turn }
     }
 
-    /// All regions that the gateway serves. Needs no credential. A node refuses it.
+    /// Lists the regions that the server serves. Needs no credential.
     pub async fn list_regions(&self, options: CallOptions) -> Result<Vec<regions::Region>, Error> {
         Ok(self.describe_cluster(options).await?.regions)
     }
 
-    /// The cluster's name and regions. Needs no credential. A node refuses it.
+    /// Returns the cluster's name and regions. Needs no credential.
     pub async fn describe_cluster(&self, options: CallOptions) -> Result<ListRegionsResponse, Error> {
         let send = |channel, request| async move { RegionsClient::new(channel).list_regions(request).await };
         self.call(Operation::Lookup("list regions"), String::new(), ListRegionsRequest {}, options, send)
@@ -137,7 +135,7 @@ impl Client {
             return Ok(None);
         }
         match self.describe_cluster(CallOptions { deadline: Some(deadline), ..Default::default() }).await {
-            // The server is a node, which can still serve its own region.
+            // A server that refuses to list regions may still serve the configured one.
             Err(Error::Refused(_)) if one_region => Ok(None),
             answer => answer.map(Some),
         }
@@ -195,30 +193,30 @@ calls! {
     Lookup list_pods = "list pods", PodsClient.list(pods::ListRequest) -> pods::ListResponse;
     /// Deletes a pod.
     Mutation delete_pod = "delete pod", PodsClient.delete(pods::DeleteRequest) -> pods::DeleteResponse;
-    /// Kubelets: announces a machine.
+    /// Kubelets: registers a machine.
     Mutation register_machine = "register machine", NodesClient.register(
         nodes::RegisterRequest) -> nodes::RegisterResponse;
-    /// Kubelets: says that a machine lives.
+    /// Kubelets: reports that a machine is alive.
     Read heartbeat = "send heartbeat", NodesClient.heartbeat(
         nodes::HeartbeatRequest) -> nodes::HeartbeatResponse;
-    /// Kubelets: what became of a pod.
+    /// Kubelets: reports a pod's status and events.
     Mutation report_pod = "report pod", NodesClient.report_pod(
         nodes::ReportPodRequest) -> nodes::ReportPodResponse;
     /// Operators: lists one page of machines.
     Lookup list_machines = "list machines", NodesClient.list(nodes::ListRequest) -> nodes::ListResponse;
-    /// Operators: deletes a machine that is gone for good.
+    /// Operators: deletes a decommissioned machine.
     Mutation delete_machine = "delete machine", NodesClient.delete(
         nodes::DeleteRequest) -> nodes::DeleteResponse;
-    /// Reads the caller's quota and use in a region, and the region's nodes.
+    /// Reads the caller's quota and usage in a region, and the region's nodes.
     Lookup get_region = "get region", RegionsClient.get_region(
         regions::GetRegionRequest) -> regions::GetRegionResponse;
-    /// Operators: forms a region's group.
+    /// Operators: forms a region's Raft group.
     Mutation bootstrap = "bootstrap region", AdminClient.bootstrap(
         admin::BootstrapRequest) -> admin::BootstrapResponse;
     /// Operators: sets how many secrets or pods a tenant may have.
     Mutation set_quota = "set quota", AdminClient.set_quota(
         admin::SetQuotaRequest) -> admin::SetQuotaResponse;
-    /// Operators: what one node knows of itself and its group.
+    /// Operators: reads one node's status.
     Lookup status = "get status", AdminClient.status(admin::StatusRequest) -> admin::StatusResponse;
     /// Operators: stores an API credential.
     Mutation create_credential = "create credential", CredentialsClient.create_credential(
@@ -232,30 +230,30 @@ calls! {
     /// Operators: replaces the roles of a tenant's API credential.
     Mutation set_credential_roles = "set credential roles", CredentialsClient.set_credential_roles(
         admin::SetCredentialRolesRequest) -> admin::SetCredentialRolesResponse;
-    /// Operators: forgets an API credential.
+    /// Operators: deletes an API credential.
     Mutation delete_credential = "delete credential", CredentialsClient.delete_credential(
         admin::DeleteCredentialRequest) -> admin::DeleteCredentialResponse;
-    /// Operators: makes a new seed the active one; payloads are then sealed anew by themselves.
+    /// Operators: activates a new seed. Payloads are then resealed in the background.
     Mutation rotate_key = "rotate key", KeysClient.rotate_key(
         admin::RotateKeyRequest) -> admin::RotateKeyResponse;
-    /// Operators: a region's seeds, and how far a rotation is.
+    /// Operators: reads a region's seeds and the progress of a rotation.
     Lookup get_rotation = "get rotation", KeysClient.get_rotation(
         admin::GetRotationRequest) -> admin::GetRotationResponse;
-    /// Operators: every node of a region, and what to do about what is not as it should be.
+    /// Operators: reads the status of every node of a region, and the alarms.
     Read inspect_region = "inspect region", MembersClient.inspect_region(
         admin::InspectRegionRequest) -> admin::InspectRegionResponse;
-    /// Operators: gives out the id of a node to be added.
+    /// Operators: allocates the id for a new node.
     Mutation reserve_node = "reserve node", MembersClient.reserve_node(
         admin::ReserveNodeRequest) -> admin::ReserveNodeResponse;
-    /// Operators: the next step towards a node being a voter.
+    /// Operators: takes the next step of adding a voter.
     Mutation add_node = "add node", MembersClient.add_node(admin::AddNodeRequest) -> admin::AddNodeResponse;
-    /// Operators: the next step towards a node being no member.
+    /// Operators: takes the next step of removing a member.
     Mutation remove_node = "remove node", MembersClient.remove_node(
         admin::RemoveNodeRequest) -> admin::RemoveNodeResponse;
     /// Operators: hands leadership to another voter.
     Mutation transfer_leader = "transfer leader", MembersClient.transfer_leader(
         admin::TransferLeaderRequest) -> admin::TransferLeaderResponse;
-    /// Operators: makes a node ready to be stopped.
+    /// Operators: prepares a node to be stopped.
     Mutation drain_node = "drain node", MembersClient.drain_node(
         admin::DrainNodeRequest) -> admin::DrainNodeResponse;
     /// Operators: puts a drained node back into service.
@@ -264,7 +262,7 @@ calls! {
     /// Operators: records a member's new addresses.
     Mutation move_node = "move node", MembersClient.move_node(
         admin::MoveNodeRequest) -> admin::MoveNodeResponse;
-    /// Operators: lets a region's log hold what only the present version reads.
+    /// Operators: enables the current version's log format.
     Mutation finalize_upgrade = "finalize upgrade", MembersClient.finalize_upgrade(
         admin::FinalizeUpgradeRequest) -> admin::FinalizeUpgradeResponse;
 }

@@ -1,6 +1,6 @@
-//! Which server, credential, regions and namespace a run of a program uses: options before environment before configuration
-//! file. A pure merge of the three; who calls is chosen in `identity`, and finding out which regions exist is left to the
-//! program.
+//! Determines a program's server, credential, regions and namespace. Options override the
+//! environment, which overrides the configuration file. The merge does no IO, so it does not check
+//! that the regions exist. `identity.rs` chooses the credential.
 
 use std::path::PathBuf;
 use std::str::FromStr;
@@ -14,12 +14,12 @@ use crate::{Builder, Client, Credential, Hidden};
 
 pub use crate::identity::parse_keys;
 
-/// What a program's options say. Everything left out comes from the environment or the configuration.
+/// Command-line options. Unset ones fall back to the environment, then to the configuration.
 #[derive(Debug, Default, Clone)]
 pub struct Options {
     /// Access key of an API credential.
     pub access_key: Option<String>,
-    /// Its secret key.
+    /// Secret key of an API credential.
     pub secret_key: Option<Hidden>,
     /// Regions to act in.
     pub region: Vec<String>,
@@ -27,11 +27,11 @@ pub struct Options {
     pub all_regions: bool,
     /// Addresses of gateways, separated by commas.
     pub server: Option<String>,
-    /// The cluster's own name.
+    /// The cluster name to sign tokens for.
     pub cluster_name: Option<String>,
-    /// File with the certificates that a gateway's must come from.
+    /// File with the CA certificates for verifying gateways.
     pub certificate_authority: Option<PathBuf>,
-    /// Speak without TLS.
+    /// Connect without TLS.
     pub insecure_plaintext: bool,
     /// User of the configuration.
     pub user: Option<String>,
@@ -41,19 +41,19 @@ pub struct Options {
     pub context: Option<String>,
     /// Secrets in which plugins look for credentials, separated by commas.
     pub pull_secrets: Option<String>,
-    /// How long to try.
+    /// Deadline of a request, retries included.
     pub request_timeout: Option<Duration>,
-    /// The id of the mutation that is repeated.
+    /// The id of a mutation to retry.
     pub request_id: Option<RequestId>,
 }
 
-/// The settings lack what is needed, or cannot be used. No text quotes a key or token.
+/// A setting is missing or invalid. No text quotes a key or token.
 #[derive(Debug, thiserror::Error)]
 pub enum Unusable {
-    /// What was given with this run is wrong.
+    /// A usage error: the region or namespace of this run is invalid or missing.
     #[error("{0}")]
     Given(String),
-    /// What is configured is wrong, or missing.
+    /// A configured value is invalid or missing.
     #[error("{0}")]
     Configured(String),
 }
@@ -64,45 +64,45 @@ impl Unusable {
     }
 }
 
-/// How long a change is tried before giving up, unless `--request-timeout` says otherwise: longer than an election
-/// and the retries after it take, because the outcome of one that was given up may be unknown.
+/// The default deadline of a mutation. It outlasts an election and the retries after it, because
+/// giving up can leave the outcome unknown.
 const REQUEST_TIMEOUT_DEFAULT: Duration = Duration::from_secs(15);
 
-/// The same of a read: giving up early costs nothing, and somebody is probably waiting at a terminal.
+/// The default deadline of a read. It is short: giving up is harmless, and a user may be waiting.
 const READ_TIMEOUT_DEFAULT: Duration = Duration::from_secs(5);
 
-/// Where commands act.
+/// The regions that a command acts in.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Regions {
-    /// One region: output carries no region.
+    /// One region, which the output does not name.
     One(RegionName),
-    /// These, each on its own; output names the region of each line.
+    /// Several regions, handled independently. Each output line names its region.
     Several(Vec<RegionName>),
-    /// Whatever regions the cluster has.
+    /// All regions of the cluster.
     All,
 }
 
-/// Whose command it is: which context is used when nothing else is asked for.
+/// The audience of a command, which selects the default context.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Side {
-    /// A tenant's: the current context.
+    /// Uses the current context.
     Tenant,
-    /// An operator's: the operator context, else the current one.
+    /// Uses the operator context, or else the current one.
     Operator,
 }
 
-/// What a run uses. `regions` and the connection are errors only when a command needs them.
+/// The merged settings. A missing region or server is an error only when a command needs it.
 #[derive(Debug, Clone)]
 pub struct Settings {
     endpoints: Vec<String>,
     authority: Option<Authority>,
-    /// The cluster's own name, where it is configured.
+    /// The cluster name to sign tokens for, if configured.
     cluster_name: Option<String>,
     /// The name of the cluster's entry in the configuration.
     entry: String,
     identity: Identity,
     regions: Option<Regions>,
-    /// The context that was chosen; empty: none.
+    /// The name of the chosen context, or empty.
     context: String,
     namespace: Option<Namespace>,
     pull_secrets: Option<String>,
@@ -111,14 +111,14 @@ pub struct Settings {
     request_id: Option<RequestId>,
 }
 
-/// The certificates that servers' certificates must come from.
+/// The CA certificates for verifying servers.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Authority {
-    /// The server is spoken to without TLS.
+    /// Plaintext, without verification.
     None,
-    /// Those in a file.
+    /// The path of a PEM file.
     File(PathBuf),
-    /// Those in the configuration, as PEM.
+    /// PEM data from the configuration.
     Pem(Vec<u8>),
 }
 
@@ -131,7 +131,7 @@ const HOW_TO_SET_REGION: &str = "--region REGION (or several: --region A,B, or -
                                  'pi config set-context NAME --region REGION'; 'pi region list' shows them";
 
 impl Settings {
-    /// Merges the three sources. Names that are wrong or that the configuration does not know are errors here.
+    /// Merges options, environment and configuration. Fails on invalid or unknown names.
     pub fn merge(options: &Options, var: Var<'_>, config: &Config, side: Side) -> Result<Settings, Unusable> {
         let asked = |option: &Option<String>, variable: &str| given(option).or_else(|| var(variable));
         let context_name = asked(&options.context, "PI_CONTEXT").unwrap_or_else(|| match side {
@@ -152,12 +152,12 @@ impl Settings {
             || cluster.insecure_plaintext || var("PI_INSECURE_PLAINTEXT").is_some_and(|it| it == "true");
         let authority = match options.certificate_authority.clone().or_else(ca_of_env) {
             _ if options.insecure_plaintext => Some(Authority::None),
-            // An authority that is named means TLS, whatever the configuration says.
+            // An explicit CA turns TLS on, even if the configuration asks for plaintext.
             Some(file) => Some(Authority::File(file)),
             None if is_plaintext() => Some(Authority::None),
             None => cluster.authority()?,
         };
-        // An option that names the user, by itself or by its context, comes before the environment's keys.
+        // `--user` and `--context` override keys from the environment.
         let explicit_user = given(&options.user).is_some() || given(&options.context).is_some();
         let namespace = asked(&options.namespace, "PI_NAMESPACE").or_else(|| context.namespace.clone());
         Ok(Settings {
@@ -176,7 +176,7 @@ impl Settings {
         })
     }
 
-    /// Says at once all that is missing of server, credential and regions.
+    /// Checks that server, credential and region are set. One error lists all that are missing.
     pub fn check(&self) -> Result<(), Unusable> {
         let required = [
             ("server", HOW_TO_SET_SERVER, self.endpoints().err()),
@@ -210,7 +210,7 @@ impl Settings {
         Ok(&self.endpoints)
     }
 
-    /// How servers are known.
+    /// The CA certificates for verifying servers.
     pub fn authority(&self) -> Result<&Authority, Unusable> {
         self.authority.as_ref().ok_or_else(|| {
             let (name, set) = match self.entry.as_str() {
@@ -233,14 +233,13 @@ impl Settings {
         self.cluster_name.is_none() && matches!(self.identity, Identity::Keys { .. })
     }
 
-    /// The cluster's own name: the configured one, else what the cluster answered, else that of its entry in the
-    /// configuration.
+    /// The configured cluster name, else `discovered`, else the name of the configuration entry.
     pub fn cluster_name(&self, answered: &str) -> String {
         let answered = || (!answered.is_empty()).then(|| answered.to_owned());
         self.cluster_name.clone().or_else(answered).unwrap_or_else(|| self.entry.clone())
     }
 
-    /// Who calls. `cluster` is what the cluster answered as its name; empty when it was not asked.
+    /// The caller's credential. `cluster` is the name that the gateway reported, or empty.
     pub fn credential(&self, cluster: &str) -> Result<Credential, Unusable> {
         self.identity.credential(&self.cluster_name(cluster))
     }
@@ -256,12 +255,12 @@ impl Settings {
         })
     }
 
-    /// Whether this access key is the one that the run acts with.
+    /// Whether `key` is the caller's own access key.
     pub fn acts_with(&self, key: &str) -> bool {
         matches!(&self.identity, Identity::Keys { access_key: Some(own), .. } if own.expose() == key)
     }
 
-    /// The namespace asked for, when one was.
+    /// The namespace, if one is set explicitly.
     pub fn namespace_given(&self) -> Option<&Namespace> {
         self.namespace.as_ref()
     }
@@ -271,41 +270,41 @@ impl Settings {
         self.namespace.clone().unwrap_or_default()
     }
 
-    /// The secrets in which plugins look for credentials; empty: all of the namespace.
+    /// The secrets that plugins search for credentials. Empty means the whole namespace.
     pub fn pull_secrets(&self) -> Result<Vec<SecretName>, Unusable> {
         let names = self.pull_secrets.iter().flat_map(|it| comma_separated(it));
         names.map(|it| parse_secret(it, "--secret, PI_PULL_SECRETS or pull-secrets")).collect()
     }
 
-    /// The secret in which `docker login` may keep credentials; `None`: it may not.
+    /// The secret in which `docker login` stores credentials. `None` disables login.
     pub fn login_secret(&self) -> Result<Option<SecretName>, Unusable> {
         let name = self.login_secret.as_deref().map(str::trim).filter(|it| !it.is_empty());
         name.map(|it| parse_secret(it, "PI_LOGIN_SECRET or login-secret")).transpose()
     }
 
-    /// A client of the configured servers, without a credential.
+    /// A client builder for the configured servers, without a credential.
     pub fn client(&self) -> Result<Builder, Unusable> {
         let mut builder = Client::builder().endpoints(self.endpoints()?.to_vec()).deadline(self.timeout());
         builder.authority = Some(self.authority()?.clone());
         Ok(builder)
     }
 
-    /// The id under which to repeat a mutation.
+    /// The id of a mutation to retry.
     pub fn request_id(&self) -> Option<RequestId> {
         self.request_id
     }
 
-    /// Whether the user said how long to try.
+    /// Whether the user set a timeout.
     pub fn has_timeout(&self) -> bool {
         self.timeout.is_some()
     }
 
-    /// How long one request is tried that changes something or watches.
+    /// The deadline of a mutation, and of connecting a watch.
     pub fn timeout(&self) -> Duration {
         self.timeout.unwrap_or(REQUEST_TIMEOUT_DEFAULT)
     }
 
-    /// How long one read is tried.
+    /// The deadline of a read.
     pub fn read_timeout(&self) -> Duration {
         self.timeout.unwrap_or(READ_TIMEOUT_DEFAULT)
     }

@@ -1,4 +1,4 @@
-//! The client against a node that fails on demand: what is repeated, under which id, and what is reported.
+//! Tests retries, request ids and errors against a fake node with scripted failures.
 
 #[path = "support/fake.rs"]
 mod fake;
@@ -125,7 +125,7 @@ async fn a_mutation_that_was_sent_and_not_answered_is_unknown_and_names_its_id()
     let Error::Unknown { request_id, .. } = &error else { panic!("{error}") };
     assert_eq!(node.seen()[0].request_id(), request_id.to_string());
     assert!(error.to_string().contains(&request_id.to_string()), "{error}");
-    // The hint works: the same id learns the outcome.
+    // A retry with the id from the error completes the mutation.
     let again = CallOptions { request_id: Some(*request_id), ..CallOptions::default() };
     client.create(named("a"), again).await.unwrap();
     assert_eq!(node.applied(), [request_id.to_string()]);
@@ -309,7 +309,7 @@ async fn a_watch_tells_when_its_stream_is_lost_and_found_while_it_waits() {
     assert_eq!(waiting.await.unwrap(), 2);
 }
 
-/// Knows one credential.
+/// A credential store with a single record.
 struct Known(Arc<CredentialRecord>);
 
 impl pi_auth::jwt::Credentials for Known {
@@ -318,7 +318,7 @@ impl pi_auth::jwt::Credentials for Known {
     }
 }
 
-/// A client with an API credential of the cluster `pi`, and what verifies its tokens in each region.
+/// A signing client of cluster `pi`, and a function that verifies a token for a region.
 fn signing_client(address: std::net::SocketAddr) -> (Client, impl Fn(&str, &str) -> bool) {
     let (access_key_id, secret_key) = pi_auth::credential::generate().unwrap();
     let record = Arc::new(CredentialRecord {
@@ -387,7 +387,7 @@ async fn a_token_that_was_not_accepted_is_not_sent_again() {
     node.script([Act::Refuse(Code::Unauthenticated, reason::UNAUTHENTICATED)]);
     let request = || CreateRequest { region: "eu".to_owned(), ..named("a") };
     client.create(request(), CallOptions::default()).await.unwrap_err();
-    // Times in a token are whole seconds: in the same one, the same token would be signed again.
+    // Token times are whole seconds, so signing again within a second gives an identical token.
     tokio::time::sleep(Duration::from_millis(1_000)).await;
     client.create(request(), CallOptions::default()).await.unwrap();
     let sent: Vec<_> = node.seen().into_iter().map(|seen| seen.metadata["authorization"].clone()).collect();

@@ -1,6 +1,6 @@
-//! A node that does as it is told, for tests of the client and (through `#[path]`) of the gateway.
+//! A scripted node for the tests of the client and, through `#[path]`, of the gateway.
 //!
-//! It sits behind a small TCP relay, so that a test can cut its connections at a chosen moment, as a dying process does.
+//! It runs behind a TCP relay, so that a test can cut its connections to simulate a crash.
 
 #![expect(dead_code, reason = "each test binary uses its own part of it")]
 
@@ -21,32 +21,32 @@ use tokio::sync::{mpsc, watch};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Code, Request, Response, Status};
 
-/// What the node does with the next call; without one it answers well.
+/// The node's reaction to one call. A call without a scripted reaction succeeds.
 #[derive(Clone, Debug)]
 pub enum Act {
-    /// Not the leader; it knows who is, or not.
+    /// Refuses as a follower, with an optional leader hint.
     NotLeader(Option<u64>),
     /// Refuses with this code and reason.
     Refuse(Code, &'static str),
     /// Answers with this status.
     Fail(Status),
-    /// A status that is not ours.
+    /// Fails without our `ErrorInfo`, like a proxy.
     Foreign(Code),
-    /// Does the thing, and dies before it answers.
+    /// Applies the request, then cuts the connection instead of answering.
     ApplyThenCut,
-    /// Dies before it does the thing.
+    /// Cuts the connection without applying the request.
     Cut,
     /// Never answers.
     Hang,
     /// Answers after this time.
     Slow(Duration),
-    /// A watch hands out these revisions (their resume tokens are the numbers), then dies.
+    /// Streams these revisions, which are also their resume tokens, then cuts the connection.
     StreamThenCut(Vec<u64>),
-    /// A watch hands out these revisions, then stays open.
+    /// Streams these revisions and stays open.
     Stream(Vec<u64>),
 }
 
-/// A call as it arrived.
+/// A received call.
 #[derive(Clone, Debug)]
 pub struct Seen {
     pub method: &'static str,
@@ -82,7 +82,7 @@ pub struct Fake {
     frozen: Arc<watch::Sender<bool>>,
 }
 
-/// An address at which nobody listens: not of 127.0.0.1, where another test may get a port that is free now.
+/// An address without a listener. It avoids 127.0.0.1, where another test could reuse the port.
 pub async fn dead_address() -> SocketAddr {
     TcpListener::bind("127.66.66.66:0").await.unwrap().local_addr().unwrap()
 }
@@ -92,7 +92,7 @@ impl Fake {
         Self::start_with(id, region, Security::Plaintext.acceptor(ClientAuth::None).unwrap()).await
     }
 
-    /// The same behind handshakes.
+    /// Starts a node whose connections go through `acceptor`, for example for TLS.
     pub async fn start_with(id: u64, region: &str, acceptor: Acceptor) -> Fake {
         let relay = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let behind = TcpListener::bind("127.0.0.1:0").await.unwrap();
@@ -115,12 +115,12 @@ impl Fake {
         fake
     }
 
-    /// What the node will do next, call by call.
+    /// Queues one reaction for each of the next calls.
     pub fn script(&self, acts: impl IntoIterator<Item = Act>) {
         self.state.lock().unwrap().acts.extend(acts);
     }
 
-    /// What the node says of its region from now on.
+    /// Sets the members and the leader that the node reports.
     pub fn lead(&self, members: &[&Fake], leader: u64) {
         let mut state = self.state.lock().unwrap();
         let index = state.members.membership_index + 1;
@@ -147,17 +147,18 @@ impl Fake {
         self.state.lock().unwrap().seen.clone()
     }
 
-    /// The request ids of what was done.
+    /// The ids of the applied requests.
     pub fn applied(&self) -> Vec<String> {
         self.state.lock().unwrap().applied.iter().cloned().collect()
     }
 
-    /// Ends all its connections.
+    /// Closes all connections.
     pub fn cut(&self) {
         self.cut.send_modify(|count| *count += 1);
     }
 
-    /// Has it hang, or go on: a process that was stopped keeps its connections, takes new ones, and answers nothing.
+    /// Simulates SIGSTOP and SIGCONT: a frozen node keeps and accepts connections but never
+    /// answers.
     pub fn freeze(&self, frozen: bool) {
         self.frozen.send_replace(frozen);
     }
