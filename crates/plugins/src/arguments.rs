@@ -1,5 +1,5 @@
-//! The command line of a plugin: a few options, which the kubelet's configuration can give, then what is to be done. Parsed by
-//! hand, because a plugin is started for every pull.
+//! Parses a plugin's command line. It is done by hand to keep startup fast, because a plugin is
+//! started for every pull.
 
 use std::path::PathBuf;
 
@@ -8,7 +8,7 @@ use pi_client::settings::{Options, Settings, Side};
 
 use crate::Fault;
 
-/// The options that both plugins have, for their help.
+/// The help text for the options of both plugins.
 pub(crate) const OPTIONS: &str =
     "  --config FILE      configuration of pi, or a file of 'pi credential create' (PI_CONFIG; ~/.pi/config)
   --context NAME     context of the configuration (PI_CONTEXT)
@@ -17,19 +17,18 @@ pub(crate) const OPTIONS: &str =
   --secret NAMES     secrets to look in, separated by commas (PI_PULL_SECRETS; all of the namespace)
 ";
 
-/// See the module.
 #[derive(Debug, Default)]
 pub(crate) struct Arguments {
     options: Options,
     config: Option<PathBuf>,
-    /// `--cache`, for the plugin that has it.
+    /// `--cache`, which only the kubelet plugin uses.
     pub(crate) cache: Option<String>,
-    /// What is no option.
+    /// Positional arguments, `--help` and `--version`.
     pub(crate) words: Vec<String>,
 }
 
 impl Arguments {
-    /// Reads them: `--option VALUE` or `--option=VALUE`.
+    /// Accepts `--option VALUE` and `--option=VALUE`.
     pub(crate) fn parse(mut args: impl Iterator<Item = String>) -> Result<Self, Fault> {
         let mut parsed = Self::default();
         while let Some(arg) = args.next() {
@@ -59,7 +58,7 @@ impl Arguments {
         Ok(parsed)
     }
 
-    /// Merges them with the environment and the configuration.
+    /// Merges the options with the environment and the configuration.
     pub(crate) fn settings(&self) -> Result<Settings, Fault> {
         let var = |name: &str| std::env::var(name).ok().filter(|value| !value.is_empty());
         let path = self.config.clone().map_or_else(|| config::path(&var), Ok)?;

@@ -1,7 +1,7 @@
-//! `docker-credential-pi`: Docker's credential helper, which Podman, Skopeo, Buildah and others start, too.
+//! `docker-credential-pi`: a credential helper for Docker, Podman, Skopeo and Buildah.
 //!
-//! The caller gives one word and writes to standard input. An error goes to standard output, where some callers look, and to
-//! standard error, which the others show. Two texts are fixed: callers compare them.
+//! The caller passes a command as the argument and its data on standard input. Errors are written
+//! to both standard output and standard error, because callers differ in which one they show.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::process::ExitCode;
@@ -17,11 +17,11 @@ use crate::login;
 use crate::region::{Found, Region};
 use crate::{Fault, args, end, input, json, print, run};
 
-/// How callers know that there is no credential, so that they go on without one.
+/// Callers match these three texts exactly. After `NOT_FOUND` they continue without a credential.
 const NOT_FOUND: &str = "credentials not found in native keychain";
 const NO_SERVER: &str = "no credentials server URL";
 const NO_USERNAME: &str = "no credentials username";
-/// The user name of those that are no password.
+/// The user name that marks the secret as an identity token instead of a password.
 const IDENTITY_TOKEN: &str = "<token>";
 const EXAMPLE: &str = "`echo registry.example.com | docker-credential-pi get`";
 const VERSION_LINE: &str = concat!("docker-credential-pi (Pi Secrets) ", env!("CARGO_PKG_VERSION"), "\n");
@@ -38,7 +38,7 @@ Usage: docker-credential-pi [OPTIONS] get|list|store|erase|version
 Options:
 ";
 
-/// A credential, as helpers and their callers exchange it.
+/// A credential in the helper protocol.
 #[derive(Default, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 struct Credential {
@@ -87,7 +87,7 @@ async fn answer(args: impl Iterator<Item = String>) -> Result<Zeroizing<Vec<u8>>
     }
 }
 
-/// The registry that the caller names.
+/// Parses the registry name from the caller's input.
 fn server(input: &[u8]) -> Result<(&str, ImageName), Fault> {
     let server = str::from_utf8(input).map_err(|_| Fault::other("the registry's name is not UTF-8"))?.trim();
     if server.is_empty() {
@@ -97,7 +97,7 @@ fn server(input: &[u8]) -> Result<(&str, ImageName), Fault> {
 }
 
 fn login_of(input: &[u8]) -> Result<docker_config::Credential, Fault> {
-    // Its own error would quote a value.
+    // serde's error could quote the password.
     let given: Credential = serde_json::from_slice(input).map_err(|_| {
         Fault::other("standard input is not a JSON object with the strings ServerURL, Username and Secret")
     })?;
@@ -117,12 +117,12 @@ fn login_of(input: &[u8]) -> Result<docker_config::Credential, Fault> {
     }
 }
 
-/// The registries and user names. Docker knows one credential for a registry, whatever the image. `docker build` asks for each
-/// next, and gives all up when one fails: so those that there is no one credential for are left out.
+/// Maps each registry to its user name; Docker has one credential per registry. Omits registries
+/// without a unique credential: `docker build` gets each listed one, and drops all if one fails.
 async fn list(region: &Region) -> Result<BTreeMap<String, String>, Fault> {
     let mut found = BTreeMap::new();
     let registries = region.registries().await?;
-    // A pattern of hosts is no registry.
+    // Skips wildcard hosts.
     let images = registries.iter().filter_map(|it| ImageName::of_server(it).ok());
     let names: BTreeSet<String> =
         images.map(|it| if it.is_on_hub() { DEFAULT_SERVER } else { it.host() }.to_owned()).collect();

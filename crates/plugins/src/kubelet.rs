@@ -1,7 +1,7 @@
-//! `pi-credential-provider`: the kubelet's image credential provider, version 1 of its protocol.
+//! `pi-credential-provider`: a kubelet image credential provider, protocol version 1.
 //!
-//! The kubelet writes a request to standard input and decodes the answer strictly: a field too many voids all of it. Where the
-//! plugin fails, the kubelet logs what it wrote to standard error and pulls without these credentials.
+//! The kubelet writes a request to standard input and rejects a response with an unknown field. If
+//! the plugin fails, the kubelet logs its standard error and pulls without these credentials.
 
 use std::collections::BTreeMap;
 use std::process::ExitCode;
@@ -18,7 +18,7 @@ use crate::{Fault, args, end, input, json, run};
 
 const VERSION: &str = "credentialprovider.kubelet.k8s.io/v1";
 const REQUEST: &str = "CredentialProviderRequest";
-/// A kubelet waits this long before it tries a pull again: the next attempt asks Pi, and has the credential as it is then.
+/// Equals the kubelet's delay before it retries a pull, so that a retry gets a fresh credential.
 const CACHE_DEFAULT: Duration = Duration::from_secs(10);
 const VERSION_LINE: &str = concat!("pi-credential-provider ", env!("CARGO_PKG_VERSION"), "\n");
 const USAGE: &str = "\
@@ -43,10 +43,10 @@ struct Request {
 struct Response {
     api_version: &'static str,
     kind: &'static str,
-    /// `Image`: another image of the same registry may have another credential.
+    /// Always `Image`, because images of one registry may have different credentials.
     cache_key_type: &'static str,
     cache_duration: String,
-    /// By registry; none where there is no credential.
+    /// Keyed by registry. Empty if there is no credential.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     auth: BTreeMap<String, Credential>,
 }
@@ -86,9 +86,9 @@ async fn answer(args: impl Iterator<Item = String>) -> Result<Zeroizing<Vec<u8>>
     json(&response(&image, found, cache_max, now))
 }
 
-/// The image that a request is about.
+/// Parses a request and returns its image.
 fn image(input: &[u8]) -> Result<ImageName, Fault> {
-    // Its own error might quote a service account's token.
+    // serde's error could quote a service account token.
     let request: Request = serde_json::from_slice(input)
         .map_err(|_| Fault::other(format!("standard input is not a {REQUEST} of {VERSION} in JSON")))?;
     if request.kind != REQUEST || request.api_version != VERSION {
@@ -105,7 +105,7 @@ fn response(image: &ImageName, found: Option<Found>, cache_max: Duration, now: D
     let end = found.as_ref().and_then(|it| it.expire_time_ms);
     let left = end.map(|end| Duration::from_millis(end.try_into().unwrap_or(0)).saturating_sub(now));
     let cache = left.map_or(cache_max, |left| left.min(cache_max));
-    // The kubelet looks for the image's registry among these. How the payload spells it may be none of the forms it knows.
+    // The key is the image's host, because the kubelet may not recognize the payload's spelling.
     let credential = |it: Found| Credential { username: it.username, password: it.password };
     let auth = found.map(|it| (image.host().to_owned(), credential(it)));
     Response {

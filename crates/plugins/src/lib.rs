@@ -1,11 +1,12 @@
-//! What other programs start to ask Pi for the credential of an image: Docker's credential helper (`docker`) and the kubelet's
-//! image credential provider (`kubelet`).
+//! Plugins that fetch an image's credential for other programs: Docker's credential helper
+//! ([`docker`]) and the kubelet's image credential provider ([`kubelet`]).
 //!
-//! Both read the configuration of `pi` and their own few options (`arguments`), and have the region find the credential
-//! (`region`): no payload comes here, but where `docker login` is allowed (`login`).
+//! Both read the configuration of `pi` and let the region find the credential (`region.rs`). Only
+//! `docker login` and `docker logout` fetch a whole payload (`login.rs`).
 //!
-//! **Invariant:** a plugin ends within [`PATIENCE`], whatever its caller, the gateway or the region does.
-//! **Invariant:** a password is written to standard output alone, and there only as an answer.
+//! Invariants:
+//! - A plugin exits within `RUN_TIMEOUT`, even if its caller, the gateway or the region hangs.
+//! - A password is written only to standard output, as part of a response.
 
 mod arguments;
 pub mod docker;
@@ -22,21 +23,20 @@ use pi_client::{explain, reason};
 use serde::Serialize;
 use zeroize::Zeroizing;
 
-/// The longest that a plugin runs. Whoever started it has a person or a pod waiting.
+/// The limit on a plugin's total run time. A user or a pod is waiting for it.
 const PATIENCE: Duration = Duration::from_millis(4_500);
-/// The part of it in which a region is asked.
+/// The limit on reading standard input, and on all calls to the region together.
 const ANSWER_WITHIN: Duration = Duration::from_secs(4);
-/// More than any request has, the token of a service account included.
+/// Larger than any request, including a service account token.
 const INPUT_BYTES_MAX: u64 = 64 * 1024;
 
-/// Why a plugin has no credential to give. The texts say cause and remedy, and quote no secret.
+/// Why a plugin failed. The texts give cause and remedy, and quote no secret.
 #[derive(Debug, PartialEq, Eq)]
 enum Fault {
-    /// There is none for this image: callers go on without one.
+    /// No credential matches the image. Callers continue without one.
     NoCredential(String),
-    /// There are several that fit equally well.
+    /// Several credentials match equally well.
     Ambiguous(String),
-    /// Anything else.
     Other(String),
 }
 
@@ -74,12 +74,12 @@ impl From<pi_client::Error> for Fault {
 
 /// Runs a plugin's work on this thread.
 fn run<T>(work: impl Future<Output = Result<T, Fault>>) -> Result<T, Fault> {
-    // It will hold keys and a password. A system that refuses is one on which it is as safe as any other program.
+    // The process will hold keys and a password. Hardening is best effort and must not fail a pull.
     _ = pi_runtime::process::harden();
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     let runtime = runtime.map_err(|cause| Fault::other(format!("cannot start: {cause}")))?;
     let outcome = runtime.block_on(async { tokio::time::timeout(PATIENCE, work).await });
-    // A thread may still wait for the caller's input or a name server.
+    // A thread may still be blocked on standard input or a DNS lookup.
     runtime.shutdown_background();
     outcome.unwrap_or_else(|_| {
         let seconds = PATIENCE.as_secs_f64();
@@ -89,7 +89,7 @@ fn run<T>(work: impl Future<Output = Result<T, Fault>>) -> Result<T, Fault> {
     })
 }
 
-/// What the caller writes to standard input. `example` is a command that shows how.
+/// Reads standard input. `example` is the command to suggest after a timeout.
 async fn input(example: &str) -> Result<Zeroizing<Vec<u8>>, Fault> {
     let read = tokio::task::spawn_blocking(|| {
         // Allocated once: growing would leave copies of a secret behind in freed memory.
@@ -109,9 +109,9 @@ async fn input(example: &str) -> Result<Zeroizing<Vec<u8>>, Fault> {
     Ok(bytes)
 }
 
-/// An answer as a line of JSON.
+/// Encodes a response as one line of JSON.
 fn json(answer: &impl Serialize) -> Result<Zeroizing<Vec<u8>>, Fault> {
-    // Allocated once, for the same reason.
+    // Allocated once: growing would leave copies of the password behind in freed memory.
     let mut bytes = Zeroizing::new(Vec::with_capacity(32 * 1024));
     serde_json::to_writer(&mut *bytes, answer)
         .map_err(|error| Fault::other(format!("cannot write JSON: {error}")))?;
@@ -119,12 +119,11 @@ fn json(answer: &impl Serialize) -> Result<Zeroizing<Vec<u8>>, Fault> {
     Ok(bytes)
 }
 
-/// The arguments that the caller gave.
 fn args() -> impl Iterator<Item = String> {
     std::env::args_os().skip(1).map(|arg| arg.to_string_lossy().into_owned())
 }
 
-/// Ends a plugin with its answer, or with what is wrong on standard error.
+/// Prints the response to standard output or the error to standard error.
 fn end(name: &str, outcome: Result<Zeroizing<Vec<u8>>, Fault>) -> ExitCode {
     match outcome {
         Ok(answer) if print(&answer) => ExitCode::SUCCESS,
@@ -136,7 +135,7 @@ fn end(name: &str, outcome: Result<Zeroizing<Vec<u8>>, Fault>) -> ExitCode {
     }
 }
 
-/// Writes an answer; false when the caller does not read it.
+/// Writes to standard output. Returns false if that fails.
 fn print(answer: &[u8]) -> bool {
     let mut out = std::io::stdout();
     out.write_all(answer).and_then(|()| out.flush()).is_ok()

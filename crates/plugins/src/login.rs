@@ -1,6 +1,6 @@
-//! `docker login` and `docker logout`, where the configuration names a secret that they may change.
+//! `docker login` and `docker logout`, which edit the configured login secret.
 //!
-//! Here alone a payload comes to a plugin: the other logins in it must stay.
+//! This is the only place where a plugin reads a whole payload: it must preserve the other logins.
 
 use pi_client::secrets::{AccessRequest, CreateRequest, DeleteRequest, Secret, UpdateRequest};
 use pi_client::settings::Settings;
@@ -12,15 +12,15 @@ use zeroize::Zeroizing;
 use crate::Fault;
 use crate::region::Region;
 
-/// How often a change is tried that others overtake.
+/// Maximum number of attempts when concurrent changes conflict.
 const TRIES: usize = 3;
 const AUTHS: &str = "auths";
 const EMPTY: &[u8] = br#"{"auths":{}}"#;
 
-/// What `auths` of a payload holds.
+/// The entries of a payload's `auths`.
 type Logins = Vec<(Text, Node)>;
 
-/// Adds a login, in place of one for the same registry.
+/// Adds a login, replacing any for the same registry.
 pub(crate) async fn store(settings: &Settings, login: &Credential) -> Result<(), Fault> {
     let new = write(login);
     change(settings, |old| {
@@ -31,13 +31,13 @@ pub(crate) async fn store(settings: &Settings, login: &Credential) -> Result<(),
     .await
 }
 
-/// Removes the login for a registry, and the secret with its last one. It is no error when there is none: `docker logout`
-/// names the registry in several spellings, one after the other.
+/// Removes a registry's login, and deletes the secret if it was the last. A missing login is not an
+/// error, because `docker logout` tries several spellings of the registry.
 pub(crate) async fn erase(settings: &Settings, server: &str) -> Result<(), Fault> {
     change(settings, |old| Ok(remove(old, server))).await
 }
 
-/// Changes the logins of the secret that is for them; `decide` says whether it changed any.
+/// Reads, edits and writes back the login secret. `edit` returns whether it changed anything.
 async fn change(
     settings: &Settings,
     decide: impl Fn(&mut Logins) -> Result<bool, Fault>,
@@ -98,7 +98,7 @@ fn is_overtaken(error: &Error) -> bool {
     error.reason().is_some_and(|reason| overtaken.contains(&reason))
 }
 
-/// Whether there was one.
+/// Returns whether a login was removed.
 fn remove(logins: &mut Logins, server: &str) -> bool {
     let before = logins.len();
     logins.retain(|(address, _)| address.as_str() != server && registry(address) != registry(server));

@@ -1,4 +1,4 @@
-//! What a plugin asks of its region: the credential of an image, and which registries there are credentials for.
+//! The plugins' calls to a region: finding an image's credential and listing registries.
 
 use std::time::{Duration, Instant};
 
@@ -9,15 +9,15 @@ use pi_types::docker_config::ImageName;
 
 use crate::{ANSWER_WITHIN, Fault};
 
-/// The most secrets that a region lists in one answer.
+/// The largest page that a region returns.
 const PAGE_SIZE: i32 = 500;
 
-/// The region, asked by one credential.
+/// A client for one region and namespace. All of its calls share one deadline.
 pub(crate) struct Region {
     pub(crate) client: Client,
     pub(crate) name: String,
     pub(crate) namespace: String,
-    /// Where to look; empty: everywhere in the namespace.
+    /// The secrets to search. Empty means the whole namespace.
     secrets: Vec<SecretName>,
     until: Instant,
 }
@@ -26,12 +26,12 @@ pub(crate) struct Region {
 pub(crate) struct Found {
     pub(crate) username: String,
     pub(crate) password: Hidden,
-    /// When it ends, in milliseconds since the Unix epoch; `None` where it does not tell.
+    /// Milliseconds since the Unix epoch; `None` if unknown.
     pub(crate) expire_time_ms: Option<i64>,
 }
 
 impl Region {
-    /// Makes ready to ask. Connects only where the configuration lacks the cluster's name.
+    /// Builds the client. Connects only if the cluster's name has to be discovered.
     pub(crate) async fn of(settings: &Settings) -> Result<Self, Fault> {
         let until = Instant::now() + ANSWER_WITHIN;
         let Regions::One(name) = settings.regions()? else {
@@ -51,13 +51,13 @@ impl Region {
         })
     }
 
-    /// Options of a call, which ends in time.
+    /// Call options with the remaining time as the deadline.
     pub(crate) fn call(&self) -> CallOptions {
         let left = self.until.saturating_duration_since(Instant::now());
         CallOptions { deadline: Some(left.max(Duration::from_millis(1))), ..CallOptions::default() }
     }
 
-    /// The credential that pulls an image, or any image of a registry.
+    /// Finds the credential for an image or a whole registry.
     pub(crate) async fn find(&self, image: &ImageName) -> Result<Found, Fault> {
         let request = secrets::AccessImageRequest {
             region: self.name.clone(),
@@ -73,7 +73,7 @@ impl Region {
         })
     }
 
-    /// The registries that the secrets are for, as their payloads name them.
+    /// Lists the secrets' registries as their payloads spell them.
     pub(crate) async fn registries(&self) -> Result<Vec<String>, Fault> {
         let mut request = secrets::ListRequest {
             region: self.name.clone(),
