@@ -1,15 +1,14 @@
-//! Histograms that record nothing, in the place of the published crate `base2histogram`.
+//! A stub that replaces the published crate `base2histogram` through `[patch.crates-io]`.
 //!
-//! openraft records the sizes of its batches in histograms that only its feature `runtime-stats` can show. We leave
-//! that feature off, and the published crate keeps 26 MiB of tables in each process. So the workspace's `Cargo.toml`
-//! puts this crate there (`[patch.crates-io]`).
+//! openraft records batch sizes in histograms that only its `runtime-stats` feature can show. We
+//! leave that feature off, yet the published crate keeps 26 MiB of tables in each process.
 //!
-//! It has what openraft needs without that feature. With it, openraft also reads percentiles and draws charts. Both
-//! are missing here on purpose: the build fails, and nobody sees a statistic that is always zero.
+//! The stub omits the methods that `runtime-stats` needs, so enabling the feature fails the build
+//! instead of reporting statistics that are always zero.
 
 use std::marker::PhantomData;
 
-/// Accepts values and keeps none.
+/// A histogram that discards all values.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Histogram<T = ()>(PhantomData<T>);
 
@@ -23,20 +22,20 @@ impl<T> Histogram<T> {
     /// Ignores `_value`.
     pub fn record(&mut self, _value: u64) {}
 
-    /// Ignores `_value`, however often it occurred.
+    /// Ignores `_value` and `_count`.
     pub fn record_n(&mut self, _value: u64, _count: u64) {}
 
-    /// The statistics of no values.
+    /// Returns all zeros.
     #[must_use]
     pub fn percentile_stats(&self) -> PercentileStats {
         PercentileStats::default()
     }
 }
 
-/// The percentiles that openraft names in texts. They are always zero.
+/// The percentiles that openraft formats. They are always zero.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct PercentileStats {
-    /// How many values were recorded.
+    /// The number of recorded values.
     pub samples: u64,
     /// The median.
     pub p50: u64,
@@ -65,7 +64,7 @@ impl AsciiChart {
         Self
     }
 
-    /// Leaves the chart as it is.
+    /// Returns the chart unchanged.
     #[must_use]
     pub fn add(self, _name: &str, _histogram: Histogram) -> Self {
         self
