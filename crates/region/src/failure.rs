@@ -1,6 +1,4 @@
-//! Every way a request can end without an answer, as values.
-//!
-//! What a failure looks like on the wire (code, reason, text) is decided in one place: [`crate::status`].
+//! The ways in which a request can fail on a node. [`crate::status`] maps them to gRPC statuses.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -21,164 +19,164 @@ use crate::disk::Full;
 use crate::operations::members::plan::Refusal;
 use crate::sealing;
 
-/// Why a request has no answer.
+/// Why a request failed.
 #[derive(Debug, thiserror::Error)]
 pub enum Failure {
-    /// The request names a region that is not this node's.
+    /// The request is for another region.
     #[error("wrong region")]
     WrongRegion {
-        /// What the request names.
+        /// Empty if the request names no region. Never sent back to the caller.
         asked: String,
     },
-    /// No or a bad credential.
+    /// The credential is missing or malformed.
     #[error("unauthenticated")]
     Unauthenticated(#[from] pi_auth::Error),
-    /// A token that is not accepted.
+    /// A signed token failed verification.
     #[error("unauthenticated")]
     Token(#[from] jwt::Error),
-    /// The credential asks more often than it may.
+    /// The credential exceeded its rate limit.
     #[error("rate limited")]
     RateLimited {
-        /// The limit, in requests a second.
+        /// The limit in requests per second.
         per_s: u32,
-        /// When it may again.
+        /// Time until the next request is allowed.
         retry_after: Duration,
     },
-    /// The caller may not do this.
+    /// The caller lacks the permission.
     #[error("permission denied")]
     Denied {
-        /// Who asked.
+        /// The authenticated caller.
         caller: Box<Caller>,
-        /// For what.
+        /// The denied action.
         action: Action,
     },
-    /// Fields that do not hold what they must, all of them.
+    /// All invalid fields of the request.
     #[error("invalid request")]
     Invalid(Vec<Violation>),
-    /// The state machine's refusal, or the same decided on a read.
+    /// A refusal by the state machine, or the equivalent result of a read.
     #[error("rejected")]
     Rejected(Reject),
-    /// None of the secrets that were looked in has a credential for the image.
+    /// None of the searched secrets has a credential for the image.
     #[error("no credential for the image")]
     NoCredentialForImage {
-        /// The image.
+        /// The requested image.
         image: ImageName,
-        /// Where.
+        /// The searched namespace.
         namespace: Namespace,
         /// The secrets that the request names.
         secrets: Vec<SecretName>,
     },
-    /// Several credentials fit the image equally well, and differ.
+    /// Different credentials match the image equally well.
     #[error("several credentials for the image")]
     SeveralCredentialsForImage {
-        /// The image.
+        /// The requested image.
         image: ImageName,
-        /// Where.
+        /// The searched namespace.
         namespace: Namespace,
-        /// The secrets that have them, each once; it may be one.
+        /// The secrets with these credentials, without duplicates. One secret may hold them all.
         secrets: Vec<SecretName>,
     },
-    /// Nothing was decided: the proposal did not come through, or nobody knows.
+    /// The command was not proposed, or its outcome is unknown.
     #[error("not proposed, or outcome unknown")]
     Propose(#[from] ProposeError),
-    /// A linearizable read could not be had.
+    /// A linearizable read failed.
     #[error("not readable")]
     Read(#[from] ReadError),
-    /// The payload changed under an update each time it was prepared, until the deadline.
+    /// Concurrent changes of the payload invalidated every attempt to update it.
     #[error("update did not settle")]
     Unsettled,
-    /// The region's group was not formed yet, as far as this node knows.
+    /// This node does not belong to a Raft group yet.
     #[error("not bootstrapped")]
     NotBootstrapped,
-    /// The region's group was formed before.
+    /// The region's Raft group is already formed.
     #[error("already bootstrapped")]
     AlreadyBootstrapped,
-    /// First members that do not say who they are, each with its cause; nothing was formed.
+    /// Bootstrap failed: these initial members did not identify themselves. Each has its cause.
     #[error("first members are absent")]
     MembersAbsent(Vec<String>),
-    /// First members that are not at the addresses given for clients, each with its cause; nothing was formed.
+    /// Bootstrap failed: these members' client addresses are unreachable. Each has its cause.
     #[error("clients would not reach all first members")]
     ClientsUnserved(Vec<String>),
-    /// A step of a change of members, or of who leads, that is not taken.
+    /// A membership change or a leader transfer was refused.
     #[error("not done to the members: {0}")]
     Members(#[from] Refusal),
-    /// The credential that was to be disabled or deleted is that of the last enabled operator.
+    /// The credential to disable or delete belongs to the last enabled operator.
     #[error("last operator")]
     LastOperator(AccessKeyId),
-    /// The feed no longer holds what follows the resume token.
+    /// The changes after the resume token were discarded.
     #[error("watch too old")]
     WatchTooOld {
-        /// The revision the watch asked to continue behind.
+        /// The revision of the resume token.
         revision: u64,
-        /// The oldest revision it could continue behind.
+        /// The oldest revision that a watch can resume from.
         oldest: u64,
     },
-    /// The tenant has as many watches on this node as it may.
+    /// The tenant has reached its limit of watches on this node.
     #[error("too many watches of the tenant")]
     TenantWatches {
-        /// The bound.
+        /// The maximum per tenant.
         limit: usize,
     },
-    /// The node has as many watches as it may.
+    /// The node has reached its limit of watches.
     #[error("too many watches")]
     NodeWatches {
-        /// The bound.
+        /// The maximum per node.
         limit: usize,
     },
-    /// The watcher did not read for too long while it was sent the present state.
+    /// The client read the initial state of a watch too slowly.
     #[error("slow watcher")]
     SlowWatcher,
-    /// The watch ran until its own deadline.
+    /// The watch reached the caller's deadline.
     #[error("watch deadline")]
     WatchDeadline,
     /// The machine has not registered.
     #[error("machine not registered")]
     NoMachine,
-    /// Another kubelet acts for the machine.
+    /// Another kubelet is active for the machine.
     #[error("machine taken")]
     MachineTaken(Box<MachineTaken>),
-    /// The machine's kubelet lives, or may.
+    /// The machine cannot be deleted because its kubelet may be alive.
     #[error("machine alive")]
     MachineAlive {
-        /// For how long it was not heard of.
+        /// Time since the last heartbeat.
         silent: Duration,
-        /// After how long it is taken for lost.
+        /// The heartbeat timeout.
         grace: Duration,
     },
-    /// Whoever asked for a backup took nothing of it for too long.
+    /// The client stopped reading a backup stream.
     #[error("a backup was given up")]
     BackupGivenUp,
-    /// The node sends or takes a backup already.
+    /// The node is already taking or sending a backup.
     #[error("a backup is under way")]
     BackupUnderWay,
-    /// The region's disks have no room for it. Not proposed.
+    /// The region lacks disk space, so the change was not proposed.
     #[error("disks are full")]
     StorageFull(Arc<Full>),
     /// The node is stopping.
     #[error("shutting down")]
     ShuttingDown,
-    /// The stored payload does not open.
+    /// The stored payload cannot be decrypted.
     #[error("payload does not open")]
     DoesNotOpen(#[source] OpenError),
-    /// Payloads are not sealed or opened on this node at present.
+    /// The node cannot encrypt or decrypt payloads at the moment.
     #[error("sealing unavailable: {cause}")]
     SealUnavailable {
-        /// Why.
+        /// For operators only, because it may name the node's files.
         cause: String,
     },
-    /// That the payload leaves cannot be put on record, so it does not.
+    /// The audit record cannot be written, so the payload is withheld.
     #[error("audit trail unavailable")]
     AuditUnavailable {
-        /// Why; for the log.
+        /// Logged, but not sent to the caller.
         cause: String,
     },
-    /// The state cannot be read or contradicts itself; the node stops.
+    /// The state is unreadable or inconsistent. The node stops.
     #[error("state unreadable")]
     Fatal(#[from] Fatal),
-    /// The node's own position and state could not be read together.
+    /// The node could not read its log position and its state consistently.
     #[error("status unreadable")]
     Status(#[source] std::io::Error),
-    /// The state machine gave an answer that does not belong to the command.
+    /// The state machine's response does not match the command.
     #[error("unexpected outcome")]
     UnexpectedOutcome,
 }
@@ -189,32 +187,32 @@ impl From<Exceeded> for Failure {
     }
 }
 
-/// The kubelet that acts for a machine, as another one is told of it.
+/// Describes a machine's active kubelet to a second kubelet that is refused.
 #[derive(Clone, Debug)]
 pub struct MachineTaken {
-    /// It, as the log has it.
+    /// The active kubelet's replicated record.
     pub kubelet: KubeletMeta,
-    /// For how long it has acted for the machine.
+    /// Time since it became active.
     pub acts_for: Duration,
-    /// For how long the leader has not heard of it.
+    /// Time since its last heartbeat.
     pub silent: Duration,
-    /// After how long without a word another one may take its place.
+    /// The heartbeat timeout, after which another kubelet may take over.
     pub grace: Duration,
 }
 
-/// One field that does not hold what it must.
+/// An invalid field of a request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Violation {
     /// The field's path in the request.
     pub field: String,
-    /// What is wrong; never shows a payload.
+    /// Why the field is invalid. Never quotes a payload.
     pub description: String,
-    /// [`reason::INVALID_ARGUMENT`], or a more telling one.
+    /// [`reason::INVALID_ARGUMENT`] or [`reason::PAYLOAD_TOO_LARGE`].
     pub reason: &'static str,
 }
 
 impl Violation {
-    /// An ordinary violation.
+    /// A violation with the reason [`reason::INVALID_ARGUMENT`].
     pub fn new(field: impl Into<String>, description: impl Into<String>) -> Self {
         Self { field: field.into(), description: description.into(), reason: reason::INVALID_ARGUMENT }
     }
@@ -236,12 +234,12 @@ impl From<Invalid> for Violation {
 }
 
 impl Failure {
-    /// One violation as a failure.
+    /// A failure with a single violation.
     pub fn invalid(field: impl Into<String>, description: impl Into<String>) -> Self {
         Self::Invalid(vec![Violation::new(field, description)])
     }
 
-    /// True for a refusal that depends on what this node knows of the caller's credential, which may be out of date.
+    /// Whether the refusal depends on this node's record of the credential, which may be stale.
     pub fn is_by_credential(&self) -> bool {
         match self {
             Self::Token(error) => error.is_by_record(),
@@ -250,13 +248,13 @@ impl Failure {
         }
     }
 
-    /// True for what an operator must look at; everything else is between the caller and the answer.
+    /// Whether the failure needs an operator's attention.
     pub fn is_alarming(&self) -> bool {
         matches!(self, Self::Fatal(_) | Self::DoesNotOpen(_) | Self::UnexpectedOutcome)
     }
 }
 
-/// What a request is about, for error texts. Filled in as far as the request got.
+/// The context of a request for errors and audit records. It is filled in as handling proceeds.
 #[derive(Clone, Debug, Default)]
 pub struct RequestInfo {
     /// The node's region.
@@ -265,23 +263,23 @@ pub struct RequestInfo {
     pub tenant: Option<String>,
     /// The request's id.
     pub request_id: Option<String>,
-    /// The secret it names.
+    /// The secret that the request names.
     pub secret: Option<(Namespace, SecretName)>,
-    /// The pod it names.
+    /// The pod that the request names.
     pub pod: Option<(Namespace, PodName)>,
-    /// The machine it names.
+    /// The machine that the request names.
     pub machine: Option<NodeName>,
-    /// Who leads, as far as the node knew when the request came.
+    /// The leader that the node knew when the request arrived.
     pub leader: Option<NodeId>,
-    /// Where the connection comes from.
+    /// The caller's IP address.
     pub peer: Option<IpAddr>,
-    /// By how much the clocks of the region's nodes differ, if that is more than they may.
+    /// The skew between the clocks of the region's nodes, if it exceeds the limit.
     pub clocks_differ_by: Option<Duration>,
-    /// True once the deadline passed.
+    /// Whether the deadline has passed.
     pub late: Lateness,
 }
 
-/// Whether the deadline had passed when the failure was met.
+/// Whether the deadline had passed when the request failed.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Lateness {
     /// There was time left.

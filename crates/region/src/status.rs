@@ -202,7 +202,7 @@ fn rejected(reject: &Reject, info: &RequestInfo) -> Kind {
         Reject::MachinesFull { limit } => Kind::MachinesFull(reached(limit, info)),
         Reject::MachineTaken => Kind::MachineTaken(()),
         Reject::MachineNotFound => Kind::MachineNotFound(or_unknown(&info.machine)),
-        // The rest answers commands that a node proposes and handles itself.
+        // The remaining rejections concern commands that a node proposes and handles itself.
         Reject::NotPlaced => Kind::PlacementChanged(()),
         Reject::SeedNotFound
         | Reject::SeedMoved { .. }

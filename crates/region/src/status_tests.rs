@@ -1,4 +1,4 @@
-//! Every failure's code, reason and text.
+//! Checks the code, reason, text and details of the status for each failure.
 
 use std::sync::Arc;
 

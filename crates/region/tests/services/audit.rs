@@ -1,4 +1,4 @@
-//! The audit trail of a running node: what is in it, what its failing does, what the command proves.
+//! The audit trail of a running node: its records, write failures, anchoring and verification.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -18,7 +18,7 @@ pub fn trail(node: &Harness) -> PathBuf {
     node.dir.path().join("data/audit")
 }
 
-/// (principal, action, outcome) of every record but the trail's own.
+/// (principal, action, outcome) of each record, except those about the trail itself.
 pub fn records(dir: &Path) -> Vec<(String, String, String)> {
     let segments = pi_audit::files::segments(dir).unwrap();
     let text: String = segments.iter().map(|s| std::fs::read_to_string(&s.path).unwrap()).collect();
@@ -30,7 +30,7 @@ pub fn records(dir: &Path) -> Vec<(String, String, String)> {
     values.map(told).filter(|(_, action, _)| !action.starts_with("audit_")).collect()
 }
 
-/// The names, hashed, of the secrets in the records with these outcomes.
+/// The hashed secret names in the records with these outcomes.
 fn secrets_of(dir: &Path, outcomes: &[&str]) -> Vec<String> {
     let segments = pi_audit::files::segments(dir).unwrap();
     let text: String = segments.iter().map(|s| std::fs::read_to_string(&s.path).unwrap()).collect();
@@ -111,12 +111,12 @@ async fn a_day_of_a_node_is_on_record_and_whole() {
     let found: Vec<_> = found.iter().map(|(p, a, o)| (p.as_str(), a.as_str(), o.as_str())).collect();
     assert_eq!(found, wanted);
 
-    // Whoever is denied is on record with what it asked for, under the name that everybody without a tenant finds it by.
+    // A denial records the requested secret. All callers without a tenant get the same hash.
     let denied: Vec<_> = secrets_of(&dir, &["PERMISSION_DENIED", "UNAUTHENTICATED"]);
     assert_eq!(denied.len(), 2);
     assert!(denied[0].starts_with("h:") && denied[0] == denied[1], "{denied:?}");
 
-    // Proven on a copy, as an auditor does it.
+    // Verify a copy, as an auditor would.
     let (copy, mut whole) = (tempfile::tempdir().unwrap(), String::new());
     for segment in pi_audit::files::segments(&dir).unwrap() {
         whole += &std::fs::read_to_string(&segment.path).unwrap();
@@ -160,7 +160,7 @@ async fn while_the_trail_cannot_be_written_access_alone_is_refused_and_health_an
     assert_eq!(audit.state, "failing");
     assert!(!audit.cause.is_empty() && audit.failing_since_ms > 0, "{audit:?}");
 
-    // What is in the way goes, and the node mends itself.
+    // The node recovers once the file that blocks the directory is removed.
     std::fs::remove_file(trail(&node)).unwrap();
     let mut granted = None;
     for _ in 0..200 {
@@ -194,7 +194,7 @@ async fn every_nodes_head_is_anchored_through_the_log_and_proves_its_trail() {
     let members = nodes.iter().map(|node| node.member.clone()).collect();
     let request = BootstrapRequest { region: REGION.into(), members };
     nodes[0].admin().bootstrap(operator(request)).await.unwrap();
-    // A denial is recorded by whichever node it meets.
+    // Followers record denials too, so every trail gets a record.
     for node in &nodes {
         node.secrets().access(operator(access("db"))).await.unwrap_err();
     }
@@ -203,7 +203,7 @@ async fn every_nodes_head_is_anchored_through_the_log_and_proves_its_trail() {
         let status = status.into_inner();
         (status.audit.unwrap(), status.audit_heads)
     };
-    // Until every node's state holds every node's present head.
+    // Wait until every node has applied the current heads of all nodes.
     let mut heads = Vec::new();
     for _ in 0..400 {
         heads.clear();
@@ -238,7 +238,7 @@ async fn every_nodes_head_is_anchored_through_the_log_and_proves_its_trail() {
         let report = pi_audit::verify(&trail(node), &lines).unwrap();
         assert_eq!((report.node, report.unanchored()), (node.member.id, 0));
     }
-    // A trail that was rewritten as a whole, by one who can hash, is found out by the head in the log.
+    // The anchored head exposes a rewritten trail, even if its hash chain is valid.
     let forged = tempfile::tempdir().unwrap();
     let origin = pi_audit::Origin { region: REGION.into(), node: 1 };
     let options =
@@ -255,7 +255,7 @@ async fn whoever_hangs_up_on_a_change_is_on_record_with_it() {
     for node in nodes {
         node.stop().await.unwrap();
     }
-    // Proposed, and committed by nobody while its caller is there.
+    // The create is proposed but cannot commit. The client disconnects once it is in the log.
     let last_index = || leader.store.log_bounds().unwrap().last.unwrap().index;
     let before = last_index();
     let appended = retry("append", || async { (last_index() > before).then_some(()).ok_or(before) });

@@ -1,4 +1,4 @@
-//! Backups of a node: sent to an operator, and taken by schedule.
+//! Backups that are streamed to an operator or taken on a schedule.
 
 use std::path::Path;
 

@@ -1,4 +1,4 @@
-//! The binary: what it refuses to start with, and how it stops.
+//! The `pi-region` binary: startup checks, exit codes and shutdown.
 
 use std::path::Path;
 use std::process::{Child, Command, Output, Stdio};
@@ -40,7 +40,7 @@ pub fn run(dir: &Path, arguments: &[&str]) -> (Option<i32>, String) {
     (status.code(), String::from_utf8(stderr).unwrap())
 }
 
-/// Waits until the process listens, then asks it to stop.
+/// Waits until the process listens, checks that core dumps are off, and sends SIGTERM.
 fn stop(mut child: Child, listens: &str) -> (Option<i32>, String) {
     let until = Instant::now() + Duration::from_secs(20);
     while std::net::TcpStream::connect(listens).is_err() {

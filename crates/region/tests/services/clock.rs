@@ -1,4 +1,4 @@
-//! Regions whose nodes' clocks are wrong: the leader's, or those of most of them.
+//! Regions in which the leader or a majority of nodes has a wrong clock.
 
 use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::Duration;
@@ -10,12 +10,12 @@ use crate::harness::*;
 
 const HOUR_MS: i64 = 3_600_000;
 
-/// Three nodes of which the first leads, with this clock; and their operator.
+/// Starts three nodes and returns them with their operator. The first one leads and uses `clock`.
 async fn led_by(clock: fn() -> i64) -> (Vec<Harness>, Holder) {
     let operator = Holder::new();
     let mut nodes = vec![Harness::pristine_with_clock(1, clock, 300, &operator).await];
     for id in 2..=3 {
-        // They elect nobody while the first is merely starved of the processor.
+        // A long election timeout keeps the leader in place on a busy machine.
         nodes.push(Harness::pristine_with_clock(id, now_ms, 10_000, &operator).await);
     }
     let members = nodes.iter().map(|node| node.member.clone()).collect();
@@ -24,7 +24,7 @@ async fn led_by(clock: fn() -> i64) -> (Vec<Harness>, Holder) {
     (nodes, operator)
 }
 
-/// Callers with right clocks sign in, change something, and are told right times.
+/// Asserts that a caller with a correct clock can authenticate and write, and gets correct times.
 async fn serves(node: &Harness, operator: &Holder, name: &str) {
     retry("know its operator", || {
         let request = ListCredentialsRequest { region: REGION.into(), ..Default::default() };
@@ -38,15 +38,15 @@ async fn serves(node: &Harness, operator: &Holder, name: &str) {
     assert!(off_ms.abs() < HOUR_MS / 2, "created {off_ms} ms from now");
 }
 
-/// The node proposes things of its own from the first moment on (seeds, its operator): none may leave its mark on the log's time,
-/// or the next leader would refuse everybody for an hour.
+/// A leader proposes seeds and the first operator right after startup. These commands must not
+/// advance the log's time, or the next leader would refuse all changes for an hour.
 #[tokio::test]
 async fn a_leaders_wrong_clock_refuses_nobody_and_leaves_nothing_behind() {
     let wrong: [fn() -> i64; 2] = [|| now_ms() + HOUR_MS, || now_ms() - HOUR_MS];
     for clock in wrong {
         let (mut nodes, operator) = led_by(clock).await;
         serves(&nodes[0], &operator, "a").await;
-        // It hands its leadership on when it stops.
+        // A stopping leader transfers its leadership.
         nodes.remove(0).stop().await.unwrap();
         let mut next = None;
         for _ in 0..800 {
@@ -67,8 +67,8 @@ async fn a_leaders_wrong_clock_refuses_nobody_and_leaves_nothing_behind() {
 /// How far the clocks of most nodes are ahead.
 static MOST_AHEAD_MS: AtomicI64 = AtomicI64::new(0);
 
-/// The region goes by the majority, so callers with right clocks are refused meanwhile. What the region does by itself in that time
-/// must not prolong it.
+/// The region's time follows the majority, so callers with correct clocks are refused. The region's
+/// own commands must not prolong this after the clocks are corrected.
 #[tokio::test]
 async fn most_clocks_a_day_ahead_refuse_changes_no_longer_than_they_are() {
     let clock = || now_ms() + MOST_AHEAD_MS.load(Ordering::Relaxed);
@@ -98,7 +98,7 @@ async fn most_clocks_a_day_ahead_refuse_changes_no_longer_than_they_are() {
         refused.message().contains("nothing was changed; this machine's clock may be right"),
         "{refused:?}"
     );
-    // The region anchors its audit trails and looks after its seeds meanwhile.
+    // Let audit anchoring and seed maintenance run with the wrong time.
     tokio::time::sleep(Duration::from_secs(2)).await;
 
     MOST_AHEAD_MS.store(0, Ordering::Relaxed);

@@ -1,4 +1,4 @@
-//! Signed tokens, roles, and what happens to whoever loses them.
+//! Signed tokens, roles, and the revocation of credentials.
 
 use std::time::Duration;
 
@@ -134,7 +134,7 @@ async fn whoever_proves_nothing_is_nobody() {
     request.metadata_mut().clear();
     assert_eq!(refused(node.secrets().list(request).await), unauthenticated);
 
-    // Of someone whom the region does not know, and with a known access key but another secret key.
+    // An unknown access key and a wrong secret key get the same error.
     let stranger = Holder::new();
     let unknown = refusal(node.secrets().list(stranger.sign(list_request())).await);
     let (_, other) = pi_auth::credential::generate().unwrap();
@@ -143,7 +143,7 @@ async fn whoever_proves_nothing_is_nobody() {
     let forged = refusal(node.secrets().list(forger.sign(list_request())).await);
     assert_eq!((unknown.code, unknown.message), (Code::Unauthenticated, forged.message));
 
-    // For another region, and for another cluster.
+    // Tokens for another region or cluster are refused.
     for audience in ["pi/eu-west1", "other/us-central1"] {
         let details = refusal(node.secrets().list(alice.sign_for(audience, list_request())).await);
         assert_eq!(details.code, Code::Unauthenticated);
@@ -158,7 +158,7 @@ async fn each_role_does_its_own_and_nothing_else() {
     let (node, operator) = secure().await;
     let admin = holder(&node, &operator, "acme", &[Role::Admin]).await;
     node.secrets().create(admin.sign(create_request("db"))).await.unwrap();
-    // Writes, reads metadata, reads payloads, lists credentials, pulls, asks for its quota.
+    // The columns: Update, Get, Access, ListCredentials, AccessImage, GetRegion.
     for (role, allowed) in [
         (Role::Admin, [true; 6]),
         (Role::Writer, [true, false, false, false, false, true]),
@@ -203,7 +203,7 @@ async fn each_role_does_its_own_and_nothing_else() {
     node.stop().await.unwrap();
 }
 
-/// The tenant comes from the credential: another's secret cannot even be named, and looks like one that never was.
+/// The tenant comes from the credential, so a request cannot address another tenant's secret.
 #[tokio::test]
 async fn what_is_another_tenants_looks_like_what_is_not_there() {
     let (node, operator) = secure().await;
@@ -267,7 +267,7 @@ async fn watch(node: &Harness, holder: &Holder) -> Streaming<WatchResponse> {
     stream
 }
 
-/// How a watch ended. It must end within four of its periodic checks.
+/// The error that ends a watch. It must arrive within four of the watch's periodic checks.
 async fn ended(mut stream: Streaming<WatchResponse>) -> (Code, String) {
     refused::<()>(Err(within_ticks(200, final_status(&mut stream)).await))
 }
@@ -370,7 +370,7 @@ async fn a_deleted_operator_does_not_come_back_when_the_node_starts_again() {
     delete(&node, &second, &first).await.unwrap();
     let node = node.restart().await;
     retry("serve", || async { list(&node, &second, "").await }).await;
-    // Long enough for the node to have tried: it leads, for it served the list.
+    // The node served the list, so it leads and has had time to try restoring the first operator.
     let request = create_credential(&first, "operator", Grant::Operator(OperatorGrant {}));
     let put = refused(node.credentials().create_credential(second.sign(request)).await);
     assert_eq!(put, is(Code::AlreadyExists, "CREDENTIAL_EXISTS"));

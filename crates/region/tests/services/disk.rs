@@ -1,4 +1,4 @@
-//! Disks that fill up: who leads then, what is refused, and that all of it ends by itself.
+//! Full disks: refused writes, leader transfer and automatic recovery.
 
 use pi_proto::admin::v1::{InspectRegionRequest, ReserveNodeRequest, StatusRequest};
 use pi_proto::secrets::v1::{AccessRequest, DeleteRequest};
@@ -9,13 +9,13 @@ use crate::harness::*;
 
 const MIB: u64 = 1 << 20;
 
-/// Creates a secret of a tenant that has none.
+/// Creates a secret for a new tenant, so that no quota interferes.
 async fn create(node: &Harness) -> Result<(), Status> {
     let name = format!("t-{}", new_id().rsplit('-').next().unwrap());
     node.secrets().create(tenant(&name, create_request("db"))).await.map(drop)
 }
 
-/// Waits until creates are refused for want of room, and returns how.
+/// Waits until a create fails with STORAGE_FULL, and returns that error.
 async fn refused(node: &Harness) -> Details {
     let attempt = || async {
         let details = decode(&create(node).await.err().ok_or("created")?);
@@ -59,7 +59,7 @@ async fn a_full_disk_refuses_what_grows_with_its_numbers_and_the_rest_goes_on_un
     };
     assert_eq!(inspect().await, [0, 1], "the region, and the node");
 
-    // Nothing at all: not even a deletion.
+    // With almost no space left, deletes are refused too.
     node.store.fill(MIB);
     let delete = || async {
         let status = node.secrets().delete(tenant("acme", delete.clone())).await.unwrap_err();
@@ -92,7 +92,7 @@ async fn a_leader_whose_disk_is_full_hands_over_and_without_a_majority_with_room
     let second = retry("lead in its place", || leads(first)).await;
     assert_ne!(second, first);
 
-    // It goes on to follow.
+    // The old leader stays a follower. With a second full disk, no majority has space.
     let third = 3 - first - second;
     nodes[third].store.fill(100 * MIB);
     let details = refused(&nodes[second]).await;

@@ -1,4 +1,4 @@
-//! Three nodes: what followers answer, and what survives the leader.
+//! Regions of three nodes: the answers of followers, leader changes and loss of quorum.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -23,7 +23,7 @@ async fn three() -> Vec<Harness> {
     formed(nodes).await
 }
 
-/// Takes the node out that can serve linearizable requests.
+/// Waits for a leader and removes it from `nodes`.
 pub async fn take_leader(nodes: &mut Vec<Harness>) -> Harness {
     for _ in 0..200 {
         for at in 0..nodes.len() {
@@ -41,12 +41,12 @@ async fn status(node: &Harness) -> StatusResponse {
     node.admin().status(request).await.unwrap().into_inner()
 }
 
-/// Has the first of the others take over, as a leader does that hands its leadership on. The old one lives on.
+/// Transfers leadership to the first of `others`. The old leader keeps running.
 async fn depose(leader: &Harness, others: &[Harness]) {
     let (from, to) = (leader.member.id, others[0].member.id);
     for _ in 0..200 {
         let term = status(leader).await.term;
-        // Its target last: the others must know that they may vote already.
+        // Notify the target last, so that the other nodes are ready to vote for it.
         for node in others.iter().rev() {
             let peer = Peer {
                 cluster: "pi".into(),
@@ -110,14 +110,14 @@ async fn a_follower_names_the_leader_serves_stale_reads_and_holds_the_same_state
     }
 }
 
-/// A follower may lag behind the credential that a caller was given a moment ago.
+/// A follower may not have applied a new credential yet.
 #[tokio::test]
 async fn only_the_leader_says_who_is_not_let_in() {
     let mut nodes = three_steady().await;
     let leader = take_leader(&mut nodes).await;
     let stranger = Holder::new();
     let list = || stranger.sign(list_request());
-    // Nor does a node that has not heard of its group yet.
+    // A node without a group does not refuse credentials either.
     let pristine = Harness::pristine_node(4, Limits::default()).await;
     let details = refusal(pristine.secrets().list(list()).await);
     assert_eq!(details.reason.as_deref(), Some("NOT_BOOTSTRAPPED"));
@@ -207,20 +207,20 @@ async fn a_leader_cut_from_its_majority_ends_its_watches() {
     for node in nodes {
         node.stop().await.unwrap();
     }
-    // About 2 s by design; the rest is for a busy machine.
+    // Expected after about 200 ticks (2 s).
     let ended = within_ticks(400, final_status(&mut stream)).await;
     let details = refusal::<()>(Err(ended));
     assert_eq!((details.code, details.reason.as_deref()), (Code::Unavailable, Some("NO_LEADER")));
 }
 
-/// A follower goes on to apply what the new leader commits: its watch is told of changes without end, none of which it may
-/// pass on as a leader's word.
+/// A deposed leader keeps applying the new leader's commits. This constant flow of changes must not
+/// keep its watches from noticing that it lost leadership.
 #[tokio::test]
 async fn a_watch_of_a_busy_tenant_ends_on_a_leader_that_was_deposed() {
     let mut nodes = three_steady().await;
     let leader = take_leader(&mut nodes).await;
     leader.create("busy").await.unwrap();
-    // Faster than any check is due, through whoever leads.
+    // Write more often than the watch's periodic check, trying each node in turn.
     let clients = [&leader, &nodes[0], &nodes[1]].map(Harness::secrets);
     let written = Arc::new(AtomicU64::new(0));
     let counted = Arc::clone(&written);

@@ -1,4 +1,4 @@
-//! Starts a node and speaks to it.
+//! Starts in-process nodes and builds requests for them.
 
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, LazyLock};
@@ -32,7 +32,7 @@ use uuid::Uuid;
 /// The region of every test.
 pub const REGION: &str = "us-central1";
 
-/// A running node of a region of one.
+/// A running node and a connection to it.
 pub struct Harness {
     pub channel: Channel,
     pub shutdown: Shutdown,
@@ -43,7 +43,7 @@ pub struct Harness {
     task: JoinHandle<anyhow::Result<()>>,
 }
 
-/// Who holds a credential: its access key and what signs its tokens.
+/// The holder of a credential, who can sign requests.
 pub struct Holder {
     pub id: AccessKeyId,
     pub public_key: PublicKey,
@@ -51,13 +51,13 @@ pub struct Holder {
 }
 
 impl Holder {
-    /// A new one, known to nobody.
+    /// Generates keys that no region knows yet.
     pub fn new() -> Self {
         let (id, secret) = pi_auth::credential::generate().unwrap();
         Self { id, public_key: secret.public_key(), signer: Signer::new(id, &secret) }
     }
 
-    /// As a node's configuration names it.
+    /// The credential as the first operator of a node's configuration.
     pub fn key(&self) -> OperatorKey {
         OperatorKey { access_key_id: self.id.to_string(), public_key: self.public_key.to_string() }
     }
@@ -67,7 +67,7 @@ impl Holder {
         self.sign_for(&format!("pi/{REGION}"), message)
     }
 
-    /// A request with a token for some region.
+    /// A request with a token for `audience`, which is `cluster/region`.
     pub fn sign_for<T>(&self, audience: &str, message: T) -> Request<T> {
         let mut request = Request::new(message);
         let now_ms = pi_runtime::time::now_ms();
@@ -79,17 +79,17 @@ impl Holder {
 }
 
 impl Harness {
-    /// A formed region.
+    /// Starts and bootstraps a single-node region.
     pub async fn start() -> Self {
         Self::start_with(Limits::default()).await
     }
 
-    /// A formed region with other bounds.
+    /// Starts a single-node region with these limits.
     pub async fn start_with(limits: Limits) -> Self {
         Self::pristine(limits).await.formed().await
     }
 
-    /// A formed region whose audit trail cannot be written: a file lies where its directory should be.
+    /// Starts a region whose audit trail is unwritable, because a file blocks its directory.
     pub async fn start_without_trail() -> Self {
         let dir = tempfile::tempdir().unwrap();
         std::fs::create_dir(dir.path().join("data")).unwrap();
@@ -109,13 +109,12 @@ impl Harness {
         Self::pristine_node(1, limits).await
     }
 
-    /// The same with an id.
+    /// A node with this id that belongs to no group yet.
     pub async fn pristine_node(id: u64, limits: Limits) -> Self {
         Self::pristine_in(tempfile::tempdir().unwrap(), id, limits, audit()).await
     }
 
-    /// A node that calls no election while it is merely starved of the processor: what tests say about who leads
-    /// then stays true until they stop a node.
+    /// A node with a long election timeout, so that a busy machine causes no leader change.
     pub async fn pristine_steady(id: u64) -> Self {
         let dir = tempfile::tempdir().unwrap();
         let raft = Raft { election_min_ms: 2_000, election_max_ms: 4_000, ..Raft::default() };
@@ -123,7 +122,7 @@ impl Harness {
         Self::run(dir, config, new_store()).await
     }
 
-    /// A node with another clock, and with the others' patience for elections; `operator` is the first operator.
+    /// A node with this clock, election timeout and first operator.
     pub async fn pristine_with_clock(
         id: u64,
         clock: fn() -> i64,
@@ -148,7 +147,7 @@ impl Harness {
         Self::run(dir, config, new_store()).await
     }
 
-    /// A formed region where only signed tokens count, and its configured operator.
+    /// Starts a region that accepts only signed tokens, and returns it with its first operator.
     pub async fn secure(limits: Limits) -> (Self, Holder) {
         let operator = Holder::new();
         let pristine = Self::pristine(limits).await;
@@ -163,12 +162,12 @@ impl Harness {
         (this, operator)
     }
 
-    /// Stops the node and starts it on what it stored.
+    /// Restarts the node with its store.
     pub async fn restart(self) -> Self {
         self.restart_after(|_, _| {}).await
     }
 
-    /// The same with something done in between: to its configuration, or behind its back to its store.
+    /// Restarts the node, and lets `change` edit its configuration or store while it is down.
     pub async fn restart_after(mut self, change: impl FnOnce(&mut Config, &MemoryStore)) -> Self {
         self.shutdown.trigger();
         self.task.await.unwrap().unwrap();
@@ -176,7 +175,7 @@ impl Harness {
         Self::run(self.dir, self.config, self.store).await
     }
 
-    /// A formed region that seals by a KMS of its own.
+    /// Starts a region with this KMS configuration.
     pub async fn start_sealing_by(seal: pi_seal::Config) -> Self {
         let dir = tempfile::tempdir().unwrap();
         let config = Config { seal: Some(seal), ..config(dir.path(), 1, Limits::default()) };
@@ -241,7 +240,7 @@ impl Harness {
         Ok(response.into_inner())
     }
 
-    /// Creates one with labels.
+    /// Creates a secret of tenant acme with labels.
     pub async fn create_labelled(&self, name: &str, labels: &[(&str, &str)]) -> Secret {
         let mut request = create_request(name);
         request.labels = map(labels);
@@ -249,14 +248,14 @@ impl Harness {
         response.into_inner().secret.unwrap()
     }
 
-    /// Stops the node, and returns how it ended.
+    /// Stops the node and returns its result.
     pub async fn stop(self) -> anyhow::Result<()> {
         self.shutdown.trigger();
         self.task.await.expect("the node's task does not panic")
     }
 }
 
-/// Three whose leader stays until it is stopped.
+/// Starts a region of three nodes with a stable leader.
 pub async fn three_steady() -> Vec<Harness> {
     let mut nodes = Vec::new();
     for id in 1..=3 {
@@ -265,7 +264,7 @@ pub async fn three_steady() -> Vec<Harness> {
     formed(nodes).await
 }
 
-/// Forms a region of these, and waits until each knows it.
+/// Bootstraps a region of three nodes, and waits until each knows the membership.
 pub async fn formed(nodes: Vec<Harness>) -> Vec<Harness> {
     let members = nodes.iter().map(|node| node.member.clone()).collect();
     let request = BootstrapRequest { region: REGION.into(), members };
@@ -282,7 +281,7 @@ pub async fn formed(nodes: Vec<Harness>) -> Vec<Harness> {
     nodes
 }
 
-/// An empty store with an id, as each disk has one.
+/// An empty store with a unique id, like a new disk.
 fn new_store() -> Arc<MemoryStore> {
     Arc::new(MemoryStore::with_id(StoreId::from_bytes(Uuid::new_v4().into_bytes())))
 }
@@ -312,7 +311,6 @@ pub fn config(dir: &Path, id: u64, limits: Limits) -> Config {
         raft: Raft::default(),
         limits,
         disk: Default::default(),
-        // Small segments: each is reserved as a whole.
         audit: audit(),
         log: Default::default(),
     }
@@ -329,12 +327,12 @@ fn run_checked(config: Checked, store: Arc<MemoryStore>) -> (JoinHandle<anyhow::
     (task, shutdown)
 }
 
-/// A trail with small segments: each is made in full when it begins.
+/// Uses small segments, because each one is preallocated.
 fn audit() -> Audit {
     Audit { segment_bytes: 1024 * 1024, ..Default::default() }
 }
 
-/// One key file for all nodes of this process: those of a region need the same keys.
+/// One key file for all nodes of this process, because a region's nodes need the same keys.
 fn seal() -> pi_seal::Config {
     static KEYS: LazyLock<(tempfile::TempDir, PathBuf)> = LazyLock::new(|| {
         let dir = tempfile::tempdir().unwrap();
@@ -375,12 +373,12 @@ pub async fn within_ticks<T>(ticks: u32, work: impl Future<Output = T>) -> T {
     panic!("not done after {ticks} ticks");
 }
 
-/// As a tenant.
+/// A request with a tenant's unsigned token.
 pub fn tenant<T>(name: &str, message: T) -> Request<T> {
     with_token(&format!("Bearer insecure:{name}"), message)
 }
 
-/// As an operator.
+/// A request with an operator's unsigned token.
 pub fn operator<T>(message: T) -> Request<T> {
     with_token("Bearer insecure-operator:root", message)
 }
@@ -391,7 +389,7 @@ pub fn with_token<T>(token: &str, message: T) -> Request<T> {
     request
 }
 
-/// Names the mutation.
+/// Sets the request id.
 pub fn with_id<T>(id: &str, mut request: Request<T>) -> Request<T> {
     request.metadata_mut().insert("pi-request-id", id.parse().unwrap());
     request
@@ -401,7 +399,7 @@ pub fn new_id() -> String {
     Uuid::now_v7().to_string()
 }
 
-/// kubectl's bytes for one credential.
+/// A payload with one credential, as kubectl writes it.
 pub fn payload(password: &str) -> Vec<u8> {
     let credential = Credential {
         server: "https://index.docker.io/v1/".into(),
@@ -412,7 +410,7 @@ pub fn payload(password: &str) -> Vec<u8> {
     docker_config::write(&credential).to_vec()
 }
 
-/// A valid payload of exactly so many bytes.
+/// A valid payload of exactly this size.
 pub fn payload_of(bytes: usize) -> Vec<u8> {
     let mut payload = payload("pw");
     assert!(payload.len() <= bytes);
@@ -453,7 +451,7 @@ pub fn map(pairs: &[(&str, &str)]) -> std::collections::BTreeMap<String, String>
     pairs.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned())).collect()
 }
 
-/// What a refusal says; panics when there was none.
+/// Decodes the error. Panics if the call succeeded.
 pub fn refusal<T>(result: Result<T, Status>) -> Details {
     decode(&result.err().expect("a refusal"))
 }

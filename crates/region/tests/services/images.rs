@@ -1,4 +1,4 @@
-//! Which credential pulls an image: what is answered, what is refused, and what the metadata of secrets tells beforehand.
+//! AccessImage: matching, errors and audit records. Also the registries and expiry in metadata.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
@@ -15,7 +15,7 @@ use crate::harness::*;
 
 const HOST: &str = "127.0.0.1:5000";
 
-/// kubectl's bytes for one registry.
+/// A payload for one registry, as kubectl writes it.
 fn payload_for(server: &str, username: &str, password: &str) -> Vec<u8> {
     let (server, username) = (server.to_owned(), username.to_owned());
     let credential = Credential { server, username, password: password.to_owned().into(), email: None };
@@ -100,7 +100,7 @@ async fn who_gets_no_credential_learns_what_to_do() {
     assert!(!invalid.message.contains("hunter2"), "{}", invalid.message);
     assert_eq!(refusal(ask(&node, "", &["A", "b"]).await).violations.len(), 2);
 
-    // Another tenant has secrets of its own, and none.
+    // Another tenant does not see these secrets.
     let other = node.secrets().access_image(tenant("zeta", request(&image, &[]))).await;
     assert_eq!(refusal(other).reason.as_deref(), Some("NO_CREDENTIAL_FOR_IMAGE"));
     node.stop().await.unwrap();

@@ -1,4 +1,4 @@
-//! Which kubelet acts for a machine, whatever second one there is; and what becomes of pods when the machine is deleted.
+//! Competing kubelets of one machine, and the deletion of machines.
 
 use std::time::{Duration, Instant};
 
@@ -17,7 +17,7 @@ use crate::machines::{RUN, create, denied, get, kubelet, machine_of, nodes, regi
 const SECOND: &str = "0190163d-8694-4000-8000-000000000002";
 const THIRD: &str = "0190163d-8694-4000-8000-000000000003";
 
-/// Longer than any test: nobody becomes silent by the machine's slowness.
+/// A heartbeat timeout that no test reaches, even on a busy machine.
 fn never() -> Limits {
     Limits { machine_grace_ms: 3_600_000, ..Limits::default() }
 }
@@ -80,7 +80,7 @@ async fn a_second_kubelet_is_refused_and_told_who_has_the_machine() {
     let request = GetRegionRequest { region: REGION.into(), consistency: 0 };
     let region = node.regions().get_region(holder.sign(request)).await.unwrap().into_inner();
     assert_eq!((region.tenant.as_str(), region.machine.as_str()), ("", "m1"));
-    // One that names others which have ended, and not this one, is no better.
+    // Listing other instances as ended does not displace the active one.
     assert_eq!(denied(&announce(&node, &holder, SECOND, &[THIRD]).await.unwrap_err()), taken());
     beat(&node, &holder, RUN).await.unwrap();
 }
@@ -95,13 +95,13 @@ async fn a_restarted_kubelet_follows_the_one_before_at_once_and_a_new_leader_kee
     assert_eq!(told(&mut stream).await, "synced");
 
     announce(&node, &holder, SECOND, &[RUN]).await.unwrap();
-    // A beat that was on its way, and a stream that lives on.
+    // The replaced instance's late heartbeat is refused, and its open watch ends.
     assert_eq!(denied(&beat(&node, &holder, RUN).await.unwrap_err()), taken());
     let ended = within_ticks(2_000, final_status(&mut stream)).await;
     assert_eq!(denied(&ended), taken());
     beat(&node, &holder, SECOND).await.unwrap();
 
-    // A new leader has heard of nobody. It knows who acts, and lets no other one in for having heard nothing.
+    // A new leader has received no heartbeats yet, but must still protect the active instance.
     let node = node.restart().await;
     retry("hear the second one", || beat(&node, &holder, SECOND)).await;
     let node = node.restart().await;
@@ -120,7 +120,7 @@ async fn another_kubelet_takes_the_place_of_one_that_is_silent_for_the_grace() {
     let holder = kubelet(&node, "m1").await;
     announce(&node, &holder, RUN, &[]).await.unwrap();
     retry("let the second one in", || announce(&node, &holder, SECOND, &[])).await;
-    // What it was before does not come back by beating.
+    // A heartbeat does not reactivate the replaced instance.
     assert_eq!(denied(&beat(&node, &holder, RUN).await.unwrap_err()), taken());
 }
 
@@ -170,7 +170,7 @@ async fn the_pods_of_a_deleted_machine_wait_for_another_one_and_no_living_machin
         assert!(Instant::now() < give_up, "m1 is still there: {:?}", listed(&node).await);
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
-    // Its kubelet, which lived, is told to register, and may.
+    // The deleted machine's kubelet is still running and can register again.
     let gone = beat(&node, &one, RUN).await.unwrap_err();
     assert_eq!(denied(&gone), (Code::NotFound, Some("MACHINE_NOT_FOUND".to_owned())));
     announce(&node, &one, RUN, &[]).await.unwrap();

@@ -1,5 +1,4 @@
-//! Machines: how they become known and lost, which pods they get, and what their kubelets may do: exactly what pods that are
-//! bound to them need.
+//! Machines: registration, heartbeats, scheduling, and the permissions and watches of kubelets.
 
 use std::time::{Duration, Instant};
 
@@ -19,7 +18,7 @@ use tonic::{Code, Status, Streaming};
 
 use crate::harness::*;
 
-/// The one run of each kubelet here.
+/// The instance id of the kubelets in these tests.
 pub const RUN: &str = "0190163d-8694-4000-8000-000000000001";
 
 pub fn nodes(node: &Harness) -> NodesClient<Channel> {
@@ -30,7 +29,7 @@ pub fn pods(node: &Harness) -> PodsClient<Channel> {
     PodsClient::new(node.channel.clone())
 }
 
-/// The kubelet of a machine, whose credential is stored.
+/// Creates a kubelet credential for a machine.
 pub async fn kubelet(node: &Harness, machine: &str) -> Holder {
     let holder = Holder::new();
     let request = CreateCredentialRequest {
@@ -69,7 +68,7 @@ pub async fn get(node: &Harness, name: &str) -> Pod {
     pods(node).get(tenant("acme", request)).await.unwrap().into_inner().pod.unwrap()
 }
 
-/// Waits until a pod is as wanted.
+/// Waits until the pod satisfies `wanted`.
 pub async fn until(node: &Harness, name: &str, wanted: impl Fn(&Pod) -> bool) -> Pod {
     let give_up = Instant::now() + Duration::from_secs(20);
     loop {
@@ -122,7 +121,7 @@ async fn a_pod_waits_says_why_and_is_bound_when_a_machine_fits() {
     let two = kubelet(&node, "m2").await;
     register(&node, &two, "m2", &[("disk", "ssd")]).await;
     until(&node, "ssd", |pod| machine_of(pod) == "m2").await;
-    // The fewest pods first: each has one; by name then.
+    // The machine with the fewest pods wins, and the name breaks ties.
     create(&node, "third", "").await;
     until(&node, "third", |pod| machine_of(pod) == "m1").await;
     create(&node, "fourth", "").await;
@@ -143,7 +142,7 @@ async fn a_machine_that_is_silent_beyond_the_grace_is_lost_and_its_pods_unknown_
     register(&node, &holder, "m1", &[]).await;
     let pod = create(&node, "a", "").await;
     until(&node, "a", |pod| machine_of(pod) == "m1").await;
-    // Beats keep it alive, and cost no entry of the log.
+    // Heartbeats keep the machine ready without writing to the log.
     let before = get(&node, "a").await.revision;
     for _ in 0..8 {
         let answer = nodes(&node).heartbeat(holder.sign(beat())).await.unwrap().into_inner();
@@ -179,7 +178,7 @@ pub fn report(pod: &Pod, status: PodStatus) -> ReportPodRequest {
     }
 }
 
-/// Every way around it that is known.
+/// Covers every known way to bypass the rule.
 #[tokio::test]
 async fn a_kubelet_accesses_exactly_what_pods_bound_to_it_name() {
     let node = Harness::start().await;
@@ -192,7 +191,7 @@ async fn a_kubelet_accesses_exactly_what_pods_bound_to_it_name() {
     until(&node, "a", |pod| machine_of(pod) == "m1").await;
     until(&node, "b", |pod| machine_of(pod) == "m2").await;
 
-    // It names the secret, which is not there yet: that much it may know.
+    // The kubelet may learn that a secret of its own pod is missing.
     let absent = node.secrets().access(one.sign(access(&a, "key"))).await.unwrap_err();
     assert_eq!(denied(&absent), (Code::NotFound, Some("SECRET_NOT_FOUND".to_owned())));
     node.create("key").await.unwrap();
@@ -224,11 +223,11 @@ async fn a_kubelet_accesses_exactly_what_pods_bound_to_it_name() {
     let nameless = AccessRequest { tenant: String::new(), pod_uid: String::new(), ..access(&a, "key") };
     let status = node.secrets().access(one.sign(nameless)).await.unwrap_err();
     assert_eq!(denied(&status), forbidden(), "without a pod");
-    // A tenant's user is not helped by a pod, nor kept from its own by one.
+    // Only kubelets may name a tenant and a pod.
     let status = node.secrets().access(tenant("zeta", access(&a, "key"))).await.unwrap_err();
     assert_eq!(status.code(), Code::InvalidArgument);
 
-    // Nothing else either: not another's machine or pod, not the tenants' own methods.
+    // The kubelet is also denied other machines, their pods, and the tenants' methods.
     let other = HeartbeatRequest { region: REGION.into(), node_name: "m2".into(), instance: RUN.into() };
     assert_eq!(denied(&nodes(&node).heartbeat(one.sign(other)).await.unwrap_err()), forbidden());
     let other = WatchRequest { region: REGION.into(), node_name: "m2".into(), instance: RUN.into() };
@@ -244,7 +243,7 @@ async fn a_kubelet_accesses_exactly_what_pods_bound_to_it_name() {
     let own = HeartbeatRequest { region: REGION.into(), node_name: "m1".into(), instance: RUN.into() };
     assert_eq!(denied(&nodes(&node).heartbeat(tenant("acme", own)).await.unwrap_err()), forbidden());
 
-    // With the pod goes what it gave.
+    // Deleting the pod revokes the access.
     let delete = DeleteRequest { region: REGION.into(), name: "a".into(), ..Default::default() };
     pods(&node).delete(tenant("acme", delete)).await.unwrap();
     let status = node.secrets().access(one.sign(access(&a, "key"))).await.unwrap_err();
@@ -262,7 +261,7 @@ async fn next(stream: &mut Streaming<WatchResponse>) -> Event {
     }
 }
 
-/// In short: what, and which.
+/// The next event as a short text.
 pub async fn told(stream: &mut Streaming<WatchResponse>) -> String {
     match next(stream).await {
         Event::Begin(_) => "begin".to_owned(),
@@ -293,7 +292,7 @@ async fn a_kubelets_watch_tells_its_pods_and_when_a_secret_they_name_appears_cha
 
     node.create("key").await.unwrap();
     assert_eq!(within_ticks(100, told(&mut stream)).await, "secret key 1");
-    // What no pod names is nobody's business here.
+    // A secret that no pod names causes no event.
     node.create("unnamed").await.unwrap();
     let update = UpdateRequest {
         region: REGION.into(),
@@ -311,7 +310,7 @@ async fn a_kubelets_watch_tells_its_pods_and_when_a_secret_they_name_appears_cha
     node.secrets().delete(tenant("acme", delete)).await.unwrap();
     assert_eq!(told(&mut stream).await, "absent key");
 
-    // A second stream tells the same present state from its beginning.
+    // A second stream starts with the current state.
     let mut second = nodes(&node).watch(holder.sign(request)).await.unwrap().into_inner();
     for wanted in ["begin", "pod a", "absent key", "synced"] {
         assert_eq!(told(&mut second).await, wanted);

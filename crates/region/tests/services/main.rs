@@ -1,6 +1,6 @@
-//! The services of a node over real gRPC on loopback: one node, real openraft, the memory store, the node's own wiring.
+//! Tests a node's services over gRPC on loopback, with real openraft and the in-memory store.
 //!
-//! One binary for all of it, because linking is what takes the time.
+//! All tests share one binary, because linking dominates the build time.
 
 mod audit;
 mod backup;

@@ -1,4 +1,5 @@
-//! Bytes that are no request, or too many of them, at every RPC: refused with our own details, and the node goes on.
+//! Every RPC refuses malformed and oversized messages with our error details, and the node
+//! survives.
 
 use bytes::Bytes;
 use pi_proto::raw::Raw;
@@ -9,7 +10,7 @@ use tonic::{Code, Status};
 
 use crate::harness::*;
 
-/// Every unary method that a gateway's connection reaches, and every watch.
+/// The paths of all methods on the client listener that take a single request message.
 fn methods() -> Vec<String> {
     let set = prost_types::FileDescriptorSet::decode(pi_proto::FILE_DESCRIPTOR_SET).unwrap();
     let mut methods = Vec::new();

@@ -1,4 +1,4 @@
-//! A region's nodes: inspected while some are away, added, replaced, removed, and who leads.
+//! Inspecting a region, adding, replacing and removing nodes, and transferring leadership.
 
 use std::time::Duration;
 
@@ -10,7 +10,7 @@ use tonic::{Code, Status};
 
 use crate::harness::*;
 
-/// Asks one node after the other, as a gateway does, until one that leads has decided.
+/// Tries the nodes in turn, like a gateway, until the leader answers.
 async fn ask<T>(nodes: &[Harness], call: impl AsyncFn(&Harness) -> Result<T, Status>) -> Result<T, Status> {
     let mut last = None;
     for _ in 0..400 {
@@ -45,7 +45,7 @@ async fn add_step(nodes: &[Harness], request: &AddNodeRequest) -> Result<MemberC
     Ok(ask(nodes, add).await?.into_inner().change.unwrap())
 }
 
-/// Asks for steps until nothing is left to do; all that was said.
+/// Repeats AddNode until it is done, and returns the description of each step.
 async fn add(nodes: &[Harness], request: AddNodeRequest) -> Vec<String> {
     let mut said = Vec::new();
     for _ in 0..400 {
@@ -81,7 +81,7 @@ fn add_request(new: &Harness) -> AddNodeRequest {
     }
 }
 
-/// Why `node` refuses what node `from` asks as its peer; `None` when it answers.
+/// Calls Identify as peer `from`, and returns the reason if `node` refuses.
 async fn identify_as(from: u64, node: &Harness) -> Option<String> {
     let peer =
         Peer { cluster: "pi".into(), region: REGION.into(), from, to: node.member.id, ..Peer::default() };
@@ -90,7 +90,7 @@ async fn identify_as(from: u64, node: &Harness) -> Option<String> {
     answer.err().and_then(|status| refusal::<()>(Err(status)).reason)
 }
 
-/// Creates a secret wherever that is possible now.
+/// Creates a secret on the current leader.
 async fn create(nodes: &[Harness], name: &str) {
     ask(nodes, async |node: &Harness| node.create(name).await).await.unwrap();
 }
@@ -154,7 +154,7 @@ async fn a_new_node_joins_catches_up_and_votes_and_its_id_is_never_used_again() 
 
     assert_eq!(identify_as(4, &nodes[0]).await, None);
     assert_eq!(remove(&nodes, 4).await.unwrap(), [1, 2, 3]);
-    // Its certificate is good for months yet.
+    // Peers must refuse the removed node, although its certificate would still be valid.
     for node in &nodes {
         retry("refuse the removed node", || async {
             let refused = identify_as(4, node).await;
@@ -165,7 +165,7 @@ async fn a_new_node_joins_catches_up_and_votes_and_its_id_is_never_used_again() 
     assert_eq!(identify_as(5, &nodes[0]).await, None, "one whose id was given out may come yet");
     assert_eq!(remove(&nodes, 4).await.unwrap(), [1, 2, 3], "it can be asked again");
     new.stop().await.unwrap();
-    // Under its old id, with nothing of what it knew.
+    // A node with an empty store reuses the removed id.
     let impostor = Harness::pristine_steady(4).await;
     let details = refusal(add_step(&nodes, &add_request(&impostor)).await);
     assert_eq!((details.code, details.reason.as_deref()), (Code::InvalidArgument, Some("INVALID_ARGUMENT")));

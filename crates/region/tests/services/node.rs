@@ -1,4 +1,4 @@
-//! The node around the services: health, reflection, the way it stops.
+//! Health checks, reflection and shutdown.
 
 use pi_proto::secrets::v1::WatchRequest;
 use pi_region::config::Limits;
@@ -63,7 +63,7 @@ async fn an_address_that_is_taken_is_named() {
     assert!(error.contains(&address.to_string()) && error.contains("client_listen"), "{error}");
 }
 
-/// One question to reflection, as grpcurl asks it.
+/// Sends one reflection request, as grpcurl does.
 async fn reflect(node: &Harness, question: MessageRequest) -> Result<MessageResponse, Code> {
     let request = ServerReflectionRequest { host: String::new(), message_request: Some(question) };
     let mut client = ServerReflectionClient::new(node.channel.clone());

@@ -1,4 +1,4 @@
-//! What the RPCs of pods do, refuse and tell.
+//! The Pods service: validation, quotas and watches.
 
 use std::time::Duration;
 
@@ -58,7 +58,7 @@ async fn a_pod_is_created_though_its_secret_is_absent_and_comes_back_as_it_was_g
     assert_eq!(status.conditions[0].r#type, "PodScheduled");
     assert_eq!(status.conditions[0].message, "waits to be bound to a machine");
 
-    // The region's leader says why it waits; from then on nothing moves.
+    // Wait until the scheduler has recorded why the pod is pending. After that the pod is stable.
     let pod = loop {
         let got = pods(&node).get(tenant("acme", get_request("a"))).await.unwrap().into_inner().pod.unwrap();
         if got.revision > pod.revision {
@@ -111,7 +111,7 @@ async fn a_manifest_is_refused_with_a_violation_for_each_rule() {
     assert_eq!(pod.namespace, "one");
 }
 
-/// 128 kB of manifest are a message twice as large as any other, and go through the log like any other.
+/// A 128 KiB manifest makes a log entry twice as large as any other.
 #[tokio::test]
 async fn a_manifest_of_the_limit_is_stored_and_one_byte_more_is_refused() {
     let node = Harness::start().await;
@@ -143,7 +143,7 @@ async fn the_21st_pod_is_refused_with_its_quota_and_a_dry_run_says_so_too() {
         assert_eq!((error.code(), reason(&error).as_str()), (Code::ResourceExhausted, "POD_QUOTA_EXCEEDED"));
         assert!(error.message().contains("tenant acme has 20 of 20 pods"), "{}", error.message());
     }
-    // Another count than the secrets', and than other tenants'.
+    // The pod quota is separate from the secret quota and from other tenants.
     node.create("s1").await.unwrap();
     let request = create_request("p0");
     pods(&node).create(tenant("zeta", request)).await.unwrap();
@@ -155,7 +155,7 @@ async fn the_21st_pod_is_refused_with_its_quota_and_a_dry_run_says_so_too() {
     assert!(error.message().contains("pod \"p0\""), "{}", error.message());
 }
 
-/// The next message that is not about what the region says of a waiting pod.
+/// The next message, skipping progress and the scheduler's status updates.
 async fn next(stream: &mut Streaming<WatchResponse>) -> WatchResponse {
     loop {
         let message = tokio::time::timeout(Duration::from_secs(10), stream.message());
@@ -187,7 +187,7 @@ async fn a_watch_tells_of_pods_and_not_of_secrets_and_resumes() {
     let third = next(&mut stream).await;
     assert_eq!((third.kind(), third.pod.unwrap().name.as_str()), (Kind::Deleted, "a"));
 
-    // A token of one kind of watch is none of another's.
+    // A pod watch's token is invalid for a secret watch.
     let secrets = pi_proto::secrets::v1::WatchRequest {
         region: REGION.into(),
         resume_token: second.resume_token,

@@ -1,4 +1,4 @@
-//! Every refusal a caller can meet on a healthy node: code, reason, field.
+//! The code, reason and fields of the refusals of a healthy node.
 
 use pi_proto::admin::v1::{BootstrapRequest, Member, SetQuotaRequest, StatusRequest};
 use pi_proto::raft::v1::GetMembersRequest;

@@ -1,4 +1,4 @@
-//! Request ids: exactly once, whatever is repeated.
+//! Request ids make a retried mutation apply exactly once.
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -102,7 +102,7 @@ async fn a_deadline_that_passed_is_an_error_and_a_malformed_one_is_refused() {
     let node = Harness::start().await;
     let mut request = tenant("acme", create_request("db"));
     request.set_timeout(Duration::from_nanos(1));
-    // Either the node's own answer, or the transport's when it is faster; never a wrong success.
+    // Either the node or the transport reports the timeout. The call must not succeed.
     assert!(node.secrets().create(request).await.is_err());
     let mut request = tenant("acme", CreateRequest { validate_only: true, ..create_request("db") });
     request.metadata_mut().insert("grpc-timeout", "soon".parse().unwrap());
@@ -110,7 +110,7 @@ async fn a_deadline_that_passed_is_an_error_and_a_malformed_one_is_refused() {
     assert_eq!(details.violations[0].field, "grpc-timeout");
 }
 
-/// A stored answer must not report as done what was never asked before.
+/// The stored answer must not report success for content that was never applied.
 #[tokio::test]
 async fn an_id_that_was_used_for_other_content_is_refused() {
     let node = Harness::start().await;

@@ -1,5 +1,4 @@
-//! Payloads at rest: sealed, opening nowhere but in their place, served as long as the KMS allows, sealed anew by a rotation
-//! that nobody sees.
+//! Encryption at rest: binding of a payload to its secret, KMS outages and key rotation.
 
 use std::time::Duration;
 
@@ -54,7 +53,7 @@ async fn rotate(node: &Harness, expect: &str) -> RotateKeyResponse {
     node.keys().rotate_key(operator(request)).await.unwrap().into_inner()
 }
 
-/// Waits until nothing is left to be sealed anew and only the active seed is kept.
+/// Waits until all payloads are resealed and only the active seed remains.
 async fn rotated(node: &Harness) -> GetRotationResponse {
     retry("finish the rotation", || async {
         let now = rotation(node).await;
@@ -63,13 +62,13 @@ async fn rotated(node: &Harness) -> GetRotationResponse {
     .await
 }
 
-/// What the state holds for a secret of tenant acme.
+/// The stored payload of a secret of tenant acme.
 fn stored(store: &MemoryStore, name: &str) -> SealedPayload {
     let (tenant, namespace) = ("acme".parse().unwrap(), Namespace::default());
     query::payload(&*store.reader(), &tenant, &namespace, &name.parse().unwrap()).unwrap().unwrap().1
 }
 
-/// Has the region run a command past every check of a node: an entry behind its log, as whoever has the disk can write it.
+/// Appends a command directly to the log, bypassing the node's checks, as disk access would allow.
 fn plant(store: &MemoryStore, of: &str, kind: CommandKind) {
     let command = Command {
         time_ms: i64::try_from(std::time::SystemTime::UNIX_EPOCH.elapsed().unwrap().as_millis()).unwrap(),
@@ -145,7 +144,7 @@ async fn nothing_of_a_payload_but_its_registries_is_in_the_log_or_the_state() {
     }
 }
 
-/// Along each part of what a payload is bound to. Everything but that part is as it was.
+/// Changes each value that a payload is bound to, one at a time.
 #[tokio::test]
 async fn a_sealed_payload_that_is_moved_does_not_open() {
     let node = Harness::start().await;
@@ -195,7 +194,7 @@ async fn a_sealed_payload_that_is_moved_does_not_open() {
     serving(&node, REGION).await;
     assert!(!opens(&node, REGION, "acme", "default", "db").await, "another uid");
 
-    // Whole again, and then under another region's and another cluster's name.
+    // Restore the secret, then rename the region and the cluster.
     let node = node
         .restart_after(|config, store| {
             plant(store, "acme", delete("db"));
@@ -253,7 +252,7 @@ async fn a_rotation_seals_every_payload_anew_and_nobody_sees_it() {
     }
     let after = list().await;
     assert_eq!((after.secrets, after.revision), (before.secrets, before.revision));
-    // The next event is of the next change.
+    // The rotation caused no watch event, so the next event is this delete.
     node.secrets()
         .delete(tenant(
             "acme",
@@ -321,7 +320,7 @@ async fn a_rotated_key_of_the_key_file_wraps_the_seeds_again_without_a_restart()
     let line =
         |path: &std::path::Path| std::fs::read_to_string(path).unwrap().lines().last().unwrap().to_owned();
     let (old, new) = (line(&first), line(&second));
-    // The new one wraps from now on; the old one is there until it has.
+    // The first key wraps. The old key must stay until the seed is rewrapped.
     std::fs::write(&first, format!("pi-secrets-keys-v1\n{new}\n{old}\n")).unwrap();
     let wrapped = retry("wrap the seed again", || async {
         let now = rotation(&node).await;
@@ -372,7 +371,7 @@ async fn a_node_without_the_regions_key_says_so_and_serves_all_but_payloads() {
     assert!(rotate(&node, &lost).await.rotated);
     retry("write", || async { node.create("new").await }).await;
     assert!(opens(&node, REGION, "acme", "default", "new").await);
-    // What the lost key sealed is written anew.
+    // A payload that the lost key sealed can be overwritten.
     let update = UpdateRequest {
         region: REGION.into(),
         name: "db".into(),
@@ -388,7 +387,7 @@ async fn a_node_without_the_regions_key_says_so_and_serves_all_but_payloads() {
     .await;
 }
 
-/// What an operator reads of sealing, once it has these words.
+/// Waits until the seal status contains `words`, and returns its detail.
 async fn cause_of_seal(node: &Harness, words: &str) -> String {
     retry("tell the cause", || async {
         let status = pi_proto::admin::v1::StatusRequest { region: REGION.into() };

@@ -1,4 +1,4 @@
-//! What each RPC does when all is well.
+//! The successful paths of the RPCs for secrets, regions and status.
 
 use pi_proto::admin::v1::StatusRequest;
 use pi_proto::raft::v1::GetMembersRequest;

@@ -1,4 +1,4 @@
-//! Who may speak to a node: gateways of its cluster, by their certificates; and what it refuses to start with.
+//! A node accepts only its cluster's gateways, and starts only with its own certificate.
 
 use std::sync::Arc;
 use std::time::SystemTime;
@@ -20,7 +20,7 @@ use crate::harness::*;
 const NODE: &str = "pi://pi/region/us-central1/node/1";
 const GATEWAY: &str = "pi://pi/gateway/gw-1";
 
-/// A certificate authority and what it issued.
+/// A certificate authority and the directory of its certificates.
 struct Shop {
     dir: TempDir,
     ca: Ca,
@@ -44,7 +44,7 @@ impl Shop {
         Security::load(Paths { ca, pair: Some(self.pair(uri)) }).unwrap()
     }
 
-    /// A node's configuration with the certificate of whoever `uri` names.
+    /// A node's configuration with a certificate for `uri`.
     fn config(&self, uri: &str) -> Config {
         let Pair { certificate, key } = self.pair(uri);
         let files = Files { ca: self.ca.certificate_path().to_owned(), certificate, key };
@@ -56,14 +56,14 @@ impl Shop {
     }
 }
 
-/// A channel of whoever has this; the server may be any node of the region in cluster `pi`, from any authority it trusts.
+/// A channel with these certificates that accepts any node of the test region as the server.
 fn channel(security: &Security, address: &str) -> Channel {
     let expected = Expected::node_of(&"pi".parse().unwrap(), &REGION.parse().unwrap());
     let connector = security.connector(ServerAuth::Peer(expected)).unwrap();
     Endpoint::from_shared(format!("https://{address}")).unwrap().connect_with_connector_lazy(connector)
 }
 
-/// A call as an operator; `client` is what a gateway says of its client.
+/// Calls Status as an operator. `client` is the client address that a gateway would forward.
 async fn ask(channel: Channel, client: Option<&'static str>) -> Result<StatusResponse, Status> {
     let mut request = operator(StatusRequest { region: REGION.into() });
     if let Some(client) = client {
@@ -90,7 +90,7 @@ async fn a_gateway_of_the_cluster_is_let_in_and_nobody_else() {
         let refused = ask(channel(&stranger, &address), None).await.expect_err(what);
         assert_eq!(status::decode(&refused).reason, None, "{what}: it must be cut off, and got: {refused}");
     }
-    // Nobody's, as users have none, and plaintext.
+    // Connections without a client certificate or without TLS fail too.
     let user = Security::load(Paths { ca: Some(shop.ca.certificate_path().to_owned()), pair: None }).unwrap();
     let by_name = user.connector(ServerAuth::Name).unwrap();
     let endpoint = Endpoint::from_shared(format!("https://{address}")).unwrap();
@@ -108,7 +108,7 @@ fn paths(shop: &Shop, uri: &str) -> Paths {
     Paths::peer(shop.ca.certificate_path(), &file("crt"), &file("key"))
 }
 
-/// A gateway's certificate from an authority of its own, whose bearer trusts the real one.
+/// A gateway that trusts the real CA but has its certificate from another CA.
 fn impostor(shop: &Shop) -> Security {
     let other = Shop::of("pi");
     let bundle = other.dir.path().join("both.crt");

@@ -1,4 +1,4 @@
-//! What nodes of an earlier version could not read waits until the upgrade is finalized.
+//! Features that need a newer log format stay off until the upgrade is finalized.
 
 use std::path::Path;
 use std::process::{Child, Stdio};
@@ -19,14 +19,14 @@ use tonic::{Code, Request, Status};
 use crate::binary::{command, free_address, run, write_config};
 use crate::harness::*;
 
-/// A node's process, which ends with the test.
+/// A node's process, killed on drop.
 struct Process {
     child: Child,
     channel: Channel,
 }
 
 impl Process {
-    /// Starts a node; `format`: as a version that reads commands up to this format.
+    /// Starts a node. With `format`, it acts like a version that reads no newer command format.
     async fn start(dir: &Path, addresses: &[String; 2], format: Option<&str>) -> Self {
         let sets = [
             format!("client_listen={}", addresses[0]),
@@ -89,7 +89,7 @@ impl Process {
 
 impl Drop for Process {
     fn drop(&mut self) {
-        // It has ended, unless the test failed.
+        // The process has already exited unless the test failed.
         _ = self.child.kill();
         _ = self.child.wait();
     }
@@ -109,7 +109,7 @@ async fn pullers_and_what_payloads_tell_wait_until_an_upgrade_is_finalized() {
     node.create("old").await;
     node.stop();
 
-    // Upgraded, but a node of before may still be there, or come back.
+    // The node is upgraded, but a downgrade must remain possible.
     let node = Process::start(dir.path(), &addresses, None).await;
     let created = node.create("new").await;
     assert_eq!((created.registries, created.expire_time_ms), (vec![], 0));
@@ -129,7 +129,7 @@ async fn pullers_and_what_payloads_tell_wait_until_an_upgrade_is_finalized() {
     node.create_puller(&puller).await.unwrap();
     assert_eq!(node.access_image(|request| puller.sign(request)).await, "bob");
 
-    // What was stored before tells nothing until its payload changes.
+    // An older secret lists no registries until its payload changes.
     let labels = Some(StringMap { entries: map(&[("team", "a")]) });
     let labelled = node.update(UpdateRequest { labels, ..Default::default() }).await;
     assert!(labelled.registries.is_empty(), "{labelled:?}");

@@ -1,4 +1,4 @@
-//! Watch: present state, changes, filters, resuming, ends.
+//! Watches of secrets: initial state, changes, filters, resuming, limits and deadlines.
 
 use std::time::Duration;
 
@@ -22,7 +22,7 @@ async fn next(stream: &mut Streaming<WatchResponse>) -> Result<WatchResponse, St
     message.await.expect("a message within 10 s").map(|message| message.expect("the stream goes on"))
 }
 
-/// The next event in short: kind and name.
+/// The kind and secret name of the next event.
 async fn event(stream: &mut Streaming<WatchResponse>) -> (Kind, String) {
     let message = next(stream).await.unwrap();
     let name = message.secret.as_ref().map(|secret| secret.name.clone()).unwrap_or_default();
