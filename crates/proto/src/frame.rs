@@ -58,14 +58,14 @@ mod tests {
     }
 
     #[test]
-    fn the_end_of_the_first_message_is_known_from_its_prefix_on() {
+    fn the_prefix_determines_the_end_of_the_first_message() {
         assert_eq!(first_message_end(&[0, 0, 0, 0]), None);
         assert_eq!(first_message_end(&[0, 0, 0, 1, 2]), Some(5 + 258));
         assert_eq!(first_message_end(&[0, 0, 0, 0, 1, 7, 0, 0]), Some(6));
     }
 
     #[test]
-    fn what_is_encoded_is_one_message() {
+    fn an_encoded_body_holds_one_message() {
         let message = crate::raft::v1::GetMembersRequest { region: "eu".to_owned(), ..Default::default() };
         let body = encode(&message);
         assert_eq!(crate::fields::region_of(message_of(&body).unwrap()), Ok(Some("eu")));

@@ -24,7 +24,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn reads_are_known_by_path_and_everything_else_may_change_something() {
+    fn only_marked_methods_are_read_only() {
         for path in ["/pi.secrets.v1.Secrets/Access", "/pi.pods.v1.Pods/Watch", "/pi.admin.v1.Admin/Status"] {
             assert!(only_reads(path), "{path}");
         }

@@ -32,7 +32,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn headers_come_back_as_they_were_and_a_token_does_not_print() {
+    fn headers_round_trip_and_debug_hides_the_token() {
         let mut headers = HeaderMap::new();
         headers.append("authorization", HeaderValue::from_static("Bearer not-a-real-token"));
         headers.append("x", HeaderValue::from_static("1"));
@@ -43,7 +43,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_header_is_refused() {
+    fn invalid_headers_are_refused() {
         let header =
             |name: &str, value: &'static [u8]| RelayHeader { name: name.into(), value: value.into() };
         assert!(from_wire(vec![header("a b", b"1")]).is_none());

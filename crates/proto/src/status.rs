@@ -170,7 +170,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn all_that_is_written_is_read_back() {
+    fn all_details_round_trip() {
         let quota = Quota {
             subject: "tenant:acme region:eu".to_owned(),
             metric: "secrets".to_owned(),

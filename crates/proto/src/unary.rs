@@ -15,7 +15,7 @@ use crate::frame;
 /// An encoded message with its metadata and extensions.
 pub type Encoded = Request<Bytes>;
 /// The future of a complete gRPC response body.
-pub type Answering = Pin<Box<dyn Future<Output = Result<Bytes, Status>> + Send>>;
+pub type ResponseFuture = Pin<Box<dyn Future<Output = Result<Bytes, Status>> + Send>>;
 /// A method of a trait that tonic generated.
 type Handler<T, Q, A> =
     for<'a> fn(&'a T, Request<Q>) -> Pin<Box<dyn Future<Output = Result<Response<A>, Status>> + Send + 'a>>;
@@ -25,7 +25,7 @@ type Handler<T, Q, A> =
 pub struct Method {
     /// `/package.Service/Method`.
     pub path: &'static str,
-    call: Arc<dyn Fn(Encoded) -> Answering + Send + Sync>,
+    call: Arc<dyn Fn(Encoded) -> ResponseFuture + Send + Sync>,
 }
 
 impl std::fmt::Debug for Method {
@@ -42,7 +42,7 @@ impl Method {
         A: Message + 'static,
     {
         let service = Arc::clone(service);
-        let call = move |request: Encoded| -> Answering {
+        let call = move |request: Encoded| -> ResponseFuture {
             let service = Arc::clone(&service);
             Box::pin(async move {
                 let (metadata, extensions, message) = request.into_parts();
@@ -66,7 +66,7 @@ impl Method {
     }
 
     /// Answers a request. A message that does not decode is INTERNAL, without details.
-    pub fn call(&self, request: Encoded) -> Answering {
+    pub fn call(&self, request: Encoded) -> ResponseFuture {
         (self.call)(request)
     }
 }
@@ -104,8 +104,8 @@ mod tests {
         let methods = regions(&Arc::new(Echo));
         let names: Vec<_> = methods.iter().map(|method| (method.service(), method.name())).collect();
         assert_eq!(names, [("pi.regions.v1.Regions", "ListRegions"), ("pi.regions.v1.Regions", "GetRegion")]);
-        let asked = GetRegionRequest { region: "eu".to_owned(), ..GetRegionRequest::default() };
-        let body = methods[1].call(Request::new(asked.encode_to_vec().into())).await.unwrap();
+        let request = GetRegionRequest { region: "eu".to_owned(), ..GetRegionRequest::default() };
+        let body = methods[1].call(Request::new(request.encode_to_vec().into())).await.unwrap();
         let answer = GetRegionResponse::decode(frame::message_of(&body).unwrap()).unwrap();
         assert_eq!(answer.region, "eu");
         let code = |answer: Result<Bytes, Status>| answer.unwrap_err().code();
