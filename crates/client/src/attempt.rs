@@ -67,7 +67,7 @@ impl Attempts {
         Self { operation, region, started: Instant::now(), count: 0, tls_refused: BTreeSet::new() }
     }
 
-    pub fn is_hopeless(&self, client: &Client) -> bool {
+    pub fn is_permanent(&self, client: &Client) -> bool {
         self.tls_refused.len() == client.inner.endpoints.len()
     }
 
@@ -79,7 +79,7 @@ impl Attempts {
             reason: last.reason,
             mismatch: last.mismatch,
             unreached: last.no_connection.then(|| client.inner.endpoints.join(",")),
-            hopeless: self.is_hopeless(client),
+            permanent: self.is_permanent(client),
             attempts: self.count,
             elapsed: self.started.elapsed(),
         }

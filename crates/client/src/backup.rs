@@ -47,7 +47,7 @@ impl Backup {
 fn failed(client: &Client, attempt: &Attempts, status: &Status) -> Error {
     client.classify(status).map_or_else(Error::Refused, |last| {
         // Only one endpoint was tried, so the others are not reported as unreached.
-        let hopeless = last.tls_refused;
-        Unavailable { attempts: 1, unreached: None, hopeless, ..attempt.unavailable(client, last) }.into()
+        let permanent = last.tls_refused;
+        Unavailable { attempts: 1, unreached: None, permanent, ..attempt.unavailable(client, last) }.into()
     })
 }

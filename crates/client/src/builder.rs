@@ -142,7 +142,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn addresses_without_a_port_are_refused_with_the_expected_form() {
+    async fn an_invalid_address_error_shows_the_expected_form() {
         for text in ["localhost", "http://", "localhost:1/path", "a b:1"] {
             let error = connect(text, Builder::insecure_plaintext).expect_err(text);
             assert!(error.contains(text) && error.contains("http://"), "{error}");
@@ -154,7 +154,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn plaintext_is_asked_for_and_stays_on_loopback() {
+    async fn plaintext_is_opt_in_and_only_for_loopback() {
         let message = connect("http://127.0.0.1:1", |builder| builder).unwrap_err();
         assert!(message.contains("is not encrypted"), "{message}");
         for text in ["http://192.0.2.1:1", "192.0.2.1:1", "pi.example.com:1"] {

@@ -30,7 +30,7 @@ pub fn new_request_id() -> RequestId {
     // Not `now_v7`, which is monotonic: after a fast clock is corrected, its ids would stay in the
     // future, and regions would refuse them.
     let id = Uuid::new_v7(Timestamp::now(NoContext));
-    RequestId::from_bytes(id.as_bytes()).expect("it is a UUIDv7: made on the line above")
+    RequestId::from_bytes(id.as_bytes()).expect("`new_v7` returns a UUIDv7")
 }
 
 impl Client {
@@ -85,7 +85,7 @@ impl Client {
             may_have_happened |= mutates && last.may_have_happened;
             attempts.tls_refused.extend(last.tls_refused.then_some(endpoint));
             let delay = delays.next_delay().max(last.retry_after);
-            if attempts.is_hopeless(self) || Instant::now() + delay >= deadline {
+            if attempts.is_permanent(self) || Instant::now() + delay >= deadline {
                 break;
             }
             tracing::debug!(operation = operation.title(), cause = %last.cause, ?delay, "trying again");

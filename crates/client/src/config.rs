@@ -411,7 +411,7 @@ users:
     }
 
     #[test]
-    fn view_and_debug_hide_every_secret_and_what_may_be_one() {
+    fn view_and_debug_hide_secrets_and_invalid_access_keys() {
         let config = Config::parse(SAMPLE).unwrap();
         let shown = config.redacted().to_yaml().unwrap();
         for secret in ["SK-canary", "AK", "insecure:acme"] {
@@ -428,7 +428,7 @@ users:
     }
 
     #[test]
-    fn errors_name_the_place_and_never_the_value() {
+    fn parse_errors_show_the_position_but_no_value() {
         let broken = SAMPLE.replace("secret-key: SK-canary", "secret-kee: SK-canary");
         let reason = Config::parse(&broken).unwrap_err();
         assert!(!reason.contains("canary"), "{reason}");

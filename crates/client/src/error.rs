@@ -62,7 +62,7 @@ pub struct Unavailable {
     pub(crate) reason: Option<String>,
     pub(crate) mismatch: Option<Mismatch>,
     /// Every endpoint disagrees on TLS, so no retry helps.
-    pub(crate) hopeless: bool,
+    pub(crate) permanent: bool,
 }
 
 impl From<Unavailable> for Error {
@@ -107,7 +107,7 @@ impl Error {
     pub fn retryable(&self) -> bool {
         match self {
             Self::Unknown { .. } => true,
-            Self::Unavailable(unavailable) => !unavailable.hopeless,
+            Self::Unavailable(unavailable) => !unavailable.permanent,
             Self::Refused(_) | Self::Invalid { .. } => false,
         }
     }
@@ -156,7 +156,7 @@ mod tests {
     }
 
     #[test]
-    fn a_refusal_is_composed_from_its_problem_and_not_from_the_servers_text() {
+    fn a_refusal_is_worded_from_its_typed_problem() {
         let error = received(quota());
         assert!(error.to_string().starts_with("quota reached: tenant acme has 8 of 8 secrets"), "{error}");
         assert!(error.to_string().ends_with("`pi secret list -A -r eu`"), "{error}");

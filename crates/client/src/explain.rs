@@ -10,8 +10,8 @@ use crate::attempt::Operation;
 use crate::error::in_region;
 use crate::{Error, Unavailable};
 
-/// The text of an error. `again` explains how to complete a change whose outcome is unknown.
-pub fn text(error: &Error, again: Option<&str>) -> String {
+/// The text of an error. `retry_advice` explains how to complete a change whose outcome is unknown.
+pub fn text(error: &Error, retry_advice: Option<&str>) -> String {
     match error {
         Error::Refused(details) if error.reason() == Some(reason::UNAUTHENTICATED) => {
             match details.metadata.get("cluster") {
@@ -30,7 +30,7 @@ pub fn text(error: &Error, again: Option<&str>) -> String {
                 "To complete it and learn the outcome, run the same command again within 10 minutes, with \
                  --request-id {request_id}"
             );
-            let advice = again.unwrap_or(&rerun);
+            let advice = retry_advice.unwrap_or(&rerun);
             format!("{operation}{}: {cause}. It may have been done. {advice}", in_region(region))
         }
         Error::Unavailable(unavailable) => unanswered(unavailable),
@@ -45,7 +45,7 @@ fn unanswered(unavailable: &Unavailable) -> String {
         _ if *mismatch == Some(Mismatch::ExpectsTls) => {
             format!("{cause}: remove --insecure-plaintext (PI_INSECURE_PLAINTEXT, insecure-plaintext)")
         }
-        (Some(servers), _) if unavailable.hopeless => format!(
+        (Some(servers), _) if unavailable.permanent => format!(
             "cannot connect to {servers}: {cause}. Check --server and --certificate-authority: \
              `pi config view`"
         ),
@@ -78,7 +78,7 @@ mod tests {
 
     use super::*;
 
-    fn unavailable(reason: Option<&str>, unreached: Option<&str>, cause: &str, hopeless: bool) -> String {
+    fn unavailable(reason: Option<&str>, unreached: Option<&str>, cause: &str, permanent: bool) -> String {
         let error = Unavailable {
             operation: Operation::Lookup("list secrets"),
             region: "eu".to_owned(),
@@ -86,9 +86,9 @@ mod tests {
             cause: cause.to_owned(),
             attempts: 3,
             elapsed: Duration::from_secs(5),
-            mismatch: hopeless.then_some(Mismatch::ExpectsTls),
+            mismatch: permanent.then_some(Mismatch::ExpectsTls),
             unreached: unreached.map(str::to_owned),
-            hopeless,
+            permanent,
         };
         text(&error.into(), None)
     }
@@ -105,7 +105,7 @@ mod tests {
     }
 
     #[test]
-    fn a_region_that_is_down_is_told_from_one_without_a_leader() {
+    fn a_down_region_and_a_missing_leader_have_different_texts() {
         let down = unavailable(Some(reason::REGION_UNAVAILABLE), None, "x", false);
         assert!(down.starts_with("region eu is down: no node answered within 5.0 s"), "{down}");
         let leaderless = unavailable(Some(reason::NO_LEADER), None, "x", false);
@@ -120,12 +120,12 @@ mod tests {
             region: "eu".to_owned(),
             cause: "no answer within 3.0 s".to_owned(),
         };
-        let told = text(&error, Some("To complete it, run:\n  pi secret create x -r eu --request-id 1"));
+        let message = text(&error, Some("To complete it, run:\n  pi secret create x -r eu --request-id 1"));
         assert!(
-            told.starts_with("create secret in region eu: no answer within 3.0 s. It may have"),
-            "{told}"
+            message.starts_with("create secret in region eu: no answer within 3.0 s. It may have"),
+            "{message}"
         );
-        assert!(told.ends_with("\n  pi secret create x -r eu --request-id 1"), "{told}");
+        assert!(message.ends_with("\n  pi secret create x -r eu --request-id 1"), "{message}");
         assert!(text(&error, None).ends_with("--request-id 01936f4e-7c00-7abc-8def-0123456789ab"));
     }
 }

@@ -38,13 +38,13 @@ impl Identity {
         user: &User,
         explicit_user: bool,
     ) -> Result<Identity, Unusable> {
-        let of_env = |name: &str| if explicit_user { None } else { var(name).map(Hidden::new) };
+        let from_env = |name: &str| if explicit_user { None } else { var(name).map(Hidden::new) };
         let option_access = given(&options.access_key).map(Hidden::new);
         let option_secret = options.secret_key.clone().filter(|it| !it.is_empty());
-        let (env_access, env_secret) = (of_env("PI_ACCESS_KEY"), of_env("PI_SECRET_KEY"));
+        let (env_access, env_secret) = (from_env("PI_ACCESS_KEY"), from_env("PI_SECRET_KEY"));
         let by_option = option_access.is_some() || option_secret.is_some();
         let by_env = env_access.is_some() || env_secret.is_some();
-        if let (false, Some(token)) = (by_option, of_env("PI_TOKEN")) {
+        if let (false, Some(token)) = (by_option, from_env("PI_TOKEN")) {
             if by_env {
                 return Err(Unusable::configured(
                     "PI_TOKEN and PI_ACCESS_KEY or PI_SECRET_KEY are set: only one of them can say who calls; unset the \
@@ -59,7 +59,7 @@ impl Identity {
                 secret_key: option_secret.or(env_secret).or_else(|| user.secret_key.clone()),
             });
         }
-        of_user(user)
+        from_user(user)
     }
 
     /// Validates the identity and builds the credential for `cluster`.
@@ -70,9 +70,10 @@ impl Identity {
                 .map(Credential::Token)
                 .map_err(|invalid| unusable("configured token", invalid)),
             Identity::Keys { access_key, secret_key } => {
-                let access_key =
-                    access_key.as_ref().ok_or_else(|| half("access", "--access-key, PI_ACCESS_KEY"))?;
-                let secret_key = secret_key.as_ref().ok_or_else(|| half("secret", "PI_SECRET_KEY"))?;
+                let access_key = access_key
+                    .as_ref()
+                    .ok_or_else(|| missing_key("access", "--access-key, PI_ACCESS_KEY"))?;
+                let secret_key = secret_key.as_ref().ok_or_else(|| missing_key("secret", "PI_SECRET_KEY"))?;
                 let (access_key, secret_key) = parse_keys(access_key.expose(), secret_key)?;
                 let signer = Arc::new(Signer::new(access_key, &secret_key));
                 Ok(Credential::Signer { signer, cluster: cluster_name(cluster)? })
@@ -97,12 +98,12 @@ fn unusable(what: &str, cause: impl std::fmt::Display) -> Unusable {
     Unusable::configured(format!("the {what} cannot be used: {cause}"))
 }
 
-fn of_user(user: &User) -> Result<Identity, Unusable> {
+fn from_user(user: &User) -> Result<Identity, Unusable> {
     let keys = user.access_key.is_some() || user.secret_key.is_some();
-    let claimed_tenant = user.insecure_tenant.as_ref().map(|it| Hidden::new(format!("insecure:{it}")));
-    let claimed_operator =
+    let tenant_token = user.insecure_tenant.as_ref().map(|it| Hidden::new(format!("insecure:{it}")));
+    let operator_token =
         user.insecure_operator.as_ref().map(|it| Hidden::new(format!("insecure-operator:{it}")));
-    let mut tokens = [user.token.clone(), claimed_tenant, claimed_operator].into_iter().flatten();
+    let mut tokens = [user.token.clone(), tenant_token, operator_token].into_iter().flatten();
     match (keys, tokens.next(), tokens.next()) {
         (true, None, _) => {
             Ok(Identity::Keys { access_key: user.access_key.clone(), secret_key: user.secret_key.clone() })
@@ -116,7 +117,7 @@ fn of_user(user: &User) -> Result<Identity, Unusable> {
     }
 }
 
-fn half(which: &str, sources: &str) -> Unusable {
+fn missing_key(which: &str, sources: &str) -> Unusable {
     Unusable::configured(format!(
         "the {which} key is missing: an API credential is an access key and a secret key. Set both with \
          'pi config set-credentials NAME --access-key KEY', or give it by {sources}"
@@ -175,7 +176,7 @@ mod tests {
     }
 
     #[test]
-    fn keys_come_from_options_before_the_environment_before_the_file() {
+    fn key_precedence_is_options_then_environment_then_file() {
         let none = Options::default();
         let env = [("PI_ACCESS_KEY", "env-a"), ("PI_SECRET_KEY", "env-s")];
         assert_eq!(chosen(&none, &[], &user(), false).unwrap(), keys("file-a", "file-s"));
@@ -186,7 +187,7 @@ mod tests {
     }
 
     #[test]
-    fn a_token_of_the_environment_counts_unless_an_option_names_the_user() {
+    fn pi_token_applies_unless_an_option_selects_the_user() {
         let env = [("PI_TOKEN", "env-token")];
         let none = Options::default();
         assert_eq!(chosen(&none, &env, &user(), false).unwrap(), token("env-token"));
@@ -196,7 +197,7 @@ mod tests {
     }
 
     #[test]
-    fn a_user_that_only_claims_becomes_the_token_that_says_so() {
+    fn an_insecure_user_gets_an_unsigned_token() {
         let none = Options::default();
         let tenant = User { insecure_tenant: Some("acme".to_owned()), ..User::default() };
         assert_eq!(chosen(&none, &[], &tenant, false).unwrap(), token("insecure:acme"));
@@ -208,7 +209,7 @@ mod tests {
     }
 
     #[test]
-    fn keys_that_are_none_are_refused_without_being_quoted_and_what_is_missing_is_named() {
+    fn invalid_keys_are_not_quoted_and_missing_ones_are_named() {
         let text = |identity: &Identity, cluster: &str| {
             identity.credential(cluster).err().expect("must be refused").to_string()
         };
@@ -216,11 +217,11 @@ mod tests {
         assert!(text(&keys(ACCESS, SECRET), "").contains("--cluster-name"));
         assert!(text(&keys(ACCESS, SECRET), "A_B").contains("A_B"));
         for (access_key, secret_key) in [("canary", SECRET), (ACCESS, "canary")] {
-            let told = text(&keys(access_key, secret_key), "pi");
-            assert!(told.contains("cannot be used") && !told.contains("canary"), "{told}");
+            let message = text(&keys(access_key, secret_key), "pi");
+            assert!(message.contains("cannot be used") && !message.contains("canary"), "{message}");
         }
-        let half = Identity::Keys { access_key: Some(Hidden::new(ACCESS)), secret_key: None };
-        assert!(text(&half, "pi").contains("PI_SECRET_KEY"));
+        let missing_key = Identity::Keys { access_key: Some(Hidden::new(ACCESS)), secret_key: None };
+        assert!(text(&missing_key, "pi").contains("PI_SECRET_KEY"));
         assert!(text(&Identity::Missing, "pi").contains("set-credentials"));
     }
 }

@@ -229,7 +229,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_credential_of_each_kind_survives_its_file() {
+    fn every_kind_of_credential_round_trips() {
         let grants = [
             Grant::Tenant { tenant: "acme".parse().unwrap(), roles: "admin,access".parse().unwrap() },
             Grant::Kubelet { node_name: "m1.example".parse().unwrap(), region: "eu".parse().unwrap() },
@@ -246,7 +246,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_such_file_is_refused_without_being_quoted() {
+    fn an_invalid_file_is_refused_without_being_quoted() {
         let grant = Grant::Tenant { tenant: "acme".parse().unwrap(), roles: "read".parse().unwrap() };
         let good = KeyFile::generate("alice".parse().unwrap(), grant).unwrap().to_yaml().unwrap();
         let cases = [
@@ -258,8 +258,8 @@ mod tests {
             (format!("{}canary: x\n", *good), "kind Credential"),
         ];
         for (text, expected) in cases {
-            let told = KeyFile::parse(&text).err().expect(expected);
-            assert!(told.contains(expected) && !told.to_lowercase().contains("canary"), "{told}");
+            let message = KeyFile::parse(&text).err().expect(expected);
+            assert!(message.contains(expected) && !message.to_lowercase().contains("canary"), "{message}");
         }
     }
 }

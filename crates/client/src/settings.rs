@@ -133,20 +133,20 @@ const HOW_TO_SET_REGION: &str = "--region REGION (or several: --region A,B, or -
 impl Settings {
     /// Merges options, environment and configuration. Fails on invalid or unknown names.
     pub fn merge(options: &Options, var: Var<'_>, config: &Config, side: Side) -> Result<Settings, Unusable> {
-        let asked = |option: &Option<String>, variable: &str| given(option).or_else(|| var(variable));
-        let context_name = asked(&options.context, "PI_CONTEXT").unwrap_or_else(|| match side {
+        let option_or_env = |option: &Option<String>, variable: &str| given(option).or_else(|| var(variable));
+        let context_name = option_or_env(&options.context, "PI_CONTEXT").unwrap_or_else(|| match side {
             Side::Operator if !config.operator_context.is_empty() => config.operator_context.clone(),
             Side::Operator | Side::Tenant => config.current_context.clone(),
         });
         let context = find("context", &context_name, &config.contexts, |it| (&it.name, &it.context))?;
-        let user_name = asked(&options.user, "PI_USER").unwrap_or_else(|| context.user.clone());
+        let user_name = option_or_env(&options.user, "PI_USER").unwrap_or_else(|| context.user.clone());
         let user = find("user", &user_name, &config.users, |it| (&it.name, &it.user))?;
         let (entry, cluster) = match (&context.cluster, config.clusters.as_slice()) {
             // A context need not name the cluster if there is only one.
             (name, [only]) if name.is_empty() => (only.name.clone(), only.cluster.clone()),
             (name, all) => (name.clone(), find("cluster", name, all, |it| (&it.name, &it.cluster))?),
         };
-        let server = asked(&options.server, "PI_SERVER").unwrap_or_else(|| cluster.server.clone());
+        let server = option_or_env(&options.server, "PI_SERVER").unwrap_or_else(|| cluster.server.clone());
         let ca_of_env = || var("PI_CERTIFICATE_AUTHORITY").map(PathBuf::from);
         let is_plaintext =
             || cluster.insecure_plaintext || var("PI_INSECURE_PLAINTEXT").is_some_and(|it| it == "true");
@@ -159,17 +159,18 @@ impl Settings {
         };
         // `--user` and `--context` override keys from the environment.
         let explicit_user = given(&options.user).is_some() || given(&options.context).is_some();
-        let namespace = asked(&options.namespace, "PI_NAMESPACE").or_else(|| context.namespace.clone());
+        let namespace =
+            option_or_env(&options.namespace, "PI_NAMESPACE").or_else(|| context.namespace.clone());
         Ok(Settings {
             endpoints: comma_separated(&server).map(str::to_owned).collect(),
             authority,
-            cluster_name: asked(&options.cluster_name, "PI_CLUSTER_NAME").or(cluster.cluster_name),
+            cluster_name: option_or_env(&options.cluster_name, "PI_CLUSTER_NAME").or(cluster.cluster_name),
             entry,
             namespace: namespace.map(|text| parse("namespace", &text)).transpose()?,
             identity: Identity::choose(options, var, &user, explicit_user)?,
             regions: chosen_regions(options, var, &context, &user)?,
             context: context_name,
-            pull_secrets: asked(&options.pull_secrets, "PI_PULL_SECRETS").or(context.pull_secrets),
+            pull_secrets: option_or_env(&options.pull_secrets, "PI_PULL_SECRETS").or(context.pull_secrets),
             login_secret: var("PI_LOGIN_SECRET").or(context.login_secret),
             timeout: options.request_timeout,
             request_id: options.request_id,
@@ -234,9 +235,9 @@ impl Settings {
     }
 
     /// The configured cluster name, else `discovered`, else the name of the configuration entry.
-    pub fn cluster_name(&self, answered: &str) -> String {
-        let answered = || (!answered.is_empty()).then(|| answered.to_owned());
-        self.cluster_name.clone().or_else(answered).unwrap_or_else(|| self.entry.clone())
+    pub fn cluster_name(&self, discovered: &str) -> String {
+        let discovered = || (!discovered.is_empty()).then(|| discovered.to_owned());
+        self.cluster_name.clone().or_else(discovered).unwrap_or_else(|| self.entry.clone())
     }
 
     /// The caller's credential. `cluster` is the name that the gateway reported, or empty.
@@ -422,7 +423,7 @@ mod tests {
     }
 
     #[test]
-    fn options_come_before_the_environment_before_the_file() {
+    fn precedence_is_options_then_environment_then_file() {
         let file = merged(Options::default(), &[]).unwrap();
         assert_eq!(file.endpoints().unwrap(), ["file:1", "file:2"]);
         assert_eq!(file.regions().unwrap(), &one("file-region"));
@@ -456,7 +457,7 @@ mod tests {
     }
 
     #[test]
-    fn plugins_look_in_the_secrets_that_are_named_and_store_only_where_one_is() {
+    fn pull_secrets_and_the_login_secret_are_parsed() {
         let secrets = |vars: &[(&str, &str)]| {
             let merged = merged(Options::default(), vars).unwrap();
             let named: Vec<String> = merged.pull_secrets()?.iter().map(ToString::to_string).collect();
@@ -470,7 +471,7 @@ mod tests {
     }
 
     #[test]
-    fn several_regions_are_told_apart_from_one() {
+    fn regions_are_deduplicated_into_one_several_or_all() {
         let regions = |names: &[&str]| {
             let region = names.iter().map(|it| (*it).to_owned()).collect();
             merged(Options { region, ..Options::default() }, &[]).unwrap().regions().unwrap().clone()
@@ -483,7 +484,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_missing_is_an_error_only_when_needed() {
+    fn a_missing_setting_is_an_error_only_when_needed() {
         let empty =
             Settings::merge(&Options::default(), &|_| None, &Config::default(), Side::Tenant).unwrap();
         assert!(empty.endpoints().unwrap_err().to_string().contains("--server"));
@@ -493,7 +494,7 @@ mod tests {
     }
 
     #[test]
-    fn an_unknown_context_or_user_is_named_with_those_there_are() {
+    fn an_unknown_context_or_user_lists_the_known_ones() {
         let text = |options| merged(options, &[]).unwrap_err().to_string();
         let context = text(Options { context: Some("x".to_owned()), ..Options::default() });
         assert!(context.contains("no context \"x\" (it has: o, c)"), "{context}");
@@ -502,38 +503,38 @@ mod tests {
     }
 
     #[test]
-    fn reads_give_up_sooner_unless_told_how_long_to_try() {
+    fn reads_have_a_shorter_default_timeout() {
         let default = merged(Options::default(), &[]).unwrap();
         assert_eq!(
             (default.timeout(), default.read_timeout()),
             (REQUEST_TIMEOUT_DEFAULT, READ_TIMEOUT_DEFAULT)
         );
         let options = Options { request_timeout: Some(Duration::from_secs(9)), ..Options::default() };
-        let asked = merged(options, &[]).unwrap();
+        let settings = merged(options, &[]).unwrap();
         let nine = Duration::from_secs(9);
-        assert_eq!((asked.timeout(), asked.read_timeout()), (nine, nine));
+        assert_eq!((settings.timeout(), settings.read_timeout()), (nine, nine));
     }
 
     #[test]
-    fn all_that_is_missing_is_said_at_once_with_the_command_that_sets_it() {
-        let told = |vars: &[(&str, &str)]| {
+    fn one_error_lists_all_missing_settings_with_advice() {
+        let message = |vars: &[(&str, &str)]| {
             let var = |name: &str| vars.iter().find(|it| it.0 == name).map(|it| it.1.to_owned());
             let merged = Settings::merge(&Options::default(), &var, &Config::default(), Side::Tenant);
             merged.unwrap().check().unwrap_err().to_string()
         };
-        let all = told(&[]);
+        let all = message(&[]);
         assert!(all.starts_with("not configured: server, credential, region. With the file"), "{all}");
         for command in ["set-cluster NAME --server", "set-credentials NAME", "set-context NAME --region"] {
             assert!(all.contains(command), "{command}: {all}");
         }
-        let two = told(&[("PI_TOKEN", "t")]);
+        let two = message(&[("PI_TOKEN", "t")]);
         assert!(two.starts_with("not configured: server, region."), "{two}");
-        let one = told(&[("PI_TOKEN", "t"), ("PI_SERVER", "s:1")]);
+        let one = message(&[("PI_TOKEN", "t"), ("PI_SERVER", "s:1")]);
         assert!(one.starts_with("no region is named"), "{one}");
     }
 
     #[test]
-    fn operators_commands_use_the_operator_context_unless_another_is_named() {
+    fn operator_commands_default_to_the_operator_context() {
         let region = |side, context: Option<&str>| {
             let context = context.map(str::to_owned);
             let options = Options { context, ..Options::default() };
@@ -545,7 +546,7 @@ mod tests {
     }
 
     #[test]
-    fn tokens_are_signed_for_the_name_that_is_configured_else_for_the_clusters_answer() {
+    fn a_configured_cluster_name_overrides_the_discovered_one() {
         let name = |options: &Options, vars: &[(&str, &str)], change: fn(&mut Cluster)| {
             let mut config = config();
             change(config.cluster_entry("k"));
@@ -555,8 +556,8 @@ mod tests {
         let none = Options::default();
         let named = |cluster: &mut Cluster| cluster.cluster_name = Some("own".to_owned());
         assert_eq!(name(&none, &[], |_| ()), "answered");
-        let asked = merged(none.clone(), &[]).unwrap();
-        assert_eq!(asked.cluster_name(""), "k", "a gateway in plaintext has no answer");
+        let settings = merged(none.clone(), &[]).unwrap();
+        assert_eq!(settings.cluster_name(""), "k", "a plaintext gateway reports no name");
         assert_eq!(name(&none, &[], named), "own");
         assert_eq!(name(&none, &[("PI_CLUSTER_NAME", "env")], named), "env");
         let option = Options { cluster_name: Some("opt".to_owned()), ..none };

@@ -215,10 +215,10 @@ impl<R: Watched> Watch<R> {
         let delay = self.delays.next_delay().max(failed.retry_after);
         let error = self.attempts.unavailable(&self.client, failed);
         let has_time = error.elapsed + delay < self.deadline;
-        // Also waits in a hopeless case, to slow down callers that retry regardless.
-        if has_time || error.hopeless {
+        // Also waits after a permanent failure, to slow down callers that retry regardless.
+        if has_time || error.permanent {
             tokio::time::sleep(delay).await;
         }
-        if has_time && !error.hopeless { Ok(()) } else { Err(error.into()) }
+        if has_time && !error.permanent { Ok(()) } else { Err(error.into()) }
     }
 }

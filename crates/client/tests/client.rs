@@ -39,7 +39,7 @@ fn within(deadline_ms: u64) -> CallOptions {
 }
 
 #[tokio::test]
-async fn a_call_carries_region_credential_deadline_and_a_request_id_for_mutations_only() {
+async fn calls_carry_metadata_and_only_mutations_a_request_id() {
     let node = Fake::start(1, "eu").await;
     let client = client_of(&[node.address]);
     client.create(named("a"), CallOptions::default()).await.unwrap();
@@ -56,7 +56,7 @@ async fn a_call_carries_region_credential_deadline_and_a_request_id_for_mutation
 }
 
 #[tokio::test]
-async fn the_region_of_the_request_wins_over_options_which_win_over_the_client() {
+async fn region_precedence_is_request_then_options_then_client() {
     let node = Fake::start(1, "eu").await;
     let client = client_of(&[node.address]);
     let options = CallOptions { region: Some("options".parse().unwrap()), ..CallOptions::default() };
@@ -65,14 +65,14 @@ async fn the_region_of_the_request_wins_over_options_which_win_over_the_client()
     let regions: Vec<_> = node.seen().into_iter().map(|seen| seen.region).collect();
     assert_eq!(regions, ["options", "request"]);
 
-    let homeless = Client::builder().endpoints(vec![node.address.to_string()]).insecure_plaintext();
-    let homeless = homeless.connect_lazy().unwrap();
-    let error = homeless.create(named("a"), CallOptions::default()).await.unwrap_err();
+    let without_region = Client::builder().endpoints(vec![node.address.to_string()]).insecure_plaintext();
+    let without_region = without_region.connect_lazy().unwrap();
+    let error = without_region.create(named("a"), CallOptions::default()).await.unwrap_err();
     assert!(matches!(error, Error::Invalid { .. }) && error.to_string().contains("no region"), "{error}");
 }
 
 #[tokio::test]
-async fn a_broken_connection_and_a_missing_leader_are_repeated_under_one_request_id() {
+async fn retries_of_a_mutation_share_one_request_id() {
     let node = Fake::start(1, "eu").await;
     node.script([Act::NotLeader(None), Act::ApplyThenCut, Act::Cut]);
     client_of(&[node.address]).create(named("a"), CallOptions::default()).await.unwrap();
@@ -83,7 +83,7 @@ async fn a_broken_connection_and_a_missing_leader_are_repeated_under_one_request
 }
 
 #[tokio::test]
-async fn the_credential_of_an_image_is_asked_for_again_like_any_read() {
+async fn access_image_is_retried_like_any_read() {
     let node = Fake::start(1, "eu").await;
     node.script([Act::NotLeader(None), Act::Cut]);
     let request = AccessImageRequest { image: "127.0.0.1:5000/app".to_owned(), ..Default::default() };
@@ -97,7 +97,7 @@ async fn the_credential_of_an_image_is_asked_for_again_like_any_read() {
 }
 
 #[tokio::test]
-async fn a_refusal_is_not_repeated_and_keeps_its_details() {
+async fn a_refusal_is_not_retried_and_keeps_its_details() {
     let node = Fake::start(1, "eu").await;
     node.script([Act::Refuse(Code::AlreadyExists, reason::SECRET_EXISTS)]);
     let error = client_of(&[node.address]).create(named("a"), CallOptions::default()).await.unwrap_err();
@@ -107,7 +107,7 @@ async fn a_refusal_is_not_repeated_and_keeps_its_details() {
 }
 
 #[tokio::test]
-async fn a_credential_that_asks_too_often_waits_and_is_served() {
+async fn a_rate_limited_call_is_retried() {
     let node = Fake::start(1, "eu").await;
     node.script([Act::Refuse(Code::ResourceExhausted, reason::RATE_LIMITED)]);
     client_of(&[node.address]).create(named("a"), CallOptions::default()).await.unwrap();
@@ -115,7 +115,7 @@ async fn a_credential_that_asks_too_often_waits_and_is_served() {
 }
 
 #[tokio::test]
-async fn a_mutation_that_was_sent_and_not_answered_is_unknown_and_names_its_id() {
+async fn an_unanswered_mutation_is_unknown_and_names_its_id() {
     let node = Fake::start(1, "eu").await;
     node.script([Act::Hang]);
     let client = client_of(&[node.address]);
@@ -184,7 +184,7 @@ async fn an_unknown_outcome_that_a_server_reports_stays_unknown() {
 }
 
 #[tokio::test]
-async fn a_refusal_before_the_request_id_is_looked_up_leaves_a_mutation_unknown() {
+async fn a_refusal_before_the_id_lookup_leaves_a_mutation_unknown() {
     let node = Fake::start(1, "eu").await;
     let denied = || Act::Refuse(Code::PermissionDenied, reason::PERMISSION_DENIED);
     node.script([Act::ApplyThenCut, denied(), Act::Cut, denied()]);
@@ -221,7 +221,7 @@ async fn a_read_that_was_not_answered_is_unavailable_not_unknown() {
 }
 
 #[tokio::test]
-async fn nobody_listening_is_unavailable_because_nothing_was_sent() {
+async fn a_refused_connection_is_unavailable_not_unknown() {
     let client = client_of(&[dead_address().await]);
     let error = client.create(named("a"), within(2_000)).await.unwrap_err();
     let Error::Unavailable(ended) = &error else { panic!("{error}") };
@@ -230,7 +230,7 @@ async fn nobody_listening_is_unavailable_because_nothing_was_sent() {
 }
 
 #[tokio::test]
-async fn another_gateway_is_tried_when_one_is_gone() {
+async fn another_gateway_is_tried_when_one_is_down() {
     let node = Fake::start(1, "eu").await;
     let client = client_of(&[dead_address().await, node.address]);
     for turn in 0..4 {
@@ -240,7 +240,7 @@ async fn another_gateway_is_tried_when_one_is_gone() {
 }
 
 #[tokio::test]
-async fn a_foreign_error_is_repeated_when_it_may_be_the_connection_and_refused_when_not() {
+async fn a_foreign_error_is_retried_only_with_a_transport_code() {
     let node = Fake::start(1, "eu").await;
     node.script([Act::Foreign(Code::Internal), Act::Foreign(Code::Unimplemented)]);
     let error =
@@ -258,7 +258,7 @@ async fn a_request_that_is_too_large_is_not_sent() {
 }
 
 #[tokio::test]
-async fn a_watch_resumes_behind_the_last_answer_and_reports_lost_history() {
+async fn a_watch_resumes_after_the_last_answer_and_reports_lost_history() {
     let node = Fake::start(1, "eu").await;
     node.script([
         Act::StreamThenCut(vec![3, 4]),
@@ -281,7 +281,7 @@ async fn a_watch_resumes_behind_the_last_answer_and_reports_lost_history() {
 }
 
 #[tokio::test]
-async fn a_watch_tells_that_nobody_answers_and_can_go_on() {
+async fn a_watch_reports_a_timeout_and_can_continue() {
     let node = Fake::start(1, "eu").await;
     node.script([Act::Stream(vec![1]), Act::Hang, Act::Stream(vec![2])]);
     let mut watch = client_of(&[node.address]).watch(WatchRequest::default(), within(2_000)).unwrap();
@@ -292,7 +292,7 @@ async fn a_watch_tells_that_nobody_answers_and_can_go_on() {
 }
 
 #[tokio::test]
-async fn a_watch_tells_when_its_stream_is_lost_and_found_while_it_waits() {
+async fn a_waiting_watch_reports_disconnects_and_reconnects() {
     let node = Fake::start(1, "eu").await;
     let no_leader = || Act::NotLeader(None);
     node.script([Act::Stream(vec![1]), no_leader(), no_leader(), no_leader(), Act::Stream(vec![2])]);
@@ -310,9 +310,9 @@ async fn a_watch_tells_when_its_stream_is_lost_and_found_while_it_waits() {
 }
 
 /// A credential store with a single record.
-struct Known(Arc<CredentialRecord>);
+struct OneCredential(Arc<CredentialRecord>);
 
-impl pi_auth::jwt::Credentials for Known {
+impl pi_auth::jwt::Credentials for OneCredential {
     fn lookup(&self, access_key_id: &AccessKeyId) -> Option<Arc<CredentialRecord>> {
         (self.0.access_key_id == *access_key_id).then(|| Arc::clone(&self.0))
     }
@@ -340,14 +340,14 @@ fn signing_client(address: std::net::SocketAddr) -> (Client, impl Fn(&str, &str)
     let accepts = move |region: &str, header: &str| {
         let here = Audience { cluster: "pi".parse().unwrap(), region: region.parse().unwrap() };
         let now_ms = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH).unwrap().as_millis();
-        let verifier = Verifier::new(here, Known(Arc::clone(&record)), 0);
+        let verifier = Verifier::new(here, OneCredential(Arc::clone(&record)), 0);
         verifier.verify(Some(header), i64::try_from(now_ms).unwrap()).is_ok()
     };
     (client, accepts)
 }
 
 #[tokio::test]
-async fn an_api_credential_signs_a_token_for_each_region_that_no_other_accepts_and_uses_it_again() {
+async fn tokens_are_signed_per_region_and_reused() {
     let node = Fake::start(1, "eu").await;
     let (client, accepts) = signing_client(node.address);
     for region in ["eu", "us", "eu"] {
@@ -371,7 +371,7 @@ async fn a_watch_is_signed_for_its_region() {
 }
 
 #[tokio::test]
-async fn a_region_that_no_token_can_be_signed_for_is_refused_before_anything_is_sent() {
+async fn an_invalid_region_is_refused_before_sending() {
     let node = Fake::start(1, "eu").await;
     let (client, _) = signing_client(node.address);
     let request = CreateRequest { region: "A_B".to_owned(), ..named("a") };
