@@ -82,7 +82,7 @@ mod tests {
     }
 
     #[test]
-    fn options_have_their_value_behind_them_or_in_the_same_word() {
+    fn option_values_can_be_separate_or_attached() {
         let one = parsed("--secret=a,b get --region eu --cache=0").unwrap();
         assert_eq!(
             (one.options.pull_secrets.as_deref(), one.options.region),

@@ -24,9 +24,9 @@ use serde::Serialize;
 use zeroize::Zeroizing;
 
 /// The limit on a plugin's total run time. A user or a pod is waiting for it.
-const PATIENCE: Duration = Duration::from_millis(4_500);
+const RUN_TIMEOUT: Duration = Duration::from_millis(4_500);
 /// The limit on reading standard input, and on all calls to the region together.
-const ANSWER_WITHIN: Duration = Duration::from_secs(4);
+const IO_TIMEOUT: Duration = Duration::from_secs(4);
 /// Larger than any request, including a service account token.
 const INPUT_BYTES_MAX: u64 = 64 * 1024;
 
@@ -78,11 +78,11 @@ fn run<T>(work: impl Future<Output = Result<T, Fault>>) -> Result<T, Fault> {
     _ = pi_runtime::process::harden();
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     let runtime = runtime.map_err(|cause| Fault::other(format!("cannot start: {cause}")))?;
-    let outcome = runtime.block_on(async { tokio::time::timeout(PATIENCE, work).await });
+    let outcome = runtime.block_on(async { tokio::time::timeout(RUN_TIMEOUT, work).await });
     // A thread may still be blocked on standard input or a DNS lookup.
     runtime.shutdown_background();
     outcome.unwrap_or_else(|_| {
-        let seconds = PATIENCE.as_secs_f64();
+        let seconds = RUN_TIMEOUT.as_secs_f64();
         Err(Fault::other(format!(
             "no answer within {seconds:.1} s. To see which regions answer: `pi region list`"
         )))
@@ -96,7 +96,7 @@ async fn input(example: &str) -> Result<Zeroizing<Vec<u8>>, Fault> {
         let mut bytes = Zeroizing::new(Vec::with_capacity(16 * 1024));
         std::io::stdin().take(INPUT_BYTES_MAX + 1).read_to_end(&mut bytes).map(|_| bytes)
     });
-    let Ok(read) = tokio::time::timeout(ANSWER_WITHIN, read).await else {
+    let Ok(read) = tokio::time::timeout(IO_TIMEOUT, read).await else {
         return Err(Fault::other(format!("standard input did not end within 4 s. To try it: {example}")));
     };
     let bytes = read

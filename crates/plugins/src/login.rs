@@ -13,7 +13,7 @@ use crate::Fault;
 use crate::region::Region;
 
 /// Maximum number of attempts when concurrent changes conflict.
-const TRIES: usize = 3;
+const ATTEMPTS_MAX: usize = 3;
 const AUTHS: &str = "auths";
 const EMPTY: &[u8] = br#"{"auths":{}}"#;
 
@@ -38,10 +38,7 @@ pub(crate) async fn erase(settings: &Settings, server: &str) -> Result<(), Fault
 }
 
 /// Reads, edits and writes back the login secret. `edit` returns whether it changed anything.
-async fn change(
-    settings: &Settings,
-    decide: impl Fn(&mut Logins) -> Result<bool, Fault>,
-) -> Result<(), Fault> {
+async fn change(settings: &Settings, edit: impl Fn(&mut Logins) -> Result<bool, Fault>) -> Result<(), Fault> {
     let Some(secret) = settings.login_secret()? else {
         return Err(Fault::other(
             "Pi keeps the credentials of this registry, and docker may not change them. To change one: `pi secret update`. To \
@@ -50,27 +47,27 @@ async fn change(
         ));
     };
     let region = Region::of(settings).await?;
-    let mut tries = 0;
+    let mut attempts = 0;
     loop {
-        tries += 1;
+        attempts += 1;
         let request = AccessRequest {
             region: region.name.clone(),
             namespace: region.namespace.clone(),
             name: secret.to_string(),
             ..AccessRequest::default()
         };
-        let (old, mut document) = match region.client.access(request, region.call()).await {
+        let (old, mut document) = match region.client.access(request, region.call_options()).await {
             Ok(answer) => (Some(answer.secret.unwrap_or_default()), read(&Zeroizing::new(answer.payload))?),
             Err(error) if error.reason() == Some(reason::SECRET_NOT_FOUND) => (None, read(EMPTY)?),
             Err(error) => return Err(error.into()),
         };
         let logins = logins(&mut document)?;
-        if !decide(logins)? {
+        if !edit(logins)? {
             return Ok(());
         }
         let payload = (!logins.is_empty()).then(|| document.to_bytes().to_vec());
         match save(&region, secret.to_string(), old, payload).await {
-            Err(error) if is_overtaken(&error) && tries < TRIES => {}
+            Err(error) if is_conflict(&error) && attempts < ATTEMPTS_MAX => {}
             saved => return Ok(saved?),
         }
     }
@@ -82,20 +79,20 @@ async fn save(at: &Region, name: String, old: Option<Secret>, payload: Option<Ve
     let Some(Secret { uid: expect_uid, revision: expect_revision, .. }) = old else {
         let payload = payload.unwrap_or_default();
         let request = CreateRequest { region, namespace, name, payload, ..Default::default() };
-        return at.client.create(request, at.call()).await.map(drop);
+        return at.client.create(request, at.call_options()).await.map(drop);
     };
     if payload.is_none() {
         let request = DeleteRequest { region, namespace, name, expect_uid, expect_revision };
-        return at.client.delete(request, at.call()).await.map(drop);
+        return at.client.delete(request, at.call_options()).await.map(drop);
     }
     let request =
         UpdateRequest { region, namespace, name, payload, expect_uid, expect_revision, ..Default::default() };
-    at.client.update(request, at.call()).await.map(drop)
+    at.client.update(request, at.call_options()).await.map(drop)
 }
 
-fn is_overtaken(error: &Error) -> bool {
-    let overtaken = [reason::PRECONDITION_FAILED, reason::SECRET_EXISTS, reason::SECRET_NOT_FOUND];
-    error.reason().is_some_and(|reason| overtaken.contains(&reason))
+fn is_conflict(error: &Error) -> bool {
+    let conflicts = [reason::PRECONDITION_FAILED, reason::SECRET_EXISTS, reason::SECRET_NOT_FOUND];
+    error.reason().is_some_and(|reason| conflicts.contains(&reason))
 }
 
 /// Returns whether a login was removed.
@@ -126,7 +123,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_login_is_removed_in_whatever_spelling_docker_names_its_registry() {
+    fn a_login_is_removed_under_any_spelling_of_its_registry() {
         let payload =
             br#"{"auths":{"https://index.docker.io/v1/":{"auth":"YTpi"},"r.example.com":{"auth":"YTpi"}}}"#;
         for (server, left) in

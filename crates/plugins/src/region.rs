@@ -7,7 +7,7 @@ use pi_client::{CallOptions, Client, Hidden, secrets};
 use pi_types::SecretName;
 use pi_types::docker_config::ImageName;
 
-use crate::{ANSWER_WITHIN, Fault};
+use crate::{Fault, IO_TIMEOUT};
 
 /// The largest page that a region returns.
 const PAGE_SIZE: i32 = 500;
@@ -19,7 +19,7 @@ pub(crate) struct Region {
     pub(crate) namespace: String,
     /// The secrets to search. Empty means the whole namespace.
     secrets: Vec<SecretName>,
-    until: Instant,
+    deadline: Instant,
 }
 
 /// The credential of an image.
@@ -33,7 +33,7 @@ pub(crate) struct Found {
 impl Region {
     /// Builds the client. Connects only if the cluster's name has to be discovered.
     pub(crate) async fn of(settings: &Settings) -> Result<Self, Fault> {
-        let until = Instant::now() + ANSWER_WITHIN;
+        let deadline = Instant::now() + IO_TIMEOUT;
         let Regions::One(name) = settings.regions()? else {
             return Err(Fault::other(
                 "several regions are configured, and an image is pulled with the credential of one: name it with \
@@ -41,19 +41,19 @@ impl Region {
             ));
         };
         let client = settings.client()?.connect_lazy()?;
-        let cluster = client.discover(settings, ANSWER_WITHIN).await?.unwrap_or_default().cluster;
+        let cluster = client.discover(settings, IO_TIMEOUT).await?.unwrap_or_default().cluster;
         Ok(Self {
             client: client.with_credential(settings.credential(&cluster)?),
             name: name.to_string(),
             namespace: settings.namespace().to_string(),
             secrets: settings.pull_secrets()?,
-            until,
+            deadline,
         })
     }
 
     /// Call options with the remaining time as the deadline.
-    pub(crate) fn call(&self) -> CallOptions {
-        let left = self.until.saturating_duration_since(Instant::now());
+    pub(crate) fn call_options(&self) -> CallOptions {
+        let left = self.deadline.saturating_duration_since(Instant::now());
         CallOptions { deadline: Some(left.max(Duration::from_millis(1))), ..CallOptions::default() }
     }
 
@@ -65,7 +65,7 @@ impl Region {
             image: image.to_string(),
             secrets: self.secrets.iter().map(ToString::to_string).collect(),
         };
-        let answer = self.client.access_image(request, self.call()).await?;
+        let answer = self.client.access_image(request, self.call_options()).await?;
         Ok(Found {
             username: answer.username,
             password: Hidden::new(answer.password),
@@ -83,7 +83,7 @@ impl Region {
         };
         let mut registries = Vec::new();
         loop {
-            let answer = self.client.list(request.clone(), self.call()).await?;
+            let answer = self.client.list(request.clone(), self.call_options()).await?;
             let is_named = |name: &str| self.secrets.iter().any(|it| it.as_str() == name);
             let wanted =
                 answer.secrets.into_iter().filter(|it| self.secrets.is_empty() || is_named(&it.name));
