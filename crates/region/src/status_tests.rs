@@ -125,7 +125,7 @@ fn rejections() -> Vec<Row> {
     ]
 }
 
-fn of_credentials() -> Vec<Row> {
+fn credential_failures() -> Vec<Row> {
     let reject = Failure::Rejected;
     let active = pi_types::SeedId::NONE;
     let again: &[&str] = &["changed meanwhile", "try again"];
@@ -216,7 +216,7 @@ fn of_credentials() -> Vec<Row> {
 }
 
 fn all() -> impl Iterator<Item = Row> {
-    rejections().into_iter().chain(outcomes()).chain(of_credentials()).chain(the_rest())
+    rejections().into_iter().chain(outcomes()).chain(credential_failures()).chain(other_failures())
 }
 
 fn outcomes() -> Vec<Row> {
@@ -344,7 +344,7 @@ fn outcomes() -> Vec<Row> {
     ]
 }
 
-fn the_rest() -> Vec<Row> {
+fn other_failures() -> Vec<Row> {
     let caller = Box::new(Caller::Operator { name: "root".parse().unwrap() });
     let action = Action::AccessSecret;
     vec![
@@ -504,13 +504,13 @@ fn every_failure_has_its_code_reason_and_text() {
         assert_eq!(details.metadata.get("region").map(String::as_str), Some("us-central1"), "{name}");
         assert_eq!(details.problem.expect(&name).to_string(), details.message);
         for part in parts {
-            assert!(details.message.contains(part), "{name}: {} does not say {part:?}", details.message);
+            assert!(details.message.contains(part), "{name}: {} does not contain {part:?}", details.message);
         }
     }
 }
 
 #[test]
-fn only_an_unknown_outcome_after_the_deadline_is_deadline_exceeded() {
+fn a_late_unknown_outcome_is_deadline_exceeded() {
     let late = RequestInfo { late: Lateness::Late, ..info() };
     let unknown = Failure::Propose(ProposeError::Unknown("x".into()));
     let details = decode(&to_status(&unknown, &late));
@@ -522,7 +522,7 @@ fn only_an_unknown_outcome_after_the_deadline_is_deadline_exceeded() {
 }
 
 #[test]
-fn a_deadline_that_passed_before_proposing_is_deadline_exceeded_and_nothing_was_proposed() {
+fn a_timeout_before_proposing_is_marked_not_proposed() {
     let late = RequestInfo { late: Lateness::Late, ..info() };
     let details = decode(&to_status(&Failure::Propose(ProposeError::Overloaded), &late));
     assert_eq!((details.code, details.not_proposed), (Code::DeadlineExceeded, true));
@@ -530,7 +530,7 @@ fn a_deadline_that_passed_before_proposing_is_deadline_exceeded_and_nothing_was_
 }
 
 #[test]
-fn a_refusal_for_overload_names_the_leader_so_that_a_gateway_keeps_it() {
+fn overload_errors_name_the_leader() {
     for failure in [
         ProposeError::Overloaded.into(),
         ReadError::Overloaded.into(),
@@ -580,7 +580,7 @@ fn details_carry_the_quota_the_fields_and_the_leader() {
     assert_eq!((details.metadata["used"].as_str(), details.metadata["quota"].as_str()), ("9", "8"));
 
     let details = shown(Failure::Invalid(vec![Violation::new("name", "a"), too_large(4_097)]));
-    assert_eq!(details.reason.as_deref(), Some(reason::PAYLOAD_TOO_LARGE), "the telling reason wins");
+    assert_eq!(details.reason.as_deref(), Some(reason::PAYLOAD_TOO_LARGE), "the specific reason wins");
     let fields: Vec<_> = details.violations.iter().map(|v| v.field.as_str()).collect();
     assert_eq!(fields, ["name", "payload"]);
 
@@ -589,7 +589,7 @@ fn details_carry_the_quota_the_fields_and_the_leader() {
 }
 
 #[test]
-fn a_full_listener_says_so_and_that_nothing_was_proposed() {
+fn a_full_listener_reports_overload_and_not_proposed() {
     let details = decode(&overloaded("us-central1", 4_096, Some(2)));
     assert_eq!((details.code, details.reason.as_deref()), (Code::Unavailable, Some(reason::OVERLOADED)));
     assert!(details.not_proposed && details.retry_after.is_some());

@@ -23,11 +23,11 @@ pub fn records(dir: &Path) -> Vec<(String, String, String)> {
     let segments = pi_audit::files::segments(dir).unwrap();
     let text: String = segments.iter().map(|s| std::fs::read_to_string(&s.path).unwrap()).collect();
     let values = text.lines().map(|line| serde_json::from_str::<serde_json::Value>(line).unwrap());
-    let told = |value: serde_json::Value| {
+    let fields = |value: serde_json::Value| {
         let text = |key: &str| value[key].as_str().unwrap_or("null").to_owned();
         (text("principal"), text("action"), text("outcome"))
     };
-    values.map(told).filter(|(_, action, _)| !action.starts_with("audit_")).collect()
+    values.map(fields).filter(|(_, action, _)| !action.starts_with("audit_")).collect()
 }
 
 /// The hashed secret names in the records with these outcomes.
@@ -63,7 +63,7 @@ async fn health_of_access(node: &Harness) -> ServingStatus {
 }
 
 #[tokio::test]
-async fn a_day_of_a_node_is_on_record_and_whole() {
+async fn requests_are_audited_and_tampering_is_detected() {
     let node = Harness::start().await;
     node.create("db").await.unwrap();
     node.create("db").await.unwrap_err();
@@ -144,7 +144,7 @@ async fn a_day_of_a_node_is_on_record_and_whole() {
 }
 
 #[tokio::test]
-async fn while_the_trail_cannot_be_written_access_alone_is_refused_and_health_and_status_say_so() {
+async fn an_unwritable_trail_blocks_only_access_and_is_reported() {
     let node = Harness::start_without_trail().await;
     node.create("db").await.unwrap();
     let refused = refusal(node.secrets().access(tenant("acme", access("db"))).await);
@@ -173,20 +173,20 @@ async fn while_the_trail_cannot_be_written_access_alone_is_refused_and_health_an
     assert_eq!(granted.expect("within 10 s").into_inner().payload, payload("pw"));
     let request = DeleteRequest { region: REGION.into(), name: "db".into(), ..Default::default() };
     node.secrets().delete(tenant("acme", request)).await.unwrap();
-    let told = records(&trail(&node));
+    let fields = records(&trail(&node));
     let created = ("tenant:acme/insecure".into(), "create_secret".into(), "OK".into());
-    assert!(told.contains(&created), "what changed meanwhile was kept and written: {told:?}");
+    assert!(fields.contains(&created), "the buffered record was written: {fields:?}");
     for _ in 0..200 {
         if health_of_access(&node).await == ServingStatus::Serving {
             return;
         }
         tokio::time::sleep(std::time::Duration::from_millis(50)).await;
     }
-    panic!("health never said that it works again");
+    panic!("health did not recover");
 }
 
 #[tokio::test]
-async fn every_nodes_head_is_anchored_through_the_log_and_proves_its_trail() {
+async fn anchored_heads_verify_the_trail_of_every_node() {
     let mut nodes = Vec::new();
     for id in 1..=3 {
         nodes.push(Harness::pristine_anchored(id).await);
@@ -248,7 +248,7 @@ async fn every_nodes_head_is_anchored_through_the_log_and_proves_its_trail() {
 }
 
 #[tokio::test]
-async fn whoever_hangs_up_on_a_change_is_on_record_with_it() {
+async fn a_change_is_audited_even_if_its_client_disconnects() {
     let mut nodes = three_steady().await;
     let leader = take_leader(&mut nodes).await;
     leader.create("db").await.unwrap();

@@ -24,7 +24,7 @@ fn files(dir: &Path) -> Vec<std::path::PathBuf> {
 }
 
 #[tokio::test]
-async fn an_operator_gets_the_whole_state_and_nobody_else_does() {
+async fn only_an_operator_can_stream_a_backup() {
     let node = Harness::start().await;
     for name in ["a", "b"] {
         node.create(name).await.unwrap();
@@ -56,12 +56,13 @@ async fn an_operator_gets_the_whole_state_and_nobody_else_does() {
 }
 
 #[tokio::test]
-async fn a_node_takes_backups_by_itself_keeps_the_newest_and_says_when_the_last_was() {
+async fn scheduled_backups_are_taken_pruned_and_reported() {
     let node = Harness::start_with(Limits::default()).await;
     let dir = node.dir.path().join("backups");
     let config = pi_region::config::Backup { dir: Some(dir.clone()), every_s: 1, keep: 2 };
     let node = node.restart_after(|it, _| it.backup = config).await;
-    let first = retry("take one", || async { files(&dir).first().cloned().ok_or("there is none") }).await;
+    let first =
+        retry("take a backup", || async { files(&dir).first().cloned().ok_or("no backup yet") }).await;
     let later = || async {
         let files = files(&dir);
         if files.len() == 2 && !files.contains(&first) { Ok(files) } else { Err(files) }

@@ -22,8 +22,8 @@ pub fn write_config(dir: &Path) {
     if !dir.join("seal-keys").exists() {
         let mut command = Command::new(env!("CARGO_BIN_EXE_pi-region"));
         let output = command.args(["seal", "key-file"]).arg(dir.join("seal-keys")).output().unwrap();
-        let said = String::from_utf8(output.stdout).unwrap();
-        assert!(output.status.success() && said.contains("provider = \"key-file\""), "{said}");
+        let stdout = String::from_utf8(output.stdout).unwrap();
+        assert!(output.status.success() && stdout.contains("provider = \"key-file\""), "{stdout}");
     }
     std::fs::write(dir.join("node.toml"), text).unwrap();
 }
@@ -74,7 +74,7 @@ fn a_data_directory_is_formatted_once_and_serves_only_its_own_node() {
 }
 
 #[test]
-fn a_node_that_is_asked_to_stop_exits_with_0_and_a_wrong_configuration_with_1() {
+fn sigterm_exits_with_0_and_an_invalid_configuration_with_1() {
     let dir = tempfile::tempdir().unwrap();
     write_config(dir.path());
     assert_eq!(run(dir.path(), &["init"]).0, Some(0));
@@ -83,14 +83,14 @@ fn a_node_that_is_asked_to_stop_exits_with_0_and_a_wrong_configuration_with_1() 
     let child = command(dir.path(), &["serve", "--set", &set]).spawn().unwrap();
     let (code, text) = stop(child, &address);
     assert_eq!(code, Some(0), "{text}");
-    for (set, telling) in [
+    for (set, expected) in [
         ("client_listen=192.0.2.1:7101", "expected a loopback address"),
         ("insecure_plaintext=false", "pi-region cert"),
         ("raft_address=0.0.0.0:7102", "no wildcard"),
         ("limits.nonsense=1", "nonsense"),
     ] {
         let (code, text) = run(dir.path(), &["serve", "--set", set]);
-        assert!(code == Some(1) && text.contains(telling), "{set}: {text}");
+        assert!(code == Some(1) && text.contains(expected), "{set}: {text}");
     }
     let taken = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let set = format!("client_listen={}", taken.local_addr().unwrap());
@@ -99,7 +99,7 @@ fn a_node_that_is_asked_to_stop_exits_with_0_and_a_wrong_configuration_with_1() 
 }
 
 #[test]
-fn the_effective_configuration_can_be_seen() {
+fn dump_config_prints_the_effective_configuration() {
     let dir = tempfile::tempdir().unwrap();
     write_config(dir.path());
     let output = command(dir.path(), &["serve", "--set", "raft.heartbeat_ms=90", "--dump-config"]).output();

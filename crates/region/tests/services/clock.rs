@@ -25,7 +25,7 @@ async fn led_by(clock: fn() -> i64) -> (Vec<Harness>, Holder) {
 }
 
 /// Asserts that a caller with a correct clock can authenticate and write, and gets correct times.
-async fn serves(node: &Harness, operator: &Holder, name: &str) {
+async fn assert_serves(node: &Harness, operator: &Holder, name: &str) {
     retry("know its operator", || {
         let request = ListCredentialsRequest { region: REGION.into(), ..Default::default() };
         let (mut credentials, request) = (node.credentials(), operator.sign(request));
@@ -41,11 +41,11 @@ async fn serves(node: &Harness, operator: &Holder, name: &str) {
 /// A leader proposes seeds and the first operator right after startup. These commands must not
 /// advance the log's time, or the next leader would refuse all changes for an hour.
 #[tokio::test]
-async fn a_leaders_wrong_clock_refuses_nobody_and_leaves_nothing_behind() {
+async fn a_wrong_leader_clock_affects_neither_callers_nor_the_log() {
     let wrong: [fn() -> i64; 2] = [|| now_ms() + HOUR_MS, || now_ms() - HOUR_MS];
     for clock in wrong {
         let (mut nodes, operator) = led_by(clock).await;
-        serves(&nodes[0], &operator, "a").await;
+        assert_serves(&nodes[0], &operator, "a").await;
         // A stopping leader transfers its leadership.
         nodes.remove(0).stop().await.unwrap();
         let mut next = None;
@@ -60,7 +60,7 @@ async fn a_leaders_wrong_clock_refuses_nobody_and_leaves_nothing_behind() {
             }
             tokio::time::sleep(Duration::from_millis(50)).await;
         }
-        serves(next.expect("a leader within 40 s"), &operator, "b").await;
+        assert_serves(next.expect("a leader within 40 s"), &operator, "b").await;
     }
 }
 
@@ -70,7 +70,7 @@ static MOST_AHEAD_MS: AtomicI64 = AtomicI64::new(0);
 /// The region's time follows the majority, so callers with correct clocks are refused. The region's
 /// own commands must not prolong this after the clocks are corrected.
 #[tokio::test]
-async fn most_clocks_a_day_ahead_refuse_changes_no_longer_than_they_are() {
+async fn writes_resume_once_a_majority_of_clocks_is_corrected() {
     let clock = || now_ms() + MOST_AHEAD_MS.load(Ordering::Relaxed);
     let operator = Holder::new();
     let mut nodes = vec![Harness::pristine_with_clock(1, now_ms, 10_000, &operator).await];
@@ -82,7 +82,7 @@ async fn most_clocks_a_day_ahead_refuse_changes_no_longer_than_they_are() {
     let members = nodes.iter().map(|node| node.member.clone()).collect();
     let request = BootstrapRequest { region: REGION.into(), members };
     nodes[1].admin().bootstrap(crate::harness::operator(request)).await.unwrap();
-    serves(&nodes[1], &operator, "before").await;
+    assert_serves(&nodes[1], &operator, "before").await;
 
     MOST_AHEAD_MS.store(24 * HOUR_MS, Ordering::Relaxed);
     let create = |name: &str| with_id(&new_id(), tenant("acme", create_request(name)));

@@ -94,7 +94,7 @@ fn is(code: Code, reason: &str) -> (Code, String) {
 }
 
 #[tokio::test]
-async fn a_region_is_formed_and_run_by_its_configured_operator_who_reads_no_payload() {
+async fn the_first_operator_is_audited_and_cannot_read_payloads() {
     let (node, operator) = secure().await;
     wait_for_record(&node, ["system", "create_credential", "OK"]).await;
     let alice = holder(&node, &operator, "acme", &[Role::Admin]).await;
@@ -114,7 +114,7 @@ async fn a_region_is_formed_and_run_by_its_configured_operator_who_reads_no_payl
 }
 
 #[tokio::test]
-async fn whoever_proves_nothing_is_nobody() {
+async fn missing_and_invalid_tokens_are_unauthenticated() {
     let (node, operator) = secure().await;
     let alice = holder(&node, &operator, "acme", &[Role::Admin]).await;
     let unauthenticated = is(Code::Unauthenticated, "UNAUTHENTICATED");
@@ -149,12 +149,12 @@ async fn whoever_proves_nothing_is_nobody() {
         assert_eq!(details.code, Code::Unauthenticated);
         assert!(details.message.contains(audience), "{}", details.message);
     }
-    node.secrets().list(alice.sign(list_request())).await.expect("the real one is let in");
+    node.secrets().list(alice.sign(list_request())).await.expect("the valid token is accepted");
     node.stop().await.unwrap();
 }
 
 #[tokio::test]
-async fn each_role_does_its_own_and_nothing_else() {
+async fn each_role_allows_only_its_own_methods() {
     let (node, operator) = secure().await;
     let admin = holder(&node, &operator, "acme", &[Role::Admin]).await;
     node.secrets().create(admin.sign(create_request("db"))).await.unwrap();
@@ -205,7 +205,7 @@ async fn each_role_does_its_own_and_nothing_else() {
 
 /// The tenant comes from the credential, so a request cannot address another tenant's secret.
 #[tokio::test]
-async fn what_is_another_tenants_looks_like_what_is_not_there() {
+async fn another_tenants_secret_looks_like_a_missing_one() {
     let (node, operator) = secure().await;
     let acme = holder(&node, &operator, "acme", &[Role::Admin]).await;
     let zeta = holder(&node, &operator, "zeta", &[Role::Admin]).await;
@@ -237,7 +237,7 @@ async fn what_is_another_tenants_looks_like_what_is_not_there() {
 }
 
 #[tokio::test]
-async fn a_disabled_credential_is_refused_at_once_and_may_come_back() {
+async fn a_disabled_credential_is_refused_until_it_is_enabled() {
     let (node, operator) = secure().await;
     let alice = holder(&node, &operator, "acme", &[Role::Admin]).await;
     node.secrets().create(alice.sign(create_request("db"))).await.unwrap();
@@ -273,19 +273,19 @@ async fn ended(mut stream: Streaming<WatchResponse>) -> (Code, String) {
 }
 
 #[tokio::test]
-async fn a_watch_ends_within_a_second_of_its_credentials_end_and_no_other_watch_does() {
+async fn revoking_a_credential_ends_only_its_own_watches() {
     let (node, operator) = secure().await;
     let mut holders = Vec::new();
     for _ in 0..4 {
         holders.push(holder(&node, &operator, "acme", &[Role::MetadataReader]).await);
     }
-    let [disabled, robbed, deleted, kept] = holders.try_into().unwrap_or_else(|_| panic!("four"));
+    let [disabled, demoted, deleted, kept] = holders.try_into().unwrap_or_else(|_| panic!("four"));
     let (first, second, third) =
-        (watch(&node, &disabled).await, watch(&node, &robbed).await, watch(&node, &deleted).await);
+        (watch(&node, &disabled).await, watch(&node, &demoted).await, watch(&node, &deleted).await);
     let mut fourth = watch(&node, &kept).await;
     set_disabled(&node, &operator, &disabled, true).await;
     assert_eq!(ended(first).await, is(Code::Unauthenticated, "UNAUTHENTICATED"));
-    set_roles(&node, &operator, &robbed, &[Role::Writer]).await;
+    set_roles(&node, &operator, &demoted, &[Role::Writer]).await;
     assert_eq!(ended(second).await, is(Code::PermissionDenied, "PERMISSION_DENIED"));
     delete(&node, &operator, &deleted).await.unwrap();
     assert_eq!(ended(third).await, is(Code::Unauthenticated, "UNAUTHENTICATED"));
@@ -299,7 +299,7 @@ async fn a_watch_ends_within_a_second_of_its_credentials_end_and_no_other_watch_
 }
 
 #[tokio::test]
-async fn creating_again_is_answered_with_what_is_there_and_other_content_refused() {
+async fn creating_a_credential_is_idempotent_and_refuses_conflicts() {
     let (node, operator) = secure().await;
     let alice = holder(&node, &operator, "acme", &[Role::Writer]).await;
     let request = create_credential(&alice, "alice", tenant_grant("acme", &[Role::Writer]));
@@ -323,7 +323,7 @@ async fn creating_again_is_answered_with_what_is_there_and_other_content_refused
 }
 
 #[tokio::test]
-async fn operators_list_all_credentials_in_pages_and_an_admin_its_tenants() {
+async fn operators_list_all_credentials_and_admins_only_their_tenants() {
     let (node, operator) = secure().await;
     let mut ids = vec![operator.id.to_string()];
     for _ in 0..3 {
@@ -359,7 +359,7 @@ async fn operators_list_all_credentials_in_pages_and_an_admin_its_tenants() {
 }
 
 #[tokio::test]
-async fn a_deleted_operator_does_not_come_back_when_the_node_starts_again() {
+async fn a_restart_does_not_restore_a_deleted_operator() {
     let (node, first) = secure().await;
     let second = Holder::new();
     let request = create_credential(&second, "olga", Grant::Operator(OperatorGrant {}));
@@ -379,7 +379,7 @@ async fn a_deleted_operator_does_not_come_back_when_the_node_starts_again() {
 }
 
 #[tokio::test]
-async fn a_credential_that_asks_too_often_is_told_when_to_come_back() {
+async fn a_rate_limited_credential_gets_a_retry_delay() {
     let limits =
         Limits { requests_per_credential_per_s: 1, requests_per_credential_burst: 20, ..Limits::default() };
     let (node, operator) = Harness::secure(limits).await;
@@ -392,9 +392,9 @@ async fn a_credential_that_asks_too_often_is_told_when_to_come_back() {
             break;
         }
     }
-    let details = refusal::<()>(Err(last.expect("30 at once are too many")));
+    let details = refusal::<()>(Err(last.expect("30 requests exceed the burst")));
     assert_eq!((details.code, details.reason.as_deref()), (Code::ResourceExhausted, Some("RATE_LIMITED")));
-    let retry_after = details.retry_after.expect("when to come back");
+    let retry_after = details.retry_after.expect("a retry delay");
     assert!(retry_after <= Duration::from_secs(1), "{retry_after:?}");
     node.secrets().list(bob.sign(list_request())).await.expect("another credential has its own rate");
     node.stop().await.unwrap();

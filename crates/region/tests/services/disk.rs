@@ -25,7 +25,7 @@ async fn refused(node: &Harness) -> Details {
 }
 
 #[tokio::test]
-async fn a_full_disk_refuses_what_grows_with_its_numbers_and_the_rest_goes_on_until_there_is_room() {
+async fn a_full_disk_refuses_growth_until_space_is_freed() {
     let node = Harness::start().await;
     let id = new_id();
     let mut secrets = node.secrets();
@@ -40,7 +40,7 @@ async fn a_full_disk_refuses_what_grows_with_its_numbers_and_the_rest_goes_on_un
 
     let again = with_id(&id, tenant("acme", create_request("first")));
     let again = secrets.create(again).await.unwrap().into_inner().secret;
-    assert_eq!(again, first, "what was done before gets its first answer");
+    assert_eq!(again, first, "a retry gets the stored answer");
     let access = AccessRequest { region: REGION.into(), name: "first".into(), ..Default::default() };
     secrets.access(tenant("acme", access)).await.unwrap();
     let delete = DeleteRequest { region: REGION.into(), name: "second".into(), ..Default::default() };
@@ -74,7 +74,7 @@ async fn a_full_disk_refuses_what_grows_with_its_numbers_and_the_rest_goes_on_un
 }
 
 #[tokio::test]
-async fn a_leader_whose_disk_is_full_hands_over_and_without_a_majority_with_room_the_region_stops_growing() {
+async fn a_full_leader_steps_down_and_a_full_majority_refuses_creates() {
     let nodes = three_steady().await;
     let leads = |but: usize| {
         let nodes = &nodes;
@@ -84,7 +84,7 @@ async fn a_leader_whose_disk_is_full_hands_over_and_without_a_majority_with_room
                     return Ok(at);
                 }
             }
-            Err("nobody")
+            Err("no leader")
         }
     };
     let first = retry("lead", || leads(usize::MAX)).await;
@@ -103,7 +103,7 @@ async fn a_leader_whose_disk_is_full_hands_over_and_without_a_majority_with_room
 }
 
 #[tokio::test]
-async fn a_follower_without_any_room_takes_nothing_lives_on_and_catches_up() {
+async fn a_follower_with_a_full_disk_lags_and_then_catches_up() {
     let nodes = three_steady().await;
     let leader = retry("lead", || async {
         for (at, node) in nodes.iter().enumerate() {
@@ -111,7 +111,7 @@ async fn a_follower_without_any_room_takes_nothing_lives_on_and_catches_up() {
                 return Ok(at);
             }
         }
-        Err("nobody")
+        Err("no leader")
     })
     .await;
     let follower = (leader + 1) % 3;

@@ -69,11 +69,11 @@ async fn depose(leader: &Harness, others: &[Harness]) {
             return;
         }
     }
-    panic!("node {from} leads for ever");
+    panic!("node {from} is still the leader");
 }
 
 #[tokio::test]
-async fn a_follower_names_the_leader_serves_stale_reads_and_holds_the_same_state() {
+async fn a_follower_names_the_leader_and_serves_stale_reads() {
     let mut nodes = three_steady().await;
     let leader = take_leader(&mut nodes).await;
     leader.create("db").await.unwrap();
@@ -112,7 +112,7 @@ async fn a_follower_names_the_leader_serves_stale_reads_and_holds_the_same_state
 
 /// A follower may not have applied a new credential yet.
 #[tokio::test]
-async fn only_the_leader_says_who_is_not_let_in() {
+async fn only_the_leader_refuses_credentials() {
     let mut nodes = three_steady().await;
     let leader = take_leader(&mut nodes).await;
     let stranger = Holder::new();
@@ -142,7 +142,7 @@ async fn only_the_leader_says_who_is_not_let_in() {
 }
 
 #[tokio::test]
-async fn answers_and_watches_go_on_with_the_next_leader() {
+async fn stored_answers_and_resume_tokens_survive_a_leader_change() {
     let mut nodes = three_steady().await;
     let leader = take_leader(&mut nodes).await;
     let id = new_id();
@@ -173,7 +173,7 @@ async fn answers_and_watches_go_on_with_the_next_leader() {
 }
 
 #[tokio::test]
-async fn without_a_majority_nothing_is_acknowledged_and_unknown_is_called_unknown() {
+async fn without_a_majority_no_write_or_read_succeeds() {
     let mut nodes = three().await;
     let leader = take_leader(&mut nodes).await;
     for node in nodes {
@@ -242,7 +242,7 @@ async fn a_watch_of_a_busy_tenant_ends_on_a_leader_that_was_deposed() {
     depose(&leader, &nodes).await;
     let before = written.load(Ordering::Relaxed);
     let ended =
-        tokio::time::timeout(Duration::from_secs(10), reading).await.expect("the watch goes on").unwrap();
+        tokio::time::timeout(Duration::from_secs(10), reading).await.expect("the watch must end").unwrap();
     let details = refusal::<()>(Err(ended));
     assert_eq!((details.code, details.reason.as_deref()), (Code::Unavailable, Some("NO_LEADER")));
     let busy = async {
@@ -250,6 +250,6 @@ async fn a_watch_of_a_busy_tenant_ends_on_a_leader_that_was_deposed() {
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
     };
-    tokio::time::timeout(Duration::from_secs(10), busy).await.expect("the tenant is busy still");
+    tokio::time::timeout(Duration::from_secs(10), busy).await.expect("writes continue");
     writing.abort();
 }

@@ -133,7 +133,7 @@ impl Harness {
         let raft = Raft { election_min_ms, election_max_ms: 2 * election_min_ms, ..Raft::default() };
         let config =
             Config { raft, operator: Some(operator.key()), ..config(dir.path(), id, Limits::default()) };
-        Self::run_by(dir, config, new_store(), clock).await
+        Self::run_with_clock(dir, config, new_store(), clock).await
     }
 
     /// A node whose audit head is anchored each second.
@@ -183,10 +183,10 @@ impl Harness {
     }
 
     async fn run(dir: tempfile::TempDir, config: Config, store: Arc<MemoryStore>) -> Self {
-        Self::run_by(dir, config, store, pi_runtime::time::now_ms).await
+        Self::run_with_clock(dir, config, store, pi_runtime::time::now_ms).await
     }
 
-    async fn run_by(
+    async fn run_with_clock(
         dir: tempfile::TempDir,
         config: Config,
         store: Arc<MemoryStore>,
@@ -270,7 +270,7 @@ pub async fn formed(nodes: Vec<Harness>) -> Vec<Harness> {
     let request = BootstrapRequest { region: REGION.into(), members };
     nodes[0].admin().bootstrap(operator(request)).await.unwrap();
     for node in &nodes {
-        retry("hear of its group", || async {
+        retry("learn its membership", || async {
             let request = GetMembersRequest { region: REGION.into(), ..Default::default() };
             let members = RoutingClient::new(node.channel.clone()).get_members(request).await;
             let known = members.map_or(0, |members| members.into_inner().nodes.len());

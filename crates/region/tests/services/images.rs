@@ -33,18 +33,18 @@ fn request(image: &str, secrets: &[&str]) -> AccessImageRequest {
     AccessImageRequest { region: REGION.into(), namespace: String::new(), image: image.into(), secrets }
 }
 
-async fn ask(node: &Harness, image: &str, secrets: &[&str]) -> Result<AccessImageResponse, Status> {
+async fn access_image(node: &Harness, image: &str, secrets: &[&str]) -> Result<AccessImageResponse, Status> {
     Ok(node.secrets().access_image(tenant("acme", request(image, secrets))).await?.into_inner())
 }
 
 #[tokio::test]
-async fn an_image_gets_the_credential_with_the_longest_path_and_nothing_else() {
+async fn an_image_gets_the_credential_with_the_longest_path() {
     let node = Harness::start().await;
     create(&node, "default", "host", HOST).await;
     let team = create(&node, "default", "team", &format!("http://{HOST}/team")).await;
     create(&node, "other", "elsewhere", &format!("{HOST}/team/app")).await;
 
-    let found = ask(&node, &format!("{HOST}/team/app:1.2"), &[]).await.unwrap();
+    let found = access_image(&node, &format!("{HOST}/team/app:1.2"), &[]).await.unwrap();
     assert_eq!((found.username.as_str(), found.password.as_str()), ("team", "password of team"));
     assert_eq!((found.registry, found.expire_time_ms), (format!("http://{HOST}/team"), 0));
     assert!(found.revision >= team.revision);
@@ -52,7 +52,7 @@ async fn an_image_gets_the_credential_with_the_longest_path_and_nothing_else() {
     for (image, secrets) in
         [(HOST.to_owned(), vec![]), (format!("{HOST}/x"), vec![]), (format!("{HOST}/team/app"), vec!["host"])]
     {
-        assert_eq!(ask(&node, &image, &secrets).await.unwrap().username, "host", "{image}");
+        assert_eq!(access_image(&node, &image, &secrets).await.unwrap().username, "host", "{image}");
     }
 
     let update = UpdateRequest {
@@ -62,15 +62,15 @@ async fn an_image_gets_the_credential_with_the_longest_path_and_nothing_else() {
         ..Default::default()
     };
     node.secrets().update(tenant("acme", update)).await.unwrap();
-    assert_eq!(ask(&node, &format!("{HOST}/team/app"), &[]).await.unwrap().password, "new");
+    assert_eq!(access_image(&node, &format!("{HOST}/team/app"), &[]).await.unwrap().password, "new");
     node.stop().await.unwrap();
 }
 
 #[tokio::test]
-async fn who_gets_no_credential_learns_what_to_do() {
+async fn a_failed_credential_lookup_suggests_a_remedy() {
     let node = Harness::start().await;
     let image = format!("{HOST}/app");
-    let none = refusal(ask(&node, &image, &[]).await);
+    let none = refusal(access_image(&node, &image, &[]).await);
     assert_eq!((none.code, none.reason.as_deref()), (Code::NotFound, Some("NO_CREDENTIAL_FOR_IMAGE")));
     let command = format!(
         "`pi secret create NAME --docker-server={HOST} --docker-username=USER -n default -r {REGION}`"
@@ -80,25 +80,25 @@ async fn who_gets_no_credential_learns_what_to_do() {
 
     create(&node, "default", "one", HOST).await;
     create(&node, "default", "two", HOST).await;
-    let several = refusal(ask(&node, &image, &[]).await);
+    let several = refusal(access_image(&node, &image, &[]).await);
     let reason = Some("SEVERAL_CREDENTIALS_FOR_IMAGE");
     assert_eq!((several.code, several.reason.as_deref()), (Code::FailedPrecondition, reason));
     assert_eq!(several.metadata["secrets"], "one,two");
     let command = format!("`pi secret describe one two -n default -r {REGION}`");
     assert!(several.message.contains(&command), "{}", several.message);
     assert!(!several.message.contains("password of"), "{}", several.message);
-    assert_eq!(ask(&node, &image, &["two"]).await.unwrap().username, "two");
+    assert_eq!(access_image(&node, &image, &["two"]).await.unwrap().username, "two");
 
-    let absent = refusal(ask(&node, &image, &["two", "three"]).await);
+    let absent = refusal(access_image(&node, &image, &["two", "three"]).await);
     assert_eq!((absent.code, absent.reason.as_deref()), (Code::NotFound, Some("SECRET_NOT_FOUND")));
     assert!(absent.message.contains("\"three\""), "{}", absent.message);
 
-    let invalid = refusal(ask(&node, "bob:hunter2@127.0.0.1/app", &["a"; 9]).await);
+    let invalid = refusal(access_image(&node, "bob:hunter2@127.0.0.1/app", &["a"; 9]).await);
     assert_eq!(invalid.code, Code::InvalidArgument);
     let fields: Vec<_> = invalid.violations.iter().map(|it| it.field.as_str()).collect();
     assert_eq!(fields, ["image", "secrets"]);
     assert!(!invalid.message.contains("hunter2"), "{}", invalid.message);
-    assert_eq!(refusal(ask(&node, "", &["A", "b"]).await).violations.len(), 2);
+    assert_eq!(refusal(access_image(&node, "", &["A", "b"]).await).violations.len(), 2);
 
     // Another tenant does not see these secrets.
     let other = node.secrets().access_image(tenant("zeta", request(&image, &[]))).await;
@@ -107,7 +107,7 @@ async fn who_gets_no_credential_learns_what_to_do() {
 }
 
 #[tokio::test]
-async fn of_a_large_namespace_the_secrets_to_look_in_are_named() {
+async fn a_large_namespace_requires_naming_the_secrets() {
     let node = Harness::start().await;
     let quota = quota_request(200);
     node.admin().set_quota(operator(quota)).await.unwrap();
@@ -115,27 +115,27 @@ async fn of_a_large_namespace_the_secrets_to_look_in_are_named() {
         create(&node, "default", &format!("s{number}"), &format!("{HOST}/{number}/")).await;
     }
     let image = format!("{HOST}/127/app");
-    assert_eq!(ask(&node, &image, &[]).await.unwrap().username, "s127");
+    assert_eq!(access_image(&node, &image, &[]).await.unwrap().username, "s127");
     create(&node, "default", "last", HOST).await;
-    let refused = refusal(ask(&node, &image, &[]).await);
+    let refused = refusal(access_image(&node, &image, &[]).await);
     assert_eq!(refused.code, Code::InvalidArgument);
     assert!(refused.message.contains("more than 128 secrets"), "{}", refused.message);
-    assert_eq!(ask(&node, &image, &["last", "s127"]).await.unwrap().username, "s127");
+    assert_eq!(access_image(&node, &image, &["last", "s127"]).await.unwrap().username, "s127");
     node.stop().await.unwrap();
 }
 
 #[tokio::test]
-async fn each_answer_is_on_record_with_its_image_and_no_password() {
+async fn access_image_is_audited_with_the_image_and_no_password() {
     let node = Harness::start().await;
     create(&node, "default", "db", HOST).await;
     let image = format!("{HOST}/app");
-    ask(&node, &image, &[]).await.unwrap();
-    ask(&node, "127.0.0.1:5001/app", &[]).await.unwrap_err();
-    ask(&node, &image, &["other"]).await.unwrap_err();
+    access_image(&node, &image, &[]).await.unwrap();
+    access_image(&node, "127.0.0.1:5001/app", &[]).await.unwrap_err();
+    access_image(&node, &image, &["other"]).await.unwrap_err();
     node.secrets().access_image(operator(request(&image, &[]))).await.unwrap_err();
-    ask(&node, "no image", &[]).await.unwrap_err();
+    access_image(&node, "no image", &[]).await.unwrap_err();
     let dir = trail(&node);
-    let records = retry("put all on record", || async {
+    let records = retry("write all audit records", || async {
         let segments = pi_audit::files::segments(&dir).unwrap();
         let text: String = segments.iter().map(|it| std::fs::read_to_string(&it.path).unwrap()).collect();
         let records = text.lines().map(|line| serde_json::from_str::<serde_json::Value>(line).unwrap());
@@ -143,12 +143,12 @@ async fn each_answer_is_on_record_with_its_image_and_no_password() {
         if records.len() == 4 { Ok(records) } else { Err(text) }
     })
     .await;
-    let told =
+    let record =
         |at: usize| (records[at]["outcome"].as_str().unwrap(), records[at]["detail"]["image"].as_str());
-    assert_eq!(told(0), ("OK", Some(image.as_str())));
-    assert_eq!(told(1), ("NO_CREDENTIAL_FOR_IMAGE", Some("127.0.0.1:5001/app")));
-    assert_eq!(told(2), ("SECRET_NOT_FOUND", Some(image.as_str())));
-    assert_eq!(told(3), ("PERMISSION_DENIED", Some(image.as_str())));
+    assert_eq!(record(0), ("OK", Some(image.as_str())));
+    assert_eq!(record(1), ("NO_CREDENTIAL_FOR_IMAGE", Some("127.0.0.1:5001/app")));
+    assert_eq!(record(2), ("SECRET_NOT_FOUND", Some(image.as_str())));
+    assert_eq!(record(3), ("PERMISSION_DENIED", Some(image.as_str())));
     let secret = |at: usize| records[at]["resource"]["secret"].as_str();
     assert!(secret(0).is_some_and(|name| name.starts_with("h:")) && secret(2).is_some());
     assert_eq!((secret(1), secret(3)), (None, None));
@@ -157,7 +157,7 @@ async fn each_answer_is_on_record_with_its_image_and_no_password() {
 }
 
 #[tokio::test]
-async fn metadata_tells_the_registries_and_the_end_of_a_payload() {
+async fn metadata_has_the_registries_and_expiry_of_the_payload() {
     let node = Harness::start().await;
     let password = format!("e30.{}.c2ln", URL_SAFE_NO_PAD.encode(r#"{"exp":1790000000}"#));
     let payload = payload_for(HOST, "bob", &password);
@@ -168,7 +168,7 @@ async fn metadata_tells_the_registries_and_the_end_of_a_payload() {
         let secret = answer.secret.unwrap();
         assert_eq!((secret.registries, secret.expire_time_ms), (vec![HOST.to_owned()], 1_790_000_000_000));
     }
-    assert_eq!(ask(&node, HOST, &[]).await.unwrap().expire_time_ms, 1_790_000_000_000);
+    assert_eq!(access_image(&node, HOST, &[]).await.unwrap().expire_time_ms, 1_790_000_000_000);
     let get = GetRequest { region: REGION.into(), name: "db".into(), ..Default::default() };
     let got = node.secrets().get(tenant("acme", get)).await.unwrap().into_inner().secret.unwrap();
     assert_eq!((got.registries.len(), got.expire_time_ms), (1, 1_790_000_000_000));
@@ -189,16 +189,16 @@ async fn metadata_tells_the_registries_and_the_end_of_a_payload() {
         (updated.registries.as_slice(), updated.expire_time_ms),
         (&["127.0.0.1:5001".to_owned()][..], 0)
     );
-    let told = loop {
+    let watched = loop {
         let event = watch.message().await.unwrap().unwrap();
         if event.kind() == Kind::Updated {
             break event.secret;
         }
     };
-    assert_eq!(told.as_ref(), Some(&updated));
+    assert_eq!(watched.as_ref(), Some(&updated));
     let delete = DeleteRequest { region: REGION.into(), name: "db".into(), ..Default::default() };
     let deleted = node.secrets().delete(tenant("acme", delete)).await.unwrap().into_inner().secret;
-    assert_eq!(deleted, told);
+    assert_eq!(deleted, watched);
     drop(watch);
     node.stop().await.unwrap();
 }

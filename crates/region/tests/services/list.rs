@@ -50,7 +50,7 @@ async fn pages_join_to_the_whole_list_in_order_without_gaps_or_repeats() {
 }
 
 #[tokio::test]
-async fn sizes_are_bounded_and_selectors_and_namespaces_narrow() {
+async fn page_sizes_are_bounded_and_filters_apply() {
     let node = with_secrets(110).await;
     let (first, more) = names(&node, list_request()).await;
     assert_eq!((first.len(), more.is_empty()), (100, false), "0 means 100");
@@ -63,7 +63,7 @@ async fn sizes_are_bounded_and_selectors_and_namespaces_narrow() {
 }
 
 #[tokio::test]
-async fn a_token_with_other_arguments_and_bad_arguments_are_refused() {
+async fn mismatched_page_tokens_and_invalid_arguments_are_refused() {
     let node = with_secrets(6).await;
     let first = ListRequest { page_size: 2, label_selector: "third".into(), ..list_request() };
     let (_, token) = names(&node, first.clone()).await;

@@ -19,7 +19,7 @@ use tonic::{Code, Status, Streaming};
 use crate::harness::*;
 
 /// The instance id of the kubelets in these tests.
-pub const RUN: &str = "0190163d-8694-4000-8000-000000000001";
+pub const INSTANCE: &str = "0190163d-8694-4000-8000-000000000001";
 
 pub fn nodes(node: &Harness) -> NodesClient<Channel> {
     NodesClient::new(node.channel.clone())
@@ -49,7 +49,7 @@ pub async fn register(node: &Harness, kubelet: &Holder, machine: &str, labels: &
         node_name: machine.into(),
         labels: map(labels),
         pods_max: 10,
-        instance: RUN.into(),
+        instance: INSTANCE.into(),
         ..Default::default()
     };
     nodes(node).register(kubelet.sign(request)).await.expect("register");
@@ -69,7 +69,7 @@ pub async fn get(node: &Harness, name: &str) -> Pod {
 }
 
 /// Waits until the pod satisfies `wanted`.
-pub async fn until(node: &Harness, name: &str, wanted: impl Fn(&Pod) -> bool) -> Pod {
+pub async fn wait_for_pod(node: &Harness, name: &str, wanted: impl Fn(&Pod) -> bool) -> Pod {
     let give_up = Instant::now() + Duration::from_secs(20);
     loop {
         let pod = get(node, name).await;
@@ -95,7 +95,7 @@ fn access(pod: &Pod, name: &str) -> AccessRequest {
     }
 }
 
-pub fn denied(status: &Status) -> (Code, Option<String>) {
+pub fn code_and_reason(status: &Status) -> (Code, Option<String>) {
     (status.code(), pi_proto::status::decode(status).reason)
 }
 
@@ -104,28 +104,29 @@ fn forbidden() -> (Code, Option<String>) {
 }
 
 #[tokio::test]
-async fn a_pod_waits_says_why_and_is_bound_when_a_machine_fits() {
+async fn a_pending_pod_has_a_reason_and_is_bound_when_a_machine_fits() {
     let node = Harness::start().await;
     create(&node, "any", "").await;
     create(&node, "ssd", r#","nodeSelector":{"disk":"ssd"}"#).await;
     let why = |pod: &Pod| pod.status.clone().unwrap().conditions[0].message.clone();
-    until(&node, "any", |pod| why(pod).starts_with("no kubelet has registered in this region yet")).await;
+    wait_for_pod(&node, "any", |pod| why(pod).starts_with("no kubelet has registered in this region yet"))
+        .await;
 
     let one = kubelet(&node, "m1").await;
     register(&node, &one, "m1", &[]).await;
-    let bound = until(&node, "any", |pod| machine_of(pod) == "m1").await;
+    let bound = wait_for_pod(&node, "any", |pod| machine_of(pod) == "m1").await;
     assert_eq!(bound.events.last().unwrap().message, "bound to machine m1");
-    let told = "0/1 machines are available: 1 without the labels of the pod's nodeSelector";
-    until(&node, "ssd", |pod| why(pod) == told).await;
+    let expected = "0/1 machines are available: 1 without the labels of the pod's nodeSelector";
+    wait_for_pod(&node, "ssd", |pod| why(pod) == expected).await;
 
     let two = kubelet(&node, "m2").await;
     register(&node, &two, "m2", &[("disk", "ssd")]).await;
-    until(&node, "ssd", |pod| machine_of(pod) == "m2").await;
+    wait_for_pod(&node, "ssd", |pod| machine_of(pod) == "m2").await;
     // The machine with the fewest pods wins, and the name breaks ties.
     create(&node, "third", "").await;
-    until(&node, "third", |pod| machine_of(pod) == "m1").await;
+    wait_for_pod(&node, "third", |pod| machine_of(pod) == "m1").await;
     create(&node, "fourth", "").await;
-    until(&node, "fourth", |pod| machine_of(pod) == "m2").await;
+    wait_for_pod(&node, "fourth", |pod| machine_of(pod) == "m2").await;
     let request = ListRequest { region: REGION.into(), ..Default::default() };
     let listed = nodes(&node).list(operator(request)).await.unwrap().into_inner().nodes;
     let listed: Vec<_> = listed.into_iter().map(|it| (it.name, it.pods, it.ready)).collect();
@@ -133,30 +134,31 @@ async fn a_pod_waits_says_why_and_is_bound_when_a_machine_fits() {
 }
 
 #[tokio::test]
-async fn a_machine_that_is_silent_beyond_the_grace_is_lost_and_its_pods_unknown_until_it_speaks() {
+async fn a_heartbeat_timeout_makes_pods_unknown_until_the_kubelet_returns() {
     let node = Harness::start_with(Limits { machine_grace_ms: 1_000, ..Limits::default() }).await;
     let holder = kubelet(&node, "m1").await;
-    let beat = || HeartbeatRequest { region: REGION.into(), node_name: "m1".into(), instance: RUN.into() };
-    let early = nodes(&node).heartbeat(holder.sign(beat())).await.unwrap_err();
-    assert_eq!(denied(&early), (Code::NotFound, Some("MACHINE_NOT_FOUND".to_owned())));
+    let heartbeat =
+        || HeartbeatRequest { region: REGION.into(), node_name: "m1".into(), instance: INSTANCE.into() };
+    let early = nodes(&node).heartbeat(holder.sign(heartbeat())).await.unwrap_err();
+    assert_eq!(code_and_reason(&early), (Code::NotFound, Some("MACHINE_NOT_FOUND".to_owned())));
     register(&node, &holder, "m1", &[]).await;
     let pod = create(&node, "a", "").await;
-    until(&node, "a", |pod| machine_of(pod) == "m1").await;
+    wait_for_pod(&node, "a", |pod| machine_of(pod) == "m1").await;
     // Heartbeats keep the machine ready without writing to the log.
     let before = get(&node, "a").await.revision;
     for _ in 0..8 {
-        let answer = nodes(&node).heartbeat(holder.sign(beat())).await.unwrap().into_inner();
+        let answer = nodes(&node).heartbeat(holder.sign(heartbeat())).await.unwrap().into_inner();
         assert_eq!((answer.heartbeat_ms, answer.grace_ms), (250, 1_000));
         tokio::time::sleep(Duration::from_millis(250)).await;
     }
     assert_eq!(get(&node, "a").await.revision, before);
-    until(&node, "a", |pod| pod.status.clone().unwrap().phase() == Phase::Unknown).await;
+    wait_for_pod(&node, "a", |pod| pod.status.clone().unwrap().phase() == Phase::Unknown).await;
     create(&node, "b", "").await;
     let why = "0/1 machines are available: 1 not heard of";
-    until(&node, "b", |pod| pod.status.clone().unwrap().conditions[0].message == why).await;
+    wait_for_pod(&node, "b", |pod| pod.status.clone().unwrap().conditions[0].message == why).await;
 
-    nodes(&node).heartbeat(holder.sign(beat())).await.unwrap();
-    until(&node, "b", |pod| machine_of(pod) == "m1").await;
+    nodes(&node).heartbeat(holder.sign(heartbeat())).await.unwrap();
+    wait_for_pod(&node, "b", |pod| machine_of(pod) == "m1").await;
     let status = PodStatus { phase: Phase::Pending.into(), reason: "Pulling".into(), ..Default::default() };
     let report = report(&pod, status);
     assert!(nodes(&node).report_pod(holder.sign(report.clone())).await.unwrap().into_inner().changed);
@@ -174,13 +176,13 @@ pub fn report(pod: &Pod, status: PodStatus) -> ReportPodRequest {
         uid: pod.uid.clone(),
         status: Some(status),
         events: Vec::new(),
-        instance: RUN.into(),
+        instance: INSTANCE.into(),
     }
 }
 
 /// Covers every known way to bypass the rule.
 #[tokio::test]
-async fn a_kubelet_accesses_exactly_what_pods_bound_to_it_name() {
+async fn a_kubelet_can_access_only_the_secrets_of_its_own_pods() {
     let node = Harness::start().await;
     let (one, two) = (kubelet(&node, "m1").await, kubelet(&node, "m2").await);
     register(&node, &one, "m1", &[("is", "one")]).await;
@@ -188,12 +190,12 @@ async fn a_kubelet_accesses_exactly_what_pods_bound_to_it_name() {
     let a = create(&node, "a", r#","nodeSelector":{"is":"one"}"#).await;
     let b = create(&node, "b", r#","nodeSelector":{"is":"two"}"#).await;
     let waits = create(&node, "waits", r#","nodeSelector":{"is":"three"}"#).await;
-    until(&node, "a", |pod| machine_of(pod) == "m1").await;
-    until(&node, "b", |pod| machine_of(pod) == "m2").await;
+    wait_for_pod(&node, "a", |pod| machine_of(pod) == "m1").await;
+    wait_for_pod(&node, "b", |pod| machine_of(pod) == "m2").await;
 
     // The kubelet may learn that a secret of its own pod is missing.
     let absent = node.secrets().access(one.sign(access(&a, "key"))).await.unwrap_err();
-    assert_eq!(denied(&absent), (Code::NotFound, Some("SECRET_NOT_FOUND".to_owned())));
+    assert_eq!(code_and_reason(&absent), (Code::NotFound, Some("SECRET_NOT_FOUND".to_owned())));
     node.create("key").await.unwrap();
     node.create("other").await.unwrap();
     let accessed = node.secrets().access(one.sign(access(&a, "key"))).await.unwrap().into_inner();
@@ -217,43 +219,49 @@ async fn a_kubelet_accesses_exactly_what_pods_bound_to_it_name() {
         ("of another tenant", of("zeta", "default", access(&a, "key"))),
     ] {
         let status = node.secrets().access(one.sign(request)).await.unwrap_err();
-        assert_eq!(denied(&status), forbidden(), "{what}");
+        assert_eq!(code_and_reason(&status), forbidden(), "{what}");
         assert!(status.message().contains("the kubelet of machine m1 cannot access"), "{}", status.message());
     }
     let nameless = AccessRequest { tenant: String::new(), pod_uid: String::new(), ..access(&a, "key") };
     let status = node.secrets().access(one.sign(nameless)).await.unwrap_err();
-    assert_eq!(denied(&status), forbidden(), "without a pod");
+    assert_eq!(code_and_reason(&status), forbidden(), "without a pod");
     // Only kubelets may name a tenant and a pod.
     let status = node.secrets().access(tenant("zeta", access(&a, "key"))).await.unwrap_err();
     assert_eq!(status.code(), Code::InvalidArgument);
 
     // The kubelet is also denied other machines, their pods, and the tenants' methods.
-    let other = HeartbeatRequest { region: REGION.into(), node_name: "m2".into(), instance: RUN.into() };
-    assert_eq!(denied(&nodes(&node).heartbeat(one.sign(other)).await.unwrap_err()), forbidden());
-    let other = WatchRequest { region: REGION.into(), node_name: "m2".into(), instance: RUN.into() };
-    assert_eq!(denied(&nodes(&node).watch(one.sign(other)).await.unwrap_err()), forbidden());
+    let other = HeartbeatRequest { region: REGION.into(), node_name: "m2".into(), instance: INSTANCE.into() };
+    assert_eq!(code_and_reason(&nodes(&node).heartbeat(one.sign(other)).await.unwrap_err()), forbidden());
+    let other = WatchRequest { region: REGION.into(), node_name: "m2".into(), instance: INSTANCE.into() };
+    assert_eq!(code_and_reason(&nodes(&node).watch(one.sign(other)).await.unwrap_err()), forbidden());
     for pod in [&b, &waits] {
         let report = report(pod, PodStatus::default());
-        assert_eq!(denied(&nodes(&node).report_pod(one.sign(report)).await.unwrap_err()), forbidden());
+        assert_eq!(
+            code_and_reason(&nodes(&node).report_pod(one.sign(report)).await.unwrap_err()),
+            forbidden()
+        );
     }
     let list = pi_proto::secrets::v1::ListRequest { region: REGION.into(), ..Default::default() };
-    assert_eq!(denied(&node.secrets().list(one.sign(list)).await.unwrap_err()), forbidden());
+    assert_eq!(code_and_reason(&node.secrets().list(one.sign(list)).await.unwrap_err()), forbidden());
     let image = AccessImageRequest { region: REGION.into(), image: "alpine".into(), ..Default::default() };
-    assert_eq!(denied(&node.secrets().access_image(one.sign(image)).await.unwrap_err()), forbidden());
-    let own = HeartbeatRequest { region: REGION.into(), node_name: "m1".into(), instance: RUN.into() };
-    assert_eq!(denied(&nodes(&node).heartbeat(tenant("acme", own)).await.unwrap_err()), forbidden());
+    assert_eq!(
+        code_and_reason(&node.secrets().access_image(one.sign(image)).await.unwrap_err()),
+        forbidden()
+    );
+    let own = HeartbeatRequest { region: REGION.into(), node_name: "m1".into(), instance: INSTANCE.into() };
+    assert_eq!(code_and_reason(&nodes(&node).heartbeat(tenant("acme", own)).await.unwrap_err()), forbidden());
 
     // Deleting the pod revokes the access.
     let delete = DeleteRequest { region: REGION.into(), name: "a".into(), ..Default::default() };
     pods(&node).delete(tenant("acme", delete)).await.unwrap();
     let status = node.secrets().access(one.sign(access(&a, "key"))).await.unwrap_err();
-    assert_eq!(denied(&status), forbidden());
+    assert_eq!(code_and_reason(&status), forbidden());
 }
 
 async fn next(stream: &mut Streaming<WatchResponse>) -> Event {
     loop {
         let message = tokio::time::timeout(Duration::from_secs(10), stream.message());
-        let message = message.await.expect("a message within 10 s").unwrap().expect("the stream goes on");
+        let message = message.await.expect("a message within 10 s").unwrap().expect("the stream stays open");
         match message.event.unwrap() {
             Event::Progress(_) => {}
             event => return event,
@@ -262,7 +270,7 @@ async fn next(stream: &mut Streaming<WatchResponse>) -> Event {
 }
 
 /// The next event as a short text.
-pub async fn told(stream: &mut Streaming<WatchResponse>) -> String {
+pub async fn next_event(stream: &mut Streaming<WatchResponse>) -> String {
     match next(stream).await {
         Event::Begin(_) => "begin".to_owned(),
         Event::Pod(it) => format!("pod {}", it.pod.unwrap().name),
@@ -273,25 +281,25 @@ pub async fn told(stream: &mut Streaming<WatchResponse>) -> String {
         }
         Event::AbsentSecret(it) => format!("absent {}", it.name),
         Event::Synced(_) => "synced".to_owned(),
-        Event::Progress(_) => unreachable!("passed over"),
+        Event::Progress(_) => unreachable!("skipped by `next`"),
     }
 }
 
 #[tokio::test]
-async fn a_kubelets_watch_tells_its_pods_and_when_a_secret_they_name_appears_changes_and_goes() {
+async fn a_kubelets_watch_reports_its_pods_and_their_secrets() {
     let node = Harness::start().await;
     let holder = kubelet(&node, "m1").await;
     register(&node, &holder, "m1", &[]).await;
-    let request = WatchRequest { region: REGION.into(), node_name: "m1".into(), instance: RUN.into() };
+    let request = WatchRequest { region: REGION.into(), node_name: "m1".into(), instance: INSTANCE.into() };
     let mut stream = nodes(&node).watch(holder.sign(request.clone())).await.unwrap().into_inner();
-    assert_eq!(told(&mut stream).await, "begin");
-    assert_eq!(told(&mut stream).await, "synced");
+    assert_eq!(next_event(&mut stream).await, "begin");
+    assert_eq!(next_event(&mut stream).await, "synced");
     create(&node, "a", "").await;
-    assert_eq!(told(&mut stream).await, "pod a");
-    assert_eq!(told(&mut stream).await, "absent key");
+    assert_eq!(next_event(&mut stream).await, "pod a");
+    assert_eq!(next_event(&mut stream).await, "absent key");
 
     node.create("key").await.unwrap();
-    assert_eq!(within_ticks(100, told(&mut stream)).await, "secret key 1");
+    assert_eq!(within_ticks(100, next_event(&mut stream)).await, "secret key 1");
     // A secret that no pod names causes no event.
     node.create("unnamed").await.unwrap();
     let update = UpdateRequest {
@@ -301,22 +309,22 @@ async fn a_kubelets_watch_tells_its_pods_and_when_a_secret_they_name_appears_cha
         ..Default::default()
     };
     node.secrets().update(tenant("acme", update)).await.unwrap();
-    assert_eq!(told(&mut stream).await, "secret key 2");
+    assert_eq!(next_event(&mut stream).await, "secret key 2");
     let delete = pi_proto::secrets::v1::DeleteRequest {
         region: REGION.into(),
         name: "key".into(),
         ..Default::default()
     };
     node.secrets().delete(tenant("acme", delete)).await.unwrap();
-    assert_eq!(told(&mut stream).await, "absent key");
+    assert_eq!(next_event(&mut stream).await, "absent key");
 
     // A second stream starts with the current state.
     let mut second = nodes(&node).watch(holder.sign(request)).await.unwrap().into_inner();
     for wanted in ["begin", "pod a", "absent key", "synced"] {
-        assert_eq!(told(&mut second).await, wanted);
+        assert_eq!(next_event(&mut second).await, wanted);
     }
     let delete = DeleteRequest { region: REGION.into(), name: "a".into(), ..Default::default() };
     pods(&node).delete(tenant("acme", delete)).await.unwrap();
-    assert_eq!(told(&mut stream).await, "gone");
-    assert_eq!(told(&mut second).await, "gone");
+    assert_eq!(next_event(&mut stream).await, "gone");
+    assert_eq!(next_event(&mut second).await, "gone");
 }

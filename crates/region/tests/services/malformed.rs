@@ -34,7 +34,7 @@ async fn send(node: &Harness, method: &str, bytes: Bytes) -> Result<(), Status> 
 }
 
 #[tokio::test]
-async fn garbage_and_oversized_messages_are_refused_with_details_at_every_rpc() {
+async fn every_rpc_refuses_malformed_and_oversized_messages() {
     let node = Harness::start().await;
     let oversized = {
         // A valid message: an unknown field of 300,000 bytes.
@@ -63,11 +63,11 @@ async fn garbage_and_oversized_messages_are_refused_with_details_at_every_rpc() 
             assert_eq!(details.reason.as_deref(), Some("INVALID_ARGUMENT"), "{method}, {what}");
         }
     }
-    assert!(node.create("db").await.is_ok(), "the node goes on");
+    assert!(node.create("db").await.is_ok(), "the node still serves");
 }
 
 #[tokio::test]
-async fn an_unknown_method_is_unimplemented_and_huge_metadata_ends_only_its_own_request() {
+async fn unknown_methods_and_huge_metadata_fail_only_their_request() {
     let node = Harness::start_with(Limits { header_bytes_max: 8 * 1024, ..Limits::default() }).await;
     for path in
         ["/pi.secrets.v1.Secrets/Nonsense", "/pi.nonsense.v1.Nonsense/Get", "/pi.raft.v1.Routing/Nonsense"]
@@ -82,5 +82,5 @@ async fn an_unknown_method_is_unimplemented_and_huge_metadata_ends_only_its_own_
     let mut request = tenant("acme", list_request());
     request.metadata_mut().insert("x-huge", "x".repeat(64 * 1024).parse().unwrap());
     assert!(node.secrets().list(request).await.is_err());
-    assert!(node.create("db").await.is_ok(), "the node goes on");
+    assert!(node.create("db").await.is_ok(), "the node still serves");
 }

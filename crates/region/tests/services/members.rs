@@ -11,7 +11,10 @@ use tonic::{Code, Status};
 use crate::harness::*;
 
 /// Tries the nodes in turn, like a gateway, until the leader answers.
-async fn ask<T>(nodes: &[Harness], call: impl AsyncFn(&Harness) -> Result<T, Status>) -> Result<T, Status> {
+async fn call_leader<T>(
+    nodes: &[Harness],
+    call: impl AsyncFn(&Harness) -> Result<T, Status>,
+) -> Result<T, Status> {
     let mut last = None;
     for _ in 0..400 {
         for node in nodes {
@@ -24,7 +27,7 @@ async fn ask<T>(nodes: &[Harness], call: impl AsyncFn(&Harness) -> Result<T, Sta
         }
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
-    panic!("nobody decides: {last:?}");
+    panic!("no leader: {last:?}");
 }
 
 async fn inspect(node: &Harness) -> InspectRegionResponse {
@@ -37,26 +40,26 @@ async fn reserve(nodes: &[Harness]) -> u64 {
         let request = ReserveNodeRequest { region: REGION.into(), validate_only: false };
         node.members().reserve_node(operator(request)).await
     };
-    ask(nodes, reserve).await.unwrap().into_inner().node_id
+    call_leader(nodes, reserve).await.unwrap().into_inner().node_id
 }
 
 async fn add_step(nodes: &[Harness], request: &AddNodeRequest) -> Result<MemberChange, Status> {
     let add = async |node: &Harness| node.members().add_node(operator(request.clone())).await;
-    Ok(ask(nodes, add).await?.into_inner().change.unwrap())
+    Ok(call_leader(nodes, add).await?.into_inner().change.unwrap())
 }
 
 /// Repeats AddNode until it is done, and returns the description of each step.
 async fn add(nodes: &[Harness], request: AddNodeRequest) -> Vec<String> {
-    let mut said = Vec::new();
+    let mut steps = Vec::new();
     for _ in 0..400 {
         let change = add_step(nodes, &request).await.unwrap();
-        said.push(change.step);
+        steps.push(change.step);
         if change.done {
-            return said;
+            return steps;
         }
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
-    panic!("not done: {said:?}");
+    panic!("not done: {steps:?}");
 }
 
 async fn remove(nodes: &[Harness], node_id: u64) -> Result<Vec<u64>, Status> {
@@ -65,7 +68,7 @@ async fn remove(nodes: &[Harness], node_id: u64) -> Result<Vec<u64>, Status> {
             let request = RemoveNodeRequest { region: REGION.into(), node_id, validate_only: false };
             node.members().remove_node(operator(request)).await
         };
-        let change = ask(nodes, remove).await?.into_inner().change.unwrap();
+        let change = call_leader(nodes, remove).await?.into_inner().change.unwrap();
         if change.done {
             return Ok(change.voters);
         }
@@ -92,11 +95,11 @@ async fn identify_as(from: u64, node: &Harness) -> Option<String> {
 
 /// Creates a secret on the current leader.
 async fn create(nodes: &[Harness], name: &str) {
-    ask(nodes, async |node: &Harness| node.create(name).await).await.unwrap();
+    call_leader(nodes, async |node: &Harness| node.create(name).await).await.unwrap();
 }
 
 #[tokio::test]
-async fn any_node_tells_how_the_region_is_also_without_a_majority() {
+async fn any_node_inspects_the_region_even_without_a_majority() {
     let mut nodes = three_steady().await;
     create(&nodes, "db").await;
     for node in &nodes {
@@ -130,7 +133,7 @@ async fn any_node_tells_how_the_region_is_also_without_a_majority() {
 }
 
 #[tokio::test]
-async fn a_new_node_joins_catches_up_and_votes_and_its_id_is_never_used_again() {
+async fn a_new_node_becomes_a_voter_and_its_id_is_never_reused() {
     let mut nodes = three_steady().await;
     for number in 0..8 {
         create(&nodes, &format!("s{number}")).await;
@@ -143,9 +146,9 @@ async fn a_new_node_joins_catches_up_and_votes_and_its_id_is_never_used_again() 
     assert_eq!((next.step.as_str(), next.done), ("node 4 receives the log, without a vote", false));
     assert_eq!(inspect(&nodes[0]).await.nodes.len(), 3, "a dry run changes nothing");
 
-    let said = add(&nodes, add_request(&new)).await;
-    assert_eq!(said.first().map(String::as_str), Some("node 4 receives the log, without a vote"));
-    assert_eq!(said.last().map(String::as_str), Some("node 4 gets a vote"));
+    let steps = add(&nodes, add_request(&new)).await;
+    assert_eq!(steps.first().map(String::as_str), Some("node 4 receives the log, without a vote"));
+    assert_eq!(steps.last().map(String::as_str), Some("node 4 gets a vote"));
     let again = add(&nodes, add_request(&new)).await;
     assert_eq!(again, ["nothing is left to do"]);
     let seen = inspect(&new).await;
@@ -162,8 +165,8 @@ async fn a_new_node_joins_catches_up_and_votes_and_its_id_is_never_used_again() 
         })
         .await;
     }
-    assert_eq!(identify_as(5, &nodes[0]).await, None, "one whose id was given out may come yet");
-    assert_eq!(remove(&nodes, 4).await.unwrap(), [1, 2, 3], "it can be asked again");
+    assert_eq!(identify_as(5, &nodes[0]).await, None, "a reserved id is accepted");
+    assert_eq!(remove(&nodes, 4).await.unwrap(), [1, 2, 3], "removal is idempotent");
     new.stop().await.unwrap();
     // A node with an empty store reuses the removed id.
     let impostor = Harness::pristine_steady(4).await;
@@ -174,7 +177,7 @@ async fn a_new_node_joins_catches_up_and_votes_and_its_id_is_never_used_again() 
 }
 
 #[tokio::test]
-async fn what_is_no_new_node_is_not_added() {
+async fn an_invalid_or_unready_node_is_not_added() {
     let nodes = three_steady().await;
     let id = reserve(&nodes).await;
     let request = |node_id, raft_address: &str| AddNodeRequest {
@@ -183,18 +186,22 @@ async fn what_is_no_new_node_is_not_added() {
         raft_address: raft_address.into(),
         ..AddNodeRequest::default()
     };
-    let nobody = "127.0.0.1:1";
-    for (request, reason, telling) in [
+    let dead_address = "127.0.0.1:1";
+    for (request, reason, expected) in [
         (request(id, ""), "INVALID_ARGUMENT", "raft_address: must be host:port"),
-        (request(0, nobody), "INVALID_ARGUMENT", "node_id"),
-        (request(9, nobody), "INVALID_ARGUMENT", "was not given out"),
-        (request(id, nobody), "NODE_NOT_READY", "does not answer at 127.0.0.1:1"),
+        (request(0, dead_address), "INVALID_ARGUMENT", "node_id"),
+        (request(9, dead_address), "INVALID_ARGUMENT", "was not given out"),
+        (request(id, dead_address), "NODE_NOT_READY", "does not answer at 127.0.0.1:1"),
         (request(id, &nodes[1].member.raft_address), "NODE_NOT_READY", "node 2"),
-        (AddNodeRequest { replaces: 7, ..request(id, nobody) }, "NODE_NOT_READY", "node 7 is no member"),
+        (
+            AddNodeRequest { replaces: 7, ..request(id, dead_address) },
+            "NODE_NOT_READY",
+            "node 7 is no member",
+        ),
     ] {
         let details = refusal(add_step(&nodes, &request).await);
         assert_eq!(details.reason.as_deref(), Some(reason), "{}", details.message);
-        assert!(details.message.contains(telling), "{telling}: {}", details.message);
+        assert!(details.message.contains(expected), "{expected}: {}", details.message);
     }
     let other = Harness::pristine_node(id, Limits::default()).await;
     let formed = BootstrapRequest { region: REGION.into(), members: vec![other.member.clone()] };
@@ -207,7 +214,7 @@ async fn what_is_no_new_node_is_not_added() {
 }
 
 #[tokio::test]
-async fn a_dead_node_is_replaced_and_none_is_removed_that_the_region_needs() {
+async fn a_dead_node_is_replaced_and_the_quorum_is_protected() {
     let mut nodes = three_steady().await;
     create(&nodes, "db").await;
     nodes.pop().unwrap().stop().await.unwrap();
@@ -221,12 +228,12 @@ async fn a_dead_node_is_replaced_and_none_is_removed_that_the_region_needs() {
         let request = DrainNodeRequest { region: REGION.into(), node_id: 1, validate_only: false };
         node.members().drain_node(operator(request)).await
     };
-    assert_eq!(refusal(ask(&nodes, drain).await).reason.as_deref(), Some("QUORUM_AT_RISK"));
+    assert_eq!(refusal(call_leader(&nodes, drain).await).reason.as_deref(), Some("QUORUM_AT_RISK"));
 
     let new = Harness::pristine_steady(reserve(&nodes).await).await;
-    let said = add(&nodes, AddNodeRequest { replaces: 3, ..add_request(&new) }).await;
-    assert!(said.contains(&"node 4 gets the vote of node 3".to_owned()), "{said:?}");
-    assert_eq!(said.last().map(String::as_str), Some("node 3 leaves the region"));
+    let steps = add(&nodes, AddNodeRequest { replaces: 3, ..add_request(&new) }).await;
+    assert!(steps.contains(&"node 4 gets the vote of node 3".to_owned()), "{steps:?}");
+    assert_eq!(steps.last().map(String::as_str), Some("node 3 leaves the region"));
     nodes.push(new);
     let seen = inspect(&nodes[0]).await;
     let ids: Vec<_> = seen.nodes.iter().map(|node| node.member.as_ref().unwrap().id).collect();
@@ -235,7 +242,7 @@ async fn a_dead_node_is_replaced_and_none_is_removed_that_the_region_needs() {
 }
 
 #[tokio::test]
-async fn leadership_goes_where_it_is_sent_and_never_to_a_drained_node() {
+async fn leadership_transfers_to_any_voter_but_a_drained_one() {
     let nodes = three_steady().await;
     create(&nodes, "db").await;
     let transfer = async |to| {
@@ -243,7 +250,7 @@ async fn leadership_goes_where_it_is_sent_and_never_to_a_drained_node() {
             let request = TransferLeaderRequest { region: REGION.into(), node_id: to, validate_only: false };
             node.members().transfer_leader(operator(request)).await
         };
-        ask(&nodes, transfer).await.map(|answer| answer.into_inner().leader_id)
+        call_leader(&nodes, transfer).await.map(|answer| answer.into_inner().leader_id)
     };
     for to in [1, 2, 2, 3] {
         assert_eq!(transfer(to).await.unwrap(), to);
@@ -254,7 +261,7 @@ async fn leadership_goes_where_it_is_sent_and_never_to_a_drained_node() {
             let request = DrainNodeRequest { region: REGION.into(), node_id, validate_only: false };
             node.members().drain_node(operator(request)).await
         };
-        ask(&nodes, drain).await.map(|answer| answer.into_inner().leader_id)
+        call_leader(&nodes, drain).await.map(|answer| answer.into_inner().leader_id)
     };
     let leader = drain(3).await.unwrap();
     assert_ne!(leader, 3);

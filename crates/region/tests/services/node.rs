@@ -32,7 +32,7 @@ async fn becomes(node: &Harness, service: &str, expected: ServingStatus) {
 }
 
 #[tokio::test]
-async fn health_tells_the_process_from_the_ability_to_serve() {
+async fn health_distinguishes_liveness_from_readiness() {
     let node = Harness::pristine(Limits::default()).await;
     assert_eq!(health(&node, "").await, Ok(ServingStatus::Serving));
     assert_eq!(health(&node, "pi.secrets.v1.Secrets").await, Ok(ServingStatus::NotServing));
@@ -42,7 +42,7 @@ async fn health_tells_the_process_from_the_ability_to_serve() {
 }
 
 #[tokio::test]
-async fn a_node_that_is_asked_to_stop_ends_its_watches_and_then_itself() {
+async fn a_stopping_node_ends_its_watches_first() {
     let node = Harness::start().await;
     let request = WatchRequest { region: REGION.into(), ..Default::default() };
     let mut stream = node.secrets().watch(tenant("acme", request)).await.unwrap().into_inner();
@@ -56,7 +56,7 @@ async fn a_node_that_is_asked_to_stop_ends_its_watches_and_then_itself() {
 }
 
 #[tokio::test]
-async fn an_address_that_is_taken_is_named() {
+async fn a_bind_error_names_the_address_and_its_setting() {
     let taken = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let address = taken.local_addr().unwrap();
     let error = pi_region::server::bind(address).await.unwrap_err().to_string();
@@ -73,7 +73,7 @@ async fn reflect(node: &Harness, question: MessageRequest) -> Result<MessageResp
 }
 
 #[tokio::test]
-async fn tools_learn_services_and_their_methods_by_reflection_unless_it_is_off() {
+async fn reflection_lists_services_and_methods_unless_disabled() {
     let node = Harness::start().await;
     let listed = reflect(&node, MessageRequest::ListServices(String::new())).await.unwrap();
     let MessageResponse::ListServicesResponse(listed) = listed else { panic!("{listed:?}") };

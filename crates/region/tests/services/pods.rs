@@ -43,7 +43,7 @@ fn delete_request(name: &str) -> DeleteRequest {
 }
 
 #[tokio::test]
-async fn a_pod_is_created_though_its_secret_is_absent_and_comes_back_as_it_was_given() {
+async fn a_pod_with_a_missing_secret_is_created_read_and_deleted() {
     let node = Harness::start().await;
     let created = create(&node, "a").await.unwrap();
     assert_eq!((created.quota_used, created.quota_limit), (1, 20));
@@ -131,7 +131,7 @@ async fn a_manifest_of_the_limit_is_stored_and_one_byte_more_is_refused() {
 }
 
 #[tokio::test]
-async fn the_21st_pod_is_refused_with_its_quota_and_a_dry_run_says_so_too() {
+async fn the_21st_pod_exceeds_the_quota_also_in_a_dry_run() {
     let node = Harness::start().await;
     for number in 0..20 {
         create(&node, &format!("p{number}")).await.unwrap();
@@ -159,7 +159,7 @@ async fn the_21st_pod_is_refused_with_its_quota_and_a_dry_run_says_so_too() {
 async fn next(stream: &mut Streaming<WatchResponse>) -> WatchResponse {
     loop {
         let message = tokio::time::timeout(Duration::from_secs(10), stream.message());
-        let message = message.await.expect("a message within 10 s").unwrap().expect("the stream goes on");
+        let message = message.await.expect("a message within 10 s").unwrap().expect("the stream stays open");
         if !matches!(message.kind(), Kind::Updated | Kind::Progress) {
             return message;
         }
@@ -167,7 +167,7 @@ async fn next(stream: &mut Streaming<WatchResponse>) -> WatchResponse {
 }
 
 #[tokio::test]
-async fn a_watch_tells_of_pods_and_not_of_secrets_and_resumes() {
+async fn a_pod_watch_ignores_secrets_and_resumes() {
     let node = Harness::start().await;
     create(&node, "a").await.unwrap();
     node.create("s1").await.unwrap();

@@ -17,7 +17,7 @@ fn get_in(region: &str) -> GetRequest {
 }
 
 #[tokio::test]
-async fn creates_are_exact_under_64_concurrent_ones() {
+async fn the_quota_holds_under_64_concurrent_creates() {
     let node = Harness::start().await;
     let creates = (0..64).map(|i| {
         let mut secrets = node.secrets();
@@ -47,7 +47,7 @@ async fn creates_are_exact_under_64_concurrent_ones() {
 }
 
 #[tokio::test]
-async fn all_fields_that_do_not_hold_are_told_at_once() {
+async fn one_error_lists_all_invalid_fields() {
     let node = Harness::start().await;
     let request = CreateRequest {
         namespace: "Upper".into(),
@@ -95,7 +95,7 @@ async fn the_limit_is_4096_bytes_inclusive_on_create_and_update() {
 }
 
 #[tokio::test]
-async fn existence_and_preconditions() {
+async fn existence_and_preconditions_are_checked() {
     let node = Harness::start().await;
     let mut secrets = node.secrets();
     let secret = node.create("db").await.unwrap().secret.unwrap();
@@ -130,11 +130,11 @@ async fn existence_and_preconditions() {
     ] {
         assert_eq!((details.code, details.reason.as_deref()), (Code::NotFound, Some("SECRET_NOT_FOUND")));
     }
-    let nobody = "00000000-0000-4000-8000-000000000000";
+    let other_uid = "00000000-0000-4000-8000-000000000000";
     for details in [
-        refusal(secrets.update(tenant("acme", update("db", nobody, 0))).await),
+        refusal(secrets.update(tenant("acme", update("db", other_uid, 0))).await),
         refusal(secrets.update(tenant("acme", update("db", "", 999_999))).await),
-        refusal(secrets.delete(tenant("acme", delete("db", nobody, 0))).await),
+        refusal(secrets.delete(tenant("acme", delete("db", other_uid, 0))).await),
         refusal(secrets.delete(tenant("acme", delete("db", &secret.uid, 999_999))).await),
     ] {
         assert_eq!((details.code, details.reason.as_deref()), (Code::Aborted, Some("PRECONDITION_FAILED")));
@@ -150,7 +150,7 @@ async fn existence_and_preconditions() {
 }
 
 #[tokio::test]
-async fn the_region_comes_before_the_credential_and_the_credential_before_existence() {
+async fn checks_run_in_the_order_region_credential_existence() {
     let node = Harness::start().await;
     let mut secrets = node.secrets();
     for region in ["", "eu-west1", "\u{1F980}"] {
@@ -245,7 +245,7 @@ async fn administration_checks_its_fields_and_forms_a_region_once() {
 }
 
 #[tokio::test]
-async fn a_full_node_refuses_at_once_and_says_that_nothing_happened() {
+async fn an_overloaded_node_refuses_without_proposing() {
     let node = Harness::start_with(Limits { requests_max: 2, ..Limits::default() }).await;
     let creates = (0..64).map(|i| {
         let mut secrets = node.secrets();
@@ -254,10 +254,10 @@ async fn a_full_node_refuses_at_once_and_says_that_nothing_happened() {
     });
     let results = futures::future::join_all(creates).await;
     let refused: Vec<_> = results.into_iter().filter(Result::is_err).map(refusal).collect();
-    assert!(!refused.is_empty(), "64 at once do not fit into 2 places");
+    assert!(!refused.is_empty(), "64 concurrent requests exceed the limit of 2");
     for details in refused {
         assert_eq!((details.code, details.reason.as_deref()), (Code::Unavailable, Some("OVERLOADED")));
         assert!(details.not_proposed && details.retry_after.is_some());
     }
-    assert!(node.create("later").await.is_ok(), "places are given back");
+    assert!(node.create("later").await.is_ok(), "slots are released");
 }

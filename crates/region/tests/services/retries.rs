@@ -15,7 +15,7 @@ fn id_at(shift_s: i64) -> String {
 }
 
 #[tokio::test]
-async fn a_repeated_create_returns_the_first_answer_and_counts_once() {
+async fn concurrent_and_later_retries_of_a_create_get_the_first_answer() {
     let node = Harness::start().await;
     let id = new_id();
     let create = || async {
@@ -31,7 +31,7 @@ async fn a_repeated_create_returns_the_first_answer_and_counts_once() {
 }
 
 #[tokio::test]
-async fn a_repeated_delete_and_update_find_their_answers_after_the_secret_is_gone() {
+async fn retries_get_their_stored_answers_after_the_secret_is_deleted() {
     let node = Harness::start().await;
     let mut secrets = node.secrets();
     node.create("db").await.unwrap();
@@ -46,7 +46,7 @@ async fn a_repeated_delete_and_update_find_their_answers_after_the_secret_is_gon
         with_id(&update_id, tenant("acme", update))
     };
     let updated = secrets.update(update()).await.unwrap().into_inner();
-    assert_eq!(secrets.update(update()).await.unwrap().into_inner(), updated, "not changed = false");
+    assert_eq!(secrets.update(update()).await.unwrap().into_inner(), updated, "the stored answer");
 
     let delete_id = new_id();
     let delete = || {
@@ -59,7 +59,7 @@ async fn a_repeated_delete_and_update_find_their_answers_after_the_secret_is_gon
 }
 
 #[tokio::test]
-async fn refusals_are_remembered_too_and_ids_are_a_tenants_own() {
+async fn refusals_are_stored_and_request_ids_are_per_tenant() {
     let node = Harness::start().await;
     let mut secrets = node.secrets();
     node.create("db").await.unwrap();
@@ -74,7 +74,7 @@ async fn refusals_are_remembered_too_and_ids_are_a_tenants_own() {
 }
 
 #[tokio::test]
-async fn ids_that_are_malformed_reused_too_old_or_from_the_future_are_refused() {
+async fn malformed_reused_old_and_future_request_ids_are_refused() {
     let node = Harness::start().await;
     let mut secrets = node.secrets();
     let v4 = Uuid::new_v4().to_string();

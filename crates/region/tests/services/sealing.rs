@@ -125,7 +125,7 @@ async fn opens(node: &Harness, region: &str, of: &str, namespace: &str, name: &s
 }
 
 #[tokio::test]
-async fn nothing_of_a_payload_but_its_registries_is_in_the_log_or_the_state() {
+async fn log_and_state_hold_no_plaintext_except_registry_names() {
     let node = Harness::start().await;
     node.create("db").await.unwrap();
     let sealed = stored(&node.store, "db").sealed;
@@ -135,10 +135,10 @@ async fn nothing_of_a_payload_but_its_registries_is_in_the_log_or_the_state() {
     for record in node.store.read_log(1, last + 1, usize::MAX).unwrap() {
         log.extend_from_slice(&record.bytes);
     }
-    assert!(log.windows(sealed.len()).any(|window| window == sealed), "what is looked for would be found");
+    assert!(log.windows(sealed.len()).any(|window| window == sealed), "the log holds the sealed bytes");
     let plaintext = payload("pw");
-    let is_told = |part: &[u8]| b"https://index.docker.io/v1/".windows(12).any(|window| window == part);
-    for part in plaintext.windows(12).filter(|part| !is_told(part)) {
+    let is_registry = |part: &[u8]| b"https://index.docker.io/v1/".windows(12).any(|window| window == part);
+    for part in plaintext.windows(12).filter(|part| !is_registry(part)) {
         assert!(!sealed.windows(12).any(|window| window == part));
         assert!(!log.windows(12).any(|window| window == part));
     }
@@ -158,7 +158,7 @@ async fn a_sealed_payload_that_is_moved_does_not_open() {
         })
         .await;
     serving(&node, REGION).await;
-    assert!(opens(&node, REGION, "acme", "default", "db").await, "in its own place it does");
+    assert!(opens(&node, REGION, "acme", "default", "db").await, "the original opens");
     assert!(!opens(&node, REGION, "zeta", "default", "db").await, "another tenant");
     assert!(!opens(&node, REGION, "acme", "other", "db").await, "another namespace");
     assert!(!opens(&node, REGION, "acme", "default", "db2").await, "another name");
@@ -214,11 +214,11 @@ async fn a_sealed_payload_that_is_moved_does_not_open() {
     assert!(!opens(&node, REGION, "acme", "default", "db").await, "another cluster");
     let node = node.restart_after(|config, _| config.cluster = "pi".parse().unwrap()).await;
     serving(&node, REGION).await;
-    assert!(opens(&node, REGION, "acme", "default", "db").await, "back in its own place it does");
+    assert!(opens(&node, REGION, "acme", "default", "db").await, "the restored original opens");
 }
 
 #[tokio::test]
-async fn a_rotation_seals_every_payload_anew_and_nobody_sees_it() {
+async fn a_rotation_reseals_every_payload_without_visible_changes() {
     let node = Harness::start().await;
     for number in 0..8 {
         node.create(&format!("s{number}")).await.unwrap();
@@ -264,7 +264,7 @@ async fn a_rotation_seals_every_payload_anew_and_nobody_sees_it() {
 }
 
 #[tokio::test]
-async fn writes_and_rotations_at_the_same_time_lose_nothing() {
+async fn concurrent_writes_and_rotations_lose_nothing() {
     let node = Harness::start().await;
     let request = quota_request(1_000);
     node.admin().set_quota(operator(request)).await.unwrap();
@@ -308,7 +308,7 @@ async fn write(mut secrets: SecretsClient<tonic::transport::Channel>, writer: us
 }
 
 #[tokio::test]
-async fn a_rotated_key_of_the_key_file_wraps_the_seeds_again_without_a_restart() {
+async fn a_new_key_in_the_key_file_rewraps_seeds_without_a_restart() {
     let dir = tempfile::tempdir().unwrap();
     let (first, second) = (dir.path().join("first"), dir.path().join("second"));
     create_key_file(&first).unwrap();
@@ -335,7 +335,7 @@ async fn a_rotated_key_of_the_key_file_wraps_the_seeds_again_without_a_restart()
 }
 
 #[tokio::test]
-async fn a_node_without_the_regions_key_says_so_and_serves_all_but_payloads() {
+async fn a_lost_key_blocks_only_payloads_and_a_rotation_restores_writes() {
     let node = Harness::start().await;
     node.create("db").await.unwrap();
     let lost = rotation(&node).await.active_seed;
@@ -363,7 +363,7 @@ async fn a_node_without_the_regions_key_says_so_and_serves_all_but_payloads() {
     let get = GetRequest { region: REGION.into(), name: "db".into(), ..GetRequest::default() };
     node.secrets().get(tenant("acme", get)).await.unwrap();
     assert_eq!(health(&node, "pi.secrets.v1.Secrets/Access").await, ServingStatus::NotServing);
-    assert_eq!(health(&node, "").await, ServingStatus::Serving, "a restart would mend nothing");
+    assert_eq!(health(&node, "").await, ServingStatus::Serving, "a restart would not help");
     let status = pi_proto::admin::v1::StatusRequest { region: REGION.into() };
     let seal = node.admin().status(operator(status)).await.unwrap().into_inner().seal.unwrap();
     assert!(!seal.seals && !seal.opens && seal.detail.contains("put that key back"), "{seal:?}");
@@ -389,7 +389,7 @@ async fn a_node_without_the_regions_key_says_so_and_serves_all_but_payloads() {
 
 /// Waits until the seal status contains `words`, and returns its detail.
 async fn cause_of_seal(node: &Harness, words: &str) -> String {
-    retry("tell the cause", || async {
+    retry("report the cause", || async {
         let status = pi_proto::admin::v1::StatusRequest { region: REGION.into() };
         let seal = node.admin().status(operator(status)).await.unwrap().into_inner().seal.unwrap();
         if seal.detail.contains(words) { Ok(seal.detail) } else { Err(seal.detail) }
@@ -404,7 +404,7 @@ async fn health(node: &Harness, service: &str) -> ServingStatus {
 }
 
 #[tokio::test]
-async fn a_silent_plugin_ends_writes_first_and_reads_much_later_and_health_says_so() {
+async fn a_kms_outage_stops_writes_before_reads_and_shows_in_health() {
     let dir = tempfile::tempdir().unwrap();
     let socket = dir.path().join("kms.sock");
     let plugin = FakePlugin::start(&socket);
@@ -438,8 +438,8 @@ async fn a_silent_plugin_ends_writes_first_and_reads_much_later_and_health_says_
     let cause = cause_of_seal(&node, "does not answer").await;
     assert!(cause.contains("writes have ended"), "{cause}");
     let reads = node.secrets().access(tenant("acme", access(REGION, "default", "db"))).await;
-    assert_eq!(reads.unwrap().into_inner().payload, payload("pw"), "reads go on");
-    retry("say so", || async {
+    assert_eq!(reads.unwrap().into_inner().payload, payload("pw"), "reads still work");
+    retry("report NOT_SERVING", || async {
         match health(&node, "pi.secrets.v1.Secrets/Create").await {
             ServingStatus::NotServing => Ok(()),
             _ => Err(()),
@@ -452,16 +452,16 @@ async fn a_silent_plugin_ends_writes_first_and_reads_much_later_and_health_says_
         answer.err().filter(|refused| refused.code() == Code::Unavailable).ok_or("served")
     })
     .await;
-    node.secrets().list(tenant("acme", list_request())).await.expect("what needs no payload works");
+    node.secrets().list(tenant("acme", list_request())).await.expect("List needs no key");
 
     let plugin = FakePlugin::start(&socket);
-    retry("mend itself", || async { node.create("again").await }).await;
+    retry("recover", || async { node.create("again").await }).await;
     assert!(opens(&node, REGION, "acme", "default", "db").await);
     plugin.stop().await;
 }
 
 #[tokio::test]
-async fn a_plugin_whose_status_and_encrypt_disagree_is_asked_at_its_poll_interval() {
+async fn an_inconsistent_kms_plugin_is_retried_at_its_poll_interval() {
     let dir = tempfile::tempdir().unwrap();
     let plugin = FakePlugin::start(&dir.path().join("kms.sock"));
     plugin.behave(|plugin| plugin.status_key = Some("key-2".to_owned()));
@@ -471,7 +471,7 @@ async fn a_plugin_whose_status_and_encrypt_disagree_is_asked_at_its_poll_interva
     cause_of_seal(&node, "key key-2 in Status but used key key-1 in Encrypt").await;
     let mut before = 0;
     plugin.behave(|plugin| before = plugin.encrypted_at.len());
-    let pause = retry("ask again", || async {
+    let pause = retry("call Encrypt again", || async {
         let mut calls = Vec::new();
         plugin.behave(|plugin| calls.clone_from(&plugin.encrypted_at));
         calls.get(before).map(|next| *next - calls[before - 1]).ok_or("not yet")
@@ -488,7 +488,7 @@ async fn a_plugin_whose_status_and_encrypt_disagree_is_asked_at_its_poll_interva
 }
 
 #[tokio::test]
-async fn only_operators_rotate_and_a_seed_that_is_none_is_refused() {
+async fn only_operators_rotate_and_an_invalid_seed_id_is_refused() {
     let node = Harness::start().await;
     let request = || RotateKeyRequest { region: REGION.into(), ..RotateKeyRequest::default() };
     let refused = refusal(node.keys().rotate_key(tenant("acme", request())).await);

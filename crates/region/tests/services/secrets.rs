@@ -65,7 +65,7 @@ async fn a_secret_is_created_read_accessed_updated_and_deleted() {
 }
 
 #[tokio::test]
-async fn the_generation_moves_only_with_the_payload_and_nothing_moves_when_nothing_differs() {
+async fn only_a_new_payload_increases_the_generation() {
     let node = Harness::start().await;
     let mut secrets = node.secrets();
     let first = node.create("db").await.unwrap().secret.unwrap();
@@ -84,7 +84,7 @@ async fn the_generation_moves_only_with_the_payload_and_nothing_moves_when_nothi
 }
 
 #[tokio::test]
-async fn concurrent_updates_all_happen_one_generation_each() {
+async fn concurrent_updates_each_get_one_generation() {
     let node = Harness::start().await;
     node.create("db").await.unwrap();
     let updates = (0..16).map(|i| {
@@ -129,7 +129,7 @@ async fn a_key_that_never_matches_is_stored_with_a_warning() {
 }
 
 #[tokio::test]
-async fn stale_reads_say_so_and_tenants_do_not_see_each_other() {
+async fn stale_reads_are_marked_and_tenants_are_isolated() {
     let node = Harness::start().await;
     node.create("db").await.unwrap();
     let mut secrets = node.secrets();

@@ -21,12 +21,12 @@ const NODE: &str = "pi://pi/region/us-central1/node/1";
 const GATEWAY: &str = "pi://pi/gateway/gw-1";
 
 /// A certificate authority and the directory of its certificates.
-struct Shop {
+struct Issuer {
     dir: TempDir,
     ca: Ca,
 }
 
-impl Shop {
+impl Issuer {
     fn of(cluster: &str) -> Self {
         let dir = tempfile::tempdir().unwrap();
         let ca = pki::create_ca(dir.path(), &cluster.parse().unwrap(), SystemTime::now()).unwrap();
@@ -64,7 +64,7 @@ fn channel(security: &Security, address: &str) -> Channel {
 }
 
 /// Calls Status as an operator. `client` is the client address that a gateway would forward.
-async fn ask(channel: Channel, client: Option<&'static str>) -> Result<StatusResponse, Status> {
+async fn get_status(channel: Channel, client: Option<&'static str>) -> Result<StatusResponse, Status> {
     let mut request = operator(StatusRequest { region: REGION.into() });
     if let Some(client) = client {
         request.metadata_mut().insert(metadata::CLIENT_ADDRESS, client.parse().unwrap());
@@ -73,61 +73,62 @@ async fn ask(channel: Channel, client: Option<&'static str>) -> Result<StatusRes
 }
 
 #[tokio::test]
-async fn a_gateway_of_the_cluster_is_let_in_and_nobody_else() {
-    let shop = Shop::of("pi");
-    let node = shop.config(NODE);
+async fn only_a_gateway_of_the_cluster_can_connect() {
+    let issuer = Issuer::of("pi");
+    let node = issuer.config(NODE);
     let address = node.client_listen.clone();
     let (task, shutdown) = run(node, store());
-    let gateway = shop.security(GATEWAY);
-    let answer = retry("answer", || ask(channel(&gateway, &address), None)).await;
+    let gateway = issuer.security(GATEWAY);
+    let answer = retry("answer", || get_status(channel(&gateway, &address), None)).await;
     assert_eq!(answer.node_id, 1);
 
     for (what, stranger) in [
-        ("a node's certificate", shop.security("pi://pi/region/us-central1/node/2")),
-        ("its own certificate", Security::load(paths(&shop, NODE)).unwrap()),
-        ("another authority", impostor(&shop)),
+        ("a node's certificate", issuer.security("pi://pi/region/us-central1/node/2")),
+        ("its own certificate", Security::load(paths(&issuer, NODE)).unwrap()),
+        ("another authority", impostor(&issuer)),
     ] {
-        let refused = ask(channel(&stranger, &address), None).await.expect_err(what);
+        let refused = get_status(channel(&stranger, &address), None).await.expect_err(what);
         assert_eq!(status::decode(&refused).reason, None, "{what}: it must be cut off, and got: {refused}");
     }
     // Connections without a client certificate or without TLS fail too.
-    let user = Security::load(Paths { ca: Some(shop.ca.certificate_path().to_owned()), pair: None }).unwrap();
+    let user =
+        Security::load(Paths { ca: Some(issuer.ca.certificate_path().to_owned()), pair: None }).unwrap();
     let by_name = user.connector(ServerAuth::Name).unwrap();
     let endpoint = Endpoint::from_shared(format!("https://{address}")).unwrap();
-    ask(endpoint.connect_with_connector_lazy(by_name), None).await.expect_err("no certificate");
+    get_status(endpoint.connect_with_connector_lazy(by_name), None).await.expect_err("no certificate");
     let plain = Endpoint::from_shared(format!("http://{address}")).unwrap();
-    ask(plain.connect_lazy(), None).await.expect_err("plaintext");
+    get_status(plain.connect_lazy(), None).await.expect_err("plaintext");
 
     shutdown.trigger();
     task.await.unwrap().unwrap();
 }
 
-fn paths(shop: &Shop, uri: &str) -> Paths {
+fn paths(issuer: &Issuer, uri: &str) -> Paths {
     let stem = uri.replace(['/', ':'], "_");
-    let file = |ending: &str| shop.dir.path().join(format!("{stem}.{ending}"));
-    Paths::peer(shop.ca.certificate_path(), &file("crt"), &file("key"))
+    let file = |ending: &str| issuer.dir.path().join(format!("{stem}.{ending}"));
+    Paths::peer(issuer.ca.certificate_path(), &file("crt"), &file("key"))
 }
 
 /// A gateway that trusts the real CA but has its certificate from another CA.
-fn impostor(shop: &Shop) -> Security {
-    let other = Shop::of("pi");
+fn impostor(issuer: &Issuer) -> Security {
+    let other = Issuer::of("pi");
     let bundle = other.dir.path().join("both.crt");
-    let pem = |shop: &Shop| std::fs::read_to_string(shop.ca.certificate_path()).unwrap();
-    std::fs::write(&bundle, format!("{}{}", pem(shop), pem(&other))).unwrap();
+    let pem = |issuer: &Issuer| std::fs::read_to_string(issuer.ca.certificate_path()).unwrap();
+    std::fs::write(&bundle, format!("{}{}", pem(issuer), pem(&other))).unwrap();
     Security::load(Paths { ca: Some(bundle), pair: Some(other.pair(GATEWAY)) }).unwrap()
 }
 
 #[tokio::test]
-async fn tokens_that_only_claim_are_taken_over_tls_from_this_machine_and_from_no_other() {
-    let shop = Shop::of("pi");
-    let node = shop.config(NODE);
+async fn unsigned_tokens_over_tls_are_accepted_only_from_loopback() {
+    let issuer = Issuer::of("pi");
+    let node = issuer.config(NODE);
     let address = node.client_listen.clone();
     let (task, shutdown) = run(node, store());
-    let gateway = channel(&shop.security(GATEWAY), &address);
-    retry("answer", || ask(gateway.clone(), None)).await;
-    ask(gateway.clone(), Some("127.0.0.1")).await.unwrap();
+    let gateway = channel(&issuer.security(GATEWAY), &address);
+    retry("answer", || get_status(gateway.clone(), None)).await;
+    get_status(gateway.clone(), Some("127.0.0.1")).await.unwrap();
     for elsewhere in ["192.0.2.9", "2001:db8::9", "unknown"] {
-        let refused = ask(gateway.clone(), Some(elsewhere)).await.unwrap_err();
+        let refused = get_status(gateway.clone(), Some(elsewhere)).await.unwrap_err();
         let details = status::decode(&refused);
         assert_eq!(
             (details.code, details.reason.as_deref()),
@@ -140,17 +141,20 @@ async fn tokens_that_only_claim_are_taken_over_tls_from_this_machine_and_from_no
 
 #[tokio::test]
 async fn a_node_does_not_start_with_the_certificate_of_another() {
-    let shop = Shop::of("pi");
+    let issuer = Issuer::of("pi");
     for uri in ["pi://pi/region/us-central1/node/2", "pi://pi/region/eu-west1/node/1", GATEWAY] {
-        let (task, _shutdown) = run(shop.config(uri), store());
-        let told = format!("{:#}", task.await.unwrap().unwrap_err());
-        assert!(told.contains(uri) && told.contains(NODE) && told.contains("tls.certificate"), "{told}");
+        let (task, _shutdown) = run(issuer.config(uri), store());
+        let message = format!("{:#}", task.await.unwrap().unwrap_err());
+        assert!(
+            message.contains(uri) && message.contains(NODE) && message.contains("tls.certificate"),
+            "{message}"
+        );
     }
-    let config = shop.config(NODE);
+    let config = issuer.config(NODE);
     let files = config.tls.clone().unwrap();
     std::fs::remove_file(&files.key).unwrap();
-    let told = format!("{:#}", run(config, store()).0.await.unwrap().unwrap_err());
-    assert!(told.contains(files.key.to_str().unwrap()), "{told}");
+    let message = format!("{:#}", run(config, store()).0.await.unwrap().unwrap_err());
+    assert!(message.contains(files.key.to_str().unwrap()), "{message}");
 }
 
 fn store() -> Arc<MemoryStore> {

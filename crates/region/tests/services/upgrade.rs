@@ -96,7 +96,7 @@ impl Drop for Process {
 }
 
 #[tokio::test]
-async fn pullers_and_what_payloads_tell_wait_until_an_upgrade_is_finalized() {
+async fn the_pull_role_and_payload_summaries_need_a_finalized_upgrade() {
     let dir = tempfile::tempdir().unwrap();
     write_config(dir.path());
     assert_eq!(run(dir.path(), &["init"]).0, Some(0));

@@ -19,7 +19,7 @@ async fn watch(node: &Harness, request: WatchRequest) -> Streaming<WatchResponse
 
 async fn next(stream: &mut Streaming<WatchResponse>) -> Result<WatchResponse, Status> {
     let message = tokio::time::timeout(Duration::from_secs(10), stream.message());
-    message.await.expect("a message within 10 s").map(|message| message.expect("the stream goes on"))
+    message.await.expect("a message within 10 s").map(|message| message.expect("the stream stays open"))
 }
 
 /// The kind and secret name of the next event.
@@ -41,7 +41,7 @@ async fn delete(node: &Harness, name: &str) {
 }
 
 #[tokio::test]
-async fn the_present_state_comes_first_then_every_change_in_order() {
+async fn the_initial_state_comes_first_then_every_change_in_order() {
     let node = Harness::start().await;
     node.create("a").await.unwrap();
     node.create("b").await.unwrap();
@@ -86,7 +86,7 @@ async fn a_resumed_watch_misses_nothing_and_repeats_nothing() {
 
 /// Through a gateway, a stream without a first message looks like a request without an answer.
 #[tokio::test]
-async fn a_resumed_watch_says_at_once_that_it_stands_however_quiet_the_tenant_is() {
+async fn a_resumed_watch_sends_progress_immediately() {
     let node = Harness::start_with(Limits { watch_progress_ms: 600_000, ..Limits::default() }).await;
     node.create("a").await.unwrap();
     let mut stream = watch(&node, watch_request()).await;
@@ -99,7 +99,7 @@ async fn a_resumed_watch_says_at_once_that_it_stands_however_quiet_the_tenant_is
 }
 
 #[tokio::test]
-async fn a_token_behind_the_kept_history_is_out_of_range() {
+async fn a_token_older_than_the_history_is_out_of_range() {
     let node = Harness::start().await;
     let mut stream = watch(&node, watch_request()).await;
     let token = next(&mut stream).await.unwrap().resume_token;
@@ -128,10 +128,14 @@ async fn a_selector_shows_the_selected_set() {
     label(&node, "out", &[("team", "a")]).await;
     assert_eq!(event(&mut stream).await, (Kind::Created, "out".into()), "it starts to match");
     label(&node, "in", &[("team", "b")]).await;
-    assert_eq!(event(&mut stream).await, (Kind::Deleted, "in".into()), "it stops to match");
+    assert_eq!(event(&mut stream).await, (Kind::Deleted, "in".into()), "it stops matching");
     delete(&node, "in").await;
     delete(&node, "out").await;
-    assert_eq!(event(&mut stream).await, (Kind::Deleted, "out".into()), "gone before: not told twice");
+    assert_eq!(
+        event(&mut stream).await,
+        (Kind::Deleted, "out".into()),
+        "no second event for an unselected secret"
+    );
 }
 
 #[tokio::test]
@@ -163,7 +167,7 @@ async fn a_quiet_watch_gets_fresh_tokens() {
 }
 
 #[tokio::test]
-async fn watches_are_bounded_per_tenant_and_places_come_back() {
+async fn watches_are_limited_per_tenant_and_per_node() {
     let node =
         Harness::start_with(Limits { watches_per_tenant_max: 1, watches_max: 2, ..Limits::default() }).await;
     let stream = watch(&node, watch_request()).await;
@@ -193,7 +197,7 @@ async fn bad_arguments_and_tokens_are_refused_before_the_stream() {
 }
 
 #[tokio::test]
-async fn the_deadline_of_a_watch_is_the_callers_whatever_other_requests_are_bounded_to() {
+async fn a_watch_ends_only_at_the_callers_deadline() {
     let limits = Limits { deadline_default_ms: 300, deadline_max_ms: 300, ..Limits::default() };
     let node = Harness::start_with(limits).await;
     let mut unlimited = watch(&node, watch_request()).await;
