@@ -59,6 +59,15 @@ struct Link {
 struct Connection {
     sender: SendRequest<Bytes>,
     relay: Arc<Relay>,
+    relay_task: tokio::task::AbortHandle,
+}
+
+impl Drop for Connection {
+    /// Ends the relay's stream, so that h2 closes the connection after its other streams have
+    /// ended. No request is waiting for the relay, because each one holds the `Connection`.
+    fn drop(&mut self) {
+        self.relay_task.abort();
+    }
 }
 
 impl Node {
@@ -108,7 +117,7 @@ impl Node {
             return Err(cause.clone());
         }
         let limit = Duration::from_millis(self.config.connect_timeout_ms);
-        let cause = match tokio::time::timeout(limit, self.connect(Arc::clone(link))).await {
+        let cause = match tokio::time::timeout(limit, self.connect(link)).await {
             Ok(Ok(connection)) => return Ok(connection),
             Ok(Err(error)) => format!("{}: {error}", self.address),
             Err(_) => format!("{}: no connection within {limit:?}", self.address),
@@ -118,7 +127,7 @@ impl Node {
     }
 
     /// Puts a new connection into `link`. Only its own task removes it, when it ends.
-    async fn connect(&self, link: Arc<Link>) -> anyhow::Result<Arc<Connection>> {
+    async fn connect(&self, link: &Arc<Link>) -> anyhow::Result<Arc<Connection>> {
         let stream = self.connector.connect(&self.address).await?;
         let (sender, mut driver) = h2::client::Builder::new()
             .initial_window_size(STREAM_WINDOW_BYTES)
@@ -130,9 +139,12 @@ impl Node {
             .await?;
         let silent = until_silent(driver.ping_pong(), Duration::from_millis(self.config.keepalive_ms));
         let relay = Arc::new(Relay::default());
-        tokio::spawn(Arc::clone(&relay).run(sender.clone(), self.head(relay::PATH, headers::grpc())?));
-        let (connection, node) = (Arc::new(Connection { sender, relay }), self.address.clone());
+        let relaying = Arc::clone(&relay).run(sender.clone(), self.head(relay::PATH, headers::grpc())?);
+        let relay_task = tokio::spawn(relaying).abort_handle();
+        let connection = Arc::new(Connection { sender, relay, relay_task });
         *link.open.lock() = Some(Arc::clone(&connection));
+        // A strong reference would keep the connection open after the `Node` is dropped.
+        let (link, node) = (Arc::downgrade(link), self.address.clone());
         tokio::spawn(async move {
             // Dropping the driver ends every request on the connection with an error.
             let cause = tokio::select! {
@@ -140,7 +152,9 @@ impl Node {
                 () = silent => "no answer to a ping".to_owned(),
             };
             tracing::debug!(node, cause, "connection ended");
-            *link.open.lock() = None;
+            if let Some(link) = link.upgrade() {
+                *link.open.lock() = None;
+            }
         });
         Ok(connection)
     }

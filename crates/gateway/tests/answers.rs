@@ -43,6 +43,9 @@ struct State {
     answers: VecDeque<Vec<Part>>,
     seen: Vec<HeaderMap>,
     members: raft::GetMembersResponse,
+    /// Leaves the relay stream open without ever reporting it ready.
+    keeps_relay_open: bool,
+    closed_connections: usize,
 }
 
 /// A node that answers part by part as it is told; a request without an answer told is created well.
@@ -65,6 +68,7 @@ impl Node {
                     while let Some(Ok((request, respond))) = connection.accept().await {
                         tokio::spawn(node.clone().answer(request, respond));
                     }
+                    node.state.lock().unwrap().closed_connections += 1;
                 });
             }
         });
@@ -112,7 +116,8 @@ impl Node {
         }
         if request.uri().path() == "/pi.raft.v1.Routing/Relay" {
             // Every request on a stream of its own, so that a test sees its frames.
-            return vec![Part::Ended(Status::unimplemented("no relay"))];
+            let refusal = Part::Ended(Status::unimplemented("no relay"));
+            return vec![if state.keeps_relay_open { Part::Hang } else { refusal }];
         }
         state.seen.push(request.headers().clone());
         state.answers.pop_front().unwrap_or_else(|| vec![created(), ended()])
@@ -360,4 +365,34 @@ async fn a_read_without_an_answer_has_no_outcome_that_could_be_unknown() {
         kind(&raw.create(create()).await.unwrap_err()),
         is(Code::Unavailable, reason::OUTCOME_UNKNOWN)
     );
+}
+
+#[tokio::test]
+async fn a_seeds_connection_is_closed_once_the_members_are_known() {
+    let [node] = nodes().await;
+    node.state.lock().unwrap().keeps_relay_open = true;
+    let mut raw = gateway(std::slice::from_ref(&node), &[]).await;
+    let closed = async {
+        while node.state.lock().unwrap().closed_connections == 0 {
+            tokio::time::sleep(Duration::from_millis(10)).await;
+        }
+    };
+    tokio::time::timeout(Duration::from_secs(30), closed).await.expect("the connection is closed");
+    raw.create(create()).await.unwrap();
+}
+
+#[tokio::test]
+async fn a_stream_outlives_its_nodes_membership() {
+    let all: [Node; 2] = nodes().await;
+    let mut raw = gateway(&all, &[("nodes.refresh_ms", "20")]).await;
+    all[0].script([vec![seen_change(1), Part::Wait(Duration::from_millis(500)), seen_change(2), Part::Hang]]);
+    let mut stream = raw.watch(watch()).await.unwrap().into_inner();
+    for node in &all {
+        let members = &mut node.state.lock().unwrap().members;
+        members.nodes.remove(0);
+        (members.leader_id, members.term, members.membership_index) = (2, 2, 2);
+    }
+    for revision in [1, 2] {
+        assert_eq!(stream.message().await.unwrap().unwrap().revision, revision);
+    }
 }
