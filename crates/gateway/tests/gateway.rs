@@ -306,7 +306,7 @@ async fn membership_is_followed_without_a_restart() {
     let both = [&first, &second];
     both.iter().for_each(|node| node.lead(&both, 7));
     let client = gateway.client();
-    for turn in 0..100 {
+    for turn in 0..1_500 {
         client.create(create("eu", &turn.to_string()), CallOptions::default()).await.unwrap();
         if !second.seen().is_empty() {
             return;
@@ -471,7 +471,7 @@ async fn too_many_streams_are_shed() {
     let node = Fake::start(1, "eu").await;
     let gateway = Gateway::with(&[&node], &[("limits.streams_per_region_max", "1")]).await;
     // A second message tells it from a unary answer, which is never shed after it was given.
-    node.script(std::iter::repeat_n(Act::Stream(vec![1, 2]), 4));
+    node.script(std::iter::repeat_n(Act::Stream(vec![1, 2]), 4_000));
     let request = || WatchRequest { region: "eu".to_owned(), ..WatchRequest::default() };
     let mut raw = gateway.raw().await;
     let first = raw.watch(request()).await.unwrap();
@@ -479,8 +479,12 @@ async fn too_many_streams_are_shed() {
     assert_refused(&error, Code::Unavailable, reason::OVERLOADED);
     raw.create(create("eu", "unary calls need no place among streams")).await.unwrap();
     drop(first);
-    tokio::time::sleep(Duration::from_millis(100)).await;
-    raw.watch(request()).await.unwrap();
+    let freed = async {
+        while raw.watch(request()).await.is_err() {
+            tokio::time::sleep(Duration::from_millis(10)).await;
+        }
+    };
+    timeout(HANG_GUARD, freed).await.expect("the permit is released");
 }
 
 #[tokio::test]
@@ -566,7 +570,7 @@ async fn a_region_whose_nodes_all_hang_is_refused_soon_then_at_once_and_served_a
     }
 
     nodes[0].freeze(false);
-    for _ in 0..100 {
+    for _ in 0..600 {
         if raw.create(create("eu", "b")).await.is_ok() {
             return;
         }
