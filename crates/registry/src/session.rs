@@ -135,7 +135,8 @@ impl<'a> Session<'a> {
             401 | 403 | 404 if sent.is_none() => {
                 let root =
                     self.send(Peer::Registry, Method::GET, self.base.clone(), HeaderMap::new()).await?;
-                if root.status() != StatusCode::UNAUTHORIZED {
+                // A redirect's target must not choose the server that receives the login.
+                if root.status() != StatusCode::UNAUTHORIZED || self.peer(root.url()) != Peer::Registry {
                     return Ok(false);
                 }
                 challenge::of(root.headers())

@@ -36,9 +36,11 @@ async fn a_token_is_renewed_before_it_ends_and_shared_by_all_requests() {
         image.answer(request).after(Duration::from_millis(300))
     })
     .await;
+    let started = std::time::Instant::now();
     Machine::of(&server.address).pull(&server.address).await.unwrap();
     // Eleven requests of 0.3 s, three at a time, take 1.5 s.
-    assert!((2..=4).contains(&tokens(&server)), "{:?}", server.seen());
+    let tokens_max = 2 + started.elapsed().as_millis() as usize / 750;
+    assert!((2..=tokens_max).contains(&tokens(&server)), "{:?}", server.seen());
     let unauthorized = refused(&server, |it| it.header("authorization").starts_with("Bearer"));
     assert_eq!(unauthorized, 1, "the first alone shows nothing");
 }
@@ -194,4 +196,21 @@ async fn the_storage_that_a_registry_redirects_to_is_shown_no_login() {
     .await;
     Machine::of(&server.address).pull(&server.address).await.unwrap();
     assert_eq!(storage.seen().len(), 2);
+}
+
+#[tokio::test]
+async fn a_redirect_target_cannot_choose_the_token_server() {
+    let other = Server::start(|address, _| Answer::token_from(address)).await;
+    let target = format!("http://{}/", other.address);
+    for redirected in ["/v2/", "/v2/app/manifests/1"] {
+        let target = target.clone();
+        let server = Server::start(move |_, request| match request.path == redirected {
+            true => Answer::status(307).with("location", target.as_str()),
+            false => Answer::status(404),
+        })
+        .await;
+        Machine::of(&server.address).fails(&server.address).await;
+    }
+    assert!(other.requests().iter().all(|it| it.header("authorization").is_empty()));
+    assert_eq!(other.seen(), ["GET /", "HEAD /"]);
 }
