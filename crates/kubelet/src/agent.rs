@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use pi_runtime::time::{millis, now_ms};
 use tokio::sync::{mpsc, watch};
-use tokio::task::{AbortHandle, JoinSet};
+use tokio::task::{AbortHandle, Id, JoinSet};
 use tokio::time::{Instant, sleep_until};
 
 use crate::context::Context;
@@ -22,6 +22,8 @@ const BEGUN_MAX: usize = 64;
 /// Minimum interval between updates of the pod gauges, because counting visits every pod.
 const COUNT_AFTER: Duration = Duration::from_secs(1);
 
+type Running = BTreeMap<(PodKey, Option<usize>), AbortHandle>;
+
 pub struct Agent {
     planner: Planner,
     worker: Arc<Worker>,
@@ -30,7 +32,7 @@ pub struct Agent {
     /// A fetch returns its payload beside the input, because the planner holds no payloads.
     tasks: JoinSet<(Input, Option<Secret>)>,
     /// The tasks that [`Action::Abandon`] ends: pulls by container, and the report under `None`.
-    running: BTreeMap<(PodKey, Option<usize>), AbortHandle>,
+    running: Running,
     begun: mpsc::Receiver<Input>,
     /// When the pod gauges are updated next. `None` if nothing has happened since the last update.
     count_at: Option<Instant>,
@@ -66,13 +68,15 @@ impl Agent {
             let tick_at = due.into_iter().chain(self.lease_end()).min();
             tokio::select! {
                 Some(input) = inputs.recv() => self.step(input, None),
-                Some(done) = self.tasks.join_next() => match done {
-                    Ok((input, secret)) => {
+                Some(done) = self.tasks.join_next_with_id() => match done {
+                    Ok((task, (input, secret))) => {
                         // The planner must see the beginning of a pull before its end.
                         while let Ok(began) = self.begun.try_recv() {
                             self.step(began, None);
                         }
-                        self.step(input, secret);
+                        if finish(&mut self.running, task, &input) {
+                            self.step(input, secret);
+                        }
                     }
                     Err(error) if error.is_cancelled() => {}
                     Err(error) => return Err(error.into()),
@@ -99,11 +103,7 @@ impl Agent {
         match &input {
             Input::Synced => _ = self.metrics.watching.set(1),
             Input::Broken => _ = self.metrics.watching.set(0),
-            Input::Pulled(pod, container, result) => {
-                self.running.remove(&(pod.clone(), Some(*container)));
-                self.metrics.pulled(result);
-            }
-            Input::Reported(pod, _) => _ = self.running.remove(&(pod.clone(), None)),
+            Input::Pulled(_, _, result) => self.metrics.pulled(result),
             _ => {}
         }
         self.count_at.get_or_insert(Instant::now() + COUNT_AFTER);
@@ -163,10 +163,40 @@ impl Agent {
     }
 }
 
+/// Removes a finished task from `running`. Returns false if the task was abandoned: aborting does
+/// not discard a result that is ready, and the planner would attribute it to the task's successor.
+fn finish(running: &mut Running, task: Id, result: &Input) -> bool {
+    let key = match result {
+        Input::Pulled(pod, container, _) => (pod.clone(), Some(*container)),
+        Input::Reported(pod, _) => (pod.clone(), None),
+        _ => return true,
+    };
+    running.get(&key).is_some_and(|it| it.id() == task) && running.remove(&key).is_some()
+}
+
 /// Sleeps until `time`, or forever if there is none.
 async fn wait_until(time: Option<Instant>) {
     match time {
         Some(time) => sleep_until(time).await,
         None => std::future::pending().await,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::plan::PullFailure;
+
+    #[tokio::test]
+    async fn the_result_of_an_abandoned_task_is_discarded() {
+        let pod = PodKey { tenant: "acme".parse().unwrap(), uid: pi_types::Uid::from_bytes([1; 16]) };
+        let pulled = Input::Pulled(pod.clone(), 1, Err(PullFailure::new("failed")));
+        for (container, result) in [(None, Input::Reported(pod.clone(), Ok(()))), (Some(1), pulled)] {
+            let (abandoned, successor) = (tokio::spawn(async {}), tokio::spawn(async {}));
+            let mut running = Running::from([((pod.clone(), container), successor.abort_handle())]);
+            assert!(!finish(&mut running, abandoned.id(), &result));
+            assert!(finish(&mut running, successor.id(), &result));
+            assert!(running.is_empty());
+        }
     }
 }
