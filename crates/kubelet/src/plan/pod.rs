@@ -309,7 +309,10 @@ impl Planner {
                 outbox.sent_events.clear();
             }
             // The stream will remove the pod soon.
-            Err(Unreported::Gone) => outbox.is_paused = true,
+            Err(Unreported::Gone) => {
+                outbox.requeue_events();
+                outbox.is_paused = true;
+            }
             Err(Unreported::Later) => {
                 outbox.requeue_events();
                 outbox.is_paused = true;
