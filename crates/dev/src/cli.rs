@@ -13,7 +13,8 @@ use crate::spec::Spec;
 use crate::wait::Progress;
 use crate::{demo, files};
 
-/// A whole Pi Secrets cluster on this machine: real processes, for development, tests and demonstrations.
+/// A whole Pi Secrets cluster on this machine: real processes, for development, tests and
+/// demonstrations.
 #[derive(Parser)]
 #[command(name = "pi-dev", version)]
 struct Arguments {
@@ -31,7 +32,8 @@ enum Task {
         dir: Dir,
         #[command(flatten)]
         shape: Shape,
-        /// Returns when the cluster serves; without it, Ctrl-C stops a cluster that was not running before.
+        /// Returns when the cluster serves; without it, Ctrl-C stops a cluster that was not running
+        /// before.
         #[arg(long)]
         detach: bool,
     },
@@ -56,7 +58,8 @@ enum Task {
         #[arg(long, value_name = "NAME")]
         region: RegionName,
     },
-    /// Ends a node for good, with its data: one that is no member any more, or whose machine shall be lost.
+    /// Ends a node for good, with its data: one that is no member any more, or whose machine shall
+    /// be lost.
     DropNode {
         #[command(flatten)]
         dir: Dir,
@@ -106,7 +109,8 @@ struct Shape {
 }
 
 impl Shape {
-    /// Options that are left out come from the cluster in `dir`, or from the defaults for a new one.
+    /// Options that are left out come from the cluster in `dir`, or from the defaults for a new
+    /// one.
     fn spec(self, dir: PathBuf) -> Spec {
         let base = match Cluster::open(&dir) {
             Ok(cluster) => cluster.spec().clone(),
@@ -186,7 +190,7 @@ async fn up(spec: Spec, detach: bool) -> Result<()> {
     let mut cluster = progress.during(Cluster::up(spec, &mut |step| progress.begin(step))).await?;
     print_usage(&cluster)?;
     if !detach && was_running {
-        // Whoever started it may be using it: it is not this terminal's to stop.
+        // Another terminal started the cluster and may be using it, so Ctrl-C must not stop it.
         println!("It was running before, and keeps running without this terminal.");
     } else if !detach {
         println!("Ctrl-C stops the cluster; its data stays.");
@@ -217,7 +221,7 @@ fn print_usage(cluster: &Cluster) -> Result<()> {
     Ok(())
 }
 
-/// A path as one word of a shell.
+/// Quotes a path for a shell.
 fn quoted(path: &Path) -> String {
     let text = path.display().to_string();
     let is_plain = text.chars().all(|it| it.is_ascii_alphanumeric() || "/._-".contains(it));

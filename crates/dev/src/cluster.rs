@@ -1,4 +1,4 @@
-//! A running cluster: start, wait until it serves, look at it, end it, and what tests do to single processes.
+//! Starts, inspects and stops a local cluster. Tests also kill and restart single processes here.
 
 mod scale;
 
@@ -19,7 +19,7 @@ use crate::process::{Lock, Process, Role, run_offline};
 use crate::spec::{Spec, is_free};
 use crate::wait::pause;
 
-/// How long a cluster may take to serve; the machine may be slow and busy compiling.
+/// Startup timeout. It is generous, because the machine may be busy compiling.
 const READY_WITHIN: Duration = Duration::from_secs(60);
 
 /// Receives a line for each step of a start.
@@ -28,30 +28,30 @@ type OnStep<'a> = &'a mut (dyn FnMut(&str) + Send);
 /// A cluster of processes on this machine. Dropping it leaves them running.
 pub struct Cluster {
     state: State,
-    /// `None` for a cluster of a version that had none, until `up` makes it.
+    /// `None` for a cluster that an older version created, until `up` adds the keys.
     operator: Option<Keys>,
 }
 
-/// What `pi-dev status -o json` says of one process.
+/// One process in the output of `pi-dev status -o json`.
 #[derive(Clone, Debug, Serialize)]
 pub struct ProcessStatus {
     /// `region`, `gateway` or `kubelet`.
     pub role: Role,
-    /// Its region; empty for a gateway.
+    /// The region; empty for a gateway.
     pub region: String,
     /// A node's id, or a gateway's or kubelet's number.
     pub node: u64,
-    /// Its process id; null when it is not running.
+    /// The process id; null if the process is not running.
     pub pid: Option<u32>,
-    /// Where clients reach it; empty for a kubelet.
+    /// The client address; empty for a kubelet.
     pub address: String,
-    /// Whether it leads its region.
+    /// Whether the process is its region's leader.
     pub leader: bool,
 }
 
 impl Cluster {
-    /// Starts a cluster, or what died of one that was started in this directory before, and waits until every region
-    /// serves through every gateway and lists the machine of every kubelet as ready. `progress` is told what happens.
+    /// Creates a cluster, or restarts the stopped processes of an existing one. Waits until every
+    /// region serves through every gateway and every kubelet's machine is ready.
     pub async fn up(mut spec: Spec, progress: OnStep<'_>) -> Result<Self> {
         spec.check()?;
         std::fs::create_dir_all(&spec.dir).with_context(|| format!("cannot make {}", spec.dir.display()))?;
@@ -94,7 +94,7 @@ impl Cluster {
         Ok(())
     }
 
-    /// Starts the kubelets; their regions, which serve, are told of their credentials before.
+    /// Registers the kubelets' credentials and starts the kubelets. The regions must be serving.
     async fn kubelets_up(&mut self, progress: OnStep<'_>) -> Result<()> {
         if self.state.kubelets_known < self.state.kubelets() {
             for kubelet in
@@ -116,7 +116,7 @@ impl Cluster {
         Ok(())
     }
 
-    /// Takes up a cluster that `up` started, running or not.
+    /// Opens an existing cluster, running or not.
     pub fn open(dir: &Path) -> Result<Self> {
         let missing = || anyhow!("no cluster in {}; start one with: pi-dev up --dir {0}", dir.display());
         let dir = dir.canonicalize().map_err(|_| missing())?;
@@ -124,7 +124,7 @@ impl Cluster {
         Ok(Self { state: State::load(&dir)?.ok_or_else(missing)?, operator })
     }
 
-    /// What the cluster consists of.
+    /// The cluster's size and settings.
     pub fn spec(&self) -> &Spec {
         &self.state.spec
     }
@@ -150,17 +150,17 @@ impl Cluster {
         found.unwrap_or_else(|| panic!("the cluster has no {role:?} {region:?} {node}"))
     }
 
-    /// The certificate of the authority that everybody's comes from, in PEM; `None` in plaintext.
+    /// The PEM file of the cluster's CA; `None` in plaintext.
     pub fn ca(&self) -> Option<PathBuf> {
         self.state.ca()
     }
 
-    /// A gateway's certificate that is no process's: with it, nodes are spoken to directly. `None` in plaintext.
+    /// A spare gateway certificate, for calling nodes directly; `None` in plaintext.
     pub fn own_certificate(&self) -> Option<Pair> {
         self.state.ca().map(|_| pki::pair(&self.state.spec.dir, pki::RUNNER))
     }
 
-    /// A client with any credential, or none, of gateways or of nodes.
+    /// A client for the given gateways or nodes, with an optional credential.
     pub fn client_with(
         &self,
         endpoints: Vec<String>,
@@ -179,12 +179,13 @@ impl Cluster {
         Ok(builder.connect_lazy()?)
     }
 
-    /// The client of a tenant's admin through all gateways; its credential is made and told to the region where it is not yet.
+    /// A tenant admin's client through all gateways. Creates and registers its credential if
+    /// needed.
     pub async fn client(&self, tenant: &str, region: &str) -> Result<Client> {
         self.client_through(self.gateways(), tenant, region).await
     }
 
-    /// The same through some gateways or nodes.
+    /// Like [`Self::client`], but through the given gateways or nodes.
     pub async fn client_through(&self, endpoints: Vec<String>, tenant: &str, region: &str) -> Result<Client> {
         let keys = credentials::make_tenant(&self.state.spec.dir, tenant)?;
         self.register_tenant(&keys, tenant, region).await?;
@@ -207,7 +208,8 @@ impl Cluster {
         self.operator.clone().with_context(missing)
     }
 
-    /// The keys of a tenant's admin, made where there are none, and told to every region. Repeating it changes nothing.
+    /// A tenant admin's keys. Creates them if needed and registers them in every region.
+    /// Idempotent.
     pub async fn tenant_keys(&self, tenant: &str) -> Result<Keys> {
         let keys = credentials::make_tenant(&self.state.spec.dir, tenant)?;
         for region in &self.state.spec.regions {
@@ -248,7 +250,7 @@ impl Cluster {
         Ok(self.operator_through(vec![address], region)?.status(request, within_seconds(1)).await?)
     }
 
-    /// The id of a region's leader: a node that says so of itself, in the highest term.
+    /// The id of the node that reports itself as leader with the highest term.
     pub async fn leader(&self, region: &str) -> Option<u64> {
         let mut best: Option<(u64, u64)> = None;
         for process in self.state.nodes(region).into_iter().filter(|node| node.alive()) {
@@ -273,7 +275,7 @@ impl Cluster {
         }
     }
 
-    /// What is running, and who leads.
+    /// The status of every process.
     pub async fn status(&self) -> Vec<ProcessStatus> {
         let mut all = Vec::new();
         for process in &self.state.processes {
@@ -286,12 +288,12 @@ impl Cluster {
         all
     }
 
-    /// Kills a process (SIGKILL) and waits until it is gone.
+    /// Sends SIGKILL and waits for the process to exit.
     pub async fn kill(&mut self, role: Role, region: &str, node: u64) -> Result<()> {
         self.process(role, region, node).kill().await
     }
 
-    /// Asks a process to end (SIGTERM) and waits until it is gone.
+    /// Sends SIGTERM and waits for the process to exit.
     pub async fn stop(&mut self, role: Role, region: &str, node: u64) -> Result<()> {
         let process = self.process(role, region, node);
         process.signal(Signal::TERM)?;
@@ -311,7 +313,8 @@ impl Cluster {
         self.state.save()
     }
 
-    /// Ends every process: kubelets first, then gateways, so that nothing is refused by a half-stopped region. Data stays.
+    /// Stops every process and keeps the data. Kubelets and gateways stop before the nodes, so that
+    /// no request meets a half-stopped region.
     pub async fn down(&mut self) -> Result<()> {
         let _lock = Lock::take(&self.state.spec.dir)?;
         for role in [Role::Kubelet, Role::Gateway, Role::Region] {
@@ -325,7 +328,7 @@ impl Cluster {
         Ok(())
     }
 
-    /// Kills every process at once, without ceremony; for tests that end.
+    /// Sends SIGKILL to every process without waiting. For the teardown of tests.
     pub fn kill_all(&self) {
         for process in &self.state.processes {
             let _ = process.signal(Signal::KILL);
@@ -350,8 +353,9 @@ impl Cluster {
         Ok(())
     }
 
-    /// Waits until every gateway answers a linearizable read of every region, and until the machine of every kubelet that runs is
-    /// listed as ready. A machine whose kubelet was killed a moment ago is still ready, and so is that of its successor at once.
+    /// Waits until every gateway serves a linearizable read of every region, and every running
+    /// kubelet's machine is ready. A machine stays ready for a while after its kubelet is killed,
+    /// so this may return before a restarted kubelet has registered.
     pub async fn ready(&self) -> Result<()> {
         self.await_regions(&mut |_| {}).await?;
         for kubelet in self.state.with_role(Role::Kubelet).filter(|it| it.alive()) {
@@ -464,8 +468,8 @@ fn create(mut spec: Spec, progress: OnStep<'_>) -> Result<State> {
     }
     let state = State::create(spec)?;
     for process in state.with_role(Role::Region) {
-        // Without `cluster.json`, which is written last, no node has ever run here: what lies there is what an
-        // interrupted first `up` left half done.
+        // `cluster.json` is written last, so no node has ever run here. Any data is left over from
+        // an interrupted first `up`.
         let data = process.dir.join("data");
         if data.exists() {
             std::fs::remove_dir_all(&data).with_context(|| format!("cannot clear {}", data.display()))?;

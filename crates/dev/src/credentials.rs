@@ -1,8 +1,8 @@
-//! API credentials of a cluster: an operator's, whose public half every node is configured with, and those of tenants and
-//! kubelets, which the service is told of like any other.
+//! The API credentials of a local cluster. The operator's public key is in every node's
+//! configuration. Tenants and kubelets are registered through the API.
 //!
-//! The keys lie in `DIR/keys`, in files of mode 0600 as `pi credential create` writes them, so that `pi` can use and resume
-//! them. Whoever has the directory has the cluster: it is for development.
+//! The files in `DIR/keys` have the format and mode (0600) of `pi credential create`, so `pi` can
+//! use them. Access to the directory gives full control, which is acceptable only for development.
 
 use std::fs;
 use std::os::unix::fs::DirBuilderExt;
@@ -17,26 +17,26 @@ use zeroize::Zeroizing;
 
 use crate::files::CLUSTER;
 
-/// The holder of every credential that `pi-dev` makes.
+/// The principal of every credential that `pi-dev` creates.
 pub(crate) const PRINCIPAL: &str = "pi-dev";
 
 /// Both keys of an API credential. No `Debug`: one is secret.
 #[derive(Clone)]
 pub struct Keys {
-    /// Names it.
+    /// The credential's public identifier.
     pub access_key_id: AccessKeyId,
-    /// Proves it.
+    /// The key that signs request tokens.
     pub secret_key: SecretKey,
 }
 
 impl Keys {
-    /// A new credential's keys.
+    /// Generates a random pair.
     pub fn generate() -> Result<Self> {
         let (access_key_id, secret_key) = pi_auth::credential::generate()?;
         Ok(Self { access_key_id, secret_key })
     }
 
-    /// What a client signs with.
+    /// The credential for a client's builder.
     pub fn credential(&self) -> Credential {
         let signer = Arc::new(Signer::new(self.access_key_id, &self.secret_key));
         Credential::Signer { signer, cluster: CLUSTER.parse().expect("the cluster's name is a label") }
@@ -49,23 +49,23 @@ impl Keys {
     }
 }
 
-/// The file of a credential: `operator`, or a tenant's or a kubelet's name behind what it is.
+/// A credential's file. `name` is `operator`, `tenant-NAME` or `kubelet-MACHINE`.
 fn file(dir: &Path, name: &str) -> PathBuf {
     dir.join("keys").join(format!("{name}.yaml"))
 }
 
-/// The operator's keys; `None` for a cluster of a version that made none.
+/// Reads the operator's keys. A cluster that an older version created has none.
 pub(crate) fn operator(dir: &Path) -> Result<Option<Keys>> {
     let path = file(dir, "operator");
     if path.exists() { read(&path).map(Some) } else { Ok(None) }
 }
 
-/// The operator's keys, made where there are none.
+/// Reads or creates the operator's keys.
 pub(crate) fn make_operator(dir: &Path) -> Result<Keys> {
     read_or_make(&file(dir, "operator"), Grant::Operator)
 }
 
-/// The keys of a tenant's admin, made where there are none. Regions are not told.
+/// Reads or creates a tenant admin's keys, without registering them in a region.
 pub(crate) fn make_tenant(dir: &Path, tenant: &str) -> Result<Keys> {
     let grant = Grant::Tenant { tenant: tenant.parse()?, roles: "admin".parse()? };
     read_or_make(&file(dir, &format!("tenant-{tenant}")), grant)
@@ -76,7 +76,7 @@ pub(crate) fn kubelet_file(dir: &Path, machine: &str) -> PathBuf {
     file(dir, &format!("kubelet-{machine}"))
 }
 
-/// The keys of the kubelet on a machine, made where there are none. Its region is not told.
+/// Reads or creates a kubelet's keys, without registering them in its region.
 pub(crate) fn make_kubelet(dir: &Path, machine: &str, region: &str) -> Result<Keys> {
     let grant = Grant::Kubelet { node_name: machine.parse()?, region: region.parse()? };
     read_or_make(&kubelet_file(dir, machine), grant)

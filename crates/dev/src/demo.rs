@@ -1,5 +1,5 @@
-//! The demonstration of `cargo xtask dev`: real `pi` commands against a running cluster, printed with their output,
-//! each with an expectation that fails the demonstration when it is not met.
+//! The demo of `cargo xtask dev`: runs `pi` commands against a cluster, and prints and checks their
+//! output.
 
 use std::path::Path;
 use std::process::{Command, Output};
@@ -14,7 +14,7 @@ use crate::process::{Process, binary};
 use crate::registry::Registry;
 use crate::wait::{PATIENCE, Progress, pause};
 
-/// A tenant of its own, so that what a user of the cluster did is not in the way.
+/// A separate tenant, so that the demo and the user's own data do not interfere.
 const TENANT: &str = "demo";
 const USER: &str = "--docker-username=bob";
 

@@ -1,5 +1,5 @@
-//! The files of a cluster: `cluster.json`, each process's configuration, and the user's `config` for `pi`. Its
-//! certificates are `pki.rs`'s.
+//! Writes a cluster's files: `cluster.json`, each process's configuration, and the user's `config`
+//! for `pi`. Certificates come from `pki.rs`.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -17,23 +17,25 @@ pub(crate) const CLUSTER: &str = "pi-dev";
 /// The tenant of the context that `pi` uses.
 pub(crate) const TENANT: &str = "acme";
 
-/// What `cluster.json` holds.
+/// The content of `cluster.json`.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct State {
     pub(crate) spec: Spec,
     pub(crate) processes: Vec<Process>,
-    /// Whether each region's Raft group was formed. Never done twice: on lost data that would make a second cluster.
+    /// Whether the Raft groups were bootstrapped. This happens only once: after data loss, another
+    /// bootstrap would create a second cluster.
     pub(crate) bootstrapped: bool,
-    /// Whether the regions were told of the tenant's credential. Never done twice: it may have been changed since.
+    /// Whether the tenant's credential was registered. This happens only once, because the user may
+    /// change the credential later.
     #[serde(default)]
     pub(crate) tenant_known: bool,
-    /// The credentials of the first so many kubelets of each region were told to it. Never done twice, either.
+    /// How many kubelets per region have a registered credential. Each is registered only once.
     #[serde(default)]
     pub(crate) kubelets_known: u64,
 }
 
 impl State {
-    /// Reads what an earlier `up` left, if there was one.
+    /// Reads `cluster.json`, if it exists.
     pub(crate) fn load(dir: &Path) -> Result<Option<Self>> {
         let path = dir.join("cluster.json");
         let text = match fs::read(&path) {
@@ -85,8 +87,7 @@ impl State {
         self.with_role(Role::Kubelet).map(|kubelet| kubelet.node).max().unwrap_or(0)
     }
 
-    /// Lays out what each region lacks to so many kubelets, and writes their configuration. It lacks them when it is new, when
-    /// a version made it that had none, or when `up` asks for more.
+    /// Adds kubelets until each region has `kubelets` of them, and writes their configuration.
     pub(crate) fn add_kubelets(&mut self, kubelets: u64) -> Result<()> {
         let first = self.kubelets() + 1;
         for region in self.spec.regions.clone() {
@@ -100,8 +101,8 @@ impl State {
         Ok(())
     }
 
-    /// Makes keys that are missing, and certificates that are or are about to expire. A cluster of a version that made none
-    /// gets its first, and configuration that names them.
+    /// Creates missing keys and renews expiring certificates. If keys were missing, as in a cluster
+    /// of an older version, this also rewrites the configuration files to name them.
     pub(crate) fn ensure_keys(&self) -> Result<()> {
         let mut is_first = credentials::operator(&self.spec.dir)?.is_none();
         credentials::make_operator(&self.spec.dir)?;
@@ -125,7 +126,7 @@ impl State {
         [keys.join(format!("seal-{region}")), keys.join(format!("audit-names-{region}.key"))]
     }
 
-    /// The certificate of the authority that everybody's comes from; `None` in plaintext.
+    /// The PEM file of the cluster's CA; `None` in plaintext.
     pub(crate) fn ca(&self) -> Option<PathBuf> {
         (!self.spec.insecure_plaintext).then(|| pki::ca(&self.spec.dir))
     }
@@ -145,7 +146,7 @@ impl State {
         Ok(fs::write(process.config(), text)?)
     }
 
-    /// Lays out one more node of a region, with its configuration and certificate, on ports that none of the region's has.
+    /// Chooses unused ports for a new node, and writes its certificate and configuration.
     pub(crate) fn new_node(&self, region: &str, id: u64) -> Result<Process> {
         let at = self.spec.regions.iter().position(|it| it.as_str() == region);
         let at = at.with_context(|| format!("the cluster has no region {region}"))?;
@@ -184,7 +185,6 @@ impl State {
         ))
     }
 
-    /// The lines of a process's configuration about TLS.
     fn tls_config(&self, process: &Process) -> String {
         let Some(ca) = self.ca() else { return "insecure_plaintext = true\n".to_owned() };
         let pair = pki::pair(&self.spec.dir, &process.name());
@@ -201,7 +201,7 @@ impl State {
         text
     }
 
-    /// Its credential is made, too, where there is none.
+    /// Also creates the kubelet's credential and the demo registry's CA if they are missing.
     fn kubelet_config(&self, kubelet: &Process) -> Result<String> {
         let machine = kubelet.machine().context("a kubelet has a machine")?;
         credentials::make_kubelet(&self.spec.dir, &machine, &kubelet.region)?;
@@ -231,8 +231,7 @@ impl State {
         self.with_role(Role::Gateway).map(|p| p.address.clone()).collect()
     }
 
-    /// `DIR/config`, which `PI_CONFIG` may name: context `tenant`, current, and context `operator`, which
-    /// operators' commands use.
+    /// Writes `DIR/config` for `PI_CONFIG`, with the contexts `tenant` (current) and `operator`.
     fn write_user_config(&self) -> Result<()> {
         let server = self.gateways().join(",");
         let region = &self.spec.regions[0];
@@ -258,7 +257,7 @@ impl State {
     }
 }
 
-/// The authority of registries that the demonstration starts: kubelets know it from their own start on.
+/// The CA directory of the demo's registry. It exists before kubelets start, so that they trust it.
 pub(crate) fn registry_pki(dir: &Path) -> PathBuf {
     dir.join("registry-pki")
 }
@@ -276,7 +275,7 @@ fn address(port: u16) -> String {
 mod tests {
     use super::*;
 
-    /// A cluster of one gateway, as far as kubelets look at it. `spec` lies in `dir`.
+    /// A cluster of two gateways and no nodes, which is enough to configure kubelets.
     fn state(spec: Spec) -> State {
         let gateway = |number, port| Process {
             address: address(port),

@@ -1,11 +1,10 @@
-//! A whole multi-region cluster of real processes on one machine: what `pi-dev` starts, and what every end-to-end
-//! test, chaos test and benchmark starts its cluster with.
+//! Runs a multi-region cluster of real processes on one machine, for `pi-dev`, end-to-end tests,
+//! chaos tests and benchmarks. Not for production. Start reading at [`Cluster`].
 //!
-//! Responsible for files, ports, processes and waiting until they serve. Nothing here is part of a production
-//! deployment, and nothing but `up` ever restarts a process: a test that kills a node finds it dead until it says
-//! otherwise.
+//! **Invariant:** no process is restarted automatically. A killed node stays down until the caller
+//! starts it or runs `up`.
 
-/// `println!` that survives a reader who went away (`pi-dev up | head`): what was started runs on.
+/// A `println!` that ignores a closed pipe, so that `pi-dev up | head` does not panic.
 macro_rules! println {
     ($($text:tt)*) => {{
         use std::io::Write as _;

@@ -1,5 +1,7 @@
-//! The certificates of a cluster: an authority of its own in `DIR/pki`, and what it issues to every process that listens and
-//! to `pi-dev` itself, which speaks to nodes directly as a gateway does. A kubelet has none: it is known by its credential.
+//! A cluster's certificate authority in `DIR/pki`, and the certificates of nodes and gateways.
+//!
+//! `pi-dev` gets a gateway certificate to call nodes directly. Kubelets need no certificate,
+//! because they authenticate with API credentials.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -14,7 +16,7 @@ use crate::process::{Process, Role};
 
 /// How long certificates are valid.
 const DAYS: u32 = 365;
-/// A certificate that ends sooner than this is issued anew by the next `up`.
+/// `up` renews a certificate that expires within this time.
 const RENEW_BEFORE_MS: i64 = 30 * 86_400_000;
 /// The holder of `pi-dev`'s own certificate.
 pub const RUNNER: &str = "pi-dev";

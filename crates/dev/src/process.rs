@@ -1,4 +1,4 @@
-//! One process of a cluster: how it is started, recognised, and ended.
+//! Finds the binaries, and starts, identifies and signals one process of a cluster.
 
 use std::fs::{File, OpenOptions};
 use std::os::unix::process::CommandExt;
@@ -15,7 +15,7 @@ use crate::spec::Spec;
 /// How long a process may take to exit.
 const END_WITHIN: Duration = Duration::from_secs(15);
 
-/// What a process is.
+/// The kind of a process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Role {
@@ -28,7 +28,7 @@ pub enum Role {
 }
 
 impl Role {
-    /// The name of its binary.
+    /// The name of the role's binary.
     pub const fn program(self) -> &'static str {
         match self {
             Self::Region => "pi-region",
@@ -41,24 +41,24 @@ impl Role {
 /// One process, as kept in `cluster.json`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Process {
-    /// What it is.
+    /// Node, gateway or kubelet.
     pub role: Role,
-    /// Its region; empty for a gateway.
+    /// The region; empty for a gateway.
     pub region: String,
-    /// Its number: a node's id, a gateway's number, or a kubelet's within its region, from 1.
+    /// A node's id, a gateway's number, or a kubelet's number within its region. Starts at 1.
     pub node: u64,
-    /// Where clients reach it, `127.0.0.1:port`; empty for a kubelet, which listens on nothing.
+    /// The client address, `127.0.0.1:port`; empty for a kubelet.
     pub address: String,
-    /// Where the region's other nodes reach it; empty for a gateway and a kubelet.
+    /// The Raft address; empty for a gateway or kubelet.
     pub raft_address: String,
-    /// Its directory: configuration, log, data.
+    /// The directory for configuration, log and data.
     pub dir: PathBuf,
-    /// Its process id when it was last started.
+    /// The process id of the last start.
     pub pid: Option<u32>,
-    /// Another build of its binary than the one beside this program.
+    /// A binary to run instead of the one in [`bin_dir`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub program: Option<PathBuf>,
-    /// When that process started, in the kernel's ticks since boot: tells it from a later one with the same id.
+    /// The start time in ticks since boot, to detect that `pid` was reused.
     pub started: Option<u64>,
 }
 
@@ -77,7 +77,8 @@ impl Process {
         process
     }
 
-    /// How people call it: `us-central1/2`, `gateway/1`, `us-central1/kubelet`; a region's further kubelets have a number.
+    /// The display name: `us-central1/2`, `gateway/1`, `us-central1/kubelet`,
+    /// `us-central1/kubelet-2`.
     pub fn name(&self) -> String {
         match (self.role, self.node) {
             (Role::Region, id) => format!("{}/{id}", self.region),
@@ -87,29 +88,29 @@ impl Process {
         }
     }
 
-    /// The name of the machine that a kubelet runs on, as its region knows it: `us-central1-1`. `None` for others.
+    /// A kubelet's machine name, such as `us-central1-1`; `None` for other roles.
     pub fn machine(&self) -> Option<String> {
         (self.role == Role::Kubelet).then(|| format!("{}-{}", self.region, self.node))
     }
 
-    /// What it printed.
+    /// The file that receives standard output and standard error.
     pub fn log(&self) -> PathBuf {
         self.dir.join("log")
     }
 
-    /// Its configuration file.
+    /// The configuration file.
     pub fn config(&self) -> PathBuf {
         self.dir.join("config.toml")
     }
 
-    /// `127.0.0.1:port` where it tells how it is, in plain HTTP (`/metrics`); `None` before it listens.
+    /// The plain HTTP address of `/metrics`; `None` until the process has logged it.
     pub fn monitor(&self) -> Option<String> {
         let log = std::fs::read_to_string(self.log()).ok()?;
         let (_, last) = log.rsplit_once("monitoring on http://")?;
         last.split_once('/').map(|(address, _)| address.to_owned())
     }
 
-    /// Is the process that was started still running?
+    /// Whether the process is running.
     pub fn alive(&self) -> bool {
         matches!((self.pid, self.started), (Some(pid), Some(started)) if start_ticks(pid) == Some(started))
     }
@@ -133,17 +134,18 @@ impl Process {
         if !spec.log.is_empty() {
             command.env("PI_LOG", &spec.log);
         }
-        // A group of its own: a Ctrl-C in the terminal reaches pi-dev, which stops the processes in order.
+        // With a separate process group, Ctrl-C reaches only pi-dev, which stops the processes in
+        // order.
         command.stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log).process_group(0);
         let mut child = command.spawn().with_context(|| format!("cannot start {program:?}"))?;
         self.pid = Some(child.id());
         self.started = start_ticks(child.id());
-        // Reaps it whenever it ends, so that it never stays a zombie while we live.
+        // Reap the child, so that it does not stay a zombie.
         std::thread::spawn(move || child.wait());
         Ok(())
     }
 
-    /// Sends it a signal; nothing when it is not running.
+    /// Sends a signal, if the process is running.
     pub fn signal(&self, signal: Signal) -> Result<()> {
         let pid = self.pid.filter(|_| self.alive()).and_then(|pid| Pid::from_raw(pid.try_into().ok()?));
         let Some(pid) = pid else { return Ok(()) };
@@ -170,7 +172,7 @@ impl Process {
         format!("{} {problem}. Its last words ({}):\n{}", self.name(), self.log().display(), self.log_tail())
     }
 
-    /// The last lines it printed, for an error message.
+    /// The last lines of the log, for an error message.
     pub(crate) fn log_tail(&self) -> String {
         let text = std::fs::read_to_string(self.log()).unwrap_or_default();
         let lines: Vec<&str> = text.lines().collect();
@@ -178,25 +180,25 @@ impl Process {
     }
 }
 
-/// The kernel's start time of a running process; `None` when there is none, or only its remains. A killed process whose
-/// last threads are still at an fsync is no remains: it holds its locks and ports until they are through.
+/// A process's start time, or `None` if it has exited. A zombie that still has threads (in an
+/// fsync, for example) counts as running, because it holds its locks and ports.
 fn start_ticks(pid: u32) -> Option<u64> {
     let stat = std::fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
-    // The name, in parentheses, may hold anything; the fields are counted from behind it (proc_pid_stat(5)).
+    // The name in parentheses may contain any character, so count from its end (proc_pid_stat(5)).
     let mut fields = stat.rsplit_once(')')?.1.split_whitespace();
     let zombie = fields.next()? == "Z";
     let threads: u32 = fields.nth(16)?.parse().ok()?;
     if zombie && threads <= 1 { None } else { fields.nth(1)?.parse().ok() }
 }
 
-/// Where our binaries are: `PI_BIN_DIR`, or beside this program.
+/// The directory of the binaries: `PI_BIN_DIR`, or that of the current executable.
 pub fn bin_dir() -> Result<PathBuf> {
     if let Some(dir) = std::env::var_os("PI_BIN_DIR") {
         return Ok(dir.into());
     }
     let me = std::env::current_exe()?;
     let dir = me.parent().context("this program lies in no directory")?;
-    // Tests lie one deeper.
+    // Test executables are in the subdirectory `deps`.
     Ok(if dir.ends_with("deps") { dir.parent().unwrap_or(dir).to_path_buf() } else { dir.to_path_buf() })
 }
 
@@ -233,12 +235,13 @@ pub(crate) fn require(names: &[&str]) -> Result<()> {
     )
 }
 
-/// Holds a cluster's directory for as long as it lives, against a second `up` at the same time.
+/// An exclusive lock on a cluster's directory, against a concurrent `pi-dev`.
 pub(crate) struct Lock(File);
 
 impl Drop for Lock {
     fn drop(&mut self) {
-        // Closing is not enough: a process that another thread is just starting has the file open, too, until it runs.
+        // Closing is not enough: a child that another thread has forked shares the file until its
+        // exec.
         let _ = self.0.unlock();
     }
 }

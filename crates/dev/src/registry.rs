@@ -1,10 +1,8 @@
-//! A real registry: Debian's `docker-registry` on a port of 127.0.0.1, with TLS, passwords, and images that are made up here.
+//! Runs Debian's `docker-registry` on 127.0.0.1 with TLS and passwords, for tests and the demo.
+//! `registry/image.rs` generates images to push, and `registry/requests.rs` parses the log.
 //!
-//! Responsible for its process, its users, pushing images to it (`image.rs` makes them), and what its log says was asked of it
-//! (`requests.rs`). Who pulls from it, and what a puller makes of it, is the matter of tests, and of the demonstration.
-//!
-//! The registry is the child of a small shell, which ends it when it is told to, and when the process that started it is gone,
-//! however it went. Its directory stays when that panicked.
+//! The registry runs under a small shell script that kills it on request, or when this process dies
+//! in any way. After a panic, its directory is kept for debugging.
 
 mod image;
 mod requests;
@@ -33,8 +31,9 @@ use crate::wait::{PATIENCE, eventually, pause};
 use image::{Image, digest};
 pub use requests::Request;
 
-/// Starts the registry `$1` on the files in `$2` and says its pid; ends it when its standard input has a line, or none any more:
-/// then who started it is gone, and nobody wants the files.
+/// Starts the registry `$1` in the directory `$2` and prints its pid. A line on standard input
+/// kills it. So does end of input, which means that the parent died; then the files are deleted
+/// too.
 const SHELL: &str = r#"
 "$1" serve "$2/config.yml" >>"$2/log" 2>&1 </dev/null &
 echo $!
@@ -44,17 +43,17 @@ wait $!
 [ "$keep" ] || rm -rf "$2"
 "#;
 
-/// Who pushes. Its requests are not among [`Registry::requests`].
+/// The user and user agent of pushes. [`Registry::requests`] omits its requests.
 const PUSHER: &str = "pi-dev-pusher";
-/// The least that bcrypt can do: what a guess costs does not matter here, and each request of a test pays it.
+/// The minimum. Every request pays this cost, and test passwords need no protection.
 const BCRYPT_COST: u32 = 4;
-/// Architectures of an image for several: of every machine that runs tests, its own is among them.
+/// The architectures of a multi-platform image. Must include every machine that runs the tests.
 const ARCHITECTURES: [&str; 2] = ["amd64", "arm64"];
 
-/// See the module.
+/// A local container registry. Dropping it stops the process.
 pub struct Registry {
     dir: PathBuf,
-    /// Where its certificate is, and its authority's.
+    /// The directory of the server's certificate and its CA.
     pki: PathBuf,
     address: String,
     connector: Connector,
@@ -62,27 +61,27 @@ pub struct Registry {
     users: Mutex<BTreeMap<String, String>>,
     /// The pusher's password.
     password: String,
-    /// `None` while it is stopped.
+    /// `None` while stopped.
     process: Option<Process>,
 }
 
 struct Process {
     shell: Child,
-    /// What the shell reads.
+    /// The shell's standard input.
     stdin: ChildStdin,
-    /// The registry itself.
+    /// The pid of the registry, not of the shell.
     pid: Pid,
 }
 
-/// An image for several architectures, as pushed.
+/// A pushed multi-platform image.
 pub struct Index {
-    /// Of the index.
+    /// The digest of the index.
     pub digest: String,
-    /// Of each architecture's manifest, by Go's name of it: `amd64`, `arm64`.
+    /// The digest of each manifest, by architecture: `amd64`, `arm64`.
     pub manifests: BTreeMap<String, String>,
 }
 
-/// What the registry answered.
+/// A response of the registry.
 #[derive(Debug)]
 pub struct Answer {
     /// The HTTP status.
@@ -100,13 +99,13 @@ impl Registry {
         std::env::split_paths(&path).any(|dir| dir.join("docker-registry").is_file())
     }
 
-    /// Starts one with these users, each of whom may pull and push everything. Needs the program
+    /// Starts a registry in which these users may pull and push everything. Needs the program
     /// `docker-registry`. Passwords may have at most 71 bytes, which is bcrypt's limit.
     pub async fn start(users: &[(&str, &str)]) -> Result<Self> {
         Self::start_with(None, users).await
     }
 
-    /// The same with the certificate of an authority that kubelets know already; see [`authority`].
+    /// Like [`Self::start`], but can use the CA in `pki`, which running kubelets already trust.
     pub(crate) async fn start_with(pki: Option<PathBuf>, users: &[(&str, &str)]) -> Result<Self> {
         let dir = tempfile::Builder::new().prefix("pi-dev-registry-").tempdir()?.keep();
         let address = format!("127.0.0.1:{}", free_port()?);
@@ -124,28 +123,28 @@ impl Registry {
         Ok(registry)
     }
 
-    /// `127.0.0.1:PORT`, as it stands in front of an image's name; the same after a restart.
+    /// `127.0.0.1:PORT`, as in image names. It does not change on restart.
     pub fn address(&self) -> &str {
         &self.address
     }
 
-    /// The certificate of the authority that its own comes from, in PEM.
+    /// The PEM file of the registry's CA.
     pub fn ca(&self) -> PathBuf {
         self.pki.join(CA_CERTIFICATE_FILE)
     }
 
-    /// What a pod writes as `image`.
+    /// The full image name, for a pod's `image`.
     pub fn reference(&self, repository: &str, tag: &str) -> String {
         format!("{}/{repository}:{tag}", self.address)
     }
 
-    /// What a secret holds for this registry.
+    /// A `.dockerconfigjson` with a login for this registry.
     pub fn payload(&self, user: &str, password: &str) -> Vec<u8> {
         let entry = json!({"username": user, "password": password});
         json!({"auths": {&self.address: entry}}).to_string().into_bytes()
     }
 
-    /// Adds a user, or gives it another password. It holds for the next request.
+    /// Adds a user or changes a password, effective from the next request.
     pub fn set_password(&self, user: &str, password: &str) -> Result<()> {
         ensure!(!user.contains(':'), "{user}: a user's name has no colon");
         let hash = bcrypt::non_truncating_hash(password, BCRYPT_COST)?;
@@ -164,19 +163,20 @@ impl Registry {
         let next = self.dir.join("htpasswd.next");
         let mut file = File::create(&next)?;
         file.write_all(text.as_bytes())?;
-        // The registry reads the file again when this differs. The kernel's own times are too coarse for two changes in a row.
+        // The registry reloads the file when its mtime changes. The kernel's timestamps are too
+        // coarse for two changes in a row.
         file.set_modified(SystemTime::now())?;
         Ok(fs::rename(next, self.dir.join("htpasswd"))?)
     }
 
-    /// Makes up an image of one file with so many bytes, which nothing compresses, and pushes it. The digest is its manifest's.
+    /// Pushes an image with a random file of `layer_bytes` bytes. Returns the manifest's digest.
     pub async fn push(&self, repository: &str, tag: &str, layer_bytes: usize) -> Result<String> {
         let image = Image::new(image::architecture(), layer_bytes)?;
         self.push_blobs(repository, &image).await?;
         self.push_manifest(repository, tag, image::MANIFEST, image.manifest).await
     }
 
-    /// The same for several architectures, under one tag.
+    /// Pushes a random image for each architecture, and their index under `tag`.
     pub async fn push_index(&self, repository: &str, tag: &str, layer_bytes: usize) -> Result<Index> {
         let (mut manifests, mut descriptors) = (BTreeMap::new(), Vec::new());
         for architecture in ARCHITECTURES {
@@ -231,7 +231,7 @@ impl Registry {
         Ok(answer)
     }
 
-    /// Asks for a manifest, a blob or anything else, with or without a credential.
+    /// Sends a GET request, with an optional user and password.
     pub async fn get(&self, path: &str, credential: Option<(&str, &str)>) -> Result<Answer> {
         let request = self.request(path, credential)?.header(header::ACCEPT, image::MANIFEST);
         self.send(request.header(header::ACCEPT, image::INDEX), Bytes::new()).await
@@ -252,7 +252,7 @@ impl Registry {
         let connection = tokio::spawn(connection);
         let (response, mut sent) = send.ready().await?.send_request(request.body(())?, body.is_empty())?;
         if !body.is_empty() {
-            // The whole body at once: h2 queues it and sends as the window opens.
+            // h2 buffers the body and sends it as the flow-control window allows.
             sent.send_data(body, true)?;
         }
         let (parts, mut received) = response.await?.into_parts();
@@ -266,20 +266,20 @@ impl Registry {
         Ok(Answer { status: parts.status, headers: parts.headers, body: body.freeze() })
     }
 
-    /// What was asked of the registry since its first start, in the order in which it was, but for what [`Self::push`] asked.
-    /// Requests that are not answered yet are among them from the moment the password was found right.
+    /// All requests since the first start, oldest first, except pushes. A pending request appears
+    /// as soon as it is authenticated.
     pub fn requests(&self) -> Result<Vec<Request>> {
         Ok(requests::read(&fs::read_to_string(self.log())?, PUSHER))
     }
 
-    /// Waits for the first request for anything of a repository, and says when the registry took it up: good to a few
-    /// milliseconds, on the clock of this machine. A question for `/v2/` alone is none.
+    /// Waits for the first request for `repository`; one for `/v2/` does not count. Its start time
+    /// is from this machine's clock, and accurate to a few milliseconds.
     pub async fn first_request(&self, repository: &str) -> Result<Request> {
         let look = || async { self.requests().ok()?.into_iter().find(|request| request.is_for(repository)) };
         eventually(&format!("a request for {repository}"), look).await
     }
 
-    /// Ends it without warning. Images and users stay.
+    /// Kills the registry. Images and users are kept.
     pub fn stop(&mut self) {
         if let Some(mut process) = self.process.take() {
             _ = process.stdin.write_all(b"stop\n");
@@ -287,7 +287,7 @@ impl Registry {
         }
     }
 
-    /// Starts it after a [`Self::stop`], at the same address.
+    /// Restarts the registry after [`Self::stop`], at the same address.
     pub async fn start_again(&mut self) -> Result<()> {
         ensure!(self.process.is_none(), "the registry runs");
         let before = fs::metadata(self.log()).map_or(0, |log| log.len());
@@ -307,7 +307,7 @@ impl Registry {
         }
     }
 
-    /// Makes it hang: connections open, and nothing is answered, nor more sent of what was begun.
+    /// Suspends the registry with SIGSTOP. Connections still open, but it sends nothing.
     pub async fn hang(&self) -> Result<()> {
         kill_process(self.pid()?, Signal::STOP)?;
         let tasks = format!("/proc/{}/task", self.pid()?.as_raw_nonzero());
@@ -319,7 +319,7 @@ impl Registry {
         eventually("the registry hangs", hangs).await
     }
 
-    /// Ends a [`Self::hang`].
+    /// Resumes the registry after [`Self::hang`].
     pub fn go_on(&self) -> Result<()> {
         Ok(kill_process(self.pid()?, Signal::CONT)?)
     }
@@ -335,7 +335,7 @@ impl Registry {
     fn write_config(&self) -> Result<()> {
         let file = |name: &str| self.dir.join(name).display().to_string();
         let pki = |name: &str| self.pki.join(name).display().to_string();
-        // YAML that is JSON: nothing in it needs to be quoted by hand.
+        // JSON is valid YAML, and needs no manual quoting.
         let config = json!({
             "version": 0.1,
             "log": {"level": "info", "formatter": "json", "accesslog": {"disabled": true}},
@@ -366,13 +366,13 @@ fn spawn(dir: &Path) -> Result<Process> {
     let mut shell = Command::new("sh")
         .args(["-c", SHELL, "sh", "docker-registry"])
         .arg(dir)
-        // Variables can change its configuration.
+        // Environment variables would override the registry's configuration.
         .env_clear()
         .env("PATH", std::env::var_os("PATH").unwrap_or_default())
         .stdin(Stdio::piped())
         .stdout(Stdio::piped())
         .stderr(Stdio::null())
-        // A Ctrl-C in the terminal must not end the shell before it did its work.
+        // Ctrl-C must not kill the shell before it has cleaned up.
         .process_group(0)
         .spawn()
         .context("cannot start sh")?;
@@ -383,19 +383,19 @@ fn spawn(dir: &Path) -> Result<Process> {
     Ok(Process { shell, stdin, pid: pid.context("the shell says no process id")? })
 }
 
-/// It is the shell's child, so its remains are there until the shell is told to end.
+/// Whether the registry has exited. It stays a zombie until the shell waits for it.
 fn has_ended(pid: Pid) -> bool {
     let state = state_of(Path::new(&format!("/proc/{}", pid.as_raw_nonzero())));
     state.is_none_or(|state| state == 'Z')
 }
 
-/// The kernel's letter for what a process or thread does (proc_pid_stat(5)).
+/// The state letter of a process or thread (proc_pid_stat(5)).
 fn state_of(task: &Path) -> Option<char> {
     let stat = fs::read_to_string(task.join("stat")).ok()?;
     stat.rsplit_once(") ")?.1.chars().next()
 }
 
-/// Below the ports of clusters (`pi_dev::Spec::choose_base_port`) and those that the kernel takes: it stays free between two starts.
+/// A port below those of clusters and the ephemeral range, so that it stays free during a restart.
 fn free_port() -> Result<u16> {
     static NEXT: AtomicU32 = AtomicU32::new(0);
     let next = |_| 19_000 + ((std::process::id() * 7 + NEXT.fetch_add(1, Ordering::Relaxed)) % 1_000) as u16;
@@ -403,9 +403,10 @@ fn free_port() -> Result<u16> {
     free.context("no free port between 19000 and 20000")
 }
 
-/// An authority of its own in `pki`, made where there is none, and what it issues to the registry, anew. The identity in that,
-/// which our processes have, is nothing to a registry's clients, and none of our processes knows this authority. Returns the
-/// authority's file.
+/// Opens or creates a CA in `pki`, issues a new registry certificate, and returns the CA's file.
+///
+/// The certificate's `pi://` identity grants nothing: registry clients ignore it, and no node or
+/// gateway trusts this CA.
 pub(crate) fn authority(pki: &Path) -> Result<PathBuf> {
     let authority = crate::pki::authority(pki, "registry")?;
     let names = ["127.0.0.1", "localhost"].map(str::to_owned);
@@ -421,7 +422,7 @@ pub(crate) fn authority(pki: &Path) -> Result<PathBuf> {
 mod tests {
     use super::*;
 
-    /// What happens when the test process is killed: nobody holds the pipe any more.
+    /// Closing the pipe simulates a killed test process.
     #[tokio::test]
     async fn a_registry_whose_test_is_gone_ends_and_leaves_nothing() {
         let mut registry = Registry::start(&[]).await.unwrap();

@@ -1,4 +1,5 @@
-//! What a cluster consists of. Fixed by the first `up` in a directory and kept in its `cluster.json`.
+//! A cluster's size, settings and ports. The first `up` in a directory stores them in
+//! `cluster.json`.
 
 use std::net::{SocketAddr, TcpListener};
 use std::path::PathBuf;
@@ -8,30 +9,29 @@ use anyhow::{Result, bail, ensure};
 use pi_types::RegionName;
 use serde::{Deserialize, Serialize};
 
-/// Nodes a region may have here; Raft wants an odd number.
+/// Maximum initial number of nodes per region. Odd, as is usual for Raft.
 const NODES_MAX: u64 = 7;
-/// Nodes of a region that a port range has room for, those that join later among them.
+/// Number of port pairs per region, including those for nodes that join later.
 pub(crate) const NODE_PORTS_MAX: u64 = 8;
-/// Gateways and regions a port range has room for.
+/// A cluster's port range has room for this many gateways and regions.
 const GATEWAYS_MAX: usize = 10;
 const REGIONS_MAX: usize = 16;
-/// Kubelets of a region; they need no ports.
+/// Maximum number of kubelets per region. They need no ports.
 const KUBELETS_MAX: u64 = 10;
 
-/// Kubelets of a region where nobody says how many. A cluster that an earlier version made gets them by its next `up`.
+/// Default number of kubelets per region. A cluster of an older version gets them at its next `up`.
 const fn kubelets_default() -> u64 {
     1
 }
 
-/// Whether nobody listens there.
 pub(crate) fn is_free(port: u16) -> bool {
     TcpListener::bind(("127.0.0.1", port)).is_ok()
 }
 
-/// What a cluster consists of.
+/// A cluster's size and settings.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Spec {
-    /// Holds everything: configuration, data, logs. Not written to `cluster.json`: a directory may be moved.
+    /// The directory for configuration, data and logs. Not stored, because it may be moved.
     #[serde(skip)]
     pub dir: PathBuf,
     /// The regions' names.
@@ -45,22 +45,23 @@ pub struct Spec {
     pub kubelets: u64,
     /// First of the ports used, all on 127.0.0.1; 0 looks for a free range.
     pub base_port: u16,
-    /// Whether everything speaks in the clear: to compare, and to look at what travels.
+    /// Disables TLS, for comparisons and packet captures.
     #[serde(default)]
     pub insecure_plaintext: bool,
-    /// Whether nodes take, beside signed tokens, those that only claim: so that a test can be any tenant.
+    /// Makes nodes also accept unsigned tokens, so that a test can act as any tenant.
     #[serde(default)]
     pub insecure_tokens: bool,
-    /// Nodes listen this many ports above those by which everybody knows them; 0: on those. For a test that stands between.
+    /// The offset from a node's advertised ports to those that it listens on. If it is not 0, a
+    /// test can put a proxy in between.
     #[serde(default)]
     pub behind: u16,
-    /// What the processes log, as `PI_LOG` says it; empty: as this process' own environment does.
+    /// The processes' `PI_LOG`. If empty, they inherit it.
     #[serde(default)]
     pub log: String,
-    /// What nodes are started by in place of `pi-region`: a test's own program, which becomes it.
+    /// A program to start instead of `pi-region`, such as a test's wrapper that executes it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub region_program: Option<PathBuf>,
-    /// The same for gateways and `pi-gateway`.
+    /// A program to start instead of `pi-gateway`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub gateway_program: Option<PathBuf>,
     /// Settings for every region node, as in `pi-region --set KEY=VALUE`.
@@ -73,7 +74,8 @@ pub struct Spec {
 }
 
 impl Spec {
-    /// Two regions of three nodes and a kubelet, and one gateway, in `dir`, on a free range of ports.
+    /// Two regions of three nodes and a kubelet, and one gateway, in `dir`, on a free range of
+    /// ports.
     pub fn new(dir: impl Into<PathBuf>) -> Self {
         Self {
             dir: dir.into(),
@@ -103,7 +105,7 @@ impl Spec {
         Ok(())
     }
 
-    /// The ports by which a node is known: for clients, for the other nodes. Regions count from 0, nodes from 1.
+    /// A node's advertised client and Raft ports. Regions count from 0, nodes from 1.
     pub fn node_ports(&self, region: usize, node: u64) -> (u16, u16) {
         let region = u16::try_from(region).unwrap_or(0);
         let node = u16::try_from(node).unwrap_or(0);
@@ -119,16 +121,17 @@ impl Spec {
         (self.base_port..).take(self.gateways).chain(nodes).collect()
     }
 
-    /// Where a node listens that is known by this address.
+    /// The listen address of the node that advertises `known`.
     pub(crate) fn listen(&self, known: &str) -> Result<SocketAddr> {
         let known: SocketAddr = known.parse()?;
         Ok(SocketAddr::new(known.ip(), known.port() + self.behind))
     }
 
-    /// Finds a base whose ports are all free, those by which nodes are known included. Bases lie below the range the kernel
-    /// takes outgoing ports from (32768 on), so that a connection cannot take one before its process does.
+    /// Finds a base port at which all listening and advertised ports are free. They are below the
+    /// ephemeral range (from 32768), so no outgoing connection can take one before its server
+    /// starts.
     pub fn choose_base_port(&mut self) -> Result<()> {
-        // Clusters that one process starts at the same time, as tests do, must not look at the same block.
+        // Concurrent tests in one process must not try the same block.
         static NEXT: AtomicU32 = AtomicU32::new(0);
         for _ in 0..200 {
             // Blocks of 300 ports: 10 gateways, 16 regions of up to 7 nodes with two ports each.

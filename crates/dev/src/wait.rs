@@ -1,12 +1,11 @@
-//! Waiting for what becomes true by itself, and showing the user what a slow step waits for.
+//! Polling with a deadline, and progress messages for slow steps.
 
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
 use tokio::sync::watch;
 
-/// How long a condition is awaited before a test fails. Far longer than anything takes on an idle machine: two busy
-/// cores are the least the suite must pass on.
+/// How long a test waits for a condition. Generous, because the suite must pass on two busy cores.
 pub const PATIENCE: Duration = Duration::from_secs(30);
 
 /// Polls `look` until it returns a value. Fails after [`PATIENCE`] with an error that names `what`.

@@ -1,7 +1,6 @@
-//! Nodes that join a running cluster, and those that leave it for good.
+//! Adds and removes the files and processes of nodes in a running cluster.
 //!
-//! Responsible for their files, ports and processes. Members of their region they become, and cease to be, by `pi cluster`, as
-//! anywhere else.
+//! Raft membership is changed separately with `pi cluster`, as in production.
 
 use std::path::PathBuf;
 use std::time::Instant;
@@ -14,12 +13,12 @@ use crate::process::{Lock, Role};
 use crate::wait::pause;
 
 impl Cluster {
-    /// The ids of a region's nodes that there are processes for, running or not.
+    /// The ids of a region's nodes, running or not.
     pub fn nodes(&self, region: &str) -> Vec<u64> {
         self.state.nodes(region).iter().map(|process| process.node).collect()
     }
 
-    /// Starts one more node, with an id that its region gives out and an empty disk. It is no member until `pi cluster add-node`.
+    /// Reserves an id and starts an empty node. `pi cluster add-node` then makes it a member.
     pub async fn new_node(&mut self, region: &str) -> Result<u64> {
         let request = admin::ReserveNodeRequest { region: region.to_owned(), validate_only: false };
         let node = self.operator(region)?.reserve_node(request, CallOptions::default()).await?.node_id;
@@ -40,14 +39,14 @@ impl Cluster {
         Ok(node)
     }
 
-    /// Has a node started from another build from now on, or from the one beside this program.
+    /// Sets the binary for a node's next starts. `None` selects the default.
     pub fn use_program(&mut self, region: &str, node: u64, program: Option<PathBuf>) -> Result<()> {
         let at = self.find(Role::Region, region, node);
         self.state.processes[at].program = program;
         self.state.save()
     }
 
-    /// Ends a node's process and removes all that it had. For one that is no member any more, or whose machine shall be lost.
+    /// Kills a node and deletes its files, after its removal or to simulate a lost machine.
     pub async fn drop_node(&mut self, region: &str, node: u64) -> Result<()> {
         ensure!(self.nodes(region).contains(&node), "the cluster has no node {region}/{node}");
         self.kill(Role::Region, region, node).await?;

@@ -1,4 +1,4 @@
-//! Small valid OCI images, whose content nobody has seen before.
+//! Generates small valid OCI images. Their content is random, so no cache has them.
 
 use std::io::Write as _;
 
@@ -14,7 +14,7 @@ pub(super) const MANIFEST: &str = "application/vnd.oci.image.manifest.v1+json";
 const CONFIG: &str = "application/vnd.oci.image.config.v1+json";
 const LAYER: &str = "application/vnd.oci.image.layer.v1.tar+gzip";
 
-/// All of an image. Its layers: one with a small file, one with a file of the size that was asked for.
+/// An image with two layers: a small fixed file, and a random file of the requested size.
 pub(super) struct Image {
     pub(super) config: Vec<u8>,
     pub(super) layers: Vec<Vec<u8>>,
@@ -50,7 +50,7 @@ impl Image {
     }
 }
 
-/// This machine's, by Go's name, which images use.
+/// This machine's architecture by its Go name, which images use.
 pub(super) fn architecture() -> &'static str {
     match std::env::consts::ARCH {
         "x86_64" => "amd64",

@@ -1,6 +1,7 @@
-//! What a registry's log says was asked of it.
+//! Reconstructs the requests that `docker-registry` received from its log.
 //!
-//! Its access log knows full seconds only, so its own log is read: of each request some lines, told apart by the request's id.
+//! The access log has only whole seconds, so this reads the application log, in which the lines of
+//! a request share an id.
 
 use std::collections::HashMap;
 use std::time::{Duration, SystemTime};
@@ -9,30 +10,30 @@ use http::StatusCode;
 use jiff::{SignedDuration, Timestamp};
 use serde_json::Value;
 
-/// One request.
+/// A request that the registry received.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Request {
     /// `GET`, `HEAD`, …
     pub method: String,
-    /// The path, and the query where there is one.
+    /// The path and query.
     pub path: String,
-    /// Which program, as it calls itself. Who asked is not logged.
+    /// The `User-Agent` header.
     pub agent: String,
-    /// What was answered; `None` while it is not.
+    /// The response status; `None` while the request is pending.
     pub status: Option<StatusCode>,
-    /// When the registry took it up. Of one that was refused for its password: when it was found wrong, some milliseconds later.
+    /// When the request arrived. For a rejected password, the time of the rejection, which is a few
+    /// milliseconds later.
     pub began: SystemTime,
 }
 
 impl Request {
-    /// Whether it asked for anything of a repository.
     pub(super) fn is_for(&self, repository: &str) -> bool {
         let rest = self.path.strip_prefix("/v2/").and_then(|rest| rest.strip_prefix(repository));
         rest.is_some_and(|rest| rest.starts_with('/'))
     }
 }
 
-/// All requests of a log in the order in which they began, but for those of one user agent.
+/// The requests in `log`, ordered by start time, except those of `ignored_agent`.
 pub(super) fn read(log: &str, ignored_agent: &str) -> Vec<Request> {
     let mut requests: Vec<Request> = Vec::new();
     let mut by_id: HashMap<String, usize> = HashMap::new();
@@ -69,7 +70,7 @@ fn response(line: &Value) -> Option<(StatusCode, Duration)> {
 mod tests {
     use super::*;
 
-    /// Lines of docker-registry 2.8.2, without what is not read.
+    /// Lines of docker-registry 2.8.2, with most unused fields removed.
     const LOG: &str = r#"{"level":"info","msg":"listening on 127.0.0.1:19555, tls","time":"2026-11-24T18:56:45.533036864Z"}
 {"http.request.id":"a7","http.request.method":"GET","http.request.uri":"/v2/a/b/manifests/v1","http.request.useragent":"curl/7.88.1","level":"warning","msg":"error authorizing context: basic authentication challenge for realm \"tests\": invalid authorization credential","time":"2026-11-24T18:56:46.59333172Z"}
 {"http.request.id":"d6","http.request.method":"GET","http.request.uri":"/v2/a/b/manifests/v1","http.request.useragent":"curl/7.88.1","level":"info","msg":"authorized request","time":"2026-11-24T18:56:46.65568478Z"}
