@@ -1,7 +1,8 @@
-//! Measures what the gateway costs a request: CPU time and latency, against a node that only answers.
+//! Measures the CPU time and latency that the gateway adds to a request.
 //!
-//! `hop node PORT` is that node; `hop load PORT CLIENTS SECONDS [PID]` calls whatever listens there (node or gateway)
-//! and prints calls per second, latencies, and the CPU time per call of process PID. Each is a process of its own.
+//! `hop node PORT` runs a stub node. In another process, `hop load PORT CLIENTS SECONDS [PID]`
+//! calls a node or gateway, and prints calls per second, latencies, and process PID's CPU time per
+//! call.
 
 use std::time::{Duration, Instant};
 
@@ -124,7 +125,7 @@ async fn load(port: u16, clients: usize, seconds: u64, pid: Option<&str>) -> any
                 request
                     .metadata_mut()
                     .insert("pi-request-id", tonic::metadata::MetadataValue::from_static(id));
-                // Without one it would be counted among the address's public requests; the node does not look.
+                // The gateway rate-limits requests without a credential. The stub ignores it.
                 let credential = tonic::metadata::MetadataValue::from_static("Bearer none");
                 request.metadata_mut().insert("authorization", credential);
                 client.create(request).await?;

@@ -1,4 +1,4 @@
-//! What a client receives: a node's frames, or the gateway's own answer.
+//! The response body for clients: a node's frames, or the gateway's own answer.
 //!
 //! **Invariant:** a client never sees `pi-not-proposed` or `pi-leader` in trailers.
 
@@ -22,7 +22,7 @@ pub(crate) struct Body {
 }
 
 impl Body {
-    /// `trailers` must be free of markers.
+    /// The caller must have applied [`take_markers`] to a node's `trailers`.
     pub(crate) fn complete(data: Option<Frame<Bytes>>, trailers: Frame<Bytes>) -> Self {
         Self { ready: [data, Some(trailers)], ..Self::default() }
     }

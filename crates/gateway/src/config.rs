@@ -1,7 +1,6 @@
-//! What an operator can set, with defaults that are right for most.
+//! The gateway's settings, with their defaults and validation.
 //!
-//! Responsible for meaning, bounds and documentation of the settings; how they are read is `pi_runtime::config`'s.
-//! `pi-gateway --dump-config` prints the effective ones.
+//! `pi_runtime::config` loads them, and `pi-gateway --dump-config` prints the effective values.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -23,8 +22,8 @@ pub const ENV_PREFIX: &str = "PI_GATEWAY";
 pub struct Config {
     /// Address for users.
     pub listen: SocketAddr,
-    /// Where monitoring reads `/metrics`, `/livez` and `/readyz`: `IP:port`; empty: nowhere. Beyond loopback it
-    /// needs `[monitor]`.
+    /// Where monitoring reads `/metrics`, `/livez` and `/readyz`: `IP:port`; empty: nowhere. Beyond
+    /// loopback it needs `[monitor]`.
     #[serde(default = "monitor_listen")]
     pub monitor_listen: String,
     /// Worker threads; 1 is the current-thread runtime, which did best on small machines.
@@ -33,8 +32,8 @@ pub struct Config {
     /// Whether gRPC reflection tells the public API to tools such as grpcurl.
     #[serde(default)]
     pub reflection: Reflection,
-    /// Neither users nor nodes are spoken to in TLS: for development on one machine. Allowed on loopback alone, and in
-    /// place of `tls`.
+    /// Neither users nor nodes are spoken to in TLS: for development on one machine. Allowed on
+    /// loopback alone, and in place of `tls`.
     #[serde(default)]
     pub insecure_plaintext: bool,
     /// This gateway's certificates. Needed, unless `insecure_plaintext` is on.
@@ -65,13 +64,13 @@ pub struct Config {
 pub struct Tls {
     /// Certificates of the cluster's authorities: nodes are known by them.
     pub ca: PathBuf,
-    /// What this gateway shows to nodes, `URI:pi://<cluster>/gateway/<name>`, which says its cluster, too; then what leads
-    /// from it to the authority.
+    /// What this gateway shows to nodes, `URI:pi://<cluster>/gateway/<name>`, which says its
+    /// cluster, too; then what leads from it to the authority.
     pub certificate: PathBuf,
     /// Its key; mode 0600.
     pub key: PathBuf,
-    /// What is shown to users, when it is another certificate (of a public authority, say). Default: `certificate`, which
-    /// must then have the DNS names and addresses that users dial.
+    /// What is shown to users, when it is another certificate (of a public authority, say).
+    /// Default: `certificate`, which must then have the DNS names and addresses that users dial.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub user_certificate: Option<PathBuf>,
     /// Its key; given if and only if `user_certificate` is.
@@ -85,8 +84,8 @@ pub struct Tls {
 pub struct Region {
     /// Its name, which clients put into field 1 of every request.
     pub name: RegionName,
-    /// `host:port` of the client listeners of some of its nodes, to find the others by. Membership itself is never
-    /// configured here: the region is asked for it. SIGHUP applies a change.
+    /// `host:port` of the client listeners of some of its nodes, to find the others by. Membership
+    /// itself is never configured here: the region is asked for it. SIGHUP applies a change.
     pub seeds: Vec<String>,
 }
 
@@ -96,16 +95,18 @@ pub struct Region {
 pub struct Limits {
     /// Client connections at once; more are closed at once.
     pub connections_max: usize,
-    /// Of these, from one source address (IPv6: from one /64); more are closed at once. 0: no bound, for a gateway behind a
-    /// proxy whose address is everybody's.
+    /// Of these, from one source address (IPv6: from one /64); more are closed at once. 0: no
+    /// bound, for a gateway behind a proxy whose address is everybody's.
     pub connections_per_address_max: usize,
-    /// New connections a second from one source address in the long run; more are closed at once. 0: no bound.
+    /// New connections a second from one source address in the long run; more are closed at once.
+    /// 0: no bound.
     pub connections_per_address_per_s: u32,
     /// The same at once, after a time without.
     pub connections_per_address_burst: u32,
-    /// Answers a second to one source address, in the long run, that need no credential: the list of regions, health,
-    /// reflection, refusals of what no region was asked about, and whatever is asked without a credential; more are
-    /// refused with RESOURCE_EXHAUSTED/RATE_LIMITED. 0: no bound.
+    /// Answers a second to one source address, in the long run, that need no credential: the list
+    /// of regions, health, reflection, refusals of what no region was asked about, and whatever is
+    /// asked without a credential; more are refused with RESOURCE_EXHAUSTED/RATE_LIMITED. 0: no
+    /// bound.
     pub public_per_address_per_s: u32,
     /// The same at once, after a time without.
     pub public_per_address_burst: u32,
@@ -113,13 +114,14 @@ pub struct Limits {
     pub streams_per_connection_max: u32,
     /// Bytes of all headers of one request.
     pub header_bytes_max: u32,
-    /// Requests at once over all connections and regions, those still arriving included; more are refused with
-    /// UNAVAILABLE/OVERLOADED.
+    /// Requests at once over all connections and regions, those still arriving included; more are
+    /// refused with UNAVAILABLE/OVERLOADED.
     pub requests_max: usize,
-    /// Of these, requests that do not arrive in one HTTP/2 frame (16 KiB) and take up to 256 KiB of memory each; more
-    /// are refused with UNAVAILABLE/OVERLOADED.
+    /// Of these, requests that do not arrive in one HTTP/2 frame (16 KiB) and take up to 256 KiB of
+    /// memory each; more are refused with UNAVAILABLE/OVERLOADED.
     pub large_requests_max: usize,
-    /// Requests waiting for one region's first answer; more are refused with UNAVAILABLE/OVERLOADED.
+    /// Requests waiting for one region's first answer; more are refused with
+    /// UNAVAILABLE/OVERLOADED.
     pub requests_per_region_max: usize,
     /// Streams (watches) that last, per region; more are refused with UNAVAILABLE/OVERLOADED.
     pub streams_per_region_max: usize,
@@ -142,19 +144,19 @@ pub struct Nodes {
     pub connections: usize,
     /// Milliseconds for making a connection.
     pub connect_timeout_ms: u64,
-    /// Milliseconds after which a request that found no leader is answered UNAVAILABLE. Longer than an election (up to 600 ms
-    /// and a second round).
+    /// Milliseconds after which a request that found no leader is answered UNAVAILABLE. Longer than
+    /// an election (up to 600 ms and a second round).
     pub unavailable_after_ms: u64,
-    /// Milliseconds without a sign of life from any node of a region after which its requests are refused at once, until one
-    /// answers again. Nodes tell their members from memory, with and without a leader, so that this need not outlast an
-    /// election.
+    /// Milliseconds without a sign of life from any node of a region after which its requests are
+    /// refused at once, until one answers again. Nodes tell their members from memory, with and
+    /// without a leader, so that this need not outlast an election.
     pub silent_after_ms: u64,
     /// Milliseconds between looks at membership and leader while all is well.
     pub refresh_ms: u64,
     /// The same while no leader is known.
     pub refresh_without_leader_ms: u64,
-    /// Milliseconds of silence after which a connection is tested by a ping, and after which an unanswered ping means
-    /// that it is gone.
+    /// Milliseconds of silence after which a connection is tested by a ping, and after which an
+    /// unanswered ping means that it is gone.
     pub keepalive_ms: u64,
     /// With "any-region" the gateway is ready while a region answers. With "every-region" each one
     /// must also have answered once since the start, so that a rollout with outdated seeds stops.
@@ -228,8 +230,8 @@ fn monitor_listen() -> String {
     "127.0.0.1:7104".to_owned()
 }
 
-/// What counts and milliseconds are bounded by where nothing else bounds them: far from where durations and semaphores
-/// overflow.
+/// The default upper bound for counts and milliseconds, far below any overflow of a duration or a
+/// semaphore.
 const MOST: u64 = 100_000_000;
 
 impl Settings for Config {
@@ -258,13 +260,13 @@ impl Settings for Config {
 }
 
 impl Config {
-    /// Whether TLS is spoken, and with which certificate towards nodes.
+    /// Plaintext, or the TLS files for connections to nodes.
     pub(crate) fn mode(&self) -> Result<Mode, Problems> {
         let files = self.tls.clone().map(|Tls { ca, certificate, key, .. }| Files { ca, certificate, key });
         pi_net::config::check(files.as_ref(), self.insecure_plaintext, &[("listen", self.listen)])
     }
 
-    /// Checks what types alone do not say.
+    /// Validates the settings and returns all problems.
     pub fn check(&self) -> Result<(), Problems> {
         self.problems().finish()
     }

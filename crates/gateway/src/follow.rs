@@ -1,8 +1,8 @@
-//! Following a region: who its members are, and which of them leads.
+//! Tracks a region's members and leader by polling every node (`pi.raft.v1.Routing/GetMembers`).
 //!
-//! Each node is asked again and again (`pi.raft.v1.Routing/GetMembers`), and answers from memory. No question waits for
-//! another one: a node that is silent does not delay what the others say of a new leader. Configuration names seeds only; they
-//! are used until the region has answered, and again when none of the members it named answers.
+//! Nodes answer from memory. They are polled independently, so one that hangs does not delay the
+//! discovery of a new leader. The configured seeds are used until the members are known, and again
+//! when no member answers.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -23,12 +23,11 @@ use crate::headers;
 use crate::node::Node;
 use crate::region::Region;
 
-/// How long one node may take to tell its members.
 const ASK_TIMEOUT: Duration = Duration::from_millis(500);
-/// The largest list of members taken.
+/// Maximum size of a `GetMembers` response.
 const MEMBERS_BYTES_MAX: usize = 64 * 1024;
-/// A region that has just lost its leader is looked at so many times as often, for the time of so many usual looks: a dead
-/// leader is replaced within milliseconds.
+/// After the leader is lost, polling is this many times faster, for this many intervals of
+/// `refresh_without_leader_ms`. A crashed leader is usually replaced within milliseconds.
 const SPEEDUP: u32 = 10;
 
 /// Follows `region` until shutdown.
@@ -49,14 +48,14 @@ pub(crate) async fn follow(region: Arc<Region>, shutdown: Shutdown) -> anyhow::R
     }
 }
 
-/// When to ask the nodes.
+/// The polling schedule.
 #[derive(Default)]
 struct Pace {
     slow: Duration,
     fast: Duration,
     last: Option<Instant>,
     without_leader_since: Option<Instant>,
-    /// A request met something that a look may explain.
+    /// A failed or slow request has asked for an early poll.
     woken: bool,
 }
 
@@ -76,7 +75,7 @@ impl Pace {
         } else {
             self.fast
         };
-        // However many requests ask for it.
+        // A minimum pause remains, however many requests ask for a poll.
         let pause = if self.woken { pause.min(self.fast / 2) } else { pause };
         self.last.map_or(now, |last| last + pause)
     }
@@ -87,13 +86,13 @@ impl Pace {
     }
 }
 
-/// What the nodes said last, by address.
+/// The latest response of each node, by address.
 #[derive(Default)]
 struct View {
     nodes: BTreeMap<String, NodeReport>,
     /// The latest group id that any node has reported.
     group: Bytes,
-    /// Since when no node answers.
+    /// When the last node stopped answering.
     silent_since: Option<Instant>,
 }
 
@@ -101,18 +100,17 @@ struct View {
 struct NodeReport {
     /// 0 for a seed.
     id: u64,
-    /// `None` before the first answer, and when the last question had none.
+    /// `None` before the first response, and after a failed poll.
     answer: Option<GetMembersResponse>,
-    /// Whether a question is under way.
     asked: bool,
 }
 
 impl View {
-    /// The nodes to ask: all that have no question under way.
+    /// Returns the nodes without a pending poll, and marks them as pending.
     fn next_questions(&mut self, region: &Region) -> Vec<Arc<Node>> {
         let mut nodes = region.nodes.load().to_vec();
         if !region.reachable() {
-            // The members known may be gone for good; the seeds are what an operator keeps right.
+            // All known members may have been replaced. Operators keep the seeds current.
             nodes.extend(region.other_seeds(&nodes));
         }
         self.nodes.retain(|address, _| nodes.iter().any(|node| node.address == *address));
@@ -124,14 +122,15 @@ impl View {
         nodes
     }
 
-    /// Takes one answer, and tells the region what all answers say together.
+    /// Records the result of a poll, and updates `region` from the latest responses of all nodes.
     fn record(&mut self, region: &Region, node: &Node, answer: Option<GetMembersResponse>) {
         let Some(report) = self.nodes.get_mut(&node.address) else { return };
         (report.asked, report.answer) = (false, answer);
         let silent = self.nodes.values().filter(|report| report.id != 0 && report.answer.is_none());
         region.set_silent(silent.map(|report| report.id));
         let answers = self.nodes.values().filter_map(|report| Some((report.id, report.answer.as_ref()?)));
-        // A restore or recovery makes a later group. The old one may still have a leader.
+        // A restore or recovery creates a Raft group with a higher id. Ignore the old group, which
+        // may still have a leader.
         self.group = answers.clone().map(|(_, answer)| &answer.group).fold(&self.group, Ord::max).clone();
         let summary = Summary::of(answers.filter(|(_, answer)| answer.group == self.group));
         let silent_after = Duration::from_millis(region.config.nodes.silent_after_ms);
@@ -151,17 +150,17 @@ impl View {
     }
 }
 
-/// What answers say together.
+/// The membership and leader according to all responses together.
 struct Summary<'a> {
     members: &'a GetMembersResponse,
     leader: u64,
-    /// Whether the leader itself says so.
+    /// Whether `leader` itself reports that it leads.
     confirmed: bool,
 }
 
 impl<'a> Summary<'a> {
-    /// The newest membership, and the leader of the newest term that has one. Answers come with the id of the node that
-    /// gave them, 0 for a seed.
+    /// Takes the newest membership, and the leader of the highest term that has one. Each response
+    /// is paired with its node's id, which is 0 for a seed.
     fn of(answers: impl Iterator<Item = (u64, &'a GetMembersResponse)> + Clone) -> Option<Self> {
         let (_, members) =
             answers.clone().max_by_key(|(_, answer)| (answer.membership_index, answer.nodes.len()))?;
@@ -173,7 +172,7 @@ impl<'a> Summary<'a> {
     }
 }
 
-/// What one node says of the region; `None` when it does not answer or belongs to another region.
+/// Polls one node. The response is `None` if the call fails or the node is in another region.
 pub(crate) async fn ask(region: &Region, node: Arc<Node>) -> (Arc<Node>, Option<GetMembersResponse>) {
     let seeds = region.seeds.lock().clone();
     // With two good seeds, a restarted gateway finds the region even while a node is down.

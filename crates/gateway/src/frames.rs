@@ -1,4 +1,5 @@
-//! What comes back from a node: the frames of its answer, or how far the request got.
+//! The result of sending a request to a node: response frames, or a failure that distinguishes "not
+//! sent" from "sent but unanswered".
 
 use std::task::{Context, Poll, ready};
 
@@ -11,9 +12,9 @@ pub(crate) type NodeAnswer = Result<http::Response<NodeFrames>, Failure>;
 /// Why a request has no answer.
 #[derive(Debug)]
 pub(crate) enum Failure {
-    /// The node cannot have seen it.
+    /// The node cannot have received the request.
     NotSent(String),
-    /// The node may have executed it.
+    /// The node may have executed the request.
     Broken(String),
 }
 

@@ -12,7 +12,7 @@ pub(crate) struct Leader {
     confirmed: AtomicBool,
     /// Notified at each confirmation.
     elected: Notify,
-    /// Makes `follow.rs` ask the nodes soon.
+    /// Makes `follow.rs` poll the nodes early.
     pub(crate) refresh: Notify,
     pub(crate) history: Leaders,
 }
@@ -50,7 +50,7 @@ impl Leader {
         }
     }
 
-    /// A node failed a request. If it was the leader, the leader is now unknown.
+    /// Handles a failed request to `node`. If that was the leader, the leader becomes unknown.
     pub(crate) fn doubt(&self, node: u64) {
         if self.id.compare_exchange(node, 0, Relaxed, Relaxed).is_ok() {
             self.confirmed.store(false, Relaxed);

@@ -1,16 +1,17 @@
-//! The gateway: clients speak to it, it speaks to the regions.
+//! The gateway: a stateless gRPC proxy between clients and regions.
 //!
-//! Responsible for finding the leader of the region that a request names in field 1, passing the bytes on and the answer
-//! back, and repeating what failed on the way. It knows no message type, keeps no state but the member lists it can ask
-//! for again, opens no payload, and decides nothing about identity: credentials pass through to the node.
+//! Protobuf field 1 of every request names a region. The gateway forwards the bytes to that
+//! region's leader, and retries after failures. It remembers only members and leaders, opens no
+//! payload, and leaves authentication to the nodes.
 //!
 //! A request passes `server.rs` (sockets), `service.rs` (admission), `forward/` (retries),
-//! `region.rs` (which node) and `node.rs` (connections).
+//! `region.rs` (choice of node) and `node.rs` (connections).
 //!
-//! **Invariant:** the forwarding path decodes field 1 and nothing else; a new RPC in a public package needs no change.
-//! **Invariant:** regions share no connection, queue, limit or task: a dead one costs another nothing.
+//! **Invariants:**
+//! - Forwarding decodes only field 1, so a new RPC in a public package needs no change here.
+//! - Regions share no connection, queue, limit or task, so a failed one does not slow the others.
 //!
-//! Absent on purpose: caches, authorization, load balancing of reads over followers.
+//! Out of scope: caches, authorization, and balancing reads over followers.
 
 mod body;
 pub mod config;
@@ -49,12 +50,13 @@ use secure::Certificates;
 use service::Gateway;
 use source::Sources;
 
-/// Between health turning to not-serving and the first refusal, so that those who look can stay away.
+/// Minimum time between reporting NOT_SERVING and refusing requests, so that health watchers can
+/// move to another gateway.
 const HEALTH_LEAD: Duration = Duration::from_millis(100);
-/// On top of the drain time, for the tasks themselves to end.
+/// Extra time after the drain for the tasks to exit.
 const DRAIN_MARGIN: Duration = Duration::from_secs(1);
 
-/// A gateway that has its address but does not serve yet.
+/// A gateway that is bound to its address but does not serve yet.
 pub struct Server {
     listener: Listener,
     monitor_listener: Option<monitor::Listener>,
@@ -65,7 +67,7 @@ pub struct Server {
 }
 
 impl Server {
-    /// Checks the configuration, reads the certificates and takes the address.
+    /// Validates the configuration, loads the certificates and binds the listeners.
     pub async fn bind(config: Config) -> anyhow::Result<Self> {
         config.check()?;
         let certificates = Certificates::load(&config)?;
@@ -95,16 +97,16 @@ impl Server {
         }
     }
 
-    /// Where clients reach it; tells the port when port 0 was configured.
+    /// The client address, with the actual port if port 0 was configured.
     pub fn local_address(&self) -> SocketAddr {
         self.address
     }
 
-    /// Serves until `shutdown`: then health says not-serving, new requests are taken for
-    /// `limits.stop_delay_ms` more, open ones end within the drain time, and this returns.
+    /// Serves until `shutdown`. Then reports NOT_SERVING, accepts requests for another
+    /// `limits.stop_delay_ms`, and gives open ones `limits.drain_ms` to finish.
     pub async fn run(self, shutdown: Shutdown) -> anyhow::Result<()> {
         let Self { listener, monitor_listener, regions, address, config, certificates } = self;
-        // Follows `shutdown` after health has told.
+        // Triggered after `shutdown` and the stop delay.
         let draining = Shutdown::new();
         let (reporter, local) = local::services(config.reflection).await?;
         let users = certificates.users()?;

@@ -12,7 +12,7 @@ use tonic_health::server::HealthReporter;
 
 use crate::config::Reflection;
 
-/// The prefixes of their paths.
+/// The path prefixes of these services.
 pub(crate) const PACKAGES: [&str; 2] = ["/grpc.health.v1.", "/grpc.reflection."];
 
 pub(crate) async fn services(reflection: Reflection) -> anyhow::Result<(HealthReporter, Routes)> {
@@ -67,8 +67,8 @@ mod tests {
         assert!(!packages.contains(&"pi.raft.v1"), "{packages:?}");
     }
 
-    /// Else an attempt without an answer is reported as an unknown outcome where nothing can have changed, or as nothing
-    /// changed where something may have.
+    /// A wrong mark would report an unanswered read as an unknown outcome, or an unanswered write
+    /// as "nothing changed".
     #[test]
     fn exactly_the_methods_named_like_reads_are_marked_as_reads() {
         let set = public_descriptors().unwrap();

@@ -8,7 +8,7 @@ use pi_gateway::config::{Config, ENV_PREFIX};
 use pi_runtime::config::Source;
 use pi_runtime::{config, reload, server};
 
-/// See the one of `pi-region`.
+/// Faster than the system allocator for many small allocations. `pi-region` uses it too.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 

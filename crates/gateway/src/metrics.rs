@@ -1,6 +1,6 @@
-//! What a gateway tells those who monitor it: requests by region and outcome, and how each region is.
+//! The gateway's metrics and readiness checks.
 //!
-//! `docs/reference/metrics.md` lists every metric; an end-to-end test holds it against a running gateway.
+//! `docs/reference/metrics.md` lists every metric; an end-to-end test checks that list.
 
 use std::sync::Arc;
 
@@ -20,7 +20,7 @@ use crate::secure::Certificates;
 
 const PREFIX: &str = "pi_gateway";
 
-/// What monitoring reads of a gateway.
+/// The data behind `/metrics` and `/readyz`.
 pub(crate) struct Page {
     counted: Registry,
     pub(crate) requests: Arc<Requests>,
@@ -102,7 +102,8 @@ impl Monitored for Page {
         ];
         let regions = self.regions.iter().map(|region| {
             const NOT_FOUND: &str = "no seed has answered since the start; check `seeds`";
-            // A region that is down is down for every gateway, and this one still serves the others.
+            // A failed region does not make this gateway unready: it has failed for every gateway,
+            // and the other regions are still served.
             let has_outdated_seeds = !region.seeds.lock().outdated.is_empty();
             let found = match region.config.nodes.ready_needs {
                 ReadyNeeds::EveryRegion if !region.was_found() => Found::Unready(NOT_FOUND),

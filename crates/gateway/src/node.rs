@@ -1,11 +1,9 @@
-//! One node: a few HTTP/2 connections to it, and sending one request over one of them.
+//! A pool of HTTP/2 connections to one node. They are opened on demand, checked with pings, and
+//! replaced when they break. `forward/` chooses the node and retries.
 //!
-//! Responsible for connections (made when needed, tested by pings, replaced when gone) and for saying precisely how far
-//! a failed request got. Which node is asked, and whether again, is decided in `forward/`.
-//!
-//! This speaks h2 itself instead of going through a tonic channel: a channel costs a hop to its worker task, a spawned
-//! task and several allocations per request, and reports a broken connection as any of four codes. Here a request is
-//! written by the task that serves the client, and *not sent* and *sent but unanswered* are different types.
+//! This uses h2 directly. A tonic channel costs a hop to its worker task, a spawned task and
+//! several allocations per request. It also reports a broken connection as any of four codes, while
+//! retries must distinguish *not sent* from *sent but unanswered*.
 //!
 //! **Invariant:** [`Failure::NotSent`] means that the node cannot have seen the request.
 
@@ -25,15 +23,15 @@ use crate::frames::{Failure, NodeAnswer, NodeFrames};
 use crate::headers;
 use crate::relay::{self, Relay};
 
-/// Receive windows for a node's answers: enough that a full page of a list never waits for a window update.
+/// Receive windows, large enough that a full page of a list needs no window update.
 const STREAM_WINDOW_BYTES: u32 = 1024 * 1024;
 const CONNECTION_WINDOW_BYTES: u32 = 8 * 1024 * 1024;
-/// A node's headers are few; more is an error of the node.
+/// Far more than a working node sends.
 const ANSWER_HEADER_BYTES_MAX: u32 = 64 * 1024;
-/// Requests given up by clients whose answers may still arrive; what is remembered of them costs little, and what is
-/// not looks like a fault of the node.
+/// How many cancelled streams h2 remembers. They are cheap, and a late response on a forgotten
+/// stream looks like a protocol error.
 const CANCELLED_MAX: usize = 1_024;
-/// After a failed attempt to connect, how long others take its failure as theirs instead of trying too.
+/// For this long after a failed connect, other requests fail with the same error without trying.
 const FAILURE_SHARED: Duration = Duration::from_millis(50);
 
 /// A node's client listener.
@@ -126,7 +124,7 @@ impl Node {
         Err(cause)
     }
 
-    /// Puts a new connection into `link`. Only its own task removes it, when it ends.
+    /// Puts a new connection into `link`. The connection's driver task removes it when it ends.
     async fn connect(&self, link: &Arc<Link>) -> anyhow::Result<Arc<Connection>> {
         let stream = self.connector.connect(&self.address).await?;
         let (sender, mut driver) = h2::client::Builder::new()
@@ -188,7 +186,7 @@ async fn until_silent(pings: Option<h2::PingPong>, keepalive: Duration) {
         tokio::time::sleep(keepalive).await;
         match tokio::time::timeout(keepalive, pings.ping(h2::Ping::opaque())).await {
             Ok(Ok(_)) => {}
-            // The connection itself reports that it ended.
+            // The connection has ended, and its driver reports the cause.
             Ok(Err(_)) => return std::future::pending().await,
             Err(_) => return,
         }

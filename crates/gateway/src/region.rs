@@ -1,4 +1,4 @@
-//! What the gateway knows of one region, and which node to ask next. `follow.rs` keeps it current.
+//! The gateway's view of one region, and the choice of the next node. `follow.rs` keeps it current.
 //!
 //! **Invariant:** each region has its own connections, limits and tasks, so none can slow another.
 
@@ -31,7 +31,7 @@ pub(crate) const UNREACHABLE: &str = "none of its nodes answers";
 #[derive(Clone)]
 pub(crate) struct Seeds {
     pub(crate) configured: Vec<String>,
-    /// The configured ones that lead to no member.
+    /// The configured seeds at which no member answers.
     pub(crate) outdated: Vec<String>,
 }
 
@@ -121,7 +121,7 @@ impl Region {
         silent.iter().filter(|(_, since)| since.elapsed() >= OUT_OF_REACH_AFTER).map(|(id, _)| *id).collect()
     }
 
-    /// Records which members did not answer when they were last asked.
+    /// Records which members failed their last poll.
     pub(crate) fn set_silent(&self, ids: impl Iterator<Item = u64>) {
         let mut silent = self.silent.lock();
         *silent = ids.map(|id| (id, silent.get(&id).copied().unwrap_or_else(Instant::now))).collect();
@@ -146,7 +146,7 @@ impl Region {
             return;
         }
         let new = |member: &Member| {
-            // The same certificates have already made a connector for the seeds.
+            // Not expected to fail: the same certificates made the connector for the seeds.
             let connector = self.certificates.connector(&self.name, Some(member.id)).ok()?;
             Node::new(member.id, &member.client_address, connector, &self.config.nodes)
         };

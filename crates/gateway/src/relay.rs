@@ -1,13 +1,12 @@
-//! Small requests of many clients over one stream to a node (`pi.raft.v1.Routing/Relay`).
+//! Multiplexes small requests over one stream to a node (`pi.raft.v1.Routing/Relay`).
 //!
-//! An HTTP/2 stream for each request costs the gateway and the node more than the request does. Here what waits for the
-//! node goes into one message, and answers come back the same way. Nothing waits on purpose: a request that finds nobody
-//! before it leaves at once.
+//! An HTTP/2 stream costs both sides more than a small request does, so queued requests are batched
+//! into one message, and so are responses. No request is delayed to fill a batch.
 //!
-//! The node decides what it relays (by path, and says so); everything else, and everything while there is no relay, goes
-//! over a stream of its own (`node.rs`).
+//! The node decides which paths it relays. Other requests, and all requests while the relay is not
+//! open, get their own stream in `node.rs`.
 //!
-//! **Invariant:** a request whose answer is [`Failure::NotSent`] was never handed to HTTP/2.
+//! **Invariant:** a request that fails with [`Failure::NotSent`] was never handed to HTTP/2.
 
 use std::collections::{HashMap, HashSet};
 use std::convert::Infallible;
@@ -30,20 +29,20 @@ use crate::body::grpc_response;
 use crate::frames::{Failure, NodeAnswer, NodeFrames};
 
 pub(crate) const PATH: PathAndQuery = PathAndQuery::from_static("/pi.raft.v1.Routing/Relay");
-/// The largest body that is relayed; a larger one would hold up those behind it.
+/// Maximum size of a relayed body. A larger one would delay the requests behind it.
 const BODY_BYTES_MAX: usize = 8 * 1024;
-/// The largest path and headers that are relayed, in bytes: a token and what goes with it take a quarter.
+/// Maximum size of a relayed request's path and headers. A typical one uses a quarter of this.
 const HEAD_BYTES_MAX: usize = 2 * 1024;
-/// The most bytes of bodies in one message. A single body must always fit.
+/// Maximum total size of the bodies in a batch. A single body must always fit.
 const BODIES_BYTES_MAX: usize = 8 * BODY_BYTES_MAX;
-/// Requests in one message at most.
+/// Maximum number of requests in a batch.
 const REQUESTS_MAX: usize = 64;
-/// The largest message taken from a node, which ends one at 1 MiB, or behind the answer that reaches it.
+/// Maximum size of a batch of responses. A node ends a batch after the response that reaches 1 MiB.
 const ANSWERS_BYTES_MAX: usize = 4 * 1024 * 1024;
-/// Paths that a node does not relay, remembered; beyond that, they are asked about each time.
+/// Maximum size of `State::not_relayed`. Further paths are offered to the node every time.
 const PATHS_MAX: usize = 256;
 
-// A message that the node refuses would end the relay for everybody on it.
+// An oversized batch would end the relay and fail every request on it.
 const _: () =
     assert!(BODIES_BYTES_MAX + REQUESTS_MAX * HEAD_BYTES_MAX + 32 * 1024 < CLIENT_MESSAGE_BYTES_MAX);
 
@@ -58,17 +57,18 @@ pub(crate) struct Relay {
 
 #[derive(Default)]
 struct State {
-    /// The node said that it is ready, and the stream has not ended since.
+    /// The node has reported that it is ready, and the stream has not ended.
     open: bool,
     next_id: u64,
     queue: Vec<(RelayRequest, oneshot::Sender<Outcome>)>,
-    /// Sent, not answered.
+    /// The requests in flight, by id.
     sent: HashMap<u64, oneshot::Sender<Outcome>>,
     not_relayed: HashSet<PathAndQuery>,
 }
 
 impl Relay {
-    /// Sends a request and waits for its answer. `None`: not to be relayed, and nothing was done.
+    /// Sends a request and waits for its response. `None` means that the request was not executed
+    /// and needs its own stream.
     pub(crate) async fn ask(
         &self,
         path: &PathAndQuery,
@@ -125,7 +125,7 @@ impl Relay {
             tokio::select! {
                 data = incoming.data() => {
                     let data = data.context("ended by the node")??;
-                    // Fails only for a stream that has ended, and then the window does not matter any more.
+                    // Fails only for an ended stream, whose window does not matter.
                     let _ = incoming.flow_control().release_capacity(data.len());
                     received.extend_from_slice(&data);
                     while let Some(message) = next_message(&mut received)? {
@@ -141,7 +141,7 @@ impl Relay {
         }
     }
 
-    /// What waits, as one message; from here on it may be seen by the node.
+    /// Encodes the next batch from the queue. Its requests count as sent from here on.
     fn next_requests(&self) -> Option<Bytes> {
         let state = &mut *self.state.lock();
         let mut bytes = 0;
@@ -155,7 +155,7 @@ impl Relay {
         }
         let mut requests = Vec::with_capacity(count);
         for (request, waiting) in state.queue.drain(..count) {
-            // A client that is gone needs no answer, and nobody has done anything for it yet.
+            // Skip a request whose caller has already given up.
             if !waiting.is_closed() {
                 state.sent.insert(request.id, waiting);
                 requests.push(request);
@@ -167,7 +167,7 @@ impl Relay {
     fn answered(&self, message: Bytes) -> anyhow::Result<()> {
         let message = RelayAnswers::decode(message).context("the node's message is not one of answers")?;
         let mut state = self.state.lock();
-        // The first message has no answers and says that the node is ready.
+        // The node's first message is empty and signals that it is ready.
         state.open = true;
         for answer in message.answers {
             if let Some(waiting) = state.sent.remove(&answer.id) {
@@ -178,7 +178,7 @@ impl Relay {
     }
 }
 
-/// Takes the next whole message from the front of what was received.
+/// Removes the first message from `received`, if it is complete.
 fn next_message(received: &mut BytesMut) -> anyhow::Result<Option<Bytes>> {
     match frame::first_message_end(received) {
         Some(end) if end > ANSWERS_BYTES_MAX => bail!("the node sent a message of {end} bytes"),
@@ -191,7 +191,7 @@ fn next_message(received: &mut BytesMut) -> anyhow::Result<Option<Bytes>> {
     }
 }
 
-/// The answer as if it had come on a stream of its own.
+/// Converts a relayed answer to an ordinary response.
 fn read(answer: RelayAnswer) -> NodeAnswer {
     let trailers = from_wire(answer.trailers)
         .ok_or_else(|| Failure::Broken("the node relayed malformed trailers".to_owned()))?;
@@ -222,7 +222,7 @@ mod tests {
         PathAndQuery::from_static("/pi.x.v1.X/Do")
     }
 
-    /// Starts a request, as far as it comes without an answer.
+    /// Spawns a request and returns the trailers of its response.
     fn asking(
         relay: &Arc<Relay>,
         bytes: usize,
@@ -237,7 +237,7 @@ mod tests {
         })
     }
 
-    /// Until so many requests wait.
+    /// Waits until `count` requests are queued.
     async fn waiting(relay: &Relay, count: usize) {
         while relay.state.lock().queue.len() < count {
             tokio::task::yield_now().await;
@@ -254,7 +254,7 @@ mod tests {
         let second = requests(relay.next_requests().unwrap());
         assert_eq!(second.len(), 70 - REQUESTS_MAX);
         assert!(relay.next_requests().is_none());
-        // In another order, each with its own id in its trailers.
+        // Answer in reverse order. The size in the trailers identifies the request.
         let answers = first.iter().chain(&second).rev().map(|request| RelayAnswer {
             id: request.id,
             trailers: vec![RelayHeader {
@@ -293,12 +293,12 @@ mod tests {
         let answer = RelayAnswer { id, not_relayed: true, ..RelayAnswer::default() };
         relay.answered(RelayAnswers { answers: vec![answer] }.encode_to_vec().into()).unwrap();
         assert!(asked.await.unwrap().is_none());
-        // Remembered: not even asked.
+        // The path is remembered, so the node gets no second request.
         assert!(relay.ask(&path(), &HeaderMap::new(), &body(1)).await.is_none());
         assert!(relay.next_requests().is_none());
     }
 
-    /// Else a few callers with long headers would make messages that the node refuses, which ends the relay for all.
+    /// Otherwise a few such requests would make an oversized batch, which ends the relay.
     #[tokio::test]
     async fn requests_with_long_headers_or_paths_are_not_relayed() {
         let relay = open();

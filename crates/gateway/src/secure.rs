@@ -1,4 +1,4 @@
-//! Certificates: what the gateway shows to users and to nodes, and whom it takes for a node.
+//! TLS setup: the certificates that the gateway presents, and the identities it requires of nodes.
 
 use std::path::Path;
 
@@ -9,13 +9,13 @@ use pi_types::{ClusterName, RegionName};
 
 use crate::config::{Config, Tls};
 
-/// The gateway's certificates, loaded; or none, in plaintext.
+/// The gateway's loaded certificates. Empty in plaintext.
 #[derive(Clone)]
 pub(crate) struct Certificates {
     nodes: Security,
     /// The cluster, which this gateway's own certificate names; `None` in plaintext.
     pub(crate) cluster: Option<ClusterName>,
-    /// What users are shown, where it is another certificate.
+    /// A separate certificate for the client listener, if configured.
     users: Option<Security>,
 }
 
@@ -38,7 +38,7 @@ impl Certificates {
         Ok(Self { nodes, cluster, users })
     }
 
-    /// For the listener: users show no certificate.
+    /// The acceptor of the client listener. It requests no client certificate.
     pub(crate) fn users(&self) -> anyhow::Result<Acceptor> {
         Ok(self.users.as_ref().unwrap_or(&self.nodes).acceptor(ClientAuth::None)?)
     }
@@ -58,7 +58,7 @@ impl Certificates {
     }
 }
 
-/// The cluster that this gateway belongs to, by its own certificate.
+/// Reads the cluster's name from the gateway's own certificate.
 fn cluster(identity: Option<PeerIdentity>, certificate: &Path) -> anyhow::Result<ClusterName> {
     let certificate = certificate.display();
     const EXPECTED: &str = "a gateway's has the subject alternative name URI:pi://<cluster>/gateway/<name> (make one \

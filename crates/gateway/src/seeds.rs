@@ -1,7 +1,8 @@
 //! Finds configured seeds that lead to no member of their region.
 //!
 //! A running gateway follows the members, but after a restart it knows only its seeds. Outdated
-//! ones are therefore logged, counted in a metric, and reported to the region, which raises an alarm.
+//! ones are therefore logged, counted in a metric, and reported to the region, which raises an
+//! alarm.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,7 +14,8 @@ use crate::follow::ask;
 use crate::region::Region;
 
 const CHECK_EVERY: Duration = Duration::from_secs(2);
-/// A seed must fail so many checks in a row. They take longer than noticing that a member is down.
+/// Consecutive failed checks before a seed is outdated. They must take longer than detecting that a
+/// member is down.
 const FAILED_CHECKS: u32 = 3;
 
 /// Checks the seeds of `region` until shutdown.

@@ -1,7 +1,6 @@
-//! Client connections: accepting them, bounding them, ending them in order.
+//! Accepts, limits and drains client connections. Their requests are handled in `service.rs`.
 //!
-//! Responsible for sockets, TLS handshakes and HTTP/2 settings. What a request means is `service.rs`'s. This uses hyper's server without
-//! tonic's above it, because nothing of the latter's router and codecs would be used by bytes that only pass through.
+//! This uses hyper without tonic, because forwarding bytes needs neither a router nor codecs.
 
 use std::convert::Infallible;
 use std::net::IpAddr;
@@ -24,19 +23,18 @@ use crate::config::Limits;
 use crate::service::Gateway;
 use crate::source::{Admission, Source};
 
-/// A client that connects must begin to speak within this time.
 const FIRST_BYTE_TIMEOUT: Duration = Duration::from_secs(10);
-/// How a client that has silently gone is noticed.
+/// HTTP/2 pings detect a client that disappeared without closing its connection.
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(20);
 const KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(10);
-/// One largest request fits into its stream's window; a connection takes several at once.
+/// A stream's window fits the largest request, and a connection's fits several.
 const STREAM_WINDOW_BYTES: u32 = 512 * 1024;
 const CONNECTION_WINDOW_BYTES: u32 = 4 * 1024 * 1024;
-/// Buffered per stream towards a client that reads slowly; then the node's data waits at the node.
+/// Buffer per stream for a slow client. When it is full, backpressure reaches the node.
 const SEND_BUFFER_BYTES: usize = 256 * 1024;
-/// Streams that a client reset while they waited to be accepted: the defence against reset floods.
+/// Maximum number of streams that were reset before being accepted. Defends against reset floods.
 const PENDING_RESETS_MAX: usize = 32;
-/// After a failure to accept, such as no file descriptors left.
+/// Pause after a failed accept, for example when file descriptors run out.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
 /// Serves until shutdown, then until the open requests have ended or the drain time is over.
@@ -91,8 +89,8 @@ fn builder(limits: &Limits) -> http2::Builder<TokioExecutor> {
     builder
 }
 
-/// What nodes are told of a client that is not on this machine. They see the gateway, and would take everything that it
-/// passes on for as local as itself: tokens that only claim are accepted from loopback.
+/// The [`CLIENT_ADDRESS`] header for a client on another machine. Nodes may accept unsigned tokens
+/// from loopback, and without the header every client of a local gateway would look local.
 fn outside_address(remote: Option<IpAddr>) -> Option<HeaderValue> {
     if remote.is_some_and(|remote| remote.is_loopback()) {
         return None;
@@ -132,7 +130,7 @@ async fn connection(socket: Socket, users: Acceptor, gateway: Arc<Gateway>, _hel
     let result = match draining.run(connection.as_mut()).await {
         Some(result) => result,
         None => {
-            // The client opens no more requests here, and the open ones finish.
+            // Sends GOAWAY and lets the open requests finish.
             connection.as_mut().graceful_shutdown();
             connection.await
         }

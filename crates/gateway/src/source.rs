@@ -1,12 +1,12 @@
-//! Where clients come from, and what one place may take of the gateway before anybody knows who asks.
+//! Limits per source address, for work that happens before a client is authenticated.
 //!
-//! The gateway knows no credentials, and what it answers by itself needs none: the list of regions, health, reflection,
-//! and what is wrong with a request that no region was asked about. Those answers, connections, and requests that show no
-//! credential at all are bounded for each source address. What a request with a credential may cost is bounded by the node
-//! that knows the credential; an address that sends refused ones is not shut out here, because the address of a proxy or
-//! of a machine with many users would shut out the others behind it.
+//! They apply to connections, to requests without a credential, and to the gateway's own answers:
+//! the list of regions, health, reflection, and errors about invalid requests.
 //!
-//! Everything here is bounded: counts by the connections there are, rates by [`KEPT_MAX`].
+//! Nodes limit the requests that have a credential. The gateway does not block an address for bad
+//! credentials, because that would also block other users behind the same proxy or machine.
+//!
+//! Memory is bounded: counters by the number of connections, and rates by [`KEPT_MAX`].
 
 use std::fmt;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
@@ -16,18 +16,18 @@ use pi_runtime::rate::RateLimit;
 
 use crate::config::Limits;
 
-/// Addresses whose rates are remembered at once; further ones share a few buckets. About 3 MiB for each rate.
+/// Maximum number of addresses per rate limiter (about 3 MiB). Further ones share a few buckets.
 const KEPT_MAX: usize = 65_536;
-/// Streams of health and reflection at once of one address.
+/// Maximum number of concurrent health and reflection streams per address.
 const LOCAL_STREAMS_MAX: usize = 64;
 
-/// What is counted as one: an IPv4 address, or an IPv6 network of 64 bits, which is the least that one client gets.
+/// The unit of limiting: an IPv4 address, or an IPv6 /64, the smallest network that a client gets.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum Source {
     V4(Ipv4Addr),
     /// The first four groups.
     V6([u16; 4]),
-    /// The kernel did not tell; all of these are one.
+    /// All clients with an unknown address count as one source.
     Unknown,
 }
 
@@ -54,7 +54,7 @@ impl fmt::Display for Source {
     }
 }
 
-/// A connection's place among all connections, and among those of its source.
+/// A connection's permits under the total limit and under its source's limit.
 pub(crate) type Admission = (Place<()>, Place<Source>);
 
 /// The limits that apply before a client is identified.

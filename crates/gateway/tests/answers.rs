@@ -1,6 +1,6 @@
-//! What the gateway makes of a node's answers: their timing, frame by frame, and refusals of every kind.
+//! Tests how the gateway handles the timing of a node's frames, and each kind of refusal.
 //!
-//! The node speaks h2 itself, so that a test decides when which frame is sent.
+//! The mock node uses h2 directly, so that a test controls when each frame is sent.
 
 mod support;
 
@@ -32,9 +32,9 @@ enum Part {
     Wait(Duration),
     /// Trailers, which are last.
     Ended(Status),
-    /// The answer breaks off.
+    /// Resets the stream.
     Reset,
-    /// Nothing more, for as long as the test runs.
+    /// Leaves the stream open and sends nothing more.
     Hang,
 }
 
@@ -48,7 +48,7 @@ struct State {
     closed_connections: usize,
 }
 
-/// A node that answers part by part as it is told; a request without an answer told is created well.
+/// A mock node with scripted responses. When the script is empty, it returns a successful create.
 #[derive(Clone)]
 struct Node {
     address: SocketAddr,
@@ -99,7 +99,7 @@ impl Node {
                 Part::Ended(status) => {
                     let mut trailers = HeaderMap::new();
                     status.add_header(&mut trailers).unwrap();
-                    // The gateway may have turned away meanwhile.
+                    // The gateway may have cancelled the stream.
                     drop(stream.send_trailers(trailers));
                     return;
                 }
@@ -115,7 +115,7 @@ impl Node {
             return vec![Part::Data(frame::encode(&state.members)), ended()];
         }
         if request.uri().path() == "/pi.raft.v1.Routing/Relay" {
-            // Every request on a stream of its own, so that a test sees its frames.
+            // Without a relay each request has its own stream, whose frames the test controls.
             let refusal = Part::Ended(Status::unimplemented("no relay"));
             return vec![if state.keeps_relay_open { Part::Hang } else { refusal }];
         }
@@ -166,7 +166,7 @@ fn ended() -> Part {
     Part::Ended(Status::new(Code::Ok, ""))
 }
 
-/// A refusal without the mark that nothing was proposed.
+/// A refusal without the `pi-not-proposed` trailer.
 fn refused(code: Code, reason: &'static str) -> Vec<Part> {
     vec![Part::Ended(status(code, reason, "refused by the test", &[]).build())]
 }
@@ -176,7 +176,7 @@ fn not_proposed(reason: &'static str, leader: Option<u64>) -> Vec<Part> {
     vec![Part::Ended(refusal.not_proposed(leader).build())]
 }
 
-/// A gateway before these nodes, which has found the leader.
+/// Starts a gateway for these nodes and waits until it has found the leader.
 async fn gateway(nodes: &[Node], settings: &[(&str, &str)]) -> SecretsClient<Channel> {
     let regions = [("eu", nodes.iter().map(|node| node.address).collect())];
     let config = support::config("insecure_plaintext = true\nnodes.refresh_ms = 60000", &regions, settings);
@@ -214,7 +214,7 @@ fn is(code: Code, reason: &str) -> (Code, Option<String>) {
 
 const ONE_STREAM: (&str, &str) = ("limits.streams_per_region_max", "1");
 
-/// A gateway whose one place for streams is taken, as long as the second part lives.
+/// Starts a gateway whose only stream permit is held by the returned stream.
 async fn without_room_for_streams(node: &Node) -> (SecretsClient<Channel>, tonic::Streaming<WatchResponse>) {
     let mut raw = gateway(std::slice::from_ref(node), &[ONE_STREAM]).await;
     node.script([vec![seen_change(1), Part::Hang]]);
@@ -227,7 +227,7 @@ async fn an_answer_whose_trailers_come_late_is_not_taken_for_a_stream_to_be_shed
     let [node] = nodes().await;
     let (mut raw, _taken) = without_room_for_streams(&node).await;
     let pause = || Part::Wait(Duration::from_millis(200));
-    // More than one frame of HTTP/2, and the head of a message torn apart.
+    // A message of several HTTP/2 frames, with a split inside its length prefix.
     let large = "n".repeat(50_000);
     let Part::Data(bytes) = created_with(&large) else { unreachable!() };
     let torn = [bytes.slice(..3), bytes.slice(3..20_000), bytes.slice(20_000..)].map(Part::Data);
@@ -251,7 +251,7 @@ async fn without_room_a_stream_is_shed_and_what_may_be_an_answer_has_an_unknown_
     node.script([vec![seen_change(1), pause, seen_change(2), Part::Hang]]);
     let error = raw.watch(watch()).await.unwrap_err();
     assert_eq!(kind(&error), is(Code::Unavailable, reason::OVERLOADED));
-    // Nothing more comes: an answer without its trailers, or a stream that is quiet.
+    // The gateway cannot distinguish a unary response without trailers from an idle stream.
     node.script([vec![created(), Part::Hang]]);
     let error = raw.create(create()).await.unwrap_err();
     assert_eq!(kind(&error), is(Code::Unavailable, reason::OUTCOME_UNKNOWN));
@@ -291,7 +291,7 @@ async fn the_node_learns_the_clients_own_deadline_and_only_the_first_message_has
 async fn an_overloaded_leader_stays_the_leader_and_gets_a_pause() {
     let all: [Node; 3] = nodes().await;
     let mut raw = gateway(&all, &[]).await;
-    // It names itself; or says nothing about who leads, which is no evidence against it.
+    // The leader names itself or no leader. Neither suggests that another node leads.
     for leader in [Some(1), None] {
         let before = all[0].seen().len();
         all[0].script(std::iter::repeat_n(not_proposed(reason::OVERLOADED, leader), 3));
@@ -302,7 +302,7 @@ async fn an_overloaded_leader_stays_the_leader_and_gets_a_pause() {
     }
     assert_eq!((all[1].seen().len(), all[2].seen().len()), (0, 0), "nobody else was asked");
 
-    // For as long as it lasts, in its own words.
+    // If the overload lasts, the client gets the node's own error.
     all[0].script(std::iter::repeat_n(not_proposed(reason::OVERLOADED, Some(1)), 100));
     let error = raw.create(create()).await.unwrap_err();
     assert_eq!(kind(&error), is(Code::Unavailable, reason::OVERLOADED));
@@ -326,7 +326,7 @@ async fn after_an_attempt_without_an_answer_a_refusal_at_the_door_decides_nothin
         node.script([refused(code, reason)]);
         assert_eq!(kind(&raw.create(create()).await.unwrap_err()), is(code, reason), "the only attempt");
     }
-    // The region's own verdict on this request id is one.
+    // The state machine's refusals are final, because it deduplicates by request id.
     for (code, reason) in
         [(Code::AlreadyExists, reason::SECRET_EXISTS), (Code::ResourceExhausted, reason::QUOTA_EXCEEDED)]
     {
@@ -347,7 +347,7 @@ async fn a_read_without_an_answer_has_no_outcome_that_could_be_unknown() {
     let error = raw.create(create()).await.unwrap_err();
     assert_eq!(kind(&error), is(Code::Unavailable, reason::OUTCOME_UNKNOWN), "{error}");
 
-    // After a try without an answer, who is refused at the door is told so.
+    // For a read, an admission error passes through even after an unanswered attempt.
     node.state.lock().unwrap().answers.clear();
     node.script([vec![Part::Reset], refused(Code::PermissionDenied, reason::PERMISSION_DENIED)]);
     assert_eq!(
@@ -355,7 +355,7 @@ async fn a_read_without_an_answer_has_no_outcome_that_could_be_unknown() {
         is(Code::PermissionDenied, reason::PERMISSION_DENIED)
     );
 
-    // Once it began, a watch is to be resumed, and a change to be asked for again under its id.
+    // If a response is interrupted, a watch can be resumed, but a write has an unknown outcome.
     node.script([vec![seen_change(1), Part::Wait(Duration::from_millis(50)), Part::Reset]]);
     let mut stream = raw.watch(watch()).await.unwrap().into_inner();
     stream.message().await.unwrap();

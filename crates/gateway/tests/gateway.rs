@@ -1,4 +1,4 @@
-//! The gateway between real clients and nodes that fail on demand.
+//! Tests the gateway with real clients, and fake nodes that fail on demand.
 
 #[path = "../../client/tests/support/fake.rs"]
 mod fake;
@@ -27,7 +27,7 @@ use tonic_health::pb::health_check_response::ServingStatus;
 use tonic_health::pb::health_client::HealthClient;
 
 const HANG_GUARD: Duration = Duration::from_secs(30);
-// These outlast `HANG_GUARD`. A request that ends all the same did not wait for them.
+// These exceed `HANG_GUARD`, so a request that ends within the guard did not wait for them.
 const LONG_DEADLINE: (&str, &str) = ("limits.deadline_default_ms", "60000");
 const LONG_RETRIES: (&str, &str) = ("nodes.unavailable_after_ms", "60000");
 
@@ -46,7 +46,7 @@ impl Gateway {
         Gateway { address, shutdown, running }
     }
 
-    /// A gateway for one region with these nodes, which has already found the leader.
+    /// Starts a gateway for one region and waits until it has found the leader.
     async fn before(nodes: &[&Fake]) -> Gateway {
         Gateway::with(nodes, &[]).await
     }
@@ -58,7 +58,7 @@ impl Gateway {
         gateway
     }
 
-    /// From another address of this machine.
+    /// Connects from the given loopback address.
     async fn channel_from(&self, address: &str) -> Channel {
         let endpoint = Channel::from_shared(format!("http://{}", self.address)).unwrap();
         endpoint.local_address(Some(address.parse().unwrap())).connect().await.unwrap()
@@ -68,7 +68,7 @@ impl Gateway {
         Channel::from_shared(format!("http://{}", self.address)).unwrap().connect().await.unwrap()
     }
 
-    /// Without retries of its own.
+    /// A client that does not retry.
     async fn raw(&self) -> SecretsClient<Channel> {
         SecretsClient::new(self.channel().await).max_encoding_message_size(usize::MAX)
     }
@@ -132,7 +132,7 @@ async fn a_request_goes_to_the_leader_of_the_region_that_it_names() {
     assert_eq!((counts(&eu), counts(&us)), (vec![1, 0, 0], vec![2, 0, 0]));
 }
 
-/// A message of no type we know, with field 1 twice, behind any method of a public package.
+/// Calls any method with an already encoded message.
 async fn call_raw(channel: Channel, path: &'static str, message: Vec<u8>) -> Result<Vec<u8>, Status> {
     let mut grpc = tonic::client::Grpc::new(channel);
     grpc.ready().await.unwrap();
@@ -150,7 +150,7 @@ async fn the_last_field_1_counts_and_public_packages_only_are_forwarded() {
     assert_eq!(node.seen()[0].region, "eu");
 
     let eu = || b"\x0a\x02eu".to_vec();
-    // Forwarded without knowing it: the node's own UNIMPLEMENTED.
+    // An unknown method of a public package is forwarded, so this error is the node's.
     let unknown = call_raw(channel.clone(), "/pi.pods.v1.Pods/Anything", eu()).await.unwrap_err();
     assert_eq!((unknown.code(), unknown.message()), (Code::Unimplemented, ""));
     for path in
@@ -252,7 +252,7 @@ async fn a_nodes_refusal_passes_unchanged_and_is_not_repeated() {
 async fn a_dead_region_answers_unavailable_fast_and_the_other_is_not_slowed() {
     let us = Fake::start(1, "us").await;
     let dead = vec![dead_address().await, dead_address().await, dead_address().await];
-    // 250 requests without a credential from one address, at once.
+    // The test sends a burst of 250 requests without a credential from one address.
     let unlimited = ("limits.public_per_address_per_s", "0");
     let regions = [("eu", dead), ("us", vec![us.address])];
     let call_dead = |raw: &SecretsClient<Channel>| {
@@ -374,7 +374,7 @@ async fn oversized_requests_are_refused_before_they_reach_a_node() {
         assert_refused(&error, Code::InvalidArgument, reason::PAYLOAD_TOO_LARGE);
     }
     assert!(node.seen().is_empty());
-    // The largest that fits arrives.
+    // A request just under the limit is forwarded.
     let request = CreateRequest { payload: vec![0; 256 * 1024 - 20], ..create("eu", "a") };
     gateway.raw().await.create(request).await.unwrap();
 }
@@ -460,7 +460,7 @@ async fn the_gateway_means_to_answer_before_the_clients_own_deadline() {
     let mut request = Request::new(create("eu", "a"));
     request.set_timeout(Duration::from_secs(20));
     gateway.raw().await.create(request).await.unwrap();
-    // What is left for the node, in milliseconds: seen from outside without racing two timers.
+    // Check the timeout that the node gets, which avoids a race between two timers.
     let left = node.seen()[0].metadata["grpc-timeout"].clone();
     let left: u64 = left.strip_suffix('m').unwrap().parse().unwrap();
     assert!((15_000..=19_900).contains(&left), "{left}");
@@ -470,7 +470,7 @@ async fn the_gateway_means_to_answer_before_the_clients_own_deadline() {
 async fn too_many_streams_are_shed() {
     let node = Fake::start(1, "eu").await;
     let gateway = Gateway::with(&[&node], &[("limits.streams_per_region_max", "1")]).await;
-    // A second message tells it from a unary answer, which is never shed after it was given.
+    // The second message shows that this is a stream. Unary responses are never shed.
     node.script(std::iter::repeat_n(Act::Stream(vec![1, 2]), 4_000));
     let request = || WatchRequest { region: "eu".to_owned(), ..WatchRequest::default() };
     let mut raw = gateway.raw().await;
@@ -563,7 +563,7 @@ async fn a_region_whose_nodes_all_hang_is_refused_soon_then_at_once_and_served_a
     let get = GetRequest { region: "eu".to_owned(), ..GetRequest::default() };
     let error = timeout(HANG_GUARD, raw.get(get)).await.unwrap().unwrap_err();
     assert_refused(&error, Code::Unavailable, reason::REGION_UNAVAILABLE);
-    // No node is asked; otherwise the outcome would be unknown.
+    // The request is not sent; otherwise its outcome would be unknown.
     for _ in 0..100 {
         let error = timeout(HANG_GUARD, raw.create(create("eu", "a"))).await.unwrap().unwrap_err();
         assert_refused(&error, Code::Unavailable, reason::REGION_UNAVAILABLE);
@@ -579,7 +579,7 @@ async fn a_region_whose_nodes_all_hang_is_refused_soon_then_at_once_and_served_a
     panic!("the region is not served again");
 }
 
-/// Asks until it is refused, which must happen within the burst and a few.
+/// Repeats a request until it is rate-limited, at most 20 times.
 async fn refused<F: Future<Output = Result<(), Status>>>(what: &str, mut ask: impl FnMut() -> F) -> Status {
     for _ in 0..20 {
         if let Err(error) = ask().await

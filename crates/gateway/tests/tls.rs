@@ -1,4 +1,4 @@
-//! TLS on both sides of a gateway: what users see, whom it takes for a node, and what it does not start with.
+//! Tests TLS towards clients and nodes, and the certificate checks at startup.
 
 #[path = "../../client/tests/support/fake.rs"]
 mod fake;
@@ -19,7 +19,7 @@ use tempfile::TempDir;
 
 const GATEWAY: &str = "pi://prod/gateway/gw-1";
 
-/// A certificate authority and what it issued.
+/// A certificate authority and the directory of its certificates.
 struct Authority {
     dir: TempDir,
     ca: Ca,
@@ -41,7 +41,7 @@ impl Authority {
             .unwrap()
     }
 
-    /// A node that has the certificate of whoever `uri` names, and lets gateways in.
+    /// Starts a node with a certificate for `uri`. It accepts only gateways.
     async fn node(&self, id: u64, stem: &str, uri: &str) -> Fake {
         let ca = Some(self.ca.certificate_path().to_owned());
         let security = Security::load(Paths { ca, pair: Some(self.pair(stem, uri, &[])) }).unwrap();
@@ -61,7 +61,7 @@ impl Authority {
         support::config(&text, &[("eu", vec![seed])], &[])
     }
 
-    /// Starts one, known to users as 127.0.0.1. Returns its address.
+    /// Starts a gateway with a certificate for 127.0.0.1, and returns its address.
     async fn gateway(&self, seed: SocketAddr) -> SocketAddr {
         let pair = self.pair("gateway", GATEWAY, &["127.0.0.1"]);
         start(self.config(&pair, seed, "")).await
@@ -93,7 +93,7 @@ fn create() -> secrets::CreateRequest {
     secrets::CreateRequest { name: "a".to_owned(), ..secrets::CreateRequest::default() }
 }
 
-/// Longer than the gateway looks for somebody who can decide, so that it says what it found.
+/// A deadline longer than the gateway's retries, so that the client gets the gateway's error.
 fn patient() -> CallOptions {
     CallOptions { deadline: Some(Duration::from_secs(5)), ..CallOptions::default() }
 }
@@ -117,7 +117,7 @@ async fn whoever_is_no_node_of_the_region_gets_no_request() {
         assert!(matches!(error, Error::Unavailable { .. }), "{uri}: {error}");
         assert_eq!(stranger.seen().len(), 0, "{uri}");
     }
-    // Plaintext, and an authority of its own.
+    // A node without TLS, and one with a certificate from another authority.
     let authority = Authority::new();
     let plain = Fake::start(1, "eu").await;
     let impostor = Authority::new().node(1, "impostor", "pi://prod/region/eu/node/1").await;
@@ -134,7 +134,7 @@ async fn whoever_is_no_node_of_the_region_gets_no_request() {
 async fn a_member_whose_address_leads_to_another_member_gets_no_request() {
     let authority = Authority::new();
     let one = authority.node(1, "one", "pi://prod/region/eu/node/1").await;
-    // It leads, and its address leads to a process with the certificate of node 3.
+    // Node 2 is the leader, but its address presents the certificate of node 3.
     let two = authority.node(2, "two", "pi://prod/region/eu/node/3").await;
     one.lead(&[&one, &two], 2);
     let gateway = authority.gateway(one.address).await;
@@ -158,7 +158,7 @@ async fn users_know_the_gateway_by_the_name_they_dial() {
     assert!(told.contains("127.0.0.1"), "{told}");
     assert_eq!(node.seen().len(), 0);
 
-    // Another certificate for users, of another authority, as a public one would be.
+    // A separate certificate for users from another authority, as from a public CA.
     let public = stranger.pair("public", GATEWAY, &["127.0.0.1"]);
     let more = format!(
         "user_certificate = '{}'\nuser_key = '{}'",

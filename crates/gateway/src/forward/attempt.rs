@@ -28,7 +28,7 @@ pub(super) enum Attempt {
     /// Refused before the state machine saw the request id. An earlier attempt may have succeeded,
     /// because credentials, rates and disk space change.
     NotAdmitted(Code, Response<Body>),
-    /// The node cannot decide, and has changed nothing.
+    /// The node did not propose the request to Raft, so this attempt changed nothing.
     NotProposed { leader: Option<u64>, overloaded: bool, answer: Response<Body> },
     /// The deadline passed.
     Late,

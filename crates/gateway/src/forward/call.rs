@@ -1,4 +1,4 @@
-//! A request that is being forwarded.
+//! The data that all attempts to forward one request share.
 
 use bytes::Bytes;
 use http::uri::PathAndQuery;
@@ -21,7 +21,7 @@ pub(crate) struct Call<'a> {
     pub(crate) body: Bytes,
     /// When the gateway stops waiting for the first message.
     pub(crate) deadline: Instant,
-    /// The deadline that the node gets, if the client set one. It may be later.
+    /// The deadline that the node gets, if the client set one. It may be later than `deadline`.
     pub(crate) client_deadline: Option<Instant>,
     /// Ends the answer if it is a stream.
     pub(crate) shutdown: &'a Shutdown,

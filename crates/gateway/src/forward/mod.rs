@@ -101,7 +101,8 @@ struct Failures {
     broken: Option<String>,
     /// Boxed, because it is rare and would enlarge every request's future.
     not_proposed: Option<Box<Response<Body>>>,
-    /// `not_proposed` only names a leader, which we tried in vain. That helps no client.
+    /// Whether `not_proposed` is a redirect to a leader that then failed. Clients cannot use a
+    /// redirect, so they get NO_LEADER.
     is_redirect: bool,
     not_sent: String,
 }
