@@ -1,7 +1,6 @@
-//! What an operator can set, with defaults that are right for most.
+//! The kubelet's settings, with their defaults and validation.
 //!
-//! Responsible for meaning, bounds and documentation of the settings; how they are read is `pi_runtime::config`'s.
-//! `pi-kubelet --dump-config` prints the effective ones.
+//! `pi_runtime::config` loads them, and `pi-kubelet --dump-config` prints the effective values.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -30,19 +29,21 @@ pub struct Config {
     pub cluster: ClusterName,
     /// The region whose pods run here.
     pub region: RegionName,
-    /// This machine's name: the one its credential was made for (`pi credential create NAME --kubelet MACHINE`).
+    /// This machine's name: the one its credential was made for
+    /// (`pi credential create NAME --kubelet MACHINE`).
     pub node_name: NodeName,
     /// Gateways, `host:port`, used in turn.
     pub gateways: Vec<String>,
-    /// Where monitoring reads `/metrics`, `/livez` and `/readyz`: `IP:port`; empty: nowhere. Beyond loopback it
-    /// needs `[monitor]`.
+    /// Where monitoring reads `/metrics`, `/livez` and `/readyz`: `IP:port`; empty: nowhere. Beyond
+    /// loopback it needs `[monitor]`.
     #[serde(default = "monitor_listen")]
     pub monitor_listen: String,
     /// Where images and the lock against a second kubelet are.
     pub data_dir: PathBuf,
     /// The file that `pi credential create` wrote; mode 0600.
     pub credential: PathBuf,
-    /// PEM file with the authorities that gateways' certificates come from. Needed, unless `insecure_plaintext` is on.
+    /// PEM file with the authorities that gateways' certificates come from. Needed, unless
+    /// `insecure_plaintext` is on.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ca: Option<PathBuf>,
     /// Gateways are spoken to without TLS: for development, on loopback alone, in place of `ca`.
@@ -54,8 +55,8 @@ pub struct Config {
     /// How many pods there is room for, 1 to 10,000. 110 is Kubernetes' own default.
     #[serde(default = "pods_max")]
     pub pods_max: u32,
-    /// The container runtime that pulls, `unix:///run/containerd/containerd.sock`. Default: none, the kubelet pulls by itself
-    /// into `data_dir`.
+    /// The container runtime that pulls, `unix:///run/containerd/containerd.sock`. Default: none,
+    /// the kubelet pulls by itself into `data_dir`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cri: Option<String>,
     /// Pull secrets.
@@ -80,7 +81,8 @@ pub struct Secrets {
     pub retry_initial_ms: u64,
     /// The most it grows to.
     pub retry_max_ms: u64,
-    /// Milliseconds after which everything is asked for anew, one request whatever the number of pods.
+    /// Milliseconds after which everything is asked for anew, one request whatever the number of
+    /// pods.
     pub resync_ms: u64,
     /// Fetches at once.
     pub concurrent: usize,
@@ -94,22 +96,23 @@ pub struct Pull {
     pub retry_initial_ms: u64,
     /// The most it grows to.
     pub retry_max_ms: u64,
-    /// Pulls at once, half of them a tenant's at most. One that takes longer than half a minute makes room for
-    /// another, so that a slow registry holds up nobody but its tenant.
+    /// Pulls at once, half of them a tenant's at most. One that takes longer than half a minute
+    /// makes room for another, so that a slow registry holds up nobody but its tenant.
     pub concurrent: usize,
-    /// Milliseconds without a byte from the registry after which a pull fails. A slow pull goes on. Not for a container
-    /// runtime's pulls.
+    /// Milliseconds without a byte from the registry after which a pull fails. A slow pull goes on.
+    /// Not for a container runtime's pulls.
     pub progress_timeout_ms: u64,
     /// Milliseconds that one pull may take in all, even if it makes progress.
     pub timeout_ms: u64,
     /// Bytes of an image's layers and configuration at most. Not for a container runtime's pulls.
     pub image_bytes_max: u64,
-    /// PEM file with certificates that registries are known by, beside the system's: of their authorities, or their own.
-    /// Not for a container runtime's pulls.
+    /// PEM file with certificates that registries are known by, beside the system's: of their
+    /// authorities, or their own. Not for a container runtime's pulls.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub registry_ca: Option<PathBuf>,
-    /// Registries, `host:port` as in an image's name, that are asked in plain HTTP: anybody on the way can read passwords.
-    /// Also their token servers and storage. Not for a container runtime's pulls.
+    /// Registries, `host:port` as in an image's name, that are asked in plain HTTP: anybody on the
+    /// way can read passwords. Also their token servers and storage. Not for a container runtime's
+    /// pulls.
     pub insecure_registries: Vec<String>,
 }
 
@@ -175,7 +178,6 @@ impl Settings for Config {
         self.ca.iter().for_each(|path| problems.absolute("ca", path));
         problems.within("pods_max", self.pods_max.into(), 1..=MACHINE_PODS_MAX.into());
         for registry in &self.pull.insecure_registries {
-            // As it stands in an image's name.
             if registry.contains('/') || reference::parse(&format!("{registry}/a")).is_none() {
                 let expected = "\"host:port\" as in an image's name";
                 problems.push(Problem::found("pull.insecure_registries", format!("`{registry}`"), expected));
@@ -216,7 +218,7 @@ impl Config {
             Backoff::new(Duration::from_millis(initial_ms), Duration::from_millis(max_ms), 2.0, jitter)
         };
         let region = backoff(self.secrets.retry_initial_ms, self.secrets.retry_max_ms, 0.5)?;
-        // A kubelet's has no jitter.
+        // No jitter, as in Kubernetes' image back-off.
         let images = backoff(self.pull.retry_initial_ms, self.pull.retry_max_ms, 0.0)?;
         Ok(Policy { region, images })
     }

@@ -1,4 +1,4 @@
-//! What the kubelet's tasks share.
+//! The state and the region client that the kubelet's tasks share.
 
 use anyhow::{Context as _, bail};
 use pi_auth::Grant;

@@ -1,11 +1,12 @@
-//! Which run of the kubelet this is, and which earlier ones have certainly ended.
+//! Identifies this run of the kubelet, and proves that earlier runs have ended.
 //!
-//! A region lets one run of a machine's kubelet act, and another one only when that was silent for long enough. Who comes after
-//! another one in the same directory need not wait: it has the lock that the other one held. So the lock file says where it lies,
-//! and names the runs that had the lock since the last one that the region took.
+//! A region lets one run act for a machine. Another must wait for the heartbeat timeout, unless it
+//! knows that its predecessor has ended, as it does when it holds the same file lock. The lock file
+//! therefore contains its own identity, followed by the ids of the runs that have held it, from the
+//! last one that the region accepted.
 //!
-//! **Invariant:** a run is taken for ended only if it said so itself at its end, or held the lock on this very file since this
-//! machine was booted. A copy of the directory proves nothing: not beside the original, not in a machine's image.
+//! **Invariant:** a run counts as ended only if it recorded a clean shutdown, or held the lock on
+//! this very file during this boot. A copy of the directory or a machine image proves nothing.
 
 use std::fs::{File, OpenOptions};
 use std::io::{self, Read as _};
@@ -17,22 +18,22 @@ use anyhow::{Context as _, bail};
 use pi_types::Uid;
 use pi_types::limits::KUBELET_WORDS_BYTES_MAX;
 
-/// Runs that a file names: as many as a region takes. Of more that it never answered, the first and the last are kept.
+/// Maximum number of runs in the file, as many as a region accepts. On overflow, the first and the
+/// latest runs are kept.
 const RUNS_MAX: usize = 16;
-/// More than a file with so many has.
+/// Enough for [`RUNS_MAX`] runs.
 const FILE_BYTES_MAX: u64 = 4_096;
-/// Stands where the lock would lie, when the last run has ended in order.
+/// Replaces the lock's identity in the first line after a clean shutdown.
 const ENDED: &str = "ended";
 
-/// This run; it has the lock for as long as it is there.
+/// This run of the kubelet. Holds the data directory's lock until it is dropped.
 pub struct Instance {
     pub id: Uid,
     /// For operators: `HOST:DIRECTORY`.
     pub place: String,
     file: File,
-    /// Where the lock lies: of which boot of which machine, and which file there.
     lock_id: String,
-    /// Those that the file names, this one at the end.
+    /// The runs in the file. The last is this one.
     runs: Mutex<Vec<Uid>>,
 }
 
@@ -67,7 +68,7 @@ impl Instance {
         self.runs.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The runs that have certainly ended, one of which the region may take for the one that acts.
+    /// The runs that have certainly ended. The region may still consider one of them active.
     pub fn ended(&self) -> Vec<Uid> {
         self.runs().iter().filter(|run| **run != self.id).copied().collect()
     }
@@ -86,8 +87,8 @@ impl Instance {
         self.file.sync_all()
     }
 
-    /// In one call, so that a process that is killed leaves the old or the new; what is left of a longer one behind it says
-    /// nothing that was not true.
+    /// Uses a single write, so that a killed process leaves the old or the new content. If the
+    /// truncation is missed, the leftover lines only name runs that have ended.
     fn write(&self, place: &str, runs: &[Uid]) -> io::Result<()> {
         let mut text = format!("{place}\n");
         text.extend(runs.iter().map(|run| format!("{run}\n")));
@@ -96,14 +97,15 @@ impl Instance {
     }
 }
 
-/// The runs that a file names, if who holds its lock here knows that they have ended.
+/// The runs in the file content `before`, if its first line proves that they have ended.
 fn ended(before: &str, lock_id: &str) -> Vec<Uid> {
     let mut lines = before.lines();
     let have_ended = lines.next().is_some_and(|place| place == ENDED || place == lock_id);
     if have_ended { lines.filter_map(|line| line.parse().ok()).take(RUNS_MAX).collect() } else { Vec::new() }
 }
 
-/// Where a lock lies. A machine that does not say when it was booted gives a place that is nowhere else.
+/// Identifies the lock by boot id, device and inode. Without a boot id it uses `run`, so that no
+/// other run matches.
 fn lock_id(file: &File, run: Uid) -> io::Result<String> {
     let boot = std::fs::read_to_string("/proc/sys/kernel/random/boot_id");
     let boot = boot.map_or_else(|_| run.to_string(), |boot| boot.trim().to_owned());
@@ -127,7 +129,7 @@ mod tests {
         let first = Instance::begin(dir.path()).unwrap();
         assert_eq!(first.ended(), []);
         assert!(Instance::begin(dir.path()).is_err(), "one at a time");
-        // Killed before the region answered, and so was the next.
+        // Two runs are killed before they register.
         let (one, two) = (first.id, {
             drop(first);
             Instance::begin(dir.path()).unwrap().id

@@ -1,17 +1,16 @@
-//! The kubelet: the agent of one machine. It pulls the images of the pods that are bound to the machine, with the secrets that
-//! they name, and waits for those that are not there yet.
+//! The kubelet: the agent of one machine. It pulls the images of the machine's pods with their pull
+//! secrets, and waits for secrets that do not exist yet. It does not run containers.
 //!
-//! Built as observe → plan → execute. `stream` and `heartbeat` observe, [`plan`] decides, `agent`
-//! and `worker` execute, [`pull`] gets an image. Read `plan/mod.rs` first, then `tests/scripts`.
+//! `stream` and `heartbeat` observe, [`plan`] decides, `agent` and `worker` execute, and [`pull`]
+//! gets an image. Read `plan/mod.rs` first, then `tests/scripts`.
 //!
-//! What is here is soft: a kubelet that was killed asks its region for everything and goes on from there; what it finished is
-//! in the pods' status and in its image layout.
+//! After a crash, the kubelet rebuilds its state from the pods' status in the region and from the
+//! images on disk.
 //!
-//! **Invariant:** payloads are in memory alone, and wiped when the last pod that names them goes, or they do.
-//! **Invariant:** a kubelet that its region has not acknowledged for three quarters of the grace pulls and reports nothing; nor
-//! does one while another one acts for its machine.
-//!
-//! Absent on purpose: running containers.
+//! **Invariants:**
+//! - Payloads are only in memory. One is wiped when its secret or its last pod is deleted.
+//! - The kubelet pulls and reports only while it has a lease. The lease ends after three quarters
+//!   of the region's heartbeat timeout, or when another kubelet takes over the machine.
 
 mod agent;
 pub mod config;
@@ -35,9 +34,9 @@ use pi_runtime::shutdown::Shutdown;
 use pi_runtime::tasks::Supervisor;
 use tokio::sync::{mpsc, watch};
 
-/// Inputs that wait for the planner; then the stream waits.
+/// Capacity of the planner's input queue. The watch waits while it is full.
 const INPUTS_MAX: usize = 256;
-/// How long the parts are given to end.
+/// How long the tasks may take to stop.
 const DRAIN: Duration = Duration::from_secs(5);
 
 /// Runs a kubelet until `shutdown`.
@@ -69,7 +68,7 @@ pub async fn run(config: config::Config, shutdown: Shutdown) -> anyhow::Result<(
     tracing::info!(%region, %node_name, "serving");
     pi_runtime::notify::ready();
     let stopped = supervisor.run(DRAIN).await.context("the kubelet stopped");
-    // Nothing acts any more, and whoever comes next need not wait.
+    // All tasks have stopped, so the next kubelet need not wait for the heartbeat timeout.
     if let Err(error) = context.instance.end() {
         tracing::warn!(%error, "the next kubelet here may have to wait until this one was silent for long enough");
     }

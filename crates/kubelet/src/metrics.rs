@@ -1,6 +1,6 @@
-//! What a kubelet tells those who monitor it: pulls by outcome, pods that wait, and whether its region speaks with it.
+//! The kubelet's metrics and readiness checks.
 //!
-//! `docs/reference/metrics.md` lists every metric; an end-to-end test holds it against a running kubelet.
+//! `docs/reference/metrics.md` lists every metric; an end-to-end test checks that list.
 
 use std::time::Duration;
 
@@ -16,7 +16,7 @@ use prometheus_client::registry::{Registry, Unit};
 
 use crate::plan::{PullFailure, Pulled};
 
-/// What the agent keeps up to date.
+/// Updated by the main loop in `agent.rs`.
 pub struct Metrics {
     registry: Registry,
     shutdown: Shutdown,

@@ -162,7 +162,7 @@ mod tests {
         let (release, released) = tokio::sync::oneshot::channel::<()>();
         let slow = hold(places.acquire().await.ok(), Duration::from_millis(20), released);
         let other = async {
-            // Without it there would be no room before the first has ended.
+            // This would deadlock if the slow pull kept its permit.
             let _place = places.acquire().await;
             release.send(()).unwrap();
         };

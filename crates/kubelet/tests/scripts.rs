@@ -1,15 +1,18 @@
-//! Runs every script in `tests/scripts`: what the planner does about one thing each, named as a sentence.
-//! `UPDATE_GOLDENFILES=1` rewrites the answers.
+//! Runs the planner's golden scripts in `tests/scripts`. `UPDATE_GOLDENFILES=1` rewrites the
+//! expected output. All scripts use the tenant `acme` and the namespace `default`.
 //!
-//! One tenant, `acme`, one namespace, `default`. Inputs: `begin`, `synced`, `broken`, `act`, `fence`, `tick`;
-//! `pod N secrets=a,b images=x,y [policy=Never] [without_secrets=true] [phase=Unknown]` with the
-//! status that was reported last, `gone N`, `restart`;
-//! `secret NAME generation=N [uid=N]`, `absent NAME`; `fetched NAME generation=N [uid=N]`, `unfetched NAME CAUSE`, both for the
-//! last fetch or for `number=N`;
-//! `pulled N [container=N] [took=MS]`, `unpulled N WHY [container=N] [reason=R]`, `checked N here=BOOL [container=N]`;
-//! pulls begin by themselves, unless `images here`;
-//! `reported N`, `unreported N [gone|refused]`. Time: `after MS`, which comes before `tick` to have what is due done.
-//! Questions: `due`, `counts`.
+//! - Stream: `begin`, `synced`, `broken`. Lease: `act`, `fence`. New planner: `restart`.
+//! - Pods: `pod N secrets=a,b images=x,y` with `[policy=Never]`, `[without_secrets=true]` and
+//!   `[phase=Unknown]`; `gone N`. A pod arrives with its last reported status.
+//! - Secrets: `secret NAME generation=N [uid=N]`, `absent NAME`.
+//! - Results of the last fetch, or of `number=N`: `fetched NAME generation=N [uid=N]`,
+//!   `unfetched NAME CAUSE`.
+//! - Results of pulls, each with `[container=N]`: `pulled N [took=MS]`,
+//!   `unpulled N WHY [reason=R]`, `checked N here=BOOL`. Each pull gets `Input::Began`
+//!   automatically, except after `images here`.
+//! - Results of reports: `reported N`, `unreported N [gone|refused]`.
+//! - Time: `after MS` advances the clock, and `tick` fires the due timers.
+//! - Queries: `due`, `counts`.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::error::Error;
@@ -26,21 +29,20 @@ use pi_runtime::backoff::Backoff;
 use pi_types::Uid;
 use pi_types::pod::{Container, Phase, PullPolicy, Status};
 
-/// Where the clock of every script begins.
+/// The start time of every script.
 const EPOCH_MS: u64 = 1_700_000_000_000;
 
 struct Script {
     planner: Planner,
     now_ms: u64,
-    /// What the region knows: the last report on each pod.
+    /// The last reported status of each pod, as the region would store it.
     known: BTreeMap<u64, Status>,
     /// The number of each secret's last fetch.
     fetches: BTreeMap<SecretKey, u64>,
-    /// Whether images turn out to be here, so that no pull begins.
+    /// Whether images are already present, so that no pull gets `Input::Began`.
     are_here: bool,
 }
 
-/// A planner that knows nothing.
 fn planner() -> Planner {
     let backoff = |first, max| {
         Backoff::new(Duration::from_secs(first), Duration::from_secs(max), 2.0, 0.0).expect("a valid policy")

@@ -1,13 +1,15 @@
-//! What a kubelet does next, as a pure function: inputs and the time go in, actions come out.
+//! The kubelet's decisions as a deterministic state machine: it takes inputs and the time, and
+//! returns actions.
 //!
-//! Responsible for when a secret is fetched and when fetching it is tried again, when an image is pulled and with which
-//! secrets, and what is reported of a pod. It does nothing itself, knows no clock and holds no payload; its randomness is
-//! seeded. `tests/scripts` shows how it answers.
+//! It decides when to fetch secrets, pull images, report status and retry. It does no IO, reads no
+//! clock and holds no payload, and its randomness is seeded. "The stream" is the watch of this
+//! machine's pods and secrets. `tests/scripts` has examples.
 //!
-//! **Invariant:** no image is pulled before every secret that its pod names is there, unless the pod's annotation says so.
-//! **Invariant:** nothing is pulled or reported while the kubelet must not act (see [`Input::Acting`]).
-//! **Invariant:** a pod is reported on when what is to be said changed, not when something was tried again.
-//! **Invariant:** a secret that no pod names any more, or that is gone, is forgotten at once.
+//! **Invariants:**
+//! - No image is pulled before all its pod's secrets are fetched, unless an annotation allows it.
+//! - Nothing is pulled or reported without a lease (see [`Input::Acting`]).
+//! - A pod is reported only when its status changes, not at every retry.
+//! - A secret is forgotten immediately when it is deleted or no pod names it.
 
 mod pod;
 mod secret;
@@ -30,23 +32,23 @@ pub(crate) use status::clip;
 use pod::Pod;
 use secret::Secret;
 
-/// Names a pod.
+/// Identifies a pod.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct PodKey {
-    /// Whose.
+    /// The pod's owner.
     pub tenant: TenantId,
-    /// Which life of it.
+    /// Differs for a pod that is recreated under the same name.
     pub uid: Uid,
 }
 
-/// Names a secret.
+/// Identifies a secret.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct SecretKey {
-    /// Whose.
+    /// The secret's owner.
     pub tenant: TenantId,
-    /// Where.
+    /// The secret's namespace.
     pub namespace: Namespace,
-    /// Its name.
+    /// The secret's name.
     pub name: SecretName,
 }
 
@@ -56,62 +58,62 @@ impl fmt::Display for SecretKey {
     }
 }
 
-/// What was learnt.
+/// An event for the planner. A `usize` is the index of a container in its pod.
 #[derive(Debug)]
 pub enum Input {
-    /// A stream began: what follows, up to [`Input::Synced`], is all there is.
+    /// The stream starts a full listing, which ends with [`Input::Synced`].
     Begin,
-    /// All there is was told.
+    /// The listing is complete. Pods that it did not contain are removed.
     Synced,
     /// The stream broke.
     Broken,
     /// A pod is bound to this machine, or it changed.
     Pod(Box<Bound>),
-    /// A pod is bound to it no more.
+    /// A pod was removed from this machine.
     Gone(PodKey),
-    /// A named secret is there, in this version.
+    /// A pod's secret exists in this version.
     Present(SecretKey, Version),
-    /// A named secret is not there.
+    /// A pod's secret does not exist.
     Absent(SecretKey),
-    /// What came of [`Action::Fetch`].
+    /// The result of the [`Action::Fetch`] with this number.
     Fetched(SecretKey, u64, Result<Version, Cause>),
-    /// What came of [`Action::Check`].
+    /// The result of [`Action::Check`]: whether the image is present.
     Checked(PodKey, usize, bool),
-    /// What [`Action::Pull`] asks for is not here, and is being pulled.
+    /// An [`Action::Pull`] found no usable local image and needs the registry.
     Began(PodKey, usize),
-    /// What came of [`Action::Pull`].
+    /// The result of [`Action::Pull`].
     Pulled(PodKey, usize, Result<Pulled, PullFailure>),
-    /// What came of [`Action::Report`].
+    /// The result of [`Action::Report`].
     Reported(PodKey, Result<(), Unreported>),
-    /// Whether the region acknowledges this kubelet lately enough for it to act.
+    /// Whether the kubelet's lease is valid, so that it may pull and report.
     Acting(bool),
-    /// Nothing: time has passed.
+    /// Only advances the time.
     Tick,
 }
 
-/// An image that is there.
+/// An image that is present on this machine.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Pulled {
-    /// Its digest.
+    /// The image's digest.
     pub image_id: String,
-    /// Its size; 0 where that is not known.
+    /// The image's size; 0 if unknown.
     pub bytes: u64,
-    /// How long it took; `None` where it was there before.
+    /// The duration of the pull; `None` if the image was already present.
     pub took_ms: Option<u64>,
 }
 
-/// A failure that may pass: the pull is tried again.
+/// The reason of a failure that is retried.
 pub const ERR_IMAGE_PULL: &str = "ErrImagePull";
 
-/// A failure that does not: the manifest would have to be another.
+/// The reason of a failure that is not retried, because the pod's manifest must change.
 pub const INVALID_IMAGE_NAME: &str = "InvalidImageName";
 
 /// Why a pull failed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PullFailure {
-    /// Kubernetes' word: [`ERR_IMAGE_PULL`], `ErrImageNeverPull`, [`INVALID_IMAGE_NAME`].
+    /// The Kubernetes reason: [`ERR_IMAGE_PULL`], `ErrImageNeverPull` or [`INVALID_IMAGE_NAME`].
     pub reason: &'static str,
-    /// In words, with each credential that was tried.
+    /// The text for the pod's owner. It names each secret that was tried.
     pub message: String,
 }
 
@@ -125,18 +127,19 @@ impl PullFailure {
 /// Why the region did not accept a report.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Unreported {
-    /// Nobody took it: again later.
+    /// A transient failure. The report is retried.
     Later,
-    /// There is no such pod here any more; the stream will say so.
+    /// The pod was deleted, or this kubelet may not report on it.
     Gone,
-    /// It is refused as it is.
+    /// The report is invalid, so a retry cannot help.
     Refused,
 }
 
-/// What is to be done. Each is answered by an input, but for what ends something.
+/// Work for the agent. Each action except `Forget` and `Abandon` results in an [`Input`].
 #[derive(Debug, PartialEq, Eq)]
 pub enum Action {
-    /// Read the payload of a secret, for this pod, under this number, and keep it if [`Planner::holds`] says so when that is told.
+    /// Fetch a secret. The other fields are the fetch's number and the pod that authorizes it. Keep
+    /// the payload only if [`Planner::holds`] is true after [`Input::Fetched`].
     Fetch(SecretKey, u64, Uid),
     /// Wipe the payload of a secret.
     Forget(SecretKey),
@@ -144,43 +147,43 @@ pub enum Action {
     Check(Pull, String),
     /// Pull an image.
     Pull(Pull),
-    /// End the pulls and the report of a pod, unanswered.
+    /// Cancel a pod's pulls and its report in flight, and discard their results.
     Abandon(PodKey),
-    /// Tell the region what became of a pod.
+    /// Send a pod's status to the region.
     Report(Report),
 }
 
-/// See [`Action::Pull`].
+/// The arguments of [`Action::Pull`] and [`Action::Check`].
 #[derive(Debug, PartialEq, Eq)]
 pub struct Pull {
-    /// For which pod.
+    /// The pod that needs the image.
     pub pod: PodKey,
-    /// Which of its containers.
+    /// The container's index in the pod.
     pub container: usize,
-    /// What.
+    /// The image name from the pod's manifest.
     pub image: String,
-    /// Whether what is there will do.
+    /// Decides whether a local image is enough.
     pub policy: PullPolicy,
-    /// The secrets whose credentials are tried, the first first.
+    /// The pod's pull secrets, in the manifest's order.
     pub secrets: Vec<SecretKey>,
 }
 
-/// See [`Action::Report`].
+/// The arguments of [`Action::Report`].
 #[derive(Debug, PartialEq, Eq)]
 pub struct Report {
-    /// Which pod.
+    /// The pod's tenant and uid.
     pub pod: PodKey,
-    /// Where it is.
+    /// The pod's namespace.
     pub namespace: Namespace,
-    /// Its name.
+    /// The pod's name.
     pub name: PodName,
-    /// What became of it.
+    /// The new status.
     pub status: Status,
-    /// What happened since the last report.
+    /// The events since the last confirmed report.
     pub events: Vec<Event>,
 }
 
-/// How long to wait between tries.
+/// The back-off between retries.
 #[derive(Clone, Debug)]
 pub struct Policy {
     /// For fetches and reports.
@@ -189,7 +192,7 @@ pub struct Policy {
     pub images: Backoff,
 }
 
-/// What waits for a time.
+/// The operation that a timer retries.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Timer {
     Secret(SecretKey),

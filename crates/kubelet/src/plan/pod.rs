@@ -1,4 +1,4 @@
-//! Pods: when their images are pulled, and when their status is reported.
+//! The planner's rules for pods: when to pull their images, and when to report their status.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -16,17 +16,17 @@ use super::{
 /// A pod that the region has bound to this machine.
 #[derive(Clone, Debug)]
 pub struct Bound {
-    /// Its tenant and uid.
+    /// The pod's tenant and uid.
     pub key: PodKey,
-    /// Its namespace.
+    /// The pod's namespace.
     pub namespace: Namespace,
-    /// Its name.
+    /// The pod's name.
     pub name: PodName,
-    /// Its pull secrets, in the manifest's order.
+    /// The pull secrets, in the manifest's order.
     pub pull_secrets: Vec<SecretKey>,
-    /// Its containers.
+    /// The containers whose images are needed.
     pub containers: Vec<Container>,
-    /// Whether its images are pulled even if secrets are missing.
+    /// Whether images are pulled even if secrets are missing.
     pub without_secrets: bool,
     /// The status that the region has stored, without the node and the transition times.
     pub status: Status,
@@ -68,7 +68,7 @@ pub(super) enum Step {
     Done(String),
 }
 
-/// What the region has not confirmed yet. A pod has at most one report in flight.
+/// The status and events that the region has not confirmed. At most one report is in flight.
 #[derive(Default)]
 struct Outbox {
     sent_status: Option<Status>,
@@ -254,7 +254,7 @@ impl Planner {
 
     pub(super) fn pull_is_due(&mut self, key: &PodKey, container: usize, at_ms: u64) {
         let Some(image) = self.image(key, container) else { return };
-        // The timer of an earlier failure has another time.
+        // Timers are not cancelled, so ignore one that belongs to an earlier failure.
         if matches!(image.step, Step::Failed(_, Some(due_ms)) if due_ms == at_ms) {
             image.step = Step::Waiting;
         }
@@ -308,7 +308,7 @@ impl Planner {
                 outbox.retries = None;
                 outbox.sent_events.clear();
             }
-            // The stream will remove the pod soon.
+            // The stream will remove the pod, or list it again and so resume its reports.
             Err(Unreported::Gone) => {
                 outbox.requeue_events();
                 outbox.is_paused = true;
@@ -322,7 +322,7 @@ impl Planner {
         self.reconcile(key);
     }
 
-    /// Starts what may be started for a pod, and reports its status if that has changed.
+    /// Starts a pod's pending checks and pulls, and reports its status if that has changed.
     pub(super) fn reconcile(&mut self, key: &PodKey) {
         let Some(pod) = self.pods.get_mut(key).filter(|_| self.acting) else { return };
         let missing = pod.missing(&self.secrets);

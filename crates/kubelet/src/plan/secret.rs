@@ -1,7 +1,7 @@
-//! Secrets: what is known of each, and when it is fetched.
+//! The planner's rules for secrets: when to fetch and when to forget them.
 //!
-//! The stream says when one appears, changes or goes, and each time it is fetched at once. Trying again by the clock is for
-//! what the stream cannot say: a fetch that failed, and everything while the stream is broken.
+//! The watch stream reports every creation, change and deletion, and a new version is fetched
+//! immediately. Timers only retry failed fetches, and poll while the stream is broken.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,34 +9,34 @@ use pi_types::Uid;
 
 use super::{Action, Planner, Pod, PodKey, Retries, SecretKey, Timer, Timers};
 
-/// Which content of a secret: changes with each.
+/// Identifies one payload of a secret.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Version {
-    /// Which life of the secret.
+    /// Differs for a secret that is recreated under the same name.
     pub uid: Uid,
-    /// Which payload in it.
+    /// Increases with each change of the payload.
     pub generation: u64,
 }
 
-/// Why a secret is not here. Without the particulars of a try, so that it changes only when the matter does.
+/// Why a secret is missing. It has no details of an attempt, so a retry does not change the status.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Cause {
-    /// It does not exist.
+    /// The secret does not exist.
     NotFound,
-    /// The region does not let this kubelet have it.
+    /// The region denies this kubelet access.
     Forbidden,
     /// The region does not answer.
     Unreachable,
-    /// The region cannot open it: its KMS does not answer.
+    /// The region cannot decrypt the payload, because its KMS is unavailable.
     SealUnavailable,
-    /// Its payload cannot be read.
+    /// The payload cannot be parsed.
     Malformed,
     /// Not fetched yet.
     Pending,
 }
 
 impl Cause {
-    /// One word for programs.
+    /// The machine-readable reason in a pod's status.
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::NotFound => "SecretNotFound",
@@ -57,36 +57,36 @@ impl Cause {
 /// One secret that bound pods name.
 #[derive(Default)]
 pub(super) struct Secret {
-    /// The pods that name it.
+    /// The pods that name the secret.
     pub pods: BTreeSet<PodKey>,
-    /// What the stream said last; `None` before it said anything, `Some(None)` where it is absent.
+    /// The stream's latest state: `None` before any event, `Some(None)` if the secret is absent.
     seen: Option<Option<Version>>,
-    /// Moves whenever `seen` does.
+    /// Counts the changes of `seen`, to detect outdated fetches.
     changes: u64,
-    /// What is held, and at which of the changes it was asked for.
+    /// The version in memory, and the value of `changes` for which it is current.
     held: Option<(Version, u64)>,
-    /// Whether pods were not told yet that what is held is another content than before.
+    /// Whether `held` has changed and the pods' back-offs have not been reset yet.
     is_new: bool,
     fetching: Option<Fetching>,
-    /// How many pods in a row the region did not let have it: each is asked for before it is taken for forbidden.
+    /// Consecutive denied fetches. Every pod is tried before the secret counts as forbidden.
     forbidden: usize,
     failure: Option<Cause>,
     retries: Retries,
     due_ms: Option<u64>,
 }
 
-/// The fetch under way.
+/// A fetch in flight.
 struct Fetching {
-    /// Tells its answer from that of an earlier one, whose pod or secret went.
+    /// Distinguishes the result from that of an earlier fetch, whose pod or secret was removed.
     number: u64,
-    /// At which of the changes it was started.
+    /// The value of `Secret::changes` when the fetch started.
     at_change: u64,
-    /// For which pod.
+    /// The pod that authorizes the fetch.
     pod: PodKey,
 }
 
 impl Secret {
-    /// Why pods must wait for it; `None` where it is here.
+    /// Why pods must wait for the secret; `None` if its current version is in memory.
     pub(super) fn missing(&self) -> Option<Cause> {
         match self.held {
             Some((_, at_change)) if at_change == self.changes => None,
@@ -135,8 +135,8 @@ impl Planner {
     pub(super) fn present(&mut self, key: &SecretKey, version: Version) {
         let Some(secret) = self.secrets.get_mut(key) else { return };
         if secret.seen == Some(Some(version)) {
-            // Told anew by a stream that began anew: the region answers again, and whatever a pod is stuck in ends at the latest
-            // now.
+            // A resync repeats the known version. The region is evidently reachable, so end a
+            // back-off caused by its outage, and retry a failure that has no timer.
             let was_unreachable = matches!(secret.failure, Some(Cause::Unreachable));
             if secret.missing().is_some() && (was_unreachable || secret.due_ms.is_none()) {
                 secret.retries = None;
@@ -148,7 +148,7 @@ impl Planner {
         secret.changes += 1;
         (secret.retries, secret.forbidden) = (None, 0);
         if secret.holds(version) {
-            // Fetched before the stream said so.
+            // A fetch returned this version before the stream reported it.
             secret.held = Some((version, secret.changes));
             return;
         }
@@ -188,7 +188,7 @@ impl Planner {
             }
             Err(_) if is_outdated => self.fetch(key),
             Err(Cause::Forbidden) if secret.forbidden + 1 < secret.pods.len() => {
-                // Perhaps this pod has just gone; others name it, too.
+                // The pod may just have been deleted, so try the next pod that names the secret.
                 secret.forbidden += 1;
                 self.fetch(key);
             }
@@ -202,12 +202,12 @@ impl Planner {
         }
     }
 
-    /// Whether this content of it is what is held.
+    /// Whether this version of the secret should be in memory.
     pub fn holds(&self, key: &SecretKey, version: Version) -> bool {
         self.secrets.get(key).is_some_and(|secret| secret.holds(version))
     }
 
-    /// It is not there: what was held of it is worth nothing any more, and pulls with it end.
+    /// Handles a secret that does not exist: wipes its payload and cancels the pulls that need it.
     fn lose(&mut self, key: &SecretKey) {
         let Some(secret) = self.secrets.get_mut(key) else { return };
         secret.failure = Some(Cause::NotFound);
@@ -226,10 +226,10 @@ impl Planner {
         self.reconcile_pods_of(key, false);
     }
 
-    /// Fetches it, unless that is under way.
+    /// Starts a fetch, unless one is in flight.
     fn fetch(&mut self, key: &SecretKey) {
         let Some(secret) = self.secrets.get_mut(key).filter(|it| it.fetching.is_none()) else { return };
-        // Any pod that names it entitles to it.
+        // Any pod that names the secret authorizes the fetch.
         let turn = secret.forbidden % secret.pods.len().max(1);
         let Some(pod) = secret.pods.iter().nth(turn).cloned() else { return };
         self.fetches += 1;
@@ -247,7 +247,7 @@ impl Planner {
         }
     }
 
-    /// Looks again at the pods that name it; where its content is new, what failed with the old one is tried at once.
+    /// Reconciles the secret's pods. If the payload `is_new`, failed pulls are retried immediately.
     fn reconcile_pods_of(&mut self, key: &SecretKey, is_new: bool) {
         for pod in self.secrets[key].pods.clone() {
             if is_new && let Some(pod) = self.pods.get_mut(&pod) {

@@ -1,7 +1,7 @@
-//! What the region is told of a pod, in words.
+//! Builds a pod's status and its messages.
 //!
-//! Every text is bounded, so that the status of a pod with many secrets and containers is taken; and none holds what
-//! differs from one try to the next, so that trying again is no news.
+//! Every text is bounded, so that the region accepts the status of a pod with many secrets and
+//! containers. No text varies between attempts, so a retry causes no report.
 
 use pi_types::RegionName;
 use pi_types::limits::{POD_REASON_BYTES_MAX, POD_STATUS_BYTES_MAX};
@@ -11,9 +11,9 @@ use super::pod::{Missing, Pod, Step};
 use super::secret::Cause;
 use super::{ERR_IMAGE_PULL, SecretKey};
 
-/// A container whose image is being pulled.
+/// The reason of a container whose image is being pulled.
 pub(super) const PULLING: &str = "Pulling";
-/// What the condition may say, and what all containers together may.
+/// The shares of the status size limit for the condition's message, and for all containers.
 const CONDITION_BYTES_MAX: usize = POD_STATUS_BYTES_MAX / 4;
 const CONTAINERS_BYTES_MAX: usize = POD_STATUS_BYTES_MAX / 2;
 

@@ -1,4 +1,4 @@
-//! Pulls an image: tries each matching credential of the pod's secrets, in a kubelet's order.
+//! Pulls an image: tries each matching credential of the pod's secrets, in Kubernetes' order.
 //!
 //! **Invariant:** no message contains a credential, or any text from a registry: the registry was
 //! sent the credential and may echo it.
@@ -28,11 +28,11 @@ const LISTED_MAX: usize = 8;
 
 /// A fetched pull secret. It has no `Debug`, stays in memory, and is wiped when dropped.
 pub struct Secret {
-    /// Its name.
+    /// The secret's tenant, namespace and name.
     pub key: SecretKey,
     /// The version of the payload.
     pub version: Version,
-    /// Its `.dockerconfigjson`.
+    /// The `.dockerconfigjson`.
     pub payload: Zeroizing<Vec<u8>>,
 }
 
@@ -101,7 +101,8 @@ impl Puller {
         Err(PullFailure { reason: "ErrImageNeverPull", message })
     }
 
-    /// Pulls an image unless it is present. The pod names `missing` more secrets than `secrets`.
+    /// Pulls an image unless it is present. `missing` counts the pod's secrets that `secrets`
+    /// lacks.
     pub async fn pull(
         &self,
         image: &Image,

@@ -1,4 +1,4 @@
-//! Logins and tokens: what is shown to whom, and for how long.
+//! Tests which servers receive logins and tokens, and when tokens are renewed.
 
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -7,7 +7,7 @@ use std::time::Duration;
 use super::mock::{Answer, Identity, Image, Request, Server};
 use super::{LOGIN, Machine, secret};
 
-/// An image of so many layers, each different.
+/// An image with this many distinct layers.
 fn image(layers: u8) -> Image {
     let layers: Vec<Vec<u8>> = (0..layers).map(|number| vec![number; 100]).collect();
     Image::new(&layers.iter().map(Vec::as_slice).collect::<Vec<_>>())
@@ -38,7 +38,7 @@ async fn a_token_is_renewed_before_it_ends_and_shared_by_all_requests() {
     .await;
     let started = std::time::Instant::now();
     Machine::of(&server.address).pull(&server.address).await.unwrap();
-    // Eleven requests of 0.3 s, three at a time, take 1.5 s.
+    // The pull takes at least 1.5 s, and each token is renewed after 0.75 s.
     let tokens_max = 2 + started.elapsed().as_millis() as usize / 750;
     assert!((2..=tokens_max).contains(&tokens(&server)), "{:?}", server.seen());
     let unauthorized = refused(&server, |it| it.header("authorization").starts_with("Bearer"));
@@ -54,7 +54,7 @@ async fn after_a_401_another_token_is_got_once_for_all() {
             *valid += 1;
             return Answer::body(format!(r#"{{"token":"t{valid}","expires_in":300}}"#));
         }
-        // The registry forgets the first token before the time that was promised.
+        // The registry rejects the first token before it expires.
         if *valid == 1 && request.path.contains("/blobs/") {
             return Answer::token_from(address);
         }
@@ -112,7 +112,7 @@ async fn a_token_is_asked_for_with_what_the_registry_wants_beside_the_repository
     assert_eq!(server.seen()[1], "GET /token?a=b&scope=repository%3Aapp%3Apull&scope=aws&service=s");
 }
 
-/// As some registries do, so that nobody learns which private images there are.
+/// Some registries do this to hide the names of private images.
 #[tokio::test]
 async fn an_image_that_is_hidden_from_anonymous_requests_is_pulled_with_the_login() {
     for status in [401, 403, 404] {
@@ -156,7 +156,7 @@ async fn the_message_says_which_secrets_have_no_login_for_the_registry() {
     assert!(server.requests().iter().all(|it| it.header("authorization").is_empty()));
 }
 
-/// Neither does it where other servers may be asked in plain HTTP.
+/// This holds even if plain HTTP is allowed for other servers.
 #[tokio::test]
 async fn a_login_never_goes_to_a_token_server_in_plain_http() {
     let tokens = Server::start(|_, _| Answer::body(r#"{"token":"t"}"#)).await;
@@ -170,7 +170,7 @@ async fn a_login_never_goes_to_a_token_server_in_plain_http() {
         format!("the token server of {} speaks plain HTTP, so no login is sent there", server.address);
     assert!(message.starts_with(&expected) && message.contains("pull.insecure_registries"), "{message}");
     assert!(tokens.seen().is_empty());
-    // But by name it may be.
+    // Listing the token server itself allows it.
     machine.settings.insecure_registries.push(tokens.address.clone());
     machine.fails(&server.address).await;
     assert_eq!(tokens.seen().len(), 1);

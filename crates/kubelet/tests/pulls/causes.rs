@@ -1,4 +1,4 @@
-//! What a pod's owner reads when a registry cannot be pulled from: the cause, and what helps.
+//! Tests that the message of a failed pull gives the cause and the remedy.
 
 use tokio::net::TcpSocket;
 
@@ -12,7 +12,7 @@ async fn over_tls(identity: &Identity) -> Server {
 
 #[tokio::test]
 async fn a_closed_port() {
-    // Bound, so that nobody else has it, and not listening.
+    // Bound to reserve the port, but not listening.
     let socket = TcpSocket::new_v4().unwrap();
     socket.bind("127.0.0.1:0".parse().unwrap()).unwrap();
     let address = socket.local_addr().unwrap().to_string();
@@ -38,7 +38,7 @@ async fn certificates() {
     let issued_to = |name| Identity::new(name, false);
     for (identity, is_listed, expected) in [
         (issued_to("127.0.0.1"), true, None),
-        // As the registry's own guide makes it.
+        // Self-signed with the CA flag, as in the Docker registry's guide.
         (Identity::new("127.0.0.1", true), true, None),
         (issued_to("127.0.0.1"), false, Some("is from an unknown authority. Add the authority")),
         (Identity::new("127.0.0.1", true), false, Some("pull.registry_ca")),
@@ -49,7 +49,7 @@ async fn certificates() {
         (Identity::new("localhost", true), true, Some("is for another host name")),
     ] {
         let server = over_tls(&identity).await;
-        // Without one of its own, the machine knows another server.
+        // In the unlisted case, the machine trusts an unrelated certificate.
         let known = if is_listed { identity.pem() } else { issued_to("127.0.0.1").pem() };
         let result = Machine::trusting(&known).pull(&server.address).await;
         match expected {

@@ -106,7 +106,7 @@ async fn nothing_that_a_registry_says_is_passed_on() {
         let address = registry(answers, None).await;
         let failure = Machine::of(&address).pull(&address).await.unwrap_err();
         let text = format!("{failure:?}");
-        // base64 of "bob:a-password", the beginning of what is sent.
+        // The second string is the start of the login in base64.
         for secret in [PASSWORD, "Ym9iOmEtcGFzc3dvcm", "Authorization", "authorization", "HTTP/1.1"] {
             assert!(!text.contains(secret), "{status} {body}: {text}");
         }
@@ -114,7 +114,7 @@ async fn nothing_that_a_registry_says_is_passed_on() {
     }
 }
 
-/// The most hostile token services: their registry is a tenant's choice, and the kubelet all tenants'.
+/// One tenant chooses the token server, so it must not crash the kubelet that all tenants share.
 #[tokio::test]
 async fn a_token_is_got_and_one_that_is_none_ends_the_attempt_alone() {
     let endless = "x".repeat(5 << 20);

@@ -1,4 +1,4 @@
-//! Connections that break, servers that are busy, and downloads that stand still.
+//! Tests broken connections, busy servers and stalled downloads.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use super::Machine;
 use super::mock::{Answer, Image, Request, Server};
 
-/// A layer that is cut in the middle is the longest file.
+/// Much larger than the image's other files, which is how `is_layer` recognises it.
 static LAYER: [u8; 50_000] = [7; 50_000];
 
 fn is_layer(request: &Request, answer: &Answer) -> bool {
@@ -23,7 +23,7 @@ async fn a_layer_that_breaks_off_goes_on_where_it_broke() {
     let image = Image::new(&[&LAYER]);
     let server = Server::start(move |_, request| {
         let answer = image.answer(request);
-        // Each time after 20,000 bytes.
+        // Close every connection after 20,000 bytes.
         if is_layer(request, &answer) { answer.clone().cut(answer.body.len().min(20_000)) } else { answer }
     })
     .await;
@@ -109,7 +109,7 @@ async fn busy_servers_are_asked_again_when_they_say() {
         let (image, asked) = (Image::new(&[b"layer"]), AtomicUsize::new(0));
         let waits = headers.clone();
         let server = Server::start(move |_, request| {
-            // Every other request.
+            // Every second request succeeds.
             if asked.fetch_add(1, Ordering::Relaxed) % 2 == 1 {
                 return image.answer(request);
             }

@@ -20,35 +20,35 @@ use tempfile::TempDir;
 use zeroize::Zeroizing;
 
 const PASSWORD: &str = "a-password-that-must-not-show";
-/// `bob` and the password, as `Authorization` has them.
+/// The `Authorization` header for `bob` and [`PASSWORD`].
 const LOGIN: &str = "Basic Ym9iOmEtcGFzc3dvcmQtdGhhdC1tdXN0LW5vdC1zaG93";
 
-/// As the process does at its start; the second time there is one.
+/// Installs rustls's crypto provider, unless another test already has.
 fn install_provider() {
     let _ = rustls::crypto::aws_lc_rs::default_provider().install_default();
 }
 
-/// A machine that pulls.
+/// A puller's directory and settings.
 struct Machine {
     dir: TempDir,
     settings: Pull,
 }
 
 impl Machine {
-    /// Knows nothing of any registry.
+    /// A machine with the default settings.
     fn new() -> Self {
         install_provider();
         Self { dir: tempfile::tempdir().unwrap(), settings: Pull::default() }
     }
 
-    /// Asks this registry in plain HTTP.
+    /// A machine that uses plain HTTP for `registry`.
     fn of(registry: &str) -> Self {
         let mut machine = Self::new();
         machine.settings.insecure_registries.push(registry.to_owned());
         machine
     }
 
-    /// Knows servers by this certificate, too.
+    /// A machine that also trusts this certificate.
     fn trusting(pem: &str) -> Self {
         let mut machine = Self::new();
         let file = machine.dir.path().join("registry.crt");
@@ -79,7 +79,7 @@ impl Machine {
         result
     }
 
-    /// Why it cannot.
+    /// Expects the pull to fail, and returns the message.
     async fn fails(&self, registry: &str) -> String {
         self.pull(registry).await.unwrap_err().message
     }

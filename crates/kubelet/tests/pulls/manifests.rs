@@ -1,4 +1,4 @@
-//! Manifests and indexes: which image is chosen, and what asking for it costs.
+//! Tests which image of an index is chosen, and how many requests a pull makes.
 
 use serde_json::{Value, json};
 
@@ -46,7 +46,7 @@ async fn a_registry_that_tells_no_digest_is_asked_for_the_manifest() {
     }
 }
 
-/// An image's manifest, known by its one layer, in an index with what is given.
+/// Adds a single-layer image, and returns its index entry, with `platform` unless that is null.
 fn indexed(image: &mut Image, os: &str, layer: &str, platform: &Value) -> Value {
     let one = Image::of(os, &[layer.as_bytes()]);
     let manifest = one.files["/v2/app/manifests/1"].clone();
@@ -69,7 +69,7 @@ async fn the_image_for_this_machine_is_found_wherever_an_index_has_it() {
         let signed = indexed(&mut image, "unknown", "attestation", &attestation);
         let mut entries = vec![signed, other];
         match kind {
-            // What names its platform is preferred.
+            // An entry with a platform is preferred to one without.
             "stated" => {
                 entries.push(indexed(&mut image, "linux", "also", &Value::Null));
                 entries.push(indexed(&mut image, "linux", "right", &ours));

@@ -1,4 +1,4 @@
-//! A registry on 127.0.0.1 whose every answer is up to the test, images for it, and certificates.
+//! A scriptable mock registry on 127.0.0.1, with test images and certificates.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -13,37 +13,35 @@ use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use tokio::net::TcpListener;
 use tokio_rustls::TlsAcceptor;
 
-/// One request.
 #[derive(Clone, Debug)]
 pub struct Request {
     pub method: String,
-    /// With its query.
+    /// Includes the query.
     pub path: String,
     headers: BTreeMap<String, String>,
 }
 
 impl Request {
-    /// Its value, or nothing.
+    /// Empty if the header is absent.
     pub fn header(&self, name: &str) -> &str {
         self.headers.get(name).map_or("", String::as_str)
     }
 
-    /// Where the range begins that is asked for.
+    /// The start of the requested range, or 0.
     pub fn from(&self) -> usize {
         let range = self.header("range").strip_prefix("bytes=").and_then(|it| it.strip_suffix('-'));
         range.map_or(0, |from| from.parse().unwrap())
     }
 }
 
-/// One answer.
 #[derive(Clone, Debug, Default)]
 pub struct Answer {
     pub status: u16,
     pub headers: Vec<(&'static str, String)>,
     pub body: Vec<u8>,
-    /// After so many bytes of the body the connection is closed.
+    /// Closes the connection after this many bytes of the body.
     pub cut: Option<usize>,
-    /// How long the answer waits, and each part of its body: of so many bytes.
+    /// The delay before the response or, if `part` is set, before each chunk of that size.
     pub pause: Duration,
     pub part: Option<usize>,
 }
@@ -70,14 +68,14 @@ impl Answer {
         Self { pause, ..self }
     }
 
-    /// 401 with a demand for a token from `/token` of this address.
+    /// A 401 with a bearer challenge for `/token` at `address`.
     pub fn token_from(address: &str) -> Self {
         Self::status(401)
             .with("www-authenticate", format!("Bearer realm=\"http://{address}/token\",service=\"s\""))
     }
 }
 
-/// A server. It ends with its test's runtime.
+/// An HTTP server that runs until the test's runtime stops.
 pub struct Server {
     pub address: String,
     seen: Arc<Mutex<Vec<Request>>>,
@@ -98,7 +96,7 @@ impl Server {
         Self::start_at("127.0.0.1:0", identity, answer).await
     }
 
-    /// Answers at a certain address.
+    /// Listens on the given address.
     pub async fn start_at(
         address: &str,
         identity: Option<&Identity>,
@@ -128,23 +126,23 @@ impl Server {
         Self { address, seen, accepts }
     }
 
-    /// Accepts no connection from now on.
+    /// Closes the listener.
     pub fn stop(&self) {
         self.accepts.abort();
     }
 
-    /// What was asked so far.
+    /// The requests received so far.
     pub fn requests(&self) -> Vec<Request> {
         self.seen.lock().unwrap().clone()
     }
 
-    /// The same in short: `GET /v2/app/manifests/1`.
+    /// The method and path of each request: `GET /v2/app/manifests/1`.
     pub fn seen(&self) -> Vec<String> {
         self.requests().iter().map(|it| format!("{} {}", it.method, it.path)).collect()
     }
 }
 
-/// One request and its answer.
+/// Serves one request and closes the connection.
 async fn serve(
     mut stream: impl AsyncRead + AsyncWrite + Unpin,
     answer: impl Fn(&Request) -> Answer,
@@ -154,7 +152,7 @@ async fn serve(
         if stream.read_buf(&mut bytes).await? == 0 {
             return Ok(());
         }
-        // No request: a TLS handshake, say. As Go's server answers it.
+        // Not HTTP, probably a TLS handshake. Respond as Go's server does.
         if !bytes.first().is_some_and(u8::is_ascii_uppercase) {
             return stream.write_all(b"HTTP/1.0 400 Bad Request\r\n\r\n").await;
         }
@@ -199,7 +197,7 @@ impl Image {
         Self::of(std::env::consts::OS, layers)
     }
 
-    /// The same for another operating system.
+    /// `app:1` with these layers, for the operating system `os`.
     pub fn of(os: &str, layers: &[&[u8]]) -> Self {
         let mut image = Self::default();
         let architecture = match std::env::consts::ARCH {
@@ -213,14 +211,14 @@ impl Image {
         image
     }
 
-    /// `app:1` is this manifest from now on.
+    /// Points the tag `app:1` at this manifest.
     pub fn tag(&mut self, manifest: &Value) {
         let described = self.add("manifests", manifest.to_string());
         self.digest = described["digest"].as_str().unwrap().to_owned();
         self.files.insert("/v2/app/manifests/1".to_owned(), manifest.to_string().into_bytes());
     }
 
-    /// Adds a file, and describes it.
+    /// Adds a file and returns its descriptor.
     pub fn add(&mut self, kind: &str, bytes: impl Into<Vec<u8>>) -> Value {
         let bytes = bytes.into();
         let described = json!({ "digest": digest(&bytes), "size": bytes.len() });
@@ -228,7 +226,7 @@ impl Image {
         described
     }
 
-    /// What a well-behaved registry answers.
+    /// The response of a correct registry.
     pub fn answer(&self, request: &Request) -> Answer {
         let Some(bytes) = self.files.get(&request.path) else { return Answer::status(404) };
         let answer = Answer::body(&bytes[request.from()..]).with("docker-content-digest", digest(bytes));
@@ -252,13 +250,13 @@ pub struct Identity {
 }
 
 impl Identity {
-    /// Self-signed for this name, and marked as an authority's if wished, as the registry's guide
-    /// makes it.
+    /// A self-signed certificate. `is_authority` sets the CA flag, as the Docker registry's guide
+    /// does.
     pub fn new(name: &str, is_authority: bool) -> Self {
         Self::valid_in(name, is_authority, 2020, 4000)
     }
 
-    /// The same, valid in these years.
+    /// A self-signed certificate that is valid between the years `from` and `to`.
     pub fn valid_in(name: &str, is_authority: bool, from: i32, to: i32) -> Self {
         let mut params = CertificateParams::new([name.to_owned()]).unwrap();
         params.not_before = rcgen::date_time_ymd(from, 1, 1);

@@ -15,7 +15,7 @@ use tonic::{Request, Response, Status};
 
 use super::{PASSWORD, pull, secret_with};
 
-/// A container runtime that has nothing, and pulls for whoever has the right password. What it was asked, it remembers.
+/// A mock runtime that accepts only [`PASSWORD`], and records the image and password of each pull.
 #[derive(Clone, Default)]
 struct Runtime {
     asked: Arc<Mutex<Vec<(String, String)>>>,
@@ -37,7 +37,8 @@ impl ImageService for Runtime {
         request: Request<PullImageRequest>,
     ) -> Result<Response<PullImageResponse>, Status> {
         let request = request.into_inner();
-        // containerd's rule: a credential that names a server is for the host in its URL alone, and this is none.
+        // containerd restricts a credential with a server address to that URL's host. The mock
+        // ignores such a credential.
         let usable = request.auth.filter(|it| it.server_address.is_empty());
         let password = usable.map(|it| it.password).unwrap_or_default();
         self.asked.lock().unwrap().push((request.image.unwrap().image, password.clone()));
@@ -66,7 +67,7 @@ async fn a_container_runtime_is_given_each_matching_credential_in_turn() {
     let image = "127.0.0.1:5000/team/app:1";
     let pulled = pull(&puller, image, PullPolicy::IfNotPresent, secrets).await.unwrap();
     assert_eq!((pulled.image_id.as_str(), pulled.bytes), ("sha256:abc", 4_321));
-    // The more particular key comes first, whatever the order of the secrets.
+    // The more specific key is tried first, regardless of the order of the secrets.
     assert_eq!(*runtime.asked.lock().unwrap(), [(image.to_owned(), PASSWORD.to_owned())]);
 
     let secrets =
@@ -89,7 +90,7 @@ async fn a_container_runtime_is_given_each_matching_credential_in_turn() {
     let asked = runtime.asked.lock().unwrap().pop().unwrap();
     assert_eq!(asked, ("docker.io/library/nginx:latest".to_owned(), String::new()));
 
-    // Also of what is there: it may be there for another tenant.
+    // `Never` fails even for a present image, which may be another tenant's.
     for image in [image, "sha256:abc"] {
         let failure = pull(&puller, image, PullPolicy::Never, Vec::new()).await.unwrap_err();
         assert_eq!(failure.reason, "ErrImageNeverPull", "{image}");

@@ -1,15 +1,14 @@
-//! What a container runtime's error means.
+//! Classifies the errors of a container runtime.
 //!
-//! The runtimes put the registry's answer into a sentence, whose end may be the registry's own
-//! words: a registry was sent the credential and may say it back. So the text is only searched for
-//! phrases of containerd (1.x and 2.x), CRI-O and Go, and never passed on.
+//! Their text may quote the registry, which received the credential and may echo it. So the text is
+//! only searched for phrases of containerd (1.x and 2.x), CRI-O and Go, and never passed on.
 
 use oci_spec::distribution::Reference;
 use pi_registry::{Cause, Refused};
 use tonic::{Code, Status};
 
-/// Phrases that stand for an HTTP status, in lower case. The first that is found counts: a refusal
-/// for want of a login often says "denied", too.
+/// Lower-case phrases for each HTTP status. The first match wins, because a message about a missing
+/// login often contains "denied" too.
 const STATUSES: [(u16, &[&str]); 10] = [
     (429, &["too many requests", "toomanyrequests"]),
     (401, &["401 unauthorized", "(unauthorized)"]),
@@ -38,7 +37,7 @@ const CAUSES: [(Cause, &[&str]); 9] = [
     (Cause::NoAnswer, &["i/o timeout", "tls handshake timeout"]),
 ];
 
-/// Why a runtime did not pull, in our words.
+/// Classifies a failed pull without quoting the runtime.
 pub(super) fn refused(status: &Status, reference: &Reference) -> Refused {
     let registry = reference.registry();
     // An image may be named `denied`.

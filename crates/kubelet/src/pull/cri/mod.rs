@@ -1,9 +1,9 @@
-//! The puller that asks the machine's container runtime (containerd, CRI-O): `ImageService` of the
-//! Container Runtime Interface on a unix socket, with the credential in `AuthConfig`.
+//! Pulls through the machine's container runtime (containerd, CRI-O), with the `ImageService` of
+//! the Container Runtime Interface on a Unix socket.
 //!
-//! The runtime keeps images for the whole machine: whether one is there is not asked per tenant, so
-//! an image that one tenant's credential opened would be another's. It is therefore pulled for each
-//! container, and a pod whose policy is `Never` gets none; the runtime fetches no layer twice.
+//! All tenants share the runtime's images, so a local image does not prove that a tenant may use
+//! it. Therefore every container's image is pulled, and the policy `Never` always fails. The
+//! runtime does not download a layer twice.
 
 mod errors;
 pub mod wire;
@@ -22,13 +22,13 @@ use wire::{AuthConfig, ImageSpec, ImageStatusRequest, PullImageRequest};
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 const STATUS_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// A container runtime's socket. Connected when first needed, and again after it broke.
+/// A client of a container runtime. Connects on demand, and reconnects after a failure.
 pub struct Cri {
     client: ImageServiceClient<Channel>,
 }
 
 impl Cri {
-    /// For an endpoint `unix:///absolute/path`. A tokio runtime must be present.
+    /// `endpoint` is `unix:///absolute/path`. Must be called within a tokio runtime.
     pub fn new(endpoint: &str) -> anyhow::Result<Self> {
         let path = endpoint.strip_prefix("unix://").filter(|path| path.starts_with('/') && path.len() > 1);
         anyhow::ensure!(path.is_some(), "key `cri`: found `{endpoint}`, expected unix:///absolute/path");
@@ -49,8 +49,8 @@ impl Cri {
         let auth = credential.map(|it| AuthConfig {
             username: it.username().to_owned(),
             password: it.password().to_owned(),
-            // No server address: containerd uses a credential only for the host that it names, and
-            // which host an image's registry resolves to is the runtime's own business.
+            // No server address: containerd would use the credential only for that host, and the
+            // runtime's own configuration decides which host serves a registry.
             ..AuthConfig::default()
         });
         let (reference, user_specified_image) = (&image.reference, image.name.clone());

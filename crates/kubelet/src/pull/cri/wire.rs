@@ -1,5 +1,4 @@
-//! The generated messages and client of the Container Runtime Interface, and `Debug` without passwords for those that carry
-//! one.
+//! The generated code of the Container Runtime Interface, with `Debug` that omits passwords.
 
 use std::fmt;
 

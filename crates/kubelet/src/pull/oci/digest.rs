@@ -1,8 +1,8 @@
-//! Digests: `sha256:…` and `sha512:…`.
+//! Validates and computes OCI content digests: `sha256:…` and `sha512:…`.
 
 use aws_lc_rs::digest::{Context, SHA256, SHA512};
 
-/// Whether this is a digest that can be checked.
+/// Whether `text` is a well-formed digest with a supported algorithm.
 pub fn is_digest(text: &str) -> bool {
     let Some((algorithm, hex)) = text.split_once(':') else { return false };
     matches!((algorithm, hex.len()), ("sha256", 64) | ("sha512", 128))

@@ -1,14 +1,13 @@
-//! The embedded puller: manifest, configuration and layers from the registry into an OCI image
-//! layout on this machine, one layout for each tenant, so that what one tenant's credential opened
-//! is no other's.
+//! The built-in puller. It downloads into one OCI image layout per tenant, so that no tenant can
+//! use an image that was pulled with another's credential.
 //!
 //! `manifest.rs` finds the image for this machine, `download.rs` makes the requests, and
 //! `layout.rs` stores the files. Connections and logins come from `pi-registry`.
 //!
-//! **Invariant:** a blob has its name only when its size and digest are right; an image is in the
-//! index only when all of its blobs are there.
+//! **Invariant:** a blob gets its final name only after its size and digest are verified. An image
+//! enters the index only after all its blobs are stored.
 //!
-//! Absent on purpose: unpacking, and removing images that nobody needs.
+//! Out of scope: unpacking and garbage collection.
 
 mod digest;
 mod download;
@@ -38,12 +37,12 @@ use progress::Progress;
 
 /// More layers than any image has (Docker's bound is 127).
 const LAYERS_MAX: usize = 512;
-/// Files of an image that are downloaded at the same time, as in containerd.
+/// Concurrent blob downloads per image, as in containerd.
 const DOWNLOADS: usize = 3;
-/// How long connecting may take, with the TLS handshake: containerd's time.
+/// Includes the TLS handshake. The value is containerd's.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// What a pod's owner asks the operator to change.
+/// The settings that error messages suggest changing.
 const OPTIONS: Options = Options {
     insecure: "pull.insecure_registries in the kubelet's configuration",
     ca: "the file that pull.registry_ca names in the kubelet's configuration",
@@ -54,12 +53,12 @@ pub struct Oci {
     dir: PathBuf,
     connections: Connections,
     settings: Pull,
-    /// One writer of indices at a time.
+    /// Serializes updates of the `index.json` files.
     index: Mutex<()>,
 }
 
 impl Oci {
-    /// Pulls into `dir`, as the operator set it.
+    /// Creates `dir` and loads the trusted certificates.
     pub fn new(dir: PathBuf, settings: &Pull) -> anyhow::Result<Self> {
         std::fs::create_dir_all(&dir).with_context(|| format!("cannot make {}", dir.display()))?;
         let read = |path: &PathBuf| {

@@ -1,5 +1,5 @@
-//! Which of an index's images runs on this machine: operating systems, architectures and variants
-//! by Go's names, in containerd's order of preference.
+//! Ranks the platforms of a multi-platform image for this machine, in containerd's order. Images
+//! use Go's names for operating systems and architectures.
 
 use serde::Deserialize;
 
@@ -11,14 +11,14 @@ pub struct Platform {
     variant: Option<String>,
 }
 
-/// An architecture and its variant; the variant is empty where there is but one.
+/// An architecture and its variant, which is empty for the default.
 type Machine = (&'static str, &'static str);
 
 /// The variants of 32-bit ARM, the latest first.
 const ARM: [&str; 4] = ["v8", "v7", "v6", "v5"];
 
 impl Platform {
-    /// How well this machine runs it, 0 best; `None` if it does not.
+    /// The preference for this platform, where 0 is best; `None` if it does not run here.
     pub fn rank(&self) -> Option<usize> {
         let os = if cfg!(target_os = "macos") { "darwin" } else { std::env::consts::OS };
         if self.os.as_deref() != Some(os) {
@@ -42,7 +42,7 @@ impl Platform {
     }
 }
 
-/// What runs on an architecture, by Rust's name of it (`std::env::consts::ARCH`): the best first.
+/// The platforms that run on `architecture` (a value of `std::env::consts::ARCH`), best first.
 fn runnable(architecture: &'static str, is_little: bool, arm: impl Fn() -> &'static str) -> Vec<Machine> {
     let by_order = |little, big| vec![(if is_little { little } else { big }, "")];
     let arm_from = |best| ARM.into_iter().skip_while(move |it| *it != best).map(|it| ("arm", it));
@@ -72,7 +72,7 @@ fn arm_variant(cpuinfo: &str) -> &'static str {
         let line = cpuinfo.lines().find(|line| line.starts_with(name));
         line.and_then(|line| line.split_once(':')).map_or("", |(_, value)| value.trim())
     };
-    // Some of version 6 call themselves 7 there.
+    // Some ARMv6 processors report "CPU architecture: 7".
     if field("model name").starts_with("ARMv6") {
         return "v6";
     }

@@ -1,7 +1,6 @@
-//! When a request that failed is made again within its pull.
+//! Retries of a single request within a pull.
 //!
-//! Only a short disturbance is waited out here. What lasts longer is reported, and the whole pull
-//! is tried again later.
+//! They cover only short outages. After a longer one the pull fails, and the planner retries it.
 
 use std::time::Duration;
 
@@ -10,15 +9,14 @@ use pi_runtime::backoff::{Backoff, Delays};
 use rand::SeedableRng as _;
 use rand::rngs::SmallRng;
 
-/// Tries in a row that bring nothing new.
+/// Maximum number of consecutive attempts without progress.
 const TRIES_MAX: u32 = 5;
-/// The pause after the first, doubling each time.
+/// The first pause. Each further one is twice as long.
 const PAUSE: Duration = Duration::from_millis(500);
-/// The longest pause that a server may ask for (`Retry-After`). Who asks for more is not asked
-/// again by this pull.
+/// The longest `Retry-After` that is honoured. A longer one fails the request.
 const PAUSE_MAX: Duration = Duration::from_secs(60);
 
-/// The tries of one request.
+/// The retry state of one request.
 pub struct Retries {
     failed: u32,
     delays: Delays<SmallRng>,
