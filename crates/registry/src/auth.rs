@@ -1,7 +1,7 @@
-//! The `Authorization` header of a session's requests: nothing, a login, or a token.
+//! The `Authorization` header of a session's requests: none, a basic login, or a bearer token.
 //!
-//! The registry's first answer says what it demands. A token is shared by all requests of the
-//! session, for they have one scope; it is renewed before its time is over, and after an answer of 401.
+//! The registry's first challenge selects the scheme. All requests of a session have the same scope
+//! and share one token, which is renewed before it expires and after a 401.
 
 use std::time::Duration;
 
@@ -21,15 +21,14 @@ use crate::{Failure, Peer, Refused, Session, TokenServers, time};
 
 /// Docker Hub's token server.
 const HUB_TOKENS: &str = "auth.docker.io";
-/// The bytes of a token server's answer at most. A token is a header, and servers take headers of
-/// some kilobytes.
+/// Maximum size of a token response. A token must fit into a header, which is a few kilobytes.
 const TOKEN_BYTES_MAX: usize = 64 * 1024;
-/// How long a token is valid whose server does not say so (distribution, token authentication).
+/// The lifetime of a token without `expires_in`, as in Docker's token authentication specification.
 const LIFE_DEFAULT: Duration = Duration::from_secs(60);
-/// Longer than a pull takes.
+/// The cap on a token's lifetime. No pull takes longer.
 const LIFE_MAX: Duration = Duration::from_secs(86_400);
-/// How long before its end a token is renewed: so that it is valid when a request arrives. A
-/// quarter of its time, if that is less.
+/// A token is renewed this long before it expires, so that it is still valid when a request
+/// arrives. The margin is at most a quarter of the lifetime.
 const RENEW_BEFORE: Duration = Duration::from_secs(10);
 
 #[derive(Default)]
@@ -153,19 +152,19 @@ impl Session<'_> {
 }
 
 impl Token {
-    /// How long it is valid from now on, by its server's clock.
+    /// The remaining lifetime. `now` is by the token server's clock.
     fn life(&self, now: jiff::Timestamp) -> Duration {
         let seconds = self.expires_in.as_f64().or_else(|| self.expires_in.as_str()?.parse().ok());
         let life = seconds.filter(|it| *it > 0.0).map(Duration::try_from_secs_f64);
         let life = life.map_or(LIFE_DEFAULT, |it| it.unwrap_or(LIFE_MAX).min(LIFE_MAX));
         let issued = self.issued_at.as_str().and_then(time::parse);
         let age = issued.map_or(Duration::ZERO, |issued| time::between(issued, now));
-        // One that is over already comes from a clock that is wrong.
+        // If a new token seems expired, a clock is wrong, so ignore `issued_at`.
         if age < life { life - age } else { life }
     }
 }
 
-/// Text that is wiped when it is dropped.
+/// Deserializes a string that is wiped when dropped.
 fn wiped<'de, D: Deserializer<'de>>(from: D) -> Result<Option<Zeroizing<String>>, D::Error> {
     Ok(Option::deserialize(from)?.map(Zeroizing::new))
 }
@@ -199,7 +198,7 @@ mod tests {
             (r#"{"expires_in":1e300}"#, 86_400),
             (r#"{"expires_in":300,"issued_at":"1994-11-06T08:48:37Z"}"#, 240),
             (r#"{"issued_at":"1994-11-06T08:49:07.5+00:00"}"#, 30),
-            // Clocks that differ.
+            // Clock skew.
             (r#"{"expires_in":300,"issued_at":"1994-11-06T09:00:00Z"}"#, 300),
             (r#"{"expires_in":300,"issued_at":"1994-11-06T08:00:00Z"}"#, 300),
         ] {

@@ -1,4 +1,4 @@
-//! Why a server could not be asked: one sentence for each cause, the same whoever pulls.
+//! Network and TLS failures and their messages, shared by direct pulls and container runtimes.
 
 /// Why a server gave no complete answer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -7,21 +7,21 @@ pub enum Cause {
     ConnectionRefused,
     /// DNS has no address for the host name.
     UnknownHost,
-    /// The network has no way to the host.
+    /// The host or its network is unreachable.
     NoRoute,
     /// The connection or its handshake took too long.
     NoAnswer,
     /// The server answers a TLS handshake in plain HTTP.
     PlainHttp,
-    /// The server ended the TLS handshake without a reason, as some do that speak plain HTTP.
+    /// The server closed the connection during the handshake, as some plain HTTP servers do.
     HandshakeClosed,
     /// The handshake failed for a reason other than the server's certificate.
     Handshake,
-    /// No authority that this machine knows has issued the certificate.
+    /// The certificate's issuer is not trusted.
     UnknownAuthority,
     /// The certificate has expired.
     Expired,
-    /// The certificate's time has not begun.
+    /// The certificate is not valid yet.
     NotYetValid,
     /// The certificate is for other host names.
     WrongName,
@@ -32,7 +32,7 @@ pub enum Cause {
 }
 
 impl Cause {
-    /// The cause, and what to check. `server` is the server as a reader of the message knows it.
+    /// A message with the cause and the remedy. `server` is the name to show.
     pub fn describe(self, server: &str) -> String {
         let connect = |why| format!("cannot connect to {server}: {why}");
         let certificate = |why| format!("the certificate of {server} {why}");

@@ -1,8 +1,8 @@
-//! Servers whose own certificate is in [`Settings::ca`](crate::Settings::ca).
+//! Verifies servers whose own certificate is listed in [`Settings::ca`](crate::Settings::ca).
 //!
-//! The registry's guide makes a self-signed certificate that is marked as an authority's (`openssl
-//! req -x509`), and webpki refuses those as a server's. Go, and so docker and containerd, take any
-//! server certificate that is listed itself; so does this.
+//! The Docker registry's guide creates a self-signed certificate with the CA flag
+//! (`openssl req -x509`), which webpki rejects for a server. Go, and so docker and containerd,
+//! accept any listed certificate. This verifier does the same.
 
 use std::sync::Arc;
 
@@ -16,14 +16,14 @@ use rustls::{
     CertificateError, ClientConfig, DigitallySignedStruct, Error, OtherError, RootCertStore, SignatureScheme,
 };
 
-/// Accepts what the listed authorities issued, and certificates that are listed byte for byte.
+/// Accepts certificates from the listed authorities, and those that are listed byte for byte.
 #[derive(Debug)]
 struct Listed {
     certificates: Vec<CertificateDer<'static>>,
     authorities: Arc<WebPkiServerVerifier>,
 }
 
-/// TLS with servers that are known by these certificates, in PEM, alone.
+/// A TLS configuration that trusts only the certificates in `pem`.
 pub(crate) fn listed(pem: &[u8]) -> anyhow::Result<ClientConfig> {
     let certificates: Vec<_> = CertificateDer::pem_slice_iter(pem).collect::<Result<_, _>>()?;
     let mut roots = RootCertStore::empty();
@@ -48,7 +48,7 @@ impl ServerCertVerifier for Listed {
         let issued =
             self.authorities.verify_server_cert(end_entity, intermediates, server_name, ocsp_response, now);
         match issued {
-            // webpki looks at the dates first, so they are right; it has not looked at the name.
+            // webpki has checked the validity period at this point, but not the name.
             Err(Error::InvalidCertificate(error))
                 if is_unknown(&error) && self.certificates.iter().any(|it| it == end_entity) =>
             {
@@ -82,8 +82,8 @@ impl ServerCertVerifier for Listed {
     }
 }
 
-/// Whether a certificate was refused for who issued it: nobody that is known, or, by its mark, it
-/// issues itself. An issuer of the same name with another key is nobody that is known either.
+/// Whether a certificate was rejected for an untrusted issuer, or for having the CA flag.
+/// `BadSignature` occurs when a trusted issuer has the same name but another key.
 pub(crate) fn is_unknown(error: &CertificateError) -> bool {
     match error {
         CertificateError::UnknownIssuer | CertificateError::BadSignature => true,

@@ -1,12 +1,12 @@
-//! `WWW-Authenticate`: what a registry demands.
+//! Parses `WWW-Authenticate` headers.
 //!
-//! Read as tolerantly as docker and containerd read it: parameters may be unquoted, separated by
-//! semicolons or by several spaces, and hold any bytes; several challenges may share a header. What
-//! cannot be understood is skipped.
+//! The parser is as lenient as those of docker and containerd: parameters may be unquoted,
+//! separated by semicolons or spaces, and contain any bytes. A header may have several challenges.
+//! Invalid parts are skipped.
 
 use reqwest::header::{HeaderMap, WWW_AUTHENTICATE};
 
-/// One way in that the registry offers.
+/// An authentication scheme that the registry offers, with its parameters.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Challenge {
     /// In lower case: `basic`, `bearer`.
@@ -16,14 +16,14 @@ pub(crate) struct Challenge {
 }
 
 impl Challenge {
-    /// A parameter by its name in lower case; an empty one is none.
+    /// Looks up a parameter by its lower-case name. An empty value counts as absent.
     pub(crate) fn param(&self, name: &str) -> Option<&str> {
         let found = self.params.iter().find(|(key, value)| key == name && !value.is_empty());
         found.map(|(_, value)| value.as_str())
     }
 }
 
-/// All challenges of an answer, in its order.
+/// All challenges of a response, in order.
 pub(crate) fn of(headers: &HeaderMap) -> Vec<Challenge> {
     let values = headers.get_all(WWW_AUTHENTICATE).iter();
     values.flat_map(|value| parse(&String::from_utf8_lossy(value.as_bytes()))).collect()
@@ -44,7 +44,7 @@ fn parse(mut rest: &str) -> Vec<Challenge> {
                 challenge.params.push((word, value));
                 rest = after;
             }
-            // No challenge began yet, so this belongs to none.
+            // A parameter name before any scheme is skipped.
             (Some(after), None) => rest = after,
             (None, _) => {
                 challenges.push(Challenge { scheme: word, params: Vec::new() });
@@ -54,7 +54,7 @@ fn parse(mut rest: &str) -> Vec<Challenge> {
     }
 }
 
-/// A parameter's value, and what follows it.
+/// Splits off a quoted or unquoted value, and returns it with the remaining text.
 fn value(text: &str) -> (String, &str) {
     let Some(quoted) = text.strip_prefix('"') else {
         let (value, rest) = split(text, |it| !matches!(it, ',' | ';' | ' ' | '\t'));
@@ -72,12 +72,12 @@ fn value(text: &str) -> (String, &str) {
     (value, chars.as_str())
 }
 
-/// The part in front whose characters belong, and the rest.
+/// Splits `text` at the first character for which `belongs` is false.
 fn split(text: &str, belongs: impl Fn(char) -> bool) -> (&str, &str) {
     text.split_at(text.find(|it| !belongs(it)).unwrap_or(text.len()))
 }
 
-/// Whether a character may stand in a scheme or a parameter's name (RFC 9110, `tchar`).
+/// Whether a character is allowed in a scheme or parameter name (RFC 9110, `tchar`).
 fn is_token(it: char) -> bool {
     it.is_ascii_alphanumeric() || "!#$%&'*+-.^_`|~".contains(it)
 }

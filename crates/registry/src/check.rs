@@ -1,30 +1,30 @@
-//! Tries a login: whether its registry takes it, and lets it pull.
+//! Checks a login against its registry, for `pi secret verify`.
 
 use pi_types::docker_config::Entry;
 use reqwest::Method;
 
 use crate::{Connections, MANIFESTS, Refused, Session};
 
-/// What is to be pulled.
+/// The image that the login must be able to pull.
 #[derive(Clone, Copy, Debug)]
 pub struct Wanted<'a> {
     /// The image's name without registry, tag and digest.
     pub repository: &'a str,
-    /// A tag or digest that must be there.
+    /// A tag or digest that must exist.
     pub version: Option<&'a str>,
 }
 
-/// How a registry answered to a login.
+/// The result of a check that did not fail.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Checked {
-    /// It takes it.
+    /// The registry accepted the login.
     Accepted,
-    /// It answers without any, so that nothing is known of this one.
+    /// The registry allows anonymous access, so the login was not tested.
     NotNeeded,
 }
 
-/// Asks a registry, by its name in images, whether a login works, and whether it may pull what is
-/// wanted. Downloads nothing.
+/// Checks that `registry`, written as in image names, accepts `login` and lets it pull `wanted`.
+/// Downloads no layers.
 pub async fn check(
     connections: &Connections,
     registry: &str,

@@ -9,60 +9,59 @@ use reqwest::{Client, ClientBuilder, NoProxy, Proxy, Request, Response};
 
 use crate::{Cause, certificate, failure};
 
-/// How soon a connection is probed whose other side says nothing, how often, and how many probes
-/// may be lost. What is slow to answer is waited for; what is gone is noticed.
+/// TCP keepalive: idle time, interval and number of probes. It detects a dead peer without limiting
+/// a slow one.
 const PROBE_AFTER: Duration = Duration::from_secs(30);
 const PROBE_EVERY: Duration = Duration::from_secs(10);
 const PROBES: u32 = 3;
-/// This machine itself, which no proxy reaches: as in Go, and so in docker and containerd.
+/// Loopback bypasses proxies, as in Go, and so in docker and containerd.
 const LOOPBACK: &str = "localhost,127.0.0.0/8,::1";
 
-/// Whom a program trusts when it asks registries.
+/// A program's connection and trust settings.
 #[derive(Clone, Debug)]
 pub struct Settings {
-    /// The program, as registries see it in `User-Agent`.
+    /// The program's name in `User-Agent`.
     pub agent: &'static str,
-    /// How long connecting may take, with the TLS handshake.
+    /// The timeout for connecting, including the TLS handshake.
     pub connect_timeout: Duration,
-    /// Certificates in PEM that servers are known by, beside the system's authorities: of an
-    /// authority, or a server's own.
+    /// CA or server certificates in PEM, trusted in addition to the system's authorities.
     pub ca: Option<Vec<u8>>,
-    /// Servers, `host:port`, that are asked in plain HTTP.
+    /// The servers (`host:port`) for which plain HTTP is used.
     pub insecure: Vec<String>,
-    /// Who is sent a login beside the registry itself.
+    /// The token servers that may receive a login.
     pub token_servers: TokenServers,
-    /// How the program's user changes that.
+    /// The names of these settings in error messages.
     pub options: Options,
 }
 
-/// What messages tell a program's user to change, in the program's words.
+/// The flags or configuration keys that error messages suggest changing.
 #[derive(Clone, Copy, Debug)]
 pub struct Options {
-    /// What [`Settings::insecure`] is read from.
+    /// The option that sets [`Settings::insecure`].
     pub insecure: &'static str,
     /// Where [`Settings::ca`] comes from, as in `Add the authority to …`.
     pub ca: &'static str,
 }
 
-/// Servers that a login is sent to when a registry wants it to be exchanged for a token there.
+/// The servers that may receive a login in exchange for a token.
 #[derive(Clone, Debug)]
 pub enum TokenServers {
-    /// Whichever the registry names, as docker and containerd do.
+    /// Any server that the registry names, as in docker and containerd.
     Any,
-    /// Those on the registry's own host, Docker Hub's, and these hosts.
+    /// Only the registry's own host, Docker Hub's token server for Docker Hub, and `hosts`.
     Listed {
-        /// Names without a port.
+        /// Host names without a port.
         hosts: Vec<String>,
-        /// The option that adds one.
+        /// The option that adds a host, for error messages.
         option: &'static str,
     },
 }
 
-/// What makes connections.
+/// The HTTP clients that all sessions share.
 pub struct Connections {
-    /// Knows servers by the system's authorities and those of [`Settings::ca`].
+    /// Trusts the system's authorities and those in [`Settings::ca`].
     client: Client,
-    /// Knows them by the certificates of [`Settings::ca`] alone, also by their own.
+    /// A fallback that trusts only [`Settings::ca`], including listed server certificates.
     listed: Option<Client>,
     pub(crate) settings: Settings,
 }
@@ -70,7 +69,7 @@ pub struct Connections {
 impl Connections {
     /// Connects to nothing yet. Fails if the certificates cannot be read.
     pub fn new(settings: Settings) -> anyhow::Result<Self> {
-        // A process that has chosen one already keeps it.
+        // This fails harmlessly if the process already has a crypto provider.
         let _ = rustls::crypto::aws_lc_rs::default_provider().install_default();
         let ca = settings.ca.as_deref();
         let extra = ca.map(reqwest::Certificate::from_pem_bundle).transpose()?.unwrap_or_default();
@@ -88,7 +87,7 @@ impl Connections {
     pub(crate) async fn execute(&self, request: Request) -> reqwest::Result<Response> {
         let again = self.listed.as_ref().zip(request.try_clone());
         match (self.client.execute(request).await, again) {
-            // Nothing was sent: the handshake failed.
+            // Retrying is safe, because the handshake failed before the request was sent.
             (Err(error), Some((listed, request))) if failure::cause(&error) == Cause::UnknownAuthority => {
                 listed.execute(request).await
             }
@@ -106,7 +105,7 @@ fn client(settings: &Settings) -> ClientBuilder {
         .tcp_keepalive_interval(PROBE_EVERY)
         .tcp_keepalive_retries(PROBES)
         .user_agent(format!("{}/{}", settings.agent, env!("CARGO_PKG_VERSION")));
-    // Set explicitly, because by default reqwest would also use them for this machine.
+    // Proxies are set explicitly, because reqwest's default would also use them for loopback.
     proxies(|name| std::env::var(name).ok()).into_iter().fold(client, ClientBuilder::proxy)
 }
 
@@ -118,7 +117,7 @@ fn proxies(variable: impl Fn(&str) -> Option<String>) -> Vec<Proxy> {
         [("HTTPS_PROXY", Proxy::https), ("HTTP_PROXY", Proxy::http), ("ALL_PROXY", Proxy::all)];
     let found = kinds.into_iter().filter_map(|(name, proxy)| {
         let address = find(name).filter(|it| !it.is_empty())?;
-        // Without its value, which may hold a password.
+        // The value is not logged, because it may contain a password.
         let made =
             proxy(address).inspect_err(|_| tracing::warn!("{name} is no address of a proxy; it is ignored"));
         Some(made.ok()?.no_proxy(NoProxy::from_string(&direct)))
@@ -189,7 +188,7 @@ pub(crate) mod tests {
         }
     }
 
-    /// Answers one request, and returns what was asked for.
+    /// Serves one request. The thread returns its request line.
     fn server() -> (String, std::thread::JoinHandle<String>) {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let address = listener.local_addr().unwrap().to_string();

@@ -1,7 +1,7 @@
-//! Why a request failed, and whether it is worth repeating soon.
+//! Classifies failed requests, and decides whether a retry may help.
 //!
-//! Nothing that a server says is passed on: causes quote host names and certificates, which are the
-//! server's to choose.
+//! No text of an underlying error is passed on, because it may quote host names and certificates
+//! that the server controls.
 
 use std::error::Error;
 use std::io;
@@ -40,22 +40,22 @@ pub fn status(code: u16) -> String {
 /// One request that failed.
 #[derive(Debug)]
 pub struct Failure {
-    /// Why.
+    /// The cause.
     pub refused: Refused,
-    /// Whether another try may succeed.
+    /// Whether a retry may succeed.
     pub retry: Retry,
 }
 
 /// Whether the same request may succeed soon.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Retry {
-    /// It would fail the same way.
+    /// A retry would fail the same way.
     Never,
-    /// Only if the registry answered before: then it is being restarted, and not absent.
+    /// Only if the registry has responded in this session, which suggests that it is restarting.
     IfReached,
     /// After a pause.
     Soon,
-    /// After the time that the server asks for.
+    /// After the server's `Retry-After`.
     After(Duration),
 }
 
@@ -141,8 +141,8 @@ pub fn cause(error: &reqwest::Error) -> Cause {
     }
 }
 
-/// What caused an error. An IO error holds its cause without naming it as its source, and
-/// hyper-rustls puts one into another.
+/// The next error in the chain. `io::Error::source` skips the error that it wraps, and hyper-rustls
+/// nests IO errors.
 fn inner<'a>(error: &'a (dyn Error + 'static)) -> Option<&'a (dyn Error + 'static)> {
     match error.downcast_ref::<io::Error>().and_then(io::Error::get_ref) {
         Some(inner) => Some(inner),
@@ -172,7 +172,7 @@ mod tests {
     use super::*;
     use crate::connections::tests::{session, settings};
 
-    /// DNS without any name, and without a question to a server.
+    /// A resolver that fails every lookup without using the network.
     struct NoNames;
 
     impl Resolve for NoNames {

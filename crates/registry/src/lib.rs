@@ -1,14 +1,13 @@
-//! Asks container registries: connections, TLS, logins and tokens, and why a request failed.
+//! A client for container registries: connections, TLS, logins, tokens and error messages.
 //!
-//! The kubelet pulls images with it, and `pi secret verify` has a credential tried ([`check`]).
-//! [`Connections`] holds the HTTP clients with their certificates and proxies, [`Session`]
-//! makes the requests of one login, [`Failure`] says what went wrong.
+//! The kubelet pulls images with it, and `pi secret verify` calls [`check()`]. [`Connections`]
+//! holds the HTTP clients, [`Session`] makes the requests of one login, and [`Failure`] describes
+//! an error.
 //!
-//! **Invariant:** a login goes to the registry that it is for, and to the server that this registry
-//! sends to for tokens; no redirect takes it elsewhere.
-//!
-//! **Invariant:** nothing that a registry says in words is passed on: it was sent the credential and
-//! may say it back.
+//! **Invariants:**
+//! - A login is sent only to its registry and to the token server that this registry names. No
+//!   redirect takes it elsewhere.
+//! - No text from a registry is passed on, because it received the credential and may echo it.
 
 mod auth;
 mod cause;

@@ -33,7 +33,7 @@ pub struct Session<'a> {
     is_reached: AtomicBool,
 }
 
-/// Which server a request goes to.
+/// The role of the server that receives a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Peer {
     /// The registry itself.

@@ -1,7 +1,6 @@
-//! Times in headers and tokens.
+//! Parses the times in headers and tokens.
 //!
-//! They are compared with the `Date` of the same answer where it has one: this machine's clock and
-//! the server's may differ.
+//! They are compared with the response's own `Date` header if possible, to tolerate clock skew.
 
 use std::time::Duration;
 
@@ -14,13 +13,13 @@ pub(crate) fn parse(text: &str) -> Option<Timestamp> {
     DateTimeParser::new().parse_timestamp(text).or_else(|_| text.parse()).ok()
 }
 
-/// The time when an answer was made.
+/// The server's time from the `Date` header, or else the local time.
 pub(crate) fn now(headers: &HeaderMap) -> Timestamp {
     let date = headers.get(DATE).and_then(|it| parse(it.to_str().ok()?));
     date.unwrap_or_else(Timestamp::now)
 }
 
-/// From one time to a later one; zero if it is none.
+/// `to - from`, or zero if that is negative.
 pub(crate) fn between(from: Timestamp, to: Timestamp) -> Duration {
     to.duration_since(from).try_into().unwrap_or_default()
 }
