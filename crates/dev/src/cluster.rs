@@ -229,7 +229,7 @@ impl Cluster {
         region: &str,
         keys: &Keys,
         grant: WireGrant,
-        whose: &str,
+        owner: &str,
     ) -> Result<()> {
         let request = admin::CreateCredentialRequest {
             region: region.to_owned(),
@@ -239,7 +239,7 @@ impl Cluster {
             grant: Some(grant),
         };
         let created = self.operator(region)?.create_credential(request, CallOptions::default()).await;
-        created.with_context(|| format!("{region} does not take the credential of {whose}"))?;
+        created.with_context(|| format!("{region} does not take the credential of {owner}"))?;
         Ok(())
     }
 

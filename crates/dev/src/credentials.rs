@@ -105,7 +105,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn keys_are_made_once_in_a_private_file_and_read_again() {
+    fn keys_are_created_once_in_a_private_file() {
         let dir = tempfile::tempdir().unwrap();
         assert!(operator(dir.path()).unwrap().is_none());
         let made = make_operator(dir.path()).unwrap();

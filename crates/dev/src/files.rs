@@ -286,7 +286,7 @@ mod tests {
     }
 
     #[test]
-    fn a_kubelet_is_told_its_machine_its_gateways_its_credential_and_whom_to_trust() {
+    fn a_kubelet_config_names_machine_gateways_credential_and_cas() {
         let dir = tempfile::tempdir().unwrap();
         let mut state = state(Spec::new(dir.path()));
         state.add_kubelets(1).unwrap();
@@ -317,7 +317,7 @@ registry_ca = "DIR/registry-pki/ca.crt"
     }
 
     #[test]
-    fn further_kubelets_are_added_to_a_cluster_and_none_is_laid_out_twice() {
+    fn adding_kubelets_is_idempotent() {
         let dir = tempfile::tempdir().unwrap();
         let mut state = state(Spec { kubelets: 0, ..Spec::new(dir.path()) });
         state.add_kubelets(1).unwrap();
@@ -337,7 +337,7 @@ registry_ca = "DIR/registry-pki/ca.crt"
     }
 
     #[test]
-    fn a_cluster_that_an_earlier_version_made_is_to_have_a_kubelet_in_each_region() {
+    fn an_older_cluster_defaults_to_one_kubelet_per_region() {
         let dir = tempfile::tempdir().unwrap();
         let json = r#"{"spec": {"regions": ["us-central1"], "nodes": 3, "gateways": 1, "base_port": 7400,
             "region_settings": [], "gateway_settings": []}, "processes": [], "bootstrapped": true}"#;

@@ -275,8 +275,8 @@ impl Registry {
     /// Waits for the first request for `repository`; one for `/v2/` does not count. Its start time
     /// is from this machine's clock, and accurate to a few milliseconds.
     pub async fn first_request(&self, repository: &str) -> Result<Request> {
-        let look = || async { self.requests().ok()?.into_iter().find(|request| request.is_for(repository)) };
-        eventually(&format!("a request for {repository}"), look).await
+        let probe = || async { self.requests().ok()?.into_iter().find(|request| request.is_for(repository)) };
+        eventually(&format!("a request for {repository}"), probe).await
     }
 
     /// Kills the registry. Images and users are kept.
@@ -320,7 +320,7 @@ impl Registry {
     }
 
     /// Resumes the registry after [`Self::hang`].
-    pub fn go_on(&self) -> Result<()> {
+    pub fn resume(&self) -> Result<()> {
         Ok(kill_process(self.pid()?, Signal::CONT)?)
     }
 
@@ -424,7 +424,7 @@ mod tests {
 
     /// Closing the pipe simulates a killed test process.
     #[tokio::test]
-    async fn a_registry_whose_test_is_gone_ends_and_leaves_nothing() {
+    async fn the_registry_exits_and_cleans_up_when_its_parent_dies() {
         let mut registry = Registry::start(&[]).await.unwrap();
         let Process { mut shell, stdin, pid } = registry.process.take().unwrap();
         assert!(!has_ended(pid));
@@ -436,7 +436,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_registry_that_cannot_start_says_why() {
+    async fn a_failed_registry_start_reports_the_cause() {
         let mut registry = Registry::start(&[]).await.unwrap();
         let port = registry.address.clone();
         registry.stop();

@@ -8,14 +8,15 @@ use tokio::sync::watch;
 /// How long a test waits for a condition. Generous, because the suite must pass on two busy cores.
 pub const PATIENCE: Duration = Duration::from_secs(30);
 
-/// Polls `look` until it returns a value. Fails after [`PATIENCE`] with an error that names `what`.
-pub async fn eventually<T, F>(what: &str, mut look: impl FnMut() -> F) -> Result<T>
+/// Polls `probe` until it returns a value. Fails after [`PATIENCE`] with an error that names
+/// `what`.
+pub async fn eventually<T, F>(what: &str, mut probe: impl FnMut() -> F) -> Result<T>
 where
     F: Future<Output = Option<T>>,
 {
     let until = Instant::now() + PATIENCE;
     loop {
-        match look().await {
+        match probe().await {
             Some(found) => return Ok(found),
             None => ensure!(pause(until).await, "{what}: not within {PATIENCE:?}"),
         }

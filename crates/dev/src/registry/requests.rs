@@ -81,7 +81,7 @@ panic: not JSON
 {"http.request.id":"#;
 
     #[test]
-    fn each_request_is_told_once_with_its_answer_and_the_time_it_began() {
+    fn each_request_is_listed_once_with_status_and_start_time() {
         let requests = read(LOG, "pusher");
         let found: Vec<_> = requests.iter().map(|r| (r.method.as_str(), r.path.as_str(), r.status)).collect();
         let path = "/v2/a/b/manifests/v1";
@@ -98,7 +98,7 @@ panic: not JSON
     }
 
     #[test]
-    fn a_repository_is_not_taken_for_one_whose_name_it_begins() {
+    fn a_repository_matches_only_whole_path_segments() {
         let requests = read(LOG, "pusher");
         assert!(requests[0].is_for("a/b") && !requests[0].is_for("a/bc") && !requests[0].is_for("b"));
         assert!(!requests[2].is_for(""));
