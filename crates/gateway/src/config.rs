@@ -232,7 +232,7 @@ fn monitor_listen() -> String {
 
 /// The default upper bound for counts and milliseconds, far below any overflow of a duration or a
 /// semaphore.
-const MOST: u64 = 100_000_000;
+const VALUE_MAX: u64 = 100_000_000;
 
 impl Settings for Config {
     const EXAMPLE: &'static str = r#"
@@ -251,7 +251,7 @@ impl Settings for Config {
         self.log.check(&mut problems);
         self.tls.iter().for_each(|tls| tls.check(&mut problems));
         check_regions(&self.regions, &mut problems);
-        problems.within("worker_threads", self.worker_threads as u64, 1..=MOST);
+        problems.within("worker_threads", self.worker_threads as u64, 1..=VALUE_MAX);
         self.limits.check(&mut problems);
         self.nodes.check(&mut problems);
         self.traces.check(&mut problems);
@@ -322,7 +322,7 @@ impl Limits {
             ("limits.deadline_default_ms", self.deadline_default_ms),
             ("limits.deadline_max_ms", self.deadline_max_ms),
         ] {
-            problems.within(key, value, 1..=MOST);
+            problems.within(key, value, 1..=VALUE_MAX);
         }
         for (key, value) in [
             ("limits.connections_per_address_max", self.connections_per_address_max as u64),
@@ -349,7 +349,7 @@ impl Nodes {
             ("nodes.refresh_without_leader_ms", self.refresh_without_leader_ms),
             ("nodes.keepalive_ms", self.keepalive_ms),
         ] {
-            problems.within(key, value, 1..=MOST);
+            problems.within(key, value, 1..=VALUE_MAX);
         }
     }
 }
@@ -372,34 +372,34 @@ mod tests {
     }
 
     #[test]
-    fn the_first_start_is_told_all_that_is_missing_with_examples() {
+    fn all_missing_settings_are_reported_with_examples() {
         let loaded = pi_runtime::config::from_sources::<Config>(None, ENV_PREFIX, std::iter::empty(), &[]);
-        let told = loaded.unwrap_err().to_string();
+        let message = loaded.unwrap_err().to_string();
         for line in [
             "3 settings are missing",
             "key `listen`: missing, such as listen = \"10.0.0.1:7100\"",
             "key `regions`: missing, such as regions = [{ name = \"us-central1\", seeds = [\"10.0.0.2:7101\"] }]",
             "key `tls`: found nothing, expected [tls] with ca, certificate and key",
         ] {
-            assert!(told.contains(line), "{line}: {told}");
+            assert!(message.contains(line), "{line}: {message}");
         }
     }
 
     #[test]
-    fn the_example_holds() {
+    fn the_example_is_valid() {
         let file = Some((std::path::Path::new("example"), Config::EXAMPLE));
         pi_runtime::config::from_sources::<Config>(file, ENV_PREFIX, std::iter::empty(), &[]).unwrap();
     }
 
     #[test]
-    fn the_least_configuration_is_listen_and_one_region() {
+    fn a_minimal_configuration_gets_the_defaults() {
         let config = config(&[]).unwrap();
         assert_eq!((config.worker_threads, config.nodes.connections), (1, 2));
     }
 
     #[test]
     fn values_out_of_bounds_are_named_with_what_was_expected() {
-        for (key, value, told) in [
+        for (key, value, message) in [
             ("insecure_plaintext", "true", "key `insecure_plaintext`: found true beside [tls], expected one"),
             ("tls.key", "g.key", "key `tls.key`: found g.key, expected an absolute path"),
             ("tls.user_key", "/pki/u.key", "key `tls.user_certificate`: found nothing"),
@@ -420,7 +420,7 @@ mod tests {
             ("limits.unknown", "1", "unknown field"),
         ] {
             let error = config(&[(key, value)]).unwrap_err();
-            assert!(error.contains(told), "{error}");
+            assert!(error.contains(message), "{error}");
         }
     }
 }

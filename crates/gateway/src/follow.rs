@@ -23,7 +23,7 @@ use crate::headers;
 use crate::node::Node;
 use crate::region::Region;
 
-const ASK_TIMEOUT: Duration = Duration::from_millis(500);
+const POLL_TIMEOUT: Duration = Duration::from_millis(500);
 /// Maximum size of a `GetMembers` response.
 const MEMBERS_BYTES_MAX: usize = 64 * 1024;
 /// After the leader is lost, polling is this many times faster, for this many intervals of
@@ -33,24 +33,24 @@ const SPEEDUP: u32 = 10;
 /// Follows `region` until shutdown.
 pub(crate) async fn follow(region: Arc<Region>, shutdown: Shutdown) -> anyhow::Result<()> {
     let mut view = View::default();
-    let mut questions = FuturesUnordered::new();
-    let mut pace = Pace::new(&region.config.nodes);
+    let mut polls = FuturesUnordered::new();
+    let mut schedule = Schedule::new(&region.config.nodes);
     loop {
         tokio::select! {
             () = shutdown.requested() => return Ok(()),
-            () = tokio::time::sleep_until(pace.next_refresh(region.leader.is_available())) => {
-                pace.refreshed();
-                questions.extend(view.next_questions(&region).into_iter().map(|node| ask(&region, node)));
+            () = tokio::time::sleep_until(schedule.next_refresh(region.leader.is_available())) => {
+                schedule.refreshed();
+                polls.extend(view.start_polls(&region).into_iter().map(|node| poll_node(&region, node)));
             }
-            Some((node, answer)) = questions.next() => view.record(&region, &node, answer),
-            () = region.leader.refresh.notified() => pace.woken = true,
+            Some((node, answer)) = polls.next() => view.record(&region, &node, answer),
+            () = region.leader.refresh.notified() => schedule.woken = true,
         }
     }
 }
 
 /// The polling schedule.
 #[derive(Default)]
-struct Pace {
+struct Schedule {
     slow: Duration,
     fast: Duration,
     last: Option<Instant>,
@@ -59,7 +59,7 @@ struct Pace {
     woken: bool,
 }
 
-impl Pace {
+impl Schedule {
     fn new(config: &Nodes) -> Self {
         let fast = Duration::from_millis(config.refresh_without_leader_ms);
         Self { slow: Duration::from_millis(config.refresh_ms), fast, ..Self::default() }
@@ -102,12 +102,12 @@ struct NodeReport {
     id: u64,
     /// `None` before the first response, and after a failed poll.
     answer: Option<GetMembersResponse>,
-    asked: bool,
+    is_pending: bool,
 }
 
 impl View {
     /// Returns the nodes without a pending poll, and marks them as pending.
-    fn next_questions(&mut self, region: &Region) -> Vec<Arc<Node>> {
+    fn start_polls(&mut self, region: &Region) -> Vec<Arc<Node>> {
         let mut nodes = region.nodes.load().to_vec();
         if !region.reachable() {
             // All known members may have been replaced. Operators keep the seeds current.
@@ -117,7 +117,7 @@ impl View {
         nodes.retain(|node| {
             let report = self.nodes.entry(node.address.clone()).or_default();
             report.id = node.id;
-            !std::mem::replace(&mut report.asked, true)
+            !std::mem::replace(&mut report.is_pending, true)
         });
         nodes
     }
@@ -125,7 +125,7 @@ impl View {
     /// Records the result of a poll, and updates `region` from the latest responses of all nodes.
     fn record(&mut self, region: &Region, node: &Node, answer: Option<GetMembersResponse>) {
         let Some(report) = self.nodes.get_mut(&node.address) else { return };
-        (report.asked, report.answer) = (false, answer);
+        (report.is_pending, report.answer) = (false, answer);
         let silent = self.nodes.values().filter(|report| report.id != 0 && report.answer.is_none());
         region.set_silent(silent.map(|report| report.id));
         let answers = self.nodes.values().filter_map(|report| Some((report.id, report.answer.as_ref()?)));
@@ -173,7 +173,7 @@ impl<'a> Summary<'a> {
 }
 
 /// Polls one node. The response is `None` if the call fails or the node is in another region.
-pub(crate) async fn ask(region: &Region, node: Arc<Node>) -> (Arc<Node>, Option<GetMembersResponse>) {
+pub(crate) async fn poll_node(region: &Region, node: Arc<Node>) -> (Arc<Node>, Option<GetMembersResponse>) {
     let seeds = region.seeds.lock().clone();
     // With two good seeds, a restarted gateway finds the region even while a node is down.
     let is_urgent = seeds.configured.len() < seeds.outdated.len() + 2;
@@ -182,7 +182,7 @@ pub(crate) async fn ask(region: &Region, node: Arc<Node>) -> (Arc<Node>, Option<
         out_of_reach: region.out_of_reach(),
         outdated_seeds: if is_urgent { seeds.outdated } else { Vec::new() },
     };
-    let mut answer = tokio::time::timeout(ASK_TIMEOUT, get_members(&node, request)).await.ok().flatten();
+    let mut answer = tokio::time::timeout(POLL_TIMEOUT, get_members(&node, request)).await.ok().flatten();
     if let Some(other) = answer.take_if(|answer| answer.region != region.name()) {
         let found = other.region;
         tracing::warn!(region = region.name(), node = node.address, found, "node of another region");
@@ -226,23 +226,23 @@ mod tests {
     }
 
     #[test]
-    fn a_leader_that_only_others_name_does_not_lead() {
+    fn a_leader_named_only_by_others_is_unconfirmed() {
         assert_eq!(summary(&[(1, answer(1, 4, 2)), (3, answer(1, 4, 2))]), Some((1, 2, false)));
         assert_eq!(summary(&[(1, answer(1, 4, 2)), (2, answer(1, 4, 2))]), Some((1, 2, true)));
     }
 
     #[test]
-    fn a_new_leader_counts_while_the_old_one_is_silent() {
-        let old_one_said = (1, answer(1, 4, 1));
-        assert_eq!(summary(&[old_one_said, (2, answer(1, 5, 2))]), Some((1, 2, true)));
+    fn a_new_leader_overrides_the_old_leaders_last_response() {
+        let stale = (1, answer(1, 4, 1));
+        assert_eq!(summary(&[stale, (2, answer(1, 5, 2))]), Some((1, 2, true)));
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_region_is_looked_at_more_often_right_after_it_lost_its_leader() {
-        let mut pace = Pace::new(&Nodes::default());
+    async fn polling_is_faster_right_after_the_leader_is_lost() {
+        let mut schedule = Schedule::new(&Nodes::default());
         let mut pause = |has_leader| {
-            pace.refreshed();
-            (pace.next_refresh(has_leader) - Instant::now()).as_millis()
+            schedule.refreshed();
+            (schedule.next_refresh(has_leader) - Instant::now()).as_millis()
         };
         assert_eq!((pause(true), pause(false)), (1_000, 10));
         tokio::time::advance(Duration::from_secs(1)).await;

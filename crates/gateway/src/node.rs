@@ -92,7 +92,7 @@ impl Node {
             Some(connection) => connection,
             None => Box::pin(self.connect_once(link)).await.map_err(Failure::NotSent)?,
         };
-        if let Some(answer) = connection.relay.ask(path, &headers, body).await {
+        if let Some(answer) = connection.relay.send(path, &headers, body).await {
             return answer;
         }
         Box::pin(connection.send_alone(self.head(path.clone(), headers).map_err(not_sent)?, body)).await
@@ -135,7 +135,8 @@ impl Node {
             .max_concurrent_reset_streams(CANCELLED_MAX)
             .handshake::<_, Bytes>(stream)
             .await?;
-        let silent = until_silent(driver.ping_pong(), Duration::from_millis(self.config.keepalive_ms));
+        let ping_timeout =
+            until_ping_timeout(driver.ping_pong(), Duration::from_millis(self.config.keepalive_ms));
         let relay = Arc::new(Relay::default());
         let relaying = Arc::clone(&relay).run(sender.clone(), self.head(relay::PATH, headers::grpc())?);
         let relay_task = tokio::spawn(relaying).abort_handle();
@@ -147,7 +148,7 @@ impl Node {
             // Dropping the driver ends every request on the connection with an error.
             let cause = tokio::select! {
                 ended = driver => ended.err().map_or_else(|| "closed".to_owned(), |error| error.to_string()),
-                () = silent => "no answer to a ping".to_owned(),
+                () = ping_timeout => "no answer to a ping".to_owned(),
             };
             tracing::debug!(node, cause, "connection ended");
             if let Some(link) = link.upgrade() {
@@ -180,7 +181,7 @@ fn not_sent(error: impl ToString) -> Failure {
 }
 
 /// Resolves when a ping remains unanswered.
-async fn until_silent(pings: Option<h2::PingPong>, keepalive: Duration) {
+async fn until_ping_timeout(pings: Option<h2::PingPong>, keepalive: Duration) {
     let Some(mut pings) = pings else { return std::future::pending().await };
     loop {
         tokio::time::sleep(keepalive).await;

@@ -69,7 +69,7 @@ struct State {
 impl Relay {
     /// Sends a request and waits for its response. `None` means that the request was not executed
     /// and needs its own stream.
-    pub(crate) async fn ask(
+    pub(crate) async fn send(
         &self,
         path: &PathAndQuery,
         headers: &HeaderMap,
@@ -223,13 +223,13 @@ mod tests {
     }
 
     /// Spawns a request and returns the trailers of its response.
-    fn asking(
+    fn spawn_request(
         relay: &Arc<Relay>,
         bytes: usize,
     ) -> tokio::task::JoinHandle<Option<Result<HeaderMap, Failure>>> {
         let relay = Arc::clone(relay);
         tokio::spawn(async move {
-            let answer = relay.ask(&path(), &HeaderMap::new(), &body(bytes)).await?;
+            let answer = relay.send(&path(), &HeaderMap::new(), &body(bytes)).await?;
             Some(match answer {
                 Ok(answer) => Ok(answer.into_body().next().await.unwrap().into_trailers().unwrap()),
                 Err(failure) => Err(failure),
@@ -245,9 +245,9 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_waits_together_goes_together_up_to_the_bounds_and_answers_find_their_requests() {
+    async fn queued_requests_are_batched_and_responses_matched_by_id() {
         let relay = open();
-        let asked: Vec<_> = (0..70).map(|at| asking(&relay, 10 + at)).collect();
+        let pending: Vec<_> = (0..70).map(|at| spawn_request(&relay, 10 + at)).collect();
         waiting(&relay, 70).await;
         let first = requests(relay.next_requests().unwrap());
         assert_eq!(first.len(), REQUESTS_MAX);
@@ -265,36 +265,36 @@ mod tests {
         });
         let answers = RelayAnswers { answers: answers.collect() };
         relay.answered(answers.encode_to_vec().into()).unwrap();
-        for (at, asked) in asked.into_iter().enumerate() {
-            let trailers = asked.await.unwrap().unwrap().unwrap();
+        for (at, pending) in pending.into_iter().enumerate() {
+            let trailers = pending.await.unwrap().unwrap().unwrap();
             assert_eq!(trailers["size"], (10 + at).to_string());
         }
     }
 
     #[tokio::test]
-    async fn large_bodies_share_a_message_only_up_to_its_bound_and_the_largest_are_not_relayed() {
+    async fn batches_and_relayed_bodies_are_limited_in_size() {
         let relay = open();
-        let asked: Vec<_> = (0..10).map(|_| asking(&relay, BODY_BYTES_MAX)).collect();
+        let pending: Vec<_> = (0..10).map(|_| spawn_request(&relay, BODY_BYTES_MAX)).collect();
         waiting(&relay, 10).await;
         assert_eq!(requests(relay.next_requests().unwrap()).len(), BODIES_BYTES_MAX / BODY_BYTES_MAX);
         assert_eq!(requests(relay.next_requests().unwrap()).len(), 2);
-        assert!(relay.ask(&path(), &HeaderMap::new(), &body(BODY_BYTES_MAX + 1)).await.is_none());
-        drop(asked);
+        assert!(relay.send(&path(), &HeaderMap::new(), &body(BODY_BYTES_MAX + 1)).await.is_none());
+        drop(pending);
     }
 
     #[tokio::test]
-    async fn without_a_ready_node_and_for_paths_it_does_not_relay_nothing_is_relayed() {
+    async fn nothing_is_relayed_before_ready_or_for_a_declined_path() {
         let relay = Arc::new(Relay::default());
-        assert!(relay.ask(&path(), &HeaderMap::new(), &body(1)).await.is_none());
+        assert!(relay.send(&path(), &HeaderMap::new(), &body(1)).await.is_none());
         let relay = open();
-        let asked = asking(&relay, 1);
+        let pending = spawn_request(&relay, 1);
         waiting(&relay, 1).await;
         let id = requests(relay.next_requests().unwrap())[0].id;
         let answer = RelayAnswer { id, not_relayed: true, ..RelayAnswer::default() };
         relay.answered(RelayAnswers { answers: vec![answer] }.encode_to_vec().into()).unwrap();
-        assert!(asked.await.unwrap().is_none());
+        assert!(pending.await.unwrap().is_none());
         // The path is remembered, so the node gets no second request.
-        assert!(relay.ask(&path(), &HeaderMap::new(), &body(1)).await.is_none());
+        assert!(relay.send(&path(), &HeaderMap::new(), &body(1)).await.is_none());
         assert!(relay.next_requests().is_none());
     }
 
@@ -304,14 +304,14 @@ mod tests {
         let relay = open();
         let mut headers = HeaderMap::new();
         headers.insert("authorization", "x".repeat(HEAD_BYTES_MAX).parse().unwrap());
-        assert!(relay.ask(&path(), &headers, &body(1)).await.is_none());
+        assert!(relay.send(&path(), &headers, &body(1)).await.is_none());
         let long: PathAndQuery = format!("/pi.x.v1.X/{}", "x".repeat(HEAD_BYTES_MAX)).parse().unwrap();
-        assert!(relay.ask(&long, &HeaderMap::new(), &body(1)).await.is_none());
+        assert!(relay.send(&long, &HeaderMap::new(), &body(1)).await.is_none());
         assert!(relay.next_requests().is_none());
     }
 
     #[test]
-    fn messages_are_cut_out_of_what_comes_in_pieces() {
+    fn messages_are_reassembled_from_fragments() {
         let message =
             frame::encode(&RelayAnswers { answers: vec![RelayAnswer { id: 1, ..RelayAnswer::default() }] });
         let mut received = BytesMut::new();

@@ -10,7 +10,7 @@ use std::time::Duration;
 use futures::future::join_all;
 use pi_runtime::shutdown::Shutdown;
 
-use crate::follow::ask;
+use crate::follow::poll_node;
 use crate::region::Region;
 
 const CHECK_EVERY: Duration = Duration::from_secs(2);
@@ -52,7 +52,8 @@ async fn without_member(region: &Region) -> Vec<String> {
     let members = region.nodes.load_full();
     // Nodes of an earlier version answer with id 0.
     let is_member = |id| id == 0 || members.iter().any(|member| member.id == id);
-    let answers = join_all(region.other_seeds(&members).into_iter().map(|seed| ask(region, seed))).await;
+    let answers =
+        join_all(region.other_seeds(&members).into_iter().map(|seed| poll_node(region, seed))).await;
     let outdated =
         answers.iter().filter(|(_, answer)| !answer.as_ref().is_some_and(|it| is_member(it.node_id)));
     outdated.map(|(seed, _)| seed.address.clone()).collect()

@@ -113,7 +113,7 @@ mod tests {
         assert_eq!(
             source("192.0.2.1"),
             source("::ffff:192.0.2.1"),
-            "mapped into IPv6, as some listeners tell it"
+            "mapped into IPv6, as some listeners report it"
         );
         assert_eq!(source("2001:db8:1:2::1"), source("2001:db8:1:2:ffff::9"));
         assert_ne!(source("2001:db8:1:2::1"), source("2001:db8:1:3::1"));
@@ -122,7 +122,7 @@ mod tests {
     }
 
     #[test]
-    fn connections_are_bounded_at_once_and_in_time_for_each_source_alone() {
+    fn connection_count_and_rate_are_limited_per_source() {
         let limits = Limits {
             connections_per_address_max: 2,
             connections_per_address_per_s: 1,

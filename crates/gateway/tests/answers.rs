@@ -158,7 +158,7 @@ fn created_with(name: &str) -> Part {
     Part::Data(frame::encode(&CreateResponse { secret: Some(secret), ..CreateResponse::default() }))
 }
 
-fn seen_change(revision: u64) -> Part {
+fn watch_event(revision: u64) -> Part {
     Part::Data(frame::encode(&WatchResponse { revision, ..WatchResponse::default() }))
 }
 
@@ -215,17 +215,17 @@ fn is(code: Code, reason: &str) -> (Code, Option<String>) {
 const ONE_STREAM: (&str, &str) = ("limits.streams_per_region_max", "1");
 
 /// Starts a gateway whose only stream permit is held by the returned stream.
-async fn without_room_for_streams(node: &Node) -> (SecretsClient<Channel>, tonic::Streaming<WatchResponse>) {
+async fn at_stream_limit(node: &Node) -> (SecretsClient<Channel>, tonic::Streaming<WatchResponse>) {
     let mut raw = gateway(std::slice::from_ref(node), &[ONE_STREAM]).await;
-    node.script([vec![seen_change(1), Part::Hang]]);
+    node.script([vec![watch_event(1), Part::Hang]]);
     let taken = raw.watch(watch()).await.unwrap().into_inner();
     (raw, taken)
 }
 
 #[tokio::test]
-async fn an_answer_whose_trailers_come_late_is_not_taken_for_a_stream_to_be_shed() {
+async fn a_unary_response_with_late_trailers_is_not_shed() {
     let [node] = nodes().await;
-    let (mut raw, _taken) = without_room_for_streams(&node).await;
+    let (mut raw, _taken) = at_stream_limit(&node).await;
     let pause = || Part::Wait(Duration::from_millis(200));
     // A message of several HTTP/2 frames, with a split inside its length prefix.
     let large = "n".repeat(50_000);
@@ -238,17 +238,17 @@ async fn an_answer_whose_trailers_come_late_is_not_taken_for_a_stream_to_be_shed
     ]);
     for name in ["a", &large] {
         let answer = raw.create(create()).await.unwrap().into_inner();
-        assert!(answer.secret.unwrap().name == name, "the answer is the node's, whole");
+        assert!(answer.secret.unwrap().name == name, "the response is complete");
     }
-    assert_eq!(node.seen().len(), 3, "and nothing was asked twice");
+    assert_eq!(node.seen().len(), 3, "no request was retried");
 }
 
 #[tokio::test]
-async fn without_room_a_stream_is_shed_and_what_may_be_an_answer_has_an_unknown_outcome() {
+async fn at_the_limit_streams_are_shed_and_unfinished_writes_are_unknown() {
     let [node] = nodes().await;
-    let (mut raw, _taken) = without_room_for_streams(&node).await;
+    let (mut raw, _taken) = at_stream_limit(&node).await;
     let pause = Part::Wait(Duration::from_millis(100));
-    node.script([vec![seen_change(1), pause, seen_change(2), Part::Hang]]);
+    node.script([vec![watch_event(1), pause, watch_event(2), Part::Hang]]);
     let error = raw.watch(watch()).await.unwrap_err();
     assert_eq!(kind(&error), is(Code::Unavailable, reason::OVERLOADED));
     // The gateway cannot distinguish a unary response without trailers from an idle stream.
@@ -264,24 +264,24 @@ fn timeout_of(request: &HeaderMap) -> Duration {
 }
 
 #[tokio::test]
-async fn the_node_learns_the_clients_own_deadline_and_only_the_first_message_has_the_gateways() {
+async fn the_gateways_deadline_applies_only_to_the_first_message() {
     let [node] = nodes().await;
     let mut raw = gateway(std::slice::from_ref(&node), &[("limits.deadline_max_ms", "300")]).await;
-    let with_an_hour = |seconds| {
+    let with_timeout = |seconds| {
         let mut request = Request::new(watch());
         request.set_timeout(Duration::from_secs(seconds));
         request
     };
     let late = Part::Wait(Duration::from_millis(500));
-    node.script([vec![seen_change(1), late, seen_change(2), Part::Hang], vec![Part::Hang]]);
-    let mut stream = raw.watch(with_an_hour(3_600)).await.unwrap().into_inner();
+    node.script([vec![watch_event(1), late, watch_event(2), Part::Hang], vec![Part::Hang]]);
+    let mut stream = raw.watch(with_timeout(3_600)).await.unwrap().into_inner();
     for revision in [1, 2] {
         assert_eq!(stream.message().await.unwrap().unwrap().revision, revision);
     }
     assert!(timeout_of(&node.seen()[0]) > Duration::from_secs(3_500), "{:?}", node.seen()[0]);
 
     let started = Instant::now();
-    let error = raw.watch(with_an_hour(3_600)).await.unwrap_err();
+    let error = raw.watch(with_timeout(3_600)).await.unwrap_err();
     assert_eq!(kind(&error), is(Code::DeadlineExceeded, reason::REGION_UNAVAILABLE));
     // Without the setting it would take 60 s.
     assert!(started.elapsed() < Duration::from_secs(30), "{:?}", started.elapsed());
@@ -300,7 +300,7 @@ async fn an_overloaded_leader_stays_the_leader_and_gets_a_pause() {
         assert_eq!(all[0].seen().len() - before, 4);
         assert!(started.elapsed() > Duration::from_millis(60), "{:?}", started.elapsed());
     }
-    assert_eq!((all[1].seen().len(), all[2].seen().len()), (0, 0), "nobody else was asked");
+    assert_eq!((all[1].seen().len(), all[2].seen().len()), (0, 0), "no follower got a request");
 
     // If the overload lasts, the client gets the node's own error.
     all[0].script(std::iter::repeat_n(not_proposed(reason::OVERLOADED, Some(1)), 100));
@@ -310,7 +310,7 @@ async fn an_overloaded_leader_stays_the_leader_and_gets_a_pause() {
 }
 
 #[tokio::test]
-async fn after_an_attempt_without_an_answer_a_refusal_at_the_door_decides_nothing() {
+async fn an_admission_error_after_an_unanswered_write_is_an_unknown_outcome() {
     let [node] = nodes().await;
     let mut raw = gateway(std::slice::from_ref(&node), &[]).await;
     for (code, reason) in [
@@ -336,7 +336,7 @@ async fn after_an_attempt_without_an_answer_a_refusal_at_the_door_decides_nothin
 }
 
 #[tokio::test]
-async fn a_read_without_an_answer_has_no_outcome_that_could_be_unknown() {
+async fn an_unanswered_read_never_has_an_unknown_outcome() {
     let [node] = nodes().await;
     let mut raw = gateway(std::slice::from_ref(&node), &[("nodes.unavailable_after_ms", "200")]).await;
     let get = || GetRequest { region: "eu".to_owned(), ..GetRequest::default() };
@@ -356,7 +356,7 @@ async fn a_read_without_an_answer_has_no_outcome_that_could_be_unknown() {
     );
 
     // If a response is interrupted, a watch can be resumed, but a write has an unknown outcome.
-    node.script([vec![seen_change(1), Part::Wait(Duration::from_millis(50)), Part::Reset]]);
+    node.script([vec![watch_event(1), Part::Wait(Duration::from_millis(50)), Part::Reset]]);
     let mut stream = raw.watch(watch()).await.unwrap().into_inner();
     stream.message().await.unwrap();
     assert_eq!(kind(&stream.message().await.unwrap_err()), is(Code::Unavailable, reason::REGION_UNAVAILABLE));
@@ -385,7 +385,7 @@ async fn a_seeds_connection_is_closed_once_the_members_are_known() {
 async fn a_stream_outlives_its_nodes_membership() {
     let all: [Node; 2] = nodes().await;
     let mut raw = gateway(&all, &[("nodes.refresh_ms", "20")]).await;
-    all[0].script([vec![seen_change(1), Part::Wait(Duration::from_millis(500)), seen_change(2), Part::Hang]]);
+    all[0].script([vec![watch_event(1), Part::Wait(Duration::from_millis(500)), watch_event(2), Part::Hang]]);
     let mut stream = raw.watch(watch()).await.unwrap().into_inner();
     for node in &all {
         let members = &mut node.state.lock().unwrap().members;

@@ -47,7 +47,7 @@ impl Gateway {
     }
 
     /// Starts a gateway for one region and waits until it has found the leader.
-    async fn before(nodes: &[&Fake]) -> Gateway {
+    async fn for_nodes(nodes: &[&Fake]) -> Gateway {
         Gateway::with(nodes, &[]).await
     }
 
@@ -143,7 +143,7 @@ async fn call_raw(channel: Channel, path: &'static str, message: Vec<u8>) -> Res
 #[tokio::test]
 async fn the_last_field_1_counts_and_public_packages_only_are_forwarded() {
     let node = Fake::start(1, "eu").await;
-    let gateway = Gateway::before(&[&node]).await;
+    let gateway = Gateway::for_nodes(&[&node]).await;
     let channel = gateway.channel().await;
     let twice = [b"\x0a\x02us".to_vec(), b"\x0a\x02eu".to_vec()].concat();
     call_raw(channel.clone(), "/pi.secrets.v1.Secrets/Create", twice).await.unwrap();
@@ -169,9 +169,9 @@ async fn the_last_field_1_counts_and_public_packages_only_are_forwarded() {
 }
 
 #[tokio::test]
-async fn only_allowed_metadata_goes_on_and_a_request_id_is_stamped_where_there_is_none() {
+async fn metadata_is_filtered_and_a_missing_request_id_is_added() {
     let node = Fake::start(1, "eu").await;
-    let gateway = Gateway::before(&[&node]).await;
+    let gateway = Gateway::for_nodes(&[&node]).await;
     let mut raw = gateway.raw().await;
     let mut request = Request::new(create("eu", "a"));
     for (key, value) in [
@@ -201,7 +201,7 @@ async fn only_allowed_metadata_goes_on_and_a_request_id_is_stamped_where_there_i
 #[tokio::test]
 async fn a_leader_hint_is_followed_and_never_shown() {
     let nodes = three("eu").await;
-    let gateway = Gateway::before(&[&nodes[0]]).await;
+    let gateway = Gateway::for_nodes(&[&nodes[0]]).await;
     nodes[0].script([Act::NotLeader(Some(2))]);
     let mut raw = gateway.raw().await;
     let answer = raw.create(create("eu", "a")).await.unwrap();
@@ -211,7 +211,7 @@ async fn a_leader_hint_is_followed_and_never_shown() {
 }
 
 #[tokio::test]
-async fn a_region_without_leader_is_tried_again_and_then_answers_in_the_nodes_words_without_markers() {
+async fn no_leader_is_retried_and_then_returned_without_markers() {
     let node = Fake::start(1, "eu").await;
     let gateway = Gateway::with(&[&node], &[LONG_DEADLINE]).await;
     let mut raw = gateway.raw().await;
@@ -229,7 +229,7 @@ async fn a_region_without_leader_is_tried_again_and_then_answers_in_the_nodes_wo
 #[tokio::test]
 async fn a_broken_connection_is_repeated_under_the_same_request_id() {
     let node = Fake::start(1, "eu").await;
-    let gateway = Gateway::before(&[&node]).await;
+    let gateway = Gateway::for_nodes(&[&node]).await;
     node.script([Act::ApplyThenCut, Act::Cut]);
     gateway.raw().await.create(create("eu", "a")).await.unwrap();
     let seen = node.seen();
@@ -240,7 +240,7 @@ async fn a_broken_connection_is_repeated_under_the_same_request_id() {
 #[tokio::test]
 async fn a_nodes_refusal_passes_unchanged_and_is_not_repeated() {
     let node = Fake::start(1, "eu").await;
-    let gateway = Gateway::before(&[&node]).await;
+    let gateway = Gateway::for_nodes(&[&node]).await;
     node.script([Act::Refuse(Code::ResourceExhausted, reason::QUOTA_EXCEEDED)]);
     let error = gateway.raw().await.create(create("eu", "a")).await.unwrap_err();
     assert_eq!((error.code(), error.message()), (Code::ResourceExhausted, "refused by the fake"));
@@ -283,10 +283,10 @@ async fn a_dead_region_answers_unavailable_fast_and_the_other_is_not_slowed() {
 }
 
 #[tokio::test]
-async fn a_leader_that_hangs_is_left_for_the_new_one() {
+async fn a_request_moves_from_a_hung_leader_to_the_new_one() {
     let nodes = three("eu").await;
     let all: Vec<&Fake> = nodes.iter().collect();
-    let gateway = Gateway::before(&all).await;
+    let gateway = Gateway::for_nodes(&all).await;
     nodes[0].script([Act::Hang]);
     let mut raw = gateway.raw().await;
     let call = tokio::spawn(async move { raw.create(create("eu", "a")).await });
@@ -301,7 +301,7 @@ async fn a_leader_that_hangs_is_left_for_the_new_one() {
 #[tokio::test]
 async fn membership_is_followed_without_a_restart() {
     let first = Fake::start(1, "eu").await;
-    let gateway = Gateway::before(&[&first]).await;
+    let gateway = Gateway::for_nodes(&[&first]).await;
     let second = Fake::start(7, "eu").await;
     let both = [&first, &second];
     both.iter().for_each(|node| node.lead(&both, 7));
@@ -317,7 +317,7 @@ async fn membership_is_followed_without_a_restart() {
 }
 
 #[tokio::test]
-async fn a_node_of_another_region_is_not_believed() {
+async fn a_seed_of_another_region_is_ignored() {
     let (eu, us) = (Fake::start(1, "eu").await, Fake::start(1, "us").await);
     let gateway = Gateway::start(&[("eu", vec![us.address, eu.address])], &[]).await;
     gateway.until_available("eu").await;
@@ -326,9 +326,9 @@ async fn a_node_of_another_region_is_not_believed() {
 }
 
 #[tokio::test]
-async fn a_stream_passes_through_and_tells_when_it_breaks_off() {
+async fn an_interrupted_stream_ends_with_an_error() {
     let node = Fake::start(1, "eu").await;
-    let gateway = Gateway::before(&[&node]).await;
+    let gateway = Gateway::for_nodes(&[&node]).await;
     node.script([Act::NotLeader(None), Act::StreamThenCut(vec![1, 2, 3])]);
     let request = WatchRequest { region: "eu".to_owned(), ..WatchRequest::default() };
     let mut stream = gateway.raw().await.watch(request).await.unwrap().into_inner();
@@ -355,7 +355,7 @@ async fn a_stream_outlives_every_deadline() {
 #[tokio::test]
 async fn a_watch_of_the_client_resumes_through_the_gateway() {
     let node = Fake::start(1, "eu").await;
-    let gateway = Gateway::before(&[&node]).await;
+    let gateway = Gateway::for_nodes(&[&node]).await;
     node.script([Act::StreamThenCut(vec![1, 2]), Act::Stream(vec![3])]);
     let mut watch = gateway.client().watch(WatchRequest::default(), CallOptions::default()).unwrap();
     for revision in 1..=3 {
@@ -367,7 +367,7 @@ async fn a_watch_of_the_client_resumes_through_the_gateway() {
 #[tokio::test]
 async fn oversized_requests_are_refused_before_they_reach_a_node() {
     let node = Fake::start(1, "eu").await;
-    let gateway = Gateway::before(&[&node]).await;
+    let gateway = Gateway::for_nodes(&[&node]).await;
     for bytes in [256 * 1024, 1024 * 1024] {
         let request = CreateRequest { payload: vec![0; bytes], ..create("eu", "a") };
         let error = gateway.raw().await.create(request).await.unwrap_err();
@@ -380,7 +380,7 @@ async fn oversized_requests_are_refused_before_they_reach_a_node() {
 }
 
 #[tokio::test]
-async fn an_unknown_or_missing_region_is_told_which_there_are() {
+async fn an_unknown_or_missing_region_is_refused_with_the_known_ones() {
     let gateway =
         Gateway::start(&[("eu", vec![dead_address().await]), ("us", vec![dead_address().await])], &[]).await;
     let mut raw = gateway.raw().await;
@@ -393,7 +393,7 @@ async fn an_unknown_or_missing_region_is_told_which_there_are() {
 }
 
 #[tokio::test]
-async fn the_deadline_is_kept_and_the_outcome_then_is_unknown() {
+async fn a_write_that_exceeds_its_deadline_has_an_unknown_outcome() {
     let node = Fake::start(1, "eu").await;
     let gateway = Gateway::with(&[&node], &[("limits.deadline_default_ms", "300")]).await;
     node.script([Act::Hang]);
@@ -428,7 +428,7 @@ async fn too_many_requests_to_one_region_are_shed_and_the_other_is_served() {
 }
 
 #[tokio::test]
-async fn large_requests_have_places_of_their_own() {
+async fn large_requests_have_a_separate_limit() {
     let node = Fake::start(1, "eu").await;
     let gateway = Gateway::with(&[&node], &[("limits.large_requests_max", "1")]).await;
     node.script([Act::Hang]);
@@ -450,13 +450,13 @@ async fn large_requests_have_places_of_their_own() {
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
     };
-    timeout(HANG_GUARD, freed).await.expect("the place is free again");
+    timeout(HANG_GUARD, freed).await.expect("the permit is released");
 }
 
 #[tokio::test]
-async fn the_gateway_means_to_answer_before_the_clients_own_deadline() {
+async fn the_node_gets_a_shorter_deadline_than_the_client_set() {
     let node = Fake::start(1, "eu").await;
-    let gateway = Gateway::before(&[&node]).await;
+    let gateway = Gateway::for_nodes(&[&node]).await;
     let mut request = Request::new(create("eu", "a"));
     request.set_timeout(Duration::from_secs(20));
     gateway.raw().await.create(request).await.unwrap();
@@ -488,7 +488,7 @@ async fn too_many_streams_are_shed() {
 }
 
 #[tokio::test]
-async fn list_regions_needs_no_credential_and_tells_which_are_available() {
+async fn list_regions_reports_availability_without_a_credential() {
     let node = Fake::start(1, "eu").await;
     let gateway =
         Gateway::start(&[("us", vec![dead_address().await]), ("eu", vec![node.address])], &[]).await;
@@ -501,9 +501,9 @@ async fn list_regions_needs_no_credential_and_tells_which_are_available() {
 }
 
 #[tokio::test]
-async fn shutdown_turns_health_first_ends_streams_and_lets_open_requests_finish() {
+async fn shutdown_reports_not_serving_ends_streams_and_drains_requests() {
     let node = Fake::start(1, "eu").await;
-    let gateway = Gateway::before(&[&node]).await;
+    let gateway = Gateway::for_nodes(&[&node]).await;
     let mut health = HealthClient::new(gateway.channel().await);
     let mut watch = health.watch(HealthCheckRequest::default()).await.unwrap().into_inner();
     assert_eq!(watch.message().await.unwrap().unwrap().status(), ServingStatus::Serving);
@@ -555,7 +555,7 @@ async fn the_clients_error_for_a_dead_region_says_that_nothing_changed() {
 }
 
 #[tokio::test]
-async fn a_region_whose_nodes_all_hang_is_refused_soon_then_at_once_and_served_again_when_one_answers() {
+async fn a_hung_region_fails_fast_until_a_node_recovers() {
     let nodes = three("eu").await;
     let gateway = Gateway::with(&nodes.each_ref(), &[LONG_DEADLINE, LONG_RETRIES]).await;
     let mut raw = gateway.raw().await;
@@ -580,9 +580,9 @@ async fn a_region_whose_nodes_all_hang_is_refused_soon_then_at_once_and_served_a
 }
 
 /// Repeats a request until it is rate-limited, at most 20 times.
-async fn refused<F: Future<Output = Result<(), Status>>>(what: &str, mut ask: impl FnMut() -> F) -> Status {
+async fn refused<F: Future<Output = Result<(), Status>>>(what: &str, mut call: impl FnMut() -> F) -> Status {
     for _ in 0..20 {
-        if let Err(error) = ask().await
+        if let Err(error) = call().await
             && reason_of(&error).as_deref() == Some(reason::RATE_LIMITED)
         {
             return error;
@@ -592,7 +592,7 @@ async fn refused<F: Future<Output = Result<(), Status>>>(what: &str, mut ask: im
 }
 
 #[tokio::test]
-async fn what_needs_no_credential_is_rate_limited_for_each_address_and_no_credential_is_shut_out() {
+async fn only_unauthenticated_work_is_rate_limited_per_address() {
     let node = Fake::start(1, "eu").await;
     let settings = [("limits.public_per_address_per_s", "1"), ("limits.public_per_address_burst", "5")];
     let gateway = Gateway::with(&[&node], &settings).await;
@@ -602,7 +602,7 @@ async fn what_needs_no_credential_is_rate_limited_for_each_address_and_no_creden
         request.metadata_mut().insert("authorization", "Bearer x".parse().unwrap());
         request
     };
-    let told = [
+    let errors = [
         refused("ListRegions", || async {
             RegionsClient::new(channel.clone()).list_regions(ListRegionsRequest {}).await.map(drop)
         })
@@ -624,9 +624,9 @@ async fn what_needs_no_credential_is_rate_limited_for_each_address_and_no_creden
         })
         .await,
     ];
-    for error in told {
+    for error in errors {
         assert_eq!(error.code(), Code::ResourceExhausted, "{error}");
-        let wait = decode(&error).retry_after.expect("when to come back");
+        let wait = decode(&error).retry_after.expect("a retry delay");
         assert!(!wait.is_zero() && wait <= Duration::from_secs(1), "{wait:?}");
         let text = error.message();
         assert!(
@@ -638,33 +638,33 @@ async fn what_needs_no_credential_is_rate_limited_for_each_address_and_no_creden
     for _ in 0..20 {
         SecretsClient::new(channel.clone()).create(with_credential("eu")).await.unwrap();
     }
-    assert_eq!(node.seen().len() - before, 20, "whose credential is whose, the node decides");
+    assert_eq!(node.seen().len() - before, 20, "requests with a credential are forwarded");
     let mut regions = RegionsClient::new(gateway.channel_from("127.0.0.3").await);
     regions.list_regions(ListRegionsRequest {}).await.expect("another address has its own rate");
 }
 
 #[tokio::test]
-async fn connections_of_one_address_are_bounded_and_another_is_let_in() {
+async fn connections_are_limited_per_address() {
     let settings = [("limits.connections_per_address_max", "2")];
     let gateway = Gateway::start(&[("eu", vec![dead_address().await])], &settings).await;
-    let ask = async |address: &str| {
+    let call = async |address: &str| {
         let endpoint = Channel::from_shared(format!("http://{}", gateway.address)).unwrap();
         let endpoint = endpoint.local_address(Some(address.parse().unwrap()));
         let channel = endpoint.connect().await.map_err(|_| ())?;
         let mut regions = RegionsClient::new(channel);
         regions.list_regions(ListRegionsRequest {}).await.map(|_| regions).map_err(|_| ())
     };
-    let first = ask("127.0.0.2").await.expect("the first");
-    let _second = ask("127.0.0.2").await.expect("the second");
-    assert!(ask("127.0.0.2").await.is_err(), "a third");
-    ask("127.0.0.3").await.expect("of another address");
+    let first = call("127.0.0.2").await.expect("the first");
+    let _second = call("127.0.0.2").await.expect("the second");
+    assert!(call("127.0.0.2").await.is_err(), "a third connection is refused");
+    call("127.0.0.3").await.expect("of another address");
     drop(first);
     let freed = async {
-        while ask("127.0.0.2").await.is_err() {
+        while call("127.0.0.2").await.is_err() {
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
     };
-    timeout(HANG_GUARD, freed).await.expect("its place is free again");
+    timeout(HANG_GUARD, freed).await.expect("the permit is released");
 }
 
 #[tokio::test]
@@ -677,17 +677,17 @@ async fn streams_of_health_are_bounded_for_each_address() {
             Ok(stream) => open.push(stream),
             Err(error) => break error,
         }
-        assert!(open.len() < 200, "without a bound");
+        assert!(open.len() < 200, "streams are not limited");
     };
     assert_eq!(open.len(), 64);
     assert_refused(&error, Code::ResourceExhausted, reason::OVERLOADED);
     let mut elsewhere = HealthClient::new(gateway.channel_from("127.0.0.3").await);
-    elsewhere.check(HealthCheckRequest::default()).await.expect("another address has its own");
+    elsewhere.check(HealthCheckRequest::default()).await.expect("another address has its own limit");
     open.clear();
     let freed = async {
         while health.check(HealthCheckRequest::default()).await.is_err() {
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
     };
-    timeout(HANG_GUARD, freed).await.expect("the places are free again");
+    timeout(HANG_GUARD, freed).await.expect("the permits are released");
 }

@@ -94,12 +94,12 @@ fn create() -> secrets::CreateRequest {
 }
 
 /// A deadline longer than the gateway's retries, so that the client gets the gateway's error.
-fn patient() -> CallOptions {
+fn long_deadline() -> CallOptions {
     CallOptions { deadline: Some(Duration::from_secs(5)), ..CallOptions::default() }
 }
 
 #[tokio::test]
-async fn a_request_goes_in_tls_to_the_gateway_and_on_to_the_node() {
+async fn both_hops_of_a_request_use_tls() {
     let authority = Authority::new();
     let node = authority.node(1, "node", "pi://prod/region/eu/node/1").await;
     let gateway = authority.gateway(node.address).await;
@@ -108,12 +108,12 @@ async fn a_request_goes_in_tls_to_the_gateway_and_on_to_the_node() {
 }
 
 #[tokio::test]
-async fn whoever_is_no_node_of_the_region_gets_no_request() {
+async fn a_server_without_the_regions_node_certificate_gets_no_request() {
     for uri in ["pi://prod/region/us/node/1", "pi://prod/gateway/gw-2"] {
         let authority = Authority::new();
         let stranger = authority.node(1, "stranger", uri).await;
         let gateway = authority.gateway(stranger.address).await;
-        let error = authority.client(gateway).create(create(), patient()).await.unwrap_err();
+        let error = authority.client(gateway).create(create(), long_deadline()).await.unwrap_err();
         assert!(matches!(error, Error::Unavailable { .. }), "{uri}: {error}");
         assert_eq!(stranger.seen().len(), 0, "{uri}");
     }
@@ -124,7 +124,7 @@ async fn whoever_is_no_node_of_the_region_gets_no_request() {
     for stranger in [plain, impostor] {
         let pair = authority.pair(&format!("gateway-{}", stranger.address.port()), GATEWAY, &["127.0.0.1"]);
         let gateway = start(authority.config(&pair, stranger.address, "")).await;
-        let error = authority.client(gateway).create(create(), patient()).await.unwrap_err();
+        let error = authority.client(gateway).create(create(), long_deadline()).await.unwrap_err();
         assert!(matches!(error, Error::Unavailable { .. }), "{error}");
         assert_eq!(stranger.seen().len(), 0);
     }
@@ -138,24 +138,25 @@ async fn a_member_whose_address_leads_to_another_member_gets_no_request() {
     let two = authority.node(2, "two", "pi://prod/region/eu/node/3").await;
     one.lead(&[&one, &two], 2);
     let gateway = authority.gateway(one.address).await;
-    let error = authority.client(gateway).create(create(), patient()).await;
+    let error = authority.client(gateway).create(create(), long_deadline()).await;
     assert_eq!(two.seen().len(), 0, "{error:?}");
 }
 
 #[tokio::test]
-async fn users_know_the_gateway_by_the_name_they_dial() {
+async fn clients_verify_the_gateways_authority_and_host_name() {
     let authority = Authority::new();
     let node = authority.node(1, "node", "pi://prod/region/eu/node/1").await;
     let gateway = authority.gateway(node.address).await;
     let stranger = Authority::new();
-    let told = client(gateway, stranger.ca.certificate_path()).create(create(), patient()).await;
-    let told = told.unwrap_err().to_string();
-    assert!(told.contains("comes from no authority that is trusted here"), "{told}");
+    let message = client(gateway, stranger.ca.certificate_path()).create(create(), long_deadline()).await;
+    let message = message.unwrap_err().to_string();
+    assert!(message.contains("comes from no authority that is trusted here"), "{message}");
 
     let pair = authority.pair("elsewhere", GATEWAY, &["pi.example.com"]);
     let elsewhere = start(authority.config(&pair, node.address, "")).await;
-    let told = authority.client(elsewhere).create(create(), patient()).await.unwrap_err().to_string();
-    assert!(told.contains("127.0.0.1"), "{told}");
+    let message =
+        authority.client(elsewhere).create(create(), long_deadline()).await.unwrap_err().to_string();
+    assert!(message.contains("127.0.0.1"), "{message}");
     assert_eq!(node.seen().len(), 0);
 
     // A separate certificate for users from another authority, as from a public CA.
@@ -178,18 +179,21 @@ async fn a_user_in_plaintext_is_refused() {
     let gateway = authority.gateway(node.address).await;
     let builder = Client::builder().endpoints(vec![gateway.to_string()]).insecure_plaintext();
     let plain = builder.region("eu".parse().unwrap()).connect_lazy().unwrap();
-    plain.create(create(), patient()).await.unwrap_err();
+    plain.create(create(), long_deadline()).await.unwrap_err();
     assert_eq!(node.seen().len(), 0);
 }
 
 #[tokio::test]
 async fn a_gateway_does_not_start_without_a_gateways_certificate() {
     let authority = Authority::new();
-    let nobody = fake::dead_address().await;
+    let dead = fake::dead_address().await;
     let pair = authority.pair("node", "pi://prod/region/eu/node/1", &[]);
-    let told = format!("{:#}", Server::bind(authority.config(&pair, nobody, "")).await.err().unwrap());
-    assert!(told.contains("pi://prod/region/eu/node/1") && told.contains("pi-region cert gateway"), "{told}");
+    let message = format!("{:#}", Server::bind(authority.config(&pair, dead, "")).await.err().unwrap());
+    assert!(
+        message.contains("pi://prod/region/eu/node/1") && message.contains("pi-region cert gateway"),
+        "{message}"
+    );
     let pair = Pair { key: "/nowhere/g.key".into(), ..authority.pair("gateway", GATEWAY, &[]) };
-    let told = format!("{:#}", Server::bind(authority.config(&pair, nobody, "")).await.err().unwrap());
-    assert!(told.contains("/nowhere/g.key"), "{told}");
+    let message = format!("{:#}", Server::bind(authority.config(&pair, dead, "")).await.err().unwrap());
+    assert!(message.contains("/nowhere/g.key"), "{message}");
 }
