@@ -238,7 +238,7 @@ mod tests {
     }
 
     #[test]
-    fn the_first_start_is_told_all_that_is_missing() {
+    fn all_missing_settings_are_reported() {
         let loaded = pi_runtime::config::from_sources::<Config>(None, ENV_PREFIX, std::iter::empty(), &[]);
         let message = loaded.unwrap_err().to_string();
         assert!(message.starts_with("7 settings are missing"), "{message}");
@@ -247,7 +247,7 @@ mod tests {
     }
 
     #[test]
-    fn what_must_be_said_is_who_it_is_and_where_the_gateways_are() {
+    fn a_minimal_configuration_gets_the_defaults() {
         let config = config(&[]).unwrap();
         assert_eq!((config.pods_max, config.pull.concurrent), (110, 4));
         assert_eq!(config.pull.progress_timeout_ms, 300_000);

@@ -124,7 +124,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn who_comes_next_in_a_directory_knows_that_those_before_have_ended() {
+    fn a_run_knows_that_earlier_runs_in_its_directory_have_ended() {
         let dir = tempfile::tempdir().unwrap();
         let first = Instance::begin(dir.path()).unwrap();
         assert_eq!(first.ended(), []);
@@ -144,7 +144,7 @@ mod tests {
     }
 
     #[test]
-    fn a_copy_of_a_directory_knows_of_nobody_unless_its_kubelet_had_ended_in_order() {
+    fn a_copied_lock_file_counts_only_after_a_clean_shutdown() {
         let (dir, copy) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
         let (from, to) = (dir.path().join("lock"), copy.path().join("lock"));
         let runs = Instance::begin(dir.path()).unwrap();
@@ -156,7 +156,7 @@ mod tests {
     }
 
     #[test]
-    fn another_boot_of_the_machine_proves_nothing_and_neither_does_nonsense() {
+    fn a_lock_file_from_another_boot_or_inode_proves_nothing() {
         let run = "0190163d-8694-739b-aea5-966c26f8ad91";
         assert_eq!(ended(&format!("a 1:2\n{run}\n"), "a 1:2").len(), 1);
         for before in
@@ -168,7 +168,7 @@ mod tests {
     }
 
     #[test]
-    fn a_kubelet_that_the_region_never_answers_remembers_the_first_run_and_the_last_ones() {
+    fn a_full_lock_file_keeps_the_first_and_the_latest_runs() {
         let dir = tempfile::tempdir().unwrap();
         let first = Instance::begin(dir.path()).unwrap().id;
         let mut last = first;

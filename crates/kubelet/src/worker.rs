@@ -157,13 +157,13 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_pull_that_takes_long_makes_room_for_others_and_goes_on() {
-        let places = Semaphore::new(1);
+    async fn a_slow_pull_releases_its_permit_and_continues() {
+        let permits = Semaphore::new(1);
         let (release, released) = tokio::sync::oneshot::channel::<()>();
-        let slow = hold(places.acquire().await.ok(), Duration::from_millis(20), released);
+        let slow = hold(permits.acquire().await.ok(), Duration::from_millis(20), released);
         let other = async {
             // This would deadlock if the slow pull kept its permit.
-            let _place = places.acquire().await;
+            let _permit = permits.acquire().await;
             release.send(()).unwrap();
         };
         let (done, ()) = timeout(Duration::from_secs(60), futures::future::join(slow, other)).await.unwrap();

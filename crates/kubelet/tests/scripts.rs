@@ -267,7 +267,7 @@ fn show(out: &mut String, action: Action) -> Result<(), std::fmt::Error> {
         }
         Action::Abandon(pod) => writeln!(out, "abandon pod {}", number(pod.uid)),
         Action::Report(report) => {
-            report.status.check().expect("the region takes every status");
+            report.status.check().expect("the region accepts every status");
             let status = &report.status;
             writeln!(
                 out,
@@ -287,7 +287,7 @@ fn show(out: &mut String, action: Action) -> Result<(), std::fmt::Error> {
                 writeln!(out, "  {}", line.split_whitespace().collect::<Vec<_>>().join(" "))?;
             }
             for it in &report.events {
-                it.check().expect("the region takes every event");
+                it.check().expect("the region accepts every event");
                 writeln!(out, "  event {} {}: {}", it.kind.as_str(), it.reason, it.message)?;
             }
             Ok(())
@@ -302,7 +302,7 @@ fn scripts_answer_as_recorded() {
     let mut paths: Vec<PathBuf> =
         std::fs::read_dir(&dir).expect("the scripts").map(|entry| entry.expect("an entry").path()).collect();
     paths.sort();
-    assert!(paths.len() >= 10, "the scripts are there");
+    assert!(paths.len() >= 10, "scripts are missing");
     for path in paths {
         println!("{}", path.display());
         let mut runner = Script::default();

@@ -22,7 +22,7 @@ fn refused(server: &Server, is_valid: impl Fn(&Request) -> bool) -> usize {
 }
 
 #[tokio::test]
-async fn a_token_is_renewed_before_it_ends_and_shared_by_all_requests() {
+async fn a_token_is_shared_and_renewed_before_it_expires() {
     let (image, given) = (image(8), AtomicUsize::new(0));
     let server = Server::start(move |address, request| {
         if request.path.starts_with("/token") {
@@ -42,11 +42,11 @@ async fn a_token_is_renewed_before_it_ends_and_shared_by_all_requests() {
     let tokens_max = 2 + started.elapsed().as_millis() as usize / 750;
     assert!((2..=tokens_max).contains(&tokens(&server)), "{:?}", server.seen());
     let unauthorized = refused(&server, |it| it.header("authorization").starts_with("Bearer"));
-    assert_eq!(unauthorized, 1, "the first alone shows nothing");
+    assert_eq!(unauthorized, 1, "only the first request has no token");
 }
 
 #[tokio::test]
-async fn after_a_401_another_token_is_got_once_for_all() {
+async fn concurrent_401s_renew_the_token_once() {
     let (image, valid) = (image(6), Mutex::new(0));
     let server = Server::start(move |address, request| {
         let mut valid = valid.lock().unwrap();
@@ -69,7 +69,7 @@ async fn after_a_401_another_token_is_got_once_for_all() {
 }
 
 #[tokio::test]
-async fn a_registry_that_takes_no_token_rejects_the_login() {
+async fn a_rejected_token_is_reported_as_a_rejected_login() {
     let server = Server::start(|address, request| match request.path.starts_with("/token") {
         true => Answer::body(r#"{"token":"","access_token":"t"}"#),
         false => Answer::token_from(address),
@@ -82,11 +82,11 @@ async fn a_registry_that_takes_no_token_rejects_the_login() {
     );
     assert!(message.starts_with(&expected), "{message}");
     assert_eq!(server.requests().last().unwrap().header("authorization"), "Bearer t");
-    assert_eq!(server.seen().len(), 3, "asked, got a token, asked again");
+    assert_eq!(server.seen().len(), 3, "request, token request, retry");
 }
 
 #[tokio::test]
-async fn a_wrong_password_is_the_token_servers_to_reject() {
+async fn a_401_from_the_token_server_is_reported_as_a_rejected_login() {
     let server = Server::start(|address, request| match request.path.starts_with("/token") {
         true => Answer::status(401),
         false => Answer::token_from(address),
@@ -97,7 +97,7 @@ async fn a_wrong_password_is_the_token_servers_to_reject() {
 }
 
 #[tokio::test]
-async fn a_token_is_asked_for_with_what_the_registry_wants_beside_the_repository() {
+async fn a_token_request_includes_the_challenges_scopes() {
     let server = Server::start(|address, request| match request.path.starts_with("/token") {
         true => Answer::status(403),
         false => Answer::status(401).with(
@@ -177,7 +177,7 @@ async fn a_login_never_goes_to_a_token_server_in_plain_http() {
 }
 
 #[tokio::test]
-async fn the_storage_that_a_registry_redirects_to_is_shown_no_login() {
+async fn a_redirect_to_storage_drops_the_login() {
     let image = Image::new(&[b"layer"]);
     let files = image.clone();
     let storage = Server::start(move |_, request| match request.header("authorization") {

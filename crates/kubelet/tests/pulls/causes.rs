@@ -11,7 +11,7 @@ async fn over_tls(identity: &Identity) -> Server {
 }
 
 #[tokio::test]
-async fn a_closed_port() {
+async fn a_closed_port_is_reported_without_blaming_the_login() {
     // Bound to reserve the port, but not listening.
     let socket = TcpSocket::new_v4().unwrap();
     socket.bind("127.0.0.1:0".parse().unwrap()).unwrap();
@@ -22,7 +22,7 @@ async fn a_closed_port() {
 }
 
 #[tokio::test]
-async fn plain_http_where_tls_is_expected_and_the_other_way_round() {
+async fn a_wrong_scheme_is_reported_with_the_setting_to_change() {
     let server = Server::start(|_, _| Answer::status(200)).await;
     let message = Machine::new().fails(&server.address).await;
     let setting = format!("add \"{}\" to pull.insecure_registries", server.address);
@@ -34,7 +34,7 @@ async fn plain_http_where_tls_is_expected_and_the_other_way_round() {
 }
 
 #[tokio::test]
-async fn certificates() {
+async fn only_trusted_and_valid_certificates_are_accepted() {
     let issued_to = |name| Identity::new(name, false);
     for (identity, is_listed, expected) in [
         (issued_to("127.0.0.1"), true, None),
@@ -64,7 +64,7 @@ async fn certificates() {
 }
 
 #[tokio::test]
-async fn a_redirect_from_tls_to_plain_http() {
+async fn a_redirect_from_tls_to_plain_http_is_refused() {
     let identity = Identity::new("127.0.0.1", false);
     let storage = Server::start(|_, _| Answer::status(200)).await;
     let target = format!("http://{}/", storage.address);
@@ -78,7 +78,7 @@ async fn a_redirect_from_tls_to_plain_http() {
 }
 
 #[tokio::test]
-async fn statuses() {
+async fn each_http_status_has_its_own_message() {
     for (status, expected) in [
         (
             401,

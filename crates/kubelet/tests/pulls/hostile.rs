@@ -48,7 +48,7 @@ fn answers(manifest: &str, config: &str, blob: &str) -> BTreeMap<String, (u16, S
 }
 
 #[tokio::test]
-async fn what_a_registry_serves_is_checked_and_only_what_is_whole_is_kept() {
+async fn only_complete_and_verified_images_are_stored() {
     let other = format!("sha256:{}", "0".repeat(64));
     let outside = "sha256:../../../../outside";
     for (manifest, config, blob, expected) in [
@@ -74,7 +74,10 @@ async fn what_a_registry_serves_is_checked_and_only_what_is_whole_is_kept() {
                 assert_eq!((pulled.bytes, pulled.took_ms.is_some()), (2, true));
                 assert_eq!(found.unwrap().image_id, pulled.image_id);
                 assert!(puller.find(&"acme".parse().unwrap(), &pulled.image_id).await.is_some());
-                assert!(puller.find(&"zeta".parse().unwrap(), &image).await.is_none(), "another tenant's");
+                assert!(
+                    puller.find(&"zeta".parse().unwrap(), &image).await.is_none(),
+                    "tenants share no images"
+                );
             }
             Some(expected) => {
                 let failure = result.unwrap_err();
@@ -84,12 +87,12 @@ async fn what_a_registry_serves_is_checked_and_only_what_is_whole_is_kept() {
             }
         }
         let parts = walk(dir.path()).into_iter().filter(|path| path.contains(".part")).count();
-        assert_eq!(parts, 0, "nothing half done is left");
+        assert_eq!(parts, 0, "no partial file is left");
     }
 }
 
 #[tokio::test]
-async fn nothing_that_a_registry_says_is_passed_on() {
+async fn no_text_from_a_registry_is_passed_on() {
     let echo = r#"{"errors":[{"code":"DENIED","message":"ECHO","detail":"ECHO"}]}"#;
     for (status, body) in [
         (401, "ECHO"),
@@ -116,7 +119,7 @@ async fn nothing_that_a_registry_says_is_passed_on() {
 
 /// One tenant chooses the token server, so it must not crash the kubelet that all tenants share.
 #[tokio::test]
-async fn a_token_is_got_and_one_that_is_none_ends_the_attempt_alone() {
+async fn an_invalid_token_fails_only_the_attempt() {
     let endless = "x".repeat(5 << 20);
     for (token, expected) in [
         (r#"{"token":"abc"}"#.to_owned(), None),
@@ -142,7 +145,7 @@ async fn a_token_is_got_and_one_that_is_none_ends_the_attempt_alone() {
 }
 
 #[tokio::test]
-async fn a_manifest_without_end_is_not_read_to_its_end() {
+async fn an_oversized_manifest_is_refused() {
     let mut answers = answers("", EMPTY, "{}");
     answers.insert("/v2/app/manifests/1".to_owned(), (200, "x".repeat(5 << 20)));
     let address = registry(answers, None).await;

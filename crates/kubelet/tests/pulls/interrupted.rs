@@ -19,7 +19,7 @@ fn ranges(server: &Server) -> Vec<String> {
 }
 
 #[tokio::test]
-async fn a_layer_that_breaks_off_goes_on_where_it_broke() {
+async fn an_interrupted_layer_download_resumes() {
     let image = Image::new(&[&LAYER]);
     let server = Server::start(move |_, request| {
         let answer = image.answer(request);
@@ -33,7 +33,7 @@ async fn a_layer_that_breaks_off_goes_on_where_it_broke() {
 }
 
 #[tokio::test]
-async fn a_registry_that_is_restarted_meanwhile_is_waited_for() {
+async fn a_pull_survives_a_registry_restart() {
     let (image, whole) = (Image::new(&[&LAYER]), Image::new(&[&LAYER]));
     let first = Server::start(move |_, request| {
         let answer = image.answer(request);
@@ -80,7 +80,7 @@ async fn a_server_without_ranges_sends_the_layer_from_its_beginning() {
 }
 
 #[tokio::test]
-async fn the_digest_is_that_of_the_whole_layer() {
+async fn a_resumed_layer_is_verified_as_a_whole() {
     let image = Image::new(&[&LAYER]);
     let server = Server::start(move |_, request| {
         let mut answer = image.answer(request);
@@ -98,7 +98,7 @@ async fn the_digest_is_that_of_the_whole_layer() {
 }
 
 #[tokio::test]
-async fn busy_servers_are_asked_again_when_they_say() {
+async fn busy_servers_are_retried_according_to_retry_after() {
     let date = "Sun, 06 Nov 1994 08:49:37 GMT";
     for (status, headers) in [
         (503, vec![]),
@@ -106,11 +106,11 @@ async fn busy_servers_are_asked_again_when_they_say() {
         (429, vec![("retry-after", "1")]),
         (503, vec![("date", date), ("retry-after", "Sun, 06 Nov 1994 08:49:38 GMT")]),
     ] {
-        let (image, asked) = (Image::new(&[b"layer"]), AtomicUsize::new(0));
+        let (image, requests) = (Image::new(&[b"layer"]), AtomicUsize::new(0));
         let waits = headers.clone();
         let server = Server::start(move |_, request| {
             // Every second request succeeds.
-            if asked.fetch_add(1, Ordering::Relaxed) % 2 == 1 {
+            if requests.fetch_add(1, Ordering::Relaxed) % 2 == 1 {
                 return image.answer(request);
             }
             let busy = Answer::status(status);
@@ -139,7 +139,7 @@ async fn a_server_that_is_busy_for_long_ends_the_pull_with_its_status() {
 }
 
 #[tokio::test]
-async fn a_pull_ends_when_nothing_comes_and_not_when_it_is_slow() {
+async fn a_stalled_pull_fails_but_a_slow_one_succeeds() {
     let image = Image::new(&[&LAYER]);
     let server = Server::start(move |_, request| {
         let answer = image.answer(request);
@@ -158,10 +158,10 @@ async fn a_pull_ends_when_nothing_comes_and_not_when_it_is_slow() {
     machine.pull(&server.address).await.unwrap();
     assert!(started.elapsed() > Duration::from_millis(1_800));
 
-    let silent = Server::start(|_, _| Answer::status(200).after(Duration::from_secs(3_600))).await;
-    let mut machine = Machine::of(&silent.address);
+    let stalled = Server::start(|_, _| Answer::status(200).after(Duration::from_secs(3_600))).await;
+    let mut machine = Machine::of(&stalled.address);
     machine.settings.progress_timeout_ms = 500;
-    let message = machine.fails(&silent.address).await;
-    let expected = format!("nothing came from {} for 0.5 s (pull.progress_timeout_ms)", silent.address);
+    let message = machine.fails(&stalled.address).await;
+    let expected = format!("nothing came from {} for 0.5 s (pull.progress_timeout_ms)", stalled.address);
     assert_eq!(message, expected);
 }

@@ -23,15 +23,15 @@ async fn a_tag_that_has_not_changed_costs_one_head_request() {
         let first = machine.pull(&server.address).await.unwrap();
         assert_eq!(server.seen()[0], "HEAD /v2/app/manifests/1");
         assert_eq!(server.seen()[1], format!("GET /v2/app/manifests/{}", image.digest));
-        let asked = server.seen().len();
+        let before = server.seen().len();
         let again = machine.pull(&server.address).await.unwrap();
         assert_eq!(again.image_id, first.image_id);
-        assert_eq!(server.seen()[asked..], ["HEAD /v2/app/manifests/1"]);
+        assert_eq!(server.seen()[before..], ["HEAD /v2/app/manifests/1"]);
     }
 }
 
 #[tokio::test]
-async fn a_registry_that_tells_no_digest_is_asked_for_the_manifest() {
+async fn without_a_digest_header_the_manifest_is_fetched_by_tag() {
     for status in [200, 405] {
         let image = Image::new(&[b"layer"]);
         let digest = image.digest.clone();
@@ -100,7 +100,7 @@ async fn the_image_for_this_machine_is_found_wherever_an_index_has_it() {
 }
 
 #[tokio::test]
-async fn an_index_without_end_is_not_read_to_its_end() {
+async fn an_index_with_too_many_candidates_is_refused() {
     let mut image = Image::default();
     let entries = (0..100).map(|number| indexed(&mut image, "windows", &number.to_string(), &Value::Null));
     let entries: Vec<Value> = entries.collect();
@@ -111,7 +111,7 @@ async fn an_index_without_end_is_not_read_to_its_end() {
 }
 
 #[tokio::test]
-async fn a_layer_that_the_registry_may_not_distribute_is_got_from_where_it_is() {
+async fn a_foreign_layer_is_fetched_from_its_url_without_the_login() {
     let elsewhere = Server::start(|_, _| Answer::body("layer")).await;
     let mut image = Image::new(&[b"layer"]);
     let mut manifest: Value = serde_json::from_slice(&image.files["/v2/app/manifests/1"]).unwrap();

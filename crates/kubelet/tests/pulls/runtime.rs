@@ -18,7 +18,7 @@ use super::{PASSWORD, pull, secret_with};
 /// A mock runtime that accepts only [`PASSWORD`], and records the image and password of each pull.
 #[derive(Clone, Default)]
 struct Runtime {
-    asked: Arc<Mutex<Vec<(String, String)>>>,
+    pulls: Arc<Mutex<Vec<(String, String)>>>,
 }
 
 #[tonic::async_trait]
@@ -41,7 +41,7 @@ impl ImageService for Runtime {
         // ignores such a credential.
         let usable = request.auth.filter(|it| it.server_address.is_empty());
         let password = usable.map(|it| it.password).unwrap_or_default();
-        self.asked.lock().unwrap().push((request.image.unwrap().image, password.clone()));
+        self.pulls.lock().unwrap().push((request.image.unwrap().image, password.clone()));
         if password == PASSWORD {
             return Ok(Response::new(PullImageResponse { image_ref: "sha256:abc".to_owned() }));
         }
@@ -68,7 +68,7 @@ async fn a_container_runtime_is_given_each_matching_credential_in_turn() {
     let pulled = pull(&puller, image, PullPolicy::IfNotPresent, secrets).await.unwrap();
     assert_eq!((pulled.image_id.as_str(), pulled.bytes), ("sha256:abc", 4_321));
     // The more specific key is tried first, regardless of the order of the secrets.
-    assert_eq!(*runtime.asked.lock().unwrap(), [(image.to_owned(), PASSWORD.to_owned())]);
+    assert_eq!(*runtime.pulls.lock().unwrap(), [(image.to_owned(), PASSWORD.to_owned())]);
 
     let secrets =
         vec![secret_with("a", "127.0.0.1:5000", "wrong-a"), secret_with("b", "127.0.0.1:5000", "wrong-b")];
@@ -80,15 +80,15 @@ async fn a_container_runtime_is_given_each_matching_credential_in_turn() {
          rejected the login in secret default/b (generation 3, registry key \"127.0.0.1:5000\"). Check its password, and \
          whether its user may pull team/app"
     );
-    assert_eq!(runtime.asked.lock().unwrap().len(), 3);
+    assert_eq!(runtime.pulls.lock().unwrap().len(), 3);
 
     // A short name is Docker Hub's; without a matching key the pull is anonymous.
     let secrets = vec![secret_with("a", "127.0.0.1:5000", "wrong-a")];
     let failure = pull(&puller, "nginx", PullPolicy::Always, secrets).await.unwrap_err();
     let expected = "401 Unauthorized: secret default/a has no login for docker.io, so the pull was anonymous";
     assert_eq!(failure.message, expected);
-    let asked = runtime.asked.lock().unwrap().pop().unwrap();
-    assert_eq!(asked, ("docker.io/library/nginx:latest".to_owned(), String::new()));
+    let pulls = runtime.pulls.lock().unwrap().pop().unwrap();
+    assert_eq!(pulls, ("docker.io/library/nginx:latest".to_owned(), String::new()));
 
     // `Never` fails even for a present image, which may be another tenant's.
     for image in [image, "sha256:abc"] {
@@ -100,7 +100,7 @@ async fn a_container_runtime_is_given_each_matching_credential_in_turn() {
 }
 
 #[tokio::test]
-async fn a_socket_that_nobody_listens_on_is_told_and_no_other_endpoint_taken() {
+async fn a_missing_socket_and_invalid_endpoints_are_reported() {
     let dir = tempfile::tempdir().unwrap();
     let puller = Puller::Cri(Cri::new(&format!("unix://{}/cri.sock", dir.path().display())).unwrap());
     let failure = pull(&puller, "127.0.0.1:5000/a", PullPolicy::Always, Vec::new()).await.unwrap_err();

@@ -77,7 +77,7 @@ mod tests {
 
     /// Messages as these programs write them, with made-up names.
     #[test]
-    fn the_runtimes_words_for_a_missing_or_refused_login_are_recognised() {
+    fn runtime_errors_map_to_http_statuses() {
         for (message, expected) in [
             // containerd 1.x.
             (
@@ -130,7 +130,7 @@ mod tests {
     }
 
     #[test]
-    fn connections_that_fail_have_their_cause_and_nothing_of_the_runtimes_text() {
+    fn connection_errors_give_the_cause_without_the_runtimes_text() {
         for (message, expected) in [
             ("dial tcp 127.0.0.1:5000: connect: connection refused PASSWORD", "connection refused"),
             ("dial tcp: lookup r: no such host PASSWORD", "unknown host name"),

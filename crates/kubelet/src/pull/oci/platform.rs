@@ -151,7 +151,7 @@ mod tests {
     }
 
     #[test]
-    fn an_arm_processor_says_its_variant() {
+    fn the_arm_variant_is_read_from_cpuinfo() {
         for (cpuinfo, expected) in [
             ("model name\t: ARMv7 Processor rev 4 (v7l)\nCPU architecture: 7\n", "v7"),
             ("model name\t: ARMv6-compatible processor rev 7 (v6l)\nCPU architecture: 7\n", "v6"),

@@ -35,7 +35,7 @@ impl Retries {
             Retry::Never => None,
             Retry::IfReached if !is_reached => None,
             Retry::IfReached | Retry::Soon => Some(self.delays.next_delay()),
-            Retry::After(asked) => (asked <= PAUSE_MAX).then(|| asked.max(PAUSE / 2)),
+            Retry::After(requested) => (requested <= PAUSE_MAX).then(|| requested.max(PAUSE / 2)),
         };
         let Some(pause) = pause.filter(|_| self.failed < TRIES_MAX) else { return Err(failure.refused) };
         tracing::debug!(why = ?failure.refused, ?pause, "a request to a registry is repeated");
