@@ -134,7 +134,7 @@ impl Session<'_> {
         let Some(url) = state.token_url.clone() else { return Ok(()) };
         let login = self.credential.map(basic).transpose()?;
         let headers = HeaderMap::from_iter(login.map(|it| (AUTHORIZATION, it)));
-        let asked = Instant::now();
+        let requested_at = Instant::now();
         let response = self.send(Peer::TokenServer, Method::GET, url, headers).await?;
         if !response.status().is_success() {
             return Err(self.refusal(&response, Peer::TokenServer));
@@ -146,7 +146,7 @@ impl Session<'_> {
         let life = answer.life(now);
         let token = [answer.token, answer.access_token].into_iter().flatten().find(|it| !it.is_empty());
         state.header = Some(token.and_then(|token| header("Bearer", &token)).ok_or_else(no_token)?);
-        state.renew_at = Some(asked + life - RENEW_BEFORE.min(life / 4));
+        state.renew_at = Some(requested_at + life - RENEW_BEFORE.min(life / 4));
         Ok(())
     }
 }
@@ -187,7 +187,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_tokens_time_is_what_its_server_says() {
+    fn token_lifetime_follows_expires_in_and_issued_at() {
         let now = time::parse("Sun, 06 Nov 1994 08:49:37 GMT").unwrap();
         for (answer, seconds) in [
             (r#"{"expires_in":2}"#, 2),

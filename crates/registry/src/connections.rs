@@ -177,7 +177,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn docker_hub_is_asked_where_its_api_is() {
+    fn registry_names_map_to_api_urls() {
         let connections = Connections::new(settings()).unwrap();
         for (name, base) in [
             ("docker.io", "https://registry-1.docker.io/v2/"),
@@ -203,7 +203,7 @@ pub(crate) mod tests {
     }
 
     #[tokio::test]
-    async fn the_environments_proxy_is_for_other_machines() {
+    async fn loopback_bypasses_the_proxy() {
         let _ = rustls::crypto::aws_lc_rs::default_provider().install_default();
         let ((proxy, proxied), (registry, direct)) = (server(), server());
         let mut client = Client::builder();

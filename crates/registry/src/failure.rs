@@ -182,7 +182,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn an_unknown_host_name_is_told() {
+    async fn an_unknown_host_name_is_reported() {
         let connections = crate::Connections::new(settings()).unwrap();
         let session = session(&connections, "registry.test");
         let client = reqwest::Client::builder().no_proxy().dns_resolver(NoNames).build().unwrap();
