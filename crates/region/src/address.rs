@@ -1,11 +1,13 @@
-//! What counts as an address that others can connect to; the configuration, Bootstrap and AddNode share it.
+//! Validates addresses that other machines connect to. Used by the configuration and by membership
+//! changes.
 
 use std::net::IpAddr;
 
-/// A DNS name of 253 bytes and a port, with room.
+/// A DNS name of 253 bytes and a port, with a small margin.
 const BYTES_MAX: usize = 261;
 
-/// `host:port`: a name or an IP address (IPv6 in brackets) that is no wildcard, and a port from 1 to 65535.
+/// Whether `address` is `host:port`, with a DNS name or a non-wildcard IP address (IPv6 in
+/// brackets) and a port from 1 to 65535. Checks only the syntax.
 pub fn is_reachable(address: &str) -> bool {
     let Some((host, port)) = address.rsplit_once(':') else { return false };
     let bare = host.strip_prefix('[').and_then(|rest| rest.strip_suffix(']')).unwrap_or(host);
@@ -13,7 +15,7 @@ pub fn is_reachable(address: &str) -> bool {
         Ok(ip) => !ip.is_unspecified() && ip.is_ipv6() == host.starts_with('['),
         Err(_) => !host.is_empty() && host.bytes().all(|b| b.is_ascii_alphanumeric() || b"-._".contains(&b)),
     };
-    // `parse` alone would take "+80".
+    // `parse` alone would accept "+80".
     let digits = port.bytes().all(|b| b.is_ascii_digit());
     let port_fits = digits && port.parse::<u16>().is_ok_and(|port| port > 0);
     host_fits && port_fits && address.len() <= BYTES_MAX

@@ -1,6 +1,6 @@
-//! The configuration of a node: its fields, their defaults, and what must hold between them.
+//! A node's configuration: settings, defaults and validation.
 //!
-//! Where values come from (file, environment, `--set`) is `pi-runtime`'s business.
+//! `pi-runtime` merges the sources (file, environment, `--set`).
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -37,7 +37,8 @@ pub struct Config {
     pub cluster: ClusterName,
     /// The region this node belongs to.
     pub region: RegionName,
-    /// This node's id: 1 to 2^63-1, given out once per region and never again, not even after the disk was wiped.
+    /// This node's id: 1 to 2^63-1, given out once per region and never again, not even after the
+    /// disk was wiped.
     pub node_id: u64,
     /// Directory of everything durable; made by `pi-region init`.
     pub data_dir: PathBuf,
@@ -45,36 +46,44 @@ pub struct Config {
     pub client_listen: String,
     /// Where the region's other nodes connect: `IP:port`.
     pub raft_listen: String,
-    /// Where monitoring reads `/metrics`, `/livez` and `/readyz`: `IP:port`; empty: nowhere. Beyond loopback it
-    /// needs `[monitor]`.
+    /// Where monitoring reads `/metrics`, `/livez` and `/readyz`: `IP:port`; empty: nowhere. Beyond
+    /// loopback it needs `[monitor]`.
     #[serde(default = "monitor_listen")]
     pub monitor_listen: String,
-    /// `host:port` under which gateways reach `client_listen`. Default: `client_listen`, unless that is a wildcard.
+    /// `host:port` under which gateways reach `client_listen`. Default: `client_listen`, unless
+    /// that is a wildcard.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub client_address: Option<String>,
-    /// `host:port` under which the other nodes reach `raft_listen`. Default: `raft_listen`, unless that is a wildcard.
+    /// `host:port` under which the other nodes reach `raft_listen`. Default: `raft_listen`, unless
+    /// that is a wildcard.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub raft_address: Option<String>,
-    /// Neither gateways nor the other nodes are spoken to in TLS: for development on one machine. Allowed on loopback
-    /// alone, and in place of `tls`.
+    /// Neither gateways nor the other nodes are spoken to in TLS: for development on one machine.
+    /// Allowed on loopback alone, and in place of `tls`.
     #[serde(default)]
     pub insecure_plaintext: bool,
-    /// This node's certificates: PEM files, read at start and again when they change. The certificate has the subject
-    /// alternative name `URI:pi://<cluster>/region/<region>/node/<node_id>`. Needed, unless `insecure_plaintext` is on.
+    /// This node's certificates: PEM files, read at start and again when they change. The
+    /// certificate has the subject alternative name
+    /// `URI:pi://<cluster>/region/<region>/node/<node_id>`. Needed, unless `insecure_plaintext` is
+    /// on.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub tls: Option<Files>,
-    /// Threads that serve requests; 1 runs everything on one. Default: half of the machine's cores, at least 1, because the
-    /// log's writer, apply and RocksDB's background work have threads of their own.
+    /// Threads that serve requests; 1 runs everything on one. Default: half of the machine's cores,
+    /// at least 1, because the log's writer, apply and RocksDB's background work have threads of
+    /// their own.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub worker_threads: Option<usize>,
-    /// Whether tokens that prove nothing are accepted: "refuse" or "loopback-only" (development on one machine).
+    /// Whether tokens that prove nothing are accepted: "refuse" or "loopback-only" (development on
+    /// one machine).
     #[serde(default)]
     pub insecure_tokens: InsecurePolicy,
-    /// The first operator's credential. Default: none, and operators can only claim to be one (`insecure_tokens`).
+    /// The first operator's credential. Default: none, and operators can only claim to be one
+    /// (`insecure_tokens`).
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub operator: Option<OperatorKey>,
-    /// How payloads are sealed: what wraps the region's seeds. The same provider, and for a key file the same keys, on every
-    /// node of the region. Needed; there is no way to store payloads unsealed.
+    /// How payloads are sealed: what wraps the region's seeds. The same provider, and for a key
+    /// file the same keys, on every node of the region. Needed; there is no way to store payloads
+    /// unsealed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub seal: Option<pi_seal::Config>,
     /// Whether gRPC reflection answers on the client listener.
@@ -106,8 +115,8 @@ pub struct Config {
     pub monitor: monitor::Config,
 }
 
-/// The public half of an operator's credential. Whichever node leads stores it in the region, once; there it can be
-/// disabled and deleted like any other, and once deleted it does not come back.
+/// The public half of an operator's credential. Whichever node leads stores it in the region, once;
+/// there it can be disabled and deleted like any other, and once deleted it does not come back.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct OperatorKey {
@@ -123,7 +132,8 @@ pub struct OperatorKey {
 pub struct Raft {
     /// How often a leader shows that it is there, in milliseconds.
     pub heartbeat_ms: u64,
-    /// A follower that heard nothing this long (and a random part up to `election_max_ms`) asks for votes.
+    /// A follower that heard nothing this long (and a random part up to `election_max_ms`) asks for
+    /// votes.
     pub election_min_ms: u64,
     /// See `election_min_ms`.
     pub election_max_ms: u64,
@@ -131,8 +141,8 @@ pub struct Raft {
     pub snapshot_every: u64,
     /// This many entries behind the snapshot stay in the log for followers that are briefly away.
     pub keep_logs: u64,
-    /// For a region whose nodes have moved and do not find each other: the new `raft_address` of each,
-    /// as "ID=host:port". The leader records them; then the setting can go.
+    /// For a region whose nodes have moved and do not find each other: the new `raft_address` of
+    /// each, as "ID=host:port". The leader records them; then the setting can go.
     pub moved: Vec<String>,
 }
 
@@ -169,15 +179,16 @@ pub struct Limits {
     pub watches_per_tenant_max: usize,
     /// How often a watch without changes is told so, in milliseconds.
     pub watch_progress_ms: u64,
-    /// How long a machine may be silent before its pods are `Unknown`, in milliseconds. Kubelets are told; they beat four times
-    /// as often.
+    /// How long a machine may be silent before its pods are `Unknown`, in milliseconds. Kubelets
+    /// are told; they beat four times as often.
     pub machine_grace_ms: u64,
-    /// Requests of one credential that this node takes up in a second, in the long run; 0: as many as come. More are
-    /// answered RESOURCE_EXHAUSTED/RATE_LIMITED.
+    /// Requests of one credential that this node takes up in a second, in the long run; 0: as many
+    /// as come. More are answered RESOURCE_EXHAUSTED/RATE_LIMITED.
     pub requests_per_credential_per_s: u32,
     /// How many more than that it takes up at once, after a pause.
     pub requests_per_credential_burst: u32,
-    /// How long requests under way may take to end after the node was asked to stop, in milliseconds.
+    /// How long requests under way may take to end after the node was asked to stop, in
+    /// milliseconds.
     pub drain_ms: u64,
 }
 
@@ -211,7 +222,7 @@ fn monitor_listen() -> String {
 /// See [`Checked::open_kms`].
 pub type OpenKms = fn(&pi_seal::Config) -> Result<Arc<dyn Kms>, OpenError>;
 
-/// Which node this is.
+/// The cluster, region and id of a node.
 #[derive(Clone, Debug)]
 pub struct Identity {
     /// The cluster's name.
@@ -223,7 +234,7 @@ pub struct Identity {
 }
 
 impl Identity {
-    /// What a sealed payload of this region is bound to.
+    /// The values that a sealed payload is cryptographically bound to.
     pub(crate) fn seal_context<'a>(
         &'a self,
         tenant: &'a TenantId,
@@ -245,11 +256,11 @@ pub struct Checked {
     pub client_listen: SocketAddr,
     /// Bind address of the Raft listener.
     pub raft_listen: SocketAddr,
-    /// Bind address of what monitoring reads; `None`: there is no such listener.
+    /// Bind address of the monitoring listener, if there is one.
     pub monitor_listen: Option<monitor::Address>,
     /// The new Raft addresses of members that have moved, by id.
     pub moved: BTreeMap<u64, String>,
-    /// How both listeners speak.
+    /// TLS or plaintext, for the client and Raft listeners.
     pub mode: Mode,
     /// The two addresses at which gateways and peers reach this node.
     pub member: Member,
@@ -257,17 +268,17 @@ pub struct Checked {
     pub operator: Option<(AccessKeyId, PublicKey)>,
     /// How payloads are sealed.
     pub seal: pi_seal::Config,
-    /// This machine's clock, in milliseconds since the Unix epoch; tests bring wrong ones.
+    /// The system clock, in milliseconds since the Unix epoch. Tests substitute wrong clocks.
     pub clock: fn() -> i64,
-    /// Whether what blocks has threads of its own; not in a simulation, where one thread does everything.
+    /// Where blocking work runs. The simulation runs everything on one thread.
     pub threads: Threads,
-    /// Opens the KMS that `seal` names; a simulation has one in memory.
+    /// Opens the KMS that `seal` configures. The simulation substitutes an in-memory KMS.
     pub open_kms: OpenKms,
-    /// The rest, which has no form of its own.
+    /// The configuration as loaded, for the settings that need no parsing.
     pub plain: Config,
 }
 
-/// Missing: the section `[seal]`.
+/// The error text for a missing `[seal]` section.
 const NO_SEAL: &str = "missing, and payloads are never stored unsealed; expected a section [seal] with provider = \"key-file\" \
                        and path = \"/etc/pi-region/seal.keys\" (make the file once with `pi-region seal key-file PATH` and \
                        copy it to every node of the region), or with provider = \"kms-v2\" and endpoint = \
@@ -372,7 +383,7 @@ impl Config {
 }
 
 impl Checked {
-    /// Reads a configuration file, for commands that work beside the node.
+    /// Loads and checks a configuration file, for the offline commands.
     pub fn load(path: &Path) -> anyhow::Result<Self> {
         let config: Config = pi_runtime::config::load(Some(path), ENV_PREFIX, &[])?;
         Ok(config.check()?)
@@ -393,7 +404,7 @@ impl Checked {
     }
 }
 
-/// What others are told to connect to: a host that means the same to them.
+/// The rule for advertised addresses, as errors quote it.
 const REACHABLE: &str = "host:port under which others reach this node (no wildcard, port 1 to 65535)";
 
 /// A listener's key in the configuration, and its address if that is valid.
@@ -403,7 +414,7 @@ fn listen(key: &'static str, text: &str) -> Result<SocketAddr, Problem> {
     text.parse().map_err(|_| Problem::found(key, text, "IP:port, such as 127.0.0.1:7101"))
 }
 
-/// An entry of `raft.moved`.
+/// Parses an entry of `raft.moved`.
 fn moved(entry: &str) -> Result<(u64, String), Problem> {
     let parts = entry.split_once('=').filter(|(_, address)| address::is_reachable(address));
     let read = parts.and_then(|(id, address)| Some((id.parse().ok()?, address.to_owned())));

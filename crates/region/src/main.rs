@@ -1,8 +1,9 @@
-//! The `pi-region` binary: reads its arguments and hands over to the library.
+//! The `pi-region` binary. The command line is implemented in the library.
 
 use std::process::ExitCode;
 
-/// Also RocksDB's, by overriding malloc: allocation was a fifth of a leader's time (docs/benchmarks.md).
+/// Overrides malloc, so RocksDB uses it too. With the system allocator, a leader spends a fifth of
+/// its time on allocation (`docs/benchmarks.md`).
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 

@@ -1,6 +1,6 @@
 //! The counters of a node. Values that are read at each scrape are in `operations::monitoring`.
 //!
-//! `docs/reference/metrics.md` lists every metric; an end-to-end test holds it against a running node.
+//! `docs/reference/metrics.md` lists every metric. An end-to-end test compares it with a live node.
 
 use std::sync::Arc;
 
@@ -31,7 +31,7 @@ impl Metrics {
         let mut registry = registry(identity);
         let requests = Requests::new(&mut registry, "method", methods());
         let refusals = Family::<Labels<1>, Counter>::default();
-        // So that the first one is a change, and not the beginning.
+        // These series start at 0, so that Prometheus sees the first refusal as an increase.
         for reason in [reason::QUOTA_EXCEEDED, reason::POD_QUOTA_EXCEEDED] {
             drop(refusals.get_or_create(&[("reason", reason.to_owned())]));
         }
@@ -53,7 +53,7 @@ impl Metrics {
         self.requests.begin(path.strip_prefix('/').unwrap_or(path))
     }
 
-    /// It is answered, or refused with this status.
+    /// Counts a finished request. `refused` is its error status, if it failed.
     pub fn end(&self, running: Running, refused: Option<&Status>) -> Code {
         if let Some(reason) = refused.and_then(|status| decode(status).reason) {
             self.refusals.get_or_create(&[("reason", reason)]).inc();
@@ -82,7 +82,7 @@ pub fn registry(identity: &Identity) -> Registry {
     Registry::with_prefix_and_labels("pi_region", labels)
 }
 
-/// All that can be asked of a node: `package.Service/Method`.
+/// The names of all RPCs, as `package.Service/Method`.
 fn methods() -> Vec<String> {
     let set = prost_types::FileDescriptorSet::decode(pi_proto::FILE_DESCRIPTOR_SET)
         .expect("the descriptors were encoded by our own build");

@@ -1,4 +1,5 @@
-//! One node from start to stop. Builds the core and the three parts, and starts their tasks.
+//! Starts and stops a node: builds the core, `tenants`, `machines` and `operations`, and spawns
+//! their tasks.
 //!
 //! Start: open the store and read the certificates, which must both name this cluster, region and
 //! node. Then open the KMS, bind the listeners, start the replica and serve.
@@ -42,8 +43,8 @@ const STUCK_AFTER: Duration = Duration::from_secs(5);
 
 /// Formats the data directory for this node. Refuses one that is not empty.
 pub fn init(config: &Checked) -> anyhow::Result<()> {
-    // The marker names cluster, region and node for good, so a mismatch must be found before it is
-    // written. A certificate that is not issued yet is checked by `serve`.
+    // The marker fixes cluster, region and node permanently, so a mismatch must be found before it
+    // is written. A certificate that is not issued yet is checked by `serve`.
     if matches!(&config.mode, Mode::Tls(files) if files.certificate.exists()) {
         load_certificates(config)?;
     }
@@ -153,7 +154,9 @@ fn services<S: Store>(
     }
 }
 
-/// Endless loops with nothing to clean up. Shutdown drops them wherever they wait.
+/// Endless loops that shutdown cancels at any await point. A loop belongs here only if it needs no
+/// cleanup and does not audit the outcome of its proposals, which may commit after the
+/// cancellation.
 fn background_tasks<S: Store>(
     config: &Checked,
     Services { core, machines, operations, keys, .. }: &Services<S>,
@@ -185,7 +188,7 @@ async fn await_fatal<S: Store>(core: Arc<Core<S>>) -> anyhow::Result<()> {
     }
 }
 
-/// Reads the certificates. Peers would refuse a node with those of another; it says so itself first.
+/// Loads the certificates. Fails early if they belong to another node, as peers would refuse them.
 fn load_certificates(config: &Checked) -> anyhow::Result<Security> {
     let security = config.mode.load().context("[tls]")?;
     if let Mode::Tls(files) = &config.mode {

@@ -1,20 +1,20 @@
-//! How many failures a region survives: arithmetic over its sets of voters, of which there are two during a change.
+//! Computes how many failures a region tolerates. During joint consensus it has two voter sets.
 
 use std::collections::BTreeSet;
 
 use pi_raft::NodeId;
 
-/// What a region can still lose, or lacks.
+/// How far a region is from losing or regaining its majority.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Strength {
-    /// How many of those who are there may fail, whichever they are, and the rest still decides.
+    /// How many more voters, in any combination, may fail without losing the majority.
     pub tolerance: usize,
-    /// How many must come back before anything is decided; 0 when enough are there.
+    /// How many voters must return to restore the majority. 0 if there is one.
     pub missing: usize,
 }
 
 impl Strength {
-    /// Of voters of whom `up` are there. Each set needs a majority of its own.
+    /// Each of the voter sets needs its own majority among the nodes in `up`.
     pub fn of(sets: &[BTreeSet<NodeId>], up: &BTreeSet<NodeId>) -> Self {
         let counts = || sets.iter().map(|set| (set.intersection(up).count(), majority(set.len())));
         Self {
@@ -24,7 +24,6 @@ impl Strength {
     }
 }
 
-/// How many of so many voters decide.
 pub const fn majority(voters: usize) -> usize {
     voters / 2 + 1
 }
@@ -33,7 +32,7 @@ pub const fn majority(voters: usize) -> usize {
 mod tests {
     use super::*;
 
-    /// Sets of voters, who is up, and tolerance and missing.
+    /// The voter sets, the nodes that are up, and the expected `(tolerance, missing)`.
     type Row<'a> = (&'a [&'a [NodeId]], &'a [NodeId], (usize, usize));
 
     #[test]
@@ -47,7 +46,7 @@ mod tests {
             (&[&[1, 2, 3]], &[4, 5], (0, 2)),
             (&[&[1, 2, 3, 4]], &[1, 2, 3, 4], (1, 0)),
             (&[&[1, 2, 3, 4, 5]], &[1, 2, 3, 4, 5], (2, 0)),
-            // Half-way from three to two of them and another one.
+            // Joint consensus while node 4 replaces node 3.
             (&[&[1, 2, 3], &[1, 2, 4]], &[1, 2, 4], (0, 0)),
             (&[&[1, 2, 3], &[1, 2, 4]], &[1, 2, 3, 4], (1, 0)),
             (&[&[1, 2, 3], &[1, 4, 5]], &[1, 2, 3], (0, 1)),

@@ -1,6 +1,6 @@
-//! Parses the fields of requests, and reports all invalid ones in one answer.
+//! Parses the fields of requests, and reports all invalid ones in one response.
 //!
-//! The rules and their texts are in `pi-types`. The state machine checks again, and it decides.
+//! The rules and their messages are in `pi-types`. The state machine has the authoritative check.
 
 use std::str::FromStr;
 
@@ -33,7 +33,7 @@ impl Fields {
         build().ok_or_else(|| Failure::invalid("request", "a field does not hold"))
     }
 
-    /// Parses a field that has another name than its type's errors use.
+    /// Parses a field, and reports errors under `field` instead of the type's default field name.
     pub fn named<T: FromStr<Err = Invalid>>(&mut self, field: &str, text: &str) -> Option<T> {
         text.parse().map_err(|invalid: Invalid| self.refuse(field, invalid.reason)).ok()
     }
@@ -77,7 +77,7 @@ impl Fields {
     }
 }
 
-/// Runs a parser that takes one expression.
+/// Runs `parse` with a new [`Fields`], and fails if it notes any violation.
 pub fn validated<T>(parse: impl FnOnce(&mut Fields) -> Option<T>) -> Result<T> {
     let mut fields = Fields::default();
     let parsed = parse(&mut fields);
@@ -100,19 +100,19 @@ impl<N: FromStr<Err = Invalid>> Target<N> {
 /// How fresh a read must be.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Freshness {
-    /// After ReadIndex.
+    /// Served by the leader after a majority has confirmed it (ReadIndex).
     Linearizable,
-    /// The node's own state.
+    /// Served from the node's local state, which may lag.
     Stale,
 }
 
 impl Freshness {
-    /// Reads the field `consistency`.
+    /// Parses the field `consistency`.
     pub fn read(value: i32) -> Result<Self> {
         validated(|fields| fields.freshness(value))
     }
 
-    /// What the answer's field `stale` says.
+    /// The value of the response's field `stale`.
     pub fn is_stale(self) -> bool {
         self == Self::Stale
     }

@@ -1,4 +1,4 @@
-//! The section `[audit]` of a node's configuration, and starting the trail as it says.
+//! The `[audit]` section of a node's configuration, and the code that starts the audit trail.
 
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
@@ -17,7 +17,8 @@ use zeroize::Zeroizing;
 use super::Recorder;
 use crate::config::Checked;
 
-/// The file of the key for names, in `data_dir`: not in the trail's directory, which may go to an auditor.
+/// The file with the key that hashes secret names. It is in `data_dir`, because the trail's
+/// directory may be handed to an auditor.
 const NAMES_KEY: &str = "audit-names.key";
 
 /// The node's audit trail.
@@ -31,9 +32,9 @@ pub struct Config {
     pub dir: Option<PathBuf>,
     /// How secrets are named in it: "hashed" (under a key) or "clear".
     pub names: NamesAre,
-    /// The key's file, 32 bytes as 64 hexadecimal digits, mode 0600. Default: `audit-names.key` in `data_dir`, made
-    /// at the first start. Give all nodes of a region the same one (`pi-region audit names-key FILE`) to find a secret's
-    /// records on all of them by one hash.
+    /// The key's file, 32 bytes as 64 hexadecimal digits, mode 0600. Default: `audit-names.key` in
+    /// `data_dir`, made at the first start. Give all nodes of a region the same one
+    /// (`pi-region audit names-key FILE`) to find a secret's records on all of them by one hash.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub names_key: Option<PathBuf>,
     /// Bytes of a segment. The room that is reserved grows with the trail, up to two segments.
@@ -90,7 +91,7 @@ impl Default for Config {
 }
 
 impl Config {
-    /// Holds every number against its bounds.
+    /// Adds each invalid setting to `problems`.
     pub fn check(&self, problems: &mut Problems) {
         problems.within("audit.segment_bytes", self.segment_bytes, SEGMENT_BYTES);
         problems.within("audit.segment_hours", self.segment_hours, 1..=8_760);
@@ -129,7 +130,7 @@ impl Config {
         self.dir.clone().unwrap_or_else(|| data_dir.join("audit"))
     }
 
-    /// How secrets are named.
+    /// Returns the naming mode, and reads its key if names are hashed.
     pub fn names(&self, data_dir: &Path) -> anyhow::Result<Names> {
         match self.names {
             NamesAre::Clear => Ok(Names::Clear),
@@ -139,7 +140,8 @@ impl Config {
         }
     }
 
-    /// Makes the default key when it is needed and not there: a node's own matter, never that of who looks at its trail.
+    /// Creates the default key if it is needed and missing. Only a starting node may do this:
+    /// commands that inspect a trail must not write to `data_dir`.
     fn make_missing_key(&self, data_dir: &Path) -> anyhow::Result<()> {
         let path = self.key_path(data_dir);
         if self.names == NamesAre::Hashed && self.names_key.is_none() && !path.exists() {
@@ -153,7 +155,7 @@ impl Config {
     }
 }
 
-/// Starts the node's trail. One that cannot be written is no reason not to start: accesses are refused until it can.
+/// Starts the audit trail. If it cannot be written, the node still starts but refuses accesses.
 pub fn start(config: &Checked) -> anyhow::Result<Recorder> {
     let section = &config.plain.audit;
     let (region, node) = (config.identity.region.as_str(), config.identity.node_id);
@@ -163,7 +165,7 @@ pub fn start(config: &Checked) -> anyhow::Result<Recorder> {
     }
     let dir = section.dir(&config.plain.data_dir);
     let origin = Origin { region: region.to_owned(), node };
-    // On a shared disk, the trail must not take the room that the store released for deletions.
+    // On a shared disk, the trail must not use the space that the store released for deletions.
     let device =
         |path: &Path| path.ancestors().find_map(|path| path.metadata().ok()).map(|found| found.dev());
     let for_store = 2 * crate::disk::Levels::new(config.plain.disk.floor_bytes, 0).last();
@@ -185,7 +187,7 @@ pub fn start(config: &Checked) -> anyhow::Result<Recorder> {
     Ok(Recorder::new(trail, names, region, node))
 }
 
-/// Makes a key of names in a new file of mode 0600.
+/// Writes a random key for hashing names to a new file with mode 0600.
 pub fn make_key(path: &Path) -> anyhow::Result<()> {
     let mut key = Zeroizing::new([0; NameKey::BYTES]);
     rand::rngs::OsRng.try_fill_bytes(&mut *key).context("the system gives no random bytes")?;
@@ -209,7 +211,7 @@ fn read_key(path: &Path) -> anyhow::Result<NameKey> {
             let value = digit(0).zip(digit(1)).and_then(|(high, low)| u8::try_from(high * 16 + low).ok());
             value.map(|value| *byte = value).is_some()
         });
-    // Nothing of the content: it is a key, well-formed or not.
+    // The error must not quote the content: even a malformed key is secret.
     anyhow::ensure!(whole, "{}: expected 64 hexadecimal digits", path.display());
     Ok(NameKey::new(key))
 }

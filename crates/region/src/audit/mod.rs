@@ -1,15 +1,15 @@
-//! What deserves a record, in which words, and which answer waits for it.
+//! Decides which requests are audited, and builds their records.
 //!
-//! | a request that | is recorded | and its answer |
+//! | request | recorded | the response waits for the sync |
 //! |---|---|---|
-//! | accesses a payload, or a credential in it | when it is decided, granted or not | waits until the record is on the disk, if granted |
-//! | changes a secret or the region | when it is done, refused by the state machine, or unknown | does not wait |
-//! | reads metadata | not | |
-//! | anything, without the right to | always, bounded per second | does not wait |
+//! | accesses a payload or a login | if granted or refused | if granted |
+//! | changes a secret or the region | if applied, rejected or of unknown outcome | no |
+//! | reads metadata | no | no |
+//! | is unauthenticated or denied | always, up to a rate limit | no |
 //!
-//! **Invariant:** when a record cannot be written, `Access` and `AccessImage` are refused and nothing else is.
+//! **Invariant:** if records cannot be written, only `Access` and `AccessImage` are refused.
 //!
-//! `pi-audit` writes and verifies the trail. `operations::anchor` commits its head to the log.
+//! `pi-audit` writes and verifies the trail. `operations::anchor` commits its head to the Raft log.
 
 pub mod config;
 
@@ -28,7 +28,7 @@ use tonic::Status;
 use crate::failure::RequestInfo;
 use crate::{Failure, Result};
 
-/// Puts requests on record. Cheap to clone.
+/// Writes audit records. Cheap to clone.
 #[derive(Clone)]
 pub struct Recorder(Arc<Inner>);
 
@@ -62,19 +62,19 @@ pub struct Notes {
     pub shown_key: Option<AccessKeyId>,
 }
 
-/// How a request that was carried out is treated.
+/// How a successful request is audited.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Policy {
     /// Not recorded.
     Reading,
-    /// Recorded; the answer does not wait.
+    /// Recorded, but the response does not wait.
     Changing,
-    /// Recorded, and the answer waits for the disk.
+    /// Recorded, and the response waits until the record is synced.
     Revealing,
 }
 
 impl Policy {
-    /// Exhaustive, so that a new action is thought about.
+    /// The match has no wildcard, so that each new action must be classified.
     fn of(action: Action) -> Self {
         match action {
             Action::AccessSecret | Action::AccessImage => Self::Revealing,
@@ -177,18 +177,19 @@ impl Recorder {
             {
                 self.0.trail.record(body());
             }
-            // Nothing was decided here: malformed, elsewhere, too much, or the trail itself.
+            // No decision to audit: the request was malformed, sent to the wrong node or over a
+            // limit, or the trail itself failed.
             _ => {}
         }
     }
 
-    /// Puts on record that the region's log knows another head of this trail.
+    /// Records that this trail differs from the head that the Raft log has for it.
     pub fn suspect(&self, anchored: &Head) {
         let detail = serde_json::json!({ "sequence": anchored.sequence, "hash": anchored.hash.to_string() });
         self.by_system("audit_differs_from_anchor", Resource::default(), &detail);
     }
 
-    /// Puts on record that the node stored a credential that its configuration names.
+    /// Records that the node stored the operator credential from its configuration.
     pub fn configured(&self, credential: &AccessKeyId) {
         let resource = Resource { credential: Some(credential.as_str()), ..Resource::default() };
         let detail = serde_json::json!({ "from": "the node's configuration" });
@@ -245,7 +246,8 @@ impl Recorder {
     }
 }
 
-/// Why a caller was not let in, which the answer does not say in full: who asks may be an attacker.
+/// The exact cause of a failed authentication. The response omits it, because the caller may be an
+/// attacker.
 fn authentication_detail(failure: &Failure, shown_key: Option<&AccessKeyId>) -> Option<serde_json::Value> {
     let cause = match failure {
         Failure::Token(error) => error.cause(),
@@ -259,7 +261,7 @@ fn authentication_detail(failure: &Failure, shown_key: Option<&AccessKeyId>) -> 
     Some(why)
 }
 
-/// A caller as records name it.
+/// The caller's name in audit records.
 fn named(caller: &Caller) -> Option<String> {
     match caller {
         Caller::Anonymous => None,

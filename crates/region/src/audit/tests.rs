@@ -1,4 +1,4 @@
-//! Which requests leave a record, what it says, and which answer waits for it.
+//! Tests which requests are audited, the content of their records, and a trail that fails.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -22,7 +22,7 @@ impl Trail {
         Self { dir, recorder }
     }
 
-    /// The records so far but the trail's own.
+    /// Stops the trail and returns its records, except those about the trail itself.
     async fn records(self) -> Vec<serde_json::Value> {
         self.recorder.trail().stop().await;
         let segments = pi_audit::files::segments(self.dir.path()).unwrap();

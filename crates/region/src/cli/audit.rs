@@ -1,4 +1,5 @@
-//! `pi-region audit …`: commands on a trail. None of them changes anything that a node has: its disk may be evidence.
+//! `pi-region audit`: commands for the audit trail. They never modify a node's data, because its
+//! disk may be evidence.
 
 use std::path::{Path, PathBuf};
 
@@ -14,7 +15,8 @@ use crate::operations::anchor::anchors;
 /// What can be done with a trail.
 #[derive(Debug, Subcommand)]
 pub enum Command {
-    /// Proves that nothing was changed, cut out or put in; exits with 1 and the first bad record's place when not.
+    /// Proves that nothing was changed, cut out or put in; exits with 1 and the first bad record's
+    /// place when not.
     Verify {
         /// The node's configuration.
         #[arg(long, value_name = "FILE", required_unless_present = "dir")]
@@ -22,8 +24,9 @@ pub enum Command {
         /// A directory of segments, such as a copy of the node's.
         #[arg(long, value_name = "DIR", conflicts_with = "config")]
         dir: Option<PathBuf>,
-        /// Heads committed in the region's log, one JSON object a line (`pi-region audit heads`). Default with --config: what
-        /// the node's own store holds. Without any only the chain itself is proven.
+        /// Heads committed in the region's log, one JSON object a line (`pi-region audit heads`).
+        /// Default with --config: what the node's own store holds. Without any only the chain
+        /// itself is proven.
         #[arg(long, value_name = "FILE")]
         heads: Option<PathBuf>,
     },
@@ -39,7 +42,8 @@ pub enum Command {
         /// The node's configuration; its key is used.
         #[arg(long, value_name = "FILE")]
         config: PathBuf,
-        /// The secret's tenant; without one, the name under which denials of callers who have none are found.
+        /// The secret's tenant; without one, the name under which denials of callers who have none
+        /// are found.
         #[arg(long)]
         tenant: Option<TenantId>,
         /// The secret's namespace.
@@ -48,8 +52,8 @@ pub enum Command {
         /// The secret's name.
         name: SecretName,
     },
-    /// Makes the key that secrets' names are hashed with, for `names_key` in `[audit]`: with one for all nodes of a region,
-    /// one hash finds a secret's records on all of them.
+    /// Makes the key that secrets' names are hashed with, for `names_key` in `[audit]`: with one
+    /// for all nodes of a region, one hash finds a secret's records on all of them.
     NamesKey {
         /// Where it is written. An existing file is never overwritten.
         #[arg(value_name = "FILE")]
@@ -97,14 +101,14 @@ fn verify(config: Option<&Path>, dir: Option<PathBuf>, heads: Option<&Path>) -> 
         (None, None) => Vec::new(),
     };
     if let Some(config) = &config {
-        // A trail without records does not say whose it is.
+        // `pi_audit::verify` cannot filter by node if the trail has no records.
         anchors.retain(|anchor| anchor.node == config.identity.node_id);
     }
     let report = pi_audit::verify(&dir, &anchors).context("the audit trail is not whole")?;
     Ok(describe(&dir, &report, &anchors))
 }
 
-/// What the log, as far as this node applied it, says of the region's trails.
+/// The audit heads of all nodes, as stored in this node's state.
 fn own_heads(config: &Checked) -> anyhow::Result<Vec<Anchor>> {
     let dir = &config.plain.data_dir;
     let state = RocksStore::read_only(dir, &config.expected_marker())

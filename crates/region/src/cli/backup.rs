@@ -1,4 +1,5 @@
-//! `pi-region backup`, `pi-region restore` and `pi-region recover`.
+//! The arguments of `pi-region backup`, `restore` and `recover`. `operations::backup` does the
+//! work.
 
 use std::path::PathBuf;
 
@@ -14,7 +15,8 @@ use crate::operations::backup::{recover, restore};
 /// What can be done with a backup.
 #[derive(Debug, Subcommand)]
 pub enum Command {
-    /// Proves that a backup is whole, every bit as it was written; exits with 1 when not. Who wrote it, it does not tell.
+    /// Proves that a backup is whole, every bit as it was written; exits with 1 when not. Who wrote
+    /// it, it does not tell.
     Verify {
         /// The backup.
         #[arg(value_name = "BACKUP")]
@@ -23,7 +25,7 @@ pub enum Command {
 }
 
 impl Command {
-    /// Runs it; says what was found.
+    /// Returns the command's output.
     pub fn run(&self) -> anyhow::Result<String> {
         let Self::Verify { path } = self;
         let about = verify(path).with_context(|| path.display().to_string())?;
@@ -37,8 +39,8 @@ pub struct Restore {
     /// This node's configuration. Its data directory must be empty.
     #[arg(long, value_name = "FILE")]
     config: PathBuf,
-    /// Found the region with this node alone, and add others later. Default: with the voters that it had, at their addresses; the others
-    /// start with empty disks.
+    /// Found the region with this node alone, and add others later. Default: with the voters that
+    /// it had, at their addresses; the others start with empty disks.
     #[arg(long)]
     alone: bool,
     /// The backup.
@@ -47,8 +49,8 @@ pub struct Restore {
 }
 
 impl Restore {
-    /// Restores; says what was done.
-    /// After a failure, the data directory is unchanged or must be emptied.
+    /// Returns the command's output. After a failure, the data directory is unchanged or must be
+    /// emptied.
     pub fn run(&self) -> anyhow::Result<String> {
         let members = if self.alone { Members::Alone } else { Members::AsBefore };
         restore::restore(&Checked::load(&self.config)?, &self.backup, members)
@@ -61,16 +63,18 @@ pub struct Recover {
     /// This node's configuration. The node must not run.
     #[arg(long, value_name = "FILE")]
     config: PathBuf,
-    /// What this command printed on another node that is left, as text or in a file; repeat it for each.
+    /// What this command printed on another node that is left, as text or in a file; repeat it for
+    /// each.
     #[arg(long = "survivor", value_name = "LINE", value_parser = Survivor::read)]
     survivors: Vec<Survivor>,
-    /// Go on with this node alone. What the region acknowledged and this node does not have is lost.
+    /// Go on with this node alone. What the region acknowledged and this node does not have is
+    /// lost.
     #[arg(long)]
     accept_loss: bool,
 }
 
 impl Recover {
-    /// Looks or recovers; says what was found and done.
+    /// Returns the command's output.
     pub fn run(&self) -> anyhow::Result<String> {
         let resolve = if self.accept_loss { Resolve::AcceptLoss } else { Resolve::Look };
         recover::recover(&Checked::load(&self.config)?, &self.survivors, resolve)

@@ -1,7 +1,7 @@
-//! `pi-region cert`: certificates for a cluster whose organisation has no authority of its own.
+//! `pi-region cert`: issues certificates for a cluster that has no certificate authority yet.
 //!
-//! Responsible for arguments and for saying what was written and what to do with it. How certificates look and how files
-//! are protected is `pi_auth::pki`'s; rotating them: `docs/operating/keys-and-certificates.md`.
+//! This file has the arguments and the output. `pi_auth::pki` creates the certificates and protects
+//! the files. For rotation, see `docs/operating/keys-and-certificates.md`.
 
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
@@ -15,8 +15,8 @@ use pi_types::{ClusterName, RegionName};
 /// What to make.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Cert {
-    /// Makes a certificate authority: ca.crt, which every process and user gets, and ca.key, which belongs on no machine
-    /// that runs a node. Valid for ten years.
+    /// Makes a certificate authority: ca.crt, which every process and user gets, and ca.key, which
+    /// belongs on no machine that runs a node. Valid for ten years.
     Ca {
         /// The cluster it is for; it issues for no other.
         #[arg(long, value_name = "NAME")]
@@ -70,11 +70,12 @@ pub(crate) struct Issue {
     /// The authority's directory.
     #[arg(long, value_name = "DIR")]
     ca: PathBuf,
-    /// Where the two files are written. Existing files are never overwritten: to renew, write elsewhere and move them.
+    /// Where the two files are written. Existing files are never overwritten: to renew, write
+    /// elsewhere and move them.
     #[arg(long, value_name = "DIR")]
     out: PathBuf,
-    /// A DNS name (`*.` in front is possible) or IP address under which users reach it; repeat for several. Nodes and
-    /// gateways know each other without.
+    /// A DNS name (`*.` in front is possible) or IP address under which users reach it; repeat for
+    /// several. Nodes and gateways know each other without.
     #[arg(long = "san", value_name = "NAME")]
     names: Vec<String>,
     /// How long it is valid.
@@ -83,7 +84,7 @@ pub(crate) struct Issue {
 }
 
 impl Cert {
-    /// Does it, and returns what to tell.
+    /// Returns the command's output.
     pub(crate) fn run(&self) -> anyhow::Result<String> {
         match self {
             Self::Ca { cluster, dir } => make_ca(cluster, dir),

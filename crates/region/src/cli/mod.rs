@@ -37,11 +37,14 @@ enum Command {
     /// Works on backups, offline.
     #[command(subcommand)]
     Backup(backup::Command),
-    /// Makes a backup the beginning of the region's new life, on this node. Its data directory must be empty.
+    /// Makes a backup the beginning of the region's new life, on this node. Its data directory must
+    /// be empty.
     Restore(Restore),
-    /// Lets a region whose majority is lost for good go on from this node. Without --accept-loss it only tells what the node has.
+    /// Lets a region whose majority is lost for good go on from this node. Without --accept-loss it
+    /// only tells what the node has.
     Recover(Recover),
-    /// Makes certificates, offline: a certificate authority, and what it issues to nodes and gateways.
+    /// Makes certificates, offline: a certificate authority, and what it issues to nodes and
+    /// gateways.
     #[command(subcommand)]
     Cert(Cert),
     /// Makes the key file that a region's payloads are sealed under, offline.
@@ -49,7 +52,7 @@ enum Command {
     Seal(Seal),
 }
 
-/// Runs the program; everything it does ends here, with a cause on stderr and an exit code.
+/// Runs the program. On failure, prints the cause to stderr and returns a non-zero exit code.
 pub fn main() -> ExitCode {
     server::exit_code("pi-region", run(Cli::parse().command))
 }

@@ -1,7 +1,7 @@
-//! `pi-region seal`: the key file of a region.
+//! `pi-region seal`: creates a region's key file.
 //!
-//! Responsible for arguments and for saying what was written and what to do with it. The file's format and protection are
-//! `pi_seal::kms::key_file`'s; rotating its keys: `docs/operating/sealing.md`.
+//! This file has the arguments and the output. `pi_seal::kms::key_file` defines the format and
+//! protects the file. For rotation, see `docs/operating/sealing.md`.
 
 use std::path::PathBuf;
 
@@ -12,9 +12,10 @@ use pi_seal::kms::key_file;
 /// What to make.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Seal {
-    /// Makes a key file with one new key, for `provider = "key-file"` in `[seal]`. Every node of the region gets a copy of it
-    /// (mode 0600, owned by the user that the node runs as). Without it nobody can open the region's payloads: keep one copy
-    /// apart from the nodes and their backups.
+    /// Makes a key file with one new key, for `provider = "key-file"` in `[seal]`. Every node of
+    /// the region gets a copy of it (mode 0600, owned by the user that the node runs as). Without
+    /// it nobody can open the region's payloads: keep one copy apart from the nodes and their
+    /// backups.
     KeyFile {
         /// Where it is written. An existing file is never overwritten.
         #[arg(value_name = "PATH")]
@@ -23,7 +24,7 @@ pub(crate) enum Seal {
 }
 
 impl Seal {
-    /// Makes it, and returns what to print.
+    /// Returns the command's output.
     pub(crate) fn run(&self) -> anyhow::Result<String> {
         let Self::KeyFile { path } = self;
         let key_id = key_file::create_key_file(path)?;

@@ -1,4 +1,4 @@
-//! What a configuration must have, what is refused, and in which words.
+//! Tests the required settings, validation and error messages of the configuration.
 
 use super::*;
 
@@ -27,7 +27,7 @@ fn load(overrides: &[(&str, &str)]) -> Result<Checked, String> {
         .map_err(|e| e.to_string())
 }
 
-/// All that the first start is told, with this file.
+/// The error message from loading `file`.
 fn told(file: &str) -> String {
     let file = Some((Path::new("node.toml"), file));
     let loaded = pi_runtime::config::from_sources::<Config>(file, ENV_PREFIX, std::iter::empty(), &[]);

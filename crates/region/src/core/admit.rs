@@ -21,11 +21,11 @@ use crate::status::to_status;
 use crate::validate::Target;
 use crate::{Failure, Result};
 
-/// The node replies a tenth before the caller's deadline, and at most this much before it. The
-/// caller then gets "outcome unknown, repeat with this id" instead of a bare timeout.
+/// The node replies early by a tenth of the caller's timeout, but at most by this much. The caller
+/// then gets "outcome unknown, repeat with this id" instead of a bare timeout.
 const ANSWER_MARGIN_MAX: Duration = Duration::from_millis(50);
 
-/// What a request is about, for the audit record if it is not admitted.
+/// The subject of a request, for the audit record if admission fails.
 pub enum Named {
     Secret(Target),
     Image(ImageName),
@@ -50,8 +50,8 @@ impl<S: Store> Core<S> {
         };
         let mut admitted = self.check(headers, region, action, &mut info);
         // A node that lags, was just elected or has not joined yet may lack the caller's
-        // credential, so only a confirmed leader refuses one. The exception is a node that forms a
-        // region: no other node knows more than its configured operator.
+        // credential, so only a confirmed leader refuses one. The exception is bootstrap: at that
+        // point the configured operator is the only credential.
         let forming = matches!(action, Action::Bootstrap | Action::ReadStatus) && self.is_pristine();
         if !forming && admitted.as_ref().is_err_and(Failure::is_by_credential) {
             let current = async { self.read(self.deadline(timeout_of(headers)?)).await }.await;
@@ -141,12 +141,12 @@ impl<S: Store> Core<S> {
     }
 }
 
-/// The address the request comes from: the connection's; behind a gateway on this machine, what the gateway says of its
-/// client, if that is elsewhere. `None` when it is not known.
+/// The request's source address, if known. This is the connection's address, unless a gateway on
+/// loopback reports its client's address.
 fn peer<T>(request: &Request<T>) -> Option<IpAddr> {
     let connection = request.extensions().get::<ConnectInfo>()?.remote?.ip();
     match request.metadata().get(metadata::CLIENT_ADDRESS) {
-        // Only ever takes rights away: no header makes a connection from elsewhere a local one.
+        // The header can only remove rights: it cannot make a remote connection look local.
         Some(client) if connection.to_canonical().is_loopback() => client.to_str().ok()?.parse().ok(),
         Some(_) | None => Some(connection),
     }

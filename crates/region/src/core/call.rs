@@ -1,4 +1,4 @@
-//! An admitted request: its caller, its deadline, and what its audit record and errors will name.
+//! An admitted request: its caller, its deadline, and the details for its audit record and errors.
 
 use std::time::Instant;
 
@@ -79,12 +79,12 @@ impl Call {
         result
     }
 
-    /// Audits a success. If this fails, the payload must not leave.
+    /// Audits a success. If this fails, the payload must not be sent.
     pub(super) async fn record(&self, revision: Option<u64>) -> Result<()> {
         self.audit.done(self.audit_context(), revision, self.deadline).await
     }
 
-    /// Audits a success while `may_leave` is pending. If the answer then does not leave, for any
+    /// Audits a success while `may_send` is pending. If the response is then not sent, for any
     /// reason, a second record marks it as withheld.
     pub(super) async fn record_ahead<E>(
         &self,
@@ -142,7 +142,6 @@ mod tests {
 
     use super::*;
 
-    /// It is on record before it is known whether its payload may leave, so the trail also tells when it did not.
     #[tokio::test]
     async fn an_access_whose_payload_did_not_leave_is_on_record_as_withheld() {
         let dir = tempfile::tempdir().unwrap();
@@ -167,7 +166,7 @@ mod tests {
         assert!(may_leave == Ok(true) && recorded.is_ok());
         assert_eq!(call.record_ahead(7, async { Ok::<_, ()>(false) }).await.0, Ok(false));
         assert_eq!(call.record_ahead(7, async { Err(()) }).await.0, Err(()));
-        // Whoever hangs up.
+        // The client disconnects before the response.
         let undecided = call.record_ahead(7, std::future::pending::<Result<bool, ()>>());
         assert!(tokio::time::timeout(Duration::from_millis(50), undecided).await.is_err());
         call.audit.trail().stop().await;

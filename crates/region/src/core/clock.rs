@@ -1,15 +1,16 @@
-//! The time that a node goes by: its own clock's, unless most of the region's clocks say otherwise.
+//! The time that a node uses: its system clock, unless most of the region's clocks disagree.
 //!
-//! By its clock a leader decides which tokens have expired, and stamps what it proposes. One clock that is wrong would
-//! refuse everybody while its node leads. So every node asks the others for their time, and where its own is further from
-//! the middle of all than [`TOLERATED_MS`], it goes by the middle. The members agree by that, whoever leads.
+//! The leader's clock decides which tokens have expired and timestamps its proposals, so one wrong
+//! clock could lock out all callers. Each node therefore polls the other voters' clocks, and uses
+//! their median if its own clock is more than [`TOLERATED_MS`] from it. All members then agree,
+//! regardless of which one leads.
 //!
-//! The majority may be the wrong one: no node can tell. So nothing here tells an operator which clock to set, only which
-//! differ and by how much ([`Clock::ahead_ms`]; the alarm `CLOCKS_DIFFER`). What a wrong majority does ends with it: see
-//! `crates/state/src/apply/requests.rs`.
+//! The majority may be wrong, and no node can detect that. Reports therefore show only which clocks
+//! differ and by how much ([`Clock::ahead_ms`], the alarm `CLOCKS_DIFFER`), not which one to set. A
+//! wrong majority has no lasting effect: see `crates/state/src/apply/requests.rs`.
 //!
-//! Between two comparisons a node counts by itself, so that a clock that is being set changes nothing until it was
-//! compared again.
+//! Between comparisons the time advances by the monotonic clock, so setting the system clock has no
+//! effect until the next comparison.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -27,38 +28,35 @@ use uuid::{NoContext, Timestamp, Uuid};
 
 use super::Core;
 
-/// How often clocks are compared.
 const COMPARE_EVERY: Duration = Duration::from_secs(10);
-/// The same while they differ: so soon after they were set right, the region goes by the right time.
+/// The interval while clocks differ. It is short, so that a correction takes effect quickly.
 const COMPARE_DIFFERENT_EVERY: Duration = Duration::from_secs(1);
-/// The same until it has been done once, which a node's own proposals wait for.
+/// The interval until the first comparison succeeds. The node's own proposals wait for that.
 const FIRST_CHECK_EVERY: Duration = Duration::from_millis(50);
-/// What clocks may differ by before one counts as wrong, in milliseconds: more than asking takes, and less than tokens (30 s) and
-/// request ids (a minute) leave room for.
+/// The largest tolerated clock skew. It is more than a poll takes, and less than the leeway of
+/// tokens (30 s) and request ids (60 s).
 pub const TOLERATED_MS: i64 = 5_000;
 
-/// This node's clock and what is known of its error.
+/// The system clock and its measured error. Times are milliseconds since the Unix epoch.
 #[derive(Debug)]
 pub struct Clock {
-    /// Milliseconds since the Unix epoch.
     system: fn() -> i64,
-    /// Counted from here.
     started: Instant,
-    /// The time at `started`, by which this node goes.
+    /// [`Self::now_ms`] at `started`.
     started_ms: AtomicI64,
-    /// The same for what the node proposes for itself.
+    /// [`Self::cautious_ms`] at `started`.
     cautious_ms: AtomicI64,
-    /// By how much the system's clock was wrong at the last comparison; 0 while it is right.
+    /// The correction from the last comparison. 0 if the system clock was within the tolerance.
     correction_ms: AtomicI64,
     compared: AtomicBool,
-    /// Whether no majority of the clocks agrees, as far as they are known.
+    /// Set if no majority of the known clocks agrees.
     in_doubt: AtomicBool,
-    /// How far the others' clocks were ahead of the system's at the last comparison.
+    /// How far each other voter's clock was ahead of the system clock at the last comparison.
     ahead_ms: Mutex<BTreeMap<NodeId, i64>>,
 }
 
 impl Clock {
-    /// One that is believed until it is compared with others. `system` tells milliseconds since the Unix epoch.
+    /// Trusts `system` until the first comparison.
     pub fn new(system: fn() -> i64) -> Self {
         let now_ms = system();
         Self {
@@ -73,17 +71,17 @@ impl Clock {
         }
     }
 
-    /// What this machine's clock shows, right or wrong.
+    /// The uncorrected system time.
     pub fn system_ms(&self) -> i64 {
         (self.system)()
     }
 
-    /// How far the clocks of the other voters are ahead of this machine's, by the last comparison.
+    /// How far each other voter's clock was ahead of the system clock at the last comparison.
     pub fn ahead_ms(&self) -> BTreeMap<NodeId, i64> {
         self.ahead_ms.lock().clone()
     }
 
-    /// By how much the region's clocks differ, if that is more than they may.
+    /// The spread of the region's clocks, if it exceeds [`TOLERATED_MS`].
     pub fn differ_by(&self) -> Option<Duration> {
         let widen = |(first, last): (i64, i64), ms: &i64| (first.min(*ms), last.max(*ms));
         let (first, last) = self.ahead_ms.lock().values().fold((0, 0), widen);
@@ -91,13 +89,13 @@ impl Clock {
         (differ_ms > TOLERATED_MS.unsigned_abs()).then(|| Duration::from_millis(differ_ms))
     }
 
-    /// The time, in milliseconds since the Unix epoch.
+    /// The corrected time.
     pub fn now_ms(&self) -> i64 {
         self.started_ms.load(Ordering::Relaxed).saturating_add(self.counted_ms())
     }
 
-    /// The time for what the node proposes for itself: never later than that of most of the region's clocks, or of any where there
-    /// is no majority.
+    /// The time for the node's own proposals: the corrected time, or that of the earliest clock if
+    /// no majority agrees.
     pub fn cautious_ms(&self) -> i64 {
         self.cautious_ms.load(Ordering::Relaxed).saturating_add(self.counted_ms())
     }
@@ -106,8 +104,9 @@ impl Clock {
         i64::try_from(self.started.elapsed().as_millis()).unwrap_or(i64::MAX)
     }
 
-    /// Whether it was held against most of the region's clocks since the node started. Before that, nothing may be proposed whose
-    /// time and request id are both this clock's: who else would notice that they are wrong?
+    /// Whether a comparison has included a majority of the voters. Until then the node must not
+    /// propose commands of its own: their time and request id both come from this clock, so the
+    /// state machine could not detect an error.
     pub fn is_compared(&self) -> bool {
         self.compared.load(Ordering::Acquire)
     }
@@ -117,7 +116,7 @@ impl Clock {
         request_id_at(self.cautious_ms())
     }
 
-    /// Takes the others' clocks into account. `ahead_ms`: how far each is ahead of this one.
+    /// Updates the correction. `ahead_ms` is each other clock's offset from the system clock.
     fn compare(&self, ahead_ms: BTreeMap<NodeId, i64>, members: usize) {
         let all: Vec<i64> = ahead_ms.values().copied().chain([0]).collect();
         let middle_ms = middle(&all);
@@ -148,22 +147,22 @@ impl Clock {
                  trusted time source: the others may be wrong"
             ),
             (_, 0) => tracing::info!("this node's clock agrees with most of the region's"),
-            // It drifts, or is being set in steps.
+            // Already logged. The clock is drifting, or is being set in steps.
             (_, _) => {}
         }
         *self.ahead_ms.lock() = ahead_ms;
     }
 }
 
-/// A new request id that was made at a time, in milliseconds since the Unix epoch.
+/// A new request id with the given timestamp, in milliseconds since the Unix epoch.
 pub fn request_id_at(time_ms: i64) -> RequestId {
     let since = Duration::from_millis(u64::try_from(time_ms).unwrap_or_default());
     let time = Timestamp::from_unix(NoContext, since.as_secs(), since.subsec_nanos());
     RequestId::from_bytes(Uuid::new_v7(time).as_bytes()).expect("a UUIDv7 is one: made on the line above")
 }
 
-/// The middle one of some clocks' differences from ours, which is among them as 0. Of two in the middle the nearer one: half of the
-/// clocks are no majority.
+/// The median of clock offsets that include this node's 0. For an even count it is the middle value
+/// nearer to 0, because half of the clocks are not a majority.
 fn middle(all: &[i64]) -> i64 {
     let mut all = all.to_vec();
     all.sort_unstable();
@@ -171,18 +170,18 @@ fn middle(all: &[i64]) -> i64 {
     if low.abs() <= high.abs() { low } else { high }
 }
 
-/// Compares this node's clock with the other members' until shutdown.
+/// Periodically compares this node's clock with the other voters' clocks.
 ///
-/// A member that is away keeps its say: what its clock showed goes on by ours that only counts. Else a wrong clock would be
-/// believed again each time that another node restarts.
+/// A voter that is down still counts: its last reading advances by the monotonic clock. Otherwise a
+/// wrong local clock would be trusted again whenever another node restarts.
 pub async fn run<S: Store>(core: Arc<Core<S>>, network: Network) -> anyhow::Result<()> {
     let network = &network;
     let counted_ms = || core.clock.counted_ms();
-    // What each clock showed when this node started.
+    // Each peer's clock, extrapolated back to this node's start.
     let mut system_ms: BTreeMap<NodeId, i64> = BTreeMap::new();
     loop {
         let known = core.replica.members();
-        // Those that decide: a learner that is dead keeps nobody waiting.
+        // Only voters count, so that a dead learner delays nothing.
         let mut members = known.nodes;
         members.retain(|id, _| known.voters.contains(id));
         let others = members.iter().filter(|(id, _)| **id != core.identity.node_id);
@@ -213,7 +212,7 @@ mod tests {
 
     const HOUR_MS: i64 = 3_600_000;
 
-    /// What a clock shows beyond ten hours, without the moments that the test itself took.
+    /// The offset of `now_ms` from ten hours, rounded to minutes to hide the test's run time.
     fn beyond(now_ms: i64) -> i64 {
         let beyond = now_ms - 10 * HOUR_MS;
         let whole = beyond.div_euclid(60_000) * 60_000;
@@ -252,7 +251,8 @@ mod tests {
         assert_eq!(beyond(clock.now_ms()), 0);
     }
 
-    /// It was an hour behind, and somebody sets it: until it is compared again, the node must not believe itself an hour ahead.
+    /// An operator corrects a clock that was an hour behind. The node must not add its old
+    /// correction to the new system time.
     #[test]
     fn a_clock_that_is_set_right_moves_nothing_until_it_was_compared_again() {
         static SYSTEM_MS: AtomicI64 = AtomicI64::new(10 * HOUR_MS);

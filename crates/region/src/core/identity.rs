@@ -1,14 +1,14 @@
-//! Who calls: from the `authorization` metadata to a caller of the table, and whether it still may what it asked.
+//! Authenticates callers from the `authorization` header, and checks their permissions.
 //!
-//! A token that a credential signed is verified with the region's replicated records, as this node has applied them. A
-//! token that only claims is taken where the configuration says so. What a caller may do is decided by one table,
-//! [`pi_types::authorize`], and more than once:
-//! - here, before anything is done for it;
-//! - for a read, again with the credential as it stands in the very view that is answered from;
-//! - for a write, again by the state machine, at the command's place in the log;
-//! - for a watch, again every half second while it runs.
+//! A signed token is verified against the replicated credentials that this node has applied. An
+//! unsigned token is accepted only if the configuration allows it. The permission table,
+//! [`pi_types::authorize`], is consulted more than once:
+//! - at admission, before any work is done;
+//! - for a read, with the credential as stored in the view that serves the read;
+//! - for a write, by the state machine, at the command's position in the log;
+//! - for a watch, every half second.
 //!
-//! Who the caller is comes from the credential alone, never from a field of a request.
+//! The caller's identity comes from the credential alone, never from a field of the request.
 
 use std::net::IpAddr;
 use std::sync::{Arc, LazyLock};
@@ -25,17 +25,15 @@ use pi_types::{Namespace, PrincipalName, RegionName, SecretName, TenantId};
 use super::operator::Operator;
 use crate::{Failure, Result};
 
-/// Identifies callers of one node.
 pub struct Identities {
     region: RegionName,
     verifier: Verifier<Replicated>,
     policy: InsecurePolicy,
-    /// Of each credential.
     rate: RateLimit<AccessKeyId>,
 }
 
-/// Where records come from: the replicated state; and, for the first operator alone, the configuration, until the group
-/// that this node waits for has its record.
+/// Looks up credentials in the replicated state. The first operator's credential comes from the
+/// configuration until the state has it.
 struct Replicated {
     credentials: Arc<pi_raft::Credentials>,
     operator: Operator,
@@ -47,13 +45,13 @@ impl Credentials for Replicated {
     }
 }
 
-/// A caller who proved, or was allowed to claim, who it is.
+/// An authenticated caller.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Identified {
     pub caller: Caller,
-    /// Its credential as it was verified; `None` for a token that only claims.
+    /// The credential at the time of verification. `None` for an unsigned token.
     pub credential: Option<Arc<CredentialRecord>>,
-    /// From when on the state has had this very credential; `None` when that is not certain.
+    /// A point at which the state had exactly this credential. `None` if that is uncertain.
     pub since: Option<Settled>,
 }
 
@@ -75,24 +73,24 @@ impl Identities {
         &self.verifier.credentials().operator
     }
 
-    /// Identifies a caller from the value of its `authorization` metadata and the address its connection comes from.
-    /// Also enforces the credential's rate limit.
+    /// Authenticates a caller by its `authorization` header and source address, and enforces the
+    /// credential's rate limit.
     pub fn identify(&self, header: Option<&str>, peer: Option<IpAddr>, now_ms: i64) -> Result<Identified> {
         if header.is_some_and(pi_auth::claims_only) {
             let caller = pi_auth::verify(header, peer, &self.policy)?;
             return Ok(Identified { caller, credential: None, since: None });
         }
-        // Before the record is looked up.
+        // Read before the lookup, so that `is_unchanged` detects any change after it.
         let settled = self.verifier.credentials().credentials.settled();
         let record = self.verifier.verify(header, now_ms)?.record;
         self.rate.take(&record.access_key_id)?;
-        // An operator's may be the configured one, which the state does not have yet.
+        // An operator's credential may come from the configuration and not be in the state yet.
         let since = settled.filter(|_| record.grant != Grant::Operator);
         Ok(Identified { caller: Caller::from(&*record), credential: Some(record), since })
     }
 
-    /// Whether a view of the state that was taken after the caller was identified, and before this is called, is certain
-    /// to hold the credential as it was verified. Otherwise the view tells.
+    /// Whether every view taken since authentication certainly has the credential as it was
+    /// verified. If not, the credential must be read from the view.
     pub fn is_unchanged(&self, identified: &Identified) -> bool {
         identified.since.is_some_and(|since| self.verifier.credentials().credentials.unchanged_since(since))
     }
@@ -114,14 +112,14 @@ impl Identities {
         }
     }
 
-    /// Whether the caller may still do this, by its credential as this node knows it now; for what lasts.
+    /// Rechecks a long-running request against the credential that this node has in memory.
     pub fn permit_still(&self, identified: &Identified, action: Action) -> Result<()> {
         let Some(then) = &identified.credential else { return Ok(()) };
         let now = self.verifier.credentials().lookup(&then.access_key_id);
         self.permit_by(identified, now.as_deref(), action)
     }
 
-    /// Whether the caller may do this by its credential as it is in some view.
+    /// Rechecks a request against `now`, a later version of its credential. `None` means deleted.
     pub fn permit_by(
         &self,
         identified: &Identified,
@@ -131,11 +129,11 @@ impl Identities {
         let Some(then) = &identified.credential else { return Ok(()) };
         let now = now.ok_or(jwt::Error::UnknownKey)?;
         if *now == **then {
-            // It was decided on this very record.
+            // Admission already checked this exact record.
             return Ok(());
         }
         let caller = Caller::from(now);
-        // The same access key for someone else: what was verified proves nothing of it.
+        // If the access key has a different holder, the earlier verification proves nothing.
         let same_holder = now.public_key == then.public_key
             && now.principal == then.principal
             && tenant_of(&caller) == identified.tenant()
@@ -155,7 +153,8 @@ impl Identified {
         tenant_of(&self.caller)
     }
 
-    /// The caller's name, by which its requests are remembered; `None` for who makes none.
+    /// The name under which the state deduplicates the caller's requests. `None` for callers that
+    /// cannot propose through the API.
     pub fn name(&self) -> Option<&PrincipalName> {
         match &self.caller {
             Caller::Tenant { name, .. }
@@ -166,7 +165,7 @@ impl Identified {
         }
     }
 
-    /// What entitles its commands.
+    /// The authority that the state machine checks for the caller's commands.
     pub fn authority(&self) -> pi_state::Caller {
         match &self.credential {
             Some(record) => pi_state::Caller::Credential(record.access_key_id),
@@ -183,7 +182,7 @@ fn machine_of(caller: &Caller) -> Option<(&NodeName, &RegionName)> {
     if let Caller::Kubelet { node_name, region, .. } = caller { Some((node_name, region)) } else { None }
 }
 
-/// Some secret, for questions whose answer does not depend on which.
+/// Placeholder names, for permission checks whose result does not depend on the name.
 struct AnySecret {
     tenant: TenantId,
     namespace: Namespace,
@@ -265,7 +264,6 @@ mod tests {
         assert!(matches!(unknown, Err(Failure::Token(jwt::Error::Malformed))));
     }
 
-    /// What a credential may do is what it may in the view: fewer roles count, and so do more.
     #[test]
     fn a_credential_is_judged_as_it_is_now() {
         let all = record(Roles::ALL);

@@ -1,8 +1,8 @@
-//! What every service needs: admission (`admit`), consistent reads (`read`) and proposals
+//! The steps that all services share: admission (`admit`), consistent reads (`read`) and proposals
 //! (`propose`).
 //!
-//! Every RPC takes the same steps, written once in `serve!`: the core admits the request, a handler
-//! validates and executes it, and the core audits the outcome and builds the reply.
+//! `serve!` defines the sequence for every RPC: the core admits the request, a handler validates
+//! and executes it, and the core audits the outcome and builds the reply.
 
 mod admit;
 mod call;
@@ -36,11 +36,11 @@ use crate::config::{Checked, Identity, Limits};
 use crate::disk::Disk;
 use crate::{Failure, Result};
 
-/// What a gRPC method returns.
+/// The result of a gRPC method.
 pub type Reply<T> = Result<tonic::Response<T>, tonic::Status>;
 
 /// The body of a gRPC method: admits the request, calls `self.$handler(call, message)` and replies.
-/// `$named` finds what the request is about, for the audit record of a denial.
+/// `$named` extracts the request's subject, for the audit record of a denial.
 macro_rules! serve {
     ($self:ident, $request:ident, $action:expr, $handler:ident) => {
         serve!($self, $request, $action, $handler, |_| None)
@@ -131,7 +131,8 @@ impl<S: Store> Core<S> {
     }
 
     /// Stops the node if the result shows an unreadable state. [`Self::refuse`] does this for
-    /// handlers. All other code that queries the state must call it.
+    /// errors that a handler or a watch returns. Background tasks, and handlers that discard a
+    /// query's error, must call this function.
     pub fn stop_if_fatal<T>(&self, result: Result<T, impl Into<Failure>>) -> Result<T> {
         result.map_err(Into::into).inspect_err(|failure| self.trip_if_fatal(failure))
     }

@@ -1,12 +1,11 @@
-//! The first operator, from the node's configuration into the region's state.
+//! Stores the first operator's credential from the configuration in the replicated state.
 //!
-//! A region knows nobody when it is formed. `[operator]` names a credential; whichever node leads puts it into the state,
-//! once. An access key that an operator deleted since stays deleted, whatever configurations say: the state machine keeps
-//! it in mind.
+//! A new region has no credentials. The leader stores the one from `[operator]`, once. The state
+//! machine remembers deleted access keys, so the configuration cannot bring one back.
 //!
-//! Until that is done, a node that belonged to no group when it started takes the configured operator's tokens, because
-//! somebody must be able to form the region. It only helps for what needs no state: every view and every command is
-//! decided by the state alone.
+//! Until then, a node that started without a group accepts the configured operator's tokens, so
+//! that the operator can form the region. This covers only requests that need no state: views and
+//! commands are always authorized by the stored credentials.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -20,27 +19,22 @@ use tokio::sync::watch;
 
 use super::Core;
 
-/// The principal of the configured operator.
 const PRINCIPAL: &str = "operator";
-/// How often a node looks whether there is something to do.
 const CHECK_EVERY: Duration = Duration::from_millis(100);
-/// How long it waits after a proposal that did not come through, or when it need not hurry.
 const RETRY_AFTER: Duration = Duration::from_secs(1);
-/// How long one proposal may take.
 const PROPOSE_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The configured operator, if any, and how far it is.
+/// The configured operator, if there is one.
 #[derive(Debug)]
 pub struct Operator {
     record: Option<Arc<CredentialRecord>>,
-    /// True until the state has decided about it, as far as this node knows.
+    /// True until this node sees that the state has stored or refused the credential.
     pending: watch::Sender<bool>,
     /// Whether this node belonged to no group when it started.
     pristine: bool,
 }
 
 impl Operator {
-    /// What the configuration says. `pristine`: this node belongs to no group yet.
     pub fn new(configured: Option<(AccessKeyId, PublicKey)>, pristine: bool) -> Self {
         let record = configured.map(|(access_key_id, public_key)| {
             Arc::new(CredentialRecord {
@@ -56,7 +50,7 @@ impl Operator {
         Self { record, pending, pristine }
     }
 
-    /// The configured record, on a node that started without a group, until the region has decided about it.
+    /// Returns the configured credential while it is pending, if the node started without a group.
     pub fn until_stored(&self, id: &AccessKeyId) -> Option<Arc<CredentialRecord>> {
         let record = self.record.as_ref().filter(|record| record.access_key_id == *id)?;
         (self.pristine && *self.pending.borrow()).then(|| Arc::clone(record))
@@ -71,7 +65,7 @@ impl<S: Store> Core<S> {
     }
 }
 
-/// Puts the configured operator into the state, on whichever node leads; ends when the state has decided.
+/// Proposes the configured operator whenever this node leads, until the state stores or refuses it.
 pub async fn run<S: Store>(core: Arc<Core<S>>, shutdown: Shutdown) -> anyhow::Result<()> {
     let operator = core.identities.operator();
     while let Some(record) = &operator.record
@@ -82,7 +76,7 @@ pub async fn run<S: Store>(core: Arc<Core<S>>, shutdown: Shutdown) -> anyhow::Re
         }
     }
     operator.pending.send_replace(false);
-    // A task that ends ends the process.
+    // The process exits if a supervised task ends before shutdown.
     shutdown.requested().await;
     Ok(())
 }
@@ -111,7 +105,7 @@ async fn try_to_store<S: Store>(core: &Core<S>, record: &CredentialRecord) -> Op
     }
     let put = CommandKind::PutCredential(NewCredential { access_key_id, public_key, principal, grant });
     match core.propose_as_node(None, put, Instant::now() + PROPOSE_TIMEOUT).await {
-        // The credential is in memory before the answer is: the next look ends this.
+        // The credential is in memory before the outcome arrives, so the next attempt finds it.
         Ok(Outcome::CredentialSet { changed, .. }) => {
             if changed {
                 tracing::info!(%access_key_id, "the configured operator is the region's now");
@@ -119,7 +113,7 @@ async fn try_to_store<S: Store>(core: &Core<S>, record: &CredentialRecord) -> Op
             }
             Some(Duration::ZERO)
         }
-        // Deleted a moment ago: the next look finds it.
+        // Deleted concurrently. The next attempt detects that.
         Ok(Outcome::Rejected(Reject::CredentialWasDeleted)) => Some(Duration::ZERO),
         Ok(outcome) => {
             tracing::warn!(%access_key_id, ?outcome, "the configured operator was refused");

@@ -77,7 +77,7 @@ impl<S: Store> Core<S> {
         self.clock.cautious_ms()
     }
 
-    /// Refuses a command that the disks have no room for. A retry still gets its first answer.
+    /// Refuses a command that the disks have no space for. A retry still gets its first response.
     fn check_room(&self, command: &Command) -> Result<()> {
         let Some(full) = self.disk.refuses(&command.kind) else { return Ok(()) };
         self.check_leads()?;
@@ -87,7 +87,7 @@ impl<S: Store> Core<S> {
         Err(Failure::StorageFull(full))
     }
 
-    /// Refuses what could not be proposed here, as far as this node knows.
+    /// Fails unless this node believes that it is the leader.
     pub fn check_leads(&self) -> Result<()> {
         match self.replica.leader() {
             Some(leader) if leader == self.identity.node_id => Ok(()),

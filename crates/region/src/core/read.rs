@@ -43,7 +43,7 @@ impl<S: Store> Core<S> {
         self.stop_if_fatal(self.permit_in(call, &ahead.view)).is_ok().then_some(ahead)
     }
 
-    /// Audits an answer that was read from `ahead`, and returns whether it may leave.
+    /// Audits a response that was read from `ahead`, and returns whether it may be sent.
     pub async fn confirm_ahead(&self, call: &mut Call, ahead: ReadAhead) -> Result<bool> {
         let (is_current, recorded) = call.record_ahead(ahead.revision, ahead.is_current()).await;
         let is_current = self.note_confirmation(is_current)?;

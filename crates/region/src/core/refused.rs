@@ -1,7 +1,7 @@
-//! Remembers that the leader refuses changes for a reason that lies with the region, for the alarm
-//! `CHANGES_REFUSED`. Full disks and failed sealing have alarms of their own.
+//! Tracks writes that fail through the region's own fault, for the alarm `CHANGES_REFUSED`. Full
+//! disks and sealing failures have separate alarms.
 //!
-//! **Invariant:** a caller's own mistake, such as an old request id, never raises the alarm.
+//! **Invariant:** a caller's mistake, such as an old request id, never raises the alarm.
 
 use std::time::{Duration, Instant};
 
@@ -12,22 +12,22 @@ use pi_state::Reject;
 use crate::Failure;
 use crate::status::span;
 
-/// How long a refusal counts, unless a change is accepted before.
+/// How long the alarm lasts after the latest refusal, unless a write succeeds first.
 const COUNTS_FOR: Duration = Duration::from_secs(600);
-/// A request id that is younger by the nodes' clocks is not to blame for being called too old.
+/// If a request id younger than this is rejected as too old, the region is at fault.
 const FRESH_MS: i64 = 60_000;
-/// A proposal that had so long and failed is not the fault of its caller's deadline.
+/// If a proposal fails with at least this much time, the caller's deadline is not at fault.
 const AMPLE_TIME: Duration = Duration::from_secs(2);
 
-/// Fewer refusals in a row are no reason to page an operator.
+/// Fewer consecutive refusals do not justify paging an operator.
 const IN_A_ROW_MIN: u64 = 3;
 
-/// Time and cause of the latest such refusal, and how many there were in a row.
+/// The time and cause of the latest refusal, and the number of consecutive refusals.
 #[derive(Debug, Default)]
 pub struct Refused(Mutex<Option<(Instant, String, u64)>>);
 
 impl Refused {
-    /// Notes that a change was accepted.
+    /// Called when a write succeeds, and while this node is not the leader.
     pub fn clear(&self) {
         *self.0.lock() = None;
     }
@@ -58,7 +58,7 @@ impl Refused {
         *latest = Some((Instant::now(), cause, before + 1));
     }
 
-    /// Why changes are refused; `None` if they are not.
+    /// The alarm's cause, while the alarm is raised.
     pub fn cause(&self) -> Option<String> {
         let (at, cause, count) = self.0.lock().clone()?;
         (count >= IN_A_ROW_MIN && at.elapsed() < COUNTS_FOR).then_some(cause)

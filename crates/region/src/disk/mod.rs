@@ -1,19 +1,19 @@
-//! Room on the disks of the region's nodes: what stops when it runs out, so that no node does.
+//! The policy for low disk space: refuses work early, so that no node runs out of space.
 //!
-//! A node that cannot write must end, because nobody knows what reached the disk. So a disk counts as full long before it is:
-//! below the **floor**. What follows, the mildest first:
+//! After a failed write a node must stop, because the content of its disk is unknown. A disk
+//! therefore counts as full well before it is, when its free space falls below the **floor**.
 //!
-//! | room is missing | then |
-//! |---|---|
-//! | where the leader is | it hands leadership to a node that has some (`members::fitness`); nobody is refused |
-//! | on so many nodes that the others are no majority | the leader refuses what makes the region larger, before it is proposed ([`grows`]) |
-//! | altogether, on a node ([`Levels::last`]) | it takes no entries from others, and lags, until there is room |
+//! - If the leader's disk is full, it transfers leadership to a node with space
+//!   (`operations::members::fitness`). No request is refused.
+//! - If the voters with space are not a majority, the leader refuses commands that add data
+//!   ([`grows`]) before it proposes them.
+//! - Below [`Levels::critical`], a node accepts no log entries and lags until it has space.
 //!
-//! Besides, each node holds some of its disk unused: more as its store grows, up to half a floor
-//! ([`Levels::reserve`]). It releases one part when something else has filled the disk, because
-//! deletions need room. The other part is for its next start (`pi-storage` releases it then).
+//! Each node also reserves space as its store grows, up to half the floor ([`Levels::reserve`]). It
+//! releases one part when another program fills the disk, because deletions need space.
+//! `pi-storage` releases the other part at the next start.
 //!
-//! `operations::disk` measures and acts. All decisions are pure functions in this file.
+//! The decisions are pure functions in this file. `operations::disk` measures and applies them.
 
 #[cfg(test)]
 mod tests;
@@ -41,63 +41,66 @@ const START_BYTES: u64 = 24 * MIB;
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Config {
-    /// With less room than this, in bytes, a disk counts as full. Or than the state's files have, if that is more: merging them
-    /// takes as much again. The node reserves up to half of it, for deletions and its next start.
+    /// With less room than this, in bytes, a disk counts as full. Or than the state's files have,
+    /// if that is more: merging them takes as much again. The node reserves up to half of it, for
+    /// deletions and its next start.
     pub floor_bytes: u64,
 }
 
 impl Default for Config {
     fn default() -> Self {
-        // A quarter is what a start takes at most: it writes the write-ahead logs (96 MiB) to files and begins a new one.
+        // A start needs at most a quarter of this: it flushes the write-ahead logs (96 MiB) and
+        // opens a new one.
         Self { floor_bytes: 512 * MIB }
     }
 }
 
 impl Config {
-    /// Holds every number against its bounds.
+    /// Adds each invalid setting to `problems`.
     pub fn check(&self, problems: &mut Problems) {
         problems.within("disk.floor_bytes", self.floor_bytes, 16 * MIB..=1 << 40);
     }
 }
 
-/// How much room is enough for what, in bytes.
+/// Thresholds of free space, in bytes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Levels {
-    /// As configured.
+    /// `disk.floor_bytes`.
     configured: u64,
-    /// With less, a disk counts as full.
+    /// Below this, a disk counts as full.
     pub floor: u64,
 }
 
 impl Levels {
-    /// `files`: what the greatest merge of the store's files would write.
+    /// `files` is the number of bytes that the store's largest compaction would write.
     pub fn new(configured: u64, files: u64) -> Self {
         Self { configured, floor: configured.max(files) }
     }
 
-    /// With as much, a disk that was full has room again: a little more than the floor, or each small file would change it.
+    /// A full disk recovers at this level. It is above the floor, to prevent flapping.
     pub const fn clear(self) -> u64 {
         self.floor.saturating_add(self.floor / 8)
     }
 
-    /// With less, an operator should know.
+    /// Below this, the alarm `DISK_LOW` is raised.
     pub const fn low(self) -> u64 {
         self.floor.saturating_mul(2)
     }
 
-    /// With less, nothing is taken any more: the rest is for what the store writes by itself.
+    /// Below this, the node accepts no writes. The rest is for the store's background work.
     pub const fn last(self) -> u64 {
         self.configured / 16
     }
 
-    /// The reserve for deletions in a store of `stored` bytes. Released, it must lift the disk
-    /// above [`Self::last`], with room to rewrite all that is stored and to log its deletion.
+    /// The reserve for deletions in a store of `stored` bytes. Releasing it must lift the disk
+    /// above [`Self::critical`], with space to rewrite all data and to log its deletion.
     fn for_deletions(self, stored: u64) -> u64 {
         let work = (stored.saturating_mul(2) / RESERVE_STEP + 2).saturating_mul(RESERVE_STEP);
         self.last().saturating_add(work).min(self.configured / 4)
     }
 
-    /// How much to hold unused for a store of `stored` bytes, with `free` beside what is `held`.
+    /// The reserve to hold for a store of `stored` bytes. `held` is the current reserve, which
+    /// `free` does not include.
     pub fn reserve(self, stored: u64, free: u64, held: u64) -> u64 {
         let for_deletions = self.for_deletions(stored);
         let for_start = (for_deletions + START_BYTES).min(self.configured / 4);
@@ -117,17 +120,17 @@ impl Levels {
     }
 }
 
-/// Whether a change makes the region larger, or comes again and again. The others remove something, or are what an operator mends
-/// a region with: those go on while disks are full.
+/// Whether a command adds data or recurs without bound. The other commands delete data or help an
+/// operator repair the region, so they are allowed while disks are full.
 pub const fn grows(kind: &CommandKind) -> bool {
     match kind {
         CommandKind::CreateSecret { .. }
         | CommandKind::UpdateSecret { .. }
         | CommandKind::CreatePod(_)
-        // A pod that cannot be pulled is reported on for as long as it is there.
+        // A kubelet keeps reporting on a pod whose image cannot be pulled.
         | CommandKind::SetPodStatus { .. }
         | CommandKind::PutCredential(_)
-        // A rotation writes every payload anew.
+        // A key rotation rewrites every payload.
         | CommandKind::Reseal { .. } => true,
         CommandKind::DeleteSecret { .. }
         | CommandKind::DeletePod { .. }
@@ -140,7 +143,7 @@ pub const fn grows(kind: &CommandKind) -> bool {
         | CommandKind::AuditHead { .. }
         // Frees the pods of a deleted machine.
         | CommandKind::PlacePod { .. }
-        // A kubelet that restarts needs it to read the secrets of the pods it has.
+        // A restarted kubelet must register to read the secrets of its existing pods.
         | CommandKind::RegisterMachine { .. }
         | CommandKind::DeleteMachine { .. }
         // The first step of replacing a node.
@@ -148,20 +151,21 @@ pub const fn grows(kind: &CommandKind) -> bool {
     }
 }
 
-/// Why a region takes nothing that makes it larger.
+/// The full disks that make a region refuse commands that add data.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Full {
-    /// The voters without room, and how much each has.
+    /// The voters with full disks, and their free bytes.
     pub nodes: Vec<(NodeId, u64)>,
-    /// How many voters there are.
+    /// The total number of voters.
     pub voters: usize,
-    /// How much each should have.
+    /// The free bytes that each voter needs.
     pub floor: u64,
-    /// Whether there is no room for a deletion either.
+    /// Whether deletions are refused too.
     pub wholly: bool,
 }
 
-/// Whether the voters with room are too few to decide. `free`: what was heard of each lately. `before`: what was found the last time.
+/// Returns the full disks if the voters with enough space are not a majority. `free` has the nodes'
+/// recent reports, and `before` is the previous result.
 pub fn judge(
     sets: &[BTreeSet<NodeId>],
     free: &BTreeMap<NodeId, u64>,
@@ -173,7 +177,7 @@ pub fn judge(
         let (with, without): (Vec<_>, Vec<_>) =
             free.iter().filter(|(id, _)| voters.contains(id)).partition(|(_, free)| **free >= needed);
         let with = with.into_iter().map(|(id, _)| *id).collect();
-        // Without a majority for another reason, nobody's disk is to blame.
+        // If no disk is full, a missing majority has another cause.
         let is_short = !without.is_empty() && Strength::of(sets, &with).missing > 0;
         is_short.then(|| without.into_iter().map(|(id, free)| (*id, *free)).collect::<Vec<_>>())
     };
@@ -182,25 +186,24 @@ pub fn judge(
     Some(Full { nodes, voters: voters.len(), floor: levels.floor, wholly })
 }
 
-/// What a node knows of the room there is.
+/// The latest measurements of disk space.
 #[derive(Debug)]
 pub struct Disk {
     pub configured: u64,
     floor: AtomicU64,
-    /// On its own disk.
+    /// Free bytes on this node's disk.
     free: AtomicU64,
-    /// While it leads, why it refuses what makes the region larger.
+    /// Set while this node leads and refuses commands that add data.
     full: signal::Sender<Option<Arc<Full>>>,
 }
 
 impl Disk {
-    /// Of a node that has not looked yet.
+    /// Assumes unlimited space until the first measurement.
     pub fn new(config: &Config) -> Self {
         let (configured, full) = (config.floor_bytes, signal::Sender::new(None));
         Self { configured, floor: AtomicU64::new(configured), free: AtomicU64::new(u64::MAX), full }
     }
 
-    /// How much room is enough for what.
     pub fn levels(&self) -> Levels {
         Levels { configured: self.configured, floor: self.floor.load(Ordering::Relaxed) }
     }
@@ -210,22 +213,22 @@ impl Disk {
         self.free.load(Ordering::Relaxed) < self.levels().floor
     }
 
-    /// Why the region takes nothing that makes it larger, as far as this node decides that.
+    /// The region's full disks, while this node leads and refuses commands that add data.
     pub fn full(&self) -> Option<Arc<Full>> {
         self.full.borrow().clone()
     }
 
-    /// Why a change is refused, if it is.
+    /// Returns the full disks if they rule out this command.
     pub fn refuses(&self, kind: &CommandKind) -> Option<Arc<Full>> {
         self.full().filter(|full| full.wholly || grows(kind))
     }
 
-    /// Whether this node takes what another one sends.
+    /// Checks that this node has space for entries or a snapshot from the leader.
     pub fn has_room(&self, sent: Sent) -> Result<(), String> {
         let (free, levels) = (self.free.load(Ordering::Relaxed), self.levels());
         let needed = match sent {
             Sent::Entries => levels.last(),
-            // Whatever size it turns out to have, it leaves room for what else there is to write.
+            // The snapshot's size is unknown, so keep a wide margin for other writes.
             Sent::Snapshot => levels.configured / 2,
         };
         if free >= needed {
@@ -235,13 +238,11 @@ impl Disk {
         Err(format!("{free} MiB are free on the disk of its data directory, {needed} MiB are needed"))
     }
 
-    /// Notes what was found on this node's disk.
     pub fn set_free(&self, free: u64, levels: Levels) {
         self.free.store(free, Ordering::Relaxed);
         self.floor.store(levels.floor, Ordering::Relaxed);
     }
 
-    /// Notes what was found in the region.
     pub fn set_full(&self, found: Option<Full>) {
         let was_full = self.full.borrow().is_some();
         match &found {

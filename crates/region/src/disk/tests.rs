@@ -1,4 +1,4 @@
-//! Tables: how much is free → what is held, refused and taken.
+//! Table tests of the reserve and the refusals at each amount of free space.
 
 use pi_types::SeedId;
 
@@ -12,7 +12,7 @@ fn levels() -> Levels {
 
 #[test]
 fn a_reserve_is_taken_when_there_is_room_and_given_back_by_halves() {
-    // In MiB: free, held, and what to hold then.
+    // In MiB: free space, current reserve, expected reserve.
     let table = [
         ("a start on a disk with room", 10_000, 0, 256),
         ("nothing changes", 9_744, 256, 256),
@@ -67,7 +67,7 @@ fn a_large_state_needs_as_much_room_as_it_has() {
     assert_eq!(Levels::new(FLOOR, 3 * FLOOR).last(), levels().last());
 }
 
-/// Voters, the room of each in MiB, and who is short, if too few have room; whether not even a deletion fits.
+/// The voter sets, each node's free MiB, and the expected `Full::nodes` and `Full::wholly`.
 type Row<'a> = (&'a [&'a [NodeId]], &'a [(NodeId, u64)], Option<(&'a [NodeId], bool)>);
 
 #[test]
@@ -79,10 +79,10 @@ fn a_region_grows_while_a_majority_has_room() {
         (three, &[(1, 100), (2, 900), (3, 100)], Some((&[1, 3], false))),
         (three, &[(1, 1), (2, 900), (3, 1)], Some((&[1, 3], true))),
         (three, &[(1, 1), (2, 900), (3, 100)], Some((&[1, 3], false))),
-        // One that is away has no room to offer; without a full disk it is another matter.
+        // A node that is down counts as having no space, but only if another disk is full.
         (three, &[(1, 900), (2, 100)], Some((&[2], false))),
         (three, &[(1, 900)], None),
-        // Who only receives the log decides nothing.
+        // A learner's disk does not count.
         (&[&[1]], &[(1, 900), (2, 1)], None),
         (
             &[&[1, 2, 3], &[1, 4, 5]],

@@ -22,17 +22,17 @@ use super::watches::WatchPermit;
 use crate::core::{Call, Core};
 use crate::{Failure, Result};
 
-/// Messages on their way to a watcher.
 const CHANNEL_MESSAGES: usize = 8;
-/// How often a watch looks whether it may go on: leadership, permission.
+/// How often a watch rechecks leadership and permission.
 const CHECK_EVERY: Duration = Duration::from_millis(500);
-/// How old the last proof of leadership may be. A node looks for one 500 ms after each answer, which takes 1 s at most.
+/// The maximum age of the last proof of leadership. The health task pauses 500 ms between probes,
+/// and a probe takes at most 1 s.
 const CONFIRMED_WITHIN: Duration = Duration::from_millis(1_500);
 
 /// A response stream: its messages, then the error that ended it, if any.
 ///
-/// The error has its own channel. It therefore needs no room among the messages and is never lost,
-/// which would make the stream look complete.
+/// The error has its own channel, so a full message buffer cannot drop it. A lost error would make
+/// the stream look complete.
 pub struct Messages<A> {
     messages: mpsc::Receiver<A>,
     reason: oneshot::Receiver<Status>,
@@ -51,7 +51,7 @@ impl<A> Stream for Messages<A> {
 
     fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Self::Item>> {
         let next = ready!(self.messages.poll_recv(context));
-        // The reason is given before the last sender goes.
+        // The producer must send its error before it drops the message sender.
         Poll::Ready(next.map(Ok).or_else(|| self.reason.try_recv().ok().map(Err)))
     }
 }

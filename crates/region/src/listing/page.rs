@@ -1,4 +1,4 @@
-//! One page of a tenant's secrets or pods.
+//! Validates a list request and reads one page of a tenant's secrets or pods.
 
 use pi_raft::store::Store;
 use pi_state::Header;
@@ -25,7 +25,7 @@ pub struct List<'a> {
 }
 
 impl<'a> List<'a> {
-    /// Parses the fields of these names.
+    /// Parses the fields of a `ListRequest`.
     pub fn read(
         namespace: &'a str,
         label_selector: &'a str,

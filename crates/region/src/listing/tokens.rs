@@ -1,8 +1,8 @@
-//! The opaque tokens handed to callers: page tokens of List and resume tokens of Watch.
+//! Encodes the opaque page tokens of List and resume tokens of Watch.
 //!
-//! Both carry a format byte and a fingerprint of the arguments they were made for, so that a token used with other
-//! arguments is refused instead of skipping or repeating results. They are not secret and not signed: a forged one
-//! shows its maker nothing but other pages of his own tenant.
+//! A token has a format byte and a fingerprint of its request's arguments. With other arguments it
+//! is refused, because it could skip or repeat results. Tokens are neither secret nor signed: a
+//! forged one reveals only other pages of the caller's own tenant.
 
 use std::str::FromStr;
 
@@ -18,13 +18,13 @@ use crate::{Failure, Result};
 /// A token that does not decode, or belongs to another request. The text completes "page_token: …".
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
-    /// Not one of ours.
+    /// The token does not decode.
     #[error("is not a token this service handed out; start again without one")]
     Malformed,
-    /// Made for other arguments.
+    /// The token was issued for other arguments.
     #[error("was handed out for other arguments; repeat them unchanged or start again without a token")]
     OtherArguments,
-    /// Made in another region.
+    /// The token was issued by another region.
     #[error("was handed out by another region; start again without a token")]
     OtherRegion,
 }
@@ -38,7 +38,7 @@ const TOKEN_CHARS_MAX: usize = 1_024;
 pub struct Fingerprint(u64);
 
 impl Fingerprint {
-    /// Fingerprints a list of arguments; each is length-prefixed, so that no two lists collide by concatenation.
+    /// Hashes the arguments. A length prefix on each keeps their concatenation unambiguous.
     pub fn of(arguments: &[&[u8]]) -> Self {
         let mut hash = Xxh3::new();
         for argument in arguments {
@@ -49,7 +49,7 @@ impl Fingerprint {
     }
 }
 
-/// Where a list goes on: behind this secret, or pod.
+/// The last secret or pod of the previous page.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PageToken<N> {
     /// The last namespace delivered.
@@ -86,14 +86,14 @@ impl CredentialsToken {
     }
 }
 
-/// Where a watch goes on: behind this revision.
+/// The position after which a watch resumes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ResumeToken {
-    /// Everything up to here was delivered.
+    /// All changes up to this revision were delivered.
     pub revision: u64,
-    /// The region it was handed out by.
+    /// The region that issued the token.
     pub region: RegionName,
-    /// The life of the region's group whose revision it is.
+    /// The Raft group that the revision belongs to. A restore or a recovery starts a new group.
     pub group: GroupId,
 }
 
@@ -131,7 +131,7 @@ fn encode(arguments: Fingerprint, body: &[&[u8]]) -> String {
     URL_SAFE_NO_PAD.encode([&[FORMAT][..], &arguments.0.to_be_bytes(), &body.concat()].concat())
 }
 
-/// A name after its length in one byte.
+/// Encodes a name with a one-byte length prefix.
 fn short(name: &str) -> Vec<u8> {
     let length = u8::try_from(name.len()).expect("names are at most 253 bytes, checked by their types");
     [&[length], name.as_bytes()].concat()

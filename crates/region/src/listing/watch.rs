@@ -1,21 +1,25 @@
-//! Watches of secrets or pods: the current state, then every change in the order of revisions.
+//! Watches of secrets or pods: the current state, then every change in revision order.
 //!
-//! Each watch is one task with a short channel; nothing is queued per watch beyond it. A slow watcher simply reads the
-//! feed later; when the feed has moved past it, the watch ends with `WATCH_TOO_OLD` and starts over.
+//! Each watch is one task with a short channel and no other queue. A slow watcher reads the state's
+//! change feed later. If the feed has dropped changes that it needs, the watch ends with
+//! `WATCH_TOO_OLD` and the caller must start over.
 //!
-//! What a caller can rely on:
-//! - Without a resume token: `EXISTING` for each secret, `SYNCED`, then changes. Messages before `SYNCED` carry no
-//!   token: half a state cannot be continued. With one: what it missed, `PROGRESS`, then changes.
-//! - Changes come in the order of revisions, each once per stream. `PROGRESS` says that nothing matching happened up to
-//!   its revision.
-//! - With a name, namespace or label filter the events are those of the filtered set: a secret that stops matching is
-//!   `DELETED` (with its new metadata), one that starts matching is `CREATED`. After a resume the node does not know
-//!   what matched before; then a changed secret that matches is `UPDATED` and one that does not is `DELETED`, known to
-//!   the caller or not. Treat `UPDATED` as create-or-replace, and `DELETED` of something unknown as nothing.
-//! - It runs on the leader. When this node stops leading, or is cut off from its majority, the stream ends
-//!   `UNAVAILABLE/NO_LEADER` within about 2 s, however busy; continue with the last token, elsewhere.
-//! - It ends at the deadline the caller named; without one it lasts.
-//! - It ends within a second when its credential is disabled, deleted, or loses the role; not when its token expires.
+//! Guarantees:
+//! - Without a resume token, the stream has `EXISTING` for each object, `SYNCED`, then changes.
+//!   Messages before `SYNCED` have no token, because a partial state cannot be resumed. With a
+//!   token, it has the missed changes, `PROGRESS`, then new changes.
+//! - Each change comes once per stream. `PROGRESS` means that there is no further matching change
+//!   up to its revision.
+//! - With a filter, events describe the filtered set: an object that stops matching is `DELETED`
+//!   (with its new metadata), and one that starts matching is `CREATED`. After a resume the node
+//!   does not know what matched before, so an updated object is `UPDATED` if it matches and
+//!   `DELETED` if not. Callers must treat `UPDATED` as an upsert, and ignore `DELETED` for unknown
+//!   objects.
+//! - A watch runs on the leader. If the node loses leadership or its majority, the stream ends with
+//!   `UNAVAILABLE/NO_LEADER` within about 2 s, even under load. The last token resumes it.
+//! - A watch ends at the caller's deadline, if there is one.
+//! - A watch ends within a second after its credential is disabled, is deleted or loses the role.
+//!   It does not end when its bearer token expires.
 
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -35,17 +39,17 @@ use crate::core::{Call, Core, View};
 use crate::validate::Fields;
 use crate::{Failure, Result};
 
-/// Changes read from the feed at once.
+/// Changes per read of the feed.
 const CHANGES_MAX: usize = 32;
-/// How long the present state may take to be read; it pins a view of the store.
+/// The time limit for sending the initial state, which pins a view of the store.
 const INITIAL_TIMEOUT: Duration = Duration::from_secs(30);
-/// Above this many matching secrets a watch with a label selector forgets which ones matched.
+/// Above this many matching objects, a watch with a label selector stops tracking them.
 const KNOWN_MAX: usize = 10_000;
 
 /// A valid `WatchRequest` without its resume token.
 pub struct Watch {
     pub(crate) namespace: Option<Namespace>,
-    /// Only this name. Secrets and pods have the same rules for names.
+    /// Restricts the watch to one name. Secrets and pods have the same rules for names.
     pub name: Option<String>,
     selector: Selector,
     /// The selector as the caller sent it.
@@ -55,7 +59,7 @@ pub struct Watch {
 }
 
 impl Watch {
-    /// Parses the fields of these names.
+    /// Parses the fields of a `WatchRequest`.
     pub fn read(namespace: &str, name: &str, label_selector: &str) -> Result<Self> {
         let mut fields = Fields::default();
         let namespace = fields.optional(namespace);
@@ -127,7 +131,7 @@ impl Known {
         self.0.take_if(|uids| uids.len() > KNOWN_MAX);
     }
 
-    /// Notes a change, and returns the event that it is for the selected set.
+    /// Records a change, and returns the resulting event for the selected set.
     fn translate(&mut self, change: ChangeKind, uid: Uid, matches: bool) -> Option<Kind> {
         let matched = self.0.as_mut().map(|uids| uids.remove(&uid));
         if matches && change != ChangeKind::Deleted {

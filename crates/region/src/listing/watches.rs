@@ -12,10 +12,10 @@ use pi_types::credential::NodeName;
 use crate::config::Limits;
 use crate::{Failure, Result};
 
-/// Watches of one machine: its kubelet's, and one that is ending.
+/// A kubelet needs one watch, but its earlier ones may not have ended yet.
 const WATCHES_PER_MACHINE_MAX: usize = 4;
 
-/// What all watches of a node share.
+/// The counters and settings that all watches of a node share.
 pub struct Watches {
     max: usize,
     per_tenant_max: usize,

@@ -1,21 +1,24 @@
-//! Which kubelets the leader hears of, and whether another one may act in the place of one.
+//! Tracks kubelet heartbeats on the leader, and decides when one kubelet may replace another.
 //!
-//! Beats are remembered here, in the leader's memory, and nowhere else: a beat costs no log entry. A node that begins to lead
-//! has heard of nobody, and does not know whom others heard of; it waits the whole grace before it takes a machine for lost,
-//! and binds pods only to machines that it heard of itself.
+//! Heartbeats are kept only in the leader's memory, so they cost no log entries. A new leader has
+//! none. It waits a full grace period (the heartbeat timeout, 40 s by default) before it considers
+//! a machine lost, and binds pods only to machines that sent it a heartbeat.
 //!
-//! **Two kubelets never act for one machine at the same time**, where their clocks run at about the same pace:
-//! - The log says which instance acts ([`pi_state::KubeletMeta`]). Beats of any other are refused.
-//! - A kubelet acts until three quarters of the grace after it *sent* the last beat that was answered, and no longer.
-//! - Another one comes in its place if that one has certainly ended, or if this leader, leading for the whole grace, has not
-//!   heard of it in that time ([`Heartbeats::claim`]). By then it has stopped by itself.
-//! - From the moment at which that is decided the one before is refused here, before the log says so: a beat that was delayed
-//!   does not bring it back. A later leader has the decision in its log before it answers any beat, or never gets it.
+//! **Two kubelets never act for one machine concurrently**, if clocks run at about the same rate:
+//! - The log names the acting instance ([`pi_state::KubeletMeta`]). Heartbeats of other instances
+//!   are refused.
+//! - A kubelet stops acting three quarters of the grace period after it *sent* its last
+//!   acknowledged heartbeat.
+//! - A new instance takes over only if the old one has certainly exited, or if this node has led
+//!   for a full grace period without a heartbeat from it ([`Heartbeats::claim`]).
+//! - The old instance is refused from that decision on, even before the log has it, so a delayed
+//!   heartbeat cannot revive it. A later leader either applies the decision before it acknowledges
+//!   any heartbeat, or never applies it.
 //!
-//! Why so, and what is left open: `docs/adr/0012-who-acts-for-a-machine.md`.
+//! Pod reports are checked against the log ([`pi_state::PodReport`]) and do not depend on clocks. A
+//! machine that was suspended for an hour may pull an image twice, but its report is refused.
 //!
-//! What a kubelet says of pods is held against the log ([`pi_state::PodReport`]), whatever clocks do: a machine that was
-//! suspended for an hour may pull an image twice, and nobody is told of it.
+//! For the rationale and the limits, see `docs/adr/0012-who-acts-for-a-machine.md`.
 
 use std::collections::HashMap;
 use std::time::{Duration, Instant};
@@ -24,31 +27,32 @@ use parking_lot::Mutex;
 use pi_types::Uid;
 use pi_types::credential::NodeName;
 
-/// When this node, as the leader, heard of each machine's kubelet. Shared by the service and the scheduler.
+/// The last heartbeat of each machine. Shared by the service and the scheduler.
 #[derive(Debug, Default)]
 pub struct Heartbeats(Mutex<State>);
 
 #[derive(Debug, Default)]
 struct State {
-    /// The term in which this node leads, and since when; `None`: it does not.
+    /// The term and start time of this node's leadership. `None` while it is not the leader.
     leads: Option<(u64, Instant)>,
     at: HashMap<NodeName, Beat>,
 }
 
-/// The last that was heard of a machine.
 #[derive(Clone, Copy, Debug)]
 struct Beat {
-    /// Which run of its kubelet.
+    /// The kubelet process that sent the heartbeat.
     instance: Uid,
     at: Instant,
 }
 
-/// Another kubelet has sent a heartbeat within the grace, or may have to the previous leader.
+/// Another kubelet sent a heartbeat within the grace period, or may have sent one to the previous
+/// leader.
 #[derive(Debug)]
 pub struct Taken;
 
 impl Heartbeats {
-    /// This node leads in this term. What it heard in an earlier one is of no use: others may have led in between.
+    /// Records that this node leads in `term`. Discards the heartbeats of earlier terms, because
+    /// another node may have led in between.
     pub fn lead(&self, term: u64) {
         let mut state = self.0.lock();
         if state.leads.is_none_or(|(led, _)| led != term) {
@@ -56,13 +60,13 @@ impl Heartbeats {
         }
     }
 
-    /// This node does not lead.
+    /// Called while this node is not the leader.
     pub fn forget(&self) {
         *self.0.lock() = State::default();
     }
 
-    /// A kubelet lives that acts for its machine, as the log says. Called only where this node was just confirmed to lead.
-    /// Fails if another instance is about to replace it.
+    /// Records a heartbeat of the kubelet that the log names. Fails if another instance is about to
+    /// replace it. The caller must have just confirmed that this node leads.
     pub fn beat(&self, node: &NodeName, instance: Uid, grace: Duration) -> Result<(), Taken> {
         let mut state = self.0.lock();
         if state.at.get(node).is_some_and(|beat| beat.instance != instance && beat.at.elapsed() < grace) {
@@ -72,8 +76,9 @@ impl Heartbeats {
         Ok(())
     }
 
-    /// Lets a kubelet act for a machine, if nobody else may. `acting` is whom the log names; those in `ended` are known to
-    /// have ended. The others' beats are refused from now on, whether or not the log comes to say so.
+    /// Assigns a machine to `instance`, unless another kubelet may still act for it. `acting` is
+    /// the instance that the log names, and `ended` lists instances known to have exited. After a
+    /// success, other instances are refused, even if the registration is never committed.
     pub fn claim(
         &self,
         node: &NodeName,
@@ -85,10 +90,11 @@ impl Heartbeats {
         let mut state = self.0.lock();
         let is_free = |other: Uid| other == instance || ended.contains(&other);
         let since = match state.at.get(node) {
-            // Whom the log names beside this one was refused already when this one was let in.
+            // If the log names a different instance, that one was already fenced off when
+            // `beat.instance` claimed the machine.
             Some(beat) => (!is_free(beat.instance)).then_some(beat.at),
             None if acting.is_none_or(is_free) => None,
-            // Perhaps another leader heard of it a moment ago.
+            // The acting kubelet may have just sent a heartbeat to the previous leader.
             None => Some(state.leads.map_or_else(Instant::now, |(_, since)| since)),
         };
         if since.is_some_and(|since| since.elapsed() < grace) {
@@ -98,19 +104,18 @@ impl Heartbeats {
         Ok(())
     }
 
-    /// Whether a machine was heard of within the grace.
     pub fn is_live(&self, node: &NodeName, grace: Duration) -> bool {
         self.0.lock().at.get(node).is_some_and(|beat| beat.at.elapsed() < grace)
     }
 
-    /// For how long this leader has not heard of a machine; where it never has, for how long it leads.
+    /// The time since the machine's last heartbeat or, without one, since this node became leader.
     pub fn silent(&self, node: &NodeName) -> Duration {
         let state = self.0.lock();
         let since = state.at.get(node).map(|beat| beat.at).or(state.leads.map(|(_, since)| since));
         since.map(|since| since.elapsed()).unwrap_or_default()
     }
 
-    /// Whether a machine is to be taken for lost: this node leads for the whole grace and has not heard of it in that time.
+    /// Whether this node has led for a full grace period without a heartbeat from the machine.
     pub fn is_lost(&self, node: &NodeName, grace: Duration) -> bool {
         let leads = self.0.lock().leads.is_some();
         leads && self.silent(node) >= grace
@@ -159,13 +164,13 @@ mod tests {
         heartbeats.beat(&m1, run(1), LONG).unwrap();
         assert!(heartbeats.claim(&m1, run(2), &[], Some(run(1)), LONG).is_err());
         assert!(heartbeats.claim(&m1, run(2), &[run(7)], Some(run(1)), LONG).is_err());
-        // Repeating itself it is let in.
+        // The acting instance may repeat its claim.
         heartbeats.claim(&m1, run(1), &[], Some(run(1)), LONG).unwrap();
         heartbeats.claim(&m1, run(2), &[run(1)], Some(run(1)), LONG).unwrap();
         heartbeats.claim(&m1, run(3), &[], Some(run(2)), NONE).unwrap();
     }
 
-    /// A beat that was on its way when the decision fell: the log does not say yet that another one acts.
+    /// The heartbeat was in flight during the takeover, and the log still names its sender.
     #[test]
     fn a_delayed_beat_does_not_bring_back_whose_place_was_taken() {
         let heartbeats = Heartbeats::default();
@@ -176,7 +181,7 @@ mod tests {
         assert!(heartbeats.beat(&m1, run(1), LONG).is_err());
         assert!(heartbeats.claim(&m1, run(1), &[], Some(run(1)), LONG).is_err());
         heartbeats.beat(&m1, run(2), LONG).unwrap();
-        // Should the one that was let in never be heard of again, the other one comes back after the grace.
+        // If the new instance sends no heartbeat for a grace period, the old one may return.
         heartbeats.beat(&m1, run(1), NONE).unwrap();
     }
 
@@ -186,7 +191,7 @@ mod tests {
         let m1 = m1();
         heartbeats.lead(2);
         assert!(heartbeats.claim(&m1, run(2), &[], Some(run(1)), LONG).is_err());
-        // Those that it need not wait for.
+        // No wait is needed for the acting instance, after its exit, or after the grace period.
         heartbeats.claim(&m1, run(1), &[], Some(run(1)), LONG).unwrap();
         heartbeats.lead(3);
         heartbeats.claim(&m1, run(2), &[run(1)], Some(run(1)), LONG).unwrap();

@@ -97,9 +97,9 @@ impl<S: Store> Machines<S> {
         if acting.instance == instance { Ok(()) } else { Err(self.taken(name, Some(acting))) }
     }
 
-    /// What a kubelet is told when another one acts for its machine.
+    /// The error for a kubelet whose machine belongs to another instance.
     fn taken(&self, name: &NodeName, acting: Option<KubeletMeta>) -> Failure {
-        // Not in the log yet: one that came a moment before.
+        // The other instance has just claimed the machine and is not in the log yet.
         let Some(kubelet) = acting else { return Failure::Rejected(Reject::MachineTaken) };
         let acts_for = u64::try_from(now_ms().saturating_sub(kubelet.since_ms)).unwrap_or_default();
         Failure::MachineTaken(Box::new(MachineTaken {

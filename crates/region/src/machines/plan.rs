@@ -1,22 +1,21 @@
-//! Which machine a waiting pod gets, or why none: a pure function of pods and machines.
+//! A pure function that chooses a machine for each pending pod, or explains why none fits.
 //!
-//! The fewest pods first, then by name, so that one state has one plan; `nodeSelector` and room are respected. A machine
-//! that is not heard of gets nothing. What is planned here is held against the state again when it is applied.
+//! A machine fits if it sends heartbeats, matches the `nodeSelector` and has capacity. The one with
+//! the fewest pods wins, and names break ties, so the plan is deterministic. The state machine
+//! checks each decision again when it applies it.
 
 use pi_state::query::{BoundPod, PodPlace};
 use pi_state::{MachineMeta, Placement};
 use pi_types::Uid;
 use pi_types::pod::POD_SCHEDULED;
 
-/// A machine, and whether its kubelet is heard of.
 #[derive(Clone, Debug)]
 pub struct Candidate {
     pub machine: MachineMeta,
-    /// Heard of within the grace by this leader.
+    /// Whether this leader received a heartbeat within the heartbeat timeout.
     pub is_live: bool,
 }
 
-/// One decision.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Decision {
     pub place: PodPlace,
@@ -24,7 +23,7 @@ pub struct Decision {
     pub placement: Placement,
 }
 
-/// Decides about each waiting pod, the oldest first. A pod that still waits for the same reason needs no decision.
+/// Places the pending pods, oldest first. Skips a pod that stays pending for an unchanged reason.
 pub fn plan(mut waiting: Vec<BoundPod>, candidates: &mut [Candidate]) -> Vec<Decision> {
     waiting.sort_by(|a, b| (a.pod.create_time_ms, &a.place).cmp(&(b.pod.create_time_ms, &b.place)));
     let mut decisions = Vec::new();
@@ -59,7 +58,7 @@ fn selects(selector: &pi_types::Labels, machine: &MachineMeta) -> bool {
     selector.iter().all(|(key, value)| machine.labels.get(key) == Some(value))
 }
 
-/// For each machine the first reason; in the form in which Kubernetes says it.
+/// Counts the machines by the first reason that excludes each, in the style of Kubernetes' message.
 fn why_none(selector: &pi_types::Labels, candidates: &[Candidate]) -> String {
     if candidates.is_empty() {
         return "no kubelet has registered in this region yet; the pod is bound as soon as one has"

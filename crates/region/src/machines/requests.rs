@@ -11,7 +11,8 @@ use pi_types::{Labels, Namespace, PodName, TenantId, Uid};
 use crate::validate::{Fields, Target, validated};
 use crate::{Failure, Result};
 
-/// Earlier runs that a kubelet names: as many as it may have been started without an answer.
+/// The limit on earlier instances in a registration. A kubelet may restart several times before a
+/// registration is acknowledged.
 const ENDED_MAX: usize = 16;
 
 /// Parses a new pod. Its namespace may be in the request, in the manifest, or the same in both.

@@ -22,18 +22,17 @@ use super::plan::{Candidate, Decision, plan};
 use crate::Result;
 use crate::core::{Core, View};
 
-/// How often it is looked who is heard of.
+/// How often the scheduler checks for machines that became live or lost.
 const CHECK_EVERY: Duration = Duration::from_millis(500);
-/// How long one decision may take to be applied.
 const PROPOSE_TIMEOUT: Duration = Duration::from_secs(2);
-/// Decisions on their way at once: few beside what users do.
+/// The limit on concurrent proposals. It is low, to leave capacity for users' writes.
 const PROPOSALS_MAX: usize = 32;
-/// Waiting pods read at once.
+/// Pending pods per query.
 const PAGE: usize = 500;
-/// Waiting pods looked at in one round.
+/// Pending pods per round.
 const WAITING_MAX: usize = 10_000;
 
-/// What a round's decisions depend on. While it is unchanged, no pods are read.
+/// The inputs of a round. While they are unchanged, no pods are read.
 #[derive(PartialEq)]
 struct Inputs {
     revision: u64,
@@ -128,7 +127,7 @@ async fn propose<S: Store>(core: &Core<S>, decisions: Vec<Decision>) -> bool {
             Some(Err(error)) => {
                 tracing::debug!(%error, "a pod was not placed; it is decided again");
                 done = false;
-                // What is left would fail likewise, and is decided again with it.
+                // The remaining proposals would fail too. The next round decides them again.
                 rest = Vec::new().into_iter();
             }
             None => return done,

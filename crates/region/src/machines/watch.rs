@@ -1,12 +1,12 @@
-//! A kubelet's watch: the pods bound to its machine and the metadata of the secrets they name, then every change.
+//! A kubelet's watch: the pods bound to its machine and the metadata of their secrets.
 //!
-//! Level-triggered: after each change that may matter, what is bound is read again and compared with what was sent. Nothing
-//! is resumed: a new stream tells the present state, and what is not in it is gone. What may matter is a change of one of the
-//! machine's pods, or of any secret or pod of a tenant that has one here; the rest of the region wakes nobody.
+//! The watch is level-triggered: after each relevant change it rereads the bound pods and sends the
+//! differences. A change is relevant if it touches the machine or a tenant whose secrets the
+//! machine's pods name. There are no resume tokens: each stream starts with the complete state.
 //!
-//! It runs on the leader, like every watch, and ends like every watch: `UNAVAILABLE/NO_LEADER` when this node stops leading,
-//! within a second when its credential is disabled or deleted, at the deadline that the kubelet named; and at once when another
-//! kubelet acts for the machine.
+//! Like every watch, it ends when this node stops leading (`UNAVAILABLE/NO_LEADER`), within a
+//! second after its credential is revoked, and at the caller's deadline. It also ends immediately
+//! when another kubelet takes over the machine.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
@@ -69,12 +69,12 @@ type Secret = (TenantId, Namespace, SecretName);
 struct Task<S: Store> {
     machines: Machines<S>,
     machine: NodeName,
-    /// Which run of its kubelet watches.
+    /// The kubelet process that is watching.
     instance: Uid,
     outlet: Outlet<S, WatchResponse>,
-    /// What was sent of each pod: its revision.
+    /// The last revision sent for each pod.
     pods: HashMap<(TenantId, Uid), u64>,
-    /// What was sent of each secret: uid and generation, or that it is absent.
+    /// The last uid and generation sent for each secret. `None` if it was reported absent.
     secrets: BTreeMap<Secret, Option<(Uid, u64)>>,
 }
 
@@ -103,7 +103,7 @@ impl<S: Store> Task<S> {
         }
     }
 
-    /// Whether a change may be one of what was told.
+    /// Whether a change may affect this machine's pods or their secrets.
     fn matters(&self, change: Result<Touched, RecvError>) -> Result<bool> {
         match change {
             Ok(Touched::All) | Err(RecvError::Lagged(_)) => Ok(true),

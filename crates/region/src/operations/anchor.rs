@@ -1,8 +1,9 @@
-//! Commits the heads of the region's trails through its log, so that no node can rewrite or cut its own unnoticed.
+//! Anchors the audit trails: commits the head (last sequence number and hash) of each node's trail
+//! to the Raft log, so that rewriting or truncating a trail can be detected.
 //!
-//! Only a leader can propose, so every node tells the leader its head, and the leader proposes it. What came of it a node
-//! reads in its own state: a head that is not there is told again the next time. A node also sees there when its trail is
-//! behind, or other than, what the region remembers of it, and says so at once, in its log and in the trail.
+//! Each node reports its head to the leader, which proposes it. The node repeats the report until
+//! it finds the head in its own state. If its trail is behind or differs from the anchored head,
+//! the node logs an error and writes an audit record.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -18,13 +19,13 @@ use tokio::time::MissedTickBehavior;
 use super::Operations;
 use crate::{Failure, Result};
 
-/// Heads that followers reported and that were not proposed yet; what is more comes again.
+/// The capacity of the queue of followers' reports. A dropped report is repeated later.
 pub const REPORTS_MAX: usize = 64;
-/// How long a proposal, or telling the leader, may take.
+/// The timeout of a proposal, and of a report to the leader.
 const TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Anchors this node's head each `every`, and those that others report, until shutdown.
-/// Failures are retried.
+/// Anchors this node's head periodically, and followers' heads as they arrive. Failures are
+/// retried.
 pub async fn run<S: Store>(
     node: Arc<Operations<S>>,
     mut reports: mpsc::Receiver<ReportedHead>,
@@ -50,7 +51,7 @@ pub async fn run<S: Store>(
     }
 }
 
-/// The heads that a state holds.
+/// The anchored heads of all nodes.
 pub fn anchors(state: &dyn Read) -> Result<Vec<Anchor>, pi_state::Fatal> {
     let anchor = |head: query::AuditHead| Anchor {
         node: head.node_id,

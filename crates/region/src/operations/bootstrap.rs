@@ -15,11 +15,10 @@ use crate::core::Call;
 use crate::validate::Fields;
 use crate::{Failure, Result};
 
-/// How long forming the region waits for the configured operator to be stored, and for the first seed.
+/// How long bootstrap waits for the configured operator and the first seed to be stored.
 const FORMED_WAIT: Duration = Duration::from_secs(2);
-/// How often it asks the nodes whether they have that seed.
 const SEED_CHECK_EVERY: Duration = Duration::from_millis(50);
-/// More first members than any region should have.
+/// More initial members than any region should have.
 const MEMBERS_MAX: usize = 9;
 
 impl<S: Store> Operations<S> {
@@ -38,7 +37,8 @@ impl<S: Store> Operations<S> {
                 BootstrapError::Stopped => Failure::ShuttingDown,
             })?;
             tracing::info!(region = %self.core.region(), "region formed");
-            // So that the configured operator's next request is not an unknown one's. Without a majority it takes longer.
+            // Wait, so that the operator's next request finds its credential in the state. The wait
+            // is bounded, because the region may have no majority.
             let until = call.deadline.min(Instant::now() + FORMED_WAIT);
             self.core.await_operator(until).await;
             // Until then `pi cluster status` would show alarms about sealing.

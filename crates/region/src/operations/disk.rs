@@ -1,4 +1,5 @@
-//! Looks how much room there is: each node on its own disk, and the leader, told by the others, on all of them.
+//! Measures free disk space. Each node checks its own disk, and the leader also collects the other
+//! nodes' reports. The policy is in [`crate::disk`].
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -12,9 +13,9 @@ use super::Operations;
 use super::members::Inspection;
 use crate::disk::{Disk, Levels};
 
-/// How often a node looks at its own disk. Whoever fills it at a gigabyte a second is noticed while there is something left.
+/// Short enough to react before a program that writes 1 GB/s has filled the disk.
 const CHECK_EVERY: Duration = Duration::from_millis(250);
-/// For how long a node that does not answer any more counts as it was.
+/// How long the last report of an unreachable node stays valid.
 const REMEMBER: Duration = Duration::from_secs(10);
 
 /// Measures this node's disk and adjusts its reserve. Fails if the disk is gone.
@@ -22,7 +23,7 @@ pub async fn run<S: Store>(node: Arc<Operations<S>>, threads: Threads) -> anyhow
     let mut held = 0;
     loop {
         let (store, configured) = (Arc::clone(node.core.replica().store()), node.local.disk.configured);
-        // A disk that answers late must not keep anybody else waiting.
+        // A slow disk must not block the async runtime.
         let measure = threads.blocking(move || measure(&*store, configured, held));
         let (free, levels, holds) = measure.await.context("data_dir")?;
         held = holds;
@@ -31,7 +32,7 @@ pub async fn run<S: Store>(node: Arc<Operations<S>>, threads: Threads) -> anyhow
     }
 }
 
-/// How much is free, how much should be, and how much is held in reserve now.
+/// Adjusts the reserve. Returns the free bytes, the thresholds and the reserved bytes.
 fn measure<S: Store>(store: &S, configured: u64, held: u64) -> std::io::Result<(u64, Levels, u64)> {
     let stats = store.stats()?;
     let levels = Levels::new(configured, stats.state_file_bytes.max(stats.log_file_bytes));
@@ -51,12 +52,13 @@ fn measure<S: Store>(store: &S, configured: u64, held: u64) -> std::io::Result<(
     Ok((store.free_bytes()?, levels, held))
 }
 
-/// The room that each node said it has, and when. One that has not answered yet counts as having room, for a while.
+/// Each node's last reported free space, and the time of the report. A node that has never answered
+/// counts as having space for [`REPORT_TTL`].
 #[derive(Default)]
 pub struct Disks(BTreeMap<NodeId, (u64, Instant)>);
 
 impl Disks {
-    /// Decides whether the region takes what makes it larger, by what a leader has just heard.
+    /// Decides from the leader's latest inspection whether commands that add data are refused.
     pub fn judge(&mut self, seen: &Inspection, disk: &Disk) {
         let now = Instant::now();
         self.0.retain(|id, _| seen.members.nodes.contains_key(id));
@@ -76,7 +78,7 @@ impl Disks {
         ));
     }
 
-    /// Leaves the decision to another leader.
+    /// Called while this node is not the leader.
     pub fn forget(&mut self, disk: &Disk) {
         self.0.clear();
         disk.set_full(None);

@@ -42,7 +42,7 @@ pub struct Operations<S: Store> {
     drained: watch::Sender<bool>,
     /// The other nodes that gateways cannot reach.
     out_of_reach: Reports<NodeId>,
-    /// One sentence for each gateway that has too few working seeds.
+    /// One message for each gateway that has too few working seed addresses.
     outdated_seeds: Reports<String>,
     backups: Arc<Backups<S>>,
 }
@@ -80,7 +80,7 @@ impl<S: Store> Operations<S> {
     }
 }
 
-/// What the other nodes can ask of this one.
+/// Handles the operational requests of other nodes.
 impl<S: Store> Duties for Operations<S> {
     fn status(&self) -> Result<StatusResponse, String> {
         self.node_status().map_err(|failure| failure.to_string())

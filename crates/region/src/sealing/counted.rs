@@ -1,4 +1,4 @@
-//! A KMS whose every call is counted and timed: whoever monitors a node sees a slow one before it is a silent one.
+//! Wraps a KMS to count and time its calls, so that monitoring shows a slow KMS before it fails.
 
 use std::sync::Arc;
 
@@ -7,7 +7,7 @@ use pi_seal::kms::{Error, Kms, Status, Wrapped};
 use pi_seal::{Seed, WrappedSeed};
 use tonic::Code;
 
-/// What can be asked of a KMS: the values of the label `operation`.
+/// The values of the metric label `operation`.
 pub const OPERATIONS: [&str; 3] = [STATUS, WRAP, UNWRAP];
 const STATUS: &str = "status";
 const WRAP: &str = "wrap";
@@ -31,7 +31,7 @@ impl Counted {
     }
 }
 
-/// A KMS file on the node has no codes; what is worth trying again is told from what is not.
+/// A key file has no gRPC codes, so the metric only separates retryable errors from the others.
 fn code(error: &Error) -> Code {
     match error {
         Error::Unavailable { .. } | Error::Unhealthy { .. } => Code::Unavailable,

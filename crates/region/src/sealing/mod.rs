@@ -1,9 +1,10 @@
-//! Where a payload is sealed before it is proposed and opened after it is read, with the seeds that this node holds open.
+//! Seals (encrypts) payloads before they are proposed, and opens them after they are read.
 //!
-//! The state machine, the log, snapshots, backups and peers see sealed bytes only. How bytes are sealed is `pi-seal`'s; which
-//! seeds the region has is replicated state. `operations::keys` opens them for this module.
+//! The state machine, the log, snapshots, backups and peers see only sealed bytes. `pi-seal`
+//! implements the encryption, with keys derived from the region's seeds. The seeds are replicated
+//! state, and `operations::keys` unwraps them for this module.
 //!
-//! **Invariant:** nothing unsealed is proposed, and nothing that was stored unsealed is given out.
+//! **Invariant:** no unsealed payload is proposed, and no payload stored unsealed is returned.
 
 pub mod counted;
 pub mod wrapped;
@@ -21,13 +22,14 @@ use pi_types::SeedId;
 use tokio::sync::watch;
 use zeroize::Zeroizing;
 
-/// Why a payload was not sealed or opened. Never shows any of it.
+/// Why a payload was not sealed or opened. Never contains payload bytes.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
-    /// This node may not, or cannot at present; another one might. What to do is in the cause.
+    /// The KMS or a seed is unavailable on this node, but another node may succeed. The text
+    /// includes the remedy.
     #[error("{0}")]
     Unavailable(String),
-    /// The stored bytes were sealed for something else, were changed, or are of another format. Stays so.
+    /// Permanent: the stored bytes are corrupt, belong to another secret or have an unknown format.
     #[error("{0}")]
     DoesNotOpen(OpenError),
 }
@@ -42,42 +44,41 @@ impl From<Unavailable> for Error {
 pub struct Sealing {
     monitor: Monitor,
     keyring: watch::Sender<Arc<Keyring>>,
-    /// Why seeds of the region are not open on this node, as the last try found.
+    /// Why the last attempt to unwrap the region's seeds failed.
     trouble: Mutex<Option<String>>,
-    /// What the leader could not do for the seeds; harms nothing yet.
+    /// Why the leader failed to create or rewrap a seed. It is only reported in the status.
     concern: Mutex<Option<String>>,
 }
 
 impl Sealing {
-    /// With a KMS, not polled yet, and no seeds.
+    /// Starts without seeds.
     pub fn new(monitor: Monitor) -> Self {
         let keyring = watch::Sender::new(Arc::new(Keyring::system()));
         Self { monitor, keyring, trouble: Mutex::new(None), concern: Mutex::new(None) }
     }
 
-    /// The KMS and how it is.
+    /// The KMS and its health.
     pub fn monitor(&self) -> &Monitor {
         &self.monitor
     }
 
-    /// The seeds that are open now.
+    /// The currently open seeds.
     pub fn keyring(&self) -> Arc<Keyring> {
         self.keyring.borrow().clone()
     }
 
-    /// Replaces the seeds, and tells why others are not open.
+    /// Replaces the keyring. `open_error` explains why any stored seeds are missing from it.
     pub(crate) fn publish(&self, keyring: Keyring, trouble: Option<String>) {
         *self.trouble.lock() = trouble;
         self.keyring.send_replace(Arc::new(keyring));
     }
 
-    /// Whether seeds of the region are known not to open.
     pub(crate) fn has_unopened_seeds(&self) -> bool {
         self.trouble.lock().is_some()
     }
 
-    /// Seals with the active seed, which is told with the result. A node that just started, or a region that was just formed,
-    /// has one in a moment: that is waited for until the deadline, unless it is known why there is none.
+    /// Seals with the active seed, and returns that seed's id too. After a start or a bootstrap it
+    /// waits until the deadline for the seed, unless unwrapping has already failed.
     pub async fn seal(
         &self,
         context: &SealContext<'_>,
@@ -94,7 +95,7 @@ impl Sealing {
         }
     }
 
-    /// Opens a stored payload. A seed that this node is about to open is waited for until the deadline.
+    /// Opens a stored payload. Waits until the deadline if its seed is still being unwrapped.
     pub async fn open(
         &self,
         context: &SealContext<'_>,
@@ -104,7 +105,8 @@ impl Sealing {
         let sealed = &payload.sealed;
         let seed_id = pi_seal::seed_id_of(sealed).map_err(Error::DoesNotOpen)?;
         if seed_id != payload.seed_id {
-            // The state keeps every seed that it counts a payload for; another one would be waited for in vain.
+            // The state guarantees only that `payload.seed_id` exists. Do not wait for another
+            // seed.
             return Err(Error::DoesNotOpen(OpenError::DoesNotOpen));
         }
         self.monitor.may_read()?;
@@ -122,19 +124,17 @@ impl Sealing {
         if Instant::now() < deadline { Ok(()) } else { Err(Error::Unavailable(cause.to_owned())) }
     }
 
-    /// Whether payloads are sealed now, as far as is known without trying.
     pub fn can_seal(&self) -> bool {
         self.monitor.may_write().is_ok() && self.keyring.borrow().active().is_some()
     }
 
-    /// Whether payloads are opened now.
     pub fn can_open(&self) -> bool {
         self.monitor.may_read().is_ok()
             && !self.has_unopened_seeds()
             && self.keyring.borrow().active().is_some()
     }
 
-    /// How the KMS is, and a line for operators that also tells which seeds are not open and why.
+    /// The KMS's health and any errors about seeds, for operators.
     pub fn status(&self) -> SealStatus {
         let (state, line) = self.monitor.describe();
         let more = [self.trouble.lock().clone(), self.concern.lock().clone()];
@@ -143,17 +143,16 @@ impl Sealing {
         SealStatus { state, detail, seals: self.can_seal(), opens: self.can_open() }
     }
 
-    /// Notes what operators should see although nothing is refused for it yet.
     pub(crate) fn note(&self, concern: Option<String>) {
         *self.concern.lock() = concern;
     }
 
-    /// Waits until this node seals, or it is known why not, or the deadline.
+    /// Waits until a seed is active, unwrapping has failed, or the deadline passes.
     pub async fn settled(&self, deadline: Instant) -> Arc<Keyring> {
         self.keyring_where(|keyring| keyring.active().is_some(), deadline).await
     }
 
-    /// The keyring as soon as it is as wanted; as it is when that is not to be expected, or at the deadline.
+    /// Returns the keyring once `wanted` holds, unwrapping has failed, or the deadline passes.
     async fn keyring_where(&self, wanted: impl Fn(&Keyring) -> bool, deadline: Instant) -> Arc<Keyring> {
         let now = self.keyring();
         if wanted(&now) {
@@ -161,7 +160,7 @@ impl Sealing {
         }
         let mut changes = self.keyring.subscribe();
         let settled = changes.wait_for(|keyring| wanted(keyring) || self.has_unopened_seeds());
-        // At the deadline the caller finds what is missing.
+        // After a timeout, the caller detects the missing seed.
         let _ = tokio::time::timeout_at(deadline.into(), settled).await;
         self.keyring()
     }

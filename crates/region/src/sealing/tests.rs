@@ -1,4 +1,4 @@
-//! Sealing with seeds that come and go, and a KMS that is well or not.
+//! Tests sealing with missing seeds, an unhealthy KMS and invalid payloads.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -42,7 +42,7 @@ impl Place {
     }
 }
 
-/// With a key file's KMS that was polled once.
+/// A `Sealing` with a healthy key file as its KMS, and no seeds.
 async fn sealing() -> (Arc<Sealing>, tempfile::TempDir) {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("keys");

@@ -1,4 +1,4 @@
-//! The bytes in which the state stores a seed that the KMS has wrapped.
+//! Encodes a KMS-wrapped seed for the replicated state, and decodes it.
 
 use pi_proto::raft::v1 as pb;
 use pi_seal::WrappedSeed;

@@ -1,4 +1,5 @@
-//! What every request passes, whoever brings it: whether there is room, what it counts as, and that each error is one of ours.
+//! Middleware for direct and relayed requests: the concurrency limit, metrics, traces, and the
+//! translation of tonic's own errors.
 
 use std::convert::Infallible;
 use std::future::ready;
@@ -23,24 +24,22 @@ use crate::config::Limits;
 use crate::metrics::Metrics;
 use crate::status;
 
-/// How many requests are worked on at once, and what the rest is told. A watch counts until its stream begins; its
-/// stream has bounds of its own. All are counted, whoever brings them.
+/// Limits and counts concurrent requests. A watch counts only until its stream starts, because
+/// streams have their own limits.
 #[derive(Clone)]
 pub struct Bound {
     region: Arc<str>,
     requests_max: usize,
-    /// `None`: as many as come.
+    /// `None` means no limit.
     permits: Option<Arc<Semaphore>>,
-    /// Who leads, as far as this node knows.
     leader: CurrentLeader,
     metrics: Arc<Metrics>,
-    /// `None`: nobody collects traces.
     traces: Option<Traces>,
 }
 
 type CurrentLeader = Arc<dyn Fn() -> Option<NodeId> + Send + Sync>;
 
-/// A request that was let in. Until it ends, it takes one of the places.
+/// A running request. It holds one permit until it ends.
 pub struct Admitted {
     metrics: Arc<Metrics>,
     running: Running,
@@ -49,7 +48,6 @@ pub struct Admitted {
 }
 
 impl Bound {
-    /// `limits.requests_max` requests at once.
     pub fn new(
         region: &str,
         limits: &Limits,
@@ -62,18 +60,17 @@ impl Bound {
         Self { region: region.into(), requests_max, permits, leader, metrics, traces }
     }
 
-    /// The same without the bound: errors are translated, nothing is refused. What gateways ask for themselves is not traced.
+    /// A copy without the limit and without traces, for the gateways' own requests.
     pub fn without_limit(&self) -> Self {
         Self { permits: None, traces: None, ..self.clone() }
     }
 
-    /// Wraps a service: at most `requests_max` requests, shared with all others of this bound.
+    /// Wraps a service. All services wrapped by this `Bound` share one limit.
     pub fn around<T>(&self, service: T) -> Bounded<T> {
         Bounded { bound: self.clone(), service }
     }
 
-    /// Lets a request in, if there is room.
-    /// Counts a refusal in the metrics.
+    /// Admits a request if the node is below its limit. Counts a refusal in the metrics.
     pub fn begin(&self, path: &str, headers: &mut HeaderMap) -> Result<Admitted, Status> {
         let running = self.metrics.begin(path);
         let Ok(place) = self.permits.clone().map(Semaphore::try_acquire_owned).transpose() else {
@@ -86,9 +83,9 @@ impl Bound {
         Ok(Admitted { metrics: Arc::clone(&self.metrics), running, traced, _place: place })
     }
 
-    /// What to answer in place of a refusal that is not ours. tonic refuses by itself, and without details, what does not decode,
-    /// as OUT_OF_RANGE (too large) or INTERNAL (not protobuf), and methods that `service` does not have. All are the caller's
-    /// mistake, and callers of ours expect an `ErrorInfo` on every error.
+    /// Replaces a status that tonic generated, because clients expect an `ErrorInfo` on every
+    /// error. tonic refuses oversized messages (OUT_OF_RANGE), invalid protobuf (INTERNAL) and
+    /// unknown methods without details. All three are the caller's mistake.
     pub fn translate(&self, service: &str, status: &Status) -> Option<Status> {
         if !status.details().is_empty() {
             return None;
@@ -100,7 +97,7 @@ impl Bound {
                 )
             }
             Code::Internal => "the request is not a valid protobuf message of this method".to_owned(),
-            // With a message, it is about the request's encoding.
+            // If the status has a message, it is about the request's encoding instead.
             Code::Unimplemented if status.message().is_empty() => return Some(unknown_method(service)),
             Code::Unimplemented => status.message().to_owned(),
             _ => return None,
@@ -110,7 +107,7 @@ impl Bound {
 }
 
 impl Admitted {
-    /// Does the work.
+    /// Runs `work` in the request's trace span.
     pub async fn during<F: Future>(&self, work: F) -> F::Output {
         match &self.traced {
             Some(traced) => traced.during(work).await,
@@ -118,7 +115,7 @@ impl Admitted {
         }
     }
 
-    /// The request is answered, or refused with this. Of a stream that began well, the status comes later, as a trailer.
+    /// Records the result. A stream counts as successful once it starts, whatever its trailer is.
     pub fn end(self, refused: Option<&Status>) {
         let code = self.metrics.end(self.running, refused);
         if let Some(traced) = self.traced {
@@ -127,7 +124,7 @@ impl Admitted {
     }
 }
 
-/// A service behind a [`Bound`]: what is too much is refused at once, and errors of the gRPC layer become ours.
+/// A tower service behind a [`Bound`].
 #[derive(Clone)]
 pub struct Bounded<T> {
     bound: Bound,

@@ -1,4 +1,4 @@
-//! The client listener: who may connect, and which services it has.
+//! The client listener: accepts gateways' connections and routes their requests to the services.
 
 mod bound;
 mod relay;
@@ -41,15 +41,15 @@ use crate::operations::credentials::Credentials;
 use crate::operations::keys::Keys;
 use crate::tenants::Tenants;
 
-/// A node's answers: a full page of a list, with room.
+/// The largest response: a full page of a list, with a margin.
 const ANSWER_BYTES_MAX: usize = 4 * 1024 * 1024;
-/// A connection that shows no sign of life for this long is asked for one, and closed without it.
+/// A connection that is idle for this long is pinged, and closed if it does not answer.
 const KEEPALIVE_EVERY: Duration = Duration::from_secs(20);
 const KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(10);
-/// Streams a client reset before the node took them up; more is taken for an attack.
+/// The limit on streams that a client resets before they are accepted (HTTP/2 rapid reset attack).
 const PENDING_RESETS_MAX: usize = 64;
 
-/// What a handler's longest deadline is given on top before the request is cut off.
+/// The margin between the longest handler deadline and the server's hard timeout.
 const BODY_GRACE: Duration = Duration::from_secs(1);
 
 /// The contexts that implement the gRPC services.
@@ -133,7 +133,7 @@ pub(crate) async fn serve(
         .http2_keepalive_interval(Some(KEEPALIVE_EVERY))
         .http2_keepalive_timeout(Some(KEEPALIVE_TIMEOUT))
         .http2_max_pending_accept_reset_streams(Some(PENDING_RESETS_MAX))
-        // Handlers keep their own, shorter deadlines; this one ends requests whose body never arrives.
+        // Handlers have shorter deadlines. This one ends requests whose body never arrives.
         .timeout(Duration::from_millis(limits.deadline_max_ms) + BODY_GRACE)
         .add_routes(routes)
         .serve_with_incoming_shutdown(incoming, stop.requested());

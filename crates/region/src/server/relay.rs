@@ -1,8 +1,9 @@
-//! `pi.raft.v1.Routing/Relay`: requests of many callers over one stream, each handed to the same services, behind the same
-//! bounds, as if it had come on a stream of its own.
+//! `pi.raft.v1.Routing/Relay`: a gateway multiplexes many callers' requests over one stream. They
+//! reach the same services, under the same limits, as direct requests.
 //!
-//! Answers that are ready together leave together: a batch of the log that is applied wakes all its proposers at once.
-//! What is relayed is decided here and not by the gateway, which knows no method: unary ones whose answers are small.
+//! Responses that are ready together are sent in one message. That is common, because applying a
+//! batch of the log wakes all of its proposers. Only unary methods with small responses are
+//! relayed. The node decides that, because the gateway does not know the methods.
 
 use std::collections::HashMap;
 use std::pin::Pin;
@@ -22,24 +23,24 @@ use tonic::{Request, Status, Streaming};
 
 use super::bound::Bound;
 
-/// Answers in one message at most.
 const ANSWERS_PER_MESSAGE_MAX: usize = 128;
-/// Bytes of bodies after which a message takes no further answer. Most have a few hundred, but one with a pod's manifest has
-/// 128 KiB, and a gateway ends the relay for everybody on it where a message has more than 4 MiB.
+/// A message takes no more responses once it has this many body bytes. Most responses have a few
+/// hundred bytes, but a pod's manifest can have 128 KiB, and a gateway closes the whole relay if a
+/// message exceeds 4 MiB.
 const MESSAGE_BYTES_ENOUGH: usize = 1024 * 1024;
 
 type Answering = Pin<Box<dyn Future<Output = RelayAnswer> + Send>>;
 /// Resolves when the node stops.
 type Stopping = Pin<Box<dyn Future<Output = ()> + Send>>;
 
-/// What relayed requests are handed to: unary methods, without the HTTP that streams of their own go through.
+/// Dispatches relayed requests to unary methods, without going through HTTP.
 pub struct Target {
     methods: HashMap<&'static str, Method>,
     bound: Bound,
 }
 
 impl Target {
-    /// Hands requests to those of `methods` whose answers have no page of things in them.
+    /// Leaves out the List methods, whose responses can be large.
     pub fn new(methods: Vec<Method>, bound: Bound) -> Self {
         let small = methods.into_iter().filter(|method| !method.name().starts_with("List"));
         Self { methods: small.map(|method| (method.path, method)).collect(), bound }
@@ -54,7 +55,7 @@ impl Target {
         let (method, bound, extensions) = (method.clone(), self.bound.clone(), extensions.clone());
         Box::pin(async move {
             match relay(&method, &bound, request, extensions).await {
-                // What tonic ends a stream with.
+                // The same trailer that tonic sends after a success.
                 Ok(body) => RelayAnswer { id, body, trailers: vec![ok()], not_relayed: false },
                 Err(status) => RelayAnswer { id, trailers: trailers(status), ..RelayAnswer::default() },
             }
@@ -62,7 +63,7 @@ impl Target {
     }
 }
 
-/// Answers a request as if it had come on a stream of its own, with what is known of the connection.
+/// Serves one relayed request. `extensions` describes the gateway's connection.
 async fn relay(
     method: &Method,
     bound: &Bound,
@@ -91,12 +92,12 @@ fn ok() -> RelayHeader {
 
 fn trailers(status: Status) -> Vec<RelayHeader> {
     let mut headers: HeaderMap = status.into_http::<Body>().into_parts().0.headers;
-    // The gateway writes its own.
+    // The gateway sets the content type.
     headers.remove(http::header::CONTENT_TYPE);
     pi_proto::relay::to_wire(&headers)
 }
 
-/// One stream's answers.
+/// The response stream of one relay.
 pub struct Relaying {
     target: Arc<Target>,
     extensions: Extensions,
@@ -126,8 +127,8 @@ impl Relaying {
                         self.running.push(self.target.answer(request, &self.extensions));
                     }
                 }
-                // A connection that broke has nobody to answer any more. What was begun is dropped with the answers, and on
-                // record: see `Call::carry_out`.
+                // If the connection broke, the running requests are dropped with this stream.
+                // `Call::carry_out` audits the changes that were in flight.
                 Poll::Ready(Some(Err(_)) | None) => self.incoming = None,
                 Poll::Pending => return,
             }
@@ -179,7 +180,7 @@ mod tests {
     use crate::config::{Identity, Limits};
     use crate::metrics::Metrics;
 
-    /// Answers with the region that it is asked for, and with what a caller sent along.
+    /// Echoes the request's region and its header `x`.
     struct Echo;
 
     #[tonic::async_trait]
@@ -247,7 +248,7 @@ mod tests {
         assert_eq!(reason(&busy).as_deref(), Some(reason::OVERLOADED));
     }
 
-    /// 128 with a pod's manifest each are 16 MiB.
+    /// In one message, 128 responses with a pod manifest each would be 16 MiB.
     #[tokio::test]
     async fn large_answers_that_are_ready_together_leave_in_messages_that_a_gateway_takes() {
         let ready = |id| -> Answering {

@@ -1,4 +1,5 @@
-//! `pi.raft.v1.Routing`: what a gateway asks to find the leader, and the stream it relays small requests over. Never blocks, needs no user's credential.
+//! `pi.raft.v1.Routing`: leader discovery and the request relay for gateways. Neither method blocks
+//! or needs an API credential.
 
 use std::sync::Arc;
 
@@ -47,10 +48,11 @@ impl<S: Store> Routing for RoutingService<S> {
             id: *id,
             raft_address: member.raft_address.clone(),
             client_address: member.client_address.clone(),
-            // The store is between nodes only.
+            // Gateways do not need the store id.
             ..WireNode::default()
         });
-        // A leader without its majority goes on believing. Gateways would take the region for one that serves.
+        // A partitioned leader still believes that it leads. Hide it, or gateways would consider
+        // the region available.
         let own = self.core.node_id();
         let leader = members.leader.filter(|leader| *leader != own || !self.core.is_cut_off());
         Ok(Response::new(GetMembersResponse {
@@ -66,13 +68,13 @@ impl<S: Store> Routing for RoutingService<S> {
     }
 }
 
-/// A gateway's report of outdated seeds, in words for an operator.
+/// Formats a gateway's report of outdated seed addresses for operators.
 fn outdated_seeds(request: &Request<GetMembersRequest>) -> Option<String> {
     let seeds = Some(request.get_ref().outdated_seeds.join(", ")).filter(|seeds| !seeds.is_empty())?;
     let gateway = match request.extensions().get::<ConnectInfo>().and_then(|info| info.peer.as_deref()) {
         Some(PeerIdentity::Gateway { name, .. }) => format!("gateway {name}"),
         _ => "a gateway".to_owned(),
     };
-    // Cut, because it is kept in memory and sent with every status.
+    // Truncated, because the text is kept in memory and sent with every status.
     Some(format!("{gateway} has seeds that lead to no member: {seeds:.1000}"))
 }

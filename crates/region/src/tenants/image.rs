@@ -20,7 +20,7 @@ use crate::listing::Object as _;
 use crate::{Failure, Result};
 
 impl<S: Store> Tenants<S> {
-    /// Always linearizable: an old login is a wrong login.
+    /// Always linearizable, because a stale login must never be served.
     pub async fn image_login(
         &self,
         call: &mut Call,
@@ -69,7 +69,7 @@ impl<S: Store> Tenants<S> {
                     // The entry's own key is not returned if it could contain another password.
                     registry: entry.shown_registry().unwrap_or_else(|| image.host().to_owned()),
                     username: entry.username().to_owned(),
-                    // The message must own its text. tonic frees it after encoding.
+                    // The message must own its text. tonic frees it after encoding, without wiping.
                     password: entry.password().to_owned(),
                     expire_time_ms: entry.expire_time_ms().unwrap_or_default(),
                     secret: Some(meta.into_wire(self.core.region())),

@@ -55,7 +55,7 @@ impl<S: Store> Tenants<S> {
     }
 }
 
-/// A secret as the state has it.
+/// A secret as stored in the state.
 type Stored = (SecretMeta, SealedPayload);
 
 #[tonic::async_trait]

@@ -38,7 +38,7 @@ impl<S: Store> Tenants<S> {
         Ok(GetResponse { secret: Some(secret), revision, stale: freshness.is_stale() })
     }
 
-    /// Always linearizable: an old payload is a wrong payload.
+    /// Always linearizable, because a stale payload must never be served.
     pub async fn access_secret(&self, call: &mut Call, request: AccessRequest) -> Result<AccessResponse> {
         let access = read_access(call, &request)?;
         if let Some(ahead) = self.core.view_ahead(call)
@@ -62,7 +62,8 @@ impl<S: Store> Tenants<S> {
         self.core.permit_by_pods(call, view, &resource)?;
         let stored = query::payload(&**view, tenant, namespace, name)?;
         let stored = stored.ok_or(Failure::Rejected(Reject::NotFound))?;
-        // The message must own its bytes. tonic frees them after encoding.
+        // The message must own its bytes, and tonic frees them without wiping. Moving them avoids a
+        // second copy of the plaintext.
         let payload = std::mem::take(&mut *self.open(call, tenant, &stored).await?);
         Ok(AccessResponse { secret: Some(stored.0.into_wire(self.core.region())), payload, revision: 0 })
     }

@@ -1,6 +1,6 @@
-//! `pi.regions.v1.Regions` as a node answers it: of its own region.
+//! `pi.regions.v1.Regions`, for this node's own region.
 //!
-//! Callers normally ask a gateway, which answers `ListRegions` itself, for all regions.
+//! Callers normally go through a gateway, which answers `ListRegions` itself for all regions.
 
 use pi_proto::regions::v1::regions_server::Regions;
 use pi_proto::regions::v1::{
@@ -50,7 +50,7 @@ impl<S: Store> Tenants<S> {
             cluster: self.core.identity().cluster.to_string(),
             nodes: nodes.collect(),
             leader_id: members.leader.unwrap_or_default(),
-            // A linearizable answer proves that a majority serves; a stale one proves nothing about the others.
+            // Only a linearizable read proves that a majority is up.
             healthy: !freshness.is_stale() && members.leader.is_some(),
             revision: Header::read(&*view)?.revision,
             stale: freshness.is_stale(),

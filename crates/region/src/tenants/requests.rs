@@ -19,7 +19,7 @@ pub struct Create {
     pub(super) annotations: Annotations,
     /// The plaintext.
     pub payload: Payload,
-    /// What is allowed in the payload but probably a mistake.
+    /// Warnings about content that is valid but probably a mistake.
     pub warnings: Vec<String>,
 }
 

@@ -227,7 +227,7 @@ impl<S: Store> Tenants<S> {
         match self.open(call, call.tenant()?, stored).await {
             Ok(plaintext) => Ok(equals(&plaintext, payload)),
             Err(sealing::Error::DoesNotOpen(_)) => Ok(false),
-            // Its seed cannot be opened here, but another one seals: the key may be lost for good.
+            // The old seed does not open although the active one does, so its key may be lost.
             Err(sealing::Error::Unavailable(_)) if self.sealing.can_seal() => Ok(false),
             Err(error) => Err(error.into()),
         }

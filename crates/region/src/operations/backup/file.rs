@@ -1,8 +1,9 @@
-//! A backup file: what it is of, then the state in the frames that snapshots travel in. Knows nothing of nodes or disks.
+//! The backup file format: a header, then the state in the same frames as a Raft snapshot.
 //!
-//! `pibackup`, then messages, each behind its length (4 bytes, little-endian) and its hash (8 bytes, XXH3): first a `BackupHeader`, then
-//! `SnapshotFrame`s up to the end, and nothing behind it. The frames number and count themselves (`pi_transport::frames`), the state
-//! has a digest of its pairs: of a file that reads to its end no bit is another than it was.
+//! The magic `pibackup` is followed by messages, each prefixed with its length (4 bytes,
+//! little-endian) and its XXH3 hash (8 bytes): one `BackupHeader`, then `SnapshotFrame`s, and no
+//! trailing data. Frames are numbered and counted (`pi_transport::frames`), and the state has a
+//! digest, so reading a file to its end detects any corruption.
 
 use std::io::{self, Read, Write};
 use std::path::Path;
@@ -22,24 +23,24 @@ use crate::config::Identity;
 /// The format of the files that this build writes and reads.
 const FORMAT: u32 = 1;
 const MAGIC: &[u8; 8] = b"pibackup";
-/// A chunk, and what is around it.
+/// The largest chunk, plus a margin for its framing.
 const MESSAGE_BYTES_MAX: usize = CHUNK_BYTES_MAX + 64 * 1024;
 
-/// Why a file is no good backup.
+/// Why a backup cannot be read.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// It does not begin as one.
+    /// The file does not start with the magic bytes.
     #[error("this is no backup of Pi Secrets")]
     NotABackup,
-    /// A later version wrote it.
+    /// The file has an unsupported format version.
     #[error(
         "the backup has format {0}, this build reads {FORMAT}; use the version that wrote it, or a later one"
     )]
     Format(u32),
-    /// It is not as it was written, or was not written to its end.
+    /// The file is corrupt or truncated.
     #[error("the backup is damaged: {0}; use another one")]
     Damaged(String),
-    /// It cannot be read, or what it holds cannot be put where it shall go.
+    /// Reading the file or storing its content failed.
     #[error(transparent)]
     Io(#[from] io::Error),
 }
@@ -65,30 +66,30 @@ impl From<frames::Error> for Error {
     }
 }
 
-/// Who takes a backup, and when.
+/// The node that takes a backup, and the time.
 pub struct Origin<'a> {
-    /// The node.
+    /// The node's identity.
     pub identity: &'a Identity,
-    /// The life of its region's group.
+    /// The region's current Raft group.
     pub group: GroupId,
     /// Milliseconds since the Unix epoch.
     pub time_ms: i64,
 }
 
-/// What a backup is of.
+/// A backup's metadata.
 #[derive(Clone, Debug, PartialEq)]
 pub struct About {
-    /// When it was taken, milliseconds since the Unix epoch.
+    /// The time of the backup, in milliseconds since the Unix epoch.
     pub time_ms: i64,
-    /// The software that took it.
+    /// The software version that took the backup.
     pub version: String,
-    /// The node that took it.
+    /// The node that took the backup.
     pub node_id: u64,
-    /// The life of the region's group.
+    /// The region's Raft group at that time.
     pub group: GroupId,
     /// The region's revision.
     pub revision: u64,
-    /// Cluster, region, members, and what the state covers.
+    /// The cluster, region, membership and log position of the state.
     pub manifest: SnapshotManifest,
 }
 
@@ -101,12 +102,12 @@ impl std::fmt::Display for About {
     }
 }
 
-/// Reads a backup to its end, which checks all of it.
+/// Verifies a backup by reading it to its end.
 pub fn verify(path: &Path) -> Result<About, Error> {
     Backup::open(io::BufReader::new(std::fs::File::open(path)?))?.pairs(&mut |_, _| Ok(()))
 }
 
-/// Writes a frozen state. It is read twice.
+/// Writes a frozen state as a backup. Reads the state twice: for its totals, then for its content.
 pub fn write(view: &dyn StateView, origin: &Origin<'_>, out: &mut dyn Write) -> io::Result<()> {
     let (keys, digest) = view.totals()?;
     let manifest = SnapshotManifest {
@@ -141,7 +142,7 @@ pub fn write(view: &dyn StateView, origin: &Origin<'_>, out: &mut dyn Write) -> 
     out.flush()
 }
 
-/// The region's revision stands in the first pair; the rest is not read.
+/// Reads the region's revision from the first key-value pair, then aborts the scan.
 fn revision(view: &dyn StateView) -> io::Result<u64> {
     let mut revision = None;
     let ended = view.visit(&mut |key, value| {
@@ -163,14 +164,14 @@ fn put(out: &mut dyn Write, message: &impl Message) -> io::Result<()> {
 
 /// A backup that is being read.
 pub struct Backup<R> {
-    /// What it is of.
+    /// The metadata from the header.
     pub about: About,
     begin: Begin,
     input: R,
 }
 
 impl<R: Read> Backup<R> {
-    /// Reads what it is of.
+    /// Reads the header.
     pub fn open(mut input: R) -> Result<Self, Error> {
         let mut magic = [0; MAGIC.len()];
         input.read_exact(&mut magic).map_err(|error| match error.kind() {
@@ -197,7 +198,7 @@ impl<R: Read> Backup<R> {
         Ok(Self { about, begin, input })
     }
 
-    /// Hands each pair of the state to `put`, in order. What was handed on counts for nothing before this has returned.
+    /// Passes each key-value pair to `put`, in order. The pairs are unverified until this succeeds.
     pub fn pairs(mut self, put: &mut Put<'_>) -> Result<About, Error> {
         let (mut decoder, mut check) = (Decoder::new(&self.begin), DigestCheck::default());
         let mut unsound = None;

@@ -1,8 +1,9 @@
-//! Backups: taking them, on request (`stream`) and by schedule; proving one; and what begins a region anew, from a
-//! backup (`restore`) or from what is left of it (`recover`).
+//! Takes backups on request (`stream`) or periodically (`schedule`), and restarts a region from a
+//! backup (`restore`) or from a surviving node (`recover`).
 //!
-//! A backup is the state as of one moment, as it is stored: payloads sealed, seeds wrapped by the KMS. It does not hold vote, log or
-//! marker, and whoever has it and not the KMS opens nothing. `docs/operating/backups.md` is for operators.
+//! A backup is a consistent copy of the state, without the vote, the log or the directory's marker.
+//! Payloads stay sealed and seeds stay wrapped, so a backup reveals no payload without the KMS. The
+//! guide for operators is `docs/operating/backups.md`.
 
 pub mod file;
 pub mod recover;
@@ -30,10 +31,10 @@ use crate::config::Checked;
 use crate::core::Core;
 use crate::{Failure, Result};
 
-/// How long a node may take to show that it runs.
+/// The timeout for probing whether another node is still running.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// What a node knows of its own backups.
+/// Writes this node's backups and tracks their status.
 pub struct Backups<S: Store> {
     core: Arc<Core<S>>,
     config: schedule::Config,
@@ -60,13 +61,12 @@ impl<S: Store> Backups<S> {
         self.failure.lock().clone()
     }
 
-    /// The place for one backup, until it is dropped.
-    /// Fails while another backup runs.
+    /// Returns the permit for one backup. Fails while another backup runs.
     pub fn enter(&self) -> Result<OwnedSemaphorePermit> {
         Arc::clone(&self.place).try_acquire_owned().map_err(|_| Failure::BackupUnderWay)
     }
 
-    /// When the last good scheduled one was taken, in milliseconds since the Unix epoch; 0: none is known.
+    /// The time of the last good scheduled backup, in milliseconds since the Unix epoch, or 0.
     pub fn last_ms(&self) -> i64 {
         self.last_ms.load(Ordering::Relaxed)
     }
@@ -75,7 +75,7 @@ impl<S: Store> Backups<S> {
         self.last_ms.fetch_max(time_ms, Ordering::Relaxed);
     }
 
-    /// Writes the state as it is now to `out`, and says of when it is. Blocks; ends early when the node stops.
+    /// Writes the current state to `out` and returns the backup's time. Blocks. Fails at shutdown.
     fn write(&self, out: &mut dyn Write) -> io::Result<i64> {
         let view = self.core.replica().store().freeze()?;
         let time_ms = now_ms();
@@ -85,8 +85,8 @@ impl<S: Store> Backups<S> {
     }
 }
 
-/// Refuses to begin a region anew where that would do harm: while another node of it runs, or as a user whose files the node could not
-/// open.
+/// Refuses to start a new Raft group while another member is running, or as a user whose files the
+/// node could not open.
 fn may_found(config: &Checked, members: &Membership) -> anyhow::Result<()> {
     check_owner(&config.plain.data_dir)?;
     for (id, member) in members.nodes().filter(|(id, _)| **id != config.identity.node_id) {
@@ -114,7 +114,7 @@ fn check_owner(data_dir: &Path) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Takes no more once the node stops.
+/// A writer that fails once shutdown is requested.
 struct WhileRunning<'a> {
     out: &'a mut dyn Write,
     shutdown: &'a Shutdown,

@@ -1,7 +1,9 @@
-//! `pi-region recover`: a region whose majority is lost for good goes on from one of the nodes that are left.
+//! `pi-region recover`: restarts a region from one node after its majority is permanently lost.
 //!
-//! Of the survivors it must be the one with the longest log, which only a person can know: each says what it has ([`Survivor`], one line), and the
-//! one that goes on is shown the lines of the others. It refuses when another one has more, or when they are a majority and nothing is lost.
+//! That node must have the longest log of all survivors, and only the operator knows which nodes
+//! survived. The command prints a one-line summary on each ([`Survivor`]), and the operator passes
+//! these to the chosen node. Recovery is refused if another log is longer, or if the survivors are
+//! a majority and nothing is lost.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -21,29 +23,29 @@ use super::restore::new_group;
 use crate::config::Checked;
 use crate::quorum::Strength;
 
-/// What a node has, as it tells the others' operators.
+/// A summary of a surviving node's log.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Survivor {
     region: String,
     group: String,
     node: NodeId,
-    /// The last entry of its log.
+    /// The term and index of the last log entry.
     term: u64,
     index: u64,
-    /// Up to here the region had acknowledged, as far as the node heard.
+    /// The highest index that the node knows to be committed.
     committed: u64,
-    /// Two sets while the members were being changed.
+    /// Two sets during joint consensus.
     voters: Vec<BTreeSet<NodeId>>,
-    /// When a user last changed something that it has, milliseconds since the Unix epoch; 0 when none did.
+    /// The time of the last write by a user, in milliseconds since the Unix epoch, or 0.
     last_ms: i64,
 }
 
 impl Survivor {
-    /// Reads a line of another node, or a file with one.
+    /// Parses another node's summary. `text` is the summary itself or the path of a file with it.
     pub fn read(text: &str) -> Result<Self, String> {
         let from_file = std::fs::read_to_string(Path::new(text));
-        // All that the command printed will do.
+        // The command's complete output is accepted too.
         let output = from_file.as_deref().unwrap_or(text);
         let line = output.lines().find(|line| line.starts_with('{')).unwrap_or(output);
         serde_json::from_str(line).map_err(|error| {
@@ -63,16 +65,15 @@ impl Survivor {
     }
 }
 
-/// How far an operator wants to go.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Resolve {
-    /// To know.
+    /// Only print this node's summary.
     Look,
-    /// To go on without what is lost.
+    /// Recover, although acknowledged writes may be lost.
     AcceptLoss,
 }
 
-/// Looks, or recovers; says what was found and what comes next.
+/// Runs the command and returns its output.
 pub fn recover(config: &Checked, others: &[Survivor], resolve: Resolve) -> anyhow::Result<String> {
     let marker = Marker::check(&config.plain.data_dir, &config.expected_marker())?;
     if marker.founding == Some(Founding::Recover) {
@@ -122,7 +123,7 @@ fn read_survivor(config: &Checked) -> anyhow::Result<(Survivor, Membership)> {
     Ok((me, survey.membership))
 }
 
-/// Whether this node is the one to go on.
+/// Fails unless recovery is necessary and this node is the right one for it.
 fn judge(me: &Survivor, others: &[Survivor]) -> anyhow::Result<()> {
     for Survivor { node, region, group, .. } in others {
         ensure!(
@@ -197,7 +198,7 @@ mod tests {
         assert!(longer.contains("Recover there"), "{longer}");
         let most = refused(node(1, 5, 9), &[node(2, 5, 8), node(3, 5, 8)]).unwrap();
         assert!(most.contains("nothing is lost"), "{most}");
-        // One that has no vote adds nothing to a majority, and the same one twice is one.
+        // Learners and duplicates do not count towards a majority.
         assert_eq!(refused(node(1, 5, 9), &[node(2, 5, 8), node(2, 5, 8), node(9, 5, 8)]), None);
         let former = Survivor { group: "h".into(), ..node(2, 5, 8) };
         assert!(refused(node(1, 5, 9), &[former]).unwrap().contains("nothing in common"));

@@ -1,7 +1,8 @@
-//! `pi-region restore`: a backup becomes the data directory of a new node, and the beginning of a new group.
+//! `pi-region restore`: creates a data directory and a new Raft group from a backup.
 //!
-//! The region keeps its name and all that sealed payloads are bound to. Its group is another one: nodes that are left from before are
-//! refused, and revisions go on above all that they can have given out.
+//! The region keeps its name and everything else that sealed payloads are bound to. The group gets
+//! a new id, so nodes of the old group are refused. Revisions continue above any that the old group
+//! can have issued.
 
 use std::collections::BTreeMap;
 use std::io::BufReader;
@@ -19,18 +20,18 @@ use uuid::Uuid;
 use super::file::{Backup, verify};
 use crate::config::{Checked, Identity};
 
-/// Who is in the new group.
+/// The members of the new group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Members {
-    /// Those that voted when the backup was taken.
+    /// The voters at the time of the backup.
     AsBefore,
-    /// This node and nobody else.
+    /// Only this node.
     Alone,
 }
 
-/// Restores; says what was done and what comes next.
+/// Runs the command and returns its output.
 pub fn restore(config: &Checked, path: &Path, members: Members) -> anyhow::Result<String> {
-    // All of it is read before anything is written.
+    // Verify the whole backup before writing anything.
     let about = verify(path).with_context(|| path.display().to_string())?;
     let (manifest, Identity { cluster, region, .. }) = (&about.manifest, &config.identity);
     ensure!(
@@ -70,7 +71,7 @@ pub fn restore(config: &Checked, path: &Path, members: Members) -> anyhow::Resul
     Ok(format!("restored {about}\nnext: {next}\n"))
 }
 
-/// A new life of the region's group, later than all before.
+/// A new group id. As a UUIDv7 it sorts after the earlier ones.
 pub(super) fn new_group() -> GroupId {
     GroupId::from_bytes(Uuid::now_v7().into_bytes())
 }
@@ -82,11 +83,11 @@ fn former_voters(before: &Membership, me: NodeId) -> anyhow::Result<BTreeMap<Nod
         "node {me} is none of the region's voters when the backup was taken, {voters:?}: restore on one of them, or add --alone"
     );
     let nodes = before.nodes().filter(|(id, _)| voters.contains(id));
-    // The others' disks are new, too: the leader learns which they have (`members::watch`).
+    // The other nodes get new stores too. The leader records their ids later (`members::watch`).
     Ok(nodes.map(|(id, member)| (*id, Member { store: StoreId::UNKNOWN, ..member.clone() })).collect())
 }
 
-/// Puts the state into an empty store, as a snapshot that covers the log up to it.
+/// Installs the backup in an empty store as a snapshot, and marks the log as purged up to it.
 fn fill(store: &RocksStore, path: &Path) -> anyhow::Result<()> {
     let backup = Backup::open(BufReader::new(std::fs::File::open(path)?))?;
     let mut receiver = store.receive()?;

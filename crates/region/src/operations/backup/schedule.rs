@@ -1,6 +1,7 @@
-//! Backups that the node takes by itself: files in a directory, of which the oldest go.
+//! Takes periodic backups into a directory, and deletes the oldest ones.
 //!
-//! Each node takes its own, also while the region has no majority. A file has its name only once it was read back and found good.
+//! Each node takes its own, even while the region has no majority. A file gets its final name only
+//! after it was read back and verified.
 
 use std::fs::{self, OpenOptions};
 use std::io::{BufWriter, ErrorKind};
@@ -21,7 +22,7 @@ use super::Backups;
 use super::file::verify;
 use crate::operations::Operations;
 
-/// How often it is looked at most whether one is due.
+/// The longest interval between checks whether a backup is due.
 const CHECK_EVERY: Duration = Duration::from_secs(10);
 const EXTENSION: &str = "pibackup";
 
@@ -29,8 +30,8 @@ const EXTENSION: &str = "pibackup";
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Config {
-    /// Where this node puts backups of its region that it takes by itself, absolute; best another disk than that of `data_dir`. Default:
-    /// it takes none.
+    /// Where this node puts backups of its region that it takes by itself, absolute; best another
+    /// disk than that of `data_dir`. Default: it takes none.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub dir: Option<PathBuf>,
     /// How long after one the next is taken, in seconds.
@@ -46,7 +47,7 @@ impl Default for Config {
 }
 
 impl Config {
-    /// Holds every value against its bounds.
+    /// Adds each invalid setting to `problems`.
     pub fn check(&self, problems: &mut Problems) {
         self.dir.iter().for_each(|dir| problems.absolute("backup.dir", dir));
         problems.within("backup.every_s", self.every_s, 1..=31_536_000);
@@ -69,7 +70,7 @@ pub async fn run<S: Store>(node: Arc<Operations<S>>, threads: Threads) -> anyhow
         let (shared, dir) = (Arc::clone(backups), dir.clone());
         let done = threads.blocking(move || Ok(take_if_due(&shared, &dir))).await?;
         let cause = done.err().map(|error| format!("{error:#}")).unwrap_or_default();
-        // Each cause once, until it is another one: it comes again with every look.
+        // A failure repeats at every check, so log it only when its cause changes.
         if !cause.is_empty() && cause != backups.failure() && !shutdown.is_requested() {
             tracing::error!(cause, "no backup could be taken; trying on");
         }
@@ -84,14 +85,15 @@ fn take_if_due<S: Store>(backups: &Backups<S>, dir: &Path) -> anyhow::Result<()>
     // Several nodes, and regions, may share a directory.
     let own = format!("{}-node{}-", core.region(), core.node_id());
     let (before, now) = (list(dir, &own)?, now_ms());
-    // Not one that a wrong clock has put into the future: it would keep the next one away, or call for one at every look.
+    // Ignore backups that a wrong clock dated in the future. They would delay the next backup, or
+    // trigger one at every check.
     let last_ms = before.iter().map(|(time_ms, _)| *time_ms).rfind(|time_ms| *time_ms <= now).unwrap_or(0);
     backups.took(last_ms);
     let due = now.saturating_sub(last_ms) as u64 >= config.every_s.saturating_mul(1_000);
     if !due || core.is_pristine() {
         return Ok(());
     }
-    // One that is being sent to an operator goes first.
+    // If an operator is downloading a backup, retry at the next check.
     let Ok(_place) = backups.enter() else { return Ok(()) };
     let partial = dir.join(format!("{own}unfinished"));
     let time_ms = write(backups, &partial).with_context(|| format!("writing {}", partial.display()))?;
@@ -109,7 +111,7 @@ fn take_if_due<S: Store>(backups: &Backups<S>, dir: &Path) -> anyhow::Result<()>
 }
 
 fn write<S: Store>(backups: &Backups<S>, path: &Path) -> anyhow::Result<i64> {
-    // What another try left, or somebody has put there: it is not written into.
+    // Never write into an existing file, whether an earlier attempt or another user created it.
     match fs::remove_file(path) {
         Err(error) if error.kind() != ErrorKind::NotFound => return Err(error.into()),
         _ => {}
@@ -120,7 +122,7 @@ fn write<S: Store>(backups: &Backups<S>, path: &Path) -> anyhow::Result<i64> {
     Ok(time_ms)
 }
 
-/// A node's own backups in a directory by their names, the oldest first. The directory is made where there is none.
+/// Lists the backups with the name prefix `own`, oldest first. Creates a missing directory.
 fn list(dir: &Path, own: &str) -> anyhow::Result<Vec<(i64, PathBuf)>> {
     fs::create_dir_all(dir).with_context(|| format!("making {}", dir.display()))?;
     let mut found = Vec::new();
@@ -132,7 +134,7 @@ fn list(dir: &Path, own: &str) -> anyhow::Result<Vec<(i64, PathBuf)>> {
     Ok(found)
 }
 
-/// `20261217T093000.123Z`: sorts as it passes, and is allowed in every file name.
+/// Formats a time as `20261217T093000.123Z`, which sorts chronologically and is safe in file names.
 fn stamp(time_ms: i64) -> String {
     let time = Timestamp::from_millisecond(time_ms).unwrap_or_default();
     time.strftime("%Y%m%dT%H%M%S%.3fZ").to_string()

@@ -1,7 +1,8 @@
-//! `Admin/Backup`: the state as it is now, in pieces.
+//! `Admin/Backup`: streams the current state to an operator.
 //!
-//! Served by the leader; by any node from its own state while there is none. Writes go on: a moment of the state is pinned while it is sent, at most for
-//! as long as whoever asked takes what comes, and still may have it.
+//! The leader serves it. Without a leader, any node serves its own state. Writes continue
+//! meanwhile. A view of the state stays pinned only as long as the client keeps reading and keeps
+//! its permission.
 
 use std::io::{self, Write};
 use std::sync::Arc;
@@ -20,11 +21,11 @@ use crate::operations::Operations;
 use crate::validate::Freshness;
 use crate::{Failure, Result};
 
-/// Bytes of one piece; what is written at once may be more, and is cut.
+/// The most backup bytes in one message.
 const PIECE_BYTES_MAX: usize = 256 * 1024;
-/// Pieces on their way.
+/// Messages that are buffered for the client.
 const PIECES_AHEAD: usize = 4;
-/// Whoever takes nothing for so long gets nothing more.
+/// The stream is aborted if the client reads nothing for this long.
 const STALL_MAX: Duration = Duration::from_secs(30);
 
 impl<S: Store> Operations<S> {

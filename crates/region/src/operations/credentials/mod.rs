@@ -1,4 +1,5 @@
-//! `pi.admin.v1.Credentials`: who may call the region. For operators; a tenant's admin sees its own tenant's.
+//! `pi.admin.v1.Credentials`: operators manage the region's API credentials. A tenant's admin may
+//! list those of its tenant.
 
 pub mod requests;
 
@@ -133,7 +134,7 @@ impl<S: Store> Credentials<S> {
         Ok(DeleteCredentialResponse { credential: Some(self.change(call, "deleted", kind, |_| true).await?) })
     }
 
-    /// Refuses to revoke the last enabled operator. The caller holds the guard until its change is done.
+    /// Refuses to revoke the last enabled operator. Hold the guard until the change is applied.
     async fn keep_an_operator(&self, call: &Call, revoked: AccessKeyId) -> Result<MutexGuard<'_, ()>> {
         let revoking = self.revoking.lock().await;
         self.core.view(call).await?;
@@ -143,8 +144,8 @@ impl<S: Store> Credentials<S> {
         Ok(revoking)
     }
 
-    /// Changes a credential. `is_asked` tells whether the answered one is as the request wants it: the
-    /// stored answer of an earlier request with the same id may not be.
+    /// Proposes a change to a credential. `matches_request` checks the result, which may be the
+    /// stored response to a different request with the same id.
     async fn change(
         &self,
         call: &mut Call,
@@ -184,7 +185,7 @@ impl<S: Store> Credentials<S> {
         match self.core.decide(call, &tenant.map_or(Resource::Region, Resource::Tenant)) {
             Decision::Allow => {}
             Decision::Deny => return Err(call.denied()),
-            // Another tenant seems to have none, but the attempt is audited as denied.
+            // Another tenant's list appears empty, and the attempt is audited as denied.
             Decision::DenyAsAbsent => {
                 self.core.refuse(call, &call.denied());
                 return Ok(ListCredentialsResponse::default());

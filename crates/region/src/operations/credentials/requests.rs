@@ -17,7 +17,7 @@ pub fn list(request: &wire::ListCredentialsRequest) -> Result<(Option<TenantId>,
     fields.finish(|| Some((tenant, page_size?)))
 }
 
-/// Reads a new credential. A kubelet's is for the region that is asked.
+/// Parses a new credential. A kubelet's credential is bound to the region `here`.
 pub fn create(request: wire::CreateCredentialRequest, here: &RegionName) -> Result<NewCredential> {
     let mut fields = Fields::default();
     let id = fields.parse("access_key_id", &request.access_key_id);

@@ -1,9 +1,8 @@
-//! Opens the region's seeds on this node, and on the leader sees to it that there is one and that the KMS's present key wraps
-//! them all.
+//! Unwraps the region's seeds with the KMS and publishes them to `sealing`. On the leader, it also
+//! creates the first seed, and rewraps all seeds when the KMS's key changes.
 //!
-//! Everything is read off the replicated state each time, so nothing is lost when a node stops or leadership moves: whoever
-//! leads next finds what is left to do. Two leaders that both think they lead draw two first seeds, and the state machine
-//! takes one.
+//! Each iteration derives its work from the replicated state, so a restart or a change of leader
+//! loses nothing. If two nodes both propose a first seed, the state machine accepts only one.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -21,18 +20,19 @@ use super::Keys;
 use crate::Failure;
 use crate::sealing::wrapped;
 
-/// How often a node looks while the region has no seed yet, or none that is open here.
+/// The interval while the region has no seed, and after a proposal lost a race.
 const CHECK_EVERY: Duration = Duration::from_millis(50);
-/// How often otherwise. Changes of the seeds and of the KMS's key wake it at once; a new leader notices here what is left.
+/// The normal interval, within which a new leader finds unfinished work. A change of the seeds or
+/// of the KMS's key wakes the task immediately.
 const IDLE: Duration = Duration::from_secs(1);
-/// How long a node waits after the KMS, or a proposal, failed.
+/// The pause after a KMS call or a proposal failed.
 const RETRY_AFTER: Duration = Duration::from_secs(1);
-/// How long one proposal may take.
 const PROPOSE_TIMEOUT: Duration = Duration::from_secs(5);
-/// A retired seed opens for so much longer than any request may run: one that read the state before must still open it.
+/// How long a retired seed stays in memory. A request that read the state before the retirement
+/// must still be able to open its payload.
 const RETIRED_FOR: Duration = Duration::from_secs(60);
 
-/// What a look found to be wrong; none is fatal, all are tried again.
+/// Why an iteration failed. The task retries after each of these.
 #[derive(Debug, thiserror::Error)]
 enum Error {
     #[error("{0}")]
@@ -58,7 +58,7 @@ struct Pause {
     cause: String,
 }
 
-/// Polls the KMS whenever it is time, and logs when its state changes.
+/// Polls the KMS periodically, and logs changes of its state.
 pub async fn poll<S: Store>(node: Arc<Keys<S>>) -> anyhow::Result<()> {
     let report = |state: State, line: &str| match state {
         State::Healthy => tracing::info!(kms = %state.as_str(), "{line}"),
@@ -68,8 +68,7 @@ pub async fn poll<S: Store>(node: Arc<Keys<S>>) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Keeps the region's seeds open on this node until shutdown.
-/// Failures are retried.
+/// Keeps this node's keyring in sync with the stored seeds. Failures are retried.
 pub async fn run<S: Store>(node: Arc<Keys<S>>) -> anyhow::Result<()> {
     let mut seeds = node.core.replica().seeds_changed();
     let mut keys = node.sealing.monitor().key_ids();
@@ -106,8 +105,8 @@ pub async fn run<S: Store>(node: Arc<Keys<S>>) -> anyhow::Result<()> {
     }
 }
 
-/// Opens the seeds that the state has and this node has not, the active one first, and seals with that one from now on.
-/// While it is not open, this node seals with none: the region may not take what another one sealed.
+/// Unwraps the stored seeds that the keyring lacks, the active one first. While the active seed is
+/// not open, the node seals nothing, because the state machine may refuse other seeds.
 async fn open<S: Store>(node: &Keys<S>, retired: &mut BTreeMap<SeedId, Instant>) -> Result<(), Error> {
     let mut stored = node.stored()?;
     stored.seeds.sort_by_key(|seed| Some(seed.id) != stored.active);
@@ -138,7 +137,7 @@ async fn open<S: Store>(node: &Keys<S>, retired: &mut BTreeMap<SeedId, Instant>)
                 tracing::info!(seed = %seed.id, "a seed is open");
                 keyring.insert(opened);
                 activate(&mut keyring);
-                // At once: the others may take their time.
+                // Publish immediately, because unwrapping the remaining seeds may be slow.
                 node.sealing.publish(keyring.clone(), trouble.as_ref().map(ToString::to_string));
             }
             Err(error) => {
@@ -155,7 +154,7 @@ async fn open<S: Store>(node: &Keys<S>, retired: &mut BTreeMap<SeedId, Instant>)
     trouble.map_or(Ok(()), Err)
 }
 
-/// What only the leader does: the first seed, and wrapping with the KMS's present key. How long until the next look.
+/// On the leader, creates the first seed or rewraps seeds. Returns the pause until the next call.
 async fn lead<S: Store>(node: &Keys<S>, pause: &mut Option<Pause>) -> Result<Duration, Error> {
     let stored = node.stored()?;
     let leads = node.core.leads();
@@ -177,7 +176,7 @@ async fn lead<S: Store>(node: &Keys<S>, pause: &mut Option<Pause>) -> Result<Dur
         if let Some(pause) = pause.as_ref().filter(|pause| tokio::time::Instant::now() < pause.until) {
             return Err(Error::Paused(pause.cause.clone()));
         }
-        // One that fails keeps no other from it.
+        // A failure for one seed must not block the others.
         if let Err(error) = wrap_again(node, seed).await {
             trouble.get_or_insert(error);
         }
@@ -191,10 +190,10 @@ async fn lead<S: Store>(node: &Keys<S>, pause: &mut Option<Pause>) -> Result<Dur
     Err(trouble)
 }
 
-/// Wraps a seed with the KMS's present key, and stores that.
+/// Wraps a seed with the KMS's current key, and stores the result.
 ///
-/// The KMS is asked anew which key that is: by an older answer, a node that is behind would wrap with a key that is about to
-/// be taken away. A provider that wraps with another key than it names would have this repeated without end.
+/// Polls the KMS first, because a cached key id may name a key that is about to be removed. Fails
+/// if the KMS wraps with a different key than it reports, which would cause endless rewrapping.
 async fn wrap_again<S: Store>(node: &Keys<S>, seed: &Seed) -> Result<(), Error> {
     let wrapped = decode(seed)?;
     let monitor = node.sealing.monitor();
@@ -203,7 +202,7 @@ async fn wrap_again<S: Store>(node: &Keys<S>, seed: &Seed) -> Result<(), Error> 
         return Ok(());
     }
     let opened = match node.sealing.keyring().get(seed.id) {
-        // Also when the key that wrapped it is gone.
+        // The copy in memory works even if the old wrapping key is gone.
         Some(opened) => opened,
         None => Arc::new(kms::unwrap_seed(monitor.kms(), &wrapped).await?),
     };
@@ -214,7 +213,7 @@ async fn wrap_again<S: Store>(node: &Keys<S>, seed: &Seed) -> Result<(), Error> 
     tracing::info!(
         seed = %seed.id, from = wrapped.key_id, to = again.key_id, "a seed is wrapped with the KMS's present key"
     );
-    // Of a seed that was retired meanwhile, this is refused: it is not the active one.
+    // If the seed was retired meanwhile, `expect_active` makes the state machine refuse this.
     let wrapped = wrapped::encode(again);
     propose(node, CommandKind::PutSeed { seed_id: seed.id, wrapped, expect_active: seed.id }).await;
     Ok(())

@@ -54,8 +54,8 @@ impl<S: Store> Keys<S> {
             "" => None,
             text => Some(validated(|fields| fields.named("expect_active_seed", text))?),
         };
-        // Waits for the first seed of a region that was just formed. That the active one is not open here is no reason to
-        // refuse: where its key is lost, a new seed is what lets the region write again.
+        // Wait for the first seed of a new region, but continue if the active seed does not open:
+        // if its key is lost, only a new seed lets the region write again.
         self.core.check_leads()?;
         self.sealing.settled(call.deadline).await;
         let before = query::seeds(&*self.core.view(call).await?)?;

@@ -1,9 +1,9 @@
-//! Seals anew, in the background and through the log, what is not sealed with the active seed; then retires the seeds that
-//! no payload needs.
+//! After a key rotation, the leader reseals all payloads with the active seed through the Raft log,
+//! and then retires the unused seeds.
 //!
-//! What is left to do is read off the replicated state (each seed's count of payloads), so the work survives every stop and
-//! change of leader, and begins by itself after `RotateKey`. Each step is compare-and-set on (uid, generation, seed): an
-//! update or deletion that comes first wins, and nothing that a user sees moves.
+//! The remaining work follows from each seed's payload count in the replicated state, so it starts
+//! automatically and survives restarts and leader changes. Each step is a compare-and-set on (uid,
+//! generation, seed): a concurrent update or deletion wins, and users see no change.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -19,35 +19,34 @@ use super::Keys;
 use crate::sealing::Error;
 use crate::{Failure, Result};
 
-/// How often a leader looks whether something is left; a change of the seeds wakes it at once.
+/// How often the leader checks for work. A change of the seeds wakes the task immediately.
 const CHECK_EVERY: Duration = Duration::from_secs(1);
-/// How long it waits after a pass that could seal nothing anew, unless something else changed: an operator must look.
+/// The pause after a pass without progress, unless the state changes. An operator must intervene.
 const UNREADABLE_AFTER: Duration = Duration::from_secs(60);
-/// Payloads looked at before the state is read anew.
+/// Payloads scanned per view of the state.
 const BATCH: usize = 256;
-/// Payloads under way at once: few, so that users' writes hardly notice.
+/// Concurrent reseals. The number is low, to leave capacity for users' writes.
 const CONCURRENCY: usize = 8;
-/// How long one may take.
+/// The timeout for resealing one payload or retiring one seed.
 const TIMEOUT: Duration = Duration::from_secs(5);
 
-/// What a pass over all payloads came to.
+/// The result of one pass over all payloads.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 struct Pass {
     resealed: u64,
     unreadable: u64,
-    /// Why some of the unreadable do not open: their seed is not open on this node.
+    /// Why a seed is not open on this node, if that made payloads unreadable.
     unopened: Option<String>,
 }
 
-/// What came of one payload.
+/// The result for one payload.
 enum Attempt {
     Resealed,
     DoesNotOpen,
     SeedNotOpen(String),
 }
 
-/// Seals anew and retires until shutdown, whenever this node leads.
-/// Failures are retried.
+/// Reseals payloads and retires seeds whenever this node leads. Failures are retried.
 pub async fn run<S: Store>(node: Arc<Keys<S>>) -> anyhow::Result<()> {
     let mut seeds = node.core.replica().seeds_changed();
     let mut stuck = None;
@@ -61,20 +60,20 @@ pub async fn run<S: Store>(node: Arc<Keys<S>>) -> anyhow::Result<()> {
     }
 }
 
-/// Payloads that wait to be sealed anew.
+/// The number of payloads that still need resealing.
 pub fn waiting(seeds: &Seeds) -> u64 {
     let others = seeds.seeds.iter().filter(|seed| Some(seed.id) != seeds.active);
     seeds.unsealed + others.map(|seed| seed.payloads).sum::<u64>()
 }
 
-/// A pass that could seal nothing anew: when, with which seed active, and how many payloads it left.
+/// A pass without progress: its time, the active seed, and the number of payloads left.
 struct Stuck {
     since: Instant,
     active: SeedId,
     left: u64,
 }
 
-/// One look, and the work it finds. How long until the next.
+/// Runs one pass, or retires seeds if no payload is left. Returns the pause until the next step.
 async fn step<S: Store>(node: &Keys<S>, stuck: &mut Option<Stuck>) -> Result<Duration> {
     if !node.core.leads() {
         return Ok(CHECK_EVERY);
@@ -115,7 +114,7 @@ async fn step<S: Store>(node: &Keys<S>, stuck: &mut Option<Stuck>) -> Result<Dur
             Outcome::SeedRetired => {
                 tracing::info!(seed = %seed.id, "no payload needs the seed: it is retired")
             }
-            // A payload came in with it meanwhile: the next look seals it anew.
+            // A concurrent write used this seed. The next step reseals its payload.
             outcome => tracing::debug!(seed = %seed.id, ?outcome, "the seed is not retired yet"),
         }
     }
@@ -142,7 +141,7 @@ async fn pass<S: Store>(node: &Keys<S>, active: SeedId) -> Result<Pass> {
             }
         }
         drop(done);
-        // A batch in which nothing is to be done waits for nothing; the runtime's thread has others to serve.
+        // A batch without work never awaits, and would starve other tasks on this thread.
         tokio::task::yield_now().await;
         after = batch.next;
         if after.is_none() {
@@ -151,7 +150,6 @@ async fn pass<S: Store>(node: &Keys<S>, active: SeedId) -> Result<Pass> {
     }
 }
 
-/// Seals one payload anew.
 async fn reseal<S: Store>(
     node: &Keys<S>,
     active: SeedId,
@@ -176,13 +174,13 @@ async fn reseal<S: Store>(
     let (seed_id, sealed) = node.sealing.seal(&context, &plaintext, deadline).await?;
     let payload = SealedPayload { sealed, seed_id, ..present };
     if seed_id != active {
-        // Rotated again meanwhile: begin anew, for that one.
+        // The key was rotated again. Restart the pass with the new seed.
         return Err(Failure::Unsettled);
     }
     let expect_seed = present.seed_id;
     let kind = CommandKind::Reseal { namespace: namespace.clone(), name: name.clone(), expect_seed, payload };
     match node.core.propose_as_node(Some(tenant.clone()), kind, deadline).await? {
-        // Missed: updated or deleted meanwhile, which leaves nothing to do.
+        // `ResealMissed` means that the secret was updated or deleted, so no work remains.
         Outcome::Resealed | Outcome::Rejected(Reject::ResealMissed) => Ok(Attempt::Resealed),
         Outcome::SealAgain { .. } => Err(Failure::Unsettled),
         outcome => {

@@ -1,6 +1,6 @@
-//! What is not as it should be in a region, and what an operator does about it: a pure function of what its nodes say.
+//! Derives a region's alarms and their remedies, as a pure function of its nodes' statuses.
 //!
-//! `docs/reference/alarms.md` has a row for each; a test holds the two together.
+//! A test checks that `docs/reference/alarms.md` has a row for each alarm.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -16,22 +16,21 @@ use crate::disk::{Levels, judge};
 use crate::quorum::majority;
 use crate::status::span;
 
-/// A certificate that ends sooner needs a successor: three weeks, as the nodes' own logs say.
+/// Three weeks, the same threshold as for the expiry warning in the node's log.
 const CERTIFICATE_LEFT_MS_MIN: i64 = 21 * 86_400_000;
-/// Ten seconds' worth of a busy region's log. A node that lacks more does not keep up.
+/// About ten seconds of a busy region's log. A node that lags more is not keeping up.
 const BEHIND_MAX: u64 = 10_000;
 
 macro_rules! names {
     ($($(#[$doc:meta])* $name:ident = $text:literal,)*) => {
-        /// Which alarm it is.
+        /// The kind of an alarm.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
         pub enum Name { $($(#[$doc])* $name,)* }
 
         impl Name {
-            /// All of them.
             pub const ALL: &[Self] = &[$(Self::$name),*];
 
-            /// As programs know it; never renamed.
+            /// The name in the API and in metrics. It must never change.
             pub const fn as_str(self) -> &'static str {
                 match self { $(Self::$name => $text,)* }
             }
@@ -40,52 +39,52 @@ macro_rules! names {
 }
 
 names! {
-    /// Fewer voters answer than decide.
+    /// Fewer than a majority of the voters answer.
     NoQuorum = "NO_QUORUM",
-    /// Enough voters answer, and none leads.
+    /// A majority answers, but there is no leader.
     NoLeader = "NO_LEADER",
-    /// Two nodes hold different states at the same place in the log.
+    /// Two nodes have different states at the same log index.
     StatesDiffer = "STATES_DIFFER",
-    /// All voters are there, and none may fail.
+    /// All voters are up, but one failure would stop the region.
     NoRedundancy = "NO_REDUNDANCY",
     /// A node does not answer.
     NodeSilent = "NODE_SILENT",
-    /// A node came back with another data directory than it became a member with.
+    /// A node restarted with a different data directory than it joined with.
     DataLost = "DATA_LOST",
     /// A node does not keep up with the log.
     NodeBehind = "NODE_BEHIND",
-    /// A node was added half-way.
+    /// A node joined as a learner and was not promoted.
     NoVote = "NO_VOTE",
     /// A node was drained, and not restarted yet.
     Drained = "DRAINED",
-    /// A node's disk is full, or so many are that the region takes nothing that makes it larger.
+    /// A node's disk is full, or so many are full that the region refuses new data.
     DiskFull = "DISK_FULL",
-    /// A node's disk fills up.
+    /// A node's disk is almost full.
     DiskLow = "DISK_LOW",
-    /// A node's certificate, or an authority's, ends soon.
+    /// A node's certificate or a CA certificate expires soon or has expired.
     CertificateEnds = "CERTIFICATE_ENDS",
-    /// A node gives no payload away, because it cannot put accesses on record.
+    /// A node refuses accesses because it cannot write its audit trail.
     AuditFails = "AUDIT_FAILS",
-    /// A node's KMS does not answer well, or a seed is not open.
+    /// A node's KMS is unhealthy, or a seed is not open.
     SealFails = "SEAL_FAILS",
     /// No node that answers can seal payloads, or none can open them.
     PayloadsRefused = "PAYLOADS_REFUSED",
-    /// Something speaks against a node as leader.
+    /// A node could not serve all requests as the leader.
     UnfitToLead = "UNFIT_TO_LEAD",
     /// The nodes' clocks show different times.
     ClocksDiffer = "CLOCKS_DIFFER",
-    /// The leader refuses changes for a reason that lies with the region.
+    /// The leader refuses writes through the region's own fault.
     ChangesRefused = "CHANGES_REFUSED",
     /// A node's scheduled backup fails.
     BackupFails = "BACKUP_FAILS",
     /// A node's certificate files cannot be used, so it would not start again.
     CertificateUnreadable = "CERTIFICATE_UNREADABLE",
-    /// A gateway could lose the region in a restart.
+    /// A gateway's seed addresses are outdated, so it may not find the region after a restart.
     SeedsOutdated = "SEEDS_OUTDATED",
 }
 
 impl Name {
-    /// Whether it can wait: the region serves, and all voters do their part.
+    /// Whether the alarm is not urgent: the region serves requests and all voters work.
     pub const fn is_warning(self) -> bool {
         use Name::*;
         matches!(
@@ -155,7 +154,7 @@ fn of_region(seen: &Inspection, region: &str) -> Vec<Alarm> {
         raise(Name::NoRedundancy, text, &format!("`pi cluster add-node -r {region}`, until there are three"));
     }
     let free = seen.answering().map(|(id, status)| (id, status.disk_free_bytes)).collect();
-    // Nothing else is known to be wrong: the rest of the voters is there.
+    // Without a majority, `NO_QUORUM` already explains why writes fail.
     if strength.missing == 0
         && let Some(full) = judge(&seen.members.voter_sets, &free, seen.room, None)
     {
@@ -211,13 +210,13 @@ fn of_seeds(seen: &Inspection, region: &str) -> Vec<Alarm> {
     reports.into_iter().map(of_gateway).collect()
 }
 
-/// Each node's clock beside the earliest, where they differ by more than they may.
+/// Describes each clock's offset from the earliest one, if the skew exceeds the tolerance.
 fn clocks_differ(seen: &Inspection) -> Option<String> {
-    // One of an earlier version does not tell.
+    // Older versions do not report their clock.
     let clocks: Vec<_> =
         seen.answering().map(|(id, status)| (id, status.clock_ms)).filter(|(_, clock)| *clock != 0).collect();
     let (first, first_ms) = *clocks.iter().min_by_key(|(_, clock)| clock)?;
-    // They were not asked at the same moment.
+    // The nodes read their clocks up to one status timeout apart.
     let tolerated_ms = TOLERATED_MS + ASK_TIMEOUT.as_millis() as i64;
     if clocks.iter().all(|(_, clock)| clock - first_ms <= tolerated_ms) {
         return None;
@@ -229,7 +228,7 @@ fn clocks_differ(seen: &Inspection) -> Option<String> {
     Some(format!("the nodes' clocks differ: {}", others.join(", ")))
 }
 
-/// Two nodes that say different digests of the same place in the log.
+/// Finds two nodes that report different state digests at the same log index.
 fn states_differ(seen: &Inspection) -> Option<(NodeId, NodeId, u64)> {
     let mut at: BTreeMap<u64, (NodeId, &str)> = BTreeMap::new();
     for (id, status) in seen.answering() {
@@ -280,7 +279,7 @@ fn of_disk(free: u64, room: Levels, id: NodeId, region: &str) -> Option<Alarm> {
     Some(alarm(name, id, text, remedy))
 }
 
-/// What speaks against a node as leader. That it is drained has an alarm of its own, and is wanted.
+/// Raises `UNFIT_TO_LEAD`. A drain alone does not count: it is intended and has its own alarm.
 fn of_fitness(seen: &Inspection, id: NodeId, region: &str) -> Option<Alarm> {
     if seen.hindrances(id).iter().all(|hindrance| *hindrance == Hindrance::Drained) {
         return None;

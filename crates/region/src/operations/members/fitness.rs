@@ -1,36 +1,30 @@
-//! Who may lead: the one rule for everything that decides it.
+//! Ranks nodes by their fitness to lead.
 //!
-//! A node can be a healthy voter and still be useless to users while it leads: it cannot open payloads, or no gateway reaches
-//! it. Raft does not notice. So whoever hands over leadership, gives a vote or looks at the leader asks here what speaks against
-//! a node ([`Inspection::hindrances`]) and compares. A hindered node leads only while every other one is hindered as much: then
-//! leadership stays where it is.
+//! Raft cannot see that a healthy voter would be a useless leader, for example because it cannot
+//! open payloads or no gateway reaches it. Leadership transfers, promotions and the leader's
+//! self-check therefore all compare [`Inspection::hindrances`]. A hindered node keeps leading only
+//! while no other node is better.
 
 use pi_proto::admin::v1::StatusResponse;
 use pi_raft::NodeId;
 
 use super::Inspection;
 
-/// What speaks against a node as leader, the least first. One that is worse counts for more than all before it together.
+/// A reason why a node should not lead, mildest first. Each outweighs all earlier ones together.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Hindrance {
-    /// Its disk is full: creates and updates are refused.
     DiskFull,
-    /// It cannot seal payloads: creates and updates are refused.
     DoesNotSeal,
-    /// It cannot write its audit trail: accesses are refused.
     DoesNotRecord,
-    /// It cannot open payloads: accesses are refused.
     DoesNotOpen,
-    /// Its certificate has expired: new connections fail.
     CertificateExpired,
-    /// A gateway does not reach it: its users are not served.
+    /// A gateway cannot reach the node.
     OutOfReach,
-    /// An operator has drained it.
     Drained,
 }
 
 impl Hindrance {
-    /// What it means, with the node's own words about the cause.
+    /// Describes the hindrance for operators, with the cause that the node reported.
     pub fn text(self, status: &StatusResponse, client_address: &str) -> String {
         let seal = status.seal.as_ref().map_or("", |seal| &seal.detail);
         let audit = status.audit.as_ref().map_or("", |audit| &audit.cause);
@@ -51,12 +45,12 @@ impl Hindrance {
 }
 
 impl Inspection {
-    /// What speaks against a node as leader, the least first. Nothing is known of one that does not answer.
+    /// A node's hindrances, mildest first. Empty if the node did not answer.
     pub fn hindrances(&self, id: NodeId) -> Vec<Hindrance> {
         let Some(status) = self.status(id) else { return Vec::new() };
         let seal = status.seal.as_ref();
         let end_ms = status.certificate_end_ms;
-        // A leader gives way below the floor, to a node with some more: else leadership would go back and forth.
+        // A successor needs more space than the leader, to keep leadership from flapping.
         let room = if id == self.me { self.room.floor } else { self.room.clear() };
         let checks = [
             (Hindrance::DiskFull, status.disk_free_bytes < room),
@@ -64,19 +58,19 @@ impl Inspection {
             (Hindrance::DoesNotRecord, status.audit.as_ref().is_some_and(|audit| audit.state == "failing")),
             (Hindrance::DoesNotOpen, seal.is_some_and(|seal| !seal.opens)),
             (Hindrance::CertificateExpired, end_ms != 0 && end_ms <= self.now_ms),
-            // Each node is told by gateways of the others.
+            // Gateways report an unreachable node to the other nodes.
             (Hindrance::OutOfReach, self.answering().any(|(_, status)| status.out_of_reach.contains(&id))),
             (Hindrance::Drained, status.drained),
         ];
         checks.into_iter().filter(|(_, holds)| *holds).map(|(hindrance, _)| hindrance).collect()
     }
 
-    /// How much speaks against a node; to be compared.
+    /// A node's hindrances as one number. Lower is better.
     pub fn burden(&self, id: NodeId) -> u32 {
         self.hindrances(id).into_iter().map(|hindrance| 1 << hindrance as u32).sum()
     }
 
-    /// What speaks against a node, in words; `None` if nothing does.
+    /// `None` if the node has no hindrance.
     pub fn against(&self, id: NodeId) -> Option<String> {
         let (status, member) = (self.status(id)?, self.members.nodes.get(&id)?);
         let worst_first = self.hindrances(id).into_iter().rev();

@@ -1,7 +1,8 @@
-//! Who leads next, and handing leadership over without an election.
+//! Chooses the next leader, and transfers leadership without waiting for an election timeout.
 //!
-//! While openraft hands over, nobody serves: it refuses writes from the moment it begins, whether its choice lives or not. So the
-//! voters are asked first, and one is chosen that answers, has caught up and is not about to be stopped itself.
+//! openraft refuses writes from the start of a transfer, even if the target is down. The leader
+//! therefore polls the voters first, and chooses one that answers, has caught up and is not
+//! drained.
 
 use std::time::{Duration, Instant};
 
@@ -13,14 +14,13 @@ use super::{CAUGHT_UP, Inspection};
 use crate::Result;
 use crate::operations::Operations;
 
-/// How long the chosen one may take to lead; then the others have elected somebody, or will.
+/// How long to wait for the new leader. After that, a normal election takes over.
 const HAND_OVER_TIMEOUT: Duration = Duration::from_secs(2);
-/// How often it is looked whether it does.
 const CHECK_EVERY: Duration = Duration::from_millis(5);
-/// How long giving up leadership takes at most.
+/// The longest time that [`Operations::stop_leading`] takes.
 pub const HANDING_OVER_MAX: Duration = super::ASK_TIMEOUT.saturating_add(HAND_OVER_TIMEOUT);
 
-/// Who should lead instead of the node that asks: the wanted one, if it can; else the voter against which least speaks
+/// Checks that `wanted` can take over as leader. Without `wanted`, chooses the fittest other voter
 /// ([`super::fitness`]), and among equals the one with the longest log.
 pub fn successor(seen: &Inspection, wanted: Option<NodeId>) -> Result<NodeId, Refusal> {
     let refuse = |why: String| Err(Refusal::NotReady(why));
@@ -54,8 +54,8 @@ pub fn successor(seen: &Inspection, wanted: Option<NodeId>) -> Result<NodeId, Re
 }
 
 impl<S: Store> Operations<S> {
-    /// Hands leadership to `to`, which was found fit, and waits until somebody else leads. Returns who does.
-    /// Fails if no node does in time. This node has then stopped leading anyway.
+    /// Transfers leadership to `to`, waits until another node leads, and returns that node. Even
+    /// after a timeout, this node has stopped leading.
     pub async fn hand_over(&self, to: NodeId) -> Result<NodeId> {
         self.core.replica().transfer_leader(to).await?;
         let leader = self.await_other_leader(Instant::now() + HAND_OVER_TIMEOUT).await;
@@ -74,7 +74,7 @@ impl<S: Store> Operations<S> {
         }
     }
 
-    /// Gives up leadership if there is a node that serves users better ([`super::fitness`]).
+    /// Transfers leadership if another node is fitter ([`super::fitness`]).
     pub async fn give_way(&self, seen: &Inspection) -> Result<()> {
         let me = self.core.node_id();
         match successor(seen, None) {
@@ -83,16 +83,16 @@ impl<S: Store> Operations<S> {
                 tracing::warn!(to, why, "another node leads, which serves users better");
                 self.hand_over(to).await.map(drop)
             }
-            // It stays, and serves what it can.
+            // No node is fitter, so this one keeps leading.
             Ok(_) | Err(_) => Ok(()),
         }
     }
 
-    /// Gives up leadership, if this node has it, to whoever is best.
-    /// If this fails, the others elect a leader once this node has stopped.
+    /// If this node leads, transfers leadership to the best successor. After a failure, the other
+    /// nodes elect a leader once this one has stopped.
     pub async fn stop_leading(&self) -> Result<()> {
         let members = self.core.replica().members();
-        // The only voter has nobody to give it to.
+        // A single voter has no successor.
         if members.leader == Some(self.core.node_id()) && members.voters.len() > 1 {
             self.hand_over(successor(&self.inspect().await, None)?).await?;
         }

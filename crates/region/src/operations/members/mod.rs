@@ -1,9 +1,9 @@
-//! The region's nodes as one of them sees them: how each is, who should lead, which step of a change comes next.
+//! Inspects the region's nodes, and manages membership and leadership.
 //!
-//! The members are those of the group's log ([`pi_raft::Members`]); nothing here remembers any. What else is known of a node, it
-//! says itself when it is asked, over the Raft listener ([`Inspection`]). All decisions are functions of an inspection: [`alarms`]
-//! says what an operator should do, [`plan`] the next step of a change, [`fitness`] who may lead, [`lead`] who should lead next. The services
-//! (`service`) ask, decide and do it.
+//! The membership is stored only in the Raft log ([`pi_raft::Members`]). All other facts come from
+//! polling each node's status over the Raft listener ([`Inspection`]). Decisions are pure functions
+//! of an inspection: [`alarms`] for operators, the next step of a membership change ([`plan`]), and
+//! the next leader ([`fitness`], [`lead`]). [`service`] and [`watch`] act on them.
 
 pub mod alarms;
 mod fitness;
@@ -30,42 +30,39 @@ use super::Operations;
 use crate::disk::Levels;
 use crate::quorum::Strength;
 
-/// How long a node may take to say how it is. It answers from memory.
+/// The timeout of status and drain requests to a peer, which answers from memory.
 pub const ASK_TIMEOUT: Duration = Duration::from_secs(1);
-/// A node that lacks no more entries than this has caught up: it stores the rest before an operator has read so.
+/// A node that lags by at most this many entries has caught up: it needs only moments for the rest.
 pub const CAUGHT_UP: u64 = 1_024;
 
-/// What each member says of itself, as one node was told a moment ago.
+/// The statuses of all members, as one node has just collected them.
 #[derive(Clone, Debug, Default)]
 pub struct Inspection {
-    /// Who asked.
+    /// The inspecting node.
     pub me: NodeId,
-    /// The members, as that node knows them.
+    /// The membership as the inspecting node knows it.
     pub members: Members,
-    /// Each of them, by id.
+    /// Sorted by id.
     pub nodes: Vec<Inspected>,
-    /// How much room a disk needs, as that node knows it.
+    /// The inspecting node's thresholds of free disk space.
     pub room: Levels,
-    /// When it asked, by the region's time in milliseconds since the Unix epoch.
+    /// The start of the inspection, in milliseconds since the Unix epoch by the corrected clock.
     pub now_ms: i64,
 }
 
-/// A member, and its own word.
 #[derive(Clone, Debug)]
 pub struct Inspected {
     pub id: NodeId,
     pub member: Member,
-    /// What it says of itself, or why it says nothing.
+    /// The member's status, or why it did not answer.
     pub status: Result<Box<StatusResponse>, Silence>,
 }
 
 impl Inspection {
-    /// What a member says of itself, if it answers.
     pub fn status(&self, id: NodeId) -> Option<&StatusResponse> {
         self.nodes.iter().find(|node| node.id == id)?.status.as_deref().ok()
     }
 
-    /// Those that answer.
     pub fn answering(&self) -> impl Iterator<Item = (NodeId, &StatusResponse)> {
         self.nodes.iter().filter_map(|node| Some((node.id, node.status.as_deref().ok()?)))
     }
@@ -75,35 +72,36 @@ impl Inspection {
         Strength::of(&self.members.voter_sets, &self.answering().map(|(id, _)| id).collect())
     }
 
-    /// Who leads, and in which term: who says so of itself in the latest one.
+    /// The node that reports itself as leader in the highest term, and that term.
     pub fn leader(&self) -> Option<(NodeId, u64)> {
         let leaders = self.answering().filter(|(_, status)| status.role == pi_raft::Role::Leader.as_str());
         leaders.map(|(id, status)| (id, status.term)).max_by_key(|(_, term)| *term)
     }
 
-    /// Why a member says nothing, in words.
+    /// Describes why a member did not answer.
     pub fn silence(&self, id: NodeId) -> &str {
         let node = self.nodes.iter().find(|node| node.id == id);
         node.and_then(|node| node.status.as_ref().err()).map_or("it was not asked", |silence| &silence.text)
     }
 
-    /// How many entries a member lacks of the longest log; `None` when it does not answer.
+    /// How many entries a member lags behind the longest log. `None` if it did not answer.
     pub fn behind(&self, id: NodeId) -> Option<u64> {
         let longest = match self.leader() {
-            // Read before the others were asked: what they have had since is no lag of those that answered sooner.
+            // The leader read its own index first. Entries appended since then must not count as
+            // lag for the nodes that answered early.
             Some((leader, _)) if leader == self.me => self.status(leader)?.last_log_index,
             _ => self.answering().map(|(_, status)| status.last_log_index).max()?,
         };
         Some(longest.saturating_sub(self.status(id)?.last_log_index))
     }
 
-    /// Whether a member votes, also when a change of members is ended.
+    /// Whether a member is in every voter set, and so still votes after joint consensus ends.
     pub fn votes(&self, id: NodeId) -> bool {
         let sets = &self.members.voter_sets;
         !sets.is_empty() && sets.iter().all(|set| set.contains(&id))
     }
 
-    /// Those that could take part in a decision at once: they answer, and have nearly all of the log.
+    /// The members that answered and have caught up.
     pub fn fit(&self) -> BTreeSet<NodeId> {
         let fits = |id: &NodeId| self.behind(*id).is_some_and(|behind| behind <= CAUGHT_UP);
         self.nodes.iter().map(|node| node.id).filter(fits).collect()
@@ -111,11 +109,11 @@ impl Inspection {
 }
 
 impl<S: Store> Operations<S> {
-    /// Asks every member how it is. Takes [`ASK_TIMEOUT`] at most.
+    /// Collects the status of every member. Takes at most [`PEER_TIMEOUT`].
     pub async fn inspect(&self) -> Inspection {
         let (me, members) = (self.core.node_id(), self.core.replica().members());
         let now_ms = self.core.clock().now_ms();
-        // Before the others are asked: a log that grows meanwhile would make them look behind.
+        // Read the local status first. Otherwise a growing log would make the peers seem to lag.
         let own = &self.node_status().map_err(|failure| Silence { reason: None, text: failure.to_string() });
         let asked = members.nodes.iter().map(|(&id, member)| async move {
             let status =

@@ -21,12 +21,11 @@ use super::watch::log_once;
 use crate::operations::Operations;
 
 const CHECK_EVERY: Duration = Duration::from_millis(250);
-/// How long recording an address may take.
 const RECORD_TIMEOUT: Duration = Duration::from_secs(5);
 
 impl<S: Store> Operations<S> {
-    /// Verifies that a member runs at `raft_address`, and returns it with both of its new addresses.
-    /// The error is a text for the operator.
+    /// Verifies that a member runs at `raft_address`, and returns it with both of its new
+    /// addresses. The error is a text for the operator.
     pub async fn find_moved(
         &self,
         id: NodeId,
@@ -49,7 +48,8 @@ impl<S: Store> Operations<S> {
                 self.configured.raft_address
             ));
         };
-        // The old address may be another name of the same process, which reports the same client address.
+        // The old address may be another name of the same process, which reports the same client
+        // address.
         if member.raft_address != raft_address
             && let Ok(original) = self.network.probe(id, member).await
             && original.client_address != moved.client_address
@@ -63,16 +63,15 @@ impl<S: Store> Operations<S> {
         Ok(moved)
     }
 
-    /// Calls a member at the address in the membership, after a move that may not have been recorded.
+    /// Reverts to the address in the membership, which undoes a redirect that was never recorded.
     fn use_recorded_address(&self, id: NodeId) {
         if let Some(member) = self.core.replica().members().nodes.get(&id) {
             self.network.redirect(id, &member.raft_address);
         }
     }
 
-    /// Refuses a client address at which the node is certainly not. No answer at all is accepted: a
-    /// firewall between the nodes causes that, too, while gateways may pass.
-    /// The error is a text for the operator.
+    /// Refuses a client address that is certainly wrong, with a message for the operator. A timeout
+    /// is accepted, because a firewall may block other nodes but not gateways.
     pub async fn check_client_address(&self, id: NodeId, address: &str) -> Result<(), String> {
         match self.reaches(id, address).await {
             Ok(()) | Err(Unreached::Silent) => Ok(()),
@@ -90,7 +89,7 @@ pub async fn run<S: Store>(node: Arc<Operations<S>>, moved: BTreeMap<NodeId, Str
     Ok(())
 }
 
-/// Passes changed addresses to the network: openraft keeps using those that its streams began with.
+/// Passes changed addresses to the network, because openraft's streams keep their initial ones.
 async fn follow_membership<S: Store>(node: &Operations<S>) {
     let mut before = node.core.replica().members().nodes;
     loop {
@@ -123,7 +122,8 @@ async fn search<S: Store>(node: &Operations<S>, id: NodeId, address: &str) {
                     node.check_client_address(id, &moved.client_address).await?;
                     let change = Change::Update(id, moved);
                     let deadline = Instant::now() + RECORD_TIMEOUT;
-                    // Members change one at a time. If another search came first, the next round retries.
+                    // Members change one at a time. If another search came first, the next round
+                    // retries.
                     _ = node.core.replica().change_members(change, members.membership_index, deadline).await;
                 }
                 Ok(())

@@ -1,10 +1,10 @@
-//! The next step of a change of members: a pure function of what the nodes say, decided by the leader.
+//! Pure functions with which the leader plans the next step of a membership change.
 //!
-//! Whatever a request asks for, the step follows from the members as they are, so that a request may come again at any time, from
-//! anybody, after any interruption.
+//! Each step follows from the current membership and the nodes' statuses, so any operator can
+//! repeat a request after any interruption.
 //!
-//! **Invariant:** no step is taken after which fewer voters that are there and have caught up are left than decide. Raft would accept
-//! it, and the region would stop.
+//! **Invariant:** after every step, a majority of the voters is up and has caught up. Raft would
+//! accept a step that breaks this, and the region would stop.
 
 use std::collections::BTreeSet;
 
@@ -13,54 +13,52 @@ use pi_raft::NodeId;
 use super::{CAUGHT_UP, Inspection};
 use crate::quorum::{Strength, majority};
 
-/// What to do next.
+/// The next step of a membership change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Next {
-    /// A change was interrupted between its two entries: end it first.
+    /// First finish an earlier change that was interrupted in joint consensus.
     Settle,
-    /// The node is no member yet: let it receive the log.
+    /// Add the new node as a learner.
     Join,
-    /// It lacks so many entries: ask again later.
+    /// Retry later: the learner lags by this many entries.
     Wait { behind: u64 },
-    /// It receives the log and does not answer, as one may that installs a snapshot: ask again later.
+    /// Retry later: the learner does not answer, perhaps because it is installing a snapshot.
     AwaitAnswer,
-    /// It would serve users worse than the leader does ([`super::fitness`]), and gets no vote before that is mended: ask again
-    /// later.
+    /// Retry after a repair: the learner is less fit than the leader ([`super::fitness`]).
     Unfit,
-    /// It has caught up: give it a vote, and take that of the one it replaces.
+    /// Make the learner a voter.
     Promote {
-        /// The one, if it has a vote.
+        /// The voter that becomes a learner in the same step.
         instead_of: Option<NodeId>,
     },
-    /// This node leads and shall go: let another one lead, which then goes on.
+    /// The leader itself is to be removed. Transfer leadership, and let the new leader continue.
     HandOver,
-    /// Take its vote.
+    /// Make this voter a learner.
     Demote(NodeId),
-    /// It has no vote: let it go.
+    /// Remove this learner.
     Leave(NodeId),
-    /// Nothing is left to do.
     Done,
 }
 
-/// Why the next step is not taken. Nothing changed.
+/// Why the next step is refused. Nothing has changed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Refusal {
-    /// Too few voters would be left that are there and have caught up.
+    /// The voters that are up and have caught up would not be a majority.
     #[error("too few voters would be left")]
     Quorum {
-        /// How many voters there would be.
+        /// The number of voters after the step.
         voters: usize,
-        /// How many of them would be there and up to date.
+        /// The number of those voters that are up and have caught up.
         fit: usize,
-        /// The others, but for the one that shall go.
+        /// The remaining voters, except the node that is being removed or drained.
         unfit: Vec<NodeId>,
     },
-    /// The node cannot take its part; the text says why and what to do.
+    /// A node is not ready. The text has the cause and the remedy.
     #[error("{0}")]
     NotReady(String),
 }
 
-/// The next step towards `node` having a vote, and `replaces` being no member.
+/// The next step to make `node` a voter and to remove `replaces`.
 pub fn add(seen: &Inspection, node: NodeId, replaces: Option<NodeId>) -> Result<Next, Refusal> {
     let members = &seen.members;
     if members.voter_sets.len() > 1 {
@@ -68,7 +66,8 @@ pub fn add(seen: &Inspection, node: NodeId, replaces: Option<NodeId>) -> Result<
     }
     let old = replaces.filter(|old| members.nodes.contains_key(old));
     if members.voters.contains(&node) {
-        // Its vote went with the one that the new node got. So this is another node's, or a slip.
+        // A replacement promotes and demotes in one step. If both nodes vote, `node` did not
+        // replace `old`, and the request is probably a mistake.
         if let Some(old) = old.filter(|old| members.voters.contains(old)) {
             return Err(Refusal::NotReady(format!(
                 "node {node} has a vote of its own already, so it cannot take that of node {old}; to do without node {old}: `pi \
@@ -101,7 +100,7 @@ pub fn add(seen: &Inspection, node: NodeId, replaces: Option<NodeId>) -> Result<
     Ok(Next::Promote { instead_of })
 }
 
-/// The log format that the region may go over to: every member reads it.
+/// Returns the newest log format of any member, if all members can read it.
 pub fn finalize(seen: &Inspection) -> Result<u32, Refusal> {
     let latest = seen.answering().map(|(_, status)| status.log_format).max().unwrap_or_default();
     for node in &seen.nodes {
@@ -125,7 +124,7 @@ pub fn finalize(seen: &Inspection) -> Result<u32, Refusal> {
     Ok(latest)
 }
 
-/// The next step towards `node` being no member.
+/// The next step to remove `node`.
 pub fn remove(seen: &Inspection, node: NodeId) -> Result<Next, Refusal> {
     let members = &seen.members;
     if members.voter_sets.len() > 1 {
@@ -135,7 +134,7 @@ pub fn remove(seen: &Inspection, node: NodeId) -> Result<Next, Refusal> {
         return Ok(Next::Done);
     }
     if !members.voters.contains(&node) {
-        // One that lost its vote while it led leads on until another one does.
+        // A demoted leader keeps leading until another node takes over.
         return Ok(if node == seen.me { Next::HandOver } else { Next::Leave(node) });
     }
     let voters: BTreeSet<_> = members.voters.iter().copied().filter(|voter| *voter != node).collect();
@@ -149,7 +148,8 @@ pub fn remove(seen: &Inspection, node: NodeId) -> Result<Next, Refusal> {
     Ok(if node == seen.me { Next::HandOver } else { Next::Demote(node) })
 }
 
-/// Whether the region goes on while `node` is away, and those that were drained before it: they are about to be restarted, too.
+/// Checks that the region keeps its majority while `node` is down. Drained nodes also count as
+/// down, because they are about to be restarted.
 pub fn stop(seen: &Inspection, node: NodeId) -> Result<(), Refusal> {
     let mut fit = seen.fit();
     fit.retain(|id| *id != node && seen.status(*id).is_some_and(|status| !status.drained));
@@ -161,7 +161,7 @@ pub fn stop(seen: &Inspection, node: NodeId) -> Result<(), Refusal> {
     Err(Refusal::Quorum { voters: voters.len(), fit: voters.intersection(&fit).count(), unfit })
 }
 
-/// Whether enough of these voters could decide at once.
+/// Checks that a majority of `voters` is up and has caught up.
 fn enough(seen: &Inspection, voters: BTreeSet<NodeId>) -> Result<(), Refusal> {
     let unfit: Vec<_> = voters.difference(&seen.fit()).copied().collect();
     let fit = voters.len() - unfit.len();

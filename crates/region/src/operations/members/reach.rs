@@ -1,7 +1,8 @@
-//! Whether clients reach the region's nodes.
+//! Checks whether clients can reach the region's nodes.
 //!
-//! A node that the others hear, and gateways do not, would lead a region that is gone for its users. An address is therefore
-//! tried when it is given ([`Operations::reaches`]), and gateways tell every node they reach which others they do not ([`Reports`]).
+//! A leader that its peers reach but gateways do not makes the region unavailable. Each new client
+//! address is therefore probed ([`Operations::reaches`]), and gateways report unreachable nodes to
+//! all other nodes ([`Reports`]).
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -13,20 +14,18 @@ use pi_raft::store::Store;
 
 use crate::operations::Operations;
 
-/// How long connecting may take.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
-/// How long a report counts. Gateways repeat it every second, and a node that came back should soon be free to lead.
+/// How long a report stays valid. Gateways repeat it every second, and a recovered node should soon
+/// be eligible to lead.
 const REPORTED_FOR: Duration = Duration::from_millis(2_500);
 
-/// Distinct reports that are kept.
 const REPORTS_MAX: usize = 64;
 
-/// What gateways keep reporting, such as the nodes that they do not reach.
+/// Recent reports from gateways, such as the ids of unreachable nodes.
 #[derive(Debug, Default)]
 pub struct Reports<T>(Mutex<BTreeMap<T, Instant>>);
 
 impl<T: Clone + Ord> Reports<T> {
-    /// Notes a gateway's reports.
     pub fn note(&self, reports: &[T]) {
         let mut reported = self.0.lock();
         reported.retain(|_, at| at.elapsed() < REPORTED_FOR);
@@ -36,7 +35,7 @@ impl<T: Clone + Ord> Reports<T> {
         }
     }
 
-    /// The reports that still count.
+    /// The reports that have not expired.
     pub fn current(&self) -> Vec<T> {
         let reported = self.0.lock();
         reported.iter().filter(|(_, at)| at.elapsed() < REPORTED_FOR).map(|(it, _)| it.clone()).collect()
@@ -46,16 +45,16 @@ impl<T: Clone + Ord> Reports<T> {
 /// Why a node was not found at its client address.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Unreached {
-    /// It is not there: the port is closed, the name does not resolve, or another one answers.
+    /// The port is closed, the name does not resolve, or a different server answers.
     #[error("{0}")]
     Elsewhere(String),
-    /// Nothing answers. A firewall between the nodes does that, too, while gateways may pass.
+    /// The connection timed out. A firewall may block other nodes but not gateways.
     #[error("no answer within {} s", CONNECT_TIMEOUT.as_secs())]
     Silent,
 }
 
 impl<S: Store> Operations<S> {
-    /// Tries a node's client address: whether that node answers there, by its certificate.
+    /// Connects to a client address, and checks by the certificate that node `id` answers.
     pub async fn reaches(&self, id: NodeId, address: &str) -> Result<(), Unreached> {
         let (cluster, region) = (&self.core.identity().cluster, self.core.region());
         let security = &self.local.security;

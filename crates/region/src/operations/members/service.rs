@@ -1,8 +1,8 @@
-//! `pi.admin.v1.Members`: how the region's nodes are, who leads, and changing who belongs to it. For operators.
+//! `pi.admin.v1.Members`: operators inspect the nodes, move leadership and change the membership.
 //!
-//! Each request that changes something goes the same way: the leader asks every node how it is, decides the next step from that
-//! ([`plan`], [`super::lead`]), and takes it, guarded by the membership it was decided on. Nothing is
-//! remembered between two requests.
+//! For each change the leader inspects all nodes, decides the next step ([`plan`],
+//! [`super::lead`]), and takes it only if the membership is still the same. No state is kept
+//! between requests.
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
@@ -34,7 +34,7 @@ use crate::operations::Operations;
 use crate::operations::status::wire_member;
 use crate::{Failure, Result};
 
-/// Between two attempts at a step while somebody else changes the members.
+/// The pause before retrying a step that conflicted with another membership change.
 const MOVED_PAUSE: Duration = Duration::from_millis(100);
 
 #[tonic::async_trait]
@@ -83,7 +83,7 @@ impl<S: Store> Members for Operations<S> {
 }
 
 impl<S: Store> Operations<S> {
-    /// Needs neither leader nor majority: it is asked most when they are missing.
+    /// Works without a leader or a majority, because operators need it most during an outage.
     async fn report(&self, _: &mut Call, _: InspectRegionRequest) -> Result<InspectRegionResponse> {
         if self.core.is_pristine() {
             return Err(Failure::NotBootstrapped);
@@ -112,7 +112,7 @@ impl<S: Store> Operations<S> {
     ) -> Result<FinalizeUpgradeResponse> {
         self.core.check_leads()?;
         let format = plan::finalize(&self.inspect().await)?;
-        // The command says up to when requests may be forgotten.
+        // The command's time decides which request ids may be forgotten, so the clocks must agree.
         if let Some(by) = self.core.clock().differ_by() {
             let why = format!(
                 "the clocks of its nodes differ by {} s; find out which are wrong and set them (/usr/share/doc/pi-secrets/operating/clocks.md), then \
@@ -151,7 +151,7 @@ impl<S: Store> Operations<S> {
             let why = "must be the new node's own: `pi cluster add-node` gives it out";
             return Err(Failure::invalid("node_id", why));
         }
-        // Also where a later step does not need it: it goes on record.
+        // Validate the address even if this step does not use it, because it is audited.
         if !request.raft_address.is_empty() && !is_reachable(&request.raft_address) {
             return Err(Failure::invalid("raft_address", "must be host:port that the other nodes reach"));
         }
@@ -168,7 +168,8 @@ impl<S: Store> Operations<S> {
         if !members.contains_key(&request.node_id) {
             let given_out = query::node_ids(&*self.core.view(call).await?)?.highest;
             let highest = members.into_keys().max().unwrap_or_default().max(given_out);
-            // One that was a member is removed already; one that never was is a slip, and its process may be another's.
+            // Removing a former member succeeds. An id that was never issued is a mistake, and a
+            // success could lead the operator to stop the wrong process.
             if request.node_id == 0 || request.node_id > highest {
                 let why = format!("no node {} was ever here; see `pi cluster status`", request.node_id);
                 return Err(Failure::invalid("node_id", why));
@@ -188,12 +189,12 @@ impl<S: Store> Operations<S> {
         new: Newcomer<'_>,
     ) -> Result<MemberChange> {
         loop {
-            // Proves that this node leads, and that the caller still may.
+            // Confirms this node's leadership and the caller's permission.
             self.core.view(call).await?;
             let mut seen = self.inspect().await;
             let next = plan(&seen)?;
             let change = self.change_of(call, next, new).await?;
-            // What changes nothing needs no record.
+            // A step that changes nothing is not audited.
             call.skip_audit = validate_only
                 || matches!(next, Next::Done | Next::Wait { .. } | Next::AwaitAnswer | Next::Unfit);
             if !validate_only {
@@ -201,7 +202,8 @@ impl<S: Store> Operations<S> {
                     let at = seen.members.membership_index;
                     let changed = self.core.replica().change_members(change, at, call.deadline);
                     match call.carry_out(changed).await {
-                        // Somebody else's step, or a leader that has committed nothing yet: decide again.
+                        // A concurrent change, or a new leader that has not committed yet. Plan
+                        // again.
                         Err(ChangeError::Moved(why)) if Instant::now() + MOVED_PAUSE < call.deadline => {
                             tracing::debug!(why, "a step of a change of members is decided again");
                             tokio::time::sleep(MOVED_PAUSE).await;
@@ -219,7 +221,7 @@ impl<S: Store> Operations<S> {
         }
     }
 
-    /// What the group is asked for a step; `None` where it is asked nothing.
+    /// The Raft membership change for a step, if it needs one.
     async fn change_of(&self, call: &Call, next: Next, new: Newcomer<'_>) -> Result<Option<Change>> {
         Ok(Some(match next {
             Next::Join => Change::Join(new.id, self.check_newcomer(call, new).await?),
@@ -335,7 +337,7 @@ impl<S: Store> Operations<S> {
 impl From<ChangeError> for Failure {
     fn from(error: ChangeError) -> Self {
         Self::Propose(match error {
-            // The next leader finds the members as they are, and goes on.
+            // A retry on the next leader continues from the current membership.
             ChangeError::NotLeader { leader } => ProposeError::NotLeader { leader },
             ChangeError::Moved(_) => ProposeError::Overloaded,
             ChangeError::Unknown(why) => ProposeError::Unknown(why),
@@ -344,7 +346,7 @@ impl From<ChangeError> for Failure {
     }
 }
 
-/// A node as an operator is told of it. What is the region's is said once, for all.
+/// Builds a node's report, without the region-wide lists that every node would repeat.
 fn report(node: Inspected, voters: &BTreeSet<NodeId>) -> NodeReport {
     let (status, silence) = match node.status {
         Ok(status) => {

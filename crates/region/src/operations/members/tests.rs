@@ -1,4 +1,4 @@
-//! Tables: what nodes say → what an operator is told, which step comes next, who leads next.
+//! Table tests of alarms, membership steps and the choice of the next leader.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -17,7 +17,7 @@ use crate::disk::Levels;
 const NOW_MS: i64 = 1_800_000_000_000;
 const DAY_MS: i64 = 86_400_000;
 
-/// What a node in good order says.
+/// The status of a healthy node.
 fn well(id: NodeId, last_log_index: u64) -> StatusResponse {
     StatusResponse {
         node_id: id,
@@ -35,7 +35,8 @@ fn well(id: NodeId, last_log_index: u64) -> StatusResponse {
     }
 }
 
-/// Node 1 leads and asks. `sets`: who votes; further nodes are learners. `last`: the log's end of each, `None` for who is silent.
+/// An inspection by the leader, node 1. `sets` has the voters, and other nodes are learners. `last`
+/// has each node's last log index, or `None` if the node is down.
 fn seen(sets: &[&[NodeId]], last: &[(NodeId, Option<u64>)]) -> Inspection {
     let nodes: BTreeMap<_, _> = last.iter().map(|(id, _)| (*id, Member::default())).collect();
     let voter_sets: Vec<BTreeSet<NodeId>> = sets.iter().map(|set| set.iter().copied().collect()).collect();
@@ -56,7 +57,7 @@ fn three() -> Inspection {
     seen(&[&[1, 2, 3]], &[(1, Some(100)), (2, Some(100)), (3, Some(99))])
 }
 
-/// With what node 2 says changed.
+/// Three healthy nodes, with `change` applied to the status of node 2.
 fn with(change: impl FnOnce(&mut StatusResponse)) -> Inspection {
     let mut seen = three();
     change(seen.nodes[1].status.as_mut().unwrap());
@@ -174,7 +175,7 @@ fn the_reference_page_has_a_row_for_every_alarm_and_no_other() {
 fn a_node_is_added_and_another_one_replaced_step_by_step() {
     let up = |ids: &[NodeId]| ids.iter().map(|id| (*id, Some(5_000))).collect::<Vec<_>>();
     let table = [
-        // Adding 4.
+        // Add node 4.
         (three(), None, Next::Join),
         (
             seen(&[&[1, 2, 3]], &[&up(&[1, 2, 3])[..], &[(4, Some(10))]].concat()),
@@ -184,7 +185,7 @@ fn a_node_is_added_and_another_one_replaced_step_by_step() {
         (seen(&[&[1, 2, 3]], &up(&[1, 2, 3, 4])), None, Next::Promote { instead_of: None }),
         (seen(&[&[1, 2, 3], &[1, 2, 3, 4]], &up(&[1, 2, 3, 4])), None, Next::Settle),
         (seen(&[&[1, 2, 3, 4]], &up(&[1, 2, 3, 4])), None, Next::Done),
-        // In place of 3, which is dead.
+        // Replace node 3, which is down.
         (seen(&[&[1, 2, 3]], &[(1, Some(9)), (2, Some(9)), (3, None)]), Some(3), Next::Join),
         (
             seen(&[&[1, 2, 3]], &[(1, Some(9)), (2, Some(9)), (3, None), (4, Some(9))]),
@@ -197,13 +198,13 @@ fn a_node_is_added_and_another_one_replaced_step_by_step() {
             Next::Leave(3),
         ),
         (seen(&[&[1, 2, 4]], &up(&[1, 2, 4])), Some(3), Next::Done),
-        // In place of 1, which leads.
+        // Replace node 1, the leader.
         (seen(&[&[1, 2, 3]], &up(&[1, 2, 3, 4])), Some(1), Next::HandOver),
     ];
     for (at, (seen, replaces, next)) in table.into_iter().enumerate() {
         assert_eq!(plan::add(&seen, 4, replaces), Ok(next), "row {at}");
     }
-    // One that serves users worse than the leader gets no vote, unless the leader is no better.
+    // An unfit learner is promoted only if the leader is equally unfit.
     let mut unfit = seen(&[&[1, 2, 3]], &up(&[1, 2, 3, 4]));
     unfit.nodes[3].status.as_mut().unwrap().seal.as_mut().unwrap().opens = false;
     assert_eq!(plan::add(&unfit, 4, None), Ok(Next::Unfit));
@@ -225,13 +226,13 @@ fn a_node_is_removed_step_by_step_and_never_when_too_few_would_be_left() {
         (three(), 1, Ok(Next::HandOver)),
         (three(), 4, Ok(Next::Done)),
         (seen(&[&[1, 2]], &[(1, up), (2, up), (3, up)]), 3, Ok(Next::Leave(3))),
-        // It lost its vote while it led.
+        // Node 1 was demoted while it led.
         (seen(&[&[2, 3]], &[(1, up), (2, up), (3, up)]), 1, Ok(Next::HandOver)),
         (seen(&[&[1, 2], &[1, 2, 3]], &[(1, up), (2, up), (3, up)]), 3, Ok(Next::Settle)),
-        // With 3 away, 3 may go, and 2 may not.
+        // While node 3 is down, it may be removed, but node 2 may not.
         (seen(&[&[1, 2, 3]], &[(1, up), (2, up), (3, away)]), 3, Ok(Next::Demote(3))),
         (seen(&[&[1, 2, 3]], &[(1, up), (2, up), (3, away)]), 2, refused(2, 1, &[3])),
-        // One that lags is no better than one that is away.
+        // A lagging node counts as down.
         (seen(&[&[1, 2, 3]], &[(1, Some(9_000)), (2, Some(9_000)), (3, up)]), 2, refused(2, 1, &[3])),
         (seen(&[&[1, 2, 3, 4]], &[(1, up), (2, up), (3, up), (4, away)]), 3, Ok(Next::Demote(3))),
     ];
@@ -267,7 +268,7 @@ fn leadership_goes_to_the_longest_log_and_never_to_who_cannot_take_it() {
     let sealed = with(|status| status.seal.as_mut().unwrap().seals = false);
     assert_eq!(successor(&sealed, None), Ok(3), "where payloads are sealed");
     let lagging = seen(&[&[1, 2, 3]], &[(1, Some(100_000)), (2, Some(100_000)), (3, Some(99))]);
-    // What grew while the others were asked makes nobody lag.
+    // Entries appended during the inspection do not count as lag.
     assert_eq!(successor(&with(|status| status.last_log_index = 100_000), Some(3)), Ok(3));
     let learner = seen(&[&[1, 3]], &[(1, Some(9)), (2, Some(9)), (3, None)]);
     for (seen, wanted, telling) in [
@@ -286,7 +287,7 @@ fn leadership_goes_to_the_longest_log_and_never_to_who_cannot_take_it() {
 
 #[test]
 fn the_worst_that_speaks_against_a_node_decides_who_leads() {
-    // Node 2 is out of reach for a gateway; node 3 has a full disk, and cannot write its audit trail.
+    // A gateway cannot reach node 2. Node 3 has a full disk and cannot write its audit trail.
     let mut seen = three();
     seen.nodes[0].status.as_mut().unwrap().out_of_reach = vec![2];
     let third = seen.nodes[2].status.as_mut().unwrap();

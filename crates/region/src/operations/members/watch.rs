@@ -1,6 +1,6 @@
-//! What a leader does about the members by itself: it ends a change that was interrupted half-way, notes the stores of members that a
-//! restored region was founded with, judges how much room there is on all disks, and gives up leadership once it is drained or another
-//! node serves users better.
+//! The leader's background work on the membership. It finishes interrupted changes, records the
+//! members' store ids after a restore, and checks their disk space. It transfers leadership when it
+//! is drained or another node is fitter.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -12,16 +12,15 @@ use tokio::time::timeout;
 use crate::operations::Operations;
 use crate::operations::disk::Disks;
 
-/// How often a node looks.
 const CHECK_EVERY: Duration = Duration::from_millis(500);
-/// How often a leader asks the others how they are.
 const INSPECT_EVERY: Duration = Duration::from_secs(1);
-/// How long a node that gave way keeps leadership at least when it gets it again: nodes that are hindered in turn must not pass it
-/// around.
+/// The minimum interval between this node's transfers to a fitter node. It keeps nodes with
+/// intermittent faults from passing leadership around.
 const GIVE_WAY_EVERY: Duration = Duration::from_secs(10);
-/// A change of voters that lasts so long was left by whoever began it. Until it ends, two sets of voters need a majority each.
+/// A joint consensus that lasts this long was abandoned. Until it ends, every commit needs a
+/// majority of both voter sets.
 const SETTLE_AFTER: Duration = Duration::from_secs(5);
-/// How long ending it may take.
+/// The timeout of the membership changes in this file.
 const SETTLE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Never returns. Failures are logged and retried.
@@ -30,7 +29,7 @@ pub async fn run<S: Store>(node: Arc<Operations<S>>) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Looks at all nodes while this one leads: how much room their disks have, and whether another one should lead.
+/// While this node leads, checks all nodes' disk space and whether another node should lead.
 async fn inspect<S: Store>(node: &Operations<S>) {
     let mut disks = Disks::default();
     let mut was_hindered = false;
@@ -42,7 +41,8 @@ async fn inspect<S: Store>(node: &Operations<S>) {
             let seen = node.inspect().await;
             disks.judge(&seen, &node.local.disk);
             is_hindered = seen.burden(node.core.node_id()) > 0;
-            // A node that just started may not have opened the region's seed yet: a second look tells.
+            // Require two consecutive findings: a node that just started may still be opening the
+            // region's seed.
             if is_hindered && was_hindered && gave_way.is_none_or(|at| at.elapsed() >= GIVE_WAY_EVERY) {
                 gave_way = Some(Instant::now());
                 log_once(node.give_way(&seen).await.map_err(|failure| failure.to_string()), &mut logged);
@@ -56,7 +56,7 @@ async fn inspect<S: Store>(node: &Operations<S>) {
     }
 }
 
-/// Ends what was left half-way, and notes what was not known, while this node leads.
+/// While this node leads, acts on a drain, finishes abandoned changes and records store ids.
 async fn maintain<S: Store>(node: &Operations<S>) {
     let mut drained = node.drained.subscribe();
     let mut unsettled = None;
@@ -75,7 +75,7 @@ async fn maintain<S: Store>(node: &Operations<S>) {
     }
 }
 
-/// Each failure once, until it is another one: it comes again with every look.
+/// Logs a failure only if it differs from the previous one, because every iteration repeats it.
 pub(super) fn log_once(done: Result<(), String>, logged: &mut String) {
     let cause = done.err().unwrap_or_default();
     if !cause.is_empty() && cause != *logged {
@@ -84,26 +84,27 @@ pub(super) fn log_once(done: Result<(), String>, logged: &mut String) {
     *logged = cause;
 }
 
-/// Notes members' stores that nobody knew when the group was founded: without that, one could come back with an empty disk and vote.
+/// Records the store ids that were unknown at a restore. Without its id in the membership, a member
+/// could return with an empty disk and vote.
 async fn record_store_ids<S: Store>(node: &Operations<S>) -> Result<(), String> {
     let members = node.core.replica().members();
     let unknown = members.nodes.iter().filter(|(_, member)| member.store == StoreId::UNKNOWN);
     for (id, member) in unknown.filter(|_| node.core.replica().store().id() != StoreId::UNKNOWN) {
         let store = match node.network.identify(*id, member).await {
             Ok(answer) if answer.store != StoreId::UNKNOWN => answer.store,
-            // It may not have been started yet.
+            // The node may not have been started yet.
             Ok(_) | Err(_) => continue,
         };
         let change = Change::Update(*id, Member { store, ..member.clone() });
         let deadline = Instant::now() + SETTLE_TIMEOUT;
         let noted = node.core.replica().change_members(change, members.membership_index, deadline).await;
-        // With the next one the members are others: the next look goes on.
+        // The membership index has changed, so the next call handles the next member.
         return noted.map_err(|error| format!("the store of node {id} is not noted: {error}"));
     }
     Ok(())
 }
 
-/// Ends a change of voters that lasts. `seen`: the membership entry that began one, and since when it is known.
+/// Finishes an abandoned joint consensus. `seen` is its log index and when this node first saw it.
 async fn settle<S: Store>(node: &Operations<S>, seen: &mut Option<(u64, Instant)>) -> Result<(), String> {
     let members = node.core.replica().members();
     if members.voter_sets.len() < 2 {

@@ -1,5 +1,5 @@
-//! What monitoring reads: `/readyz` (here), `/metrics` (`gauges`) and gRPC `health`. The tasks in
-//! `survey` and `totals` collect what is too expensive to find out at each scrape.
+//! The monitoring endpoints: `/readyz` (here), `/metrics` (`gauges`) and gRPC `health`. The tasks
+//! in `survey` and `totals` collect values that are too expensive to compute at each scrape.
 
 mod gauges;
 pub mod health;

@@ -1,7 +1,7 @@
-//! What this node last learnt about its whole region, for `/metrics` and `/readyz`.
+//! Polls all members in the background, for `/metrics` and `/readyz`.
 //!
-//! Raft informs a follower neither that the majority is gone nor that the follower was removed. A
-//! monitored node therefore asks its peers, and so can raise the region's alarms by itself.
+//! Raft does not notify a follower when the majority is lost or the follower is removed. Polling
+//! lets each monitored node detect both, and raise the region's alarms without a leader.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,10 +16,10 @@ use super::Monitoring;
 use crate::operations::members::alarms::{Name, alarms};
 
 const ASK_EVERY: Duration = Duration::from_secs(2);
-/// A removed node asks rarely, because the members log each of its requests.
+/// A removed node polls rarely, because the members log each of its requests.
 const ASK_EVERY_WHEN_REMOVED: Duration = Duration::from_secs(60);
 
-/// The result of asking all members.
+/// The result of the last poll.
 #[derive(Clone, Debug, Default)]
 pub struct Survey {
     /// Whether this node was removed from its region. It has no alarms then.

@@ -15,27 +15,27 @@ use tokio::time::sleep;
 
 use super::Monitoring;
 
-/// The least time between two looks.
+/// The minimum pause between two counts.
 const EVERY: Duration = Duration::from_secs(5);
-/// The pause after a count is also this many times its duration, which limits its share of the CPU.
+/// A pause is also at least this many times as long as the last count, which limits CPU usage.
 const SHARE: u32 = 500;
 /// The longest pause between two counts of expiry. Some credentials last only an hour.
 const EVERY_MAX: Duration = Duration::from_secs(300);
-/// A credential ends soon in the last tenth of its time: of one for twelve hours 72 minutes, of one for a year five weeks.
-/// Whoever renews it in time has done so before.
+/// A credential counts as expiring in the last tenth of its lifetime: 72 minutes of twelve hours,
+/// or five weeks of a year. A timely renewal happens before that.
 const LAST_PART: i64 = 10;
 
-/// Secrets whose credentials end.
+/// The numbers of secrets whose registry credentials expire soon or have expired.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Expiry {
     pub expiring: u64,
     pub expired: u64,
 }
 
-/// What is known of all tenants.
+/// The cached expiry times of all tenants.
 #[derive(Default)]
 struct Known {
-    /// Up to which revision.
+    /// The cache is current up to this revision.
     revision: u64,
     ends: HashMap<TenantId, Vec<End>>,
 }

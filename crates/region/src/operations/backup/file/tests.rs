@@ -1,4 +1,4 @@
-//! A small state, written and read back; and every way of damaging the file.
+//! Tests that a backup round-trips, and that corruption is detected.
 
 use pi_raft::store::Store as _;
 use pi_raft::types::{LogId, Member};
