@@ -313,15 +313,11 @@ impl<S: Store> Operations<S> {
             ))));
         }
         self.check_client_address(id, &moved.client_address).await.map_err(Refusal::NotReady)?;
-        call.skip_audit = request.validate_only || moved == *member;
-        if !call.skip_audit {
-            let change = Change::Update(id, moved.clone());
-            call.carry_out(self.core.replica().change_members(
-                change,
-                members.membership_index,
-                call.deadline,
-            ))
-            .await?;
+        if request.validate_only || moved == *member {
+            call.skip_audit = true;
+        } else {
+            let (change, at) = (Change::Update(id, moved.clone()), members.membership_index);
+            call.carry_out(self.core.replica().change_members(change, at, call.deadline)).await?;
             self.network.redirect(id, address);
         }
         Ok(MoveNodeResponse { member: Some(wire_member(id, &moved)) })
