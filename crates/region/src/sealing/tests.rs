@@ -101,10 +101,10 @@ async fn a_known_cause_is_told_at_once() {
     let (sealing, _dir) = sealing().await;
     sealing.publish(Keyring::system(), Some("the key file has other keys".to_owned()));
     let place = Place::new();
-    let started = Instant::now();
-    let refused = sealing.seal(&place.context(), b"{}", started + Duration::from_secs(30)).await.unwrap_err();
+    let deadline = Instant::now() + Duration::from_secs(30);
+    let result = futures::FutureExt::now_or_never(sealing.seal(&place.context(), b"{}", deadline));
+    let refused = result.expect("sealing must not wait").unwrap_err();
     assert_eq!(refused, Error::Unavailable("the key file has other keys".to_owned()));
-    assert!(started.elapsed() < Duration::from_secs(10));
     assert!(!sealing.can_seal() && !sealing.can_open());
     assert!(sealing.status().detail.contains("other keys"));
 }
