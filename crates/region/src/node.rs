@@ -221,3 +221,6 @@ async fn start_replica<S: Store>(
     let started = Replica::start(cluster, region, node_id, store, network, options).await;
     started.context("starting the region's replica")
 }
+
+#[cfg(test)]
+mod tests;
