@@ -26,7 +26,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_and_addresses_with_a_port_are_reachable_and_nothing_else_is() {
+    fn only_a_host_with_a_valid_port_is_reachable() {
         for good in ["node-1:7101", "127.0.0.1:1", "[::1]:65535", "node_1.pi.svc.cluster.local:80"] {
             assert!(is_reachable(good), "{good}");
         }

@@ -36,7 +36,7 @@ mod tests {
     type Row<'a> = (&'a [&'a [NodeId]], &'a [NodeId], (usize, usize));
 
     #[test]
-    fn a_region_survives_what_leaves_a_majority_of_each_set() {
+    fn each_voter_set_needs_its_own_majority() {
         let table: [Row<'_>; 11] = [
             (&[], &[], (0, 0)),
             (&[&[1]], &[1], (0, 0)),

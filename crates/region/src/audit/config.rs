@@ -168,7 +168,7 @@ pub fn start(config: &Checked) -> anyhow::Result<Recorder> {
     // On a shared disk, the trail must not use the space that the store released for deletions.
     let device =
         |path: &Path| path.ancestors().find_map(|path| path.metadata().ok()).map(|found| found.dev());
-    let for_store = 2 * crate::disk::Levels::new(config.plain.disk.floor_bytes, 0).last();
+    let for_store = 2 * crate::disk::Levels::new(config.plain.disk.floor_bytes, 0).critical();
     let unless_zero = |value: u64| Some(value).filter(|value| *value > 0);
     let options = Options {
         segment_bytes: section.segment_bytes,
@@ -205,14 +205,14 @@ fn read_key(path: &Path) -> anyhow::Result<NameKey> {
     let text = files::read_private(path)?;
     let digits = text.trim_ascii();
     let mut key = Zeroizing::new([0; NameKey::BYTES]);
-    let whole = digits.len() == 2 * NameKey::BYTES
+    let is_valid = digits.len() == 2 * NameKey::BYTES
         && key.iter_mut().zip(digits.chunks(2)).all(|(byte, pair)| {
             let digit = |at: usize| char::from(pair[at]).to_digit(16);
             let value = digit(0).zip(digit(1)).and_then(|(high, low)| u8::try_from(high * 16 + low).ok());
             value.map(|value| *byte = value).is_some()
         });
     // The error must not quote the content: even a malformed key is secret.
-    anyhow::ensure!(whole, "{}: expected 64 hexadecimal digits", path.display());
+    anyhow::ensure!(is_valid, "{}: expected 64 hexadecimal digits", path.display());
     Ok(NameKey::new(key))
 }
 
@@ -221,7 +221,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_invalid_receiver_and_retention_that_waits_for_no_receiver_are_refused() {
+    fn invalid_forwarding_settings_are_refused() {
         for (to, refused) in
             [("stdout", None), ("stderr", Some("audit.forward_to")), ("", Some("audit.keep_until_forwarded"))]
         {
@@ -234,11 +234,11 @@ mod tests {
     }
 
     #[test]
-    fn the_key_of_names_is_made_once_for_the_owner_alone_and_read_again() {
+    fn the_names_key_is_created_once_with_mode_0600() {
         let dir = tempfile::tempdir().unwrap();
         let config = Config::default();
         let path = dir.path().join(NAMES_KEY);
-        assert!(config.names(dir.path()).is_err() && !path.exists(), "who only looks makes none");
+        assert!(config.names(dir.path()).is_err() && !path.exists(), "reading must not create the key");
         let hashed = |dir: &Path| {
             config.make_missing_key(dir).unwrap();
             config.names(dir).unwrap().hashed("acme", "default", "db").unwrap()
@@ -252,7 +252,7 @@ mod tests {
     }
 
     #[test]
-    fn a_key_file_that_is_malformed_or_open_to_others_is_refused_and_not_quoted() {
+    fn a_malformed_or_readable_key_file_is_refused_without_quoting_it() {
         use std::os::unix::fs::PermissionsExt;
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("key");

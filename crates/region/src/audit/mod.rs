@@ -184,13 +184,13 @@ impl Recorder {
     }
 
     /// Records that this trail differs from the head that the Raft log has for it.
-    pub fn suspect(&self, anchored: &Head) {
+    pub fn record_anchor_mismatch(&self, anchored: &Head) {
         let detail = serde_json::json!({ "sequence": anchored.sequence, "hash": anchored.hash.to_string() });
         self.by_system("audit_differs_from_anchor", Resource::default(), &detail);
     }
 
     /// Records that the node stored the operator credential from its configuration.
-    pub fn configured(&self, credential: &AccessKeyId) {
+    pub fn record_configured_operator(&self, credential: &AccessKeyId) {
         let resource = Resource { credential: Some(credential.as_str()), ..Resource::default() };
         let detail = serde_json::json!({ "from": "the node's configuration" });
         self.by_system(Action::CreateCredential.record_name(), resource, &detail);
@@ -215,7 +215,7 @@ impl Recorder {
         });
         let (secret, credential) = (hashed.as_deref(), notes.credential.as_ref().map(AccessKeyId::as_str));
         let resource = Resource { tenant, secret, namespace, name, pod: pod.as_deref(), credential };
-        let principal = caller.and_then(named);
+        let principal = caller.and_then(principal_name);
         let event = Event {
             principal: principal.as_deref(),
             outcome,
@@ -262,7 +262,7 @@ fn authentication_detail(failure: &Failure, shown_key: Option<&AccessKeyId>) -> 
 }
 
 /// The caller's name in audit records.
-fn named(caller: &Caller) -> Option<String> {
+fn principal_name(caller: &Caller) -> Option<String> {
     match caller {
         Caller::Anonymous => None,
         Caller::Tenant { tenant, name, .. } => Some(format!("tenant:{tenant}/{name}")),

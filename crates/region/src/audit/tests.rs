@@ -65,7 +65,7 @@ fn soon() -> Instant {
 }
 
 #[tokio::test]
-async fn accesses_and_changes_leave_a_record_and_reads_of_metadata_do_not() {
+async fn accesses_and_changes_are_audited_but_metadata_reads_are_not() {
     let trail = Trail::new(Names::Clear);
     let (principal, secret) = (tenant(), db());
     for action in Action::ALL.iter().copied() {
@@ -107,7 +107,7 @@ async fn accesses_and_changes_leave_a_record_and_reads_of_metadata_do_not() {
 }
 
 #[tokio::test]
-async fn hashed_names_are_nowhere_in_the_clear() {
+async fn hashed_names_do_not_appear_in_cleartext() {
     let names = Names::Hashed(pi_audit::NameKey::new([7; 32].into()));
     let expected = names.hashed("acme", "default", "db").unwrap();
     let trail = Trail::new(names);
@@ -118,7 +118,7 @@ async fn hashed_names_are_nowhere_in_the_clear() {
 }
 
 #[tokio::test]
-async fn every_denial_is_recorded_and_refusals_only_of_what_would_have_been() {
+async fn denials_are_always_audited_and_rejections_only_for_audited_actions() {
     let trail = Trail::new(Names::Clear);
     let (principal, secret) = (tenant(), db());
     let refuse = |action, failure: Failure| {
@@ -140,12 +140,12 @@ async fn every_denial_is_recorded_and_refusals_only_of_what_would_have_been() {
     let failure = Failure::Unauthenticated(pi_auth::Error::Malformed);
     trail.recorder.refused(unknown, &failure, &to_status(&failure, &RequestInfo::default()));
     let records = trail.records().await;
-    let told: Vec<_> = records
+    let outcomes: Vec<_> = records
         .iter()
         .map(|record| (record["action"].as_str().unwrap(), record["outcome"].as_str().unwrap()))
         .collect();
     assert_eq!(
-        told,
+        outcomes,
         [
             ("get_secret", "PERMISSION_DENIED"),
             ("set_quota", "PERMISSION_DENIED"),
@@ -162,7 +162,7 @@ async fn every_denial_is_recorded_and_refusals_only_of_what_would_have_been() {
 }
 
 #[tokio::test]
-async fn a_record_tells_what_was_set_and_why_a_caller_was_not_let_in() {
+async fn a_record_has_the_changed_values_or_the_authentication_failure() {
     let trail = Trail::new(Names::Clear);
     let (principal, secret) = (tenant(), db());
     let detail = serde_json::json!({ "change": "disabled", "holder": "alice" });
@@ -187,7 +187,7 @@ async fn a_record_tells_what_was_set_and_why_a_caller_was_not_let_in() {
 }
 
 #[tokio::test]
-async fn without_a_trail_that_can_be_written_only_access_is_refused() {
+async fn an_unwritable_trail_refuses_only_accesses() {
     let recorder = recorder(PathBuf::from("/proc/nowhere"), Names::Clear);
     let (principal, secret) = (tenant(), db());
     for action in Action::ALL.iter().copied() {

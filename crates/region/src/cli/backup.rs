@@ -8,7 +8,7 @@ use clap::{Args, Subcommand};
 
 use crate::config::Checked;
 use crate::operations::backup::file::verify;
-use crate::operations::backup::recover::{Resolve, Survivor};
+use crate::operations::backup::recover::{Mode, Survivor};
 use crate::operations::backup::restore::Members;
 use crate::operations::backup::{recover, restore};
 
@@ -76,7 +76,7 @@ pub struct Recover {
 impl Recover {
     /// Returns the command's output.
     pub fn run(&self) -> anyhow::Result<String> {
-        let resolve = if self.accept_loss { Resolve::AcceptLoss } else { Resolve::Look };
-        recover::recover(&Checked::load(&self.config)?, &self.survivors, resolve)
+        let mode = if self.accept_loss { Mode::AcceptLoss } else { Mode::DryRun };
+        recover::recover(&Checked::load(&self.config)?, &self.survivors, mode)
     }
 }

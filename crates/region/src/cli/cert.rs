@@ -187,7 +187,7 @@ mod tests {
     }
 
     #[test]
-    fn what_it_issues_serves_nodes_and_gateways_of_the_cluster() {
+    fn issued_certificates_identify_nodes_and_gateways() {
         let temporary = tempfile::tempdir().unwrap();
         let dir = temporary.path();
         run("ca --cluster prod --dir DIR/ca", dir).unwrap();
@@ -205,7 +205,7 @@ mod tests {
     }
 
     #[test]
-    fn mistakes_are_told_with_what_to_do() {
+    fn invalid_arguments_get_actionable_errors() {
         let temporary = tempfile::tempdir().unwrap();
         let dir = temporary.path();
         let output = |line: &str| format!("{:#}", run(line, dir).unwrap_err());

@@ -28,15 +28,15 @@ fn load(overrides: &[(&str, &str)]) -> Result<Checked, String> {
 }
 
 /// The error message from loading `file`.
-fn told(file: &str) -> String {
+fn load_error(file: &str) -> String {
     let file = Some((Path::new("node.toml"), file));
     let loaded = pi_runtime::config::from_sources::<Config>(file, ENV_PREFIX, std::iter::empty(), &[]);
     loaded.unwrap_err().to_string()
 }
 
 #[test]
-fn the_first_start_is_told_all_that_is_missing_with_examples() {
-    let told = told("");
+fn an_empty_file_reports_all_missing_settings_with_examples() {
+    let message = load_error("");
     for line in [
         "8 settings are missing",
         "key `cluster`: missing, such as cluster = \"pi\"",
@@ -48,12 +48,12 @@ fn the_first_start_is_told_all_that_is_missing_with_examples() {
         "key `tls`: found nothing, expected [tls] with ca, certificate and key",
         "key `seal`: missing, and payloads are never stored unsealed",
     ] {
-        assert!(told.contains(line), "{line}: {told}");
+        assert!(message.contains(line), "{line}: {message}");
     }
 }
 
 #[test]
-fn what_does_not_hold_is_told_together_and_what_stands_in_for_it_is_not() {
+fn all_errors_are_reported_together_without_follow_up_errors() {
     let wrong = MINIMAL
         .replace("node_id = 1", "node_id = 0")
         .replace("data_dir = \"/", "data_dir = \"")
@@ -61,13 +61,17 @@ fn what_does_not_hold_is_told_together_and_what_stands_in_for_it_is_not() {
         .replace("\"127.0.0.1:7101\"", "\"10.0.0.1:7102\"")
         .replace("[tls]", "[raft]\nheartbeat_ms = \"slow\"\nelection_min_ms = 200\n[tls]")
         .replace("\"key-file\"", "\"vault\"");
-    let told = told(&wrong);
-    let keys: Vec<_> = told.lines().skip(1).map(|line| line.split('`').nth(1).unwrap()).collect();
-    assert_eq!(keys, ["raft.heartbeat_ms", "seal.provider", "raft_listen", "node_id", "data_dir"], "{told}");
+    let message = load_error(&wrong);
+    let keys: Vec<_> = message.lines().skip(1).map(|line| line.split('`').nth(1).unwrap()).collect();
+    assert_eq!(
+        keys,
+        ["raft.heartbeat_ms", "seal.provider", "raft_listen", "node_id", "data_dir"],
+        "{message}"
+    );
 }
 
 #[test]
-fn the_example_holds() {
+fn the_example_is_valid() {
     let file = Some((Path::new("example"), Config::EXAMPLE));
     pi_runtime::config::from_sources::<Config>(file, ENV_PREFIX, std::iter::empty(), &[]).unwrap();
 }
@@ -81,8 +85,8 @@ fn the_minimal_file_is_enough_and_advertises_the_listeners() {
 }
 
 #[test]
-fn what_does_not_hold_is_refused_by_key() {
-    for (key, value, telling) in [
+fn an_invalid_setting_is_reported_with_its_key() {
+    for (key, value, expected) in [
         ("node_id", "0", "never used before"),
         ("data_dir", "data", "absolute"),
         ("cluster", "Upper", "lower case"),
@@ -110,12 +114,12 @@ fn what_does_not_hold_is_refused_by_key() {
     ] {
         let message = load(&[(key, value)]).unwrap_err();
         assert!(message.contains(key), "{key}={value}: {message}");
-        assert!(message.contains(telling), "{key}={value}: {message}");
+        assert!(message.contains(expected), "{key}={value}: {message}");
     }
 }
 
 #[test]
-fn an_operators_key_is_read_whole_or_refused_by_key() {
+fn the_operator_key_is_parsed_or_its_invalid_field_is_named() {
     let (id, key) = ("PIAKAAAAAAAAAAAAAAAAAAAA", "11qYAYKxCrfVS_7TyWQHOg7hcvPapiMlrwIaaPcHURo");
     let load = |id, key| load(&[("operator.access_key_id", id), ("operator.public_key", key)]);
     let (read, public) = load(id, key).unwrap().operator.unwrap();
@@ -125,7 +129,7 @@ fn an_operators_key_is_read_whole_or_refused_by_key() {
 }
 
 #[test]
-fn with_certificates_other_machines_are_served_and_in_plaintext_they_are_not() {
+fn listening_beyond_loopback_requires_tls() {
     let checked = load(&[("client_listen", "192.0.2.1:7101"), ("raft_listen", "192.0.2.1:7102")]).unwrap();
     assert_eq!(checked.member.client_address, "192.0.2.1:7101");
     assert!(matches!(checked.mode, Mode::Tls(_)));
@@ -136,23 +140,23 @@ fn with_certificates_other_machines_are_served_and_in_plaintext_they_are_not() {
             _ => &mut config.raft_listen,
         };
         *listen = address.to_owned();
-        let told = config.check().unwrap_err().to_string();
-        assert!(told.contains(key) && told.contains("loopback"), "{told}");
+        let message = config.check().unwrap_err().to_string();
+        assert!(message.contains(key) && message.contains("loopback"), "{message}");
     }
-    let told = Config { tls: None, ..load(&[]).unwrap().plain }.check().unwrap_err().to_string();
-    assert!(told.contains("`tls`") && told.contains("pi-region cert"), "{told}");
+    let message = Config { tls: None, ..load(&[]).unwrap().plain }.check().unwrap_err().to_string();
+    assert!(message.contains("`tls`") && message.contains("pi-region cert"), "{message}");
 }
 
 #[test]
-fn a_provider_without_its_endpoint_is_refused_by_that_key() {
-    let told = load(&[("seal.provider", "kms-v2")]).unwrap_err();
-    assert!(told.contains("`seal.endpoint`") && told.contains("unix:///"), "{told}");
+fn a_kms_provider_requires_an_endpoint() {
+    let message = load(&[("seal.provider", "kms-v2")]).unwrap_err();
+    assert!(message.contains("`seal.endpoint`") && message.contains("unix:///"), "{message}");
 }
 
 #[test]
-fn without_a_way_to_seal_a_node_does_not_start_and_says_how_to_make_one() {
-    let told = told(MINIMAL.split("[seal]").next().unwrap());
-    assert!(told.contains("`seal`") && told.contains("pi-region seal key-file"), "{told}");
+fn a_missing_seal_section_is_reported_with_a_remedy() {
+    let message = load_error(MINIMAL.split("[seal]").next().unwrap());
+    assert!(message.contains("`seal`") && message.contains("pi-region seal key-file"), "{message}");
 }
 
 #[test]

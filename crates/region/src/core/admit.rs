@@ -174,7 +174,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_request_comes_from_where_its_gateway_says_and_no_header_makes_it_local() {
+    fn the_client_address_header_is_trusted_only_from_loopback() {
         let from = |connection: &str, client: Option<&'static str>| {
             let mut request = Request::new(());
             let remote = Some(format!("{connection}:1").parse().unwrap());

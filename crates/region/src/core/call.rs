@@ -89,14 +89,14 @@ impl Call {
     pub(super) async fn record_ahead<E>(
         &self,
         revision: u64,
-        may_leave: impl Future<Output = Result<bool, E>>,
+        may_send: impl Future<Output = Result<bool, E>>,
     ) -> (Result<bool, E>, Result<()>) {
         let guard = OnDrop(Some(|| self.audit.record(self.audit_context(), "WITHHELD")));
-        let (may_leave, recorded) = tokio::join!(may_leave, self.record(Some(revision)));
-        if recorded.is_err() || matches!(may_leave, Ok(true)) {
+        let (may_send, recorded) = tokio::join!(may_send, self.record(Some(revision)));
+        if recorded.is_err() || matches!(may_send, Ok(true)) {
             guard.disarm();
         }
-        (may_leave, recorded)
+        (may_send, recorded)
     }
 
     pub(super) fn refuse(&self, failure: &Failure) -> Status {
@@ -143,7 +143,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn an_access_whose_payload_did_not_leave_is_on_record_as_withheld() {
+    async fn an_unsent_payload_is_audited_as_withheld() {
         let dir = tempfile::tempdir().unwrap();
         let options =
             pi_audit::Options { segment_bytes: 256 * 1024, ..pi_audit::Options::new(dir.path().to_owned()) };
@@ -162,8 +162,8 @@ mod tests {
             audit: Recorder::new(trail, pi_audit::Names::Clear, "us-central1", 1),
             info: RequestInfo::default(),
         };
-        let (may_leave, recorded) = call.record_ahead(7, async { Ok::<_, ()>(true) }).await;
-        assert!(may_leave == Ok(true) && recorded.is_ok());
+        let (may_send, recorded) = call.record_ahead(7, async { Ok::<_, ()>(true) }).await;
+        assert!(may_send == Ok(true) && recorded.is_ok());
         assert_eq!(call.record_ahead(7, async { Ok::<_, ()>(false) }).await.0, Ok(false));
         assert_eq!(call.record_ahead(7, async { Err(()) }).await.0, Err(()));
         // The client disconnects before the response.

@@ -50,7 +50,7 @@ pub struct Clock {
     correction_ms: AtomicI64,
     compared: AtomicBool,
     /// Set if no majority of the known clocks agrees.
-    in_doubt: AtomicBool,
+    no_majority: AtomicBool,
     /// How far each other voter's clock was ahead of the system clock at the last comparison.
     ahead_ms: Mutex<BTreeMap<NodeId, i64>>,
 }
@@ -66,7 +66,7 @@ impl Clock {
             cautious_ms: AtomicI64::new(now_ms),
             correction_ms: AtomicI64::new(0),
             compared: AtomicBool::new(false),
-            in_doubt: AtomicBool::new(false),
+            no_majority: AtomicBool::new(false),
             ahead_ms: Mutex::default(),
         }
     }
@@ -91,16 +91,16 @@ impl Clock {
 
     /// The corrected time.
     pub fn now_ms(&self) -> i64 {
-        self.started_ms.load(Ordering::Relaxed).saturating_add(self.counted_ms())
+        self.started_ms.load(Ordering::Relaxed).saturating_add(self.uptime_ms())
     }
 
     /// The time for the node's own proposals: the corrected time, or that of the earliest clock if
     /// no majority agrees.
     pub fn cautious_ms(&self) -> i64 {
-        self.cautious_ms.load(Ordering::Relaxed).saturating_add(self.counted_ms())
+        self.cautious_ms.load(Ordering::Relaxed).saturating_add(self.uptime_ms())
     }
 
-    fn counted_ms(&self) -> i64 {
+    fn uptime_ms(&self) -> i64 {
         i64::try_from(self.started.elapsed().as_millis()).unwrap_or(i64::MAX)
     }
 
@@ -119,21 +119,21 @@ impl Clock {
     /// Updates the correction. `ahead_ms` is each other clock's offset from the system clock.
     fn compare(&self, ahead_ms: BTreeMap<NodeId, i64>, members: usize) {
         let all: Vec<i64> = ahead_ms.values().copied().chain([0]).collect();
-        let middle_ms = middle(&all);
-        let agree = all.iter().filter(|ms| ms.abs_diff(middle_ms) <= TOLERATED_MS.unsigned_abs()).count();
-        let in_doubt = 2 * agree <= all.len();
-        if in_doubt && !self.in_doubt.load(Ordering::Relaxed) {
+        let median_ms = median(&all);
+        let agree = all.iter().filter(|ms| ms.abs_diff(median_ms) <= TOLERATED_MS.unsigned_abs()).count();
+        let no_majority = 2 * agree <= all.len();
+        if no_majority && !self.no_majority.load(Ordering::Relaxed) {
             tracing::warn!(
                 others_ahead_ms = ?ahead_ms,
                 "the clocks of the region's nodes differ, and no majority agrees; compare each with a trusted time source"
             );
         }
-        self.in_doubt.store(in_doubt, Ordering::Relaxed);
-        let correction_ms = if middle_ms.abs() > TOLERATED_MS { middle_ms } else { 0 };
+        self.no_majority.store(no_majority, Ordering::Relaxed);
+        let correction_ms = if median_ms.abs() > TOLERATED_MS { median_ms } else { 0 };
         let before = self.correction_ms.swap(correction_ms, Ordering::Relaxed);
-        let started_ms = (self.system)().saturating_sub(self.counted_ms());
+        let started_ms = (self.system)().saturating_sub(self.uptime_ms());
         let earliest_ms = all.iter().copied().min().unwrap_or_default();
-        let caution_ms = if in_doubt { earliest_ms } else { correction_ms };
+        let caution_ms = if no_majority { earliest_ms } else { correction_ms };
         self.started_ms.store(started_ms.saturating_add(correction_ms), Ordering::Relaxed);
         self.cautious_ms.store(started_ms.saturating_add(caution_ms), Ordering::Relaxed);
         if 2 * all.len() > members {
@@ -158,12 +158,12 @@ impl Clock {
 pub fn request_id_at(time_ms: i64) -> RequestId {
     let since = Duration::from_millis(u64::try_from(time_ms).unwrap_or_default());
     let time = Timestamp::from_unix(NoContext, since.as_secs(), since.subsec_nanos());
-    RequestId::from_bytes(Uuid::new_v7(time).as_bytes()).expect("a UUIDv7 is one: made on the line above")
+    RequestId::from_bytes(Uuid::new_v7(time).as_bytes()).expect("a UUIDv7 is a valid request id")
 }
 
 /// The median of clock offsets that include this node's 0. For an even count it is the middle value
 /// nearer to 0, because half of the clocks are not a majority.
-fn middle(all: &[i64]) -> i64 {
+fn median(all: &[i64]) -> i64 {
     let mut all = all.to_vec();
     all.sort_unstable();
     let (low, high) = (all[(all.len() - 1) / 2], all[all.len() / 2]);
@@ -176,25 +176,25 @@ fn middle(all: &[i64]) -> i64 {
 /// wrong local clock would be trusted again whenever another node restarts.
 pub async fn run<S: Store>(core: Arc<Core<S>>, network: Network) -> anyhow::Result<()> {
     let network = &network;
-    let counted_ms = || core.clock.counted_ms();
+    let uptime_ms = || core.clock.uptime_ms();
     // Each peer's clock, extrapolated back to this node's start.
-    let mut system_ms: BTreeMap<NodeId, i64> = BTreeMap::new();
+    let mut peers_ms: BTreeMap<NodeId, i64> = BTreeMap::new();
     loop {
         let known = core.replica.members();
         // Only voters count, so that a dead learner delays nothing.
         let mut members = known.nodes;
         members.retain(|id, _| known.voters.contains(id));
         let others = members.iter().filter(|(id, _)| **id != core.identity.node_id);
-        let asked = others.map(|(id, member)| async move {
-            let before = counted_ms();
+        let polls = others.map(|(id, member)| async move {
+            let before = uptime_ms();
             let time_ms = network.time_ms(*id, member).await.ok()??;
-            Some((*id, time_ms - i64::midpoint(before, counted_ms())))
+            Some((*id, time_ms - i64::midpoint(before, uptime_ms())))
         });
-        system_ms.retain(|id, _| members.contains_key(id));
-        system_ms.extend(join_all(asked).await.into_iter().flatten());
+        peers_ms.retain(|id, _| members.contains_key(id));
+        peers_ms.extend(join_all(polls).await.into_iter().flatten());
         if !members.is_empty() {
-            let own_ms = core.clock.system_ms() - counted_ms();
-            let ahead_ms = system_ms.iter().map(|(id, shown)| (*id, shown - own_ms)).collect();
+            let own_ms = core.clock.system_ms() - uptime_ms();
+            let ahead_ms = peers_ms.iter().map(|(id, peer_ms)| (*id, peer_ms - own_ms)).collect();
             core.clock.compare(ahead_ms, members.len());
         }
         let pause = match core.clock.differ_by() {
@@ -213,10 +213,10 @@ mod tests {
     const HOUR_MS: i64 = 3_600_000;
 
     /// The offset of `now_ms` from ten hours, rounded to minutes to hide the test's run time.
-    fn beyond(now_ms: i64) -> i64 {
-        let beyond = now_ms - 10 * HOUR_MS;
-        let whole = beyond.div_euclid(60_000) * 60_000;
-        if beyond - whole < 30_000 { whole } else { whole + 60_000 }
+    fn offset(now_ms: i64) -> i64 {
+        let offset = now_ms - 10 * HOUR_MS;
+        let whole = offset.div_euclid(60_000) * 60_000;
+        if offset - whole < 30_000 { whole } else { whole + 60_000 }
     }
 
     fn others(ahead_ms: &[i64]) -> BTreeMap<NodeId, i64> {
@@ -226,51 +226,51 @@ mod tests {
     fn corrected(ahead_ms: &[i64], members: usize) -> (i64, bool) {
         let clock = Clock::new(|| 10 * HOUR_MS);
         clock.compare(others(ahead_ms), members);
-        (beyond(clock.now_ms()), clock.is_compared())
+        (offset(clock.now_ms()), clock.is_compared())
     }
 
     #[test]
-    fn a_clock_is_believed_unless_most_say_otherwise() {
+    fn the_system_clock_is_trusted_unless_a_majority_disagrees() {
         assert_eq!(corrected(&[], 1), (0, true));
-        assert_eq!(corrected(&[3, -20], 3), (0, true), "small differences are none");
+        assert_eq!(corrected(&[3, -20], 3), (0, true), "small skew is tolerated");
         assert_eq!(corrected(&[-HOUR_MS, -HOUR_MS + 7], 3), (-HOUR_MS, true));
-        assert_eq!(corrected(&[HOUR_MS, 0], 3), (0, true), "another's clock is wrong");
-        assert_eq!(corrected(&[HOUR_MS, -HOUR_MS], 3), (0, true), "everybody says something else");
+        assert_eq!(corrected(&[HOUR_MS, 0], 3), (0, true), "one peer's clock is wrong");
+        assert_eq!(corrected(&[HOUR_MS, -HOUR_MS], 3), (0, true), "all clocks differ");
         assert_eq!(corrected(&[-HOUR_MS], 3), (0, true), "one against one");
         assert_eq!(corrected(&[HOUR_MS, HOUR_MS, 0], 5), (0, true), "two against two");
         assert_eq!(corrected(&[HOUR_MS, HOUR_MS, 0, HOUR_MS], 5), (HOUR_MS, true));
-        assert_eq!(corrected(&[], 3), (0, false), "nobody was asked yet");
+        assert_eq!(corrected(&[], 3), (0, false), "no peer has answered yet");
     }
 
     #[test]
-    fn a_corrected_clock_is_believed_again_when_it_agrees() {
+    fn the_correction_ends_when_the_clocks_agree() {
         let clock = Clock::new(|| 10 * HOUR_MS);
         clock.compare(others(&[HOUR_MS, HOUR_MS]), 3);
-        assert_eq!(beyond(clock.now_ms()), HOUR_MS);
+        assert_eq!(offset(clock.now_ms()), HOUR_MS);
         clock.compare(others(&[0, 1]), 3);
-        assert_eq!(beyond(clock.now_ms()), 0);
+        assert_eq!(offset(clock.now_ms()), 0);
     }
 
     /// An operator corrects a clock that was an hour behind. The node must not add its old
     /// correction to the new system time.
     #[test]
-    fn a_clock_that_is_set_right_moves_nothing_until_it_was_compared_again() {
+    fn setting_the_system_clock_has_no_effect_until_the_next_comparison() {
         static SYSTEM_MS: AtomicI64 = AtomicI64::new(10 * HOUR_MS);
         let clock = Clock::new(|| SYSTEM_MS.load(Ordering::Relaxed));
         clock.compare(others(&[HOUR_MS, HOUR_MS]), 3);
         SYSTEM_MS.store(11 * HOUR_MS, Ordering::Relaxed);
-        assert_eq!((beyond(clock.now_ms()), beyond(clock.cautious_ms())), (HOUR_MS, HOUR_MS));
+        assert_eq!((offset(clock.now_ms()), offset(clock.cautious_ms())), (HOUR_MS, HOUR_MS));
         clock.compare(others(&[0, 0]), 3);
-        assert_eq!((beyond(clock.now_ms()), beyond(clock.cautious_ms())), (HOUR_MS, HOUR_MS));
+        assert_eq!((offset(clock.now_ms()), offset(clock.cautious_ms())), (HOUR_MS, HOUR_MS));
     }
 
     #[test]
-    fn without_a_majority_the_earliest_clock_counts_for_what_a_node_asks_for_itself() {
+    fn without_a_majority_own_proposals_use_the_earliest_clock() {
         let clock = Clock::new(|| 10 * HOUR_MS);
         clock.compare(others(&[-HOUR_MS]), 3);
-        assert_eq!((beyond(clock.now_ms()), beyond(clock.cautious_ms())), (0, -HOUR_MS));
+        assert_eq!((offset(clock.now_ms()), offset(clock.cautious_ms())), (0, -HOUR_MS));
         clock.compare(others(&[HOUR_MS]), 3);
-        assert_eq!((beyond(clock.now_ms()), beyond(clock.cautious_ms())), (0, 0));
+        assert_eq!((offset(clock.now_ms()), offset(clock.cautious_ms())), (0, 0));
     }
 
     #[test]
@@ -278,11 +278,11 @@ mod tests {
         let clock = Clock::new(|| 10 * HOUR_MS);
         clock.compare(others(&[HOUR_MS, HOUR_MS]), 3);
         let [a, b, c, d, e, f, ..] = *clock.new_request_id().as_bytes();
-        assert_eq!(beyond(i64::from_be_bytes([0, 0, a, b, c, d, e, f])), HOUR_MS);
+        assert_eq!(offset(i64::from_be_bytes([0, 0, a, b, c, d, e, f])), HOUR_MS);
     }
 
     #[test]
-    fn clocks_that_differ_are_known_by_node_and_how_much() {
+    fn clock_skew_is_reported_per_node() {
         let clock = Clock::new(|| 10 * HOUR_MS);
         clock.compare(others(&[3_000, -2_000]), 3);
         assert_eq!(clock.differ_by(), None);

@@ -114,8 +114,8 @@ impl Identities {
 
     /// Rechecks a long-running request against the credential that this node has in memory.
     pub fn permit_still(&self, identified: &Identified, action: Action) -> Result<()> {
-        let Some(then) = &identified.credential else { return Ok(()) };
-        let now = self.verifier.credentials().lookup(&then.access_key_id);
+        let Some(verified) = &identified.credential else { return Ok(()) };
+        let now = self.verifier.credentials().lookup(&verified.access_key_id);
         self.permit_by(identified, now.as_deref(), action)
     }
 
@@ -126,16 +126,16 @@ impl Identities {
         now: Option<&CredentialRecord>,
         action: Action,
     ) -> Result<()> {
-        let Some(then) = &identified.credential else { return Ok(()) };
+        let Some(verified) = &identified.credential else { return Ok(()) };
         let now = now.ok_or(jwt::Error::UnknownKey)?;
-        if *now == **then {
+        if *now == **verified {
             // Admission already checked this exact record.
             return Ok(());
         }
         let caller = Caller::from(now);
         // If the access key has a different holder, the earlier verification proves nothing.
-        let same_holder = now.public_key == then.public_key
-            && now.principal == then.principal
+        let same_holder = now.public_key == verified.public_key
+            && now.principal == verified.principal
             && tenant_of(&caller) == identified.tenant()
             && machine_of(&caller) == machine_of(&identified.caller);
         if !same_holder {
@@ -183,14 +183,14 @@ fn machine_of(caller: &Caller) -> Option<(&NodeName, &RegionName)> {
 }
 
 /// Placeholder names, for permission checks whose result does not depend on the name.
-struct AnySecret {
+struct Placeholders {
     tenant: TenantId,
     namespace: Namespace,
     name: SecretName,
     machine: NodeName,
 }
 
-static ANY: LazyLock<AnySecret> = LazyLock::new(|| AnySecret {
+static ANY: LazyLock<Placeholders> = LazyLock::new(|| Placeholders {
     tenant: "any".parse().expect("a label"),
     namespace: Namespace::default(),
     name: "any".parse().expect("a subdomain"),
@@ -252,7 +252,7 @@ mod tests {
     }
 
     #[test]
-    fn tokens_that_only_claim_are_taken_where_the_policy_says_so() {
+    fn unsigned_tokens_are_accepted_only_if_the_policy_allows_them() {
         let local = Some(IpAddr::from([127, 0, 0, 1]));
         let header = Some("Bearer insecure:acme");
         let caller = identities(InsecurePolicy::LoopbackOnly).identify(header, local, 0).unwrap();
@@ -265,22 +265,23 @@ mod tests {
     }
 
     #[test]
-    fn a_credential_is_judged_as_it_is_now() {
+    fn a_recheck_uses_the_current_credential() {
         let all = record(Roles::ALL);
         let caller = identified(&all);
         let identities = identities(InsecurePolicy::Refuse);
-        let judge = |now: Option<&CredentialRecord>| identities.permit_by(&caller, now, Action::AccessSecret);
-        assert!(judge(Some(&all)).is_ok());
-        assert!(matches!(judge(None), Err(Failure::Token(jwt::Error::UnknownKey))));
+        let recheck =
+            |now: Option<&CredentialRecord>| identities.permit_by(&caller, now, Action::AccessSecret);
+        assert!(recheck(Some(&all)).is_ok());
+        assert!(matches!(recheck(None), Err(Failure::Token(jwt::Error::UnknownKey))));
         let disabled = CredentialRecord { disabled: true, ..all.clone() };
-        assert!(matches!(judge(Some(&disabled)), Err(Failure::Token(jwt::Error::Disabled))));
+        assert!(matches!(recheck(Some(&disabled)), Err(Failure::Token(jwt::Error::Disabled))));
         let reader = record(Roles::NONE.with(Role::MetadataReader));
-        assert!(matches!(judge(Some(&reader)), Err(Failure::Denied { .. })));
-        assert!(judge(Some(&record(Roles::NONE.with(Role::Accessor)))).is_ok());
+        assert!(matches!(recheck(Some(&reader)), Err(Failure::Denied { .. })));
+        assert!(recheck(Some(&record(Roles::NONE.with(Role::Accessor)))).is_ok());
     }
 
     #[test]
-    fn an_access_key_that_is_someone_elses_now_proves_nothing() {
+    fn an_access_key_with_a_different_holder_is_refused() {
         let all = record(Roles::ALL);
         let caller = identified(&all);
         let identities = identities(InsecurePolicy::Refuse);
@@ -290,8 +291,8 @@ mod tests {
             CredentialRecord { principal: "bob".parse().unwrap(), ..all.clone() },
             CredentialRecord { grant: tenant, ..all.clone() },
         ] {
-            let set_full = identities.permit_by(&caller, Some(&now), Action::AccessSecret);
-            assert!(matches!(set_full, Err(Failure::Token(jwt::Error::UnknownKey))), "{now:?}");
+            let result = identities.permit_by(&caller, Some(&now), Action::AccessSecret);
+            assert!(matches!(result, Err(Failure::Token(jwt::Error::UnknownKey))), "{now:?}");
         }
     }
 }

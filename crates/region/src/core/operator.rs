@@ -109,7 +109,7 @@ async fn try_to_store<S: Store>(core: &Core<S>, record: &CredentialRecord) -> Op
         Ok(Outcome::CredentialSet { changed, .. }) => {
             if changed {
                 tracing::info!(%access_key_id, "the configured operator is the region's now");
-                core.audit.configured(&access_key_id);
+                core.audit.record_configured_operator(&access_key_id);
             }
             Some(Duration::ZERO)
         }

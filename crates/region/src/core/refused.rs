@@ -13,14 +13,14 @@ use crate::Failure;
 use crate::status::span;
 
 /// How long the alarm lasts after the latest refusal, unless a write succeeds first.
-const COUNTS_FOR: Duration = Duration::from_secs(600);
+const ALARM_TTL: Duration = Duration::from_secs(600);
 /// If a request id younger than this is rejected as too old, the region is at fault.
 const FRESH_MS: i64 = 60_000;
 /// If a proposal fails with at least this much time, the caller's deadline is not at fault.
 const AMPLE_TIME: Duration = Duration::from_secs(2);
 
 /// Fewer consecutive refusals do not justify paging an operator.
-const IN_A_ROW_MIN: u64 = 3;
+const CONSECUTIVE_MIN: u64 = 3;
 
 /// The time and cause of the latest refusal, and the number of consecutive refusals.
 #[derive(Debug, Default)]
@@ -61,7 +61,7 @@ impl Refused {
     /// The alarm's cause, while the alarm is raised.
     pub fn cause(&self) -> Option<String> {
         let (at, cause, count) = self.0.lock().clone()?;
-        (count >= IN_A_ROW_MIN && at.elapsed() < COUNTS_FOR).then_some(cause)
+        (count >= CONSECUTIVE_MIN && at.elapsed() < ALARM_TTL).then_some(cause)
     }
 }
 
@@ -70,11 +70,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_refusals_that_the_region_causes_count_and_an_accepted_change_ends_them() {
+    fn only_the_regions_faults_raise_the_alarm_and_a_success_clears_it() {
         const DAY_MS: i64 = 86_400_000;
         let too_old = || Failure::Rejected(Reject::RequestTooOld { age_ms: DAY_MS });
         let slow = || Failure::Propose(ProposeError::Overloaded);
-        for (failure, id_age_ms, had_s, counts) in [
+        for (failure, id_age_ms, left_s, counts) in [
             (too_old(), 5, 10, true),
             (too_old(), DAY_MS, 10, false),
             (slow(), 5, 10, true),
@@ -84,9 +84,9 @@ mod tests {
             let refused = Refused::default();
             for _ in 0..3 {
                 assert_eq!(refused.cause(), None);
-                refused.note(&failure, id_age_ms, Duration::from_secs(had_s));
+                refused.note(&failure, id_age_ms, Duration::from_secs(left_s));
             }
-            assert_eq!(refused.cause().is_some(), counts, "{failure:?}, {id_age_ms} ms old, {had_s} s");
+            assert_eq!(refused.cause().is_some(), counts, "{failure:?}, {id_age_ms} ms old, {left_s} s");
             refused.clear();
             assert_eq!(refused.cause(), None);
         }

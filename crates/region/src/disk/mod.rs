@@ -78,7 +78,7 @@ impl Levels {
     }
 
     /// A full disk recovers at this level. It is above the floor, to prevent flapping.
-    pub const fn clear(self) -> u64 {
+    pub const fn recovered(self) -> u64 {
         self.floor.saturating_add(self.floor / 8)
     }
 
@@ -88,7 +88,7 @@ impl Levels {
     }
 
     /// Below this, the node accepts no writes. The rest is for the store's background work.
-    pub const fn last(self) -> u64 {
+    pub const fn critical(self) -> u64 {
         self.configured / 16
     }
 
@@ -96,7 +96,7 @@ impl Levels {
     /// above [`Self::critical`], with space to rewrite all data and to log its deletion.
     fn for_deletions(self, stored: u64) -> u64 {
         let work = (stored.saturating_mul(2) / RESERVE_STEP + 2).saturating_mul(RESERVE_STEP);
-        self.last().saturating_add(work).min(self.configured / 4)
+        self.critical().saturating_add(work).min(self.configured / 4)
     }
 
     /// The reserve to hold for a store of `stored` bytes. `held` is the current reserve, which
@@ -106,13 +106,13 @@ impl Levels {
         let for_start = (for_deletions + START_BYTES).min(self.configured / 4);
         let whole = for_deletions + for_start;
         let all = free.saturating_add(held);
-        let gives_back = free < self.last() && held > for_start;
-        let takes = held < for_start && all >= for_start.saturating_add(2 * self.last());
+        let releases = free < self.critical() && held > for_start;
+        let takes = held < for_start && all >= for_start.saturating_add(2 * self.critical());
         // A follower's store also grows below the floor, and its reserve must keep up.
-        let keeps_up = held > for_start && all >= whole.saturating_add(2 * self.last());
-        if keeps_up || all >= whole.saturating_add(self.clear()) {
+        let keeps_up = held > for_start && all >= whole.saturating_add(2 * self.critical());
+        if keeps_up || all >= whole.saturating_add(self.recovered()) {
             whole
-        } else if gives_back || takes {
+        } else if releases || takes {
             for_start
         } else {
             held
@@ -166,7 +166,7 @@ pub struct Full {
 
 /// Returns the full disks if the voters with enough space are not a majority. `free` has the nodes'
 /// recent reports, and `before` is the previous result.
-pub fn judge(
+pub fn full_disks(
     sets: &[BTreeSet<NodeId>],
     free: &BTreeMap<NodeId, u64>,
     levels: Levels,
@@ -181,8 +181,8 @@ pub fn judge(
         let is_short = !without.is_empty() && Strength::of(sets, &with).missing > 0;
         is_short.then(|| without.into_iter().map(|(id, free)| (*id, *free)).collect::<Vec<_>>())
     };
-    let nodes = without(if before.is_some() { levels.clear() } else { levels.floor })?;
-    let wholly = without(levels.last()).is_some();
+    let nodes = without(if before.is_some() { levels.recovered() } else { levels.floor })?;
+    let wholly = without(levels.critical()).is_some();
     Some(Full { nodes, voters: voters.len(), floor: levels.floor, wholly })
 }
 
@@ -227,7 +227,7 @@ impl Disk {
     pub fn has_room(&self, sent: Sent) -> Result<(), String> {
         let (free, levels) = (self.free.load(Ordering::Relaxed), self.levels());
         let needed = match sent {
-            Sent::Entries => levels.last(),
+            Sent::Entries => levels.critical(),
             // The snapshot's size is unknown, so keep a wide margin for other writes.
             Sent::Snapshot => levels.configured / 2,
         };

@@ -11,17 +11,17 @@ fn levels() -> Levels {
 }
 
 #[test]
-fn a_reserve_is_taken_when_there_is_room_and_given_back_by_halves() {
+fn the_reserve_is_acquired_and_released_in_two_parts() {
     // In MiB: free space, current reserve, expected reserve.
     let table = [
         ("a start on a disk with room", 10_000, 0, 256),
         ("nothing changes", 9_744, 256, 256),
-        ("with it the disk would count as full: what the next start needs comes first", 700, 0, 128),
+        ("the whole reserve would fill the disk: hold only the part for a start", 700, 0, 128),
         ("there is room again", 800, 128, 256),
-        ("below the floor it stays", 400, 256, 256),
+        ("the reserve is kept below the floor", 400, 256, 256),
         ("something else filled the disk: one half is for deletions", 0, 256, 128),
-        ("and the other one for the next start", 0, 128, 128),
-        ("started on a full disk, which took nearly all of that", 100, 0, 0),
+        ("the part for the next start is kept", 0, 128, 128),
+        ("a start on a full disk used most of the released part", 100, 0, 0),
         ("started on a full disk that has some room", 200, 0, 128),
     ];
     for (what, free, held, expected) in table {
@@ -30,19 +30,19 @@ fn a_reserve_is_taken_when_there_is_room_and_given_back_by_halves() {
 }
 
 #[test]
-fn the_reserve_grows_with_the_store_and_each_part_is_enough_for_a_full_disk() {
+fn both_parts_of_the_reserve_grow_with_the_store() {
     let whole = |stored: u64| levels().reserve(stored * MIB, 10_000 * MIB, 0);
     assert_eq!([0, 1, 10, 44, 9_000].map(|stored| whole(stored) / MIB), [104, 104, 144, 256, 256]);
     for stored in 0..=44 {
         let kept = levels().reserve(stored * MIB, 0, whole(stored));
-        let needed = levels().last() + 2 * stored * MIB;
+        let needed = levels().critical() + 2 * stored * MIB;
         assert!(kept > needed && whole(stored) - kept > needed, "{stored} MiB");
     }
     assert_eq!(levels().reserve(10 * MIB, 300 * MIB, whole(0)), whole(10), "also below the floor");
 }
 
 #[test]
-fn taking_and_giving_back_comes_to_rest() {
+fn the_reserve_converges() {
     for all in (0..2_048).step_by(7) {
         for (stored, start) in
             [0, 10, 512].into_iter().flat_map(|stored| [0, 64, 104, 128, 256].map(|held| (stored, held)))
@@ -61,10 +61,10 @@ fn taking_and_giving_back_comes_to_rest() {
 }
 
 #[test]
-fn a_large_state_needs_as_much_room_as_it_has() {
+fn a_large_state_raises_the_floor() {
     assert_eq!(levels().floor, FLOOR);
     assert_eq!(Levels::new(FLOOR, 3 * FLOOR).floor, 3 * FLOOR);
-    assert_eq!(Levels::new(FLOOR, 3 * FLOOR).last(), levels().last());
+    assert_eq!(Levels::new(FLOOR, 3 * FLOOR).critical(), levels().critical());
 }
 
 /// The voter sets, each node's free MiB, and the expected `Full::nodes` and `Full::wholly`.
@@ -93,25 +93,26 @@ fn a_region_grows_while_a_majority_has_room() {
     for (at, (sets, free, expected)) in table.into_iter().enumerate() {
         let sets: Vec<BTreeSet<NodeId>> = sets.iter().map(|set| set.iter().copied().collect()).collect();
         let free = free.iter().map(|(id, free)| (*id, free * MIB)).collect();
-        let found = judge(&sets, &free, levels(), None);
+        let found = full_disks(&sets, &free, levels(), None);
         let found = found.map(|full| (full.nodes.iter().map(|(id, _)| *id).collect(), full.wholly));
         assert_eq!(found, expected.map(|(nodes, wholly)| (nodes.to_vec(), wholly)), "row {at}");
     }
 }
 
 #[test]
-fn a_disk_around_its_floor_does_not_change_its_mind_with_each_file() {
+fn a_disk_near_its_floor_does_not_flap() {
     let sets = [BTreeSet::from([1])];
-    let at = |free: u64, before: Option<&Full>| judge(&sets, &BTreeMap::from([(1, free)]), levels(), before);
+    let at =
+        |free: u64, before: Option<&Full>| full_disks(&sets, &BTreeMap::from([(1, free)]), levels(), before);
     assert_eq!(at(FLOOR, None), None);
     let full = at(FLOOR - 1, None);
     assert!(full.is_some());
-    assert!(at(FLOOR, full.as_ref()).is_some(), "it was full, and has no more than the floor");
-    assert_eq!(at(levels().clear(), full.as_ref()), None);
+    assert!(at(FLOOR, full.as_ref()).is_some(), "a full disk does not recover at the floor");
+    assert_eq!(at(levels().recovered(), full.as_ref()), None);
 }
 
 #[test]
-fn what_removes_something_goes_on_while_disks_are_full() {
+fn deletions_and_repairs_are_allowed_while_disks_are_full() {
     let disk = Disk::new(&Config::default());
     let id = "PIAKAAAAAAAAAAAAAAAAAAAA".parse().unwrap();
     let delete = CommandKind::DeleteSecret {
@@ -130,7 +131,7 @@ fn what_removes_something_goes_on_while_disks_are_full() {
         expect_uid: None,
         expect_revision: None,
     };
-    let goes_on = [
+    let allowed = [
         delete,
         CommandKind::SetCredentialDisabled { access_key_id: id, disabled: true },
         CommandKind::ReserveNode { above: 3 },
@@ -140,15 +141,15 @@ fn what_removes_something_goes_on_while_disks_are_full() {
     assert!(disk.refuses(&update).is_none());
     disk.set_full(full(false));
     assert!(disk.refuses(&update).is_some());
-    assert!(goes_on.iter().all(|kind| disk.refuses(kind).is_none()));
+    assert!(allowed.iter().all(|kind| disk.refuses(kind).is_none()));
     disk.set_full(full(true));
-    assert!(goes_on.iter().all(|kind| disk.refuses(kind).is_some()), "there is no room for anything");
+    assert!(allowed.iter().all(|kind| disk.refuses(kind).is_some()), "there is no room for anything");
     disk.set_full(None);
     assert!(disk.refuses(&update).is_none());
 }
 
 #[test]
-fn a_node_takes_entries_until_nearly_nothing_is_left_and_no_snapshot_that_could_take_the_rest() {
+fn a_snapshot_needs_more_free_space_than_log_entries() {
     let disk = Disk::new(&Config::default());
     for (free, entries, snapshot) in
         [(600, true, true), (256, true, true), (255, true, false), (31, false, false)]

@@ -156,7 +156,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_watch_ends_at_once_for_one_who_does_not_read_and_the_reason_waits_behind_the_messages() {
+    async fn the_final_error_follows_the_messages_even_if_the_buffer_is_full() {
         use tokio_stream::StreamExt as _;
 
         let (mut messages, sender, end) = Messages::new(CHANNEL_MESSAGES);
@@ -164,7 +164,7 @@ mod tests {
             let message = wire::WatchResponse { revision, ..Default::default() };
             sender.try_send(message).unwrap();
         }
-        assert!(sender.try_reserve().is_err(), "there is no room for a reason among the messages");
+        assert!(sender.try_reserve().is_err(), "the message buffer is full");
         end.send(Status::unavailable("why")).unwrap();
         drop(sender);
         for revision in 0..CHANNEL_MESSAGES as u64 {

@@ -170,7 +170,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_page_token_comes_back_only_for_the_same_arguments() {
+    fn a_page_token_is_valid_only_for_the_same_arguments() {
         let name: SecretName = "b".parse().unwrap();
         let token = PageToken { namespace: "default".parse().unwrap(), name };
         let arguments = Fingerprint::of(&[b"acme", b"default", b"a=b"]);
@@ -181,7 +181,7 @@ mod tests {
     }
 
     #[test]
-    fn a_token_of_credentials_comes_back_only_for_the_same_arguments() {
+    fn a_credentials_token_is_valid_only_for_the_same_arguments() {
         let token = CredentialsToken(AccessKeyId::from_random([9; 20]));
         let arguments = Fingerprint::of(&[b"credentials", b"acme"]);
         let text = token.encode(arguments);

@@ -44,7 +44,7 @@ const CHANGES_MAX: usize = 32;
 /// The time limit for sending the initial state, which pins a view of the store.
 const INITIAL_TIMEOUT: Duration = Duration::from_secs(30);
 /// Above this many matching objects, a watch with a label selector stops tracking them.
-const KNOWN_MAX: usize = 10_000;
+const SELECTED_MAX: usize = 10_000;
 
 /// A valid `WatchRequest` without its resume token.
 pub struct Watch {
@@ -90,9 +90,9 @@ impl Watch {
         let permit = watches.enter(&tenant)?;
         // Linearizable also for a resume: a deposed leader must not keep the watcher.
         let view = core.view(&call).await?;
-        let (after, initial, known) = match resume {
-            None if self.selects_by_label => (0, Some(view), Known(Some(HashSet::new()))),
-            None => (0, Some(view), Known(None)),
+        let (after, initial, selected) = match resume {
+            None if self.selects_by_label => (0, Some(view), Selected(Some(HashSet::new()))),
+            None => (0, Some(view), Selected(None)),
             // The region was restored or recovered since, so the revision means nothing here.
             Some(ResumeToken { revision, group, .. }) if group != core.group() => {
                 return Err(Failure::WatchTooOld { revision, oldest: Header::read(&*view)?.revision });
@@ -100,12 +100,12 @@ impl Watch {
             Some(ResumeToken { revision, .. }) => {
                 T::changes(&*view, &tenant, revision, 0)?
                     .map_err(|TooOld { oldest }| Failure::WatchTooOld { revision, oldest })?;
-                (revision, None, Known(None))
+                (revision, None, Selected(None))
             }
         };
         let (outlet, messages) = Outlet::new(Arc::clone(core), call, permit);
         let core = Arc::clone(core);
-        let mut task = Task::<S, T> { core, watch: self, tenant, arguments, known, outlet, after };
+        let mut task = Task::<S, T> { core, watch: self, tenant, arguments, selected, outlet, after };
         tokio::spawn(async move {
             let ended = task.follow(initial).await;
             task.outlet.close(ended);
@@ -121,14 +121,14 @@ impl Watch {
 
 /// The objects that matched the label selector when last seen. `None` without a selector, after a
 /// resume, and if there were too many.
-struct Known(Option<HashSet<Uid>>);
+struct Selected(Option<HashSet<Uid>>);
 
-impl Known {
+impl Selected {
     fn insert(&mut self, uid: Uid) {
         if let Some(uids) = &mut self.0 {
             uids.insert(uid);
         }
-        self.0.take_if(|uids| uids.len() > KNOWN_MAX);
+        self.0.take_if(|uids| uids.len() > SELECTED_MAX);
     }
 
     /// Records a change, and returns the resulting event for the selected set.
@@ -153,7 +153,7 @@ struct Task<S: Store, T: Object> {
     watch: Watch,
     tenant: TenantId,
     arguments: Fingerprint,
-    known: Known,
+    selected: Selected,
     outlet: Outlet<S, T::Event>,
     /// Everything up to this revision was sent.
     after: u64,
@@ -200,7 +200,7 @@ impl<S: Store, T: Object> Task<S, T> {
             last = objects.last().map(T::place);
             for object in objects {
                 if self.watch.includes(&object) {
-                    self.known.insert(object.head().uid);
+                    self.selected.insert(object.head().uid);
                     self.send(Kind::Existing, Some(object)).await?;
                 }
             }
@@ -225,7 +225,8 @@ impl<S: Store, T: Object> Task<S, T> {
                 self.after = revision;
                 let Head { uid, labels, .. } = object.head();
                 if self.watch.includes(&object)
-                    && let Some(kind) = self.known.translate(change, uid, self.watch.selector.matches(labels))
+                    && let Some(kind) =
+                        self.selected.translate(change, uid, self.watch.selector.matches(labels))
                 {
                     self.send(kind, Some(object)).await?;
                     sent = true;
@@ -263,23 +264,23 @@ mod tests {
     #[test]
     fn a_selector_turns_changes_into_those_of_the_selected_set() {
         let uid = Uid::from_bytes([1; 16]);
-        let mut known = Known(Some(HashSet::new()));
-        assert_eq!(known.translate(ChangeKind::Created, uid, false), None);
-        assert_eq!(known.translate(ChangeKind::Updated, uid, false), None);
-        assert_eq!(known.translate(ChangeKind::Updated, uid, true), Some(Kind::Created));
-        assert_eq!(known.translate(ChangeKind::Updated, uid, true), Some(Kind::Updated));
-        assert_eq!(known.translate(ChangeKind::Updated, uid, false), Some(Kind::Deleted));
-        assert_eq!(known.translate(ChangeKind::Deleted, uid, false), None);
-        assert_eq!(known.translate(ChangeKind::Created, uid, true), Some(Kind::Created));
-        assert_eq!(known.translate(ChangeKind::Deleted, uid, true), Some(Kind::Deleted));
+        let mut selected = Selected(Some(HashSet::new()));
+        assert_eq!(selected.translate(ChangeKind::Created, uid, false), None);
+        assert_eq!(selected.translate(ChangeKind::Updated, uid, false), None);
+        assert_eq!(selected.translate(ChangeKind::Updated, uid, true), Some(Kind::Created));
+        assert_eq!(selected.translate(ChangeKind::Updated, uid, true), Some(Kind::Updated));
+        assert_eq!(selected.translate(ChangeKind::Updated, uid, false), Some(Kind::Deleted));
+        assert_eq!(selected.translate(ChangeKind::Deleted, uid, false), None);
+        assert_eq!(selected.translate(ChangeKind::Created, uid, true), Some(Kind::Created));
+        assert_eq!(selected.translate(ChangeKind::Deleted, uid, true), Some(Kind::Deleted));
     }
 
     #[test]
-    fn after_a_resume_a_change_out_of_the_selected_set_is_a_deletion_to_be_safe() {
+    fn after_a_resume_an_unmatched_update_is_a_deletion() {
         let uid = Uid::from_bytes([1; 16]);
-        let mut known = Known(None);
-        assert_eq!(known.translate(ChangeKind::Updated, uid, false), Some(Kind::Deleted));
-        assert_eq!(known.translate(ChangeKind::Updated, uid, true), Some(Kind::Updated));
-        assert_eq!(known.translate(ChangeKind::Deleted, uid, true), Some(Kind::Deleted));
+        let mut selected = Selected(None);
+        assert_eq!(selected.translate(ChangeKind::Updated, uid, false), Some(Kind::Deleted));
+        assert_eq!(selected.translate(ChangeKind::Updated, uid, true), Some(Kind::Updated));
+        assert_eq!(selected.translate(ChangeKind::Deleted, uid, true), Some(Kind::Deleted));
     }
 }

@@ -83,7 +83,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn places_are_bounded_per_tenant_and_in_all_and_come_back() {
+    fn watches_are_limited_per_tenant_and_per_node() {
         let limits = Limits { watches_max: 3, watches_per_tenant_max: 2, ..Default::default() };
         let watches = Watches::new(&limits, Shutdown::new());
         let (a, b): (TenantId, TenantId) = ("a".parse().unwrap(), "b".parse().unwrap());

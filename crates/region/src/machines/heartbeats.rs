@@ -109,7 +109,7 @@ impl Heartbeats {
     }
 
     /// The time since the machine's last heartbeat or, without one, since this node became leader.
-    pub fn silent(&self, node: &NodeName) -> Duration {
+    pub fn heartbeat_age(&self, node: &NodeName) -> Duration {
         let state = self.0.lock();
         let since = state.at.get(node).map(|beat| beat.at).or(state.leads.map(|(_, since)| since));
         since.map(|since| since.elapsed()).unwrap_or_default()
@@ -118,7 +118,7 @@ impl Heartbeats {
     /// Whether this node has led for a full grace period without a heartbeat from the machine.
     pub fn is_lost(&self, node: &NodeName, grace: Duration) -> bool {
         let leads = self.0.lock().leads.is_some();
-        leads && self.silent(node) >= grace
+        leads && self.heartbeat_age(node) >= grace
     }
 }
 
@@ -129,7 +129,7 @@ mod tests {
     const NONE: Duration = Duration::ZERO;
     const LONG: Duration = Duration::from_secs(60);
 
-    fn run(number: u8) -> Uid {
+    fn instance(number: u8) -> Uid {
         Uid::from_bytes([number; 16])
     }
 
@@ -138,14 +138,14 @@ mod tests {
     }
 
     #[test]
-    fn a_new_leader_takes_nobody_for_lost_before_the_grace_is_over_and_binds_to_nobody_it_did_not_hear_of() {
+    fn a_new_leader_considers_machines_neither_live_nor_lost() {
         let heartbeats = Heartbeats::default();
         let m1 = m1();
-        assert!(!heartbeats.is_live(&m1, LONG) && !heartbeats.is_lost(&m1, NONE), "it does not lead");
+        assert!(!heartbeats.is_live(&m1, LONG) && !heartbeats.is_lost(&m1, NONE), "not the leader");
         heartbeats.lead(1);
         assert!(!heartbeats.is_live(&m1, LONG) && !heartbeats.is_lost(&m1, LONG));
-        assert!(heartbeats.is_lost(&m1, NONE), "once the grace is over");
-        heartbeats.beat(&m1, run(1), LONG).unwrap();
+        assert!(heartbeats.is_lost(&m1, NONE), "after the grace period");
+        heartbeats.beat(&m1, instance(1), LONG).unwrap();
         heartbeats.lead(1);
         assert!(heartbeats.is_live(&m1, LONG) && !heartbeats.is_lost(&m1, LONG));
         assert!(heartbeats.is_lost(&m1, NONE) && !heartbeats.is_live(&m1, NONE));
@@ -156,46 +156,46 @@ mod tests {
     }
 
     #[test]
-    fn a_second_kubelet_is_let_in_when_the_first_has_ended_or_was_silent_for_the_whole_grace() {
+    fn a_second_kubelet_takes_over_after_an_exit_or_a_timeout() {
         let heartbeats = Heartbeats::default();
         let m1 = m1();
         heartbeats.lead(1);
-        heartbeats.claim(&m1, run(1), &[], None, LONG).unwrap();
-        heartbeats.beat(&m1, run(1), LONG).unwrap();
-        assert!(heartbeats.claim(&m1, run(2), &[], Some(run(1)), LONG).is_err());
-        assert!(heartbeats.claim(&m1, run(2), &[run(7)], Some(run(1)), LONG).is_err());
+        heartbeats.claim(&m1, instance(1), &[], None, LONG).unwrap();
+        heartbeats.beat(&m1, instance(1), LONG).unwrap();
+        assert!(heartbeats.claim(&m1, instance(2), &[], Some(instance(1)), LONG).is_err());
+        assert!(heartbeats.claim(&m1, instance(2), &[instance(7)], Some(instance(1)), LONG).is_err());
         // The acting instance may repeat its claim.
-        heartbeats.claim(&m1, run(1), &[], Some(run(1)), LONG).unwrap();
-        heartbeats.claim(&m1, run(2), &[run(1)], Some(run(1)), LONG).unwrap();
-        heartbeats.claim(&m1, run(3), &[], Some(run(2)), NONE).unwrap();
+        heartbeats.claim(&m1, instance(1), &[], Some(instance(1)), LONG).unwrap();
+        heartbeats.claim(&m1, instance(2), &[instance(1)], Some(instance(1)), LONG).unwrap();
+        heartbeats.claim(&m1, instance(3), &[], Some(instance(2)), NONE).unwrap();
     }
 
     /// The heartbeat was in flight during the takeover, and the log still names its sender.
     #[test]
-    fn a_delayed_beat_does_not_bring_back_whose_place_was_taken() {
+    fn a_delayed_heartbeat_does_not_revive_a_replaced_kubelet() {
         let heartbeats = Heartbeats::default();
         let m1 = m1();
         heartbeats.lead(1);
-        heartbeats.beat(&m1, run(1), LONG).unwrap();
-        heartbeats.claim(&m1, run(2), &[], Some(run(1)), NONE).unwrap();
-        assert!(heartbeats.beat(&m1, run(1), LONG).is_err());
-        assert!(heartbeats.claim(&m1, run(1), &[], Some(run(1)), LONG).is_err());
-        heartbeats.beat(&m1, run(2), LONG).unwrap();
+        heartbeats.beat(&m1, instance(1), LONG).unwrap();
+        heartbeats.claim(&m1, instance(2), &[], Some(instance(1)), NONE).unwrap();
+        assert!(heartbeats.beat(&m1, instance(1), LONG).is_err());
+        assert!(heartbeats.claim(&m1, instance(1), &[], Some(instance(1)), LONG).is_err());
+        heartbeats.beat(&m1, instance(2), LONG).unwrap();
         // If the new instance sends no heartbeat for a grace period, the old one may return.
-        heartbeats.beat(&m1, run(1), NONE).unwrap();
+        heartbeats.beat(&m1, instance(1), NONE).unwrap();
     }
 
     #[test]
-    fn a_new_leader_lets_nobody_in_for_one_that_another_leader_may_have_heard_of() {
+    fn a_new_leader_waits_a_grace_period_before_a_takeover() {
         let heartbeats = Heartbeats::default();
         let m1 = m1();
         heartbeats.lead(2);
-        assert!(heartbeats.claim(&m1, run(2), &[], Some(run(1)), LONG).is_err());
+        assert!(heartbeats.claim(&m1, instance(2), &[], Some(instance(1)), LONG).is_err());
         // No wait is needed for the acting instance, after its exit, or after the grace period.
-        heartbeats.claim(&m1, run(1), &[], Some(run(1)), LONG).unwrap();
+        heartbeats.claim(&m1, instance(1), &[], Some(instance(1)), LONG).unwrap();
         heartbeats.lead(3);
-        heartbeats.claim(&m1, run(2), &[run(1)], Some(run(1)), LONG).unwrap();
+        heartbeats.claim(&m1, instance(2), &[instance(1)], Some(instance(1)), LONG).unwrap();
         heartbeats.lead(4);
-        heartbeats.claim(&m1, run(3), &[], Some(run(2)), NONE).unwrap();
+        heartbeats.claim(&m1, instance(3), &[], Some(instance(2)), NONE).unwrap();
     }
 }

@@ -105,7 +105,7 @@ impl<S: Store> Machines<S> {
         Failure::MachineTaken(Box::new(MachineTaken {
             kubelet,
             acts_for: Duration::from_millis(acts_for),
-            silent: self.heartbeats().silent(name),
+            silent: self.heartbeats().heartbeat_age(name),
             grace: self.grace,
         }))
     }
@@ -132,7 +132,7 @@ impl<S: Store> Machines<S> {
         let (more, heartbeats) = (machines.len() > size, self.heartbeats());
         let nodes = machines.into_iter().take(size).map(|machine| Node {
             ready: machine.deleted_ms.is_none() && heartbeats.is_live(&machine.name, self.grace),
-            silent_ms: millis(heartbeats.silent(&machine.name)),
+            silent_ms: millis(heartbeats.heartbeat_age(&machine.name)),
             kubelet_since_ms: machine.kubelet.as_ref().map(|it| it.since_ms).unwrap_or_default(),
             place: machine.kubelet.as_ref().map(|it| it.place.clone()).unwrap_or_default(),
             version: machine.kubelet.map(|it| it.version).unwrap_or_default(),
@@ -154,7 +154,7 @@ impl<S: Store> Machines<S> {
         let may_live = machine.is_some_and(|it| it.deleted_ms.is_none())
             && !self.heartbeats().is_lost(&node_name, grace);
         if may_live && !request.force {
-            return Err(Failure::MachineAlive { silent: self.heartbeats().silent(&node_name), grace });
+            return Err(Failure::MachineAlive { silent: self.heartbeats().heartbeat_age(&node_name), grace });
         }
         match self.core.propose(call, None, CommandKind::DeleteMachine { node_name }).await?.outcome {
             Outcome::MachineDeleted { machine } => Ok(DeleteResponse { pods: machine.pods }),

@@ -41,7 +41,7 @@ pub fn plan(mut waiting: Vec<BoundPod>, candidates: &mut [Candidate]) -> Vec<Dec
                 Placement::Bind(best.machine.name.clone())
             }
             None => {
-                let why = why_none(&pod.node_selector, candidates);
+                let why = why_unschedulable(&pod.node_selector, candidates);
                 let reported = pod.status.condition(POD_SCHEDULED).map(|it| it.message.as_str());
                 if reported == Some(why.as_str()) {
                     continue;
@@ -59,17 +59,17 @@ fn selects(selector: &pi_types::Labels, machine: &MachineMeta) -> bool {
 }
 
 /// Counts the machines by the first reason that excludes each, in the style of Kubernetes' message.
-fn why_none(selector: &pi_types::Labels, candidates: &[Candidate]) -> String {
+fn why_unschedulable(selector: &pi_types::Labels, candidates: &[Candidate]) -> String {
     if candidates.is_empty() {
         return "no kubelet has registered in this region yet; the pod is bound as soon as one has"
             .to_owned();
     }
-    let silent = candidates.iter().filter(|it| !it.is_live).count();
-    let unlike = candidates.iter().filter(|it| it.is_live && !selects(selector, &it.machine)).count();
-    let full = candidates.len() - silent - unlike;
+    let down = candidates.iter().filter(|it| !it.is_live).count();
+    let mismatched = candidates.iter().filter(|it| it.is_live && !selects(selector, &it.machine)).count();
+    let full = candidates.len() - down - mismatched;
     let parts = [
-        (silent, "not heard of"),
-        (unlike, "without the labels of the pod's nodeSelector"),
+        (down, "not heard of"),
+        (mismatched, "without the labels of the pod's nodeSelector"),
         (full, "without room for another pod"),
     ];
     let parts: Vec<String> =
@@ -147,7 +147,7 @@ mod tests {
     }
 
     #[test]
-    fn the_machine_with_the_fewest_pods_gets_the_next_and_the_oldest_pod_is_first() {
+    fn the_oldest_pod_gets_the_machine_with_the_fewest_pods() {
         let machines = vec![
             machine("m2", 1, 9, &[], true),
             machine("m1", 0, 9, &[], true),
@@ -158,7 +158,7 @@ mod tests {
     }
 
     #[test]
-    fn labels_room_and_silence_are_respected_and_told() {
+    fn a_pending_pod_reports_why_no_machine_fits() {
         let machines = vec![
             machine("m1", 0, 9, &[("disk", "ssd")], false),
             machine("m2", 2, 2, &[("disk", "ssd")], true),
@@ -173,13 +173,13 @@ mod tests {
         assert_eq!(
             planned(vec![pod("a", 0, &[("disk", "ssd")], why)], machines.clone()),
             [""; 0],
-            "said before"
+            "the reason is unchanged"
         );
         assert_eq!(planned(vec![pod("a", 0, &[("disk", "tape")], why)], machines), ["a -> m3"]);
     }
 
     #[test]
-    fn without_machines_the_pod_is_told_so() {
+    fn a_pending_pod_reports_that_no_machine_is_registered() {
         let lines = planned(vec![pod("a", 0, &[], "")], Vec::new());
         assert_eq!(
             lines,
@@ -188,7 +188,7 @@ mod tests {
     }
 
     #[test]
-    fn a_machines_last_place_is_given_once() {
+    fn a_machines_last_slot_is_assigned_once() {
         let lines =
             planned(vec![pod("a", 0, &[], ""), pod("b", 1, &[], "")], vec![machine("m1", 0, 1, &[], true)]);
         assert_eq!(lines[0], "a -> m1");

@@ -18,16 +18,16 @@ const ENDED_MAX: usize = 16;
 /// Parses a new pod. Its namespace may be in the request, in the manifest, or the same in both.
 pub fn create_pod(request: &CreateRequest) -> Result<(Namespace, Manifest)> {
     let mut fields = Fields::default();
-    let asked = fields.optional::<Namespace>(&request.namespace);
+    let requested = fields.optional::<Namespace>(&request.namespace);
     let manifest = Manifest::parse(request.manifest.as_bytes())
         .map_err(|all| fields.0.extend(all.into_iter().map(Into::into)));
     let manifest = fields.finish(|| manifest.ok())?;
-    match (manifest.namespace().cloned(), asked) {
-        (Some(own), Some(asked)) if own != asked => {
-            let why = format!("Invalid value: \"{asked}\": the manifest says namespace \"{own}\"");
+    match (manifest.namespace().cloned(), requested) {
+        (Some(own), Some(requested)) if own != requested => {
+            let why = format!("Invalid value: \"{requested}\": the manifest says namespace \"{own}\"");
             Err(Failure::invalid("namespace", why))
         }
-        (own, asked) => Ok((own.or(asked).unwrap_or_default(), manifest)),
+        (own, requested) => Ok((own.or(requested).unwrap_or_default(), manifest)),
     }
 }
 

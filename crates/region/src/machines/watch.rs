@@ -34,7 +34,7 @@ use crate::listing::{End, Messages, Object as _, Outlet};
 use crate::{Failure, Result};
 
 /// Changes within this time of each other are sent together.
-const SETTLE: Duration = Duration::from_millis(10);
+const DEBOUNCE: Duration = Duration::from_millis(10);
 /// How long sending one set of differences may take. It pins a view of the store.
 const SEND_TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -91,7 +91,7 @@ impl<S: Store> Task<S> {
             };
             self.outlet.check_if_due()?;
             if matters {
-                sleep(SETTLE).await;
+                sleep(DEBOUNCE).await;
                 while let Ok(_) | Err(TryRecvError::Lagged(_)) = touched.try_recv() {}
                 let view = self.machines.core.replica().read_stale();
                 timeout(SEND_TIMEOUT, self.send_differences(view)).await??;

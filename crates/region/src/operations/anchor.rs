@@ -33,11 +33,11 @@ pub async fn run<S: Store>(
 ) -> anyhow::Result<()> {
     let mut due = tokio::time::interval(every);
     due.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    let mut suspicious = false;
+    let mut mismatch_reported = false;
     loop {
         tokio::select! {
             _ = due.tick() => {
-                if let Err(failure) = anchor_own(&node, &mut suspicious).await {
+                if let Err(failure) = anchor_own(&node, &mut mismatch_reported).await {
                     tracing::debug!(%failure, "this node's audit head was not anchored");
                 }
             }
@@ -61,7 +61,7 @@ pub fn anchors(state: &dyn Read) -> Result<Vec<Anchor>, pi_state::Fatal> {
     Ok(query::audit_heads(state)?.into_iter().map(anchor).collect())
 }
 
-async fn anchor_own<S: Store>(node: &Operations<S>, suspicious: &mut bool) -> Result<()> {
+async fn anchor_own<S: Store>(node: &Operations<S>, mismatch_reported: &mut bool) -> Result<()> {
     let status = node.local.audit.trail().status();
     let (me, head) = (node.core.node_id(), status.head);
     if status.state == State::Off || head.sequence == 0 {
@@ -71,14 +71,14 @@ async fn anchor_own<S: Store>(node: &Operations<S>, suspicious: &mut bool) -> Re
     if let Some(anchored) = anchors.iter().find(|anchor| anchor.node == me)
         && anchored.head.sequence >= head.sequence
     {
-        if anchored.head != head && !std::mem::replace(suspicious, true) {
+        if anchored.head != head && !std::mem::replace(mismatch_reported, true) {
             tracing::error!(
                 record = head.sequence,
                 anchored = anchored.head.sequence,
                 "the region's log knows more, or other, records of this node's audit trail than there are: \
                  it was cut, replaced or rewritten; run `pi-region audit verify`"
             );
-            node.local.audit.suspect(&anchored.head);
+            node.local.audit.record_anchor_mismatch(&anchored.head);
         }
         return Ok(());
     }

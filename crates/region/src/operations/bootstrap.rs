@@ -131,7 +131,7 @@ mod tests {
     }
 
     #[test]
-    fn all_that_is_wrong_with_members_is_told_at_once() {
+    fn all_invalid_member_fields_are_reported_together() {
         assert_eq!(fields(vec![]), ["members"]);
         assert_eq!(
             fields(vec![member(0, "h", "h:0"), member(2, "h:1", "h:1")]),

@@ -16,7 +16,7 @@ use crate::disk::{Disk, Levels};
 /// Short enough to react before a program that writes 1 GB/s has filled the disk.
 const CHECK_EVERY: Duration = Duration::from_millis(250);
 /// How long the last report of an unreachable node stays valid.
-const REMEMBER: Duration = Duration::from_secs(10);
+const REPORT_TTL: Duration = Duration::from_secs(10);
 
 /// Measures this node's disk and adjusts its reserve. Fails if the disk is gone.
 pub async fn run<S: Store>(node: Arc<Operations<S>>, threads: Threads) -> anyhow::Result<()> {
@@ -25,8 +25,8 @@ pub async fn run<S: Store>(node: Arc<Operations<S>>, threads: Threads) -> anyhow
         let (store, configured) = (Arc::clone(node.core.replica().store()), node.local.disk.configured);
         // A slow disk must not block the async runtime.
         let measure = threads.blocking(move || measure(&*store, configured, held));
-        let (free, levels, holds) = measure.await.context("data_dir")?;
-        held = holds;
+        let (free, levels, reserved) = measure.await.context("data_dir")?;
+        held = reserved;
         node.local.disk.set_free(free, levels);
         tokio::time::sleep(CHECK_EVERY).await;
     }
@@ -59,7 +59,7 @@ pub struct Disks(BTreeMap<NodeId, (u64, Instant)>);
 
 impl Disks {
     /// Decides from the leader's latest inspection whether commands that add data are refused.
-    pub fn judge(&mut self, seen: &Inspection, disk: &Disk) {
+    pub fn update(&mut self, seen: &Inspection, disk: &Disk) {
         let now = Instant::now();
         self.0.retain(|id, _| seen.members.nodes.contains_key(id));
         for node in &seen.nodes {
@@ -68,9 +68,9 @@ impl Disks {
                 Err(_) => _ = self.0.entry(node.id).or_insert((u64::MAX, now)),
             }
         }
-        let recent = self.0.iter().filter(|(_, (_, at))| at.elapsed() < REMEMBER);
+        let recent = self.0.iter().filter(|(_, (_, at))| at.elapsed() < REPORT_TTL);
         let free = recent.map(|(id, (free, _))| (*id, *free)).collect();
-        disk.set_full(crate::disk::judge(
+        disk.set_full(crate::disk::full_disks(
             &seen.members.voter_sets,
             &free,
             disk.levels(),

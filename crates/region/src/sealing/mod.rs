@@ -45,16 +45,16 @@ pub struct Sealing {
     monitor: Monitor,
     keyring: watch::Sender<Arc<Keyring>>,
     /// Why the last attempt to unwrap the region's seeds failed.
-    trouble: Mutex<Option<String>>,
+    open_error: Mutex<Option<String>>,
     /// Why the leader failed to create or rewrap a seed. It is only reported in the status.
-    concern: Mutex<Option<String>>,
+    leader_error: Mutex<Option<String>>,
 }
 
 impl Sealing {
     /// Starts without seeds.
     pub fn new(monitor: Monitor) -> Self {
         let keyring = watch::Sender::new(Arc::new(Keyring::system()));
-        Self { monitor, keyring, trouble: Mutex::new(None), concern: Mutex::new(None) }
+        Self { monitor, keyring, open_error: Mutex::new(None), leader_error: Mutex::new(None) }
     }
 
     /// The KMS and its health.
@@ -68,13 +68,13 @@ impl Sealing {
     }
 
     /// Replaces the keyring. `open_error` explains why any stored seeds are missing from it.
-    pub(crate) fn publish(&self, keyring: Keyring, trouble: Option<String>) {
-        *self.trouble.lock() = trouble;
+    pub(crate) fn publish(&self, keyring: Keyring, open_error: Option<String>) {
+        *self.open_error.lock() = open_error;
         self.keyring.send_replace(Arc::new(keyring));
     }
 
     pub(crate) fn has_unopened_seeds(&self) -> bool {
-        self.trouble.lock().is_some()
+        self.open_error.lock().is_some()
     }
 
     /// Seals with the active seed, and returns that seed's id too. After a start or a bootstrap it
@@ -86,7 +86,7 @@ impl Sealing {
         deadline: Instant,
     ) -> Result<(SeedId, Vec<u8>), Error> {
         self.monitor.may_write()?;
-        let keyring = self.settled(deadline).await;
+        let keyring = self.await_seed(deadline).await;
         let seed_id = keyring.active().ok_or_else(|| self.no_seed())?;
         match keyring.seal(context, plaintext) {
             Ok(sealed) => Ok((seed_id, sealed)),
@@ -137,18 +137,18 @@ impl Sealing {
     /// The KMS's health and any errors about seeds, for operators.
     pub fn status(&self) -> SealStatus {
         let (state, line) = self.monitor.describe();
-        let more = [self.trouble.lock().clone(), self.concern.lock().clone()];
+        let more = [self.open_error.lock().clone(), self.leader_error.lock().clone()];
         let detail = more.into_iter().flatten().fold(line, |line, more| format!("{line}; {more}"));
         let state = state.as_str().to_owned();
         SealStatus { state, detail, seals: self.can_seal(), opens: self.can_open() }
     }
 
-    pub(crate) fn note(&self, concern: Option<String>) {
-        *self.concern.lock() = concern;
+    pub(crate) fn set_leader_error(&self, leader_error: Option<String>) {
+        *self.leader_error.lock() = leader_error;
     }
 
     /// Waits until a seed is active, unwrapping has failed, or the deadline passes.
-    pub async fn settled(&self, deadline: Instant) -> Arc<Keyring> {
+    pub async fn await_seed(&self, deadline: Instant) -> Arc<Keyring> {
         self.keyring_where(|keyring| keyring.active().is_some(), deadline).await
     }
 
@@ -159,15 +159,15 @@ impl Sealing {
             return now;
         }
         let mut changes = self.keyring.subscribe();
-        let settled = changes.wait_for(|keyring| wanted(keyring) || self.has_unopened_seeds());
+        let ready = changes.wait_for(|keyring| wanted(keyring) || self.has_unopened_seeds());
         // After a timeout, the caller detects the missing seed.
-        let _ = tokio::time::timeout_at(deadline.into(), settled).await;
+        let _ = tokio::time::timeout_at(deadline.into(), ready).await;
         self.keyring()
     }
 
     fn no_seed(&self) -> Error {
         let not_yet = || "this node has not opened the region's seed yet".to_owned();
-        Error::Unavailable(self.trouble.lock().clone().unwrap_or_else(not_yet))
+        Error::Unavailable(self.open_error.lock().clone().unwrap_or_else(not_yet))
     }
 }
 

@@ -77,7 +77,7 @@ fn stored(seed_id: SeedId, sealed: Vec<u8>) -> SealedPayload {
 }
 
 #[tokio::test]
-async fn a_node_that_has_not_opened_the_seed_yet_waits_for_it_and_no_longer_than_the_deadline() {
+async fn sealing_waits_for_the_seed_until_the_deadline() {
     let (sealing, _dir) = sealing().await;
     let place = Place::new();
     let refused = sealing.seal(&place.context(), b"{}", soon()).await.unwrap_err();
@@ -97,7 +97,7 @@ async fn a_node_that_has_not_opened_the_seed_yet_waits_for_it_and_no_longer_than
 }
 
 #[tokio::test]
-async fn a_known_cause_is_told_at_once() {
+async fn sealing_fails_immediately_if_the_seed_failed_to_open() {
     let (sealing, _dir) = sealing().await;
     sealing.publish(Keyring::system(), Some("the key file has other keys".to_owned()));
     let place = Place::new();
@@ -110,7 +110,7 @@ async fn a_known_cause_is_told_at_once() {
 }
 
 #[tokio::test]
-async fn without_a_good_status_of_the_kms_nothing_is_sealed_or_opened() {
+async fn sealing_and_opening_require_a_healthy_kms() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("keys");
     create_key_file(&path).unwrap();
@@ -123,7 +123,7 @@ async fn without_a_good_status_of_the_kms_nothing_is_sealed_or_opened() {
 }
 
 #[tokio::test]
-async fn what_is_not_sealed_or_names_another_seed_than_the_state_counts_does_not_open() {
+async fn an_unsealed_mismatched_or_corrupt_payload_does_not_open() {
     let (sealing, _dir) = sealing().await;
     sealing.publish(keyring(&[1]), None);
     let place = Place::new();

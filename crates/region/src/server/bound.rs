@@ -44,7 +44,7 @@ pub struct Admitted {
     metrics: Arc<Metrics>,
     running: Running,
     traced: Option<Traced>,
-    _place: Option<OwnedSemaphorePermit>,
+    _permit: Option<OwnedSemaphorePermit>,
 }
 
 impl Bound {
@@ -73,14 +73,14 @@ impl Bound {
     /// Admits a request if the node is below its limit. Counts a refusal in the metrics.
     pub fn begin(&self, path: &str, headers: &mut HeaderMap) -> Result<Admitted, Status> {
         let running = self.metrics.begin(path);
-        let Ok(place) = self.permits.clone().map(Semaphore::try_acquire_owned).transpose() else {
+        let Ok(permit) = self.permits.clone().map(Semaphore::try_acquire_owned).transpose() else {
             let status = status::overloaded(&self.region, self.requests_max, (self.leader)());
             self.metrics.end(running, Some(&status));
             return Err(status);
         };
         let begin = |traces: &Traces| traces.begin(path, &self.region, REQUEST_ID, headers);
         let traced = self.traces.as_ref().map(begin);
-        Ok(Admitted { metrics: Arc::clone(&self.metrics), running, traced, _place: place })
+        Ok(Admitted { metrics: Arc::clone(&self.metrics), running, traced, _permit: permit })
     }
 
     /// Replaces a status that tonic generated, because clients expect an `ErrorInfo` on every
@@ -161,9 +161,9 @@ where
             let headers = response.headers();
             let refused =
                 headers.contains_key(Status::GRPC_STATUS).then(|| Status::from_header_map(headers)).flatten();
-            let ours = refused.as_ref().and_then(|status| bound.translate(T::NAME, status));
-            admitted.end(ours.as_ref().or(refused.as_ref()));
-            Ok(ours.map_or(response, Status::into_http))
+            let translated = refused.as_ref().and_then(|status| bound.translate(T::NAME, status));
+            admitted.end(translated.as_ref().or(refused.as_ref()));
+            Ok(translated.map_or(response, Status::into_http))
         })
     }
 }

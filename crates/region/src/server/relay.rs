@@ -250,7 +250,7 @@ mod tests {
 
     /// In one message, 128 responses with a pod manifest each would be 16 MiB.
     #[tokio::test]
-    async fn large_answers_that_are_ready_together_leave_in_messages_that_a_gateway_takes() {
+    async fn large_responses_are_split_across_relay_messages() {
         let ready = |id| -> Answering {
             let body = Bytes::from(vec![0; POD_MANIFEST_BYTES_MAX]);
             Box::pin(std::future::ready(RelayAnswer { id, body, ..RelayAnswer::default() }))

@@ -78,7 +78,7 @@ pub struct Origin<'a> {
 
 /// A backup's metadata.
 #[derive(Clone, Debug, PartialEq)]
-pub struct About {
+pub struct Metadata {
     /// The time of the backup, in milliseconds since the Unix epoch.
     pub time_ms: i64,
     /// The software version that took the backup.
@@ -93,7 +93,7 @@ pub struct About {
     pub manifest: SnapshotManifest,
 }
 
-impl std::fmt::Display for About {
+impl std::fmt::Display for Metadata {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let Self { revision, node_id, group, manifest, .. } = self;
         let time = jiff::Timestamp::from_millisecond(self.time_ms).unwrap_or_default();
@@ -103,7 +103,7 @@ impl std::fmt::Display for About {
 }
 
 /// Verifies a backup by reading it to its end.
-pub fn verify(path: &Path) -> Result<About, Error> {
+pub fn verify(path: &Path) -> Result<Metadata, Error> {
     Backup::open(io::BufReader::new(std::fs::File::open(path)?))?.pairs(&mut |_, _| Ok(()))
 }
 
@@ -165,7 +165,7 @@ fn put(out: &mut dyn Write, message: &impl Message) -> io::Result<()> {
 /// A backup that is being read.
 pub struct Backup<R> {
     /// The metadata from the header.
-    pub about: About,
+    pub about: Metadata,
     begin: Begin,
     input: R,
 }
@@ -187,7 +187,7 @@ impl<R: Read> Backup<R> {
         }
         let damaged = |what: &str| Error::Damaged(format!("its header has no {what}"));
         let begin = Begin { meta: header.snapshot, ..Begin::default() };
-        let about = About {
+        let about = Metadata {
             time_ms: header.time_ms,
             version: header.version,
             node_id: header.node_id,
@@ -199,15 +199,15 @@ impl<R: Read> Backup<R> {
     }
 
     /// Passes each key-value pair to `put`, in order. The pairs are unverified until this succeeds.
-    pub fn pairs(mut self, put: &mut Put<'_>) -> Result<About, Error> {
+    pub fn pairs(mut self, put: &mut Put<'_>) -> Result<Metadata, Error> {
         let (mut decoder, mut check) = (Decoder::new(&self.begin), DigestCheck::default());
-        let mut unsound = None;
+        let mut corruption = None;
         loop {
             let frame: pb::SnapshotFrame = take(&mut self.input)?;
             let frame: Frame = frame.frame.ok_or_else(|| Error::Damaged("a frame is empty".to_owned()))?;
             let progress = decoder.frame(frame, &mut |key, value| {
                 if let Err(fatal) = check.add(key, value) {
-                    unsound = Some(fatal);
+                    corruption = Some(fatal);
                 }
                 put(key, value)
             })?;
@@ -215,7 +215,7 @@ impl<R: Read> Backup<R> {
                 break;
             }
         }
-        if let Some(fatal) = unsound {
+        if let Some(fatal) = corruption {
             return Err(fatal.into());
         }
         check.finish()?;

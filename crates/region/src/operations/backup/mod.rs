@@ -40,15 +40,15 @@ pub struct Backups<S: Store> {
     config: schedule::Config,
     shutdown: Shutdown,
     /// Allows one backup at a time, because each pins a view of the state and reads all of it.
-    place: Arc<Semaphore>,
+    permits: Arc<Semaphore>,
     last_ms: AtomicI64,
     failure: Mutex<String>,
 }
 
 impl<S: Store> Backups<S> {
     pub fn new(core: Arc<Core<S>>, config: schedule::Config, shutdown: Shutdown) -> Self {
-        let place = Arc::new(Semaphore::new(1));
-        Self { core, config, shutdown, place, last_ms: AtomicI64::new(0), failure: Mutex::default() }
+        let permits = Arc::new(Semaphore::new(1));
+        Self { core, config, shutdown, permits, last_ms: AtomicI64::new(0), failure: Mutex::default() }
     }
 
     /// Seconds between two scheduled backups; 0 without a schedule.
@@ -63,7 +63,7 @@ impl<S: Store> Backups<S> {
 
     /// Returns the permit for one backup. Fails while another backup runs.
     pub fn enter(&self) -> Result<OwnedSemaphorePermit> {
-        Arc::clone(&self.place).try_acquire_owned().map_err(|_| Failure::BackupUnderWay)
+        Arc::clone(&self.permits).try_acquire_owned().map_err(|_| Failure::BackupUnderWay)
     }
 
     /// The time of the last good scheduled backup, in milliseconds since the Unix epoch, or 0.
@@ -71,7 +71,7 @@ impl<S: Store> Backups<S> {
         self.last_ms.load(Ordering::Relaxed)
     }
 
-    fn took(&self, time_ms: i64) {
+    fn note_success(&self, time_ms: i64) {
         self.last_ms.fetch_max(time_ms, Ordering::Relaxed);
     }
 
@@ -87,7 +87,7 @@ impl<S: Store> Backups<S> {
 
 /// Refuses to start a new Raft group while another member is running, or as a user whose files the
 /// node could not open.
-fn may_found(config: &Checked, members: &Membership) -> anyhow::Result<()> {
+fn check_new_group(config: &Checked, members: &Membership) -> anyhow::Result<()> {
     check_owner(&config.plain.data_dir)?;
     for (id, member) in members.nodes().filter(|(id, _)| **id != config.identity.node_id) {
         let addresses = member.raft_address.to_socket_addrs().into_iter().flatten();

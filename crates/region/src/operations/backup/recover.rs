@@ -66,33 +66,30 @@ impl Survivor {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Resolve {
+pub enum Mode {
     /// Only print this node's summary.
-    Look,
+    DryRun,
     /// Recover, although acknowledged writes may be lost.
     AcceptLoss,
 }
 
 /// Runs the command and returns its output.
-pub fn recover(config: &Checked, others: &[Survivor], resolve: Resolve) -> anyhow::Result<String> {
+pub fn recover(config: &Checked, others: &[Survivor], mode: Mode) -> anyhow::Result<String> {
     let marker = Marker::check(&config.plain.data_dir, &config.expected_marker())?;
     if marker.founding == Some(Founding::Recover) {
-        ensure!(
-            resolve == Resolve::AcceptLoss,
-            "a recovery was interrupted here; repeat it with --accept-loss"
-        );
+        ensure!(mode == Mode::AcceptLoss, "a recovery was interrupted here; repeat it with --accept-loss");
         return found_alone(config, &Membership::default());
     }
     check_owner(&config.plain.data_dir)?;
     let (me, members) = read_survivor(config)?;
-    judge(&me, others)?;
+    check_survivors(&me, others)?;
     let Survivor { node, region, group, term, index, committed, .. } = &me;
     let found = format!(
         "node {node} of region {region}, group {group}: its log ends at {term}-{index}, with the last change \
          by a user of {}; the region had acknowledged at least up to {committed}\n",
         me.last_written()
     );
-    if resolve == Resolve::AcceptLoss {
+    if mode == Mode::AcceptLoss {
         return Ok(found + &found_alone(config, &members)?);
     }
     let line = serde_json::to_string(&me).context("writing what was found")?;
@@ -124,7 +121,7 @@ fn read_survivor(config: &Checked) -> anyhow::Result<(Survivor, Membership)> {
 }
 
 /// Fails unless recovery is necessary and this node is the right one for it.
-fn judge(me: &Survivor, others: &[Survivor]) -> anyhow::Result<()> {
+fn check_survivors(me: &Survivor, others: &[Survivor]) -> anyhow::Result<()> {
     for Survivor { node, region, group, .. } in others {
         ensure!(
             *region == me.region && *group == me.group,
@@ -156,7 +153,7 @@ fn judge(me: &Survivor, others: &[Survivor]) -> anyhow::Result<()> {
 }
 
 fn found_alone(config: &Checked, members: &Membership) -> anyhow::Result<String> {
-    super::may_found(config, members)?;
+    super::check_new_group(config, members)?;
     let store =
         RocksStore::found(&config.plain.data_dir, &config.expected_marker(), new_group(), Founding::Recover)?;
     let own = Member { store: store.id(), ..config.member.clone() };
@@ -189,8 +186,9 @@ mod tests {
     }
 
     #[test]
-    fn the_survivor_with_the_longest_log_goes_on_unless_nothing_is_lost() {
-        let refused = |me, others: &[Survivor]| judge(&me, others).err().map(|error| error.to_string());
+    fn recovery_requires_the_longest_log_and_a_lost_majority() {
+        let refused =
+            |me, others: &[Survivor]| check_survivors(&me, others).err().map(|error| error.to_string());
         assert_eq!(refused(node(1, 5, 9), &[]), None);
         assert_eq!(refused(node(1, 5, 9), &[node(2, 5, 9)]), None);
         assert_eq!(refused(node(1, 5, 9), &[node(2, 4, 90)]), None, "a later term outweighs more entries");

@@ -43,7 +43,7 @@ pub fn restore(config: &Checked, path: &Path, members: Members) -> anyhow::Resul
         manifest.region
     );
     let (marker, before) = (config.new_marker(), manifest.meta.last_membership.membership());
-    super::may_found(config, before)?;
+    super::check_new_group(config, before)?;
     let mut members = match members {
         Members::Alone => BTreeMap::new(),
         Members::AsBefore => former_voters(before, config.identity.node_id)?,

@@ -64,7 +64,7 @@ pub async fn run<S: Store>(node: Arc<Operations<S>>, threads: Threads) -> anyhow
         shutdown.requested().await;
         return Ok(());
     };
-    let look_every = CHECK_EVERY.min(Duration::from_secs(config.every_s));
+    let check_every = CHECK_EVERY.min(Duration::from_secs(config.every_s));
     let backups = &node.backups;
     while !shutdown.is_requested() {
         let (shared, dir) = (Arc::clone(backups), dir.clone());
@@ -75,7 +75,7 @@ pub async fn run<S: Store>(node: Arc<Operations<S>>, threads: Threads) -> anyhow
             tracing::error!(cause, "no backup could be taken; trying on");
         }
         *backups.failure.lock() = cause;
-        shutdown.sleep(look_every).await;
+        shutdown.sleep(check_every).await;
     }
     Ok(())
 }
@@ -88,20 +88,20 @@ fn take_if_due<S: Store>(backups: &Backups<S>, dir: &Path) -> anyhow::Result<()>
     // Ignore backups that a wrong clock dated in the future. They would delay the next backup, or
     // trigger one at every check.
     let last_ms = before.iter().map(|(time_ms, _)| *time_ms).rfind(|time_ms| *time_ms <= now).unwrap_or(0);
-    backups.took(last_ms);
+    backups.note_success(last_ms);
     let due = now.saturating_sub(last_ms) as u64 >= config.every_s.saturating_mul(1_000);
     if !due || core.is_pristine() {
         return Ok(());
     }
     // If an operator is downloading a backup, retry at the next check.
-    let Ok(_place) = backups.enter() else { return Ok(()) };
+    let Ok(_permit) = backups.enter() else { return Ok(()) };
     let partial = dir.join(format!("{own}unfinished"));
     let time_ms = write(backups, &partial).with_context(|| format!("writing {}", partial.display()))?;
     verify(&partial).with_context(|| format!("reading {} back", partial.display()))?;
     let path = dir.join(format!("{own}{}.{EXTENSION}", stamp(time_ms)));
     fs::rename(&partial, &path).with_context(|| format!("naming {}", path.display()))?;
     pi_runtime::files::sync_dir(dir).context("syncing the directory")?;
-    backups.took(time_ms);
+    backups.note_success(time_ms);
     tracing::info!(path = %path.display(), "backup taken");
     let surplus = (before.len() + 1).saturating_sub(usize::try_from(config.keep).unwrap_or(usize::MAX));
     for (_, old) in before.into_iter().take(surplus) {
@@ -151,7 +151,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_age_of_a_backup_is_in_its_name() {
+    fn backups_are_listed_by_the_time_in_their_names() {
         let dir = tempfile::tempdir().unwrap();
         let times = [1_797_499_800_123, 1_797_499_800_000, 5];
         for time_ms in times {

@@ -83,11 +83,13 @@ impl<S: Store> Credentials<S> {
         let new = requests::create(request, self.core.region())?;
         call.notes.credential = Some(new.access_key_id);
         note_change(call, "created", &new.principal, &new.grant);
-        let is_asked = |it: &CredentialRecord| {
+        let matches_request = |it: &CredentialRecord| {
             (&it.public_key, &it.principal, &it.grant) == (&new.public_key, &new.principal, &new.grant)
         };
         let kind = CommandKind::PutCredential(new.clone());
-        Ok(CreateCredentialResponse { credential: Some(self.change(call, "created", kind, is_asked).await?) })
+        Ok(CreateCredentialResponse {
+            credential: Some(self.change(call, "created", kind, matches_request).await?),
+        })
     }
 
     async fn set_disabled(
@@ -116,9 +118,11 @@ impl<S: Store> Credentials<S> {
         call.notes.credential = Some(access_key_id);
         call.detail(json!({ "change": "roles", "roles": roles.to_string() }));
         let kind = CommandKind::SetCredentialRoles { access_key_id, roles };
-        let is_asked =
+        let matches_request =
             |it: &CredentialRecord| matches!(&it.grant, Grant::Tenant { roles: set, .. } if *set == roles);
-        Ok(SetCredentialRolesResponse { credential: Some(self.change(call, "roles", kind, is_asked).await?) })
+        Ok(SetCredentialRolesResponse {
+            credential: Some(self.change(call, "roles", kind, matches_request).await?),
+        })
     }
 
     async fn delete(
@@ -151,7 +155,7 @@ impl<S: Store> Credentials<S> {
         call: &mut Call,
         change: &str,
         kind: CommandKind,
-        is_asked: impl Fn(&CredentialRecord) -> bool,
+        matches_request: impl Fn(&CredentialRecord) -> bool,
     ) -> Result<Credential> {
         let (record, change) = match self.core.propose(call, None, kind).await?.outcome {
             // Common, because clients repeat a change in every region until all agree.
@@ -160,7 +164,7 @@ impl<S: Store> Credentials<S> {
             Outcome::CredentialDeleted { credential } => (credential, change),
             _ => return Err(Failure::UnexpectedOutcome),
         };
-        check_retry(is_asked(&record))?;
+        check_retry(matches_request(&record))?;
         note_change(call, change, &record.principal, &record.grant);
         Ok(to_wire(&record))
     }

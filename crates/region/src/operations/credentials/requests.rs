@@ -131,7 +131,7 @@ mod tests {
     }
 
     #[test]
-    fn a_good_credential_passes_and_a_kubelets_is_of_this_region() {
+    fn valid_credentials_parse_and_a_kubelet_is_bound_to_this_region() {
         let here: RegionName = "us-central1".parse().unwrap();
         let new = create(request(), &here).unwrap();
         let roles = Roles::NONE.with(Role::Admin).with(Role::MetadataReader);
@@ -142,7 +142,7 @@ mod tests {
     }
 
     #[test]
-    fn all_that_is_wrong_is_told_at_once() {
+    fn all_invalid_credential_fields_are_reported_together() {
         let wrong = wire::CreateCredentialRequest {
             access_key_id: "PIAK".into(),
             public_key: vec![1; 31],

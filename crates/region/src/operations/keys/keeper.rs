@@ -91,7 +91,7 @@ pub async fn run<S: Store>(node: Arc<Keys<S>>) -> anyhow::Result<()> {
             }
         }
         if concern != logged.1 {
-            node.sealing.note(concern.clone());
+            node.sealing.set_leader_error(concern.clone());
             if let Some(concern) = &concern {
                 tracing::warn!(%concern, "the leader cannot see to the region's seeds");
             }
@@ -123,7 +123,7 @@ async fn open<S: Store>(node: &Keys<S>, retired: &mut BTreeMap<SeedId, Instant>)
         }
     }
     let activate = |keyring: &mut Keyring| match stored.active.filter(|active| keyring.contains(*active)) {
-        Some(active) => keyring.activate(active).expect("it is contained: asked on the line above"),
+        Some(active) => keyring.activate(active).expect("the keyring contains the seed"),
         None => keyring.deactivate(),
     };
     let mut trouble = None;
@@ -177,7 +177,7 @@ async fn lead<S: Store>(node: &Keys<S>, pause: &mut Option<Pause>) -> Result<Dur
             return Err(Error::Paused(pause.cause.clone()));
         }
         // A failure for one seed must not block the others.
-        if let Err(error) = wrap_again(node, seed).await {
+        if let Err(error) = rewrap(node, seed).await {
             trouble.get_or_insert(error);
         }
     }
@@ -194,11 +194,11 @@ async fn lead<S: Store>(node: &Keys<S>, pause: &mut Option<Pause>) -> Result<Dur
 ///
 /// Polls the KMS first, because a cached key id may name a key that is about to be removed. Fails
 /// if the KMS wraps with a different key than it reports, which would cause endless rewrapping.
-async fn wrap_again<S: Store>(node: &Keys<S>, seed: &Seed) -> Result<(), Error> {
+async fn rewrap<S: Store>(node: &Keys<S>, seed: &Seed) -> Result<(), Error> {
     let wrapped = decode(seed)?;
     let monitor = node.sealing.monitor();
-    let present = monitor.poll().await?.key_id;
-    if wrapped.key_id == present {
+    let current_key = monitor.poll().await?.key_id;
+    if wrapped.key_id == current_key {
         return Ok(());
     }
     let opened = match node.sealing.keyring().get(seed.id) {
@@ -206,15 +206,15 @@ async fn wrap_again<S: Store>(node: &Keys<S>, seed: &Seed) -> Result<(), Error> 
         Some(opened) => opened,
         None => Arc::new(kms::unwrap_seed(monitor.kms(), &wrapped).await?),
     };
-    let again = kms::wrap_seed(monitor.kms(), &opened, wrapped.created_ms).await?;
-    if again.key_id != present {
-        return Err(Error::KeysDiffer { status: present, encrypt: again.key_id });
+    let rewrapped = kms::wrap_seed(monitor.kms(), &opened, wrapped.created_ms).await?;
+    if rewrapped.key_id != current_key {
+        return Err(Error::KeysDiffer { status: current_key, encrypt: rewrapped.key_id });
     }
     tracing::info!(
-        seed = %seed.id, from = wrapped.key_id, to = again.key_id, "a seed is wrapped with the KMS's present key"
+        seed = %seed.id, from = wrapped.key_id, to = rewrapped.key_id, "a seed is wrapped with the KMS's present key"
     );
     // If the seed was retired meanwhile, `expect_active` makes the state machine refuse this.
-    let wrapped = wrapped::encode(again);
+    let wrapped = wrapped::encode(rewrapped);
     propose(node, CommandKind::PutSeed { seed_id: seed.id, wrapped, expect_active: seed.id }).await;
     Ok(())
 }

@@ -57,7 +57,7 @@ impl<S: Store> Keys<S> {
         // Wait for the first seed of a new region, but continue if the active seed does not open:
         // if its key is lost, only a new seed lets the region write again.
         self.core.check_leads()?;
-        self.sealing.settled(call.deadline).await;
+        self.sealing.await_seed(call.deadline).await;
         let before = query::seeds(&*self.core.view(call).await?)?;
         let active =
             before.active.ok_or_else(|| Failure::SealUnavailable { cause: self.sealing.status().detail })?;

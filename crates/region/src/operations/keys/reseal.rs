@@ -130,8 +130,8 @@ async fn pass<S: Store>(node: &Keys<S>, active: SeedId) -> Result<Pass> {
         let mut done = futures::stream::iter(batch.found)
             .map(|(place, payload)| reseal(node, active, place, payload))
             .buffer_unordered(CONCURRENCY);
-        while let Some(one) = done.next().await {
-            match one? {
+        while let Some(attempt) = done.next().await {
+            match attempt? {
                 Attempt::Resealed => pass.resealed += 1,
                 Attempt::DoesNotOpen => pass.unreadable += 1,
                 Attempt::SeedNotOpen(cause) => {
@@ -154,13 +154,13 @@ async fn reseal<S: Store>(
     node: &Keys<S>,
     active: SeedId,
     place: SecretPlace,
-    present: SealedPayload,
+    stored: SealedPayload,
 ) -> Result<Attempt> {
     let deadline = Instant::now() + TIMEOUT;
     let SecretPlace { tenant, namespace, name } = place;
     let context =
-        node.core.identity().seal_context(&tenant, &namespace, &name, present.uid, present.generation);
-    let plaintext = match node.sealing.open(&context, &present, deadline).await {
+        node.core.identity().seal_context(&tenant, &namespace, &name, stored.uid, stored.generation);
+    let plaintext = match node.sealing.open(&context, &stored, deadline).await {
         Ok(plaintext) => plaintext,
         Err(Error::DoesNotOpen(error)) => {
             tracing::error!(
@@ -172,12 +172,12 @@ async fn reseal<S: Store>(
         Err(Error::Unavailable(cause)) => return Ok(Attempt::SeedNotOpen(cause)),
     };
     let (seed_id, sealed) = node.sealing.seal(&context, &plaintext, deadline).await?;
-    let payload = SealedPayload { sealed, seed_id, ..present };
+    let payload = SealedPayload { sealed, seed_id, ..stored };
     if seed_id != active {
         // The key was rotated again. Restart the pass with the new seed.
         return Err(Failure::Unsettled);
     }
-    let expect_seed = present.seed_id;
+    let expect_seed = stored.seed_id;
     let kind = CommandKind::Reseal { namespace: namespace.clone(), name: name.clone(), expect_seed, payload };
     match node.core.propose_as_node(Some(tenant.clone()), kind, deadline).await? {
         // `ResealMissed` means that the secret was updated or deleted, so no work remains.

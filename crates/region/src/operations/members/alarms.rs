@@ -10,9 +10,9 @@ use pi_raft::NodeId;
 use pi_transport::Silence;
 
 use super::fitness::Hindrance;
-use super::{ASK_TIMEOUT, Inspection};
+use super::{Inspection, PEER_TIMEOUT};
 use crate::core::clock::TOLERATED_MS;
-use crate::disk::{Levels, judge};
+use crate::disk::{Levels, full_disks};
 use crate::quorum::majority;
 use crate::status::span;
 
@@ -99,11 +99,11 @@ pub fn alarms(seen: &Inspection, region: &str) -> Vec<Alarm> {
     let mut all = of_region(seen, region);
     all.extend(of_changes(seen));
     all.extend(of_seeds(seen, region));
-    let decides = seen.strength().missing == 0;
+    let has_majority = seen.strength().missing == 0;
     for node in &seen.nodes {
         let id = node.id;
         match &node.status {
-            Err(silence) => all.push(of_silence(silence, id, region, decides)),
+            Err(silence) => all.push(of_unreachable(silence, id, region, has_majority)),
             Ok(status) => {
                 if !seen.members.voters.contains(&id) {
                     let text = format!("node {id} receives the log and has no vote");
@@ -130,10 +130,10 @@ fn of_region(seen: &Inspection, region: &str) -> Vec<Alarm> {
     let mut all = Vec::new();
     let mut raise = |name, text: String, remedy: &str| all.push(alarm(name, 0, text, remedy));
     let (voters, strength) = (seen.members.voters.len(), seen.strength());
-    let silent = seen.members.voters.iter().filter(|id| seen.status(**id).is_none());
-    let silent: Vec<_> = silent.map(ToString::to_string).collect();
+    let down = seen.members.voters.iter().filter(|id| seen.status(**id).is_none());
+    let down: Vec<_> = down.map(ToString::to_string).collect();
     if strength.missing > 0 {
-        let (count, ids, needed) = (silent.len(), silent.join(", "), majority(voters));
+        let (count, ids, needed) = (down.len(), down.join(", "), majority(voters));
         let text = format!(
             "{count} of {voters} voters do not answer (nodes {ids}); the region decides nothing until \
              {needed} of its voters do"
@@ -149,14 +149,14 @@ fn of_region(seen: &Inspection, region: &str) -> Vec<Alarm> {
     } else if seen.leader().is_none() && voters > 0 {
         let remedy = "ask again in a second, when an election has ended; if it lasts, read the nodes' logs";
         raise(Name::NoLeader, "enough voters answer, and none leads".to_owned(), remedy);
-    } else if strength.tolerance == 0 && silent.is_empty() && voters > 0 {
+    } else if strength.tolerance == 0 && down.is_empty() && voters > 0 {
         let text = format!("the region has {voters} voter(s), and stops when one fails");
         raise(Name::NoRedundancy, text, &format!("`pi cluster add-node -r {region}`, until there are three"));
     }
     let free = seen.answering().map(|(id, status)| (id, status.disk_free_bytes)).collect();
     // Without a majority, `NO_QUORUM` already explains why writes fail.
     if strength.missing == 0
-        && let Some(full) = judge(&seen.members.voter_sets, &free, seen.room, None)
+        && let Some(full) = full_disks(&seen.members.voter_sets, &free, seen.room, None)
     {
         let why =
             format!("{} of {} nodes have too little room on their disks", full.nodes.len(), full.voters);
@@ -217,7 +217,7 @@ fn clocks_differ(seen: &Inspection) -> Option<String> {
         seen.answering().map(|(id, status)| (id, status.clock_ms)).filter(|(_, clock)| *clock != 0).collect();
     let (first, first_ms) = *clocks.iter().min_by_key(|(_, clock)| clock)?;
     // The nodes read their clocks up to one status timeout apart.
-    let tolerated_ms = TOLERATED_MS + ASK_TIMEOUT.as_millis() as i64;
+    let tolerated_ms = TOLERATED_MS + PEER_TIMEOUT.as_millis() as i64;
     if clocks.iter().all(|(_, clock)| clock - first_ms <= tolerated_ms) {
         return None;
     }
@@ -240,11 +240,11 @@ fn states_differ(seen: &Inspection) -> Option<(NodeId, NodeId, u64)> {
     None
 }
 
-fn of_silence(silence: &Silence, id: NodeId, region: &str, decides: bool) -> Alarm {
+fn of_unreachable(silence: &Silence, id: NodeId, region: &str, has_majority: bool) -> Alarm {
     let replace = format!("`pi cluster replace-node {id} -r {region}`");
     let start = "start it (`systemctl start pi-region`)";
     let lost = (Name::DataLost, "counts for nothing");
-    let silent = (Name::NodeSilent, "does not answer");
+    let down = (Name::NodeSilent, "does not answer");
     let ((name, what), remedy) = match silence.reason.as_deref() {
         Some(reason::OTHER_STORE) => (lost, format!("put its own data directory back, or {replace}")),
         // Either node may be the one from before a restore. The peer's answer names it.
@@ -253,11 +253,11 @@ fn of_silence(silence: &Silence, id: NodeId, region: &str, decides: bool) -> Ala
             (lost, format!("stop the one that is left from before, and let it join anew ({guide})"))
         }
         // Without a majority, no member can be replaced or moved.
-        _ if !decides => (silent, start.to_owned()),
+        _ if !has_majority => (down, start.to_owned()),
         _ => {
             let moved =
                 format!("if it has a new address, `pi cluster move-node {id} --address ADDRESS -r {region}`");
-            (silent, format!("{start}; if its disk or machine is lost, {replace}; {moved}"))
+            (down, format!("{start}; if its disk or machine is lost, {replace}; {moved}"))
         }
     };
     alarm(name, id, format!("node {id} {what}: {}", silence.text), remedy)
@@ -265,8 +265,8 @@ fn of_silence(silence: &Silence, id: NodeId, region: &str, decides: bool) -> Ala
 
 fn of_disk(free: u64, room: Levels, id: NodeId, region: &str) -> Option<Alarm> {
     let has = format!("node {id} has {} MiB free on the disk of its data directory", free >> 20);
-    let (name, text) = if free < room.clear() {
-        let needed = room.clear() >> 20;
+    let (name, text) = if free < room.recovered() {
+        let needed = room.recovered() >> 20;
         (Name::DiskFull, format!("{has}, and needs {needed} MiB: it leads only if no other node can"))
     } else if free < room.low() {
         (Name::DiskLow, has)
@@ -284,7 +284,7 @@ fn of_fitness(seen: &Inspection, id: NodeId, region: &str) -> Option<Alarm> {
     if seen.hindrances(id).iter().all(|hindrance| *hindrance == Hindrance::Drained) {
         return None;
     }
-    let why = seen.against(id)?;
+    let why = seen.describe_hindrances(id)?;
     let leads = seen.leader().is_some_and(|(leader, _)| leader == id);
     let consequence =
         if leads { "leads, and no other node would serve better" } else { "leads only if no other node can" };

@@ -51,7 +51,7 @@ impl Inspection {
         let seal = status.seal.as_ref();
         let end_ms = status.certificate_end_ms;
         // A successor needs more space than the leader, to keep leadership from flapping.
-        let room = if id == self.me { self.room.floor } else { self.room.clear() };
+        let room = if id == self.me { self.room.floor } else { self.room.recovered() };
         let checks = [
             (Hindrance::DiskFull, status.disk_free_bytes < room),
             (Hindrance::DoesNotSeal, seal.is_some_and(|seal| !seal.seals)),
@@ -66,12 +66,12 @@ impl Inspection {
     }
 
     /// A node's hindrances as one number. Lower is better.
-    pub fn burden(&self, id: NodeId) -> u32 {
+    pub fn penalty(&self, id: NodeId) -> u32 {
         self.hindrances(id).into_iter().map(|hindrance| 1 << hindrance as u32).sum()
     }
 
     /// `None` if the node has no hindrance.
-    pub fn against(&self, id: NodeId) -> Option<String> {
+    pub fn describe_hindrances(&self, id: NodeId) -> Option<String> {
         let (status, member) = (self.status(id)?, self.members.nodes.get(&id)?);
         let worst_first = self.hindrances(id).into_iter().rev();
         let texts: Vec<_> = worst_first.map(|it| it.text(status, &member.client_address)).collect();

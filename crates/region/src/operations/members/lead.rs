@@ -18,7 +18,7 @@ use crate::operations::Operations;
 const HAND_OVER_TIMEOUT: Duration = Duration::from_secs(2);
 const CHECK_EVERY: Duration = Duration::from_millis(5);
 /// The longest time that [`Operations::stop_leading`] takes.
-pub const HANDING_OVER_MAX: Duration = super::ASK_TIMEOUT.saturating_add(HAND_OVER_TIMEOUT);
+pub const HANDING_OVER_MAX: Duration = super::PEER_TIMEOUT.saturating_add(HAND_OVER_TIMEOUT);
 
 /// Checks that `wanted` can take over as leader. Without `wanted`, chooses the fittest other voter
 /// ([`super::fitness`]), and among equals the one with the longest log.
@@ -29,7 +29,7 @@ pub fn successor(seen: &Inspection, wanted: Option<NodeId>) -> Result<NodeId, Re
             *id != seen.me && seen.votes(*id) && !status.drained && seen.behind(*id) <= Some(CAUGHT_UP)
         });
         let best = others
-            .min_by_key(|(id, status)| (seen.burden(*id), std::cmp::Reverse(status.last_log_index), *id));
+            .min_by_key(|(id, status)| (seen.penalty(*id), std::cmp::Reverse(status.last_log_index), *id));
         let why = "no other voter answers, has caught up and is not drained; see `pi cluster status`";
         return best.map_or_else(|| refuse(why.to_owned()), |(id, _)| Ok(id));
     };
@@ -44,10 +44,10 @@ pub fn successor(seen: &Inspection, wanted: Option<NodeId>) -> Result<NodeId, Re
         (_, Some(behind)) if behind > CAUGHT_UP => {
             refuse(format!("node {wanted} lacks {behind} log entries; ask again when it has caught up"))
         }
-        _ if seen.burden(wanted) > seen.burden(seen.me) => refuse(format!(
+        _ if seen.penalty(wanted) > seen.penalty(seen.me) => refuse(format!(
             "node {wanted} would serve worse than node {} does: {}; see `pi cluster status`",
             seen.me,
-            seen.against(wanted).unwrap_or_default()
+            seen.describe_hindrances(wanted).unwrap_or_default()
         )),
         _ => Ok(wanted),
     }
@@ -75,11 +75,11 @@ impl<S: Store> Operations<S> {
     }
 
     /// Transfers leadership if another node is fitter ([`super::fitness`]).
-    pub async fn give_way(&self, seen: &Inspection) -> Result<()> {
+    pub async fn yield_to_fitter(&self, seen: &Inspection) -> Result<()> {
         let me = self.core.node_id();
         match successor(seen, None) {
-            Ok(to) if seen.burden(to) < seen.burden(me) => {
-                let why = seen.against(me).unwrap_or_default();
+            Ok(to) if seen.penalty(to) < seen.penalty(me) => {
+                let why = seen.describe_hindrances(me).unwrap_or_default();
                 tracing::warn!(to, why, "another node leads, which serves users better");
                 self.hand_over(to).await.map(drop)
             }

@@ -31,7 +31,7 @@ use crate::disk::Levels;
 use crate::quorum::Strength;
 
 /// The timeout of status and drain requests to a peer, which answers from memory.
-pub const ASK_TIMEOUT: Duration = Duration::from_secs(1);
+pub const PEER_TIMEOUT: Duration = Duration::from_secs(1);
 /// A node that lags by at most this many entries has caught up: it needs only moments for the rest.
 pub const CAUGHT_UP: u64 = 1_024;
 
@@ -115,12 +115,12 @@ impl<S: Store> Operations<S> {
         let now_ms = self.core.clock().now_ms();
         // Read the local status first. Otherwise a growing log would make the peers seem to lag.
         let own = &self.node_status().map_err(|failure| Silence { reason: None, text: failure.to_string() });
-        let asked = members.nodes.iter().map(|(&id, member)| async move {
+        let polls = members.nodes.iter().map(|(&id, member)| async move {
             let status =
-                if id == me { own.clone() } else { self.network.status(id, member, ASK_TIMEOUT).await };
+                if id == me { own.clone() } else { self.network.status(id, member, PEER_TIMEOUT).await };
             Inspected { id, member: member.clone(), status: status.map(Box::new) }
         });
-        let nodes = join_all(asked).await;
+        let nodes = join_all(polls).await;
         Inspection { me, members, nodes, room: self.local.disk.levels(), now_ms }
     }
 }

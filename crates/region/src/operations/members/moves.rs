@@ -74,8 +74,8 @@ impl<S: Store> Operations<S> {
     /// is accepted, because a firewall may block other nodes but not gateways.
     pub async fn check_client_address(&self, id: NodeId, address: &str) -> Result<(), String> {
         match self.reaches(id, address).await {
-            Ok(()) | Err(Unreached::Silent) => Ok(()),
-            Err(Unreached::Elsewhere(why)) => Err(format!(
+            Ok(()) | Err(Unreached::TimedOut) => Ok(()),
+            Err(Unreached::WrongAddress(why)) => Err(format!(
                 "node {id} says that clients reach it at {address}, and it is not there: {why}; correct its client_address"
             )),
         }

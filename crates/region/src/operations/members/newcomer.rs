@@ -40,20 +40,20 @@ impl<S: Store> Operations<S> {
         }
         let member = Member { raft_address: address.to_owned(), ..Member::default() };
         let not_ready = |why: String| Err(Failure::from(Refusal::NotReady(why)));
-        let who = self.network.identify(id, &member).await.map_err(|why| {
+        let peer = self.network.identify(id, &member).await.map_err(|why| {
             Refusal::NotReady(format!(
                 "node {id} does not answer at {address}: {why}; start it there with its own certificate \
                  (`pi-region init`, `pi-region serve`), and ask again"
             ))
         })?;
-        let (reads, needed) = (who.log_format.max(UNREPORTED_FORMAT), self.core.replica().log_format());
+        let (reads, needed) = (peer.log_format.max(UNREPORTED_FORMAT), self.core.replica().log_format());
         if reads < needed {
             return not_ready(format!(
                 "node {id} runs an earlier version, which reads log entries up to format {reads}, and the region's log has format \
                  {needed}: upgrade it first"
             ));
         }
-        if who.formed {
+        if peer.formed {
             return not_ready(format!(
                 "node {id} at {address} holds a region's data already; a new node begins with an empty data directory and an id of \
                  its own (`pi cluster add-node -r {region}`)"
@@ -61,17 +61,17 @@ impl<S: Store> Operations<S> {
         }
         let taken = |(other, member): &(NodeId, Member)| {
             Some(*other) != replaces
-                && [&member.raft_address, &member.client_address].contains(&&who.client_address)
+                && [&member.raft_address, &member.client_address].contains(&&peer.client_address)
         };
         if let Some((other, _)) = self.core.replica().members().nodes.into_iter().find(taken) {
             return not_ready(format!(
                 "node {id} says that clients reach it at {}, which is a member's address (node {other}); correct its \
                  client_address, or let it take that node's place: `pi cluster replace-node {other} --with {id} --address \
                  {address} -r {region}`",
-                who.client_address
+                peer.client_address
             ));
         }
-        self.check_client_address(id, &who.client_address).await.map_err(Refusal::NotReady)?;
-        Ok(Member { client_address: who.client_address, store: who.store, ..member })
+        self.check_client_address(id, &peer.client_address).await.map_err(Refusal::NotReady)?;
+        Ok(Member { client_address: peer.client_address, store: peer.store, ..member })
     }
 }

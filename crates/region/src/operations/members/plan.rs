@@ -21,7 +21,9 @@ pub enum Next {
     /// Add the new node as a learner.
     Join,
     /// Retry later: the learner lags by this many entries.
-    Wait { behind: u64 },
+    Wait {
+        behind: u64,
+    },
     /// Retry later: the learner does not answer, perhaps because it is installing a snapshot.
     AwaitAnswer,
     /// Retry after a repair: the learner is less fit than the leader ([`super::fitness`]).
@@ -88,7 +90,7 @@ pub fn add(seen: &Inspection, node: NodeId, replaces: Option<NodeId>) -> Result<
     if behind > CAUGHT_UP {
         return Ok(Next::Wait { behind });
     }
-    if seen.burden(node) > seen.burden(seen.me) {
+    if seen.penalty(node) > seen.penalty(seen.me) {
         return Ok(Next::Unfit);
     }
     let instead_of = old.filter(|old| members.voters.contains(old));
@@ -96,7 +98,7 @@ pub fn add(seen: &Inspection, node: NodeId, replaces: Option<NodeId>) -> Result<
         return Ok(Next::HandOver);
     }
     let voters = members.voters.iter().copied().chain([node]);
-    enough(seen, voters.filter(|voter| Some(*voter) != instead_of).collect())?;
+    check_majority(seen, voters.filter(|voter| Some(*voter) != instead_of).collect())?;
     Ok(Next::Promote { instead_of })
 }
 
@@ -144,7 +146,7 @@ pub fn remove(seen: &Inspection, node: NodeId) -> Result<Next, Refusal> {
              (`pi cluster add-node`)"
         )));
     }
-    enough(seen, voters)?;
+    check_majority(seen, voters)?;
     Ok(if node == seen.me { Next::HandOver } else { Next::Demote(node) })
 }
 
@@ -162,7 +164,7 @@ pub fn stop(seen: &Inspection, node: NodeId) -> Result<(), Refusal> {
 }
 
 /// Checks that a majority of `voters` is up and has caught up.
-fn enough(seen: &Inspection, voters: BTreeSet<NodeId>) -> Result<(), Refusal> {
+fn check_majority(seen: &Inspection, voters: BTreeSet<NodeId>) -> Result<(), Refusal> {
     let unfit: Vec<_> = voters.difference(&seen.fit()).copied().collect();
     let fit = voters.len() - unfit.len();
     if fit >= majority(voters.len()) {

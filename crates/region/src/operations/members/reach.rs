@@ -17,7 +17,7 @@ use crate::operations::Operations;
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long a report stays valid. Gateways repeat it every second, and a recovered node should soon
 /// be eligible to lead.
-const REPORTED_FOR: Duration = Duration::from_millis(2_500);
+const REPORT_TTL: Duration = Duration::from_millis(2_500);
 
 const REPORTS_MAX: usize = 64;
 
@@ -28,7 +28,7 @@ pub struct Reports<T>(Mutex<BTreeMap<T, Instant>>);
 impl<T: Clone + Ord> Reports<T> {
     pub fn note(&self, reports: &[T]) {
         let mut reported = self.0.lock();
-        reported.retain(|_, at| at.elapsed() < REPORTED_FOR);
+        reported.retain(|_, at| at.elapsed() < REPORT_TTL);
         reported.extend(reports.iter().map(|report| (report.clone(), Instant::now())));
         while reported.len() > REPORTS_MAX {
             reported.pop_last();
@@ -38,7 +38,7 @@ impl<T: Clone + Ord> Reports<T> {
     /// The reports that have not expired.
     pub fn current(&self) -> Vec<T> {
         let reported = self.0.lock();
-        reported.iter().filter(|(_, at)| at.elapsed() < REPORTED_FOR).map(|(it, _)| it.clone()).collect()
+        reported.iter().filter(|(_, at)| at.elapsed() < REPORT_TTL).map(|(it, _)| it.clone()).collect()
     }
 }
 
@@ -47,10 +47,10 @@ impl<T: Clone + Ord> Reports<T> {
 pub enum Unreached {
     /// The port is closed, the name does not resolve, or a different server answers.
     #[error("{0}")]
-    Elsewhere(String),
+    WrongAddress(String),
     /// The connection timed out. A firewall may block other nodes but not gateways.
     #[error("no answer within {} s", CONNECT_TIMEOUT.as_secs())]
-    Silent,
+    TimedOut,
 }
 
 impl<S: Store> Operations<S> {
@@ -62,11 +62,11 @@ impl<S: Store> Operations<S> {
             Security::Plaintext => ServerAuth::Name,
             _ => ServerAuth::Peer(Expected::node(cluster, region, id)),
         };
-        let elsewhere = |why: String| Unreached::Elsewhere(why);
-        let connector = security.connector(expected).map_err(|error| elsewhere(error.to_string()))?;
+        let wrong_address = |why: String| Unreached::WrongAddress(why);
+        let connector = security.connector(expected).map_err(|error| wrong_address(error.to_string()))?;
         match tokio::time::timeout(CONNECT_TIMEOUT, connector.connect(address)).await {
-            Ok(connected) => connected.map(drop).map_err(|error| elsewhere(error.to_string())),
-            Err(_) => Err(Unreached::Silent),
+            Ok(connected) => connected.map(drop).map_err(|error| wrong_address(error.to_string())),
+            Err(_) => Err(Unreached::TimedOut),
         }
     }
 }
@@ -76,11 +76,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_a_gateway_reports_counts_for_a_while() {
+    fn a_gateways_report_expires() {
         let reports = Reports::default();
         reports.note(&[2, 3]);
         assert_eq!(reports.current(), [2, 3]);
-        reports.0.lock().insert(2, Instant::now().checked_sub(REPORTED_FOR).unwrap());
+        reports.0.lock().insert(2, Instant::now().checked_sub(REPORT_TTL).unwrap());
         assert_eq!(reports.current(), [3]);
     }
 }

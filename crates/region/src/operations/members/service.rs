@@ -27,7 +27,7 @@ use super::alarms::alarms;
 use super::lead::successor;
 use super::newcomer::Newcomer;
 use super::plan::{Next, Refusal};
-use super::{ASK_TIMEOUT, Inspected, Inspection, plan};
+use super::{Inspected, Inspection, PEER_TIMEOUT, plan};
 use crate::address::is_reachable;
 use crate::core::{Call, Reply, serve};
 use crate::operations::Operations;
@@ -35,7 +35,7 @@ use crate::operations::status::wire_member;
 use crate::{Failure, Result};
 
 /// The pause before retrying a step that conflicted with another membership change.
-const MOVED_PAUSE: Duration = Duration::from_millis(100);
+const CONFLICT_PAUSE: Duration = Duration::from_millis(100);
 
 #[tonic::async_trait]
 impl<S: Store> Members for Operations<S> {
@@ -166,8 +166,8 @@ impl<S: Store> Operations<S> {
         call.detail(json!({ "node": request.node_id }));
         let members = self.core.replica().members().nodes;
         if !members.contains_key(&request.node_id) {
-            let given_out = query::node_ids(&*self.core.view(call).await?)?.highest;
-            let highest = members.into_keys().max().unwrap_or_default().max(given_out);
+            let issued = query::node_ids(&*self.core.view(call).await?)?.highest;
+            let highest = members.into_keys().max().unwrap_or_default().max(issued);
             // Removing a former member succeeds. An id that was never issued is a mistake, and a
             // success could lead the operator to stop the wrong process.
             if request.node_id == 0 || request.node_id > highest {
@@ -204,9 +204,9 @@ impl<S: Store> Operations<S> {
                     match call.carry_out(changed).await {
                         // A concurrent change, or a new leader that has not committed yet. Plan
                         // again.
-                        Err(ChangeError::Moved(why)) if Instant::now() + MOVED_PAUSE < call.deadline => {
+                        Err(ChangeError::Moved(why)) if Instant::now() + CONFLICT_PAUSE < call.deadline => {
                             tracing::debug!(why, "a step of a change of members is decided again");
-                            tokio::time::sleep(MOVED_PAUSE).await;
+                            tokio::time::sleep(CONFLICT_PAUSE).await;
                             continue;
                         }
                         result => result?,
@@ -266,7 +266,7 @@ impl<S: Store> Operations<S> {
             return Ok(DrainNodeResponse { leader_id: next.unwrap_or(me) });
         }
         if id != me {
-            let drained = call.carry_out(self.network.drain(id, member, ASK_TIMEOUT)).await;
+            let drained = call.carry_out(self.network.drain(id, member, PEER_TIMEOUT)).await;
             drained.map_err(|silence| Refusal::NotReady(format!("node {id} does not answer: {silence}")))?;
             return Ok(DrainNodeResponse { leader_id: me });
         }
@@ -285,7 +285,7 @@ impl<S: Store> Operations<S> {
             self.undrain();
         } else {
             let undrained =
-                call.carry_out(self.network.undrain(id, self.member(&members, id)?, ASK_TIMEOUT)).await;
+                call.carry_out(self.network.undrain(id, self.member(&members, id)?, PEER_TIMEOUT)).await;
             undrained.map_err(|why| {
                 Refusal::NotReady(format!("node {id} was not undrained: {why}; restart it instead"))
             })?;
@@ -365,7 +365,7 @@ fn describe_step(next: Next, new: NodeId, done: bool, seen: &Inspection) -> Memb
         }
         Next::Unfit => format!(
             "node {new} has caught up, and gets no vote before this is mended: {}",
-            seen.against(new).unwrap_or_default()
+            seen.describe_hindrances(new).unwrap_or_default()
         ),
         Next::Promote { instead_of: None } => format!("node {new} gets a vote"),
         Next::Promote { instead_of: Some(old) } => format!("node {new} gets the vote of node {old}"),

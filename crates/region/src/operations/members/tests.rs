@@ -18,7 +18,7 @@ const NOW_MS: i64 = 1_800_000_000_000;
 const DAY_MS: i64 = 86_400_000;
 
 /// The status of a healthy node.
-fn well(id: NodeId, last_log_index: u64) -> StatusResponse {
+fn healthy(id: NodeId, last_log_index: u64) -> StatusResponse {
     StatusResponse {
         node_id: id,
         version: "1".into(),
@@ -45,7 +45,7 @@ fn seen(sets: &[&[NodeId]], last: &[(NodeId, Option<u64>)]) -> Inspection {
         id: *id,
         member: Member::default(),
         status: last
-            .map(|last| Box::new(well(*id, last)))
+            .map(|last| Box::new(healthy(*id, last)))
             .ok_or_else(|| Silence { reason: None, text: "connection refused".into() }),
     };
     let members = Members { nodes, voters, voter_sets, leader: Some(1), term: 3, membership_index: 9 };
@@ -73,10 +73,10 @@ fn names(seen: &Inspection) -> Vec<String> {
 }
 
 #[test]
-fn each_thing_that_is_wrong_has_its_alarm_and_a_region_in_good_order_has_none() {
+fn each_fault_raises_its_alarm_and_a_healthy_region_has_none() {
     let silent = |why: Option<&str>| {
         let mut seen = three();
-        let silence = Silence { reason: why.map(str::to_owned), text: "it says so".into() };
+        let silence = Silence { reason: why.map(str::to_owned), text: "some cause".into() };
         seen.nodes[1].status = Err(silence);
         seen
     };
@@ -210,16 +210,16 @@ fn a_node_is_added_and_another_one_replaced_step_by_step() {
     assert_eq!(plan::add(&unfit, 4, None), Ok(Next::Unfit));
     unfit.nodes[0].status.as_mut().unwrap().seal.as_mut().unwrap().opens = false;
     assert_eq!(plan::add(&unfit, 4, None), Ok(Next::Promote { instead_of: None }));
-    let unheard = seen(&[&[1, 2, 3]], &[&up(&[1, 2, 3])[..], &[(4, None)]].concat());
-    assert_eq!(plan::add(&unheard, 4, None), Ok(Next::AwaitAnswer));
-    let slip = plan::add(&seen(&[&[1, 2, 3, 4]], &up(&[1, 2, 3, 4])), 4, Some(2)).unwrap_err().to_string();
-    assert!(slip.contains("pi cluster remove-node 2"), "{slip}");
+    let unreachable = seen(&[&[1, 2, 3]], &[&up(&[1, 2, 3])[..], &[(4, None)]].concat());
+    assert_eq!(plan::add(&unreachable, 4, None), Ok(Next::AwaitAnswer));
+    let mistake = plan::add(&seen(&[&[1, 2, 3, 4]], &up(&[1, 2, 3, 4])), 4, Some(2)).unwrap_err().to_string();
+    assert!(mistake.contains("pi cluster remove-node 2"), "{mistake}");
     assert!(plan::add(&three(), 4, Some(9)).unwrap_err().to_string().contains("node 9 is no member"));
 }
 
 #[test]
-fn a_node_is_removed_step_by_step_and_never_when_too_few_would_be_left() {
-    let (up, away) = (Some(9), None);
+fn a_node_is_removed_in_steps_unless_the_majority_would_be_lost() {
+    let (up, down) = (Some(9), None);
     let refused = |voters, fit, unfit: &[NodeId]| Err(Refusal::Quorum { voters, fit, unfit: unfit.to_vec() });
     let table = [
         (three(), 3, Ok(Next::Demote(3))),
@@ -230,11 +230,11 @@ fn a_node_is_removed_step_by_step_and_never_when_too_few_would_be_left() {
         (seen(&[&[2, 3]], &[(1, up), (2, up), (3, up)]), 1, Ok(Next::HandOver)),
         (seen(&[&[1, 2], &[1, 2, 3]], &[(1, up), (2, up), (3, up)]), 3, Ok(Next::Settle)),
         // While node 3 is down, it may be removed, but node 2 may not.
-        (seen(&[&[1, 2, 3]], &[(1, up), (2, up), (3, away)]), 3, Ok(Next::Demote(3))),
-        (seen(&[&[1, 2, 3]], &[(1, up), (2, up), (3, away)]), 2, refused(2, 1, &[3])),
+        (seen(&[&[1, 2, 3]], &[(1, up), (2, up), (3, down)]), 3, Ok(Next::Demote(3))),
+        (seen(&[&[1, 2, 3]], &[(1, up), (2, up), (3, down)]), 2, refused(2, 1, &[3])),
         // A lagging node counts as down.
         (seen(&[&[1, 2, 3]], &[(1, Some(9_000)), (2, Some(9_000)), (3, up)]), 2, refused(2, 1, &[3])),
-        (seen(&[&[1, 2, 3, 4]], &[(1, up), (2, up), (3, up), (4, away)]), 3, Ok(Next::Demote(3))),
+        (seen(&[&[1, 2, 3, 4]], &[(1, up), (2, up), (3, up), (4, down)]), 3, Ok(Next::Demote(3))),
     ];
     for (at, (seen, node, next)) in table.into_iter().enumerate() {
         assert_eq!(plan::remove(&seen, node), next, "row {at}");
@@ -244,34 +244,34 @@ fn a_node_is_removed_step_by_step_and_never_when_too_few_would_be_left() {
 }
 
 #[test]
-fn a_node_may_be_stopped_while_the_others_decide_without_it() {
-    let (up, away) = (Some(9), None);
+fn a_node_may_stop_only_if_the_others_keep_a_majority() {
+    let (up, down) = (Some(9), None);
     assert_eq!(plan::stop(&three(), 2), Ok(()));
     assert_eq!(plan::stop(&three(), 1), Ok(()));
-    let two = seen(&[&[1, 2, 3]], &[(1, up), (2, up), (3, away)]);
-    assert_eq!(plan::stop(&two, 3), Ok(()), "it is away already");
+    let two = seen(&[&[1, 2, 3]], &[(1, up), (2, up), (3, down)]);
+    assert_eq!(plan::stop(&two, 3), Ok(()), "node 3 is already down");
     assert_eq!(plan::stop(&two, 2), Err(Refusal::Quorum { voters: 3, fit: 1, unfit: vec![3] }));
     let drained = with(|status| status.drained = true);
-    assert_eq!(plan::stop(&drained, 2), Ok(()), "the same again");
+    assert_eq!(plan::stop(&drained, 2), Ok(()), "a drain is idempotent");
     assert_eq!(plan::stop(&drained, 3), Err(Refusal::Quorum { voters: 3, fit: 1, unfit: vec![2] }));
     let alone = seen(&[&[1]], &[(1, up)]);
     assert_eq!(plan::stop(&alone, 1), Err(Refusal::Quorum { voters: 1, fit: 0, unfit: vec![] }));
 }
 
 #[test]
-fn leadership_goes_to_the_longest_log_and_never_to_who_cannot_take_it() {
+fn the_successor_is_the_fit_voter_with_the_longest_log() {
     assert_eq!(successor(&three(), None), Ok(2));
     assert_eq!(successor(&three(), Some(3)), Ok(3));
     let drained = with(|status| status.drained = true);
     assert_eq!(successor(&drained, None), Ok(3));
-    assert_eq!(successor(&with(|status| status.disk_free_bytes = 9), None), Ok(3), "where there is room");
+    assert_eq!(successor(&with(|status| status.disk_free_bytes = 9), None), Ok(3), "node 2 has a full disk");
     let sealed = with(|status| status.seal.as_mut().unwrap().seals = false);
-    assert_eq!(successor(&sealed, None), Ok(3), "where payloads are sealed");
+    assert_eq!(successor(&sealed, None), Ok(3), "node 2 cannot seal");
     let lagging = seen(&[&[1, 2, 3]], &[(1, Some(100_000)), (2, Some(100_000)), (3, Some(99))]);
     // Entries appended during the inspection do not count as lag.
     assert_eq!(successor(&with(|status| status.last_log_index = 100_000), Some(3)), Ok(3));
     let learner = seen(&[&[1, 3]], &[(1, Some(9)), (2, Some(9)), (3, None)]);
-    for (seen, wanted, telling) in [
+    for (seen, wanted, expected) in [
         (&drained, Some(2), "drained"),
         (&sealed, Some(2), "it cannot seal payloads"),
         (&lagging, Some(3), "lacks 99901 log entries"),
@@ -280,13 +280,13 @@ fn leadership_goes_to_the_longest_log_and_never_to_who_cannot_take_it() {
         (&learner, Some(3), "does not answer"),
         (&learner, None, "no other voter"),
     ] {
-        let told = successor(seen, wanted).unwrap_err().to_string();
-        assert!(told.contains(telling), "{telling}: {told}");
+        let message = successor(seen, wanted).unwrap_err().to_string();
+        assert!(message.contains(expected), "{expected}: {message}");
     }
 }
 
 #[test]
-fn the_worst_that_speaks_against_a_node_decides_who_leads() {
+fn the_worst_hindrance_decides_the_successor() {
     // A gateway cannot reach node 2. Node 3 has a full disk and cannot write its audit trail.
     let mut seen = three();
     seen.nodes[0].status.as_mut().unwrap().out_of_reach = vec![2];
@@ -297,11 +297,8 @@ fn the_worst_that_speaks_against_a_node_decides_who_leads() {
     assert_eq!(seen.hindrances(1), []);
     assert_eq!(seen.hindrances(2), [Hindrance::OutOfReach]);
     assert_eq!(seen.hindrances(3), [Hindrance::DiskFull, Hindrance::DoesNotRecord]);
-    assert!(seen.burden(2) > seen.burden(3) && seen.burden(3) > seen.burden(1));
+    assert!(seen.penalty(2) > seen.penalty(3) && seen.penalty(3) > seen.penalty(1));
     assert_eq!(successor(&seen, None), Ok(3));
-    let against = seen.against(3).unwrap();
-    assert!(
-        against.starts_with("it cannot write its audit trail") && against.contains("no room"),
-        "{against}"
-    );
+    let text = seen.describe_hindrances(3).unwrap();
+    assert!(text.starts_with("it cannot write its audit trail") && text.contains("no room"), "{text}");
 }

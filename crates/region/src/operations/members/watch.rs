@@ -16,7 +16,7 @@ const CHECK_EVERY: Duration = Duration::from_millis(500);
 const INSPECT_EVERY: Duration = Duration::from_secs(1);
 /// The minimum interval between this node's transfers to a fitter node. It keeps nodes with
 /// intermittent faults from passing leadership around.
-const GIVE_WAY_EVERY: Duration = Duration::from_secs(10);
+const YIELD_EVERY: Duration = Duration::from_secs(10);
 /// A joint consensus that lasts this long was abandoned. Until it ends, every commit needs a
 /// majority of both voter sets.
 const SETTLE_AFTER: Duration = Duration::from_secs(5);
@@ -33,19 +33,22 @@ pub async fn run<S: Store>(node: Arc<Operations<S>>) -> anyhow::Result<()> {
 async fn inspect<S: Store>(node: &Operations<S>) {
     let mut disks = Disks::default();
     let mut was_hindered = false;
-    let mut gave_way: Option<Instant> = None;
+    let mut yielded_at: Option<Instant> = None;
     let mut logged = String::new();
     loop {
         let mut is_hindered = false;
         if node.core.leads() {
             let seen = node.inspect().await;
-            disks.judge(&seen, &node.local.disk);
-            is_hindered = seen.burden(node.core.node_id()) > 0;
+            disks.update(&seen, &node.local.disk);
+            is_hindered = seen.penalty(node.core.node_id()) > 0;
             // Require two consecutive findings: a node that just started may still be opening the
             // region's seed.
-            if is_hindered && was_hindered && gave_way.is_none_or(|at| at.elapsed() >= GIVE_WAY_EVERY) {
-                gave_way = Some(Instant::now());
-                log_once(node.give_way(&seen).await.map_err(|failure| failure.to_string()), &mut logged);
+            if is_hindered && was_hindered && yielded_at.is_none_or(|at| at.elapsed() >= YIELD_EVERY) {
+                yielded_at = Some(Instant::now());
+                log_once(
+                    node.yield_to_fitter(&seen).await.map_err(|failure| failure.to_string()),
+                    &mut logged,
+                );
             }
         } else {
             disks.forget(&node.local.disk);

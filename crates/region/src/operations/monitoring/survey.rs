@@ -15,9 +15,9 @@ use tokio::time::sleep;
 use super::Monitoring;
 use crate::operations::members::alarms::{Name, alarms};
 
-const ASK_EVERY: Duration = Duration::from_secs(2);
+const POLL_EVERY: Duration = Duration::from_secs(2);
 /// A removed node polls rarely, because the members log each of its requests.
-const ASK_EVERY_WHEN_REMOVED: Duration = Duration::from_secs(60);
+const POLL_EVERY_WHEN_REMOVED: Duration = Duration::from_secs(60);
 
 /// The result of the last poll.
 #[derive(Clone, Debug, Default)]
@@ -41,9 +41,9 @@ pub async fn run<S: Store>(monitoring: Arc<Monitoring<S>>) -> anyhow::Result<()>
         let removed = seen.nodes.iter().any(|node| node.status.as_ref().is_err_and(is_removal));
         let (alarms, pause) = if removed {
             tracing::warn!("this node was removed from its region: stop it, and delete its key and its data");
-            (Vec::new(), ASK_EVERY_WHEN_REMOVED)
+            (Vec::new(), POLL_EVERY_WHEN_REMOVED)
         } else {
-            (alarms(&seen, monitoring.node.core.region().as_str()), ASK_EVERY)
+            (alarms(&seen, monitoring.node.core.region().as_str()), POLL_EVERY)
         };
         *monitoring.survey.lock() = Survey { removed, alarms };
         sleep(pause).await;

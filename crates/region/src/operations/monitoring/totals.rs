@@ -18,7 +18,7 @@ use super::Monitoring;
 /// The minimum pause between two counts.
 const EVERY: Duration = Duration::from_secs(5);
 /// A pause is also at least this many times as long as the last count, which limits CPU usage.
-const SHARE: u32 = 500;
+const PAUSE_FACTOR: u32 = 500;
 /// The longest pause between two counts of expiry. Some credentials last only an hour.
 const EVERY_MAX: Duration = Duration::from_secs(300);
 /// A credential counts as expiring in the last tenth of its lifetime: 72 minutes of twelve hours,
@@ -34,14 +34,14 @@ pub struct Expiry {
 
 /// The cached expiry times of all tenants.
 #[derive(Default)]
-struct Known {
+struct ExpiryCache {
     /// The cache is current up to this revision.
     revision: u64,
     ends: HashMap<TenantId, Vec<End>>,
 }
 
-impl Known {
-    fn learn(&mut self, changed: Vec<TenantEnds>) {
+impl ExpiryCache {
+    fn update(&mut self, changed: Vec<TenantEnds>) {
         for TenantEnds { tenant, revision, ends } in changed {
             self.revision = self.revision.max(revision);
             if ends.is_empty() {
@@ -67,24 +67,24 @@ impl Known {
 pub async fn count_totals<S: Store>(monitoring: Arc<Monitoring<S>>, threads: Threads) -> anyhow::Result<()> {
     let core = &monitoring.node.core;
     loop {
-        let (begun, state) = (Instant::now(), core.replica().read_stale());
+        let (started, state) = (Instant::now(), core.replica().read_stale());
         if let Ok(totals) = core.stop_if_fatal(threads.blocking(move || Ok(query::totals(&*state))).await?) {
             *monitoring.totals.lock() = totals;
         }
-        sleep(EVERY.max(begun.elapsed() * SHARE)).await;
+        sleep(EVERY.max(started.elapsed() * PAUSE_FACTOR)).await;
     }
 }
 
 pub async fn count_expiry<S: Store>(monitoring: Arc<Monitoring<S>>, threads: Threads) -> anyhow::Result<()> {
-    let (core, mut known) = (&monitoring.node.core, Known::default());
+    let (core, mut cache) = (&monitoring.node.core, ExpiryCache::default());
     loop {
-        let (begun, state, revision) = (Instant::now(), core.replica().read_stale(), known.revision);
+        let (started, state, revision) = (Instant::now(), core.replica().read_stale(), cache.revision);
         let changed = threads.blocking(move || Ok(query::ends(&*state, revision))).await?;
         if let Ok(changed) = core.stop_if_fatal(changed) {
-            known.learn(changed);
-            *monitoring.expiry.lock() = known.count(core.clock().now_ms());
+            cache.update(changed);
+            *monitoring.expiry.lock() = cache.count(core.clock().now_ms());
         }
-        sleep((begun.elapsed() * SHARE).clamp(EVERY, EVERY_MAX)).await;
+        sleep((started.elapsed() * PAUSE_FACTOR).clamp(EVERY, EVERY_MAX)).await;
     }
 }
 
@@ -101,25 +101,25 @@ mod tests {
     }
 
     #[test]
-    fn a_credential_ends_soon_in_the_last_tenth_of_its_time() {
-        let mut known = Known::default();
-        known.learn(vec![of("acme", 7, &[(0, 10), (0, 100)]), of("other", 5, &[(0, 1_000)])]);
+    fn a_credential_is_expiring_in_the_last_tenth_of_its_lifetime() {
+        let mut cache = ExpiryCache::default();
+        cache.update(vec![of("acme", 7, &[(0, 10), (0, 100)]), of("other", 5, &[(0, 1_000)])]);
         for (hour, expiring, expired) in
             [(0, 0, 0), (8, 0, 0), (9, 1, 0), (10, 0, 1), (99, 1, 1), (999, 1, 2)]
         {
-            assert_eq!(known.count(hour * HOUR), Expiry { expiring, expired }, "after {hour} h");
+            assert_eq!(cache.count(hour * HOUR), Expiry { expiring, expired }, "after {hour} h");
         }
-        assert_eq!(known.revision, 7);
+        assert_eq!(cache.revision, 7);
     }
 
     #[test]
-    fn a_tenants_secrets_replace_what_was_known_of_them() {
-        let mut known = Known::default();
-        known.learn(vec![of("acme", 1, &[(0, 10)]), of("other", 2, &[(0, 10)])]);
-        known.learn(vec![of("acme", 3, &[(9, 20)])]);
-        assert_eq!(known.count(9 * HOUR), Expiry { expiring: 1, expired: 0 });
-        known.learn(vec![of("other", 4, &[])]);
-        assert_eq!(known.count(9 * HOUR), Expiry::default());
-        assert_eq!(known.ends.len(), 1);
+    fn an_update_replaces_a_tenants_cached_expiry_times() {
+        let mut cache = ExpiryCache::default();
+        cache.update(vec![of("acme", 1, &[(0, 10)]), of("other", 2, &[(0, 10)])]);
+        cache.update(vec![of("acme", 3, &[(9, 20)])]);
+        assert_eq!(cache.count(9 * HOUR), Expiry { expiring: 1, expired: 0 });
+        cache.update(vec![of("other", 4, &[])]);
+        assert_eq!(cache.count(9 * HOUR), Expiry::default());
+        assert_eq!(cache.ends.len(), 1);
     }
 }

@@ -30,7 +30,7 @@ fn backup() -> Vec<u8> {
     bytes
 }
 
-fn read(bytes: &[u8]) -> Result<(About, usize), Error> {
+fn read(bytes: &[u8]) -> Result<(Metadata, usize), Error> {
     let mut pairs = 0;
     let about = Backup::open(bytes)?.pairs(&mut |_, _| {
         pairs += 1;
@@ -40,7 +40,7 @@ fn read(bytes: &[u8]) -> Result<(About, usize), Error> {
 }
 
 #[test]
-fn what_was_written_is_read_back_with_what_it_is_of() {
+fn a_backup_round_trips_with_its_metadata() {
     let (about, pairs) = read(&backup()).unwrap();
     assert_eq!((about.time_ms, about.node_id, about.revision), (5, 1, (1 << 32) + 1));
     assert_eq!((about.manifest.region.as_str(), about.manifest.keys), ("eu-west1", pairs as u64));
@@ -48,7 +48,7 @@ fn what_was_written_is_read_back_with_what_it_is_of() {
 }
 
 #[test]
-fn no_bit_can_be_flipped_and_no_byte_cut_off_or_added_unnoticed() {
+fn flipped_bits_truncation_and_trailing_bytes_are_detected() {
     let good = backup();
     for at in 0..good.len() {
         for bit in 0..8 {
