@@ -1,8 +1,8 @@
 //! Members whose addresses change.
 //!
 //! Addresses are part of the membership, so changing one takes a majority (`pi cluster move-node`).
-//! If most nodes have moved there is none. They then find each other by `raft.moved` in their
-//! configuration and elect a leader, which records the new addresses.
+//! If most nodes have moved, no majority is reachable. The nodes then find each other by
+//! `raft.moved` in their configuration and elect a leader, which records the new addresses.
 //!
 //! **Invariant:** a peer's new address is used only after that peer answered there, with its own
 //! certificate and the store that it joined with. A copy of a node has both, and is refused only
