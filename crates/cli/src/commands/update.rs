@@ -210,10 +210,11 @@ impl Update<'_> {
         // The secret may have changed while the user typed a password. The region refuses a merge
         // then, and it is retried, unless the user has fixed the revision or the request id.
         let is_fixed = self.args.expect_revision.is_some() || self.session.settings.request_id().is_some();
-        if let Some(old) = earlier
-            && ((self.merges() && !is_fixed) || get().await.is_ok_and(|now| now == old.secret))
-        {
-            return Ok(old);
+        match earlier {
+            Some(old) if self.merges() && !is_fixed => return Ok(old),
+            // A merge must not call `Get`: it needs the role "read", and a denial is audited.
+            Some(old) if !self.merges() && get().await.is_ok_and(|now| now == old.secret) => return Ok(old),
+            _ => {}
         }
         if self.payload.is_some() {
             if self.merges() {

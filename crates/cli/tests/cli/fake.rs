@@ -40,6 +40,8 @@ pub struct Fake {
     pub versions: Arc<Mutex<(&'static str, &'static str)>>,
     /// How many payloads were returned.
     pub accesses: Arc<AtomicUsize>,
+    /// The number of `Get` requests for secrets.
+    pub gets: Arc<AtomicUsize>,
     /// The timeouts of the requests for regions that were down.
     pub down_timeouts: Arc<Mutex<Vec<Duration>>>,
     revision: Arc<Mutex<u64>>,
@@ -62,6 +64,7 @@ impl Fake {
             hanging: Arc::default(),
             versions: Arc::default(),
             accesses: Arc::default(),
+            gets: Arc::default(),
             down_timeouts: Arc::default(),
             revision: Arc::new(Mutex::new(0)),
             names: names.iter().map(|it| (*it).to_owned()).collect(),
@@ -217,6 +220,7 @@ impl Secrets for Fake {
         request: Request<secrets::GetRequest>,
     ) -> Result<Response<secrets::GetResponse>, Status> {
         let (metadata, _, request) = request.into_parts();
+        self.gets.fetch_add(1, Ordering::Relaxed);
         let stale = request.consistency == secrets::Consistency::Stale as i32;
         self.with(&metadata, &request.region, |stored| {
             let found = stored

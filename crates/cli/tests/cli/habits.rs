@@ -52,6 +52,19 @@ fn an_update_reads_the_payload_once() {
 }
 
 #[test]
+fn a_password_update_sends_no_request_that_needs_the_read_role() {
+    let fake = Fake::start(&["us-central1"], &[]);
+    let home = home_of(&fake);
+    create(&home, "x", &["--docker-server=127.0.0.1:1"]);
+    let options = ["--expect-revision=1", "--request-id=01936f4e-7c00-7abc-8def-0123456789ab", "--merge"];
+    for (at, option) in options.into_iter().enumerate() {
+        let update = ["secret", "update", "x", "--docker-password-stdin", option];
+        home.pi_stdin(&update, &format!("new{at}")).prints("secret/x updated\n");
+        assert_eq!(fake.gets.load(Ordering::Relaxed), 0, "{option}");
+    }
+}
+
+#[test]
 fn a_login_that_is_added_while_a_password_is_typed_stays() {
     let fake = Fake::start(&["us-central1"], &[]);
     let home = home_of(&fake);
