@@ -15,12 +15,12 @@ use crate::manifest;
 use crate::object::{Id, Kind, Resource};
 use crate::session::{Completion, Session, required};
 
-/// Deletes objects of one kind by name, by selector, or all of a namespace.
-pub async fn run(names: Names, options: &DeleteOptions, global: &GlobalArgs, host: &mut Host) -> Result {
-    let Names { kind, names } = names;
+/// Deletes objects by name, by selector, or all of a namespace, in the order of `kinds`. All kinds
+/// share one session, so that Ctrl-C stops all deletions and the exit code covers all of them.
+pub async fn run(kinds: &[Names], options: &DeleteOptions, global: &GlobalArgs, host: &mut Host) -> Result {
     // An empty selector selects everything, and usually comes from a variable that is not set.
     let selects = options.all || options.select.selector.as_ref().is_some_and(|it| !it.trim().is_empty());
-    match (names.is_empty(), selects) {
+    match (kinds.iter().all(|it| it.names.is_empty()), selects) {
         (true, false) => {
             Err(Failure::usage("no name was specified: give names, a --selector that is not empty, or --all"))
         }
@@ -32,9 +32,10 @@ pub async fn run(names: Names, options: &DeleteOptions, global: &GlobalArgs, hos
     }?;
     let session = Session::open(global, host).await?;
     if selects {
-        return delete_selected(kind, options, &session, host).await;
+        return delete_selected(kinds, options, &session, host).await;
     }
-    let ids: Vec<Id> = names.iter().map(|name| session.id(kind, name)).collect();
+    let ids =
+        Vec::from_iter(kinds.iter().flat_map(|it| it.names.iter().map(|name| session.id(it.kind, name))));
     print::changes(&session, options.output, host, async |it| delete_all(&session, it, &ids, options).await)
         .await
 }
@@ -60,20 +61,33 @@ pub async fn files(
         .await
 }
 
-async fn delete_selected(kind: Kind, options: &DeleteOptions, session: &Session, host: &mut Host) -> Result {
+async fn delete_selected(
+    kinds: &[Names],
+    options: &DeleteOptions,
+    session: &Session,
+    host: &mut Host,
+) -> Result {
     let (filter, everywhere) = (session.filter(&options.select), options.select.all_namespaces);
     let is_sweeping = filter.selector.is_empty() && (everywhere || session.targets.regions.len() > 1);
     if is_sweeping && options.dry_run == DryRun::None && !options.yes && host.interactive() {
         let place = if everywhere { "all namespaces" } else { &format!("namespace {}", filter.namespace) };
-        if !host.confirm(&format!("Delete all {kind}s in {place} of {}?", session.targets.join(", "))) {
+        let objects = Vec::from_iter(kinds.iter().map(|it| format!("{}s", it.kind))).join(" and ");
+        if !host.confirm(&format!("Delete all {objects} in {place} of {}?", session.targets.join(", "))) {
             return Err(Failure::local("nothing was deleted"));
         }
     }
     // Another client may delete an object after it was listed.
     let options = &DeleteOptions { ignore_not_found: true, ..options.clone() };
-    let work = async |region: &RegionName| match session.list(kind, region, &filter).await {
-        Ok(all) => delete_all(session, region, &Vec::from_iter(all.iter().map(Resource::id)), options).await,
-        Err(failure) => vec![Err(failure)],
+    let work = async |region: &RegionName| {
+        let (mut ids, mut outcomes) = (Vec::new(), Vec::new());
+        for Names { kind, .. } in kinds {
+            match session.list(*kind, region, &filter).await {
+                Ok(listed) => ids.extend(listed.iter().map(Resource::id)),
+                Err(failure) => outcomes.push(Err(failure)),
+            }
+        }
+        outcomes.extend(delete_all(session, region, &ids, options).await);
+        outcomes
     };
     print::changes(session, options.output, host, work).await
 }

@@ -59,12 +59,10 @@ pub async fn run(cli: Cli, host: &mut Host) -> Result {
             delete::files(&files, &delete, global, host).await
         }
         Command::Delete { resources, delete, .. } => {
-            let mut outcome = Ok(());
+            let mut kinds = input::resources(&resources)?;
             // Pods go first, because they refer to secrets.
-            for names in input::resources(&resources)?.into_iter().rev() {
-                outcome = outcome.and(delete::run(names, &delete, global, host).await);
-            }
-            outcome
+            kinds.reverse();
+            delete::run(&kinds, &delete, global, host).await
         }
         Command::Label(args) => label::run(&args, global, host).await,
         Command::Region(RegionCommand::List { output }) => region::list(output, global, host).await,
@@ -93,7 +91,9 @@ async fn secret(command: SecretCommand, global: &GlobalArgs, host: &mut Host) ->
             read::describe(secrets(names)?, &select, global, host).await
         }
         SecretCommand::Update(args) => update::run(&args, global, host).await,
-        SecretCommand::Delete { names, delete } => delete::run(secrets(names)?, &delete, global, host).await,
+        SecretCommand::Delete { names, delete } => {
+            delete::run(&[secrets(names)?], &delete, global, host).await
+        }
         SecretCommand::Verify(args) => verify::run(&args, global, host).await,
         SecretCommand::Watch(args) => watch::run(Kind::Secret, &args, global, host).await,
     }
@@ -107,7 +107,7 @@ async fn pod(command: PodCommand, global: &GlobalArgs, host: &mut Host) -> Resul
             read::get(pods(args.names)?, args.read.into(), Style::Pi, global, host).await
         }
         PodCommand::Describe { names, select } => read::describe(pods(names)?, &select, global, host).await,
-        PodCommand::Delete { names, delete } => delete::run(pods(names)?, &delete, global, host).await,
+        PodCommand::Delete { names, delete } => delete::run(&[pods(names)?], &delete, global, host).await,
         PodCommand::Watch(args) => watch::run(Kind::Pod, &args, global, host).await,
     }
 }

@@ -203,6 +203,17 @@ fn deletions_can_be_tried_and_switches_have_values() {
 }
 
 #[test]
+fn deleting_secrets_but_not_pods_is_a_partial_success() {
+    // The fake has no pod service, so every request for pods fails.
+    let home = home();
+    for objects in [["secrets/x", "pods/x"], ["secrets,pods", "--all"]] {
+        create(&home, "x", &["--docker-server=127.0.0.1:1"]);
+        let ran = home.pi(&[&["delete"], &objects[..]].concat());
+        assert_eq!((ran.code, ran.out.as_str()), (3, "secret \"x\" deleted\n"), "{}", ran.err);
+    }
+}
+
+#[test]
 fn an_unknown_outcome_ends_with_the_command_that_completes_it() {
     let home = home();
     let ran = create(&home, "hangs", &["--request-timeout=500ms", "-n", "prod"]);
