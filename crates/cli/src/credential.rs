@@ -206,18 +206,6 @@ mod tests {
     }
 
     #[test]
-    fn one_newline_behind_a_password_on_standard_input_is_dropped() {
-        let password = |stdin| {
-            let args = CredentialArgs { docker_password_stdin: true, ..named("bob") };
-            let json: serde_json::Value = serde_json::from_slice(&prepared(args, stdin).0.unwrap()).unwrap();
-            json["auths"][DEFAULT_SERVER]["password"].as_str().unwrap().to_owned()
-        };
-        assert_eq!(password("pw\n"), "pw");
-        assert_eq!(password("pw\r\n"), "pw");
-        assert_eq!(password("{\n}\n\n"), "{\n}\n");
-    }
-
-    #[test]
     fn what_is_missing_is_said() {
         assert_eq!(prepared(CredentialArgs::default(), "").0.unwrap_err(), INCOMPLETE);
         let no_password = prepared(named("bob"), "").0.unwrap_err();
@@ -277,7 +265,10 @@ mod tests {
             let payload: serde_json::Value = serde_json::from_slice(&prepared(args, stdin).0?).unwrap();
             Ok::<_, String>(payload["auths"][DEFAULT_SERVER]["password"].as_str().unwrap().to_owned())
         };
-        assert_eq!(read("\u{feff}pw\r\n").as_deref(), Ok("pw"));
+        for stdin in ["pw\n", "pw\r\n", "\u{feff}pw\r\n"] {
+            assert_eq!(read(stdin).as_deref(), Ok("pw"));
+        }
+        assert_eq!(read("{\n}\n\n").as_deref(), Ok("{\n}\n"));
         let refused =
             "the password from standard input: line 1 contains the control character NUL: remove it";
         assert_eq!(read("p\0w").unwrap_err(), refused);

@@ -44,6 +44,9 @@ pub struct Fake {
     pub gets: Arc<AtomicUsize>,
     /// The timeouts of the requests for regions that were down.
     pub down_timeouts: Arc<Mutex<Vec<Duration>>>,
+    /// If set, regions that are down request a retry delay above every timeout, so that the client
+    /// gives up after one attempt.
+    pub fails_fast: Arc<AtomicBool>,
     revision: Arc<Mutex<u64>>,
     names: Vec<String>,
     pub address: SocketAddr,
@@ -66,6 +69,7 @@ impl Fake {
             accesses: Arc::default(),
             gets: Arc::default(),
             down_timeouts: Arc::default(),
+            fails_fast: Arc::default(),
             revision: Arc::new(Mutex::new(0)),
             names: names.iter().map(|it| (*it).to_owned()).collect(),
             address: listener.local_addr().unwrap(),
@@ -106,7 +110,11 @@ impl Fake {
                 let timeout = authorization.get("grpc-timeout");
                 let timeout = timeout.and_then(|it| pi_proto::timeout::parse(it.as_bytes()));
                 self.down_timeouts.lock().unwrap().extend(timeout);
-                Err(status(Code::Unavailable, reason::NO_LEADER, "no leader", &[]).not_proposed(None).build())
+                let mut down = status(Code::Unavailable, reason::NO_LEADER, "no leader", &[]);
+                if self.fails_fast.load(Ordering::Relaxed) {
+                    down = down.retry_after(Duration::from_secs(7_200));
+                }
+                Err(down.not_proposed(None).build())
             }
         }
     }

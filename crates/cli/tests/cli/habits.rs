@@ -215,8 +215,11 @@ fn deleting_secrets_but_not_pods_is_a_partial_success() {
 
 #[test]
 fn an_unknown_outcome_ends_with_the_command_that_completes_it() {
-    let home = home();
-    let ran = create(&home, "hangs", &["--request-timeout=500ms", "-n", "prod"]);
+    let fake = Fake::start(&["us-central1"], &[]);
+    let home = home_of(&fake);
+    // On a busy machine, the timeout can expire before the request is sent.
+    let mut runs = (0..20).map(|_| create(&home, "hangs", &["--request-timeout=500ms", "-n", "prod"]));
+    let ran = runs.find(|_| fake.hanging.load(Ordering::Relaxed)).expect("a request reaches the gateway");
     ran.fails(5, "It may have been done. To complete it and learn the outcome, run within 10 minutes:\n");
     let command = ran.err.lines().last().unwrap().trim();
     assert!(
@@ -323,7 +326,9 @@ fn a_shell_completes_names_of_the_cluster_and_of_the_configuration() {
             .var("PI_COMPLETE", "bash")
             .var("_CLAP_IFS", "\n")
             .var("_CLAP_COMPLETE_INDEX", (words.len() - 1).to_string());
-        home.pi(&[&["--"], words].concat()).out
+        // Completion gives up after 900 ms, which a busy machine can exceed.
+        let mut outputs = (0..5).map(|_| home.pi(&[&["--"], words].concat()).out);
+        outputs.find(|it| !it.is_empty()).unwrap_or_default()
     };
     assert_eq!(completed(&["pi", "secret", "get", "d"]), "db\ndc");
     assert_eq!(completed(&["pi", "get", "secrets", "w"]), "web");

@@ -10,7 +10,9 @@ use crate::home::{Home, Ran, home_of};
 
 /// A user of region `us-central1` in a cluster of `us-central1`, `eu-west1` and `asia-east1`, of which the last is down.
 fn home() -> Home {
-    home_of(&Fake::start(&["asia-east1", "eu-west1", "us-central1"], &["asia-east1"]))
+    let fake = Fake::start(&["asia-east1", "eu-west1", "us-central1"], &["asia-east1"]);
+    fake.fails_fast.store(true, Ordering::Relaxed);
+    home_of(&fake)
 }
 
 fn create(home: &Home, name: &str, more: &[&str]) -> Ran {
@@ -130,7 +132,7 @@ fn several_regions_are_acted_on_each_on_its_own() {
         (0, vec!["eu-west1: secret/x created".into(), "us-central1: secret/x created".into()])
     );
 
-    let some = create(&home, "y", &["--all-regions", "--request-timeout=1s"]);
+    let some = create(&home, "y", &["--all-regions", "--request-timeout=60s"]);
     assert_eq!(
         (some.code, lines(&some)),
         (3, vec!["eu-west1: secret/y created".into(), "us-central1: secret/y created".into()])
@@ -145,7 +147,7 @@ fn several_regions_are_acted_on_each_on_its_own() {
          us-central1   x      kubernetes.io/dockerconfigjson   1      60m\n\
          eu-west1      x      kubernetes.io/dockerconfigjson   1      60m\n",
     );
-    let info = home.pi(&["info", "--all-regions", "--request-timeout=1s", "-o", "json"]);
+    let info = home.pi(&["info", "--all-regions", "--request-timeout=60s", "-o", "json"]);
     assert_eq!(info.code, 3, "{}", info.err);
     let json: serde_json::Value = serde_json::from_str(&info.out).unwrap();
     assert_eq!(json["regions"][1]["resources"]["secret"]["used"], 2);
