@@ -1,8 +1,8 @@
-//! Shell completion of names. Contexts and users come from the configuration; secrets, pods,
-//! namespaces and regions from the cluster. Options that were already typed (`-r`, `-n`, …) apply.
+//! Shell completion of names. Contexts and users come from the configuration. Secrets, pods,
+//! namespaces and regions come from the cluster, using the options typed so far (`-r`, `-n`, …).
 //!
-//! The shell waits for the answer, so it comes within a second, before `pi` would print that it is
-//! waiting. After an error there are no candidates.
+//! Completion blocks the shell, so it times out in under a second, before `pi` would print a
+//! "waiting for" note. Errors result in no candidates.
 
 use std::collections::BTreeSet;
 use std::ffi::{OsStr, OsString};
@@ -19,11 +19,11 @@ use crate::host::Host;
 use crate::object::Kind;
 use crate::session::{self, Filter, Session};
 
-/// The environment variable by which a shell's script asks for completions.
+/// The environment variable that the shell script sets to request completions.
 const VARIABLE: &str = "PI_COMPLETE";
 const ANSWER_WITHIN: Duration = Duration::from_millis(900);
 
-/// If a shell asked for completions, prints them and ends the process.
+/// If the shell requested completions, prints them and exits the process.
 pub fn answer_shell() {
     CompleteEnv::with_factory(|| with_completers(Cli::command(), &[])).var(VARIABLE).complete();
 }
@@ -70,7 +70,7 @@ fn with_completers(command: Command, path: &[&str]) -> Command {
     })
 }
 
-/// Regions of the cluster, also after a comma.
+/// Completes the last region of a comma-separated list.
 fn regions(current: &str) -> Vec<String> {
     let given = current.rfind(',').map_or("", |comma| &current[..=comma]);
     ask_cluster(async |host| {
@@ -96,7 +96,7 @@ fn namespaces() -> Vec<String> {
     })
 }
 
-/// `secrets` or `pods` first. After one of them, or after `secrets/`, names of that kind.
+/// Completes the kind (`secrets` or `pods`), or object names once the kind has been typed.
 fn resources(current: &str) -> Vec<String> {
     if let Some((prefix, _)) = current.split_once('/') {
         let names = Kind::of_word(prefix).map(names).unwrap_or_default();

@@ -46,7 +46,7 @@ pub(crate) fn complete_settings(global: &GlobalArgs, side: Side, host: &Host) ->
     Err(if let Failure::Usage(_) = failure { Failure::Usage(text) } else { Failure::Local(text) })
 }
 
-/// Where the configuration is: `--config`, else `PI_CONFIG`, else `~/.pi/config`.
+/// The path of the configuration: `--config`, else `PI_CONFIG`, else `~/.pi/config`.
 pub(crate) fn path(global: &GlobalArgs, host: &Host) -> Result<PathBuf> {
     match &global.config {
         Some(path) if path.exists() => Ok(path.clone()),
@@ -60,7 +60,7 @@ pub(crate) fn load(path: &Path) -> Result<Config> {
     Ok(pi_client::config::load(path, crate::manifest::fault)?)
 }
 
-/// Writes the configuration: a new file of mode 0600 beside it, synced, then renamed over it.
+/// Atomically replaces the configuration with a file of mode 0600.
 pub(crate) fn store(path: &Path, config: &Config) -> Result {
     if std::fs::read(path).is_ok_and(|bytes| pi_types::text::read(&bytes).is_ok_and(|it| is_key_file(&it))) {
         return Err(Failure::usage(format!(
@@ -72,7 +72,7 @@ pub(crate) fn store(path: &Path, config: &Config) -> Result {
         Failure::local(format!("error writing {}: {}", path.display(), pi_client::plain(&cause)))
     };
     let text = config.to_yaml()?;
-    // Where it is a link, what it leads to is replaced, not the link.
+    // Replace the target of a symlink, not the symlink.
     let path = &path.canonicalize().unwrap_or_else(|_| path.to_owned());
     let directory = path.parent().filter(|it| !it.as_os_str().is_empty()).unwrap_or(Path::new("."));
     std::fs::DirBuilder::new().recursive(true).mode(0o700).create(directory).map_err(failed)?;

@@ -1,5 +1,5 @@
-//! From the options `--docker-…`, `--from-file` and `--from-docker-config` to a payload: asks for what is missing, and writes
-//! kubectl's form.
+//! Builds a secret's payload from `--docker-…`, `--from-file` or `--from-docker-config`. Prompts
+//! for a missing password, and encodes credentials exactly as kubectl does.
 
 mod accept;
 
@@ -15,11 +15,10 @@ use crate::host::{Host, SECRET_INPUT_BYTES_MAX, read_file};
 
 pub use accept::{Accepted, accept, refusal};
 
-/// Said when no option names a credential.
 const INCOMPLETE: &str = "no credential given: use --docker-server and --docker-username (the password is asked for), --from-file or \
      --from-docker-config";
 
-/// True when any option names a payload.
+/// Whether any credential option was given.
 pub fn is_given(args: &CredentialArgs) -> bool {
     args.docker_server.is_some()
         || args.docker_username.is_some()
@@ -55,7 +54,7 @@ pub async fn prepare(args: &CredentialArgs, host: &mut Host) -> Result<Accepted>
     finish(&Credential::write_all(&credentials), "kubectl's form of this credential", advice, host)
 }
 
-/// Checks bytes as the region will, and says when they had to be shortened.
+/// Validates the payload as a region would, and prints a note if it had to be shortened.
 fn finish(bytes: &[u8], place: &str, advice: &str, host: &mut Host) -> Result<Accepted> {
     let accepted = accept(bytes, "").map_err(|it| Failure::local(refusal(place, &it) + advice))?;
     if let Some(shortened) = &accepted.shortened {
@@ -64,7 +63,7 @@ fn finish(bytes: &[u8], place: &str, advice: &str, host: &mut Host) -> Result<Ac
     Ok(accepted)
 }
 
-/// The name and the content of `[.dockerconfigjson=]PATH`.
+/// Reads `[.dockerconfigjson=]PATH`. Returns its name for messages, and its content.
 fn read_payload_file(from: &str, host: &mut Host) -> Result<(String, Zeroizing<Vec<u8>>)> {
     let path = match from.split_once('=') {
         Some((PAYLOAD_KEY, path)) => path,
@@ -112,7 +111,7 @@ fn read_options(args: &CredentialArgs, host: &mut Host) -> Result<Credential> {
     Ok(Credential { server, username, password, email })
 }
 
-/// Where an empty password came from.
+/// The error for an empty password, which names the option that supplied it.
 fn empty_password(args: &CredentialArgs) -> String {
     if args.docker_password.is_some() {
         "--docker-password is empty; --docker-password-stdin reads it from standard input".to_owned()
@@ -133,7 +132,7 @@ fn read_password(
 ) -> Result<Zeroizing<String>> {
     let refused = |place: &str, why: &NotText| Failure::local(format!("the password from {place}: {why}"));
     let read = |place: &str, bytes: &[u8]| text::password(bytes).map_err(|why| refused(place, &why));
-    // A terminal would wait without a prompt and echo the password: it gets the prompt below.
+    // Reading stdin from a terminal would echo the password, so a terminal gets the prompt below.
     if args.docker_password_stdin && !host.interactive() {
         return read("standard input", &host.read_stdin(SECRET_INPUT_BYTES_MAX)?);
     }
@@ -180,7 +179,7 @@ mod tests {
         }
     }
 
-    /// The payload that options give, and what was said on standard error.
+    /// Runs `prepare` and returns the payload and stderr.
     fn prepared(args: CredentialArgs, stdin: &'static str) -> (Result<Vec<u8>, String>, String) {
         let err = Captured::default();
         let mut host = Host::with(Box::new(stdin.as_bytes()), Box::new(err.clone()));

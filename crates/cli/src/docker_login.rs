@@ -1,5 +1,6 @@
-//! Credentials that `docker login` left on this machine, found as docker finds them: in the variable `DOCKER_AUTH_CONFIG`, in
-//! the credential helpers that `~/.docker/config.json` names, and in that file.
+//! Reads the credentials that `docker login` stored, for `--from-docker-config`. The lookup order
+//! is Docker's: `DOCKER_AUTH_CONFIG`, the credential helpers named in `~/.docker/config.json`, then
+//! that file's `auths`.
 
 mod config;
 mod helper;
@@ -18,20 +19,20 @@ use config::Auth;
 pub use config::{DockerConfig, split_auth};
 use helper::{HelperAnswer, HelperFailure, Helpers};
 
-/// The variable that docker looks into before it looks into its file.
+/// The environment variable that takes precedence over `config.json`.
 const VARIABLE: &str = "DOCKER_AUTH_CONFIG";
-/// What notes call `config.json`.
+/// The name for `config.json` in notes.
 const THE_FILE: &str = "the file";
-/// The most a configuration may have: aliases and plugins stand in it, too.
+/// Maximum size of `config.json`, which also holds aliases and plugin settings.
 const CONFIG_BYTES_MAX: u64 = 1024 * 1024;
-/// The user name by which a helper says that the secret is an identity token.
+/// The username that a helper returns if the secret is an identity token.
 const IDENTITY_TOKEN_USER: &str = "<token>";
 const IDENTITY_TOKEN: &str = "it holds an identity token, which kubelets cannot use: log in with a user name and a password or access token";
-/// What [`registry`] calls Docker Hub.
+/// Docker Hub's name after normalization by [`registry`].
 const HUB: &str = "index.docker.io";
 
-/// Reads the credential of `server`, or all credentials. Prints a note for each entry that is left
-/// out or that docker would not use. If none is usable, the error says where it looked.
+/// Reads the credential of `server`, or all credentials. Prints a note for each entry that is
+/// skipped or that Docker would not use. Fails if none is usable.
 pub async fn read(host: &mut Host, server: Option<&str>) -> Result<Vec<Credential>> {
     let mut notes = Vec::new();
     let variable = host.var(VARIABLE).map(config::parse_variable).transpose().unwrap_or_else(|why| {
@@ -65,7 +66,7 @@ pub async fn read(host: &mut Host, server: Option<&str>) -> Result<Vec<Credentia
     Ok(credentials)
 }
 
-/// The path of Docker's configuration, and its content. A missing file is an empty configuration.
+/// Returns the path and content of Docker's configuration. A missing file counts as empty.
 pub fn read_config(host: &Host) -> Result<(PathBuf, DockerConfig)> {
     let directory = host.var("DOCKER_CONFIG").map(PathBuf::from).or(host.home().map(|it| it.join(".docker")));
     let unknown = || Failure::local("cannot tell where ~/.docker is: set HOME or DOCKER_CONFIG");
@@ -80,16 +81,16 @@ pub fn read_config(host: &Host) -> Result<(PathBuf, DockerConfig)> {
     }
 }
 
-/// A registry whose credential is wanted.
+/// The lookup keys for one registry.
 struct Wanted {
-    /// The key it gets in the payload.
+    /// The registry's key in the new payload.
     server: String,
-    /// The keys under which it may be known, docker's own first; behind them, those of the paths above it and of the host,
-    /// whose credential counts where it has none of its own.
+    /// Candidate keys for the full path, then for each parent path up to the host. The first level
+    /// with a credential wins. Within a level, Docker's canonical key comes first.
     levels: Vec<Vec<String>>,
 }
 
-/// All places in which docker looks.
+/// All sources of Docker credentials.
 struct Sources {
     variable: Vec<(String, Auth)>,
     config: DockerConfig,
@@ -98,13 +99,13 @@ struct Sources {
 }
 
 impl Sources {
-    /// The keys of the variable and the file.
+    /// The registry keys in `DOCKER_AUTH_CONFIG` and `config.json`.
     fn keys(&self) -> impl Iterator<Item = &str> {
         let auths = self.variable.iter().chain(&self.config.auths).map(|(key, _)| key.as_str());
         auths.chain(self.config.helpers.iter().map(|(key, _)| key.as_str()))
     }
 
-    /// A registry, or a path in it.
+    /// Builds the lookup for a registry, or for a path within one.
     fn one(&self, server: &str) -> Wanted {
         let name = registry(server).unwrap_or_else(|| server.to_owned());
         let mut levels = vec![self.spellings(&name, Some(server))];
@@ -113,12 +114,13 @@ impl Sources {
             levels.push(self.spellings(above, None));
             part = above;
         }
-        // Hub has one key that kubelets find, whatever the user called it.
+        // Kubelets find Docker Hub's credential under one key, however the user spelled it.
         let server = if name == HUB { DEFAULT_SERVER.to_owned() } else { server.to_owned() };
         Wanted { server, levels }
     }
 
-    /// Docker's own key, those that are in use, the one that was typed, and one with a scheme, as some helpers want it.
+    /// Returns the keys to try, in order: Docker's canonical key, configured keys, the user's
+    /// spelling, and an `https://` URL, which some helpers require.
     fn spellings(&self, name: &str, typed: Option<&str>) -> Vec<String> {
         let mut spellings = vec![own_key(name)];
         let used = self.keys().filter(|key| registry(key).as_deref() == Some(name)).map(str::to_owned);
@@ -131,7 +133,7 @@ impl Sources {
         spellings
     }
 
-    /// Every registry that the variable, the file or the credential store knows.
+    /// Builds a lookup for every registry in the variable, the file or the credential store.
     async fn all(&mut self) -> Result<Vec<Wanted>> {
         let mut keys: BTreeSet<String> = self.keys().map(str::to_owned).collect();
         let store = &self.config.store;
@@ -145,7 +147,7 @@ impl Sources {
             }
         }
         keys.retain(|key| !is_dockers_session(key));
-        // One entry for each registry and path, under docker's own key where there is one.
+        // Deduplicate by registry and path, preferring Docker's canonical key.
         let mut servers: BTreeMap<String, String> = BTreeMap::new();
         for key in keys {
             let name = registry(&key).unwrap_or_else(|| key.clone());
@@ -158,7 +160,7 @@ impl Sources {
         Ok(servers.values().map(|server| self.one(server)).collect())
     }
 
-    /// The login for a registry, or why it has none that kubelets can use.
+    /// Finds a registry's credential. The error explains why there is no usable one.
     async fn find(&mut self, wanted: &Wanted) -> Result<Credential, String> {
         let mut missing = None;
         for spellings in &wanted.levels {
@@ -170,8 +172,8 @@ impl Sources {
         missing.map_or_else(|| self.of_path(wanted), Err)
     }
 
-    /// Looks under some spellings of one registry. The inner error says that nothing is there, with the helper's words if one
-    /// was asked; the outer one that what is there cannot be used.
+    /// Searches all sources for one level of keys. The inner error means not found, and carries the
+    /// helper's message if a helper ran. The outer error means an unusable entry or helper.
     async fn look(
         &mut self,
         wanted: &Wanted,
@@ -213,7 +215,7 @@ impl Sources {
         Ok(Ok(credential))
     }
 
-    /// What a helper answered, as an entry. The file may know the email address.
+    /// Converts a helper's response to an entry, with the email address from `config.json`.
     fn answered(&self, answer: HelperAnswer, spellings: &[String]) -> Auth {
         let has_token = answer.username == IDENTITY_TOKEN_USER;
         let password = if has_token { "" } else { answer.secret.expose() };
@@ -226,7 +228,7 @@ impl Sources {
         }
     }
 
-    /// Says that a credential is that of another entry, and which credentials for the same registry are not used.
+    /// Adds notes if the credential comes from another path, or shadows different credentials.
     fn note_source(&mut self, wanted: &Wanted, used: &str, source: &str, credential: &Credential) {
         let name = registry(used);
         if name != registry(&wanted.server) {
@@ -244,7 +246,8 @@ impl Sources {
         }
     }
 
-    /// For a registry that has entries for paths only: docker takes any of them, this takes the only one.
+    /// The fallback for a registry that has entries only for paths within it. Docker picks an
+    /// arbitrary one. This function requires that there is exactly one.
     fn of_path(&mut self, wanted: &Wanted) -> Result<Credential, String> {
         let prefix = format!("{}/", registry(&wanted.server).unwrap_or_default());
         let is_path = |(key, auth): &&(String, Auth)| {
@@ -278,23 +281,23 @@ impl Sources {
     }
 }
 
-/// The key under which docker stores the credential of a registry.
+/// The key under which Docker stores a registry's credential.
 fn own_key(name: &str) -> String {
     if name == HUB { DEFAULT_SERVER.to_owned() } else { name.to_owned() }
 }
 
-/// Docker's own session with its account service, which it keeps in the store beside the registries.
+/// Whether the key holds Docker's own account token instead of a registry credential.
 fn is_dockers_session(key: &str) -> bool {
     key.strip_prefix(DEFAULT_SERVER).is_some_and(|rest| matches!(rest, "access-token" | "refresh-token"))
 }
 
-/// The first entry that is not empty, in the order of the spellings; else an empty one.
+/// Returns the first non-empty entry in the order of `spellings`, or else the first empty one.
 fn entry<'a>(auths: &'a [(String, Auth)], spellings: &[String]) -> Option<&'a (String, Auth)> {
     let known = || spellings.iter().filter_map(|key| auths.iter().find(|it| it.0 == *key));
     known().find(|it| !it.1.is_empty()).or_else(|| known().next())
 }
 
-/// The credential of an entry, or why kubelets cannot use it.
+/// Converts an entry to a credential. The error explains why kubelets cannot use it.
 fn usable(wanted: &Wanted, auth: &Auth) -> Result<Credential, String> {
     if auth.is_malformed {
         return Err("its auth field is not base64 of username:password".to_owned());

@@ -1,58 +1,57 @@
-//! What can go wrong in a run of `pi`, the exit code of each case and the one place that prints errors.
-//! Errors of the service are worded in `pi_client::explain`.
+//! The errors of `pi` and their exit codes. `pi_client::explain` composes the messages for errors
+//! from the service.
 
 use std::fmt;
 
 use pi_client::explain;
 use pi_client::settings::Unusable;
 
-/// Exit code: everything asked for was done.
 pub const EXIT_OK: u8 = 0;
-/// Exit code: nothing asked for was done.
+/// The command failed and changed nothing.
 pub const EXIT_ERROR: u8 = 1;
-/// Exit code: the command line is wrong; nothing was tried.
+/// The command line is invalid, and no change was attempted.
 pub const EXIT_USAGE: u8 = 2;
-/// Exit code: some of it was done (some regions, names or documents), some was not.
+/// Some regions, names or documents succeeded and others failed.
 pub const EXIT_PARTIAL: u8 = 3;
-/// Exit code: a region has an alarm that is a failure.
+/// A region has an alarm that is more severe than a warning.
 pub const EXIT_ALARMED: u8 = 4;
-/// Exit code: a change may or may not have been made. The error prints the command that completes it.
+/// A change may or may not have been applied. The error includes the command that completes it.
 pub const EXIT_UNKNOWN: u8 = 5;
-/// Exit code: regions have alarms, and all of them are warnings.
+/// Regions have alarms, but only warnings.
 pub const EXIT_WARNED: u8 = 6;
 
 /// The result of a command, or of a part of it.
 pub type Result<T = (), E = Failure> = std::result::Result<T, E>;
 
-/// Why a command, or its part in one region, did not do what was asked.
+/// The failure of a command, or of its work in one region.
 #[derive(Debug, thiserror::Error)]
 pub enum Failure {
-    /// The command line is wrong.
+    /// The command line is invalid.
     #[error("{0}")]
     Usage(String),
-    /// Something on this side: a file, a helper, the configuration. Cause, value and remedy are in the text.
+    /// A client-side error, such as an unreadable file. The text has the cause and the remedy.
     #[error("{0}")]
     Local(String),
-    /// The service answered with an error, or did not answer.
+    /// The service returned an error or did not respond.
     #[error("{}", explain::text(source, again.as_deref()))]
     Service {
         source: Box<pi_client::Error>,
-        /// The command that completes a change whose outcome is unknown.
+        /// Instructions for completing a change whose outcome is unknown.
         again: Option<String>,
     },
     /// One of several documents failed.
     #[error("{place}: {failure}")]
     At { place: String, failure: Box<Failure> },
-    /// Standard output or error could not be written.
+    /// Writing to stdout failed.
     #[error("cannot write the output: {0}")]
     Output(#[source] std::io::Error),
-    /// Each failure was printed where it happened; only the exit code is left to give.
+    /// The individual failures have already been printed. The counts determine the exit code.
     #[error("{} of {} failed", .0.failed, .0.failed + .0.done)]
     Counted(Tally),
-    /// The status was shown, and has a failure.
+    /// `pi cluster status` printed an alarm that is more severe than a warning.
     #[error("a region has a failure")]
     Alarmed,
-    /// The status was shown, and has warnings only.
+    /// `pi cluster status` printed warnings only.
     #[error("a region has a warning")]
     Warned,
 }
@@ -73,17 +72,15 @@ impl From<Unusable> for Failure {
 }
 
 impl Failure {
-    /// A wrong command line.
     pub fn usage(text: impl Into<String>) -> Failure {
         Failure::Usage(text.into())
     }
 
-    /// A failure on this side of the connection.
     pub fn local(text: impl Into<String>) -> Failure {
         Failure::Local(text.into())
     }
 
-    /// True when what was asked for may be done all the same: nobody can tell.
+    /// Whether the outcome is unknown, so that the change may have been applied.
     pub fn may_have_happened(&self) -> bool {
         match self {
             Failure::Service { source, .. } => matches!(**source, pi_client::Error::Unknown { .. }),
@@ -92,17 +89,16 @@ impl Failure {
         }
     }
 
-    /// True when the same request may succeed later: nobody could decide it, or its outcome is unknown.
+    /// Whether a retry may succeed: the region was unavailable, or the outcome is unknown.
     pub fn retryable(&self) -> bool {
         matches!(self, Failure::Service { source, .. } if source.retryable())
     }
 
-    /// Whether the service refused with this reason of [`pi_client::reason`].
+    /// Whether the service returned this [`pi_client::reason`].
     pub fn is(&self, reason: &str) -> bool {
         matches!(self, Failure::Service { source, .. } if source.reason() == Some(reason))
     }
 
-    /// The exit code of a run that ended with this.
     pub fn exit_code(&self) -> u8 {
         match self {
             Failure::Usage(_) => EXIT_USAGE,
@@ -118,7 +114,7 @@ impl Failure {
         }
     }
 
-    /// True when nothing more is to be printed: it was printed already, or the reader of our output went away.
+    /// Whether to exit without a message, because it was already printed or stdout was closed.
     pub fn silent(&self) -> bool {
         match self {
             Failure::Counted(_) | Failure::Alarmed | Failure::Warned => true,
@@ -134,25 +130,24 @@ impl From<pi_client::Error> for Failure {
     }
 }
 
-/// How many parts of a command were done and how many failed.
+/// Counts the outcomes of a command's parts: regions, names or documents.
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
 pub struct Tally {
     pub done: usize,
-    /// Parts failed (and printed).
     pub failed: usize,
-    /// Those of them whose outcome is unknown.
+    /// How many of the `failed` parts have an unknown outcome.
     pub unknown: usize,
 }
 
 impl Tally {
-    /// The outcome of the whole. The exit code is 5 when an outcome is unknown, 1 when all parts failed, and 3 when
-    /// some did.
+    /// The overall result. Its exit code is 5 if any outcome is unknown, 1 if all parts failed, and
+    /// 3 if only some failed.
     pub fn outcome(self) -> Result {
         if self.failed == 0 { Ok(()) } else { Err(Failure::Counted(self)) }
     }
 }
 
-/// The text of one error line: `error: …`, with the region it came from when several were asked.
+/// Formats `error: [REGION: ]MESSAGE`.
 pub fn error_line(region: Option<&str>, failure: &dyn fmt::Display) -> String {
     match region {
         Some(region) => format!("error: {region}: {failure}"),

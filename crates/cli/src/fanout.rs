@@ -1,5 +1,5 @@
-//! Acts in several regions concurrently, with one answer or error for each. A region that does not
-//! answer delays no other one, and a note names the regions that the command is waiting for.
+//! Runs a command's work in several regions concurrently, and collects a result from each. A slow
+//! region does not delay the others. A note on stderr lists the regions that are still pending.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -13,17 +13,18 @@ use tokio::time::{Instant, sleep_until};
 use crate::failure::{Failure, Result, Tally, error_line};
 use crate::host::Host;
 
-/// After this time a note says what the command is waiting for.
+/// Delay before the "waiting for" note.
 const NOTE_AFTER: Duration = Duration::from_secs(1);
-/// The answers so far are shown when no further one has arrived for this long.
+/// Partial results are printed once no region has responded for this long.
 const SHOW_AFTER: Duration = Duration::from_millis(200);
 
 /// The regions a command acts in.
 #[derive(Default)]
 pub struct Targets {
-    /// Without duplicates.
+    /// Contains no duplicates.
     pub regions: Vec<RegionName>,
-    /// The user asked for several regions. Every line then names its region, even if there is one.
+    /// Whether output lines name their region. Set for a list of regions or `--all-regions`, even
+    /// if that resolves to a single region.
     pub named: bool,
 }
 
@@ -35,7 +36,7 @@ enum Event<T> {
 }
 
 impl Targets {
-    /// The regions that the settings choose. `--all-regions` chooses `all`.
+    /// Resolves the configured regions. `all` lists the cluster's regions, for `--all-regions`.
     pub fn resolve(settings: &Settings, all: Vec<RegionName>) -> Result<Targets> {
         match settings.regions()? {
             Regions::One(region) => Ok(Targets { regions: vec![region.clone()], named: false }),
@@ -51,12 +52,12 @@ impl Targets {
         Ok(region)
     }
 
-    /// The names, for a message.
+    /// Joins the region names for a message.
     pub fn join(&self, separator: &str) -> String {
         self.regions.iter().map(RegionName::as_str).collect::<Vec<_>>().join(separator)
     }
 
-    /// The region to name in front of a line, if any.
+    /// The prefix for this region's output lines, if any.
     pub fn label<'a>(&self, region: &'a RegionName) -> Option<&'a str> {
         self.named.then(|| region.as_str())
     }
@@ -96,7 +97,7 @@ impl Targets {
         Ok(tally)
     }
 
-    /// Reads from each region. Returns the answers in their order, and prints failures.
+    /// Reads from each region and prints failures. Returns the responses in region order.
     pub async fn gather<T>(
         &self,
         host: &mut Host,

@@ -1,5 +1,5 @@
-//! The world a run of `pi` happens in: environment variables, standard streams, the clock. Passed in, so that
-//! commands are tested without touching the process's own.
+//! Access to environment variables, standard streams, input files and the clock. Commands receive a
+//! [`Host`], so that tests can substitute the environment and streams.
 
 use std::collections::BTreeMap;
 use std::io::{IsTerminal, Read, Write};
@@ -10,8 +10,8 @@ use zeroize::Zeroizing;
 use crate::failure::{Failure, Result};
 use crate::typed;
 
-/// The most a password or a credential on standard input or in a file may have: far above the payload limit, and
-/// small enough that a wrong file does not fill the memory.
+/// Maximum size of a password or credential read from stdin or a file. It is far above the payload
+/// limit, but keeps a wrong file from exhausting memory.
 pub const SECRET_INPUT_BYTES_MAX: u64 = 64 * 1024;
 
 /// Environment variables, standard streams and the time.
@@ -24,7 +24,7 @@ pub struct Host {
 }
 
 impl Host {
-    /// The process's own. Variables that are not UTF-8 are left out: none of ours can be.
+    /// Uses the real process. Skips non-UTF-8 variables, which cannot be valid settings.
     pub fn process() -> Host {
         Host {
             vars: std::env::vars_os()
@@ -43,27 +43,26 @@ impl Host {
         Host { vars: BTreeMap::new(), stdin, stdin_is_terminal: false, out: Box::new(std::io::sink()), err }
     }
 
-    /// An environment variable; an empty one counts as not set.
+    /// Returns an environment variable. An empty value counts as unset.
     pub fn var(&self, name: &str) -> Option<&str> {
         self.vars.get(name).map(String::as_str).filter(|value| !value.is_empty())
     }
 
-    /// The user's home directory.
     pub fn home(&self) -> Option<PathBuf> {
         self.var("HOME").map(PathBuf::from)
     }
 
-    /// True when a person can be asked on the terminal.
+    /// Whether stdin is a terminal, so that the user can be prompted.
     pub fn interactive(&self) -> bool {
         self.stdin_is_terminal
     }
 
-    /// Asks a question on the terminal; true for `y` or `yes`.
+    /// Prompts on the terminal. Returns true for `y` or `yes`.
     pub fn confirm(&mut self, question: &str) -> bool {
         let _ = write!(self.err, "{question} [y/N] ");
         let _ = self.err.flush();
         let (mut answer, mut byte) = (Vec::new(), [0]);
-        // Byte by byte: what follows the line is not the answer.
+        // Read byte by byte, so that input after the newline is not consumed.
         while answer.len() < 16 && self.stdin.read(&mut byte).is_ok_and(|count| count == 1) && byte != *b"\n"
         {
             answer.push(byte[0].to_ascii_lowercase());
@@ -71,12 +70,12 @@ impl Host {
         matches!(answer.trim_ascii(), b"y" | b"yes")
     }
 
-    /// Now, in milliseconds since the Unix epoch; only for ages in tables.
+    /// The time in milliseconds since the Unix epoch. Used only for display.
     pub fn now_ms(&self) -> i64 {
         jiff::Timestamp::now().as_millisecond()
     }
 
-    /// All of standard input, at most `bytes_max` bytes.
+    /// Reads stdin to the end. Fails if it has more than `bytes_max` bytes.
     pub fn read_stdin(&mut self, bytes_max: u64) -> Result<Zeroizing<Vec<u8>>> {
         if self.stdin_is_terminal {
             self.note("note: reading from the terminal, which shows what you type. End with Ctrl-D");
@@ -99,7 +98,8 @@ impl Host {
         self.print(lines.map(|line| line + "\n").collect::<String>())
     }
 
-    /// Writes one line that is not data to standard error. Commands that it suggests act on the cluster of this run. A closed standard error is no reason to fail.
+    /// Writes a line to standard error and ignores write errors. Adds this run's connection options
+    /// to any `pi` command that the line suggests.
     pub fn note(&mut self, line: &str) {
         let _ = writeln!(self.err, "{}", typed::connected(line));
     }
@@ -110,9 +110,9 @@ impl Host {
     }
 }
 
-/// Reads everything, refusing more than `bytes_max` bytes; `what` names the source in errors.
+/// Reads to the end, and fails after `bytes_max` bytes. `what` names the source in errors.
 fn read_bounded(from: &mut dyn Read, bytes_max: u64, what: &str) -> Result<Zeroizing<Vec<u8>>> {
-    // The buffer is allocated once: growing would leave copies of a secret behind in freed memory.
+    // Preallocate enough for a credential, because growing leaves unwiped copies in freed memory.
     let mut bytes = Zeroizing::new(Vec::with_capacity(16 * 1024));
     from.take(bytes_max + 1).read_to_end(&mut bytes).map_err(unreadable(what))?;
     if bytes.len() as u64 > bytes_max {

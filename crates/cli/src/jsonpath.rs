@@ -1,7 +1,8 @@
 //! kubectl's JSONPath templates: `-o jsonpath='{.data.\.dockerconfigjson}'` and `--sort-by`.
 //!
-//! Supported are fields, quoted fields, indexes, slices, lists of indexes, `*`, `..`, filters that compare one
-//! value, text, quoted text, and `range … end`. A path that leads nowhere gives nothing, as in kubectl.
+//! Supports fields, quoted fields, indexes, slices, index lists, `*`, `..`, filters with one
+//! comparison, literal text and `range … end`. As in kubectl, a path without a match prints
+//! nothing.
 
 use serde_json::Value;
 
@@ -18,7 +19,7 @@ enum Part {
 
 #[derive(Debug, Clone, PartialEq)]
 struct Path {
-    /// Begins at the whole object (`$`), also within a range.
+    /// The path starts at the root (`$`), even inside a range.
     from_root: bool,
     steps: Vec<Step>,
 }
@@ -26,7 +27,7 @@ struct Path {
 #[derive(Debug, Clone, PartialEq)]
 enum Step {
     Field(String),
-    /// Every value and everything in it (`..`).
+    /// Recursive descent (`..`), including the current value.
     Descendants,
     All,
     Indexes(Vec<i64>),
@@ -45,11 +46,11 @@ enum Comparison {
 }
 
 impl Template {
-    /// Reads a template. One without braces is a single path, as kubectl's `--sort-by` takes it.
+    /// Parses a template. Text without braces is a single path, as in kubectl's `--sort-by`.
     pub fn parse(text: &str) -> Result<Template, String> {
         if !text.contains('{') {
             let text = text.trim();
-            // `metadata.name` means the same, as in kubectl's --sort-by.
+            // The leading dot is optional, as in kubectl's `--sort-by`.
             let begins_with_field = text.starts_with(|c: char| c.is_ascii_alphabetic());
             let text = if begins_with_field { format!(".{text}") } else { text.to_owned() };
             let mut reader = Reader::new(&text);
@@ -64,7 +65,7 @@ impl Template {
         Ok(Template(parts))
     }
 
-    /// Whether it names a field, anywhere.
+    /// Whether any path in the template refers to `field`.
     pub fn names(&self, field: &str) -> bool {
         fn in_path(path: &Path, field: &str) -> bool {
             path.steps.iter().any(|step| match step {
@@ -83,14 +84,13 @@ impl Template {
         in_parts(&self.0, field)
     }
 
-    /// The text for an object.
     pub fn render(&self, root: &Value) -> String {
         let mut text = String::new();
         render(&self.0, root, root, &mut text);
         text
     }
 
-    /// The first value that the first path finds; for sorting.
+    /// Returns the first matching value, which is the sort key for `--sort-by`.
     pub fn first<'v>(&self, root: &'v Value) -> Option<&'v Value> {
         self.0.iter().find_map(|part| match part {
             Part::Path(path) => path.find(root, root).into_iter().next(),
@@ -116,7 +116,7 @@ fn render(parts: &[Part], root: &Value, at: &Value, text: &mut String) {
     }
 }
 
-/// Text as it is, everything else as JSON.
+/// Formats a string without quotes, null as empty, and other values as JSON.
 fn shown(value: &Value) -> String {
     match value {
         Value::String(text) => text.clone(),
@@ -202,7 +202,7 @@ impl Comparison {
     }
 }
 
-/// Numbers by their value, everything else by its text.
+/// Compares numbers numerically and other values as text.
 pub fn compare(a: &Value, b: &Value) -> std::cmp::Ordering {
     match (a.as_f64(), b.as_f64()) {
         (Some(a), Some(b)) => a.total_cmp(&b),
@@ -239,7 +239,7 @@ impl<'t> Reader<'t> {
         while self.rest.next_if(|c| c.is_whitespace()).is_some() {}
     }
 
-    /// Up to the end, or in a range up to its `{end}`.
+    /// Parses to the end of the input or, inside a range, to its `{end}`.
     fn parts(&mut self, in_range: bool) -> Result<Vec<Part>, String> {
         let mut parts = Vec::new();
         let mut literal = String::new();
@@ -354,7 +354,7 @@ impl<'t> Reader<'t> {
         }
     }
 
-    /// A field's name; a backslash takes the next character as it is.
+    /// Parses a field name. A backslash escapes the next character.
     fn field(&mut self) -> String {
         let mut field = String::new();
         loop {
@@ -469,7 +469,7 @@ mod tests {
         Template::parse(template).unwrap_or_else(|why| panic!("{template}: {why}")).render(&object)
     }
 
-    /// The results are kubectl's.
+    /// The expected values are kubectl's output.
     #[test]
     fn templates_give_what_kubectl_gives() {
         for (template, expected) in [

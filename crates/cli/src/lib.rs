@@ -36,8 +36,8 @@ use crate::host::Host;
 
 /// Runs `pi` with the process's streams and environment.
 pub fn main(args: impl Iterator<Item = OsString>) -> ExitCode {
-    // The process will hold keys and payloads. If the system refuses to harden it, it is still as
-    // safe as any other program there.
+    // The process will hold keys and payloads. Hardening is best effort: without it, `pi` is no
+    // less safe than the user's other programs.
     let _ = pi_runtime::process::harden();
     complete::answer_shell();
     let args = args::respell(args.collect());

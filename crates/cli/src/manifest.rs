@@ -1,5 +1,5 @@
-//! Manifests: YAML or JSON with one or several documents → the secrets and pods they describe. Everything is read and checked
-//! before anything is sent. Errors name file, document and field, and never show a value: values are credentials.
+//! Reads secrets and pods from YAML or JSON manifests. All documents are validated before any
+//! request is sent. Errors name the file, document and field, but never quote a credential.
 
 mod scalar;
 mod secret;
@@ -19,19 +19,19 @@ use crate::object::{self, Kind, Object};
 
 pub use source::Source;
 
-/// kubectl's own annotation: it holds a copy of what was applied, credential included, so it is never passed on. A pod's
-/// holds a second copy of the pod.
+/// The annotation in which kubectl stores a copy of the applied object. It is always dropped,
+/// because it would expose a secret's payload and double a pod's size.
 const LAST_APPLIED: &str = "kubectl.kubernetes.io/last-applied-configuration";
 
-/// One object of a file. Has no `Debug`, because it may hold a payload.
+/// A validated secret or pod from a manifest. Has no `Debug`, because it may hold a payload.
 pub struct Document {
     pub(crate) header: Header,
     pub(crate) content: Content,
-    /// What was left out or is probably a mistake, without the place.
+    /// Dropped fields and likely mistakes, without the location prefix.
     warnings: Vec<String>,
 }
 
-/// Which object a document names, and where the document is.
+/// The identity of a document's object, and the document's location.
 pub(crate) struct Header {
     /// File and document, for messages.
     pub place: String,
@@ -71,14 +71,14 @@ impl NewSecret {
     }
 }
 
-/// What is wrong with a text as YAML, and where; `None` when it is valid.
+/// Describes the first YAML syntax error and its position. `None` if the text is valid.
 pub(crate) fn fault(text: &str) -> Option<String> {
     let error = yaml::read(text).err()?;
     Some(format!("line {}, column {}: {}", error.line, error.column, error.what))
 }
 
-/// Reads every object of a source. Documents are counted from 1 and items of a `List` too; empty documents count but
-/// say nothing. Every object that is refused is told, a line each.
+/// Parses and validates every object in `source`. The error has a line for each problem. Documents
+/// and `List` items are numbered from 1, including empty documents.
 pub fn parse(source: &Source) -> Result<Vec<Document>, String> {
     objects(source, &|document, kind, place| match kind {
         Kind::Pod => read_pod(document, place),
@@ -96,14 +96,14 @@ pub(crate) fn read(paths: &[PathBuf], host: &mut Host) -> Result<Vec<Document>> 
     Ok(documents)
 }
 
-/// Reads which objects the files name, and checks nothing else.
+/// Reads only the identity of each object, without validating its content.
 pub(crate) fn read_headers(paths: &[PathBuf], host: &mut Host) -> Result<Vec<Header>> {
     let read: Read<'_, _> =
         &|node, kind, place| read_header(node, kind, place).map_err(|it| refusal(place, &it));
     all(source::collect(paths, host)?.iter().map(|source| objects(source, read))).map_err(Failure::Local)
 }
 
-/// Everything that was read, or every refusal.
+/// Concatenates the results. If any failed, returns all errors, one per line.
 fn all<T>(read: impl Iterator<Item = Result<Vec<T>, String>>) -> Result<Vec<T>, String> {
     let (mut objects, mut refusals) = (Vec::new(), Vec::new());
     for one in read {
@@ -115,7 +115,7 @@ fn all<T>(read: impl Iterator<Item = Result<Vec<T>, String>>) -> Result<Vec<T>, 
     if refusals.is_empty() { Ok(objects) } else { Err(refusals.join("\n")) }
 }
 
-/// Reads one object of a known kind, given its place.
+/// A function that reads an object from its node, kind and location.
 type Read<'a, T> = &'a dyn Fn(&Node, Kind, &str) -> Result<T, String>;
 
 fn objects<T>(source: &Source, read: Read<'_, T>) -> Result<Vec<T>, String> {
@@ -129,7 +129,7 @@ fn objects<T>(source: &Source, read: Read<'_, T>) -> Result<Vec<T>, String> {
     Ok(objects)
 }
 
-/// The object of a document, or those of a `List`.
+/// Reads a document's object, or the items of a `List`.
 fn of_document<T>(document: &Node, place: &str, read: Read<'_, T>) -> Result<Vec<T>, String> {
     let refused = |it: Invalid| refusal(place, &it);
     match document {
@@ -176,7 +176,7 @@ fn read_region(document: &Node) -> Option<String> {
     (!region.is_empty()).then(|| region.to_string())
 }
 
-/// Every rule that the manifest breaks is told, a line each.
+/// Reads a pod. The error has a line for each validation failure.
 fn read_pod(document: &Node, place: &str) -> Result<Document, String> {
     let mut value = document.to_json();
     if let Some(annotations) = value.pointer_mut("/metadata/annotations").and_then(|it| it.as_object_mut()) {

@@ -16,7 +16,7 @@ pub struct Logins(Node);
 pub struct Login<'a> {
     /// The registry, as the payload spells it.
     pub address: &'a str,
-    /// Empty if it cannot be read.
+    /// Empty if the entry has no valid username.
     pub username: String,
     pub email: Option<&'a str>,
 }
@@ -52,13 +52,13 @@ impl Logins {
         self.iter().map(|it| it.address).filter(|address| new.find(address).is_none()).collect()
     }
 
-    /// Whether each login of `new` exists here with the same username.
+    /// Whether `self` has each registry of `new`, with the same username.
     pub fn has_users_of(&self, new: &Logins) -> bool {
         new.iter()
             .all(|new| self.iter().any(|it| same(it.address, new.address) && it.username == new.username))
     }
 
-    /// Writes the payload in which the logins of `new` are added, or replace those for the same
+    /// Builds a payload with the logins of `new` added. They replace logins for the same
     /// registries.
     pub fn merge(self, new: &Logins) -> Result<Payload> {
         let unreadable = "the secret's payload is no Docker configuration: replace it without --merge";
@@ -67,7 +67,7 @@ impl Logins {
         let (Some((_, Node::Map(auths))), Some(new)) = (auths, new.entries()) else {
             return Err(Failure::local(unreadable));
         };
-        // A registry may have several spellings. One that stayed would keep its old password.
+        // Remove every spelling of a registry, or its old password would remain in use.
         let is_replaced = |old: &Text| new.iter().any(|(new, _)| same(old, new));
         let at = auths.iter().position(|(old, _)| is_replaced(old)).unwrap_or(auths.len());
         auths.retain(|(old, _)| !is_replaced(old));

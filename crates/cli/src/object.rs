@@ -1,5 +1,5 @@
-//! Secrets and pods as Kubernetes objects. This file has what the two kinds share; [`secret`] and
-//! [`pod`] have their tables, their JSON and their descriptions. Pure.
+//! Presents secrets and pods as Kubernetes objects, without I/O. This file has the shared types.
+//! [`secret`] and [`pod`] build the tables, JSON and descriptions.
 
 pub mod pod;
 pub mod secret;
@@ -23,7 +23,7 @@ pub enum Kind {
 }
 
 impl Kind {
-    /// The kind that a word on the command line means.
+    /// Parses a resource type from the command line.
     pub fn of_word(word: &str) -> Option<Kind> {
         match word {
             "secret" | "secrets" => Some(Kind::Secret),
@@ -32,7 +32,6 @@ impl Kind {
         }
     }
 
-    /// Checks the name of such an object.
     pub fn check_name(self, name: &str) -> Result<(), Invalid> {
         match self {
             Kind::Secret => name.parse::<SecretName>().map(drop),
@@ -40,7 +39,7 @@ impl Kind {
         }
     }
 
-    /// The reason with which a region reports that such an object does not exist.
+    /// The error reason for a missing object of this kind.
     pub fn not_found(self) -> &'static str {
         if self == Kind::Secret { reason::SECRET_NOT_FOUND } else { reason::POD_NOT_FOUND }
     }
@@ -63,7 +62,7 @@ pub struct Id {
 /// An object as a region returned it, for commands that handle both kinds.
 #[derive(Clone)]
 pub enum Resource {
-    /// With its payload, if that was accessed.
+    /// The metadata and, if it was fetched, the payload.
     Secret(Secret, Option<Zeroizing<Vec<u8>>>),
     Pod(Pod),
 }
@@ -104,7 +103,7 @@ impl Resource {
 
 /// An object as `-o` prints it.
 pub struct Object {
-    /// `secret/NAME`.
+    /// `secret/NAME` or `pod/NAME`.
     pub reference: String,
     /// The fields are in the order of Kubernetes' own types.
     pub value: Value,
@@ -121,14 +120,14 @@ pub fn list<'a>(objects: impl IntoIterator<Item = &'a Object>) -> Value {
 pub struct Columns {
     pub region: bool,
     pub namespace: bool,
-    /// Those of `-o wide`.
+    /// The additional columns of `-o wide`.
     pub wide: bool,
-    /// REGISTRIES and EXPIRES, unless LABELS takes their place.
+    /// REGISTRIES and EXPIRES. They are omitted if `labels` is set.
     pub registries: bool,
     pub labels: bool,
 }
 
-/// The head of a description, in kubectl's layout.
+/// The `Name: value` lines at the top of `describe` output, in kubectl's layout.
 struct Fields {
     text: String,
     /// The column in which values begin.

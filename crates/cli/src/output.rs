@@ -1,4 +1,5 @@
-//! How text is laid out: tables, JSON, YAML, ages. What goes into them is decided in `object` and `commands`.
+//! Formats tables, JSON, YAML, sizes and times like kubectl. `object` and `commands` supply the
+//! content.
 
 use std::collections::BTreeMap;
 
@@ -9,7 +10,7 @@ use crate::failure::{Failure, Result};
 
 /// kubectl's spacing between columns.
 const COLUMN_GAP: usize = 3;
-/// kubectl's least width of a column, gap included.
+/// kubectl's minimum column width, including the gap.
 const COLUMN_WIDTH_MIN: usize = 6;
 
 /// A table with one row for each item. It is built column by column.
@@ -39,8 +40,8 @@ impl<T: Copy> Table<T> {
         self.render_part(&mut Vec::new(), false)
     }
 
-    /// Renders the next part of a table that is printed in parts. `widths` carries the columns'
-    /// widths between calls, and is empty for the first part, which alone has the header.
+    /// Renders one batch of a table that is printed incrementally. `widths` carries the column
+    /// widths between calls. It is empty for the first batch, and only that batch has the header.
     pub fn render_part(&self, widths: &mut Vec<usize>, no_headers: bool) -> String {
         let first_row = usize::from(no_headers || !widths.is_empty());
         widths.resize(self.columns.len(), COLUMN_WIDTH_MIN);
@@ -56,12 +57,11 @@ impl<T: Copy> Table<T> {
     }
 }
 
-/// A cell that may be empty.
 pub fn or_none(text: &str) -> String {
     String::from(if text.is_empty() { "<none>" } else { text })
 }
 
-/// A cell of the column LABELS.
+/// Formats the LABELS column.
 pub fn labels(labels: &BTreeMap<String, String>) -> String {
     or_none(&labels.iter().map(|(key, value)| format!("{key}={value}")).collect::<Vec<_>>().join(","))
 }
@@ -80,7 +80,7 @@ pub fn json_line(value: &Value) -> String {
     go_escaped(&value.to_string()) + "\n"
 }
 
-/// Go escapes these characters in strings. JSON has none of them outside of strings.
+/// Escapes the characters that Go's JSON encoder escapes. They occur only inside strings.
 fn go_escaped(json: &str) -> String {
     let mut text = String::with_capacity(json.len());
     for c in json.chars() {
@@ -105,14 +105,14 @@ pub fn sorted_yaml(mut value: Value) -> Result<String> {
     yaml(&value)
 }
 
-/// A size in the largest unit of which it has at least ten.
+/// Formats a size in the largest unit that gives at least two digits.
 pub fn bytes(bytes: u64) -> String {
     let units = [(40, "TiB"), (30, "GiB"), (20, "MiB")];
     let (shift, unit) = units.into_iter().find(|(shift, _)| bytes >> shift >= 10).unwrap_or((10, "KiB"));
     format!("{}{unit}", bytes >> shift)
 }
 
-/// An age as kubectl prints it: two units at most, the second only where it still matters.
+/// Formats an age like kubectl, in at most two units: `2m5s`, `47h`.
 pub fn age(milliseconds: i64) -> String {
     let seconds = milliseconds / 1_000;
     if seconds < -1 {
@@ -137,7 +137,8 @@ pub fn age(milliseconds: i64) -> String {
     }
 }
 
-/// When something ends, as seen from now, in the largest unit that fits twice: `in 3h`, `ended 2d ago`.
+/// Formats an expiry time relative to `now_ms`: `in 3h`, `ended 2d ago`. Uses the largest unit that
+/// gives a value of at least 2.
 pub fn end(end_ms: i64, now_ms: i64) -> String {
     let left_ms = end_ms.saturating_sub(now_ms);
     let seconds = left_ms.unsigned_abs() / 1_000;

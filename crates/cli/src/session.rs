@@ -1,7 +1,7 @@
-//! A command's connection to the cluster: its settings, its client and the regions it acts in.
+//! A command's connection to the cluster: its settings, its client and its target regions.
 //!
 //! Commands build wire messages and send them with [`Session::read`] or [`Session::change`].
-//! `objects` has the requests for secrets and pods that several commands share. The client retries.
+//! `objects` has the requests that several commands share. [`Client`] handles retries.
 
 mod change;
 mod objects;
@@ -23,17 +23,17 @@ use crate::host::Host;
 pub use change::{Completion, Source};
 pub use objects::Filter;
 
-/// The largest page, so that a list takes the fewest requests.
+/// The maximum page size, which minimizes the number of list requests.
 pub const PAGE_SIZE: i32 = pi_types::limits::LIST_PAGE_MAX as i32;
-/// The timeout for reads from one of several regions, if the gateway reports it as down.
+/// Read timeout in a multi-region command for a region that the gateway reports as down.
 const DOWN_TIMEOUT: Duration = Duration::from_millis(800);
 
-/// Connects to a gateway when it is first used.
+/// A client for one command. It connects lazily.
 pub struct Session {
     pub client: Client,
     pub settings: Settings,
     pub targets: Targets,
-    /// The name that tokens are signed for.
+    /// The cluster name that tokens are signed for.
     pub cluster_name: String,
     pub source: Source,
     /// Regions that get [`DOWN_TIMEOUT`].
@@ -49,7 +49,7 @@ impl Session {
         Session::open_as(Side::Tenant, global, host).await
     }
 
-    /// Asks the gateway for the cluster's name and regions only if the settings need them.
+    /// Opens a session. Fetches the cluster's name and regions only if the settings need them.
     pub async fn open_as(side: Side, global: &GlobalArgs, host: &mut Host) -> Result<Session> {
         let mut session = Session::anonymous(config::complete_settings(global, side, host)?)?;
         session.typed.clone_from(&global.typed);
@@ -119,13 +119,13 @@ impl Session {
     }
 }
 
-/// Runs a command to its end. One thread is enough for its few requests.
+/// Runs a command on a single-threaded runtime, which is enough for its few requests.
 pub fn block_on<T>(command: impl Future<Output = Result<T>>) -> Result<T> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     runtime.map_err(|cause| Failure::local(format!("cannot start: {cause}")))?.block_on(command)
 }
 
-/// Checks the names of the regions that a gateway lists.
+/// Parses the region names that a gateway returned.
 pub fn region_names(cluster: &ListRegionsResponse) -> Result<Vec<RegionName>> {
     let invalid = |name: &str, why| Failure::local(format!("the gateway named a region {name:?}: {why}"));
     cluster.regions.iter().map(|it| it.name.parse().map_err(|why| invalid(&it.name, why))).collect()
@@ -142,7 +142,7 @@ pub async fn all_pages<T>(page: impl AsyncFn(String) -> Result<(Vec<T>, String)>
     Ok(all)
 }
 
-/// A field that every response must have.
+/// Unwraps a required field of a response.
 pub fn required<T>(field: Option<T>, name: &str) -> Result<T> {
     let missing = || format!("the region answered without the {name}: its version does not fit");
     field.ok_or_else(|| Failure::local(missing()))

@@ -1,10 +1,11 @@
-//! What the user typed, for commands that `pi` suggests: they must act on the same cluster with the same credential, and
-//! must show no password, key or variable of a container.
+//! Reuses the user's command line in the commands that `pi` suggests. A suggested command must use
+//! the same cluster and credential, and must not reveal a password, a key or a container's
+//! environment.
 
 use std::ffi::OsString;
 use std::sync::OnceLock;
 
-/// Options that choose cluster and credential, with their short forms. `true`: they have a value.
+/// Options that select the cluster and credential: long name, short name, takes a value.
 const CONNECTION: [(&str, Option<char>, bool); 8] = [
     ("--config", None, true),
     ("--context", None, true),
@@ -15,7 +16,8 @@ const CONNECTION: [(&str, Option<char>, bool); 8] = [
     ("--certificate-authority", None, true),
     ("--insecure-plaintext", None, false),
 ];
-/// Options that are left out with their value: secrets, and what is added where a command is shown.
+/// Options that are omitted with their values: secrets, and options that the retry hint adds
+/// itself.
 const LEFT_OUT: [(&str, Option<char>); 5] = [
     ("--docker-password", None),
     ("--secret-key", Some('k')),
@@ -23,22 +25,24 @@ const LEFT_OUT: [(&str, Option<char>); 5] = [
     ("--region", Some('r')),
     ("--request-id", None),
 ];
-/// Options whose command is not shown at all: their values belong to a container.
+/// Options with container arguments or variables, which may be secret. A command line that has one
+/// is never shown.
 const OF_CONTAINERS: [&str; 2] = ["--", "--env"];
-/// Short options without a value, which others may follow in one word: `-As ADDRESS`.
+/// Short flags without a value, which can be combined with another option: `-As ADDRESS`.
 const SWITCHES: &str = "Awyh";
 
-/// The connection options of this process, such as `--context staging`; empty for none.
+/// The connection options on this process's command line, such as `--context staging`.
 #[derive(Debug, Default, PartialEq, Eq)]
 struct Connection {
     all: String,
-    /// `--config` alone, for `pi config …`: the others are values there, which it would store.
+    /// Only `--config`, for `pi config …`, which would write the other options to the file.
     config: String,
 }
 
 static TYPED_CONNECTION: OnceLock<Connection> = OnceLock::new();
 
-/// Notes the command line of this process. Returns it to be shown again, if it may be shown.
+/// Stores the connection options for [`connected`]. Returns the command line without secrets, or
+/// `None` if it is not safe to show.
 pub fn remember(args: &[OsString]) -> Option<String> {
     let words: Vec<String> = args.iter().skip(1).map(|it| it.to_string_lossy().into_owned()).collect();
     let parts = parts(&words);
@@ -46,7 +50,8 @@ pub fn remember(args: &[OsString]) -> Option<String> {
     command(&parts)
 }
 
-/// Adds the connection options to every command of `pi` in a text. Commands stand between quotes or on a line of their own.
+/// Adds the connection options to each `pi` command in `text` that is quoted or starts an indented
+/// line.
 pub fn connected(text: &str) -> String {
     TYPED_CONNECTION.get().map_or_else(|| text.to_owned(), |connection| add(connection, text))
 }
@@ -75,7 +80,7 @@ fn begins_command(before: &str) -> bool {
     before.ends_with(['`', '\'', '"']) || before.rsplit_once('\n').is_some_and(is_indented)
 }
 
-/// What an option means to a suggested command.
+/// How an option is treated in a suggested command.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Meaning {
     Connects,
@@ -118,7 +123,7 @@ fn parts(words: &[String]) -> Vec<Part<'_>> {
     parts
 }
 
-/// The long name of an option, or the letter of a short one, and whether its value is in the same word.
+/// Returns an option's long name or short letter, and whether its value is attached.
 fn read(word: &str) -> (&str, Option<char>, bool) {
     if word.starts_with("--") {
         return word.split_once('=').map_or((word, None, false), |(long, _)| (long, None, true));
@@ -144,7 +149,7 @@ fn command(parts: &[Part<'_>]) -> Option<String> {
     if parts.iter().any(|it| it.meaning == Meaning::OfContainers) {
         return None;
     }
-    // The connection is added where the command is shown.
+    // `connected` adds the connection options when the command is printed.
     let words = parts.iter().filter(|it| it.meaning == Meaning::Other).flat_map(|it| &it.words);
     Some(words.fold("pi".to_owned(), |shown, word| shown + " " + &quoted(word)))
 }
@@ -193,7 +198,7 @@ mod tests {
         let typed =
             ["--context", "staging", "delete", "pod", "x", "-sg:1", "--insecure-plaintext", "-n", "a"];
         assert_eq!(connection(&typed).all, "--context staging -sg:1 --insecure-plaintext");
-        // A password may begin like an option.
+        // A password may look like an option.
         assert_eq!(connection(&["secret", "create", "--docker-password", "-ucanary"]), Connection::default());
         assert_eq!(connection(&["pod", "create", "x", "--", "cat", "-s", "canary"]), Connection::default());
 

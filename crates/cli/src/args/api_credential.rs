@@ -13,13 +13,15 @@ use super::{Format, formats};
 pub enum ApiCredentialCommand {
     /// Create an API credential: make its keys here, and tell every region the public one
     ///
-    /// The secret key is printed once, or written by --output or --set-credentials, and never sent. Where a region did not
-    /// answer, 'pi credential create --resume FILE' tells it later; repeating changes nothing where it is known.
+    /// The secret key is printed once, or written by --output or --set-credentials, and never sent.
+    /// Where a region did not answer, 'pi credential create --resume FILE' tells it later;
+    /// repeating changes nothing where it is known.
     #[command(after_help = CREATE_EXAMPLES)]
     Create(ApiCredentialCreateArgs),
     /// List API credentials: an operator all, or one tenant's; a tenant's admin its tenant's
     ///
-    /// A line names the regions that have it so: all, or which. A credential on which regions disagree has several lines.
+    /// A line names the regions that have it so: all, or which. A credential on which regions
+    /// disagree has several lines.
     #[command(visible_alias = "ls")]
     List(ApiCredentialListArgs),
     /// Refuse everything that is signed with an API credential, at once
@@ -30,9 +32,9 @@ pub enum ApiCredentialCommand {
     SetRoles {
         #[command(flatten)]
         keys: AccessKeys,
-        /// All that its holder may do: read (list and describe), write (create, change and delete), access (reveal
-        /// passwords), pull (get the credential of an image, and nothing else), admin (all of these); several separated by
-        /// commas
+        /// All that its holder may do: read (list and describe), write (create, change and delete),
+        /// access (reveal passwords), pull (get the credential of an image, and nothing else),
+        /// admin (all of these); several separated by commas
         #[arg(long, value_name = "ROLES", required = true)]
         role: Roles,
     },
@@ -60,9 +62,9 @@ pub struct ApiCredentialCreateArgs {
     /// For a user of this tenant
     #[arg(long, value_name = "TENANT", group = "grant", requires = "role")]
     pub tenant: Option<TenantId>,
-    /// What the tenant's user may do: read (list and describe), write (create, change and delete), access (reveal
-    /// passwords), pull (get the credential of an image, and nothing else), admin (all of these); several separated by
-    /// commas
+    /// What the tenant's user may do: read (list and describe), write (create, change and delete),
+    /// access (reveal passwords), pull (get the credential of an image, and nothing else), admin
+    /// (all of these); several separated by commas
     #[arg(long, value_name = "ROLES", requires = "tenant")]
     pub role: Option<Roles>,
     /// For the kubelet of this machine, in the one region that -r names
@@ -71,15 +73,16 @@ pub struct ApiCredentialCreateArgs {
     /// For an operator
     #[arg(long, group = "grant")]
     pub operator: bool,
-    /// Write the credential to a new file of mode 0600 instead of printing it. With it, 'pi --config FILE' works at once: it
-    /// also contains server, certificate authority and cluster name, and the region that -r names
+    /// Write the credential to a new file of mode 0600 instead of printing it. With it, 'pi
+    /// --config FILE' works at once: it also contains server, certificate authority and cluster
+    /// name, and the region that -r names
     #[arg(long, value_name = "FILE")]
     pub output: Option<PathBuf>,
     /// Write the keys into the configuration file, as this user
     #[arg(long, value_name = "USER")]
     pub set_credentials: Option<String>,
-    /// Make the keys and tell no region: for the first operator, whose public half nodes are configured with (it is
-    /// printed), and to be told later with --resume
+    /// Make the keys and tell no region: for the first operator, whose public half nodes are
+    /// configured with (it is printed), and to be told later with --resume
     #[arg(long, conflicts_with = "resume")]
     pub offline: bool,
     /// Tell the regions again of the credential in a file that an earlier create wrote or printed
@@ -102,7 +105,7 @@ pub struct ApiCredentialListArgs {
     pub no_headers: bool,
 }
 
-/// API credentials, by access key.
+/// The access keys of the API credentials that a command changes.
 #[derive(Debug, Args)]
 pub struct AccessKeys {
     /// Access keys

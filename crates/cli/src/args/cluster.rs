@@ -11,10 +11,11 @@ use super::{Format, formats};
 /// `pi cluster …`.
 #[derive(Debug, Subcommand)]
 pub enum ClusterCommand {
-    /// Show every node of a region, how many failures it survives, and what to do about what is wrong
+    /// Show every node of a region, how many failures it survives, and what to do about what is
+    /// wrong
     ///
-    /// Works while most nodes are down, too. Exit code 4 if an alarm is a failure, 6 if all alarms are
-    /// warnings; /usr/share/doc/pi-secrets/reference/alarms.md explains each.
+    /// Works while most nodes are down, too. Exit code 4 if an alarm is a failure, 6 if all alarms
+    /// are warnings; /usr/share/doc/pi-secrets/reference/alarms.md explains each.
     Status {
         /// Output format: json or yaml
         #[arg(short = 'o', long, value_name = "FORMAT", value_parser = formats([Format::Json, Format::Yaml]))]
@@ -25,8 +26,8 @@ pub enum ClusterCommand {
     },
     /// Form a new region of its first nodes, once
     ///
-    /// All of them must run, each with a disk that 'pi-region init' has formatted. A region that was formed before stays as it is: nodes
-    /// are added and replaced with the commands below.
+    /// All of them must run, each with a disk that 'pi-region init' has formatted. A region that
+    /// was formed before stays as it is: nodes are added and replaced with the commands below.
     Form {
         /// A first node: its id, raft_address and client_address; repeat it for each, 3 are usual
         #[arg(long = "node", value_name = "ID=RAFT,CLIENT", required = true, value_parser = first_node)]
@@ -34,8 +35,9 @@ pub enum ClusterCommand {
     },
     /// Add a node to a region
     ///
-    /// First without ID: gives out the id that the node's certificate must name, and says what to do on its machine. Then with ID
-    /// and --address: the node receives the log, and gets a vote once it has caught up. Interrupted, the same command goes on.
+    /// First without ID: gives out the id that the node's certificate must name, and says what to
+    /// do on its machine. Then with ID and --address: the node receives the log, and gets a vote
+    /// once it has caught up. Interrupted, the same command goes on.
     AddNode {
         /// The new node's id, once it has one
         #[arg(value_name = "ID")]
@@ -49,7 +51,8 @@ pub enum ClusterCommand {
     },
     /// Put a new node in the place of another one, which may be dead
     ///
-    /// As 'add-node', first without --with. The old one goes when the new one has caught up, never before.
+    /// As 'add-node', first without --with. The old one goes when the new one has caught up, never
+    /// before.
     ReplaceNode {
         /// The node that goes
         #[arg(value_name = "ID")]
@@ -75,8 +78,8 @@ pub enum ClusterCommand {
     },
     /// Record the new addresses of a node, which keeps its id and its data
     ///
-    /// First restart the node with the new addresses in its configuration. Move one node at a time; for
-    /// a region whose nodes have all moved, see /usr/share/doc/pi-secrets/operating/scaling.md.
+    /// First restart the node with the new addresses in its configuration. Move one node at a time;
+    /// for a region whose nodes have all moved, see /usr/share/doc/pi-secrets/operating/scaling.md.
     MoveNode {
         /// The node that has moved
         #[arg(value_name = "ID")]
@@ -97,7 +100,8 @@ pub enum ClusterCommand {
         #[arg(long)]
         dry_run: bool,
     },
-    /// Make a node ready to be restarted: it gives up leadership and takes none until its process was restarted
+    /// Make a node ready to be restarted: it gives up leadership and takes none until its process
+    /// was restarted
     Drain {
         /// The node that is about to be stopped
         #[arg(value_name = "ID")]
@@ -119,7 +123,8 @@ pub enum ClusterCommand {
     Upgrade(UpgradeCommand),
     /// Write a backup of a region to a file, payloads sealed
     ///
-    /// Writes go on meanwhile. A region is restored from it on the machine of one of its nodes: 'pi-region restore'.
+    /// Writes go on meanwhile. A region is restored from it on the machine of one of its nodes:
+    /// 'pi-region restore'.
     Backup {
         /// Where it is written; a file of that name is replaced once the backup is complete
         #[arg(long, value_name = "FILE")]
@@ -133,9 +138,10 @@ pub enum ClusterCommand {
     },
     /// Seal with a new seed, and seal anew what another one sealed
     ///
-    /// The region goes on by itself, also when this command is interrupted, nodes stop or the leader changes; 'pi cluster keys'
-    /// shows how far it is. Users see no change. Do it after a KMS key or a key file may have been seen by someone, behind the
-    /// change of that key; and from time to time.
+    /// The region goes on by itself, also when this command is interrupted, nodes stop or the
+    /// leader changes; 'pi cluster keys' shows how far it is. Users see no change. Do it after a
+    /// KMS key or a key file may have been seen by someone, behind the change of that key; and from
+    /// time to time.
     RotateKey {
         /// Return once the new seed seals, not when the last payload is sealed anew
         #[arg(long)]
@@ -152,7 +158,8 @@ pub enum ClusterCommand {
 pub enum UpgradeCommand {
     /// Let regions use what the version before could not read
     ///
-    /// There is no way back to that version afterwards. Refused while a node still runs it, or does not answer.
+    /// There is no way back to that version afterwards. Refused while a node still runs it, or does
+    /// not answer.
     Finalize {
         /// Check whether it can be done, and change nothing
         #[arg(long)]

@@ -1,5 +1,5 @@
-//! Options of `pi config …`. What names a server, region, key or user here is the global option of that name, which then says
-//! what is written instead of what is used.
+//! Options of `pi config …`. These commands reuse global options such as `--server` and `--region`
+//! for the values that they write to the file.
 
 use std::path::PathBuf;
 
@@ -11,22 +11,26 @@ use super::{Format, formats};
 /// `pi config …`.
 #[derive(Debug, Subcommand)]
 pub enum ConfigCommand {
-    /// Set who a user is: set-credentials NAME --access-key=KEY (asks for the secret key), and its --region
+    /// Set who a user is: set-credentials NAME --access-key=KEY (asks for the secret key), and its
+    /// --region
     ///
-    /// A user has one of: an API credential (--access-key and its secret key, or --from-file), --token, --insecure-tenant,
-    /// --insecure-operator. Setting one removes the others. The secret key is asked for on a terminal; --secret-key-stdin
-    /// reads it from standard input.
+    /// A user has one of: an API credential (--access-key and its secret key, or --from-file),
+    /// --token, --insecure-tenant, --insecure-operator. Setting one removes the others. The secret
+    /// key is asked for on a terminal; --secret-key-stdin reads it from standard input.
     SetCredentials(SetCredentialsArgs),
-    /// Set where a cluster is: set-cluster NAME --server=ADDRESS --certificate-authority=FILE --cluster-name=NAME
+    /// Set where a cluster is: set-cluster NAME --server=ADDRESS --certificate-authority=FILE
+    /// --cluster-name=NAME
     ///
     /// The cluster's own name is what tokens are signed for; without --cluster-name it is NAME.
     SetCluster {
         /// Name of the cluster in this configuration
         name: String,
     },
-    /// Take over server, user and context from a file that 'pi credential create' wrote, or from another configuration
+    /// Take over server, user and context from a file that 'pi credential create' wrote, or from
+    /// another configuration
     ///
-    /// What the configuration has stays. Where a name is taken by something else, the new one gets a number.
+    /// What the configuration has stays. Where a name is taken by something else, the new one gets
+    /// a number.
     Import {
         /// The file
         #[arg(value_name = "FILE")]
@@ -42,10 +46,12 @@ pub enum ConfigCommand {
         /// Name of the cluster
         #[arg(long, value_name = "NAME")]
         cluster: Option<String>,
-        /// Secrets in which Docker, Podman and kubelets look for credentials, separated by commas; "" for all
+        /// Secrets in which Docker, Podman and kubelets look for credentials, separated by commas;
+        /// "" for all
         #[arg(long, value_name = "NAMES")]
         pull_secrets: Option<String>,
-        /// Secret in which 'docker login' may store credentials, and 'docker logout' delete them; "" for none
+        /// Secret in which 'docker login' may store credentials, and 'docker logout' delete them;
+        /// "" for none
         #[arg(long, value_name = "NAME")]
         login_secret: Option<String>,
     },
@@ -94,7 +100,8 @@ pub enum ConfigCommand {
 pub struct SetCredentialsArgs {
     /// Name of the user
     pub name: String,
-    /// Read the secret key from standard input; one newline at the end is dropped. A terminal gets a prompt
+    /// Read the secret key from standard input; one newline at the end is dropped. A terminal gets
+    /// a prompt
     #[arg(long)]
     pub secret_key_stdin: bool,
     /// Take access key and secret key from a file that 'pi credential create --output' wrote
@@ -106,7 +113,8 @@ pub struct SetCredentialsArgs {
     /// Claim to be this tenant; accepted by development clusters, on the same machine only
     #[arg(long, value_name = "TENANT", group = "identity")]
     pub insecure_tenant: Option<pi_types::TenantId>,
-    /// Claim to be an operator of this name; accepted by development clusters, on the same machine only
+    /// Claim to be an operator of this name; accepted by development clusters, on the same machine
+    /// only
     #[arg(long, value_name = "NAME", group = "identity")]
     pub insecure_operator: Option<pi_types::PrincipalName>,
 }

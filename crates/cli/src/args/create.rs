@@ -1,4 +1,4 @@
-//! Options of `pi create …`, which is kubectl's spelling.
+//! Options of `pi create …`, the kubectl-style commands that create secrets and pods.
 
 use std::path::PathBuf;
 
@@ -15,8 +15,8 @@ pub struct CreateArgs {
     /// What to create, when it does not come from files
     #[command(subcommand)]
     pub kind: Option<CreateKind>,
-    /// File or directory with manifests (YAML or JSON, several documents), or - for standard input; several separated by commas; can
-    /// be repeated
+    /// File or directory with manifests (YAML or JSON, several documents), or - for standard input;
+    /// several separated by commas; can be repeated
     #[arg(short = 'f', long = "filename", value_name = "FILE")]
     pub files: Vec<PathBuf>,
     #[command(flatten)]

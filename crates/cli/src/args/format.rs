@@ -1,4 +1,4 @@
-//! The values of `-o`.
+//! The output formats of `-o`, and their parsers.
 
 use std::ffi::OsStr;
 
@@ -8,25 +8,23 @@ use clap::{Arg, Command};
 
 use crate::jsonpath::Template;
 
-/// How output is written.
+/// An output format.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub enum Format {
-    /// One JSON document.
     Json,
-    /// One YAML document.
     Yaml,
-    /// `secret/NAME`, a line each.
+    /// One `secret/NAME` per line.
     Name,
-    /// The table with more columns.
+    /// A table with additional columns.
     Wide,
     /// A manifest for `kubectl apply`.
     Kubernetes,
-    /// A JSONPath template, kept until the process ends.
+    /// The template is leaked, so that `Format` can be `Copy`.
     JsonPath(&'static Template),
 }
 
 impl Format {
-    /// Its word behind `-o`.
+    /// The name of the format on the command line.
     pub fn as_str(self) -> &'static str {
         match self {
             Format::Json => "json",
@@ -39,7 +37,7 @@ impl Format {
     }
 }
 
-/// Parses `-o` for a command that has these formats: its help and completion offer no other.
+/// Parses `-o`. Help and shell completion offer only the `allowed` formats.
 pub(super) fn formats(allowed: impl Into<Vec<Format>>) -> impl TypedValueParser<Value = Format> {
     let allowed = allowed.into();
     PossibleValuesParser::new(allowed.iter().map(|it| it.as_str())).try_map(move |text| {
@@ -52,12 +50,12 @@ pub(super) fn object_formats() -> impl TypedValueParser<Value = Format> {
     ObjectFormats(&[Format::Json, Format::Yaml, Format::Name, Format::Wide])
 }
 
-/// The same for secrets, which have manifests for Kubernetes, too.
+/// Parses `-o` for secrets: the formats of [`object_formats`] and `kubernetes`.
 pub(super) fn secret_formats() -> impl TypedValueParser<Value = Format> {
     ObjectFormats(&[Format::Json, Format::Yaml, Format::Name, Format::Wide, Format::Kubernetes])
 }
 
-/// These, and `jsonpath=TEMPLATE`.
+/// Accepts the listed formats and `jsonpath=TEMPLATE`.
 #[derive(Clone)]
 struct ObjectFormats(&'static [Format]);
 

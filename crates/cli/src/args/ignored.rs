@@ -1,54 +1,55 @@
-//! Options of kubectl that make no difference here. They are accepted, so that its scripts run, and not shown in help.
+//! kubectl options that have no effect in `pi`. They are accepted so that scripts written for
+//! kubectl still run, and hidden from the help. Each comment explains why the option is ignored.
 
 use clap::Args;
 
-/// Of `get`.
+/// Ignored options of `get`.
 #[derive(Debug, Default, Clone, Args)]
 pub struct IgnoredInReads {
-    /// Lists come whole
+    /// `pi` chooses the page size and always reads all pages
     #[arg(long, hide = true, value_name = "NUMBER")]
     pub chunk_size: Option<i64>,
 }
 
-/// Of `create` and `apply`.
+/// Ignored options of `create` and `apply`.
 #[derive(Debug, Default, Clone, Args)]
 pub struct IgnoredInChanges {
-    /// Regions always decide
+    /// The region always validates and applies the change
     #[arg(long, hide = true)]
     pub server_side: bool,
-    /// Fields have no owners here
+    /// Pi does not track field ownership
     #[arg(long, hide = true)]
     pub force_conflicts: bool,
-    /// Fields have no owners here
+    /// Pi does not track field ownership
     #[arg(long, hide = true, value_name = "NAME")]
     pub field_manager: Option<String>,
-    /// Everything is checked
+    /// Validation cannot be turned off
     #[arg(long, hide = true, value_name = "MODE", num_args = 0..=1, require_equals = true, default_missing_value = "strict")]
     pub validate: Option<String>,
-    /// `apply` compares with the region itself
+    /// `apply` compares with the stored object and needs no saved copy
     #[arg(long, hide = true)]
     pub save_config: bool,
 }
 
-/// Of `delete`: what is deleted is gone at once, and has nothing that depends on it.
+/// Ignored options of `delete`.
 #[derive(Debug, Default, Clone, Args)]
 pub struct IgnoredInDeletions {
-    /// Nothing to wait for
+    /// Deletion is immediate
     #[arg(long, hide = true)]
     pub wait: bool,
-    /// Nothing to wait for
+    /// Deletion is immediate
     #[arg(long, hide = true)]
     pub now: bool,
-    /// Nothing to force
+    /// Pi has no graceful deletion to bypass
     #[arg(long, hide = true)]
     pub force: bool,
-    /// Nothing to wait for
+    /// Deletion is immediate
     #[arg(long, hide = true, value_name = "SECONDS", allow_negative_numbers = true)]
     pub grace_period: Option<i64>,
-    /// Nothing to wait for
+    /// Deletion is immediate
     #[arg(long, hide = true, value_name = "TIME")]
     pub timeout: Option<String>,
-    /// Nothing depends on it
+    /// Objects have no dependents
     #[arg(long, hide = true, value_name = "MODE", num_args = 0..=1, require_equals = true, default_missing_value = "background")]
     pub cascade: Option<String>,
 }

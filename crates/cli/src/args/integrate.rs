@@ -28,12 +28,12 @@ pub struct IntegrateArgs {
     /// The program that pulls images
     #[arg(value_name = "PROGRAM")]
     pub puller: Puller,
-    /// Registries to pull from, such as registry.example.com; by default those of the namespace's secrets, and with --check
-    /// those that the program is configured for
+    /// Registries to pull from, such as registry.example.com; by default those of the namespace's
+    /// secrets, and with --check those that the program is configured for
     #[arg(value_name = "REGISTRY")]
     pub registries: Vec<String>,
-    /// Verify this machine instead: is the plugin installed, does the program's configuration name it, does it get a
-    /// credential for each registry
+    /// Verify this machine instead: is the plugin installed, does the program's configuration name
+    /// it, does it get a credential for each registry
     #[arg(long)]
     pub check: bool,
     /// With --check: the kubelet's configuration of credential providers
@@ -47,9 +47,9 @@ pub struct IntegrateArgs {
     pub output: Option<Format>,
 }
 
-/// Where the kubelet's configuration of credential providers is meant to be.
+/// Default path of the kubelet's `CredentialProviderConfig`.
 pub const KUBELET_FILE: &str = "/etc/kubernetes/credential-provider.yaml";
-/// Where its plugins are.
+/// Default directory of the kubelet's credential providers.
 pub const KUBELET_PLUGINS: &str = "/usr/bin";
 
 const EXAMPLES: &str = "\

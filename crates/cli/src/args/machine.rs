@@ -21,14 +21,15 @@ pub enum MachineCommand {
     },
     /// Delete machines that are gone for good; their pods wait for other machines
     ///
-    /// A machine that was heard of lately is left alone, unless --force is given. A kubelet that lives registers its machine
-    /// anew: disable its credential first ('pi credential disable').
+    /// A machine that was heard of lately is left alone, unless --force is given. A kubelet that
+    /// lives registers its machine anew: disable its credential first ('pi credential disable').
     #[command(visible_alias = "rm")]
     Delete {
         /// Names of machines
         #[arg(value_name = "NAME", required = true)]
         names: Vec<NodeName>,
-        /// Delete them although their kubelets may live; one that is cut off may go on for some seconds beside its successor
+        /// Delete them although their kubelets may live; one that is cut off may go on for some
+        /// seconds beside its successor
         #[arg(long)]
         force: bool,
     },

@@ -1,5 +1,8 @@
-//! The command line as clap sees it: commands, options and their help texts. No meaning is attached here beyond
-//! syntax; `config` merges the global options with environment and configuration, `commands` does the rest.
+//! The clap definition of the command line. This module checks only syntax. [`crate::config`]
+//! merges the global options with the environment and the configuration file, and
+//! [`crate::commands`] runs the command.
+//!
+//! Doc comments on commands and options become `--help` and `docs/reference/cli.md`.
 
 mod api_credential;
 mod cluster;
@@ -69,7 +72,8 @@ pub struct GlobalArgs {
     /// Access key of an API credential
     #[arg(short = 'e', long, global = true, value_name = "KEY")]
     pub access_key: Option<String>,
-    /// Secret key of an API credential; prefer the configuration file or PI_SECRET_KEY, the process list shows options
+    /// Secret key of an API credential; prefer the configuration file or PI_SECRET_KEY, the process
+    /// list shows options
     #[arg(short = 'k', long, global = true, value_name = "KEY")]
     pub secret_key: Option<Hidden>,
     /// Region to act in; several, separated by commas, are acted on separately and at the same time
@@ -84,7 +88,8 @@ pub struct GlobalArgs {
     /// Name of the cluster, which tokens are signed for
     #[arg(long, global = true, value_name = "NAME")]
     pub cluster_name: Option<String>,
-    /// File with the certificates (PEM) of the authority that the gateway's certificate must come from
+    /// File with the certificates (PEM) of the authority that the gateway's certificate must come
+    /// from
     #[arg(long, global = true, value_name = "FILE")]
     pub certificate_authority: Option<PathBuf>,
     /// Speak to a gateway on this machine without TLS
@@ -99,18 +104,19 @@ pub struct GlobalArgs {
     /// Context of the configuration file to use
     #[arg(long, global = true, value_name = "NAME")]
     pub context: Option<String>,
-    /// How long to try before giving up, such as 500ms, 30s or 2m; by default 5s for reads and 15s for changes
+    /// How long to try before giving up, such as 500ms, 30s or 2m; by default 5s for reads and 15s
+    /// for changes
     #[arg(long, global = true, value_name = "TIME", value_parser = timeout)]
     pub request_timeout: Option<Duration>,
     /// Repeat a creation, update or deletion whose outcome was unknown: the id that the error named
     #[arg(long, global = true, value_name = "ID")]
     pub request_id: Option<pi_types::RequestId>,
-    /// The command line as it was typed, to be shown again; `None` when it must not be shown.
+    /// The command line without secrets, for retry hints. `None` if it is not safe to show.
     #[arg(skip)]
     pub typed: Option<String>,
 }
 
-/// The commands.
+/// The top-level commands.
 #[derive(Debug, Subcommand)]
 pub enum Command {
     /// Create, read, change and delete secrets
@@ -123,8 +129,8 @@ pub enum Command {
     Create(CreateArgs),
     /// Create the secrets and pods of files, or change secrets that exist
     Apply {
-        /// File or directory with manifests (YAML or JSON, several documents), or - for standard input; several separated by commas; can
-        /// be repeated
+        /// File or directory with manifests (YAML or JSON, several documents), or - for standard
+        /// input; several separated by commas; can be repeated
         #[arg(short = 'f', long = "filename", value_name = "FILE", required = true)]
         files: Vec<PathBuf>,
         #[command(flatten)]
@@ -173,10 +179,11 @@ pub enum Command {
         #[arg(long)]
         stale: bool,
     },
-    /// Create, list, change and delete API credentials: access keys and secret keys of users, kubelets and operators
+    /// Create, list, change and delete API credentials: access keys and secret keys of users,
+    /// kubelets and operators
     ///
-    /// Uses the configuration's operator-context where one is set, unless --context names another; acts in all regions
-    /// unless -r names some.
+    /// Uses the configuration's operator-context where one is set, unless --context names another;
+    /// acts in all regions unless -r names some.
     #[command(visible_alias = "credentials", subcommand)]
     Credential(ApiCredentialCommand),
     /// See and delete machines, which run pods
@@ -184,7 +191,8 @@ pub enum Command {
     /// Uses the configuration's operator-context where one is set, unless --context names another.
     #[command(visible_alias = "machines", subcommand)]
     Machine(MachineCommand),
-    /// Operate regions: how they are, their nodes, tenants' quotas, the keys that their payloads are sealed with
+    /// Operate regions: how they are, their nodes, tenants' quotas, the keys that their payloads
+    /// are sealed with
     ///
     /// Uses the configuration's operator-context where one is set, unless --context names another.
     #[command(subcommand)]
@@ -192,27 +200,30 @@ pub enum Command {
     /// Show and change the configuration file
     #[command(subcommand)]
     Config(ConfigCommand),
-    /// Print the configuration with which another program pulls images by these secrets, or verify it
+    /// Print the configuration with which another program pulls images by these secrets, or verify
+    /// it
     ///
     /// The configuration goes to standard output; where it belongs is said on standard error.
     Integrate(IntegrateArgs),
     /// Keep the image pull secrets of a Kubernetes cluster equal to Pi's
     ///
-    /// Follows the region and writes each change to Kubernetes within a second, until it is stopped. Secrets there that it did not
-    /// write stay as they are.
+    /// Follows the region and writes each change to Kubernetes within a second, until it is
+    /// stopped. Secrets there that it did not write stay as they are.
     Sync(SyncArgs),
     /// Print a completion script for a shell
     ///
-    /// For bash: source <(pi completion bash). It also completes the names of secrets, pods, regions and contexts.
+    /// For bash: source <(pi completion bash). It also completes the names of secrets, pods,
+    /// regions and contexts.
     Completion {
         /// The shell
         shell: clap_complete::Shell,
     },
     /// Show the versions of pi, the gateway and the regions, and whether they fit
     ///
-    /// They fit if pi is not newer than the servers, and the gateway is not newer than the regions. The
-    /// third number of a version does not count. Asks one node of each region, or of those that -r names.
-    /// The exit code is 0 also if a server does not answer or does not fit: scripts read "fit" in -o json.
+    /// They fit if pi is not newer than the servers, and the gateway is not newer than the regions.
+    /// The third number of a version does not count. Asks one node of each region, or of those that
+    /// -r names. The exit code is 0 also if a server does not answer or does not fit: scripts read
+    /// "fit" in -o json.
     Version {
         /// Show only the version of pi, and connect to no server
         #[arg(long)]

@@ -6,7 +6,7 @@ use super::format::{Format, formats, secret_formats};
 use super::ignored::{IgnoredInDeletions, IgnoredInReads};
 use crate::jsonpath::Template;
 
-/// Which secrets, when not by name.
+/// Options that select objects by label or across namespaces.
 #[derive(Debug, Default, Clone, Args)]
 pub struct SelectArgs {
     /// Label selector, such as app=web,tier!=test or 'app in (a, b)'
@@ -17,12 +17,13 @@ pub struct SelectArgs {
     pub all_namespaces: bool,
 }
 
-/// How to show what was read.
+/// Options of `get` and `list`.
 #[derive(Debug, Default, Clone, Args)]
 pub struct ReadOptions {
     #[command(flatten)]
     pub select: SelectArgs,
-    /// Output format: json, yaml, name, wide, jsonpath=TEMPLATE, or kubernetes: with --reveal, a manifest for 'kubectl apply'
+    /// Output format: json, yaml, name, wide, jsonpath=TEMPLATE, or kubernetes: with --reveal, a
+    /// manifest for 'kubectl apply'
     #[arg(short = 'o', long, value_name = "FORMAT", value_parser = secret_formats())]
     pub output: Option<Format>,
     /// Show payloads: of one name, the payload itself; with -o json or yaml, in `data`
@@ -41,7 +42,7 @@ pub struct ReadOptions {
     pub ignore_not_found: bool,
 }
 
-/// How a table of objects looks.
+/// Options for table output.
 #[derive(Debug, Default, Clone, Args)]
 pub struct TableOptions {
     /// Leave out the table's header
@@ -57,7 +58,7 @@ pub struct TableOptions {
     pub ignored: IgnoredInReads,
 }
 
-/// How to delete.
+/// Options of `delete`.
 #[derive(Debug, Default, Clone, Args)]
 pub struct DeleteOptions {
     #[command(flatten)]
@@ -98,7 +99,7 @@ pub struct WatchArgs {
     pub once: bool,
 }
 
-/// How the objects of files are sent and printed.
+/// `--dry-run` and `-o` of `create` and `apply`.
 #[derive(Debug, Args)]
 pub struct ChangeOptions {
     /// Print or check only: none, client or server
@@ -127,7 +128,7 @@ pub enum DryRun {
 pub struct InvalidDryRun(String);
 
 impl DryRun {
-    /// The end of a line such as `secret/x created`.
+    /// The suffix for a result line such as `secret/x created`.
     pub fn suffix(self) -> &'static str {
         match self {
             DryRun::None => "",

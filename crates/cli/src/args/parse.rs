@@ -1,5 +1,5 @@
-//! From the words of a command line to [`Cli`]: accepts kubectl's and older spellings, and words the errors
-//! that clap would word badly.
+//! Parses the command line into a [`Cli`]. Also accepts kubectl's syntax and legacy syntax, and
+//! replaces clap's error messages where they would mislead or reveal a secret.
 
 use std::ffi::OsString;
 
@@ -8,10 +8,10 @@ use clap::{ArgAction, Command, CommandFactory, FromArgMatches, Parser};
 
 use super::{Cli, InvalidDryRun};
 
-/// How many letters of an option may be wrong for another one to be suggested.
+/// Maximum edit distance between an unknown option and a suggested one.
 const MISSPELT_MAX: usize = 2;
 
-/// Parses a command line. Every switch may have a value, as in kubectl: `--ignore-not-found=true`.
+/// Parses a command line. As in kubectl, a flag may have a value: `--ignore-not-found=true`.
 pub fn parse(args: Vec<OsString>) -> Result<Cli, clap::Error> {
     let with_kind = with_kind(&args);
     match (as_typed(args), with_kind) {
@@ -30,7 +30,8 @@ fn as_typed(args: Vec<OsString>) -> Result<Cli, clap::Error> {
     }
 }
 
-/// The command with switches that may have a value. Help is made of the other one, which is shorter.
+/// Lets every flag take an optional boolean value. This is only a fallback, because the values
+/// would clutter the help.
 fn with_values(command: Command) -> Command {
     let command = command.mut_args(|arg| match arg.get_action() {
         ArgAction::SetTrue => arg
@@ -45,7 +46,7 @@ fn with_values(command: Command) -> Command {
     command.mut_subcommands(with_values)
 }
 
-/// What Go's `ParseBool` accepts, which kubectl uses.
+/// Accepts the same values as Go's `ParseBool`, which kubectl uses.
 fn boolean(text: &str) -> Result<bool, NoBoolean> {
     match text {
         "1" | "t" | "T" | "true" | "TRUE" | "True" => Ok(true),
@@ -54,20 +55,20 @@ fn boolean(text: &str) -> Result<bool, NoBoolean> {
     }
 }
 
-/// A switch has another value than true or false.
+/// The value of a flag is not a boolean.
 #[derive(Debug, thiserror::Error)]
 #[error("expected true or false")]
 struct NoBoolean;
 
-/// The text of a usage error for which clap's own is no help: it would quote what may be a password
-/// (`--docker-password-stdin=…`), or suggest an unrelated option.
+/// Returns a replacement for clap's message if that would quote a possible password
+/// (`--docker-password-stdin=…`) or suggest an unrelated option.
 pub fn better_message(error: &clap::Error) -> Option<String> {
     let source = std::error::Error::source(error);
     let arg = match error.get(ContextKind::InvalidArg) {
         Some(ContextValue::String(arg)) => arg.split(['[', ' ', '=']).next().unwrap_or_default(),
         _ => "",
     };
-    // Whatever the error is, clap must not print a secret key.
+    // clap quotes invalid values, and a misplaced secret key must never be printed.
     if error.to_string().contains("pisk_") {
         return Some(
             "a secret key stands where another value belongs (it is not shown here); see --help".to_owned(),
@@ -81,7 +82,7 @@ pub fn better_message(error: &clap::Error) -> Option<String> {
         ErrorKind::UnknownArgument if arg == "--insecure-skip-tls-verify" => Some(
             "certificates are always checked: name the authority's file with --certificate-authority FILE".to_owned(),
         ),
-        // `-k DIR`, which is kubectl's for a kustomization, is another option here.
+        // In kubectl, `-k DIR` names a kustomization. In `pi`, `-k` is `--secret-key`.
         ErrorKind::MissingRequiredArgument if mentions(error, "--filename") => Some(
             "give -f FILE, a directory, or - for standard input. Of a kustomization: kubectl kustomize DIR | pi apply -f -"
                 .to_owned(),
@@ -91,7 +92,7 @@ pub fn better_message(error: &clap::Error) -> Option<String> {
             let of_docker = ["username", "password", "password-stdin", "password-file", "email"];
             let guess = match error.get(ContextKind::SuggestedArg) {
                 _ if of_docker.contains(&name) => format!(": did you mean --docker-{name}?"),
-                // clap also suggests what merely begins alike, such as --all-regions for --all.
+                // clap also suggests options with the same prefix, such as --all-regions for --all.
                 Some(ContextValue::String(guess)) if strsim::osa_distance(arg, guess) <= MISSPELT_MAX => {
                     format!(": did you mean {guess}?")
                 }
@@ -110,7 +111,8 @@ fn mentions(error: &clap::Error, option: &str) -> bool {
     }
 }
 
-/// `create secret NAME`, a mixture of both published spellings, means `create secret docker-registry NAME`.
+/// Rewrites `create secret NAME` to `create secret docker-registry NAME`. Users mix up the two
+/// documented forms of this command.
 fn with_kind(args: &[OsString]) -> Option<Vec<OsString>> {
     let is_secret = |it: &OsString| it == "secret" || it == "secrets";
     let is_kindless = |it: &[OsString]| it[0] == "create" && is_secret(&it[1]) && it[2] != "docker-registry";
@@ -120,8 +122,10 @@ fn with_kind(args: &[OsString]) -> Option<Vec<OsString>> {
     Some(args)
 }
 
-/// `--server` names the gateway. One older spelling is kept: behind `create` (or `update`), beside
-/// `--from-docker-config` and without `--docker-server`, it names the registry.
+/// Rewrites the legacy use of `--server` to `--docker-server`.
+///
+/// `--server` normally names the gateway. After `create` or `update` it names the registry, if
+/// `--from-docker-config` is given and `--docker-server` is not.
 pub fn respell(args: Vec<OsString>) -> Vec<OsString> {
     let has = |option: &str| {
         args.iter().filter_map(|it| it.to_str()).any(|it| it.split('=').next() == Some(option))

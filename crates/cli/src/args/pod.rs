@@ -1,4 +1,4 @@
-//! Options of the commands about pods: `pi pod VERB …`, and `pi create pod`.
+//! Options of `pi pod …` and `pi create pod`.
 
 use clap::{Args, Subcommand};
 
@@ -65,7 +65,8 @@ pub struct PodCreateArgs {
     /// Labels that its machine must have, KEY=VALUE separated by commas
     #[arg(long, value_name = "KEY=VALUE", value_delimiter = ',')]
     pub node_selector: Vec<String>,
-    /// Print or check only: none, client (print what would be sent) or server (have the region decide)
+    /// Print or check only: none, client (print what would be sent) or server (have the region
+    /// decide)
     #[arg(long, value_name = "MODE", num_args = 0..=1, require_equals = true, default_value = "none",
           default_missing_value = "client")]
     pub dry_run: DryRun,
@@ -77,7 +78,7 @@ pub struct PodCreateArgs {
     pub command: Vec<String>,
 }
 
-/// How to show the pods that were read.
+/// The subset of [`ReadOptions`] that applies to pods.
 #[derive(Debug, Default, Clone, Args)]
 pub struct PodReadOptions {
     #[command(flatten)]

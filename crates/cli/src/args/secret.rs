@@ -31,9 +31,10 @@ pub enum SecretCommand {
     },
     /// Replace payload, labels or annotations of a secret
     ///
-    /// 'pi secret update NAME --docker-password-stdin' changes a password alone; where the secret has several registries, add
-    /// --docker-server. With --docker-username, --from-file or --from-docker-config, the new credential replaces all
-    /// registries, and --labels all labels; with --merge, those that you do not name stay.
+    /// 'pi secret update NAME --docker-password-stdin' changes a password alone; where the secret
+    /// has several registries, add --docker-server. With --docker-username, --from-file or
+    /// --from-docker-config, the new credential replaces all registries, and --labels all labels;
+    /// with --merge, those that you do not name stay.
     Update(SecretUpdateArgs),
     /// Delete secrets
     #[command(visible_alias = "rm")]
@@ -77,7 +78,8 @@ pub struct SecretCreateArgs {
     pub credential: CredentialArgs,
     #[command(flatten)]
     pub metadata: MetadataArgs,
-    /// Print or check only: none, client (print what would be sent) or server (have the region decide)
+    /// Print or check only: none, client (print what would be sent) or server (have the region
+    /// decide)
     #[arg(long, value_name = "MODE", num_args = 0..=1, require_equals = true, default_value = "none",
           default_missing_value = "client")]
     pub dry_run: DryRun,
@@ -98,11 +100,12 @@ pub struct CredentialArgs {
     /// Username for Docker registry authentication
     #[arg(long, value_name = "NAME")]
     pub docker_username: Option<String>,
-    /// Password for Docker registry authentication (the process list shows it; prefer one of the next two, or the
-    /// prompt on a terminal)
+    /// Password for Docker registry authentication (the process list shows it; prefer one of the
+    /// next two, or the prompt on a terminal)
     #[arg(long, value_name = "PASSWORD", group = "password", allow_hyphen_values = true)]
     pub docker_password: Option<Hidden>,
-    /// Read the password from standard input; one newline at the end is dropped. A terminal gets a prompt
+    /// Read the password from standard input; one newline at the end is dropped. A terminal gets a
+    /// prompt
     #[arg(long, group = "password")]
     pub docker_password_stdin: bool,
     /// Read the password from a file; one newline at the end is dropped
@@ -111,12 +114,13 @@ pub struct CredentialArgs {
     /// Email for Docker registry; optional
     #[arg(long, value_name = "EMAIL")]
     pub docker_email: Option<String>,
-    /// Take a file as the payload: [.dockerconfigjson=]PATH, or - for standard input. It is stored as it is, if it fits
+    /// Take a file as the payload: [.dockerconfigjson=]PATH, or - for standard input. It is stored
+    /// as it is, if it fits
     #[arg(long, value_name = "[KEY=]PATH", conflicts_with_all = ["docker_username", "password", "docker_email",
           "from_docker_config"])]
     pub from_file: Option<String>,
-    /// Take the credential from ~/.docker/config.json (or DOCKER_CONFIG) and its credential helpers; --docker-server
-    /// (or, here, --server) chooses one registry, else all are taken
+    /// Take the credential from ~/.docker/config.json (or DOCKER_CONFIG) and its credential
+    /// helpers; --docker-server (or, here, --server) chooses one registry, else all are taken
     #[arg(long, conflicts_with_all = ["docker_username", "password", "docker_email"])]
     pub from_docker_config: bool,
 }
@@ -177,7 +181,7 @@ pub struct SecretUpdateArgs {
     pub output: Option<Format>,
 }
 
-/// `--dry-run` of a command that only a region can check: `true` means what the bare option does.
+/// Parses `--dry-run` for a command without a client dry run, where `true` means `server`.
 fn server_dry_run(text: &str) -> Result<DryRun, InvalidDryRun> {
     if text == "true" { Ok(DryRun::Server) } else { text.parse() }
 }

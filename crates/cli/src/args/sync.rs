@@ -22,18 +22,16 @@ pub struct SyncArgs {
     /// Service accounts, separated by commas, that get the secrets' names as imagePullSecrets, in
     /// each of the namespaces
     #[arg(long, value_name = "NAMES", value_delimiter = ',')]
-    pub service_accounts: Vec<SecretName>, // Kubernetes has the same rule for both kinds of names.
+    pub service_accounts: Vec<SecretName>, // Service accounts follow the same naming rule.
     /// Leave a secret in Kubernetes when it is deleted in Pi
     #[arg(long)]
     pub keep: bool,
 }
 
-/// A namespace of Pi and the one in Kubernetes that gets its secrets.
+/// A namespace in Pi (`from`) and the Kubernetes namespace that receives its secrets (`to`).
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Pair {
-    /// In Pi.
     pub from: Namespace,
-    /// In Kubernetes.
     pub to: Namespace,
 }
 

@@ -4,7 +4,6 @@ use std::path::PathBuf;
 
 use clap::Args;
 
-/// Shown below the options.
 pub(super) const EXAMPLES: &str = "\
 Examples:
   pi secret verify my-secret
@@ -17,17 +16,20 @@ pub struct SecretVerifyArgs {
     /// Name of the secret
     #[arg(value_name = "NAME")]
     pub name: String,
-    /// Check whether this image may be pulled, with the credentials that a kubelet would try; without a tag, any image of its
-    /// repository
+    /// Check whether this image may be pulled, with the credentials that a kubelet would try;
+    /// without a tag, any image of its repository
     #[arg(long, value_name = "IMAGE")]
     pub image: Option<String>,
-    /// File with certificates (PEM) that registries are known by beside the system's: of an authority, or a registry's own
+    /// File with certificates (PEM) that registries are known by beside the system's: of an
+    /// authority, or a registry's own
     #[arg(long, value_name = "FILE")]
     pub registry_ca: Option<PathBuf>,
-    /// Registries to ask in plain HTTP, separated by commas: anybody on the way can read the password
+    /// Registries to ask in plain HTTP, separated by commas: anybody on the way can read the
+    /// password
     #[arg(long, value_name = "HOST:PORT", value_delimiter = ',')]
     pub insecure_registries: Vec<String>,
-    /// Hosts that may be sent a login in exchange for a token, separated by commas; the registry's own always may
+    /// Hosts that may be sent a login in exchange for a token, separated by commas; the registry's
+    /// own always may
     #[arg(long, value_name = "HOST", value_delimiter = ',')]
     pub token_servers: Vec<String>,
 }

@@ -1,5 +1,6 @@
-//! `pi credential …`. Every region keeps its own record of an API credential. So each command goes
-//! to all regions, prints a line for each, and can be repeated until they agree.
+//! `pi credential …`: manages API credentials. Every region stores its own record of a credential,
+//! so each command sends its request to all regions and prints a line for each. A command can be
+//! repeated until the regions agree.
 
 mod create;
 mod list;
@@ -39,17 +40,19 @@ pub async fn run(command: ApiCredentialCommand, global: &GlobalArgs, host: &mut 
     change.apply(&keys, &open(global.region.clone(), global, host).await?, host).await
 }
 
-/// Opens an operator's session in these regions, or in all if there is none. The region of the
-/// context or the environment does not count, because credentials are needed beyond it.
+/// Opens an operator session for `region`, or for all regions if that is empty. Ignores the default
+/// region of the context and the environment, because credentials are cluster-wide.
 async fn open(region: Vec<String>, global: &GlobalArgs, host: &mut Host) -> Result<Session> {
     let global = GlobalArgs { all_regions: region.is_empty(), region, ..global.clone() };
     Session::open_as(Side::Operator, &global, host).await
 }
 
 impl Change {
-    /// Changes each credential in each region. A credential that one region has may be missing in
-    /// the others if it is a kubelet's, or if an earlier deletion is being completed. A misspelt
-    /// access key is an error in every region.
+    /// Changes each credential in each region.
+    ///
+    /// "Not found" counts as success if another region had the credential, and either it belongs to
+    /// a kubelet or the change is a deletion, which may be a retry. A misspelt access key therefore
+    /// still fails in every region.
     async fn apply(self, keys: &AccessKeys, session: &Session, host: &mut Host) -> Result {
         let done = match self {
             Change::SetDisabled { disabled: true, .. } => "disabled",

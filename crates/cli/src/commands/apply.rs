@@ -17,14 +17,14 @@ use crate::manifest::{self, Content, Document, Header, NewSecret};
 use crate::object::{self, Id};
 use crate::session::{Session, Source};
 
-/// How often a secret is applied if another client keeps creating and deleting it.
+/// Maximum attempts to apply a secret that another client concurrently creates and deletes.
 const ATTEMPTS: usize = 3;
 
 #[derive(Clone, Copy, PartialEq)]
 pub enum Verb {
-    /// An object that exists is an error.
+    /// Fails if the object exists.
     Create,
-    /// A secret that exists is updated. A pod is never changed.
+    /// Updates an existing secret. Pods are immutable.
     Apply,
 }
 
@@ -85,8 +85,8 @@ pub async fn run(
     print::changes(&session, output, host, work).await
 }
 
-/// The error for an object that was read in one region and would be changed in another one.
-/// The user has to ask for that with `-r` or `PI_REGION`.
+/// Returns an error message if a manifest was exported from one region and the command targets
+/// another. That requires an explicit `-r`, `--all-regions` or `PI_REGION`.
 pub fn region_mismatch(
     header: &Header,
     session: &Session,
@@ -101,16 +101,16 @@ pub fn region_mismatch(
     })
 }
 
-/// The object that a document names. As in kubectl, its namespace overrides a configured one.
+/// Identifies a document's object. As in kubectl, its namespace overrides the configured one.
 pub fn locate(header: &Header, session: &Session, global: &GlobalArgs) -> Result<Id> {
     let namespace = namespace(header, global)?.map_or_else(|| session.namespace(), str::to_owned);
     Ok(Id { kind: header.kind, namespace, name: header.name.clone() })
 }
 
-/// The namespace of the document or of `-n`, which must not differ.
+/// Returns the namespace of the document or of `-n`. Fails if both are given and differ.
 fn namespace<'a>(header: &'a Header, global: &'a GlobalArgs) -> Result<Option<&'a str>> {
     match (header.namespace.as_ref().map(|it| it.as_str()), input::explicit_namespace(global)?) {
-        // kubectl's words.
+        // Same message as kubectl.
         (Some(own), Some(explicit)) if own != explicit => Err(Failure::local(format!(
             "{}: the namespace from the provided object {own:?} does not match the namespace {explicit:?}. \
              You must pass '--namespace={own}' to perform this operation.",
@@ -120,8 +120,8 @@ fn namespace<'a>(header: &'a Header, global: &'a GlobalArgs) -> Result<Option<&'
     }
 }
 
-/// Creates or applies a secret. Drops the region's warnings about the payload, because they were
-/// printed with their place when the file was read.
+/// Creates or applies a secret. Drops the region's payload warnings, because [`manifest::read`] has
+/// already printed them with their location.
 async fn write_secret(
     verb: Verb,
     session: &Session,
@@ -161,7 +161,7 @@ async fn update(
     let labels = secret.labels.as_ref().map(|it| it.as_map());
     let annotations = secret.annotations.as_ref().map(|it| it.as_map());
     let mut warnings = Vec::new();
-    // Kubernetes would keep the labels that other clients set. Here the manifest replaces all.
+    // Unlike in Kubernetes, the manifest also replaces labels that other clients set, so warn.
     if labels.or(annotations).is_some()
         && let Ok(old) = session.get_secret(region, id, false).await
     {

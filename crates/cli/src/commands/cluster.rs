@@ -1,4 +1,5 @@
-//! `pi cluster …`: what operators do to regions. This file dispatches, and has backups and quotas.
+//! `pi cluster …`: operator commands for regions. This file dispatches them, and implements
+//! `backup` and `set-quota`.
 
 mod keys;
 mod members;
@@ -22,9 +23,9 @@ use crate::output;
 use crate::partial::Partial;
 use crate::session::{Completion, Session};
 
-/// The interval at which the progress of a rotation or a change of members is polled.
+/// Poll interval during a key rotation or a membership change.
 const POLL_EVERY: Duration = Duration::from_millis(500);
-/// Without progress for this long, the command ends so that an operator looks into it.
+/// The command fails after this long without progress, so that an operator investigates.
 const STUCK_AFTER: Duration = Duration::from_secs(60);
 
 /// Runs `pi cluster …`.
@@ -60,11 +61,11 @@ pub async fn run(command: ClusterCommand, global: &GlobalArgs, host: &mut Host) 
     }
 }
 
-/// Writes a region's backup to a file, which gets its name only when it is complete.
+/// Downloads a region's backup. The file appears at `path` only once it is complete.
 async fn backup(region: &RegionName, path: &Path, session: &Session, host: &mut Host) -> Result {
     let shown = &path.display().to_string();
     let failed = |what, cause: io::Error| Failure::local(format!("cannot write {what}: {}", plain(&cause)));
-    // Only the owner may read it: its payloads are sealed, but names are not.
+    // The file has mode 0600, because only the payloads in a backup are encrypted, not the names.
     let mut partial = Partial::create(path).map_err(|cause| failed(shown.as_str(), cause))?;
     let mut stream =
         session.read(region, Client::backup, BackupRequest { region: region.to_string() }).await?;

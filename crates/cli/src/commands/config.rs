@@ -1,5 +1,5 @@
-//! `pi config …`: shows and changes the configuration file. The global options that name what a command uses
-//! (`--region`, `--access-key`, …) name here what is written; the environment is not.
+//! `pi config …`: shows and edits the configuration file. Global options such as `--region` and
+//! `--access-key` supply the values to write. Environment variables are never written.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -17,7 +17,7 @@ use crate::host::{Host, SECRET_INPUT_BYTES_MAX, unreadable};
 use crate::output::{self, Table};
 use crate::typed;
 
-/// Runs one of them.
+/// Runs `pi config …`.
 pub fn run(command: ConfigCommand, global: &GlobalArgs, host: &mut Host) -> Result {
     let path = path(global, host)?;
     let mut config = load(&path)?;
@@ -60,7 +60,7 @@ pub fn run(command: ConfigCommand, global: &GlobalArgs, host: &mut Host) -> Resu
                 return Err(Failure::local(format!("cannot delete context {name}, not in {file}")));
             }
             if config.current_context == name {
-                // kubectl's words.
+                // Same message as kubectl.
                 host.warn("this removed your active context, use \"pi config use-context\" to select a different one");
             }
             format!("deleted context {name} from {file}")
@@ -97,14 +97,14 @@ fn get_contexts(config: &Config, output: Option<Format>, no_headers: bool, host:
 
 fn current_context(config: &Config) -> Result<String> {
     if config.current_context.is_empty() {
-        // kubectl's words.
+        // Same message as kubectl.
         return Err(Failure::local("current-context is not set"));
     }
     Ok(config.current_context.clone())
 }
 
-/// Adds everything that another file has. What is there stays: where a name is taken by something else, the new one gets
-/// a number.
+/// Merges the clusters, users and contexts of `file` into `config`. Existing entries are kept. An
+/// imported entry whose name is taken by a different one gets a numeric suffix.
 fn import(config: &mut Config, path: &Path, file: &Path) -> Result<String> {
     if !file.exists() {
         return Err(Failure::local(format!("{}: no such file", file.display())));
@@ -137,7 +137,7 @@ fn import(config: &mut Config, path: &Path, file: &Path) -> Result<String> {
                 name.clone_from(new);
             }
         }
-        // Region and namespace may have been changed after an earlier import.
+        // The user may have changed the region or namespace since an earlier import of this file.
         let is_same = |it: &&NamedContext| {
             it.context.cluster == context.cluster
                 && it.context.user == context.user
@@ -164,13 +164,13 @@ fn import(config: &mut Config, path: &Path, file: &Path) -> Result<String> {
     Ok(format!("Imported context {} ({used}).", names.join(", ")))
 }
 
-/// The name, or the first one with a number behind it that is not taken.
+/// Returns the first unused name among `name`, `name-2`, `name-3` and so on.
 fn free_name(name: &str, is_taken: impl Fn(&str) -> bool) -> String {
     let numbered = (2_u64..).map(|number| format!("{name}-{number}"));
     std::iter::once(name.to_owned()).chain(numbered).find(|it| !is_taken(it)).unwrap_or_default()
 }
 
-/// Adds a cluster, unless the configuration has the same one; the name that it has there.
+/// Adds a cluster unless `config` has an equivalent one. Returns its name in `config`.
 fn add_cluster(config: &mut Config, path: &Path, new: &NamedCluster) -> Result<String> {
     let pem = |cluster: &Cluster| match cluster.authority()? {
         Some(Authority::File(file)) => Ok(std::fs::read(file).ok()),
@@ -183,7 +183,7 @@ fn add_cluster(config: &mut Config, path: &Path, new: &NamedCluster) -> Result<S
         present.server == new.cluster.server
             && present.insecure_plaintext == new.cluster.insecure_plaintext
             && !matches!(names, (Some(present), Some(new)) if present != new)
-            // One that cannot be read is another one.
+            // A cluster with invalid CA settings never matches.
             && pem(present).is_ok_and(|present| present == authority)
     };
     let present = config.clone().resolved(path).clusters;
@@ -241,8 +241,8 @@ fn set_credentials(
     Ok(format!("User {:?} set.", args.name))
 }
 
-/// Both halves of an API credential, checked; asks for the secret one where no option says it. `None` when no option is
-/// about keys.
+/// Returns the validated access key and secret key, or `None` if no key option was given. Prompts
+/// for the secret key if needed.
 fn read_keys(
     args: &SetCredentialsArgs,
     access_key: Option<String>,
@@ -296,14 +296,14 @@ fn set_cluster(config: &mut Config, name: &str, global: &GlobalArgs) -> Result<S
     if server.is_none() && (is_new || !others) {
         return Err(Failure::usage("give the address: set-cluster NAME --server HOST:PORT"));
     }
-    // Written absolute, because it will be read from other directories.
+    // Store an absolute path, because later commands run in other directories.
     let absolute = |file: &Path| file.canonicalize().map_err(unreadable(file.display()));
     let certificate_authority = global.certificate_authority.as_deref().map(absolute).transpose()?;
     let cluster = config.cluster_entry(name);
     if let Some(server) = server {
         cluster.server = server;
     }
-    // The one takes the other's place.
+    // Plaintext and a CA are mutually exclusive, so setting one clears the other.
     if global.insecure_plaintext || certificate_authority.is_some() {
         cluster.insecure_plaintext = global.insecure_plaintext;
         cluster.certificate_authority_data = None;
@@ -332,7 +332,6 @@ fn set_context(
     }
     set(&mut context.namespace, namespace);
     set(&mut context.region, region);
-    // The first context is the one that will be wanted.
     if config.current_context.is_empty() {
         config.current_context = name.to_owned();
     }
@@ -358,7 +357,7 @@ fn set<T>(field: &mut Option<T>, value: Option<T>) {
     }
 }
 
-/// `--region a,b` as it is written.
+/// Validates `--region` and returns it as the comma-separated list that the file stores.
 fn regions(global: &GlobalArgs) -> Result<Option<String>> {
     for region in &global.region {
         input::region(region)?;

@@ -1,4 +1,4 @@
-//! `pi secret create NAME --docker-…`, which is also `pi create secret docker-registry NAME …`.
+//! `pi secret create` and `pi create secret …`: create a secret from command-line options.
 
 use pi_client::secrets::{CreateRequest, CreateResponse};
 use pi_client::{Client, reason};
@@ -15,11 +15,11 @@ use crate::manifest::NewSecret;
 use crate::object::{Id, Kind};
 use crate::session::Session;
 
-/// The error for every other type of secret.
+/// The error for unsupported secret types.
 const ONLY_TYPE: &str = "the only type of secret is kubernetes.io/dockerconfigjson: use 'pi secret create \
                          NAME' with --docker-server and --docker-username, or with --from-file";
 
-/// Creates one secret in each region. `command` is the spelling that the user chose.
+/// Creates one secret in each region. `command` is the command's name in error messages.
 pub async fn run(args: &SecretCreateArgs, command: &str, global: &GlobalArgs, host: &mut Host) -> Result {
     let name = input::only_secret(&args.names, command)?;
     let labels = input::metadata(&args.metadata.labels, "label")?;
@@ -32,7 +32,7 @@ pub async fn run(args: &SecretCreateArgs, command: &str, global: &GlobalArgs, ho
         let object = secret.unsent(namespace, input::explicit_region(global));
         return print::unsent([Ok(object)], "created", args.output, host);
     }
-    // A wrong configuration is reported before the user is asked for a password.
+    // Open the session first, so that configuration errors come before the password prompt.
     let session = Session::open(global, host).await?;
     let payload = credential::prepare(&args.credential, host).await?.payload;
     let secret = NewSecret { name, labels, annotations, payload };
@@ -88,7 +88,8 @@ pub async fn run_kubectl(kind: CreateSecretKind, global: &GlobalArgs, host: &mut
     run(&args, command, global, host).await
 }
 
-/// Translates the command that Kubernetes' page on private registries shows.
+/// Converts the options of `create secret generic`, which Kubernetes' documentation on private
+/// registries uses, to those of `secret create`.
 fn from_generic(mut args: GenericArgs) -> Result<SecretCreateArgs> {
     let (option, files) = (format!("--from-file={PAYLOAD_KEY}=PATH"), args.from_file.len());
     if args.secret_type.is_none() && files > 0 {

@@ -1,4 +1,5 @@
-//! `pi secret delete NAME…`, `pi pod delete NAME…`, `pi delete secrets|pods …`, `pi delete -f FILE`.
+//! `pi delete`, `pi secret delete` and `pi pod delete`: delete objects by name, by label selector
+//! or by manifest.
 
 use std::path::PathBuf;
 
@@ -18,7 +19,7 @@ use crate::session::{Completion, Session, required};
 /// Deletes objects by name, by selector, or all of a namespace, in the order of `kinds`. All kinds
 /// share one session, so that Ctrl-C stops all deletions and the exit code covers all of them.
 pub async fn run(kinds: &[Names], options: &DeleteOptions, global: &GlobalArgs, host: &mut Host) -> Result {
-    // An empty selector selects everything, and usually comes from a variable that is not set.
+    // Reject an empty selector. It matches everything, and usually comes from an unset variable.
     let selects = options.all || options.select.selector.as_ref().is_some_and(|it| !it.trim().is_empty());
     match (kinds.iter().all(|it| it.names.is_empty()), selects) {
         (true, false) => {

@@ -1,5 +1,5 @@
-//! `docs/reference/cli.md`, written from the command line's own definition, so that it cannot say anything else.
-//! Refresh it with `pi internal-docs > docs/reference/cli.md`; a test compares.
+//! Generates `docs/reference/cli.md` from the clap definition. A test checks that the file is up to
+//! date. To regenerate it: `pi internal-docs > docs/reference/cli.md`.
 
 use clap::{Arg, Command, CommandFactory};
 
@@ -115,7 +115,7 @@ left out, because it holds a copy of the payload. `apply` leaves labels and anno
 mention at all.
 ";
 
-/// An example for each command, by its path.
+/// An example for each command, keyed by the command's full name without `pi`.
 pub const EXAMPLES: &[(&str, &str)] = &[
     (
         "pod create",
@@ -279,7 +279,7 @@ pub const EXAMPLES: &[(&str, &str)] = &[
     ("version", "pi version\npi 0.1.0\ngateway 0.1.0\nregion us-central1 0.1.0\nThe versions fit."),
 ];
 
-/// The whole page.
+/// Renders the reference as Markdown.
 pub fn reference() -> String {
     let root = Cli::command();
     let mut page = String::from(INTRODUCTION);

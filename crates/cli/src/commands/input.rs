@@ -11,7 +11,7 @@ use crate::object::Kind;
 /// kubectl's error for names together with a selector.
 pub const NAME_AND_SELECTOR: &str = "name cannot be provided when a selector is specified";
 
-/// Valid names of one kind. Without a name, all objects of the kind are meant.
+/// Validated object names of one kind. An empty list means all objects of that kind.
 pub struct Names {
     pub kind: Kind,
     pub names: Vec<String>,
@@ -24,7 +24,7 @@ impl Names {
     }
 }
 
-/// Reads `secrets`, `secrets a b` or `secrets/a pods/b`. Returns secrets before pods.
+/// Parses `secrets`, `secrets a b` or `secrets/a pods/b`. Returns secrets before pods.
 pub fn resources(words: &[String]) -> Result<Vec<Names>> {
     let Some((first, rest)) = words.split_first() else {
         return Err(Failure::usage(
@@ -42,7 +42,7 @@ pub fn resources(words: &[String]) -> Result<Vec<Names>> {
             add(kind, vec![name.to_owned()])?;
         }
     } else if let Some(mixed) = rest.iter().find(|it| it.contains('/')) {
-        // kubectl's words.
+        // Same message as kubectl.
         return Err(Failure::usage(format!(
             "there is no need to specify a resource type as a separate argument when passing arguments in \
              resource/name form (e.g. 'pi get secrets/{}' instead of 'pi get secrets {mixed}')",
@@ -54,7 +54,7 @@ pub fn resources(words: &[String]) -> Result<Vec<Names>> {
     Ok(found.into_iter().map(|(kind, names)| Names { kind, names }).collect())
 }
 
-/// Reads [`resources`] for a command that prints one kind.
+/// Parses [`resources`] and rejects a mix of secrets and pods.
 pub fn one_kind(words: &[String]) -> Result<Names> {
     let both = |_| Failure::usage("give secrets or pods, not both: their columns differ");
     let [names] = resources(words)?.try_into().map_err(both)?;
@@ -73,7 +73,7 @@ fn kind(word: &str) -> Result<Kind> {
     })
 }
 
-/// The only name that `command` takes. The error is kubectl's.
+/// Requires exactly one name, with kubectl's error message.
 pub fn only_name<'a>(names: &'a [String], command: &str) -> Result<&'a str> {
     let [name] = names else {
         let help = format!("See '{command} -h' for help and examples");
@@ -82,7 +82,7 @@ pub fn only_name<'a>(names: &'a [String], command: &str) -> Result<&'a str> {
     Ok(name)
 }
 
-/// The only secret that `command` takes. As in kubectl, `docker-registry` may precede its name.
+/// Requires exactly one valid secret name. As in kubectl, `docker-registry` may precede it.
 pub fn only_secret(names: &[String], command: &str) -> Result<String> {
     let has_type = names.len() == 2 && names[0] == "docker-registry";
     secret_name(only_name(if has_type { &names[1..] } else { names }, command)?)
@@ -93,7 +93,7 @@ pub fn secret_name(text: &str) -> Result<String> {
     text.parse::<SecretName>().map(String::from).map_err(usage)
 }
 
-/// Labels or annotations from `KEY=VALUE` texts. `None` if the option was not given.
+/// Parses `KEY=VALUE` arguments into labels or annotations. `None` if `texts` is empty.
 pub fn metadata<T>(texts: &[String], what: &str) -> Result<Option<T>>
 where
     T: TryFrom<BTreeMap<String, String>, Error = Invalid>,
@@ -101,7 +101,7 @@ where
     pairs(texts, what)?.map(T::try_from).transpose().map_err(usage)
 }
 
-/// A map from `KEY=VALUE` texts. `None` if the option was not given.
+/// Parses `KEY=VALUE` arguments into a map. `None` if `texts` is empty.
 pub fn pairs(texts: &[String], what: &str) -> Result<Option<BTreeMap<String, String>>> {
     let mut map = BTreeMap::new();
     for text in texts.iter().filter(|it| !it.is_empty()) {
@@ -114,12 +114,12 @@ pub fn pairs(texts: &[String], what: &str) -> Result<Option<BTreeMap<String, Str
     Ok((!texts.is_empty()).then_some(map))
 }
 
-/// Refuses a label selector that no region would accept.
+/// Validates the syntax of `--selector`.
 pub fn check_selector(select: &SelectArgs) -> Result {
     select.selector.as_deref().unwrap_or_default().parse::<Selector>().map(drop).map_err(usage)
 }
 
-/// The namespace of `-n`, never a configured one: kubectl writes no other into an unsent object.
+/// The namespace of `-n`. Ignores the configured namespace, as kubectl does in a client dry run.
 pub fn explicit_namespace(global: &GlobalArgs) -> Result<Option<&str>> {
     let given = global.namespace.as_deref().filter(|it| !it.is_empty());
     given.map(str::parse::<Namespace>).transpose().map_err(usage)?;

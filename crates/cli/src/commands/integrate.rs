@@ -1,5 +1,5 @@
-//! `pi integrate`: the configuration with which another program pulls images by the credentials that are stored here. No payload
-//! is read for it: secrets tell their registries.
+//! `pi integrate`: prints the configuration that lets Docker, Podman or Kubernetes pull images with
+//! the credentials in Pi. It reads no payloads, because a secret's metadata lists its registries.
 
 mod check;
 
@@ -18,17 +18,17 @@ use crate::object::{Kind, Resource};
 use crate::session::{Filter, Session};
 use crate::{config, output};
 
-/// What Docker calls `docker-credential-pi`.
+/// The name of `docker-credential-pi` in Docker's configuration.
 const HELPER: &str = "pi";
-/// The kubelet's plugin.
+/// The executable of the kubelet's credential provider.
 const PROVIDER: &str = "pi-credential-provider";
-/// Where a node's credential is meant to be.
+/// The recommended path of the API credential on a Kubernetes node.
 const NODE_CONFIG: &str = "/etc/pi/config";
 
-/// A program's configuration.
+/// The generated configuration for another program.
 struct Configuration {
     text: String,
-    /// Where it belongs, and what else is to be done.
+    /// Installation instructions for the user.
     notes: Vec<String>,
 }
 
@@ -60,12 +60,12 @@ pub async fn run(args: &IntegrateArgs, global: &GlobalArgs, host: &mut Host) -> 
     host.print(configuration.text)
 }
 
-/// What configurations are made of.
+/// The inputs from which a configuration is generated.
 struct Source {
     region: RegionName,
     namespace: Namespace,
     secrets: Vec<Secret>,
-    /// As the user or the secrets name them.
+    /// Addresses from the command line or from the secrets, not normalized.
     registries: Vec<String>,
 }
 
@@ -110,7 +110,7 @@ impl Source {
         Ok(Source { region, namespace, secrets, registries })
     }
 
-    /// The hosts of the registries, and the patterns of hosts among them.
+    /// Returns the registries' plain hosts and wildcard hosts.
     fn hosts(&self) -> (BTreeSet<String>, BTreeSet<String>) {
         let (mut hosts, mut patterns) = (BTreeSet::new(), BTreeSet::new());
         for registry in &self.registries {
@@ -123,13 +123,13 @@ impl Source {
     }
 }
 
-/// The hosts of an address that is for several.
+/// Strips the scheme and path from a registry address. The host may contain wildcards.
 fn pattern(registry: &str) -> &str {
     let address = registry.split_once("://").map_or(registry, |(_, address)| address);
     address.split('/').next().unwrap_or_default()
 }
 
-/// What Docker and Podman ask for when they pull from an address: the registry's host alone.
+/// The server name that Docker and Podman pass to a credential helper for this registry.
 fn asked_by_docker(registry: &str) -> &str {
     match pattern(registry) {
         "docker.io" | "index.docker.io" => DEFAULT_SERVER,

@@ -11,7 +11,7 @@ use super::docs::EXAMPLES;
 use crate::args::Cli;
 use crate::failure::{Failure, Result};
 
-/// Writes `pi.1`, `pi-secret.1`, `pi-secret-create.1` and the others.
+/// Writes one page per command into `dir`: `pi.1`, `pi-secret.1`, `pi-secret-create.1`, ….
 pub fn write(dir: &Path) -> Result {
     let mut root = Cli::command().disable_help_subcommand(true);
     root.build();
@@ -29,7 +29,7 @@ fn pages(command: &Command, path: &str, dir: &Path) -> io::Result<()> {
         page.extend(format!(".SH EXAMPLE\n.nf\n$ {}\n.fi\n", example.replace('\n', "\n\\&")).bytes());
     }
     page.extend(b".SH SEE ALSO\n/usr/share/doc/pi\\-secrets/reference/cli.md\n");
-    // A page for `pi region` would hide pi-region(8), the server's. `pi region list` has its own.
+    // `pi-region.1` would shadow the server's pi-region(8). `pi region list` still gets a page.
     if path != "region" {
         std::fs::write(dir.join(man.get_filename()), page)?;
     }

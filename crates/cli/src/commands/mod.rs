@@ -1,5 +1,5 @@
-//! Dispatches a parsed command line to its command. Each family of commands has a file.
-//! `input` checks the names and labels that they take, and `print` prints what they did.
+//! Dispatches a parsed command line. Each group of commands has its own module. They share `input`,
+//! which validates names and labels, and `print`, which prints results.
 
 mod api_credential;
 mod apply;
@@ -34,7 +34,6 @@ use crate::failure::{Failure, Result};
 use crate::host::Host;
 use crate::object::Kind;
 
-/// Runs a command.
 pub async fn run(cli: Cli, host: &mut Host) -> Result {
     let global = &cli.global;
     if global.secret_key.is_some() {
@@ -60,7 +59,7 @@ pub async fn run(cli: Cli, host: &mut Host) -> Result {
         }
         Command::Delete { resources, delete, .. } => {
             let mut kinds = input::resources(&resources)?;
-            // Pods go first, because they refer to secrets.
+            // Delete pods first, because they refer to secrets.
             kinds.reverse();
             delete::run(&kinds, &delete, global, host).await
         }

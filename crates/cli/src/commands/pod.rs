@@ -14,7 +14,7 @@ use crate::host::Host;
 use crate::object::{Id, Kind, pod};
 use crate::session::{Session, required};
 
-/// Creates a pod of one container. `command` is the spelling that the user chose.
+/// Creates a pod with one container. `command` is the command's name in error messages.
 pub async fn create(args: &PodCreateArgs, command: &str, global: &GlobalArgs, host: &mut Host) -> Result {
     let name = input::only_name(&args.names, command)?;
     let manifest = manifest_of(name, args)?;
@@ -46,7 +46,7 @@ pub async fn send(
     Ok(Done::new(object?, "created", dry_run))
 }
 
-/// Creates a pod, unless it exists with the same manifest. A pod is never changed.
+/// Creates a pod unless it exists. Fails if its manifest differs, because pods are immutable.
 pub async fn apply(
     session: &Session,
     region: &RegionName,
@@ -72,8 +72,8 @@ pub async fn apply(
     Ok(Done::new(pod::existing(&existing)?, "unchanged", DryRun::None))
 }
 
-/// A manifest whose order of fields does not matter. The namespace is left out, because the pod
-/// was looked up in it.
+/// Parses a manifest for a comparison that ignores field order. Drops the namespace, which the
+/// lookup has already matched.
 fn comparable(manifest: &str) -> Option<Value> {
     let mut value: Value = serde_json::from_str(manifest).ok()?;
     value.get_mut("metadata")?.as_object_mut()?.shift_remove("namespace");

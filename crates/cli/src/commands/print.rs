@@ -1,4 +1,4 @@
-//! Prints what a command did or found, in the format of `-o`.
+//! Prints the results of commands in the format of `-o`.
 
 use pi_client::secrets::Secret;
 use pi_types::RegionName;
@@ -12,12 +12,12 @@ use crate::object::{self, Object};
 use crate::output;
 use crate::session::{Session, required};
 
-/// Follows every answer to `--stale`.
+/// Printed for every read with `--stale`.
 pub const STALE_NOTE: &str = "note: answered by one node of each region from its own state; it may be behind";
 
-/// One change in one region.
+/// A successful change of one object in one region.
 pub struct Done {
-    /// `secret/x created`.
+    /// The default output, such as `secret/x created`.
     pub line: String,
     pub warnings: Vec<String>,
     pub note: Option<String>,
@@ -31,12 +31,12 @@ impl Done {
         Done { line, warnings: Vec::new(), note: None, object }
     }
 
-    /// A change of the secret that a response contains.
+    /// Builds the result from the `secret` field of a response.
     pub fn of_secret(secret: Option<Secret>, verb: &str, dry_run: DryRun) -> Result<Done> {
         Ok(Done::new(object::secret::existing(&required(secret, "secret")?, None), verb, dry_run))
     }
 
-    /// Prints it, unless the format is JSON or YAML: then it returns the object for [`objects`].
+    /// Prints the result. For JSON and YAML, returns the object for [`objects`] to print.
     fn print(self, label: Option<&str>, format: Option<Format>, host: &mut Host) -> Result<Option<Object>> {
         for warning in &self.warnings {
             host.warn(&labelled(label, warning));
@@ -53,7 +53,7 @@ impl Done {
     }
 }
 
-/// Makes changes in each region, and prints a line for each or all objects at the end.
+/// Runs `work` in each region. Prints result lines as regions finish, or JSON or YAML at the end.
 pub async fn changes(
     session: &Session,
     format: Option<Format>,
@@ -83,7 +83,7 @@ pub fn unsent(
     objects(&all, format, host)
 }
 
-/// Prints one object as itself and several as a `List`.
+/// Prints a single object directly, and wraps several in a `List`.
 fn objects(objects: &[Object], format: Option<Format>, host: &mut Host) -> Result {
     match (objects, format) {
         ([], _) | (_, None) => Ok(()),

@@ -13,21 +13,21 @@ use crate::object::{self, Columns, Id, Kind, Object, Resource, pod, secret};
 use crate::session::{Filter, Session};
 use crate::{jsonpath, output};
 
-/// Whose spelling the user chose. With kubectl's, a table of secrets has only kubectl's columns.
+/// `pi secret get` (`Pi`) or `pi get secrets` (`Kubectl`), which prints only kubectl's columns.
 #[derive(PartialEq)]
 pub enum Style {
     Pi,
     Kubectl,
 }
 
-/// The objects with these names or, without names, all that the filter selects.
+/// A read of the objects in `names` or, if that is empty, of all that match `filter`.
 struct Query {
     session: Session,
     kind: Kind,
     names: Vec<String>,
     filter: Filter,
     read: ReadOptions,
-    /// Each listed object is read again, because lists have neither payloads nor events.
+    /// Whether to fetch each listed object, because lists contain neither payloads nor events.
     in_full: bool,
 }
 
@@ -49,7 +49,7 @@ pub async fn get(
         None if read.reveal => {
             targets.only("--reveal of several regions needs -o json or -o yaml")?;
             let (found, tally) = query.find(host, None).await?;
-            // Byte for byte and without a newline, so that it can be compared and piped.
+            // Print the exact bytes without a newline, so that scripts can compare or pipe them.
             found.iter().filter_map(Resource::payload).try_for_each(|payload| host.print(payload))?;
             (tally, false)
         }
@@ -131,8 +131,8 @@ impl Query {
         Ok(found)
     }
 
-    /// Prints rows as soon as regions answer: a slow region adds its rows later. Also returns
-    /// whether there were none.
+    /// Prints rows without waiting for slow regions, whose rows follow later. The returned flag is
+    /// true if no row was printed.
     async fn print_table(&self, style: Style, host: &mut Host) -> Result<(Tally, bool)> {
         let columns = Columns {
             region: self.session.targets.named,
@@ -170,7 +170,7 @@ impl Query {
             Format::Name => host.lines(found.iter().zip(&objects).map(|(resource, object)| {
                 labelled(targets.named.then(|| resource.region()), &object.reference)
             }))?,
-            // No `List`, because kubectl has Kubernetes check the fields of single objects only.
+            // Separate documents, because Kubernetes does not validate the fields in a `List`.
             Format::Kubernetes => {
                 let manifests = objects.into_iter().map(|it| output::sorted_yaml(it.value));
                 host.print(manifests.collect::<Result<Vec<_>>>()?.join("---\n"))?;
@@ -178,7 +178,7 @@ impl Query {
             _ if self.names.len() != 1 || targets.named => {
                 print::value(object::list(&objects), format, host)?
             }
-            // One name gives the object itself, or nothing if it was reported as missing.
+            // A single name prints no `List`. A missing object has already been reported.
             _ => objects.into_iter().try_for_each(|it| print::value(it.value, format, host))?,
         }
         Ok(tally)
@@ -193,7 +193,7 @@ impl Query {
         Ok(secret::for_kubernetes(it, is_chosen.then_some(&it.namespace), resource.payload()))
     }
 
-    /// Prints kubectl's note for an empty list, unless a region failed, which may have objects.
+    /// Prints kubectl's note for an empty list. Skips it if a region failed and may have objects.
     fn note_nothing_found(&self, tally: Tally, host: &mut Host) {
         match self.filter.namespace.as_str() {
             _ if !self.names.is_empty() || tally.failed > 0 => {}
@@ -203,7 +203,7 @@ impl Query {
     }
 }
 
-/// Refuses options of `get` that do not go together.
+/// Rejects invalid combinations of `get` options.
 fn check_get(Names { kind, names }: &Names, read: &ReadOptions) -> Result {
     if *kind == Kind::Pod {
         return match read.output {
@@ -225,7 +225,7 @@ fn check_get(Names { kind, names }: &Names, read: &ReadOptions) -> Result {
         (None, true) if names.len() != 1 => {
             "--reveal prints the payload of one NAME; for several use -o json or -o yaml"
         }
-        // kubectl's words.
+        // Same message as kubectl.
         (Some(format @ (Format::Name | Format::Wide)), true) => &format!(
             "unable to match a printer suitable for the output format {:?}, allowed formats are: json,yaml",
             format.as_str()
@@ -235,7 +235,7 @@ fn check_get(Names { kind, names }: &Names, read: &ReadOptions) -> Result {
     Err(Failure::usage(error))
 }
 
-/// Refuses names together with options that select objects.
+/// Rejects names combined with `--selector` or `--all-namespaces`.
 fn check_selection(names: &[String], select: &SelectArgs) -> Result {
     if !names.is_empty() && select.selector.is_some() {
         return Err(Failure::usage(input::NAME_AND_SELECTOR));

@@ -1,9 +1,8 @@
-//! `pi sync`: keeps the image pull secrets of a Kubernetes cluster equal to those of a region,
-//! until it is stopped.
+//! `pi sync`: continuously copies the secrets of a region into a Kubernetes cluster.
 //!
-//! `mirror` follows the region, `copies` keeps one Kubernetes namespace, `plan` decides what has to
-//! change there, and `kubernetes` sends it. Two syncs of the same secrets do each other no harm:
-//! Kubernetes refuses a change of what was changed in between.
+//! `mirror` watches the region, `copies` reconciles one Kubernetes namespace, `plan` computes the
+//! changes, and `kubernetes` sends them. Concurrent syncs of the same secrets are safe, because
+//! every update and deletion is conditional on the object's resource version.
 
 mod copies;
 mod kubernetes;
@@ -25,20 +24,19 @@ use crate::failure::{Failure, Result, error_line};
 use crate::host::Host;
 use crate::session::Session;
 
-/// Runs until SIGTERM or SIGINT, or until the region refuses.
+/// Runs until SIGTERM, SIGINT or a non-retryable error.
 pub async fn run(args: &SyncArgs, global: &GlobalArgs, host: &mut Host) -> Result {
-    // Before anything else: the first process of a container gets no signal that it does not ask
-    // for.
+    // Install the handlers first: PID 1 of a container ignores signals that it does not handle.
     let shutdown = shutdown::on_signals()
         .map_err(|cause| Failure::local(format!("cannot start: {}", pi_client::plain(&cause))))?;
     tokio::select! {
-        // Every change is one request, so there is nothing to complete.
+        // Cancelling is safe, because each change is a single request.
         () = shutdown.requested() => Ok(()),
         failed = sync(args, global, host) => failed,
     }
 }
 
-/// Ends only with an error. The region may be down at the start, because its watch waits for it.
+/// Returns only on error. The region may be down at startup, because the watch retries.
 async fn sync(args: &SyncArgs, global: &GlobalArgs, host: &mut Host) -> Result {
     if global.namespace.is_some() {
         return Err(Failure::usage("pi sync takes its namespaces from --namespaces, not from -n"));
@@ -70,7 +68,7 @@ async fn sync(args: &SyncArgs, global: &GlobalArgs, host: &mut Host) -> Result {
     }
 }
 
-/// What the namespaces print, and what is wrong with each: an error that many have is told once.
+/// Output shared by all namespaces. An error that affects several of them is printed once.
 struct Output<'a> {
     host: RefCell<&'a mut Host>,
     errors: RefCell<BTreeMap<String, String>>,
@@ -85,7 +83,7 @@ impl Output<'_> {
         self.host.borrow_mut().note(line);
     }
 
-    /// A namespace cannot be made equal now.
+    /// Records that a namespace failed to reconcile, and prints the error if it is new.
     fn error(&self, namespace: &str, error: &SyncError) {
         let mut errors = self.errors.borrow_mut();
         let topic = error.topic();
@@ -96,7 +94,7 @@ impl Output<'_> {
         }
     }
 
-    /// A namespace is equal.
+    /// Clears a namespace's error, and prints a note if no other namespace has the same error.
     fn solved(&self, namespace: &str) {
         let mut errors = self.errors.borrow_mut();
         if let Some(topic) = errors.remove(namespace)

@@ -1,9 +1,10 @@
-//! `pi secret update NAME …`: a new payload, new labels or new annotations for a secret.
+//! `pi secret update`: changes the payload, labels or annotations of a secret.
 //!
-//! A new payload replaces all registries of the old one, and `--labels` replaces all labels.
-//! Warnings list what is lost that way, and `--merge` keeps it. A new password alone changes only
-//! its login. Regions audit every access, so the old payload is read once, unless the secret
-//! changes concurrently.
+//! By default, a new payload replaces all logins and `--labels` replaces all labels, with a warning
+//! for each removed entry. `--merge` keeps those entries. A password without a username changes
+//! only the password of an existing login.
+//!
+//! Regions audit every payload access, so the command reuses its first read where that is safe.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -22,7 +23,7 @@ use crate::merge::{self, Logins};
 use crate::object::{Id, Kind};
 use crate::session::Session;
 
-/// How often an update is sent if other clients keep changing the secret.
+/// Maximum attempts to update a secret that other clients change concurrently.
 const ATTEMPTS: usize = 3;
 
 type Map = BTreeMap<String, String>;
@@ -33,11 +34,11 @@ struct Update<'a> {
     session: &'a Session,
     id: Id,
     payload: Option<(Payload, Logins)>,
-    /// The payload has a new password for a login that the secret already has.
+    /// Whether only the password of an existing login changes.
     is_password: bool,
     labels: Option<Labels>,
     annotations: Option<Annotations>,
-    /// What `fill_in` read from each region. The first attempt there takes it.
+    /// The results of `fill_in` by region. The first attempt in a region consumes its entry.
     read_earlier: RefCell<BTreeMap<RegionName, Result<Old>>>,
 }
 
@@ -54,7 +55,7 @@ pub async fn run(args: &SecretUpdateArgs, global: &GlobalArgs, host: &mut Host) 
     let annotations = input::metadata(&args.metadata.annotations, "annotation")?
         .or(args.clear_annotations.then(Annotations::default));
     let no_metadata = labels.is_none() && annotations.is_none();
-    // On a terminal, the command alone asks for a new password.
+    // On a terminal, the command without options prompts for a new password.
     let has_payload = credential::is_given(&args.credential) || (no_metadata && host.interactive());
     if !has_payload && no_metadata {
         return Err(Failure::usage(
@@ -129,14 +130,14 @@ impl Update<'_> {
         Ok(())
     }
 
-    /// The options, completed from the login that they refer to.
+    /// Returns the options with missing values taken from the matching stored login.
     fn filled(&self, logins: &Logins) -> Result<CredentialArgs> {
         let mut options = self.args.credential.clone();
         let addresses: Vec<&str> = logins.iter().map(|it| it.address).collect();
         let login = match &options.docker_server {
             Some(server) => logins.find(server),
             None if addresses.len() <= 1 => logins.iter().next(),
-            // With a username the new login is for Docker Hub. Warnings list what it replaces.
+            // A username without a server means Docker Hub. `losses` warns of the removed logins.
             None if !self.is_password && !self.args.merge => None,
             None => {
                 return Err(Failure::usage(format!(
@@ -155,7 +156,7 @@ impl Update<'_> {
         Ok(options)
     }
 
-    /// Whether the result is computed from the stored secret, which then must not change meanwhile.
+    /// Whether the update is a read-modify-write, which needs a revision precondition.
     fn merges(&self) -> bool {
         self.args.merge || self.is_password
     }
@@ -202,13 +203,13 @@ impl Update<'_> {
         })
     }
 
-    /// Reads the secret. A merge fails without it. Otherwise it serves only for warnings, and what
-    /// cannot be read is left empty.
+    /// Reads the current secret. A merge fails if the read does. Other updates need the secret only
+    /// for warnings, and ignore errors other than those of `fill_in`.
     async fn read_old(&self, region: &RegionName) -> Result<Old> {
         let get = || self.session.get_secret(region, &self.id, false);
         let earlier = self.read_earlier.borrow_mut().remove(region).transpose()?;
-        // The secret may have changed while the user typed a password. The region refuses a merge
-        // then, and it is retried, unless the user has fixed the revision or the request id.
+        // The secret may have changed while the user typed a password. A merge then fails its
+        // precondition and is retried. That does not work with a fixed revision or request id.
         let is_fixed = self.args.expect_revision.is_some() || self.session.settings.request_id().is_some();
         match earlier {
             Some(old) if self.merges() && !is_fixed => return Ok(old),
@@ -236,7 +237,7 @@ impl Update<'_> {
         Ok(Old { secret, logins: Logins::parse(&payload) })
     }
 
-    /// Checks the caller's roles first, because a region records each denied access.
+    /// Returns `None` without permission. Checks the roles first, because denials are audited.
     async fn access_if_allowed(&self, region: &RegionName) -> Result<Option<Old>> {
         let roles = self.session.describe_region(region, true).await?.roles;
         // Regions of earlier versions report no roles.
@@ -281,7 +282,7 @@ fn is_same_login(a: &CredentialArgs, b: &CredentialArgs) -> bool {
     is_same_server && a.docker_username == b.docker_username
 }
 
-/// Repeats a read and update if another client changed the secret in between.
+/// Retries a read-modify-write that failed its precondition.
 pub async fn retry_on_conflict(attempt: impl AsyncFn() -> Result<Done>) -> Result<Done> {
     for _ in 1..ATTEMPTS {
         match attempt().await {
@@ -297,7 +298,7 @@ pub fn replacement(entries: &Map) -> StringMap {
     StringMap { entries: entries.clone() }
 }
 
-/// The keys that are lost if `new` is given and replaces `old`.
+/// The keys that are removed if `new` replaces `old`. Empty if `new` is `None`.
 pub fn removed_keys<'a>(old: &'a Map, new: Option<&Map>) -> impl Iterator<Item = &'a String> {
     old.keys().filter(move |key| new.is_some_and(|new| !new.contains_key(*key)))
 }

@@ -1,7 +1,7 @@
-//! `pi secret verify`: asks the registries of a secret whether its credentials work, from this machine.
+//! `pi secret verify`: tests a secret's credentials against their registries, from this machine.
 //!
-//! How registries are asked is `pi-registry`'s. A login is sent to its own registry, and to token servers that the user
-//! trusts.
+//! `pi-registry` implements the protocol. A login is sent only to its own registry and to the hosts
+//! in `--token-servers`.
 
 use std::path::Path;
 use std::time::Duration;
@@ -22,18 +22,17 @@ use crate::object::{Id, Kind};
 use crate::output;
 use crate::session::Session;
 
-/// How long a registry may take to answer, unless `--request-timeout` says it.
+/// Timeout for checking one credential, unless `--request-timeout` overrides it.
 const TIMEOUT: Duration = Duration::from_secs(15);
-/// The part of that in which it must take the connection.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
-/// More than the authorities of any system have together.
+/// Maximum size of the `--registry-ca` file, larger than any system CA bundle.
 const CA_BYTES_MAX: u64 = 1024 * 1024;
 
-/// An image, as `--image` names it.
+/// The parsed value of `--image`.
 struct Image {
     registry: String,
     repository: String,
-    /// Its tag or digest, if one was given.
+    /// The tag or digest, if one was given.
     version: Option<String>,
 }
 
@@ -102,21 +101,21 @@ fn image(text: &str) -> Result<Image> {
     let parsed = reference::parse(text).ok_or_else(|| {
         Failure::usage(format!("--image {text}: expected [REGISTRY[:PORT]/]REPOSITORY[:TAG][@DIGEST]"))
     })?;
-    // Without a tag, the parser takes "latest", which need not be there.
+    // The parser defaults to the tag "latest", which may not exist in the repository.
     let has_version = text.rsplit('/').next().is_some_and(|last| last.contains([':', '@']));
     let version = parsed.digest().or(parsed.tag()).filter(|_| has_version).map(str::to_owned);
     Ok(Image { registry: parsed.registry().to_owned(), repository: parsed.repository().to_owned(), version })
 }
 
 impl Image {
-    /// The form that credentials are matched with.
+    /// `REGISTRY/REPOSITORY`, which is the key for looking up credentials.
     fn whole_repository(&self) -> String {
         format!("{}/{}", self.registry, self.repository)
     }
 }
 
 impl Verifier {
-    /// Checks the credentials of a payload at the same time: a line for each that works.
+    /// Checks a payload's credentials concurrently. Returns an output line or an error for each.
     async fn verify(&self, payload: &[u8], region: &RegionName) -> Vec<Result<String>> {
         let keyring = match Keyring::parse([payload]) {
             Ok(keyring) => keyring,
@@ -175,7 +174,7 @@ impl Verifier {
         })
     }
 
-    /// Why a credential does not work, and what helps.
+    /// Describes why a credential failed and how to fix it.
     fn explain(&self, refused: &Refused, login: &Entry, shown: &str, region: &RegionName) -> String {
         let code = match refused {
             Refused::Status(code) => *code,
@@ -212,7 +211,7 @@ impl Verifier {
     }
 }
 
-/// The registry that a credential is for, as it stands in the names of images.
+/// Returns a credential's registry host in the form used in image names.
 fn registry_of(login: &Entry) -> Result<String, Refused> {
     let address = docker_config::registry(&login.registry_key);
     let host = address.as_deref().and_then(|it| it.split('/').next()).unwrap_or_default();

@@ -1,5 +1,5 @@
-//! `pi version`: the versions of `pi`, the gateway and the regions, and whether they are in the order
-//! that `docs/operating/restarting.md` requires.
+//! `pi version`: prints the versions of `pi`, the gateway and the regions, and checks them against
+//! the upgrade order in `docs/operating/restarting.md`.
 //!
 //! Scripts run it to see whether `pi` is installed, so an unreachable server is only a warning.
 
@@ -19,17 +19,18 @@ use crate::host::Host;
 use crate::session::{Session, region_names};
 
 const OWN: &str = env!("CARGO_PKG_VERSION");
-/// Shorter than for other reads: the command is also run without a network.
+/// Shorter than the usual read timeout, because the command is also run offline.
 const TIMEOUT: Duration = Duration::from_secs(2);
 
-/// The servers' versions. `None`: no answer. Empty: the server is too old to report its version.
+/// The servers' versions. A version is `None` if the server did not respond, and empty if the
+/// server is too old to report it.
 #[derive(Default)]
 struct Servers {
     gateway: Option<String>,
     regions: BTreeMap<String, Option<String>>,
 }
 
-/// Prints the versions. With `client_only`, no server is asked.
+/// Prints the versions. With `client_only`, contacts no server.
 pub async fn run(client_only: bool, format: Option<Format>, global: &GlobalArgs, host: &mut Host) -> Result {
     if format.is_none() {
         host.print(format!("pi {OWN}\n"))?;
@@ -52,7 +53,7 @@ pub async fn run(client_only: bool, format: Option<Format>, global: &GlobalArgs,
 }
 
 impl Servers {
-    /// Keeps the answers that arrived before an error.
+    /// Queries the servers. On error, `self` keeps the versions received so far.
     async fn ask(&mut self, global: &GlobalArgs, host: &mut Host) -> Result {
         let global =
             GlobalArgs { request_timeout: global.request_timeout.or(Some(TIMEOUT)), ..global.clone() };
@@ -98,7 +99,7 @@ impl Servers {
         problems
     }
 
-    /// `None` if the known versions fit and others are unknown.
+    /// Whether the versions are compatible. `None` if the known ones are, but some are unknown.
     fn fit(&self) -> Option<bool> {
         if !self.problems().is_empty() {
             return Some(false);

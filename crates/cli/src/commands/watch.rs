@@ -23,10 +23,10 @@ use crate::object::{Id, Kind, Resource, pod};
 use crate::output;
 use crate::session::{Filter, Session};
 
-/// An outage is reported after this time. Electing a new leader takes less.
+/// Minimum duration of a reported outage. A leader election is shorter.
 const NOTE_AFTER: Duration = Duration::from_secs(2);
 
-/// What the watches of all regions share.
+/// State shared by the watches of all regions.
 struct Watcher<'a> {
     kind: Kind,
     args: &'a WatchArgs,
@@ -36,7 +36,8 @@ struct Watcher<'a> {
     has_header: Cell<bool>,
 }
 
-/// Prints events until every region's watch has ended. Without `--once`, only a refusal ends one.
+/// Prints events until every region's watch has ended. Without `--once`, only a non-retryable error
+/// ends a watch.
 pub async fn run(kind: Kind, args: &WatchArgs, global: &GlobalArgs, host: &mut Host) -> Result {
     input::check_selector(&args.select)?;
     args.name.iter().try_for_each(|name| kind.check_name(name)).map_err(input::usage)?;
@@ -78,7 +79,7 @@ impl Watcher<'_> {
         let outcome = loop {
             let next = tokio::select! {
                 next = watch.next() => next,
-                // With `--once`, the error that ends the watch reports an outage.
+                // With `--once`, an outage ends the watch with an error, so no note is needed.
                 never = &mut outages, if !once => match never {},
             };
             match next.map(|answer| answer.map(&split)) {
@@ -95,7 +96,7 @@ impl Watcher<'_> {
                     watch = start()?;
                     outages.set(report_outages(region, watch.link(), note));
                 }
-                // The watch continues when the region is back.
+                // The watch resumes when the region recovers.
                 Some(Err(error)) if error.retryable() && !once => {}
                 Some(Err(error)) => break Err(error.into()),
                 None => {
@@ -116,7 +117,7 @@ impl Watcher<'_> {
         let (Id { kind, namespace, name }, region) = (resource.id(), resource.region());
         let mut host = self.host.borrow_mut();
         if self.args.output == Some(Format::Json) {
-            // The form of a Kubernetes watch.
+            // Same format as a Kubernetes watch event.
             return host
                 .print(output::json_line(&json!({"type": event, "object": resource.object()?.value})));
         }
@@ -184,7 +185,7 @@ impl Printed {
     }
 }
 
-/// Notes each outage of a watch's connection, and its end. Never returns.
+/// Calls `note` when a watch loses its connection and when it reconnects. Never returns.
 pub async fn report_outages(
     region: &RegionName,
     mut link: Receiver<Link>,

@@ -1,4 +1,4 @@
-//! What every payload goes through, wherever it comes from: its encoding, its size, its format.
+//! Validates the encoding, size and format of payloads from options, files and manifests.
 
 use base64::Engine;
 use pi_types::docker_config::shorten;
@@ -6,20 +6,21 @@ use pi_types::limits::PAYLOAD_BYTES_MAX;
 use pi_types::{Invalid, Payload, text};
 use zeroize::Zeroizing;
 
-/// What errors and warnings of `pi-types` call a payload.
+/// The field name for the payload in errors and warnings from `pi-types`.
 const FIELD: &str = "payload";
 
-/// A payload, checked as a region checks it.
+/// A payload that passed the same validation as in a region.
 pub struct Accepted {
     pub payload: Payload,
-    /// What it probably does not do as meant, each with its place.
+    /// Likely mistakes, each prefixed with its field path.
     pub warnings: Vec<String>,
-    /// That it was shortened to fit, to be said behind its name; `None` when it is as it came.
+    /// If the payload was shortened to fit, a message to print after its name.
     pub shortened: Option<String>,
 }
 
-/// Checks a payload that stands in `field`, such as `data[.dockerconfigjson]`; in a file of its own, the field is empty.
-/// One that is too long is written in a shorter form that says the same, if there is one.
+/// Validates a payload. An oversized one is rewritten in an equivalent shorter form, if possible.
+///
+/// `field` is its path in a manifest, such as `data[.dockerconfigjson]`, and otherwise empty.
 pub fn accept(bytes: &[u8], field: &str) -> Result<Accepted, Invalid> {
     let placed = |invalid: Invalid| Invalid::new(within(field, &invalid.field), invalid.reason);
     let text = text::read(bytes).map_err(|why| Invalid::new(field, why.to_string()))?;
@@ -51,7 +52,7 @@ pub fn accept(bytes: &[u8], field: &str) -> Result<Accepted, Invalid> {
     }
 }
 
-/// `PLACE: FIELD: REASON`, without the field where it is empty.
+/// Formats `PLACE: FIELD: REASON`, omitting an empty field.
 pub fn refusal(place: &str, invalid: &Invalid) -> String {
     match invalid.field.as_str() {
         "" => format!("{place}: {}", invalid.reason),
@@ -59,7 +60,7 @@ pub fn refusal(place: &str, invalid: &Invalid) -> String {
     }
 }
 
-/// A path in a payload, or a text that begins with one, as seen from where the payload stands.
+/// Replaces the leading `payload` of a field path or message with `field`.
 fn within(field: &str, path: &str) -> String {
     let path = path.strip_prefix(FIELD).unwrap_or(path);
     if field.is_empty() { path.trim_start_matches('.').to_owned() } else { format!("{field}{path}") }

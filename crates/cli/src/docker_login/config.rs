@@ -1,4 +1,5 @@
-//! Docker's configuration as docker reads it: names of fields in any case, `null` and `""` for what is missing.
+//! Parses Docker's `config.json` and `DOCKER_AUTH_CONFIG` as Docker does: field names are
+//! case-insensitive, and `null` and `""` count as missing.
 
 use base64::Engine;
 use base64::engine::DecodePaddingMode;
@@ -6,20 +7,20 @@ use base64::engine::general_purpose::{GeneralPurpose, GeneralPurposeConfig};
 use pi_types::document::{self, Node, Text};
 use zeroize::Zeroizing;
 
-/// Padded or not: docker writes it padded, other tools do not.
+/// Padding is optional, because Docker writes it and other tools do not.
 const BASE64: GeneralPurpose = GeneralPurpose::new(
     &base64::alphabet::STANDARD,
     GeneralPurposeConfig::new().with_decode_padding_mode(DecodePaddingMode::Indifferent),
 );
 
-/// What we read of `config.json`. Has no `Debug`: it holds credentials.
+/// The credential settings in `config.json`. Has no `Debug`, because it holds passwords.
 #[derive(Default)]
 pub struct DockerConfig {
     /// The entries of `auths`, by registry.
     pub(super) auths: Vec<(String, Auth)>,
-    /// The helper for every registry without one of its own; may be empty.
+    /// `credsStore`: the default helper, or empty.
     pub store: String,
-    /// The helpers of single registries. An empty name means that the entry in `auths` counts.
+    /// `credHelpers`: the helper for each registry. An empty name selects the entry in `auths`.
     pub helpers: Vec<(String, String)>,
 }
 
@@ -29,21 +30,21 @@ pub(super) struct Auth {
     pub(super) username: Text,
     pub(super) password: Text,
     pub(super) email: String,
-    /// It holds a token that only docker's daemon can use.
+    /// The entry has a token that only the Docker daemon can use.
     pub(super) has_token: bool,
-    /// Its `auth` cannot be read.
+    /// The `auth` field is not the base64 of `username:password`.
     pub(super) is_malformed: bool,
 }
 
 impl Auth {
-    /// Docker leaves such an entry behind where a credential store has the credential.
+    /// Docker writes an empty entry when a credential store holds the credential.
     pub(super) fn is_empty(&self) -> bool {
         self.username.is_empty() && self.password.is_empty() && !self.has_token && !self.is_malformed
     }
 }
 
 impl DockerConfig {
-    /// Reads `config.json`; the error names the place and never shows what stands there.
+    /// Parses `config.json`. Errors name the field but never quote its value.
     pub(super) fn parse(text: &str) -> Result<Self, String> {
         if text.trim().is_empty() {
             return Ok(Self::default());
@@ -63,7 +64,8 @@ impl DockerConfig {
     }
 }
 
-/// Reads the variable `DOCKER_AUTH_CONFIG`. Docker ignores it as a whole when it holds more than `auth` for each registry.
+/// Parses `DOCKER_AUTH_CONFIG`. Like Docker, rejects all of it if any entry has a field other than
+/// `auth`.
 pub(super) fn parse_variable(text: &str) -> Result<Vec<(String, Auth)>, String> {
     let document = json(text)?;
     if let Some(other) = document.keys().find(|key| !key.eq_ignore_ascii_case("auths")) {
@@ -119,11 +121,11 @@ pub fn split_auth(auth: &str) -> Option<(Text, Text)> {
     let compact = Zeroizing::new(auth.split_ascii_whitespace().collect::<String>());
     let bytes = Zeroizing::new(BASE64.decode(compact.as_bytes()).ok()?);
     let (username, password) = std::str::from_utf8(&bytes).ok()?.split_once(':')?;
-    // Old versions of docker end the password with NUL characters.
+    // Old versions of Docker pad the password with NUL characters.
     Some((Zeroizing::new(username.to_owned()), Zeroizing::new(password.trim_matches('\0').to_owned())))
 }
 
-/// A field, spelled exactly or else with other capitals; the last one counts, as in Go.
+/// Looks up a field, falling back to a case-insensitive match. As in Go, the last duplicate wins.
 fn field<'a>(node: &'a Node, name: &str) -> &'a Node {
     let Node::Map(fields) = node else { return &Node::Null };
     let last = |is_it: &dyn Fn(&str) -> bool| fields.iter().rev().find(|(key, _)| is_it(key.as_str()));

@@ -1,5 +1,5 @@
-//! Docker's credential helpers: programs `docker-credential-NAME` that keep credentials outside of its configuration. The
-//! server goes to their standard input; nothing secret is on any command line.
+//! Runs Docker's credential helpers (`docker-credential-NAME`), which store credentials outside
+//! `config.json`. Data passes through stdin and stdout, so no secret appears on a command line.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::process::Stdio;
@@ -13,10 +13,10 @@ use zeroize::Zeroizing;
 use self::HelperFailure::{Broken, NotFound};
 use crate::host::SECRET_INPUT_BYTES_MAX;
 
-/// How long a helper may take; it may have to unlock a keychain, which asks the user.
+/// Long enough for the user to unlock a keychain.
 const HELPER_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// What a helper answers to `get`.
+/// A helper's response to `get`.
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct HelperAnswer {
@@ -24,22 +24,21 @@ pub struct HelperAnswer {
     pub secret: Hidden,
 }
 
-/// Why a helper gave no credential.
 pub enum HelperFailure {
-    /// It works, and has nothing for this server.
+    /// The helper has no credential for the server.
     NotFound(String),
-    /// It cannot be run or fails in another way.
+    /// The helper could not be started, or failed for another reason.
     Broken(String),
 }
 
 /// The credential helpers of this machine.
 pub struct Helpers {
-    /// `PATH`, in which the programs are looked for.
+    /// The `PATH` to search for helpers.
     pub path: Option<String>,
 }
 
 impl Helpers {
-    /// The credential a helper has for a server.
+    /// Fetches the credential for `server` from the helper `name`.
     pub async fn get(&self, name: &str, server: &str) -> Result<HelperAnswer, HelperFailure> {
         let answer = self.run(name, "get", server).await?;
         serde_json::from_slice(&answer).map_err(|_| {
@@ -47,7 +46,7 @@ impl Helpers {
         })
     }
 
-    /// The servers a helper has credentials for.
+    /// Lists the servers for which the helper `name` has credentials.
     pub async fn list(&self, name: &str) -> Result<BTreeSet<String>, String> {
         let answer =
             self.run(name, "list", "unused").await.map_err(|(NotFound(text) | Broken(text))| text)?;
@@ -58,7 +57,7 @@ impl Helpers {
     }
 
     async fn run(&self, name: &str, verb: &str, input: &str) -> Result<Zeroizing<Vec<u8>>, HelperFailure> {
-        // The name comes from a file; it must not lead to a program outside of PATH.
+        // The name comes from a file, and must not select a program outside PATH.
         let plain = name.bytes().all(|it| it.is_ascii_alphanumeric() || matches!(it, b'-' | b'_' | b'.'));
         if name.is_empty() || !plain {
             return Err(Broken(format!("{name:?} is not the name of a credential helper")));
@@ -74,7 +73,7 @@ impl Helpers {
         let (stdin, stdout) = (child.stdin.take(), child.stdout.take());
         let talk = async {
             if let Some(mut stdin) = stdin {
-                // A helper that does not read its input is no failure; its answer decides.
+                // The helper may exit without reading stdin. Only its result matters.
                 let _ = stdin.write_all(input.as_bytes()).await;
             }
             let mut output = Zeroizing::new(Vec::with_capacity(16 * 1024));
@@ -90,8 +89,7 @@ impl Helpers {
         if status.success() {
             return Ok(output);
         }
-        // Helpers say what is wrong on standard output. Only the known sentence is repeated: the rest is not ours to
-        // judge free of secrets.
+        // Helpers print errors to stdout. Quote only known messages, as others may contain secrets.
         match String::from_utf8_lossy(&output).trim() {
             known @ "credentials not found in native keychain" => {
                 Err(NotFound(format!("{program} says: {known}")))

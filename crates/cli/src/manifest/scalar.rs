@@ -1,11 +1,11 @@
-//! What an unquoted YAML text means to kubectl: the rules of YAML 1.1 as Go's `yaml.v2` has them. `0400` is 256, `yes` is
-//! true, a date is text, and so is a number that no float can hold.
+//! Resolves unquoted YAML scalars as kubectl does, by the YAML 1.1 rules of Go's `yaml.v2`. `0400`
+//! is 256 and `yes` is true. Dates, and numbers that overflow a float, are strings.
 
 use pi_types::document::Node;
 use serde_json::Number;
 use zeroize::Zeroizing;
 
-/// The value of an unquoted text, or why JSON has no such value.
+/// Resolves an unquoted value. Fails for infinity and NaN, which JSON cannot represent.
 pub(super) fn value(text: &str) -> Result<Node, &'static str> {
     Ok(match read(text)? {
         Scalar::Null => Node::Null,
@@ -16,7 +16,7 @@ pub(super) fn value(text: &str) -> Result<Node, &'static str> {
     })
 }
 
-/// An unquoted key as kubectl writes it into JSON: `yes` becomes `true` and `0400` becomes `256`.
+/// Converts an unquoted key as kubectl does: `yes` becomes `true` and `0400` becomes `256`.
 pub(super) fn key(text: &str) -> Result<String, &'static str> {
     Ok(match read(text)? {
         Scalar::Null => return Err("a key is missing, or is null without quotes"),
@@ -27,7 +27,7 @@ pub(super) fn key(text: &str) -> Result<String, &'static str> {
     })
 }
 
-/// Numbers of a JSON document as kubectl passes them on: `1.0` and `1e3` are whole.
+/// Normalizes JSON numbers as kubectl does: `1.0` and `1e3` become integers.
 pub(super) fn settle(node: &mut Node) {
     match node {
         Node::Number(number) if number.as_i64().is_none() => {
@@ -68,13 +68,14 @@ fn read(text: &str) -> Result<Scalar, &'static str> {
     })
 }
 
-/// A number, if the text is one that a 64-bit integer or float can hold.
+/// Parses a number that fits a 64-bit integer or float.
 fn number(text: &str) -> Option<Scalar> {
     let is_number = text.starts_with(|c: char| c.is_ascii_digit() || matches!(c, '+' | '-' | '.'));
     if !is_number {
         return None;
     }
-    // Underscores may stand anywhere behind the first character; behind a point, only between two digits.
+    // Underscores are allowed anywhere after the first character. In a number that starts with a
+    // dot, they must be between digits.
     if text.starts_with('.') && !has_digits_around_underscores(text) {
         return None;
     }
@@ -92,7 +93,7 @@ fn has_digits_around_underscores(text: &str) -> bool {
     parts.windows(2).all(|pair| pair[0].ends_with(is_digit) && pair[1].starts_with(is_digit))
 }
 
-/// An integer with Go's prefixes: `0x`, `0o`, `0b`, and `0` alone for octal.
+/// Parses an integer with Go's prefixes: `0x`, `0o`, `0b`, and a leading `0` for octal.
 fn whole(text: &str) -> Option<i128> {
     let (is_negative, digits) = match text.strip_prefix('-') {
         Some(digits) => (true, digits),
@@ -106,7 +107,7 @@ fn whole(text: &str) -> Option<i128> {
         [b'0', _, ..] => (&lower[1..], 8),
         _ => (&*lower, 10),
     };
-    // A second sign would be taken by the parser.
+    // `from_str_radix` would accept a second sign.
     if !digits.starts_with(|c: char| c.is_ascii_alphanumeric()) {
         return None;
     }
@@ -116,12 +117,12 @@ fn whole(text: &str) -> Option<i128> {
     fits.then_some(if is_negative { -size } else { size })
 }
 
-/// Digits, a point and an exponent: neither `inf` nor `0x1p4`.
+/// Whether the text is in decimal notation, unlike `inf` or `0x1p4`.
 fn is_decimal(text: &str) -> bool {
     text.bytes().all(|it| it.is_ascii_digit() || b"+-.eE".contains(&it))
 }
 
-/// A float as Go writes it into JSON, where a whole one has no fraction.
+/// Converts a float as Go's JSON encoder does, which writes integral values without a fraction.
 fn float(number: f64) -> Option<Number> {
     const LIMIT: f64 = (1_u64 << 63) as f64;
     if number.fract() == 0.0 && number.abs() < LIMIT {
@@ -130,7 +131,7 @@ fn float(number: f64) -> Option<Number> {
     Number::from_f64(number)
 }
 
-/// A float as a key: the shortest decimal number that a 32-bit float takes for the same.
+/// Formats a float key as the shortest decimal that round-trips through `f32`.
 fn float_key(number: f64) -> String {
     let short = number as f32;
     let written = format!("{short:e}");

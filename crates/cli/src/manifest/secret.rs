@@ -1,4 +1,4 @@
-//! From a document to the secret that it describes.
+//! Validates a `v1 Secret` manifest and extracts its metadata and payload.
 
 use std::collections::BTreeMap;
 
@@ -12,7 +12,7 @@ use super::{
 };
 use crate::credential::{Accepted, accept};
 
-/// Fields of `metadata` that a server or controller writes; they say nothing about what is wanted.
+/// Fields of `metadata` that servers and controllers write. They are not part of the desired state.
 const METADATA_IGNORED: [&str; 14] = [
     "clusterName",
     "creationTimestamp",
@@ -30,7 +30,7 @@ const METADATA_IGNORED: [&str; 14] = [
     "uid",
 ];
 
-/// Reads a `v1 Secret`; the first rule that it breaks is the error.
+/// Reads a `v1 Secret`. Stops at the first validation error.
 pub(super) fn read(document: &Node, place: &str) -> Result<Document, Invalid> {
     let version = required_string(document, "apiVersion", "apiVersion")?;
     if version != "v1" {
@@ -81,7 +81,7 @@ fn check_type(document: &Node) -> Result<(), Invalid> {
         Some(other) => {
             Err(Invalid::new("type", format!("{other:?} is not supported; the only type is {SECRET_TYPE:?}")))
         }
-        // Kubernetes would take it for `Opaque`.
+        // Kubernetes would default to `Opaque`, which Pi does not support.
         None => Err(Invalid::new("type", format!("Required value: the only type is {SECRET_TYPE:?}"))),
     }
 }
@@ -91,7 +91,7 @@ fn check_metadata_fields(metadata: &Node) -> Result<(), Invalid> {
         match field {
             "name" | "namespace" | "labels" | "annotations" => {}
             ignored if METADATA_IGNORED.contains(&ignored) => {}
-            // Kubernetes keeps it beside the name that it made.
+            // An object exported from Kubernetes has both `generateName` and the generated name.
             "generateName" if metadata.get("name").is_some() => {}
             "generateName" => {
                 return Err(Invalid::new("metadata.generateName", "not supported: give metadata.name"));
@@ -108,13 +108,14 @@ fn check_metadata_fields(metadata: &Node) -> Result<(), Invalid> {
     Ok(())
 }
 
-/// The known field that differs from a given one in its capitals only, as advice; else nothing.
+/// Returns a hint if `field` differs from a known field only in case, or else an empty string.
 fn meant(field: &str, known: &[&str]) -> String {
     let known = known.iter().find(|known| known.eq_ignore_ascii_case(field));
     known.map_or(String::new(), |known| format!(": write {known:?}"))
 }
 
-/// The payload from `stringData` (which wins, as in Kubernetes) or `data`, and where it stands.
+/// Returns the payload's field path and the payload. As in Kubernetes, `stringData` overrides
+/// `data`.
 fn read_payload(document: &Node) -> Result<(String, Accepted), Invalid> {
     let mut bytes: Option<(String, Zeroizing<Vec<u8>>)> = None;
     for section in ["data", "stringData"] {
@@ -138,7 +139,7 @@ fn read_payload(document: &Node) -> Result<(String, Accepted), Invalid> {
     Ok((field, accepted))
 }
 
-/// Standard base64 as Kubernetes reads it, padded and with line breaks; other white space does no harm either.
+/// Decodes padded standard base64. Ignores all whitespace, where Kubernetes ignores line breaks.
 fn decode(text: &str, field: &str) -> Result<Vec<u8>, Invalid> {
     let compact: Zeroizing<String> = Zeroizing::new(text.split_ascii_whitespace().collect());
     base64::engine::general_purpose::STANDARD.decode(compact.as_bytes()).map_err(|_| {
@@ -158,7 +159,7 @@ fn string_map(node: &Node, key: &str, field: &str) -> Result<Option<BTreeMap<Str
     let Some(entries) = optional_object(node, key, field)? else { return Ok(None) };
     let mut map = BTreeMap::new();
     for key in entries.keys() {
-        // Kubernetes reads a key without a value as an empty text.
+        // Kubernetes reads a key without a value as an empty string.
         let value = optional_string(entries, key, &format!("{field}[{key}]"))?.unwrap_or_default();
         map.insert(key.to_owned(), value.to_owned());
     }

@@ -1,4 +1,4 @@
-//! Where manifests come from: files, directories and standard input, and how their text falls into documents.
+//! Loads manifests from files, directories and stdin, and splits them into documents.
 
 use std::path::{Path, PathBuf};
 
@@ -9,29 +9,30 @@ use super::{scalar, yaml};
 use crate::failure::{Failure, Result};
 use crate::host::{Host, read_file, unreadable};
 
-/// The most one file may have: room for hundreds of secrets, and no memory for a wrong file.
+/// Maximum file size. It fits hundreds of secrets, but keeps a wrong file from exhausting memory.
 const MANIFEST_BYTES_MAX: u64 = 4 * 1024 * 1024;
 
 /// The text of one file. Has no `Debug`: it holds payloads.
 pub struct Source {
     /// The file's path, or `standard input`.
     pub name: String,
-    /// Its text.
+    /// The decoded content.
     pub text: Text,
 }
 
 impl Source {
-    /// Takes the bytes of a file, in any encoding that editors and shells write.
+    /// Decodes UTF-8 or UTF-16 content.
     fn new(name: String, bytes: &[u8]) -> Result<Source> {
         let text = text::read(bytes).map_err(|why| Failure::local(format!("{name}: {why}")))?;
         Ok(Source { name, text })
     }
 }
 
-/// Reads every file that `-f` names: files, `-`, and in directories those that end in .yaml, .yml or .json, by name.
+/// Reads the arguments of `-f`. `-` is stdin. A directory yields its .yaml, .yml and .json files,
+/// sorted by name.
 pub fn collect(paths: &[PathBuf], host: &mut Host) -> Result<Vec<Source>> {
     let mut sources = Vec::new();
-    // As in kubectl, `-f a.yaml,b.yaml` names two files, unless one has that name.
+    // As in kubectl, `-f a.yaml,b.yaml` names two files, unless a file has that exact name.
     let split = |path: &PathBuf| match path.to_str() {
         Some(text) if !path.exists() => text.split(',').map(PathBuf::from).collect(),
         _ => vec![path.clone()],
@@ -58,7 +59,7 @@ pub fn collect(paths: &[PathBuf], host: &mut Host) -> Result<Vec<Source>> {
 fn read(path: &Path) -> Result<Source> {
     let shown = path.display().to_string();
     if !path.exists() {
-        // kubectl's words.
+        // Same message as kubectl.
         return Err(Failure::local(format!("the path {shown:?} does not exist")));
     }
     Source::new(shown, &read_file(path, MANIFEST_BYTES_MAX)?)
@@ -83,12 +84,13 @@ fn manifests_in(directory: &Path) -> Result<Vec<PathBuf>> {
 }
 
 impl Source {
-    /// Splits and parses the text. JSON when it begins with `{` or `[`, else YAML. Errors name the position only.
+    /// Parses the documents as JSON if the text starts with `{` or `[`, and otherwise as YAML.
+    /// Errors give a position and never quote a value.
     pub(super) fn documents(&self) -> Result<Vec<Node>, String> {
         let text = self.text.as_str();
         let documents = match text.trim_start().bytes().next() {
             None => Vec::new(),
-            // A flow mapping of YAML begins the same way. The JSON parser has the better message.
+            // YAML flow style starts like JSON. If both parsers fail, the JSON error is clearer.
             Some(b'{' | b'[') => self.json(text).or_else(|reason| self.yaml(text).map_err(|_| reason))?,
             Some(_) => self.yaml(text)?,
         };
@@ -114,10 +116,10 @@ impl Source {
     }
 
     fn yaml(&self, text: &str) -> Result<Vec<Node>, String> {
-        // Split here rather than by the parser, so that an error knows which document it is in, and empty documents
-        // keep their number. A line that starts with `---` ends a document even inside a block scalar.
+        // Split before parsing, so that errors have a document number and empty documents are
+        // counted. A line that starts with `---` ends a document even inside a block scalar.
         let mut parts = split(text);
-        // What comes before a first `---` is no document when it says nothing.
+        // Blank lines and comments before the first `---` are not a document.
         if parts.len() > 1 && is_blank(parts[0].1) {
             parts.remove(0);
         }
@@ -141,25 +143,25 @@ impl Source {
     }
 }
 
-/// True for blank lines, comments and directives.
+/// Whether the text has only blank lines, comments and directives.
 fn is_blank(yaml: &str) -> bool {
     yaml.lines().all(|line| line.trim().is_empty() || line.trim_start().starts_with(['#', '%']))
 }
 
-/// Splits YAML at its `---` lines into (number of lines before, text).
+/// Splits YAML at `---` lines. Returns each document with the number of lines before it.
 fn split(text: &str) -> Vec<(usize, &str)> {
-    // Files with carriage returns alone still come from old programs.
+    // Some old programs end lines with a bare carriage return.
     let line_end = if text.contains('\n') { '\n' } else { '\r' };
     let mut parts = Vec::new();
     let (mut start, mut start_line, mut offset) = (0, 0, 0);
     for (number, line) in text.split_inclusive(line_end).enumerate() {
-        // Joined files have their byte-order marks in the middle.
+        // Concatenated files can have byte-order marks in the middle.
         let marker = line.trim_start_matches('\u{feff}').strip_prefix("---");
-        // Only blanks and a comment may follow; `---#` counts in kubectl, too.
+        // Whitespace must follow the marker. kubectl also accepts `---#`.
         let is_marker = |rest: &str| rest.is_empty() || rest.starts_with([' ', '\t', '\n', '\r', '#']);
         if let Some(rest) = marker.filter(|rest| is_marker(rest)) {
             parts.push((start_line, &text[start..offset]));
-            // Content may follow the marker on its line; a comment or nothing usually does.
+            // The rest of the marker's line belongs to the next document.
             start = offset + line.len() - rest.len();
             start_line = number;
         }

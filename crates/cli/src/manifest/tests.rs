@@ -1,4 +1,4 @@
-//! What manifests give and how they are refused: one table of each.
+//! Tests of manifest parsing: valid input, error messages and compatibility with kubectl.
 
 use zeroize::Zeroizing;
 
@@ -19,7 +19,7 @@ fn read(text: &str) -> Result<Vec<NewSecret>, String> {
     Ok(documents(text)?.into_iter().map(secret).collect())
 }
 
-/// The specification's own example, as it stands there.
+/// The pod is the unmodified example from the specification.
 #[test]
 fn a_pod_is_read_as_it_stands() {
     let text = "apiVersion: v1\nkind: Pod\nmetadata:\n  name: foo\n  namespace: awesomeapps\nspec:\n  containers:\n    - \
@@ -48,8 +48,8 @@ fn numbers_and_booleans_of_a_pod_are_kept_and_kubectls_copy_is_not() {
     assert!(json.contains(r#""containerPort":80"#) && !json.contains("last-applied"), "{json}");
 }
 
-/// What kubectl 1.33.1 makes of a value: `x: VALUE` in a manifest, read by `kubectl label --local -o json -f -`, which asks no
-/// server. `-` marks what it refuses.
+/// Values and how kubectl 1.33.1 parses them, recorded by passing `x: VALUE` in a manifest to
+/// `kubectl label --local -o json -f -`. `-` marks a value that kubectl rejects.
 const KUBECTL: &str = include_str!("kubectl.tsv");
 
 #[test]
@@ -88,7 +88,7 @@ fn the_examples_of_the_documents_are_true() {
     assert_eq!(examples.len(), 4);
 }
 
-/// What kubectl makes of keys, merges and what stands between documents; checked with kubectl 1.33.1.
+/// Covers keys, merge keys and document separators. Checked against kubectl 1.33.1.
 #[test]
 fn documents_are_read_as_kubectl_reads_them() {
     let json = |text: &str| {
@@ -113,7 +113,7 @@ fn documents_are_read_as_kubectl_reads_them() {
         ("a:\t1\nb: 2\t# c\n", &[r#"{"a":1,"b":2}"#]),
         ("a: |\n  b\n  c", &[r#"{"a":"b\nc\n"}"#]),
         (r#"{"a": 1.0, "b": 1e3, "c": 1.5}"#, &[r#"{"a":1,"b":1000,"c":1.5}"#]),
-        // kubectl refuses these, or loses what follows.
+        // kubectl rejects these inputs, or drops the later documents.
         ("%YAML 1.1\n---\na: 1\n", &[r#"{"a":1}"#]),
         ("a: 1\n...\nb: 2\n", &[r#"{"a":1}"#, r#"{"b":2}"#]),
         ("a: 1\n\u{feff}---\nb: 2\n", &[r#"{"a":1}"#, r#"{"b":2}"#]),
@@ -141,7 +141,7 @@ fn refusal(text: &str) -> String {
     }
 }
 
-/// A good manifest, with `{}` in its place.
+/// Builds a Secret manifest from its metadata and its remaining fields.
 fn manifest(metadata: &str, rest: &str) -> String {
     format!(
         "apiVersion: v1\nkind: Secret\nmetadata:\n{metadata}\ntype: kubernetes.io/dockerconfigjson\n{rest}\n"

@@ -1,5 +1,5 @@
-//! YAML as kubectl reads it: from the parser's events to a [`Node`]. What an unquoted text means is decided in
-//! [`super::scalar`].
+//! Builds a [`Node`] tree from YAML parser events, with kubectl's rules for aliases, merge keys and
+//! tags. [`super::scalar`] resolves unquoted values.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -13,17 +13,17 @@ use zeroize::Zeroizing;
 
 use super::scalar;
 
-/// How much JSON the aliases of one document may stand for: a few lines can otherwise fill the memory.
+/// Maximum JSON size of a document's expanded aliases. Nested aliases grow exponentially.
 const ALIASED_BYTES_MAX: usize = 16 * 1024 * 1024;
 
-/// Why a text is not read, and where: line and column, counted from 1.
+/// A YAML error. Line and column start at 1.
 pub(super) struct ParseError {
     pub(super) line: usize,
     pub(super) column: usize,
     pub(super) what: &'static str,
 }
 
-/// Reads every document of a text.
+/// Parses all documents in `text`.
 pub(super) fn read(text: &str) -> Result<Vec<Node>, ParseError> {
     let mut options = Options::default();
     options.set_emit_comments(false);
@@ -42,9 +42,9 @@ pub(super) fn read(text: &str) -> Result<Vec<Node>, ParseError> {
 struct Reader<'t> {
     text: &'t str,
     parser: Parser<'t, StrInput<'t>>,
-    /// Nodes that have a name, by the parser's number of it.
+    /// Anchored nodes, by the parser's anchor id.
     anchors: BTreeMap<usize, Node>,
-    /// How much JSON was copied for aliases.
+    /// The JSON size of the aliases expanded so far, in bytes.
     aliased: usize,
 }
 
@@ -129,7 +129,8 @@ impl<'t> Reader<'t> {
         Ok(Node::Map(entries.into_iter().map(|(key, value, _)| (key, value)).collect()))
     }
 
-    /// The parser's error, in words for causes that editors and browsers leave behind. It never quotes the text.
+    /// Converts a parser error, with hints for common copy-and-paste mistakes. Never quotes the
+    /// input, which may contain credentials.
     fn explained(&self, error: &ScanError) -> ParseError {
         let (line, column) = (error.marker().line(), error.marker().col() + 1);
         let near = self.text.lines().skip(line.saturating_sub(2)).take(2);
@@ -182,8 +183,8 @@ fn scalar_node(text: Cow<'_, str>, style: ScalarStyle, tag: Option<&Tag>) -> Res
     }
 }
 
-/// Adds the entries that `<<` names. As in kubectl, they replace what stands before `<<`, and what stands behind it replaces
-/// them; of several objects the first one counts.
+/// Applies a merge key (`<<`). As in kubectl, merged entries override earlier keys, and later keys
+/// override merged entries. In a list of mappings, the first one wins.
 fn merge(entries: &mut Entries, merged: Node) -> Result<(), &'static str> {
     let merged = match merged {
         Node::Map(merged) => merged,

@@ -1,4 +1,4 @@
-//! What tables, `-o json|yaml|name` and `describe` show of a pod. Pure.
+//! Formats pods for tables, `-o json|yaml|name` and `describe`. Does no I/O.
 
 use pi_client::pods::Pod;
 use pi_types::pod::{Event, Manifest, Phase, Status};
@@ -8,7 +8,7 @@ use super::{Columns, Fields, Object};
 use crate::failure::{Failure, Result};
 use crate::output::{self, Table, age, or_none, timestamp};
 
-/// A pod that was not sent, with the namespace and the region if they are given.
+/// Builds the object for a dry run, with the namespace and region if given.
 pub fn unsent(manifest: &Manifest, namespace: Option<&str>, region: Option<&str>) -> Result<Object> {
     let mut value = parse(manifest.json())?;
     for (key, text) in [("namespace", namespace), ("region", region)] {
@@ -19,7 +19,7 @@ pub fn unsent(manifest: &Manifest, namespace: Option<&str>, region: Option<&str>
     Ok(Object { reference: format!("pod/{}", manifest.name()), value })
 }
 
-/// A pod's manifest, if that was requested, and the fields that the region adds.
+/// Builds the object for a stored pod from its manifest, if fetched, and the server-set fields.
 pub fn existing(pod: &Pod) -> Result<Object> {
     let mut value = match pod.manifest.as_str() {
         "" => json!({"apiVersion": "v1", "kind": "Pod", "metadata": {"name": pod.name}}),
@@ -83,20 +83,20 @@ fn status_value(status: &Status) -> Value {
     value
 }
 
-/// The cell READY.
+/// The READY column.
 pub fn ready(pod: &Pod) -> String {
     let ready = if status(pod).phase == Phase::Running { pod.containers } else { 0 };
     format!("{ready}/{}", pod.containers)
 }
 
-/// The cell STATUS: why a container waits, else why the pod waits, else its phase.
+/// The STATUS column: a container's waiting reason, else the pod's reason, else its phase.
 pub fn status_word(pod: &Pod) -> String {
     let Status { phase, reason, containers, .. } = status(pod);
     let mut reasons = containers.into_iter().map(|it| it.reason).chain([reason]);
     reasons.find(|it| !it.is_empty()).unwrap_or_else(|| phase.as_str().to_owned())
 }
 
-/// The cell NODE.
+/// The NODE column.
 pub fn node(pod: &Pod) -> String {
     or_none(pod.status.as_ref().map_or("", |it| &it.node_name))
 }

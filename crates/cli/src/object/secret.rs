@@ -1,4 +1,4 @@
-//! What tables, `-o json|yaml|name` and `describe` show of a secret. Pure.
+//! Formats secrets for tables, `-o json|yaml|name` and `describe`. Does no I/O.
 
 use base64::Engine;
 use pi_client::secrets::Secret;
@@ -8,10 +8,10 @@ use serde_json::{Value, json};
 use super::{Columns, Fields, Object};
 use crate::output::{self, Table, age, timestamp};
 
-/// Stands for a value that the region does not know.
+/// Placeholder for a value that the region does not know.
 const UNKNOWN: &str = "<unknown>";
 
-/// A secret as its region has it. It has `data` only if the payload is given.
+/// Builds the object for a stored secret. It has `data` only if `payload` is given.
 pub fn existing(secret: &Secret, payload: Option<&[u8]>) -> Object {
     let metadata = json!({
         "name": secret.name,
@@ -29,8 +29,8 @@ pub fn existing(secret: &Secret, payload: Option<&[u8]>) -> Object {
     object(&secret.name, metadata, payload)
 }
 
-/// A manifest for `kubectl apply`. It lacks the fields that regions write, which Kubernetes does
-/// not know or refuses. Without a namespace, kubectl chooses one.
+/// Builds a manifest for `kubectl apply`. Omits the server-set fields, which Kubernetes does not
+/// know or rejects. Without a namespace, kubectl uses its own default.
 pub fn for_kubernetes(secret: &Secret, namespace: Option<&str>, payload: Option<&[u8]>) -> Object {
     let metadata = json!({
         "name": secret.name,
@@ -57,12 +57,12 @@ pub fn object(name: &str, mut metadata: Value, payload: Option<&[u8]>) -> Object
     Object { reference: format!("secret/{name}"), value }
 }
 
-/// When the first of its credentials expires, if the region knows that.
+/// The earliest expiry time of the secret's credentials, if known.
 fn expiry_ms(secret: &Secret) -> Option<i64> {
     (secret.expire_time_ms > 0).then_some(secret.expire_time_ms)
 }
 
-/// The table of secrets. Scripts count its columns, so new ones come last.
+/// The table of secrets. Scripts rely on column positions, so add new columns at the end.
 pub fn table<'a>(
     rows: impl IntoIterator<Item = &'a Secret>,
     show: Columns,

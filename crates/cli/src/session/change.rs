@@ -1,5 +1,5 @@
-//! Sends changes. The request id is chosen here, so that an unknown outcome always ends with the
-//! command that completes the change, even after Ctrl-C.
+//! Sends mutations and handles Ctrl-C while they are pending. The request id is chosen before
+//! sending, so that after a timeout or an interrupt `pi` can print a command that retries safely.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -17,13 +17,13 @@ const EXIT_INTERRUPTED: i32 = 130;
 
 /// How the user completes a change whose outcome is unknown.
 pub enum Completion {
-    /// With the typed command and the request id.
+    /// Rerun the original command with the request id.
     Typed,
-    /// With this command and the request id, because the typed command makes several changes.
+    /// Run this command with the request id, because the original one makes several changes.
     WithId(String),
-    /// With this command, which can be repeated at any time.
+    /// Run this idempotent command.
     Repeat(String),
-    /// This command shows whether the change was made.
+    /// Run this command to check whether the change was applied.
     Look(String),
     /// There is nothing to complete, because the region only validates the request.
     DryRun,
@@ -31,15 +31,15 @@ pub enum Completion {
 
 /// Where a command's objects come from, which decides their [`Completion`].
 pub enum Source {
-    /// One object, from the command line or as the only one of a file.
+    /// A single object, from options or from a manifest.
     CommandLine,
-    /// Applied manifests, or labels. Repeating the command does no harm.
+    /// `pi apply` or `pi label`, which are idempotent.
     Applied,
-    /// Several manifests that are created.
+    /// `pi create -f` with several objects.
     Created,
 }
 
-/// The changes that were sent and are not answered yet, and the state of Ctrl-C.
+/// The number of in-flight changes, and the state of Ctrl-C handling.
 #[derive(Default)]
 pub(super) struct Pending {
     count: AtomicUsize,
@@ -48,13 +48,13 @@ pub(super) struct Pending {
     is_interrupted: AtomicBool,
     /// A pending change has handled the last Ctrl-C, which must not end the process as well.
     is_handled: AtomicBool,
-    /// Several changes are reported together at their end.
+    /// [`Session::series`] was called. Exiting immediately would lose its unprinted outcomes.
     is_series: AtomicBool,
 }
 
 impl Pending {
-    /// From the first change on, Ctrl-C no longer ends the process by itself. This task ends it,
-    /// unless a change is pending, which then reports its outcome.
+    /// Exits on Ctrl-C, unless a pending change or a series has outcomes to report. This task is
+    /// needed because tokio's signal handler permanently replaces the default action.
     async fn exit_on_ctrl_c(self: Arc<Self>) {
         while tokio::signal::ctrl_c().await.is_ok() {
             let is_handled = self.is_handled.swap(false, Relaxed);
@@ -135,7 +135,7 @@ impl Session {
         outcomes
     }
 
-    /// How the creation or update of an object is completed.
+    /// Chooses the [`Completion`] for creating or updating an object.
     pub fn completion(&self, Id { kind, namespace, name }: &Id, validate_only: bool) -> Completion {
         match (&self.source, &self.typed) {
             _ if validate_only => Completion::DryRun,
@@ -145,7 +145,7 @@ impl Session {
         }
     }
 
-    /// The sentence and the command that follow an unknown outcome.
+    /// The instructions to print after an unknown outcome.
     fn advice(&self, region: &RegionName, id: RequestId, completion: Completion) -> Option<String> {
         let input = |command: &str| {
             let reads_input = command.contains("-stdin") || command.split(' ').any(|word| word == "-");

@@ -10,19 +10,19 @@ use crate::args::SelectArgs;
 use crate::failure::Result;
 use crate::object::{Id, Kind, Resource};
 
-/// Which objects a list returns, and how it is read.
+/// The parameters of a list request.
 #[derive(Default)]
 pub struct Filter {
     /// Empty for all namespaces.
     pub namespace: String,
     pub selector: String,
     pub stale: bool,
-    /// Pods come with their manifests.
+    /// Whether to include the manifests of pods.
     pub with_manifests: bool,
 }
 
 impl Session {
-    /// The objects that `--selector` and `--all-namespaces` choose.
+    /// Builds the filter for `--selector` and `--all-namespaces`.
     pub fn filter(&self, select: &SelectArgs) -> Filter {
         let namespace = if select.all_namespaces { String::new() } else { self.namespace() };
         Filter { namespace, selector: select.selector.clone().unwrap_or_default(), ..Filter::default() }

@@ -1,12 +1,12 @@
-//! `pi credential` against a gateway in memory: in all regions at once, with one of them away, repeated until all agree.
+//! Tests of `pi credential` against the fake gateway, including outages and retries.
 
 use std::os::unix::fs::PermissionsExt;
 
 use crate::fake::Fake;
 use crate::home::Home;
 
-/// An operator of a cluster of `eu-west1` and `us-central1`, of which the first may be down. The current context is a
-/// tenant's, which may not do any of this.
+/// Starts `eu-west1` and `us-central1` and configures an operator context. The current context
+/// belongs to a tenant without permission to manage credentials.
 fn operator(down: &[&str]) -> (Home, Fake) {
     let fake = Fake::start(&["eu-west1", "us-central1"], down);
     let home = Home::new();
@@ -21,13 +21,13 @@ fn operator(down: &[&str]) -> (Home, Fake) {
     (home, fake)
 }
 
-/// The value of a key in a file of `pi credential create`, or in what it printed.
+/// Returns a field of the YAML that `pi credential create` writes.
 fn field<'a>(yaml: &'a str, key: &str) -> &'a str {
     let line = yaml.lines().find_map(|it| it.strip_prefix(&format!("{key}: ")));
     line.unwrap_or_else(|| panic!("no {key} in {yaml}"))
 }
 
-/// Lines in the order of regions; regions answer in any order.
+/// Sorts output lines, because regions respond in any order.
 fn sorted(text: &str) -> Vec<&str> {
     let mut lines: Vec<&str> = text.lines().collect();
     lines.sort_unstable();
@@ -55,7 +55,7 @@ fn a_credential_is_created_in_all_regions_and_its_keys_are_written_once_into_a_p
         let expected = secret_key.public_key();
         assert_eq!(stored[key].public_key, expected.as_bytes(), "{region} has the public half");
     }
-    // A file that is there is not replaced: it may be the only copy of another key.
+    // An existing file is never overwritten, because it may be the only copy of another key.
     home.pi(&["credential", "create", "bob", "--operator", "--output=a.yaml"])
         .fails(1, "error: error writing a.yaml: file exists");
 
@@ -73,7 +73,7 @@ fn without_a_file_the_keys_are_the_output_and_lines_go_to_standard_error() {
     assert_eq!(ran.err, format!("credential/{key} created\n"));
     assert_eq!((field(&ran.out, "roles"), field(&ran.out, "principal")), ("write,read", "ci"));
     assert!(!ran.err.contains("pisk_"));
-    // What was printed can be resumed from.
+    // The printed output is valid input for `--resume`.
     home.file("saved.yaml", &ran.out, 0o600);
     let resumed = home.pi(&["credential", "create", "--resume=saved.yaml"]);
     assert_eq!(sorted(&resumed.out).len(), 2, "{resumed:?}");
@@ -141,7 +141,7 @@ fn a_credential_is_disabled_enabled_given_other_roles_and_deleted() {
         let ran = home.pi(&[&["credential"], &args[..]].concat());
         assert_eq!((ran.code, sorted(&ran.out)), (0, both(done).iter().map(String::as_str).collect()));
     }
-    // One region deletes; the other, asked again with all, finishes it.
+    // Delete in one region, then complete the deletion by repeating it in all regions.
     home.pi(&["credential", "delete", key, "-r", "eu-west1"]).prints(&format!("credential/{key} deleted\n"));
     let ran = home.pi(&["credential", "delete", key]);
     assert_eq!(

@@ -1,10 +1,10 @@
-//! `--from-docker-config` gives what docker itself uses, and names the rest.
+//! Tests that `--from-docker-config` picks the same credential as Docker and reports skipped ones.
 
 use base64::Engine;
 
 use crate::home::{Home, Ran};
 
-/// A home with a configuration of docker, and a helper `docker-credential-fake` that has credentials for three registries.
+/// Sets up a Docker configuration and `docker-credential-fake`, which knows three registries.
 fn home(config: &str) -> Home {
     let home = Home::new();
     home.file(".docker/config.json", config, 0o600);
@@ -44,8 +44,9 @@ fn logins(ran: &Ran) -> Vec<String> {
     payload["auths"].as_object().unwrap().iter().map(login).collect()
 }
 
-/// A registry, a configuration, and the credential that docker 28.2.2 sent to its daemon for `docker pull REGISTRY/x` (of Docker
-/// Hub: `docker pull alpine`): `-` for none, `token` for an identity token, which kubelets cannot use.
+/// Registry, configuration, and the credential that Docker 28.2.2 sent to its daemon for
+/// `docker pull REGISTRY/x` (`docker pull alpine` for Docker Hub). `-` means no credential. `token`
+/// means an identity token, which kubelets cannot use.
 #[rustfmt::skip]
 const DOCKER: &[(&str, &str, &str)] = &[
     ("quay.io", r#"{"auths":{"quay.io":{"auth":"YTpvbmU="}}}"#, "a:one"),
@@ -132,7 +133,7 @@ fn a_path_has_its_own_credential_or_that_of_its_registry() {
     assert_eq!(logins(&create(&home(store), Some("quay.io/team-a"))), ["quay.io/team-a a:one"]);
 }
 
-/// Docker reads the variable from version 28.3 on, and as a whole or not at all.
+/// Docker reads the variable since version 28.3, and ignores all of it if any entry is invalid.
 #[test]
 fn the_variable_docker_auth_config_comes_first() {
     let config = r#"{"auths":{"quay.io":{"auth":"YTpvbmU="},"r.io":{"auth":"YTpvbmU="}}}"#;
@@ -143,7 +144,7 @@ fn the_variable_docker_auth_config_comes_first() {
     assert_eq!(logins(&ran), ["quay.io a:one"]);
     assert!(ran.err.contains("left out DOCKER_AUTH_CONFIG, which docker ignores, too: auths"), "{}", ran.err);
     assert!(!ran.err.contains("canary"), "{}", ran.err);
-    // Without any file.
+    // The variable also works without `config.json`.
     let home = Home::new().var("DOCKER_AUTH_CONFIG", r#"{"auths":{"quay.io":{"auth":"Yjp0d28="}}}"#);
     assert_eq!(logins(&create(&home, None)), ["quay.io b:two"]);
 }

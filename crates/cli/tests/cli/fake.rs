@@ -1,5 +1,5 @@
-//! A gateway with regions in memory: just enough of the service to show what `pi` makes of its answers. What the real
-//! one decides is tested end to end elsewhere.
+//! A fake gateway with in-memory regions, for testing the requests and output of `pi`. `tests/e2e`
+//! covers the real service.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -19,22 +19,22 @@ use pi_proto::status::{Quota, status};
 use tonic::{Code, Request, Response, Status};
 
 const QUOTA: usize = 8;
-/// Now and then for ages in tables: an hour ago by the clock of the test.
+/// Secrets are backdated by an hour, so that the AGE column is stable during a test.
 const HOUR_MS: i64 = 3_600_000;
 
 type Stored = (secrets::Secret, Vec<u8>);
-/// Region → (namespace, name) → secret. A region that is not in it is down.
+/// Region → (namespace, name) → secret. A region without an entry is down.
 type State = BTreeMap<String, BTreeMap<(String, String), Stored>>;
 
 #[derive(Clone)]
 pub struct Fake {
     state: Arc<Mutex<State>>,
     pub credentials: Arc<Mutex<crate::fake_credentials::Stored>>,
-    /// How many steps of a change of members were asked for.
+    /// The number of membership change steps requested.
     pub steps: Arc<Mutex<u64>>,
-    /// Whether no change is kept: a watch cannot be continued.
+    /// If set, resuming a watch fails with `WATCH_TOO_OLD`.
     pub forgets_changes: Arc<AtomicBool>,
-    /// Whether a request came that is never answered: the creation of `hangs`.
+    /// Set when a request to create the secret `hangs` arrives. That request never completes.
     pub hanging: Arc<AtomicBool>,
     /// The versions that the gateway and the regions report.
     pub versions: Arc<Mutex<(&'static str, &'static str)>>,
@@ -53,8 +53,7 @@ pub struct Fake {
 }
 
 impl Fake {
-    /// Serves regions on a free port, from a thread of its own that ends with the process; those in `down` answer that
-    /// they have no leader.
+    /// Serves on a free port from a background thread. Regions in `down` return `NO_LEADER`.
     pub fn start(names: &[&str], down: &[&str]) -> Fake {
         let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
         listener.set_nonblocking(true).unwrap();
@@ -91,7 +90,7 @@ impl Fake {
         fake
     }
 
-    /// Does something with a region's secrets, after the checks that every call goes through.
+    /// Checks the credential and the region, then runs `work` on the region's secrets.
     fn with<T>(
         &self,
         authorization: &tonic::metadata::MetadataMap,
@@ -119,17 +118,16 @@ impl Fake {
         }
     }
 
-    /// A region that was down comes up.
+    /// Brings a region up.
     pub fn up(&self, region: &str) {
         self.state.lock().unwrap().entry(region.to_owned()).or_default();
     }
 
-    /// A region goes down, with what it had.
+    /// Takes a region down and discards its secrets.
     pub fn down(&self, region: &str) {
         self.state.lock().unwrap().remove(region);
     }
 
-    /// Whether a region answers.
     pub fn is_up(&self, region: &str) -> bool {
         self.state.lock().unwrap().contains_key(region)
     }
@@ -256,7 +254,6 @@ impl Secrets for Fake {
         })
     }
 
-    /// Pages of two, so that a listing takes several; selects by the one label `team`.
     async fn access_image(
         &self,
         _: Request<secrets::AccessImageRequest>,
@@ -264,6 +261,7 @@ impl Secrets for Fake {
         Err(Status::unimplemented("fake"))
     }
 
+    /// Returns pages of two, to exercise pagination. Supports only the selector `team=…`.
     async fn list(
         &self,
         request: Request<secrets::ListRequest>,
@@ -339,7 +337,7 @@ impl Secrets for Fake {
         })
     }
 
-    /// The present state and its end; then the stream ends, as when a node stops.
+    /// Sends the existing secrets and `Synced`, then ends the stream like a stopping node.
     async fn watch(
         &self,
         request: Request<secrets::WatchRequest>,

@@ -1,4 +1,4 @@
-//! The gateway in memory, its API credentials: stored per region, for the operator `ops` alone.
+//! The fake gateway's `Credentials` service. Only the operator `ops` may call it.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -71,7 +71,7 @@ impl Credentials for Fake {
         })
     }
 
-    /// Pages of one.
+    /// Returns one credential per page, to exercise pagination.
     async fn list_credentials(
         &self,
         request: Request<ListCredentialsRequest>,

@@ -1,5 +1,5 @@
-//! The gateway in memory, its regions' nodes: `us-central1` is well, `eu-west1` has lost one; a change takes a few steps, one of which
-//! falls into an election.
+//! The fake gateway's `Members` service. `us-central1` is healthy, and `eu-west1` has one node
+//! down. Adding a node takes several steps, one of which fails as during an election.
 
 use pi_proto::admin::v1::members_server::Members;
 use pi_proto::admin::v1::*;
@@ -39,7 +39,7 @@ fn no_leader() -> Status {
 }
 
 impl Fake {
-    /// What the next step of a change is answered with.
+    /// Returns the scripted response for the next step of a membership change.
     fn step(&self, validate_only: bool) -> Result<MemberChange, Status> {
         let change = |done, step: &str, behind| MemberChange {
             done,

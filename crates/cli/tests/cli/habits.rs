@@ -1,4 +1,4 @@
-//! What users of kubectl type, and what protects users from themselves, against a gateway in memory.
+//! Tests of kubectl compatibility and of safeguards against user mistakes, using the fake gateway.
 
 use std::io::Write as _;
 use std::sync::atomic::Ordering;
@@ -196,7 +196,7 @@ fn deletions_can_be_tried_and_switches_have_values() {
         .prints("secret \"x\" deleted (server dry run)\n");
     home.pi(&["delete", "secret", "nope", "--dry-run"]).fails(1, "not found");
     assert!(home.pi(&["get", "secrets", "--no-headers=true"]).out.starts_with("x "));
-    // No terminal: scripts are not asked.
+    // Without a terminal there is no confirmation prompt.
     home.pi(&["secret", "delete", "--all", "-A"]).prints("secret \"x\" deleted\n");
     home.pi(&["delete", "secret", "x", "--ignore-not-found=true"]).prints("");
     home.pi(&["delete", "secret", "x", "--ignore-not-found=false"]).fails(1, "not found");
@@ -283,7 +283,7 @@ fn a_credential_file_is_a_whole_configuration() {
     assert_eq!(view["clusters"][0]["cluster"]["server"], fake.address.to_string());
     assert_eq!(view["clusters"][0]["cluster"]["cluster-name"], "dev");
     assert_eq!(view["contexts"][0]["context"]["region"], "us-central1");
-    // The gateway of this test takes claims alone; that it refuses shows that it was reached with the keys.
+    // The fake accepts only unsigned tokens. Its rejection shows that the request reached it.
     alice.pi(&["--config=alice.yaml", "get", "secrets"]).fails(1, "no credential");
     alice
         .pi(&["--config=alice.yaml", "config", "use-context", "alice"])
@@ -299,7 +299,8 @@ fn a_credential_file_is_a_whole_configuration() {
         .pi(&["config", "import", "other.yaml"])
         .prints("Imported context alice-2 (to use it: 'pi config use-context alice-2').\n");
 
-    // Contexts of one user in several regions are several, and one that names no cluster keeps its own.
+    // Contexts that differ only in region stay separate. A context without a cluster name keeps its
+    // implicit cluster after a second cluster is imported.
     let bob = Home::new();
     let text = "kind: Config\nclusters: [{name: dev, cluster: {server: \"g:1\"}}]\nusers: [{name: u, user: {token: t}}]\n\
                 contexts: [{name: us, context: {user: u, region: us}}, {name: eu, context: {user: u, region: eu}}]\n\
@@ -350,7 +351,7 @@ fn kubectls_words_for_a_registry_secret_are_accepted() {
     home.pi(&generic).fails(2, "Add --type=kubernetes.io/dockerconfigjson, the only one there is");
     let yaml = home.pi(&["get", "secret", "x", "-o", "yaml"]).out;
     home.file("a.yaml", &yaml, 0o600);
-    // Without payload: a deletion needs kind and name alone.
+    // The manifest has no payload, because a deletion needs only the kind and name.
     home.pi(&["delete", "-f", "a.yaml,a.yaml", "--ignore-not-found"]).prints("secret \"x\" deleted\n");
     home.pi(&["secret", "create", "x", "--username=bob"]).fails(2, "did you mean --docker-username?");
 }

@@ -1,4 +1,4 @@
-//! Running the built `pi` in a home directory of its own.
+//! Runs the `pi` binary with a temporary home directory and a clean environment.
 
 use std::io::Write;
 use std::os::unix::fs::PermissionsExt;
@@ -13,7 +13,7 @@ pub struct Home {
     vars: Vec<(String, String)>,
 }
 
-/// What a run ended with.
+/// The exit code and output of a run.
 #[derive(Debug)]
 pub struct Ran {
     pub code: i32,
@@ -35,7 +35,7 @@ impl Home {
         self.directory.path().join(name)
     }
 
-    /// Writes a file, with its directories.
+    /// Writes a file and creates its parent directories.
     pub fn file(&self, name: &str, text: &str, mode: u32) -> PathBuf {
         let path = self.path(name);
         std::fs::create_dir_all(path.parent().expect("a file has a directory")).unwrap();
@@ -70,7 +70,7 @@ impl Home {
 
     pub fn pi_with(&self, args: &[&str], stdin: &str, directory: &Path) -> Ran {
         let mut child = self.start(args, directory);
-        // A run that does not read its input closes the pipe, which is no failure of the test.
+        // `pi` may exit without reading stdin, so ignore a broken pipe.
         let _ = child.stdin.take().expect("piped").write_all(stdin.as_bytes());
         let output = child.wait_with_output().expect("pi ends");
         Ran {
@@ -82,14 +82,14 @@ impl Home {
 }
 
 impl Ran {
-    /// Exit code 0 and exactly this on standard output.
+    /// Asserts exit code 0 and exactly `out` on stdout.
     #[track_caller]
     pub fn prints(&self, out: &str) -> &Ran {
         assert_eq!((self.code, self.out.as_str()), (0, out), "standard error: {}", self.err);
         self
     }
 
-    /// This exit code, nothing on standard output, and this in standard error.
+    /// Asserts the exit code, that stdout is empty, and that stderr contains `err`.
     #[track_caller]
     pub fn fails(&self, code: i32, err: &str) -> &Ran {
         assert_eq!((self.code, self.out.as_str()), (code, ""), "standard error: {}", self.err);
@@ -98,7 +98,7 @@ impl Ran {
     }
 }
 
-/// A user of region `us-central1`, who reaches this gateway.
+/// Configures the tenant `acme` to use `fake`, with `us-central1` as its region.
 pub fn home_of(fake: &crate::fake::Fake) -> Home {
     Home::new()
         .var("PI_SERVER", fake.address.to_string())

@@ -1,4 +1,4 @@
-//! Files as people have them: in the encodings of Windows, with kubectl's long payloads, exported from a cluster.
+//! Tests with real-world input files: Windows encodings, oversized payloads and YAML numbers.
 
 use base64::Engine;
 
@@ -100,7 +100,7 @@ fn errors_and_warnings_in_a_payload_name_file_and_registry() {
         .fails(1, "error: f.json: auths[\"harbor.internal\"]: has no credential");
     home.pi(&["apply", "-f", "f.yaml", "--dry-run=client"])
         .fails(1, &format!("error: f.yaml: document 1: {place}"));
-    // Kubernetes takes an entry without a credential beside one that has one.
+    // Kubernetes accepts an entry without a credential if another entry has one.
     home.file("f.yaml", &manifest(both), 0o600);
     let ran = home.pi(&["apply", "-f", "f.yaml", "--dry-run=client"]);
     ran.prints("secret/a valid (dry run)\n");

@@ -1,4 +1,5 @@
-//! The built `pi`, run as users run it: without a server (`offline`, `input`, `docker`) and against a gateway in memory (`service`).
+//! Integration tests of the `pi` binary. `offline`, `input` and `docker` need no server. The other
+//! tests use the in-memory gateway in `fake`.
 
 mod credentials;
 mod docker;

@@ -1,4 +1,4 @@
-//! `pi cluster …` about nodes: what it prints, how it ends, and that it goes on until a change is done.
+//! Tests of `pi cluster status` and membership changes: output, exit codes and retries.
 
 use crate::fake::Fake;
 use crate::home::Home;

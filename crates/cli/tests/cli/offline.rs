@@ -1,5 +1,5 @@
-//! The built `pi` where no server is needed: usage, client dry run against kubectl's recorded output, the
-//! configuration file, manifests, and credentials from Docker's configuration and its helpers.
+//! Tests that need no server: usage errors, client dry runs against kubectl's recorded output, the
+//! configuration file, manifests and Docker credentials.
 
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
@@ -276,7 +276,7 @@ fn a_credential_is_created_for_exactly_one_purpose() {
     create(&["--resume=missing"]).fails(1, "error: error reading missing: no such file");
     home.file("shown.yaml", "kind: Credential\n", 0o644);
     create(&["--resume=shown.yaml"]).fails(1, "run 'chmod 600 shown.yaml'");
-    // The first operator is made where no region can be told yet, with what nodes are configured with.
+    // The first operator is created before any region runs. `pi` prints the nodes' configuration.
     create(&["root", "--operator", "--offline"]).fails(2, "--offline needs a place for the keys");
     let root = create(&["root", "--operator", "--offline", "--output=root.yaml"]);
     let yaml = std::fs::read_to_string(home.path("root.yaml")).unwrap();
@@ -286,7 +286,7 @@ fn a_credential_is_created_for_exactly_one_purpose() {
         "[operator]\naccess_key_id = \"{}\"\npublic_key = \"{public_key}\"\n",
         field("access-key: ")
     ));
-    // Nothing was made where nobody could be told.
+    // No key file is written if the gateway is unreachable.
     let before = create(&["alice", "--operator", "--output=alice.yaml", "--request-timeout=200ms"]);
     before.fails(1, "cannot connect to 127.0.0.1:1: connection refused");
     assert!(!home.path("alice.yaml").exists());
@@ -347,8 +347,7 @@ fn manifests_are_checked_before_anything_is_sent() {
     home.pi(&["create", "-f", "missing.yaml"]).fails(1, "error: the path \"missing.yaml\" does not exist\n");
 }
 
-/// A home with Docker's configuration and a helper `docker-credential-fake` that knows two servers and records how it
-/// was called.
+/// Sets up a Docker configuration and `docker-credential-fake`, which logs its calls to `called`.
 fn docker_home(config: &str) -> Home {
     let home = Home::new();
     home.file(".docker/config.json", config, 0o600);

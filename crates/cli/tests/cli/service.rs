@@ -1,4 +1,4 @@
-//! The built `pi` against a gateway in memory: what it sends, and what it prints of the answers.
+//! Tests of the secret commands against the fake gateway: requests, output and exit codes.
 
 use std::io::{BufRead, BufReader, Read};
 use std::sync::atomic::Ordering;
@@ -8,7 +8,7 @@ use std::time::Duration;
 use crate::fake::Fake;
 use crate::home::{Home, Ran, home_of};
 
-/// A user of region `us-central1` in a cluster of `us-central1`, `eu-west1` and `asia-east1`, of which the last is down.
+/// A tenant in `us-central1`. The cluster also has `eu-west1` (up) and `asia-east1` (down).
 fn home() -> Home {
     let fake = Fake::start(&["asia-east1", "eu-west1", "us-central1"], &["asia-east1"]);
     fake.fails_fast.store(true, Ordering::Relaxed);
@@ -53,7 +53,7 @@ fn a_secret_is_created_shown_updated_and_deleted() {
          Registries:   https://index.docker.io/v1/\nExpires:      <unknown>\n\n\
          Type:  kubernetes.io/dockerconfigjson\n\nData\n====\n.dockerconfigjson:  94 bytes\n",
     );
-    // What is shown can be applied again.
+    // The output of `--reveal` is a valid manifest.
     home.pi_stdin(&["apply", "-f", "-"], &revealed.out).prints("secret/my-secret unchanged\n");
 
     home.pi(&["secret", "update", "my-secret", "-l", "team=a,tier=b"]).prints("secret/my-secret updated\n");
@@ -195,7 +195,7 @@ fn one_request_id_makes_a_repetition_harmless() {
     let home = home();
     let id = "--request-id=01936f4e-7c00-7abc-8def-0123456789ab";
     create(&home, "x", &[id]).prints("secret/x created\n");
-    // The region of this test has no memory of requests; that the id arrives is what its refusal shows.
+    // The fake does not deduplicate requests. For the name `refused`, it echoes the request id.
     create(&home, "refused", &[id]).fails(1, "01936f4e-7c00-7abc-8def-0123456789ab");
     create(&home, "y", &["--request-id=4"]).fails(2, "--request-id");
     home.pi(&["apply", "-f", "-", id]).fails(2, "--request-id goes with one creation, update or deletion");
@@ -227,7 +227,7 @@ fn a_watch_prints_what_is_there() {
     assert!(table.starts_with("EVENT     NAME ") && table.contains("\nADDED     x "), "{table}");
 }
 
-/// The next line that a running `pi` says, each time; it must come within half a minute.
+/// Returns a function that reads the next line of `output`, with a 30 s timeout.
 fn lines_of(output: impl Read + Send + 'static) -> impl Fn() -> String {
     let (sender, lines) = mpsc::sync_channel(1_000);
     let mut told = BufReader::new(output).lines().map_while(Result::ok);
@@ -239,7 +239,7 @@ fn lines_of(output: impl Read + Send + 'static) -> impl Fn() -> String {
 fn a_watch_tells_once_that_its_region_is_away_and_once_that_it_is_back() {
     let fake = Fake::start(&["us-central1"], &["us-central1"]);
     let home = home_of(&fake);
-    // Short, so that it gives up several times before anything is told.
+    // The short timeout makes the watch retry several times before it reports the outage.
     let mut pi = home.start(&["secret", "watch", "--request-timeout=300ms"], home.directory.path());
     let next = lines_of(pi.stderr.take().unwrap());
     for _ in 0..2 {
@@ -256,7 +256,7 @@ fn a_watch_tells_once_that_its_region_is_away_and_once_that_it_is_back() {
     pi.wait().unwrap();
 }
 
-/// Else whoever reads the events would keep it for ever.
+/// Without a DELETED event, a consumer of the output would keep the secret forever.
 #[test]
 fn a_secret_that_was_deleted_while_changes_were_lost_is_told_as_deleted() {
     let fake = Fake::start(&["us-central1"], &[]);
@@ -264,7 +264,7 @@ fn a_secret_that_was_deleted_while_changes_were_lost_is_told_as_deleted() {
     let home = home_of(&fake);
     create(&home, "gone", &[]);
     create(&home, "stays", &[]);
-    // Each of its streams ends with the present state, and none is continued.
+    // The fake ends each stream after the listing and rejects every attempt to resume.
     let mut pi = home.start(&["secret", "watch", "-o", "name"], home.directory.path());
     let next = lines_of(pi.stdout.take().unwrap());
     assert_eq!([next(), next()], ["secret/gone ADDED", "secret/stays ADDED"]);

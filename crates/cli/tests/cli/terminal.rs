@@ -1,4 +1,4 @@
-//! `pi` on a terminal, which util-linux's `script` provides.
+//! Tests `pi` on a pseudo-terminal provided by util-linux's `script`.
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::process::{Command, Stdio};

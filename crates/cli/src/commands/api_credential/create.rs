@@ -37,7 +37,7 @@ pub async fn run(args: &ApiCredentialCreateArgs, global: &GlobalArgs, host: &mut
         }
         new.connection = Some(connection);
     }
-    // The file comes first, so that a registered key is not lost if this process dies.
+    // Write the file first, so that a registered key is not lost if this process dies.
     if let Some(file) = &args.output {
         new.write(file)?;
     }
@@ -114,14 +114,14 @@ async fn open_for(
     Ok(session)
 }
 
-/// How this command reaches the cluster, which the credential's holder needs as well.
+/// Returns this session's connection settings, to be stored in the key file for its holder.
 async fn connection(session: &Session, global: &GlobalArgs) -> Result<Connection> {
     let pem = match session.settings.authority()? {
         Authority::None => None,
         Authority::File(file) => Some(std::fs::read(file).map_err(unreadable(file.display()))?),
         Authority::Pem(pem) => Some(pem.clone()),
     };
-    // The configuration may have another name for the cluster than its regions have.
+    // Prefer the cluster name that a region reports. The configured name may differ.
     let mut cluster_name = session.cluster_name.clone();
     for region in &session.targets.regions {
         if let Ok(info) = session.describe_region(region, true).await {
@@ -129,7 +129,7 @@ async fn connection(session: &Session, global: &GlobalArgs) -> Result<Connection
             break;
         }
     }
-    // The holder mostly works in one region: that of -r, or else the only one.
+    // The holder's default region is that of `-r`, or else the cluster's only region.
     let only = if let [only] = session.targets.regions.as_slice() { Some(only.as_str()) } else { None };
     Ok(Connection {
         server: session.settings.endpoints()?.join(","),
@@ -174,7 +174,8 @@ async fn register(new: &KeyFile, session: &Session, is_printed: bool, host: &mut
     tally.await
 }
 
-/// Hands out keys without registering them. For an operator, prints the nodes' configuration.
+/// Saves the keys without registering them. For an operator, also prints the `[operator]` section
+/// for the nodes' configuration.
 fn offline(new: &KeyFile, args: &ApiCredentialCreateArgs, global: &GlobalArgs, host: &mut Host) -> Result {
     if args.output.is_none() && args.set_credentials.is_none() {
         return Err(Failure::usage(
@@ -195,7 +196,7 @@ fn offline(new: &KeyFile, args: &ApiCredentialCreateArgs, global: &GlobalArgs, h
     Ok(())
 }
 
-/// The configuration that the keys of `user` will be written to, and its path.
+/// Validates the user name, and returns the configuration and its path.
 fn config_for(user: &str, global: &GlobalArgs, host: &Host) -> Result<(Config, PathBuf)> {
     if user.trim().is_empty() {
         return Err(Failure::usage("--set-credentials: the name of a user must not be empty"));

@@ -15,7 +15,7 @@ use crate::host::Host;
 use crate::output::{Table, age, or_none, timestamp};
 use crate::session::{PAGE_SIZE, all_pages};
 
-/// A credential, and the regions in which it is exactly like this.
+/// A credential, and the regions that store an identical record of it.
 type Row = (Credential, Vec<String>);
 
 /// Prints the credentials of all tenants, or of one.
@@ -48,7 +48,7 @@ pub async fn run(args: &ApiCredentialListArgs, global: &GlobalArgs, host: &mut H
         None if rows.is_empty() && tally.failed == 0 => host.note("No credentials found."),
         None if rows.is_empty() => {}
         None => {
-            // A region that failed or was not asked may disagree.
+            // A region that failed or was not queried may disagree.
             let all = (tally.failed == 0 && global.region.is_empty()).then_some(tally.done);
             host.print(table(&rows, all, host.now_ms()).render_part(&mut Vec::new(), args.no_headers))?;
         }
@@ -76,7 +76,7 @@ fn merged(answers: Vec<(RegionName, Vec<Credential>)>) -> Vec<Row> {
     rows
 }
 
-/// `all` is the number of regions, if each one was asked and has answered.
+/// `all` is the number of regions in the cluster, or `None` unless all of them responded.
 fn table(rows: &[Row], all: Option<usize>, now_ms: i64) -> Table<&Row> {
     Table::new(rows)
         .column("ACCESS KEY", |(it, _)| &it.access_key_id)
@@ -110,12 +110,12 @@ fn grant(credential: &Credential) -> String {
         Some(Grant::Tenant(it)) => format!("tenant/{}", it.tenant),
         Some(Grant::Kubelet(it)) => format!("kubelet/{}", it.node_name),
         Some(Grant::Operator(_)) => "operator".to_owned(),
-        // A grant of a newer version.
+        // A newer server sent a grant type that this version does not know.
         None => "unknown".to_owned(),
     }
 }
 
-/// A role of a newer version is shown as its number.
+/// Returns the role names. A role that this version does not know is shown as its number.
 fn roles(credential: &Credential) -> Vec<String> {
     let Some(Grant::Tenant(grant)) = &credential.grant else { return Vec::new() };
     let known = |number| Role::ALL.into_iter().find(|role| wire_role(*role) == number);

@@ -1,4 +1,5 @@
-//! `pi cluster keys` and `pi cluster rotate-key`: the seeds that payloads are sealed with.
+//! `pi cluster keys` and `pi cluster rotate-key`: show and rotate the seeds from which a region
+//! derives the keys that seal (encrypt) payloads.
 
 use std::time::Instant;
 
@@ -63,7 +64,7 @@ fn value((region, rotation): (RegionName, GetRotationResponse)) -> Value {
     })
 }
 
-/// Rotates one region after the other, so that a mistake in the KMS stops at the first.
+/// Rotates the regions sequentially, so that a KMS misconfiguration affects only the first.
 pub async fn rotate(no_wait: bool, session: &Session, host: &mut Host) -> Result {
     let mut tally = Tally::default();
     for region in &session.targets.regions {
@@ -79,7 +80,7 @@ pub async fn rotate(no_wait: bool, session: &Session, host: &mut Host) -> Result
 
 async fn rotate_region(region: &RegionName, no_wait: bool, session: &Session, host: &mut Host) -> Result {
     let (label, before) = (session.targets.label(region), rotation(session, region).await?);
-    // Only the expected seed makes it safe to repeat the request.
+    // The request is idempotent only if it names the currently active seed.
     if before.active_seed.is_empty() {
         return Err(Failure::local(format!(
             "region {region} has drawn no seed yet; KMS: {}; try again in a moment",
@@ -111,7 +112,7 @@ async fn wait_for_progress(region: &RegionName, left: u64, session: &Session) ->
         match rotation(session, region).await {
             Ok(now) if now.payloads_waiting != left => return Ok(now.payloads_waiting),
             now if started.elapsed() >= STUCK_AFTER => break now?,
-            // An error may come from an election, after which the region continues.
+            // An error may be due to a leader election, after which the rotation continues.
             _ => {}
         }
     };

@@ -1,7 +1,7 @@
-//! The commands that change which nodes a region has and which one leads.
+//! The `pi cluster` commands that change a region's Raft membership or leader.
 //!
 //! Adding or removing a node takes several steps, which the region chooses. The command requests
-//! and prints one step after the other. After an interruption, the same command continues.
+//! and prints one step at a time. After an interruption, rerunning the command resumes the change.
 
 use std::time::Instant;
 
@@ -14,23 +14,23 @@ use crate::failure::{Failure, Result};
 use crate::host::Host;
 use crate::session::{Completion, Session};
 
-/// The nodes of one region. A node's id means nothing in other regions.
+/// Membership commands for one region. Node ids are only meaningful within their region.
 pub struct Members<'a> {
     pub session: &'a Session,
     pub region: &'a RegionName,
-    /// `--dry-run`.
+    /// Set by `--dry-run`.
     pub validate_only: bool,
 }
 
 impl Members<'_> {
-    /// Forms the region from its first nodes.
+    /// Bootstraps the region's Raft group with its initial members.
     pub async fn form(self, members: Vec<admin::Member>, host: &mut Host) -> Result {
         self.send(Client::bootstrap, admin::BootstrapRequest { region: self.region.to_string(), members })
             .await?;
         host.line(format!("region/{} formed", self.region))
     }
 
-    /// Adds a node, in place of `old` if that is given. Without an id for it, only reserves one.
+    /// Adds node `new`, replacing `old` if given. If `new` is `None`, only reserves a node id.
     pub async fn add(
         self,
         new: Option<u64>,
@@ -50,7 +50,6 @@ impl Members<'_> {
         self.change(step, done, host).await
     }
 
-    /// Removes a node.
     pub async fn remove(self, node_id: u64, host: &mut Host) -> Result {
         let (region, validate_only) = (self.region.to_string(), self.validate_only);
         let request = admin::RemoveNodeRequest { region, node_id, validate_only };
@@ -77,7 +76,7 @@ impl Members<'_> {
         host.line(format!("region/{region} upgraded: log format {format}"))
     }
 
-    /// Hands leadership to a node, by default to the one with the longest log.
+    /// Transfers leadership, by default to the node with the longest log.
     pub async fn transfer_leader(self, to: Option<u64>, host: &mut Host) -> Result {
         let (region, validate_only) = (self.region.to_string(), self.validate_only);
         let request = admin::TransferLeaderRequest { region, node_id: to.unwrap_or_default(), validate_only };
@@ -152,14 +151,14 @@ impl Members<'_> {
         self.session.change(self.region, Completion::Typed, call, request).await
     }
 
-    /// Takes all steps of a change and prints `done`. A dry run only checks the next step.
+    /// Runs a membership change and prints `done`. A dry run only validates the next step.
     async fn change(
         &self,
         step: impl AsyncFn(CallOptions) -> Result<Option<MemberChange>>,
         done: String,
         host: &mut Host,
     ) -> Result {
-        // Each step is a request of its own, with a new request id.
+        // Each step needs a new request id, so `--request-id` does not apply.
         let step = async || step(CallOptions::default()).await.map(Option::unwrap_or_default);
         if self.validate_only {
             return host.line(format!("next: {} (dry run)", step().await?.step));
@@ -178,7 +177,7 @@ impl Members<'_> {
         Ok(())
     }
 
-    /// Requests and prints one step after the other.
+    /// Requests and prints steps until the change is done, fails or stalls.
     async fn follow(
         &self,
         step: impl AsyncFn() -> Result<MemberChange>,
@@ -197,7 +196,7 @@ impl Members<'_> {
                     }
                     change.behind > 0
                 }
-                // This may be an election. The next leader continues from the current members.
+                // An election may be in progress. The next leader resumes the change.
                 Err(failure) if failure.retryable() && since.elapsed() < STUCK_AFTER => true,
                 Err(failure) => {
                     if !last_step.is_empty() {

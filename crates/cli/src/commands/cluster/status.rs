@@ -1,4 +1,4 @@
-//! `pi cluster status`: the nodes and alarms of regions.
+//! `pi cluster status`: prints the nodes and alarms of each region.
 
 use pi_client::Client;
 use pi_client::admin::{InspectRegionRequest, InspectRegionResponse, NodeReport, StatusResponse};
@@ -13,7 +13,7 @@ use crate::output::{Table, age, bytes, timestamp};
 use crate::session::Session;
 use crate::typed;
 
-/// Prints each region. Alarms have exit codes of their own.
+/// Prints the status. Alarms result in exit code 4, or 6 if all of them are warnings.
 pub async fn run(
     format: Option<Format>,
     ignore_warnings: bool,
@@ -82,13 +82,13 @@ fn reported<T: ToString>(cell: impl Fn(&StatusResponse) -> T) -> impl Fn(&NodeRe
     move |node| node.status.as_ref().map_or("-".to_owned(), |status| cell(status).to_string())
 }
 
-/// How many entries of the longest log a node lacks.
+/// The number of entries by which a node trails the longest log in its region.
 fn lag(region: &InspectRegionResponse, status: &StatusResponse) -> u64 {
     let longest = region.nodes.iter().flat_map(|node| &node.status).map(|it| it.last_log_index).max();
     longest.unwrap_or(0).saturating_sub(status.last_log_index)
 }
 
-/// When the node's first certificate expires. `None` for a node that uses plaintext.
+/// The earliest expiry time of the node's certificates. `None` if the node uses plaintext.
 fn certificate_end_ms(status: &StatusResponse) -> Option<i64> {
     (status.certificate_end_ms != 0).then_some(status.certificate_end_ms)
 }

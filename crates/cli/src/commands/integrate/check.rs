@@ -1,5 +1,7 @@
-//! `pi integrate PROGRAM --check`: is the plugin there, does the program's configuration name it, and does it get credentials. The
-//! plugin is started as the program starts it, so this shows what the program sees; the password is thrown away.
+//! `pi integrate PROGRAM --check`: verifies that the credential plugin is installed, is configured
+//! and returns credentials.
+//!
+//! The check runs the plugin exactly as the program would. It discards the returned passwords.
 
 use std::collections::BTreeMap;
 use std::os::unix::fs::PermissionsExt as _;
@@ -20,9 +22,9 @@ use crate::failure::{Failure, Result, Tally};
 use crate::host::{Host, read_file};
 use crate::output::{self, Table};
 
-/// More than any configuration of these programs has.
+/// Maximum size of a Podman or kubelet configuration file.
 const FILE_BYTES_MAX: u64 = 1024 * 1024;
-/// A plugin ends by itself before.
+/// Longer than the plugins' own 5 s timeout, so that they can report their error.
 const PLUGIN_TIMEOUT: Duration = Duration::from_secs(6);
 
 /// One row of the result.
@@ -30,7 +32,7 @@ const PLUGIN_TIMEOUT: Duration = Duration::from_secs(6);
 struct Check {
     check: String,
     ok: bool,
-    /// What was found, or the fault and its remedy.
+    /// The finding, or the problem and how to fix it.
     detail: String,
 }
 
@@ -49,20 +51,20 @@ impl Check {
     }
 }
 
-/// What a plugin that succeeded wrote.
+/// The output of a successful plugin run.
 struct Answer {
     out: Zeroizing<Vec<u8>>,
     stderr: String,
 }
 
-/// How a program starts its plugin.
+/// The command with which a program runs its plugin.
 struct Plugin {
     path: PathBuf,
     args: Vec<String>,
     env: BTreeMap<String, String>,
 }
 
-/// Runs all checks and prints them. A fault ends with exit code 1.
+/// Runs and prints all checks. The exit code is 1 if any check fails.
 pub async fn run(args: &IntegrateArgs, host: &mut Host) -> Result {
     let checks = match args.puller {
         Puller::Docker | Puller::Containerd | Puller::Podman => helper(args, host).await,
@@ -87,7 +89,7 @@ pub async fn run(args: &IntegrateArgs, host: &mut Host) -> Result {
     Tally { failed, ..Tally::default() }.outcome()
 }
 
-/// `docker-credential-pi`.
+/// Checks `docker-credential-pi`.
 async fn helper(args: &IntegrateArgs, host: &Host) -> Vec<Check> {
     let program = format!("docker-credential-{HELPER}");
     let directories = std::env::split_paths(host.var("PATH").unwrap_or_default()).collect::<Vec<_>>();
@@ -123,13 +125,14 @@ async fn helper(args: &IntegrateArgs, host: &Host) -> Vec<Check> {
     checks
 }
 
-/// The registries that the helper has a credential for. Adds a failed check for each other one.
+/// Lists the registries that the helper has a credential for. Adds a failed check for each registry
+/// that the helper skipped.
 async fn list(helper: &Plugin, checks: &mut Vec<Check>) -> Result<Vec<String>, String> {
     let failed = |why: &str| format!("{why}. To check one registry, name it behind --check");
     let answer = helper.ask("").await.map_err(|why| failed(&why))?;
     let listed: BTreeMap<String, String> =
         serde_json::from_slice(&answer.out).map_err(|_| failed("not a list of registries"))?;
-    // Docker's protocol has no field for these, so the helper prints them to standard error.
+    // Docker's protocol cannot report skipped registries, so the helper prints them to stderr.
     let left_out: Vec<_> = answer.stderr.lines().filter_map(|it| it.split_once(" is left out: ")).collect();
     if listed.is_empty() && left_out.is_empty() {
         return Err("no secret has a credential for a registry: `pi secret list -A`".to_owned());
@@ -146,7 +149,7 @@ struct HelperAnswer {
     username: String,
 }
 
-/// The file in which Docker finds the helper's name, and the registries that it stands for there.
+/// Returns the path of Docker's configuration and the registries that it assigns to Pi's helper.
 fn check_docker_config(host: &Host, wanted: &[String]) -> Result<(String, Vec<String>), String> {
     let (file, DockerConfig { helpers, store, .. }) =
         docker_login::read_config(host).map_err(|it| it.to_string())?;
@@ -168,7 +171,8 @@ fn check_docker_config(host: &Host, wanted: &[String]) -> Result<(String, Vec<St
     Ok((file.to_string(), named))
 }
 
-/// The file in which Podman finds the helper's name. Of several files that name helpers the last one counts.
+/// Returns the Podman configuration file that enables Pi's helper. If several files set
+/// `credential-helpers`, the last one wins.
 fn check_podman_config(host: &Host) -> Result<String, String> {
     #[derive(Deserialize)]
     #[serde(rename_all = "kebab-case")]
@@ -201,7 +205,7 @@ fn check_podman_config(host: &Host) -> Result<String, String> {
     }
 }
 
-/// The kubelet's configuration of credential providers, as far as it matters here.
+/// The fields of the kubelet's `CredentialProviderConfig` that the check needs.
 #[derive(Deserialize)]
 struct Providers {
     providers: Vec<Provider>,
@@ -224,7 +228,7 @@ struct Variable {
     value: String,
 }
 
-/// `pi-credential-provider`.
+/// Checks `pi-credential-provider`.
 async fn provider(args: &IntegrateArgs) -> Vec<Check> {
     let file = args.file.display();
     let remedy = "To print one: `pi integrate kubelet`";
@@ -248,7 +252,7 @@ async fn provider(args: &IntegrateArgs) -> Vec<Check> {
     let env = env.into_iter().map(|it| (it.name, it.value)).collect();
     let plugin = Plugin { path, args: words, env };
     let registries = if args.registries.is_empty() { &match_images } else { &args.registries };
-    // A pattern is no image.
+    // A wildcard pattern cannot be sent as an image name.
     for registry in registries.iter().filter(|it| !it.contains('*')) {
         let request = json!({
             "apiVersion": "credentialprovider.kubelet.k8s.io/v1",
@@ -283,7 +287,7 @@ fn shown(path: &Path) -> String {
     path.display().to_string()
 }
 
-/// Finds a program as a shell does, in directories that together are called `place`.
+/// Searches `directories` for an executable. `place` describes them in the error message.
 fn executable(name: &str, directories: &[PathBuf], place: &str) -> Result<PathBuf, String> {
     let there: Vec<PathBuf> = directories.iter().map(|it| it.join(name)).filter(|it| it.is_file()).collect();
     let runs = |path: &&PathBuf| path.metadata().is_ok_and(|it| it.permissions().mode() & 0o111 != 0);
@@ -295,7 +299,7 @@ fn executable(name: &str, directories: &[PathBuf], place: &str) -> Result<PathBu
 }
 
 impl Plugin {
-    /// Its answer to an input, or what it says is wrong.
+    /// Runs the plugin with `input` on stdin. Returns its output or its error message.
     async fn ask(&self, input: &str) -> Result<Answer, String> {
         let mut command = Command::new(&self.path);
         command.args(&self.args).envs(&self.env).kill_on_drop(true);
@@ -303,7 +307,7 @@ impl Plugin {
         let talk = async {
             let mut child = command.spawn()?;
             if let Some(mut stdin) = child.stdin.take() {
-                // A plugin that does not read its input is no failure; its answer decides.
+                // The plugin may exit without reading stdin. Only its result matters.
                 _ = stdin.write_all(input.as_bytes()).await;
             }
             child.wait_with_output().await

@@ -1,6 +1,5 @@
-//! One Kubernetes namespace of `pi sync`: looks at what is there whenever something changed in Pi,
-//! and once a minute, and changes what differs. What fails is tried again after a delay that grows,
-//! or at Pi's next change.
+//! The reconcile loop of `pi sync` for one Kubernetes namespace. It runs after every change in Pi
+//! and once a minute. After a failure, it retries with exponential backoff or at the next change.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -21,12 +20,12 @@ use crate::args::SyncArgs;
 use crate::failure::{Failure, Result};
 use crate::session::Session;
 
-/// How soon a change that others made in Kubernetes is found.
+/// Interval of the periodic pass, which repairs changes made by other Kubernetes clients.
 const RESYNC_EVERY: Duration = Duration::from_secs(60);
-/// The longest delay after a failure.
+/// Maximum retry delay.
 const DELAY_MAX: Duration = Duration::from_secs(10);
 
-/// What all namespaces share.
+/// State shared by the reconcile loops of all namespaces.
 pub struct Context<'a> {
     pub args: &'a SyncArgs,
     pub session: &'a Session,
@@ -35,16 +34,16 @@ pub struct Context<'a> {
     pub output: &'a Output<'a>,
 }
 
-/// See the module.
+/// The copies of Pi's secrets in one Kubernetes namespace.
 pub struct Copies<'a> {
     context: &'a Context<'a>,
     source: Source,
-    /// In Kubernetes.
+    /// The target namespace in Kubernetes.
     namespace: &'a str,
-    /// The versions at which copies were as they should be. Another one means that somebody changed
-    /// the copy.
+    /// The resource version of each copy when it was last in sync. A different version means that
+    /// another client modified the copy.
     versions: BTreeMap<String, String>,
-    /// Secrets of others that are in the way and were reported.
+    /// Conflicting Secrets that this sync does not own and has already warned about.
     foreign: BTreeSet<String>,
 }
 
@@ -54,7 +53,7 @@ impl<'a> Copies<'a> {
         Self { context, source, namespace: to, versions: BTreeMap::new(), foreign: BTreeSet::new() }
     }
 
-    /// Keeps them equal until Pi refuses, or nobody reads the output.
+    /// Reconciles until Pi returns a non-retryable error or stdout is closed.
     pub async fn follow(mut self, mut secrets: watch::Receiver<Option<Secrets>>) -> Failure {
         let output = self.context.output;
         let backoff =
@@ -64,7 +63,7 @@ impl<'a> Copies<'a> {
         loop {
             let wanted = secrets.borrow_and_update().clone();
             let pause = match wanted {
-                // The region has not told them yet.
+                // The initial listing is not complete yet.
                 None => RESYNC_EVERY,
                 Some(wanted) => match self.reconcile(&wanted).await {
                     Ok(()) => {
@@ -93,17 +92,16 @@ impl<'a> Copies<'a> {
                     }
                 },
             };
-            // Its sender lives as long as this does.
+            // `changed` cannot fail, because the `Mirror` outlives this loop.
             let _ = tokio::time::timeout(pause, secrets.changed()).await;
         }
     }
 
-    /// Makes the namespace equal. One change that Kubernetes refuses does not keep the others from
-    /// being made.
+    /// Runs one pass over the namespace. An error for one object does not block the others.
     async fn reconcile(&mut self, wanted: &Secrets) -> Result<(), SyncError> {
         let present = self.context.cluster.secrets(self.namespace).await?;
         let mut deferred = DeferredError(None);
-        // Those that service accounts may name.
+        // The secrets that service accounts should reference.
         let mut names = BTreeSet::new();
         for (name, secret) in wanted {
             let copy = present.get(name);
@@ -129,7 +127,7 @@ impl<'a> Copies<'a> {
         if self.context.args.keep {
             names.extend(deleted.iter().map(|(name, _)| (*name).clone()));
         }
-        // Before the secrets go, so that no account names one that is missing.
+        // Update accounts before deleting secrets, so that none references a missing secret.
         for account in &self.context.args.service_accounts {
             deferred.defer(self.update_account(account.as_str(), &names).await)?;
         }
@@ -145,8 +143,8 @@ impl<'a> Copies<'a> {
         deferred.0.map_or(Ok(()), Err)
     }
 
-    /// Creates or changes a copy where needed; its version. `None` when the secret was deleted in
-    /// Pi meanwhile.
+    /// Creates or updates a copy if needed. Returns its resource version, or `None` if the secret
+    /// has been deleted in Pi.
     async fn write(&self, secret: &Wanted, copy: Option<&ObjectMeta>) -> Result<Option<String>, SyncError> {
         let Context { session, region, cluster, .. } = *self.context;
         let name = &secret.metadata.name;
@@ -170,14 +168,14 @@ impl<'a> Copies<'a> {
             false => None,
         };
         let version = cluster.change(self.namespace, name, change.patch(payload)).await?;
-        // Others may have changed what no copy needs to have.
+        // The patch is a no-op if another client changed only fields that the sync does not set.
         if version != present {
             self.print_change(&format!("secret/{name} updated"))?;
         }
         Ok(Some(version))
     }
 
-    /// Has a service account name these secrets.
+    /// Makes a service account reference `names` in its `imagePullSecrets`.
     async fn update_account(&self, account: &str, names: &BTreeSet<String>) -> Result<(), SyncError> {
         let cluster = self.context.cluster;
         let present = cluster.account(self.namespace, account).await?;
@@ -188,7 +186,7 @@ impl<'a> Copies<'a> {
         Ok(())
     }
 
-    /// Reports, once, that a Secret of others has the name of one of Pi's.
+    /// Warns once that a Secret which this sync does not own has the name of a secret in Pi.
     fn warn_of_foreign(&mut self, name: &str, copy: &ObjectMeta) {
         if self.foreign.insert(name.to_owned()) {
             let namespace = self.namespace;
@@ -210,11 +208,11 @@ impl<'a> Copies<'a> {
     }
 }
 
-/// The first error of a pass that one object had.
+/// The first error of a pass that affected only one object.
 struct DeferredError(Option<SyncError>);
 
 impl DeferredError {
-    /// Keeps such an error for later; any other one ends the pass.
+    /// Defers an error that affects one object. Returns any other error, which aborts the pass.
     fn defer<T>(&mut self, outcome: Result<T, SyncError>) -> Result<Option<T>, SyncError> {
         match outcome {
             Ok(value) => Ok(Some(value)),

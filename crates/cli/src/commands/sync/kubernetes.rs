@@ -1,8 +1,6 @@
-//! The Kubernetes cluster that `pi sync` writes to: how it is reached, the few requests there are,
-//! and what can go wrong.
+//! The Kubernetes client of `pi sync`, and its errors.
 //!
-//! **Invariant:** payloads go to a server that is known by its certificate, or to one on this
-//! machine.
+//! **Invariant:** payloads are sent only over verified TLS or to a loopback address.
 
 use std::collections::BTreeMap;
 use std::error::Error;
@@ -20,32 +18,31 @@ use tokio::sync::Semaphore;
 
 use crate::failure::{Failure, Result};
 
-/// How long one request may take.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
-/// Requests at the same time, however many namespaces there are.
+/// Maximum number of concurrent requests over all namespaces.
 const REQUESTS_MAX: usize = 8;
 
-/// Why a Secret or service account in Kubernetes is not as it should be.
+/// A failure to reconcile a Secret or service account.
 #[derive(Debug, thiserror::Error)]
 pub enum SyncError {
-    /// No answer, or one that says nothing of the request.
+    /// A transport error, a timeout, or status 429 or 5xx.
     #[error("cannot reach Kubernetes at {server}: {cause}")]
     Unreachable { server: String, cause: String },
-    /// Kubernetes refused this one request.
+    /// Kubernetes rejected the request.
     #[error("Kubernetes refused a change: {message}")]
     Refused { code: u16, message: String },
-    /// Pi did not give the payload.
+    /// Reading a payload from Pi failed, or writing to stdout did.
     #[error(transparent)]
     Pi(#[from] Failure),
 }
 
 impl SyncError {
-    /// Somebody changed the object after it was read, or it is gone: looking again helps.
+    /// Whether the object changed after it was read. The next pass resolves such a conflict.
     pub fn is_conflict(&self) -> bool {
         matches!(self, SyncError::Refused { code: 409, .. })
     }
 
-    /// Whether only one object cannot be made equal.
+    /// Whether the pass can continue with other objects.
     pub fn affects_one_object(&self) -> bool {
         match self {
             SyncError::Refused { .. } => true,
@@ -54,7 +51,7 @@ impl SyncError {
         }
     }
 
-    /// What stays the same while it lasts; the cause may change with each attempt.
+    /// A key for deduplicating errors. It omits the cause, which can differ between attempts.
     pub fn topic(&self) -> String {
         match self {
             SyncError::Unreachable { server, .. } => format!("cannot reach Kubernetes at {server}"),
@@ -64,7 +61,7 @@ impl SyncError {
     }
 }
 
-/// See the module.
+/// A Kubernetes API client with a request timeout and a concurrency limit.
 pub struct Cluster {
     client: Client,
     server: String,
@@ -72,7 +69,7 @@ pub struct Cluster {
 }
 
 impl Cluster {
-    /// The cluster of a kubeconfig, or the one that this process runs in. Asks nobody yet.
+    /// Builds a client from a kubeconfig or the in-cluster service account. Does not connect yet.
     pub async fn open(kubeconfig: Option<&Path>) -> Result<Cluster> {
         let mut config = match kubeconfig {
             Some(path) => of_file(path).await.map_err(|cause| unusable(path, &cause))?,
@@ -85,7 +82,7 @@ impl Cluster {
         };
         check_security(&config)?;
         config.connect_timeout = Some(REQUEST_TIMEOUT);
-        // What fails is tried again here, after looking at what is there.
+        // The reconcile loop retries instead, after reading the current state.
         config.default_retry = false;
         let server = config.cluster_url.to_string().trim_end_matches('/').to_owned();
         let client = Client::try_from(config).map_err(|cause| {
@@ -94,7 +91,7 @@ impl Cluster {
         Ok(Cluster { client, server, permits: Semaphore::new(REQUESTS_MAX) })
     }
 
-    /// What is known of all Secrets of a namespace, by name, without their data.
+    /// Lists the metadata of all Secrets in a namespace, by name.
     pub async fn secrets(&self, namespace: &str) -> Result<BTreeMap<String, ObjectMeta>, SyncError> {
         let api = self.api::<Secret>(namespace);
         let list = self.ask(api.list_metadata(&ListParams::default())).await?;
@@ -102,20 +99,20 @@ impl Cluster {
         Ok(list.items.into_iter().filter_map(|it| named(it.metadata)).collect())
     }
 
-    /// Creates a Secret; its version.
+    /// Creates a Secret and returns its resource version.
     pub async fn create(&self, namespace: &str, secret: &Secret) -> Result<String, SyncError> {
         let created = self.ask(self.api(namespace).create(&PostParams::default(), secret)).await?;
         Ok(created.metadata.resource_version.unwrap_or_default())
     }
 
-    /// Changes a Secret by a JSON merge patch; its version then.
+    /// Applies a JSON merge patch to a Secret and returns its new resource version.
     pub async fn change(&self, namespace: &str, name: &str, patch: Value) -> Result<String, SyncError> {
         let api = self.api::<Secret>(namespace);
         let changed = self.ask(api.patch(name, &PatchParams::default(), &Patch::Merge(patch))).await?;
         Ok(changed.metadata.resource_version.unwrap_or_default())
     }
 
-    /// Deletes a Secret, if it still is as it was seen. False when it was gone.
+    /// Deletes a Secret if its uid and version still match `seen`. False if it does not exist.
     pub async fn delete(&self, namespace: &str, name: &str, seen: &ObjectMeta) -> Result<bool, SyncError> {
         let preconditions =
             Preconditions { uid: seen.uid.clone(), resource_version: seen.resource_version.clone() };
@@ -127,12 +124,11 @@ impl Cluster {
         }
     }
 
-    /// A service account.
     pub async fn account(&self, namespace: &str, name: &str) -> Result<ServiceAccount, SyncError> {
         self.ask(self.api(namespace).get(name)).await
     }
 
-    /// Changes a service account by a JSON merge patch.
+    /// Applies a JSON merge patch to a service account.
     pub async fn change_account(&self, namespace: &str, name: &str, patch: Value) -> Result<(), SyncError> {
         let api = self.api::<ServiceAccount>(namespace);
         self.ask(api.patch(name, &PatchParams::default(), &Patch::Merge(patch))).await.map(drop)
@@ -170,7 +166,7 @@ fn unusable(path: &Path, cause: &KubeconfigError) -> Failure {
     let path = path.display();
     Failure::local(match cause {
         KubeconfigError::ReadConfig(cause, _) => format!("error reading {path}: {}", pi_client::plain(cause)),
-        // The parser quotes the file, which holds keys.
+        // Omit the parser's message, which quotes the file and could reveal keys.
         KubeconfigError::Parse(error) => {
             let line = error.location().map(|at| format!(", line {}", at.line())).unwrap_or_default();
             format!("{path}{line}: not a kubeconfig (kind Config with clusters, contexts and users)")
@@ -184,7 +180,7 @@ fn unusable(path: &Path, cause: &KubeconfigError) -> Failure {
     })
 }
 
-/// Refuses a cluster to which payloads would go readable, or to whoever answers.
+/// Rejects plaintext and unverified TLS, except on loopback.
 fn check_security(config: &Config) -> Result {
     let url = &config.cluster_url;
     let host = url.host().unwrap_or_default().trim_matches(['[', ']']);
@@ -203,7 +199,7 @@ fn check_security(config: &Config) -> Result {
     Ok(())
 }
 
-/// The cause of all others, which is the one that tells something.
+/// Returns the message of the root cause, which is the most specific one.
 fn innermost(mut error: &dyn Error) -> String {
     while let Some(cause) = error.source() {
         error = cause;

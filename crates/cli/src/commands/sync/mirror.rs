@@ -1,5 +1,5 @@
-//! Pi's side of `pi sync`: the secrets of a region as its watch tells them, by namespace. A payload
-//! is accessed when it is first needed, and kept as long as the secret has it.
+//! The in-memory cache of a region's secrets for `pi sync`, kept current by a watch. A payload is
+//! fetched on first use and cached until it changes.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -21,7 +21,7 @@ use crate::session::Session;
 /// The secrets of one namespace, by name.
 pub type Secrets = BTreeMap<String, Wanted>;
 
-/// A secret, and its payload once it was needed.
+/// A secret's metadata and its lazily fetched payload.
 #[derive(Clone)]
 pub struct Wanted {
     pub metadata: Secret,
@@ -29,7 +29,7 @@ pub struct Wanted {
 }
 
 impl Wanted {
-    /// The payload; `None` when the secret was deleted, of which the watch will tell.
+    /// Returns the payload, or `None` if the secret was deleted. A watch event follows then.
     pub async fn payload(&self, session: &Session, region: &RegionName) -> Result<Option<&[u8]>> {
         let id = Id {
             kind: Kind::Secret,
@@ -50,21 +50,20 @@ impl Wanted {
     }
 }
 
-/// The secrets of some namespaces. `None` until the region has told all of them.
+/// The secrets of each source namespace. A value is `None` until the initial listing is complete.
 pub struct Mirror(BTreeMap<String, watch::Sender<Option<Secrets>>>);
 
 impl Mirror {
-    /// Of these namespaces.
     pub fn new<'a>(namespaces: impl Iterator<Item = &'a Namespace>) -> Mirror {
         Mirror(namespaces.map(|it| (it.as_str().to_owned(), watch::Sender::default())).collect())
     }
 
-    /// Tells of every change of a namespace.
+    /// Subscribes to a namespace. Panics unless it was passed to [`Mirror::new`].
     pub fn subscribe(&self, namespace: &Namespace) -> watch::Receiver<Option<Secrets>> {
         self.0[namespace.as_str()].subscribe()
     }
 
-    /// Follows the region until it refuses.
+    /// Watches the region until a non-retryable error occurs.
     pub async fn follow(&self, session: &Session, region: &RegionName, output: &Output<'_>) -> Result {
         // Several namespaces share one watch of all namespaces.
         let namespace = self.0.keys().next().filter(|_| self.0.len() == 1).cloned().unwrap_or_default();
@@ -76,7 +75,7 @@ impl Mirror {
                 ended = self.take(watch) => ended,
                 never = outages => match never {},
             };
-            // If more has changed than the region keeps, a new watch lists everything again.
+            // If the region has discarded the missed events, a new watch lists everything again.
             if !ended.is(reason::WATCH_TOO_OLD) {
                 return Err(ended);
             }
@@ -84,13 +83,13 @@ impl Mirror {
     }
 
     async fn take(&self, mut watch: Watch) -> Failure {
-        // Until all is told; then `None`.
+        // Collects the initial listing, and is `None` after `Synced`.
         let mut present = Some(BTreeMap::<String, Secrets>::new());
         let mut link = watch.link();
         loop {
             let event = match watch.next().await {
                 Some(Ok(event)) => event,
-                // It goes on when the region is back.
+                // The watch resumes when the region recovers.
                 Some(Err(error)) if error.retryable() => continue,
                 Some(Err(error)) => return error.into(),
                 None => return Failure::local("the region ended the watch"),
@@ -98,7 +97,7 @@ impl Mirror {
             if let Some(present) = &mut present
                 && link.has_changed().unwrap_or(false)
             {
-                // Another stream, which tells all from the beginning.
+                // The watch reconnected, and the new stream restarts the listing.
                 link.mark_unchanged();
                 present.clear();
             }
@@ -133,7 +132,7 @@ impl Mirror {
         }
     }
 
-    /// With the payload that is known already, if the secret still has it.
+    /// Builds the entry for a secret, and reuses the cached payload if that has not changed.
     fn wanted(&self, metadata: Secret) -> Wanted {
         let known = self.0.get(&metadata.namespace).and_then(|secrets| {
             let secrets = secrets.borrow();

@@ -1,8 +1,8 @@
-//! What `pi sync` has to change in Kubernetes: compares Pi's secrets with the Secrets and service
-//! accounts there. Pure.
+//! Computes the patches that `pi sync` applies to Secrets and service accounts. Does no I/O.
 //!
-//! A Secret that a sync writes has two labels, which say whose copy it is, and annotations, which
-//! say of what. So nothing else has to be remembered, and a restart writes nothing again.
+//! Each copy has labels for its source region and namespace, and annotations for the uid,
+//! generation and revision of the original. The sync therefore needs no storage, and a restart
+//! rewrites nothing.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -21,28 +21,27 @@ const REVISION: &str = "secrets.pi/revision";
 
 type Map = BTreeMap<String, String>;
 
-/// The region and Pi's namespace that Secrets are copied from.
+/// The Pi region and namespace that Secrets are copied from.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Source {
     pub region: String,
     pub namespace: String,
 }
 
-/// Tells one payload of a secret from all others that it had or will have. A region that was
-/// restored from a backup gives out generations a second time, and goes on with revisions that are
-/// 2^32 higher.
+/// Uniquely identifies one version of a payload. A region restored from a backup reuses generations
+/// but advances its revision by 2^32, so the id includes the revision's high bits.
 pub fn payload_id(uid: &str, generation: u64, revision: u64) -> (&str, u64, u64) {
     (uid, generation, revision >> 32)
 }
 
 impl Source {
-    /// Where a Secret was copied from; `None` when no sync wrote it.
+    /// Reads a copy's source from its labels. `None` if `pi sync` did not create the Secret.
     pub fn of(secret: &ObjectMeta) -> Option<Source> {
         let labels = secret.labels.as_ref()?;
         Some(Source { region: labels.get(REGION)?.clone(), namespace: labels.get(NAMESPACE)?.clone() })
     }
 
-    /// The copy of a secret that is not in Kubernetes yet.
+    /// Builds a new Kubernetes Secret from `original`.
     pub fn copy(&self, original: &PiSecret, payload: &[u8]) -> Secret {
         let metadata = ObjectMeta {
             name: Some(original.name.clone()),
@@ -54,8 +53,8 @@ impl Source {
         Secret { metadata, data: Some(data), type_: Some(SECRET_TYPE.to_owned()), ..Secret::default() }
     }
 
-    /// What has to change in an existing copy. `is_touched`: others changed it since this sync last
-    /// saw it.
+    /// Returns the change that brings `copy` up to date, if any. `is_touched` means that another
+    /// client modified the copy since the last pass.
     pub fn change(&self, original: &PiSecret, copy: &ObjectMeta, is_touched: bool) -> Option<Change> {
         let of = |key| copy.annotations.as_ref().and_then(|it| it.get(key)).map_or("", String::as_str);
         let (generation, revision) = (of(GENERATION).parse().unwrap_or(0), of(REVISION).parse().unwrap_or(0));
@@ -64,10 +63,10 @@ impl Source {
         if revision == original.revision && !is_other_payload && !is_touched {
             return None;
         }
-        // Labels that other programs added stay until Pi's change.
+        // Labels and annotations added by other clients are kept until the secret changes in Pi.
         let is_exact = revision != original.revision;
         let metadata = json!({
-            // Kubernetes refuses the change if the Secret is at another version by then.
+            // Makes the patch fail if the Secret changes concurrently.
             "resourceVersion": copy.resource_version,
             "labels": difference(copy.labels.as_ref(), &self.labels(original), is_exact),
             "annotations": difference(copy.annotations.as_ref(), &annotations(original), is_exact),
@@ -75,8 +74,8 @@ impl Source {
         Some(Change { metadata, needs_payload: is_other_payload || is_touched })
     }
 
-    /// What has to change in a service account, so that it has these names as `imagePullSecrets`,
-    /// and none that this sync once added beside them. An annotation says which it added.
+    /// Returns a patch that adds `names` to `imagePullSecrets` and removes obsolete entries. It
+    /// removes only entries that this sync added, which an annotation on the account records.
     pub fn account_change(&self, account: &ServiceAccount, names: &BTreeSet<String>) -> Option<Value> {
         let key = format!("{}.secrets.pi/{}", self.region, self.namespace);
         let annotations = account.metadata.annotations.as_ref();
@@ -113,12 +112,12 @@ impl Source {
 #[derive(Debug, PartialEq)]
 pub struct Change {
     metadata: Value,
-    /// Whether the payload is to be written, too.
+    /// Whether the patch must include the payload.
     pub needs_payload: bool,
 }
 
 impl Change {
-    /// As a JSON merge patch.
+    /// Builds the JSON merge patch.
     pub fn patch(self, payload: Option<&[u8]>) -> Value {
         let mut patch = json!({"metadata": self.metadata});
         if let Some(payload) = payload {
@@ -137,7 +136,7 @@ fn annotations(original: &PiSecret) -> Map {
     original.annotations.clone().into_iter().chain(own.map(|(key, value)| (key.to_owned(), value))).collect()
 }
 
-/// The entries to set, and with `is_exact` those to remove, as `null`.
+/// Returns a merge patch that sets the `wanted` entries and, if `is_exact`, removes all others.
 fn difference(present: Option<&Map>, wanted: &Map, is_exact: bool) -> Value {
     let present = || present.into_iter().flatten();
     let removed = present().filter(|(key, _)| is_exact && !wanted.contains_key(*key));

@@ -1,4 +1,4 @@
-//! Tests of what `pi sync` changes.
+//! Tests of the patches that `pi sync` computes.
 
 use k8s_openapi::api::core::v1::LocalObjectReference;
 
@@ -83,7 +83,7 @@ fn account(listed: &[&str], added: Option<&str>) -> ServiceAccount {
     account
 }
 
-/// The account's list and the names that the sync added, after the change; `None` without one.
+/// Returns `imagePullSecrets` and the sync's annotation from the patch, if there is a patch.
 fn changed(account: &ServiceAccount, names: &[&str]) -> Option<(Value, Value)> {
     let names = names.iter().map(|it| (*it).to_owned()).collect();
     let mut change = source().account_change(account, &names)?;
@@ -100,9 +100,9 @@ fn a_service_account_loses_only_names_that_the_sync_added() {
     assert_eq!(changed(&present, &["a", "b"]), None);
     assert_eq!(changed(&present, &["b"]), Some((json!(["theirs", "b"]), json!("b"))));
     assert_eq!(changed(&present, &[]), Some((json!(["theirs"]), Value::Null)));
-    // It was there before, so it stays.
+    // An entry that the sync did not add is never removed.
     assert_eq!(changed(&account(&["a"], None), &["a"]), None);
     assert_eq!(changed(&account(&["a"], None), &[]), None);
-    // Others removed it.
+    // An entry that another client removed is restored.
     assert_eq!(changed(&account(&[], Some("a")), &["a"]), Some((json!(["a"]), json!("a"))));
 }
