@@ -21,10 +21,10 @@ use crate::session::{self, Filter, Session};
 
 /// The environment variable that the shell script sets to request completions.
 const VARIABLE: &str = "PI_COMPLETE";
-const ANSWER_WITHIN: Duration = Duration::from_millis(900);
+const TIMEOUT: Duration = Duration::from_millis(900);
 
 /// If the shell requested completions, prints them and exits the process.
-pub fn answer_shell() {
+pub fn complete_if_requested() {
     CompleteEnv::with_factory(|| with_completers(Cli::command(), &[])).var(VARIABLE).complete();
 }
 
@@ -73,7 +73,7 @@ fn with_completers(command: Command, path: &[&str]) -> Command {
 /// Completes the last region of a comma-separated list.
 fn regions(current: &str) -> Vec<String> {
     let given = current.rfind(',').map_or("", |comma| &current[..=comma]);
-    ask_cluster(async |host| {
+    query_cluster(async |host| {
         let session = Session::anonymous(config::settings(&global(), Side::Tenant, host)?)?;
         let names = session::region_names(&session.describe_cluster().await?)?;
         Ok(names.iter().map(|name| format!("{given}{name}")).collect())
@@ -82,7 +82,7 @@ fn regions(current: &str) -> Vec<String> {
 
 /// Namespaces that hold secrets or pods. Regions keep no list of namespaces.
 fn namespaces() -> Vec<String> {
-    ask_cluster(async |host| {
+    query_cluster(async |host| {
         let session = Session::open(&global(), host).await?;
         let (filter, mut names) = (Filter { stale: true, ..Filter::default() }, BTreeSet::new());
         for region in &session.targets.regions {
@@ -107,7 +107,7 @@ fn resources(current: &str) -> Vec<String> {
 }
 
 fn names(kind: Kind) -> Vec<String> {
-    ask_cluster(async |host| {
+    query_cluster(async |host| {
         let session = Session::open(&global(), host).await?;
         let filter = Filter { namespace: session.namespace(), stale: true, ..Filter::default() };
         let mut names = BTreeSet::new();
@@ -132,8 +132,8 @@ fn configuration() -> Config {
     config::path(&global(), &Host::process()).and_then(|path| config::load(&path)).unwrap_or_default()
 }
 
-fn ask_cluster(ask: impl AsyncFnOnce(&mut Host) -> Result<Vec<String>>) -> Vec<String> {
+fn query_cluster(query: impl AsyncFnOnce(&mut Host) -> Result<Vec<String>>) -> Vec<String> {
     let host = &mut Host::process();
-    let names = async { tokio::time::timeout(ANSWER_WITHIN, ask(host)).await.unwrap_or(Ok(Vec::new())) };
+    let names = async { tokio::time::timeout(TIMEOUT, query(host)).await.unwrap_or(Ok(Vec::new())) };
     session::block_on(names).unwrap_or_default()
 }

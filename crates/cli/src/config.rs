@@ -57,7 +57,7 @@ pub(crate) fn path(global: &GlobalArgs, host: &Host) -> Result<PathBuf> {
 
 /// Reads the configuration at `path`. A missing file is an empty configuration.
 pub(crate) fn load(path: &Path) -> Result<Config> {
-    Ok(pi_client::config::load(path, crate::manifest::fault)?)
+    Ok(pi_client::config::load(path, crate::manifest::syntax_error)?)
 }
 
 /// Atomically replaces the configuration with a file of mode 0600.
@@ -77,7 +77,7 @@ pub(crate) fn store(path: &Path, config: &Config) -> Result {
     let directory = path.parent().filter(|it| !it.as_os_str().is_empty()).unwrap_or(Path::new("."));
     std::fs::DirBuilder::new().recursive(true).mode(0o700).create(directory).map_err(failed)?;
     let mut partial = Partial::create(path).map_err(failed)?;
-    partial.file.write_all(text.as_bytes()).and_then(|()| partial.keep()).map_err(failed)
+    partial.file.write_all(text.as_bytes()).and_then(|()| partial.persist()).map_err(failed)
 }
 
 #[cfg(test)]
@@ -85,7 +85,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_editors_put_into_a_file_is_named() {
+    fn errors_point_out_tabs_and_non_breaking_spaces() {
         let message = |text: &str| {
             let mut file = tempfile::NamedTempFile::new().unwrap();
             file.write_all(text.as_bytes()).unwrap();

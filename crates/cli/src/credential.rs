@@ -15,7 +15,7 @@ use crate::host::{Host, SECRET_INPUT_BYTES_MAX, read_file};
 
 pub use accept::{Accepted, accept, refusal};
 
-const INCOMPLETE: &str = "no credential given: use --docker-server and --docker-username (the password is asked for), --from-file or \
+const NO_CREDENTIAL: &str = "no credential given: use --docker-server and --docker-username (the password is asked for), --from-file or \
      --from-docker-config";
 
 /// Whether any credential option was given.
@@ -85,7 +85,7 @@ fn read_options(args: &CredentialArgs, host: &mut Host) -> Result<Credential> {
     let server = args.docker_server.clone().unwrap_or_else(|| DEFAULT_SERVER.to_owned());
     let username = args.docker_username.clone().unwrap_or_default();
     if !is_given(args) {
-        return Err(Failure::usage(INCOMPLETE));
+        return Err(Failure::usage(NO_CREDENTIAL));
     }
     if server.is_empty() {
         return Err(Failure::usage(format!(
@@ -194,7 +194,7 @@ mod tests {
     }
 
     #[test]
-    fn options_give_kubectls_bytes() {
+    fn options_produce_the_same_payload_as_kubectl() {
         let args = CredentialArgs { docker_password: Some("pw".parse().unwrap()), ..named("bob") };
         let (payload, stderr) = prepared(args, "");
         let expected =
@@ -205,8 +205,8 @@ mod tests {
     }
 
     #[test]
-    fn what_is_missing_is_said() {
-        assert_eq!(prepared(CredentialArgs::default(), "").0.unwrap_err(), INCOMPLETE);
+    fn missing_options_are_reported() {
+        assert_eq!(prepared(CredentialArgs::default(), "").0.unwrap_err(), NO_CREDENTIAL);
         let no_password = prepared(named("bob"), "").0.unwrap_err();
         assert!(no_password.starts_with("the password is missing"), "{no_password}");
         let no_server = CredentialArgs { docker_server: Some(String::new()), ..named("bob") };
@@ -216,8 +216,8 @@ mod tests {
     #[test]
     fn each_empty_option_is_named() {
         let error = |args| prepared(args, "\n").0.unwrap_err();
-        let nobody = error(CredentialArgs { docker_password_stdin: true, ..CredentialArgs::default() });
-        assert!(nobody.starts_with("--docker-username is missing or empty"), "{nobody}");
+        let no_user = error(CredentialArgs { docker_password_stdin: true, ..CredentialArgs::default() });
+        assert!(no_user.starts_with("--docker-username is missing or empty"), "{no_user}");
         let stdin = error(CredentialArgs { docker_password_stdin: true, ..named("bob") });
         assert!(stdin.starts_with("the password on standard input is empty"), "{stdin}");
         let option = error(CredentialArgs { docker_password: Some("".parse().unwrap()), ..named("bob") });
@@ -227,7 +227,7 @@ mod tests {
     }
 
     #[test]
-    fn a_long_token_falls_back_to_auth_alone_and_a_longer_one_is_refused() {
+    fn long_tokens_are_shortened_or_rejected() {
         let of_length = |length: usize| {
             let args =
                 CredentialArgs { docker_password: Some("x".repeat(length).parse().unwrap()), ..named("AWS") };
@@ -258,7 +258,7 @@ mod tests {
     }
 
     #[test]
-    fn a_password_loses_what_editors_add_and_is_refused_with_control_characters() {
+    fn passwords_lose_bom_and_newline_and_reject_control_characters() {
         let read = |stdin| {
             let args = CredentialArgs { docker_password_stdin: true, ..named("bob") };
             let payload: serde_json::Value = serde_json::from_slice(&prepared(args, stdin).0?).unwrap();

@@ -47,22 +47,22 @@ pub async fn read(host: &mut Host, server: Option<&str>) -> Result<Vec<Credentia
         )));
     }
     let helpers = Helpers { path: host.var("PATH").map(str::to_owned) };
-    let mut login = Sources { variable: variable.unwrap_or_default(), config, helpers, notes };
-    let wanted = match server {
-        Some(server) => vec![login.one(server)],
-        None => login.all().await?,
+    let mut sources = Sources { variable: variable.unwrap_or_default(), config, helpers, notes };
+    let lookups = match server {
+        Some(server) => vec![sources.lookup_for(server)],
+        None => sources.all_lookups().await?,
     };
     let mut credentials = Vec::new();
-    for registry in wanted {
-        match login.find(&registry).await {
+    for registry in lookups {
+        match sources.find(&registry).await {
             Ok(credential) => credentials.push(credential),
-            Err(reason) => login.notes.push(format!("left out {}: {reason}", registry.server)),
+            Err(reason) => sources.notes.push(format!("left out {}: {reason}", registry.server)),
         }
     }
     if credentials.is_empty() {
-        return Err(login.nothing_usable(&path));
+        return Err(sources.nothing_usable(&path));
     }
-    login.notes.iter().for_each(|note| host.note(&format!("note: {note}")));
+    sources.notes.iter().for_each(|note| host.note(&format!("note: {note}")));
     Ok(credentials)
 }
 
@@ -82,7 +82,7 @@ pub fn read_config(host: &Host) -> Result<(PathBuf, DockerConfig)> {
 }
 
 /// The lookup keys for one registry.
-struct Wanted {
+struct Lookup {
     /// The registry's key in the new payload.
     server: String,
     /// Candidate keys for the full path, then for each parent path up to the host. The first level
@@ -106,7 +106,7 @@ impl Sources {
     }
 
     /// Builds the lookup for a registry, or for a path within one.
-    fn one(&self, server: &str) -> Wanted {
+    fn lookup_for(&self, server: &str) -> Lookup {
         let name = registry(server).unwrap_or_else(|| server.to_owned());
         let mut levels = vec![self.spellings(&name, Some(server))];
         let mut part = name.as_str();
@@ -116,13 +116,13 @@ impl Sources {
         }
         // Kubelets find Docker Hub's credential under one key, however the user spelled it.
         let server = if name == HUB { DEFAULT_SERVER.to_owned() } else { server.to_owned() };
-        Wanted { server, levels }
+        Lookup { server, levels }
     }
 
     /// Returns the keys to try, in order: Docker's canonical key, configured keys, the user's
     /// spelling, and an `https://` URL, which some helpers require.
     fn spellings(&self, name: &str, typed: Option<&str>) -> Vec<String> {
-        let mut spellings = vec![own_key(name)];
+        let mut spellings = vec![canonical_key(name)];
         let used = self.keys().filter(|key| registry(key).as_deref() == Some(name)).map(str::to_owned);
         let with_scheme = format!("https://{name}");
         for key in used.chain(typed.map(str::to_owned)).chain([with_scheme]) {
@@ -134,7 +134,7 @@ impl Sources {
     }
 
     /// Builds a lookup for every registry in the variable, the file or the credential store.
-    async fn all(&mut self) -> Result<Vec<Wanted>> {
+    async fn all_lookups(&mut self) -> Result<Vec<Lookup>> {
         let mut keys: BTreeSet<String> = self.keys().map(str::to_owned).collect();
         let store = &self.config.store;
         if !store.is_empty() {
@@ -146,42 +146,42 @@ impl Sources {
                 }
             }
         }
-        keys.retain(|key| !is_dockers_session(key));
+        keys.retain(|key| !is_account_token(key));
         // Deduplicate by registry and path, preferring Docker's canonical key.
         let mut servers: BTreeMap<String, String> = BTreeMap::new();
         for key in keys {
             let name = registry(&key).unwrap_or_else(|| key.clone());
-            let is_own = key == own_key(&name);
+            let is_canonical = key == canonical_key(&name);
             let server = servers.entry(name).or_insert_with(|| key.clone());
-            if is_own {
+            if is_canonical {
                 *server = key;
             }
         }
-        Ok(servers.values().map(|server| self.one(server)).collect())
+        Ok(servers.values().map(|server| self.lookup_for(server)).collect())
     }
 
     /// Finds a registry's credential. The error explains why there is no usable one.
-    async fn find(&mut self, wanted: &Wanted) -> Result<Credential, String> {
+    async fn find(&mut self, lookup: &Lookup) -> Result<Credential, String> {
         let mut missing = None;
-        for spellings in &wanted.levels {
-            match self.look(wanted, spellings).await? {
+        for spellings in &lookup.levels {
+            match self.search_level(lookup, spellings).await? {
                 Ok(credential) => return Ok(credential),
                 Err(why) => missing = missing.or(why),
             }
         }
-        missing.map_or_else(|| self.of_path(wanted), Err)
+        missing.map_or_else(|| self.single_path_entry(lookup), Err)
     }
 
     /// Searches all sources for one level of keys. The inner error means not found, and carries the
     /// helper's message if a helper ran. The outer error means an unusable entry or helper.
-    async fn look(
+    async fn search_level(
         &mut self,
-        wanted: &Wanted,
+        lookup: &Lookup,
         spellings: &[String],
     ) -> Result<Result<Credential, Option<String>>, String> {
         if let Some((key, auth)) = entry(&self.variable, spellings) {
-            let (key, credential) = (key.clone(), usable(wanted, auth)?);
-            self.note_source(wanted, &key, VARIABLE, &credential);
+            let (key, credential) = (key.clone(), to_credential(lookup, auth)?);
+            self.note_source(lookup, &key, VARIABLE, &credential);
             return Ok(Ok(credential));
         }
         let own_helper = |key: &String| self.config.helpers.iter().find(|it| it.0 == *key);
@@ -192,8 +192,8 @@ impl Sources {
             for key in spellings {
                 match self.helpers.get(&helper, key).await {
                     Ok(answer) => {
-                        let credential = usable(wanted, &self.answered(answer, spellings))?;
-                        self.note_source(wanted, key, &format!("the credential store {helper}"), &credential);
+                        let credential = to_credential(lookup, &self.to_entry(answer, spellings))?;
+                        self.note_source(lookup, key, &format!("the credential store {helper}"), &credential);
                         return Ok(Ok(credential));
                     }
                     Err(HelperFailure::NotFound(why)) => missing = Some(why),
@@ -205,18 +205,18 @@ impl Sources {
         if auth.is_empty() && missing.is_some() {
             return Ok(Err(missing));
         }
-        let (key, credential) = (key.clone(), usable(wanted, auth)?);
+        let (key, credential) = (key.clone(), to_credential(lookup, auth)?);
         if missing.is_some() {
             self.notes.push(format!(
                 "{key} is taken from the file; docker itself would ask the credential store {helper} only, which has none"
             ));
         }
-        self.note_source(wanted, &key, THE_FILE, &credential);
+        self.note_source(lookup, &key, THE_FILE, &credential);
         Ok(Ok(credential))
     }
 
     /// Converts a helper's response to an entry, with the email address from `config.json`.
-    fn answered(&self, answer: HelperAnswer, spellings: &[String]) -> Auth {
+    fn to_entry(&self, answer: HelperAnswer, spellings: &[String]) -> Auth {
         let has_token = answer.username == IDENTITY_TOKEN_USER;
         let password = if has_token { "" } else { answer.secret.expose() };
         Auth {
@@ -229,10 +229,10 @@ impl Sources {
     }
 
     /// Adds notes if the credential comes from another path, or shadows different credentials.
-    fn note_source(&mut self, wanted: &Wanted, used: &str, source: &str, credential: &Credential) {
+    fn note_source(&mut self, lookup: &Lookup, used: &str, source: &str, credential: &Credential) {
         let name = registry(used);
-        if name != registry(&wanted.server) {
-            self.notes.push(format!("{} has no entry of its own: that of {used} is taken", wanted.server));
+        if name != registry(&lookup.server) {
+            self.notes.push(format!("{} has no entry of its own: that of {used} is taken", lookup.server));
         }
         for (auths, place) in [(&self.variable, VARIABLE), (&self.config.auths, THE_FILE)] {
             let is_other = |(key, auth): &&(String, Auth)| {
@@ -248,8 +248,8 @@ impl Sources {
 
     /// The fallback for a registry that has entries only for paths within it. Docker picks an
     /// arbitrary one. This function requires that there is exactly one.
-    fn of_path(&mut self, wanted: &Wanted) -> Result<Credential, String> {
-        let prefix = format!("{}/", registry(&wanted.server).unwrap_or_default());
+    fn single_path_entry(&mut self, lookup: &Lookup) -> Result<Credential, String> {
+        let prefix = format!("{}/", registry(&lookup.server).unwrap_or_default());
         let is_path = |(key, auth): &&(String, Auth)| {
             registry(key).is_some_and(|it| it.starts_with(&prefix)) && !auth.is_empty()
         };
@@ -257,8 +257,8 @@ impl Sources {
         match entries.as_slice() {
             [] => Err("no entry and no credential helper".to_owned()),
             [(key, auth)] => {
-                let (key, credential) = (key.clone(), usable(wanted, auth)?);
-                self.note_source(wanted, &key, THE_FILE, &credential);
+                let (key, credential) = (key.clone(), to_credential(lookup, auth)?);
+                self.note_source(lookup, &key, THE_FILE, &credential);
                 Ok(credential)
             }
             several => {
@@ -282,12 +282,12 @@ impl Sources {
 }
 
 /// The key under which Docker stores a registry's credential.
-fn own_key(name: &str) -> String {
+fn canonical_key(name: &str) -> String {
     if name == HUB { DEFAULT_SERVER.to_owned() } else { name.to_owned() }
 }
 
 /// Whether the key holds Docker's own account token instead of a registry credential.
-fn is_dockers_session(key: &str) -> bool {
+fn is_account_token(key: &str) -> bool {
     key.strip_prefix(DEFAULT_SERVER).is_some_and(|rest| matches!(rest, "access-token" | "refresh-token"))
 }
 
@@ -298,7 +298,7 @@ fn entry<'a>(auths: &'a [(String, Auth)], spellings: &[String]) -> Option<&'a (S
 }
 
 /// Converts an entry to a credential. The error explains why kubelets cannot use it.
-fn usable(wanted: &Wanted, auth: &Auth) -> Result<Credential, String> {
+fn to_credential(lookup: &Lookup, auth: &Auth) -> Result<Credential, String> {
     if auth.is_malformed {
         return Err("its auth field is not base64 of username:password".to_owned());
     }
@@ -312,7 +312,7 @@ fn usable(wanted: &Wanted, auth: &Auth) -> Result<Credential, String> {
         return Err("its user name or password is empty".to_owned());
     }
     Ok(Credential {
-        server: wanted.server.clone(),
+        server: lookup.server.clone(),
         username: auth.username.to_string(),
         password: auth.password.clone(),
         email: Some(auth.email.clone()).filter(|it| !it.is_empty()),
@@ -323,25 +323,25 @@ fn usable(wanted: &Wanted, auth: &Auth) -> Result<Credential, String> {
 mod tests {
     use super::*;
 
-    fn login(text: &str) -> Sources {
+    fn sources(text: &str) -> Sources {
         let config = DockerConfig::parse(text).unwrap_or_else(|why| panic!("{why}"));
         Sources { variable: Vec::new(), config, helpers: Helpers { path: None }, notes: Vec::new() }
     }
 
     #[test]
-    fn a_server_is_looked_for_however_it_is_spelled_and_under_dockers_own_key_first() {
-        let login = login(
+    fn lookup_tries_all_spellings_with_the_canonical_key_first() {
+        let sources = sources(
             r#"{"auths":{"docker.io":{},"https://quay.io/v2/":{},"r.io/a":{}},"credHelpers":{"gcr.io":"gcr"}}"#,
         );
-        let one = |server| (login.one(server).server, login.one(server).levels);
-        let (server, levels) = one("docker.io");
+        let lookup_for = |server| (sources.lookup_for(server).server, sources.lookup_for(server).levels);
+        let (server, levels) = lookup_for("docker.io");
         assert_eq!(server, DEFAULT_SERVER);
         assert_eq!(levels, [[DEFAULT_SERVER, "docker.io", "https://index.docker.io"]]);
-        assert_eq!(one("https://quay.io").1, [["quay.io", "https://quay.io/v2/", "https://quay.io"]]);
+        assert_eq!(lookup_for("https://quay.io").1, [["quay.io", "https://quay.io/v2/", "https://quay.io"]]);
         assert_eq!(
-            one("r.io/b").1,
+            lookup_for("r.io/b").1,
             [["r.io/b", "https://r.io/b"], ["r.io", "https://r.io"]],
-            "not that of r.io/a"
+            "the sibling path r.io/a is not tried"
         );
     }
 }

@@ -33,11 +33,11 @@ pub enum Failure {
     #[error("{0}")]
     Local(String),
     /// The service returned an error or did not respond.
-    #[error("{}", explain::text(source, again.as_deref()))]
+    #[error("{}", explain::text(source, retry_hint.as_deref()))]
     Service {
         source: Box<pi_client::Error>,
         /// Instructions for completing a change whose outcome is unknown.
-        again: Option<String>,
+        retry_hint: Option<String>,
     },
     /// One of several documents failed.
     #[error("{place}: {failure}")]
@@ -115,7 +115,7 @@ impl Failure {
     }
 
     /// Whether to exit without a message, because it was already printed or stdout was closed.
-    pub fn silent(&self) -> bool {
+    pub fn is_silent(&self) -> bool {
         match self {
             Failure::Counted(_) | Failure::Alarmed | Failure::Warned => true,
             Failure::Output(cause) => cause.kind() == std::io::ErrorKind::BrokenPipe,
@@ -126,7 +126,7 @@ impl Failure {
 
 impl From<pi_client::Error> for Failure {
     fn from(source: pi_client::Error) -> Failure {
-        Failure::Service { source: Box::new(source), again: None }
+        Failure::Service { source: Box::new(source), retry_hint: None }
     }
 }
 
@@ -160,7 +160,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn exit_codes_tell_nothing_done_from_partly_done_and_from_unknown() {
+    fn exit_codes_distinguish_failed_partial_and_unknown() {
         assert!(Tally { done: 2, ..Tally::default() }.outcome().is_ok());
         let code = |done, failed, unknown| {
             Tally { done, failed, unknown }.outcome().expect_err("it failed").exit_code()

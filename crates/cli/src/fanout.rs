@@ -103,8 +103,8 @@ impl Targets {
         host: &mut Host,
         read: impl AsyncFn(&RegionName) -> Result<T>,
     ) -> Result<(Vec<(RegionName, T)>, Tally)> {
-        let look = async |region: &RegionName| Ok(vec![Ok((region.clone(), read(region).await?))]);
-        self.find(host, look, None).await
+        let search = async |region: &RegionName| Ok(vec![Ok((region.clone(), read(region).await?))]);
+        self.find(host, search, None).await
     }
 
     /// Looks for objects in each region. Returns them in the order of the regions, and prints
@@ -112,7 +112,7 @@ impl Targets {
     pub async fn find<T>(
         &self,
         host: &mut Host,
-        look: impl AsyncFn(&RegionName) -> Result<Vec<Result<T>>>,
+        search: impl AsyncFn(&RegionName) -> Result<Vec<Result<T>>>,
         mut early: Option<Show<'_, T>>,
     ) -> Result<(Vec<T>, Tally)> {
         let (mut tally, mut answers) = (Tally::default(), BTreeMap::new());
@@ -126,7 +126,7 @@ impl Targets {
             }
             found
         };
-        self.run(host, look, |host, event| {
+        self.run(host, search, |host, event| {
             match (event, &mut early) {
                 (Event::Done(index, Ok(outcomes)), _) => _ = answers.insert(index, outcomes),
                 (Event::Done(index, failed), _) => {

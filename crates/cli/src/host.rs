@@ -101,7 +101,7 @@ impl Host {
     /// Writes a line to standard error and ignores write errors. Adds this run's connection options
     /// to any `pi` command that the line suggests.
     pub fn note(&mut self, line: &str) {
-        let _ = writeln!(self.err, "{}", typed::connected(line));
+        let _ = writeln!(self.err, "{}", typed::with_connection(line));
     }
 
     /// Writes a warning to standard error.

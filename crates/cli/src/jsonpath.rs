@@ -104,7 +104,7 @@ fn render(parts: &[Part], root: &Value, at: &Value, text: &mut String) {
         match part {
             Part::Text(literal) => text.push_str(literal),
             Part::Path(path) => {
-                let found: Vec<String> = path.find(root, at).into_iter().map(shown).collect();
+                let found: Vec<String> = path.find(root, at).into_iter().map(to_text).collect();
                 text.push_str(&found.join(" "));
             }
             Part::Range(path, parts) => {
@@ -117,7 +117,7 @@ fn render(parts: &[Part], root: &Value, at: &Value, text: &mut String) {
 }
 
 /// Formats a string without quotes, null as empty, and other values as JSON.
-fn shown(value: &Value) -> String {
+fn to_text(value: &Value) -> String {
     match value {
         Value::String(text) => text.clone(),
         Value::Null => String::new(),
@@ -206,7 +206,7 @@ impl Comparison {
 pub fn compare(a: &Value, b: &Value) -> std::cmp::Ordering {
     match (a.as_f64(), b.as_f64()) {
         (Some(a), Some(b)) => a.total_cmp(&b),
-        _ => shown(a).cmp(&shown(b)),
+        _ => to_text(a).cmp(&to_text(b)),
     }
 }
 
@@ -235,7 +235,7 @@ impl<'t> Reader<'t> {
         }
     }
 
-    fn blanks(&mut self) {
+    fn skip_whitespace(&mut self) {
         while self.rest.next_if(|c| c.is_whitespace()).is_some() {}
     }
 
@@ -257,20 +257,20 @@ impl<'t> Reader<'t> {
                 }
             }
             parts.push(Part::Text(std::mem::take(&mut literal)));
-            self.blanks();
+            self.skip_whitespace();
             let part = match self.peek() {
                 Some(quote @ ('"' | '\'')) => Part::Text(self.quoted(quote)?),
                 Some(c) if c.is_alphabetic() => match self.word().as_str() {
                     "range" => {
-                        self.blanks();
+                        self.skip_whitespace();
                         let path = self.path()?;
-                        self.blanks();
+                        self.skip_whitespace();
                         self.expect('}')?;
                         parts.push(Part::Range(path, self.parts(true)?));
                         continue;
                     }
                     "end" if in_range => {
-                        self.blanks();
+                        self.skip_whitespace();
                         self.expect('}')?;
                         return Ok(parts);
                     }
@@ -284,7 +284,7 @@ impl<'t> Reader<'t> {
                 },
                 _ => Part::Path(self.path()?),
             };
-            self.blanks();
+            self.skip_whitespace();
             self.expect('}')?;
             parts.push(part);
         }
@@ -368,7 +368,7 @@ impl<'t> Reader<'t> {
     }
 
     fn brackets(&mut self) -> Result<Step, String> {
-        self.blanks();
+        self.skip_whitespace();
         let step = match self.peek() {
             Some('*') => {
                 self.take('*');
@@ -378,17 +378,17 @@ impl<'t> Reader<'t> {
             Some('?') => {
                 self.take('?');
                 self.expect('(')?;
-                self.blanks();
+                self.skip_whitespace();
                 let path = self.path()?;
-                self.blanks();
+                self.skip_whitespace();
                 let comparison = match self.comparison()? {
                     Some(comparison) => {
-                        self.blanks();
+                        self.skip_whitespace();
                         Some((comparison, self.literal()?))
                     }
                     None => None,
                 };
-                self.blanks();
+                self.skip_whitespace();
                 self.expect(')')?;
                 Step::Filter(path, comparison)
             }
@@ -406,13 +406,13 @@ impl<'t> Reader<'t> {
                 }
             }
         };
-        self.blanks();
+        self.skip_whitespace();
         self.expect(']')?;
         Ok(step)
     }
 
     fn number(&mut self) -> Result<Option<i64>, String> {
-        self.blanks();
+        self.skip_whitespace();
         let mut digits = String::new();
         while let Some(c) = self.rest.next_if(|c| c.is_ascii_digit() || *c == '-') {
             digits.push(c);
@@ -471,7 +471,7 @@ mod tests {
 
     /// The expected values are kubectl's output.
     #[test]
-    fn templates_give_what_kubectl_gives() {
+    fn template_output_matches_kubectl() {
         for (template, expected) in [
             ("{.kind}", "List"),
             ("{$.kind}", "List"),
@@ -498,7 +498,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_wrong_with_a_template_is_said() {
+    fn invalid_templates_are_explained() {
         for (template, expected) in [
             ("{.kind", "expected '}'"),
             ("{range .items[*]}{.x}", "no {end}"),

@@ -39,8 +39,8 @@ pub fn main(args: impl Iterator<Item = OsString>) -> ExitCode {
     // The process will hold keys and payloads. Hardening is best effort: without it, `pi` is no
     // less safe than the user's other programs.
     let _ = pi_runtime::process::harden();
-    complete::answer_shell();
-    let args = args::respell(args.collect());
+    complete::complete_if_requested();
+    let args = args::rewrite_legacy_server(args.collect());
     let typed = typed::remember(&args);
     let mut host = Host::process();
     let outcome = match args::parse(args) {
@@ -58,7 +58,7 @@ pub fn main(args: impl Iterator<Item = OsString>) -> ExitCode {
         },
     };
     let Err(failure) = outcome else { return ExitCode::from(EXIT_OK) };
-    if !failure.silent() {
+    if !failure.is_silent() {
         host.note(&error_line(None, &failure));
     }
     ExitCode::from(failure.exit_code())

@@ -72,7 +72,7 @@ impl NewSecret {
 }
 
 /// Describes the first YAML syntax error and its position. `None` if the text is valid.
-pub(crate) fn fault(text: &str) -> Option<String> {
+pub(crate) fn syntax_error(text: &str) -> Option<String> {
     let error = yaml::read(text).err()?;
     Some(format!("line {}, column {}: {}", error.line, error.column, error.what))
 }
@@ -121,7 +121,7 @@ type Read<'a, T> = &'a dyn Fn(&Node, Kind, &str) -> Result<T, String>;
 fn objects<T>(source: &Source, read: Read<'_, T>) -> Result<Vec<T>, String> {
     let documents = source.documents()?;
     let objects = all(documents.iter().enumerate().map(|(index, document)| {
-        of_document(document, &format!("{}: document {}", source.name, index + 1), read)
+        read_document(document, &format!("{}: document {}", source.name, index + 1), read)
     }))?;
     if objects.is_empty() {
         return Err(format!("{}: no objects found", source.name));
@@ -130,7 +130,7 @@ fn objects<T>(source: &Source, read: Read<'_, T>) -> Result<Vec<T>, String> {
 }
 
 /// Reads a document's object, or the items of a `List`.
-fn of_document<T>(document: &Node, place: &str, read: Read<'_, T>) -> Result<Vec<T>, String> {
+fn read_document<T>(document: &Node, place: &str, read: Read<'_, T>) -> Result<Vec<T>, String> {
     let refused = |it: Invalid| refusal(place, &it);
     match document {
         Node::Null => return Ok(Vec::new()),
@@ -150,7 +150,7 @@ fn of_document<T>(document: &Node, place: &str, read: Read<'_, T>) -> Result<Vec
             };
             let items = items.iter().enumerate();
             return all(
-                items.map(|(index, it)| of_document(it, &format!("{place}, item {}", index + 1), read))
+                items.map(|(index, it)| read_document(it, &format!("{place}, item {}", index + 1), read))
             );
         }
         other => {

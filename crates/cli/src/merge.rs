@@ -112,7 +112,7 @@ mod tests {
     }
 
     #[test]
-    fn registries_have_their_usernames_and_those_left_out_are_named() {
+    fn logins_report_usernames_and_dropped_registries() {
         let old = Logins::parse(OLD);
         let found: Vec<_> = old.iter().map(|it| (it.address.to_owned(), it.username)).collect();
         let expected = [("https://index.docker.io/v1/", "bob"), ("quay.io", "al")];

@@ -200,7 +200,7 @@ mod tests {
     }
 
     #[test]
-    fn ends_are_told_from_now() {
+    fn expiry_times_are_relative_to_now() {
         let hours = |count: i64| count * 3_600_000;
         for (end_ms, text) in [
             (hours(3) - 1, "in 2h"),
@@ -218,7 +218,7 @@ mod tests {
     }
 
     #[test]
-    fn yaml_quotes_what_would_read_as_another_type_and_breaks_no_line() {
+    fn yaml_quotes_ambiguous_strings_and_does_not_wrap_lines() {
         let long = "x".repeat(300);
         let value =
             serde_json::json!({"a": "123", "b": "true", "c": long, "d": null, "e": ["x", {"z": "1e3"}]});

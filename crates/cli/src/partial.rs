@@ -6,10 +6,10 @@ use std::io::{self, Write as _};
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 
-/// A temporary file that is removed on drop, unless [`Partial::keep`] has renamed it.
+/// A temporary file that is removed on drop, unless [`Partial::persist`] has renamed it.
 pub struct Partial {
     pub file: File,
-    beside: PathBuf,
+    temporary: PathBuf,
     path: PathBuf,
 }
 
@@ -18,24 +18,24 @@ impl Partial {
     pub fn create(path: &Path) -> io::Result<Self> {
         let mut name = path.file_name().unwrap_or_default().to_owned();
         name.push(format!(".partial-{}", std::process::id()));
-        let beside = path.with_file_name(name);
+        let temporary = path.with_file_name(name);
         // An earlier process with the same pid may have left this file behind.
-        let _ = remove_file(&beside);
-        let file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(&beside)?;
-        Ok(Self { file, beside, path: path.to_owned() })
+        let _ = remove_file(&temporary);
+        let file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(&temporary)?;
+        Ok(Self { file, temporary, path: path.to_owned() })
     }
 
     /// Syncs the file and renames it over the destination.
-    pub fn keep(self) -> io::Result<()> {
+    pub fn persist(self) -> io::Result<()> {
         (&self.file).flush()?;
         self.file.sync_all()?;
-        rename(&self.beside, &self.path)
+        rename(&self.temporary, &self.path)
     }
 }
 
 impl Drop for Partial {
     fn drop(&mut self) {
         // This fails harmlessly after the rename.
-        let _ = remove_file(&self.beside);
+        let _ = remove_file(&self.temporary);
     }
 }

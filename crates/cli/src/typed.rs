@@ -18,7 +18,7 @@ const CONNECTION: [(&str, Option<char>, bool); 8] = [
 ];
 /// Options that are omitted with their values: secrets, and options that the retry hint adds
 /// itself.
-const LEFT_OUT: [(&str, Option<char>); 5] = [
+const OMITTED: [(&str, Option<char>); 5] = [
     ("--docker-password", None),
     ("--secret-key", Some('k')),
     ("--token", None),
@@ -27,7 +27,7 @@ const LEFT_OUT: [(&str, Option<char>); 5] = [
 ];
 /// Options with container arguments or variables, which may be secret. A command line that has one
 /// is never shown.
-const OF_CONTAINERS: [&str; 2] = ["--", "--env"];
+const CONTAINER: [&str; 2] = ["--", "--env"];
 /// Short flags without a value, which can be combined with another option: `-As ADDRESS`.
 const SWITCHES: &str = "Awyh";
 
@@ -41,8 +41,8 @@ struct Connection {
 
 static TYPED_CONNECTION: OnceLock<Connection> = OnceLock::new();
 
-/// Stores the connection options for [`connected`]. Returns the command line without secrets, or
-/// `None` if it is not safe to show.
+/// Stores the connection options for [`with_connection`]. Returns the command line without secrets,
+/// or `None` if it is not safe to show.
 pub fn remember(args: &[OsString]) -> Option<String> {
     let words: Vec<String> = args.iter().skip(1).map(|it| it.to_string_lossy().into_owned()).collect();
     let parts = parts(&words);
@@ -52,7 +52,7 @@ pub fn remember(args: &[OsString]) -> Option<String> {
 
 /// Adds the connection options to each `pi` command in `text` that is quoted or starts an indented
 /// line.
-pub fn connected(text: &str) -> String {
+pub fn with_connection(text: &str) -> String {
     TYPED_CONNECTION.get().map_or_else(|| text.to_owned(), |connection| add(connection, text))
 }
 
@@ -82,16 +82,16 @@ fn begins_command(before: &str) -> bool {
 
 /// How an option is treated in a suggested command.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Meaning {
-    Connects,
-    LeftOut,
-    OfContainers,
+enum OptionKind {
+    Connection,
+    Omitted,
+    Container,
     Other,
 }
 
 /// A word, or an option with its value.
 struct Part<'a> {
-    meaning: Meaning,
+    kind: OptionKind,
     words: Vec<&'a str>,
 }
 
@@ -100,22 +100,21 @@ fn parts(words: &[String]) -> Vec<Part<'_>> {
     let mut words = words.iter().map(String::as_str);
     while let Some(word) = words.next() {
         let (long, short, is_attached) = read(word);
-        let is_meant =
-            |name: &str, letter: Option<char>| name == long || (short.is_some() && letter == short);
-        let connects = CONNECTION.iter().find(|it| is_meant(it.0, it.1));
-        let (meaning, has_value) = if let Some((_, _, has_value)) = connects {
-            (Meaning::Connects, *has_value)
-        } else if LEFT_OUT.iter().any(|it| is_meant(it.0, it.1)) {
-            (Meaning::LeftOut, true)
+        let matches = |name: &str, letter: Option<char>| name == long || (short.is_some() && letter == short);
+        let connects = CONNECTION.iter().find(|it| matches(it.0, it.1));
+        let (kind, has_value) = if let Some((_, _, has_value)) = connects {
+            (OptionKind::Connection, *has_value)
+        } else if OMITTED.iter().any(|it| matches(it.0, it.1)) {
+            (OptionKind::Omitted, true)
         } else if long == "--all-regions" {
-            (Meaning::LeftOut, false)
-        } else if OF_CONTAINERS.contains(&long) {
-            (Meaning::OfContainers, false)
+            (OptionKind::Omitted, false)
+        } else if CONTAINER.contains(&long) {
+            (OptionKind::Container, false)
         } else {
-            (Meaning::Other, false)
+            (OptionKind::Other, false)
         };
         let value = if has_value && !is_attached { words.next() } else { None };
-        parts.push(Part { meaning, words: std::iter::once(word).chain(value).collect() });
+        parts.push(Part { kind, words: std::iter::once(word).chain(value).collect() });
         if word == "--" {
             break;
         }
@@ -135,22 +134,22 @@ fn read(word: &str) -> (&str, Option<char>, bool) {
 }
 
 fn connection(parts: &[Part<'_>]) -> Connection {
-    let shown = |is_meant: &dyn Fn(&&Part<'_>) -> bool| {
-        let words = parts.iter().filter(is_meant).flat_map(|it| &it.words);
+    let shown = |matches: &dyn Fn(&&Part<'_>) -> bool| {
+        let words = parts.iter().filter(matches).flat_map(|it| &it.words);
         words.map(|word| quoted(word)).collect::<Vec<_>>().join(" ")
     };
     Connection {
-        all: shown(&|it| it.meaning == Meaning::Connects),
+        all: shown(&|it| it.kind == OptionKind::Connection),
         config: shown(&|it| it.words[0].split('=').next() == Some("--config")),
     }
 }
 
 fn command(parts: &[Part<'_>]) -> Option<String> {
-    if parts.iter().any(|it| it.meaning == Meaning::OfContainers) {
+    if parts.iter().any(|it| it.kind == OptionKind::Container) {
         return None;
     }
-    // `connected` adds the connection options when the command is printed.
-    let words = parts.iter().filter(|it| it.meaning == Meaning::Other).flat_map(|it| &it.words);
+    // `with_connection` adds the connection options when the command is printed.
+    let words = parts.iter().filter(|it| it.kind == OptionKind::Other).flat_map(|it| &it.words);
     Some(words.fold("pi".to_owned(), |shown, word| shown + " " + &quoted(word)))
 }
 

@@ -196,7 +196,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_first_node_is_an_id_and_two_addresses() {
+    fn node_option_takes_an_id_and_two_addresses() {
         let node = first_node("2=n2:7102,[::1]:7101").unwrap();
         assert_eq!((node.id, &*node.raft_address, &*node.client_address), (2, "n2:7102", "[::1]:7101"));
         for wrong in ["", "2", "n2:7102,n2:7101", "2=n2:7102", "two=n2:7102,n2:7101"] {

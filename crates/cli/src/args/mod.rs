@@ -35,7 +35,7 @@ use ignored::IgnoredInChanges;
 pub use integrate::{IntegrateArgs, KUBELET_FILE, KUBELET_PLUGINS, Puller};
 pub use machine::MachineCommand;
 pub use options::{ChangeOptions, DeleteOptions, DryRun, InvalidDryRun, ReadOptions, SelectArgs, WatchArgs};
-pub use parse::{better_message, parse, respell};
+pub use parse::{better_message, parse, rewrite_legacy_server};
 pub use pod::{PodCommand, PodCreateArgs};
 pub use secret::{CredentialArgs, LabelArgs, SecretCommand, SecretCreateArgs, SecretUpdateArgs};
 pub use sync::{Pair, SyncArgs};
@@ -291,7 +291,7 @@ mod tests {
     }
 
     #[test]
-    fn timeouts() {
+    fn timeouts_are_parsed_and_bounded() {
         for (text, ms) in [("500ms", 500), ("30s", 30_000), ("2m", 120_000), ("7", 7_000)] {
             assert_eq!(timeout(text).unwrap().as_millis(), ms);
         }

@@ -9,21 +9,21 @@ use clap::{ArgAction, Command, CommandFactory, FromArgMatches, Parser};
 use super::{Cli, InvalidDryRun};
 
 /// Maximum edit distance between an unknown option and a suggested one.
-const MISSPELT_MAX: usize = 2;
+const EDIT_DISTANCE_MAX: usize = 2;
 
 /// Parses a command line. As in kubectl, a flag may have a value: `--ignore-not-found=true`.
 pub fn parse(args: Vec<OsString>) -> Result<Cli, clap::Error> {
     let with_kind = with_kind(&args);
-    match (as_typed(args), with_kind) {
-        (Err(error), Some(args)) if error.kind() == ErrorKind::InvalidSubcommand => as_typed(args),
+    match (try_parse(args), with_kind) {
+        (Err(error), Some(args)) if error.kind() == ErrorKind::InvalidSubcommand => try_parse(args),
         (parsed, _) => parsed,
     }
 }
 
-fn as_typed(args: Vec<OsString>) -> Result<Cli, clap::Error> {
+fn try_parse(args: Vec<OsString>) -> Result<Cli, clap::Error> {
     match Cli::try_parse_from(&args) {
         Err(error) if error.kind() == ErrorKind::TooManyValues => {
-            let mut matches = with_values(Cli::command()).try_get_matches_from(args)?;
+            let mut matches = allow_flag_values(Cli::command()).try_get_matches_from(args)?;
             Cli::from_arg_matches_mut(&mut matches)
         }
         parsed => parsed,
@@ -32,7 +32,7 @@ fn as_typed(args: Vec<OsString>) -> Result<Cli, clap::Error> {
 
 /// Lets every flag take an optional boolean value. This is only a fallback, because the values
 /// would clutter the help.
-fn with_values(command: Command) -> Command {
+fn allow_flag_values(command: Command) -> Command {
     let command = command.mut_args(|arg| match arg.get_action() {
         ArgAction::SetTrue => arg
             .action(ArgAction::Set)
@@ -43,22 +43,22 @@ fn with_values(command: Command) -> Command {
             .default_missing_value("true"),
         _ => arg,
     });
-    command.mut_subcommands(with_values)
+    command.mut_subcommands(allow_flag_values)
 }
 
 /// Accepts the same values as Go's `ParseBool`, which kubectl uses.
-fn boolean(text: &str) -> Result<bool, NoBoolean> {
+fn boolean(text: &str) -> Result<bool, InvalidBool> {
     match text {
         "1" | "t" | "T" | "true" | "TRUE" | "True" => Ok(true),
         "0" | "f" | "F" | "false" | "FALSE" | "False" => Ok(false),
-        _ => Err(NoBoolean),
+        _ => Err(InvalidBool),
     }
 }
 
 /// The value of a flag is not a boolean.
 #[derive(Debug, thiserror::Error)]
 #[error("expected true or false")]
-struct NoBoolean;
+struct InvalidBool;
 
 /// Returns a replacement for clap's message if that would quote a possible password
 /// (`--docker-password-stdin=…`) or suggest an unrelated option.
@@ -76,7 +76,7 @@ pub fn better_message(error: &clap::Error) -> Option<String> {
     }
     match error.kind() {
         ErrorKind::TooManyValues if !arg.is_empty() => Some(format!("{arg} takes no value; see --help")),
-        _ if source.is_some_and(|it| it.is::<NoBoolean>()) => {
+        _ if source.is_some_and(|it| it.is::<InvalidBool>()) => {
             Some(format!("{arg} takes no value; see --help"))
         }
         ErrorKind::UnknownArgument if arg == "--insecure-skip-tls-verify" => Some(
@@ -89,11 +89,11 @@ pub fn better_message(error: &clap::Error) -> Option<String> {
         ),
         ErrorKind::UnknownArgument => {
             let name = arg.strip_prefix('-')?.trim_start_matches('-');
-            let of_docker = ["username", "password", "password-stdin", "password-file", "email"];
+            let docker_options = ["username", "password", "password-stdin", "password-file", "email"];
             let guess = match error.get(ContextKind::SuggestedArg) {
-                _ if of_docker.contains(&name) => format!(": did you mean --docker-{name}?"),
+                _ if docker_options.contains(&name) => format!(": did you mean --docker-{name}?"),
                 // clap also suggests options with the same prefix, such as --all-regions for --all.
-                Some(ContextValue::String(guess)) if strsim::osa_distance(arg, guess) <= MISSPELT_MAX => {
+                Some(ContextValue::String(guess)) if strsim::osa_distance(arg, guess) <= EDIT_DISTANCE_MAX => {
                     format!(": did you mean {guess}?")
                 }
                 _ => "; see --help".to_owned(),
@@ -126,7 +126,7 @@ fn with_kind(args: &[OsString]) -> Option<Vec<OsString>> {
 ///
 /// `--server` normally names the gateway. After `create` or `update` it names the registry, if
 /// `--from-docker-config` is given and `--docker-server` is not.
-pub fn respell(args: Vec<OsString>) -> Vec<OsString> {
+pub fn rewrite_legacy_server(args: Vec<OsString>) -> Vec<OsString> {
     let has = |option: &str| {
         args.iter().filter_map(|it| it.to_str()).any(|it| it.split('=').next() == Some(option))
     };
@@ -134,7 +134,7 @@ pub fn respell(args: Vec<OsString>) -> Vec<OsString> {
     let (Some(verb), true, false) = (verb, has("--from-docker-config"), has("--docker-server")) else {
         return args;
     };
-    let respelled = |arg: OsString| match arg.to_str() {
+    let rewrite = |arg: OsString| match arg.to_str() {
         Some("--server") => "--docker-server".into(),
         Some(text) => match text.strip_prefix("--server=") {
             Some(value) => format!("--docker-server={value}").into(),
@@ -142,7 +142,7 @@ pub fn respell(args: Vec<OsString>) -> Vec<OsString> {
         },
         None => arg,
     };
-    args.into_iter().enumerate().map(|(at, arg)| if at > verb { respelled(arg) } else { arg }).collect()
+    args.into_iter().enumerate().map(|(at, arg)| if at > verb { rewrite(arg) } else { arg }).collect()
 }
 
 #[cfg(test)]
@@ -154,13 +154,13 @@ mod tests {
     }
 
     #[test]
-    fn a_value_that_may_be_a_password_is_not_repeated() {
+    fn errors_do_not_quote_a_possible_password() {
         let error = parsed("pi secret create x --docker-password-stdin=canary").unwrap_err();
         assert_eq!(better_message(&error).unwrap(), "--docker-password-stdin takes no value; see --help");
     }
 
     #[test]
-    fn switches_take_kubectls_values() {
+    fn flags_accept_boolean_values() {
         let ignores = |line: &str| match parsed(line).unwrap().command {
             crate::args::Command::Delete { delete, .. } => delete.ignore_not_found,
             _ => panic!("{line}"),
@@ -174,7 +174,7 @@ mod tests {
     }
 
     #[test]
-    fn a_secret_is_created_in_a_mixture_of_both_spellings() {
+    fn create_secret_defaults_to_docker_registry() {
         for line in ["pi create secrets x --docker-username=a", "pi --all-regions=true create secret x"] {
             assert!(parsed(line).is_ok(), "{line}");
         }
@@ -183,7 +183,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_misspelt_option_is_guessed() {
+    fn only_similar_options_are_suggested() {
         let message = |line: &str| better_message(&parsed(line).unwrap_err()).unwrap_or_default();
         assert_eq!(
             message("pi get secrets --all-namespace"),
@@ -194,13 +194,13 @@ mod tests {
     }
 
     #[test]
-    fn a_kustomization_is_named_where_kubectl_would_take_one() {
+    fn apply_k_suggests_kubectl_kustomize() {
         let message = better_message(&parsed("pi apply -k dir").unwrap_err()).unwrap_or_default();
         assert!(message.contains("kubectl kustomize DIR | pi apply -f -"), "{message}");
     }
 
     #[test]
-    fn an_option_that_kubectl_spells_otherwise_is_named() {
+    fn a_missing_docker_prefix_is_suggested() {
         let message = |line: &str| better_message(&parsed(line).unwrap_err()).unwrap_or_default();
         assert_eq!(
             message("pi secret create x --username=canary"),
@@ -210,23 +210,25 @@ mod tests {
 
     #[test]
     fn server_names_the_registry_only_in_the_older_spelling() {
-        let respell = |line: &str| {
-            let args = respell(line.split(' ').map(Into::into).collect());
+        let rewrite_legacy_server = |line: &str| {
+            let args = rewrite_legacy_server(line.split(' ').map(Into::into).collect());
             args.iter().map(|it| it.to_str().unwrap()).collect::<Vec<_>>().join(" ")
         };
         assert_eq!(
-            respell("pi --server g:1 secret create x --from-docker-config --server quay.io -s h:1"),
+            rewrite_legacy_server(
+                "pi --server g:1 secret create x --from-docker-config --server quay.io -s h:1"
+            ),
             "pi --server g:1 secret create x --from-docker-config --docker-server quay.io -s h:1"
         );
         assert_eq!(
-            respell("pi create secret docker-registry x --server=quay.io --from-docker-config"),
+            rewrite_legacy_server("pi create secret docker-registry x --server=quay.io --from-docker-config"),
             "pi create secret docker-registry x --docker-server=quay.io --from-docker-config"
         );
         for line in [
             "pi secret create x --server g:1",
             "pi secret create x --from-docker-config --docker-server=quay.io --server g:1",
         ] {
-            assert_eq!(respell(line), line);
+            assert_eq!(rewrite_legacy_server(line), line);
         }
     }
 }

@@ -56,7 +56,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_namespace_stands_for_both_sides_unless_two_are_named() {
+    fn a_single_namespace_is_both_source_and_target() {
         let pair = |text: &str| text.parse::<Pair>().map(|it| (it.from.to_string(), it.to.to_string()));
         assert_eq!(pair("prod").unwrap(), ("prod".to_owned(), "prod".to_owned()));
         assert_eq!(pair("shared:team-a").unwrap(), ("shared".to_owned(), "team-a".to_owned()));

@@ -75,7 +75,7 @@ async fn backup(region: &RegionName, path: &Path, session: &Session, host: &mut 
         size += piece.data.len() as u64;
         partial.file.write_all(&piece.data).map_err(|cause| failed("the backup", cause))?;
     }
-    partial.keep().map_err(|cause| failed(shown, cause))?;
+    partial.persist().map_err(|cause| failed(shown, cause))?;
     host.line(format!("region/{region} backed up: {shown} ({}, revision {revision})", output::bytes(size)))?;
     host.note(&format!("note: prove it where it will lie: pi-region backup verify {shown}"));
     Ok(())

@@ -67,7 +67,7 @@ pub fn run(command: ConfigCommand, global: &GlobalArgs, host: &mut Host) -> Resu
         }
     };
     store(&path, &config)?;
-    host.print(typed::connected(&message) + "\n")
+    host.print(typed::with_connection(&message) + "\n")
 }
 
 fn view(config: &Config, output: Option<Format>, raw: bool, host: &mut Host) -> Result {
@@ -117,7 +117,7 @@ fn import(config: &mut Config, path: &Path, file: &Path) -> Result<String> {
     config.name_only_cluster();
     other.name_only_cluster();
     let before = config.contexts.clone();
-    let is_only = other.contexts.len() == 1;
+    let has_one_context = other.contexts.len() == 1;
     let (mut clusters, mut users, mut contexts) = (BTreeMap::new(), BTreeMap::new(), BTreeMap::new());
     for it in other.clusters {
         clusters.insert(it.name.clone(), add_cluster(config, path, &it)?);
@@ -141,7 +141,7 @@ fn import(config: &mut Config, path: &Path, file: &Path) -> Result<String> {
         let is_same = |it: &&NamedContext| {
             it.context.cluster == context.cluster
                 && it.context.user == context.user
-                && (is_only || it.name == own || it.context == context)
+                && (has_one_context || it.name == own || it.context == context)
         };
         let name = if let Some(present) = before.iter().find(is_same) {
             present.name.clone()
@@ -205,16 +205,17 @@ fn set_credentials(
     let region = regions(global)?;
     let access_key = given(&global.access_key);
     let claims = [args.token.is_some(), args.insecure_tenant.is_some(), args.insecure_operator.is_some()];
-    let ways = usize::from(access_key.is_some() || global.secret_key.is_some() || args.secret_key_stdin)
-        + usize::from(args.from_file.is_some())
-        + claims.into_iter().filter(|is_given| *is_given).count();
-    if ways > 1 {
+    let identities =
+        usize::from(access_key.is_some() || global.secret_key.is_some() || args.secret_key_stdin)
+            + usize::from(args.from_file.is_some())
+            + claims.into_iter().filter(|is_given| *is_given).count();
+    if identities > 1 {
         return Err(Failure::usage(
             "a user is known by one of --access-key with its secret key, --from-file, --token, --insecure-tenant and \
              --insecure-operator",
         ));
     }
-    if ways == 0 && region.is_none() {
+    if identities == 0 && region.is_none() {
         return Err(Failure::usage(format!(
             "nothing to set: give --access-key KEY (the secret key is asked for) or --from-file FILE; see 'pi config \
              set-credentials -h'; 'pi config delete-credentials {}' deletes the user",
@@ -228,7 +229,7 @@ fn set_credentials(
     let user = config.user_entry(&args.name);
     if let Some((access_key, secret_key)) = keys {
         user.set_keys(&access_key, secret_key);
-    } else if ways == 1 {
+    } else if identities == 1 {
         *user = User {
             token: args.token.clone(),
             insecure_tenant: args.insecure_tenant.as_ref().map(ToString::to_string),

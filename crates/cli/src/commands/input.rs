@@ -156,7 +156,7 @@ mod tests {
     }
 
     #[test]
-    fn resources_are_named_in_kubectls_ways() {
+    fn resources_use_kubectl_syntax() {
         assert_eq!(found(&["secrets"]).unwrap(), [""; 0]);
         assert_eq!(found(&["secret", "a", "b"]).unwrap(), ["a", "b"]);
         assert_eq!(found(&["secrets/a", "secret/b"]).unwrap(), ["a", "b"]);

@@ -79,10 +79,10 @@ impl Source {
         };
         let namespace = merged.namespace();
         if !args.registries.is_empty() {
-            let is_wrong = |it: &&String| !it.contains('*') && ImageName::of_server(it).is_err();
-            if let Some(wrong) = args.registries.iter().find(is_wrong) {
+            let is_invalid = |it: &&String| !it.contains('*') && ImageName::of_server(it).is_err();
+            if let Some(invalid) = args.registries.iter().find(is_invalid) {
                 return Err(Failure::usage(format!(
-                    "{wrong:?} is no registry: give its host, such as registry.example.com or 127.0.0.1:5000"
+                    "{invalid:?} is no registry: give its host, such as registry.example.com or 127.0.0.1:5000"
                 )));
             }
             let registries = args.registries.clone();
@@ -116,7 +116,7 @@ impl Source {
         for registry in &self.registries {
             match ImageName::of_server(registry) {
                 Ok(name) => _ = hosts.insert(name.host().to_owned()),
-                Err(_) => _ = patterns.insert(pattern(registry).to_owned()),
+                Err(_) => _ = patterns.insert(host_of(registry).to_owned()),
             }
         }
         (hosts, patterns)
@@ -124,14 +124,14 @@ impl Source {
 }
 
 /// Strips the scheme and path from a registry address. The host may contain wildcards.
-fn pattern(registry: &str) -> &str {
+fn host_of(registry: &str) -> &str {
     let address = registry.split_once("://").map_or(registry, |(_, address)| address);
     address.split('/').next().unwrap_or_default()
 }
 
 /// The server name that Docker and Podman pass to a credential helper for this registry.
-fn asked_by_docker(registry: &str) -> &str {
-    match pattern(registry) {
+fn docker_server_name(registry: &str) -> &str {
+    match host_of(registry) {
         "docker.io" | "index.docker.io" => DEFAULT_SERVER,
         host => host,
     }
@@ -140,7 +140,7 @@ fn asked_by_docker(registry: &str) -> &str {
 fn docker(source: &Source, puller: Puller) -> Result<Configuration> {
     let (hosts, patterns) = source.hosts();
     let helpers: Map<String, Value> =
-        hosts.iter().map(|host| (asked_by_docker(host).to_owned(), HELPER.into())).collect();
+        hosts.iter().map(|host| (docker_server_name(host).to_owned(), HELPER.into())).collect();
     let program = if puller == Puller::Containerd { "nerdctl" } else { "docker" };
     let mut notes = vec![format!(
         "add this to ~/.docker/config.json of each user who runs {program}; docker-credential-pi must be in that user's PATH. \
@@ -252,7 +252,7 @@ mod tests {
     }
 
     #[test]
-    fn docker_is_told_each_host_once_as_it_asks_for_it_and_patterns_are_named() {
+    fn docker_config_lists_each_host_once_and_notes_wildcards() {
         let configuration = docker(&source(), Puller::Docker).unwrap();
         let expected = json!({"credHelpers": {"https://index.docker.io/v1/": "pi", "nas:5000": "pi", "r.example.com": "pi"}});
         assert_eq!(serde_json::from_str::<Value>(&configuration.text).unwrap(), expected);
@@ -260,7 +260,7 @@ mod tests {
     }
 
     #[test]
-    fn a_kubelet_is_told_hosts_and_patterns() {
+    fn kubelet_config_matches_hosts_and_wildcards() {
         let configuration = kubelet(&source()).unwrap();
         let value: Value = serde_saphyr::from_str(&configuration.text).unwrap();
         let images = &value["providers"][0]["matchImages"];

@@ -115,7 +115,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_machine_is_listed_with_its_room_and_since_when_it_is_silent() {
+    fn the_table_shows_capacity_and_time_since_the_last_heartbeat() {
         let machine = Node {
             name: "m1".to_owned(),
             labels: [("disk".to_owned(), "ssd".to_owned())].into(),

@@ -114,7 +114,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_containers_name_is_made_of_its_pods() {
+    fn the_container_name_is_derived_from_the_pod_name() {
         assert_eq!(container_name("foo"), "foo");
         assert_eq!(container_name("a.b.c"), "a-b-c");
         assert_eq!(container_name(&format!("{}.b", "a".repeat(62))), "a".repeat(62));

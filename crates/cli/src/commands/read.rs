@@ -98,9 +98,10 @@ impl Query {
         host: &mut Host,
         early: Option<Show<'_, Resource>>,
     ) -> Result<(Vec<Resource>, Tally)> {
-        let (targets, look) = (&self.session.targets, async |region: &RegionName| self.find_in(region).await);
-        let Some(path) = &self.read.table.sort_by else { return targets.find(host, look, early).await };
-        let (found, tally) = targets.find(host, look, None).await?;
+        let (targets, search) =
+            (&self.session.targets, async |region: &RegionName| self.find_in(region).await);
+        let Some(path) = &self.read.table.sort_by else { return targets.find(host, search, early).await };
+        let (found, tally) = targets.find(host, search, None).await?;
         let with_key = |it| Ok((path.first(&self.object(&it)?.value).cloned().unwrap_or_default(), it));
         let mut keyed = found.into_iter().map(with_key).collect::<Result<Vec<_>>>()?;
         keyed.sort_by(|a, b| jsonpath::compare(&a.0, &b.0));

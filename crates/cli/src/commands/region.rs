@@ -81,7 +81,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn who_has_no_tenant_is_shown_without_quota() {
+    fn operators_and_kubelets_are_shown_without_quota() {
         let of = |tenant: &str, machine: &str| {
             let (region, tenant, machine) = ("eu".to_owned(), tenant.to_owned(), machine.to_owned());
             text(&GetRegionResponse { region, tenant, machine, ..Default::default() })

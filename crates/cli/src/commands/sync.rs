@@ -95,7 +95,7 @@ impl Output<'_> {
     }
 
     /// Clears a namespace's error, and prints a note if no other namespace has the same error.
-    fn solved(&self, namespace: &str) {
+    fn clear_error(&self, namespace: &str) {
         let mut errors = self.errors.borrow_mut();
         if let Some(topic) = errors.remove(namespace)
             && !errors.values().any(|it| *it == topic)

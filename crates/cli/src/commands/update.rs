@@ -35,15 +35,15 @@ struct Update<'a> {
     id: Id,
     payload: Option<(Payload, Logins)>,
     /// Whether only the password of an existing login changes.
-    is_password: bool,
+    is_password_only: bool,
     labels: Option<Labels>,
     annotations: Option<Annotations>,
     /// The results of `fill_in` by region. The first attempt in a region consumes its entry.
-    read_earlier: RefCell<BTreeMap<RegionName, Result<Old>>>,
+    prefetched: RefCell<BTreeMap<RegionName, Result<Stored>>>,
 }
 
 /// The secret before the change. It has no logins if its payload was not read.
-struct Old {
+struct Stored {
     secret: Secret,
     logins: Logins,
 }
@@ -67,16 +67,16 @@ pub async fn run(args: &SecretUpdateArgs, global: &GlobalArgs, host: &mut Host) 
         return Err(Failure::usage("--dry-run=client cannot tell what an update does: use --dry-run=server"));
     }
     let session = &Session::open(global, host).await?;
-    let (id, read_earlier) = (session.id(Kind::Secret, name.as_str()), RefCell::default());
+    let (id, prefetched) = (session.id(Kind::Secret, name.as_str()), RefCell::default());
     let mut options = args.credential.clone();
     let is_by_options = has_payload && options.from_file.is_none() && !options.from_docker_config;
-    let is_password = is_by_options && options.docker_username.is_none();
+    let is_password_only = is_by_options && options.docker_username.is_none();
     let mut update =
-        Update { args, session, id, payload: None, is_password, labels, annotations, read_earlier };
-    if is_password || (is_by_options && options.docker_server.is_none()) {
+        Update { args, session, id, payload: None, is_password_only, labels, annotations, prefetched };
+    if is_password_only || (is_by_options && options.docker_server.is_none()) {
         update.fill_in(&mut options, host).await?;
     }
-    let failed = update.read_earlier.get_mut().values().filter(|it| it.is_err()).count();
+    let failed = update.prefetched.get_mut().values().filter(|it| it.is_err()).count();
     if has_payload && failed < session.targets.regions.len() {
         let payload = credential::prepare(&options, host).await?.payload;
         let logins = Logins::parse(payload.expose());
@@ -107,7 +107,7 @@ impl Update<'_> {
                 emails.insert(filled.docker_email.clone());
                 agreed = Some(filled);
             }
-            self.read_earlier.get_mut().insert(region.clone(), read);
+            self.prefetched.get_mut().insert(region.clone(), read);
         }
         match (agreed, denied) {
             (Some(_), Some(region)) => {
@@ -119,9 +119,9 @@ impl Update<'_> {
             (Some(filled), None) => {
                 *options = filled;
                 options.docker_email.take_if(|_| emails.len() > 1);
-                options.docker_username.take_if(|it| self.is_password && it.is_empty());
+                options.docker_username.take_if(|it| self.is_password_only && it.is_empty());
             }
-            (None, Some(_)) if !self.is_password => host.warn(&format!(
+            (None, Some(_)) if !self.is_password_only => host.warn(&format!(
                 "this login is for Docker Hub ({DEFAULT_SERVER}): which registry the secret has cannot be \
                  read. --docker-server names another"
             )),
@@ -137,8 +137,9 @@ impl Update<'_> {
         let login = match &options.docker_server {
             Some(server) => logins.find(server),
             None if addresses.len() <= 1 => logins.iter().next(),
-            // A username without a server means Docker Hub. `losses` warns of the removed logins.
-            None if !self.is_password && !self.args.merge => None,
+            // A username without a server means Docker Hub. `removal_warnings` warns of the removed
+            // logins.
+            None if !self.is_password_only && !self.args.merge => None,
             None => {
                 return Err(Failure::usage(format!(
                     "secret \"{}\" has logins for several registries: name one with --docker-server ({})",
@@ -149,7 +150,7 @@ impl Update<'_> {
         };
         let Some(login) = login else { return Ok(options) };
         options.docker_server.get_or_insert_with(|| login.address.to_owned());
-        if self.is_password {
+        if self.is_password_only {
             options.docker_username = Some(login.username);
             options.docker_email = options.docker_email.or(login.email.map(str::to_owned));
         }
@@ -158,12 +159,12 @@ impl Update<'_> {
 
     /// Whether the update is a read-modify-write, which needs a revision precondition.
     fn merges(&self) -> bool {
-        self.args.merge || self.is_password
+        self.args.merge || self.is_password_only
     }
 
     async fn attempt(&self, region: &RegionName) -> Result<Done> {
-        let old = self.read_old(region).await?;
-        let mut warnings = self.losses(&old);
+        let old = self.read_stored(region).await?;
+        let mut warnings = self.removal_warnings(&old);
         let request = self.request(old)?;
         let updated = self.session.update(region, &self.id, request).await?;
         warnings.extend(updated.warnings);
@@ -171,9 +172,9 @@ impl Update<'_> {
         Ok(Done { warnings, ..Done::of_secret(updated.secret, verb, self.args.dry_run)? })
     }
 
-    fn request(&self, Old { secret, logins }: Old) -> Result<UpdateRequest> {
+    fn request(&self, Stored { secret, logins }: Stored) -> Result<UpdateRequest> {
         let payload = match &self.payload {
-            Some((_, new)) if self.is_password && !logins.has_users_of(new) => {
+            Some((_, new)) if self.is_password_only && !logins.has_users_of(new) => {
                 return Err(Failure::local(format!(
                     "secret \"{}\" got another registry or username meanwhile. Nothing was changed: run the \
                      command again",
@@ -205,13 +206,13 @@ impl Update<'_> {
 
     /// Reads the current secret. A merge fails if the read does. Other updates need the secret only
     /// for warnings, and ignore errors other than those of `fill_in`.
-    async fn read_old(&self, region: &RegionName) -> Result<Old> {
+    async fn read_stored(&self, region: &RegionName) -> Result<Stored> {
         let get = || self.session.get_secret(region, &self.id, false);
-        let earlier = self.read_earlier.borrow_mut().remove(region).transpose()?;
+        let prefetched = self.prefetched.borrow_mut().remove(region).transpose()?;
         // The secret may have changed while the user typed a password. A merge then fails its
         // precondition and is retried. That does not work with a fixed revision or request id.
         let is_fixed = self.args.expect_revision.is_some() || self.session.settings.request_id().is_some();
-        match earlier {
+        match prefetched {
             Some(old) if self.merges() && !is_fixed => return Ok(old),
             // A merge must not call `Get`: it needs the role "read", and a denial is audited.
             Some(old) if !self.merges() && get().await.is_ok_and(|now| now == old.secret) => return Ok(old),
@@ -229,16 +230,16 @@ impl Update<'_> {
             _ if self.merges() => get().await?,
             _ => get().await.unwrap_or_default(),
         };
-        Ok(Old { secret, logins: Logins::parse(b"") })
+        Ok(Stored { secret, logins: Logins::parse(b"") })
     }
 
-    async fn access(&self, region: &RegionName) -> Result<Old> {
+    async fn access(&self, region: &RegionName) -> Result<Stored> {
         let (secret, payload) = self.session.access(region, &self.id).await?;
-        Ok(Old { secret, logins: Logins::parse(&payload) })
+        Ok(Stored { secret, logins: Logins::parse(&payload) })
     }
 
     /// Returns `None` without permission. Checks the roles first, because denials are audited.
-    async fn access_if_allowed(&self, region: &RegionName) -> Result<Option<Old>> {
+    async fn access_if_allowed(&self, region: &RegionName) -> Result<Option<Stored>> {
         let roles = self.session.describe_region(region, true).await?.roles;
         // Regions of earlier versions report no roles.
         if !roles.is_empty() && !roles.iter().any(|role| role == "admin" || role == "access") {
@@ -251,7 +252,7 @@ impl Update<'_> {
     }
 
     /// A warning for everything that the update removes although the user did not name it.
-    fn losses(&self, old: &Old) -> Vec<String> {
+    fn removal_warnings(&self, old: &Stored) -> Vec<String> {
         const KEEP: &str = "To keep the others, add --merge";
         const EDIT: &str = "To change single ones, use 'pi label' or add --merge";
         let mut warnings = Vec::new();

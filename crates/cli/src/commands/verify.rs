@@ -109,7 +109,7 @@ fn image(text: &str) -> Result<Image> {
 
 impl Image {
     /// `REGISTRY/REPOSITORY`, which is the key for looking up credentials.
-    fn whole_repository(&self) -> String {
+    fn qualified_repository(&self) -> String {
         format!("{}/{}", self.registry, self.repository)
     }
 }
@@ -124,7 +124,7 @@ impl Verifier {
         let Some(image) = &self.image else {
             return join_all(keyring.entries().map(|login| self.verify_one(login, region))).await;
         };
-        let repository = image.whole_repository();
+        let repository = image.qualified_repository();
         let logins = keyring.lookup(&repository);
         if logins.is_empty() {
             let Id { namespace, name, .. } = &self.secret;
@@ -143,11 +143,11 @@ impl Verifier {
         let failed = |why: &str| Failure::local(format!("{shown}: {why}"));
         let works = match outcome.map_err(|refused| failed(&self.explain(&refused, login, &shown, region)))? {
             Checked::Accepted => match &self.image {
-                Some(image) => format!("the credential may pull {}", image.whole_repository()),
+                Some(image) => format!("the credential may pull {}", image.qualified_repository()),
                 None => "the credential works".to_owned(),
             },
             Checked::NotNeeded => match &self.image {
-                Some(image) => format!("everybody may pull {}, so the credential was not tried", image.whole_repository()),
+                Some(image) => format!("everybody may pull {}, so the credential was not tried", image.qualified_repository()),
                 None => "the registry asks for no credential, so this one was not tried. Name a private image with --image"
                     .to_owned(),
             },
@@ -192,14 +192,14 @@ impl Verifier {
                 format!("{status}: the password {ended}. To store a new one: {update}")
             }
             (403, None, Some(image)) => {
-                let repository = image.whole_repository();
+                let repository = image.qualified_repository();
                 format!("{status}: the credential may not pull {repository}. Give its user access there")
             }
             (401 | 403, None, _) => format!(
                 "{status}: the registry rejects the credential. Check its user and password. To store another password: {update}"
             ),
             (404, _, Some(image)) => {
-                let repository = image.whole_repository();
+                let repository = image.qualified_repository();
                 format!(
                     "{status}: there is no such image, or the credential may not see {repository}. Check name and tag"
                 )
@@ -230,20 +230,23 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_image_without_a_tag_stands_for_its_repository() {
+    fn an_image_without_a_tag_does_not_default_to_latest() {
         for (text, repository, version) in [
             ("127.0.0.1:5000/team/app", "127.0.0.1:5000/team/app", None),
             ("127.0.0.1:5000/app:v1", "127.0.0.1:5000/app", Some("v1")),
             ("alpine", "docker.io/library/alpine", None),
         ] {
             let image = image(text).unwrap_or_else(|failure| panic!("{failure}"));
-            assert_eq!((image.whole_repository().as_str(), image.version.as_deref()), (repository, version));
+            assert_eq!(
+                (image.qualified_repository().as_str(), image.version.as_deref()),
+                (repository, version)
+            );
         }
         assert!(image("Not an image").is_err());
     }
 
     #[test]
-    fn credentials_name_their_registry_in_many_ways() {
+    fn registry_keys_are_normalized_to_hosts() {
         let payload = |key: &str| format!(r#"{{"auths":{{"{key}":{{"username":"u","password":"p"}}}}}}"#);
         for (key, registry) in [
             ("https://index.docker.io/v1/", Ok("docker.io")),

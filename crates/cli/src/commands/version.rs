@@ -18,7 +18,7 @@ use crate::fanout::{self, Targets};
 use crate::host::Host;
 use crate::session::{Session, region_names};
 
-const OWN: &str = env!("CARGO_PKG_VERSION");
+const CLIENT_VERSION: &str = env!("CARGO_PKG_VERSION");
 /// Shorter than the usual read timeout, because the command is also run offline.
 const TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -33,16 +33,16 @@ struct Servers {
 /// Prints the versions. With `client_only`, contacts no server.
 pub async fn run(client_only: bool, format: Option<Format>, global: &GlobalArgs, host: &mut Host) -> Result {
     if format.is_none() {
-        host.print(format!("pi {OWN}\n"))?;
+        host.print(format!("pi {CLIENT_VERSION}\n"))?;
     }
     let mut servers = Servers::default();
     if !client_only {
-        match servers.ask(global, host).await {
+        match servers.query(global, host).await {
             Ok(()) => {}
             Err(usage @ Failure::Usage(_)) => return Err(usage),
             Err(failure) => {
-                let whose = if servers.gateway.is_some() { "regions" } else { "servers" };
-                host.warn(&format!("the versions of the {whose} are unknown: {failure}"));
+                let subject = if servers.gateway.is_some() { "regions" } else { "servers" };
+                host.warn(&format!("the versions of the {subject} are unknown: {failure}"));
             }
         }
     }
@@ -54,7 +54,7 @@ pub async fn run(client_only: bool, format: Option<Format>, global: &GlobalArgs,
 
 impl Servers {
     /// Queries the servers. On error, `self` keeps the versions received so far.
-    async fn ask(&mut self, global: &GlobalArgs, host: &mut Host) -> Result {
+    async fn query(&mut self, global: &GlobalArgs, host: &mut Host) -> Result {
         let global =
             GlobalArgs { request_timeout: global.request_timeout.or(Some(TIMEOUT)), ..global.clone() };
         let settings = settings(&global, Side::Tenant, host)?;
@@ -71,10 +71,10 @@ impl Servers {
         }
         self.regions = targets.regions.iter().map(|region| (region.to_string(), None)).collect();
         session.sign_in(&cluster.cluster)?;
-        let ask =
+        let query =
             async |region: &RegionName| session.describe_region(region, true).await.map(|it| it.version);
         targets
-            .each(host, ask, |host, region, answer| {
+            .each(host, query, |host, region, answer| {
                 let version = answer.inspect_err(|failure| host.warn(&format!("{region}: {failure}")));
                 self.regions.insert(region.to_string(), version.ok());
                 Ok(())
@@ -84,7 +84,7 @@ impl Servers {
 
     /// A sentence for each server that is older than a program that calls it.
     fn problems(&self) -> Vec<String> {
-        let (own, gateway) = (release(Some(OWN)), release(self.gateway.as_deref()));
+        let (own, gateway) = (release(Some(CLIENT_VERSION)), release(self.gateway.as_deref()));
         let mut problems = Vec::new();
         for (name, version) in &self.regions {
             let region = release(version.as_deref());
@@ -110,7 +110,7 @@ impl Servers {
 
     fn value(&self) -> Value {
         json!({
-            "client": OWN,
+            "client": CLIENT_VERSION,
             "gateway": self.gateway,
             "regions": self.regions,
             "fit": self.fit(),

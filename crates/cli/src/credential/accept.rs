@@ -22,7 +22,7 @@ pub struct Accepted {
 ///
 /// `field` is its path in a manifest, such as `data[.dockerconfigjson]`, and otherwise empty.
 pub fn accept(bytes: &[u8], field: &str) -> Result<Accepted, Invalid> {
-    let placed = |invalid: Invalid| Invalid::new(within(field, &invalid.field), invalid.reason);
+    let with_field = |invalid: Invalid| Invalid::new(prefix_field(field, &invalid.field), invalid.reason);
     let text = text::read(bytes).map_err(|why| Invalid::new(field, why.to_string()))?;
     if text.trim().is_empty() {
         return Err(Invalid::new(field, "is empty"));
@@ -30,7 +30,7 @@ pub fn accept(bytes: &[u8], field: &str) -> Result<Accepted, Invalid> {
     let mut bytes = Zeroizing::new(text.as_bytes().to_vec());
     let mut shortened = None;
     if bytes.len() > PAYLOAD_BYTES_MAX {
-        let short = shorten(&bytes).map_err(placed)?;
+        let short = shorten(&bytes).map_err(with_field)?;
         shortened = Some(format!(
             "has {} bytes, more than the {PAYLOAD_BYTES_MAX} allowed; written {} ({} bytes), which kubelets read the same",
             bytes.len(),
@@ -41,14 +41,14 @@ pub fn accept(bytes: &[u8], field: &str) -> Result<Accepted, Invalid> {
     }
     match Payload::with_warnings(std::mem::take(&mut *bytes)) {
         Ok((payload, warnings)) => {
-            let warnings = warnings.iter().map(|warning| within(field, warning)).collect();
+            let warnings = warnings.iter().map(|warning| prefix_field(field, warning)).collect();
             Ok(Accepted { payload, warnings, shortened })
         }
         Err(invalid) if is_base64_of_json(&text) => {
             let reason = format!("{}: it is the base64 of JSON, encoded once too often", invalid.reason);
-            Err(placed(Invalid::new(invalid.field, reason)))
+            Err(with_field(Invalid::new(invalid.field, reason)))
         }
-        Err(invalid) => Err(placed(invalid)),
+        Err(invalid) => Err(with_field(invalid)),
     }
 }
 
@@ -61,7 +61,7 @@ pub fn refusal(place: &str, invalid: &Invalid) -> String {
 }
 
 /// Replaces the leading `payload` of a field path or message with `field`.
-fn within(field: &str, path: &str) -> String {
+fn prefix_field(field: &str, path: &str) -> String {
     let path = path.strip_prefix(FIELD).unwrap_or(path);
     if field.is_empty() { path.trim_start_matches('.').to_owned() } else { format!("{field}{path}") }
 }
@@ -81,7 +81,7 @@ mod tests {
     }
 
     #[test]
-    fn errors_and_warnings_name_the_place() {
+    fn errors_and_warnings_include_the_field_path() {
         let empty = r#"{"auths":{"harbor.internal":{}}}"#;
         let reason = "has no credential: set auth, or username and password";
         assert_eq!(refused(empty, ""), format!("f: auths[\"harbor.internal\"]: {reason}"));
@@ -98,7 +98,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_encoded_twice_is_recognised() {
+    fn double_base64_encoding_is_detected() {
         let reason = refused("eyJhdXRocyI6eyJxdWF5LmlvIjp7ImF1\ndGgiOiJZbTlpT25CMyJ9fX0=\n", "");
         assert!(reason.ends_with("it is the base64 of JSON, encoded once too often"), "{reason}");
     }

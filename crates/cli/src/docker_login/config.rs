@@ -164,7 +164,7 @@ mod tests {
     }
 
     #[test]
-    fn names_of_fields_may_have_any_case_and_missing_ones_may_be_null_or_empty() {
+    fn field_names_ignore_case_and_null_counts_as_missing() {
         let read = |text: &str| DockerConfig::parse(text).unwrap_or_else(|why| panic!("{text}: {why}"));
         let config =
             read(r#"{"Auths":{"a.io":{"Auth":"Ym9iOnB3"}},"credsstore":"s","credhelpers":{"b.io":"h"}}"#);

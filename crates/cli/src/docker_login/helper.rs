@@ -71,7 +71,7 @@ impl Helpers {
             Broken(format!("the credential helper {program} cannot be run ({cause}): is it in PATH?"))
         })?;
         let (stdin, stdout) = (child.stdin.take(), child.stdout.take());
-        let talk = async {
+        let exchange = async {
             if let Some(mut stdin) = stdin {
                 // The helper may exit without reading stdin. Only its result matters.
                 let _ = stdin.write_all(input.as_bytes()).await;
@@ -82,8 +82,9 @@ impl Helpers {
             }
             Ok::<_, std::io::Error>((child.wait().await?, output))
         };
-        let late = |_| format!("{program} {verb} did not answer within {} s", HELPER_TIMEOUT.as_secs());
-        let finished = tokio::time::timeout(HELPER_TIMEOUT, talk).await.map_err(late).map_err(Broken)?;
+        let timed_out = |_| format!("{program} {verb} did not answer within {} s", HELPER_TIMEOUT.as_secs());
+        let finished =
+            tokio::time::timeout(HELPER_TIMEOUT, exchange).await.map_err(timed_out).map_err(Broken)?;
         let (status, output) =
             finished.map_err(|cause| Broken(format!("{program} {verb} failed: {cause}")))?;
         if status.success() {

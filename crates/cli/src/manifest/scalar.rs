@@ -10,7 +10,7 @@ pub(super) fn value(text: &str) -> Result<Node, &'static str> {
     Ok(match read(text)? {
         Scalar::Null => Node::Null,
         Scalar::Bool(value) => Node::Bool(value),
-        Scalar::Whole(number) => Node::Number(number.into()),
+        Scalar::Integer(number) => Node::Number(number.into()),
         Scalar::Float(number) => float(number).map_or(Node::Null, Node::Number),
         Scalar::Text => Node::String(Zeroizing::new(text.to_owned())),
     })
@@ -21,22 +21,22 @@ pub(super) fn key(text: &str) -> Result<String, &'static str> {
     Ok(match read(text)? {
         Scalar::Null => return Err("a key is missing, or is null without quotes"),
         Scalar::Bool(value) => value.to_string(),
-        Scalar::Whole(number) => number.to_string(),
+        Scalar::Integer(number) => number.to_string(),
         Scalar::Float(number) => float_key(number),
         Scalar::Text => text.to_owned(),
     })
 }
 
 /// Normalizes JSON numbers as kubectl does: `1.0` and `1e3` become integers.
-pub(super) fn settle(node: &mut Node) {
+pub(super) fn normalize_numbers(node: &mut Node) {
     match node {
         Node::Number(number) if number.as_i64().is_none() => {
-            if let Some(settled) = number.as_f64().and_then(float) {
-                *number = settled;
+            if let Some(normalized) = number.as_f64().and_then(float) {
+                *number = normalized;
             }
         }
-        Node::Seq(items) => items.iter_mut().for_each(settle),
-        Node::Map(entries) => entries.iter_mut().for_each(|(_, value)| settle(value)),
+        Node::Seq(items) => items.iter_mut().for_each(normalize_numbers),
+        Node::Map(entries) => entries.iter_mut().for_each(|(_, value)| normalize_numbers(value)),
         _ => {}
     }
 }
@@ -44,7 +44,7 @@ pub(super) fn settle(node: &mut Node) {
 enum Scalar {
     Null,
     Bool(bool),
-    Whole(i64),
+    Integer(i64),
     Float(f64),
     Text,
 }
@@ -80,8 +80,8 @@ fn number(text: &str) -> Option<Scalar> {
         return None;
     }
     let plain = text.replace('_', "");
-    if let Some(whole) = whole(&plain) {
-        return Some(i64::try_from(whole).map_or(Scalar::Float(whole as f64), Scalar::Whole));
+    if let Some(integer) = integer(&plain) {
+        return Some(i64::try_from(integer).map_or(Scalar::Float(integer as f64), Scalar::Integer));
     }
     let number = plain.parse::<f64>().ok().filter(|it| it.is_finite() && is_decimal(&plain))?;
     Some(Scalar::Float(number))
@@ -94,7 +94,7 @@ fn has_digits_around_underscores(text: &str) -> bool {
 }
 
 /// Parses an integer with Go's prefixes: `0x`, `0o`, `0b`, and a leading `0` for octal.
-fn whole(text: &str) -> Option<i128> {
+fn integer(text: &str) -> Option<i128> {
     let (is_negative, digits) = match text.strip_prefix('-') {
         Some(digits) => (true, digits),
         None => (false, text.strip_prefix('+').unwrap_or(text)),

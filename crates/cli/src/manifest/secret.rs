@@ -48,7 +48,10 @@ pub(super) fn read(document: &Node, place: &str) -> Result<Document, Invalid> {
             }
             other => {
                 let known = ["apiVersion", "metadata", "type", "data", "stringData", "immutable"];
-                return Err(Invalid::new(other, format!("unknown field of Secret{}", meant(other, &known))));
+                return Err(Invalid::new(
+                    other,
+                    format!("unknown field of Secret{}", case_hint(other, &known)),
+                ));
             }
         }
     }
@@ -97,7 +100,7 @@ fn check_metadata_fields(metadata: &Node) -> Result<(), Invalid> {
                 return Err(Invalid::new("metadata.generateName", "not supported: give metadata.name"));
             }
             other => {
-                let hint = match meant(other, &["name", "namespace", "labels", "annotations"]) {
+                let hint = match case_hint(other, &["name", "namespace", "labels", "annotations"]) {
                     hint if hint.is_empty() => ": remove the field".to_owned(),
                     hint => hint,
                 };
@@ -109,7 +112,7 @@ fn check_metadata_fields(metadata: &Node) -> Result<(), Invalid> {
 }
 
 /// Returns a hint if `field` differs from a known field only in case, or else an empty string.
-fn meant(field: &str, known: &[&str]) -> String {
+fn case_hint(field: &str, known: &[&str]) -> String {
     let known = known.iter().find(|known| known.eq_ignore_ascii_case(field));
     known.map_or(String::new(), |known| format!(": write {known:?}"))
 }

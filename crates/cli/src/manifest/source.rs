@@ -109,7 +109,7 @@ impl Source {
                 let index = documents.len() + 1;
                 format!("{}: document {index}: {}", self.name, not_json(text.as_bytes(), &error))
             })?;
-            scalar::settle(&mut document);
+            scalar::normalize_numbers(&mut document);
             documents.push(document);
         }
         Ok(documents)

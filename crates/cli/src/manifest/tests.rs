@@ -14,19 +14,21 @@ fn documents(text: &str) -> Result<Vec<Document>, String> {
 fn read(text: &str) -> Result<Vec<NewSecret>, String> {
     let secret = |document: Document| match document.content {
         Content::Secret(secret) => secret,
-        Content::Pod(_) => panic!("{}: a pod", document.header.place),
+        Content::Pod(_) => panic!("{}: expected a secret", document.header.place),
     };
     Ok(documents(text)?.into_iter().map(secret).collect())
 }
 
 /// The pod is the unmodified example from the specification.
 #[test]
-fn a_pod_is_read_as_it_stands() {
+fn a_pod_manifest_is_preserved() {
     let text = "apiVersion: v1\nkind: Pod\nmetadata:\n  name: foo\n  namespace: awesomeapps\nspec:\n  containers:\n    - \
                 name: foo\n      image: janedoe/awesomeapp:v1\n  imagePullSecrets:\n    - name: myregistrykey\n";
     let both = format!("{}---\n{text}", good("a"));
     let mut found = documents(&both).unwrap_or_else(|reason| panic!("{reason}"));
-    let Some(Document { header, content: Content::Pod(pod), .. }) = found.pop() else { panic!("a pod") };
+    let Some(Document { header, content: Content::Pod(pod), .. }) = found.pop() else {
+        panic!("expected a pod")
+    };
     assert_eq!(header.place, "f.yaml: document 2");
     assert_eq!(pod.pull_secrets()[0].as_str(), "myregistrykey");
     assert_eq!(
@@ -36,13 +38,13 @@ fn a_pod_is_read_as_it_stands() {
 }
 
 #[test]
-fn numbers_and_booleans_of_a_pod_are_kept_and_kubectls_copy_is_not() {
+fn a_pod_keeps_scalar_types_and_drops_last_applied() {
     let text = format!(
         "apiVersion: v1\nkind: Pod\nmetadata:\n  name: a\n  annotations:\n    {LAST_APPLIED}: x\nspec:\n  hostNetwork: \
          true\n  priority: -3\n  x: 1.5\n  containers: [{{name: a, image: i, ports: [{{containerPort: 80}}]}}]\n"
     );
     let found = documents(&text).unwrap_or_else(|reason| panic!("{reason}"));
-    let [Document { content: Content::Pod(pod), .. }] = found.as_slice() else { panic!("a pod") };
+    let [Document { content: Content::Pod(pod), .. }] = found.as_slice() else { panic!("expected a pod") };
     let json = pod.json();
     assert!(json.contains(r#""hostNetwork":true,"priority":-3,"x":1.5"#), "{json}");
     assert!(json.contains(r#""containerPort":80"#) && !json.contains("last-applied"), "{json}");
@@ -76,7 +78,7 @@ fn values_are_read_as_kubectl_reads_them() {
 
 /// The examples of `docs/reference/files.md`, such as "`0400` is 256".
 #[test]
-fn the_examples_of_the_documents_are_true() {
+fn the_documented_scalar_examples_are_correct() {
     let page = include_str!("../../../../docs/reference/files.md");
     let row = page.lines().find(|line| line.starts_with("| Values without quotes")).unwrap();
     let examples: Vec<_> = row.rsplit('|').nth(1).unwrap().split(", ").collect();
@@ -191,7 +193,7 @@ fn several_documents_lists_and_json_are_read() {
 }
 
 #[test]
-fn what_a_server_writes_is_ignored_and_kubectls_copy_of_the_payload_left_out() {
+fn server_set_fields_and_last_applied_are_dropped() {
     let metadata = format!(
         "  name: a\n  uid: x\n  generateName: a\n  finalizers: [x]\n  ownerReferences: [{{}}]\n  resourceVersion: \"7\"\n  generation: 2\n  creationTimestamp: null\n  region: r\n  registries: [r.io]\n  expirationTimestamp: \"2025-11-24T16:00:00Z\"\n  \
          annotations:\n    keep: me\n    {LAST_APPLIED}: '{{}}'"
@@ -279,7 +281,7 @@ fn refusals_name_file_document_and_field() {
 }
 
 #[test]
-fn every_object_that_is_refused_is_told() {
+fn every_invalid_object_is_reported() {
     let list = "kind: List\napiVersion: v1\nitems: [{kind: Job}, {kind: Service}]\n";
     let reason = refusal(&format!("kind: ConfigMap\napiVersion: v1\n---\n{}---\n{list}", good("a")));
     let places: Vec<_> = reason.lines().map(|line| line.split(": ").nth(1).unwrap_or(line)).collect();

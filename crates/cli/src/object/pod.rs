@@ -217,7 +217,7 @@ mod tests {
     }
 
     #[test]
-    fn a_pods_table_is_kubectls() {
+    fn the_pod_table_matches_kubectl() {
         let now = 1_764_000_065_000;
         assert_eq!(
             table(&[pod()], Columns::default(), now).render(),
@@ -235,7 +235,7 @@ mod tests {
     }
 
     #[test]
-    fn describe_tells_containers_conditions_and_events() {
+    fn describe_shows_containers_conditions_and_events() {
         let mut described = pod();
         let event = Event {
             kind: EventKind::Warning,
@@ -261,7 +261,7 @@ mod tests {
     }
 
     #[test]
-    fn an_object_is_the_manifest_with_what_the_region_knows() {
+    fn a_pod_object_is_the_manifest_plus_server_set_fields() {
         let value = existing(&pod()).unwrap().value;
         assert_eq!(value["spec"]["tolerations"], json!([]));
         assert_eq!(value["metadata"]["namespace"], "awesomeapps");

@@ -168,7 +168,7 @@ mod tests {
     }
 
     #[test]
-    fn an_existing_object_shows_where_it_is_and_what_it_is_at() {
+    fn a_stored_secret_includes_server_set_fields() {
         assert_eq!(
             output::sorted_yaml(existing(&secret(), None).value).unwrap(),
             "apiVersion: v1\nkind: Secret\nmetadata:\n  creationTimestamp: \"2025-11-24T16:00:00Z\"\n  \
@@ -179,7 +179,7 @@ mod tests {
     }
 
     #[test]
-    fn a_manifest_for_kubernetes_has_nothing_that_only_regions_write() {
+    fn a_kubernetes_manifest_omits_server_set_fields() {
         let manifest =
             |namespace| output::sorted_yaml(for_kubernetes(&secret(), namespace, Some(b"{}")).value).unwrap();
         assert_eq!(
@@ -191,7 +191,7 @@ mod tests {
     }
 
     #[test]
-    fn tables_gain_columns_as_asked() {
+    fn optional_columns_are_added_on_request() {
         let now = 1_764_000_065_000;
         let plain = table(&[secret()], Columns::default(), now).render();
         assert!(plain.ends_with("my-secret   kubernetes.io/dockerconfigjson   1      65s\n"), "{plain}");

@@ -24,7 +24,7 @@ pub enum Completion {
     /// Run this idempotent command.
     Repeat(String),
     /// Run this command to check whether the change was applied.
-    Look(String),
+    Check(String),
     /// There is nothing to complete, because the region only validates the request.
     DryRun,
 }
@@ -116,8 +116,8 @@ impl Session {
         pending.count.fetch_sub(1, Relaxed);
         answer.map_err(|source| {
             let is_unknown = matches!(source, Error::Unknown { .. });
-            let again = if is_unknown { self.advice(region, request_id, completion) } else { None };
-            Failure::Service { source: Box::new(source), again }
+            let retry_hint = if is_unknown { self.retry_hint(region, request_id, completion) } else { None };
+            Failure::Service { source: Box::new(source), retry_hint }
         })
     }
 
@@ -141,12 +141,12 @@ impl Session {
             _ if validate_only => Completion::DryRun,
             (Source::CommandLine, _) => Completion::Typed,
             (Source::Applied, Some(typed)) => Completion::Repeat(typed.clone()),
-            _ => Completion::Look(format!("pi {kind} get {name} -n {namespace}")),
+            _ => Completion::Check(format!("pi {kind} get {name} -n {namespace}")),
         }
     }
 
     /// The instructions to print after an unknown outcome.
-    fn advice(&self, region: &RegionName, id: RequestId, completion: Completion) -> Option<String> {
+    fn retry_hint(&self, region: &RegionName, id: RequestId, completion: Completion) -> Option<String> {
         let input = |command: &str| {
             let reads_input = command.contains("-stdin") || command.split(' ').any(|word| word == "-");
             if reads_input { "  # with the same standard input" } else { "" }
@@ -161,7 +161,7 @@ impl Session {
             Completion::Repeat(command) => {
                 format!("To complete it, run:\n  {command} -r {region}{}", input(&command))
             }
-            Completion::Look(command) => format!("To see whether it was, run:\n  {command} -r {region}"),
+            Completion::Check(command) => format!("To see whether it was, run:\n  {command} -r {region}"),
             Completion::DryRun => return None,
         })
     }

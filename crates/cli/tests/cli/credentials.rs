@@ -35,7 +35,7 @@ fn sorted(text: &str) -> Vec<&str> {
 }
 
 #[test]
-fn a_credential_is_created_in_all_regions_and_its_keys_are_written_once_into_a_private_file() {
+fn create_registers_in_all_regions_and_writes_a_private_key_file() {
     let (home, fake) = operator(&[]);
     let ran = home.pi(&["credential", "create", "alice", "--tenant=acme", "--role=admin", "--output=a.yaml"]);
     let file = home.path("a.yaml");
@@ -53,7 +53,7 @@ fn a_credential_is_created_in_all_regions_and_its_keys_are_written_once_into_a_p
     let secret_key = pi_auth::SecretKey::parse(field(&yaml, "secret-key")).unwrap();
     for (region, stored) in fake.credentials.lock().unwrap().iter() {
         let expected = secret_key.public_key();
-        assert_eq!(stored[key].public_key, expected.as_bytes(), "{region} has the public half");
+        assert_eq!(stored[key].public_key, expected.as_bytes(), "{region} stores the public key");
     }
     // An existing file is never overwritten, because it may be the only copy of another key.
     home.pi(&["credential", "create", "bob", "--operator", "--output=a.yaml"])
@@ -65,7 +65,7 @@ fn a_credential_is_created_in_all_regions_and_its_keys_are_written_once_into_a_p
 }
 
 #[test]
-fn without_a_file_the_keys_are_the_output_and_lines_go_to_standard_error() {
+fn without_a_file_stdout_has_only_the_keys() {
     let (home, _) = operator(&[]);
     let ran =
         home.pi(&["credential", "create", "ci", "--tenant=acme", "--role=read,write", "-r", "eu-west1"]);
@@ -80,7 +80,7 @@ fn without_a_file_the_keys_are_the_output_and_lines_go_to_standard_error() {
 }
 
 #[test]
-fn a_region_that_is_away_is_told_later_and_repeating_changes_nothing_where_it_is_known() {
+fn resume_registers_in_a_recovered_region_and_is_idempotent() {
     let (home, fake) = operator(&["eu-west1"]);
     let create = ["credential", "create", "alice", "--tenant=acme", "--role=admin", "--output=a.yaml"];
     let ran = home.pi(&[&create[..], &["--request-timeout=60s"]].concat());
@@ -93,7 +93,7 @@ fn a_region_that_is_away_is_told_later_and_repeating_changes_nothing_where_it_is
 
     fake.up("eu-west1");
     let list = home.pi(&["credential", "list"]);
-    assert!(list.code == 0 && list.out.contains(" us-central1 "), "one region knows it: {list:?}");
+    assert!(list.code == 0 && list.out.contains(" us-central1 "), "only one region has it: {list:?}");
     let resume = ["credential", "create", "--resume=a.yaml"];
     for _ in 0..2 {
         let ran = home.pi(&resume);
@@ -105,7 +105,7 @@ fn a_region_that_is_away_is_told_later_and_repeating_changes_nothing_where_it_is
 }
 
 #[test]
-fn a_credential_that_no_region_took_leaves_nothing_behind() {
+fn no_keys_are_saved_if_every_region_fails() {
     let (home, _) = operator(&[]);
     let config = std::fs::read_to_string(home.path(".pi/config")).unwrap();
     let create = ["credential", "create", "alice", "--tenant=acme", "--role=admin", "--request-timeout=60s"];
@@ -115,11 +115,11 @@ fn a_credential_that_no_region_took_leaves_nothing_behind() {
         ran.fails(1, "denied");
         assert!(!ran.err.contains("--resume"), "{}", ran.err);
     }
-    let (away, _) = operator(&["eu-west1", "us-central1"]);
+    let (all_down, _) = operator(&["eu-west1", "us-central1"]);
     for place in places {
-        away.pi(&[&create[..], place].concat()).fails(1, "no leader");
+        all_down.pi(&[&create[..], place].concat()).fails(1, "no leader");
     }
-    for home in [&home, &away] {
+    for home in [&home, &all_down] {
         assert!(!home.path("a.yaml").exists());
     }
     assert_eq!(std::fs::read_to_string(home.path(".pi/config")).unwrap(), config);
@@ -128,8 +128,8 @@ fn a_credential_that_no_region_took_leaves_nothing_behind() {
 #[test]
 fn a_credential_is_disabled_enabled_given_other_roles_and_deleted() {
     let (home, _) = operator(&[]);
-    let made = home.pi(&["credential", "create", "alice", "--tenant=acme", "--role=admin"]);
-    let key = field(&made.out, "access-key");
+    let created = home.pi(&["credential", "create", "alice", "--tenant=acme", "--role=admin"]);
+    let key = field(&created.out, "access-key");
     let both = |done: &str| {
         ["eu-west1", "us-central1"].map(|region| format!("{region}: credential/{key} {done}")).to_vec()
     };
@@ -162,7 +162,7 @@ fn a_credential_is_disabled_enabled_given_other_roles_and_deleted() {
 }
 
 #[test]
-fn a_list_shows_every_page_by_tenant_and_as_documents() {
+fn list_supports_pagination_tenant_filter_and_json() {
     let (home, _) = operator(&[]);
     for (name, purpose) in [("a", "--tenant=acme"), ("b", "--tenant=zeta")] {
         assert_eq!(home.pi(&["credential", "create", name, purpose, "--role=read"]).code, 0);
@@ -183,7 +183,7 @@ fn a_list_shows_every_page_by_tenant_and_as_documents() {
 }
 
 #[test]
-fn operators_commands_use_the_operator_context_unless_another_is_named() {
+fn operator_commands_default_to_the_operator_context() {
     let (home, _) = operator(&[]);
     assert_eq!(home.pi(&["credential", "list"]).code, 0);
     home.pi(&["credential", "list", "--context=tenant"]).fails(1, "denied");

@@ -93,7 +93,7 @@ fn a_registry_gets_the_credential_that_docker_uses() {
 }
 
 #[test]
-fn without_a_registry_all_are_taken_and_what_is_left_out_is_named() {
+fn all_registries_are_imported_and_skipped_ones_reported() {
     let paths = r#"{"auths":{"r.io/team-a":{"auth":"YTpvbmU="},"r.io/team-b":{"auth":"Yjp0d28="}}}"#;
     let ran = create(&home(paths), None);
     assert_eq!(logins(&ran), ["r.io/team-a a:one", "r.io/team-b b:two"]);

@@ -60,7 +60,7 @@ impl Credentials for Fake {
                 create_time_ms: 0,
             };
             match stored.get(&new.access_key_id) {
-                Some(there) if *there != credential => {
+                Some(existing) if *existing != credential => {
                     Err(status(Code::AlreadyExists, reason::CREDENTIAL_EXISTS, "another one", &[]).build())
                 }
                 _ => {
@@ -76,13 +76,13 @@ impl Credentials for Fake {
         &self,
         request: Request<ListCredentialsRequest>,
     ) -> Result<Response<ListCredentialsResponse>, Status> {
-        let asked = request.get_ref().clone();
-        self.admin(&request, &asked.region, |stored| {
+        let message = request.get_ref().clone();
+        self.admin(&request, &message.region, |stored| {
             let of_tenant = |it: &&Credential| {
-                asked.tenant.is_empty()
-                    || matches!(&it.grant, Some(credential::Grant::Tenant(it)) if it.tenant == asked.tenant)
+                message.tenant.is_empty()
+                    || matches!(&it.grant, Some(credential::Grant::Tenant(it)) if it.tenant == message.tenant)
             };
-            let after = |it: &&Credential| it.access_key_id > asked.page_token;
+            let after = |it: &&Credential| it.access_key_id > message.page_token;
             let mut found = stored.values().filter(of_tenant).filter(after);
             let page: Vec<_> = found.next().into_iter().cloned().collect();
             let next_page_token = match (page.first(), found.next()) {
@@ -97,11 +97,11 @@ impl Credentials for Fake {
         &self,
         request: Request<SetCredentialDisabledRequest>,
     ) -> Result<Response<SetCredentialDisabledResponse>, Status> {
-        let asked = request.get_ref().clone();
-        self.admin(&request, &asked.region, |stored| {
+        let message = request.get_ref().clone();
+        self.admin(&request, &message.region, |stored| {
             let found =
-                stored.get_mut(&asked.access_key_id).ok_or_else(|| not_found(&asked.access_key_id))?;
-            found.disabled = asked.disabled;
+                stored.get_mut(&message.access_key_id).ok_or_else(|| not_found(&message.access_key_id))?;
+            found.disabled = message.disabled;
             Ok(SetCredentialDisabledResponse { credential: Some(found.clone()) })
         })
     }
@@ -110,12 +110,12 @@ impl Credentials for Fake {
         &self,
         request: Request<SetCredentialRolesRequest>,
     ) -> Result<Response<SetCredentialRolesResponse>, Status> {
-        let asked = request.get_ref().clone();
-        self.admin(&request, &asked.region, |stored| {
+        let message = request.get_ref().clone();
+        self.admin(&request, &message.region, |stored| {
             let found =
-                stored.get_mut(&asked.access_key_id).ok_or_else(|| not_found(&asked.access_key_id))?;
+                stored.get_mut(&message.access_key_id).ok_or_else(|| not_found(&message.access_key_id))?;
             match &mut found.grant {
-                Some(credential::Grant::Tenant(grant)) => grant.roles = asked.roles,
+                Some(credential::Grant::Tenant(grant)) => grant.roles = message.roles,
                 _ => {
                     let text = "only a tenant's credential has roles";
                     return Err(status(Code::InvalidArgument, reason::INVALID_ARGUMENT, text, &[]).build());
@@ -129,9 +129,10 @@ impl Credentials for Fake {
         &self,
         request: Request<DeleteCredentialRequest>,
     ) -> Result<Response<DeleteCredentialResponse>, Status> {
-        let asked = request.get_ref().clone();
-        self.admin(&request, &asked.region, |stored| {
-            let gone = stored.remove(&asked.access_key_id).ok_or_else(|| not_found(&asked.access_key_id))?;
+        let message = request.get_ref().clone();
+        self.admin(&request, &message.region, |stored| {
+            let gone =
+                stored.remove(&message.access_key_id).ok_or_else(|| not_found(&message.access_key_id))?;
             Ok(DeleteCredentialResponse { credential: Some(gone) })
         })
     }

@@ -10,7 +10,7 @@ use tonic::{Code, Request, Response, Status};
 use crate::fake::Fake;
 
 fn node(id: u64, last_log_index: u64) -> NodeReport {
-    let said = StatusResponse {
+    let status = StatusResponse {
         node_id: id,
         version: "0.1.0".into(),
         role: if id == 1 { "leader" } else { "follower" }.into(),
@@ -29,7 +29,7 @@ fn node(id: u64, last_log_index: u64) -> NodeReport {
             client_address: format!("h{id}:7101"),
         }),
         voter: true,
-        status: Some(said),
+        status: Some(status),
         silence: String::new(),
     }
 }

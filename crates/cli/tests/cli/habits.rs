@@ -65,7 +65,7 @@ fn a_password_update_sends_no_request_that_needs_the_read_role() {
 }
 
 #[test]
-fn a_login_that_is_added_while_a_password_is_typed_stays() {
+fn a_password_update_keeps_a_concurrently_added_login() {
     let fake = Fake::start(&["us-central1"], &[]);
     let home = home_of(&fake);
     create(&home, "x", &["--docker-server=127.0.0.1:1"]);
@@ -99,7 +99,7 @@ fn a_new_password_for_one_of_several_registries_keeps_the_others() {
 }
 
 #[test]
-fn a_new_password_does_not_go_to_another_registry_when_the_old_one_cannot_be_learnt() {
+fn an_update_skips_a_region_whose_secret_cannot_be_read() {
     let fake = Fake::start(&["eu-west1", "us-central1"], &["eu-west1"]);
     let home = home_of(&fake);
     create(&home, "x", &["--docker-server=quay.io"]);
@@ -112,7 +112,7 @@ fn a_new_password_does_not_go_to_another_registry_when_the_old_one_cannot_be_lea
 }
 
 #[test]
-fn what_was_read_in_one_region_is_not_changed_in_another_by_default() {
+fn a_manifest_from_another_region_needs_an_explicit_region() {
     let fake = Fake::start(&["eu-west1", "us-central1"], &[]);
     let home = Home::new()
         .var("PI_SERVER", fake.address.to_string())
@@ -122,9 +122,9 @@ fn what_was_read_in_one_region_is_not_changed_in_another_by_default() {
     home.pi(&["config", "use-context", "here"]);
     create(&home, "x", &["--all-regions"]);
     home.file("x.yaml", &home.pi(&["get", "secret", "x", "--reveal", "-o=yaml", "-r=eu-west1"]).out, 0o600);
-    let told = "it comes from region eu-west1, and this command acts in us-central1. Add -r eu-west1";
-    home.pi(&["delete", "-f", "x.yaml"]).fails(2, &format!("{told}\n"));
-    home.pi(&["apply", "-f", "x.yaml"]).fails(2, &format!("{told}, or -r us-central1 to copy it\n"));
+    let message = "it comes from region eu-west1, and this command acts in us-central1. Add -r eu-west1";
+    home.pi(&["delete", "-f", "x.yaml"]).fails(2, &format!("{message}\n"));
+    home.pi(&["apply", "-f", "x.yaml"]).fails(2, &format!("{message}, or -r us-central1 to copy it\n"));
     home.pi(&["apply", "-f", "x.yaml", "-r=us-central1"]).prints("secret/x unchanged\n");
     home.pi(&["delete", "-f", "x.yaml", "-r=eu-west1"]).prints("secret \"x\" deleted\n");
     home.pi(&["get", "secrets", "-o=name"]).prints("secret/x\n");
@@ -134,7 +134,7 @@ fn what_was_read_in_one_region_is_not_changed_in_another_by_default() {
 }
 
 #[test]
-fn what_an_update_removes_unasked_is_listed_and_merge_keeps_it() {
+fn an_update_warns_of_removed_entries_and_merge_keeps_them() {
     let home = home();
     create(&home, "x", &["--docker-server=quay.io", "-l", "team=a,tier=b"]);
     let update = ["secret", "update", "x", "--docker-username=al", "--docker-password-stdin"];
@@ -188,7 +188,7 @@ fn templates_and_sorting_work_as_in_kubectl() {
 }
 
 #[test]
-fn deletions_can_be_tried_and_switches_have_values() {
+fn delete_supports_dry_run_and_boolean_flag_values() {
     let home = home();
     create(&home, "x", &[]);
     home.pi(&["delete", "secret", "x", "--dry-run"]).prints("secret \"x\" deleted (dry run)\n");
@@ -246,10 +246,10 @@ fn an_interrupted_change_ends_with_the_command_that_completes_it() {
     let interrupted = std::process::Command::new("kill").args(["-INT", &child.id().to_string()]).status();
     assert!(interrupted.unwrap().success());
     let output = child.wait_with_output().unwrap();
-    let told = String::from_utf8(output.stderr).unwrap();
-    assert_eq!(output.status.code(), Some(5), "{told}");
-    assert!(told.contains("interrupted. It may have been done") && told.contains(ID), "{told}");
-    assert!(!told.contains("canary") && told.contains("--docker-username=bob"), "{told}");
+    let message = String::from_utf8(output.stderr).unwrap();
+    assert_eq!(output.status.code(), Some(5), "{message}");
+    assert!(message.contains("interrupted. It may have been done") && message.contains(ID), "{message}");
+    assert!(!message.contains("canary") && message.contains("--docker-username=bob"), "{message}");
 }
 
 #[test]
@@ -272,8 +272,8 @@ fn a_credential_file_is_a_whole_configuration() {
         .var("PI_INSECURE_PLAINTEXT", "true")
         .var("PI_TOKEN", "insecure-operator:ops");
     let create = ["credential", "create", "alice", "--tenant=acme", "--role=admin", "-r", "us-central1"];
-    let made = operator.pi(&[&create[..], &["--output=alice.yaml"]].concat());
-    assert_eq!(made.code, 0, "{made:?}");
+    let created = operator.pi(&[&create[..], &["--output=alice.yaml"]].concat());
+    assert_eq!(created.code, 0, "{created:?}");
     let file = std::fs::read_to_string(operator.path("alice.yaml")).unwrap();
 
     let alice = Home::new();
@@ -336,12 +336,12 @@ fn a_shell_completes_names_of_the_cluster_and_of_the_configuration() {
     assert_eq!(completed(&["pi", "delete", "secrets/w"]), "secrets/web");
     assert_eq!(completed(&["pi", "get", "secrets", "-n", "d"]), "default");
     assert_eq!(completed(&["pi", "get", "secrets", "-r", "eu"]), "eu-west1");
-    assert_eq!(completed(&["pi", "get", "secrets", "-r", "eu-west1", "d"]), "", "of that region");
+    assert_eq!(completed(&["pi", "get", "secrets", "-r", "eu-west1", "d"]), "", "eu-west1 has no secrets");
     assert!(completed(&["pi", "secret", "create", "x", "--docker-pass"]).contains("--docker-password-stdin"));
 }
 
 #[test]
-fn kubectls_words_for_a_registry_secret_are_accepted() {
+fn create_secret_generic_accepts_dockerconfigjson() {
     let home = home();
     home.file("config.json", r#"{"auths":{"quay.io":{"auth":"Ym9iOnB3"}}}"#, 0o600);
     let generic = ["create", "secret", "generic", "x", "--from-file=.dockerconfigjson=config.json"];

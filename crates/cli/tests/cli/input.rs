@@ -23,7 +23,7 @@ fn encodings(text: &str) -> [Vec<u8>; 4] {
 }
 
 #[test]
-fn every_file_may_be_in_the_encodings_of_windows() {
+fn input_files_may_use_windows_encodings() {
     let home = Home::new();
     let of_file = ["secret", "create", "a", "--from-file=f", "--dry-run=client", "-o", "json"];
     let of_manifest = ["apply", "-f", "f", "--dry-run=client", "-o", "json"];
@@ -55,7 +55,7 @@ fn every_file_may_be_in_the_encodings_of_windows() {
 }
 
 #[test]
-fn kubectls_form_of_a_long_token_is_shortened_whichever_way_it_comes_in() {
+fn long_payloads_are_shortened_for_every_input_method() {
     let home = Home::new();
     let token = "x".repeat(1_800);
     let kubectl =
@@ -109,7 +109,7 @@ fn errors_and_warnings_in_a_payload_name_file_and_registry() {
 }
 
 #[test]
-fn numbers_of_a_pod_are_those_of_kubectl() {
+fn numbers_in_a_pod_are_parsed_like_kubectl() {
     let home = Home::new();
     let pod = "apiVersion: v1\nkind: Pod\nmetadata: {name: a}\nspec:\n  containers: [{name: a, image: 127.0.0.1:1/a}]\n  \
                volumes: [{name: v, secret: {secretName: s, defaultMode: 0400}}]\n  priority: 1e3\n";

@@ -13,7 +13,7 @@ fn home() -> Home {
 }
 
 #[test]
-fn a_region_in_good_order_ends_with_0_and_one_with_an_alarm_with_4() {
+fn status_exits_with_0_if_healthy_and_4_on_an_alarm() {
     let home = home();
     home.pi(&["cluster", "status"]).prints(
         "Region us-central1: leader node 1, term 3; survives the failure of 1 node\n\
@@ -43,7 +43,7 @@ fn a_region_in_good_order_ends_with_0_and_one_with_an_alarm_with_4() {
 }
 
 #[test]
-fn a_node_is_added_in_steps_that_are_told_and_an_election_does_not_end() {
+fn add_node_prints_each_step_and_survives_an_election() {
     let home = home();
     let given = home.pi(&["cluster", "add-node"]);
     assert_eq!(given.out, "node/4 given out\n");
@@ -74,7 +74,7 @@ fn a_node_is_added_in_steps_that_are_told_and_an_election_does_not_end() {
 }
 
 #[test]
-fn what_the_region_refuses_is_told_and_a_change_is_for_one_region() {
+fn member_commands_report_refusals_and_require_one_region() {
     let home = home();
     home.pi(&["cluster", "remove-node", "2"]).fails(1, "error: region us-central1 could stop: 1 of 2 voters");
     home.pi(&["cluster", "remove-node", "2", "--all-regions"]).fails(2, "name one region with -r REGION");

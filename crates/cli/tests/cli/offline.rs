@@ -33,7 +33,7 @@ fn client_dry_run_prints_what_kubectl_printed_in_both_spellings() {
 }
 
 #[test]
-fn usage_errors_exit_with_2_and_say_what_is_wrong() {
+fn usage_errors_exit_with_2_and_explain_the_problem() {
     let home = Home::new();
     let cases: &[(&[&str], &str)] = &[
         (&["secret", "create", "x", "--dry-run=client"], INCOMPLETE),
@@ -99,7 +99,7 @@ fn usage_errors_exit_with_2_and_say_what_is_wrong() {
 }
 
 #[test]
-fn what_is_not_configured_is_said_with_the_command_that_sets_it() {
+fn missing_settings_are_reported_with_the_command_to_set_them() {
     let home = Home::new();
     let ran = home.pi(&["get", "secrets"]);
     ran.fails(1, "error: not configured: server, credential, region. With the file of a credential: 'pi config import FILE'");
@@ -108,8 +108,8 @@ fn what_is_not_configured_is_said_with_the_command_that_sets_it() {
     }
     let home = Home::new().var("PI_TOKEN", "insecure:acme").var("PI_REGION", "a");
     home.pi(&["get", "secrets"]).fails(1, "error: no server is configured: give its address with --server");
-    let homeless = Home::new().var("PI_TOKEN", "insecure:acme").var("PI_SERVER", "127.0.0.1:1");
-    homeless
+    let no_region = Home::new().var("PI_TOKEN", "insecure:acme").var("PI_SERVER", "127.0.0.1:1");
+    no_region
         .pi(&["get", "secrets"])
         .fails(2, "error: no region is named: secrets are regional. Give -r REGION");
     home.pi(&["get", "secrets", "-s", "127.0.0.1:1"])
@@ -129,7 +129,7 @@ const SECRET_KEY: &str = "pisk_nWGxne_9WmC6hEr0kuwsxERJxWl7MmkZcDusAxyuf2A";
 const ACCESS_KEY: &str = "PIAKAAAAAAAAAAAAAAAAAAAA";
 
 #[test]
-fn a_password_on_the_command_line_warns_once_and_elsewhere_not() {
+fn only_a_password_on_the_command_line_causes_a_warning() {
     let home = Home::new();
     let create = ["secret", "create", "x", "--docker-username=bob", "--dry-run=client", "-o", "yaml"];
     let with = |more: &[&'static str]| create.iter().copied().chain(more.iter().copied()).collect::<Vec<_>>();
@@ -226,7 +226,7 @@ fn the_configuration_is_kept_private_and_shown_without_keys() {
     let raw = home.pi(&["config", "view", "--raw"]);
     assert!(
         raw.out.contains("token: other") && !raw.out.contains("pisk_"),
-        "one identity a user: {}",
+        "a token replaces the keys: {}",
         raw.out
     );
     home.pi(&["config", "delete-credentials", "acme"])
@@ -239,7 +239,7 @@ fn the_configuration_is_kept_private_and_shown_without_keys() {
 }
 
 #[test]
-fn a_secret_key_need_not_stand_on_the_command_line_and_is_never_quoted() {
+fn a_secret_key_can_come_from_stdin_and_is_never_quoted() {
     let home = Home::new();
     let set = |more: &[&str], stdin: &str| {
         let args = ["config", "set-credentials", "a", "--access-key", ACCESS_KEY];
@@ -381,7 +381,7 @@ fn payload(home: &Home, more: &[&str]) -> String {
 const QUAY: &str = r#"{"auths":{"quay.io":{"username":"bob","password":"pw","auth":"Ym9iOnB3"}}}"#;
 
 #[test]
-fn credentials_come_from_the_configured_helper_with_nothing_secret_on_its_command_line() {
+fn helpers_are_called_without_secrets_in_their_arguments() {
     let home =
         docker_home(r#"{"auths":{"https://index.docker.io/v1/":{},"quay.io":{}},"credsStore":"fake"}"#);
     assert_eq!(payload(&home, &["--docker-server=quay.io"]), QUAY);
@@ -409,7 +409,7 @@ fn helpers_of_single_registries_and_inline_entries_are_used() {
 }
 
 #[test]
-fn nothing_usable_is_explained() {
+fn unusable_docker_credentials_are_explained() {
     let create = |home: &Home, server: &str| {
         home.pi(&[
             "secret",
@@ -439,7 +439,7 @@ fn nothing_usable_is_explained() {
 }
 
 #[test]
-fn completion_and_version_are_data() {
+fn completion_and_version_print_to_stdout() {
     let home = Home::new();
     home.pi(&["version"]).prints(concat!("pi ", env!("CARGO_PKG_VERSION"), "\n"));
     for shell in ["bash", "zsh", "fish"] {
@@ -449,7 +449,7 @@ fn completion_and_version_are_data() {
 }
 
 #[test]
-fn the_reference_page_is_what_the_command_line_says() {
+fn the_reference_page_is_up_to_date() {
     let path = Path::new(&std::env::var_os("CARGO_MANIFEST_DIR").expect("cargo sets it"))
         .join("../../docs/reference/cli.md");
     let page = std::fs::read_to_string(&path).unwrap_or_default();

@@ -119,7 +119,7 @@ fn the_ninth_secret_is_refused_with_the_limit() {
 }
 
 #[test]
-fn several_regions_are_acted_on_each_on_its_own() {
+fn regions_succeed_and_fail_independently() {
     let home = home();
     let lines = |ran: &Ran| {
         let mut lines: Vec<String> = ran.out.lines().map(str::to_owned).collect();
@@ -138,8 +138,8 @@ fn several_regions_are_acted_on_each_on_its_own() {
         (3, vec!["eu-west1: secret/y created".into(), "us-central1: secret/y created".into()])
     );
     assert!(some.err.contains("error: asia-east1: "), "{}", some.err);
-    let again = create(&home, "y", &["-r", "us-central1,eu-west1"]);
-    again.fails(1, "error: eu-west1: secrets \"y\" already exists");
+    let duplicate = create(&home, "y", &["-r", "us-central1,eu-west1"]);
+    duplicate.fails(1, "error: eu-west1: secrets \"y\" already exists");
 
     let table = home.pi(&["get", "secrets", "x", "-r", "us-central1,eu-west1"]);
     table.prints(
@@ -182,7 +182,7 @@ fn manifests_are_created_and_applied() {
 }
 
 #[test]
-fn dry_run_on_the_server_changes_nothing_and_tells_size_and_quota() {
+fn a_server_dry_run_changes_nothing_and_shows_size_and_quota() {
     let home = home();
     let ran = create(&home, "x", &["--dry-run=server"]);
     ran.prints("secret/x created (server dry run)\n");
@@ -191,7 +191,7 @@ fn dry_run_on_the_server_changes_nothing_and_tells_size_and_quota() {
 }
 
 #[test]
-fn one_request_id_makes_a_repetition_harmless() {
+fn the_request_id_option_is_validated_and_sent() {
     let home = home();
     let id = "--request-id=01936f4e-7c00-7abc-8def-0123456789ab";
     create(&home, "x", &[id]).prints("secret/x created\n");
@@ -202,7 +202,7 @@ fn one_request_id_makes_a_repetition_harmless() {
 }
 
 #[test]
-fn warnings_of_the_region_and_stale_answers_are_told_on_standard_error() {
+fn warnings_and_the_stale_note_are_printed_to_stderr() {
     let home = home();
     let odd = create(&home, "odd", &[]);
     odd.prints("secret/odd created\n");
@@ -213,7 +213,7 @@ fn warnings_of_the_region_and_stale_answers_are_told_on_standard_error() {
 }
 
 #[test]
-fn a_watch_prints_what_is_there() {
+fn a_watch_prints_existing_secrets() {
     let home = home();
     create(&home, "x", &[]);
     home.pi(&["secret", "watch", "--once", "-o", "name"]).prints("secret/x ADDED\n");
@@ -230,23 +230,23 @@ fn a_watch_prints_what_is_there() {
 /// Returns a function that reads the next line of `output`, with a 30 s timeout.
 fn lines_of(output: impl Read + Send + 'static) -> impl Fn() -> String {
     let (sender, lines) = mpsc::sync_channel(1_000);
-    let mut told = BufReader::new(output).lines().map_while(Result::ok);
-    std::thread::spawn(move || told.try_for_each(|line| sender.send(line)));
-    move || lines.recv_timeout(Duration::from_secs(30)).expect("pi says something")
+    let mut reader = BufReader::new(output).lines().map_while(Result::ok);
+    std::thread::spawn(move || reader.try_for_each(|line| sender.send(line)));
+    move || lines.recv_timeout(Duration::from_secs(30)).expect("pi prints a line")
 }
 
 #[test]
-fn a_watch_tells_once_that_its_region_is_away_and_once_that_it_is_back() {
+fn a_watch_reports_each_outage_and_recovery_once() {
     let fake = Fake::start(&["us-central1"], &["us-central1"]);
     let home = home_of(&fake);
     // The short timeout makes the watch retry several times before it reports the outage.
     let mut pi = home.start(&["secret", "watch", "--request-timeout=300ms"], home.directory.path());
     let next = lines_of(pi.stderr.take().unwrap());
     for _ in 0..2 {
-        let away = next();
+        let outage = next();
         assert!(
-            away.starts_with("note: us-central1: no connection (") && away.ends_with("; waiting for it"),
-            "{away}"
+            outage.starts_with("note: us-central1: no connection (") && outage.ends_with("; waiting for it"),
+            "{outage}"
         );
         fake.up("us-central1");
         assert_eq!(next(), "note: us-central1: connected again");
@@ -258,7 +258,7 @@ fn a_watch_tells_once_that_its_region_is_away_and_once_that_it_is_back() {
 
 /// Without a DELETED event, a consumer of the output would keep the secret forever.
 #[test]
-fn a_secret_that_was_deleted_while_changes_were_lost_is_told_as_deleted() {
+fn a_restarted_watch_reports_missed_deletions() {
     let fake = Fake::start(&["us-central1"], &[]);
     fake.forgets_changes.store(true, Ordering::Relaxed);
     let home = home_of(&fake);
@@ -269,14 +269,14 @@ fn a_secret_that_was_deleted_while_changes_were_lost_is_told_as_deleted() {
     let next = lines_of(pi.stdout.take().unwrap());
     assert_eq!([next(), next()], ["secret/gone ADDED", "secret/stays ADDED"]);
     home.pi(&["secret", "delete", "gone"]).prints("secret \"gone\" deleted\n");
-    assert!((0..1_000).any(|_| next() == "secret/gone DELETED"), "it is told");
-    assert_eq!([next(), next()], ["secret/stays ADDED", "secret/stays ADDED"], "told once");
+    assert!((0..1_000).any(|_| next() == "secret/gone DELETED"), "the deletion is reported");
+    assert_eq!([next(), next()], ["secret/stays ADDED", "secret/stays ADDED"], "reported only once");
     pi.kill().unwrap();
     pi.wait().unwrap();
 }
 
 #[test]
-fn a_wrong_credential_is_told() {
+fn an_invalid_credential_is_reported() {
     let home = home().var("PI_TOKEN", "insecure:other");
     home.pi(&["get", "secrets"]).fails(1, "error: no credential. The credential comes from --access-key");
 }

@@ -140,7 +140,7 @@ mod tests {
     }
 
     #[test]
-    fn a_credential_has_one_line_where_regions_agree_and_several_where_they_do_not() {
+    fn rows_are_merged_only_if_regions_agree() {
         let region = |name: &str| name.parse::<RegionName>().unwrap();
         let rows = merged(vec![
             (region("eu"), vec![credential("PIAKA", false, 5_000), credential("PIAKB", false, 0)]),

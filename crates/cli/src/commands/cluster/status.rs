@@ -72,7 +72,12 @@ fn text(name: &RegionName, region: &InspectRegionResponse, now_ms: i64) -> Strin
     text += &table.render();
     for alarm in &region.alarms {
         let kind = if alarm.warning { " (warning)" } else { "" };
-        text += &format!("\n{}: {}{kind}\n  → {}\n", alarm.name, alarm.text, typed::connected(&alarm.remedy));
+        text += &format!(
+            "\n{}: {}{kind}\n  → {}\n",
+            alarm.name,
+            alarm.text,
+            typed::with_connection(&alarm.remedy)
+        );
     }
     text
 }

@@ -15,7 +15,7 @@ use tokio::io::AsyncWriteExt as _;
 use tokio::process::Command;
 use zeroize::Zeroizing;
 
-use super::{HELPER, PROVIDER, asked_by_docker};
+use super::{HELPER, PROVIDER, docker_server_name};
 use crate::args::{IntegrateArgs, Puller};
 use crate::docker_login::{self, DockerConfig};
 use crate::failure::{Failure, Result, Tally};
@@ -114,7 +114,7 @@ async fn helper(args: &IntegrateArgs, host: &Host) -> Vec<Check> {
         });
     }
     for registry in registries {
-        let answer = plugin("get").ask(asked_by_docker(&registry)).await;
+        let answer = plugin("get").run(docker_server_name(&registry)).await;
         let found = answer.and_then(|answer| {
             let answer: HelperAnswer =
                 serde_json::from_slice(&answer.out).map_err(|_| "not a credential".to_owned())?;
@@ -129,7 +129,7 @@ async fn helper(args: &IntegrateArgs, host: &Host) -> Vec<Check> {
 /// that the helper skipped.
 async fn list(helper: &Plugin, checks: &mut Vec<Check>) -> Result<Vec<String>, String> {
     let failed = |why: &str| format!("{why}. To check one registry, name it behind --check");
-    let answer = helper.ask("").await.map_err(|why| failed(&why))?;
+    let answer = helper.run("").await.map_err(|why| failed(&why))?;
     let listed: BTreeMap<String, String> =
         serde_json::from_slice(&answer.out).map_err(|_| failed("not a list of registries"))?;
     // Docker's protocol cannot report skipped registries, so the helper prints them to stderr.
@@ -161,7 +161,8 @@ fn check_docker_config(host: &Host, wanted: &[String]) -> Result<(String, Vec<St
         if named.is_empty() {
             return Err(format!("{file} does not name the credential helper {HELPER:?}. {remedy}"));
         }
-        if let Some(other) = wanted.iter().find(|it| !named.iter().any(|named| named == asked_by_docker(it)))
+        if let Some(other) =
+            wanted.iter().find(|it| !named.iter().any(|named| named == docker_server_name(it)))
         {
             return Err(format!(
                 "{file} does not name the credential helper {HELPER:?} for {other}. {remedy}"
@@ -259,13 +260,13 @@ async fn provider(args: &IntegrateArgs) -> Vec<Check> {
             "kind": "CredentialProviderRequest",
             "image": registry,
         });
-        let found = plugin.ask(&request.to_string()).await.and_then(|answer| provided(&answer.out));
+        let found = plugin.run(&request.to_string()).await.and_then(|answer| provider_username(&answer.out));
         checks.push(Check::new(registry, found));
     }
     checks
 }
 
-fn provided(answer: &[u8]) -> Result<String, String> {
+fn provider_username(answer: &[u8]) -> Result<String, String> {
     #[derive(Deserialize)]
     struct Answer {
         #[serde(default)]
@@ -289,9 +290,11 @@ fn shown(path: &Path) -> String {
 
 /// Searches `directories` for an executable. `place` describes them in the error message.
 fn executable(name: &str, directories: &[PathBuf], place: &str) -> Result<PathBuf, String> {
-    let there: Vec<PathBuf> = directories.iter().map(|it| it.join(name)).filter(|it| it.is_file()).collect();
-    let runs = |path: &&PathBuf| path.metadata().is_ok_and(|it| it.permissions().mode() & 0o111 != 0);
-    match (there.iter().find(runs), there.first()) {
+    let candidates: Vec<PathBuf> =
+        directories.iter().map(|it| it.join(name)).filter(|it| it.is_file()).collect();
+    let is_executable =
+        |path: &&PathBuf| path.metadata().is_ok_and(|it| it.permissions().mode() & 0o111 != 0);
+    match (candidates.iter().find(is_executable), candidates.first()) {
         (Some(path), _) => Ok(path.clone()),
         (None, Some(path)) => Err(format!("{0} is not executable: `chmod 0755 {0}`", path.display())),
         (None, None) => Err(format!("there is no {name} in {place}: install it, to /usr/bin for example")),
@@ -300,11 +303,11 @@ fn executable(name: &str, directories: &[PathBuf], place: &str) -> Result<PathBu
 
 impl Plugin {
     /// Runs the plugin with `input` on stdin. Returns its output or its error message.
-    async fn ask(&self, input: &str) -> Result<Answer, String> {
+    async fn run(&self, input: &str) -> Result<Answer, String> {
         let mut command = Command::new(&self.path);
         command.args(&self.args).envs(&self.env).kill_on_drop(true);
         command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
-        let talk = async {
+        let exchange = async {
             let mut child = command.spawn()?;
             if let Some(mut stdin) = child.stdin.take() {
                 // The plugin may exit without reading stdin. Only its result matters.
@@ -313,9 +316,10 @@ impl Plugin {
             child.wait_with_output().await
         };
         let path = self.path.display();
-        let ended = tokio::time::timeout(PLUGIN_TIMEOUT, talk).await;
-        let ended = ended.map_err(|_| format!("{path} did not end within {} s", PLUGIN_TIMEOUT.as_secs()))?;
-        let output = ended.map_err(|cause| format!("{path} cannot be run: {}", pi_client::plain(&cause)))?;
+        let result = tokio::time::timeout(PLUGIN_TIMEOUT, exchange).await;
+        let result =
+            result.map_err(|_| format!("{path} did not end within {} s", PLUGIN_TIMEOUT.as_secs()))?;
+        let output = result.map_err(|cause| format!("{path} cannot be run: {}", pi_client::plain(&cause)))?;
         let out = Zeroizing::new(output.stdout);
         let stderr = String::from_utf8_lossy(&output.stderr);
         if output.status.success() {

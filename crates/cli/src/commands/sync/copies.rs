@@ -14,7 +14,7 @@ use tokio::sync::watch;
 
 use super::Output;
 use super::kubernetes::{Cluster, SyncError};
-use super::mirror::{Secrets, Wanted};
+use super::mirror::{CachedSecret, Secrets};
 use super::plan::Source;
 use crate::args::SyncArgs;
 use crate::failure::{Failure, Result};
@@ -57,7 +57,7 @@ impl<'a> Copies<'a> {
     pub async fn follow(mut self, mut secrets: watch::Receiver<Option<Secrets>>) -> Failure {
         let output = self.context.output;
         let backoff =
-            Backoff::new(Duration::from_millis(50), DELAY_MAX, 2.0, 0.5).expect("the bounds are right");
+            Backoff::new(Duration::from_millis(50), DELAY_MAX, 2.0, 0.5).expect("valid backoff parameters");
         let mut delays = backoff.iter(SmallRng::from_os_rng());
         let mut is_first = true;
         loop {
@@ -67,7 +67,7 @@ impl<'a> Copies<'a> {
                 None => RESYNC_EVERY,
                 Some(wanted) => match self.reconcile(&wanted).await {
                     Ok(()) => {
-                        output.solved(self.namespace);
+                        output.clear_error(self.namespace);
                         if std::mem::take(&mut is_first) {
                             let (count, region) = (self.versions.len(), self.context.region);
                             let noun = if count == 1 { "secret" } else { "secrets" };
@@ -145,7 +145,11 @@ impl<'a> Copies<'a> {
 
     /// Creates or updates a copy if needed. Returns its resource version, or `None` if the secret
     /// has been deleted in Pi.
-    async fn write(&self, secret: &Wanted, copy: Option<&ObjectMeta>) -> Result<Option<String>, SyncError> {
+    async fn write(
+        &self,
+        secret: &CachedSecret,
+        copy: Option<&ObjectMeta>,
+    ) -> Result<Option<String>, SyncError> {
         let Context { session, region, cluster, .. } = *self.context;
         let name = &secret.metadata.name;
         let Some(copy) = copy else {
@@ -156,8 +160,8 @@ impl<'a> Copies<'a> {
             return Ok(Some(version));
         };
         let present = copy.resource_version.clone().unwrap_or_default();
-        let is_touched = self.versions.get(name).is_some_and(|version| *version != present);
-        let Some(change) = self.source.change(&secret.metadata, copy, is_touched) else {
+        let is_modified = self.versions.get(name).is_some_and(|version| *version != present);
+        let Some(change) = self.source.change(&secret.metadata, copy, is_modified) else {
             return Ok(Some(present));
         };
         let payload = match change.needs_payload {
@@ -190,14 +194,14 @@ impl<'a> Copies<'a> {
     fn warn_of_foreign(&mut self, name: &str, copy: &ObjectMeta) {
         if self.foreign.insert(name.to_owned()) {
             let namespace = self.namespace;
-            let whose = match Source::of(copy) {
+            let origin = match Source::of(copy) {
                 Some(Source { region, namespace }) => {
                     format!("is a copy from region {region}, namespace {namespace}")
                 }
                 None => "was not made by pi sync".to_owned(),
             };
             self.context.output.note(&format!(
-                "Warning: {namespace}: secret/{name} {whose}, and stays as it is. To replace it by Pi's: kubectl delete secret {name} \
+                "Warning: {namespace}: secret/{name} {origin}, and stays as it is. To replace it by Pi's: kubectl delete secret {name} \
                  -n {namespace}"
             ));
         }

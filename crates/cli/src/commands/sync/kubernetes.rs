@@ -72,7 +72,7 @@ impl Cluster {
     /// Builds a client from a kubeconfig or the in-cluster service account. Does not connect yet.
     pub async fn open(kubeconfig: Option<&Path>) -> Result<Cluster> {
         let mut config = match kubeconfig {
-            Some(path) => of_file(path).await.map_err(|cause| unusable(path, &cause))?,
+            Some(path) => read_kubeconfig(path).await.map_err(|cause| kubeconfig_error(path, &cause))?,
             None => Config::incluster().map_err(|cause| {
                 Failure::usage(format!(
                     "which Kubernetes cluster? Give --kubeconfig FILE. Without it, pi sync must run in a pod with a service \
@@ -86,7 +86,7 @@ impl Cluster {
         config.default_retry = false;
         let server = config.cluster_url.to_string().trim_end_matches('/').to_owned();
         let client = Client::try_from(config).map_err(|cause| {
-            Failure::local(format!("cannot use the credential for {server}: {}", innermost(&cause)))
+            Failure::local(format!("cannot use the credential for {server}: {}", root_cause(&cause)))
         })?;
         Ok(Cluster { client, server, permits: Semaphore::new(REQUESTS_MAX) })
     }
@@ -94,21 +94,21 @@ impl Cluster {
     /// Lists the metadata of all Secrets in a namespace, by name.
     pub async fn secrets(&self, namespace: &str) -> Result<BTreeMap<String, ObjectMeta>, SyncError> {
         let api = self.api::<Secret>(namespace);
-        let list = self.ask(api.list_metadata(&ListParams::default())).await?;
+        let list = self.send(api.list_metadata(&ListParams::default())).await?;
         let named = |it: ObjectMeta| Some((it.name.clone()?, it));
         Ok(list.items.into_iter().filter_map(|it| named(it.metadata)).collect())
     }
 
     /// Creates a Secret and returns its resource version.
     pub async fn create(&self, namespace: &str, secret: &Secret) -> Result<String, SyncError> {
-        let created = self.ask(self.api(namespace).create(&PostParams::default(), secret)).await?;
+        let created = self.send(self.api(namespace).create(&PostParams::default(), secret)).await?;
         Ok(created.metadata.resource_version.unwrap_or_default())
     }
 
     /// Applies a JSON merge patch to a Secret and returns its new resource version.
     pub async fn change(&self, namespace: &str, name: &str, patch: Value) -> Result<String, SyncError> {
         let api = self.api::<Secret>(namespace);
-        let changed = self.ask(api.patch(name, &PatchParams::default(), &Patch::Merge(patch))).await?;
+        let changed = self.send(api.patch(name, &PatchParams::default(), &Patch::Merge(patch))).await?;
         Ok(changed.metadata.resource_version.unwrap_or_default())
     }
 
@@ -117,7 +117,7 @@ impl Cluster {
         let preconditions =
             Preconditions { uid: seen.uid.clone(), resource_version: seen.resource_version.clone() };
         let params = DeleteParams { preconditions: Some(preconditions), ..DeleteParams::default() };
-        match self.ask(self.api::<Secret>(namespace).delete(name, &params)).await {
+        match self.send(self.api::<Secret>(namespace).delete(name, &params)).await {
             Ok(_) => Ok(true),
             Err(SyncError::Refused { code: 404, .. }) => Ok(false),
             Err(error) => Err(error),
@@ -125,13 +125,13 @@ impl Cluster {
     }
 
     pub async fn account(&self, namespace: &str, name: &str) -> Result<ServiceAccount, SyncError> {
-        self.ask(self.api(namespace).get(name)).await
+        self.send(self.api(namespace).get(name)).await
     }
 
     /// Applies a JSON merge patch to a service account.
     pub async fn change_account(&self, namespace: &str, name: &str, patch: Value) -> Result<(), SyncError> {
         let api = self.api::<ServiceAccount>(namespace);
-        self.ask(api.patch(name, &PatchParams::default(), &Patch::Merge(patch))).await.map(drop)
+        self.send(api.patch(name, &PatchParams::default(), &Patch::Merge(patch))).await.map(drop)
     }
 
     fn api<K>(&self, namespace: &str) -> Api<K>
@@ -141,7 +141,7 @@ impl Cluster {
         Api::namespaced(self.client.clone(), namespace)
     }
 
-    async fn ask<T>(&self, answer: impl Future<Output = kube::Result<T>>) -> Result<T, SyncError> {
+    async fn send<T>(&self, answer: impl Future<Output = kube::Result<T>>) -> Result<T, SyncError> {
         let unreachable = |cause| SyncError::Unreachable { server: self.server.clone(), cause };
         let _permit = self.permits.acquire().await;
         match tokio::time::timeout(REQUEST_TIMEOUT, answer).await {
@@ -152,17 +152,17 @@ impl Cluster {
             Ok(Err(kube::Error::Api(status))) => {
                 Err(SyncError::Refused { code: status.code, message: status.message })
             }
-            Ok(Err(error)) => Err(unreachable(innermost(&error))),
+            Ok(Err(error)) => Err(unreachable(root_cause(&error))),
             Err(_) => Err(unreachable(format!("no answer within {} s", REQUEST_TIMEOUT.as_secs()))),
         }
     }
 }
 
-async fn of_file(path: &Path) -> Result<Config, KubeconfigError> {
+async fn read_kubeconfig(path: &Path) -> Result<Config, KubeconfigError> {
     Config::from_custom_kubeconfig(Kubeconfig::read_from(path)?, &KubeConfigOptions::default()).await
 }
 
-fn unusable(path: &Path, cause: &KubeconfigError) -> Failure {
+fn kubeconfig_error(path: &Path, cause: &KubeconfigError) -> Failure {
     let path = path.display();
     Failure::local(match cause {
         KubeconfigError::ReadConfig(cause, _) => format!("error reading {path}: {}", pi_client::plain(cause)),
@@ -200,7 +200,7 @@ fn check_security(config: &Config) -> Result {
 }
 
 /// Returns the message of the root cause, which is the most specific one.
-fn innermost(mut error: &dyn Error) -> String {
+fn root_cause(mut error: &dyn Error) -> String {
     while let Some(cause) = error.source() {
         error = cause;
     }

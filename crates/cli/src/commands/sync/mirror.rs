@@ -19,16 +19,16 @@ use crate::object::{Id, Kind};
 use crate::session::Session;
 
 /// The secrets of one namespace, by name.
-pub type Secrets = BTreeMap<String, Wanted>;
+pub type Secrets = BTreeMap<String, CachedSecret>;
 
 /// A secret's metadata and its lazily fetched payload.
 #[derive(Clone)]
-pub struct Wanted {
+pub struct CachedSecret {
     pub metadata: Secret,
     payload: Arc<OnceCell<Zeroizing<Vec<u8>>>>,
 }
 
-impl Wanted {
+impl CachedSecret {
     /// Returns the payload, or `None` if the secret was deleted. A watch event follows then.
     pub async fn payload(&self, session: &Session, region: &RegionName) -> Result<Option<&[u8]>> {
         let id = Id {
@@ -72,7 +72,7 @@ impl Mirror {
             let watch = session.client.watch(request.clone(), CallOptions::default())?;
             let outages = report_outages(region, watch.link(), |note| output.note(note));
             let ended = tokio::select! {
-                ended = self.take(watch) => ended,
+                ended = self.apply_events(watch) => ended,
                 never = outages => match never {},
             };
             // If the region has discarded the missed events, a new watch lists everything again.
@@ -82,9 +82,9 @@ impl Mirror {
         }
     }
 
-    async fn take(&self, mut watch: Watch) -> Failure {
+    async fn apply_events(&self, mut watch: Watch) -> Failure {
         // Collects the initial listing, and is `None` after `Synced`.
-        let mut present = Some(BTreeMap::<String, Secrets>::new());
+        let mut listing = Some(BTreeMap::<String, Secrets>::new());
         let mut link = watch.link();
         loop {
             let event = match watch.next().await {
@@ -94,28 +94,28 @@ impl Mirror {
                 Some(Err(error)) => return error.into(),
                 None => return Failure::local("the region ended the watch"),
             };
-            if let Some(present) = &mut present
+            if let Some(listing) = &mut listing
                 && link.has_changed().unwrap_or(false)
             {
                 // The watch reconnected, and the new stream restarts the listing.
                 link.mark_unchanged();
-                present.clear();
+                listing.clear();
             }
-            match (event.kind(), event.secret, &mut present) {
-                (Event::Existing | Event::Created | Event::Updated, Some(metadata), Some(present)) => {
-                    let secrets = present.entry(metadata.namespace.clone()).or_default();
-                    secrets.insert(metadata.name.clone(), self.wanted(metadata));
+            match (event.kind(), event.secret, &mut listing) {
+                (Event::Existing | Event::Created | Event::Updated, Some(metadata), Some(listing)) => {
+                    let secrets = listing.entry(metadata.namespace.clone()).or_default();
+                    secrets.insert(metadata.name.clone(), self.entry(metadata));
                 }
                 (Event::Synced, _, Some(_)) => {
-                    let mut present = present.take().unwrap_or_default();
+                    let mut listing = listing.take().unwrap_or_default();
                     for (namespace, secrets) in &self.0 {
-                        secrets.send_replace(Some(present.remove(namespace).unwrap_or_default()));
+                        secrets.send_replace(Some(listing.remove(namespace).unwrap_or_default()));
                     }
                 }
                 (Event::Existing | Event::Created | Event::Updated, Some(metadata), None) => {
-                    let wanted = self.wanted(metadata);
-                    self.change(&wanted.metadata.namespace.clone(), |secrets| {
-                        secrets.insert(wanted.metadata.name.clone(), wanted);
+                    let entry = self.entry(metadata);
+                    self.change(&entry.metadata.namespace.clone(), |secrets| {
+                        secrets.insert(entry.metadata.name.clone(), entry);
                     });
                 }
                 (Event::Deleted, Some(metadata), None) => self.change(&metadata.namespace, |secrets| {
@@ -133,12 +133,12 @@ impl Mirror {
     }
 
     /// Builds the entry for a secret, and reuses the cached payload if that has not changed.
-    fn wanted(&self, metadata: Secret) -> Wanted {
-        let known = self.0.get(&metadata.namespace).and_then(|secrets| {
+    fn entry(&self, metadata: Secret) -> CachedSecret {
+        let cached = self.0.get(&metadata.namespace).and_then(|secrets| {
             let secrets = secrets.borrow();
-            let known = secrets.as_ref()?.get(&metadata.name)?;
-            known.has_payload_of(&metadata).then(|| Arc::clone(&known.payload))
+            let cached = secrets.as_ref()?.get(&metadata.name)?;
+            cached.has_payload_of(&metadata).then(|| Arc::clone(&cached.payload))
         });
-        Wanted { metadata, payload: known.unwrap_or_default() }
+        CachedSecret { metadata, payload: cached.unwrap_or_default() }
     }
 }

@@ -53,25 +53,25 @@ impl Source {
         Secret { metadata, data: Some(data), type_: Some(SECRET_TYPE.to_owned()), ..Secret::default() }
     }
 
-    /// Returns the change that brings `copy` up to date, if any. `is_touched` means that another
+    /// Returns the change that brings `copy` up to date, if any. `is_modified` means that another
     /// client modified the copy since the last pass.
-    pub fn change(&self, original: &PiSecret, copy: &ObjectMeta, is_touched: bool) -> Option<Change> {
+    pub fn change(&self, original: &PiSecret, copy: &ObjectMeta, is_modified: bool) -> Option<Change> {
         let of = |key| copy.annotations.as_ref().and_then(|it| it.get(key)).map_or("", String::as_str);
         let (generation, revision) = (of(GENERATION).parse().unwrap_or(0), of(REVISION).parse().unwrap_or(0));
         let is_other_payload = payload_id(of(UID), generation, revision)
             != payload_id(&original.uid, original.generation, original.revision);
-        if revision == original.revision && !is_other_payload && !is_touched {
+        if revision == original.revision && !is_other_payload && !is_modified {
             return None;
         }
         // Labels and annotations added by other clients are kept until the secret changes in Pi.
-        let is_exact = revision != original.revision;
+        let remove_others = revision != original.revision;
         let metadata = json!({
             // Makes the patch fail if the Secret changes concurrently.
             "resourceVersion": copy.resource_version,
-            "labels": difference(copy.labels.as_ref(), &self.labels(original), is_exact),
-            "annotations": difference(copy.annotations.as_ref(), &annotations(original), is_exact),
+            "labels": difference(copy.labels.as_ref(), &self.labels(original), remove_others),
+            "annotations": difference(copy.annotations.as_ref(), &annotations(original), remove_others),
         });
-        Some(Change { metadata, needs_payload: is_other_payload || is_touched })
+        Some(Change { metadata, needs_payload: is_other_payload || is_modified })
     }
 
     /// Returns a patch that adds `names` to `imagePullSecrets` and removes obsolete entries. It
@@ -136,10 +136,11 @@ fn annotations(original: &PiSecret) -> Map {
     original.annotations.clone().into_iter().chain(own.map(|(key, value)| (key.to_owned(), value))).collect()
 }
 
-/// Returns a merge patch that sets the `wanted` entries and, if `is_exact`, removes all others.
-fn difference(present: Option<&Map>, wanted: &Map, is_exact: bool) -> Value {
+/// Returns a merge patch that sets the `wanted` entries and, if `remove_others`, removes all
+/// others.
+fn difference(present: Option<&Map>, wanted: &Map, remove_others: bool) -> Value {
     let present = || present.into_iter().flatten();
-    let removed = present().filter(|(key, _)| is_exact && !wanted.contains_key(*key));
+    let removed = present().filter(|(key, _)| remove_others && !wanted.contains_key(*key));
     let removed = removed.map(|(key, _)| (key.clone(), Value::Null));
     let set = wanted.iter().filter(|entry| !present().any(|it| it == *entry));
     removed

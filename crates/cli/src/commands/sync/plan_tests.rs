@@ -31,14 +31,14 @@ fn copy() -> ObjectMeta {
 }
 
 #[test]
-fn a_copy_is_known_by_its_labels_and_needs_no_change() {
+fn a_fresh_copy_has_source_labels_and_needs_no_change() {
     assert_eq!(Source::of(&copy()), Some(source()));
     assert_eq!(Source::of(&ObjectMeta::default()), None);
     assert_eq!(source().change(&original(), &copy(), false), None);
 }
 
 #[test]
-fn only_another_payload_is_accessed_again() {
+fn the_payload_is_fetched_only_if_it_changed() {
     let relabelled = PiSecret { revision: 18, labels: map(&[("tier", "1")]), ..original() };
     let change = source().change(&relabelled, &copy(), false).unwrap();
     assert!(!change.needs_payload);
@@ -63,7 +63,7 @@ fn only_another_payload_is_accessed_again() {
 }
 
 #[test]
-fn a_copy_that_others_changed_is_written_again_and_keeps_their_labels() {
+fn a_modified_copy_is_rewritten_and_keeps_foreign_labels() {
     let mut touched = copy();
     touched.labels.get_or_insert_default().insert("theirs".to_owned(), "1".to_owned());
     touched.annotations.get_or_insert_default().remove("note");
