@@ -38,7 +38,7 @@ pub struct Run {
     /// What to measure.
     #[arg(long, value_enum, value_delimiter = ',', default_values_t = [Case::Create, Case::Access, Case::List, Case::Failover])]
     pub cases: Vec<Case>,
-    /// How many clients, each with one operation under way.
+    /// Numbers of concurrent clients. Each client has one operation in flight.
     #[arg(long, value_delimiter = ',', default_values_t = [1, 64, 256])]
     pub clients: Vec<usize>,
     /// How many leaders `failover` kills (SIGKILL).
@@ -47,7 +47,7 @@ pub struct Run {
     /// How many leaders `failover` freezes (SIGSTOP).
     #[arg(long, default_value_t = 3)]
     pub freezes: usize,
-    /// What is measured in turn with Pi Secrets, and compared.
+    /// The system to compare with.
     #[arg(long, value_enum, default_value_t = Against::Etcd, conflicts_with_all = ["skip_etcd", "insecure"])]
     pub against: Against,
     /// Where the other build's `pi-region` and `pi-gateway` are.
@@ -56,8 +56,7 @@ pub struct Run {
     /// Measures Pi Secrets only.
     #[arg(long)]
     pub skip_etcd: bool,
-    /// Measures Pi Secrets in plaintext and with tokens that only claim, to compare: without it everything speaks TLS, and
-    /// each tenant's requests carry a token that it signed, as by default.
+    /// Measures Pi Secrets with plaintext and unsigned tokens instead of TLS and signed tokens.
     #[arg(long)]
     pub insecure: bool,
     /// Writes every figure of every round, per process, to this file.
@@ -103,9 +102,9 @@ impl Run {
 pub enum Against {
     /// etcd, once with TLS and a user for each tenant, once with neither.
     Etcd,
-    /// Pi Secrets as `--insecure` has it: what TLS and signed tokens cost.
+    /// Pi Secrets with `--insecure`. Shows the cost of TLS and signed tokens.
     Insecure,
-    /// Pi Secrets as another build has it (`--build`): what a change of the code brought.
+    /// Another build of Pi Secrets (`--build`). Shows the effect of a code change.
     Build,
 }
 
@@ -125,7 +124,7 @@ pub enum Case {
 }
 
 impl Case {
-    /// What clients do in it; `None` where it is no load of many clients.
+    /// The clients' operation; `None` for cases that run without load.
     fn operation(self) -> Option<Operation> {
         match self {
             Self::Create => Some(Operation::Create),
@@ -136,14 +135,14 @@ impl Case {
     }
 }
 
-/// What clients do.
+/// The operation that load clients repeat.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Operation {
     Create,
     Access,
     Mixed,
-    /// Creates what the other operations access; not measured.
+    /// Creates the secrets that the other operations read; not measured.
     Prepare,
 }
 
@@ -158,7 +157,7 @@ impl Operation {
     }
 }
 
-/// Whose API the load speaks.
+/// The API that the load process calls.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Api {
@@ -175,7 +174,7 @@ impl Api {
     }
 }
 
-/// How a system is reached.
+/// Connection settings of a system under test.
 #[derive(Args, Clone)]
 pub struct Service {
     #[arg(long, value_enum)]
@@ -183,10 +182,10 @@ pub struct Service {
     /// `host:port` of each server; connections are spread over them.
     #[arg(long, value_delimiter = ',', required = true)]
     pub endpoints: Vec<String>,
-    /// The authority that servers' certificates come from; plaintext without.
+    /// CA certificate of the servers. Without it, connections are plaintext.
     #[arg(long, value_name = "FILE")]
     pub ca: Option<PathBuf>,
-    /// Where the tenants' keys are, whose tokens are sent; without, tokens only claim.
+    /// Directory of the tenants' signing keys. Without it, tokens are unsigned.
     #[arg(long, value_name = "DIR")]
     pub keys: Option<PathBuf>,
     /// Every tenant logs in as a user of etcd.
@@ -206,13 +205,13 @@ pub struct Load {
     pub warmup: f64,
     #[arg(long, default_value_t = 0.0)]
     pub seconds: f64,
-    /// A number no other load of this run has: names of new secrets contain it.
+    /// Unique within a run. It makes the names of new secrets unique.
     #[arg(long)]
     pub serial: u32,
 }
 
 impl Load {
-    /// The arguments that `pi-bench load` parses into this.
+    /// The command line that `pi-bench load` parses back into `self`.
     pub fn to_arguments(&self) -> Vec<String> {
         let Service { api, endpoints, ca, keys, users } = &self.service;
         let mut all = vec!["load".to_owned()];

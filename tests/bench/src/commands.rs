@@ -1,4 +1,4 @@
-//! What a command of `pi` costs: a new process, a connection and one call.
+//! Measures the cost of a `pi` command: a new process, a connection and one call.
 
 use std::time::Instant;
 
@@ -13,12 +13,12 @@ use crate::target::{self, REGION};
 
 /// The tenant of the configuration that `pi-dev` writes for `pi`.
 const TENANT: &str = "acme";
-/// Secrets that are listed: as many as a new tenant may have.
+/// Number of listed secrets: a new tenant's quota.
 const SECRETS: usize = 8;
-/// How often the command runs. `/proc` counts CPU time in steps of 10 ms, so that its mean is exact to 0.2 ms.
+/// Number of runs. `/proc` counts CPU time in steps of 10 ms, so the mean is exact to 0.2 ms.
 const TIMES: usize = 50;
 
-/// Runs `pi secret list` again and again, as a user would.
+/// Times repeated runs of `pi secret list`.
 pub async fn list(cluster: &Cluster) -> Result<Timed> {
     let client = cluster.client(TENANT, REGION).await?;
     for number in 0..SECRETS {

@@ -1,4 +1,4 @@
-//! Connections of the load: the same to every system, so that only the servers differ.
+//! Client connections of the load process. All systems share this code, so only the servers differ.
 
 use std::io;
 use std::path::Path;
@@ -22,7 +22,7 @@ const BUFFER_BYTES: usize = 32 * 1024;
 
 type Stream = BufWriter<Either<TlsStream<TcpStream>, TcpStream>>;
 
-/// Connects to `host:port`; with TLS if there is an authority that the server's certificate must come from.
+/// Connects to `host:port`, with TLS if `ca` is given.
 pub async fn channel(address: &str, ca: Option<&Path>, within: Duration) -> Result<Channel> {
     let tls = ca.map(tls).transpose()?;
     let scheme = if tls.is_some() { "https" } else { "http" };

@@ -1,4 +1,4 @@
-//! How long writes stop when a region loses its leader: the leader is killed or frozen under one writer.
+//! Measures how long one client's writes stall when the leader is killed or frozen.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
@@ -16,11 +16,11 @@ use crate::target::{self, REGION};
 
 /// The secret that the writer updates.
 const SECRET: &str = "failover";
-/// Pause after each write: it leaves the processors to the servers.
+/// Pause after each write, which leaves CPU time to the servers.
 const PAUSE: Duration = Duration::from_millis(1);
 /// Writes that must succeed after each step before the next one.
 const WRITES_BETWEEN: usize = 200;
-/// How long these writes may take.
+/// Timeout for [`WRITES_BETWEEN`] writes.
 const WRITES_WITHIN: Duration = Duration::from_secs(60);
 /// Faults are spread over this time, so that they hit every moment between two heartbeats.
 const SPREAD_MS: u64 = 100;
@@ -35,7 +35,7 @@ enum Fault {
 }
 
 impl Fault {
-    /// The fault and its end, as the table names them.
+    /// The table's names for the fault and for the recovery.
     const fn steps(self) -> [&'static str; 2] {
         match self {
             Self::Kill => ["leader killed", "node restarted"],
@@ -44,15 +44,15 @@ impl Fault {
     }
 }
 
-/// Kills and freezes leaders, one after the other. Returns, for each step, the longest time between two acknowledged
-/// writes that it caused.
+/// Kills and freezes leaders, one after the other. Returns, for each step, the longest time between
+/// two acknowledged writes that it caused.
 pub async fn measure(cluster: &mut Cluster, kills: usize, freezes: usize) -> Result<Vec<Timed>> {
     let mut all = Vec::new();
     let mut tenants = 0..;
     for (fault, times) in [(Fault::Kill, kills), (Fault::Freeze, freezes)] {
         let mut steps = fault.steps().map(Timed::new);
         for number in 0..times {
-            // Another tenant for each: a region remembers so many changes of one, and refuses more.
+            // Use a new tenant each time: a region limits the requests it remembers per tenant.
             let tenant = target::tenant(tenants.next().unwrap_or_default());
             let writer = Writer::start(cluster.client(&tenant, REGION).await?).await?;
             let gaps = one(cluster, &writer, fault, number).await?;
@@ -72,7 +72,7 @@ pub async fn measure(cluster: &mut Cluster, kills: usize, freezes: usize) -> Res
     Ok(all)
 }
 
-/// One fault and its end.
+/// Injects one fault and recovers from it. Returns the longest write gap of each step.
 async fn one(cluster: &mut Cluster, writer: &Writer, fault: Fault, number: usize) -> Result<[Duration; 2]> {
     writer.goes_on().await?;
     let leader = cluster.await_leader(REGION).await?;
@@ -109,13 +109,14 @@ async fn caught_up(cluster: &Cluster, node: u64) -> Result<()> {
     .await
 }
 
-/// The longest time between two successive acknowledgements, the later of which came after `from` and by `to`.
+/// The longest time between two successive acknowledgements, the later of which came after `from`
+/// and by `to`.
 fn longest_gap(acknowledged: &[Instant], from: Instant, to: Instant) -> Duration {
     let ended = acknowledged.windows(2).filter(|pair| pair[1] > from && pair[1] <= to);
     ended.map(|pair| pair[1] - pair[0]).max().unwrap_or_default()
 }
 
-/// One client that writes all the time.
+/// A client that writes continuously.
 struct Writer {
     writes: Arc<Mutex<Writes>>,
     task: JoinHandle<()>,
@@ -183,7 +184,7 @@ async fn write(client: Client, writes: Arc<Mutex<Writes>>) {
     }
 }
 
-/// Differs with every number: an update that changes nothing is not written.
+/// A distinct payload for each number, because an update that changes nothing is not written.
 fn payload(number: u64) -> Vec<u8> {
     let credential = Credential {
         server: "127.0.0.1:5000".to_owned(),

@@ -1,7 +1,7 @@
-//! The load process: clients that each have one operation under way (a closed loop) for a set time.
+//! The load process: a closed loop of clients, each with one operation in flight.
 //!
-//! It speaks to its parent by lines on standard output: `begin` and `end` when the measured time does (the parent then
-//! looks at the servers' CPU time), and last the result as JSON.
+//! It prints `begin` and `end` around the measurement, so that the parent process can sample the
+//! servers' CPU time, and then the result as JSON.
 
 use std::cell::Cell;
 use std::rc::Rc;
@@ -16,11 +16,11 @@ use crate::args::{Api, Load, Operation};
 use crate::proc;
 use crate::target::{CONNECTIONS, Etcd, Name, PREPARED, Pi, Target};
 
-/// The line that opens the measured time.
+/// Printed when the measurement starts.
 pub const BEGIN: &str = "begin";
-/// The line that closes it.
+/// Printed when the measurement ends.
 pub const END: &str = "end";
-/// How long a client waits after a failed operation, so that a dead server is not asked in a tight loop.
+/// Backoff after a failed operation, to avoid a tight loop against a dead server.
 const PAUSE_AFTER_FAILURE: Duration = Duration::from_millis(20);
 /// In a mixed load, one operation of this many is a create.
 const MIXED_CREATE_EVERY: usize = 10;
@@ -28,15 +28,14 @@ const MIXED_CREATE_EVERY: usize = 10;
 /// What a load process measured.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct Measured {
-    /// Operations that ended well within the measured time.
+    /// Operations that succeeded during the measurement.
     pub operations: u64,
     /// Operations that failed, at any time: one is enough to make the measurement invalid.
     pub failures: u64,
-    /// What the first of them failed of.
+    /// The error of the first failure.
     pub first_failure: Option<String>,
     /// Length of the measured time.
     pub seconds: f64,
-    /// Operations per second.
     pub per_second: f64,
     /// Latencies, in milliseconds.
     pub p50_ms: f64,
@@ -44,11 +43,11 @@ pub struct Measured {
     pub p99_ms: f64,
     pub p999_ms: f64,
     pub max_ms: f64,
-    /// CPU time that the load process itself took, in seconds: near `seconds`, it is the load that is measured.
+    /// CPU time of the load process. If it is near `seconds`, the load process was the bottleneck.
     pub load_cpu_seconds: f64,
 }
 
-/// One client's share of it.
+/// One client's results.
 struct Tally {
     latencies_us: Histogram<u64>,
     failures: u64,
@@ -57,7 +56,7 @@ struct Tally {
 
 impl Tally {
     fn new() -> Result<Self> {
-        // Three digits, up to a minute: no operation lives longer than its deadline.
+        // Three significant digits, up to a minute, which exceeds the operations' deadline.
         Ok(Self {
             latencies_us: Histogram::new_with_bounds(1, 60_000_000, 3)?,
             failures: 0,
@@ -138,7 +137,7 @@ fn measured(total: &Tally, seconds: f64, load_cpu_seconds: f64) -> Measured {
     }
 }
 
-/// One client: an operation, then the next.
+/// A closed-loop client.
 struct Client {
     client: usize,
     operation: Operation,
@@ -156,12 +155,12 @@ impl Client {
             if began >= self.end {
                 break;
             }
-            // In turn, so that a single client meets every server too.
+            // Rotate connections so that even a single client reaches every server.
             let connection = (self.client + number) % CONNECTIONS;
             let create = match self.operation {
                 Operation::Create | Operation::Prepare => true,
                 Operation::Access => false,
-                // Not all clients at once.
+                // Stagger the creates across clients.
                 Operation::Mixed => (self.client + number).is_multiple_of(MIXED_CREATE_EVERY),
             };
             let done = if create {
@@ -186,7 +185,7 @@ impl Client {
     }
 }
 
-/// Creates what accesses will read. Any failure ends it.
+/// Creates the secrets that accesses will read. Fails if any create fails.
 async fn prepare(load: &Load, target: &impl Target) -> Result<()> {
     let next = Cell::new(0);
     let results = join_all((0..load.clients).map(async |client| {
@@ -201,7 +200,7 @@ async fn prepare(load: &Load, target: &impl Target) -> Result<()> {
     Ok(())
 }
 
-/// xorshift64: which secret is read next needs no better randomness, and the load shall cost little.
+/// xorshift64: cheap, and random enough to pick the next secret.
 fn next_random(state: &mut u64) -> u64 {
     *state ^= *state << 13;
     *state ^= *state >> 7;

@@ -1,4 +1,4 @@
-//! What the figures were measured on: without it they mean nothing.
+//! Describes the hardware that a benchmark ran on.
 
 use std::fmt;
 use std::io::{Seek, SeekFrom, Write};
@@ -10,7 +10,7 @@ use serde::Serialize;
 
 /// Synced writes that are timed.
 const SYNCS: usize = 300;
-/// Bytes of each.
+/// Size of each timed write.
 const SYNC_BYTES: usize = 4_096;
 
 /// The machine, as printed above every result.
@@ -20,7 +20,8 @@ pub struct Machine {
     pub cores: usize,
     pub memory_bytes: u64,
     pub kernel: String,
-    /// Milliseconds that a write of 4 KiB and its fdatasync took, in the directory of the servers' data.
+    /// Milliseconds that a write of 4 KiB and its fdatasync took, in the directory of the servers'
+    /// data.
     pub sync_p50_ms: f64,
     pub sync_p99_ms: f64,
     /// The load average over a minute before the run: above 0, something else was running.
@@ -45,7 +46,7 @@ impl fmt::Display for Machine {
     }
 }
 
-/// Looks at the machine and times the disk that `dir` is on.
+/// Reads the machine's description and times syncs on the disk of `dir`.
 pub fn describe(dir: &Path) -> Result<Machine> {
     let cpuinfo = read("/proc/cpuinfo")?;
     let cpu = field(&cpuinfo, "model name").unwrap_or("unknown CPU").to_owned();
@@ -68,7 +69,7 @@ pub fn describe(dir: &Path) -> Result<Machine> {
 
 fn time_syncs(dir: &Path) -> Result<(f64, f64)> {
     let mut file = tempfile::tempfile_in(dir).context("cannot write into the data directory")?;
-    // Written before it is timed: a log file that grows pays for its metadata too, which is not what is asked here.
+    // Preallocate, so that the timed syncs do not include metadata updates of a growing file.
     file.write_all(&vec![0; SYNC_BYTES * SYNCS])?;
     file.sync_all()?;
     file.seek(SeekFrom::Start(0))?;
@@ -83,7 +84,7 @@ fn time_syncs(dir: &Path) -> Result<(f64, f64)> {
     Ok((times[SYNCS / 2], times[SYNCS * 99 / 100]))
 }
 
-/// `name : value` or `name: value`, the first there is.
+/// The value of the first `name : value` or `name: value` line.
 fn field<'a>(text: &'a str, name: &str) -> Option<&'a str> {
     text.lines().find_map(|line| Some(line.strip_prefix(name)?.trim_start().strip_prefix(':')?.trim()))
 }

@@ -1,10 +1,10 @@
-//! `pi-bench`: how fast the whole path of Pi Secrets is, and how fast etcd is on the same machine in the same run; or it
-//! itself without TLS and signed tokens, or as another build has it. And how long writes stop when a leader fails.
+//! `pi-bench` measures the throughput, latency and failover time of Pi Secrets. In the same run it
+//! measures etcd, an insecure cluster or another build for comparison. See `docs/benchmarks.md`.
 //!
-//! This file is the command line and the order of things. Starting servers is in `servers` and `etcd`; the load, a process of its
-//! own (this program again, as `pi-bench load`), in `load`, `target` and `connect`; what is timed without load in `failover` and
-//! `commands`; reading `/proc` in `proc`, the machine's description in `machine`, figures and their table in `report`. How to
-//! read them: `docs/benchmarks.md`.
+//! - `servers`, `etcd`: start the systems under test.
+//! - `rounds`, `load`, `target`, `connect`: generate load in a child process, `pi-bench load`.
+//! - `failover`, `commands`: measurements without load.
+//! - `proc`, `machine`, `report`: resource usage, hardware and the result table.
 
 mod args;
 mod commands;
@@ -34,7 +34,7 @@ use tokio::signal::unix::{Signal, SignalKind, signal};
 fn main() -> ExitCode {
     let arguments = Arguments::parse();
     let done = match arguments.task {
-        // One thread: the generator shall take little of the cores it shares with what it measures.
+        // One thread, because the load process shares its cores with the servers.
         Some(Task::Load(load)) => pi_runtime::build(Some(1)).map_err(Into::into).and_then(|runtime| {
             runtime.block_on(load::run(&load))?;
             Ok(ExitCode::SUCCESS)
@@ -49,7 +49,7 @@ fn main() -> ExitCode {
     })
 }
 
-/// Starts the servers, measures, prints, and ends the servers whatever happened.
+/// Starts the servers, measures and prints. Stops the servers even after an error.
 async fn benchmark(run: &Run) -> Result<ExitCode> {
     let mut stop = Signals::install()?;
     let loads = run.loads()?;
@@ -57,7 +57,7 @@ async fn benchmark(run: &Run) -> Result<ExitCode> {
     let etcd_binary = if with_etcd { Some(etcd::binary()?) } else { None };
     let base = match &run.dir {
         Some(dir) => dir.clone(),
-        // Not the system's temporary directory: that may be memory.
+        // The system's temporary directory may be a tmpfs.
         None => own_directory()?,
     };
     let dir = tempfile::Builder::new()
@@ -79,8 +79,8 @@ async fn benchmark(run: &Run) -> Result<ExitCode> {
         } => measured,
         name = stop.next() => Err(anyhow::anyhow!("interrupted by {name}")),
     };
-    // Further signals find the handlers still installed and do nothing: stopping takes a bounded time, and cut short it
-    // would leave servers running.
+    // Further signals are ignored, because the handlers are still installed. Shutdown is bounded,
+    // and interrupting it would leave servers running.
     let mut ended = Pi::stop(dir.path()).await;
     for system in &mut systems {
         if let System::Etcd(etcd) = system {
@@ -105,7 +105,7 @@ async fn benchmark(run: &Run) -> Result<ExitCode> {
     Ok(if report.valid() { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
 
-/// What is measured without load, in a cluster of its own that is gone before other systems start.
+/// Runs the cases without load, in a separate cluster that stops before other systems start.
 async fn timed(run: &Run, dir: &Path) -> Result<Vec<Timed>> {
     let (list, failover) = (run.cases.contains(&Case::List), run.cases.contains(&Case::Failover));
     let mut all = Vec::new();
@@ -122,7 +122,7 @@ async fn timed(run: &Run, dir: &Path) -> Result<Vec<Timed>> {
     Ok(all)
 }
 
-/// Puts every system under load. Fills `systems` as it starts them; the caller ends what is running, whatever happened.
+/// Runs the load cases. Adds each started system to `systems`, which the caller must stop.
 async fn measure(
     run: &Run,
     loads: &[(Operation, usize)],
@@ -157,7 +157,7 @@ async fn measure(
     rounds::all(loads, systems, run).await
 }
 
-/// SIGINT and SIGTERM. Not `pi_runtime`'s: there a second signal ends the process at once.
+/// SIGINT and SIGTERM. Unlike with `pi_runtime`'s handlers, a second signal does not exit.
 struct Signals {
     interrupt: Signal,
     terminate: Signal,

@@ -1,8 +1,9 @@
-//! What the kernel says of processes: CPU time and resident memory, from `/proc`.
+//! Reads CPU time and resident memory from `/proc`.
 
 use anyhow::{Context, Result};
 
-/// `sysconf(_SC_CLK_TCK)`: 100 on every Linux that Rust supports (`USER_HZ` is part of the kernel's interface).
+/// `sysconf(_SC_CLK_TCK)`: 100 on every Linux that Rust supports (`USER_HZ` is part of the kernel's
+/// interface).
 const TICKS_PER_SECOND: f64 = 100.0;
 
 /// User and system time a process took since it started, all its threads together.
@@ -15,11 +16,11 @@ pub fn children_cpu_seconds() -> Result<f64> {
     user_and_system("self", 16)
 }
 
-/// Two times in `/proc/PID/stat`, the first of them in this field (proc_pid_stat(5)).
+/// The sum of fields `field` and `field + 1` of `/proc/PID/stat` (proc_pid_stat(5)), in seconds.
 fn user_and_system(pid: &str, field: usize) -> Result<f64> {
     let stat = read(&format!("/proc/{pid}/stat"))?;
     let parsed = || {
-        // The name, in parentheses, may hold anything; behind it the 3rd field comes first.
+        // The parenthesized name may contain any character. Field 3 follows it.
         let mut fields = stat.rsplit_once(')')?.1.split_whitespace().skip(field - 3);
         let user: u64 = fields.next()?.parse().ok()?;
         let system: u64 = fields.next()?.parse().ok()?;

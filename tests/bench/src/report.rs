@@ -1,4 +1,4 @@
-//! Figures: what was measured, its medians and ratios, and the one table.
+//! Benchmark results: medians, ratios and the Markdown table.
 
 use std::fmt::Write;
 
@@ -8,9 +8,9 @@ use crate::args::{Load, Operation};
 use crate::load::Measured;
 use crate::machine::Machine;
 
-/// Above this share of one core, the load process may have been what limited the result.
+/// Share of one core above which the load process may have been the bottleneck.
 const LOAD_SHARE_MAX: f64 = 0.9;
-/// Above this share of the machine, what else was running may have.
+/// Share of the machine above which other processes may have distorted the result.
 const FOREIGN_SHARE_MAX: f64 = 0.05;
 
 /// Everything measured in one run.
@@ -21,13 +21,13 @@ pub struct Report {
     pub timed: Vec<Timed>,
 }
 
-/// What was done a number of times to a cluster of ours, without other load.
+/// Timings of an action that was repeated on an otherwise idle cluster.
 #[derive(Serialize)]
 pub struct Timed {
     pub what: &'static str,
-    /// How long it took each time.
+    /// The duration of each repetition.
     pub milliseconds: Vec<f64>,
-    /// CPU time of the process that did it, on average.
+    /// Mean CPU time of the client process.
     pub cpu_ms: Option<f64>,
 }
 
@@ -36,7 +36,7 @@ impl Timed {
         Self { what, milliseconds: Vec::new(), cpu_ms: None }
     }
 
-    /// The smallest time that this share of all times does not exceed.
+    /// The nearest-rank quantile.
     fn quantile(&self, share: f64) -> f64 {
         let mut sorted = self.milliseconds.clone();
         sorted.sort_by(f64::total_cmp);
@@ -50,7 +50,7 @@ impl Timed {
 pub struct Case {
     pub operation: Operation,
     pub clients: usize,
-    /// The rounds of each system, by name; the one that is measured is the first.
+    /// The rounds of each system, by name. The others are compared with the first.
     pub systems: Vec<(&'static str, Vec<Round>)>,
 }
 
@@ -59,7 +59,7 @@ pub struct Case {
 pub struct Round {
     pub measured: Measured,
     pub parts: Vec<Part>,
-    /// CPU time of processes that are neither the system's nor the load: the other, idle, system, and strangers.
+    /// CPU time of all other processes, including the idle systems under test.
     pub foreign_cpu_seconds: f64,
 }
 
@@ -87,7 +87,7 @@ impl Round {
         nodes.iter().sum::<f64>() / nodes.len() as f64 / 1e6
     }
 
-    /// What is shown while the run goes on: with CPU time per process, in microseconds an operation.
+    /// The progress line, with each process's CPU time in microseconds per operation.
     pub fn line(&self, system: &str, load: &Load, round: usize) -> String {
         let m = &self.measured;
         let mut line = format!(
@@ -116,8 +116,8 @@ impl Round {
     }
 }
 
-/// The columns behind case, clients and system. Each ratio is that of the column before it: the first system's figure
-/// divided by this one's.
+/// The columns after case, clients and system. A ratio refers to the preceding column: the first
+/// system's figure divided by this system's.
 const COLUMNS: [&str; 9] =
     ["ops/s", "ratio", "p50 ms", "p90 ms", "p99 ms", "max ms", "CPU ms/op", "ratio", "MB/node"];
 
@@ -140,7 +140,7 @@ fn row(case: &str, clients: usize, system: &str, cells: Cells) -> String {
     row
 }
 
-/// The middle value; of an even number, the mean of the two in the middle. NaN of none.
+/// Returns NaN if `values` is empty.
 fn median(mut values: Vec<f64>) -> f64 {
     values.sort_by(f64::total_cmp);
     let half = values.len() / 2;
@@ -152,7 +152,7 @@ fn median(mut values: Vec<f64>) -> f64 {
 }
 
 impl Case {
-    /// Operations that failed, and what the first of them failed of.
+    /// The number of failed operations and the first error, if any failed.
     fn failures(&self) -> Option<String> {
         let rounds =
             || self.systems.iter().flat_map(|(name, rounds)| rounds.iter().map(move |round| (name, round)));
@@ -184,8 +184,8 @@ impl Case {
     }
 }
 
-/// How a figure of ours compares with theirs. The median of the ratios of neighbouring rounds, not the ratio of two
-/// medians: what disturbs the machine for longer than a round then changes both sides.
+/// The median of the per-round ratios. Unlike a ratio of medians, it cancels out noise that lasts
+/// longer than a round.
 fn ratio(ours: &[Round], theirs: &[Round], figure: fn(&Round) -> f64) -> f64 {
     median(ours.iter().zip(theirs).map(|(ours, theirs)| figure(ours) / figure(theirs)).collect())
 }
@@ -223,7 +223,7 @@ impl Report {
         table
     }
 
-    /// What a reader must know about this run before believing it.
+    /// Warnings about the validity of the results.
     pub fn remarks(&self) -> Vec<String> {
         let mut remarks = Vec::new();
         if !self.valid() {

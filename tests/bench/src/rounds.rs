@@ -1,5 +1,5 @@
-//! The order of measurements: each case in several rounds, in each round every system in turn, so that what disturbs
-//! the machine for longer than a round disturbs all of them.
+//! Schedules measurements. Each case runs in several rounds and each round measures every system in
+//! turn, so noise that lasts longer than a round affects all systems.
 
 use std::process::Stdio;
 use std::time::Duration;
@@ -14,15 +14,14 @@ use crate::proc;
 use crate::report::{Case, Part, Round};
 use crate::servers::{Server, System};
 
-/// Clients that create what is read later.
+/// Number of clients that create the secrets for accesses.
 const PREPARE_CLIENTS: usize = 64;
-/// How long before each measurement nothing is asked of any system, so that work put off by the one before (compaction,
-/// snapshots) mostly falls into nobody's time.
+/// Idle time before each measurement, so that deferred work (compaction, snapshots) can finish.
 const REST: Duration = Duration::from_millis(700);
-/// How long beyond its load a load process may live.
+/// Time that a load process may take beyond warmup and measurement.
 const LOAD_SLACK: Duration = Duration::from_secs(30);
 
-/// Creates what accesses will read.
+/// Creates the secrets that accesses will read.
 pub async fn prepare(system: &System, run: &Run) -> Result<()> {
     eprintln!("  preparing {}", system.name());
     let mut process = LoadProcess::start(&Load {
@@ -40,7 +39,6 @@ pub async fn prepare(system: &System, run: &Run) -> Result<()> {
     Ok(())
 }
 
-/// Measures every case.
 pub async fn all(cases: &[(Operation, usize)], systems: &[System], run: &Run) -> Result<Vec<Case>> {
     let mut serial = 0;
     let mut measured = Vec::with_capacity(cases.len());
@@ -49,7 +47,7 @@ pub async fn all(cases: &[(Operation, usize)], systems: &[System], run: &Run) ->
             Case { operation, clients, systems: systems.iter().map(|s| (s.name(), vec![])).collect() };
         for round in 0..run.rounds as usize {
             serial += 1;
-            // Who goes first changes every round.
+            // A different system is first in each round.
             for turn in 0..systems.len() {
                 let which = (turn + round) % systems.len();
                 let load = Load {

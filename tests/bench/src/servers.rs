@@ -19,19 +19,19 @@ use crate::target::{self, REGION};
 pub const NODES: usize = 3;
 /// Quota of each tenant: more than any run creates.
 const QUOTA: u32 = 1_000_000;
-/// Quotas that are set at the same time.
+/// Number of quotas that are set concurrently.
 const QUOTAS_AT_ONCE: usize = 64;
 
 /// One server process.
 #[derive(Clone, Debug)]
 pub struct Server {
-    /// What it is: `gateway`, `leader`, `follower`, `member`.
+    /// `gateway`, `leader`, `follower` or `member`.
     pub part: &'static str,
     pub pid: u32,
 }
 
 impl Server {
-    /// Whether it keeps data: memory is counted per node.
+    /// Whether the server stores data. Memory is reported for nodes only.
     pub fn is_node(&self) -> bool {
         self.part != GATEWAY
     }
@@ -39,23 +39,23 @@ impl Server {
 
 const GATEWAY: &str = "gateway";
 
-/// Which of our clusters.
+/// The Pi Secrets clusters that a run can start.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Ours {
-    /// The one that is measured, as the command line asks for it.
+    /// The cluster under test, configured by the command line.
     AsAsked,
-    /// The one it is compared with, in plaintext and with tokens that only claim.
+    /// A baseline with plaintext and unsigned tokens.
     Insecure,
-    /// The one it is compared with, of another build.
+    /// A baseline that runs another build.
     Build,
-    /// The one whose leaders fail, and that single commands are timed with.
+    /// An idle cluster for timing failovers and single commands.
     Alone,
 }
 
 impl Ours {
     const ALL: [Self; 4] = [Self::AsAsked, Self::Insecure, Self::Build, Self::Alone];
 
-    /// Its name in the table, and its directory within the run's.
+    /// The cluster's name in the table, and the name of its directory.
     const fn name(self) -> &'static str {
         match self {
             Self::AsAsked => "pi",
@@ -73,7 +73,7 @@ pub enum System {
 }
 
 impl System {
-    /// Its name in the table.
+    /// The system's name in the table.
     pub fn name(&self) -> &'static str {
         match self {
             Self::Pi(pi) => pi.which.name(),
@@ -81,7 +81,6 @@ impl System {
         }
     }
 
-    /// How the load reaches it.
     pub fn service(&self) -> Service {
         match self {
             Self::Pi(pi) => {
@@ -98,7 +97,7 @@ impl System {
         }
     }
 
-    /// Its processes, as they are now: leadership may have moved.
+    /// The processes with their current roles; leadership can move between rounds.
     pub async fn servers(&self) -> Result<Vec<Server>> {
         match self {
             Self::Pi(pi) => pi.servers().await,
@@ -107,7 +106,7 @@ impl System {
     }
 }
 
-/// Our side.
+/// A running Pi Secrets cluster.
 pub struct Pi {
     which: Ours,
     pub cluster: Cluster,
@@ -134,13 +133,13 @@ impl Pi {
         Ok(Self { which, cluster })
     }
 
-    /// Ends every process of the clusters below `dir`, also of one that was interrupted while it started.
+    /// Stops all clusters under `dir`, including one whose startup was interrupted.
     pub async fn stop(dir: &Path) -> Result<()> {
         let mut ended = Ok(());
         for which in Ours::ALL {
-            // Where there is none, none was started.
+            // A cluster that cannot be opened was never started.
             if let Ok(mut cluster) = Cluster::open(&dir.join(which.name())) {
-                // A frozen leader could not end.
+                // A frozen leader cannot shut down.
                 for process in cluster.processes() {
                     ended = ended.and(process.signal(Signal::CONT));
                 }
@@ -150,7 +149,7 @@ impl Pi {
         ended
     }
 
-    /// Lets every tenant of the load have as many secrets as it makes, and makes its credential where tokens are signed.
+    /// Raises each tenant's quota and, if tokens are signed, creates its credential.
     pub async fn raise_quotas(&self, tenants: usize) -> Result<()> {
         let operator = self.cluster.operator(REGION)?;
         let began = Instant::now();
@@ -178,7 +177,7 @@ impl Pi {
         Ok(())
     }
 
-    /// A certificate for another system, so that both prove who they are in the same way; `None` in plaintext.
+    /// TLS material for etcd, so that both systems use the same kind; `None` with plaintext.
     pub fn certificates(&self) -> Option<Certificates> {
         let (ca, own) = self.cluster.ca().zip(self.cluster.own_certificate())?;
         Some(Certificates { ca, own })

@@ -1,5 +1,5 @@
-//! What one operation is, in each system's API. Both sides use the same generated client stack (tonic), the same
-//! payload, keys of the same length, one deadline header and no retry, so that only the servers differ.
+//! The benchmark's operations in each system's API. Both use tonic, the same payload, keys of the
+//! same length, one deadline header and no retries, so only the servers differ.
 
 use std::path::Path;
 use std::time::Duration;
@@ -29,19 +29,18 @@ pub const PAYLOAD_BYTES: usize = 256;
 pub const CONNECTIONS: usize = 4;
 /// The region under test.
 pub const REGION: &str = "bench";
-/// The cluster's name, in every token: `pi-dev`'s.
+/// The cluster name that `pi-dev` uses. Every token contains it.
 const CLUSTER: &str = "pi-dev";
-/// Log-ins at an etcd that are under way at the same time.
+/// Number of concurrent etcd logins.
 const LOGINS_AT_ONCE: usize = 64;
 /// The deadline of one operation.
 const DEADLINE: Duration = Duration::from_secs(10);
 
-/// The name of a tenant.
 pub fn tenant(number: usize) -> String {
     format!("tenant-{:04}", number % TENANTS)
 }
 
-/// A secret's name in words: who made it, and which of its secrets it is.
+/// A secret's tenant and name.
 pub struct Name {
     pub tenant: usize,
     pub name: String,
@@ -53,7 +52,7 @@ impl Name {
         Self { tenant: number % TENANTS, name: format!("prepared-{number:06}-00000000") }
     }
 
-    /// A secret that nobody else makes.
+    /// A name that is unique within the run.
     pub fn new(serial: u32, client: usize, number: usize) -> Self {
         // The prime spreads the clients, which all count from 0, over the tenants.
         Self {
@@ -98,7 +97,7 @@ impl Pi {
     }
 }
 
-/// What a tenant's requests carry. Signed once: a load is shorter than a token's life.
+/// A tenant's `authorization` header. It is signed once, because a token outlives a load process.
 fn authorization(number: usize, keys: Option<&Path>) -> Result<MetadataValue<tonic::metadata::Ascii>> {
     let tenant = tenant(number);
     let Some(keys) = keys else {
@@ -136,10 +135,10 @@ impl Target for Pi {
     }
 }
 
-/// etcd, spoken to directly: it has no gateway.
+/// A direct etcd client; etcd has no gateway.
 pub struct Etcd {
     clients: Vec<pb::kv_client::KvClient<Channel>>,
-    /// Each tenant's; empty where there are no users.
+    /// One token per tenant; empty if authentication is off.
     tokens: Vec<MetadataValue<tonic::metadata::Ascii>>,
     payload: Vec<u8>,
 }
@@ -211,7 +210,8 @@ impl Target for Etcd {
     }
 }
 
-/// [`CONNECTIONS`] connections, spread over the servers. Which server gets one more changes with the serial number.
+/// [`CONNECTIONS`] connections, spread over the servers. Which server gets one more changes with
+/// the serial number.
 async fn channels(load: &Load) -> Result<Vec<Channel>> {
     let mut channels = Vec::with_capacity(CONNECTIONS);
     let service = &load.service;
