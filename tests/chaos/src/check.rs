@@ -1,4 +1,4 @@
-//! The verdict on a history: both checkers, over everything that was recorded.
+//! Runs both checkers, [`crate::oracle`] and [`crate::linear`], over a recorded history.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -8,66 +8,66 @@ use serde::Serialize;
 use crate::history::{Call, Feed, Got, OpId, Operation, Outcome, Place, operations};
 use crate::{linear, oracle};
 
-/// What was broken.
+/// The kind of a violation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize)]
 pub enum Rule {
-    /// An acknowledged change is not there.
+    /// An acknowledged change is missing.
     Lost,
-    /// Something changed that nobody asked for, or that was refused.
+    /// A change happened that was never requested, or that was refused.
     Phantom,
     /// One request changed something twice.
     Twice,
-    /// One request was answered differently when it was asked again.
+    /// A retry got a different response than the first attempt.
     TwoAnswers,
-    /// A revision names two changes, or went back.
+    /// Two changes share a revision, or the revision decreased.
     RevisionReused,
     /// A later change has a lower revision.
     OrderOfTime,
-    /// A read shows less than was acknowledged, or read, before it.
+    /// A read missed a change that was acknowledged or read before it started.
     StaleRead,
-    /// There were more secrets than there may be.
+    /// A tenant exceeded its quota.
     OverQuota,
-    /// A change made something else than was asked for.
+    /// The result of a change does not match its request.
     Change,
-    /// An answer is not what was there.
+    /// A response does not match the state.
     Answer,
-    /// Refused, and there was no reason.
+    /// A request was refused without cause.
     Refusal,
     /// No order of a tenant's operations explains all answers.
     NotLinearizable,
-    /// An answer that no region that works ever gives.
+    /// A response that a correct region never gives.
     Strange,
-    /// Replicas differ at one log index, or never came to the same.
+    /// Replicas differ at a log index, or never converged.
     Replicas,
-    /// Two nodes differ in what is committed or in who leads, or a majority lacks what is committed.
+    /// Nodes disagree on a committed entry or a leader, or a committed entry is not on a majority.
     Consensus,
-    /// A node's state breaks its own rules.
+    /// A node's state violates the state machine's invariants.
     State,
-    /// A node ended by itself, and nothing was wrong with its machine.
+    /// A node exited without an injected fault.
     Ended,
-    /// Something failed, and a node did not do what it must then.
+    /// A node did not react to a fault as required.
     Fault,
-    /// A region did not serve in time when all was well again.
+    /// A region did not recover in time after a fault.
     NotServing,
-    /// A checker did not come to an end, or lacks what it needs.
+    /// A checker gave up or lacked input.
     Undecided,
 }
 
-/// One broken promise.
+/// A violated guarantee.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Violation {
-    /// Which.
+    /// The kind of violation.
     pub rule: Rule,
-    /// Whose.
+    /// The affected region and tenant.
     pub place: Place,
-    /// The operations it shows in.
+    /// The operations involved.
     pub operations: Vec<OpId>,
     /// What was found and what was expected.
     pub text: String,
 }
 
 impl Violation {
-    /// One of a region as a whole, by its number.
+    /// A violation that concerns a whole region instead of one tenant.
     #[must_use]
     pub fn of_region(rule: Rule, region: usize, text: String) -> Self {
         let place = Place { region: u8::try_from(region).unwrap_or(u8::MAX), tenant: u32::MAX };
@@ -79,7 +79,7 @@ impl fmt::Display for Violation {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Place { region, tenant } = self.place;
         if tenant == u32::MAX {
-            // Of a region as a whole.
+            // `of_region` uses this tenant number.
             return write!(f, "{:?}: {}", self.rule, self.text);
         }
         let operations: Vec<_> = self.operations.iter().map(|id| id.0.to_string()).collect();

@@ -1,4 +1,4 @@
-//! One tenant's way to a region: sends what is asked for, and says in the history's words how it ended.
+//! Sends the load's requests to a region and converts the results to [`crate::history`] types.
 
 use std::time::Duration;
 
@@ -11,7 +11,7 @@ use pi_types::RequestId;
 use crate::history::{Ask, Change, End, Expect, Got, Kind, OpId, Refusal};
 use crate::secrets::{annotations, labels, payload, payload_of, place, seen};
 
-/// Asks once; the client itself repeats until the deadline, under the one request id.
+/// Makes one call. The client retries it under the same request id until the deadline.
 pub async fn ask(client: &Client, id: OpId, ask: &Ask, request: RequestId, deadline: Duration) -> End {
     let options =
         CallOptions { request_id: Some(request), deadline: Some(deadline), ..CallOptions::default() };
@@ -27,13 +27,13 @@ pub async fn ask(client: &Client, id: OpId, ask: &Ask, request: RequestId, deadl
         }
         Err(Error::Unknown { .. }) => End::Unknown,
         Err(Error::Unavailable { .. }) => End::Unavailable,
-        // Nothing changed, nothing is remembered: the same request may be done later.
+        // The refusal is not remembered, so a retry of the same request can succeed.
         Err(error) if error.reason() == Some(reason::STORAGE_FULL) => End::Unavailable,
         Err(error) => untimely(&error).unwrap_or_else(|| End::Answered(refusal(&error))),
     }
 }
 
-/// How a request ended that was refused because its time is not that of the region.
+/// Classifies errors that mean the request's time is too far from the region's.
 fn untimely(error: &Error) -> Option<End> {
     match error.details()?.problem.as_ref()?.kind.as_ref()? {
         Problem::RequestFromFuture(_) | Problem::RequestLate(_) | Problem::TokenTime(_) => {
@@ -137,7 +137,7 @@ async fn read(client: &Client, ask: &Ask, options: CallOptions) -> Result<Option
     })
 }
 
-/// Where a tenant's history begins that has done nothing yet: the token to read it by later.
+/// Returns the resume token at the start of a new tenant's history, for [`changes_since`].
 ///
 /// # Errors
 /// The region does not answer, or the tenant has secrets.
@@ -150,10 +150,10 @@ pub async fn beginning(client: &Client) -> Result<String> {
     Ok(answer.resume_token)
 }
 
-/// All changes since then, as the region keeps them.
+/// Reads all changes after `resume_token`.
 ///
 /// # Errors
-/// The region does not answer, or does not keep them any more.
+/// The region does not answer, or has discarded the changes.
 pub async fn changes_since(client: &Client, resume_token: String) -> Result<Vec<Change>> {
     let request = wire::WatchRequest { resume_token, ..wire::WatchRequest::default() };
     let mut watch = client.watch(request, CallOptions::default())?;

@@ -1,9 +1,8 @@
-//! A region's nodes on a disk of their own, whose power can be cut.
+//! A disk for a region's nodes that can lose power, stall or fill up. Requires root.
 //!
-//! The disk is a file with ext4 on it, mounted by way of a loop device. `xfs_io shutdown` has the kernel stop the file system where
-//! it stands, without writing anything more, as the tests of the kernel's own file systems do: what was not synced is lost, and the
-//! next mount finds what a power cut leaves. That needs root. The file has no name any more and the device goes with the last who
-//! holds it, so that nothing stays behind, whatever ends.
+//! The disk is an ext4 image on a loop device. `xfs_io shutdown` stops the file system without
+//! flushing it, as the kernel's file system tests do, so unsynced data is lost. The image is
+//! unlinked and the device detaches on last close, so a crashed run leaves nothing behind.
 
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
@@ -12,12 +11,12 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 
-/// Its size; only what is used takes room.
+/// Size of the sparse image.
 const BYTES: u64 = 8 << 30;
-/// Takes the room that is left.
+/// Name prefix of the files that fill the disk.
 const FILLER: &str = "filler";
 
-/// See the module.
+/// A mounted loop device; unmounted on drop.
 pub struct Disk {
     device: PathBuf,
     _held: File,
@@ -25,20 +24,20 @@ pub struct Disk {
 }
 
 impl Disk {
-    /// Makes an empty disk and mounts it.
+    /// Creates an empty disk and mounts it.
     ///
     /// # Errors
-    /// That is not allowed here, or a program for it is missing.
+    /// The process may not mount, or a required program is missing.
     pub fn mount(at: &Path) -> Result<Self> {
         let image = tempfile::NamedTempFile::new()?;
         image.as_file().set_len(BYTES)?;
         let device = ran("losetup", ["--find".as_ref(), "--show".as_ref(), image.path()])?;
         let device = PathBuf::from(device.trim());
         let held = File::open(&device)?;
-        // Takes effect when nobody has it open any more.
+        // The detach takes effect on last close.
         ran("losetup", ["--detach".as_ref(), device.as_path()])?;
         ran("mkfs.ext4", ["-q".as_ref(), "-m0".as_ref(), device.as_path()])?;
-        // Looked for now, not when it is needed.
+        // Fail early if `xfs_io` is missing.
         ran("xfs_io", ["-V".as_ref()])?;
         fs::create_dir_all(at)?;
         let disk = Self { device, _held: held, mount: at.to_owned() };
@@ -46,22 +45,22 @@ impl Disk {
         Ok(disk)
     }
 
-    /// Ends all writing, at once and for good.
+    /// Stops all writes immediately and discards unsynced data.
     ///
     /// # Errors
-    /// The kernel refuses.
+    /// `xfs_io` fails.
     pub fn cut_power(&self) -> Result<()> {
         ran("xfs_io", ["-x".as_ref(), "-c".as_ref(), "shutdown".as_ref(), self.mount.as_path()]).map(drop)
     }
 
-    /// Mounts what is left. All who had files open there must have ended.
+    /// Remounts the disk after a power cut.
     ///
     /// # Errors
-    /// Somebody has not.
+    /// A process still has files open on it.
     pub async fn restore_power(&self) -> Result<()> {
         let mut left = 100;
         while let Err(error) = ran("umount", [self.mount.as_path()]) {
-            // Whoever looks at the cluster may be reading something.
+            // The observer may have a file open briefly.
             left -= 1;
             ensure!(left > 0, "{error:#}");
             tokio::time::sleep(Duration::from_millis(20)).await;
@@ -69,30 +68,30 @@ impl Disk {
         ran("mount", [self.device.as_path(), self.mount.as_path()]).map(drop)
     }
 
-    /// Has everybody wait who writes.
+    /// Blocks all writes.
     ///
     /// # Errors
-    /// The kernel refuses.
+    /// `fsfreeze` fails.
     pub fn stall(&self) -> Result<()> {
         ran("fsfreeze", ["--freeze".as_ref(), self.mount.as_path()]).map(drop)
     }
 
-    /// Ends the wait.
+    /// Unblocks writes after [`Self::stall`].
     ///
     /// # Errors
-    /// Nobody waits.
+    /// The disk is not stalled.
     pub fn go_on(&self) -> Result<()> {
         ran("fsfreeze", ["--unfreeze".as_ref(), self.mount.as_path()]).map(drop)
     }
 
-    /// Leaves no room on it.
+    /// Allocates all free space.
     ///
     /// # Errors
-    /// It cannot be filled.
+    /// The free space cannot be determined.
     pub fn fill(&self) -> Result<()> {
         let free = ran("df", ["--output=avail".as_ref(), "-B1".as_ref(), self.mount.as_path()])?;
         let free = free.lines().last().context("df says nothing")?.trim().to_owned();
-        // Nodes write meanwhile: what is left then is filled by the next try, in smaller parts.
+        // Nodes write concurrently, so halve the size whenever an allocation fails.
         let mut part: u64 = free.parse()?;
         for number in 0.. {
             let file = self.mount.join(format!("{FILLER}-{number}"));
@@ -107,7 +106,7 @@ impl Disk {
         Ok(())
     }
 
-    /// Gives the room back.
+    /// Frees the space that [`Self::fill`] allocated.
     ///
     /// # Errors
     /// The disk cannot be read.
@@ -121,10 +120,10 @@ impl Disk {
         Ok(())
     }
 
-    /// Has a plain directory with the same content take the disk's place when it goes.
+    /// Copies the content to a plain directory, which replaces the mount point on drop.
     ///
     /// # Errors
-    /// It cannot be copied.
+    /// The copy fails.
     pub fn keep(&self) -> Result<()> {
         ran("cp", ["-a".as_ref(), self.mount.as_path(), self.copy().as_path()]).map(drop)
     }
@@ -139,12 +138,12 @@ impl Drop for Disk {
         let _ = ran("umount", ["--lazy".as_ref(), self.mount.as_path()]);
         let _ = fs::remove_dir(&self.mount);
         let _ = fs::rename(self.copy(), &self.mount);
-        // The cluster's directory could not go before. It stays if there is anything in it.
+        // The mount blocked the removal of the cluster's directory. Remove it if it is empty.
         let _ = self.mount.parent().map(fs::remove_dir);
     }
 }
 
-/// What a program prints that must succeed.
+/// Runs a program that must succeed, and returns its output.
 fn ran<'a>(program: &str, arguments: impl IntoIterator<Item = &'a Path>) -> Result<String> {
     let output =
         Command::new(program).args(arguments).output().with_context(|| format!("cannot run {program}"))?;

@@ -1,117 +1,117 @@
-//! What clients asked and were told: one record a call. Written as lines of JSON, judged by [`crate::check`].
+//! The history of a run: one record per call, stored as JSON lines and checked by [`crate::check`].
 //!
-//! Every change carries the number of the operation that made it, in the secret itself: `creator` is a label, `writer` an
-//! annotation, and the payload is made from a number too. So whoever reads a secret knows whose work it is, also where the
-//! writer never learned its outcome.
+//! A secret contains the ids of the operations that wrote it: in the `creator` label, the `writer`
+//! annotation and the payload. A read therefore identifies the write that it saw, even if the
+//! writer never learned the outcome.
 
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-/// Numbers an operation, however often it is asked: all calls of one have the same request id.
+/// Identifies an operation. All calls of one operation share a request id.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct OpId(pub u64);
 
-/// Which of a tenant's names; [`crate::load`] makes a namespace and a name of it.
+/// Index of a secret name. [`crate::secrets::place`] maps it to a namespace and a name.
 pub type Name = u8;
 
-/// One tenant in one region: what is checked by itself, because nothing crosses regions.
+/// One tenant in one region. Each is checked separately, because they share no secrets.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Place {
-    /// Which region, as [`Line::Run`] lists them.
+    /// Index into the regions of [`Line::Run`].
     pub region: u8,
-    /// Which tenant.
+    /// The tenant's number.
     pub tenant: u32,
 }
 
-/// A secret as somebody was told of it.
+/// A secret as a response showed it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Seen {
-    /// Its name.
+    /// The secret's name.
     pub name: Name,
-    /// Its uid.
+    /// The secret's uid.
     pub uid: String,
-    /// The region's revision of its last change.
+    /// The revision of the last change.
     pub revision: u64,
-    /// How many payloads it had.
+    /// The payload's version.
     pub generation: u64,
-    /// Who created it.
+    /// The operation that created the secret.
     pub creator: OpId,
-    /// Who changed it last.
+    /// The operation that last changed the secret.
     pub writer: OpId,
 }
 
-/// A precondition. Beside what is sent stands whose work that was, by which the model decides without uids and revisions.
+/// A precondition. It also names the matching operation, since the model has no uids or revisions.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Expect {
-    /// Only this life of the secret.
+    /// The secret must not have been recreated.
     Uid {
-        /// What is sent.
+        /// The expected uid.
         uid: String,
-        /// Who created it.
+        /// The operation that created the secret.
         creator: OpId,
     },
-    /// Only this state of it.
+    /// The secret must not have changed.
     Revision {
-        /// What is sent.
+        /// The expected revision.
         revision: u64,
-        /// Who changed it last.
+        /// The operation that last changed the secret.
         writer: OpId,
     },
 }
 
-/// What is asked for.
+/// A client's request.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Ask {
     /// Creates a secret.
     Create {
-        /// Its name.
+        /// The secret's name.
         name: Name,
     },
-    /// Changes the annotation, and the payload too where it says so.
+    /// Changes the annotation and optionally the payload.
     Update {
-        /// Whose.
+        /// The secret's name.
         name: Name,
         /// Whether the payload is replaced.
         payload: bool,
-        /// Only if.
+        /// The precondition.
         expect: Option<Expect>,
     },
     /// Deletes a secret.
     Delete {
-        /// Which.
+        /// The secret's name.
         name: Name,
-        /// Only if.
+        /// The precondition.
         expect: Option<Expect>,
     },
     /// Reads metadata.
     Get {
-        /// Whose.
+        /// The secret's name.
         name: Name,
     },
     /// Reads the payload.
     Access {
-        /// Whose.
+        /// The secret's name.
         name: Name,
     },
     /// Lists all secrets.
     List,
-    /// Reads how many there are.
+    /// Reads the number of secrets.
     Count,
 }
 
 impl Ask {
-    /// Whether it can change anything.
+    /// Whether the request is a mutation.
     #[must_use]
     pub fn mutates(&self) -> bool {
         matches!(self, Self::Create { .. } | Self::Update { .. } | Self::Delete { .. })
     }
 }
 
-/// Why not.
+/// The reason for a refusal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Refusal {
@@ -119,72 +119,72 @@ pub enum Refusal {
     Exists,
     /// There is no such secret.
     NotFound,
-    /// The tenant has as many secrets as it may.
+    /// The tenant's quota is exhausted.
     Quota,
     /// The precondition does not hold.
     Precondition,
 }
 
-/// A decided answer.
+/// A definite response.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Got {
-    /// Created.
+    /// Response to a create.
     Created {
-        /// As it is now.
+        /// The new secret.
         secret: Seen,
-        /// How many there are now.
+        /// The number of secrets afterwards.
         used: u32,
-        /// How many there may be.
+        /// The tenant's quota.
         quota: u32,
     },
-    /// Updated.
+    /// Response to an update.
     Updated {
-        /// As it is now.
+        /// The updated secret.
         secret: Seen,
     },
-    /// Deleted.
+    /// Response to a delete.
     Deleted {
-        /// As it was.
+        /// The secret before its deletion.
         secret: Seen,
         /// The region's revision of the deletion.
         revision: u64,
-        /// How many there are now.
+        /// The number of secrets afterwards.
         used: u32,
     },
-    /// Read.
+    /// Response to a get.
     Found {
-        /// As it is.
+        /// The secret's metadata.
         secret: Seen,
         /// The region's revision that the answer reflects.
         revision: u64,
     },
-    /// Read with its payload.
+    /// Response to an access.
     Opened {
-        /// As it is.
+        /// The secret's metadata.
         secret: Seen,
-        /// Whose payload it is.
+        /// The operation that wrote the payload.
         payload: OpId,
         /// The region's revision that the answer reflects.
         revision: u64,
     },
-    /// Listed.
+    /// Response to a list.
     Listed {
-        /// All of them.
+        /// All of the tenant's secrets.
         secrets: Vec<Seen>,
         /// The region's revision that the answer reflects.
         revision: u64,
     },
-    /// Counted.
+    /// Response to a count.
     Counted {
-        /// How many there are.
+        /// The number of secrets.
         used: u32,
         /// The region's revision that the answer reflects.
         revision: u64,
     },
-    /// Nothing changed, by the rules.
+    /// The request was refused and changed nothing.
     Refused(Refusal),
-    /// What no region that works ever answers.
+    /// A response that a correct region never gives.
     Strange(String),
 }
 
@@ -216,79 +216,79 @@ impl Got {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum End {
-    /// With an answer.
+    /// The region responded.
     Answered(Got),
-    /// Nobody answered, and nothing happened: the service's own promise, which is held to it.
+    /// No response, and the service guarantees that nothing changed. The checkers verify this.
     Unavailable,
-    /// It may or may not have happened.
+    /// The request may or may not have been applied.
     Unknown,
-    /// The region refused it for its time, and no try of it ever ran: clocks are wrong, or were.
+    /// Refused because of clock skew; no attempt was applied.
     Untimely,
-    /// The region has forgotten whether it ran, and will not run it.
+    /// The request is too old: the region has forgotten whether it ran, and will not run it.
     Forgotten,
 }
 
-/// One call.
+/// One attempt at an operation.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Call {
-    /// Which operation it belongs to.
+    /// The operation.
     pub id: OpId,
-    /// Whose.
+    /// The region and tenant.
     pub place: Place,
-    /// Who of the tenant's clients asked.
+    /// The number of the tenant's client.
     pub process: u16,
-    /// What.
+    /// The request.
     pub ask: Ask,
-    /// When, in microseconds since the run began.
+    /// Start, in microseconds since the run began.
     pub invoked_us: u64,
-    /// When it ended.
+    /// End, in microseconds since the run began.
     pub returned_us: u64,
-    /// How.
+    /// The result.
     pub end: End,
 }
 
-/// What a change did.
+/// The kind of a change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Kind {
-    /// There is a new secret.
+    /// A secret was created.
     Created,
-    /// One is another.
+    /// A secret was updated.
     Updated,
-    /// One is gone.
+    /// A secret was deleted.
     Deleted,
 }
 
-/// One change, as the region's own history has it.
+/// One change, as a watch reports it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Change {
-    /// The region's revision of it.
+    /// The revision of the change.
     pub revision: u64,
-    /// What it did.
+    /// The kind of change.
     pub kind: Kind,
-    /// The secret after it; before it, where it was deleted.
+    /// The secret after the change, or before it for a deletion.
     pub secret: Seen,
 }
 
-/// A tenant's whole history, read through a watch when all its clients had ended.
+/// All changes of a tenant, read through a watch after its clients finished.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Feed {
-    /// Whose.
+    /// The region and tenant.
     pub place: Place,
-    /// In the order of revisions, from the tenant's first on.
+    /// The changes in revision order.
     pub changes: Vec<Change>,
 }
 
-/// What was done to the cluster.
+/// An injected fault.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Fault {
-    /// Its name.
+    /// The name of the fault's kind.
     pub fault: String,
-    /// What exactly.
+    /// Details for the report.
     pub what: String,
-    /// When it began, in microseconds since the run began.
+    /// Start, in microseconds since the run began.
     pub from_us: u64,
-    /// When it was over.
+    /// End, in microseconds since the run began.
     pub to_us: u64,
 }
 
@@ -296,9 +296,9 @@ pub struct Fault {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Line {
-    /// The first one.
+    /// The header line.
     Run {
-        /// From which all choices were drawn.
+        /// The seed of all random choices.
         seed: u64,
         /// The regions' names, by number.
         regions: Vec<String>,
@@ -311,31 +311,31 @@ pub enum Line {
     Fault(Fault),
 }
 
-/// What became of an operation after all its calls.
+/// The outcome of an operation over all its calls.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Outcome {
-    /// It was answered; every answer was the same.
+    /// The first response.
     Answered(Got),
-    /// It never happened.
+    /// The operation was never applied.
     Nothing,
-    /// Nobody knows; it may still happen.
+    /// Unknown; the operation may still be applied.
     Open,
 }
 
 /// All calls of one request id, taken together.
 #[derive(Clone, Debug)]
 pub struct Operation {
-    /// Its number.
+    /// The operation's id.
     pub id: OpId,
-    /// Whose.
+    /// The region and tenant.
     pub place: Place,
-    /// What was asked.
+    /// The request.
     pub ask: Ask,
-    /// When it was asked first.
+    /// Start of the first call.
     pub invoked_us: u64,
-    /// When it was answered first; never where it was not.
+    /// Time of the first response; `u64::MAX` if there was none.
     pub returned_us: u64,
-    /// What became of it.
+    /// The combined outcome.
     pub outcome: Outcome,
 }
 
@@ -348,7 +348,7 @@ pub struct TwoAnswers {
     pub other: Got,
 }
 
-/// Takes calls together that belong to one operation, in the order of their numbers.
+/// Groups calls into operations, sorted by id. Also returns conflicting responses.
 #[must_use]
 pub fn operations(calls: &[Call]) -> (Vec<Operation>, Vec<TwoAnswers>) {
     let mut all: BTreeMap<OpId, Operation> = BTreeMap::new();

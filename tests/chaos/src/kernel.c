@@ -1,6 +1,6 @@
-/* Stands between a node and its kernel (LD_PRELOAD): another wall clock, syncs that take long or fail,
- * and notes of what was synced. What it shall do is read from a file that kernel.rs writes to,
- * PI_KERNEL; the notes are written there too. Without that file it does nothing. */
+/* An LD_PRELOAD library that skews a node's wall clock, delays or fails its syncs, and records
+ * synced file lengths. It shares the file $PI_KERNEL with kernel.rs, and does nothing if that
+ * variable is unset. */
 
 #define _GNU_SOURCE
 #include <dlfcn.h>
@@ -19,13 +19,12 @@ enum { CLOCK_AHEAD_NS, SYNC_TAKES_US, SYNC_FAILS, SETTINGS };
 static const int64_t nothing[SETTINGS];
 static const volatile int64_t *settings = nothing;
 
-/* Behind the settings: how long each file was when it was last synced, at a place that its inode's
- * number gives it. A note is the lower half of that number, and the length, in one word: a node that
- * is killed leaves the old note or the new one. */
+/* A table after the settings holds each file's length at its last sync, indexed by inode. A slot
+ * packs the inode's low 32 bits and the length into one word, so a kill cannot tear it. */
 enum { FILES = 8192 };
 static volatile uint64_t *synced;
 
-/* The one of libc. */
+/* Looks up libc's implementation. */
 #define REAL(name) \
     static __typeof__(&name) real; \
     if (!real) real = (__typeof__(&name))dlsym(RTLD_NEXT, #name)
@@ -71,18 +70,18 @@ time_t time(time_t *out) {
     return now.tv_sec;
 }
 
-/* Waits until a time of day: who asks has it from the wrong clock, and the kernel goes by the right one. */
+/* The caller computed the deadline from the skewed clock, but the kernel uses the real one. */
 int pthread_cond_timedwait(pthread_cond_t *restrict condition, pthread_mutex_t *restrict mutex,
                            const struct timespec *restrict until) {
     static __typeof__(&pthread_cond_timedwait) real;
-    /* The first version of glibc's is another one. */
+    /* dlsym alone may return glibc's older, incompatible version. */
     if (!real) real = (__typeof__(real))dlvsym(RTLD_NEXT, "pthread_cond_timedwait", "GLIBC_2.3.2");
     if (!real) real = (__typeof__(real))dlsym(RTLD_NEXT, "pthread_cond_timedwait");
     struct timespec right = moved(*until, -settings[CLOCK_AHEAD_NS]);
     return real(condition, mutex, &right);
 }
 
-/* Whether a sync fails. What was written may be on the disk or not: nobody may count on either. */
+/* Applies the delay and returns whether the sync fails. The data's durability is then undefined. */
 static int fails(void) {
     int64_t us = settings[SYNC_TAKES_US];
     if (us) nanosleep(&(struct timespec){.tv_sec = us / 1000000, .tv_nsec = us % 1000000 * 1000}, NULL);
@@ -90,7 +89,7 @@ static int fails(void) {
     return settings[SYNC_FAILS] != 0;
 }
 
-/* Syncs a file, and notes how long it was before. */
+/* Syncs a file and records the length that it had before the sync. */
 static int sync_with(int (*real)(int), int file) {
     if (fails()) return -1;
     struct stat before;

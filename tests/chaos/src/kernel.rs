@@ -1,7 +1,7 @@
-//! What a single node is told by its kernel, which can be wrong: the time of day, and that a sync is done.
+//! Injects system call faults into single nodes: a skewed clock, and slow or failing syncs.
 //!
-//! `kernel.c` stands between the two. Each node has a file that says what it is told; a node that is started again keeps it.
-//! `kernel.c` also notes there how much of each file was synced, for a power cut that loses the rest.
+//! Nodes preload `kernel.c`, which reads its settings from a per-node file that survives restarts.
+//! In the same file it records how much of each data file was synced, for simulated power cuts.
 
 use std::fs;
 use std::os::unix::fs::{FileExt, MetadataExt, PermissionsExt};
@@ -12,32 +12,32 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 use pi_dev::{Process, Spec, bin_dir};
 
-/// Bytes of the settings, before the notes of what was synced.
+/// Size of the settings, which precede the table of synced lengths.
 const SETTINGS_BYTES: u64 = 24;
-/// How many notes there are, as in `kernel.c`.
+/// Slots in the table of synced lengths. Must match `kernel.c`.
 const FILES: u64 = 8_192;
 
-/// What is wrong; by default nothing is.
+/// The faults of one node; none by default.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Wrong {
     /// How many seconds the time of day is ahead.
     pub clock_ahead_s: i64,
-    /// How long each sync takes longer.
+    /// Extra latency of each sync.
     pub sync_takes: Duration,
-    /// Whether every sync fails, with nothing known of what was written.
+    /// Whether every sync fails with `EIO`.
     pub syncs_fail: bool,
 }
 
-/// See the module.
+/// Controls the preloaded library of every node.
 pub struct Kernels {
     dir: PathBuf,
 }
 
 impl Kernels {
-    /// Shapes a cluster so that each node is started with `kernel.c` between it and its kernel.
+    /// Compiles `kernel.c` and changes `spec` so that every node preloads it.
     ///
     /// # Errors
-    /// That cannot be compiled or written.
+    /// Compiling or writing a file fails.
     pub fn lay(spec: &mut Spec) -> Result<Self> {
         let dir = spec.dir.join("kernel");
         fs::create_dir_all(&dir)?;
@@ -66,7 +66,7 @@ impl Kernels {
         Ok(Self { dir })
     }
 
-    /// Has a node be told this from now on.
+    /// Sets a node's faults.
     ///
     /// # Errors
     /// The node was never started.
@@ -74,7 +74,7 @@ impl Kernels {
         self.write(&format!("{}-{}", node.region, node.node), wrong)
     }
 
-    /// Has every node be told the truth.
+    /// Clears the faults of all nodes.
     ///
     /// # Errors
     /// A file cannot be written.
@@ -88,7 +88,7 @@ impl Kernels {
         Ok(())
     }
 
-    /// How many bytes of a node's file were synced. `None` if the note of another file took its place.
+    /// The synced length of a node's file; `None` if another file overwrote its slot.
     ///
     /// # Errors
     /// The node was never started, or has no such file.
@@ -102,7 +102,7 @@ impl Kernels {
         Ok(is_its_own.then_some(note & u64::from(u32::MAX)))
     }
 
-    /// In place, for the node has it mapped.
+    /// Writes in place, because the node has the file mapped.
     fn write(&self, name: &str, wrong: Wrong) -> Result<()> {
         let settings = [
             wrong.clock_ahead_s * 1_000_000_000,

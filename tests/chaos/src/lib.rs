@@ -1,10 +1,11 @@
-//! Chaos: a cluster of real processes, clients that ask without end, faults one after the other, and two checkers that hold every
-//! answer against what the service promises.
+//! Chaos tests: a cluster of real processes runs under load and injected faults, and two checkers
+//! compare every response with the service's guarantees.
 //!
-//! - pure, and tested by themselves: [`history`] (what is recorded), [`model`] (what is right), [`oracle`] (all changes by
-//!   revision, in linear time), [`linear`] (a search for an order, tenant by tenant), [`check`] (both);
-//! - the run: [`load`] and [`client`], [`nemesis`] with [`network`], [`disk`] and [`kernel`], [`observer`], [`record`], put together in [`run`];
-//! - the verdict: [`report`], with a picture ([`timeline`]). A run in which too little happened has shown nothing, and does not pass.
+//! - Checking, without IO: [`check`] runs [`oracle`] (replay by revision) and [`linear`]
+//!   (linearizability search), which compare a [`history`] with the [`model`].
+//! - Running: [`run`] combines [`load`], [`observer`], [`record`] and [`nemesis`], which injects
+//!   faults through [`network`], [`disk`] and [`kernel`].
+//! - Results: [`report`] and [`timeline`]. A run with too little activity does not pass.
 
 pub mod check;
 pub mod client;

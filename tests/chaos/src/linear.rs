@@ -1,43 +1,42 @@
-//! Linearizability of one tenant in one region: is there an order in which one correct region, asked one thing after the
-//! other, gives every answer that was given, and in which nothing comes before what had ended when it began?
+//! Checks the linearizability of one tenant in one region: some sequential order of the operations
+//! must respect real time and produce every response in the model.
 //!
-//! The search of Wing and Gong with the memory of Lowe: take any operation that may come next and whose answer is right here,
-//! go on, and come back when none is; a combination of *what is done* and *what is there* is looked at once. It looks at no
-//! revision and at no feed, so it is a second opinion on the oracle's.
+//! This is Wing and Gong's backtracking search with Lowe's memoization of (linearized operations,
+//! state). It ignores revisions and feeds, so it is independent of [`crate::oracle`].
 //!
-//! - What changes nothing where it may come, reads and refusals, is taken at once: whatever order is found with it later, there is
-//!   one with it here.
-//! - An operation whose outcome nobody knows may come at any time after it was asked, or never. It is tried last: mostly it did
-//!   not happen, or it shows.
-//! - The steps are counted. A search that does not end decides nothing, which is no pass.
+//! - Reads and refusals that match the state are taken greedily. They change nothing, so this
+//!   excludes no order.
+//! - An operation with an unknown outcome may take effect at any time after its start, or never. It
+//!   is tried last.
+//! - The search has a step limit. Reaching it fails the check.
 
 use std::collections::HashSet;
 
 use crate::history::{OpId, Operation, Outcome};
 use crate::model::Secrets;
 
-/// Operations of one tenant that the search has room for.
+/// Maximum number of operations per tenant.
 pub const OPERATIONS_MAX: usize = 512;
-/// Far more than histories of two hundred operations take, and some seconds.
+/// The step limit: a few seconds, and far more than 200 operations need.
 pub const STEPS_MAX: usize = 3_000_000;
 
 /// Why there is no order.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum NoOrder {
-    /// All were tried.
+    /// The search was exhaustive.
     None {
-        /// How many operations the best one explains.
+        /// Length of the longest valid prefix.
         longest: usize,
-        /// One of these should have come next.
+        /// The candidates that could not follow that prefix.
         stuck: Vec<OpId>,
     },
-    /// The search was ended after so many steps.
+    /// The search reached this step limit.
     Undecided(usize),
     /// More operations than [`OPERATIONS_MAX`].
     TooMany(usize),
 }
 
-/// Which operations are done.
+/// Bit set of the linearized operations.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 struct Done([u64; OPERATIONS_MAX / 64]);
 
@@ -52,21 +51,21 @@ impl Done {
     }
 }
 
-/// A place in the search.
+/// A frame of the search stack.
 struct Step {
     done: Done,
     count: usize,
     secrets: Secrets,
-    /// What may come next and was not tried yet; the last one is the next.
+    /// Remaining candidates, tried from the back.
     untried: Vec<usize>,
 }
 
-/// Looks for an order of a tenant's operations.
+/// Searches for a linearization of a tenant's operations.
 ///
 /// # Errors
-/// There is none, or none was found in `steps_max` steps.
+/// No order exists, or the search exceeded `steps_max` steps.
 pub fn check(operations: &[Operation], steps_max: usize) -> Result<(), NoOrder> {
-    // What did not happen, and reads that nobody was answered, say nothing.
+    // Operations that were never applied and unanswered reads constrain nothing.
     let told = |it: &&Operation| match it.outcome {
         Outcome::Answered(_) => true,
         Outcome::Nothing => false,
@@ -101,7 +100,7 @@ pub fn check(operations: &[Operation], steps_max: usize) -> Result<(), NoOrder> 
         let (operation, done) = (all[at], here.done.with(at));
         let next = match &operation.outcome {
             Outcome::Answered(got) => here.secrets.explains(operation.id, &operation.ask, got),
-            // One that would change nothing here need not come here.
+            // An unanswered operation that would be refused here has no effect, so skip it.
             _ => here.secrets.after(operation.id, &operation.ask).ok(),
         };
         let Some(next) = next else { continue };
@@ -114,7 +113,7 @@ pub fn check(operations: &[Operation], steps_max: usize) -> Result<(), NoOrder> 
     Err(NoOrder::None { longest, stuck })
 }
 
-/// Goes on from here by all that changes nothing, then lists what else may come.
+/// Linearizes every candidate that leaves the state unchanged, then lists the other candidates.
 fn step(all: &[&Operation], mut done: Done, mut count: usize, secrets: Secrets) -> Step {
     loop {
         let next = candidates(all, &done);
@@ -127,7 +126,7 @@ fn step(all: &[&Operation], mut done: Done, mut count: usize, secrets: Secrets) 
             Some(at) => (done, count) = (done.with(at), count + 1),
             None => {
                 let mut untried = next;
-                // The last is tried first: what ended first, and what is open at the very end.
+                // Candidates are popped: earliest response first, unanswered operations last.
                 untried.sort_by_key(|at| std::cmp::Reverse((all[*at].returned_us, *at)));
                 return Step { done, count, secrets, untried };
             }
@@ -135,7 +134,7 @@ fn step(all: &[&Operation], mut done: Done, mut count: usize, secrets: Secrets) 
     }
 }
 
-/// What may come next: all that had begun when the first of what is left ended.
+/// The remaining operations that started before the earliest remaining one returned.
 fn candidates(all: &[&Operation], done: &Done) -> Vec<usize> {
     let mut found = Vec::new();
     let mut first_end = u64::MAX;

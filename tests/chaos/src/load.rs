@@ -1,9 +1,9 @@
-//! Many clients over many tenants, in every region at once.
+//! Generates random load from many tenants in all regions.
 //!
-//! A tenant has a few clients that ask without knowing of each other, more names than it may have secrets, and preconditions
-//! from what somebody read lately. Deadlines are sometimes so short that the outcome stays unknown; then the client asks again
-//! under the same request id, at once or at the end, or never. When a tenant has asked so often that its history can still be
-//! checked as a whole, another one takes its place, and the region's own record of its changes is read.
+//! A tenant has a few concurrent clients, more secret names than quota, and preconditions taken
+//! from recent responses. Some deadlines are so short that the outcome is unknown; the client then
+//! retries under the same request id immediately, at the end, or never. Before a tenant's history
+//! grows too long to check, its change feed is recorded and a new tenant replaces it.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, AtomicUsize, Ordering};
@@ -23,32 +23,31 @@ use crate::history::{Ask, Call, End, Expect, Feed, Got, Name, OpId, Place, Seen}
 use crate::record::Recorder;
 use crate::secrets::NAMES;
 
-/// Operations of a tenant, a few more at its end aside: what the search for an order takes in its stride.
+/// Operations per tenant, excluding the final reads. Keeps the linearizability search fast.
 const OPERATIONS_MAX: usize = 180;
-/// Changes of a tenant, those of unknown outcome among them. A region keeps 128.
+/// Changes per tenant, including those with an unknown outcome. A region retains 128.
 const CHANGES_MAX: usize = 105;
-/// Outcomes of a tenant that may stay unknown: each doubles what the search has to look at.
+/// Unknown outcomes per tenant. Each one doubles the search space.
 const OPEN_MAX: usize = 6;
-/// How long a client insists, once it does: longer than any fault.
+/// Time limit for retries; longer than any fault.
 const PATIENCE: Duration = Duration::from_secs(120);
 /// The deadline of a call that is meant to be answered.
 const DEADLINE: Duration = Duration::from_secs(2);
 
-/// What the load consists of.
+/// Parameters of the load.
 #[derive(Clone, Copy, Debug)]
 pub struct Shape {
-    /// Tenants of each region at once.
+    /// Concurrent tenants per region.
     pub tenants: u32,
     /// Clients of each tenant.
     pub clients: u16,
-    /// How long a client waits at most before it asks again.
+    /// Maximum pause between a client's requests.
     pub pause: Duration,
 }
 
-/// Makes the client of a tenant, named first, in a region. Asked again when it fails.
+/// Creates a client for a `(tenant, region)`. Retried on failure.
 pub type Connect = dyn Fn(String, String) -> BoxFuture<'static, Result<Client>> + Send + Sync;
 
-/// What all clients share.
 struct Shared {
     connect: Box<Connect>,
     regions: Vec<String>,
@@ -60,14 +59,14 @@ struct Shared {
     tenants: Vec<AtomicU32>,
 }
 
-/// Clients at work.
+/// The running clients.
 pub struct Load {
     shared: Arc<Shared>,
     working: JoinSet<Result<()>>,
 }
 
 impl Load {
-    /// Starts them.
+    /// Starts the clients.
     #[must_use]
     pub fn start(
         connect: Box<Connect>,
@@ -95,8 +94,8 @@ impl Load {
         Self { shared, working }
     }
 
-    /// Has every tenant come to its end. Returns why some could not: a region did not answer for long, or did not give out a
-    /// tenant's history.
+    /// Lets every tenant finish. Returns the errors of those whose region did not respond in time
+    /// or did not return their history.
     pub async fn stop(mut self) -> Vec<anyhow::Error> {
         self.shared.stop.store(true, Ordering::Relaxed);
         let mut stuck = Vec::new();
@@ -130,7 +129,7 @@ struct Life {
     place: Place,
     client: Client,
     beginning: String,
-    /// What somebody was told of last, for preconditions.
+    /// The last seen version of each secret, for preconditions.
     seen: Mutex<BTreeMap<Name, Seen>>,
     open: Mutex<Vec<Open>>,
     operations: AtomicUsize,
@@ -139,7 +138,7 @@ struct Life {
 
 impl Life {
     async fn begin(shared: Arc<Shared>, place: Place) -> Result<Self> {
-        // The same tenant in both regions: two quotas, two histories.
+        // Regions reuse tenant names, which tests that quotas and histories are separate.
         let tenant = format!("chaos-{}", place.tenant);
         let region = &shared.regions[usize::from(place.region)];
         let client = insist("its credential", || (shared.connect)(tenant.clone(), region.clone())).await?;
@@ -171,7 +170,7 @@ impl Life {
                 self.learn(0, open).await?;
             }
         }
-        // What is left is read once more, payloads too.
+        // Read the final state, including payloads.
         let names: Vec<Name> = match self.insist_on(Ask::List).await? {
             Got::Listed { secrets, .. } => secrets.into_iter().map(|secret| secret.name).collect(),
             _ => Vec::new(),
@@ -185,7 +184,7 @@ impl Life {
         Ok(())
     }
 
-    /// What one client does: one thing at a time, drawn from the seed.
+    /// Runs one client: random requests, one at a time.
     async fn work(self: Arc<Self>, number: u16) -> Result<()> {
         let mut rng = self.rng(number);
         while self.goes_on() {
@@ -207,11 +206,11 @@ impl Life {
                     let leave = rng.random_bool(0.4) && lock(&self.open).len() < OPEN_MAX;
                     if leave { lock(&self.open).push(open) } else { self.learn(number, open).await? }
                 }
-                // Whoever asks again is told the same.
+                // A retry must get the same response.
                 End::Answered(_) if mutates && rng.random_bool(0.02) => {
                     self.call(number, id, &ask, request, DEADLINE).await;
                 }
-                // A region that is away is not asked as fast as one can.
+                // Back off while the region is unavailable.
                 End::Unavailable | End::Untimely | End::Forgotten => {
                     tokio::time::sleep(Duration::from_millis(100)).await
                 }
@@ -247,7 +246,7 @@ impl Life {
         }
     }
 
-    /// One call, on record.
+    /// Makes one call and records it.
     async fn call(&self, process: u16, id: OpId, what: &Ask, request: RequestId, deadline: Duration) -> End {
         let recorder = &self.shared.recorder;
         let invoked_us = recorder.now_us();
@@ -268,7 +267,7 @@ impl Life {
         lock(&self.seen).insert(secret.name, secret.clone());
     }
 
-    /// Asks under the same request id until it is told the outcome, or that the region cannot tell it.
+    /// Retries under the same request id until the region responds or rejects the request's time.
     async fn learn(&self, process: u16, open: Open) -> Result<()> {
         let until = Instant::now() + PATIENCE;
         while !matches!(
@@ -280,7 +279,7 @@ impl Life {
         Ok(())
     }
 
-    /// Reads until it is answered.
+    /// Retries a read until it is answered.
     async fn insist_on(&self, ask: Ask) -> Result<Got> {
         let until = Instant::now() + PATIENCE;
         loop {
@@ -296,7 +295,7 @@ impl Life {
         OpId(self.shared.ids.fetch_add(1, Ordering::Relaxed) + 1)
     }
 
-    /// Each client draws for itself, so that its choices do not depend on how the others fare.
+    /// Each client has its own generator, so its choices do not depend on the others' progress.
     fn rng(&self, client: u16) -> SmallRng {
         let Place { region, tenant } = self.place;
         let own = u64::from(tenant) << 32 | u64::from(region) << 16 | u64::from(client);

@@ -1,4 +1,4 @@
-//! `pi-chaos`: a run as long as one likes. Started by `cargo xtask chaos`.
+//! The `pi-chaos` command line, started by `cargo xtask chaos`.
 
 use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
@@ -11,35 +11,36 @@ use pi_chaos::nemesis::Kind;
 use pi_chaos::record::Records;
 use pi_chaos::run::{Plan, run};
 
-/// Set for the process that has mounts of its own.
+/// Set once the process runs in a private mount namespace.
 const OWN_MOUNTS: &str = "PI_CHAOS_OWN_MOUNTS";
 
-/// Runs a cluster under load and faults, and checks every answer. Exit code 0 only if every promise held and enough happened.
+/// Runs a cluster under load and faults, and checks every response. Exits with 0 only if there were
+/// no violations and enough activity.
 #[derive(Parser)]
 #[command(name = "pi-chaos")]
 struct Arguments {
-    /// How long faults go on.
+    /// How long to inject faults.
     #[arg(long, default_value_t = 10.0)]
     minutes: f64,
-    /// The run that is among the tests: a minute, one region, few faults.
+    /// The short run of the test suite: one minute, one region, few faults.
     #[arg(long, conflicts_with_all = ["minutes", "fault"])]
     bounded: bool,
-    /// What all choices are drawn from. Default: by the clock.
+    /// Seed of all random choices. Default: the current time.
     #[arg(long)]
     seed: Option<u64>,
     /// Only faults whose name contains this, such as `kill` or `cut leader`.
     #[arg(long)]
     fault: Option<String>,
-    /// Seconds within which a region must serve again when a fault is over; more on a machine that is busy with other things.
+    /// Seconds within which a region must recover from a fault. Raise it on a busy machine.
     #[arg(long, value_name = "SECONDS")]
     served_within: Option<u64>,
     /// How long a fault lasts at most, in seconds.
     #[arg(long, value_name = "SECONDS")]
     hold_max: Option<f64>,
-    /// Directory for history, report and picture, also when all is well.
+    /// Directory for the history, report and timeline, kept even if the run passes.
     #[arg(long)]
     out: Option<PathBuf>,
-    /// Runs nothing, and checks a history (`history.jsonl`) that a run has left.
+    /// Only checks the history (`history.jsonl`) of an earlier run.
     #[arg(long, value_name = "FILE")]
     check: Option<PathBuf>,
 }
@@ -50,8 +51,8 @@ fn main() -> ExitCode {
         return check_again(file);
     }
     if std::env::var_os(OWN_MOUNTS).is_none() {
-        // Disks are mounted where nobody else sees them and where they go with the last process. Whoever may not do that goes on
-        // without, and is told what is left out.
+        // Re-execute in a private mount namespace, so that mounts vanish with the last process.
+        // Without the privilege, the run continues and reports the faults that it skips.
         let own = std::env::current_exe().map(|me| {
             let mut own = Command::new("unshare");
             own.arg("--mount").arg(me).args(std::env::args_os().skip(1)).env(OWN_MOUNTS, "1");

@@ -1,4 +1,4 @@
-//! What a tenant's secrets in a region are, naively: the one definition of right that both checkers compare with.
+//! The sequential model of one tenant's secrets. Both checkers compare responses with it.
 
 use std::collections::BTreeMap;
 
@@ -6,21 +6,21 @@ use pi_types::limits::SECRETS_QUOTA_DEFAULT;
 
 use crate::history::{Ask, Expect, Got, Name, OpId, Refusal, Seen};
 
-/// A secret, told by whose work it is.
+/// A secret, described by the operations that wrote it.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Held {
-    /// Who created it.
+    /// The operation that created the secret.
     pub creator: OpId,
-    /// Who changed it last.
+    /// The operation that last changed the secret.
     pub writer: OpId,
-    /// Whose payload it has.
+    /// The operation that wrote the payload.
     pub payload: OpId,
-    /// How many payloads it had.
+    /// The payload's version.
     pub generation: u64,
 }
 
 impl Held {
-    /// Whether somebody was told of this one.
+    /// Whether `seen` shows this version of the secret.
     #[must_use]
     pub fn is(&self, seen: &Seen) -> bool {
         (self.creator, self.writer, self.generation) == (seen.creator, seen.writer, seen.generation)
@@ -32,22 +32,22 @@ impl Held {
 pub struct Secrets(BTreeMap<Name, Held>);
 
 impl Secrets {
-    /// How many there are.
+    /// The number of secrets.
     #[must_use]
     pub fn used(&self) -> u32 {
         u32::try_from(self.0.len()).unwrap_or(u32::MAX)
     }
 
-    /// One of them.
+    /// Looks up a secret.
     #[must_use]
     pub fn get(&self, name: Name) -> Option<&Held> {
         self.0.get(&name)
     }
 
-    /// What is there after an operation, or why it is refused.
+    /// The state after an operation.
     ///
     /// # Errors
-    /// The refusal.
+    /// The operation is refused in this state.
     pub fn after(&self, id: OpId, ask: &Ask) -> Result<Self, Refusal> {
         let mut next = self.clone();
         match ask {
@@ -89,7 +89,7 @@ impl Secrets {
         if holds { Ok(()) } else { Err(Refusal::Precondition) }
     }
 
-    /// What is there after an operation that was answered so; `None` where the answer is wrong here.
+    /// The state after an operation; `None` if the response is impossible in this state.
     #[must_use]
     pub fn explains(&self, id: OpId, ask: &Ask, got: &Got) -> Option<Self> {
         let next = match (self.after(id, ask), got) {

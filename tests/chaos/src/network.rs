@@ -1,9 +1,8 @@
-//! The network between the nodes of a cluster, which can be cut, one way or both, and be slow.
+//! A TCP proxy between a cluster's nodes that can cut or slow each direction of a link.
 //!
-//! Nodes listen some ports above those by which they are known ([`Spec::behind`]). Here the known ones are listened on, and every
-//! byte is passed on, while the rules let it. What is cut is held, as TCP holds what nobody acknowledges: neither side learns
-//! anything, not even that the other one ended, and what was held arrives when the cut is mended. Who dials is looked up in /proc:
-//! a node is known here by the port on which its peers reach it.
+//! The proxy listens on the nodes' advertised ports, and the nodes listen [`Spec::behind`] ports
+//! higher. A cut link holds back all data, including the end of the stream, and delivers it after
+//! healing, as TCP retransmission would. The dialing node is identified through `/proc`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -17,42 +16,42 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
-/// How far above the known ports nodes listen.
+/// Offset from a node's advertised ports to its real ones.
 const BEHIND: u16 = 150;
-/// Nodes of a region that may ever be at once, those that join among them.
+/// Maximum number of nodes per region, including joining ones.
 const NODES_MAX: u64 = 8;
-/// How long TCP waits at least before it sends again what was lost.
+/// TCP's minimum retransmission timeout.
 const RETRANSMISSION: Duration = Duration::from_millis(200);
 
-/// A node, by the port on which its peers reach it; 0: whoever is no node.
+/// A node's advertised Raft port; 0 for any other process.
 pub type End = u16;
 
-/// What happens to bytes on their way.
+/// The current network faults, by `(sender, receiver)`.
 #[derive(Clone, Debug, Default)]
 pub struct Rules {
-    /// From whom to whom nothing passes.
+    /// Blocked links.
     pub cut: BTreeSet<(End, End)>,
-    /// How slow the way is.
+    /// Slow links.
     pub slow: BTreeMap<(End, End), Slow>,
 }
 
-/// A slow way.
+/// Parameters of a slow link.
 #[derive(Clone, Copy, Debug)]
 pub struct Slow {
-    /// How long everything takes at least.
+    /// Minimum latency.
     pub delay: Duration,
-    /// How often something is lost, and takes a retransmission longer.
+    /// Probability that a chunk is delayed by a retransmission.
     pub loss: f64,
 }
 
-/// See the module. What it passes on ends with it.
+/// The proxy. Dropping it closes all its connections.
 pub struct Network {
     rules: watch::Sender<Rules>,
     _listeners: JoinSet<()>,
 }
 
 impl Network {
-    /// Shapes a cluster so that its nodes are reached through here, and begins to listen. Within a runtime.
+    /// Starts the proxy and changes `spec` to put the nodes behind it. Requires a tokio runtime.
     ///
     /// # Errors
     /// There are no free ports.
@@ -75,18 +74,18 @@ impl Network {
         Ok(Self { rules, _listeners: listeners })
     }
 
-    /// Makes these the rules, at once and for connections that there are, too.
+    /// Replaces the rules immediately, also for open connections.
     pub fn rule(&self, rules: Rules) {
         self.rules.send_replace(rules);
     }
 
-    /// Lets everything pass.
+    /// Removes all rules.
     pub fn heal(&self) {
         self.rule(Rules::default());
     }
 }
 
-/// A known port.
+/// An advertised port that the proxy listens on.
 #[derive(Clone)]
 struct Door {
     port: u16,
@@ -113,7 +112,7 @@ async fn pass(near: TcpStream, from: u16, door: Door) {
     let (mut there, mut back) = (Way::new(dialler, &door), Way::new(door.port, &door));
     (there.to, back.to) = (door.port, dialler);
     there.open().await;
-    // A node that is down refuses: the other side is told by the end of its connection.
+    // If the node is down, the dialer sees its connection close.
     let Ok(far) = TcpStream::connect(SocketAddr::from(([127, 0, 0, 1], door.port + BEHIND))).await else {
         return;
     };
@@ -136,10 +135,10 @@ impl Way {
         Self { from, to: 0, rules: door.rules.clone() }
     }
 
-    /// Waits while it is cut.
+    /// Waits while the link is cut.
     async fn open(&mut self) {
         let link = (self.from, self.to);
-        // An error means that the network is gone, and so is the task.
+        // An error means that the `Network` was dropped, which also aborts this task.
         let _ = self.rules.wait_for(|rules| !rules.cut.contains(&link)).await;
     }
 
@@ -164,7 +163,7 @@ impl Way {
     }
 }
 
-/// The node whose process has the connection from one port of this machine to another.
+/// Finds the node that owns the loopback connection from port `from` to port `to`.
 async fn whose(from: u16, to: u16) -> Option<End> {
     tokio::task::spawn_blocking(move || {
         let link = format!("socket:[{}]", inode(from, to)?);
@@ -187,7 +186,7 @@ async fn whose(from: u16, to: u16) -> Option<End> {
     .ok()?
 }
 
-/// The kernel's number of a socket of 127.0.0.1, by its connection (proc_net_tcp(5)).
+/// The socket inode of a loopback connection (proc_net_tcp(5)).
 fn inode(from: u16, to: u16) -> Option<u64> {
     let table = std::fs::read_to_string("/proc/net/tcp").ok()?;
     let (local, remote) = (format!("0100007F:{from:04X}"), format!("0100007F:{to:04X}"));

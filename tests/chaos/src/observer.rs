@@ -1,4 +1,5 @@
-//! Looks at every node all the time: who leads, who took snapshots, and whether replicas that applied the same log are the same.
+//! Polls every node during a run. Records leaders and snapshots, and compares the state digests of
+//! replicas at the same log index.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
@@ -9,10 +10,10 @@ use std::time::Duration;
 use pi_dev::Cluster;
 use tokio::task::JoinHandle;
 
-/// How often.
+/// The polling interval.
 const EVERY: Duration = Duration::from_millis(500);
 
-/// What was seen.
+/// The observations of a run.
 #[derive(Default)]
 pub struct Seen {
     /// Region, term and node of each leader.
@@ -21,12 +22,12 @@ pub struct Seen {
     pub snapshots: BTreeSet<(String, u64, u64)>,
     /// Region and log index at which two replicas were compared.
     pub compared: BTreeSet<(String, u64)>,
-    /// Where two replicas were different, in words.
+    /// Descriptions of digest mismatches.
     pub different: Vec<String>,
 }
 
 impl Seen {
-    /// How often a region got another leader than it had.
+    /// The number of leader changes over all regions.
     #[must_use]
     pub fn leader_changes(&self) -> usize {
         let regions: BTreeSet<&String> = self.leaders.iter().map(|(region, ..)| region).collect();
@@ -34,24 +35,24 @@ impl Seen {
     }
 }
 
-/// See the module.
+/// The polling task.
 pub struct Observer {
     stop: Arc<AtomicBool>,
     looking: JoinHandle<Seen>,
 }
 
 impl Observer {
-    /// Begins to look at the cluster in a directory.
+    /// Starts polling the cluster in `dir`.
     #[must_use]
     pub fn start(dir: PathBuf) -> Self {
         let stop = Arc::new(AtomicBool::new(false));
         Self { looking: tokio::spawn(look(dir, Arc::clone(&stop))), stop }
     }
 
-    /// What was seen until now.
+    /// Stops polling and returns the observations.
     ///
     /// # Panics
-    /// Looking did.
+    /// The polling task panicked.
     pub async fn end(self) -> Seen {
         self.stop.store(true, Ordering::Relaxed);
         self.looking.await.expect("looking does not panic")
@@ -64,7 +65,7 @@ async fn look(dir: PathBuf, stop: Arc<AtomicBool>) -> Seen {
     let mut digests: BTreeMap<(String, u64), (u64, String)> = BTreeMap::new();
     while !stop.load(Ordering::Relaxed) {
         tokio::time::sleep(EVERY).await;
-        // Anew each time: nodes come and go.
+        // Reopen each time, because nodes are added and removed.
         let Ok(cluster) = Cluster::open(&dir) else { continue };
         let cluster = Arc::new(cluster);
         let mut asked = Vec::new();

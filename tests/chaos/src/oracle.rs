@@ -1,16 +1,15 @@
-//! The revision oracle: all changes of a region in the order that the region itself gives them, replayed through the model.
+//! The revision oracle replays a region's changes through the model, in revision order.
 //!
-//! A region numbers its changes, every answer names such a number, and each tenant's feed has all of its changes. So the whole
-//! history can be checked in linear time, unlike linearizability as such:
+//! Responses carry revisions and each tenant's feed lists all its changes. So, unlike general
+//! linearizability, these properties can be checked without a search:
 //!
-//! - each change is what exactly one operation asked for, and what the model makes of it there (so no ninth secret, no change of
-//!   what is not there, none that was refused, none twice);
-//! - each acknowledged change is there, under the number that was told, and was answered as the model answers;
-//! - each read is what was there at the revision it names;
-//! - each refusal was right at some moment between question and answer;
-//! - the numbers go with time: what had ended before another thing began has no higher one.
+//! - Each change belongs to exactly one operation that was not refused, and matches the model.
+//! - Each acknowledged change is in the feed, with the revision and result of its response.
+//! - Each read matches the state at its revision.
+//! - Each refusal was correct at some point between request and response.
+//! - An operation that returned before another one started has no higher revision.
 //!
-//! A tenant's first violation ends its replay: what follows would be consequences.
+//! A tenant's replay stops at its first violation, because later ones would be consequences.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -18,7 +17,7 @@ use crate::check::{Rule, Violation};
 use crate::history::{Ask, Change, Expect, Feed, Got, Kind, Name, OpId, Operation, Outcome, Place, Refusal};
 use crate::model::Secrets;
 
-/// Holds the changes of one region against what was asked and answered there. `tenants` are those of the region.
+/// Checks the operations of all tenants of one region against their feeds.
 #[must_use]
 pub fn check<'a>(tenants: &[(Place, &'a [Operation])], feeds: &BTreeMap<Place, &Feed>) -> Vec<Violation> {
     let mut found = unique(tenants.iter().filter_map(|(place, _)| feeds.get(place)));
@@ -49,7 +48,7 @@ pub fn check<'a>(tenants: &[(Place, &'a [Operation])], feeds: &BTreeMap<Place, &
     found
 }
 
-/// No revision names two changes.
+/// Checks that no two changes share a revision.
 fn unique<'f>(feeds: impl Iterator<Item = &'f &'f Feed>) -> Vec<Violation> {
     let mut seen = BTreeMap::new();
     let mut found = Vec::new();
@@ -68,7 +67,7 @@ fn unique<'f>(feeds: impl Iterator<Item = &'f &'f Feed>) -> Vec<Violation> {
     found
 }
 
-/// What was there from a revision on: as the model has it, and by uid and revision.
+/// A tenant's state from `revision` on: the model, plus each secret's uid and revision.
 struct State {
     revision: u64,
     secrets: Secrets,
@@ -79,9 +78,9 @@ struct State {
 #[derive(Default)]
 struct Tenant<'a> {
     operations: BTreeMap<OpId, &'a Operation>,
-    /// In the order of revisions; the first is empty, from 0 on.
+    /// In revision order, starting with the empty state at revision 0.
     states: Vec<State>,
-    /// Where each operation that changed something did so.
+    /// The revision of each operation that changed something.
     changed_at: BTreeMap<OpId, u64>,
     uids: BTreeSet<String>,
 }
@@ -114,7 +113,7 @@ impl<'a> Tenant<'a> {
         Ok(())
     }
 
-    /// One change: whose it is, and whether it may be.
+    /// Attributes a change to an operation, validates it, and returns the next state.
     fn change(&mut self, place: Place, change: &Change, told: &Told) -> Result<State, Violation> {
         let (seen, revision) = (&change.secret, change.revision);
         let last = self.states.last().expect("the empty state comes first");
@@ -139,7 +138,7 @@ impl<'a> Tenant<'a> {
         };
         let mut marks = last.marks.clone();
         let mark = if change.kind == Kind::Deleted {
-            // The feed shows a deleted secret as it was.
+            // The feed shows a deleted secret's last version.
             marks.remove(&seen.name)
         } else {
             marks.insert(seen.name, (seen.uid.clone(), revision)).map(|(uid, _)| (uid, revision))
@@ -182,8 +181,9 @@ impl<'a> Tenant<'a> {
         Ok(State { revision, secrets: next, marks })
     }
 
-    /// Whose change it is. A secret names its writer; a deletion is known by its revision, where it was answered, and otherwise
-    /// is one of those that nobody knows the outcome of and that were asked for before somebody was told of what came after.
+    /// Finds the operation that made a change. A secret names its writer, and an answered delete
+    /// names its revision. Any other deletion must come from an unanswered delete that started
+    /// before a client saw this revision or a later one.
     fn author(&self, change: &Change, before: &State, told: &Told) -> Option<&'a Operation> {
         let name = change.secret.name;
         if change.kind != Kind::Deleted {
@@ -209,12 +209,12 @@ impl<'a> Tenant<'a> {
                 && !self.changed_at.contains_key(&it.id)
                 && before.secrets.after(it.id, &it.ask).is_ok()
         };
-        // One with a precondition fits here or never; the others would fit later, too.
+        // Prefer a delete with a precondition: it fits only here, while others also fit later.
         let free = |it: &&&Operation| matches!(it.ask, Ask::Delete { expect: None, .. });
         deletes.clone().find(answered).or_else(|| deletes.filter(may).min_by_key(free)).copied()
     }
 
-    /// Reads and refusals.
+    /// Checks reads and refusals.
     fn answers(&self, times: &Times) -> Vec<Violation> {
         let answered = self.operations.values().filter_map(|operation| match &operation.outcome {
             Outcome::Answered(got) => Some((*operation, got)),
@@ -227,7 +227,7 @@ impl<'a> Tenant<'a> {
         wrong.collect()
     }
 
-    /// A read is what was there at its revision.
+    /// Checks that a read matches the state at its revision.
     fn read(&self, operation: &Operation, got: &Got, revision: u64) -> Option<Violation> {
         let state = &self.states[self.states.partition_point(|state| state.revision <= revision) - 1];
         let seen = match got {
@@ -245,7 +245,7 @@ impl<'a> Tenant<'a> {
         Some(violation(Rule::Answer, operation.place, [operation.id], text))
     }
 
-    /// A refusal was right at some moment while the caller waited.
+    /// Checks that a refusal was correct at some point while the caller waited.
     fn refusal(&self, operation: &Operation, refusal: Refusal, times: &Times) -> Option<Violation> {
         let (from, to) = times.between(operation.invoked_us, operation.returned_us);
         let first = self.states.partition_point(|state| state.revision <= from) - 1;
@@ -266,7 +266,7 @@ impl<'a> Tenant<'a> {
     }
 }
 
-/// Whether a precondition that was refused did fail by what was sent, too.
+/// Confirms a failed precondition against the uid or revision that was actually sent.
 fn expected_otherwise(ask: &Ask, state: &State, refusal: Refusal) -> bool {
     let (Ask::Update { name, expect: Some(expect), .. } | Ask::Delete { name, expect: Some(expect) }) = ask
     else {
@@ -285,7 +285,7 @@ fn violation(rule: Rule, place: Place, operations: impl Into<Vec<OpId>>, text: S
     Violation { rule, place, operations: operations.into(), text }
 }
 
-/// When somebody was first told a revision that is no lower than another.
+/// For each revision, the earliest time at which a client saw it or a later one.
 struct Told(Vec<(u64, u64)>);
 
 impl Told {
@@ -310,23 +310,23 @@ impl Told {
     }
 }
 
-/// An operation that has a place in the order of revisions.
+/// An operation with a known revision.
 struct Placed {
     id: OpId,
     place: Place,
     revision: u64,
-    /// False for a read, which comes behind the change of its revision.
+    /// False for a read, which is ordered after the change with the same revision.
     changes: bool,
     invoked_us: u64,
     returned_us: u64,
 }
 
-/// How the region's revisions go with time, over all tenants.
+/// Relates a region's revisions to real time, over all tenants.
 struct Times {
     placed: Vec<Placed>,
-    /// Ends, each with the highest revision known to have been reached by then.
+    /// Response times, each with the highest revision known to be reached by then.
     reached: Vec<(u64, u64)>,
-    /// Beginnings, latest first, each with the lowest revision that came no earlier.
+    /// Start times, latest first, each with an upper bound on the revision at that time.
     not_before: Vec<(u64, u64)>,
 }
 
@@ -334,7 +334,7 @@ impl Times {
     fn of<'t>(tenants: impl Iterator<Item = &'t Tenant<'t>>) -> Self {
         let mut placed = Vec::new();
         for tenant in tenants {
-            // Whose deletion it was that nobody was told of is a guess, and proves nothing about others.
+            // The attribution of an unanswered delete is a guess, so it must not constrain others.
             let known =
                 |it: &&&Operation| it.outcome != Outcome::Open || !matches!(it.ask, Ask::Delete { .. });
             for operation in tenant.operations.values().filter(known) {
@@ -363,7 +363,7 @@ impl Times {
             highest = highest.max(*revision);
             *revision = highest;
         }
-        // What was refused came before a change that began later, and not behind a read's state.
+        // When a change started, the region was below its revision; for a read, at most at it.
         let mut not_before: Vec<_> =
             placed.iter().map(|it| (it.invoked_us, it.revision - u64::from(it.changes))).collect();
         not_before.sort_unstable_by(|a, b| b.cmp(a));
@@ -375,7 +375,7 @@ impl Times {
         Self { placed, reached, not_before }
     }
 
-    /// The revisions that something may belong to that was asked and answered at these moments.
+    /// The range of revisions that an operation with these start and end times can have seen.
     fn between(&self, invoked_us: u64, returned_us: u64) -> (u64, u64) {
         let ended = self.reached.partition_point(|(at, _)| *at < invoked_us);
         let begun = self.not_before.partition_point(|(at, _)| *at > returned_us);
@@ -383,10 +383,11 @@ impl Times {
         (from, begun.checked_sub(1).map_or(u64::MAX, |last| self.not_before[last].1))
     }
 
-    /// Whatever ended before something with a lower revision began.
+    /// Finds operations that returned before one with a lower revision started.
     fn against_time(&self) -> Vec<Violation> {
         let mut found = Vec::new();
-        // Of all with a lower place in the order, the one that began last. Reads of one revision have no order.
+        // The last to start among the operations ordered earlier. Reads of one revision are
+        // unordered.
         let mut latest: Option<&Placed> = None;
         let mut at = 0;
         while at < self.placed.len() {

@@ -1,4 +1,4 @@
-//! What happens in a run, kept for the checkers and written as it happens: a run that dies leaves its history.
+//! Records a run's history in memory for the checkers, and in a file that survives a crashed run.
 
 use std::fs::File;
 use std::io::{BufWriter, Write};
@@ -11,22 +11,22 @@ use anyhow::{Context, Result};
 
 use crate::history::{Call, End, Fault, Feed, Got, Line};
 
-/// All that was recorded.
+/// A complete history.
 #[derive(Default)]
 pub struct Records {
-    /// Every call, in the order of their ends.
+    /// Every call, in order of completion.
     pub calls: Vec<Call>,
-    /// Every tenant's own history.
+    /// Every tenant's change feed.
     pub feeds: Vec<Feed>,
     /// Every fault.
     pub faults: Vec<Fault>,
 }
 
-/// See the module.
+/// Collects the history from concurrent clients.
 pub struct Recorder {
     started: Instant,
     kept: Mutex<(Records, BufWriter<File>)>,
-    /// For each region, when the latest begun of all acknowledged changes was asked for.
+    /// For each region, the latest start time of any acknowledged change.
     served: Vec<AtomicU64>,
 }
 
@@ -67,7 +67,7 @@ impl Recorder {
         }
     }
 
-    /// Records a tenant's own history.
+    /// Records a tenant's change feed.
     pub fn feed(&self, feed: Feed) {
         let mut kept = self.lock();
         write(&mut kept.1, &Line::Feed(feed.clone()));
@@ -81,16 +81,16 @@ impl Recorder {
         kept.0.faults.push(fault);
     }
 
-    /// Whether a region acknowledged a change that was asked for after a moment.
+    /// Whether a region acknowledged a change that was requested after `since_us`.
     #[must_use]
     pub fn served_since(&self, region: usize, since_us: u64) -> bool {
         self.served[region].load(Ordering::Relaxed) > since_us
     }
 
-    /// Ends the history.
+    /// Flushes the file and returns the history.
     ///
     /// # Errors
-    /// Its file could not be written.
+    /// The file could not be written.
     pub fn end(self) -> Result<Records> {
         let (records, mut out) = self.kept.into_inner().unwrap_or_else(PoisonError::into_inner);
         out.flush().context("the history's file")?;
@@ -103,10 +103,10 @@ impl Recorder {
 }
 
 impl Records {
-    /// Reads a history that was written by a run.
+    /// Reads a history file.
     ///
     /// # Errors
-    /// The file cannot be read, or is no history.
+    /// The file is unreadable or invalid.
     pub fn read(file: &Path) -> Result<Self> {
         let text =
             std::fs::read_to_string(file).with_context(|| format!("cannot read {}", file.display()))?;
@@ -123,7 +123,7 @@ impl Records {
         Ok(records)
     }
 
-    /// Calls that ended so.
+    /// Counts the calls whose result matches `how`.
     pub fn ended(&self, how: impl Fn(&End) -> bool) -> usize {
         self.calls.iter().filter(|call| how(&call.end)).count()
     }
@@ -141,7 +141,7 @@ impl Records {
     }
 }
 
-/// A full disk is told at the end: the run itself goes on.
+/// Ignores errors so that the run continues. [`Recorder::end`] reports a full disk.
 fn write(out: &mut BufWriter<File>, line: &Line) {
     if serde_json::to_writer(&mut *out, line).is_ok() {
         let _ = out.write_all(b"\n");

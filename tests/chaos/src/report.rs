@@ -1,4 +1,4 @@
-//! What a run has shown, for people and for scripts: the last line says it all.
+//! The report of a run. Its last line is the verdict, for scripts.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -15,30 +15,30 @@ use crate::record::Records;
 use crate::run::{Plan, gaps_us};
 use crate::timeline;
 
-/// How much must have happened. A run with less has shown nothing.
+/// The minimum activity for a run to be valid.
 #[derive(Clone, Copy, Debug)]
 pub struct Least {
     /// Calls that were answered.
     pub answered: usize,
     /// Changes of a region's leader.
     pub leader_changes: usize,
-    /// Changes whose outcome a client did not learn at once.
+    /// Mutations that ended with an unknown outcome.
     pub unknown: usize,
     /// Snapshots.
     pub snapshots: usize,
-    /// Each of the plan's faults, so many times.
+    /// Injections of each fault in the plan.
     pub each_fault: usize,
 }
 
-/// See the module.
+/// The statistics and verdict of a run.
 pub struct Report {
     seed: u64,
     regions: Vec<String>,
     records: Records,
     lines: Vec<String>,
-    /// What was broken.
+    /// The violations found.
     pub violations: Vec<Violation>,
-    /// What there was too little of.
+    /// The activity minimums that were missed.
     pub missing: Vec<String>,
     evidence: Option<PathBuf>,
 }
@@ -107,7 +107,7 @@ impl Report {
         Self { seed: plan.seed, regions, records, lines, violations, missing, evidence: None }
     }
 
-    /// Whether everything held, and enough happened.
+    /// Whether there were no violations and enough activity.
     #[must_use]
     pub fn passed(&self) -> bool {
         self.violations.is_empty() && self.missing.is_empty()
@@ -121,13 +121,13 @@ impl Report {
         times
     }
 
-    /// The first few of each kind: one error mostly shows in many places.
+    /// The first three violations of each rule, since one bug usually causes many.
     fn examples(&self) -> impl Iterator<Item = &Violation> {
         let of = |rule| self.violations.iter().filter(move |violation| violation.rule == rule).take(3);
         self.broken().into_keys().flat_map(of)
     }
 
-    /// Writes itself, a picture, and for each violation what its tenant did and which faults there were, beside the history.
+    /// Writes the report and the files of [`write_evidence`] to `dir`.
     pub(crate) fn write(&mut self, dir: &Path) -> Result<()> {
         write_evidence(dir, &self.records, &self.regions, self.examples())?;
         self.evidence = Some(dir.to_owned());
@@ -136,7 +136,7 @@ impl Report {
     }
 }
 
-/// Writes a picture of a run, and for each violation a file with what its tenant did and which faults there were meanwhile.
+/// Writes the timeline and, for each violation, the tenant's history with the concurrent faults.
 ///
 /// # Errors
 /// The directory cannot be written.

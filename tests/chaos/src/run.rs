@@ -1,4 +1,4 @@
-//! One run: a cluster, load on it, faults, and at the end everything is looked at.
+//! One chaos run: starts a cluster, applies load and faults, then checks the history and replicas.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -26,39 +26,39 @@ use crate::observer::Observer;
 use crate::record::{Recorder, Records};
 use crate::report::{Least, Report};
 
-/// After this long without service, a run goes on to its next fault, and has failed.
+/// A region that is unavailable this long fails the run, which continues with the next fault.
 const GIVE_UP_AFTER: Duration = Duration::from_secs(60);
 
-/// What a run consists of.
+/// The parameters of a run.
 #[derive(Clone, Debug)]
 pub struct Plan {
-    /// Everything is drawn from it. Times are the machine's: the same seed gives the same choices, not the same run.
+    /// Seed of all random choices. Timing is real, so a seed does not reproduce a run exactly.
     pub seed: u64,
-    /// How long faults go on.
+    /// How long faults are injected.
     pub time: Duration,
     /// Regions, 1 or 2, of three nodes each.
     pub regions: usize,
-    /// Gateways.
+    /// The number of gateways.
     pub gateways: usize,
     /// The load.
     pub load: Shape,
-    /// Which faults; each comes once before any comes again.
+    /// The faults to inject. Each runs once before any repeats.
     pub faults: Vec<Kind>,
     /// How long a fault lasts at most.
     pub hold_max: Duration,
-    /// How long nothing happens between two faults, at most.
+    /// Maximum pause between two faults.
     pub calm_max: Duration,
     /// How soon a region must acknowledge a new change when a fault is over.
     pub served_within: Duration,
-    /// What must have happened for the run to count.
+    /// The minimum activity for the run to be valid.
     pub least: Least,
-    /// Where history, report and picture stay; without it only those of a run that did not pass do.
+    /// Directory for the history, report and timeline. If `None`, only a failed run keeps them.
     pub out: Option<PathBuf>,
 }
 
 impl Plan {
-    /// The run among the tests: a minute with one region, and the faults that most bugs would show under. Two busy cores are the
-    /// least that it must pass on, so it asks that the region serves again, not how soon.
+    /// The test suite's run: one minute, one region, and the faults that expose most bugs. It must
+    /// pass on two busy cores, so the recovery limit is generous.
     #[must_use]
     pub fn bounded(seed: u64) -> Self {
         Self {
@@ -83,7 +83,7 @@ impl Plan {
         }
     }
 
-    /// A run of all that there is.
+    /// A run with two regions and every fault.
     #[must_use]
     pub fn long(seed: u64, minutes: f64) -> Self {
         Self {
@@ -101,7 +101,7 @@ impl Plan {
                 leader_changes: (minutes * 2.0) as usize,
                 unknown: (minutes * 20.0) as usize,
                 snapshots: 1,
-                // All faults take about four minutes.
+                // One pass through all faults takes about four minutes.
                 each_fault: (minutes / 6.0) as usize,
             },
             out: None,
@@ -109,10 +109,10 @@ impl Plan {
     }
 }
 
-/// Runs it. `tell` is told what happens.
+/// Executes `plan` and passes progress lines to `progress`.
 ///
 /// # Errors
-/// There is no verdict: the cluster did not come up, or the load could not go on.
+/// There is no verdict: the cluster did not start, or the load could not continue.
 pub async fn run(mut plan: Plan, tell: &mut (dyn FnMut(&str) + Send)) -> Result<Report> {
     let (mut network, mut kernels, mut disks) = (None, None, Ok(BTreeMap::new()));
     let cluster = TestCluster::start("chaos", |spec| {
@@ -206,7 +206,7 @@ async fn under_chaos(
     Ok(Report::new(plan, regions, records, seen, found))
 }
 
-/// Faults, one after the other, until time is up. Returns which region did not serve soon enough after which.
+/// Injects faults in sequence until time is up. Returns violations such as slow recoveries.
 async fn faults(
     plan: &Plan,
     target: &mut Target,
@@ -221,7 +221,7 @@ async fn faults(
     }
     let until = Instant::now() + plan.time;
     let mut next: Vec<Kind> = Vec::new();
-    // Whether a node may end at any later time for what was done to its disk.
+    // After some disk faults, a node may legitimately exit at any later time.
     let mut excused = false;
     while Instant::now() < until {
         tokio::time::sleep(plan.calm_max.mul_f64(target.rng.random())).await;
@@ -244,7 +244,7 @@ async fn faults(
         for broken in std::mem::take(&mut target.broken) {
             found.push(Violation::of_region(Rule::Fault, at_region, format!("{}: {broken}", kind.name())));
         }
-        // What could not be done may have left nodes dead that it was to start again.
+        // A fault that failed halfway may not have restarted the nodes that it killed.
         if !kind.may_end_nodes() && is_done {
             let ended = ended.iter().map(|words| format!("{}: {words}", kind.name()));
             found.extend(ended.map(|text| Violation::of_region(Rule::Ended, at_region, text)));
@@ -271,7 +271,7 @@ async fn faults(
     Ok(found)
 }
 
-/// Starts what has ended by itself while nothing was done to it. That is a violation, unless it is excused.
+/// Restarts processes that exited on their own. Each is a violation unless `excused`.
 fn started_again(
     target: &mut Target,
     excused: bool,
@@ -286,7 +286,8 @@ fn started_again(
     Ok(broken.map(|words| Violation::of_region(Rule::Ended, region, words)).collect())
 }
 
-/// Waits until a region acknowledges a change that was asked for after a moment; how long that took, and what ended meanwhile.
+/// Waits until a region acknowledges a change requested after `since_us`. Returns the time waited
+/// and violations for processes that exited meanwhile.
 async fn served(
     target: &mut Target,
     recorder: &Recorder,
@@ -303,12 +304,12 @@ async fn served(
     Ok((began.elapsed(), found))
 }
 
-/// What was recorded, for a report.
+/// The longest gap between acknowledged changes around each fault of `kind`.
 pub(crate) fn gaps_us(records: &Records, region: u8, kind: Kind, name: &str) -> Vec<u64> {
     let times = records.acknowledged_us(region);
     let of_it = |fault: &&Fault| fault.fault == kind.name() && fault.what.starts_with(name);
     let gap = |fault: &Fault| {
-        // An election is over within three seconds, or something else is wrong; and what begins later is the next fault's.
+        // An election should take under 3 s, and later gaps belong to the next fault.
         let until = fault.to_us.min(fault.from_us + 3_000_000);
         let near = |pair: &&[u64]| pair[1] >= fault.from_us && pair[0] <= until;
         times.windows(2).filter(near).map(|pair| pair[1] - pair[0]).max()

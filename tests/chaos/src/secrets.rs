@@ -1,4 +1,4 @@
-//! How secrets of the load look, on the way out and back: everything in them says whose work it is.
+//! Encodes operation ids into the load's secrets, and decodes them from responses.
 
 use std::collections::BTreeMap;
 
@@ -7,11 +7,11 @@ use pi_e2e::canary::PASSWORD;
 
 use crate::history::{Name, OpId, Seen};
 
-/// How many names a tenant's clients use: more than it may have secrets, so that the quota is always near.
+/// Secret names per tenant. More than the quota, so that clients often reach it.
 pub const NAMES: Name = 12;
-/// The label that holds who created a secret.
+/// The label with the id of the creating operation.
 const CREATOR: &str = "creator";
-/// The annotation that holds who changed it last.
+/// The annotation with the id of the last writing operation.
 const WRITER: &str = "writer";
 
 /// Namespace and name. A tenant has two namespaces, and one quota for both.
@@ -40,7 +40,7 @@ pub fn payload(id: OpId) -> Vec<u8> {
     pi_e2e::payload(&format!("{}-{}", id.0, "x".repeat(more)))
 }
 
-/// Whose payload this is, byte for byte.
+/// The operation that wrote exactly this payload.
 #[must_use]
 pub fn payload_of(bytes: &[u8]) -> Option<OpId> {
     let text = std::str::from_utf8(bytes).ok()?;
@@ -49,7 +49,7 @@ pub fn payload_of(bytes: &[u8]) -> Option<OpId> {
     (payload(id) == bytes).then_some(id)
 }
 
-/// What somebody was told of a secret; `None` when it is none of ours.
+/// Decodes a secret from a response; `None` if the load cannot have written it.
 #[must_use]
 pub fn seen(secret: &secrets::Secret) -> Option<Seen> {
     let name: Name = secret.name.strip_prefix("s-")?.parse().ok()?;

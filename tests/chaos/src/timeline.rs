@@ -1,4 +1,4 @@
-//! A picture of a run: for each region how many changes were acknowledged in each moment, and what was done to it meanwhile.
+//! Plots each region's rate of acknowledged changes over time, with the injected faults.
 
 use std::fmt::Write as _;
 
@@ -7,10 +7,10 @@ use crate::record::Records;
 /// Width of the picture, and height of a region's part, in pixels.
 const WIDTH: f64 = 1_400.0;
 const HEIGHT: f64 = 120.0;
-/// Moments the run is divided into.
+/// Number of time buckets.
 const MOMENTS: usize = 700;
 
-/// The picture, as SVG. Faults name their region first.
+/// Renders the plot as SVG. A fault's description must start with its region.
 #[must_use]
 pub fn svg(records: &Records, regions: &[String]) -> String {
     let end_us = records.calls.iter().map(|call| call.returned_us).max().unwrap_or(0).max(1);
@@ -20,7 +20,7 @@ pub fn svg(records: &Records, regions: &[String]) -> String {
         "<svg xmlns=\"http://www.w3.org/2000/svg\" width=\"{WIDTH}\" height=\"{height}\" font-family=\"sans-serif\" \
          font-size=\"9\">\n<rect width=\"100%\" height=\"100%\" fill=\"white\"/>\n"
     );
-    // Written last, above everything else.
+    // Labels are drawn last, so they are on top.
     let mut labels = String::new();
     for (number, region) in (0_u8..).zip(regions) {
         let bottom = HEIGHT * f64::from(number + 1);

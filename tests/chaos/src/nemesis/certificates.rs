@@ -1,4 +1,4 @@
-//! Every certificate is replaced, and the authority that they come from.
+//! Replaces every certificate and the certificate authority.
 
 use anyhow::Result;
 use pi_e2e::replace_certificates;

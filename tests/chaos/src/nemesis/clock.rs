@@ -1,4 +1,4 @@
-//! The clock of a node, or of all nodes but one, is wrong for a while; sometimes the nodes start with it.
+//! Skews the clock of one node or of all but one, and sometimes restarts them with the skew.
 
 use std::time::Duration;
 
@@ -9,7 +9,7 @@ use rand::Rng;
 use super::Target;
 use crate::kernel::Wrong;
 
-/// Certificates are not valid yet for a clock that is further behind.
+/// With a clock further behind, the certificates would not be valid yet.
 const BEHIND_S_MAX: i64 = 3_500;
 
 pub(super) async fn one(target: &mut Target, region: &str) -> Result<String> {
@@ -17,7 +17,7 @@ pub(super) async fn one(target: &mut Target, region: &str) -> Result<String> {
     wrong(target, region, &[node], 3_500).await
 }
 
-/// A majority that agrees on a wrong time: the region goes by it, and refuses requests until it is right again.
+/// Skews a majority equally. The region adopts that time and refuses requests until it is fixed.
 pub(super) async fn most(target: &mut Target, region: &str) -> Result<String> {
     let right = target.any_node(region)?;
     let nodes: Vec<_> = target.nodes(region).into_iter().filter(|node| *node != right).collect();
@@ -34,7 +34,7 @@ async fn wrong(target: &mut Target, region: &str, nodes: &[u64], ahead_s_max: i6
             target.cluster.start(Role::Region, region, *node)?;
         }
     }
-    // Nodes compare their clocks every 10 s, and first when they start.
+    // Nodes compare their clocks at startup and then every 10 s.
     let held = target.hold(Duration::from_secs(if starts { 1 } else { 11 })).await;
     let how = if starts { "started with clocks" } else { "had clocks" };
     Ok(format!("nodes {nodes:?} {how} that were {clock_ahead_s} s ahead for {held:.1?}"))

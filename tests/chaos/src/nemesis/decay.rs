@@ -1,5 +1,5 @@
-//! A bit on a node's disk is another one when it starts. It may refuse to start, end later, or never read it; what it must not do is
-//! answer wrongly. It is replaced in any case, as the documents tell operators to do with a disk they do not trust.
+//! Flips a bit in a stopped node's files. The node may refuse to start, exit later or never read
+//! the bit, but must not give a wrong response. It is then replaced, as the operator docs advise.
 
 use std::fs::{self, OpenOptions};
 use std::os::unix::fs::FileExt;
@@ -36,7 +36,7 @@ pub(super) async fn fire(target: &mut Target, region: &str) -> Result<String> {
     Ok(format!("node {node} had a wrong bit in {name} at {at} and {then}; node {new} took its place"))
 }
 
-/// All files that have content.
+/// Collects all non-empty files under `dir`.
 fn collect(dir: &Path, files: &mut Vec<PathBuf>) -> Result<()> {
     for entry in fs::read_dir(dir)? {
         let entry = entry?;

@@ -1,4 +1,4 @@
-//! The disk of a region's nodes is full for a while.
+//! Fills the disk of a region's nodes for a while.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! A gateway that is killed, with all that it had under way, and started again.
+//! Kills a gateway with requests in flight, then restarts it.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! Nodes that are killed (SIGKILL), all at one moment, and started again.
+//! Kills nodes simultaneously with SIGKILL, then restarts them.
 
 use std::time::Duration;
 

@@ -1,5 +1,5 @@
-//! Nodes lose power, and their disks had written what was not synced in no order: of a write-ahead
-//! log later pages are there, and earlier ones are zeros. The nodes must start and serve.
+//! Simulates a power cut on disks that reorder writes: later unsynced pages of the write-ahead log
+//! survive while earlier ones are zeroed. The nodes must restart and serve.
 
 use std::fs::{self, OpenOptions};
 use std::os::unix::fs::FileExt;
@@ -22,7 +22,7 @@ pub(super) async fn pages(target: &mut Target, region: &str) -> Result<String> {
     let nodes = if all { target.nodes(region) } else { vec![target.leader_or_any(region).await?] };
     let processes: Vec<Process> =
         nodes.iter().map(|node| target.cluster.process(Role::Region, region, *node).clone()).collect();
-    // More is written between two syncs when they take long.
+    // Slow syncs leave more data unsynced.
     let sync_takes = Duration::from_millis(target.rng.random_range(0..400));
     for node in &nodes {
         target.tell(region, *node, Wrong { sync_takes, ..Wrong::default() })?;
@@ -65,8 +65,8 @@ fn logs(db: &Path) -> Result<Vec<PathBuf>> {
     Ok(logs)
 }
 
-/// Replaces some of the pages behind what was synced by zeros, sometimes those at the end by
-/// nothing. Returns how many pages there were, and how many are lost.
+/// Zeroes random pages after offset `synced`, and sometimes truncates the file. Returns the numbers
+/// of unsynced and of zeroed pages.
 fn lose(log: &Path, synced: u64, rng: &mut SmallRng) -> Result<(u64, u64)> {
     let file = OpenOptions::new().write(true).open(log)?;
     let end = file.metadata()?.len();

@@ -1,6 +1,6 @@
-//! What is done to the cluster: one fault after the other, drawn from the seed, each healed before it returns.
+//! The faults that a run injects into the cluster, one at a time.
 //!
-//! A file for each; a new one gets a line in [`Kind::ALL`] and [`Target::fire`].
+//! A new fault needs a module and entries in [`Kind::ALL`] and [`Target::fire`].
 
 mod certificates;
 mod clock;
@@ -41,53 +41,53 @@ use crate::network::{End, Network};
 pub enum Kind {
     /// The leader is killed.
     KillLeader,
-    /// Any node is killed.
+    /// A random node is killed.
     KillOne,
-    /// So many nodes are killed that the region stops.
+    /// A majority of the nodes is killed.
     KillMajority,
     /// All nodes are killed at the same moment.
     KillAll,
-    /// All nodes are dead at the same moment, and what they had not synced is lost.
+    /// All nodes lose power and their unsynced data.
     CutPower,
-    /// Nodes lose power, and of what they had not synced their disks have later parts without earlier ones.
+    /// Nodes lose power and a random subset of their unsynced pages.
     LosePages,
-    /// There is no room on the disk for a while.
+    /// The disk is full for a while.
     FillDisk,
-    /// The disk does not answer for a while.
+    /// Disk writes block for a while.
     StallDisk,
-    /// A bit on a node's disk is another one.
+    /// A bit on a node's disk is flipped.
     FlipBit,
-    /// The leader stands still, and goes on as if nothing had been.
+    /// The leader is paused and resumed.
     PauseLeader,
-    /// Any node does.
+    /// A random node is paused and resumed.
     PauseOne,
     /// Leadership is handed over.
     TransferLeader,
     /// Each node is drained, stopped and started.
     RollingRestart,
-    /// A new node with an empty disk takes the place of another one.
+    /// A node is replaced by a new one with an empty disk.
     ReplaceNode,
-    /// The same, and all nodes end in the middle of it.
+    /// All nodes crash while a node is being replaced.
     InterruptReplacement,
     /// The leader is cut off from the other nodes, not from gateways.
     CutLeader,
-    /// What a node says does not arrive, or what it is told does not.
+    /// A node's outgoing or incoming peer traffic is blocked.
     CutOneWay,
-    /// Two nodes do not reach each other, and the third both.
+    /// Two nodes cannot reach each other, but both reach the third.
     CutLink,
     /// Messages between nodes are late, and some lost.
     SlowNetwork,
     /// A gateway is killed.
     KillGateway,
-    /// Payloads are sealed with another key from now on.
+    /// The key that seals payloads is rotated.
     RotateKey,
-    /// Every certificate is replaced, and their authority.
+    /// All certificates and their authority are replaced.
     ReplaceCertificates,
     /// A node's clock is wrong.
     SetClock,
-    /// The clocks of all nodes but one are wrong, by the same.
+    /// The clocks of all nodes but one have the same skew.
     SetMostClocks,
-    /// A node can open no payload.
+    /// A node has the wrong key file and cannot open payloads.
     LoseKey,
     /// Gateways do not reach a node.
     HideNode,
@@ -130,13 +130,13 @@ impl Kind {
         Self::SlowSync,
     ];
 
-    /// Whether the region needs a [`Disk`] for it.
+    /// Whether the fault requires a [`Disk`].
     #[must_use]
     pub fn needs_disk(self) -> bool {
         matches!(self, Self::CutPower | Self::FillDisk | Self::StallDisk)
     }
 
-    /// Whether the region needs [`Kernels`] for it.
+    /// Whether the fault requires [`Kernels`].
     #[must_use]
     pub fn needs_kernels(self) -> bool {
         matches!(
@@ -145,13 +145,13 @@ impl Kind {
         )
     }
 
-    /// Whether a node may end because of it, and is not started again by it.
+    /// Whether nodes may exit because of the fault, without the fault restarting them.
     #[must_use]
     pub fn may_end_nodes(self) -> bool {
         matches!(self, Self::FillDisk | Self::StallDisk | Self::FlipBit)
     }
 
-    /// Its name for people: `kill leader`.
+    /// The display name, such as `kill leader`.
     #[must_use]
     pub fn name(self) -> String {
         let mut name = String::new();
@@ -165,31 +165,31 @@ impl Kind {
     }
 }
 
-/// The cluster, and all that can be done to it.
+/// The cluster and the means to inject faults into it.
 pub struct Target {
-    /// Its processes. They end before the disks go.
+    /// The processes. Declared before `disks`, so they are killed before the disks are unmounted.
     pub cluster: TestCluster,
-    /// What is between its nodes.
+    /// The proxy between the nodes.
     pub network: Network,
-    /// What is between each node and its kernel, where it is needed.
+    /// System call fault injection, if the plan needs it.
     pub kernels: Option<Kernels>,
-    /// What nodes did not do that they must when something goes wrong. Whoever runs the faults takes it.
+    /// Wrong reactions of nodes to faults. The caller of [`Self::fire`] drains this list.
     pub broken: Vec<String>,
-    /// Each region's disk, where they have one.
+    /// Each region's disk, if the plan needs disks.
     pub disks: BTreeMap<String, Disk>,
-    /// `pi`, as its operator.
+    /// `pi` with the operator's credential.
     pub pi: Pi,
-    /// Draws everything.
+    /// The source of all random choices.
     pub rng: SmallRng,
-    /// How long a fault lasts at most, where it can last.
+    /// Maximum duration of a fault.
     pub hold_max: Duration,
 }
 
 impl Target {
-    /// Does it to a region, and heals it. Returns what exactly was done.
+    /// Injects a fault into a region and returns a description. Call [`Self::heal`] afterwards.
     ///
     /// # Errors
-    /// It could not be done.
+    /// The fault could not be injected.
     pub async fn fire(&mut self, kind: Kind, region: &str) -> Result<String> {
         match kind {
             Kind::KillLeader => kill::leader(self, region).await,
@@ -229,8 +229,8 @@ impl Target {
         }
     }
 
-    /// Lets everything pass, has every node be told the truth, all that stands still go on, and starts what is not running, as
-    /// [`Self::start_ended`] does.
+    /// Clears network and system call faults, resumes paused processes and calls
+    /// [`Self::start_ended`].
     ///
     /// # Errors
     /// A process cannot be started.
@@ -243,8 +243,8 @@ impl Target {
         self.start_ended()
     }
 
-    /// Starts what is not running, as a service manager does: a node ends rather than go on with a disk that failed. Returns the
-    /// last words of each.
+    /// Restarts exited processes like a service manager, since nodes exit on disk errors. Returns
+    /// the last log line of each.
     ///
     /// # Errors
     /// A process cannot be started.
@@ -260,7 +260,7 @@ impl Target {
         Ok(words)
     }
 
-    /// What each node of a region says of itself; what they printed is copied to a directory.
+    /// Returns the status of a region's nodes and copies their logs to the directory `to`.
     pub async fn examine(&self, region: &str, to: &Path) -> String {
         let mut said = Vec::new();
         for node in self.nodes(region) {
@@ -272,16 +272,16 @@ impl Target {
                 Err(error) => format!("node {node}: {error:#}"),
             });
             let log = self.cluster.process(Role::Region, region, node).log();
-            // For people, who see that it is missing.
+            // Best effort: the logs are only for debugging.
             let _ = std::fs::copy(log, to.join(format!("{region}-{node}.log")));
         }
         said.join("; ")
     }
 
-    /// Ends all processes, and has everything stay that they left.
+    /// Kills all processes and keeps their files.
     ///
     /// # Errors
-    /// It cannot be copied.
+    /// The files cannot be copied.
     pub fn keep(&self) -> Result<()> {
         self.cluster.keep()?;
         self.cluster.kill_all();
@@ -301,7 +301,7 @@ impl Target {
         nodes.choose(&mut self.rng).copied().context("a region has nodes")
     }
 
-    /// The leader half of the time: most of what can go wrong with one node matters most with it.
+    /// Picks the leader at least half of the time, because faults matter most there.
     async fn leader_or_any(&mut self, region: &str) -> Result<u64> {
         match self.rng.random_bool(0.5) {
             true => self.cluster.await_leader(region).await,
@@ -309,20 +309,19 @@ impl Target {
         }
     }
 
-    /// What a node's kernel tells it from now on.
     fn tell(&self, region: &str, node: u64, wrong: Wrong) -> Result<()> {
         let kernels = self.kernels.as_ref().context("nothing is between nodes and their kernels")?;
         kernels.tell(self.cluster.process(Role::Region, region, node), wrong)
     }
 
-    /// By which the network knows a node.
+    /// The node's identity in the network rules.
     fn end(&self, region: &str, node: u64) -> Result<End> {
         let address = &self.cluster.process(Role::Region, region, node).raft_address;
         let (_, port) = address.rsplit_once(':').context("an address has a port")?;
         Ok(port.parse()?)
     }
 
-    /// Waits for a while, drawn between `least` and the longest.
+    /// Sleeps for a random time between `least` and `hold_max`.
     async fn hold(&mut self, least: Duration) -> Duration {
         let most = self.hold_max.max(least);
         let time = least + (most - least).mul_f64(self.rng.random());
@@ -330,7 +329,7 @@ impl Target {
         time
     }
 
-    /// Runs `pi` against a region, which must do what it is told.
+    /// Runs a `pi` command that must succeed in `region`.
     async fn pi(&self, region: &str, args: &[&str]) -> Result<String> {
         let args: Vec<&str> = args.iter().copied().chain(["-r", region]).collect();
         let ran = self.pi.run(&args).await?;

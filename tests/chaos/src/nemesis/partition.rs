@@ -1,4 +1,5 @@
-//! Nodes that do not reach each other, while gateways reach all of them: so a leader without its majority is still asked.
+//! Partitions nodes from each other. Gateways still reach all of them, so an isolated leader keeps
+//! receiving requests.
 
 use std::time::Duration;
 
@@ -10,7 +11,7 @@ use rand::seq::SliceRandom;
 use super::Target;
 use crate::network::{End, Rules};
 
-/// Long enough for another leader.
+/// Long enough for an election.
 const LEAST: Duration = Duration::from_millis(1_500);
 
 pub(super) async fn leader(target: &mut Target, region: &str) -> Result<String> {
@@ -18,7 +19,7 @@ pub(super) async fn leader(target: &mut Target, region: &str) -> Result<String> 
     let (me, others) = sides(target, region, leader)?;
     let links = others.iter().flat_map(|other| [(me, *other), (*other, me)]);
     target.network.rule(Rules { cut: links.collect(), ..Rules::default() });
-    // Also the proof that cutting cuts.
+    // A new leader also proves that the partition works.
     let cluster = &target.cluster;
     let another = || async {
         for node in cluster.nodes(region).into_iter().filter(|node| *node != leader) {
@@ -55,7 +56,7 @@ pub(super) async fn link(target: &mut Target, region: &str) -> Result<String> {
     Ok(format!("nodes {} and {} did not reach each other for {held:.1?}", nodes[0], nodes[1]))
 }
 
-/// A node, and its peers.
+/// Returns a node and its peers.
 fn sides(target: &Target, region: &str, node: u64) -> Result<(End, Vec<End>)> {
     let others = target.nodes(region).into_iter().filter(|other| *other != node);
     let others: Result<_> = others.map(|other| target.end(region, other)).collect();

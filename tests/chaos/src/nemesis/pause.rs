@@ -1,4 +1,4 @@
-//! Nodes that stand still (SIGSTOP) and go on as if no time had passed: a leader that was replaced meanwhile does not know it.
+//! Pauses a node with SIGSTOP. A resumed leader does not know yet that it was replaced.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! The power of all nodes of a region fails at one moment: they end, and their disks have only what was synced.
+//! Cuts the power of all nodes of a region simultaneously. Only synced data survives.
 
 use std::fs;
 use std::path::PathBuf;
@@ -14,7 +14,7 @@ pub(super) async fn cut(target: &mut Target, region: &str) -> Result<String> {
     let nodes = target.nodes(region);
     let processes: Vec<Process> =
         nodes.iter().map(|node| target.cluster.process(Role::Region, region, *node).clone()).collect();
-    // What the runner wrote, and what nodes printed, is no part of the experiment.
+    // Configuration files and logs are not under test; restore them afterwards.
     let ours: Vec<(PathBuf, Vec<u8>)> = processes
         .iter()
         .flat_map(|process| [process.config(), process.log()])

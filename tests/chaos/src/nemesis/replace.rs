@@ -1,5 +1,5 @@
-//! A node whose machine is lost, or was in order, is replaced by a new one with an empty disk, which gets a snapshot. In the second
-//! kind all nodes end in the middle of it, and the operator gives the same command again.
+//! Replaces a dead or healthy node by an empty one, which receives a snapshot. In `interrupted`,
+//! all nodes crash during the replacement and the operator repeats the command.
 
 use std::time::{Duration, Instant};
 
@@ -10,7 +10,7 @@ use rand::Rng;
 
 use super::{Target, kill, power};
 
-/// How long a replacement may take, with all that goes wrong meanwhile.
+/// Time limit for a replacement, including retries.
 const PATIENCE: Duration = Duration::from_secs(60);
 
 pub(super) async fn fire(target: &mut Target, region: &str) -> Result<String> {
@@ -36,7 +36,7 @@ pub(super) async fn interrupted(target: &mut Target, region: &str) -> Result<Str
             power::cut(target, region).await
         }
     };
-    // How the first try ends is anybody's guess.
+    // The interrupted attempt may succeed or fail.
     let (_, interrupted) = tokio::join!(command.once(), interrupt);
     let interrupted = interrupted?;
     command.until_done(target).await?;
@@ -44,7 +44,7 @@ pub(super) async fn interrupted(target: &mut Target, region: &str) -> Result<Str
     Ok(format!("node {new} took the place of {old}; after {after:.1?} {interrupted}"))
 }
 
-/// As an operator does it.
+/// Replaces node `old` through `pi` and returns the new node's id.
 pub(super) async fn by_a_new_one(target: &mut Target, region: &str, old: u64) -> Result<u64> {
     let new = target.cluster.new_node(region).await?;
     Command::new(target, region, old, new).until_done(target).await?;
@@ -52,7 +52,7 @@ pub(super) async fn by_a_new_one(target: &mut Target, region: &str, old: u64) ->
     Ok(new)
 }
 
-/// `pi cluster replace-node`, which may be given again until it is done.
+/// `pi cluster replace-node`, which is safe to repeat.
 struct Command {
     pi: Pi,
     arguments: Vec<String>,
@@ -75,7 +75,7 @@ impl Command {
         Ok(())
     }
 
-    /// A region of which a majority runs must do it.
+    /// Retries the command. It must eventually succeed while a majority is running.
     async fn until_done(&self, target: &mut Target) -> Result<()> {
         let until = Instant::now() + PATIENCE;
         while let Err(error) = self.once().await {

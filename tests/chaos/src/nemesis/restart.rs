@@ -1,4 +1,4 @@
-//! A rolling restart as the documents tell operators to do it: drain, stop, start, wait.
+//! A rolling restart as the operator docs describe it: drain, stop, start, wait.
 
 use anyhow::Result;
 use pi_dev::Role;

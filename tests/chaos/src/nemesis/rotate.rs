@@ -1,4 +1,4 @@
-//! A key rotation, which seals every payload anew while it is read and written.
+//! Rotates the key, which reseals every payload under load.
 
 use anyhow::Result;
 

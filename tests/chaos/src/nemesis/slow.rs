@@ -1,4 +1,4 @@
-//! A bad network between a region's nodes: late, and with losses.
+//! Adds delay and packet loss between a region's nodes.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! The disk of a region's nodes does not answer for a while: every sync waits.
+//! Blocks all writes to the disk of a region's nodes for a while.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! A node's syncs fail, upon which it must end and say that it is the disk; or take long.
+//! Makes a node's syncs slow or fail. After a failed sync the node must log an IO error and exit.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! Leadership handed to another node, as an operator does it.
+//! Transfers leadership with `pi cluster transfer-leader`.
 
 use anyhow::{Context, Result};
 use rand::seq::IndexedRandom;

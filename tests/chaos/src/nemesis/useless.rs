@@ -1,5 +1,5 @@
-//! A node that is a healthy voter and useless to users: it starts with something wrong in its configuration, and later with
-//! the right one. Meanwhile another node must lead.
+//! Misconfigures a node so that it is a healthy voter but cannot serve clients. Another node must
+//! lead until the configuration is fixed.
 
 use std::fs;
 use std::path::Path;
@@ -11,10 +11,10 @@ use pi_dev::{Role, bin_dir};
 
 use super::Target;
 
-/// Until gateways have told the others, and another node leads.
+/// Time for gateways to report the node and for leadership to move.
 const NOTICED: Duration = Duration::from_secs(7);
 
-/// It has another key file, so that it can open no payload.
+/// Gives a node the wrong key file, so that it cannot open payloads.
 pub(super) async fn unsealed(target: &mut Target, region: &str) -> Result<String> {
     let key = target.cluster.dir().join("keys/of-no-region");
     if !key.exists() {
@@ -24,13 +24,13 @@ pub(super) async fn unsealed(target: &mut Target, region: &str) -> Result<String
     }
     let another = format!("path = \"{}\"", key.display());
     with(target, region, "another key file", &|line| {
-        // The one line of the configuration that has this key is in [seal].
+        // Only the `[seal]` section has a `path` key.
         line.starts_with("path = ").then(|| another.clone())
     })
     .await
 }
 
-/// It listens for clients at another port than the region says.
+/// Makes a node listen on a different client port than it advertises.
 pub(super) async fn hidden(target: &mut Target, region: &str) -> Result<String> {
     let elsewhere = "client_listen = \"127.0.0.1:0\"";
     with(target, region, "another client port", &|line| {

@@ -1,4 +1,4 @@
-//! The checkers on histories made by hand and at random.
+//! Tests of the checkers on scripted and random histories.
 
 use pi_chaos::check::{Rule, check};
 use pi_chaos::history::{Ask, End, Expect, Got, OpId, Refusal, operations};
@@ -6,7 +6,7 @@ use pi_chaos::linear::{self, NoOrder, STEPS_MAX};
 
 use crate::region::{Bug, Region, at_random};
 
-/// What both checkers say of a history: the oracle's rules, and whether there is an order.
+/// Returns the rules that the oracle found violated, and whether the history is linearizable.
 fn judge(region: &Region) -> (Vec<Rule>, bool) {
     let found = check(&region.calls, &region.feeds());
     let is_linear = |rule: &Rule| *rule == Rule::NotLinearizable;
@@ -27,7 +27,6 @@ fn delete(name: u8) -> Ask {
     Ask::Delete { name, expect: None }
 }
 
-/// Replaces what the last call was answered.
 fn told_last(region: &mut Region, got: Got) {
     region.calls.last_mut().expect("there was one").end = End::Answered(got);
 }
@@ -59,7 +58,7 @@ fn a_region_with_any_planted_bug_is_caught_by_each_checker() {
         (RefusesWithRoom, true),
         (ForgetsRequests, true),
         (IgnoresPreconditions, true),
-        // The order does not look at revisions.
+        // The linearizability search ignores revisions.
         (ReusesRevisions, false),
     ] {
         let seeds = 40;
@@ -70,7 +69,7 @@ fn a_region_with_any_planted_bug_is_caught_by_each_checker() {
             linear += u64::from(!is_linear);
         }
         println!("{bug:?}: of {seeds} histories the oracle caught {oracle}, the search {linear}");
-        // Chance may keep a bug from showing in one history or another.
+        // A bug does not show in every random history.
         assert!(oracle > seeds / 2, "{bug:?}: the oracle caught {oracle} of {seeds}");
         assert_eq!(linear > seeds / 2, by_order, "{bug:?}: the search caught {linear} of {seeds}");
     }
@@ -105,7 +104,7 @@ fn an_acknowledged_write_that_is_not_there_is_caught() {
     region.ask(create(1));
     region.ask(create(2));
     region.feed.pop();
-    // Nobody read afterwards, so that any order will do; the region's own history tells.
+    // Without a later read the history is linearizable; only the feed reveals the loss.
     assert_eq!(judge(&region), (vec![Rule::Lost], true));
 }
 
@@ -224,13 +223,13 @@ fn a_deletion_that_nobody_was_told_of_is_whose_it_can_be() {
     region.serve(first, &delete(1));
     region.record(first, delete(1), invoked_us, End::Unknown);
     region.ask(create(2));
-    // This one would fit better, had it not been asked for when somebody knew of later changes.
+    // This delete would fit better, but it started after a client saw later changes.
     let expect = Some(Expect::Uid { uid: secret.uid, creator: secret.creator });
     let (second, invoked_us) = (region.id(), region.tick());
     region.record(second, Ask::Delete { name: 1, expect }, invoked_us, End::Unknown);
     assert_eq!(region.ask(delete(1)), Got::Refused(Refusal::NotFound));
     assert_eq!(judge(&region), (vec![], true));
-    // Without the first there is nobody left who can have done it.
+    // Without the first delete, no operation explains the deletion.
     region.calls.retain(|call| call.id != first);
     assert_eq!(judge(&region), (vec![Rule::Phantom], false));
 }

@@ -1,4 +1,4 @@
-//! Tests of the checkers, on histories that are right and on such as must be caught, and a bounded run of all.
+//! Tests of the checkers on valid and invalid histories, and a short chaos run.
 
 mod checkers;
 mod region;

@@ -1,6 +1,6 @@
-//! A region in a few lines, with several clients at once, that can be made to break each of its promises.
+//! A fake region with concurrent clients and optional bugs, which generates test histories.
 //!
-//! It is written apart from the model that the checkers use, so that an error in one of them shows.
+//! It shares no code with the checkers' model, so a mistake in either one shows.
 
 use std::collections::BTreeMap;
 
@@ -10,24 +10,23 @@ use rand::{Rng, SeedableRng};
 
 pub const PLACE: Place = Place { region: 0, tenant: 1 };
 
-/// What the region does wrong, always.
+/// A bug to plant in the fake region.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Bug {
-    /// Reads show what was there some changes ago.
+    /// Reads return an older state.
     StaleReads,
     /// Every tenth change is acknowledged and not made.
     LosesWrites,
-    /// Every tenth deletion comes back.
+    /// Some deleted secrets reappear.
     Resurrects,
-    /// There is room for nine.
+    /// The quota is nine instead of eight.
     NinthSecret,
-    /// There is room for seven.
+    /// The quota is seven instead of eight.
     RefusesWithRoom,
     /// A retry is a new request.
     ForgetsRequests,
     /// Every tenth change has the revision of the one before.
     ReusesRevisions,
-    /// Preconditions are not looked at.
     IgnoresPreconditions,
 }
 
@@ -37,12 +36,12 @@ struct Secret {
     payload: OpId,
 }
 
-/// The region, and all that was recorded of it.
+/// The fake region and its history.
 #[derive(Default)]
 pub struct Region {
     bug: Option<Bug>,
     secrets: BTreeMap<Name, Secret>,
-    /// What was there after each change, with its revision.
+    /// The revision and state after each change.
     past: Vec<(u64, BTreeMap<Name, Secret>)>,
     revision: u64,
     changes: u64,
@@ -72,7 +71,7 @@ impl Region {
         vec![Feed { place: PLACE, changes: self.feed.clone() }]
     }
 
-    /// Asks and is answered before anything else happens.
+    /// Executes and records a call that overlaps with no other.
     pub fn ask(&mut self, ask: Ask) -> Got {
         let id = self.id();
         let invoked_us = self.tick();
@@ -86,7 +85,7 @@ impl Region {
         self.calls.push(Call { id, place: PLACE, process: 0, ask, invoked_us, returned_us, end });
     }
 
-    /// Does what is asked now; the same request gets the same answer.
+    /// Executes a request. A retry gets the first response.
     pub fn serve(&mut self, id: OpId, ask: &Ask) -> Got {
         if let Some(got) = self.answered.get(&id).filter(|_| self.bug != Some(Bug::ForgetsRequests)) {
             return got.clone();
@@ -197,29 +196,29 @@ impl Region {
     }
 }
 
-/// What a client is at.
+/// A client's state.
 enum Phase {
     Idle,
-    /// Asked, since then; whether it was served, and with what.
+    /// A call is in flight. The response is set once the region has executed it.
     Waiting {
         id: OpId,
         ask: Ask,
         invoked_us: u64,
         got: Option<Got>,
     },
-    /// Its outcome is unknown, and it may ask again.
+    /// The outcome is unknown and the client will retry.
     Unsure {
         id: OpId,
         ask: Ask,
     },
 }
 
-/// Lets four clients ask a region at random; some lose the answer, and ask again or leave it.
+/// Runs four random clients. Some calls lose their response and are retried or abandoned.
 pub fn at_random(seed: u64, bug: Option<Bug>, steps: usize) -> Region {
     let mut rng = SmallRng::seed_from_u64(seed);
     let mut region = Region { bug, ..Region::default() };
     let mut clients: Vec<Phase> = (0..4).map(|_| Phase::Idle).collect();
-    // Asked, given up, and still under way.
+    // Requests that timed out but can still be executed.
     let mut late: Vec<(OpId, Ask)> = Vec::new();
     let mut open = 0;
     for _ in 0..steps {
@@ -269,7 +268,7 @@ pub fn at_random(seed: u64, bug: Option<Bug>, steps: usize) -> Region {
 
 fn any(rng: &mut SmallRng, region: &Region) -> Ask {
     let name = rng.random_range(0..12);
-    // What was read lately may not be there any more.
+    // Take preconditions from a recent state, which may be outdated.
     let back = rng.random_range(0..8);
     let lately = region.past.len().checked_sub(1 + back).map_or(&region.secrets, |at| &region.past[at].1);
     let seen = lately.get(&name).map(|secret| secret.seen.clone());

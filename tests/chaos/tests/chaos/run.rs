@@ -1,4 +1,4 @@
-//! The bounded run among the tests: small, but with every part of a long one.
+//! A short chaos run for the test suite.
 
 use std::process::Command;
 
@@ -6,7 +6,7 @@ use pi_dev::bin_dir;
 
 #[test]
 fn every_promise_holds_while_nodes_die_stand_still_and_are_cut_off() {
-    // As a process, so that its disks are its own and go with it.
+    // A child process gets its own mount namespace, so its disks vanish when it exits.
     let mut chaos = Command::new(bin_dir().unwrap().join("pi-chaos"));
     chaos.arg("--bounded");
     if let Ok(seed) = std::env::var("PI_CHAOS_SEED") {
