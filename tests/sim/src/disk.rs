@@ -1,5 +1,5 @@
-//! A node's disk. It outlives the node, and after a power cut it has what the contract of storage promises and no more: some of the
-//! writes, in their order, every synced one among them (`crates/raft/src/store.rs`).
+//! A simulated disk. After a power cut it keeps only what the storage contract guarantees
+//! (`crates/raft/src/store.rs`): a prefix of the writes that includes every synced one.
 
 use std::io;
 use std::sync::Arc;
@@ -14,45 +14,43 @@ use rand::Rng;
 
 use crate::planted::{Bug, Forgetful, Misdated};
 
-/// See the module.
+/// One machine's disk, which outlives the node's process.
 pub struct Disk(Mutex<State>);
 
 struct State {
-    /// What is there whatever happens.
+    /// The data that survives a power cut.
     synced: MemoryStore,
-    /// What was written since, in order.
+    /// Writes since the last sync, in order.
     behind: Vec<Write>,
-    /// What the node that runs on it sees.
+    /// The running node's view, including unsynced writes.
     live: Option<Arc<MemoryStore>>,
     fails: bool,
     free_bytes: u64,
     installed: usize,
-    /// The last vote that a node was told is saved.
+    /// The last vote whose save was acknowledged.
     vote: Option<Vote>,
     trap: Trap,
 }
 
-/// For a machine that shall lose power at the moment that hurts most: when it has just voted.
+/// A trigger that cuts a machine's power right after it votes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Trap {
-    /// There is none.
     None,
-    /// It waits for a vote.
+    /// Waiting for a vote.
     Set,
-    /// It was one just now.
+    /// A vote was just saved.
     Sprung,
 }
 
-/// How a node's life on its disk ends.
+/// How a node stopped.
 pub enum End<'r, R> {
-    /// The process ended: what it wrote is in the system's hands.
+    /// The process exited. The operating system still writes all unsynced data.
     Process,
-    /// The machine ended: what was not synced is gone, all of it or some.
+    /// The machine lost power, and with it a random suffix of the unsynced writes.
     Power(&'r mut R),
 }
 
 impl Disk {
-    /// An empty one.
     #[must_use]
     pub fn new(id: StoreId) -> Self {
         let purge_limit =
@@ -69,14 +67,11 @@ impl Disk {
         }))
     }
 
-    /// Begins a node's life on it.
-    ///
-    /// # Errors
-    /// None: it has been unmounted.
+    /// Opens the disk for a starting node. It must not be mounted already.
     pub fn mount(self: &Arc<Self>) -> io::Result<Mounted> {
         let mut state = self.0.lock();
         assert!(state.live.is_none(), "one node at a time");
-        // As a store on RocksDB does: the state is the current snapshot (docs/adr/0003).
+        // As with RocksDB, the state becomes the current snapshot (docs/adr/0003).
         if state.synced.applied()?.0.is_some() {
             state.synced.publish(state.synced.freeze()?)?;
         }
@@ -86,10 +81,10 @@ impl Disk {
         Ok(Mounted { live, disk: Arc::clone(self) })
     }
 
-    /// Ends it, after the node has gone.
+    /// Closes the disk after its node stopped.
     ///
     /// # Errors
-    /// A write that the node saw done cannot be done again.
+    /// A write that succeeded in the node's view cannot be replayed.
     pub fn unmount<R: Rng>(&self, end: End<'_, R>) -> io::Result<()> {
         let mut state = self.0.lock();
         state.live = None;
@@ -101,16 +96,13 @@ impl Disk {
         state.flush()
     }
 
-    /// What the node that runs on it has, if one does.
+    /// The running node's view; `None` if the node is down.
     #[must_use]
     pub fn live(&self) -> Option<Arc<MemoryStore>> {
         self.0.lock().live.clone()
     }
 
-    /// Whether an entry survives whatever happens: it is in the log that is synced, or in the state.
-    ///
-    /// # Errors
-    /// None of a store in memory.
+    /// Whether an entry would survive a power cut, in the log or in the state.
     pub fn has_synced(&self, index: u64, term: u64) -> io::Result<bool> {
         let state = self.0.lock();
         let bounds = state.synced.log_bounds()?;
@@ -124,34 +116,32 @@ impl Disk {
         Ok(found.first().is_some_and(|record| record.term == term))
     }
 
-    /// Has the next write fail, and all after it until the node was started again.
+    /// Makes all writes fail until the node restarts.
     pub fn fail(&self) {
         self.0.lock().fails = true;
     }
 
-    /// Says how much room there is from now on.
+    /// Sets the free space that the disk reports.
     pub fn set_free(&self, bytes: u64) {
         self.0.lock().free_bytes = bytes;
     }
 
-    /// The last vote that a node was told is saved.
+    /// The last vote whose save was acknowledged.
     #[must_use]
     pub fn vote(&self) -> Option<Vote> {
         self.0.lock().vote
     }
 
-    /// Sets or removes the trap.
     pub fn set_trap(&self, trap: Trap) {
         self.0.lock().trap = trap;
     }
 
-    /// How it is.
     #[must_use]
     pub fn trap(&self) -> Trap {
         self.0.lock().trap
     }
 
-    /// How many snapshots of others it took.
+    /// The number of snapshots installed from other nodes.
     #[must_use]
     pub fn installed(&self) -> usize {
         self.0.lock().installed
@@ -159,7 +149,7 @@ impl Disk {
 }
 
 impl State {
-    /// Does for good what was written.
+    /// Makes all pending writes durable.
     fn flush(&mut self) -> io::Result<()> {
         let Self { synced, behind, .. } = self;
         behind.drain(..).try_for_each(|write| write.perform(synced))
@@ -169,7 +159,7 @@ impl State {
         if !Bug::PurgesEarly.is_planted() {
             return self.flush();
         }
-        // As if the state were written beside the log, and whoever purges the log did not wait for it.
+        // Planted bug: state writes stay unsynced while a log purge becomes durable.
         let is_state = |write: &Write| matches!(write, Write::State(..) | Write::Publish);
         let replaced = self.behind.iter().any(|write| matches!(write, Write::Install(..)));
         let (state, log): (Vec<_>, Vec<_>) = self.behind.drain(..).partition(is_state);
@@ -184,7 +174,7 @@ enum Write {
     Purge(LogId),
     Vote(Vote),
     State(Ops, LogId, StoredMembership),
-    /// What is there becomes the current snapshot.
+    /// Makes the state the current snapshot.
     Publish,
     Install(SnapshotMeta, Vec<(Vec<u8>, Vec<u8>)>),
 }
@@ -203,7 +193,7 @@ impl Write {
     }
 }
 
-/// A disk as the node sees it that runs on it.
+/// The [`Store`] of a running node.
 pub struct Mounted {
     live: Arc<MemoryStore>,
     disk: Arc<Disk>,
@@ -216,7 +206,7 @@ enum Durability {
 }
 
 impl Mounted {
-    /// Notes what was done to `live`.
+    /// Records a write that was applied to `live`.
     fn wrote(&self, done: io::Result<()>, write: Write, durability: Durability) -> io::Result<()> {
         done?;
         let mut state = self.disk.0.lock();

@@ -1,82 +1,81 @@
-//! What goes wrong in one run. All of it is drawn from the seed before the run begins, so that the run can be had again with fewer
-//! faults: that is how a failure is made small.
+//! The fault schedule of a run. It is generated from the seed in advance, so a failure can be
+//! shrunk by replaying a prefix of it.
 
 use std::time::Duration;
 
 use rand::Rng;
 use rand::rngs::SmallRng;
 
-/// How long nothing is wrong between two faults of a region, in milliseconds.
+/// Pause between two faults of a region.
 const CALM_MS: std::ops::Range<u64> = 50..1_200;
 /// How long a fault lasts.
 const HOLD_MS: std::ops::Range<u64> = 50..2_500;
-/// How much longer one lasts that the region notices and answers by another leader.
+/// Duration multiplier for faults that the region must detect before it moves leadership.
 const NOTICED: u32 = 4;
 
 /// One fault of one region.
 #[derive(Clone, Copy, Debug)]
 pub struct Fault {
-    /// Since the regions serve.
+    /// Start, measured from when the regions are formed.
     pub from: Duration,
-    /// When all is well again.
+    /// End, measured from when the regions are formed.
     pub to: Duration,
-    /// Which region.
     pub region: usize,
-    /// What.
     pub what: What,
 }
 
-/// A node is meant by its place among those that are members by then.
+/// The kind of a fault. A `usize` selects a node by its position among the current members.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum What {
-    /// A node's process ends.
+    /// A node's process is killed.
     Kill(usize),
-    /// All end.
+    /// All nodes are killed.
     KillAll,
-    /// A node's machine loses power, and its disk what was not synced.
+    /// A node loses power and unsynced writes.
     CutPower(usize),
-    /// All do.
+    /// All nodes lose power.
     CutAllPower,
-    /// The others elect another leader, and a node that has just voted loses power.
+    /// The leader is killed, and a node loses power right after it votes.
     CutVoter(usize),
-    /// No node hears of a node, nor it of them. Gateways reach it.
+    /// A node is partitioned from its peers, but not from the gateway.
     CutOff(usize),
-    /// The leader is cut off, and the others start anew at that moment: they remember no promise to it but those on their disks.
+    /// The leader is partitioned while the others restart, so they remember only what is on disk.
     Depose,
-    /// The others do not hear it, but it hears them.
+    /// A node's messages to its peers are dropped.
     Mute(usize),
-    /// It does not hear the others, but they hear it.
+    /// The peers' messages to a node are dropped.
     Deafen(usize),
-    /// What it sends and gets arrives later, all of it.
+    /// All of a node's peer traffic is held back until the fault ends.
     Hold(usize),
-    /// Every message within the region takes up to so many milliseconds.
+    /// Messages within the region take up to this many milliseconds.
     Slow(u64),
     /// The next write of a node fails.
     FailDisk(usize),
-    /// No node has room.
+    /// All disks are full.
     FillDisks,
-    /// A clock is wrong by so many milliseconds.
+    /// A node's clock is skewed by this many milliseconds.
     SetClock(usize, i64),
-    /// All of the region's clocks but one are wrong by so many milliseconds: a majority that agrees.
+    /// The clocks of all nodes but this one have the same skew, in milliseconds.
     SetClocks(usize, i64),
-    /// All clocks there are, of clients and gateways too, are wrong by so many milliseconds.
+    /// All clocks, including those of clients and the gateway, are skewed by this many
+    /// milliseconds.
     SetAllClocks(i64),
-    /// A node starts again while its KMS does not answer: it can neither seal nor open payloads.
+    /// A node restarts while its KMS is down, so it can neither seal nor open payloads.
     LoseKms(usize),
-    /// The gateway and a node do not reach each other. The other nodes reach both.
+    /// A node is partitioned from the gateway only.
     Hide(usize),
-    /// The gateway's process ends.
+    /// The gateway is killed.
     KillGateway,
-    /// An operator has another node lead.
+    /// An operator transfers leadership.
     Transfer,
-    /// An operator rotates the key that seals.
+    /// An operator rotates the sealing key.
     RotateKey,
     /// An operator replaces a node by a new one with an empty disk.
     Replace(usize),
 }
 
 impl What {
-    /// The same for all of its kind.
+    /// The name in reports.
     #[must_use]
     pub fn name(self) -> &'static str {
         match self {
@@ -124,7 +123,7 @@ impl What {
             70..76 => Self::FailDisk(node),
             76..79 => Self::FillDisks,
             79..84 => {
-                // From seconds to days, forwards and backwards, each magnitude as often.
+                // Log-uniform from seconds to days, in either direction.
                 let seconds = 10_f64.powf(rng.random_range(0.0..6.0)) as i64;
                 let ms = if rng.random() { seconds * 1_000 } else { seconds * -1_000 };
                 match rng.random_range(0..5) {
@@ -141,7 +140,7 @@ impl What {
     }
 }
 
-/// The faults of all regions within so much time, in the order of their beginnings. Those of a region come one after the other.
+/// Generates the faults that start within `time`, sorted by start. A region has one at a time.
 #[must_use]
 pub fn draw(rng: &mut SmallRng, regions: usize, time: Duration) -> Vec<Fault> {
     let mut all = Vec::new();

@@ -1,4 +1,4 @@
-//! The programs of the simulated machines: nodes and gateways as they are, with a disk, a clock and a KMS of the simulation.
+//! Runs the real node and gateway code on simulated machines, with simulated disks, clocks and KMS.
 
 use std::net::Ipv4Addr;
 use std::path::Path;
@@ -22,38 +22,29 @@ use pi_types::RegionName;
 use crate::disk::Disk;
 use crate::seeded;
 
-/// The cluster's name.
 pub const CLUSTER: &str = "sim";
-/// Where nodes listen for gateways, and for each other; each machine has an address of its own.
+/// All nodes use the same ports, because each machine has its own address.
 const CLIENT_PORT: u16 = 7101;
 const RAFT_PORT: u16 = 7102;
-/// Where gateways listen.
 const GATEWAY_PORT: u16 = 7100;
 
-/// A machine of a region, and what runs on it.
+/// A simulated machine that runs one node.
 #[derive(Clone)]
 pub struct Machine {
-    /// The region.
     pub region: RegionName,
-    /// Its address.
     pub address: Ipv4Addr,
-    /// Which clock it has.
+    /// The machine's index for [`seeded::clock`] and [`set_kms`].
     pub clock: usize,
-    /// The node's id; 0 for one that waits for being given one.
+    /// The node's id; 0 for a spare machine that has none yet.
     pub id: Arc<AtomicU64>,
-    /// Its disk.
     pub disk: Arc<Disk>,
-    /// How the region's group is set.
     pub raft: Raft,
-    /// Why the node ended, when it did so by itself.
+    /// Why the node exited, if it did so on its own.
     pub ended: Arc<Mutex<Option<String>>>,
 }
 
 impl Machine {
-    /// Runs the node from now until the machine's end.
-    ///
-    /// # Errors
-    /// None: why the node ended is noted.
+    /// Runs the node once it has an id. Never returns; an exit is recorded in `ended`.
     pub async fn run(self) -> turmoil::Result {
         while self.id() == 0 {
             tokio::time::sleep(Duration::from_millis(10)).await;
@@ -67,23 +58,20 @@ impl Machine {
             Err(error) => format!("{error:#}"),
         };
         *self.ended.lock() = Some(why);
-        // Whoever looks after the machine ends what is left of the process.
+        // The world's supervisor crashes the host, which drops the node's remaining tasks.
         std::future::pending().await
     }
 
-    /// The node's id.
     #[must_use]
     pub fn id(&self) -> u64 {
         self.id.load(Ordering::Relaxed)
     }
 
-    /// Where gateways reach the node.
     #[must_use]
     pub fn client_address(&self) -> String {
         format!("{}:{CLIENT_PORT}", self.address)
     }
 
-    /// Where the other nodes do.
     #[must_use]
     pub fn raft_address(&self) -> String {
         format!("{}:{RAFT_PORT}", self.address)
@@ -112,7 +100,7 @@ impl Machine {
             raft: self.raft.clone(),
             limits: Limits::default(),
             disk: Default::default(),
-            // It has a thread of its own, and files.
+            // The audit trail needs a real thread and real files.
             audit: pi_region::config::Audit { enabled: false, ..Default::default() },
             backup: Default::default(),
             traces: Default::default(),
@@ -123,10 +111,10 @@ impl Machine {
     }
 }
 
-/// A gateway of all regions.
+/// Runs a gateway for all regions.
 ///
 /// # Errors
-/// It ended.
+/// The gateway exited.
 pub async fn gateway(address: Ipv4Addr, regions: Vec<(RegionName, Vec<String>)>) -> turmoil::Result {
     use pi_gateway::config::{Config, Limits, Reflection, Region};
     let config = Config {
@@ -159,7 +147,7 @@ pub fn gateway_address(address: Ipv4Addr) -> String {
     format!("{address}:{GATEWAY_PORT}")
 }
 
-/// The one KMS of all nodes, which never has to look at its file again.
+/// The KMS that all nodes share. Its status check does not reread the key file.
 struct InMemory {
     keys: KeyFile,
     key_id: String,
@@ -167,7 +155,7 @@ struct InMemory {
 
 static KMS: OnceLock<Arc<InMemory>> = OnceLock::new();
 
-/// Makes the keys.
+/// Creates the KMS's key file in `dir`.
 ///
 /// # Errors
 /// `dir` cannot be written.
@@ -178,23 +166,23 @@ pub fn make_keys(dir: &Path) -> Result<()> {
     Ok(())
 }
 
-/// Whether each machine's KMS does not answer.
+/// Whether the KMS is unreachable, for each machine.
 static SILENT: [AtomicBool; seeded::CLOCKS] = [const { AtomicBool::new(false) }; seeded::CLOCKS];
 
-/// Has the KMS answer the machine with this clock, or not.
+/// Sets whether a machine, given by [`Machine::clock`], reaches the KMS.
 pub fn set_kms(machine: usize, answers: bool) {
     SILENT[machine].store(!answers, Ordering::Relaxed);
 }
 
 fn open_kms(config: &pi_seal::Config) -> Result<Arc<dyn Kms>, OpenError> {
-    // The configuration of each machine has another path (`Machine::config`).
+    // `Machine::config` puts the machine's index into the key file's path.
     let name = config.path.as_ref().and_then(|path| path.file_name()).and_then(|name| name.to_str());
     let machine =
         name.and_then(|name| name.parse().ok()).expect("the path's last part is the machine's clock");
     Ok(Arc::new(Own { kms: kms(), machine }))
 }
 
-/// One machine's way to the KMS.
+/// One machine's connection to the KMS.
 struct Own {
     kms: Arc<dyn Kms>,
     machine: usize,

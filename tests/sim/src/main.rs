@@ -1,8 +1,9 @@
-//! `pi-sim`: regions, gateway and clients as they are, in simulated time, over a simulated network and on simulated disks; everything
-//! that happens is drawn from a seed. Started by `cargo xtask sim`.
+//! `pi-sim`, a deterministic simulation: the real regions, gateway and clients run with simulated
+//! time, network and disks, driven by a seed. Started by `cargo xtask sim`.
 //!
-//! Each seed has a process of its own, because time and chance are the process's ([`seeded`]). A run is in [`world`]; what goes wrong
-//! in it, in [`faults`]; what must hold, in [`invariants`] and in `pi_chaos::check`.
+//! Each seed runs in its own process, because time and randomness are replaced process-wide
+//! ([`seeded`]). [`world`] executes a run with [`faults`], and [`invariants`] and `pi_chaos::check`
+//! verify it.
 
 mod disk;
 mod faults;
@@ -28,48 +29,48 @@ use parking_lot::Mutex;
 use planted::Bug;
 use world::{Plan, Summary};
 
-/// Seeds that are run twice, and must give the same both times.
+/// Number of seeds that run twice to check determinism.
 const TWICE: usize = 3;
-/// How a violation begins that no run has by itself.
+/// Prefix of the violation that reports nondeterminism.
 const DIFFER: &str = "two runs differ";
-/// Failures of which the smallest run is looked for, and left with its history.
+/// Number of failures that are shrunk and saved with their history.
 const EXAMPLES: usize = 3;
 /// Seeds that once failed.
 const REGRESSIONS: &str = include_str!("../regressions");
 
-/// Runs the service in simulated worlds, one for each seed, and checks every answer. Exit code 0 only if every promise held and enough
-/// happened.
+/// Simulates the service once per seed and checks every response. Exits with 0 only if there were
+/// no violations and enough activity.
 #[derive(Clone, Parser)]
 #[command(name = "pi-sim")]
 struct Arguments {
-    /// How many seeds.
+    /// The number of seeds.
     #[arg(long, default_value_t = 100)]
     seeds: u64,
-    /// The first one. Default: by the clock.
+    /// The first seed. Default: the current time.
     #[arg(long)]
     first_seed: Option<u64>,
-    /// Begins no further seed after so many seconds.
+    /// Starts no further seed after this many seconds.
     #[arg(long, value_name = "SECONDS")]
     within: Option<u64>,
-    /// Simulated seconds in which faults come.
+    /// Simulated seconds during which faults are injected.
     #[arg(long, default_value_t = 8.0, value_name = "SECONDS")]
     time: f64,
-    /// Seeds at the same time. Default: as many as there are cores.
+    /// Seeds to run concurrently. Default: the number of cores.
     #[arg(long)]
     jobs: Option<usize>,
-    /// Plants a bug that must be caught: the exit code is 0 when it was. A release build can have none.
+    /// Plants a bug, and exits with 0 if it is caught. Not available in release builds.
     #[arg(long, value_name = "BUG")]
     planted: Option<Bug>,
-    /// As what the bug must be caught: a rule of `pi_chaos::check`, such as `StaleRead`. Default: whatever is broken first.
+    /// The rule that must catch the planted bug, such as `StaleRead`. Default: any rule.
     #[arg(long, value_name = "RULE", default_value = "", requires = "planted")]
     caught_as: String,
-    /// Directory for what a failed run leaves. Default: `sim-failures` in the system's directory for such.
+    /// Directory for the files of failed runs. Default: `sim-failures` in the temporary directory.
     #[arg(long)]
     out: Option<PathBuf>,
-    /// Runs this seed here, and prints what it has shown as a line of JSON.
+    /// Runs only this seed, in this process, and prints the result as a line of JSON.
     #[arg(long, value_name = "SEED")]
     one: Option<u64>,
-    /// Of its faults, only the first so many.
+    /// Injects only the first COUNT faults of a seed.
     #[arg(long, value_name = "COUNT")]
     faults: Option<usize>,
 }
@@ -90,11 +91,12 @@ fn main() -> ExitCode {
     }
 }
 
-/// One seed, in this process.
+/// Runs one seed in this process.
 fn one(arguments: &Arguments, seed: u64) -> Result<bool> {
     arguments.planted.map_or(Ok(()), Bug::plant)?;
     if std::env::var_os("PI_LOG").is_some() {
-        // By a thread of its own: the keys of this one's hash maps are drawn when it makes the first, and must come from the seed.
+        // Use another thread: a thread draws its hash keys when it creates its first map, and this
+        // thread's keys must come from the seed.
         let init = || pi_runtime::telemetry::init("pi-sim", &Default::default()).map(drop);
         thread::scope(|scope| scope.spawn(init).join()).map_err(|_| anyhow!("logs could not begin"))??;
     }
@@ -109,7 +111,7 @@ fn one(arguments: &Arguments, seed: u64) -> Result<bool> {
     Ok(summary.violations.is_empty())
 }
 
-/// Runs a seed in a process of its own. A panic is a violation like any other.
+/// Runs a seed in a child process. A panic counts as a violation.
 fn run(arguments: &Arguments, seed: u64, faults: Option<usize>, out: Option<&PathBuf>) -> Result<Summary> {
     let mut command = Command::new(std::env::current_exe()?);
     command.args(["--one", &seed.to_string(), "--time", &arguments.time.to_string()]);
@@ -134,7 +136,7 @@ fn run(arguments: &Arguments, seed: u64, faults: Option<usize>, out: Option<&Pat
     Ok(Summary { seed, violations: vec![ended], ..Summary::default() })
 }
 
-/// What all seeds have shown together.
+/// Totals over all seeds.
 #[derive(Default)]
 struct Total {
     seeds: usize,
@@ -165,16 +167,16 @@ impl Total {
         }
     }
 
-    /// What there was too little of. A run with less has shown nothing.
+    /// The activity minimums that were missed, which make the run invalid.
     fn missing(&self) -> Vec<String> {
         let least = [
             ("seeds", self.seeds, 1),
             ("answered calls", self.answered, 100 * self.seeds),
             ("unknown outcomes", self.unknown, self.seeds),
             ("leader changes", self.leader_changes, self.seeds),
-            // One in a simulated minute; short worlds have few.
+            // One per simulated minute, because short runs have few.
             ("snapshots", self.snapshots, usize::try_from(self.simulated_ms / 60_000).unwrap_or(usize::MAX)),
-            // Eighteen kinds, the rarest of them one in fifty.
+            // One more kind for every 50 faults, up to 18.
             ("kinds of faults", self.fired.len(), (self.fired.values().sum::<usize>() / 50).min(18)),
         ];
         let missing = least.into_iter().filter(|(_, found, least)| found < least);
@@ -183,7 +185,7 @@ impl Total {
 }
 
 fn all(arguments: &Arguments) -> Result<bool> {
-    // Here too: a run that cannot have the bug would end like one that has it.
+    // Fail early in a release build, where each child's error would look like a violation.
     arguments.planted.map_or(Ok(()), Bug::plant)?;
     let clock = || std::time::UNIX_EPOCH.elapsed().map_or(0, |since| since.as_secs());
     let first = arguments.first_seed.unwrap_or_else(clock);
@@ -218,7 +220,7 @@ fn all(arguments: &Arguments) -> Result<bool> {
                     if told.fetch_max(minutes, Ordering::Relaxed) < minutes {
                         println!("     {minutes} min: {} seeds, {} failed", total.seeds, total.failed.len());
                     }
-                    // A planted bug is caught once.
+                    // Stop at the first seed that catches the planted bug.
                     if arguments.planted.is_some() && caught(arguments, &total).is_some() {
                         next.store(seeds.len(), Ordering::Relaxed);
                     }
@@ -237,7 +239,7 @@ fn all(arguments: &Arguments) -> Result<bool> {
     Ok(report(&total, first, begun))
 }
 
-/// Runs a seed once more: whoever looks for the cause of a failure must find the same.
+/// Reruns a seed and compares the traces, because failures must be reproducible.
 fn again(arguments: &Arguments, mut first: Summary) -> Result<Summary> {
     let second = run(arguments, first.seed, arguments.faults, None)?;
     if first.trace != second.trace {
@@ -246,7 +248,7 @@ fn again(arguments: &Arguments, mut first: Summary) -> Result<Summary> {
     Ok(first)
 }
 
-/// The least number of a seed's faults with which it still fails, and what that run leaves.
+/// Bisects for the shortest failing prefix of a seed's faults, and saves that run's files.
 fn smallest(arguments: &Arguments, failed: &Summary) -> Result<()> {
     let root = arguments.out.clone().unwrap_or_else(|| std::env::temp_dir().join("sim-failures"));
     let (mut least, mut most) = (0, failed.faults);
@@ -269,7 +271,7 @@ fn smallest(arguments: &Arguments, failed: &Summary) -> Result<()> {
     Ok(())
 }
 
-/// By which seed a planted bug was caught, and as what. One that did not come to its checks has caught nothing.
+/// The seed and violation that caught a planted bug. Runs that crashed before checking don't count.
 fn caught<'a>(arguments: &Arguments, total: &'a Total) -> Option<(u64, &'a String)> {
     let came_to_its_checks = total.failed.iter().filter(|summary| !summary.trace.is_empty());
     let mut broken = came_to_its_checks.flat_map(|it| it.violations.iter().map(|broken| (it.seed, broken)));

@@ -1,7 +1,7 @@
-//! The simulated network in the place of the kernel's: `turmoil`'s, where each machine has an address of its own.
+//! Implements `pi_net`'s sockets on `turmoil`'s simulated network.
 //!
-//! Processes without certificates speak to their own machine alone. So machines are addresses of the loopback network here:
-//! 127.a.b.c to those who run is 10.a.b.c to `turmoil`.
+//! Plaintext is allowed only on loopback, but each `turmoil` host needs its own address. So the
+//! service sees 127.a.b.c, which maps to 10.a.b.c in `turmoil`.
 
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
@@ -12,7 +12,6 @@ use pi_net::Socket;
 use pi_net::socket::{Accept, Network};
 use turmoil::net::{TcpListener, TcpStream};
 
-/// See the module.
 pub struct Simulated;
 
 impl Network for Simulated {
@@ -55,7 +54,7 @@ impl Accept for Arrivals {
     }
 }
 
-/// The machine behind an address, as `turmoil` knows it.
+/// The `turmoil` host of a loopback address.
 #[must_use]
 pub fn machine(address: Ipv4Addr) -> IpAddr {
     with_first(10, (address, 0).into()).ip()

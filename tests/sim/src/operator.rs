@@ -1,4 +1,5 @@
-//! What operators do to a region while all else goes on: by the client's own calls, again and again until they are done.
+//! A simulated operator that runs admin requests during the load and retries them until they
+//! finish.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -12,56 +13,51 @@ use pi_types::RegionName;
 
 use crate::life::Machine;
 
-/// How long an operator waits before the next try.
+/// Pause between retries.
 const PAUSE: Duration = Duration::from_millis(200);
-/// How often an operator looks whether there is something to do.
+/// Polling interval for new orders.
 const LOOK_EVERY: Duration = Duration::from_millis(20);
 
-/// Something to do in a region.
+/// An admin task for a region.
 pub enum Order {
-    /// Have another node lead.
+    /// Transfer leadership.
     Transfer(RegionName),
-    /// Seal with a new seed from now on.
+    /// Rotate the sealing key.
     RotateKey(RegionName),
-    /// Replace a member by a machine that waits.
-    Replace {
-        /// The member.
-        old: u64,
-        /// The machine.
-        new: Machine,
-    },
+    /// Replace the member `old` by the spare machine `new`.
+    Replace { old: u64, new: Machine },
 }
 
-/// The orders, and what became of them.
+/// The operator's queue of orders and their results.
 #[derive(Default)]
 pub struct Desk {
     waiting: Mutex<Vec<Order>>,
-    /// Those that are not done.
+    /// The number of unfinished orders.
     open: AtomicUsize,
     /// Members that were replaced, and their regions.
     replaced: Mutex<Vec<(RegionName, u64)>>,
 }
 
 impl Desk {
-    /// Gives an order.
+    /// Queues an order.
     pub fn give(&self, order: Order) {
         self.open.fetch_add(1, Ordering::Relaxed);
         self.waiting.lock().push(order);
     }
 
-    /// Whether nothing is left to do.
+    /// Whether all orders are finished.
     #[must_use]
     pub fn is_clear(&self) -> bool {
         self.open.load(Ordering::Relaxed) == 0
     }
 
-    /// Members that have been replaced since the last time.
+    /// Takes the members that were replaced since the last call.
     #[must_use]
     pub fn replaced(&self) -> Vec<(RegionName, u64)> {
         std::mem::take(&mut self.replaced.lock())
     }
 
-    /// Carries orders out as they come.
+    /// Executes orders as they arrive.
     pub async fn work(self: Arc<Self>, gateway: String) {
         loop {
             let orders = std::mem::take(&mut *self.waiting.lock());
@@ -82,7 +78,7 @@ impl Desk {
         match order {
             Order::Transfer(region) => {
                 let request = admin::TransferLeaderRequest::default();
-                // It may be refused for good: nobody else has caught up.
+                // No retry: the transfer keeps failing while no follower has caught up.
                 _ = client(gateway, region)?.transfer_leader(request, CallOptions::default()).await;
             }
             Order::RotateKey(region) => {
@@ -117,18 +113,18 @@ impl Desk {
     }
 }
 
-/// An operator's client of a region.
+/// An operator's client for a region.
 ///
 /// # Errors
-/// The address is none.
+/// The address is invalid.
 pub fn client(address: &str, region: &RegionName) -> Result<Client> {
     client_as("insecure-operator:root", address, region)
 }
 
-/// The client of whoever a token claims to be.
+/// A client that authenticates with an unsigned token.
 ///
 /// # Errors
-/// The address or the token is none.
+/// The address or the token is invalid.
 pub fn client_as(token: &str, address: &str, region: &RegionName) -> Result<Client> {
     let builder = Client::builder().endpoints(vec![address.to_owned()]).token(Token::new(token.to_owned())?);
     Ok(builder.region(region.clone()).insecure_plaintext().connect_lazy()?)

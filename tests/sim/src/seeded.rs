@@ -1,7 +1,7 @@
-//! Time and chance of the whole process, from one seed.
+//! Makes time and randomness deterministic for the whole process.
 //!
-//! std, tokio, `rand`, `uuid` and every hash map get theirs from libc's `clock_gettime` and `getrandom`. Both are defined here
-//! too, and the linker takes these. Until [`begin`] is called they do what libc's do.
+//! std, tokio, `rand`, `uuid` and hash maps all call libc's `clock_gettime` and `getrandom`. This
+//! file overrides both at link time. Until [`begin`] is called, they make the real system calls.
 
 #![expect(unsafe_code, reason = "takes the place of two functions of libc")]
 
@@ -14,35 +14,35 @@ static RANDOM: AtomicU64 = AtomicU64::new(0);
 
 /// When every simulation begins: 2026-01-01T00:00:00Z.
 const BEGIN_S: u64 = 1_767_225_600;
-/// How long the machine has been running by then. Not nothing: std refuses moments before it.
+/// The initial monotonic time. It is not 0, so that code can subtract from an `Instant`.
 const UPTIME_S: u64 = 86_400;
 
-/// From now on the process has a simulation's time and chance.
+/// Switches the process to simulated time and seeded randomness.
 pub fn begin(seed: u64) {
     RANDOM.store(seed, Relaxed);
     SIMULATED.store(true, Relaxed);
 }
 
-/// Says how long the simulation runs already.
+/// Sets the simulated time since the start.
 pub fn set_elapsed(elapsed: Duration) {
     ELAPSED_NS.store(u64::try_from(elapsed.as_nanos()).unwrap_or(u64::MAX), Relaxed);
 }
 
-/// Nodes whose clocks can be wrong.
+/// The maximum number of nodes with their own clock.
 pub const CLOCKS: usize = 16;
 
-/// By how much each node's clock is wrong, in milliseconds.
+/// Each node's clock skew.
 static SKEWS_MS: [AtomicI64; CLOCKS] = [const { AtomicI64::new(0) }; CLOCKS];
 
-/// By how much every clock is wrong, those of clients and gateways too, in milliseconds.
+/// A skew that applies to all clocks, including those of clients and gateways.
 static ALL_MS: AtomicI64 = AtomicI64::new(0);
 
-/// Sets all clocks wrong, or right again.
+/// Sets the skew of all clocks; 0 removes it.
 pub fn set_all_clocks(skew_ms: i64) {
     ALL_MS.store(skew_ms, Relaxed);
 }
 
-/// Sets a node's clock wrong, or right again.
+/// Sets the skew of a node's clock; 0 removes it.
 pub fn set_clock(node: usize, skew_ms: i64) {
     SKEWS_MS[node].store(skew_ms, Relaxed);
 }
@@ -60,14 +60,14 @@ pub fn clock(node: usize) -> fn() -> i64 {
     clocks[node]
 }
 
-/// Libc's, with the simulation's time.
+/// Overrides libc's function with simulated time.
 ///
 /// # Safety
-/// As libc's: `time` is one that may be written.
+/// `time` must be valid for writes.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn clock_gettime(clock: libc::clockid_t, time: *mut libc::timespec) -> libc::c_int {
     if !SIMULATED.load(Relaxed) {
-        // SAFETY: the caller's promise is passed on to the kernel, which this asks as libc does.
+        // SAFETY: the system call has the same contract as this function.
         return unsafe { libc::syscall(libc::SYS_clock_gettime, clock, time) as libc::c_int };
     }
     let wall = matches!(clock, libc::CLOCK_REALTIME | libc::CLOCK_REALTIME_COARSE);
@@ -75,15 +75,15 @@ pub unsafe extern "C" fn clock_gettime(clock: libc::clockid_t, time: *mut libc::
     let begin = if wall { BEGIN_S.saturating_add_signed(ALL_MS.load(Relaxed) / 1_000) } else { UPTIME_S };
     let now = since + Duration::from_secs(begin);
     let now = libc::timespec { tv_sec: now.as_secs() as libc::time_t, tv_nsec: now.subsec_nanos().into() };
-    // SAFETY: the caller promises that it may be written.
+    // SAFETY: the caller guarantees that `time` is valid for writes.
     unsafe { time.write(now) };
     0
 }
 
-/// Libc's, with the simulation's chance.
+/// Overrides libc's function with seeded randomness.
 ///
 /// # Safety
-/// As libc's: `buffer` has `length` bytes that may be written.
+/// `buffer` must be valid for writes of `length` bytes.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn getrandom(
     buffer: *mut libc::c_void,
@@ -91,13 +91,13 @@ pub unsafe extern "C" fn getrandom(
     flags: libc::c_uint,
 ) -> libc::ssize_t {
     if !SIMULATED.load(Relaxed) {
-        // SAFETY: the caller's promise is passed on to the kernel, which this asks as libc does.
+        // SAFETY: the system call has the same contract as this function.
         return unsafe { libc::syscall(libc::SYS_getrandom, buffer, length, flags) as libc::ssize_t };
     }
     let buffer = buffer.cast::<u8>();
     for start in (0..length).step_by(8) {
         for (at, byte) in (start..length).zip(next().to_le_bytes()) {
-            // SAFETY: `at` is below `length`, and the caller promises that so many bytes may be written.
+            // SAFETY: `at < length`, and the caller guarantees `length` writable bytes.
             unsafe { buffer.add(at).write(byte) };
         }
     }

@@ -1,7 +1,7 @@
-//! One run: two regions of three nodes and a gateway, clients that ask without end, and the faults of the seed.
+//! One simulation run on a single thread: two regions of three nodes, a gateway, and clients.
 //!
-//! Everything happens on this thread. First faults come, then all is well again and everybody must come to their end; then the
-//! nodes must come to the same state.
+//! The run injects the seed's faults under load. After the last fault, the clients must finish and
+//! the replicas must converge.
 
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
@@ -37,59 +37,52 @@ use crate::network::{Simulated, machine};
 use crate::operator::{self, Desk, Order};
 use crate::seeded;
 
-/// The regions' names.
 const REGIONS: [&str; 2] = ["us-central1", "eu-west1"];
-/// Nodes of a region, and machines that wait for taking the place of one.
+/// Nodes per region, and spare machines for replacements.
 const NODES: usize = 3;
 const SPARES: usize = 2;
 const GATEWAY: Ipv4Addr = Ipv4Addr::new(127, 0, 9, 1);
 const CLIENTS: Ipv4Addr = Ipv4Addr::new(127, 0, 8, 1);
-/// How often the nodes are looked at.
+/// Interval between invariant checks.
 const LOOK_EVERY: Duration = Duration::from_millis(20);
-/// How long after its end a process is started again.
+/// Delay before an exited process is restarted.
 const RESTART_AFTER: Duration = Duration::from_millis(200);
-/// When all is well again, everybody must come to an end within this time.
+/// Time limit for the clients to finish after the last fault.
 const PATIENCE: Duration = Duration::from_secs(60);
-/// And nodes to the same state within this.
+/// Time limit for the replicas to converge after the clients finish.
 const CONVERGED_WITHIN: Duration = Duration::from_secs(30);
 
-/// What a run consists of.
+/// The parameters of a run.
 #[derive(Clone, Debug)]
 pub struct Plan {
-    /// Everything is drawn from it.
     pub seed: u64,
-    /// How long faults come, in simulated time.
+    /// How long faults are injected, in simulated time.
     pub time: Duration,
-    /// Only the first so many of its faults.
+    /// Truncates the seed's fault schedule.
     pub faults_max: usize,
-    /// Where history, picture and violations go.
+    /// Directory for the history, timeline and violations.
     pub out: Option<PathBuf>,
 }
 
-/// What a run has shown.
+/// The result of a run.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct Summary {
-    /// From which all was drawn.
     pub seed: u64,
-    /// Faults.
+    /// The number of scheduled faults.
     pub faults: usize,
-    /// How often each kind came.
+    /// The number of injected faults of each kind.
     pub fired: BTreeMap<String, usize>,
-    /// Calls of clients.
     pub calls: usize,
-    /// Those that were answered.
+    /// Calls that got a response.
     pub answered: usize,
-    /// Changes whose outcome a client did not learn at once.
+    /// Mutations that ended with an unknown outcome.
     pub unknown: usize,
-    /// How often a region got another leader.
     pub leader_changes: usize,
-    /// Snapshots that nodes took from others.
+    /// Snapshots that nodes installed from a leader.
     pub snapshots: usize,
-    /// How long it all took, in simulated milliseconds.
     pub simulated_ms: u64,
-    /// Of everything that clients were told, and when. The same for every run of a seed.
+    /// A digest of all calls and their timing. Identical in every run of a seed.
     pub trace: String,
-    /// What was broken.
     pub violations: Vec<String>,
 }
 
@@ -103,7 +96,7 @@ struct Site {
 enum State {
     Runs,
     Down,
-    /// Its place was taken by another.
+    /// Replaced by another machine.
     Gone,
 }
 
@@ -115,22 +108,22 @@ struct World<'s> {
     latency: Duration,
     desk: Arc<Desk>,
     found: Vec<Violation>,
-    /// Nodes that ended by themselves, and when they are started again.
+    /// Pending restarts: time, region and machine.
     restarts: Vec<(Duration, usize, usize)>,
 }
 
-/// What the clients tell the world.
+/// The clients' status, shared with the main loop.
 struct Told {
-    /// The regions serve.
+    /// Whether the regions are formed.
     ready: AtomicBool,
-    /// Why some did not come to their end.
+    /// Errors of clients that could not finish.
     stuck: Mutex<Vec<String>>,
 }
 
-/// Runs it. Once a process: time and chance are the process's.
+/// Executes `plan`. Call it once per process, because time and randomness are global.
 ///
 /// # Errors
-/// There is no verdict: the run could not begin.
+/// The run could not start, so there is no verdict.
 pub fn run(plan: &Plan) -> Result<Summary> {
     seeded::begin(plan.seed);
     pi_net::socket::simulate(Box::new(Simulated));
@@ -155,7 +148,7 @@ pub fn run(plan: &Plan) -> Result<Summary> {
     world.live(&faults, &recorder, &told);
     let simulated_ms = u64::try_from(world.sim.elapsed().as_millis())?;
     let World { sim, watches, sites, mut found, .. } = world;
-    // The clients' own handles of the history go with them.
+    // This also drops the clients' references to the recorder.
     drop(sim);
     found.extend(told.stuck.lock().drain(..).map(|why| Violation::of_region(Rule::NotServing, 0, why)));
     let records = Arc::into_inner(recorder).context("the clients are gone")?.end()?;
@@ -182,27 +175,27 @@ pub fn run(plan: &Plan) -> Result<Summary> {
     })
 }
 
-/// A directory that no other run has. Its name is not drawn: names that others have would be drawn again, and all that comes after
-/// would be another world.
+/// A private directory, named after the process id. A random name could collide with a concurrent
+/// run of the same seed, and the retry would shift the random sequence.
 fn own_directory() -> Result<tempfile::TempDir> {
     let name = format!("pi-sim-{}", std::process::id());
-    // Of a run that was killed and had the same number.
+    // Remove leftovers of a killed run with the same process id.
     _ = std::fs::remove_dir_all(std::env::temp_dir().join(&name));
     tempfile::Builder::new().prefix(&name).rand_bytes(0).tempdir().context("cannot make a directory for keys")
 }
 
-/// A digest of all that clients were told, in order.
+/// A digest of all calls, in order.
 fn trace(records: &Records) -> String {
     let mut trace = Xxh3::new();
     for call in &records.calls {
-        // It is written to files in the same way.
+        // The history file uses the same encoding.
         trace.update(&serde_json::to_vec(&Line::Call(call.clone())).unwrap_or_default());
     }
     format!("{:016x}", trace.digest())
 }
 
 impl World<'_> {
-    /// Machines, disks, links; every run has others.
+    /// Creates the machines, with random latency and snapshot settings.
     fn build(mut rng: SmallRng) -> Result<Self> {
         let latency = Duration::from_millis(rng.random_range(1..12));
         let raft = Raft {
@@ -215,7 +208,7 @@ impl World<'_> {
             .min_message_latency(Duration::ZERO)
             .max_message_latency(latency)
             .simulation_duration(Duration::from_secs(3_600))
-            // What arrives while a machine is down waits for it.
+            // Large, because traffic queues up while a machine is down.
             .tcp_capacity(65_536)
             .enable_random_order()
             .build();
@@ -250,7 +243,7 @@ impl World<'_> {
         Ok(Self { sim, rng, sites, watches, latency, desk, found, restarts })
     }
 
-    /// Those who ask.
+    /// Adds the host that forms the regions and runs the load and the operator.
     fn add_clients(&mut self, plan: &Plan, recorder: Arc<Recorder>, told: Arc<Told>) -> Result<()> {
         let shape =
             Shape { tenants: 1, clients: 3, pause: Duration::from_millis(self.rng.random_range(20..120)) };
@@ -285,10 +278,10 @@ impl World<'_> {
         Ok(())
     }
 
-    /// Time passes until all have come to their end, or should have.
+    /// Steps the simulation until the replicas converge, an invariant fails or time runs out.
     fn live(&mut self, faults: &[Fault], recorder: &Recorder, told: &Told) {
         let mut waiting = faults.iter().copied().peekable();
-        // Each with whether there was something to do it to.
+        // The active faults, each with whether it could be injected.
         let mut present: Vec<(Fault, bool)> = Vec::new();
         let (mut ready, mut looked, mut well_since) = (None, Duration::ZERO, Duration::ZERO);
         let mut done_at = None;
@@ -359,20 +352,20 @@ impl World<'_> {
         }
     }
 
-    /// Members of a region.
+    /// The indexes of the machines that are members of a region.
     fn members(&self, region: usize) -> Vec<usize> {
         let is_member = |site: &Site| site.state != State::Gone && site.machine.id() != 0;
         (0..self.sites[region].len()).filter(|at| is_member(&self.sites[region][*at])).collect()
     }
 
-    /// The member that leads, as the votes say.
+    /// The leader according to the latest committed vote.
     fn leader(&self, region: usize) -> Option<usize> {
         let votes = self.nodes(region).into_iter().filter_map(|node| node.vote);
         let latest = votes.filter(|vote| vote.committed).max_by_key(|vote| vote.leader_id.term)?;
         self.sites[region].iter().position(|site| site.machine.id() == latest.leader_id.voted_for)
     }
 
-    /// Returns whether there was something to do it to.
+    /// Starts a fault. Returns false if it does not apply in the current state.
     fn begin(&mut self, fault: Fault) -> bool {
         let region = fault.region;
         let members = self.members(region);
@@ -386,7 +379,7 @@ impl World<'_> {
             What::CutVoter(node) => {
                 let (voter, leader) = (which(node), self.leader(region));
                 self.sites[region][voter].machine.disk.set_trap(Trap::Set);
-                // Unless it is the voter: then it is the one that votes next, for itself or another.
+                // Force an election. If the voter is the leader, it is simply killed.
                 leader.into_iter().for_each(|leader| self.stop(region, leader, false));
             }
             What::CutOff(node) => self.each_link(region, which(node), |sim, a, b| sim.partition(a, b)),
@@ -428,7 +421,7 @@ impl World<'_> {
             What::RotateKey => self.desk.give(Order::RotateKey(name)),
             What::Replace(node) => {
                 let spare = self.sites[region].iter().find(|site| site.machine.id() == 0);
-                // One replacement at a time, and as many as there are machines.
+                // One replacement at a time, while spare machines last.
                 let (Some(spare), true) = (spare, self.desk.is_clear()) else { return false };
                 let old = self.sites[region][which(node)].machine.id();
                 self.desk.give(Order::Replace { old, new: spare.machine.clone() });
@@ -473,7 +466,7 @@ impl World<'_> {
         }
     }
 
-    /// Does something to the links between a machine and the others of its region.
+    /// Applies `act` to each link between a machine and the others of its region.
     fn each_link(
         &mut self,
         region: usize,
@@ -493,14 +486,14 @@ impl World<'_> {
         }
     }
 
-    /// Ends a process, or its machine's power with it.
+    /// Kills a node and, if `power` is set, cuts its machine's power.
     fn stop(&mut self, region: usize, at: usize, power: bool) {
         let site = &mut self.sites[region][at];
         if site.state != State::Runs {
             return;
         }
         site.state = State::Down;
-        // One that ended by itself was noticed before this.
+        // `supervise` has already handled any earlier exit.
         *site.machine.ended.lock() = None;
         self.sim.crash(machine(site.machine.address));
         let end = if power { End::Power(&mut self.rng) } else { End::Process };
@@ -521,7 +514,7 @@ impl World<'_> {
         }
     }
 
-    /// What a service manager does, and whoever takes machines away that are no members any more.
+    /// Restarts exited nodes, cuts power after trapped votes, and retires replaced machines.
     fn look_after(&mut self, now: Duration) {
         for region in 0..self.sites.len() {
             for at in 0..self.sites[region].len() {
@@ -565,7 +558,7 @@ impl World<'_> {
         self.members(region).iter().filter_map(running).collect()
     }
 
-    /// Holds every region against its invariants. False when the run need not go on.
+    /// Checks every region's invariants. Returns false after a violation.
     fn look(&mut self) -> bool {
         for region in 0..self.sites.len() {
             let nodes = self.nodes(region);
@@ -581,7 +574,7 @@ impl World<'_> {
         true
     }
 
-    /// Whether every region's nodes have come to the same state; only then is all of it looked at, which takes long.
+    /// Whether all replicas have converged. Only then does it run the expensive full state check.
     fn converged(&self) -> Result<bool, Violation> {
         let broken = |region| {
             move |error: anyhow::Error| Violation::of_region(Rule::State, region, format!("{error:#}"))
@@ -607,7 +600,7 @@ impl World<'_> {
         sealed::check(&*state, &*life::kms(), &life::CLUSTER.parse()?, name)
     }
 
-    /// Who is where, for whoever looks at a failure.
+    /// Each node's vote and log position, for failure messages.
     fn describe(&self) -> String {
         let mut text = Vec::new();
         for (region, name) in REGIONS.iter().enumerate() {
@@ -627,7 +620,7 @@ impl World<'_> {
     }
 }
 
-/// Forms a region of its first nodes.
+/// Bootstraps a region with its initial nodes.
 async fn form(nodes: &[Machine]) -> Result<()> {
     let members: Vec<_> = nodes
         .iter()

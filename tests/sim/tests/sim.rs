@@ -1,4 +1,4 @@
-//! The simulation's share of the tests: as many seeds as fit into two minutes, and every planted bug.
+//! The simulation in the test suite: as many seeds as fit into two minutes, and every planted bug.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -20,9 +20,9 @@ const PLANTED: [(&str, &str); 11] = [
     ("seals-nameless", "State"),
     ("reuses-node-ids", "Consensus"),
 ];
-/// Most take a few seconds; one that shows in every twentieth world takes a minute on a slow machine, and now and then several.
+/// Most bugs are caught in seconds. One that shows in every twentieth seed can take minutes.
 const WITHIN_S: &str = "600";
-/// Fewer worlds have shown little.
+/// The minimum number of seeds for a meaningful run.
 const SEEDS_LEAST: usize = 20;
 
 fn run(program: &Path, arguments: &[&str]) -> String {
@@ -35,7 +35,7 @@ fn run(program: &Path, arguments: &[&str]) -> String {
     said
 }
 
-/// Whoever looks for the cause of a failure runs its seed again, with logs, while others run.
+/// Debugging a failure means rerunning its seed with logs, possibly next to other runs.
 #[test]
 fn a_seed_is_the_same_world_whatever_is_logged_and_however_many_run() {
     let start = |log: Option<&str>| {
@@ -52,7 +52,7 @@ fn a_seed_is_the_same_world_whatever_is_logged_and_however_many_run() {
     assert_eq!(said.collect::<BTreeSet<_>>().len(), 1, "worlds of one seed");
 }
 
-/// One after the other: they share the cores.
+/// Both parts are one test, because each uses all cores.
 #[test]
 fn every_promise_holds_in_simulated_worlds_and_every_planted_bug_is_caught() {
     let program = bin_dir().unwrap().join("pi-sim");

@@ -1,4 +1,5 @@
-//! What is committed is the same on every node, for ever, and on the disks of a majority.
+//! Invariant: a committed entry is identical on all nodes, never changes, and is synced on a
+//! majority.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -10,7 +11,7 @@ use xxhash_rust::xxh3::xxh3_64;
 use super::Node;
 use crate::disk::Disk;
 
-/// So many entries of a node are compared once more at each look.
+/// Number of already compared entries that each check compares again.
 const AGAIN: u64 = 4;
 
 /// Every committed entry that was seen.
@@ -18,27 +19,28 @@ const AGAIN: u64 = 4;
 pub struct Committed {
     /// Term and digest, by index.
     entries: BTreeMap<u64, (u64, u64)>,
-    /// Up to where each node's were compared.
+    /// For each node, the first index that has not been compared.
     compared: BTreeMap<u64, u64>,
 }
 
 impl Committed {
     pub(super) fn look(&mut self, nodes: &[Node], disks: &[(u64, Arc<Disk>)]) -> Result<()> {
         for node in nodes {
-            // What was applied was committed.
+            // The applied index is a lower bound on the commit index.
             let ((Some(committed), membership), bounds) = (node.live.applied()?, node.live.log_bounds()?)
             else {
                 continue;
             };
-            // Between a snapshot's installation and the purge that follows, the log ends before it, perhaps with entries that never
-            // were committed.
+            // Between a snapshot install and the following purge, the log ends before the snapshot
+            // and may hold entries that were never committed.
             if bounds.last.is_none_or(|last| last.index < committed.index) {
                 continue;
             }
             let first = bounds.purged.map_or(0, |purged| purged.index + 1);
             let last = committed.index;
             let compared = self.compared.get(&node.id).map_or(0, |end| *end);
-            // The last few again, and all of a log that got shorter: a node may have them written anew.
+            // Recheck the last few entries, or all if the node fell back: it may have rewritten
+            // them.
             let from = if compared > last + 1 { first } else { compared.saturating_sub(AGAIN).max(first) };
             if from > last {
                 continue;
@@ -57,7 +59,7 @@ impl Committed {
                     continue;
                 }
                 self.entries.insert(index, found);
-                // While members change, two majorities count, and the first entry has none yet.
+                // Skip joint configurations, and the first entry, which has no voters yet.
                 if let [voters] = voters.as_slice() {
                     let here = disks.iter().filter(|(id, _)| voters.contains(id));
                     let synced =

@@ -1,4 +1,4 @@
-//! An id is one machine's, for ever: what the others remember of a node holds for no other.
+//! Invariant: a node id is never reused, because peers remember votes and progress by id.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -7,7 +7,7 @@ use anyhow::{Result, ensure};
 
 use crate::disk::Disk;
 
-/// `disks` are those of all machines that ever had an id; 0 is none.
+/// `disks` covers all machines, including replaced ones. Id 0 means unassigned.
 pub(super) fn look(disks: &[(u64, Arc<Disk>)]) -> Result<()> {
     let mut seen = BTreeSet::new();
     for (id, _) in disks.iter().filter(|(id, _)| *id != 0) {

@@ -1,4 +1,4 @@
-//! In each term at most one node leads.
+//! Invariant: each term has at most one leader.
 
 use std::collections::BTreeMap;
 
@@ -7,7 +7,7 @@ use pi_raft::store::Store as _;
 
 use super::Node;
 
-/// Who led in which term, as votes say: one that is committed names a leader.
+/// The leader of each term, according to committed votes.
 #[derive(Default)]
 pub struct Leaders(BTreeMap<u64, u64>);
 

@@ -1,5 +1,5 @@
-//! What must hold of a region's nodes at every moment, seen from outside: on their disks. What must hold of the answers that clients
-//! get is `pi_chaos::check`'s.
+//! Invariants of a region, checked on the nodes' disks during a run. `pi_chaos::check` checks the
+//! responses to clients.
 
 mod committed;
 mod ids;
@@ -19,17 +19,16 @@ use crate::disk::Disk;
 
 pub use replicas::{check_states, converged};
 
-/// A node that runs.
+/// A running node.
 pub struct Node {
-    /// Its id.
     pub id: u64,
-    /// What it sees of its disk.
+    /// The node's view of its disk.
     pub live: Arc<MemoryStore>,
-    /// The last vote that it, or an earlier life of it, was told is saved.
+    /// The last vote whose save was acknowledged, possibly before a restart.
     pub vote: Option<Vote>,
 }
 
-/// All that is watched in one region.
+/// The invariant checkers of one region.
 #[derive(Default)]
 pub struct Watch {
     committed: committed::Committed,
@@ -38,10 +37,10 @@ pub struct Watch {
 }
 
 impl Watch {
-    /// Looks at the nodes as they are now. `disks` are those of all members, by id, also of such that do not run.
+    /// Checks the current state. `disks` has every machine's disk by node id, even if it is down.
     ///
     /// # Errors
-    /// What does not hold.
+    /// The first violation.
     pub fn look(&mut self, nodes: &[Node], disks: &[(u64, Arc<Disk>)]) -> Result<(), (Rule, String)> {
         let told = |rule| move |error: anyhow::Error| (rule, format!("{error:#}"));
         ids::look(disks).map_err(told(Rule::Consensus))?;
@@ -51,7 +50,7 @@ impl Watch {
         self.replicas.look(nodes).map_err(told(Rule::Replicas))
     }
 
-    /// In how many terms somebody led.
+    /// The number of terms that had a leader.
     #[must_use]
     pub fn terms(&self) -> usize {
         self.leaders.terms()

@@ -1,4 +1,4 @@
-//! Replicas that applied the same log are the same, and in the end all are, and keep the state machine's own rules.
+//! Invariant: replicas are equal at equal log indexes, and finally converge to a valid state.
 
 use std::collections::BTreeMap;
 
@@ -29,7 +29,7 @@ impl Replicas {
     }
 }
 
-/// Whether all nodes have come to the same state.
+/// Whether all nodes have the same applied position and digest.
 ///
 /// # Errors
 /// A state cannot be read.
@@ -41,10 +41,10 @@ pub fn converged(nodes: &[Node]) -> Result<bool> {
     Ok(applied.windows(2).all(|pair| pair[0] == pair[1]))
 }
 
-/// Holds each node's whole state against the rules of the state machine.
+/// Checks each node's whole state against the state machine's invariants.
 ///
 /// # Errors
-/// A state breaks them.
+/// The first violation.
 pub fn check_states(nodes: &[Node]) -> Result<()> {
     for node in nodes {
         check::check(&*node.live.reader()).with_context(|| format!("the state of node {}", node.id))?;

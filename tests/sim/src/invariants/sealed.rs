@@ -1,4 +1,4 @@
-//! Every payload at rest opens as what it is, whatever became of the seeds, and as no other secret's.
+//! Invariant: after any key rotations, every stored payload opens, and only under its own name.
 
 use anyhow::{Context, Result, ensure};
 use futures::FutureExt as _;
@@ -7,10 +7,10 @@ use pi_seal::{Keyring, Kms, SealContext, kms};
 use pi_state::{Read, query};
 use pi_types::{ClusterName, RegionName, SecretName, SeedId};
 
-/// Looks at all payloads of a region's state. The KMS answers at once.
+/// Checks all payloads of a region. `keys` must respond without waiting.
 ///
 /// # Errors
-/// A payload that does not open, or opens where it does not belong.
+/// A payload does not open, or opens under another name.
 pub fn check(state: &dyn Read, keys: &dyn Kms, cluster: &ClusterName, region: &RegionName) -> Result<()> {
     let mut keyring = Keyring::system();
     let seeds = query::seeds(state)?;

@@ -1,4 +1,4 @@
-//! A node never takes a vote back, whatever becomes of its machine: it would vote twice in one term.
+//! Invariant: a saved vote survives any crash. Otherwise a node could vote twice in one term.
 
 use std::cmp::Ordering;
 
