@@ -1,9 +1,8 @@
-//! Looks for secrets where none may be: in files, output, traffic, command lines.
+//! Scans files, output, traffic and command lines for leaked secrets.
 //!
-//! A [`Canary`] is a secret that a test knows. [`Canaries`] finds it in every form in which it could lie somewhere: as it
-//! is; in base64 (both alphabets) wherever in a longer text it began; in that once more, as a manifest holds the `auth` of
-//! a payload; in hex; as the list of numbers that `{:?}` makes of bytes. All forms of all canaries are looked for in one
-//! pass. What was looked at is counted: to have found nothing in nothing is no result.
+//! A [`Canary`] is a secret that a test knows. [`Canaries`] finds all its encodings in one pass:
+//! plain, hex, the `{:?}` of bytes, base64 in both alphabets at every alignment, and double base64,
+//! as in a manifest's `auth`. Scanned input is counted, so a scan of nothing cannot pass.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -16,23 +15,23 @@ use anyhow::{Context, Result};
 use base64::Engine as _;
 use base64::engine::general_purpose::{STANDARD_NO_PAD, URL_SAFE_NO_PAD};
 
-/// What every password that helpers of this crate make begins with. Runs of `~` and `?` are where the alphabets of base64
-/// differ, however they are aligned.
+/// The prefix of every password from this crate's helpers. The runs of `~` and `?` make the two
+/// base64 alphabets differ at every alignment.
 pub const PASSWORD: &str = "pi-canary-~~~~????-is-no-password-";
 
-/// A shorter secret would be met by chance, and could not be told from other bytes in base64.
+/// A shorter secret could match by chance.
 const BYTES_MIN: usize = 16;
 
-/// A secret that must be nowhere.
+/// A secret that must not leak.
 pub struct Canary {
     name: String,
     secret: Vec<u8>,
-    /// Files and directories that it belongs into: the caller's own.
+    /// Files and directories that may contain the secret.
     belongs: Vec<PathBuf>,
 }
 
 impl Canary {
-    /// `name` is for people.
+    /// Creates a canary that findings call `name`.
     ///
     /// # Panics
     /// The secret is shorter than 16 bytes.
@@ -43,7 +42,7 @@ impl Canary {
         Self { name, secret, belongs: Vec::new() }
     }
 
-    /// It may be there, and in what lies below.
+    /// Allows the secret in and under `path`.
     #[must_use]
     pub fn belongs(mut self, path: impl Into<PathBuf>) -> Self {
         self.belongs.push(path.into());
@@ -51,29 +50,29 @@ impl Canary {
     }
 }
 
-/// What was found, and in how much.
+/// The result of a scan.
 #[derive(Default)]
 pub struct Findings {
-    /// A line for each secret, its form and its place.
+    /// One line per leak, with the secret's name, encoding and location.
     pub leaks: BTreeSet<String>,
-    /// Places looked at: files, or whatever else was told apart.
+    /// Number of scanned files or buffers.
     pub places: usize,
-    /// Their bytes.
+    /// Number of scanned bytes.
     pub bytes: usize,
 }
 
 impl Findings {
-    /// Adds others.
+    /// Merges another scan's result.
     pub fn add(&mut self, others: Self) {
         self.leaks.extend(others.leaks);
         self.places += others.places;
         self.bytes += others.bytes;
     }
 
-    /// Nothing may have been found, in at least so much.
+    /// Asserts that the scan found nothing and covered enough input.
     ///
     /// # Panics
-    /// Something was, or in less.
+    /// There is a leak, or too little was scanned.
     #[track_caller]
     pub fn must_be_clean(&self, what: &str, places_min: usize, bytes_min: usize) {
         println!("{what}: {self}");
@@ -90,19 +89,19 @@ impl fmt::Display for Findings {
     }
 }
 
-/// Finds all forms of some secrets.
+/// A scanner for all encodings of a set of secrets.
 pub struct Canaries {
     canaries: Vec<Canary>,
-    /// Of each pattern: whose it is, and which form.
+    /// The canary index and encoding name of each pattern.
     patterns: Vec<(usize, String)>,
     automaton: AhoCorasick,
 }
 
 impl Canaries {
-    /// For these.
+    /// Builds the scanner.
     ///
     /// # Panics
-    /// There are too many of them for one automaton.
+    /// There are too many patterns for one automaton.
     #[must_use]
     pub fn new(canaries: Vec<Canary>) -> Self {
         let (mut patterns, mut bytes) = (Vec::new(), Vec::new());
@@ -116,13 +115,13 @@ impl Canaries {
         Self { canaries, patterns, automaton }
     }
 
-    /// Looks at bytes; `place` names them.
+    /// Scans a buffer that findings call `place`.
     #[must_use]
     pub fn in_bytes(&self, place: &str, bytes: impl AsRef<[u8]>) -> Findings {
         self.look(place, bytes.as_ref(), |_| false)
     }
 
-    /// Looks at every file below a directory. Files that go away meanwhile, as those of a running store do, are passed over.
+    /// Scans every file under `dir`. Skips files that a running store deletes meanwhile.
     ///
     /// # Errors
     /// A file or directory cannot be read.
@@ -147,7 +146,7 @@ impl Canaries {
         Ok(findings)
     }
 
-    /// The name of a file is looked at, too.
+    /// Scans a file's content and path.
     fn in_file(&self, path: &Path, bytes: &[u8]) -> Findings {
         let place = path.display().to_string();
         let belongs = |canary: &Canary| canary.belongs.iter().any(|own| path.starts_with(own));
@@ -173,7 +172,7 @@ impl Canaries {
     }
 }
 
-/// [`PASSWORD`] alone.
+/// A scanner for [`PASSWORD`] only.
 pub(crate) static PASSWORDS: LazyLock<Canaries> =
     LazyLock::new(|| Canaries::new(vec![Canary::new("a password", PASSWORD)]));
 
@@ -185,7 +184,7 @@ fn unless_gone<T>(result: std::io::Result<T>, path: &Path) -> Result<Option<T>> 
     }
 }
 
-/// Every form of a secret, each with its name.
+/// Every encoding of a secret, with its name.
 fn forms(secret: &[u8]) -> Vec<(String, Vec<u8>)> {
     let mut forms = vec![("the clear".to_owned(), secret.to_vec())];
     let hex = |byte: &u8| format!("{byte:02x}");
@@ -195,25 +194,25 @@ fn forms(secret: &[u8]) -> Vec<(String, Vec<u8>)> {
     let numbers: Vec<String> = secret.iter().map(u8::to_string).collect();
     forms.push(("numbers".to_owned(), numbers.join(", ").into_bytes()));
     for (form, text) in base64_forms(secret) {
-        // Of what is already base64, without the characters in which the alphabets differ, mostly.
+        // A manifest encodes a payload's base64 `auth` a second time.
         for (again, twice) in base64_forms(&text) {
             forms.push((format!("{again} of {form}"), twice));
         }
         forms.push((form, text));
     }
     let mut seen = BTreeSet::new();
-    // Where the alphabets do not differ, the first name will do; hex without letters is one form.
+    // Encodings can coincide, such as hex without letters. Keep the first name.
     forms.retain(|(_, pattern)| seen.insert(pattern.clone()));
     forms
 }
 
-/// The characters of base64 that are the secret's alone, for each of the three places in a group at which it may begin.
+/// The base64 characters that depend only on the secret, for each of its three alignments.
 fn base64_forms(secret: &[u8]) -> Vec<(String, Vec<u8>)> {
     let mut forms = Vec::new();
     for (alphabet, engine) in [("base64", STANDARD_NO_PAD), ("base64url", URL_SAFE_NO_PAD)] {
         for before in 0..3 {
             let text = engine.encode([&vec![0; before][..], secret].concat());
-            // Characters that hold bits of what is before and behind belong to nobody alone.
+            // Drop characters that contain bits of neighbouring bytes.
             let (from, to) = ((before * 8).div_ceil(6), (before + secret.len()) * 8 / 6);
             forms.push((
                 format!("{alphabet}, {before} bytes into a group"),
@@ -234,7 +233,7 @@ mod tests {
         Canaries::new(vec![Canary::new("a password", PASSWORD), Canary::new("a key", [7_u8; 32])])
     }
 
-    /// Every form in which somebody else's code would leave the password: none of them is made by [`forms`].
+    /// Encodings of the password, produced independently of [`forms`].
     fn left_by_others() -> Vec<(String, String)> {
         let mut left = Vec::new();
         for before in ["", "b", "bo", "bob:"] {
@@ -266,7 +265,7 @@ mod tests {
             forms_met
                 .extend(found.leaks.iter().map(|leak| leak.split(':').next().unwrap_or_default().to_owned()));
         }
-        // The three alignments of both alphabets were met, each by itself.
+        // Each alignment of each alphabet must have matched.
         for alphabet in ["base64", "base64url"] {
             for before in 0..3 {
                 let form = format!("a password in {alphabet}, {before} bytes into a group");

@@ -1,5 +1,5 @@
-//! New certificates for a running cluster, from a new authority, as operators are told to replace them: first everybody trusts both
-//! authorities, then everybody shows the new certificates, then nobody trusts the old authority any more.
+//! Rotates a running cluster's certificate authority as the operator docs describe: trust both
+//! authorities, switch to new certificates, then remove the old authority.
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
@@ -14,7 +14,8 @@ use tokio::net::TcpStream;
 /// Replaces every certificate and the authority. Returns when every process uses them.
 ///
 /// # Errors
-/// The cluster speaks plaintext, a file cannot be written, or a process does not take the new files.
+/// The cluster speaks plaintext, a file cannot be written, or a process does not take the new
+/// files.
 pub async fn replace_certificates(cluster: &Cluster) -> Result<()> {
     let trusted = cluster.ca().context("the cluster speaks plaintext")?;
     let pki = trusted.parent().context("a file lies in a directory")?;
@@ -45,7 +46,7 @@ pub async fn replace_certificates(cluster: &Cluster) -> Result<()> {
     await_reloads(cluster, &before).await
 }
 
-/// The name of a process's files, and whom its certificate is for. A kubelet has none.
+/// The file stem and URI of a process's certificate; `None` for a kubelet.
 fn owner(process: &Process) -> Option<(String, String)> {
     let stem = process.name().replace('/', "-");
     let whom = match process.role {
@@ -56,7 +57,7 @@ fn owner(process: &Process) -> Option<(String, String)> {
     Some((stem, format!("pi://pi-dev/{whom}")))
 }
 
-/// Puts a file in the place of another, as a certificate manager does.
+/// Replaces a file atomically, as a certificate manager does.
 fn put(text: &[u8], path: &Path) -> Result<()> {
     let next = path.with_extension("next");
     fs::write(&next, text)?;
@@ -64,8 +65,8 @@ fn put(text: &[u8], path: &Path) -> Result<()> {
     fs::rename(next, path).with_context(|| format!("cannot replace {}", path.display()))
 }
 
-/// Waits until every process has read its certificates: they do so before they listen. One that is just starting would find the
-/// new ones at once, and never say that it uses others.
+/// Waits until every server listens, and so has read its certificates. A server that is still
+/// starting would read the new files directly and never log a reload.
 async fn await_started(cluster: &Cluster) -> Result<()> {
     for process in cluster.processes().iter().filter(|it| it.role != Role::Kubelet) {
         let listens = || async { TcpStream::connect(&process.address).await.ok() };
@@ -74,7 +75,7 @@ async fn await_started(cluster: &Cluster) -> Result<()> {
     Ok(())
 }
 
-/// How often a process has said that it uses new certificates.
+/// The number of certificate reloads in a process's log.
 fn reloads_of(process: &Process) -> usize {
     let log = fs::read_to_string(process.log()).unwrap_or_default();
     log.matches("new certificates are in use").count()
@@ -84,7 +85,7 @@ fn reloads(cluster: &Cluster) -> Vec<usize> {
     cluster.processes().iter().map(reloads_of).collect()
 }
 
-/// Waits until every process that has a certificate has said so again.
+/// Waits until every server has logged more reloads than in `before`.
 async fn await_reloads(cluster: &Cluster, before: &[usize]) -> Result<()> {
     let processes = cluster.processes().iter().zip(before);
     for (process, before) in processes.filter(|(process, _)| process.role != Role::Kubelet) {

@@ -1,11 +1,10 @@
-//! Clusters that end with their tests.
+//! Test clusters that clean up after themselves.
 //!
-//! Two things end a cluster: the drop of [`TestCluster`], which a panicking test reaches too, and, should the whole
-//! test process die (a signal, an abort), a small shell that waits for this to happen. The shell is also what ends the
-//! shared cluster, because Rust never drops statics.
+//! Dropping a [`TestCluster`] stops it, also on panic. If the test process dies, a watchdog shell
+//! stops it instead. The watchdog also stops the shared cluster, since statics are never dropped.
 //!
-//! When a cluster ends, no file of it may hold a password of [`crate::payload`], in whatever form: log, state, snapshots,
-//! audit trails, output. Of the shared one this is looked at whenever nobody uses it any more.
+//! On drop, all of a cluster's files are scanned for the passwords of [`crate::payload`]. The
+//! shared cluster is scanned whenever its last user releases it.
 
 use std::io::ErrorKind;
 use std::ops::{Deref, DerefMut};
@@ -24,16 +23,16 @@ use crate::canary::PASSWORDS;
 
 /// The first of the two regions.
 pub const US: &str = "us-central1";
-/// The second.
+/// The second of the two regions.
 pub const EU: &str = "eu-west1";
 
-/// Clusters at once, the shared one among them: each is three or six processes that fsync.
+/// Limits concurrent clusters, including the shared one. Each has three or six nodes that fsync.
 static SLOTS: LazyLock<Arc<Semaphore>> = LazyLock::new(|| Arc::new(Semaphore::new(2)));
 
-/// Waits for its standard input to end, which happens when the test process does, however it does.
+/// Waits for EOF on stdin, which comes however the test process exits, then stops the cluster.
 const WATCHDOG: &str = r#"cat >/dev/null; "$1" down --dir "$2" && { [ -e "$2/keep" ] || rm -rf "$2"; }"#;
 
-/// A cluster that ends with this value. Its directory stays when the test failed.
+/// A cluster that is killed on drop. Its directory is kept if the test failed.
 pub struct TestCluster {
     cluster: Cluster,
     dir: PathBuf,
@@ -42,17 +41,18 @@ pub struct TestCluster {
 }
 
 impl TestCluster {
-    /// Starts a cluster: two regions of three nodes and one gateway, no kubelets, unless `shape` says otherwise.
+    /// Starts two regions of three nodes and one gateway, unless `shape` changes the spec.
     ///
     /// # Errors
-    /// It does not come up; the error holds the last words of what failed.
+    /// The cluster does not start. The error quotes the failed process's log.
     pub async fn start(name: &str, shape: impl FnOnce(&mut Spec)) -> Result<Self> {
         let slot = Arc::clone(&SLOTS).acquire_owned().await.context("the semaphore is never closed")?;
         let started = Instant::now();
         let dir = tempfile::Builder::new().prefix(&format!("pi-e2e-{name}-")).tempdir()?.keep();
-        // For tests that speak HTTP/2 by hand. All clients and `pi` sign their requests.
+        // Unsigned tokens are for tests that send raw HTTP/2. Clients and `pi` sign theirs.
         let mut spec = Spec { insecure_tokens: true, kubelets: 0, ..Spec::new(&dir) };
-        // All tests are one source address to the gateways, and some send nothing but refused requests.
+        // All tests are one source address to the gateways, and some send nothing but refused
+        // requests.
         for setting in
             ["public_per_address_per_s", "connections_per_address_per_s", "connections_per_address_max"]
         {
@@ -67,23 +67,23 @@ impl TestCluster {
                 Ok(Self { cluster, dir, watchdog, _slot: slot })
             }
             Err(error) => {
-                // The watchdog ends what was started.
+                // The watchdog stops the processes that did start.
                 std::fs::write(dir.join("keep"), "")?;
                 Err(error.context(format!("{name}: the cluster did not come up; see {}", dir.display())))
             }
         }
     }
 
-    /// Where everything of it is.
+    /// The directory with all of the cluster's files.
     #[must_use]
     pub fn dir(&self) -> &Path {
         &self.dir
     }
 
-    /// Has its directory stay when it ends: what is in there is evidence.
+    /// Keeps the directory after the drop, for debugging.
     ///
     /// # Errors
-    /// The directory cannot be written to.
+    /// The directory is not writable.
     pub fn keep(&self) -> Result<()> {
         Ok(std::fs::write(self.dir.join("keep"), "")?)
     }
@@ -108,7 +108,7 @@ impl Drop for TestCluster {
         let _ = self.watchdog.kill();
         let _ = self.watchdog.wait();
         kill(&self.cluster);
-        // What another `pi-dev` started in the meantime.
+        // Also kill processes that a `pi-dev` command started meanwhile.
         if let Ok(again) = Cluster::open(&self.dir) {
             kill(&again);
         }
@@ -123,7 +123,7 @@ impl Drop for TestCluster {
     }
 }
 
-/// The directory is kept when it does.
+/// Panics and keeps the directory if a file contains a password.
 fn must_hold_no_password(dir: &Path) {
     let found = PASSWORDS.in_dir(dir).expect("the cluster's directory can be read");
     if !found.leaks.is_empty() || found.places == 0 {
@@ -149,18 +149,18 @@ fn watch_over(dir: &Path) -> Result<Child> {
         .stdin(Stdio::piped())
         .stdout(Stdio::null())
         .stderr(Stdio::null())
-        // A Ctrl-C in the terminal must not end it before it did its work.
+        // Ctrl-C must not kill the watchdog before it has cleaned up.
         .process_group(0)
         .spawn()
         .context("cannot start sh")
 }
 
-/// Shapes a cluster of one region, for tests that need no second one.
+/// Limits the cluster to one region.
 pub fn one_region(spec: &mut Spec) {
     spec.regions.truncate(1);
 }
 
-/// Shapes a cluster whose snapshots come so often that a short test sees several.
+/// Makes snapshots so frequent that a short test sees several.
 pub fn small_snapshots(spec: &mut Spec) {
     for (key, value) in [("raft.snapshot_every", "200"), ("raft.keep_logs", "50")] {
         spec.region_settings.push((key.to_owned(), value.to_owned()));
@@ -170,14 +170,14 @@ pub fn small_snapshots(spec: &mut Spec) {
 /// The shared cluster, borrowed by one test.
 pub struct Shared(&'static TestCluster);
 
-/// How many have borrowed it.
+/// The number of tests that are using the shared cluster.
 static BORROWED: AtomicUsize = AtomicUsize::new(0);
 
-/// The cluster that all tests share that break nothing: two regions of three nodes, two gateways. Tests tell their
-/// tenants apart ([`crate::tenant`]).
+/// The cluster for tests that inject no faults: two regions of three nodes, and two gateways. Each
+/// test must use its own tenant ([`crate::tenant`]).
 ///
 /// # Errors
-/// It did not come up; every test that wanted it gets the same error.
+/// The cluster did not start. Every caller gets the same error.
 pub async fn shared() -> Result<Shared> {
     static CLUSTER: OnceCell<Result<TestCluster, String>> = OnceCell::const_new();
     let cluster = CLUSTER

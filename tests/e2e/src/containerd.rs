@@ -1,6 +1,6 @@
-//! A real container runtime: Debian's `containerd`, a private one that shares nothing with the machine's.
+//! Runs a private `containerd` that shares nothing with the machine's own.
 //!
-//! Unpacking an image mounts its layers, for which one must be root, and outside of a confined container.
+//! Unpacking an image mounts its layers, which requires root outside of a confined container.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -14,14 +14,14 @@ use crate::disk::may_not_mount;
 /// The namespace that the Container Runtime Interface keeps its images in.
 const NAMESPACE: &str = "k8s.io";
 
-/// See the module. Everything of it is in its directory, which goes with it.
+/// A running `containerd`. Dropping it stops the process and removes its files.
 pub struct Containerd {
     _process: Tied,
     dir: tempfile::TempDir,
 }
 
 impl Containerd {
-    /// Why there cannot be one here, if so.
+    /// The reason why `containerd` cannot run on this machine, if any.
     #[must_use]
     pub fn is_missing() -> Option<&'static str> {
         let path = std::env::var_os("PATH").unwrap_or_default();
@@ -31,10 +31,10 @@ impl Containerd {
         may_not_mount()
     }
 
-    /// Starts one that knows no registry yet.
+    /// Starts an instance that trusts no test registry yet.
     ///
     /// # Errors
-    /// It does not serve.
+    /// It does not become ready.
     pub async fn start() -> Result<Self> {
         let dir = tempfile::Builder::new().prefix("pi-e2e-containerd-").tempdir()?;
         let at = |name: &str| dir.path().join(name).display().to_string();
@@ -58,7 +58,7 @@ impl Containerd {
         Ok(this)
     }
 
-    /// Where it serves: what a kubelet's `--cri` names.
+    /// The endpoint for a kubelet's `--cri`.
     #[must_use]
     pub fn endpoint(&self) -> String {
         format!("unix://{}", self.socket().display())
@@ -68,7 +68,7 @@ impl Containerd {
         self.dir.path().join("containerd.sock")
     }
 
-    /// Tells it which authority a registry's certificate comes from; it looks whenever it pulls.
+    /// Trusts a registry's certificate authority from the next pull on.
     ///
     /// # Errors
     /// The file cannot be written.
@@ -80,10 +80,10 @@ impl Containerd {
         Ok(std::fs::write(dir.join("hosts.toml"), hosts)?)
     }
 
-    /// The names of the images that it has.
+    /// The names of the stored images.
     ///
     /// # Errors
-    /// It does not answer.
+    /// `ctr` fails.
     pub fn images(&self) -> Result<Vec<String>> {
         let listed = self.ctr(&["images", "ls", "-q"])?;
         Ok(listed.lines().map(str::to_owned).collect())

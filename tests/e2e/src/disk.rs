@@ -1,4 +1,4 @@
-//! A disk of a node's own: a small ext4 in a file, which a test fills or lets fail.
+//! A small ext4 image under one node's data directory, which a test can fill or make fail.
 
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
@@ -9,10 +9,10 @@ use pi_dev::Process;
 use rustix::fs::{FallocateFlags, fallocate, statvfs};
 use tempfile::NamedTempFile;
 
-/// The kernel's number of the right to mount (capabilities(7)).
+/// The capability that mounting requires (capabilities(7)).
 const CAP_SYS_ADMIN: u32 = 21;
 
-/// Why this process may not mount anything, if so.
+/// The reason why this process cannot mount, if any.
 pub(crate) fn may_not_mount() -> Option<&'static str> {
     let status = fs::read_to_string("/proc/self/status").unwrap_or_default();
     let rights = status.lines().find_map(|line| line.strip_prefix("CapEff:"));
@@ -21,7 +21,7 @@ pub(crate) fn may_not_mount() -> Option<&'static str> {
         .then_some("this process may not mount: run as root, outside of a container")
 }
 
-/// See the module. Declare it before its cluster, so that it goes after it.
+/// A mounted image. Declare it before its cluster, so that the cluster is dropped first.
 pub struct SmallDisk {
     /// The node's data directory.
     mount: PathBuf,
@@ -29,7 +29,7 @@ pub struct SmallDisk {
 }
 
 impl SmallDisk {
-    /// Why there cannot be one here, if so.
+    /// The reason why this machine cannot mount an image, if any.
     #[must_use]
     pub fn is_missing() -> Option<&'static str> {
         if !Path::new("/dev/loop-control").exists() {
@@ -38,7 +38,7 @@ impl SmallDisk {
         may_not_mount()
     }
 
-    /// Moves the data of a node that is stopped to a disk of its own.
+    /// Moves a stopped node's data to a new disk of `mib` MiB.
     ///
     /// # Errors
     /// A command fails.
@@ -46,14 +46,14 @@ impl SmallDisk {
         let (mount, before) = (node.dir.join("data"), node.dir.join("data-before"));
         let image = NamedTempFile::new()?;
         image.as_file().set_len(mib << 20)?;
-        // No room that only root may use: nodes of a test are root's.
+        // Reserve no blocks for root, because the test's nodes run as root.
         run("mkfs.ext4", &["-q", "-m", "0"], &[image.path()])?;
         fs::rename(&mount, &before)?;
         fs::create_dir(&mount)?;
         let disk = Self { mount, image };
         disk.mount()?;
         run("cp", &["-a"], &[&before.join("."), &disk.mount])?;
-        // The node synced all of it, once. A disk that fails would take the copy with it.
+        // The original was synced, so the copy must survive a disk failure too.
         run("sync", &["-f"], &[&disk.mount])?;
         fs::remove_dir_all(&before)?;
         Ok(disk)
@@ -63,10 +63,10 @@ impl SmallDisk {
         run("mount", &["-o", "loop,errors=remount-ro"], &[self.image.path(), &self.mount])
     }
 
-    /// Takes all the room there is, as a log that runs wild does.
+    /// Allocates all free space.
     ///
     /// # Errors
-    /// There is none to be had.
+    /// The disk could not be filled.
     pub fn fill(&self) -> Result<()> {
         let filler = File::options().create(true).append(true).open(self.filler())?;
         let mut step = 64 << 20;
@@ -80,27 +80,27 @@ impl SmallDisk {
         Ok(())
     }
 
-    /// Gives it back.
+    /// Frees the space that [`Self::fill`] allocated.
     ///
     /// # Errors
-    /// Nothing was taken.
+    /// The disk was not filled.
     pub fn make_room(&self) -> Result<()> {
         Ok(fs::remove_file(self.filler())?)
     }
 
-    /// How much is free, in bytes.
+    /// Free space in bytes.
     ///
     /// # Errors
-    /// The disk is gone.
+    /// `statvfs` fails.
     pub fn free(&self) -> Result<u64> {
         let stat = statvfs(&self.mount)?;
         Ok(stat.f_bavail * stat.f_frsize)
     }
 
-    /// From now on it takes no writes: what the kernel does with a disk that fails.
+    /// Triggers a file system error, upon which the kernel remounts the disk read-only.
     ///
     /// # Errors
-    /// The kernel does not let a test do that.
+    /// The kernel does not offer the trigger.
     pub fn fail(&self) -> Result<()> {
         let mounts = fs::read_to_string("/proc/mounts")?;
         let mount = self.mount.display().to_string();
@@ -113,13 +113,13 @@ impl SmallDisk {
         fs::write(&trigger, "a test").with_context(|| trigger)
     }
 
-    /// Mends it, while no process uses it.
+    /// Runs `e2fsck` and remounts the disk.
     ///
     /// # Errors
-    /// It is in use.
+    /// The disk is in use.
     pub fn mend(&self) -> Result<()> {
         run("umount", &[], &[&self.mount])?;
-        // Ends with 1 when it corrected something.
+        // Exit code 1 means that errors were corrected.
         let checked = Command::new("e2fsck").arg("-fp").arg(self.image.path()).output()?;
         ensure!(checked.status.code().is_some_and(|code| code <= 1), "{checked:?}");
         self.mount()
@@ -134,7 +134,7 @@ impl Drop for SmallDisk {
     fn drop(&mut self) {
         drop(run("umount", &["-l"], &[&self.mount]));
         if !std::thread::panicking() {
-            // What the cluster had to leave: a directory that is in use cannot be removed.
+            // The mount kept the cluster from removing its directory.
             let all = std::env::temp_dir();
             let ours = self.mount.ancestors().find(|dir| dir.parent() == Some(all.as_path()));
             drop(ours.map(fs::remove_dir_all));

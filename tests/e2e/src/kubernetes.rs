@@ -1,9 +1,7 @@
-//! The part of a Kubernetes API server that keeps Secrets and service accounts: what `pi sync`
-//! needs, and enough for kubectl.
+//! A fake Kubernetes API server with Secrets and service accounts, for `pi sync` and kubectl.
 //!
-//! It checks what a real one does of these: the bearer's token, fields that Kubernetes does not
-//! know (by the types of its published schema), versions that a change was made for, and that a
-//! namespace exists. It runs no pods.
+//! Like a real server, it checks the bearer token, unknown fields (against the published schema),
+//! resource versions, and that the namespace exists. It runs no pods.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
@@ -30,10 +28,10 @@ use tokio_rustls::rustls::ServerConfig;
 use tokio_rustls::rustls::pki_types::pem::PemObject as _;
 use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer};
 
-/// What its only user sends.
+/// The only accepted bearer token.
 const TOKEN: &str = "the-token-of-a-service-account";
 
-/// See the module. It ends with this value.
+/// A running fake API server; stopped on drop.
 pub struct Kubernetes {
     dir: tempfile::TempDir,
     address: String,
@@ -42,26 +40,26 @@ pub struct Kubernetes {
     serves: JoinHandle<()>,
 }
 
-/// Namespace, resource (`secrets`, say) and name.
+/// Namespace, resource (such as `secrets`) and name.
 type Place = (String, String, String);
 
 #[derive(Default)]
 struct State {
     namespaces: BTreeSet<String>,
     objects: BTreeMap<Place, Value>,
-    /// The last version that was given out.
+    /// The latest resource version.
     version: u64,
     writes: Vec<String>,
 }
 
-/// What is answered in place of an object.
+/// An error response: status, reason and message.
 struct Refused(StatusCode, &'static str, String);
 
 impl Kubernetes {
-    /// Starts one with these namespaces, each with its service account `default`.
+    /// Starts a server with these namespaces, each with a `default` service account.
     ///
     /// # Errors
-    /// No port or no directory for it.
+    /// The listener or its files cannot be created.
     pub async fn start(namespaces: &[&str]) -> Result<Self> {
         let dir = tempfile::Builder::new().prefix("pi-e2e-kubernetes-").tempdir()?;
         let listener = TcpListener::bind("127.0.0.1:0").await?;
@@ -77,7 +75,7 @@ impl Kubernetes {
         Ok(this)
     }
 
-    /// The file with which clients reach it.
+    /// The path of a kubeconfig for this server.
     #[must_use]
     pub fn kubeconfig(&self) -> PathBuf {
         self.dir.path().join("kubeconfig")
@@ -93,8 +91,8 @@ impl Kubernetes {
         })
     }
 
-    /// Lays out what Kubernetes gives a pod whose service account may use it; host and port of the
-    /// server.
+    /// Writes the service account files that Kubernetes mounts into a pod. Returns the server's
+    /// host and port.
     ///
     /// # Errors
     /// The files cannot be written.
@@ -113,18 +111,18 @@ impl Kubernetes {
         self.put(name, "serviceaccounts", "default", account);
     }
 
-    /// An object as it is now.
+    /// The current version of an object.
     #[must_use]
     pub fn get(&self, namespace: &str, resource: &str, name: &str) -> Option<Value> {
         self.state().objects.get(&place(namespace, resource, name)).cloned()
     }
 
-    /// Creates or replaces an object, as another of its users.
+    /// Creates or replaces an object, as another Kubernetes user would.
     pub fn put(&self, namespace: &str, resource: &str, name: &str, object: Value) {
         self.state().store(place(namespace, resource, name), object);
     }
 
-    /// Deletes an object, as another of its users.
+    /// Deletes an object, as another Kubernetes user would.
     pub fn delete(&self, namespace: &str, resource: &str, name: &str) {
         self.state().objects.remove(&place(namespace, resource, name));
     }
@@ -135,10 +133,10 @@ impl Kubernetes {
         self.state().writes.clone()
     }
 
-    /// Ends all connections and accepts no others. What it has stays.
+    /// Closes the listener and all connections, but keeps the objects.
     pub async fn stop(&mut self) {
         self.serves.abort();
-        // It owns the listener.
+        // The port is free only after the task has ended.
         let _ = (&mut self.serves).await;
     }
 
@@ -176,7 +174,7 @@ fn certificate(dir: &Path) -> Result<TlsAcceptor> {
 }
 
 async fn serve(listener: TcpListener, tls: TlsAcceptor, state: Arc<Mutex<State>>) {
-    // They end with this task.
+    // Aborting this task drops the set, which closes the connections.
     let mut connections = JoinSet::new();
     while let Ok((stream, _)) = listener.accept().await {
         let (tls, state) = (tls.clone(), Arc::clone(&state));
@@ -312,7 +310,7 @@ impl State {
         json!({"kind": kind, "apiVersion": version, "metadata": metadata, "items": items})
     }
 
-    /// Stores an object, which gets a version of its own. False when it is as it was.
+    /// Stores an object under a new version. Returns false if the object is unchanged.
     fn store(&mut self, place: Place, mut object: Value) -> bool {
         let before = self.objects.get(&place);
         if before == Some(&object) {
@@ -358,7 +356,7 @@ fn check_secret(secret: &Value, name: &str) -> Result<(), Refused> {
     if is_valid { Ok(()) } else { Err(Refused(StatusCode::UNPROCESSABLE_ENTITY, "Invalid", message())) }
 }
 
-/// Refuses what the types of Kubernetes do not have, in the words of its strict decoder.
+/// Rejects unknown fields with the message of Kubernetes' strict decoder.
 fn check_fields(resource: &str, body: &Value) -> Result<(), Refused> {
     let known = match resource {
         "secrets" => serde_json::from_value::<Secret>(body.clone()).and_then(serde_json::to_value),
@@ -382,7 +380,7 @@ fn unknown_field(body: &Value, known: &Value) -> Option<String> {
     })
 }
 
-/// A JSON merge patch (RFC 7396). A strategic one is the same where no list has several authors.
+/// A JSON merge patch (RFC 7396). It equals a strategic merge unless a list has several writers.
 fn merge(object: &mut Value, patch: Value) {
     let Value::Object(patch) = patch else {
         *object = patch;
@@ -399,13 +397,13 @@ fn merge(object: &mut Value, patch: Value) {
     }
 }
 
-/// What kubectl asks before it sends anything.
+/// The discovery endpoints that kubectl reads first.
 fn discovery(path: &str) -> Result<Value, Refused> {
     let resource = |name: &str, kind: &str| {
         let verbs = ["create", "delete", "get", "list", "patch", "update"];
         json!({"name": name, "singularName": "", "namespaced": true, "kind": kind, "verbs": verbs})
     };
-    // That the server checks fields by itself is learnt from this parameter.
+    // kubectl detects server-side validation by this parameter.
     let operation = json!({
         "parameters": [{"name": "fieldValidation", "in": "query", "schema": {"type": "string"}}],
         "x-kubernetes-group-version-kind": {"group": "", "version": "v1", "kind": "Secret"},

@@ -1,12 +1,12 @@
-//! End-to-end tests: real binaries, real sockets, real RocksDB.
+//! Fixtures for tests with real binaries, sockets and RocksDB. The tests are in `tests/e2e`.
 //!
-//! Responsible for what several such suites need: clusters that end with their test ([`TestCluster`], [`shared`]), a
-//! load whose every outcome is known ([`Load`]), `pi` as a process ([`Pi`]), gRPC without a gRPC library ([`raw`]) for input
-//! that no library would send, a disk that can be filled and can fail ([`SmallDisk`]), a real registry to pull from ([`pi_dev::Registry`]) and a real runtime that does ([`Containerd`]), and a search for secrets where none may be
-//! ([`canary`], [`Wiretap`]): every password that helpers make is looked for in all files of every cluster when it ends. The
-//! tests themselves are in `tests/e2e`.
+//! - Clusters: [`TestCluster`], [`shared`].
+//! - Clients: [`Load`], [`Pi`], and [`raw`] for malformed requests.
+//! - Environment: [`SmallDisk`], [`Registry`], [`Containerd`], [`Kubernetes`], [`Prometheus`].
+//! - Leak detection: [`canary`], [`Wiretap`]. Every cluster's files are scanned when it stops.
 //!
-//! The binaries are taken from `PI_BIN_DIR`, else from beside the test: `cargo build --workspace --bins` first.
+//! Binaries come from `PI_BIN_DIR` or the test's target directory, so run
+//! `cargo build --workspace --bins` first.
 
 pub mod canary;
 mod certificates;
@@ -40,11 +40,11 @@ pub use replicas::{await_caught_up, await_equal_replicas, check_logs_are_small};
 pub use tied::Tied;
 pub use wiretap::{Link, Passed, Wiretap};
 
-/// Connects to the gateways and nodes of a cluster as everybody does in it: in TLS, with `pi-dev`'s own certificate, which
-/// nodes take for a gateway's.
+/// A connector for a cluster's gateways and nodes. It presents `pi-dev`'s certificate, which nodes
+/// accept as a gateway's.
 ///
 /// # Errors
-/// The certificates cannot be used.
+/// The certificates cannot be loaded.
 pub fn connector(cluster: &Cluster) -> Result<Connector> {
     let security = match cluster.ca() {
         Some(ca) => Security::load(Paths { ca: Some(ca), pair: cluster.own_certificate() })?,
@@ -53,16 +53,16 @@ pub fn connector(cluster: &Cluster) -> Result<Connector> {
     Ok(security.connector(ServerAuth::Name)?)
 }
 
-/// A connection for generated clients, which repeat nothing by themselves.
+/// A channel for generated clients, which do not retry.
 ///
 /// # Errors
-/// Nobody answers at the address, or not who should.
+/// The connection or the handshake fails.
 pub async fn channel(connector: Connector, address: &str) -> Result<Channel> {
     let scheme = if connector.is_tls() { "https" } else { "http" };
     Ok(Endpoint::from_shared(format!("{scheme}://{address}"))?.connect_with_connector(connector).await?)
 }
 
-/// A payload that every kubelet could use, told from others by its password, which begins as [`canary::PASSWORD`] does.
+/// A valid payload whose password is [`canary::PASSWORD`] followed by `password`.
 #[must_use]
 pub fn payload(password: &str) -> Vec<u8> {
     let password = format!("{}{password}", canary::PASSWORD);
@@ -70,10 +70,10 @@ pub fn payload(password: &str) -> Vec<u8> {
     serde_json::json!({"auths": {"registry.example.com": entry}}).to_string().into_bytes()
 }
 
-/// Such a payload of exactly `bytes` bytes.
+/// A [`payload`] of exactly `bytes` bytes.
 ///
 /// # Panics
-/// Fewer bytes than the smallest payload has.
+/// `bytes` is less than the size of the smallest payload.
 #[must_use]
 pub fn payload_of(bytes: usize) -> Vec<u8> {
     let empty = payload("").len();

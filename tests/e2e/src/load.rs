@@ -1,9 +1,8 @@
-//! A load whose every outcome is known in the end, so that what the store holds can be compared exactly.
+//! A write load that resolves every outcome, so the store can be compared exactly with a model.
 //!
-//! Each writer has a tenant of its own and does one thing at a time: create, update, read back, delete every other one.
-//! Where the client says that an outcome is unknown, the writer repeats under the same request id until it is told, as
-//! the service promises that it may; and where disks are full, until there is room. A write that was lost, done twice or answered wrongly then shows: as a refusal no
-//! correct store gives, or as a difference between the model and the store.
+//! Each writer has its own tenant and loops over create, update, read back and, every second time,
+//! delete. After an unknown outcome or a full disk it retries under the same request id. A lost or
+//! duplicated write then shows as an unexpected refusal or as a difference from the model.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -17,13 +16,13 @@ use tokio::task::JoinSet;
 
 use crate::{eventually, payload, tenant};
 
-/// How long one outcome is chased: longer than any outage the tests make.
+/// Time limit for retrying one write; longer than any outage in the tests.
 const RESOLVE_WITHIN: Duration = Duration::from_secs(60);
 
-/// Between two tries while disks are full.
+/// Pause between retries while disks are full.
 const FULL_PAUSE: Duration = Duration::from_millis(100);
 
-/// Writers at work.
+/// The running writers.
 pub struct Load {
     region: String,
     stop: Arc<AtomicBool>,
@@ -31,13 +30,13 @@ pub struct Load {
     writers: JoinSet<Result<Writer>>,
 }
 
-/// What writers did and were told.
+/// The results of a finished load.
 pub struct History {
     region: String,
     writers: Vec<Writer>,
 }
 
-/// What the model holds of a secret.
+/// A secret in the model.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Expected {
     uid: String,
@@ -52,11 +51,11 @@ struct Writer {
     model: BTreeMap<String, Expected>,
     /// When each write was acknowledged, and its revision.
     acknowledged: Vec<(Instant, u64)>,
-    /// How often the client did not know an outcome.
+    /// Calls that ended with an unknown outcome.
     unknown: u64,
-    /// How often it had no answer until its deadline, and nothing was done.
+    /// Calls that timed out without changing anything.
     unavailable: u64,
-    /// How often it was refused for want of room.
+    /// Calls that were refused because disks were full.
     full: u64,
     total: Arc<AtomicU64>,
 }
@@ -99,7 +98,7 @@ impl Load {
         Ok(load)
     }
 
-    /// Waits until so many writes more were acknowledged.
+    /// Waits until `writes` more writes are acknowledged.
     ///
     /// # Errors
     /// That takes longer than [`crate::PATIENCE`].
@@ -109,10 +108,10 @@ impl Load {
         eventually(&format!("{writes} more writes after {from}"), far).await
     }
 
-    /// Ends the load; every writer first learns the outcome of what it is at.
+    /// Stops the load after each writer has resolved its current write.
     ///
     /// # Errors
-    /// A writer was refused what it must not be, read what it did not write, or never learned an outcome.
+    /// A writer got an unexpected refusal or a wrong read, or could not resolve an outcome.
     pub async fn stop(mut self) -> Result<History> {
         self.stop.store(true, Ordering::Relaxed);
         let mut writers = Vec::new();
@@ -243,19 +242,19 @@ impl History {
         self.writers.iter().map(|w| w.acknowledged.len()).sum()
     }
 
-    /// How often a client did not know an outcome (and then asked again).
+    /// Calls that ended with an unknown outcome and were retried.
     #[must_use]
     pub fn unknown(&self) -> u64 {
         self.writers.iter().map(|w| w.unknown).sum()
     }
 
-    /// How often a client's call ended without its outcome, known or not; it was then asked again.
+    /// Calls that ended as unknown or unavailable and were retried.
     #[must_use]
     pub fn failed(&self) -> u64 {
         self.writers.iter().map(|w| w.unknown + w.unavailable).sum()
     }
 
-    /// How often a write was refused because disks were full; it was then asked again.
+    /// Writes that were refused because disks were full, and retried.
     #[must_use]
     pub fn refused_for_want_of_room(&self) -> u64 {
         self.writers.iter().map(|w| w.full).sum()
@@ -267,14 +266,14 @@ impl History {
         self.gaps().map(|(from, to)| to - from).max().unwrap_or_default()
     }
 
-    /// The longest one that ended between two moments.
+    /// The longest gap between acknowledged writes that ended between `from` and `to`.
     #[must_use]
     pub fn longest_gap_between(&self, from: Instant, to: Instant) -> Duration {
         let ended = self.gaps().filter(|(_, end)| (from..=to).contains(end));
         ended.map(|(from, to)| to - from).max().unwrap_or_default()
     }
 
-    /// From each acknowledgement to the next, whoever got it.
+    /// The intervals between consecutive acknowledgements, over all writers.
     fn gaps(&self) -> impl Iterator<Item = (Instant, Instant)> {
         let times: BTreeSet<Instant> =
             self.writers.iter().flat_map(|w| &w.acknowledged).map(|a| a.0).collect();
@@ -282,8 +281,8 @@ impl History {
         times.into_iter().zip(next)
     }
 
-    /// Compares the store with the model, exactly: names, uids, revisions, generations, payloads, use. Hence nothing
-    /// acknowledged is lost, nothing was done twice, and nothing is there that nobody wrote.
+    /// Compares names, uids, revisions, generations, payloads and quota use with the model. This
+    /// detects lost, duplicated and phantom writes.
     ///
     /// # Errors
     /// The first difference.

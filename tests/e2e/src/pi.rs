@@ -1,4 +1,4 @@
-//! `pi` as a user runs it: a process with a configuration file.
+//! Runs `pi` and `pi-region` commands as child processes.
 
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
@@ -9,11 +9,11 @@ use pi_dev::{Cluster, Keys, Process, bin_dir};
 /// Runs `pi` for one tenant against one cluster; requests are signed.
 pub struct Pi {
     config: PathBuf,
-    /// Who it is; `None`: as configured.
+    /// The credential; `None` uses the configuration file's.
     keys: Option<Keys>,
 }
 
-/// What a run ended with.
+/// The result of a finished command.
 #[derive(Debug)]
 pub struct Ran {
     /// The exit code; -1 after a signal.
@@ -25,7 +25,7 @@ pub struct Ran {
 }
 
 impl Pi {
-    /// As a tenant's admin, whose credential is made and told to every region where it is not yet.
+    /// Acts as a tenant's admin. Creates the credential in every region that lacks it.
     ///
     /// # Errors
     /// A region does not answer.
@@ -34,16 +34,16 @@ impl Pi {
         Ok(Self { config: config(&cluster.spec().dir), keys: Some(keys) })
     }
 
-    /// As whoever the cluster's `config` says: its tenant, or its operator. `dir` is the cluster's.
+    /// Acts as the tenant or operator of the configuration file in the cluster directory `dir`.
     #[must_use]
     pub fn configured(dir: &Path) -> Self {
         Self { config: config(dir), keys: None }
     }
 
-    /// The command, to be changed before it runs.
+    /// Builds the command without running it.
     ///
     /// # Errors
-    /// The binaries' place cannot be told.
+    /// The directory of the binaries is unknown.
     pub fn command(&self, args: &[&str]) -> Result<Command> {
         let mut command = Command::new(bin_dir()?.join("pi"));
         command
@@ -61,10 +61,10 @@ impl Pi {
         Ok(command)
     }
 
-    /// Runs it to its end, off the threads of the runtime.
+    /// Runs `pi` to completion on a blocking thread.
     ///
     /// # Errors
-    /// It cannot be started.
+    /// `pi` cannot be started.
     pub async fn run(&self, args: &[&str]) -> Result<Ran> {
         let mut command = self.command(args)?;
         let output = tokio::task::spawn_blocking(move || command.output())
@@ -77,18 +77,18 @@ impl Pi {
         })
     }
 
-    /// Runs it and expects exit code 0.
+    /// Runs `pi` and expects success.
     ///
     /// # Panics
-    /// It ends otherwise.
+    /// The exit code is not 0.
     pub async fn ok(&self, args: &[&str]) -> Ran {
         self.ends(args, 0).await
     }
 
-    /// Runs it and expects an exit code.
+    /// Runs `pi` and expects an exit code.
     ///
     /// # Panics
-    /// It ends otherwise.
+    /// The exit code is not `code`.
     pub async fn ends(&self, args: &[&str], code: i32) -> Ran {
         let ran = self.run(args).await.expect("pi runs");
         assert_eq!(ran.code, code, "pi {}: {ran:#?}", args.join(" "));
@@ -96,10 +96,10 @@ impl Pi {
     }
 }
 
-/// Runs a command of `pi-region` to its end, with the configuration of a node: `init`, `serve`, `audit`, `restore` and so on.
+/// Runs a `pi-region` command, such as `init`, to completion with a node's configuration.
 ///
 /// # Panics
-/// It cannot be started, or says what is no text.
+/// The program cannot be started, or its output is not UTF-8.
 #[must_use]
 pub fn pi_region(node: &Process, args: &[&str]) -> Ran {
     let program = bin_dir().expect("the binaries are somewhere").join("pi-region");
@@ -110,7 +110,7 @@ pub fn pi_region(node: &Process, args: &[&str]) -> Ran {
     Ran { code: output.status.code().unwrap_or(-1), out: text(output.stdout), err: text(output.stderr) }
 }
 
-/// Names the gateways.
+/// The client configuration that `pi-dev` wrote.
 fn config(dir: &Path) -> PathBuf {
     dir.join("config")
 }

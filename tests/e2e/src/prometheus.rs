@@ -1,4 +1,4 @@
-//! A real Prometheus, Debian's `prometheus`, that reads a cluster as `deploy/prometheus` says; and plain HTTP to ask it with.
+//! Runs a real Prometheus with the configuration in `deploy/prometheus`, and queries it over HTTP.
 
 use std::path::{Path, PathBuf};
 
@@ -10,27 +10,27 @@ use tokio::net::TcpStream;
 
 use crate::Tied;
 
-/// What it logs when it listens, before the address.
+/// The log text that precedes the listen address.
 const LISTENS: &str = "msg=\"Listening on\" address=";
 
-/// See the module. Everything of it is in its directory, which goes with it.
+/// A running Prometheus. Dropping it stops the process and removes its files.
 pub struct Prometheus {
     _process: Tied,
     _dir: tempfile::TempDir,
     address: String,
 }
 
-/// One time series of an answer.
+/// One time series of a query result.
 #[derive(Clone, Debug)]
 pub struct Series {
-    /// Its labels.
+    /// The labels, as a JSON object.
     pub labels: Value,
-    /// Its value now.
+    /// The current value.
     pub value: f64,
 }
 
 impl Prometheus {
-    /// Why there cannot be one here, if so.
+    /// The reason why Prometheus cannot run on this machine, if any.
     #[must_use]
     pub fn is_missing() -> Option<&'static str> {
         let path = std::env::var_os("PATH").unwrap_or_default();
@@ -39,11 +39,11 @@ impl Prometheus {
             .then_some("prometheus is not installed (cargo xtask setup)")
     }
 
-    /// Starts one with the text of a configuration in `deploy`, whose targets are replaced by
-    /// `processes`. It scrapes and evaluates each second, and alerts fire without their delay.
+    /// Starts Prometheus with `config`, the rules in `deploy`, and `processes` as targets. It
+    /// scrapes and evaluates every second, and alerts fire without their `for` delay.
     ///
     /// # Errors
-    /// The configuration lacks something to replace, or Prometheus does not start.
+    /// The configuration lacks a setting to replace, or Prometheus does not start.
     pub async fn start(deploy: &Path, config: &str, processes: &[&Process]) -> Result<Self> {
         let dir = tempfile::Builder::new().prefix("pi-e2e-prometheus-").tempdir()?;
         let file = |name: &str| dir.path().join(name).display().to_string();
@@ -73,10 +73,10 @@ impl Prometheus {
         Ok(this)
     }
 
-    /// Evaluates an expression now.
+    /// Runs an instant query.
     ///
     /// # Errors
-    /// It is none, or there is no answer.
+    /// The expression is invalid, or Prometheus does not answer.
     pub async fn query(&self, expression: &str) -> Result<Vec<Series>> {
         let data = self.ask(&format!("/api/v1/query?query={}", encoded(expression))).await?;
         let series = data["result"].as_array().context("the answer is no vector")?.iter().map(|one| {
@@ -86,10 +86,10 @@ impl Prometheus {
         series.collect()
     }
 
-    /// The names and expressions of the alerts, as it understood them.
+    /// The names and expressions of the loaded alerts.
     ///
     /// # Errors
-    /// There is no answer.
+    /// Prometheus does not answer.
     pub async fn alerts(&self) -> Result<Vec<(String, String)>> {
         let data = self.ask("/api/v1/rules?type=alert").await?;
         let groups = data["groups"].as_array().context("there are groups of rules")?;
@@ -133,10 +133,10 @@ fn encoded(text: &str) -> String {
     text.bytes().map(|byte| format!("%{byte:02X}")).collect()
 }
 
-/// What is answered there in plain HTTP: status and body. `None` where nothing is (yet).
+/// Sends a plain HTTP GET. Returns status and body, or `None` if there is no response.
 pub async fn get(address: &str, path: &str) -> Option<(u16, String)> {
     let mut stream = TcpStream::connect(address).await.ok()?;
-    // Of this version a body ends with its connection, and has no chunks.
+    // With HTTP/1.0 the body is not chunked and ends with the connection.
     stream.write_all(format!("GET {path} HTTP/1.0\r\nhost: localhost\r\n\r\n").as_bytes()).await.ok()?;
     let mut answer = String::new();
     stream.read_to_string(&mut answer).await.ok()?;

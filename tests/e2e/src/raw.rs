@@ -1,4 +1,4 @@
-//! gRPC by hand over HTTP/2, for input that no gRPC library would send, and answers looked at byte for byte.
+//! A minimal gRPC client on raw HTTP/2, for malformed requests that no gRPC library would send.
 
 use anyhow::{Context, Result};
 use bytes::{BufMut, Bytes, BytesMut};
@@ -14,20 +14,20 @@ use crate::connector;
 pub struct Call {
     /// `/package.Service/Method`.
     pub path: String,
-    /// Headers beside those that every call has; one of the same name replaces those.
+    /// Extra headers, which override default headers of the same name.
     pub headers: Vec<(&'static str, String)>,
     /// The whole body, frames included: see [`frame`].
     pub body: Bytes,
-    /// Whether the request ends behind the body, or is left open.
+    /// Whether the request stream is closed after the body.
     pub end: End,
 }
 
 /// See [`Call::end`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum End {
-    /// The usual.
+    /// Close the stream after the body.
     BehindBody,
-    /// The caller never says that this was all.
+    /// Leave the stream open.
     Never,
 }
 
@@ -51,18 +51,18 @@ impl Call {
 /// How a call ended.
 #[derive(Debug)]
 pub enum Answer {
-    /// With a gRPC status.
+    /// A gRPC status.
     Status(Status),
-    /// With an HTTP response that is no gRPC.
+    /// An HTTP status other than 200.
     Http(u16),
-    /// With a message and no end yet: a stream.
+    /// The first message of a stream that is still open.
     Streaming,
     /// The stream or the connection broke.
     Broken(String),
 }
 
 impl Answer {
-    /// The status, read as ours.
+    /// The decoded details of a gRPC status.
     #[must_use]
     pub fn details(&self) -> Option<Details> {
         match self {
@@ -72,7 +72,7 @@ impl Answer {
     }
 }
 
-/// A message behind gRPC's five bytes: not compressed, length.
+/// Adds gRPC's five-byte prefix for an uncompressed message.
 #[must_use]
 pub fn frame(message: &[u8]) -> Bytes {
     let mut frame = BytesMut::with_capacity(5 + message.len());
@@ -92,7 +92,7 @@ impl Connection {
     /// Connects to a gateway or a node of a cluster.
     ///
     /// # Errors
-    /// Nobody listens, or it does not speak HTTP/2.
+    /// The connection or the HTTP/2 handshake fails.
     pub async fn open(cluster: &Cluster, address: &str) -> Result<Self> {
         let connected = connector(cluster)?.connect(address).await;
         let stream = connected.with_context(|| format!("connecting to {address}"))?;
@@ -123,8 +123,8 @@ impl Connection {
         let ends = call.end == End::BehindBody;
         let (response, mut stream) = send.send_request(request, ends && call.body.is_empty())?;
         if !call.body.is_empty() {
-            // The whole body at once: h2 queues it and sends as the window opens. A refusal may come before any of it could be
-            // sent, which is no error: the answer says what there is to say.
+            // h2 queues the body and sends it as the window opens. Sending fails if the server has
+            // already refused the call; the response then has the reason.
             let _ = stream.send_data(call.body.clone(), ends);
         }
         let response = response.await?;
@@ -140,7 +140,7 @@ impl Connection {
             let data = data?;
             received += data.len();
             body.flow_control().release_capacity(data.len())?;
-            // A stream's first answer comes without an end; a unary answer's end comes with it.
+            // A watch sends no trailers, so stop at its first message.
             if received >= 5 && call.path.ends_with("/Watch") {
                 return Ok(Answer::Streaming);
             }

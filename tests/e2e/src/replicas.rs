@@ -1,4 +1,4 @@
-//! Are all replicas the same, and has one that was away come back?
+//! Checks on a region's replicas: equal state, catching up, and the size of their log files.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -8,8 +8,8 @@ use pi_dev::Cluster;
 
 use crate::{PATIENCE, eventually};
 
-/// Waits until every node of a region said its digest at one same index, and checks every two digests said of one
-/// index on the way. Returns that index. Works under light load too: then it takes a few more looks.
+/// Polls until all nodes have reported a digest at the same index, and returns that index. Compares
+/// all digests seen on the way. Also works under light load.
 ///
 /// # Errors
 /// Two nodes differ at the same index, or it takes longer than [`PATIENCE`].
@@ -62,11 +62,10 @@ pub async fn await_caught_up(cluster: &Cluster, region: &str, node: u64) -> Resu
     eventually(&format!("{region}/{node} has applied {committed}"), caught_up).await
 }
 
-/// What the nodes of a region wrote to their logs must be bounded: a line for each try of something that fails over
-/// and over fills a disk.
+/// Checks that the nodes' log files are small. Logging every failed retry would fill a disk.
 ///
 /// # Errors
-/// A log has more than 64 KiB.
+/// A log file has reached 64 KiB.
 pub fn check_logs_are_small(cluster: &Cluster, region: &str) -> Result<()> {
     for process in cluster.processes().iter().filter(|process| process.region == region) {
         let bytes = std::fs::metadata(process.log())?.len();

@@ -1,4 +1,4 @@
-//! A process beside a cluster that ends with its test, however that ends.
+//! A helper process that never outlives its test, even if the test process is killed.
 
 use std::ffi::OsStr;
 use std::io::Write as _;
@@ -8,22 +8,22 @@ use std::process::{Child, Command, Stdio};
 
 use anyhow::{Context as _, Result};
 
-/// Runs the program `$2` with the arguments behind it, its output in `$1`, until nobody holds the standard input any more. A line
-/// there names a signal that is sent instead.
+/// Runs the command `$2 ...` with its output in the file `$1`, and kills it when stdin closes. A
+/// line on stdin names a signal to send instead.
 const SHELL: &str = r#"log=$1; shift; "$@" >>"$log" 2>&1 </dev/null &
     if read -r signal; then kill -"$signal" $!; else kill -9 $!; fi; wait $!"#;
 
-/// See the module.
+/// A supervised process; killed on drop.
 pub struct Tied {
     shell: Child,
     log: PathBuf,
 }
 
 impl Tied {
-    /// Starts a program whose output goes to the file `log`.
+    /// Starts a program with its output in the file `log`.
     ///
     /// # Errors
-    /// There is no shell. That there is no such program is in the log.
+    /// `sh` cannot be started. A missing program is only reported in `log`.
     pub fn start(log: &Path, program: &Path, arguments: &[impl AsRef<OsStr>]) -> Result<Self> {
         let shell = Command::new("sh")
             .args(["-c", SHELL, "sh"])
@@ -33,23 +33,24 @@ impl Tied {
             .stdin(Stdio::piped())
             .stdout(Stdio::null())
             .stderr(Stdio::null())
-            // A Ctrl-C in the terminal must not end the shell before it did its work.
+            // Ctrl-C must not kill the shell before it has killed the program.
             .process_group(0)
             .spawn()
             .context("cannot start sh")?;
         Ok(Self { shell, log: log.to_owned() })
     }
 
-    /// What it printed so far.
+    /// The process's output so far.
     #[must_use]
     pub fn said(&self) -> String {
         std::fs::read_to_string(&self.log).unwrap_or_default()
     }
 
-    /// Sends SIGTERM and waits until it ends; its exit code, 128 and more after a signal.
+    /// Sends SIGTERM and returns the exit code, which is 128 or more if a signal killed the
+    /// process.
     ///
     /// # Errors
-    /// The shell that holds it is gone.
+    /// The supervising shell has exited.
     pub fn terminate(mut self) -> Result<Option<i32>> {
         let stdin = self.shell.stdin.as_mut().context("it is open until the end")?;
         stdin.write_all(b"TERM\n")?;

@@ -1,7 +1,7 @@
-//! Stands between the processes of a cluster and keeps what passes.
+//! A TCP proxy that records all traffic to and from a test cluster's nodes.
 //!
-//! Nodes listen some ports above those by which they are known ([`Spec::behind`]); here the known ones are listened on, and
-//! every byte is passed on and kept, each direction of each connection by itself, so that what spans packets is found.
+//! The proxy listens on the nodes' advertised ports, and the nodes listen [`Spec::behind`] ports
+//! higher. Each direction of a connection is one buffer, so a secret that spans packets is found.
 
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -12,10 +12,10 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinSet;
 
-/// How far above the known ports nodes listen.
+/// Offset from a node's advertised ports to its real ones.
 const BEHIND: u16 = 150;
 
-/// Who speaks.
+/// The two parties of a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Link {
     /// A gateway (or `pi-dev`, which has a gateway's certificate) and a node.
@@ -24,26 +24,26 @@ pub enum Link {
     Peers,
 }
 
-/// One direction of one connection.
+/// The recorded traffic in one direction of one connection.
 pub struct Passed {
-    /// Who speaks.
+    /// The parties.
     pub link: Link,
-    /// For people: which port, and which way.
+    /// The port and direction, for failure messages.
     pub name: String,
-    /// All of it.
+    /// The recorded bytes.
     pub bytes: Vec<u8>,
 }
 
 type Kept = Arc<Mutex<Vec<Arc<Mutex<Passed>>>>>;
 
-/// See the module. What it passes on ends with it.
+/// The proxy. Dropping it closes all its connections.
 pub struct Wiretap {
     kept: Kept,
     _listeners: JoinSet<()>,
 }
 
 impl Wiretap {
-    /// Shapes a cluster so that its nodes are reached through here, and begins to listen. Within a runtime.
+    /// Starts the proxy and changes `spec` to put the nodes behind it. Requires a tokio runtime.
     ///
     /// # Errors
     /// There are no free ports.
@@ -67,7 +67,7 @@ impl Wiretap {
         Ok(Self { kept, _listeners: listeners })
     }
 
-    /// All that has passed until now.
+    /// A copy of the traffic so far.
     #[must_use]
     pub fn passed(&self) -> Vec<Passed> {
         let kept = self.kept.lock().unwrap_or_else(PoisonError::into_inner);
@@ -94,7 +94,7 @@ async fn listen(listener: TcpListener, node: SocketAddr, link: Link, kept: Kept)
 }
 
 async fn pass(near: TcpStream, node: SocketAddr, link: Link, kept: Kept) {
-    // A node that is down refuses: the other side is told by the end of its connection.
+    // If the node is down, the dialer sees its connection close.
     let Ok(far) = TcpStream::connect(node).await else { return };
     if near.set_nodelay(true).and_then(|()| far.set_nodelay(true)).is_err() {
         return;
@@ -107,7 +107,7 @@ async fn pass(near: TcpStream, node: SocketAddr, link: Link, kept: Kept) {
     };
     let (there, back) = (keep("to"), keep("from"));
     let ((near_read, near_write), (far_read, far_write)) = (near.into_split(), far.into_split());
-    // When one side is gone without a word, as a killed process is, the other must learn it.
+    // Each direction forwards EOF, so that a process notices when its peer is killed.
     tokio::join!(copy(near_read, far_write, &there), copy(far_read, near_write, &back));
 }
 

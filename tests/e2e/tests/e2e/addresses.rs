@@ -10,7 +10,7 @@ use super::readiness::alarm;
 use super::scale::{finish, healthy, status};
 use super::signals::{edit, reload};
 
-/// The same port on another address of loopback.
+/// The same port on another loopback address.
 fn elsewhere(address: &str) -> String {
     address.replace("127.0.0.1", "127.0.0.2")
 }
@@ -60,7 +60,7 @@ async fn nodes_move_one_by_one_and_the_gateway_warns_of_its_seeds() {
     pi.ends(&["cluster", "status", "-r", US], 6).await;
     pi.ok(&["cluster", "status", "-r", US, "--ignore-warnings"]).await;
 
-    // Restarted with these seeds it is not ready, so that a rollout stops.
+    // A gateway that restarts with outdated seeds is not ready, which stops a rollout.
     cluster.stop(Role::Gateway, "", 1).await.unwrap();
     cluster.start(Role::Gateway, "", 1).unwrap();
     answers(gateway(&cluster), "/readyz", 503, "no seed has answered since the start").await;
@@ -138,7 +138,7 @@ async fn a_region_whose_nodes_all_moved_comes_back_with_every_write() {
     eventually("all addresses are recorded", recorded).await.unwrap();
     finish("move all nodes together", load).await;
 
-    // The setting is not needed again.
+    // `raft.moved` can be removed once the new addresses are recorded.
     for node in 1..=3 {
         cluster.stop(Role::Region, US, node).await.unwrap();
         edit(cluster.process(Role::Region, US, node), |config| config.replace(&setting, ""));
@@ -162,7 +162,7 @@ async fn a_node_is_replaced_by_one_with_a_new_disk_at_the_same_addresses() {
     });
     cluster.start(Role::Region, US, 4).unwrap();
     answers(&new, "/readyz", 503, "[-] member: the node belongs to no region yet").await;
-    // The gateway's complaint about the old node must not count against the new one.
+    // The gateway's report that the old node is unreachable must not count against the new one.
     answers(gateway(&cluster), "/metrics", 200, &format!("nodes_out_of_reach{{region=\"{US}\"}} 1")).await;
 
     let replace = ["cluster", "replace-node", "2", "--with", "4", "--address", &old.raft_address, "-r", US];

@@ -1,4 +1,4 @@
-//! `pi-region audit`, as an auditor runs it: beside nodes that run, and on the disk of one that does not.
+//! The audit trail, and `pi-region audit` on running and stopped nodes.
 
 use std::path::Path;
 use std::process::Command;
@@ -7,13 +7,13 @@ use pi_dev::{Process, Role};
 use pi_e2e::{Pi, TestCluster, US, eventually, one_region, pi_region, tenant};
 use serde_json::{Value, json};
 
-/// What it prints of a node, errors included, and whether it ended well.
+/// Runs `pi-region audit`. Returns whether it succeeded, and its stdout and stderr.
 fn audit(node: &Process, args: &[&str]) -> (bool, String) {
     let ran = pi_region(node, &[&["audit"], args].concat());
     (ran.code == 0, ran.out + &ran.err)
 }
 
-/// Every such record on all nodes, in order.
+/// The matching audit records of all nodes, sorted by time.
 fn records(cluster: &TestCluster, is_meant: impl Fn(&Value) -> bool) -> Vec<Value> {
     let mut found = Vec::new();
     for node in cluster.processes().iter().filter(|process| process.role == Role::Region) {
@@ -30,7 +30,7 @@ fn records(cluster: &TestCluster, is_meant: impl Fn(&Value) -> bool) -> Vec<Valu
     found
 }
 
-/// Every file below a directory, its size and when it was last written.
+/// The path, size and modification time of every file under `dir`.
 fn listing(dir: &Path) -> String {
     let output = Command::new("find").arg(dir).args(["-printf", "%p %s %T@\n"]).output().unwrap();
     assert!(output.status.success());
@@ -59,7 +59,7 @@ async fn a_trail_is_proven_beside_its_node_and_on_a_disk_that_stays_as_it_is() {
     }
     let all = || async { (audit(&nodes[0], &["heads"]).1.lines().count() == nodes.len()).then_some(()) };
     eventually("the first node knows the heads of all", all).await.unwrap();
-    // One hash finds a secret on all nodes.
+    // A secret's name has the same hash on all nodes.
     let names = nodes.iter().map(|node| audit(node, &["name", "--tenant", &of, "db"]).1);
     let names: Vec<String> = names.collect();
     assert!(names[0].starts_with("h:") && names.iter().all(|name| *name == names[0]), "{names:?}");
@@ -72,7 +72,7 @@ async fn a_trail_is_proven_beside_its_node_and_on_a_disk_that_stays_as_it_is() {
     assert!(good && said.contains("the region's log vouches"), "{said}");
     assert_eq!(listing(&nodes[0].dir), before, "something was written");
 
-    // A trail that nothing vouches for is not called proven.
+    // Without the heads in the database, verification must fail.
     let (db, hidden) = (nodes[0].dir.join("data/db"), nodes[0].dir.join("db"));
     std::fs::rename(&db, &hidden).unwrap();
     let (good, said) = audit(&nodes[0], &["verify"]);
@@ -92,7 +92,7 @@ async fn what_an_operator_did_to_a_credential_is_on_record() {
     for change in [&["set-roles", key, "--role=access,read"][..], &["disable", key], &["disable", key]] {
         pi.ok(&[&["credential"], change].concat()).await;
     }
-    // Who holds it is not let in, and that is on record, too.
+    // The disabled credential is refused, and the refusal is audited too.
     let secret = made.out.lines().find_map(|line| line.strip_prefix("secret-key: ")).unwrap();
     let mut command = pi.command(&["secret", "list", "-r", US]).unwrap();
     command.env("PI_ACCESS_KEY", key).env("PI_SECRET_KEY", secret);

@@ -1,4 +1,5 @@
-//! The worst days: all disks of a region lost, and a majority of them. Each counts the acknowledged writes before and after.
+//! Disaster recovery after a region loses all disks or a majority of them. Both tests verify the
+//! acknowledged writes afterwards.
 
 use std::path::Path;
 use std::time::Instant;
@@ -33,7 +34,7 @@ async fn get(client: &pi_client::Client, name: &str) -> secrets::Secret {
     client.get(request, CallOptions::default()).await.unwrap().secret.unwrap()
 }
 
-/// Watches up to where the present state is complete; returns where to go on.
+/// Returns the resume token that follows a watch's initial state.
 async fn watched(client: &pi_client::Client) -> String {
     let mut watch = client.watch(secrets::WatchRequest::default(), CallOptions::default()).unwrap();
     while watch.resume_token().is_empty() {
@@ -63,7 +64,7 @@ async fn a_region_whose_disks_are_all_lost_is_restored_from_a_backup_and_every_p
     assert_eq!(first.registries.len(), 1, "{first:?}");
     let token = watched(&client).await;
 
-    // Under load, which it does not stop.
+    // A backup must not block writes.
     let during = Load::start(&cluster, US, 4).await.unwrap();
     during.progress(50).await.unwrap();
     let file = cluster.dir().join("us.pibackup");
@@ -83,7 +84,7 @@ async fn a_region_whose_disks_are_all_lost_is_restored_from_a_backup_and_every_p
     let bad = cluster.dir().join("bad.pibackup");
     flip(&file, &bad);
 
-    // Everything is lost but one old disk, whose machine was forgotten.
+    // Nodes 1 and 2 lose their disks. The operator overlooks node 3, which keeps its old one.
     for node in 1..=3 {
         cluster.kill(Role::Region, US, node).await.unwrap();
     }
@@ -116,12 +117,12 @@ async fn a_region_whose_disks_are_all_lost_is_restored_from_a_backup_and_every_p
     assert_eq!(gone.reason(), Some(reason::SECRET_NOT_FOUND));
     let next = create(&client, "second").await;
     assert!(next > late, "revision {next} is not above {late}, which was given out before");
-    // A watcher of the former life must look at everything again.
+    // A resume token from before the restore is invalid, so the watcher must list again.
     let request = secrets::WatchRequest { resume_token: token, ..secrets::WatchRequest::default() };
     let mut old = client.watch(request, CallOptions::default()).unwrap();
     assert_eq!(old.next().await.unwrap().unwrap_err().reason(), Some(reason::WATCH_TOO_OLD));
 
-    // The old disk has no part in the new group, and the region says so.
+    // The old disk does not belong to the restored group, and an alarm reports that.
     let alarm = || async {
         let ran = pi.run(&["cluster", "status", "-r", US]).await.ok()?;
         (ran.out.contains("DATA_LOST: node 3") && ran.out.contains("belongs to group")).then_some(ran.out)
@@ -139,7 +140,7 @@ async fn a_region_whose_disks_are_all_lost_is_restored_from_a_backup_and_every_p
     eventually("the region is as it was", well).await.unwrap();
     await_equal_replicas(&cluster, US).await.unwrap();
 
-    // The leader has noted which disks the others have: one that comes back with an empty one counts for nothing again.
+    // The leader has recorded the followers' store ids, so it detects another wiped disk.
     cluster.kill(Role::Region, US, 2).await.unwrap();
     let two = cluster.process(Role::Region, US, 2);
     wipe(two);
@@ -158,13 +159,13 @@ async fn a_region_whose_majority_is_lost_for_good_goes_on_from_the_survivor_with
     let pi = Pi::configured(cluster.dir());
     let load = Load::start(&cluster, US, 4).await.unwrap();
     load.progress(100).await.unwrap();
-    // One falls behind before the end.
+    // One follower falls behind before the disaster.
     let leader = cluster.await_leader(US).await.unwrap();
     let (stale, survivor) = (leader % 3 + 1, (leader + 1) % 3 + 1);
     cluster.kill(Role::Region, US, stale).await.unwrap();
     load.progress(100).await.unwrap();
     let history = load.stop().await.unwrap();
-    // So that the survivor has heard of all of it; what it has not, is lost.
+    // Recovery loses entries that the survivor lacks, so let it catch up.
     let caught_up = || async {
         let [leader, other] = [leader, survivor].map(|node| cluster.node_status(US, node));
         let (leader, other) = (leader.await.ok()?, other.await.ok()?);
@@ -182,7 +183,7 @@ async fn a_region_whose_majority_is_lost_for_good_goes_on_from_the_survivor_with
     let lines = [behind, ahead].map(|node| line(done(node, &["recover"])));
     let refused = pi_region(behind, &["recover", "--accept-loss", "--survivor", &lines[1]]);
     assert!(refused.code == 1 && refused.err.contains("nothing is lost"), "{refused:?}");
-    // Two of three would be a majority: the other one's disk is gone, too, and only its line is left.
+    // Two survivors are a majority, so recovery is refused on the up-to-date node too.
     let refused = pi_region(ahead, &["recover", "--accept-loss", "--survivor", &lines[0]]);
     assert!(refused.code == 1 && refused.err.contains("are a majority"), "{refused:?}");
     wipe(behind);
@@ -198,7 +199,7 @@ async fn a_region_whose_majority_is_lost_for_good_goes_on_from_the_survivor_with
     history.verify().await.unwrap();
     println!("{} writes acknowledged, 0 lost", history.acknowledged());
 
-    // It grows again, by new nodes under new ids.
+    // Grow back to three nodes, with new ids.
     for node in [leader, stale] {
         cluster.drop_node(US, node).await.unwrap();
     }

@@ -1,5 +1,5 @@
-//! Bad days of a region, each with the row of `docs/operating/bad-days.md` that it proves: disks that are full, that fail, that hold
-//! something else than was written; and a node that hardly moves.
+//! The failure scenarios of `docs/operating/bad-days.md`: full, failing and corrupted disks, and a
+//! slow follower.
 
 use std::time::{Duration, Instant};
 
@@ -14,10 +14,12 @@ use serde_json::Value;
 
 use crate::monitoring::{get, read};
 
-/// Each node's disk. With a floor of 64 MiB (`pi-dev`'s), 40 MiB of records and logs and up to 32 in reserve.
+/// Disk size per node. It covers `pi-dev`'s 64 MiB floor, 40 MiB of records and logs, and a reserve
+/// of up to 32 MiB.
 const DISK_MIB: u64 = 288;
 
-/// A region whose nodes have a small disk each; `None`, and why, where no disk can be mounted. The disks come first, to go last.
+/// Starts a region with `nodes` on small disks; `None` if this machine cannot mount them. The disks
+/// are first in the tuple so that, once destructured, they are dropped last.
 async fn on_small_disks(name: &str, nodes: &[u64]) -> Option<(Vec<SmallDisk>, TestCluster)> {
     if let Some(why) = SmallDisk::is_missing() {
         println!("skipped: {why}");
@@ -42,7 +44,7 @@ fn create(name: &str) -> secrets::CreateRequest {
     }
 }
 
-/// Waits until a create is refused because disks are full, and returns the words.
+/// Waits until a create is refused because disks are full, and returns the message.
 async fn refused(client: &Client) -> String {
     let attempt = || async {
         match client.create(create("one-more"), CallOptions::default()).await {
@@ -59,7 +61,7 @@ async fn refused(client: &Client) -> String {
     eventually("creates are refused for want of room", attempt).await.unwrap()
 }
 
-/// What goes on while disks are full: everything but growing.
+/// Checks the operations that must work while disks are full.
 async fn reads_and_deletes(client: &Client, name: &str) {
     let name = name.to_owned();
     let get = secrets::GetRequest { name: name.clone(), ..Default::default() };
@@ -100,7 +102,7 @@ async fn full_disks_stop_growth_alone_survive_restarts_and_end_by_themselves() {
     let load = Load::start(&cluster, US, 4).await.unwrap();
     load.progress(100).await.unwrap();
 
-    // One disk: another node leads, and nobody is refused.
+    // With one full disk, leadership moves and writes continue.
     let first = cluster.await_leader(US).await.unwrap();
     disk(first).fill().unwrap();
     let filled = Instant::now();
@@ -110,7 +112,7 @@ async fn full_disks_stop_growth_alone_survive_restarts_and_end_by_themselves() {
     load.progress(100).await.unwrap();
     assert!(alarms(&pi).await.contains(&("DISK_FULL".to_owned(), first)));
 
-    // Two of three: the region does not grow.
+    // With two full disks, creates are refused.
     disk(second).fill().unwrap();
     let said = refused(&client).await;
     println!("{said}");
@@ -123,7 +125,7 @@ async fn full_disks_stop_growth_alone_survive_restarts_and_end_by_themselves() {
     for node in [0, first, second] {
         assert!(found.contains(&("DISK_FULL".to_owned(), node)), "{node}: {found:?}");
     }
-    // Whoever refused may have handed leadership on since, and the next leader asks the others first.
+    // Leadership may have moved since the refusal, and a new leader must poll its peers first.
     let told = || async {
         let leader = cluster.leader(US).await?;
         let (_, metrics) = get(cluster.process(Role::Region, US, leader), "/metrics").await?;
@@ -134,7 +136,7 @@ async fn full_disks_stop_growth_alone_survive_restarts_and_end_by_themselves() {
     let (code, ready) = get(cluster.process(Role::Region, US, first), "/readyz?verbose").await.unwrap();
     assert!(code == 200 && ready.contains("[!] disk: "), "{code} {ready}");
 
-    // Killed and started again, with no room but their own.
+    // The nodes must restart with only their own reserve as free space.
     for (node, name) in [(first, "s-1"), (second, "s-2")] {
         cluster.kill(Role::Region, US, node).await.unwrap();
         let free = disk(node).free().unwrap();
@@ -212,7 +214,7 @@ async fn an_empty_node_takes_under_140_mib_and_still_deletes_and_restarts_on_a_f
     assert!(disk.free().unwrap() > 32 << 20, "further deletes have room");
 }
 
-/// Waits until a node's process has ended, and returns its last words.
+/// Waits until a node exits, and returns its last log lines.
 async fn ended(process: &Process) -> String {
     eventually("the node ends", || async { (!process.alive()).then_some(()) }).await.unwrap();
     let log = std::fs::read_to_string(process.log()).unwrap();
@@ -258,7 +260,7 @@ async fn a_node_whose_files_were_damaged_does_not_start_and_names_the_remedy() {
     cluster.kill(Role::Region, US, node).await.unwrap();
     let process = cluster.process(Role::Region, US, node);
     let files = std::fs::read_dir(process.dir.join("data/db")).unwrap().map(|entry| entry.unwrap().path());
-    // The newest write-ahead log, in the midst of what was written.
+    // Flip a bit in the middle of the newest write-ahead log.
     let log = files.filter(|path| path.extension().is_some_and(|kind| kind == "log")).max().unwrap();
     let mut bytes = std::fs::read(&log).unwrap();
     let written = bytes.iter().rposition(|byte| *byte != 0).unwrap();

@@ -1,5 +1,5 @@
-//! Secrets that are known, in a cluster that is led through everything that carries one; then they are looked for wherever
-//! they may not be: in every file, all output, every error, every command line, and what passed between processes.
+//! Leak tests. Known secrets pass through every path that handles one, and then files, output,
+//! errors, command lines and network traffic are scanned for them.
 
 use std::collections::BTreeMap;
 use std::os::unix::fs::PermissionsExt as _;
@@ -23,7 +23,7 @@ use rustix::process::Signal;
 
 use crate::monitoring::get;
 
-/// Everything that is said, but what each frame of each connection holds at `trace`, which would be gigabytes.
+/// The most verbose log filter, except for openraft's `trace` level, which would write gigabytes.
 const LOUD: &str = "trace,openraft=debug";
 
 fn options() -> CallOptions {
@@ -44,13 +44,13 @@ async fn access(client: &Client, name: &str) -> Result<Vec<u8>, Error> {
     client.access(request, options()).await.map(|answer| answer.payload.to_vec())
 }
 
-/// How a run of `pi` is meant to end.
+/// The expected result of a `pi` command.
 enum Ends {
     Well,
     Refused,
 }
 
-/// What a test was told that is no answer to who asked for a secret: output, errors, statuses.
+/// Collected output, errors and statuses, none of which may contain a secret.
 #[derive(Default)]
 struct Told(Vec<(String, String)>);
 
@@ -59,14 +59,14 @@ impl Told {
         self.0.push((what.to_owned(), text.into()));
     }
 
-    /// Both ways in which an error is printed. What is no refusal fails the test.
+    /// Expects an error and records both its `Display` and `Debug` forms.
     #[track_caller]
     fn refused<T>(&mut self, what: &str, outcome: Result<T, Error>) {
         let error = outcome.err().unwrap_or_else(|| panic!("{what} must be refused"));
         self.say(what, format!("{error}\n{error:?}\n{:?}", error.details()));
     }
 
-    /// Runs `pi` to its end.
+    /// Runs `pi` and records its output.
     async fn pi(&mut self, pi: &Pi, args: &[&str], stdin: Option<&Path>, ends: Ends) {
         let mut command = pi.command(args).unwrap();
         if let Some(stdin) = stdin {
@@ -90,10 +90,10 @@ impl Told {
     }
 }
 
-/// Looks at all command lines of this machine, over and over, until it is stopped.
+/// Samples the command lines of all processes until it is stopped.
 struct CommandLines {
     stop: Arc<AtomicBool>,
-    /// How often each was seen.
+    /// How often each command line was seen.
     seen: Arc<Mutex<BTreeMap<Vec<u8>, u64>>>,
     thread: std::thread::JoinHandle<()>,
 }
@@ -120,7 +120,7 @@ impl CommandLines {
         lines.filter(|line| !line.is_empty()).collect()
     }
 
-    /// Whether somebody was seen who was given the password on the command line, as he may be.
+    /// Whether a command line with an explicit `--docker-password` was seen.
     fn saw_one_who_may(&self) -> bool {
         self.seen.lock().unwrap_or_else(PoisonError::into_inner).keys().any(|line| Self::may(line))
     }
@@ -130,7 +130,7 @@ impl CommandLines {
         line.split('\0').any(|argument| argument.starts_with("--docker-password="))
     }
 
-    /// What was seen, of everybody but those.
+    /// Returns the command lines seen, except those with an explicit `--docker-password`.
     fn stop(self) -> Vec<Vec<u8>> {
         self.stop.store(true, Ordering::Relaxed);
         self.thread.join().expect("it does not panic");
@@ -139,10 +139,10 @@ impl CommandLines {
     }
 }
 
-/// Whoever the test itself is, whose secrets are known.
+/// The test's own credential and tokens.
 struct Holder {
     keys: Keys,
-    /// Tokens, by what they are good for.
+    /// Valid and invalid tokens, each with a description.
     tokens: Vec<(&'static str, Token)>,
 }
 
@@ -157,7 +157,7 @@ impl Holder {
             let audience = Audience { cluster: "pi-dev".parse().unwrap(), region: region.parse().unwrap() };
             Signer::new(keys.access_key_id, &keys.secret_key).sign(&audience, now_ms() + ahead_s * 1_000)
         };
-        // Another header and claims, and a signature that is none.
+        // The extra character makes the signature invalid.
         let malformed = Token::new(format!("{}x", sign(US, 0).expose())).unwrap();
         let tokens = vec![
             ("a good token", sign(US, 0)),
@@ -173,7 +173,7 @@ impl Holder {
         cluster.client_with(cluster.gateways(), Some(credential), US).unwrap()
     }
 
-    /// Of a token its signature, which is no other's; of the key both forms.
+    /// A canary for each token's signature, which is its unique part.
     fn canaries(&self) -> Vec<Canary> {
         let signature = |token: &Token| token.expose().rsplit_once('.').unwrap().1.to_owned();
         let tokens = self.tokens.iter().map(|(name, token)| Canary::new(*name, signature(token)));
@@ -181,7 +181,7 @@ impl Holder {
     }
 }
 
-/// A secret key as text and as bytes.
+/// Canaries for a secret key as text and as bytes.
 fn key_canaries(name: &str, keys: &Keys, belongs: &[PathBuf]) -> Vec<Canary> {
     let text = keys.secret_key.to_text();
     let bytes = URL_SAFE_NO_PAD.decode(text.strip_prefix("pisk_").unwrap()).unwrap();
@@ -189,7 +189,7 @@ fn key_canaries(name: &str, keys: &Keys, belongs: &[PathBuf]) -> Vec<Canary> {
     forms.map(|form| belongs.iter().fold(form, Canary::belongs)).into()
 }
 
-/// The body of each private key and key-encryption key that lies in a file, which is where it belongs.
+/// A canary for each `.key` file under `dir`, allowed only in that file.
 fn file_canaries(dir: &Path) -> Vec<Canary> {
     let mut canaries = Vec::new();
     let mut dirs = vec![dir.to_path_buf()];
@@ -210,7 +210,7 @@ fn file_canaries(dir: &Path) -> Vec<Canary> {
     canaries
 }
 
-/// The keys that the region's seeds are wrapped with.
+/// Canaries for the key that wraps the region's seeds.
 fn seal_canaries(dir: &Path) -> Vec<Canary> {
     let path = dir.join("keys").join(format!("seal-{US}"));
     let text = std::fs::read_to_string(&path).unwrap();
@@ -224,7 +224,7 @@ fn seal_canaries(dir: &Path) -> Vec<Canary> {
     canaries
 }
 
-/// All that may be nowhere in a cluster but where it belongs.
+/// Canaries for all secrets of a cluster.
 fn canaries(cluster: &TestCluster, holder: &Holder) -> Canaries {
     let dir = cluster.dir();
     let own = [dir.join("config"), dir.join("keys")];
@@ -239,7 +239,7 @@ fn canaries(cluster: &TestCluster, holder: &Holder) -> Canaries {
     Canaries::new(all)
 }
 
-/// Every way in which a request about a secret ends.
+/// Provokes every kind of success and error with the typed client.
 async fn ask_for_everything(cluster: &Cluster, holder: &Holder, told: &mut Told) {
     let client = holder.client(cluster, 0);
     let mut watch = client.watch(secrets::WatchRequest::default(), options()).unwrap();
@@ -296,7 +296,7 @@ async fn ask_for_everything(cluster: &Cluster, holder: &Holder, told: &mut Told)
     told.refused("an operator's access", access(&operator, "one").await);
 }
 
-/// The same with `pi`: what it is given in files, on standard input, and on its command line.
+/// Passes valid and invalid secrets to `pi` in files, on stdin and as arguments.
 async fn run_pi(cluster: &TestCluster, lines: &CommandLines, told: &mut Told) {
     let files = tempfile::tempdir().unwrap();
     let write = |name: &str, bytes: &[u8]| {
@@ -353,7 +353,7 @@ async fn run_pi(cluster: &TestCluster, lines: &CommandLines, told: &mut Told) {
     ] {
         told.pi(&pi, args, None, Ends::Well).await;
     }
-    // May be seen, and is: that the others are not is worth something then. The output must be clean all the same.
+    // Positive control: the sampler must see a password argument. The output must still be clean.
     let given = format!("--docker-password={PASSWORD}");
     for number in 0..40 {
         let name = format!("given-{number}");
@@ -366,7 +366,7 @@ async fn run_pi(cluster: &TestCluster, lines: &CommandLines, told: &mut Told) {
     panic!("the command line of pi was never seen");
 }
 
-/// A node stops, the log goes on without it, and it comes back by a snapshot.
+/// Stops a follower until the log is purged, so that it needs a snapshot.
 async fn catch_up_by_snapshot(cluster: &mut TestCluster, load: &Load) {
     let leader = cluster.await_leader(US).await.unwrap();
     let follower = leader % 3 + 1;
@@ -386,7 +386,7 @@ async fn catch_up_by_snapshot(cluster: &mut TestCluster, load: &Load) {
     load.progress(20).await.unwrap();
 }
 
-/// A process that crashes leaves no memory behind.
+/// Aborts a process, checks that it dumps no core, and restarts it.
 async fn crash(cluster: &mut TestCluster, role: Role, region: &str, node: u64) {
     let process = cluster.process(role, region, node).clone();
     let pid = process.pid.unwrap();
@@ -410,7 +410,7 @@ async fn crash(cluster: &mut TestCluster, role: Role, region: &str, node: u64) {
     cluster.start(role, region, node).unwrap();
 }
 
-/// Proves every node's trail, with the nodes stopped.
+/// Verifies the audit trails of the stopped nodes.
 fn audit_verify(cluster: &Cluster, told: &mut Told) {
     for node in 1..=3 {
         let process = cluster.process(Role::Region, US, node);
@@ -488,11 +488,11 @@ async fn no_secret_is_in_a_file_an_output_an_error_a_command_line_or_on_the_wire
     for passed in passed.iter().filter(|passed| passed.bytes.len() > 2) {
         assert_eq!(passed.bytes[0], 0x16, "{} does not begin with a handshake of TLS", passed.name);
     }
-    // How much that is depends on how fast the machine is: a fifth of what a slow one had.
+    // The traffic depends on the machine's speed. The minimum is a fifth of a slow machine's.
     for (link, bytes_min) in [(Link::Peers, 200_000), (Link::Gateway, 200_000)] {
         traffic(&canaries, &passed, link).must_be_clean(&format!("{link:?}"), 4, bytes_min);
     }
-    // The search would have found it.
+    // Positive control: the scan finds a planted password.
     let planted = dir.join(US).join("1/log");
     std::fs::write(&planted, [std::fs::read(&planted).unwrap(), PASSWORD.as_bytes().to_vec()].concat())
         .unwrap();
@@ -516,7 +516,7 @@ async fn beneath_tls_nodes_send_each_other_sealed_payloads_alone() {
     load.progress(50).await.unwrap();
     catch_up_by_snapshot(&mut cluster, &load).await;
     load.stop().await.unwrap().verify().await.unwrap();
-    // What every peer does get, and in the clear: names.
+    // Positive control: peers receive secret names in plaintext.
     let name = tenant("name-of-a-secret-that-is-none");
     let client = cluster.client(&tenant("beneath"), US).await.unwrap();
     client.create(create(&name, payload("first")), options()).await.unwrap();
@@ -526,11 +526,10 @@ async fn beneath_tls_nodes_send_each_other_sealed_payloads_alone() {
     traffic(&password, &passed, Link::Peers).must_be_clean("peers, in plaintext", 4, 200_000);
     let names = Canaries::new(vec![Canary::new("a name", name)]);
     assert!(!traffic(&names, &passed, Link::Peers).leaks.is_empty(), "peers were listened to");
-    // And gateways send the payload itself, which TLS alone protects.
+    // Gateways send unsealed payloads, which only TLS protects.
     assert!(!traffic(&password, &passed, Link::Gateway).leaks.is_empty(), "gateways were listened to");
 }
 
-/// What an operator may do with credentials, and nobody learns of keys.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_keys_of_a_new_credential_are_in_its_file_and_nowhere_else() {
     let cluster = TestCluster::start("keys", |spec: &mut Spec| {

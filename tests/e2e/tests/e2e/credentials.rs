@@ -1,5 +1,5 @@
-//! API credentials with real processes: what `pi-dev` sets up, who is refused and with which code, what a disabling ends,
-//! and credentials told to all regions, one of which was away.
+//! API credentials with real processes: `pi-dev`'s setup, error codes of refused callers,
+//! disabling, and creating a credential while one region is down.
 
 use std::fmt::Write as _;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
@@ -13,7 +13,7 @@ use pi_dev::{Keys, Role, Spec};
 use pi_e2e::{EU, Pi, TestCluster, US, payload, tenant};
 use tonic::Code;
 
-/// Two regions of one node each, whose nodes take signed tokens alone.
+/// Two single-node regions that accept only signed tokens.
 fn signed_only(spec: &mut Spec) {
     spec.nodes = 1;
     spec.insecure_tokens = false;
@@ -38,13 +38,13 @@ fn time_ms(ahead_s: i64) -> i64 {
     i64::try_from(now).unwrap() + ahead_s * 1_000
 }
 
-/// A token of these keys for a region of the cluster, signed at another time than now.
+/// A token for `region`, signed `ahead_s` seconds from now.
 fn signed(keys: &Keys, region: &str, ahead_s: i64) -> Credential {
     let audience = Audience { cluster: "pi-dev".parse().unwrap(), region: region.parse().unwrap() };
     Credential::Token(Signer::new(keys.access_key_id, &keys.secret_key).sign(&audience, time_ms(ahead_s)))
 }
 
-/// The same token with another algorithm in its header: the old signature, or none.
+/// Changes the algorithm in a token's header. Keeps the signature unless the algorithm is `none`.
 fn with_algorithm(credential: Credential, algorithm: &str) -> Credential {
     let Credential::Token(token) = credential else { panic!("a token") };
     let mut parts: Vec<String> = token.expose().split('.').map(str::to_owned).collect();
@@ -88,8 +88,8 @@ fn refusal<T>(what: &str, outcome: Result<T, Error>) -> (Code, String) {
     (error.code(), reason)
 }
 
-/// Those whom no server reads a request of: with a gateway's certificate where a region's nodes speak to each other, and
-/// without TLS. They give up soon: nobody will answer.
+/// Clients that fail the handshake: a gateway's certificate on the Raft port, and plaintext. They
+/// have a short deadline, because no response will come.
 fn not_heard(cluster: &TestCluster, keys: &Keys) -> [(&'static str, Client); 2] {
     let builder = |endpoints| {
         let builder = Client::builder().endpoints(endpoints).region(US.parse().unwrap());
@@ -104,7 +104,7 @@ fn not_heard(cluster: &TestCluster, keys: &Keys) -> [(&'static str, Client); 2] 
     ]
 }
 
-/// What each is answered when it accesses a secret that is there: the rows of the table in `docs/security.md`.
+/// Each client's error for an existing secret, as rows of the table in `docs/security.md`.
 async fn answers(refused: Vec<(&str, Client)>) -> String {
     let mut table = String::new();
     for (who, client) in refused {
@@ -142,7 +142,7 @@ async fn who_proves_nothing_or_may_not_is_refused_each_with_its_code() {
     let client =
         |credential: Option<Credential>| cluster.client_with(cluster.gateways(), credential, US).unwrap();
     client(Some(alice.credential())).create(create("one"), options()).await.unwrap();
-    // Taken a little before and after its time: clocks differ.
+    // Tokens are accepted slightly outside their validity, to allow for clock skew.
     for ahead_s in [-320, 0, 20] {
         client(Some(signed(&alice, US, ahead_s))).access(access("one"), options()).await.unwrap();
     }
@@ -183,12 +183,12 @@ async fn who_proves_nothing_or_may_not_is_refused_each_with_its_code() {
     let denied = (Code::PermissionDenied, reason::PERMISSION_DENIED.to_owned());
     let found = refusal("a reader", client(Some(reader.credential())).access(access("one"), options()).await);
     assert_eq!(found, denied, "a reader of metadata");
-    // What only operators may, no tenant's admin may.
+    // A tenant's admin cannot call operator methods.
     let quota = admin::SetQuotaRequest { tenant: "acme".to_owned(), ..admin::SetQuotaRequest::default() };
     let tenant = client(Some(alice.credential()));
     let found = refusal("a tenant's quota", tenant.set_quota(quota, options()).await);
     assert_eq!(found, denied);
-    // Public without a credential: which regions there are.
+    // Listing regions needs no credential.
     assert_eq!(client(None).list_regions(options()).await.unwrap().len(), 2);
 }
 
@@ -209,7 +209,7 @@ async fn a_disabled_credential_is_refused_immediately_and_its_watches_end() {
 
     set_disabled(&cluster, &keys, true).await;
     let answered = Instant::now();
-    // The very token that was verified, and remembered, a moment ago.
+    // This token is already in the node's verification cache.
     let found = refusal("a disabled key", client.access(access("one"), options()).await);
     assert_eq!(found, (Code::Unauthenticated, reason::UNAUTHENTICATED.to_owned()));
     let ended = tokio::time::timeout(Duration::from_secs(10), async {
@@ -234,7 +234,7 @@ async fn pi_works_with_what_pi_dev_set_up_and_tells_a_region_that_was_away_later
     let mut cluster = TestCluster::start("fan-out", signed_only).await.unwrap();
     let dir = cluster.dir().to_owned();
     let pi = Pi::configured(&dir);
-    // The tenant's context is the current one; the operator's is that of operators' commands.
+    // The current context is the tenant's. Operator commands use the operator's.
     let secret = ["secret", "create", "one", "--docker-username=bob", "--docker-password-stdin"];
     let mut command = pi.command(&secret).unwrap();
     command.stdin(std::fs::File::open(write(&dir, "password", "pw")).unwrap());
@@ -244,7 +244,7 @@ async fn pi_works_with_what_pi_dev_set_up_and_tells_a_region_that_was_away_later
     let columns: Vec<&str> = line.split_whitespace().collect();
     assert_eq!(columns[1..6], ["pi-dev", "tenant/acme", "admin", "enabled", "all"], "{}", list.out);
     assert!(list.out.contains(" operator ") && list.out.lines().count() == 2, "{}", list.out);
-    // A tenant's admin sees its own; another tenant's are not denied but absent.
+    // A tenant's admin sees its own credentials. Another tenant's list is empty, not denied.
     let own = pi.ok(&["credential", "list", "--no-headers", "-u", "tenant"]).await;
     assert_eq!(
         own.out.split_whitespace().collect::<Vec<_>>()[..6],
@@ -267,7 +267,7 @@ async fn pi_works_with_what_pi_dev_set_up_and_tells_a_region_that_was_away_later
     assert!(ran.out.starts_with(&format!("{US}: credential/PIAK")), "{ran:?}");
     assert!(ran.err.contains(&format!("error: {EU}: ")) && ran.err.contains("--resume"), "{ran:?}");
     assert!(!format!("{ran:?}").contains("pisk_"), "no secret key is printed");
-    // It is good where it is known.
+    // The credential already works in the region that has it.
     let from = format!("--from-file={}", file.display());
     pi.ok(&["config", "set-credentials", "alice", &from]).await;
     let alice = ["-u", "alice", "info", "-o", "json"];

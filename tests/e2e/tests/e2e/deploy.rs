@@ -1,4 +1,4 @@
-//! What lies in `deploy/` is what the binaries read.
+//! Checks that the files in `deploy/` work with the binaries.
 
 use std::path::PathBuf;
 use std::process::{Command, Stdio};
@@ -21,7 +21,7 @@ fn all_servers_take_the_configuration_in_deploy() {
     }
 }
 
-/// The script bounds its time, and prints what it skips for want of a tool.
+/// The script has its own timeouts, and prints the checks that it skips because a tool is missing.
 #[test]
 fn units_manifests_and_the_compose_stack_pass_their_own_tools_and_are_used() {
     let mut command = Command::new("sh");

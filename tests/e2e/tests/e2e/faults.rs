@@ -1,4 +1,4 @@
-//! Processes killed under load: nothing acknowledged is lost, nothing happens twice, and writing goes on.
+//! Kills nodes under load. No acknowledged write may be lost or duplicated, and writes must resume.
 
 use std::time::Instant;
 
@@ -26,7 +26,7 @@ async fn killing_the_leader_under_load_loses_no_acknowledged_write_and_writing_g
         load.progress(300).await.unwrap();
         println!("leader {leader} killed; 300 more writes within {:.2?}", killed.elapsed());
         cluster.start(Role::Region, US, leader).unwrap();
-        // With the killed one still behind, the next kill would take the majority.
+        // Killing the next leader before this node catches up would lose the majority.
         await_caught_up(&cluster, US, leader).await.unwrap();
     }
     let history = load.stop().await.unwrap();
@@ -51,7 +51,7 @@ async fn killing_all_three_nodes_under_load_loses_no_acknowledged_write() {
     for node in 1..=3 {
         cluster.start(Role::Region, US, node).unwrap();
     }
-    // The writers ask for the outcome of what was under way, and go on.
+    // The writers retry their in-flight writes and continue.
     load.progress(200).await.unwrap();
     let history = load.stop().await.unwrap();
     history.verify().await.unwrap();
@@ -65,7 +65,7 @@ async fn killing_all_three_nodes_under_load_loses_no_acknowledged_write() {
     );
 }
 
-/// At the same moment, as a power cut would.
+/// Kills all nodes simultaneously.
 async fn kill_together(cluster: &Cluster) {
     let nodes: Vec<_> = cluster.processes().iter().filter(|p| p.role == Role::Region).collect();
     for node in &nodes {

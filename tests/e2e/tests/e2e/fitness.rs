@@ -1,4 +1,4 @@
-//! Nodes that are healthy voters and useless to users: they give up leadership, and an operator is told why.
+//! A healthy voter that cannot serve clients must give up leadership and raise an alarm.
 
 use std::fs;
 use std::process::Command;
@@ -11,17 +11,17 @@ use super::readiness::alarm;
 use super::scale::{finish, healthy};
 use super::signals::edit;
 
-/// Far above what it takes: a few seconds.
+/// A generous timeout; the expected time is a few seconds.
 const PATIENCE: Duration = Duration::from_secs(60);
 
-/// Starts a node again with something else in its configuration.
+/// Restarts a node with a changed configuration.
 async fn restart_with(cluster: &mut TestCluster, node: u64, change: impl FnOnce(&str) -> String) {
     cluster.kill(Role::Region, US, node).await.unwrap();
     edit(cluster.process(Role::Region, US, node), change);
     cluster.start(Role::Region, US, node).unwrap();
 }
 
-/// Waits until a node is unfit to lead for this reason. Right after its start it has other ones.
+/// Waits until a node is unfit to lead because of `why`. Other reasons apply during startup.
 async fn unfit(pi: &Pi, node: u64, why: &str) {
     let named = || async { alarm(pi, "UNFIT_TO_LEAD", node).await["text"].as_str()?.find(why) };
     eventually(why, named).await.unwrap();
@@ -54,7 +54,7 @@ async fn a_node_with_another_key_file_does_not_go_on_leading() {
     let wrong = cluster.dir().join("keys/another");
     let mut make = Command::new(bin_dir().unwrap().join("pi-region"));
     assert!(make.args(["seal", "key-file"]).arg(&wrong).output().unwrap().status.success());
-    // It also wins every election.
+    // The short election timeout makes the node win every election.
     restart_with(&mut cluster, node, |config| {
         let right = cluster_key(config);
         let config = config.replace(&right, &wrong.display().to_string());
@@ -116,7 +116,7 @@ async fn a_leader_that_no_gateway_reaches_lets_another_one_lead() {
     let mut cluster = TestCluster::start("out-of-reach", one_region).await.unwrap();
     let pi = Pi::configured(cluster.dir());
     let node = cluster.await_leader(US).await.unwrap();
-    // It listens elsewhere than the region says of it.
+    // The node listens on a different port than it advertises.
     restart_with(&mut cluster, node, |config| {
         let lines = config.lines().map(|line| match line.starts_with("client_listen") {
             true => "client_listen = \"127.0.0.1:0\"",

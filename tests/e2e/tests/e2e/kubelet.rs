@@ -1,4 +1,5 @@
-//! Pods whose images are private, with a real kubelet and a real registry: what is waited for, what ends the wait, and how soon.
+//! Pulls of private images with a real kubelet and registry: what a pod waits for, and how soon it
+//! continues.
 
 use std::time::{Duration, Instant, SystemTime};
 
@@ -8,7 +9,7 @@ use pi_e2e::{Pi, Registry, TestCluster, US, canary, eventually, one_region, tena
 
 const USER: &str = "bob";
 
-/// A registry, a region with a kubelet that knows it, and a tenant.
+/// A registry, a region with a kubelet that trusts it, and a tenant.
 pub struct Stage {
     pub registry: Registry,
     pub cluster: TestCluster,
@@ -46,7 +47,7 @@ impl Stage {
         self.client.create(request, CallOptions::default()).await.unwrap();
     }
 
-    /// The registry's own credential, or a wrong one for it.
+    /// A payload for the test registry with this password.
     pub fn payload(&self, password: &str) -> Vec<u8> {
         self.registry.payload(USER, password)
     }
@@ -120,7 +121,7 @@ async fn a_private_image_is_pulled_with_the_secret_and_shown_as_it_goes() {
     for part in ["ImagesPulled", "Successfully pulled image", &digest, "PullSecretsReady"] {
         assert!(text.contains(part), "{part}: {text}");
     }
-    // The second pod finds it on the machine.
+    // The second pod finds the image on the machine.
     let asked = stage.registry.requests().unwrap().len();
     stage.pi.ok(&["pod", "create", "again", &image, "--image-pull-secrets=regcred"]).await;
     let again = stage.is_pulled("again", &digest).await;
@@ -128,7 +129,7 @@ async fn a_private_image_is_pulled_with_the_secret_and_shown_as_it_goes() {
     assert_eq!(stage.registry.requests().unwrap().len(), asked);
 }
 
-/// The page's own promise: nothing is checked when the pod is created, and the waiting ends by itself.
+/// As the specification requires, creating a pod does not check that its secret exists.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_pod_waits_for_its_secret_and_is_pulled_once_it_exists() {
     let stage = Stage::set("wait").await;
@@ -146,7 +147,8 @@ async fn a_pod_waits_for_its_secret_and_is_pulled_once_it_exists() {
     assert_eq!(events(&pod), ["Scheduled", "FailedToRetrieveImagePullSecret", "Pulling", "Pulled"]);
 }
 
-/// How long from a secret's creation to its pod's first request at the registry. `PI_E2E_RUNS=100` for a distribution.
+/// Measures the time from a secret's creation to the first registry request. Set `PI_E2E_RUNS=100`
+/// for a distribution.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_pull_starts_within_a_second_of_its_secrets_creation() {
     let runs = std::env::var("PI_E2E_RUNS").ok().and_then(|it| it.parse().ok()).unwrap_or(10_usize);
@@ -245,7 +247,7 @@ async fn a_kubelet_that_is_killed_while_waiting_or_pulling_goes_on_from_there() 
     stage.registry.go_on().unwrap();
     stage.cluster.start(Role::Kubelet, US, 1).unwrap();
     let pod = stage.is_pulled("app", &digest).await;
-    // And again, after it ended well: what is there is not pulled, and not told.
+    // After a clean restart, the kubelet neither pulls the image nor reports the pod again.
     let asked = stage.registry.requests().unwrap().len();
     stage.cluster.stop(Role::Kubelet, US, 1).await.unwrap();
     stage.cluster.start(Role::Kubelet, US, 1).unwrap();
@@ -291,7 +293,7 @@ async fn a_kubelet_reads_what_its_pods_name_and_nothing_else_and_each_try_is_on_
         let error = kubelet.access(access(name), CallOptions::default()).await.unwrap_err();
         assert_eq!(error.reason(), Some(reason::PERMISSION_DENIED), "{error}");
     }
-    // What its pod names it may ask for, and learns that it is not there.
+    // The kubelet may access the secret that its pod names, which does not exist.
     let error = kubelet.access(access("other"), CallOptions::default()).await.unwrap_err();
     assert_eq!(error.reason(), Some(reason::SECRET_NOT_FOUND), "{error}");
     let trail = |node: u64| stage.cluster.process(Role::Region, US, node).dir.join("data");
@@ -308,7 +310,7 @@ async fn the_pages_example_waits_says_why_and_tries_when_its_secret_is_there() {
     let stage = Stage::set("page").await;
     let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("pod.yaml");
-    // Docker Hub is not to be reached from tests.
+    // Tests must not contact Docker Hub.
     let image = stage.registry.reference("janedoe/awesomeapp", "v1");
     std::fs::write(&file, super::pods::EXAMPLE.replace("janedoe/awesomeapp:v1", &image)).unwrap();
     stage.pi.ok(&["create", "-f", file.to_str().unwrap()]).await;
@@ -339,7 +341,7 @@ async fn the_pages_example_waits_says_why_and_tries_when_its_secret_is_there() {
     eventually("it tries", tries).await.unwrap();
 }
 
-/// Lines of all files below a directory that hold all of these words.
+/// Counts the lines under `dir` that contain all `words`.
 fn lines_with(dir: &std::path::Path, words: &[&str]) -> usize {
     let mut count = 0;
     for entry in std::fs::read_dir(dir).into_iter().flatten().flatten() {
@@ -354,7 +356,7 @@ fn lines_with(dir: &std::path::Path, words: &[&str]) -> usize {
     count
 }
 
-/// What a kubelet's process wrote to its sockets and files so far, in calls and bytes; and its memory in KiB.
+/// A process's write calls, written bytes and resident memory in KiB.
 fn written(pid: u32) -> (u64, u64, u64) {
     let field = |file: &str, name: &str| -> u64 {
         let text = std::fs::read_to_string(format!("/proc/{pid}/{file}")).unwrap();
@@ -364,8 +366,8 @@ fn written(pid: u32) -> (u64, u64, u64) {
     (field("io", "syscw:"), field("io", "wchar:"), field("status", "VmRSS:"))
 }
 
-/// Waiting is free: what goes to the region while nothing changes does not depend on how many pods wait. `PI_E2E_PODS=5000` for
-/// that many, of a fifth as many tenants.
+/// A kubelet's idle traffic must not depend on the number of waiting pods. `PI_E2E_PODS` sets that
+/// number; each tenant has five.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn what_waiting_costs_does_not_grow_with_the_pods_that_wait() {
     const LOOK: Duration = Duration::from_secs(5);
@@ -374,7 +376,7 @@ async fn what_waiting_costs_does_not_grow_with_the_pods_that_wait() {
         for (key, value) in [("pods_max", "10000"), ("secrets.resync_ms", "3600000")] {
             spec.kubelet_settings.push((key.to_owned(), value.to_owned()));
         }
-        // So that beats fall into the time looked at.
+        // Make heartbeats frequent enough to fall into the measurement.
         spec.region_settings.push(("limits.machine_grace_ms".to_owned(), "4000".to_owned()));
     };
     let stage = Stage::set_with("many", shape).await;

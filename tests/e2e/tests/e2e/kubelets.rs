@@ -1,4 +1,4 @@
-//! Kubelets that are not alone with their machine, and kubelets that have a container runtime pull.
+//! Two kubelets for one machine, operating machines, and pulling through a container runtime.
 
 use pi_client::{CallOptions, secrets};
 use pi_dev::{Role, Spec, bin_dir};
@@ -7,10 +7,10 @@ use rustix::process::Signal;
 
 use super::kubelet::Stage;
 
-/// What a kubelet logs when another one has its machine.
+/// The log message of a kubelet whose machine is held by another kubelet.
 const TAKEN: &str = "another kubelet acts for machine us-central1-1 in region us-central1";
 
-/// A kubelet beside the cluster's own: with the same credential, for the same machine, in another directory.
+/// A second kubelet with the same credential and machine, but its own data directory.
 struct Beside {
     process: Tied,
     dir: tempfile::TempDir,
@@ -35,7 +35,7 @@ impl Beside {
         }
     }
 
-    /// Whether it has images of anybody.
+    /// Whether this kubelet has pulled any image.
     fn pulled(&self) -> bool {
         let images = std::fs::read_dir(self.dir.path().join("data/images"));
         images.is_ok_and(|mut images| images.next().is_some())
@@ -46,7 +46,7 @@ fn grace(spec: &mut Spec, grace_ms: u64) {
     spec.region_settings.push(("limits.machine_grace_ms".to_owned(), grace_ms.to_string()));
 }
 
-/// The grace is an hour: whatever had to wait for it would never come.
+/// The heartbeat timeout is an hour, so the test fails if the restart has to wait for it.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn of_two_kubelets_one_acts_and_a_killed_one_goes_on_at_once_when_it_is_started_again() {
     let mut stage = Stage::set_with("two", |spec| grace(spec, 3_600_000)).await;
@@ -123,7 +123,7 @@ async fn an_operator_sees_the_machines_deletes_one_that_is_gone_and_raises_a_quo
     assert!(info.contains("Resources:  pod: 2/30, secret: 0/8"), "{info}");
 }
 
-/// What the embedded puller does in other tests, done by the machine's runtime: the credential goes with the request.
+/// The kubelet passes the credential to the runtime in the pull request.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_container_runtime_pulls_a_private_image_with_the_pods_secret() {
     if let Some(why) = Containerd::is_missing() {

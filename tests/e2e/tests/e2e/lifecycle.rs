@@ -1,4 +1,4 @@
-//! Starting, stopping, resuming, and what is refused.
+//! Startup and shutdown of servers, refused data directories, and `pi-dev up`.
 
 use std::path::Path;
 use std::process::{Command, Stdio};
@@ -27,7 +27,7 @@ fn create(name: &str) -> secrets::CreateRequest {
     }
 }
 
-/// A process of the cluster that this test started itself, so that it learns the exit code.
+/// A server that is a direct child of the test, so that its exit code is available.
 struct Own(std::process::Child);
 
 impl Own {
@@ -41,7 +41,7 @@ impl Own {
         }
         let log = std::fs::OpenOptions::new().append(true).open(process.log()).unwrap();
         command.arg("--config").arg(process.config()).stdin(Stdio::null());
-        // Several nodes are on one machine.
+        // The nodes share a machine, so each needs its own monitoring port.
         command.args(["--set", "monitor_listen=127.0.0.1:0"]);
         Self(command.stdout(log.try_clone().unwrap()).stderr(log).spawn().unwrap())
     }
@@ -71,7 +71,7 @@ impl Drop for Own {
     }
 }
 
-/// Watches the health of a process until the connection ends; every status it said.
+/// Collects a process's health statuses until the connection closes.
 async fn health(connector: Connector, address: String) -> Vec<ServingStatus> {
     let mut client = HealthClient::new(channel(connector, &address).await.unwrap());
     let mut said = Vec::new();
@@ -90,8 +90,8 @@ async fn is_serving(connector: Connector, address: &str) -> Option<()> {
     (status == ServingStatus::Serving).then_some(())
 }
 
-/// Every node is stopped and started under load, one after the other: first all to be this test's own, then each own
-/// one, the leader first.
+/// Restarts every node twice under load: first as a child of the test, then by SIGTERM, leader
+/// first.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn on_sigterm_a_node_says_not_serving_first_and_ends_with_0_and_writing_goes_on() {
     let mut cluster = TestCluster::start("sigterm", one_region).await.unwrap();
@@ -180,7 +180,7 @@ async fn a_node_whose_data_is_gone_or_anothers_is_refused_with_the_remedy() {
     std::fs::create_dir(&data).unwrap();
     refused(process, &[data.to_str().unwrap(), "pi-region init"]);
 
-    // Another node's data, as after a disk was put into the wrong machine.
+    // Another node's data, as if a disk were put into the wrong machine.
     std::fs::remove_dir(&data).unwrap();
     cluster.stop(Role::Region, US, other).await.unwrap();
     let others = cluster.process(Role::Region, US, other).dir.join("data");
@@ -189,7 +189,7 @@ async fn a_node_whose_data_is_gone_or_anothers_is_refused_with_the_remedy() {
     refused(process, &["node", &other.to_string(), &wiped.to_string()]);
     std::fs::rename(&data, &others).unwrap();
 
-    // Put back, all is as before.
+    // With their own data, both nodes start normally.
     std::fs::rename(&kept, &data).unwrap();
     cluster.start(Role::Region, US, wiped).unwrap();
     cluster.start(Role::Region, US, other).unwrap();
@@ -205,7 +205,7 @@ async fn a_member_that_comes_back_under_its_id_with_an_empty_disk_forms_no_major
     let tenant = tenant("amnesia");
     let client = cluster.client(&tenant, US).await.unwrap();
 
-    // Acknowledged by two: the leader and the one that will be wiped.
+    // Only the leader and the node that will be wiped store this write.
     cluster.stop(Role::Region, US, away).await.unwrap();
     client.create(create("kept"), CallOptions::default()).await.unwrap();
     cluster.kill(Role::Region, US, wiped).await.unwrap();
@@ -216,7 +216,7 @@ async fn a_member_that_comes_back_under_its_id_with_an_empty_disk_forms_no_major
     assert_eq!(init.code, 0, "{init:?}");
     cluster.kill(Role::Region, US, leader).await.unwrap();
 
-    // Two of three run, and neither of them knows the write.
+    // A majority runs, but neither of its nodes has the write.
     cluster.start(Role::Region, US, away).unwrap();
     cluster.start(Role::Region, US, wiped).unwrap();
     let refused = format!("node {wiped} became a member with store");
@@ -226,11 +226,11 @@ async fn a_member_that_comes_back_under_its_id_with_an_empty_disk_forms_no_major
     for _ in 0..rounds {
         let led = cluster.leader(US).await;
         assert_eq!(led, None, "node {led:?} leads a majority that has lost an acknowledged write");
-        // Several election timeouts in all; an election that wins would be seen in any of the rounds.
+        // The rounds span several election timeouts.
         tokio::time::sleep(Duration::from_millis(100)).await;
     }
 
-    // With a member that remembers, the region serves, and the write is there.
+    // Once the node with the write returns, the region serves it.
     cluster.start(Role::Region, US, leader).unwrap();
     cluster.await_leader(US).await.unwrap();
     let access = secrets::AccessRequest { name: "kept".into(), ..secrets::AccessRequest::default() };
@@ -239,7 +239,7 @@ async fn a_member_that_comes_back_under_its_id_with_an_empty_disk_forms_no_major
     assert_ne!(cluster.leader(US).await, Some(wiped));
 }
 
-/// Runs `pi-dev` on the cluster's directory. One that does not return (an `up` that waits for Ctrl-C) is ended.
+/// Runs `pi-dev` on the cluster's directory. Kills it after a timeout, as `up` may wait for Ctrl-C.
 async fn pi_dev(dir: &Path, args: &[&str]) -> Result<String> {
     let mut command = tokio::process::Command::new(bin_dir()?.join("pi-dev"));
     command.args(args).arg("--dir").arg(dir).stdin(Stdio::null()).kill_on_drop(true);
@@ -303,7 +303,7 @@ async fn a_second_up_resumes_what_died_and_leaves_the_rest_alone() {
     let read = client.access(access.clone(), CallOptions::default()).await.unwrap();
     assert_eq!(read.payload, payload("x"));
 
-    // In the foreground, on a cluster that was running: returns, and leaves it to whoever started it.
+    // A foreground `up` on a running cluster returns without stopping it.
     let foreground = pi_dev(dir, &["up", "--region", US]).await.unwrap();
     assert!(foreground.contains("keeps running") && !foreground.contains("Ctrl-C"), "{foreground}");
     assert_eq!(processes(dir).await, after);
@@ -316,11 +316,11 @@ async fn a_second_up_resumes_what_died_and_leaves_the_rest_alone() {
     assert_eq!(read.payload, payload("x"));
 }
 
-/// `pi-dev up | head`: who reads goes away, and nothing that was started does.
+/// A failed write to stdout, as in `pi-dev up | head`, must not fail the command.
 #[tokio::test]
 async fn pi_dev_does_not_mind_that_nobody_takes_what_it_prints() {
     let cluster = shared().await.unwrap();
-    // Takes nothing, ever.
+    // Every write to `/dev/full` fails.
     let full = std::fs::OpenOptions::new().write(true).open("/dev/full").unwrap();
     let mut status = Command::new(bin_dir().unwrap().join("pi-dev"));
     status.arg("status").arg("--dir").arg(&cluster.spec().dir).stdin(Stdio::null()).stdout(full);

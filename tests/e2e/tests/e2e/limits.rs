@@ -1,4 +1,4 @@
-//! The quota is exact, whatever races.
+//! The secret quota under concurrent creates and quota changes.
 
 use std::collections::BTreeMap;
 
@@ -17,7 +17,7 @@ async fn client(cluster: &Cluster, endpoint: &str, tenant: &str) -> Client {
     cluster.client_through(vec![endpoint.to_owned()], tenant, US).await.unwrap()
 }
 
-/// Has every client of `clients`, in turn, create one of `count` secrets at the same time; counts the outcomes.
+/// Runs `count` concurrent creates, spread over `clients`, and counts the outcomes.
 async fn create_at_once(clients: &[Client], count: usize) -> BTreeMap<String, usize> {
     let mut creating = JoinSet::new();
     for (number, client) in clients.iter().cycle().take(count).enumerate() {
@@ -98,7 +98,7 @@ async fn an_operator_changes_a_quota_and_lowering_it_deletes_nothing() {
     assert_eq!(count(&client).await.unwrap(), 10);
     let error = client.create(create("one-more".to_owned()), CallOptions::default()).await.unwrap_err();
     assert_eq!(error.reason(), Some(reason::QUOTA_EXCEEDED), "{error}");
-    // An update never counts.
+    // The quota does not apply to updates.
     let update = secrets::UpdateRequest {
         name: "s-0".to_owned(),
         payload: Some(payload("y")),

@@ -1,4 +1,4 @@
-//! The whole of Pi Secrets as real processes: one test binary, so that it links once and its tests share a cluster.
+//! End-to-end tests with real processes. They form one binary, to link once and share a cluster.
 
 mod addresses;
 mod audit;

@@ -1,4 +1,5 @@
-//! What no client of ours would send, at every method there is: an answer that says what is wrong, and nothing breaks.
+//! Sends malformed requests to every public method. Each must get a descriptive error, and the
+//! servers must keep running.
 
 use bytes::{BufMut, Bytes, BytesMut};
 use pi_client::{CallOptions, secrets};
@@ -41,7 +42,7 @@ fn in_us(rest: &[u8]) -> Vec<u8> {
     [field(1, US.as_bytes()), rest.to_vec()].concat()
 }
 
-/// Messages that are wrong for every method, by what is wrong.
+/// Messages that are invalid for every method, each with a description.
 fn wrong_messages() -> Vec<(&'static str, Vec<u8>)> {
     vec![
         ("no region", Vec::new()),
@@ -62,10 +63,10 @@ fn wrong_messages() -> Vec<(&'static str, Vec<u8>)> {
     ]
 }
 
-/// Is answered by the gateway itself and looks at no field.
+/// The gateway answers this method itself and ignores the request's fields.
 const LIST_REGIONS: &str = "/pi.regions.v1.Regions/ListRegions";
 
-/// A refusal of ours, and not one that says that something broke here.
+/// Asserts an error that has our `ErrorInfo` and is not an internal failure.
 #[track_caller]
 fn is_our_refusal(answer: &Answer, what: &str) {
     let Some(details) = answer.details() else { panic!("{what}: {answer:?}") };
@@ -77,7 +78,7 @@ fn is_our_refusal(answer: &Answer, what: &str) {
     assert!(!details.message.is_empty(), "{what}: {answer:?}");
 }
 
-/// All processes are the ones that were there before, and serve.
+/// Asserts that no process exited or panicked, and that both regions accept writes.
 async fn all_is_well(cluster: &Shared) {
     for process in cluster.processes() {
         assert!(process.alive(), "{} died; see {}", process.name(), process.log().display());
@@ -103,7 +104,7 @@ async fn malformed_messages_at_every_method_are_refused_with_a_reason() {
     for method in methods().iter().filter(|method| *method != LIST_REGIONS) {
         for (what, message) in wrong_messages() {
             let answer = connection.call(&Call::new(method, &tenant, &message)).await;
-            // GetRegion, List and Watch need no more than a region, and unknown fields are none of their business.
+            // GetRegion, List and Watch need only a region, and ignore unknown fields.
             let enough = message.starts_with(&in_us(&[]))
                 && !matches!(answer, Answer::Status(ref s) if s.code() != Code::Ok);
             if enough && ["GetRegion", "List", "Watch"].iter().any(|name| method.ends_with(name)) {
@@ -137,14 +138,14 @@ async fn oversized_messages_at_every_method_are_refused_with_a_reason() {
     let tenant = tenant("oversized");
     let limit = pi_types::limits::CLIENT_MESSAGE_BYTES_MAX;
     for method in methods().iter().filter(|method| *method != LIST_REGIONS) {
-        // One connection each: a refusal before the end of the body may end the connection's window.
+        // Use a new connection, because an early refusal may exhaust its flow-control window.
         let connection = Connection::open(&cluster, &cluster.gateways()[1]).await.unwrap();
         for bytes in [limit + 1, 5 << 20] {
             let message = in_us(&field(99, &vec![b'x'; bytes]));
             let answer = connection.call(&Call::new(method, &tenant, &message)).await;
             is_our_refusal(&answer, &format!("{method} with {} bytes", message.len()));
         }
-        // A length that no message will ever have.
+        // A length prefix of 4 GiB.
         let mut body = BytesMut::from(&[0, 0xff, 0xff, 0xff, 0xff][..]);
         body.put_slice(&in_us(&[]));
         let call = Call { body: body.freeze(), ..Call::new(method, &tenant, &[]) };
@@ -183,7 +184,7 @@ async fn broken_frames_and_headers_are_refused_and_harm_nobody() {
             assert!(matches!(answer, Answer::Http(415)), "{path}, {other}: {answer:?}");
         }
     }
-    // A node leaves frames to tonic, which is more lenient; that it goes on is what counts.
+    // Nodes use tonic's more lenient framing, so only check that the node survives.
     let node = Connection::open(&cluster, &cluster.process(Role::Region, US, 1).address).await.unwrap();
     for (_, body) in &bodies {
         node.call(&Call { body: body.clone(), ..ok.clone() }).await;
@@ -264,7 +265,7 @@ async fn random_bytes_behind_a_good_region_never_break_anything() {
                 match &answer {
                     Answer::Streaming => {}
                     Answer::Status(status) if status.code() == Code::Ok => {}
-                    // Answered by gateways only; a node does not have it.
+                    // Only gateways implement this method.
                     _ if method == LIST_REGIONS => {}
                     _ => is_our_refusal(&answer, &format!("seed={seed}: {method}")),
                 }

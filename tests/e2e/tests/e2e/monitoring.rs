@@ -1,4 +1,5 @@
-//! What monitoring reads of running processes; and that the reference, the alerts and the dashboard name what there is.
+//! The monitoring endpoints of running processes, compared with the metrics reference, the alerts
+//! and the dashboard.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -8,7 +9,7 @@ use pi_client::{CallOptions, reason, secrets};
 use pi_dev::{Process, Role, bin_dir};
 use pi_e2e::{TestCluster, US, eventually, one_region, payload, tenant};
 
-/// What a process answers there: HTTP status and body. `None` where it does not answer (yet).
+/// Status and body of a monitoring endpoint; `None` if the process does not respond.
 pub async fn get(process: &Process, path: &str) -> Option<(u16, String)> {
     pi_e2e::get(&process.monitor()?, path).await
 }
@@ -26,18 +27,18 @@ pub fn root() -> PathBuf {
     Path::new(&package).join("../..")
 }
 
-/// A file of the project.
+/// Reads a file relative to the workspace root.
 pub fn read(path: &str) -> String {
     std::fs::read_to_string(root().join(path)).unwrap_or_else(|error| panic!("{path}: {error}"))
 }
 
-/// The rows of the reference about metrics that begin so.
+/// The reference's rows for metrics that start with `prefix`.
 fn reference(prefix: &str) -> BTreeSet<String> {
     let page = read("docs/reference/metrics.md");
     page.lines().filter(|line| line.starts_with(&format!("| `{prefix}"))).map(str::to_owned).collect()
 }
 
-/// The rows that belong to what a process tells.
+/// Converts `/metrics` output to rows in the reference's format.
 fn rows(told: &str) -> BTreeSet<String> {
     let about = |what: &str, name: &str| {
         let line = told.lines().find_map(|line| line.strip_prefix(&format!("# {what} {name} ")));
@@ -91,7 +92,7 @@ async fn every_process_tells_what_the_reference_lists_and_names_no_tenant() {
         "{refused:?}"
     );
 
-    // Whoever led then has counted it.
+    // Only the node that led at the time has counted the refusal.
     let counted = || async {
         for node in 1..=3 {
             let (_, told) = get(cluster.process(Role::Region, US, node), "/metrics").await?;
@@ -122,7 +123,8 @@ async fn every_process_tells_what_the_reference_lists_and_names_no_tenant() {
         answers(process, "/readyz?verbose", 200, "[+] running: ok").await;
         answers(process, "/", 404, "/readyz?verbose").await;
     }
-    // A leader without its majority lives, and is not ready. No other gateway would reach the region, so this one stays so.
+    // A leader without a majority is live but not ready. The gateway stays ready, since no other
+    // gateway could reach the region either.
     let leader = cluster.await_leader(US).await.unwrap();
     for other in (1..=3).filter(|node| *node != leader) {
         cluster.kill(Role::Region, US, other).await.unwrap();

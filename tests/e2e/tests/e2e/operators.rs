@@ -1,4 +1,4 @@
-//! A region keeps its last operator unless forced, and has a way back if it was forced.
+//! Removing a region's last operator requires `--force`, and the configuration can add a new one.
 
 use pi_dev::Role;
 use pi_e2e::{Pi, TestCluster, US, eventually, one_region};

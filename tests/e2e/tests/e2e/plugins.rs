@@ -1,5 +1,5 @@
-//! Programs that are not ours pull private images with the credentials in Pi: Skopeo, Podman, Docker, and what a kubelet would
-//! accept. Each is configured with what `pi integrate` prints, and has a credential that can only pull.
+//! The credential plugins with Skopeo, Podman, Docker and a model of Kubernetes' kubelet. Each is
+//! configured from the output of `pi integrate`.
 
 use std::collections::BTreeMap;
 use std::io::Write as _;
@@ -26,12 +26,12 @@ const NOT_FOUND: &str = "credentials not found in native keychain\n";
 /// A machine that pulls images: a home directory, with the plugins in `PATH`.
 struct Machine {
     home: tempfile::TempDir,
-    /// What the plugins read, beside the credential.
+    /// Environment variables for the plugins.
     env: Vec<(&'static str, String)>,
 }
 
 impl Machine {
-    /// With a credential of these roles, made by the cluster's operator.
+    /// Creates a machine whose credential has these roles.
     async fn with(cluster: &TestCluster, tenant: &str, roles: &str) -> Self {
         let home = tempfile::tempdir().unwrap();
         let file = home.path().join("credential.yaml").display().to_string();
@@ -49,7 +49,7 @@ impl Machine {
         std::fs::write(self.at(path), text).unwrap();
     }
 
-    /// Runs a program of ours or the system's, off the threads of the runtime.
+    /// Runs a program in the machine's environment, on a blocking thread.
     async fn run(&self, words: &[&str], input: &str) -> Ran {
         let own = bin_dir().unwrap();
         let path = std::env::var_os("PATH").unwrap_or_default();
@@ -61,7 +61,7 @@ impl Machine {
         let input = input.to_owned();
         let output = tokio::task::spawn_blocking(move || {
             let mut child = command.spawn().unwrap_or_else(|error| panic!("{command:?}: {error}"));
-            // One that is refused its arguments does not read.
+            // A program that rejects its arguments exits without reading stdin.
             _ = child.stdin.take().unwrap().write_all(input.as_bytes());
             child.wait_with_output().unwrap()
         });
@@ -82,7 +82,7 @@ impl Machine {
         ran.out
     }
 
-    /// What a plugin says that has no answer: it ends soon, and says the same to both who look at its output and at its errors.
+    /// Expects a plugin to fail in time, with consistent stdout and stderr. Returns the message.
     async fn fault(&self, words: &[&str], input: &str) -> String {
         let started = Instant::now();
         let ran = self.run(words, input).await;
@@ -105,7 +105,7 @@ fn request(image: &str) -> String {
         .to_string()
 }
 
-/// An answer to a kubelet, read as strictly as it does: any other field, or one in other capitals, voids all of it.
+/// A provider response, decoded as strictly as Kubernetes does: unknown or miscased fields fail.
 #[derive(Debug, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 struct Answer {
@@ -139,7 +139,7 @@ impl Answer {
             (answer.kind.as_str(), &answer.cache_key_type),
             ("CredentialProviderResponse", &CacheKeyType::Image)
         );
-        // By the kubelet's rules, each is for the image.
+        // Every entry must match the image by the kubelet's rules.
         for (registry, auth) in answer.auth.iter().flatten() {
             let entry = json!({"auths": {registry: {"username": auth.username, "password": auth.password}}});
             let found = Keyring::parse([entry.to_string().as_bytes()]).unwrap_or_else(|why| panic!("{why}"));
@@ -183,7 +183,7 @@ async fn update(client: &Client, name: &str, payload: Vec<u8>) {
     client.update(request, CallOptions::default()).await.unwrap();
 }
 
-/// Whether Docker's engine runs here. Everything else of these tests is installed by `cargo xtask setup`.
+/// Whether a Docker engine is running. `cargo xtask setup` installs the other programs.
 fn has_engine() -> bool {
     let there = Command::new("docker").arg("version").output().is_ok_and(|output| output.status.success());
     if !there {
@@ -217,7 +217,7 @@ async fn skopeo_podman_and_docker_pull_with_the_password_that_is_in_pi_now() {
         assert!(checked.contains("user bob") && !checked.contains("FAILED"), "{checked}");
     }
 
-    // Podman and Skopeo know the registry's authority; Docker does not verify registries of its own machine.
+    // Podman and Skopeo need the registry's CA. Docker does not verify loopback registries.
     let trusted = format!(".config/containers/certs.d/{}/ca.crt", registry.address());
     machine.write(&trusted, &std::fs::read_to_string(registry.ca()).unwrap());
     let image = registry.reference("team/app", "v1");
@@ -246,7 +246,7 @@ async fn skopeo_podman_and_docker_pull_with_the_password_that_is_in_pi_now() {
     }
 }
 
-/// The builder of Docker's engine has no way to ask: docker asks for all credentials before, and gives up when one is missing.
+/// Docker's legacy builder fetches all listed credentials up front, and fails if one is missing.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn docker_build_and_login_use_pi_as_their_store() {
     if !has_engine() {
@@ -274,7 +274,7 @@ async fn docker_build_and_login_use_pi_as_their_store() {
     machine.ok(&["docker", "build", "-t", &built, "context"], "").await;
     machine.ok(&["docker", "rmi", &built, &base], "").await;
 
-    // Changing what Pi has is allowed only where a secret is named for it.
+    // `docker login` may write only if a login secret is configured.
     let login = ["docker", "login", "-u", USER, "--password-stdin", registry.address()];
     let refused = machine.run(&login, &secret).await;
     assert!(refused.code != 0 && refused.err.contains("--login-secret NAME"), "{refused:#?}");
@@ -338,7 +338,7 @@ async fn a_kubelet_takes_every_answer_and_keeps_none_beyond_the_credentials_end(
     }
     assert_eq!(machine.ask_provider(&["--cache", "300"], "lasting.example.com/app").await.cache_s(), 300);
 
-    // The kubelet's configuration as printed, but for the credential's place.
+    // Use the printed kubelet configuration, changing only the credential's path.
     let pi = Pi::of(&cluster, &tenant).await.unwrap();
     let printed = pi.ok(&["integrate", "kubelet", "-r", US]).await.out;
     for part in
@@ -364,7 +364,7 @@ async fn a_kubelet_takes_every_answer_and_keeps_none_beyond_the_credentials_end(
     );
 }
 
-/// A command, its input, and what it says.
+/// A command, its stdin and the expected message.
 type Case<'a> = (&'a [&'a str], &'a str, &'a str);
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -410,7 +410,7 @@ async fn a_plugin_without_an_answer_ends_soon_and_says_what_to_do() {
     }
     let chosen = machine.ask_provider(&["--secret=two"], "r.example.com/app").await;
     assert_eq!(chosen.password(), Some(format!("{secret}two").as_str()));
-    // The caller does not end its input.
+    // The caller never closes stdin.
     let started = Instant::now();
     let waits =
         format!("sleep 10 | ({}/docker-credential-pi get; echo $? >code)", bin_dir().unwrap().display());

@@ -1,4 +1,4 @@
-//! Pods as users have them, with real processes: the specification's own manifest, the largest there may be, and every verb.
+//! Pod commands with real processes, including the specification's manifest and the largest one.
 
 use pi_client::pods::watch_response::Kind;
 use pi_client::{CallOptions, Error, pods, reason};
@@ -63,7 +63,6 @@ async fn the_specifications_manifest_is_accepted_as_it_stands_and_shown_in_every
     assert!(info.contains("Resources:  pod: 1/20, secret: 0/8"), "{info}");
     let watched = pi.ok(&["pod", "watch", "-A", "--once", "-o", "name"]).await.out;
     assert_eq!(watched, "pod/foo ADDED\n");
-    // What a file says can be undone by the file.
     assert_eq!(pi.ok(&["delete", "-f", file]).await.out, "pod \"foo\" deleted\n");
     let gone = pi.ok(&["get", "pods", "-n", "awesomeapps"]).await;
     assert_eq!(
@@ -101,7 +100,6 @@ async fn pods_are_made_of_options_and_deleted_beside_secrets() {
     assert!(missing.err.contains("pod \"job\" not found"), "{}", missing.err);
 }
 
-/// As large as there may be, over gateway, log and disk of three nodes; and a change that is told to a watch.
 #[tokio::test]
 async fn the_largest_manifest_goes_through_the_gateway_and_a_watch_tells_of_it() {
     let cluster = shared().await.unwrap();

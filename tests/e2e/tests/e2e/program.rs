@@ -1,4 +1,4 @@
-//! `pi` against a real cluster. Its texts and options are tested beside it; here it is that what it does is done.
+//! Checks the effects of `pi` commands on a real cluster. `crates/cli` tests output and options.
 
 use std::path::Path;
 use std::process::{Command, Stdio};
@@ -15,14 +15,14 @@ const SPECIFIED: &str = "pi secret create my-secret --docker-server=DOCKER_REGIS
                          --docker-username=DOCKER_USER --docker-password=DOCKER_PASSWORD \
                          --docker-email=DOCKER_EMAIL";
 
-/// What `kubectl create secret docker-registry … --dry-run=client -o json` would have stored.
+/// The payload in the output of `kubectl create secret docker-registry --dry-run=client -o json`.
 fn stored_by(kubectl_json: &str) -> Vec<u8> {
     let object: Value = serde_json::from_str(kubectl_json).unwrap();
     assert_eq!(object["type"], pi_types::SECRET_TYPE);
     STANDARD.decode(object["data"][pi_types::PAYLOAD_KEY].as_str().unwrap()).unwrap()
 }
 
-/// What the kubectl of this machine prints; `None` where there is none.
+/// Runs kubectl and returns its output; `None` if it is not installed.
 fn kubectl(args: &[&str]) -> Option<String> {
     let output = Command::new("/usr/bin/kubectl").args(args).stdin(Stdio::null()).output().ok()?;
     assert!(output.status.success(), "kubectl: {}", String::from_utf8_lossy(&output.stderr));
@@ -117,7 +117,7 @@ async fn pi_ends_with_1_when_refused_with_2_when_misused_and_with_3_when_done_in
     }
     let ninth = pi.ends(&[&["secret", "create", "s-9"][..], &credential].concat(), 1).await;
     assert!(ninth.out.is_empty() && ninth.err.contains("8 of 8"), "{ninth:?}");
-    // Full here, not there.
+    // The quota is exhausted in us-central1 only.
     let partly = [&["secret", "create", "s-9", "--region", "us-central1,eu-west1"][..], &credential].concat();
     let ran = pi.ends(&partly, 3).await;
     assert_eq!(ran.out, format!("{EU}: secret/s-9 created\n"));

@@ -1,4 +1,4 @@
-//! The dashboard and the alerts of `deploy/prometheus`, asked of a real Prometheus that reads a running cluster.
+//! Evaluates the dashboard and alerts in `deploy/prometheus` with a real Prometheus and cluster.
 
 use std::fs;
 use std::path::Path;
@@ -13,15 +13,15 @@ use serde_json::Value;
 use super::kubelet::Stage;
 use super::monitoring::{read, root};
 
-/// What Grafana puts in place of its variables. Its interval is longer than this test.
+/// Values for Grafana's variables. The rate interval is longer than the test.
 const VARIABLES: [(&str, &str); 2] = [("$__rate_interval", "5m"), ("$region", ".*")];
-/// Alerts whose condition may hold on a healthy cluster, and why they wake nobody then.
+/// Alerts whose condition may hold on a healthy test cluster, each with the reason.
 const MAY_HOLD: [(&str, &str); 3] = [
     ("PiRegionLeaderUnsteady", "other tests can starve a leader of CPU"),
     ("PiRegionDiskFills", "a trend over seconds means nothing, and it must last an hour"),
     ("PiRegionDiskSlow", "other tests are at this disk, and it must last ten minutes"),
 ];
-/// What holds when a region has lost its majority.
+/// Alerts that must fire when a region loses its majority.
 const PROVOKED: [&str; 6] = [
     "PiProcessDown",
     "PiRegionWithoutLeader",
@@ -31,14 +31,14 @@ const PROVOKED: [&str; 6] = [
     "PiKubeletIdle",
 ];
 
-/// So that what takes a minute or a day otherwise happens while the test looks.
+/// Shortens periodic work so that it happens during the test.
 fn hurry(spec: &mut Spec) {
     for (key, value) in [("seal.poll_ms", "500"), ("limits.machine_grace_ms", "4000")] {
         spec.region_settings.push((key.to_owned(), value.to_owned()));
     }
 }
 
-/// Every panel's titles, expressions and legends.
+/// The title, expression and legend of every panel query.
 fn panels() -> Vec<(String, String, String)> {
     let dashboard: Value = serde_json::from_str(&read("deploy/prometheus/dashboard.json")).unwrap();
     let text = |value: &Value| value.as_str().unwrap().to_owned();
@@ -54,7 +54,7 @@ fn panels() -> Vec<(String, String, String)> {
     panels
 }
 
-/// A request that is answered, and one that is refused.
+/// Sends one valid and one invalid request.
 async fn use_it(client: &Client) {
     for name in ["used", "Not A Name"] {
         let request = secrets::CreateRequest {
@@ -62,12 +62,12 @@ async fn use_it(client: &Client) {
             payload: payload("x"),
             ..secrets::CreateRequest::default()
         };
-        // Whatever comes of it is what there is to see.
+        // Any outcome produces metrics.
         _ = client.create(request, CallOptions::default()).await;
     }
 }
 
-/// Whether a legend's `{{label}}`s are there.
+/// Whether a series has every `{{label}}` of a legend.
 fn has_labels(series: &Series, legend: &str) -> bool {
     legend
         .split("{{")
@@ -76,7 +76,7 @@ fn has_labels(series: &Series, legend: &str) -> bool {
         .all(|(name, _)| series.labels[name].is_string())
 }
 
-/// The parts of an expression that name a metric, with what they say of its labels.
+/// The metric selectors in an expression, including their label matchers.
 fn selectors(expression: &str) -> Vec<&str> {
     let is_word = |c: char| c.is_ascii_alphanumeric() || c == '_';
     let starts = expression.match_indices("pi_").chain(expression.match_indices("up{")).map(|(at, _)| at);

@@ -1,8 +1,7 @@
-//! A pull on a bad day: the registry's tokens last two seconds, it is busy now and then, and no
-//! connection lives long enough for a layer. The pod's owner must not notice.
+//! A pull must succeed through an unreliable registry.
 //!
-//! In front of a real registry stands one of the test's own, which lets requests through with these
-//! troubles.
+//! A proxy in front of the test registry issues two-second tokens, answers every third request with
+//! 503, and cuts each connection before a layer is complete.
 
 use std::io;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -20,15 +19,15 @@ use super::kubelet::Stage;
 
 const USER: &str = "bob";
 const TOKEN_LIFE: Duration = Duration::from_secs(2);
-/// After so many bytes of an answer the connection breaks.
+/// The proxy closes the connection after this many bytes of a body.
 const CUT: usize = 60_000;
 
-/// See the module.
+/// The unreliable proxy.
 struct Front<'a> {
     address: String,
     registry: &'a Registry,
     password: &'a str,
-    /// A token is the time when it was given, in milliseconds since this.
+    /// A token is its issue time, in milliseconds since this instant.
     started: Instant,
     requests: AtomicUsize,
     tokens: AtomicUsize,
@@ -76,7 +75,7 @@ impl Front<'_> {
         stream.shutdown().await
     }
 
-    /// Status, headers and body.
+    /// The response's status, headers and body.
     async fn decide(&self, path: &str, authorization: Option<&str>) -> (u16, String, Vec<u8>) {
         if path.starts_with("/token") {
             let login = STANDARD.encode(format!("{USER}:{}", self.password));

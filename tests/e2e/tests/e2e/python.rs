@@ -1,4 +1,4 @@
-//! A client that nobody here wrote: Python's grpcio, generated from `/proto` when the test runs, and PyJWT.
+//! Interoperability with a Python client: grpcio stubs generated from `/proto`, and PyJWT.
 
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output, Stdio};
@@ -8,17 +8,16 @@ use pi_dev::bin_dir;
 use pi_e2e::{EU, US, shared, tenant};
 use serde_json::{Value, json};
 
-/// What the client needs of PyPI.
+/// The client's PyPI dependencies.
 const PACKAGES: [&str; 4] = ["grpcio", "grpcio-tools", "PyJWT", "cryptography"];
 
-/// Makes a virtual environment with these in the target directory, once. Versions are pinned: the test is about our
-/// service, not about what PyPI has today.
+/// Creates a virtual environment with [`PACKAGES`] in the target directory, once.
 fn environment() -> Result<PathBuf> {
     let target = bin_dir()?;
     let target = target.parent().context("the binaries lie in a target directory")?;
     let dir = target.join("e2e-python");
     let python = dir.join("bin/python");
-    // An environment of before, with less in it, is completed.
+    // The count in the marker's name triggers another install when a package is added.
     let ready = dir.join(format!("ready-{}", PACKAGES.len()));
     if ready.exists() {
         return Ok(python);

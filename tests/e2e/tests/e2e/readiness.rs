@@ -1,4 +1,4 @@
-//! Trouble that requests do not show yet: readiness, alarms and metrics report it, and end with it.
+//! Readiness, alarms and metrics report problems before requests fail, and clear after a repair.
 
 use std::fs;
 use std::time::{Duration, SystemTime};

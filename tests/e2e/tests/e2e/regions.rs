@@ -1,4 +1,4 @@
-//! A region that is down harms no other.
+//! The failure of one region must not affect another.
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
@@ -12,7 +12,7 @@ use tokio::task::JoinSet;
 use tonic::transport::Channel;
 use tonic::{Code, Request, Status};
 
-/// How long writes and reads take in a region, one after the other; none may fail.
+/// Sorted durations of sequential create, access and delete rounds, all of which must succeed.
 async fn latencies(client: &Client, of: &str) -> Vec<Duration> {
     let mut all = Vec::new();
     for number in 0..60 {
@@ -34,7 +34,7 @@ async fn latencies(client: &Client, of: &str) -> Vec<Duration> {
     all
 }
 
-/// One attempt at a list of one region, without a client that would try again.
+/// Sends one list request without retries.
 async fn attempt(gateway: &Channel, region: &str) -> Result<(), Status> {
     let mut client = SecretsClient::new(gateway.clone());
     let mut request = Request::new(secrets::ListRequest { region: region.to_owned(), ..Default::default() });
@@ -65,7 +65,7 @@ async fn hammer(cluster: &TestCluster, region: &'static str) -> JoinSet<(u32, St
     callers
 }
 
-/// `down` is what happens to the nodes of one region.
+/// Sends the signal `down` to one region's nodes and checks both regions.
 async fn the_other_region_is_unaffected(name: &str, down: Signal) {
     let cluster = TestCluster::start(name, |_| {}).await.unwrap();
     let client = cluster.client(&tenant("other"), EU).await.unwrap();
@@ -89,7 +89,7 @@ async fn the_other_region_is_unaffected(name: &str, down: Signal) {
 
     // A gateway that waited for the request's deadline would refuse each caller only once.
     assert!(refusals.iter().all(|count| *count >= 2), "{refusals:?}");
-    // A read that was sent to a node that hangs has no outcome that could be unknown.
+    // A read never has an unknown outcome, even if it was sent to a hanging node.
     let certain: BTreeSet<String> = [reason::REGION_UNAVAILABLE, reason::NO_LEADER].map(str::to_owned).into();
     assert!(reasons.is_subset(&certain), "{reasons:?}");
 
@@ -108,7 +108,7 @@ async fn a_region_whose_nodes_are_killed_is_refused_fast_and_the_other_region_is
     the_other_region_is_unaffected("killed", Signal::KILL).await;
 }
 
-/// Unlike killed ones, paused nodes keep their connections and swallow what is sent.
+/// Unlike killed nodes, paused ones keep their connections open and never respond.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_region_whose_nodes_hang_is_refused_fast_and_the_other_region_is_unaffected() {
     the_other_region_is_unaffected("hanging", Signal::STOP).await;

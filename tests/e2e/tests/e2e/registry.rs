@@ -1,4 +1,4 @@
-//! The registry that other tests pull from: that it is one, and that what it says of its users is true.
+//! Tests of the registry fixture: authentication, images, its request log and injected outages.
 
 use std::time::{Duration, SystemTime};
 
@@ -32,7 +32,7 @@ async fn a_private_image_is_there_for_who_has_the_password_and_the_log_says_what
     assert_eq!(registry.get("/v2/team/app/manifests/v2", bob).await.unwrap().status, StatusCode::NOT_FOUND);
     let after = SystemTime::now();
 
-    // All that the manifest names is there, and as large as it says.
+    // Every blob in the manifest exists and has the stated size.
     let manifest = json(&manifest.body);
     let layers = manifest["layers"].as_array().unwrap();
     assert_eq!(layers.len(), 2);
@@ -109,8 +109,8 @@ async fn a_stopped_registry_is_not_reached_a_hanging_one_does_not_answer_and_bot
     registry.start_again().await.unwrap();
     assert_eq!(registry.address(), address);
     assert_eq!(registry.get(&path, bob).await.unwrap().status, StatusCode::OK);
-    // The log goes on.
+    // The request log survives a restart.
     assert_eq!(registry.requests().unwrap().len(), 2);
-    // It ends while it hangs, too.
+    // Dropping a hanging registry must not block.
     registry.hang().await.unwrap();
 }

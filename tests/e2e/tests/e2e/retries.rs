@@ -1,4 +1,4 @@
-//! A mutation whose outcome the caller does not know, repeated under its request id, happens once.
+//! A mutation that is retried under its request id takes effect exactly once.
 
 use std::time::Duration;
 
@@ -20,7 +20,7 @@ fn under(request_id: RequestId) -> CallOptions {
     CallOptions { request_id: Some(request_id), ..CallOptions::default() }
 }
 
-/// Straight to one node, so that no gateway repeats anything.
+/// A client that connects directly to a node, so that no gateway retries for it.
 async fn direct(cluster: &TestCluster, node: u64, tenant: &str) -> Client {
     let address = cluster.process(Role::Region, US, node).address.clone();
     cluster.client_through(vec![address], tenant, US).await.unwrap()
@@ -40,7 +40,7 @@ async fn raise_quota(cluster: &TestCluster, tenant: &str) {
     cluster.operator(US).unwrap().set_quota(request, CallOptions::default()).await.unwrap();
 }
 
-/// The caller goes away while the leader is at it, earlier or later; then it repeats.
+/// The caller cancels its requests at varying points, then retries them.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_repetition_after_a_lost_answer_gets_the_first_answer_and_does_nothing_again() {
     let cluster = TestCluster::start("retry", one_region).await.unwrap();
@@ -55,7 +55,7 @@ async fn a_repetition_after_a_lost_answer_gets_the_first_answer_and_does_nothing
         let id = new_request_id();
         let name = format!("s-{number}");
         let patience = Duration::from_micros(number * 150);
-        // Dropping the call resets its stream, and the node drops what it was doing for it.
+        // Dropping the call resets its stream, which cancels the node's handler.
         let _ = tokio::time::timeout(patience, to_leader.create(create(&name), under(id))).await;
         ids.push((name, id));
     }
@@ -74,17 +74,16 @@ async fn a_repetition_after_a_lost_answer_gets_the_first_answer_and_does_nothing
     assert_eq!(after.len(), ids.len());
     assert!(!before.is_empty(), "no call reached the log before its caller went away: nothing was tested");
 
-    // The same id for another name is a mistake of the caller, and does nothing.
+    // Reusing an id for a different request is refused.
     let error = through_gateway.create(create("other"), under(ids[0].1)).await.unwrap_err();
     assert_eq!(error.reason(), Some(reason::REQUEST_REUSED), "{error}");
-    // A deletion repeated is the same deletion, not a second one that finds nothing.
+    // A retried delete returns the first response, not "not found".
     let id = new_request_id();
     let request = secrets::DeleteRequest { name: "s-0".to_owned(), ..secrets::DeleteRequest::default() };
     let first = through_gateway.delete(request.clone(), under(id)).await.unwrap();
     assert_eq!(through_gateway.delete(request, under(id)).await.unwrap(), first);
 }
 
-/// Creates under way at the leader when it is killed, then repeated through the gateway.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn creates_under_way_when_the_leader_dies_and_repeated_under_their_ids_happen_once() {
     let mut cluster = TestCluster::start("unknown", one_region).await.unwrap();
@@ -125,7 +124,7 @@ async fn creates_under_way_when_the_leader_dies_and_repeated_under_their_ids_hap
                 unknown += 1;
                 happened += usize::from(first.is_some());
             }
-            // The client says that nothing changed, so nothing must have.
+            // `Unavailable` guarantees that nothing changed.
             Err(Error::Unavailable { .. }) => assert_eq!(first, None, "{name} was reported as not done"),
             Err(error) => panic!("{name}: {error}"),
         }

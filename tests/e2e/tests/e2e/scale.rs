@@ -1,5 +1,5 @@
-//! Operating a region under load: more nodes and fewer, a dead one replaced, leadership handed over, every process restarted. Each
-//! counts the acknowledged writes before and after, and prints the longest time without one.
+//! Operations under load: adding, removing and replacing nodes, leadership transfers, rolling
+//! restarts and upgrades. The tests verify all acknowledged writes and print the longest write gap.
 
 use std::fs::Permissions;
 use std::os::unix::fs::PermissionsExt as _;
@@ -13,11 +13,11 @@ use pi_e2e::{
 };
 use serde_json::Value;
 
-/// What `pi cluster status` says of the region, and its exit code.
+/// The region's JSON from `pi cluster status`, and the exit code.
 pub async fn status(pi: &Pi) -> (Value, i32) {
     let ran = pi.run(&["cluster", "status", "-r", US, "-o", "json"]).await.unwrap();
     let mut all: Value = serde_json::from_str(&ran.out).unwrap_or_else(|error| panic!("{error}: {ran:?}"));
-    // None, while the region is away.
+    // The entry is missing while the region is down.
     (all.pointer_mut("/regions/0").map(Value::take).unwrap_or_default(), ran.code)
 }
 
@@ -63,7 +63,7 @@ async fn a_region_grows_from_3_nodes_to_5_and_shrinks_to_3_others_without_a_fail
     assert_eq!(region["failureTolerance"], 2);
     load.progress(100).await.unwrap();
 
-    // The two oldest go, even if one of them leads.
+    // Remove the two oldest nodes, even if one is the leader.
     for node in [1, 2] {
         let removed = pi.ok(&["cluster", "remove-node", &node.to_string(), "-r", US]).await;
         assert_eq!(removed.out, format!("node/{node} removed\n"));
@@ -94,7 +94,8 @@ async fn a_killed_node_whose_disk_is_lost_is_replaced_under_load() {
     let process = cluster.process(Role::Region, US, dead);
     std::fs::remove_dir_all(process.dir.join("data")).unwrap();
 
-    // Started as it is, it is refused with the way out; formatted under its old id, the others refuse it, and say so.
+    // The node refuses to start and names the remedy. After `init` under its old id, the region
+    // rejects it and raises an alarm.
     let refused = pi_region(process, &["serve"]);
     assert_eq!(refused.code, 1);
     assert!(refused.err.contains(&format!("pi cluster replace-node {dead}")), "{refused:?}");
@@ -174,7 +175,7 @@ async fn leadership_is_handed_over_and_every_node_restarted_with_short_gaps() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_region_is_upgraded_node_by_node_under_load_and_finalized_when_no_old_one_is_left() {
-    // What the version before reads and writes, by the present build. It forms the region, too.
+    // Emulate the previous version by limiting this build's log format. It also forms the region.
     let formed_by_previous = |spec: &mut Spec| {
         one_region(spec);
         let previous = spec.dir.join("pi-region-before");
@@ -200,7 +201,7 @@ async fn a_region_is_upgraded_node_by_node_under_load_and_finalized_when_no_old_
         healthy(&pi, &[1, 2, 3]).await;
         load.progress(50).await.unwrap();
         if node != 1 {
-            // Either version may lead; the earlier one does not know the request.
+            // Either version may lead, and the older one does not know the request.
             let ran = pi.run(&finalize).await.unwrap();
             assert_eq!(ran.code, 1, "{ran:?}");
         }
@@ -217,7 +218,7 @@ async fn a_region_is_upgraded_node_by_node_under_load_and_finalized_when_no_old_
         history.longest_gap()
     );
 
-    // There is no way back, and the node says so.
+    // After finalizing, the older version must exit with an explanation.
     cluster.stop(Role::Region, US, 3).await.unwrap();
     cluster.use_program(US, 3, Some(previous)).unwrap();
     cluster.start(Role::Region, US, 3).unwrap();

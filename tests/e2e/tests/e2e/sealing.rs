@@ -1,4 +1,4 @@
-//! Rotating what payloads are sealed with, as an operator does, while users write and nodes die.
+//! Rotates the sealing key under load and node failures.
 
 use std::time::Duration;
 
@@ -19,7 +19,7 @@ async fn a_rotation_survives_its_operator_and_its_leader_and_loses_nothing() {
 
     let before = keys(&pi).await;
     assert_eq!(before["seeds"][0]["provider"], "key-file");
-    // The operator is gone at once; what is left to do is the region's.
+    // The command returns immediately, so the region must finish the rotation by itself.
     let ran = pi.ok(&["cluster", "rotate-key", "-r", US, "--no-wait"]).await;
     assert!(ran.out.starts_with("seed/") && ran.out.contains(" active"), "{ran:?}");
     let leader = cluster.await_leader(US).await.unwrap();
@@ -27,7 +27,7 @@ async fn a_rotation_survives_its_operator_and_its_leader_and_loses_nothing() {
     load.progress(40).await.unwrap();
     cluster.start(Role::Region, US, leader).unwrap();
 
-    // The old seed goes when the last payload is sealed anew.
+    // The old seed is retired once the last payload is resealed.
     let mut after = keys(&pi).await;
     for _ in 0..200 {
         if after["seeds"].as_array().unwrap().len() == 1 {
@@ -40,7 +40,7 @@ async fn a_rotation_survives_its_operator_and_its_leader_and_loses_nothing() {
     assert_ne!(after["activeSeed"], before["activeSeed"]);
     assert_eq!(after["payloadsWaiting"], 0);
 
-    // Once more, waited for, and every node opens what the others sealed.
+    // Rotate again and wait. A new leader must open the payloads that the old one sealed.
     let ran = pi.ok(&["cluster", "rotate-key", "-r", US]).await;
     assert!(ran.out.ends_with("every payload is sealed with the active seed\n"), "{ran:?}");
     let leader = cluster.await_leader(US).await.unwrap();

@@ -1,7 +1,7 @@
-//! `docs/reference/config.md`: every setting of the servers, as their code has it, so that the page can say nothing else.
+//! Generates `docs/reference/config.md` from the servers' code and checks that it is current.
 //!
-//! A setting's meaning and type are read from the documentation of its field, its default from `--dump-config`, and what it may
-//! be from what the program answers to a value that it cannot be. `UPDATE_GOLDENFILES=1` writes the page.
+//! A setting's description and type come from its struct field, its default from `--dump-config`,
+//! and its range from the error for an invalid value. `UPDATE_GOLDENFILES=1` rewrites the page.
 
 use std::fmt::Write as _;
 use std::path::Path;
@@ -25,7 +25,7 @@ value that cannot be, ends the start, and all that is wrong is told at once.
 Settings without a default are needed; in a section that may be absent, they are needed when it is there. Changes take a restart, but for
 the content of certificate files, and for `log.level` and a gateway's `seeds`, which SIGHUP applies.
 ";
-/// Types that are written as text in a file.
+/// Types that are strings in TOML.
 const TEXTS: [&str; 11] = [
     "ClusterName",
     "Format",
@@ -39,15 +39,15 @@ const TEXTS: [&str; 11] = [
     "SocketAddr",
     "String",
 ];
-/// What no number may be, each for another reason: too great for a field of 32 bits or not, and too small.
+/// Values that provoke range errors: the 32-bit and 64-bit maxima, and two small numbers.
 const WRONG_NUMBERS: [&str; 4] = ["4294967295", "9223372036854775807", "0", "1"];
 const WRONG_TEXT: &str = "?";
 
-/// A server, and where the code of its settings is: section, file, struct. `[[x]]` is a list of sections.
+/// A server, with the `(section, file, struct)` of each part of its configuration.
 struct Program {
     name: &'static str,
     arguments: &'static [&'static str],
-    /// All that has no default.
+    /// A configuration with only the required settings.
     minimal: &'static str,
     sections: &'static [(&'static str, &'static str, &'static str)],
 }
@@ -125,7 +125,7 @@ const PROGRAMS: [Program; 3] = [
 /// A field of a struct of settings.
 struct Field {
     name: String,
-    /// Without `Option`.
+    /// The type, without a surrounding `Option`.
     kind: String,
     meaning: String,
     has_default: bool,
@@ -159,13 +159,13 @@ fn fields(file: &str, name: &str) -> Vec<Field> {
     fields
 }
 
-/// A setting's value, in a section or in none.
+/// A setting's value. An empty `section` means the top level.
 fn of<'a>(settings: &'a Table, section: &str, name: &str) -> Option<&'a Value> {
     if section.is_empty() { settings.get(name) } else { settings.get(section)?.get(name) }
 }
 
 impl Program {
-    /// What it prints when it is to show its settings, with one more.
+    /// Runs `--dump-config` with an optional `--set`. Returns stdout, or stderr on failure.
     fn shows(&self, config: &Path, set: Option<(&str, &str)>) -> Result<String, String> {
         let mut command = Command::new(bin_dir().unwrap().join(self.name));
         command.args(self.arguments).arg("--config").arg(config).arg("--dump-config");
@@ -177,13 +177,13 @@ impl Program {
         if output.status.success() { Ok(text(output.stdout)) } else { Err(text(output.stderr)) }
     }
 
-    /// What it says that a key may be, when it is none of these.
+    /// The allowed values of `key`, taken from the error for one of the `wrong` values.
     fn takes(&self, config: &Path, key: &str, wrong: &[&str]) -> Option<String> {
         wrong.iter().find_map(|value| {
             let told = self.shows(config, Some((key, value))).err()?;
             let about = told.split_once(&format!("key `{key}`: "))?.1;
             let expected = about.lines().next()?.split_once("expected ")?.1;
-            // The type of a number that is too great says nothing of its bounds.
+            // An overflow error names only the type, not the bounds.
             (!["u32", "u64", "usize"].contains(&expected)).then(|| expected.to_owned())
         })
     }
@@ -211,7 +211,7 @@ impl Program {
             let takes = if is_list { None } else { self.takes(config, &key, wrong) };
             let default = match of(defaults, section, &name) {
                 _ if !has_default => "needed".to_owned(),
-                // What the minimal file has without need here is needed in its case.
+                // A value that comes from the minimal file is not a default.
                 Some(value) if of(&minimal, section, &name).is_none() => format!("`{value}`"),
                 Some(_) | None => "–".to_owned(),
             };

@@ -88,7 +88,7 @@ async fn a_gateway_serves_new_connections_during_its_stop_delay_and_its_successo
     answers(&gateway, "/readyz?verbose", 200, "none of its nodes answers").await;
     gateway.signal(Signal::TERM).unwrap();
     answers(&gateway, "/readyz", 503, "the gateway is stopping").await;
-    // Longer than a gateway without the setting accepts.
+    // Without the stop delay, the gateway would have closed its listener by then.
     tokio::time::sleep(std::time::Duration::from_millis(500)).await;
     Pi::configured(cluster.dir()).ok(&["secret", "list", "-r", US]).await;
 

@@ -1,5 +1,5 @@
-//! What a region's size costs: making it, memory, a restart, a new node that must have all of it. A few thousand secrets by
-//! default; `PI_E2E_SECRETS=1000000` for the table in `docs/benchmarks.md`.
+//! Measures create rate, memory, restart time and join time of a large region. The default is 3,000
+//! secrets; the table in `docs/benchmarks.md` uses `PI_E2E_SECRETS=1000000`.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -10,13 +10,13 @@ use pi_dev::Role;
 use pi_e2e::{Pi, TestCluster, US, await_caught_up, one_region, payload, small_snapshots, tenant};
 use tokio::task::JoinSet;
 
-/// A tenant may make 65,536 changes in ten minutes.
+/// Several tenants are needed, because each may make only 65,536 changes in ten minutes.
 const TENANTS: usize = 32;
 const CREATORS: usize = 64;
-/// With fewer, a new node would get the log instead of a snapshot.
+/// With fewer secrets and default settings, a new node would get the log instead of a snapshot.
 const SNAPSHOTS_BY_THEMSELVES: usize = 250_000;
 
-/// Creates so many secrets, numbered on from `from`; returns how many a second.
+/// Creates `count` secrets, numbered from `from`. Returns creates per second.
 async fn create(clients: &Arc<Vec<Client>>, from: usize, count: usize) -> f64 {
     let (next, started) = (Arc::new(AtomicUsize::new(from)), Instant::now());
     let mut creators = JoinSet::new();

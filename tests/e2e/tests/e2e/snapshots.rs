@@ -1,4 +1,4 @@
-//! A node that was away for longer than the log goes back.
+//! A follower that is behind the purged log catches up through a snapshot.
 
 use std::time::Instant;
 
@@ -36,7 +36,7 @@ async fn a_follower_away_for_longer_than_the_log_catches_up_by_snapshot_while_wr
     let started = Instant::now();
     let caught_up = || async {
         let now = cluster.node_status(US, follower).await.ok()?;
-        // What was purged can have come by snapshot only.
+        // Only a snapshot can replace purged entries.
         (now.snapshot_index >= gone.purged_index && now.applied_index > gone.applied_index).then_some(now)
     };
     let now = eventually("the follower has a snapshot and more", caught_up).await.unwrap();
@@ -46,7 +46,7 @@ async fn a_follower_away_for_longer_than_the_log_catches_up_by_snapshot_while_wr
         now.snapshot_index,
         now.applied_index
     );
-    // Still under load, and behind the snapshot by ordinary replication.
+    // Normal replication continues after the snapshot.
     load.progress(100).await.unwrap();
     await_equal_replicas(&cluster, US).await.unwrap();
     let history = load.stop().await.unwrap();
@@ -55,7 +55,7 @@ async fn a_follower_away_for_longer_than_the_log_catches_up_by_snapshot_while_wr
 
     check_logs_are_small(&cluster, US).unwrap();
 
-    // What came by snapshot is durable: the node can be killed, and lead.
+    // The snapshot is durable: after a kill, the follower can form a majority.
     cluster.kill(Role::Region, US, follower).await.unwrap();
     cluster.start(Role::Region, US, follower).unwrap();
     cluster.stop(Role::Region, US, leader).await.unwrap();

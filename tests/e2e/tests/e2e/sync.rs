@@ -1,5 +1,4 @@
-//! Kubernetes clusters get Pi's secrets: by `pi sync`, and by what `pi secret get -o kubernetes`
-//! prints.
+//! Copying secrets into Kubernetes with `pi sync` and `pi secret get -o kubernetes`.
 
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
@@ -14,11 +13,11 @@ use pi_e2e::{
 };
 use serde_json::{Value, json};
 
-/// Runs `pi sync` in a mount namespace where a pod's service account lies where Kubernetes puts it.
+/// Copies a service account to its path in a pod, then runs a command. Needs a mount namespace.
 const IN_POD: &str = r#"mount -t tmpfs none /run && mkdir -p /run/secrets/kubernetes.io &&
     cp -r "$1" /run/secrets/kubernetes.io/serviceaccount && shift && exec "$@""#;
 
-/// A tenant with a client of its own, and a credential for `pi sync` alone.
+/// A tenant with a client, and a separate credential for `pi sync`.
 struct Side {
     pi: Client,
     dir: tempfile::TempDir,
@@ -38,7 +37,7 @@ impl Side {
         self.dir.path().join("log")
     }
 
-    /// The arguments of `pi`.
+    /// Prepends the credential's `--config` to `args`.
     fn args(&self, args: &[&str]) -> Vec<String> {
         let credential = self.dir.path().join("credential.yaml").display().to_string();
         ["--config", &credential].iter().chain(args).map(|it| (*it).to_owned()).collect()
@@ -80,7 +79,7 @@ impl Side {
     }
 }
 
-/// Waits until Kubernetes has a secret with this password; the secret.
+/// Waits until Kubernetes has the secret with this password, and returns it.
 async fn copied(kubernetes: &Kubernetes, namespace: &str, name: &str, password: &str) -> Value {
     let expected = STANDARD.encode(payload(password));
     let look = || async {
@@ -95,7 +94,7 @@ async fn gone(kubernetes: &Kubernetes, namespace: &str, name: &str) {
     eventually(&format!("{name} is gone from {namespace}"), look).await.unwrap();
 }
 
-/// Waits until `pi sync` has said something so many times.
+/// Waits until `pi sync` has logged `text` exactly `times` times.
 async fn said(sync: &Tied, text: &str, times: usize) {
     let look = || async { (sync.said().matches(text).count() == times).then_some(()) };
     if eventually(text, look).await.is_err() {
@@ -103,7 +102,7 @@ async fn said(sync: &Tied, text: &str, times: usize) {
     }
 }
 
-/// Ends it as Kubernetes ends a pod. It must exit with 0, and have shown no password.
+/// Sends SIGTERM, as Kubernetes does. `pi sync` must exit with 0 and have logged no password.
 async fn end(sync: Tied) {
     let log = sync.said();
     assert!(!log.contains(canary::PASSWORD), "{log}");
@@ -155,7 +154,7 @@ async fn a_kubernetes_cluster_has_pis_secrets_within_a_second_and_keeps_its_own(
     // A busy machine delays a few rounds. Polling would delay most.
     assert!(took.iter().filter(|took| **took >= Duration::from_secs(1)).count() <= 3, "{took:?}");
 
-    // What others do to a copy is undone at the latest with the next change.
+    // External changes to a copy are reverted by the next sync at the latest.
     let mut changed = kubernetes.get("team-a", "secrets", "regcred").unwrap();
     changed["data"][".dockerconfigjson"] = json!("e30=");
     kubernetes.put("team-a", "secrets", "regcred", changed);
@@ -229,7 +228,7 @@ async fn a_sync_goes_on_when_kubernetes_and_pi_are_back() {
     cluster.kill(Role::Gateway, "", 1).await.unwrap();
     said(&sync, "no connection", 1).await;
     kubernetes.start_again().await.unwrap();
-    // The payload cannot be had yet, which is the third error, and the copy stays.
+    // The third error: the payload is unavailable. The old copy must remain.
     said(&sync, "error: ", 3).await;
     copied(&kubernetes, "prod", "regcred", "first").await;
     cluster.start(Role::Gateway, "", 1).unwrap();
@@ -243,7 +242,7 @@ async fn a_sync_goes_on_when_kubernetes_and_pi_are_back() {
         copied(&kubernetes, namespace, "regcred", "third").await;
     }
 
-    // One that starts while Pi is down waits for it.
+    // A sync that starts while Pi is down waits for it.
     end(sync).await;
     cluster.kill(Role::Gateway, "", 1).await.unwrap();
     let sync = side.sync(&kubernetes, &["prod"]);
@@ -379,7 +378,7 @@ async fn kubectl_applies_what_is_exported_for_kubernetes_with_strict_validation(
     let secret = kubernetes.get("prod", "secrets", "two").unwrap();
     assert_eq!(secret["data"][".dockerconfigjson"], STANDARD.encode(payload));
     assert_eq!(secret["metadata"]["labels"], json!({"team": "web"}));
-    // The check is one: what is meant for Pi alone is refused.
+    // Positive control: strict validation rejects Pi's own fields.
     let refused = kubectl(&apply, &own).await.unwrap().unwrap();
     assert!(text(&refused.stderr).contains("unknown field \"metadata.re"), "{}", text(&refused.stderr));
 }

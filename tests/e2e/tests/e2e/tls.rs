@@ -1,5 +1,5 @@
-//! TLS between real processes: who is let in where, certificates and their authority replaced under load, and a cluster
-//! without.
+//! TLS between real processes: the certificates that each listener accepts, rotation under load,
+//! and plaintext mode.
 
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
@@ -27,7 +27,7 @@ impl Authority {
         Self { dir, ca }
     }
 
-    /// The one of a cluster; what it issues goes elsewhere.
+    /// Opens a cluster's authority. Issued certificates are written to a temporary directory.
     fn of(cluster: &Cluster) -> Self {
         let ca = Ca::open(&cluster.spec().dir.join("pki")).unwrap();
         Self { dir: tempfile::tempdir().unwrap(), ca }
@@ -41,14 +41,14 @@ impl Authority {
     }
 }
 
-/// Whether somebody with this certificate is let in: over HTTP/2 a server that accepts the client speaks at once.
+/// Whether the server accepts this certificate, in which case it sends HTTP/2 SETTINGS immediately.
 async fn is_let_in(pair: Option<Pair>, trusted: &Path, address: &str) -> bool {
     let security = Security::load(Paths { ca: Some(trusted.to_owned()), pair }).unwrap();
     let connect = async {
         let mut stream = security.connector(ServerAuth::Name).unwrap().connect(address).await?;
         stream.write_all(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0").await?;
         stream.flush().await?;
-        // The head of its SETTINGS frame.
+        // The header of the first frame; type 4 is SETTINGS.
         let mut head = [0; 9];
         stream.read_exact(&mut head).await?;
         std::io::Result::Ok(head[3] == 4)
@@ -69,7 +69,7 @@ async fn each_listener_lets_in_those_it_is_for_and_nobody_else() {
         ("a gateway by another authority", Some(strange.issue("gateway", gateway))),
         ("nobody", None),
     ];
-    // Whoever has a strange certificate trusts the cluster all the same.
+    // Every client trusts the cluster, so that only the server can refuse.
     let both = strange.dir.path().join("both.crt");
     let pem = |path: &Path| std::fs::read_to_string(path).unwrap();
     let trusted = format!("{}{}", pem(&cluster.ca().unwrap()), pem(strange.ca.certificate_path()));
@@ -90,7 +90,7 @@ async fn each_listener_lets_in_those_it_is_for_and_nobody_else() {
         }
         println!("{row}");
     }
-    // Plaintext is no HTTP/2 to anybody.
+    // No listener accepts plaintext HTTP/2.
     for address in [&process.raft_address, &process.address, &cluster.gateways()[0]] {
         let plain = Security::Plaintext.connector(ServerAuth::Name).unwrap();
         let mut stream = plain.connect(address).await.unwrap();
@@ -121,7 +121,7 @@ async fn every_certificate_and_the_authority_are_replaced_under_load_and_no_requ
     let old = std::fs::read(cluster.ca().unwrap()).unwrap();
     replace_certificates(&cluster).await.unwrap();
 
-    // New connections show the new certificates: whoever trusts the old authority alone gets none.
+    // Servers present the new certificates, so a client that trusts only the old authority fails.
     let previous = cluster.dir().join("old.crt");
     std::fs::write(&previous, &old).unwrap();
     for address in cluster.gateways().iter().chain([&cluster.process(Role::Region, US, 1).address]) {
@@ -135,7 +135,7 @@ async fn every_certificate_and_the_authority_are_replaced_under_load_and_no_requ
     println!("{} writes, longest gap {gap:.2?}, {} unknown", history.acknowledged(), history.unknown());
     assert_eq!(history.failed(), 0, "a connection broke");
 
-    // All connections of a node are made anew, with the new authority alone.
+    // A restart makes the node reconnect with only the new authority.
     let leader = cluster.await_leader(US).await.unwrap();
     cluster.stop(Role::Region, US, leader).await.unwrap();
     cluster.start(Role::Region, US, leader).unwrap();
@@ -158,7 +158,7 @@ async fn a_cluster_without_tls_is_possible_and_says_so() {
         let log = std::fs::read_to_string(process.log()).unwrap();
         assert!(log.contains("insecure_plaintext = true"), "{}: {log}", process.name());
     }
-    // What there is stays what it is.
+    // An existing cluster cannot switch between plaintext and TLS.
     let spec = pi_dev::Spec { insecure_plaintext: false, ..cluster.spec().clone() };
     let told = Cluster::up(spec, &mut |_| {}).await.err().unwrap().to_string();
     assert!(told.contains("plaintext") && told.contains("--dir"), "{told}");

@@ -1,4 +1,4 @@
-//! Traces: what a gateway, its region's leader and the log have to do with one request reaches a collector as one trace.
+//! The spans of gateway, leader and Raft log for one request reach a collector as one trace.
 
 use std::sync::{Arc, Mutex};
 
@@ -20,7 +20,7 @@ use tonic::{Request, Response, Status};
 /// The caller's own span.
 const PARENT: &str = "b7ad6b7169203331";
 
-/// Takes spans, with the name of the process that sent them.
+/// Stores received spans with their service name.
 #[derive(Clone, Default)]
 struct Collector(Arc<Mutex<Vec<(String, Span)>>>);
 
@@ -41,7 +41,7 @@ impl TraceService for Collector {
 }
 
 impl Collector {
-    /// The first span of this name that a process sent for a trace and that is meant.
+    /// The first span that matches the trace, service, name and predicate.
     fn span(&self, trace: &str, service: &str, name: &str, is_meant: impl Fn(&Span) -> bool) -> Option<Span> {
         let kept = self.0.lock().unwrap();
         let mut found = kept
@@ -66,7 +66,7 @@ fn hex(bytes: &[u8]) -> String {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_traced_request_is_one_trace_down_to_the_log_and_a_silent_collector_harms_nobody() {
-    // Whoever connects waits for an answer until the collector begins.
+    // Until the collector starts, connections to this listener hang.
     let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let address = listener.local_addr().unwrap().to_string();
     let cluster = TestCluster::start("traces", |spec| {
@@ -106,7 +106,7 @@ async fn a_traced_request_is_one_trace_down_to_the_log_and_a_silent_collector_ha
     tokio::spawn(server.serve_with_incoming(incoming));
     let trace = "2".repeat(32);
     let id = create("a-secret-name", &trace).await;
-    // Nobody asked for this one to be traced.
+    // This request has no `traceparent` and must not be traced.
     let client = cluster.client(&tenant, US).await.unwrap();
     client.list(secrets::ListRequest::default(), CallOptions::default()).await.unwrap();
 
@@ -116,7 +116,7 @@ async fn a_traced_request_is_one_trace_down_to_the_log_and_a_silent_collector_ha
         let applied = collector.span(&trace, "pi-region", "apply", |_| true)?;
         let replicated = collector
             .span(&trace, "pi-region", "replicate", |it| it.parent_span_id == applied.parent_span_id)?;
-        // Each try of the gateway is a span of its own.
+        // Each attempt by the gateway has its own span.
         let at_leader =
             collector.span(&trace, "pi-region", method, |it| it.span_id == applied.parent_span_id)?;
         Some((at_gateway, at_leader, replicated, applied))

@@ -1,4 +1,4 @@
-//! What users do, through the gateway, with the typed client.
+//! The basic secret operations through the gateway, with the typed client.
 
 use pi_client::secrets::watch_response::Kind;
 use pi_client::{CallOptions, Client, Watch, reason, secrets};
@@ -22,7 +22,7 @@ async fn names(client: &Client) -> Vec<String> {
     page.secrets.into_iter().map(|secret| secret.name).collect()
 }
 
-/// The next answer that is not about the passing of time.
+/// The next watch event, skipping progress messages.
 async fn next(watch: &mut Watch) -> (Kind, String, u64) {
     loop {
         let answer = watch.next().await.expect("a watch without a refusal does not end").unwrap();

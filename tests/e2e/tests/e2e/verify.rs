@@ -1,4 +1,4 @@
-//! `pi secret verify` against a real registry with a password, and what `pi` and monitoring tell of credentials that end.
+//! `pi secret verify` against a real registry, and how `pi` and metrics report credential expiry.
 
 use std::process::Stdio;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -14,7 +14,7 @@ use tokio::process::Command;
 
 use super::monitoring::get;
 
-/// Runs `pi` with something on its standard input.
+/// Runs `pi` with `input` on stdin.
 async fn with_input(pi: &Pi, args: &[&str], input: &[u8]) -> Ran {
     let mut command = Command::from(pi.command(args).unwrap());
     let command = command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
@@ -34,7 +34,7 @@ async fn store(pi: &Pi, name: &str, entries: &[(&str, &str)]) {
     assert_eq!((ran.code, ran.out), (0, format!("secret/{name} created\n")), "{}", ran.err);
 }
 
-/// The command between backticks.
+/// The arguments of the `pi` command that a message suggests in backticks.
 fn suggested(text: &str) -> Vec<&str> {
     let command = text.split('`').find(|part| part.starts_with("pi ")).expect("a command is suggested");
     command.split(' ').skip(1).collect()
@@ -113,14 +113,14 @@ async fn each_registry_of_a_secret_has_its_own_line() {
     assert!(missing.err.contains("secret \"none\" not found"), "{}", missing.err);
 }
 
-/// Answers in plain HTTP with what `answer` makes of the path and the `Authorization` of a request.
+/// A plain HTTP server. `answer` maps a request's path and `Authorization` to the response.
 async fn serve(listener: TcpListener, answer: impl Fn(&str, &str) -> String) {
     loop {
         let (mut stream, _) = listener.accept().await.unwrap();
         let mut request = Vec::new();
         while !request.ends_with(b"\r\n\r\n") && stream.read_buf(&mut request).await.unwrap() > 0 {
             if !request[0].is_ascii_uppercase() {
-                // A TLS handshake. It is answered as Go's server does.
+                // Answer a TLS handshake as Go's HTTP server does.
                 stream.write_all(b"HTTP/1.0 400 Bad Request\r\n\r\n").await.unwrap();
                 break;
             }
@@ -176,7 +176,7 @@ async fn a_login_goes_to_a_token_server_on_another_host_only_when_the_user_allow
     }
 }
 
-/// A token as registries give them, signed by nobody, that ends so many seconds from now.
+/// A registry JWT with a fake signature that expires in `seconds`.
 fn token(seconds: i64) -> String {
     let now = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH).unwrap();
     let end = i64::try_from(now.as_secs()).unwrap() + seconds;

@@ -1,4 +1,4 @@
-"""A client that nobody here wrote: Python's grpcio, generated from /proto, and PyJWT. Signs, creates, reads, watches.
+"""Signs, creates, reads and watches with PyJWT and grpcio stubs generated from /proto.
 
 Usage: client.py PROTO_DIRECTORY GENERATED_DIRECTORY CA_FILE ADDRESS CLUSTER REGION
 with the keys of an API credential in PI_ACCESS_KEY and PI_SECRET_KEY.
@@ -20,7 +20,7 @@ from grpc_tools import protoc
 
 
 def token(access_key: str, secret_key: str, audience: str) -> str:
-    """Signs a token for one region: the secret key is "pisk_" and an Ed25519 seed in base64url without padding."""
+    """Signs a token. The secret key is "pisk_" and an Ed25519 seed in unpadded base64url."""
     seed = base64.urlsafe_b64decode(secret_key.removeprefix("pisk_") + "=")
     now = int(time.time())
     claims = {"aud": audience, "iat": now, "exp": now + 300}
@@ -75,7 +75,7 @@ def main() -> None:
             create("first")
             refused = None
         except grpc.RpcError as error:
-            # No library for google.rpc.Status here: that its bytes are there is enough.
+            # google.rpc.Status is not generated here, so only search its bytes.
             details = dict(error.trailing_metadata()).get("grpc-status-details-bin", b"")
             refused = [error.code().name, b"SECRET_EXISTS" in details, "first" in error.details()]
 
