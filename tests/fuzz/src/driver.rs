@@ -1,4 +1,4 @@
-//! Runs a target: the corpus first, then mutations of what was new, until the time is over.
+//! The fuzzing loop: replays a target's corpus, then mutates inputs that produced new outcomes.
 
 use std::collections::HashSet;
 use std::hash::{DefaultHasher, Hash, Hasher};
@@ -11,26 +11,26 @@ use rand::{Rng, SeedableRng};
 
 use crate::mutate::mutate;
 
-/// An input on which a decoder works longer than this is a finding: they are all linear and small.
+/// A slower input is a finding, since decoders are linear and inputs are small.
 const SLOW: Duration = Duration::from_secs(2);
-/// Inputs kept for mutation; the oldest discoveries go first.
+/// Maximum number of inputs kept for mutation. The oldest are evicted first.
 const POPULATION_MAX: usize = 20_000;
 
 /// A decoder under test.
 #[derive(Clone, Copy)]
 pub struct Target {
-    /// Its name, and its directory's in the corpus.
+    /// The name of the target and of its corpus directory.
     pub name: &'static str,
-    /// Takes any bytes; returns what it made of them, in words that differ where the decoder's way differed. Panics on a
-    /// contradiction.
+    /// Decodes any bytes and describes the outcome; different code paths should give different
+    /// text. Panics if an invariant is violated.
     pub run: fn(&[u8]) -> String,
-    /// Words that are put into inputs.
+    /// A dictionary of tokens to insert into inputs.
     pub words: &'static [&'static [u8]],
-    /// Inputs to begin with that are made by code, beside the files of the corpus.
+    /// Generated initial inputs, in addition to the corpus files.
     pub seeds: fn() -> Vec<Vec<u8>>,
 }
 
-/// What a run did.
+/// Statistics of a run without findings.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Done {
     /// Inputs run.
@@ -39,7 +39,7 @@ pub struct Done {
     pub outcomes: usize,
 }
 
-/// An input that must not do what it does.
+/// An input that made a target panic or run too long.
 #[derive(Debug, thiserror::Error)]
 #[error("{target}: {what} (seed {seed}, run {run}); the input, {bytes} bytes, is in {path}", path = path.display())]
 pub struct Finding {
@@ -51,7 +51,7 @@ pub struct Finding {
     path: PathBuf,
 }
 
-/// Runs `target` for `time`. What is found is written into the corpus, whose directory is `corpus`.
+/// Runs `target` for `time`. Saves a finding under the directory `corpus`.
 ///
 /// # Errors
 /// The first finding.
@@ -68,7 +68,7 @@ pub fn run(target: &Target, corpus: &Path, seed: u64, time: Duration) -> Result<
     let end = Instant::now() + time;
     while Instant::now() < end {
         for _ in 0..64 {
-            // Half of the time something found lately.
+            // Half of the time, mutate a recent discovery.
             let from = if rng.random() { population.len().saturating_sub(64) } else { 0 };
             let mut input = population[rng.random_range(from..population.len())].clone();
             let other = &population[rng.random_range(0..population.len())];
@@ -102,7 +102,7 @@ struct Session<'a> {
 }
 
 impl Session<'_> {
-    /// Runs one input; whether its outcome was not seen before.
+    /// Runs one input and returns whether its outcome is new.
     fn is_new(&mut self, input: &[u8]) -> Result<bool, Finding> {
         self.runs += 1;
         let begun = Instant::now();
@@ -125,7 +125,8 @@ impl Session<'_> {
     }
 }
 
-/// An outcome without what only repeats the input: numbers become their length in digits, quoted text its length up to 3.
+/// Hashes an outcome without the parts that echo the input. Numbers are reduced to their digit
+/// count, and quoted text to its length, capped at 3.
 fn shape(outcome: &str) -> u64 {
     let mut shape = DefaultHasher::new();
     let (mut digits, mut quoted) = (0_u32, None::<u32>);
@@ -166,7 +167,7 @@ mod tests {
     #[test]
     fn it_climbs_from_check_to_check_to_a_panic_that_chance_alone_would_not_meet() {
         let dir = tempfile::tempdir().unwrap();
-        // Eight bytes, each checked after the one before: 2^-64 a random input.
+        // Eight bytes are checked in order. A random input matches with probability 2^-64.
         let target = target(|input| {
             let right = input.iter().zip(b"\x00\x7f\xff\x80{\"}\n").take_while(|(a, b)| a == b).count();
             assert!(right < 8);
@@ -174,7 +175,7 @@ mod tests {
         });
         let finding = run(&target, dir.path(), 1, Duration::from_secs(60)).unwrap_err();
         assert_eq!(finding.what, "panics");
-        // Saved, and met at once by the next run.
+        // The finding was saved, so the next run replays it immediately.
         let again = run(&target, dir.path(), 2, Duration::ZERO).unwrap_err();
         assert_eq!(again.path, finding.path);
     }

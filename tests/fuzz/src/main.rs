@@ -8,16 +8,17 @@ use clap::Parser;
 use pi_fuzz::driver::run;
 use pi_fuzz::targets;
 
-/// Runs fuzz targets for a time; a finding ends the run with exit code 1 and is written into the corpus.
+/// Runs fuzz targets for a time; a finding ends the run with exit code 1 and is written into the
+/// corpus.
 #[derive(Parser)]
 #[command(name = "pi-fuzz")]
 struct Arguments {
-    /// Which target; all, one after the other, without one.
+    /// The target to run. Default: all, in sequence.
     target: Option<String>,
-    /// How long each runs.
+    /// Seconds per target.
     #[arg(long, default_value_t = 60)]
     seconds: u64,
-    /// The first number of the random sequence; another one explores elsewhere. Default: by the clock.
+    /// The random seed. Default: the current time.
     #[arg(long)]
     seed: Option<u64>,
     /// Directory of the corpus.

@@ -1,18 +1,16 @@
-//! Changes to an input: small ones that keep most of it, and joins of two.
-//!
-//! Besides bytes it knows three things that decoders here have in common: protobuf's varints and lengths, text with
-//! numbers, and lines.
+//! Mutates inputs: byte edits, splices, and insertions of protobuf fields, numbers and dictionary
+//! tokens.
 
 use rand::Rng;
 use rand::rngs::StdRng;
 
-/// No input grows beyond this: the largest message a listener takes is 256 KiB, and nothing new happens above this.
+/// Maximum input size. Listeners accept 256 KiB, but larger inputs reach no new code.
 pub const INPUT_BYTES_MAX: usize = 16 * 1024;
 
-/// Bytes at which lengths, tags and signs turn.
+/// Boundary values, protobuf tags and delimiters.
 const TELLING_BYTES: &[u8] =
     &[0, 1, 2, 0x0a, 0x12, 0x1a, 0x7f, 0x80, 0xff, b'"', b'\\', b'{', b'}', b'\n', b'.', b'=', b':'];
-/// Varints and numbers at which things turn.
+/// Boundary values for varints and decimal numbers.
 const TELLING_NUMBERS: &[u64] = &[
     0,
     1,
@@ -50,7 +48,7 @@ fn once(input: &mut Vec<u8>, other: &[u8], words: &[&[u8]], rng: &mut StdRng) {
             let end = (at + rng.random_range(1..=8)).min(input.len());
             input.drain(at..end);
         }
-        // A part twice, or many times: lists, repeated fields, duplicate keys.
+        // Repeat a slice, to produce lists, repeated fields and duplicate keys.
         6 => {
             let end = (at + rng.random_range(1..=64)).min(input.len());
             let part = input[at..end].repeat(if rng.random_ratio(1, 8) { 100 } else { 1 });
@@ -64,7 +62,7 @@ fn once(input: &mut Vec<u8>, other: &[u8], words: &[&[u8]], rng: &mut StdRng) {
             _ = input.splice(at..end, other[from..to].iter().copied());
         }
         9 => _ = input.splice(at..at, varint(pick(TELLING_NUMBERS, rng))),
-        // A field of protobuf: any number, any wire type, then a length that may lie.
+        // Insert a protobuf field with a random number, wire type and length.
         10 => {
             let tag = rng.random_range(0..40_u64) << 3 | rng.random_range(0..6);
             let mut field = varint(tag);

@@ -1,4 +1,4 @@
-//! The decoders that meet untrusted bytes, one function each. A new one gets a line in [`all`].
+//! The fuzz targets, one per decoder of untrusted bytes. Register new modules in [`all`].
 
 mod files;
 mod gateway;
@@ -20,8 +20,8 @@ pub fn all() -> Vec<Target> {
     targets
 }
 
-/// The first plain words of a text, without what it quotes: enough to tell one check from another, and not so much that
-/// each input tells its own story.
+/// The first lowercase words of a message: enough to identify the failed check, without echoing so
+/// much input that every outcome is new.
 fn gist(text: &str) -> String {
     let words = text.split([' ', ':', ',', '\'', '"', '`', '.', ';', '(', ')']);
     let plain =

@@ -1,4 +1,5 @@
-//! A bounded run of every fuzz target: its corpus, then mutations for `PI_FUZZ_SECONDS` (1 by default).
+//! A bounded run of every fuzz target: its corpus, then mutations for `PI_FUZZ_SECONDS` (1 by
+//! default).
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -6,7 +7,7 @@ use std::time::Duration;
 use pi_fuzz::driver::run;
 use pi_fuzz::targets;
 
-/// Inputs and outcomes that a target must reach at least in a second on a slow machine; below, it explores nothing.
+/// Minimum inputs and outcomes in one second on a slow machine. Fewer mean that a target is stuck.
 const RUNS_MIN: u64 = 200;
 const OUTCOMES_MIN: usize = 3;
 
@@ -17,7 +18,7 @@ fn corpus() -> PathBuf {
 #[test]
 fn no_input_makes_a_decoder_panic_hang_or_contradict_itself() {
     let seconds = std::env::var("PI_FUZZ_SECONDS").ok().and_then(|text| text.parse().ok()).unwrap_or(1.0);
-    // Another place every time it is run; a finding says which.
+    // A new seed for each run. Findings include it.
     let seed = std::time::UNIX_EPOCH.elapsed().expect("a clock after 1970").as_secs();
     let mut findings = Vec::new();
     for target in targets::all() {

@@ -1,4 +1,4 @@
-//! Text that people and other programs write: payloads, manifests, configuration, the audit trail.
+//! Fuzz targets for files: payloads, manifests, configuration, audit trails and backups.
 
 use std::path::Path;
 
@@ -88,7 +88,7 @@ const TOML: &[&[u8]] = &[
 const AUDIT: &[&[u8]] =
     &[b"{\"seq\":", b",\"prev\":\"", b"\",\"hash\":\"", b"\"}", b"\"node\":", b"\"time_ms\":", b"00000000"];
 
-/// A small state, whole: past its hashes nobody gets by chance.
+/// A valid backup as a seed, since random input cannot pass the checksums.
 fn backups() -> Vec<Vec<u8>> {
     let identity = Identity {
         cluster: "pi".parse().expect("a name"),
@@ -175,7 +175,7 @@ fn cli_config(input: &[u8]) -> String {
     let Ok(text) = std::str::from_utf8(input) else { return "not UTF-8".to_owned() };
     match pi_cli::config::Config::parse(text) {
         Ok(config) => {
-            // What is shown hides what was read.
+            // Redacting and printing must not panic either.
             _ = config.redacted().to_yaml();
             format!("{} clusters, {} users", config.clusters.len().min(9), config.users.len().min(9))
         }
@@ -204,7 +204,7 @@ fn audit_lines() -> Vec<Vec<u8>> {
 }
 
 fn audit_line(input: &[u8]) -> String {
-    // Whatever a record holds, the line made of it is the next one, and is so alone.
+    // Any record body must produce a line that continues the chain.
     if !input.is_empty() && !input.contains(&b'\n') && input.len() < 8_192 {
         let (mut made, mut line, mut followed) = (Head::GENESIS, Vec::new(), Head::GENESIS);
         made.append(&[b"{", input, b"}"].concat(), &mut line);

@@ -1,4 +1,5 @@
-//! What a gateway reads of a request: the frame around the message, field 1, the timeout; and prost as the judge.
+//! Fuzz targets for the gateway's parsers: the gRPC frame, the timeout, and field 1, which is
+//! compared with prost's result.
 
 use pi_proto::fields::region_of;
 use pi_proto::frame;

@@ -1,4 +1,4 @@
-//! What comes from a peer or from the disk: log entries, commands, votes, memberships, records, frames of snapshots.
+//! Fuzz targets for data from peers or disk: entries, commands, votes, memberships and snapshots.
 
 use bytes::Bytes;
 use pi_proto::raft::v1 as pb;
@@ -23,7 +23,6 @@ pub(super) const TARGETS: [Target; 5] = [
     Target { name: "snapshot_frames", run: snapshot_frames, words: &[], seeds: snapshots },
 ];
 
-/// An access key as commands name it.
 const ACCESS_KEY: &[u8] = b"PIAKAAAAAAAAAAAAAAAAAAAA";
 
 fn command_of(kind: pb::command::Kind, tenant: &str) -> Vec<u8> {
@@ -129,7 +128,7 @@ fn seed_id(of: u8) -> Bytes {
     Bytes::copy_from_slice(&[of; 16])
 }
 
-/// About credentials, seeds and audit heads, which are no tenant's.
+/// Commands without a tenant: credentials, seeds, machines, audit heads, node ids and formats.
 fn regions_own() -> Vec<pb::command::Kind> {
     use pb::command::Kind;
     use pb::put_credential::Grant;
@@ -149,7 +148,7 @@ fn regions_own() -> Vec<pb::command::Kind> {
     };
     let mut kinds: Vec<_> = grants.into_iter().map(put).collect();
     let id = || access_key_id.clone();
-    // What a seed is wrapped in is opaque to the state; this is its form by convention.
+    // The state machine treats a wrapped seed as opaque. This is the format that nodes write.
     let wrapped = pb::WrappedSeed {
         provider: "key-file".to_owned(),
         key_id: "1".to_owned(),
@@ -289,7 +288,7 @@ fn snapshots() -> Vec<Vec<u8>> {
     vec![stream(last.into_iter().chain([end]))]
 }
 
-/// The checksums are made right first: else nothing behind them would ever be reached.
+/// Fixes the checksums first, or mutated input would never get past them.
 fn snapshot_frames(input: &[u8]) -> String {
     let mut decoder = Decoder::new(&Begin::default());
     let (mut rest, mut pairs, mut whole) = (input, 0_u64, crc32c::crc32c(&Begin::default().encode_to_vec()));
@@ -331,7 +330,7 @@ mod tests {
     fn fuzzing_begins_with_a_valid_command_of_every_kind() {
         let kinds: BTreeSet<String> = commands().iter().map(|bytes| command(bytes)).collect();
         assert!(kinds.iter().all(|kind| kind.starts_with("Discriminant(")), "{kinds:?}");
-        // As many as the protocol has.
+        // The number of command kinds in `log.proto`.
         assert_eq!(kinds.len(), 20, "{kinds:?}");
         assert_eq!(commands().len(), 20 + 4, "two more grants, a first seed and another quota");
     }

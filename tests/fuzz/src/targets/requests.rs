@@ -1,4 +1,4 @@
-//! Every entry point of the services: bytes to message to domain values, as a handler does it.
+//! Fuzz targets for the region's request parsers, from bytes to domain values.
 
 use pi_proto::admin::v1::{self as admin, BootstrapRequest, Member};
 use pi_proto::nodes::v1 as nodes;
@@ -113,7 +113,7 @@ fn bootstraps() -> Vec<Vec<u8>> {
     vec![seed(&BootstrapRequest { region: "r".into(), members: (1..=3).map(member).collect() })]
 }
 
-/// What a failure says, without what it quotes; and that a caller is told it.
+/// Checks that a failure converts to a status, and summarizes it without quoted input.
 fn refused(failure: &Failure) -> String {
     let status = pi_region::status::to_status(failure, &pi_region::failure::RequestInfo::default());
     assert!(!status.message().is_empty() && status.metadata().len() < 16);
@@ -171,7 +171,7 @@ fn delete(input: &[u8]) -> String {
     })
 }
 
-/// The same bytes as a request for a secret and as one for an image's credential.
+/// Decodes the input as both a `GetRequest` and an `AccessImageRequest`.
 fn get_and_access(input: &[u8]) -> String {
     let image = decoded(input, |request: wire::AccessImageRequest| {
         outcome(AccessImage::read(&request), |asked| {
@@ -214,7 +214,7 @@ fn pods() -> Vec<Vec<u8>> {
     vec![manifest.as_bytes().to_vec()]
 }
 
-/// A manifest as such: around it is nothing that other requests do not have.
+/// Uses the input as the manifest. Other targets cover the request's remaining fields.
 fn pod(input: &[u8]) -> String {
     let manifest = String::from_utf8_lossy(input).into_owned();
     let request = pi_proto::pods::v1::CreateRequest { manifest, ..Default::default() };
@@ -251,7 +251,7 @@ fn some_credentials() -> Vec<Vec<u8>> {
     vec![seed(&create), seed(&list)]
 }
 
-/// The same bytes as each of the requests of `pi.admin.v1.Credentials`.
+/// Decodes the input as several requests of `pi.admin.v1.Credentials`.
 fn credentials(input: &[u8]) -> String {
     let here = "us-central1".parse().expect("a name");
     let create = decoded(input, |request: admin::CreateCredentialRequest| {
@@ -289,7 +289,7 @@ fn some_kubelets() -> Vec<Vec<u8>> {
     vec![seed(&register), seed(&report)]
 }
 
-/// The same bytes as each of the requests of `pi.nodes.v1.Nodes` that kubelets make.
+/// Decodes the input as a kubelet's `RegisterRequest` and `ReportPodRequest`.
 fn kubelets(input: &[u8]) -> String {
     let register = decoded(input, |request: nodes::RegisterRequest| {
         outcome(machines::Register::read(request), |register| {

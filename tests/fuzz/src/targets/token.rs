@@ -1,4 +1,4 @@
-//! The `authorization` metadata, and the other texts by which somebody claims to be somebody.
+//! Fuzz targets for authentication: the `authorization` header, peer identities and certificates.
 
 use std::sync::{Arc, LazyLock};
 
@@ -32,13 +32,13 @@ impl Credentials for One {
     }
 }
 
-/// A verifier that knows one credential, and the tokens which that one signed.
+/// A verifier with one credential, and tokens signed by that credential.
 struct World {
     verifier: Verifier<One>,
     signed: Vec<String>,
 }
 
-/// The same in every run: a secret key of zeros, for nothing but this.
+/// Uses an all-zero test key, so that runs are reproducible.
 static WORLD: LazyLock<World> = LazyLock::new(|| {
     let here =
         Audience { cluster: "pi".parse().expect("a name"), region: "us-central1".parse().expect("a name") };
