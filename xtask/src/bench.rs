@@ -1,4 +1,4 @@
-//! The benchmark: our whole path against etcd's, in one run on one machine.
+//! `cargo xtask bench`: compares Pi Secrets with etcd on this machine.
 
 use std::process::Command;
 
@@ -14,8 +14,8 @@ pub fn run(args: &[String]) -> Result<()> {
     eprintln!("Building the release profile. RocksDB comes out of ccache if it was ever compiled here.");
     step::run(
         "build (release)",
-        // No more than it runs. And not the simulation, which has tokio ask whether time is simulated, each time that somebody asks for
-        // the time.
+        // Not the whole workspace: the simulation enables tokio's paused time, which slows down
+        // every clock read.
         &mut step::cargo(&[
             "build",
             "-p",

@@ -1,4 +1,4 @@
-//! Long runs of chaos. A bounded one is among the tests (`tests/chaos`).
+//! `cargo xtask chaos`: long chaos runs. The test suite has a short one (`tests/chaos`).
 
 use std::process::Command;
 
@@ -9,7 +9,7 @@ use crate::step;
 /// Builds everything and runs `pi-chaos`.
 ///
 /// # Errors
-/// The build failed, a promise was broken, or too little happened.
+/// The build failed, or the run had a violation or too little activity.
 pub fn run(args: &[String]) -> Result<()> {
     step::build(&["--bins"])?;
     step::run("chaos", Command::new(step::bin_dir("debug")?.join("pi-chaos")).args(args))

@@ -1,4 +1,4 @@
-//! The main job on one machine: a two-region cluster of real processes, then a short demonstration on it.
+//! `cargo xtask dev`: starts a two-region cluster on this machine and runs a short demonstration.
 
 use std::process::Command;
 
@@ -9,7 +9,7 @@ use crate::step;
 /// The packages of the programs that a cluster consists of.
 const PROGRAMS: [&str; 5] = ["pi-cli", "pi-region", "pi-gateway", "pi-kubelet", "pi-dev"];
 
-/// Builds, starts the cluster through `pi-dev up`, and shows it at work through `pi-dev demo`.
+/// Builds the programs, then runs `pi-dev up` and `pi-dev demo`.
 ///
 /// # Errors
 /// The build, the start or the demonstration failed.

@@ -1,4 +1,4 @@
-//! Long runs of the fuzz targets. Bounded ones are among the tests (`tests/fuzz`).
+//! `cargo xtask fuzz`: long fuzzing runs. The test suite has short ones (`tests/fuzz`).
 
 use std::process::Command;
 
@@ -6,7 +6,8 @@ use anyhow::Result;
 
 use crate::step;
 
-/// Builds and runs `pi-fuzz` with the checks of the development profile (overflow, debug assertions).
+/// Builds and runs `pi-fuzz` with the checks of the development profile (overflow, debug
+/// assertions).
 ///
 /// # Errors
 /// The build failed, or there is a finding.

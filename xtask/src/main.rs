@@ -1,5 +1,4 @@
-//! Development tasks: `cargo xtask <task>`. One place for what a fresh machine needs, how the project is built and
-//! tested, and what it must comply with; the tasks themselves are in the modules.
+//! `cargo xtask <task>`: development tasks for setup, checks, tests and packaging, one per module.
 
 mod bench;
 mod chaos;

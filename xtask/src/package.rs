@@ -1,7 +1,8 @@
 //! `cargo xtask package`: the Debian packages `pi` and `pi-secrets`, a tarball with the files of
 //! both, and their checksums, for this machine's architecture.
 //!
-//! `stage` decides which file goes where. Descriptions and maintainer scripts are in `deploy/debian`.
+//! `stage` decides which file goes where. Descriptions and maintainer scripts are in
+//! `deploy/debian`.
 
 mod stage;
 

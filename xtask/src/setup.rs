@@ -1,10 +1,11 @@
-//! What the build and the tests need beyond git and a Rust toolchain, and how it gets there.
+//! Installs the system packages that tasks need beyond git and a Rust toolchain.
 //!
-//! RocksDB is C++ (a compiler) and its binding is generated (libclang). With ccache it is compiled
-//! once per machine, not once per profile or checkout (`.cargo/c++`). docker-registry holds the images that tests and
-//! the demonstration pull; containerd, skopeo and podman pull some of them; prometheus is asked what the dashboard and the alerts ask.
-//! xfs_io cuts the power of a file system (`tests/chaos`).
-//! On Debian, dpkg-dev makes the packages, and mmdebstrap an empty system to install them in.
+//! - g++ and libclang build RocksDB and its bindings. With ccache that happens once per machine,
+//!   not per profile or checkout (`.cargo/c++`).
+//! - docker-registry serves test images, which containerd, skopeo and podman pull.
+//! - prometheus evaluates the dashboard and the alerts.
+//! - xfs_io simulates power cuts (`tests/chaos`).
+//! - On Debian, dpkg-dev builds the packages, and mmdebstrap an empty system to install them in.
 
 use std::path::Path;
 use std::process::Command;
@@ -14,23 +15,21 @@ use anyhow::{Result, bail};
 use self::Purpose::{Build, Demo, Test};
 use crate::step;
 
-/// Debian's package of a registry.
 const REGISTRY: &str = "docker-registry";
-/// Debian's package of Prometheus.
 const PROMETHEUS: &str = "prometheus";
-/// Packages that come with a service of the same name for the whole network; tests start their own.
+/// Packages whose service listens on all interfaces. Setup disables it; tests start their own.
 const SERVICES: [&str; 2] = [REGISTRY, PROMETHEUS];
-/// Debian's package of a container runtime, whose service does nothing while nobody asks.
+/// Not in [`SERVICES`], because its service is idle unless it is used.
 const RUNTIME: &str = "containerd";
 
-/// What a task does. Each purpose needs all that those before it need.
+/// What a task does. Each purpose also needs the packages of the earlier ones.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Purpose {
-    /// It compiles the programs.
+    /// Compile the programs.
     Build,
-    /// It runs the demonstration, too.
+    /// Run the demonstration.
     Demo,
-    /// It runs tests.
+    /// Run the tests.
     Test,
 }
 
@@ -65,10 +64,10 @@ const NEEDS: &[Need] = &[
     Need { purpose: Test, what: "xfs_io", package: "xfsprogs", present: || is_program("xfs_io") },
 ];
 
-/// Installs what is missing, or says how.
+/// Installs the missing packages.
 ///
 /// # Errors
-/// Something is missing and cannot be installed here; the message has the line to run.
+/// A package cannot be installed automatically. The message has the command to run.
 pub fn run(purpose: Purpose) -> Result<()> {
     let needs = NEEDS.iter().filter(|need| need.purpose <= purpose);
     let missing: Vec<&Need> = needs.filter(|need| !(need.present)()).collect();
@@ -79,7 +78,7 @@ pub fn run(purpose: Purpose) -> Result<()> {
     let names: Vec<&str> = missing.iter().map(|need| need.what).collect();
     let runs_services = Path::new("/run/systemd/system").exists();
     let services: Vec<_> = SERVICES.into_iter().filter(|it| runs_services && packages.contains(it)).collect();
-    // What they recommend would bring services and timers that this machine may not want.
+    // Recommended packages would add unwanted services and timers.
     let mut install = vec!["install", "-y", "--no-install-recommends"];
     install.extend(&packages);
     let mut line = format!("apt-get update && apt-get {}", install.join(" "));
@@ -111,7 +110,7 @@ pub fn run(purpose: Purpose) -> Result<()> {
     }
 }
 
-/// Only root has administrators' programs on the path.
+/// Also searches `/usr/sbin`, which is only on root's `PATH`.
 fn is_program(name: &str) -> bool {
     step::on_path(name) || Path::new("/usr/sbin").join(name).is_file()
 }
@@ -120,7 +119,7 @@ fn is_root() -> bool {
     step::output(Command::new("id").arg("-u")).is_ok_and(|uid| uid.trim_ascii() == b"0")
 }
 
-/// clang-sys looks in LIBCLANG_PATH, beside llvm-config and in the usual library directories; so do we.
+/// Searches like clang-sys: `LIBCLANG_PATH`, LLVM's directories and the usual library directories.
 fn libclang() -> bool {
     let holds = |dir: &Path| {
         std::fs::read_dir(dir).is_ok_and(|entries| {
@@ -147,7 +146,7 @@ fn libclang() -> bool {
     dirs.iter().any(|dir| holds(dir))
 }
 
-/// `libclang-cpp.so.14` is another library, which may be there without this one.
+/// `libclang-cpp.so.14` is a different library, which can be installed without libclang.
 fn is_libclang(name: &str) -> bool {
     name == "libclang.so"
         || name.starts_with("libclang.so.")

@@ -1,4 +1,4 @@
-//! Many simulated worlds. A bounded share is among the tests (`tests/sim`).
+//! `cargo xtask sim`: long simulation runs. The test suite has a short one (`tests/sim`).
 
 use std::process::Command;
 
@@ -9,7 +9,7 @@ use crate::step;
 /// Builds everything and runs `pi-sim`.
 ///
 /// # Errors
-/// The build failed, a promise was broken, or too little happened.
+/// The build failed, or the run had a violation or too little activity.
 pub fn run(args: &[String]) -> Result<()> {
     step::build(&["--bins"])?;
     step::run("simulation", Command::new(step::bin_dir("debug")?.join("pi-sim")).args(args))

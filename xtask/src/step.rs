@@ -11,7 +11,8 @@ use anyhow::{Context, Result, bail};
 /// How often a long step reports that it still runs.
 const PROGRESS_EVERY: Duration = Duration::from_secs(60);
 
-/// The workspace's root. Asked for at run time: checkouts that share a target directory share this binary too.
+/// The workspace root. Read at run time, since checkouts with one target directory share this
+/// binary.
 pub fn root() -> PathBuf {
     let xtask = std::env::var_os("CARGO_MANIFEST_DIR").expect("cargo sets it: run `cargo xtask`");
     PathBuf::from(xtask).parent().map_or_else(|| PathBuf::from("."), std::path::Path::to_path_buf)
@@ -46,7 +47,7 @@ pub fn run(what: &str, command: &mut Command) -> Result<()> {
     Ok(())
 }
 
-/// Says before the first step that compiles why it may take long.
+/// Prints once that the first build is slow.
 pub fn tell_of_rocksdb() {
     static TOLD: Once = Once::new();
     TOLD.call_once(|| {
@@ -54,13 +55,13 @@ pub fn tell_of_rocksdb() {
     });
 }
 
-/// Builds what `targets` name of the whole workspace: always of all, so that every task finds compiled what another one needed.
+/// Builds `targets` of the whole workspace, so that all tasks use the same features and artifacts.
 pub fn build(targets: &[&str]) -> Result<()> {
     tell_of_rocksdb();
     run("build", cargo(&["build", "--workspace", "--locked"]).args(targets))
 }
 
-/// A command's standard output, when it succeeds.
+/// Runs a command that must succeed, and returns its standard output.
 pub fn output(command: &mut Command) -> Result<Vec<u8>> {
     let output = command.output().with_context(|| format!("cannot start {:?}", command.get_program()))?;
     if !output.status.success() {
@@ -77,7 +78,6 @@ pub fn bin_dir(profile: &str) -> Result<PathBuf> {
     Ok(PathBuf::from(target).join(profile))
 }
 
-/// Is there such a program on the PATH?
 pub fn on_path(program: &str) -> bool {
     std::env::var_os("PATH")
         .is_some_and(|path| std::env::split_paths(&path).any(|dir| dir.join(program).is_file()))

@@ -4,7 +4,8 @@ use anyhow::Result;
 
 use crate::{step, verify};
 
-/// Verifies, builds the binaries that end-to-end tests start, and runs all tests (or those that match a filter).
+/// Verifies, builds the binaries that end-to-end tests start, and runs all tests (or those that
+/// match a filter).
 ///
 /// # Errors
 /// A check, the build or a test failed.

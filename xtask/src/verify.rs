@@ -1,4 +1,4 @@
-//! The read-only checks, and their mutating twin.
+//! `cargo xtask verify` runs the read-only checks, and `cargo xtask fix` applies automatic fixes.
 
 use std::collections::BTreeMap;
 
@@ -6,8 +6,8 @@ use anyhow::{Context, Result, bail};
 
 use crate::step;
 
-/// Licences a dependency may have: permissive, or weak copyleft at file level. A package with an `OR` needs one of
-/// them, one with an `AND` needs all.
+/// Licences a dependency may have: permissive, or weak copyleft at file level. A package with an
+/// `OR` needs one of them, one with an `AND` needs all.
 const LICENCES: &[&str] = &[
     "0BSD",
     "Apache-2.0",
@@ -50,7 +50,8 @@ pub fn fix() -> Result<()> {
     step::run("cargo fmt", &mut step::cargo(&["fmt", "--all"]))
 }
 
-/// Every dependency comes from crates.io and has a licence on the list; everything in this repository is our own.
+/// Checks that every dependency is from crates.io with an allowed licence, and that none is
+/// vendored.
 fn dependencies() -> Result<()> {
     let metadata = step::output(&mut step::cargo(&["metadata", "--format-version=1", "--locked"]))?;
     let metadata: serde_json::Value = serde_json::from_slice(&metadata)?;
@@ -89,7 +90,7 @@ fn dependencies() -> Result<()> {
     Ok(())
 }
 
-/// Copied source comes with its licence. Ours is in the root alone.
+/// A licence file outside the root directory indicates vendored source.
 fn is_foreign_licence(path: &str) -> bool {
     let name = path.rsplit('/').next().unwrap_or(path).to_uppercase();
     path.contains('/')

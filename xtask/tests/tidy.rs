@@ -1,8 +1,8 @@
-//! What must hold of the source as a whole: which crate may use which, where a dependency may be named, the form of
-//! files, and that documents name what exists.
+//! Rules for the whole repository: dependencies between crates, the form of files and comments, and
+//! references in documents.
 //!
-//! The rules of dependencies are not written here but in `docs/architecture.md`, whose table is read; so the page is
-//! true. Formatting and lints are `cargo xtask verify`'s, licences too.
+//! The allowed dependencies are read from the table in `docs/architecture.md`, which keeps that
+//! page accurate.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -15,7 +15,8 @@ use serde_json::Value;
 const OPENRAFT: &str = "0.10.0-alpha.37";
 /// Longer files are split.
 const LINES_MAX: usize = 800;
-/// Packages that do IO, keep time or draw randomness, or belong to a wire: what `pi-types` and `pi-state` never reach.
+/// Packages with IO, clocks, randomness or wire formats. `pi-types` and `pi-state` must not use
+/// them.
 const IMPURE: &[&str] = &[
     "getrandom",
     "h2",
@@ -126,8 +127,8 @@ fn types_and_state_reach_nothing_that_does_io() {
     report("pi-types and pi-state are pure", wrong);
 }
 
-/// Cargo gives a package the features that all who are built need. Where those of tests are more, every command compiles most packages
-/// for itself; then name them in a package of `tests/` (see `tests/sim/Cargo.toml`).
+/// Cargo unifies features over all targets of a build. If tests enable more features than programs,
+/// most packages compile twice. To fix that, enable them in `tests/sim/Cargo.toml` too.
 #[test]
 fn programs_and_tests_share_what_is_compiled() {
     let features = |edges: &str| -> BTreeSet<String> {
@@ -187,7 +188,7 @@ fn no_source_file_is_too_long() {
 
 #[test]
 fn lints_are_expected_with_a_reason_and_never_allowed() {
-    // Put together, so that this file does not contain them.
+    // Concatenated so that this file does not match.
     let banned = [["#[", "allow("].concat(), ["#![", "allow("].concat()];
     let found = matches(&sources(), |line| banned.iter().any(|ban| line.contains(ban.as_str())));
     report("`#[expect(…, reason)]`, so that it goes when it is no longer needed", found);
@@ -230,7 +231,7 @@ fn types_and_state_know_no_clock_environment_or_unordered_map() {
 
 #[test]
 fn no_program_remembers_the_checkout_it_was_built_in() {
-    // Put together, so that this file does not contain it.
+    // Concatenated so that this file does not match.
     let banned = ["env!(\"CARGO_", "MANIFEST_DIR"].concat();
     report(
         "checkouts may share a target directory, and so a binary: ask for CARGO_MANIFEST_DIR at run time",
@@ -243,14 +244,14 @@ fn every_package_has_the_workspaces_lints() {
     let manifests = our_packages().into_iter().map(|package| PathBuf::from(text(package, "manifest_path")));
     let without = manifests.filter(|path| {
         let manifest = std::fs::read_to_string(path).expect("cargo has just read it").replace(' ', "");
-        // One that cannot do without unsafe code says where it is; never one that is shipped.
+        // A test package may lower `unsafe_code` to `deny`; a shipped one may not.
         let own = path.starts_with(root().join("tests")) && manifest.contains("unsafe_code=\"deny\"");
         !own && !manifest.contains("[lints]\nworkspace=true")
     });
     report("`[lints] workspace = true`", without.map(|path| path.display().to_string()).collect());
 }
 
-/// A program that is not built a second time as a test of itself, which costs minutes, has no test that would be passed over.
+/// `test = false` saves minutes of compilation, but silently skips the program's tests.
 #[test]
 fn programs_without_tests_of_their_own_have_none() {
     let sources = sources();
@@ -260,7 +261,7 @@ fn programs_without_tests_of_their_own_have_none() {
         let has_library = targets.iter().any(|target| target["kind"][0] == "lib");
         for program in targets.iter().filter(|target| target["kind"][0] == "bin" && target["test"] == false) {
             let main = Path::new(text(program, "src_path"));
-            // The modules of a program that has no library beside it are its own.
+            // Without a library, all modules in the directory belong to the program.
             let own = if has_library { main } else { main.parent().expect("a file is in a directory") };
             let own = own.strip_prefix(root()).expect("ours").to_str().expect("ours");
             let files: Vec<_> = sources.iter().filter(|(path, _)| path.starts_with(own)).cloned().collect();
@@ -296,9 +297,9 @@ fn paths_in_documents_exist() {
     for (path, text) in documents() {
         let spans = text.lines().flat_map(|line| line.split('`').skip(1).step_by(2).collect::<Vec<_>>());
         for span in spans.filter(|span| tops.iter().any(|top| span.starts_with(top))) {
-            // Only what is a path and nothing else: no pattern, placeholder or command.
+            // Skip patterns, placeholders and commands.
             let plain = span.chars().all(|c| c.is_ascii_alphanumeric() || "/._-".contains(c));
-            // From the root, from here, or from the crate that a document belongs to.
+            // A path may be relative to the document's directory or any of its ancestors.
             let near = Path::new(&path).ancestors().any(|dir| root().join(dir).join(span).exists());
             if plain && !near && !span.starts_with("crates/x") {
                 wrong.push(format!("{path}: {span}"));
@@ -337,7 +338,7 @@ fn an_overview_that_is_referred_to_exists() {
     report("OVERVIEW.md", missing.filter(|path| !root().join(path).exists()).collect());
 }
 
-// How they look.
+// Helpers.
 
 fn report(rule: &str, wrong: Vec<String>) {
     assert!(wrong.is_empty(), "{rule}:\n  {}", wrong.join("\n  "));
@@ -384,8 +385,8 @@ fn our_packages() -> Vec<&'static Value> {
     array(metadata(), "packages").iter().filter(|package| members.contains(&package["id"])).collect()
 }
 
-/// Our packages: the row of the table that is theirs, their name, and which of ours each needs outside its own tests,
-/// optional ones included. The packages in `tests/` share a row.
+/// Each workspace package's table row, name, and normal (also optional) workspace dependencies. The
+/// packages in `tests/` share a row.
 fn our_edges() -> Vec<(String, String, BTreeSet<String>)> {
     let packages = our_packages();
     let names: BTreeSet<&str> = packages.iter().map(|package| text(package, "name")).collect();
@@ -419,7 +420,7 @@ fn allowed_edges() -> BTreeMap<String, BTreeSet<String>> {
     edges
 }
 
-/// The cells of the rows of every table on a page, headings excluded as far as they hold no code.
+/// The cells of every table row that contains a code span.
 fn rows(page: &str) -> impl Iterator<Item = Vec<&str>> {
     page.lines()
         .filter(|line| line.starts_with('|') && line.contains('`'))
@@ -431,7 +432,7 @@ fn code(cell: &str) -> Option<&str> {
     cell.strip_prefix('`')?.strip_suffix('`')
 }
 
-/// Every file with this ending that the project wrote, path and content, in order.
+/// The path and content of every project file with this ending, sorted by path.
 fn files(ending: &str) -> Vec<(String, String)> {
     let mut found = Vec::new();
     let mut next = vec![root().to_path_buf()];
@@ -446,7 +447,7 @@ fn files(ending: &str) -> Vec<(String, String)> {
                 }
             } else if name.ends_with(ending) {
                 let shown = path.strip_prefix(root()).expect("it lies below").to_string_lossy().into_owned();
-                // A file that vanishes meanwhile is an editor's.
+                // Skip files that vanish meanwhile, such as an editor's temporary files.
                 found.extend(std::fs::read_to_string(&path).ok().map(|content| (shown, content)));
             }
         }
@@ -473,7 +474,8 @@ fn is_test(path: &str) -> bool {
         || path.ends_with("/arbitrary.rs")
 }
 
-/// A file up to its test module, which comes last by convention; other test-only items count as product code.
+/// A file up to its test module, which comes last by convention; other test-only items count as
+/// product code.
 fn without_tests(text: &str) -> String {
     let mut lines = text.lines().peekable();
     let mut kept = Vec::new();
@@ -490,7 +492,7 @@ fn without_tests(text: &str) -> String {
     kept.join("\n")
 }
 
-/// `path:line: text` of every line that holds; comments are not looked at.
+/// `path:line: text` of every non-comment line that matches.
 fn matches(files: &[(String, String)], holds: impl Fn(&str) -> bool) -> Vec<String> {
     let mut found = Vec::new();
     for (path, text) in files {
