@@ -239,7 +239,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_load_process_understands_what_it_is_started_with() {
+    fn load_arguments_round_trip() {
         let load = Load {
             service: Service {
                 api: Api::Etcd,
@@ -260,7 +260,7 @@ mod tests {
     }
 
     #[test]
-    fn one_thing_is_compared_with_and_safety_with_none_is_no_comparison() {
+    fn conflicting_or_incomplete_comparison_options_are_refused() {
         let parse = |arguments: &[&str]| Arguments::try_parse_from([&["pi-bench"], arguments].concat());
         assert_eq!(parse(&["--against", "insecure"]).map(|it| it.run.against).ok(), Some(Against::Insecure));
         assert!(parse(&["--insecure", "--skip-etcd"]).is_ok());

@@ -55,7 +55,7 @@ pub async fn measure(cluster: &mut Cluster, kills: usize, freezes: usize) -> Res
             // Use a new tenant each time: a region limits the requests it remembers per tenant.
             let tenant = target::tenant(tenants.next().unwrap_or_default());
             let writer = Writer::start(cluster.client(&tenant, REGION).await?).await?;
-            let gaps = one(cluster, &writer, fault, number).await?;
+            let gaps = inject_and_recover(cluster, &writer, fault, number).await?;
             let failed = writer.stop().failures;
             ensure!(failed.is_empty(), "{} writes failed; the first: {}", failed.len(), failed[0]);
             let mut line = format!("{} of {times}:", number + 1);
@@ -73,8 +73,13 @@ pub async fn measure(cluster: &mut Cluster, kills: usize, freezes: usize) -> Res
 }
 
 /// Injects one fault and recovers from it. Returns the longest write gap of each step.
-async fn one(cluster: &mut Cluster, writer: &Writer, fault: Fault, number: usize) -> Result<[Duration; 2]> {
-    writer.goes_on().await?;
+async fn inject_and_recover(
+    cluster: &mut Cluster,
+    writer: &Writer,
+    fault: Fault,
+    number: usize,
+) -> Result<[Duration; 2]> {
+    writer.await_writes().await?;
     let leader = cluster.await_leader(REGION).await?;
     tokio::time::sleep(Duration::from_millis(number as u64 * 37 % SPREAD_MS)).await;
 
@@ -83,19 +88,19 @@ async fn one(cluster: &mut Cluster, writer: &Writer, fault: Fault, number: usize
         Fault::Kill => cluster.kill(Role::Region, REGION, leader).await?,
         Fault::Freeze => cluster.process(Role::Region, REGION, leader).signal(Signal::STOP)?,
     }
-    writer.goes_on().await.with_context(|| format!("{} (node {leader})", fault.steps()[0]))?;
+    writer.await_writes().await.with_context(|| format!("{} (node {leader})", fault.steps()[0]))?;
 
-    let undone = Instant::now();
+    let recovered = Instant::now();
     match fault {
         Fault::Kill => cluster.start(Role::Region, REGION, leader)?,
         Fault::Freeze => cluster.process(Role::Region, REGION, leader).signal(Signal::CONT)?,
     }
     caught_up(cluster, leader).await?;
-    writer.goes_on().await.with_context(|| format!("{} (node {leader})", fault.steps()[1]))?;
+    writer.await_writes().await.with_context(|| format!("{} (node {leader})", fault.steps()[1]))?;
 
     let writes = writer.writes();
     let gap = |from, to| longest_gap(&writes.acknowledged, from, to);
-    Ok([gap(begin, undone), gap(undone, Instant::now())])
+    Ok([gap(begin, recovered), gap(recovered, Instant::now())])
 }
 
 /// Waits until a node that was down has applied what was committed meanwhile.
@@ -146,7 +151,7 @@ impl Writer {
     }
 
     /// Waits for [`WRITES_BETWEEN`] more writes.
-    async fn goes_on(&self) -> Result<()> {
+    async fn await_writes(&self) -> Result<()> {
         let enough = self.writes().acknowledged.len() + WRITES_BETWEEN;
         let until = Instant::now() + WRITES_WITHIN;
         while self.writes().acknowledged.len() < enough {

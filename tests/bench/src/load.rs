@@ -82,23 +82,23 @@ impl Tally {
 /// Runs the load process.
 pub async fn run(load: &Load) -> Result<()> {
     match load.service.api {
-        Api::Pi => with(load, Pi::connect(load).await?).await,
-        Api::Etcd => with(load, Etcd::connect(load).await?).await,
+        Api::Pi => run_against(load, Pi::connect(load).await?).await,
+        Api::Etcd => run_against(load, Etcd::connect(load).await?).await,
     }
 }
 
-async fn with<T: Target + 'static>(load: &Load, target: T) -> Result<()> {
+async fn run_against<T: Target + 'static>(load: &Load, target: T) -> Result<()> {
     if load.operation == Operation::Prepare {
         return prepare(load, &target).await;
     }
     let begin = Instant::now() + Duration::from_secs_f64(load.warmup);
     let end = begin + Duration::from_secs_f64(load.seconds);
     let target = Rc::new(target);
-    let here = tokio::task::LocalSet::new();
+    let local = tokio::task::LocalSet::new();
     let clients: Vec<_> = (0..load.clients)
         .map(|client| {
             let client = Client { client, operation: load.operation, serial: load.serial, begin, end };
-            here.spawn_local(client.run(target.clone()))
+            local.spawn_local(client.run(target.clone()))
         })
         .collect();
     let tallies = async {
@@ -110,7 +110,7 @@ async fn with<T: Target + 'static>(load: &Load, target: T) -> Result<()> {
         let cpu = proc::cpu_seconds(std::process::id())? - cpu?;
         anyhow::Ok((join_all(clients).await, cpu))
     };
-    let (tallies, cpu) = here.run_until(tallies).await?;
+    let (tallies, cpu) = local.run_until(tallies).await?;
     let mut total = Tally::new()?;
     for tally in tallies {
         total.add(&tally.context("a client panicked")??)?;

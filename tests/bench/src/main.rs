@@ -28,7 +28,7 @@ use clap::Parser;
 use args::{Against, Arguments, Case, Operation, Run, Task};
 use etcd::Etcd;
 use report::{Report, Timed};
-use servers::{Ours, Pi, System};
+use servers::{Pi, System, Variant};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
 fn main() -> ExitCode {
@@ -110,7 +110,7 @@ async fn timed(run: &Run, dir: &Path) -> Result<Vec<Timed>> {
     let (list, failover) = (run.cases.contains(&Case::List), run.cases.contains(&Case::Failover));
     let mut all = Vec::new();
     if list || failover {
-        let mut pi = Pi::start(dir, run, Ours::Alone).await?;
+        let mut pi = Pi::start(dir, run, Variant::Idle).await?;
         if list {
             all.push(commands::list(&pi.cluster).await?);
         }
@@ -134,13 +134,13 @@ async fn measure(
         return Ok(vec![]);
     }
     let ours = match run.against {
-        Against::Etcd => vec![Ours::AsAsked],
-        Against::Insecure => vec![Ours::AsAsked, Ours::Insecure],
-        Against::Build => vec![Ours::AsAsked, Ours::Build],
+        Against::Etcd => vec![Variant::Measured],
+        Against::Insecure => vec![Variant::Measured, Variant::Insecure],
+        Against::Build => vec![Variant::Measured, Variant::Build],
     };
     let mut certificates = None;
-    for which in ours {
-        let pi = Pi::start(dir, run, which).await?;
+    for variant in ours {
+        let pi = Pi::start(dir, run, variant).await?;
         pi.raise_quotas(target::TENANTS).await?;
         certificates = certificates.or_else(|| pi.certificates());
         systems.push(System::Pi(Box::new(pi)));
@@ -182,5 +182,5 @@ impl Signals {
 
 fn own_directory() -> Result<PathBuf> {
     let me = std::env::current_exe()?;
-    Ok(me.parent().context("this program lies in no directory")?.to_path_buf())
+    Ok(me.parent().context("the executable has no parent directory")?.to_path_buf())
 }

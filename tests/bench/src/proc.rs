@@ -61,7 +61,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn own_figures_are_read() {
+    fn cpu_time_and_memory_of_this_process_are_read() {
         let before = (cpu_seconds(std::process::id()).expect("own"), machine_cpu_seconds().expect("machine"));
         let until = std::time::Instant::now() + std::time::Duration::from_millis(200);
         while std::time::Instant::now() < until {

@@ -315,14 +315,14 @@ mod tests {
     }
 
     #[test]
-    fn memory_is_a_nodes_and_cpu_is_everybodys() {
+    fn memory_is_per_node_and_cpu_covers_all_servers() {
         let round = round(1_000.0, 0);
         assert_eq!(round.node_megabytes(), 20.0);
         assert!((round.cpu_ms() - 0.3).abs() < 1e-9);
     }
 
     #[test]
-    fn what_was_timed_has_its_own_rows() {
+    fn timed_actions_get_their_own_rows() {
         let mut timed = Timed::new("leader killed");
         timed.milliseconds = (1..=100).rev().map(f64::from).collect();
         assert_eq!([0.5, 0.9, 1.0].map(|share| timed.quantile(share)), [50.0, 90.0, 100.0]);

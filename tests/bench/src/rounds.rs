@@ -49,18 +49,18 @@ pub async fn all(cases: &[(Operation, usize)], systems: &[System], run: &Run) ->
             serial += 1;
             // A different system is first in each round.
             for turn in 0..systems.len() {
-                let which = (turn + round) % systems.len();
+                let index = (turn + round) % systems.len();
                 let load = Load {
-                    service: systems[which].service(),
+                    service: systems[index].service(),
                     operation,
                     clients,
                     warmup: run.warmup,
                     seconds: run.seconds,
                     serial,
                 };
-                let result = one(&systems[which], &load).await?;
-                eprintln!("  {}", result.line(systems[which].name(), &load, round));
-                case.systems[which].1.push(result);
+                let result = measure_round(&systems[index], &load).await?;
+                eprintln!("  {}", result.line(systems[index].name(), &load, round));
+                case.systems[index].1.push(result);
             }
         }
         measured.push(case);
@@ -69,7 +69,7 @@ pub async fn all(cases: &[(Operation, usize)], systems: &[System], run: &Run) ->
 }
 
 /// One round of one system.
-async fn one(system: &System, load: &Load) -> Result<Round> {
+async fn measure_round(system: &System, load: &Load) -> Result<Round> {
     tokio::time::sleep(REST).await;
     let servers = system.servers().await?;
     let mut process = LoadProcess::start(load)?;
@@ -142,7 +142,7 @@ impl LoadProcess {
     async fn expect(&mut self, expected: &str) -> Result<()> {
         let line = self.line().await?;
         if line != expected {
-            bail!("the load process says {line:?} instead of {expected:?}");
+            bail!("the load process printed {line:?} instead of {expected:?}");
         }
         Ok(())
     }

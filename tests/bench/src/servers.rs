@@ -20,7 +20,7 @@ pub const NODES: usize = 3;
 /// Quota of each tenant: more than any run creates.
 const QUOTA: u32 = 1_000_000;
 /// Number of quotas that are set concurrently.
-const QUOTAS_AT_ONCE: usize = 64;
+const CONCURRENT_QUOTAS: usize = 64;
 
 /// One server process.
 #[derive(Clone, Debug)]
@@ -41,27 +41,27 @@ const GATEWAY: &str = "gateway";
 
 /// The Pi Secrets clusters that a run can start.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Ours {
+pub enum Variant {
     /// The cluster under test, configured by the command line.
-    AsAsked,
+    Measured,
     /// A baseline with plaintext and unsigned tokens.
     Insecure,
     /// A baseline that runs another build.
     Build,
     /// An idle cluster for timing failovers and single commands.
-    Alone,
+    Idle,
 }
 
-impl Ours {
-    const ALL: [Self; 4] = [Self::AsAsked, Self::Insecure, Self::Build, Self::Alone];
+impl Variant {
+    const ALL: [Self; 4] = [Self::Measured, Self::Insecure, Self::Build, Self::Idle];
 
     /// The cluster's name in the table, and the name of its directory.
     const fn name(self) -> &'static str {
         match self {
-            Self::AsAsked => "pi",
+            Self::Measured => "pi",
             Self::Insecure => "insecure",
             Self::Build => "build",
-            Self::Alone => "alone",
+            Self::Idle => "alone",
         }
     }
 }
@@ -76,7 +76,7 @@ impl System {
     /// The system's name in the table.
     pub fn name(&self) -> &'static str {
         match self {
-            Self::Pi(pi) => pi.which.name(),
+            Self::Pi(pi) => pi.variant.name(),
             Self::Etcd(etcd) => etcd.name(),
         }
     }
@@ -108,14 +108,14 @@ impl System {
 
 /// A running Pi Secrets cluster.
 pub struct Pi {
-    which: Ours,
+    variant: Variant,
     pub cluster: Cluster,
 }
 
 impl Pi {
-    pub async fn start(dir: &Path, run: &Run, which: Ours) -> Result<Self> {
-        let insecure = run.insecure || which == Ours::Insecure;
-        let other_build = run.build.as_ref().filter(|_| which == Ours::Build);
+    pub async fn start(dir: &Path, run: &Run, variant: Variant) -> Result<Self> {
+        let insecure = run.insecure || variant == Variant::Insecure;
+        let other_build = run.build.as_ref().filter(|_| variant == Variant::Build);
         let spec = Spec {
             region_program: other_build.map(|dir| dir.join("pi-region")),
             gateway_program: other_build.map(|dir| dir.join("pi-gateway")),
@@ -126,19 +126,19 @@ impl Pi {
             insecure_tokens: insecure,
             region_settings: run.region_settings.clone(),
             gateway_settings: run.gateway_settings.clone(),
-            ..Spec::new(dir.join(which.name()))
+            ..Spec::new(dir.join(variant.name()))
         };
         let cluster =
             Cluster::up(spec, &mut |what| eprintln!("  {what}")).await.context("starting Pi Secrets")?;
-        Ok(Self { which, cluster })
+        Ok(Self { variant, cluster })
     }
 
     /// Stops all clusters under `dir`, including one whose startup was interrupted.
     pub async fn stop(dir: &Path) -> Result<()> {
         let mut ended = Ok(());
-        for which in Ours::ALL {
+        for variant in Variant::ALL {
             // A cluster that cannot be opened was never started.
-            if let Ok(mut cluster) = Cluster::open(&dir.join(which.name())) {
+            if let Ok(mut cluster) = Cluster::open(&dir.join(variant.name())) {
                 // A frozen leader cannot shut down.
                 for process in cluster.processes() {
                     ended = ended.and(process.signal(Signal::CONT));
@@ -169,7 +169,7 @@ impl Pi {
                 anyhow::Ok(())
             }
         }))
-        .buffer_unordered(QUOTAS_AT_ONCE)
+        .buffer_unordered(CONCURRENT_QUOTAS)
         .try_collect::<()>()
         .await
         .context("raising quotas")?;

@@ -32,7 +32,7 @@ pub const REGION: &str = "bench";
 /// The cluster name that `pi-dev` uses. Every token contains it.
 const CLUSTER: &str = "pi-dev";
 /// Number of concurrent etcd logins.
-const LOGINS_AT_ONCE: usize = 64;
+const CONCURRENT_LOGINS: usize = 64;
 /// The deadline of one operation.
 const DEADLINE: Duration = Duration::from_secs(10);
 
@@ -175,7 +175,7 @@ async fn tokens(channel: &Channel) -> Result<Vec<MetadataValue<tonic::metadata::
             anyhow::Ok(MetadataValue::try_from(answer.into_inner().token)?)
         }
     };
-    stream::iter((0..TENANTS).map(login)).buffered(LOGINS_AT_ONCE).try_collect().await
+    stream::iter((0..TENANTS).map(login)).buffered(CONCURRENT_LOGINS).try_collect().await
 }
 
 impl Target for Etcd {
