@@ -5,7 +5,7 @@ use std::fmt;
 
 use serde::Serialize;
 
-use crate::history::{Call, Feed, Got, OpId, Operation, Outcome, Place, operations};
+use crate::history::{Call, Feed, OpId, Operation, Outcome, Place, Response, operations};
 use crate::{linear, oracle};
 
 /// The kind of a violation.
@@ -124,7 +124,7 @@ pub fn check(calls: &[Call], feeds: &[Feed]) -> Vec<Violation> {
 }
 
 fn strange(operation: &Operation) -> Option<Violation> {
-    let Outcome::Answered(Got::Strange(what)) = &operation.outcome else { return None };
+    let Outcome::Answered(Response::Strange(what)) = &operation.outcome else { return None };
     Some(Violation {
         rule: Rule::Strange,
         place: operation.place,

@@ -31,17 +31,17 @@ impl Disk {
     pub fn mount(at: &Path) -> Result<Self> {
         let image = tempfile::NamedTempFile::new()?;
         image.as_file().set_len(BYTES)?;
-        let device = ran("losetup", ["--find".as_ref(), "--show".as_ref(), image.path()])?;
+        let device = run("losetup", ["--find".as_ref(), "--show".as_ref(), image.path()])?;
         let device = PathBuf::from(device.trim());
         let held = File::open(&device)?;
         // The detach takes effect on last close.
-        ran("losetup", ["--detach".as_ref(), device.as_path()])?;
-        ran("mkfs.ext4", ["-q".as_ref(), "-m0".as_ref(), device.as_path()])?;
+        run("losetup", ["--detach".as_ref(), device.as_path()])?;
+        run("mkfs.ext4", ["-q".as_ref(), "-m0".as_ref(), device.as_path()])?;
         // Fail early if `xfs_io` is missing.
-        ran("xfs_io", ["-V".as_ref()])?;
+        run("xfs_io", ["-V".as_ref()])?;
         fs::create_dir_all(at)?;
         let disk = Self { device, _held: held, mount: at.to_owned() };
-        ran("mount", [disk.device.as_path(), at])?;
+        run("mount", [disk.device.as_path(), at])?;
         Ok(disk)
     }
 
@@ -50,7 +50,7 @@ impl Disk {
     /// # Errors
     /// `xfs_io` fails.
     pub fn cut_power(&self) -> Result<()> {
-        ran("xfs_io", ["-x".as_ref(), "-c".as_ref(), "shutdown".as_ref(), self.mount.as_path()]).map(drop)
+        run("xfs_io", ["-x".as_ref(), "-c".as_ref(), "shutdown".as_ref(), self.mount.as_path()]).map(drop)
     }
 
     /// Remounts the disk after a power cut.
@@ -59,13 +59,13 @@ impl Disk {
     /// A process still has files open on it.
     pub async fn restore_power(&self) -> Result<()> {
         let mut left = 100;
-        while let Err(error) = ran("umount", [self.mount.as_path()]) {
+        while let Err(error) = run("umount", [self.mount.as_path()]) {
             // The observer may have a file open briefly.
             left -= 1;
             ensure!(left > 0, "{error:#}");
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
-        ran("mount", [self.device.as_path(), self.mount.as_path()]).map(drop)
+        run("mount", [self.device.as_path(), self.mount.as_path()]).map(drop)
     }
 
     /// Blocks all writes.
@@ -73,15 +73,15 @@ impl Disk {
     /// # Errors
     /// `fsfreeze` fails.
     pub fn stall(&self) -> Result<()> {
-        ran("fsfreeze", ["--freeze".as_ref(), self.mount.as_path()]).map(drop)
+        run("fsfreeze", ["--freeze".as_ref(), self.mount.as_path()]).map(drop)
     }
 
     /// Unblocks writes after [`Self::stall`].
     ///
     /// # Errors
     /// The disk is not stalled.
-    pub fn go_on(&self) -> Result<()> {
-        ran("fsfreeze", ["--unfreeze".as_ref(), self.mount.as_path()]).map(drop)
+    pub fn resume(&self) -> Result<()> {
+        run("fsfreeze", ["--unfreeze".as_ref(), self.mount.as_path()]).map(drop)
     }
 
     /// Allocates all free space.
@@ -89,14 +89,14 @@ impl Disk {
     /// # Errors
     /// The free space cannot be determined.
     pub fn fill(&self) -> Result<()> {
-        let free = ran("df", ["--output=avail".as_ref(), "-B1".as_ref(), self.mount.as_path()])?;
-        let free = free.lines().last().context("df says nothing")?.trim().to_owned();
+        let free = run("df", ["--output=avail".as_ref(), "-B1".as_ref(), self.mount.as_path()])?;
+        let free = free.lines().last().context("df printed nothing")?.trim().to_owned();
         // Nodes write concurrently, so halve the size whenever an allocation fails.
         let mut part: u64 = free.parse()?;
         for number in 0.. {
             let file = self.mount.join(format!("{FILLER}-{number}"));
             let length = part.to_string();
-            if ran("fallocate", ["-l".as_ref(), length.as_ref(), file.as_path()]).is_err() {
+            if run("fallocate", ["-l".as_ref(), length.as_ref(), file.as_path()]).is_err() {
                 part /= 2;
             }
             if part < 4_096 {
@@ -125,7 +125,7 @@ impl Disk {
     /// # Errors
     /// The copy fails.
     pub fn keep(&self) -> Result<()> {
-        ran("cp", ["-a".as_ref(), self.mount.as_path(), self.copy().as_path()]).map(drop)
+        run("cp", ["-a".as_ref(), self.mount.as_path(), self.copy().as_path()]).map(drop)
     }
 
     fn copy(&self) -> PathBuf {
@@ -135,7 +135,7 @@ impl Disk {
 
 impl Drop for Disk {
     fn drop(&mut self) {
-        let _ = ran("umount", ["--lazy".as_ref(), self.mount.as_path()]);
+        let _ = run("umount", ["--lazy".as_ref(), self.mount.as_path()]);
         let _ = fs::remove_dir(&self.mount);
         let _ = fs::rename(self.copy(), &self.mount);
         // The mount blocked the removal of the cluster's directory. Remove it if it is empty.
@@ -144,11 +144,11 @@ impl Drop for Disk {
 }
 
 /// Runs a program that must succeed, and returns its output.
-fn ran<'a>(program: &str, arguments: impl IntoIterator<Item = &'a Path>) -> Result<String> {
+fn run<'a>(program: &str, arguments: impl IntoIterator<Item = &'a Path>) -> Result<String> {
     let output =
         Command::new(program).args(arguments).output().with_context(|| format!("cannot run {program}"))?;
-    let said = String::from_utf8_lossy(&output.stderr);
-    ensure!(output.status.success(), "{program}: {}", said.trim());
+    let stderr = String::from_utf8_lossy(&output.stderr);
+    ensure!(output.status.success(), "{program}: {}", stderr.trim());
     Ok(String::from_utf8_lossy(&output.stdout).into_owned())
 }
 
@@ -159,7 +159,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_power_cut_loses_what_was_not_synced_and_nothing_else() {
+    async fn a_power_cut_loses_only_unsynced_data() {
         let dir = tempfile::tempdir().unwrap();
         let at = dir.path().join("disk");
         let disk = match Disk::mount(&at) {

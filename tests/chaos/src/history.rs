@@ -27,7 +27,7 @@ pub struct Place {
 
 /// A secret as a response showed it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Seen {
+pub struct SeenSecret {
     /// The secret's name.
     pub name: Name,
     /// The secret's uid.
@@ -65,7 +65,7 @@ pub enum Expect {
 /// A client's request.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Ask {
+pub enum Request {
     /// Creates a secret.
     Create {
         /// The secret's name.
@@ -103,7 +103,7 @@ pub enum Ask {
     Count,
 }
 
-impl Ask {
+impl Request {
     /// Whether the request is a mutation.
     #[must_use]
     pub fn mutates(&self) -> bool {
@@ -128,11 +128,11 @@ pub enum Refusal {
 /// A definite response.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Got {
+pub enum Response {
     /// Response to a create.
     Created {
         /// The new secret.
-        secret: Seen,
+        secret: SeenSecret,
         /// The number of secrets afterwards.
         used: u32,
         /// The tenant's quota.
@@ -141,12 +141,12 @@ pub enum Got {
     /// Response to an update.
     Updated {
         /// The updated secret.
-        secret: Seen,
+        secret: SeenSecret,
     },
     /// Response to a delete.
     Deleted {
         /// The secret before its deletion.
-        secret: Seen,
+        secret: SeenSecret,
         /// The region's revision of the deletion.
         revision: u64,
         /// The number of secrets afterwards.
@@ -155,14 +155,14 @@ pub enum Got {
     /// Response to a get.
     Found {
         /// The secret's metadata.
-        secret: Seen,
+        secret: SeenSecret,
         /// The region's revision that the answer reflects.
         revision: u64,
     },
     /// Response to an access.
     Opened {
         /// The secret's metadata.
-        secret: Seen,
+        secret: SeenSecret,
         /// The operation that wrote the payload.
         payload: OpId,
         /// The region's revision that the answer reflects.
@@ -171,7 +171,7 @@ pub enum Got {
     /// Response to a list.
     Listed {
         /// All of the tenant's secrets.
-        secrets: Vec<Seen>,
+        secrets: Vec<SeenSecret>,
         /// The region's revision that the answer reflects.
         revision: u64,
     },
@@ -188,7 +188,7 @@ pub enum Got {
     Strange(String),
 }
 
-impl Got {
+impl Response {
     /// The revision of a change that was acknowledged.
     #[must_use]
     pub fn changed_at(&self) -> Option<u64> {
@@ -215,9 +215,9 @@ impl Got {
 /// How a call ended.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum End {
+pub enum CallResult {
     /// The region responded.
-    Answered(Got),
+    Answered(Response),
     /// No response, and the service guarantees that nothing changed. The checkers verify this.
     Unavailable,
     /// The request may or may not have been applied.
@@ -238,13 +238,13 @@ pub struct Call {
     /// The number of the tenant's client.
     pub process: u16,
     /// The request.
-    pub ask: Ask,
+    pub ask: Request,
     /// Start, in microseconds since the run began.
     pub invoked_us: u64,
     /// End, in microseconds since the run began.
     pub returned_us: u64,
     /// The result.
-    pub end: End,
+    pub end: CallResult,
 }
 
 /// The kind of a change.
@@ -267,7 +267,7 @@ pub struct Change {
     /// The kind of change.
     pub kind: Kind,
     /// The secret after the change, or before it for a deletion.
-    pub secret: Seen,
+    pub secret: SeenSecret,
 }
 
 /// All changes of a tenant, read through a watch after its clients finished.
@@ -315,7 +315,7 @@ pub enum Line {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Outcome {
     /// The first response.
-    Answered(Got),
+    Answered(Response),
     /// The operation was never applied.
     Nothing,
     /// Unknown; the operation may still be applied.
@@ -330,7 +330,7 @@ pub struct Operation {
     /// The region and tenant.
     pub place: Place,
     /// The request.
-    pub ask: Ask,
+    pub ask: Request,
     /// Start of the first call.
     pub invoked_us: u64,
     /// Time of the first response; `u64::MAX` if there was none.
@@ -345,7 +345,7 @@ pub struct TwoAnswers {
     /// The operation.
     pub operation: Operation,
     /// The other answer.
-    pub other: Got,
+    pub other: Response,
 }
 
 /// Groups calls into operations, sorted by id. Also returns conflicting responses.
@@ -364,17 +364,19 @@ pub fn operations(calls: &[Call]) -> (Vec<Operation>, Vec<TwoAnswers>) {
         });
         operation.invoked_us = operation.invoked_us.min(call.invoked_us);
         match (&call.end, &operation.outcome) {
-            (End::Answered(other), Outcome::Answered(got)) => {
-                if got != other {
+            (CallResult::Answered(other), Outcome::Answered(response)) => {
+                if response != other {
                     differ.push(TwoAnswers { operation: operation.clone(), other: other.clone() });
                 }
                 operation.returned_us = operation.returned_us.min(call.returned_us);
             }
-            (End::Answered(got), _) => {
-                operation.outcome = Outcome::Answered(got.clone());
+            (CallResult::Answered(response), _) => {
+                operation.outcome = Outcome::Answered(response.clone());
                 operation.returned_us = call.returned_us;
             }
-            (End::Unknown | End::Forgotten, Outcome::Nothing) => operation.outcome = Outcome::Open,
+            (CallResult::Unknown | CallResult::Forgotten, Outcome::Nothing) => {
+                operation.outcome = Outcome::Open
+            }
             (_, _) => {}
         }
     }

@@ -19,7 +19,7 @@ const FILES: u64 = 8_192;
 
 /// The faults of one node; none by default.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Wrong {
+pub struct SyscallFaults {
     /// How many seconds the time of day is ahead.
     pub clock_ahead_s: i64,
     /// Extra latency of each sync.
@@ -38,7 +38,7 @@ impl Kernels {
     ///
     /// # Errors
     /// Compiling or writing a file fails.
-    pub fn lay(spec: &mut Spec) -> Result<Self> {
+    pub fn install(spec: &mut Spec) -> Result<Self> {
         let dir = spec.dir.join("kernel");
         fs::create_dir_all(&dir)?;
         let (source, library) = (dir.join("kernel.c"), dir.join("kernel.so"));
@@ -70,8 +70,8 @@ impl Kernels {
     ///
     /// # Errors
     /// The node was never started.
-    pub fn tell(&self, node: &Process, wrong: Wrong) -> Result<()> {
-        self.write(&format!("{}-{}", node.region, node.node), wrong)
+    pub fn set_faults(&self, node: &Process, faults: SyscallFaults) -> Result<()> {
+        self.write(&format!("{}-{}", node.region, node.node), faults)
     }
 
     /// Clears the faults of all nodes.
@@ -82,7 +82,7 @@ impl Kernels {
         for entry in fs::read_dir(&self.dir)? {
             let name = entry?.file_name().to_string_lossy().into_owned();
             if name.rsplit_once('-').is_some_and(|(_, node)| node.parse::<u64>().is_ok()) {
-                self.write(&name, Wrong::default())?;
+                self.write(&name, SyscallFaults::default())?;
             }
         }
         Ok(())
@@ -103,11 +103,11 @@ impl Kernels {
     }
 
     /// Writes in place, because the node has the file mapped.
-    fn write(&self, name: &str, wrong: Wrong) -> Result<()> {
+    fn write(&self, name: &str, faults: SyscallFaults) -> Result<()> {
         let settings = [
-            wrong.clock_ahead_s * 1_000_000_000,
-            i64::try_from(wrong.sync_takes.as_micros())?,
-            i64::from(wrong.syncs_fail),
+            faults.clock_ahead_s * 1_000_000_000,
+            i64::try_from(faults.sync_takes.as_micros())?,
+            i64::from(faults.syncs_fail),
         ];
         let file = fs::OpenOptions::new().write(true).open(self.dir.join(name)).context(name.to_owned())?;
         file.write_all_at(&settings.map(i64::to_ne_bytes).concat(), 0)?;

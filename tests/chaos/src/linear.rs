@@ -66,12 +66,12 @@ struct Step {
 /// No order exists, or the search exceeded `steps_max` steps.
 pub fn check(operations: &[Operation], steps_max: usize) -> Result<(), NoOrder> {
     // Operations that were never applied and unanswered reads constrain nothing.
-    let told = |it: &&Operation| match it.outcome {
+    let is_relevant = |it: &&Operation| match it.outcome {
         Outcome::Answered(_) => true,
         Outcome::Nothing => false,
         Outcome::Open => it.ask.mutates(),
     };
-    let mut all: Vec<&Operation> = operations.iter().filter(told).collect();
+    let mut all: Vec<&Operation> = operations.iter().filter(is_relevant).collect();
     all.sort_by_key(|it| (it.invoked_us, it.id));
     if all.len() > OPERATIONS_MAX {
         return Err(NoOrder::TooMany(all.len()));
@@ -99,7 +99,7 @@ pub fn check(operations: &[Operation], steps_max: usize) -> Result<(), NoOrder> 
         }
         let (operation, done) = (all[at], here.done.with(at));
         let next = match &operation.outcome {
-            Outcome::Answered(got) => here.secrets.explains(operation.id, &operation.ask, got),
+            Outcome::Answered(response) => here.secrets.explains(operation.id, &operation.ask, response),
             // An unanswered operation that would be refused here has no effect, so skip it.
             _ => here.secrets.after(operation.id, &operation.ask).ok(),
         };
@@ -119,8 +119,8 @@ fn step(all: &[&Operation], mut done: Done, mut count: usize, secrets: Secrets) 
         let next = candidates(all, &done);
         let idle = next.iter().copied().find(|at| {
             let operation = all[*at];
-            let Outcome::Answered(got) = &operation.outcome else { return false };
-            secrets.explains(operation.id, &operation.ask, got).is_some_and(|next| next == secrets)
+            let Outcome::Answered(response) = &operation.outcome else { return false };
+            secrets.explains(operation.id, &operation.ask, response).is_some_and(|next| next == secrets)
         });
         match idle {
             Some(at) => (done, count) = (done.with(at), count + 1),

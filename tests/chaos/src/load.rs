@@ -18,8 +18,8 @@ use rand::rngs::SmallRng;
 use rand::{Rng, SeedableRng};
 use tokio::task::JoinSet;
 
-use crate::client::{ask, beginning, changes_since};
-use crate::history::{Ask, Call, End, Expect, Feed, Got, Name, OpId, Place, Seen};
+use crate::client::{ask, changes_since, start_token};
+use crate::history::{Call, CallResult, Expect, Feed, Name, OpId, Place, Request, Response, SeenSecret};
 use crate::record::Recorder;
 use crate::secrets::NAMES;
 
@@ -88,7 +88,7 @@ impl Load {
         let mut working = JoinSet::new();
         for region in 0..shared.regions.len() {
             for _ in 0..shape.tenants {
-                working.spawn(one_after_the_other(Arc::clone(&shared), region));
+                working.spawn(run_tenants(Arc::clone(&shared), region));
             }
         }
         Self { shared, working }
@@ -106,12 +106,12 @@ impl Load {
     }
 }
 
-async fn one_after_the_other(shared: Arc<Shared>, region: usize) -> Result<()> {
+async fn run_tenants(shared: Arc<Shared>, region: usize) -> Result<()> {
     while !shared.stop.load(Ordering::Relaxed) {
         let tenant = shared.tenants[region].fetch_add(1, Ordering::Relaxed);
         let place = Place { region: u8::try_from(region)?, tenant };
-        let life = Arc::new(Life::begin(Arc::clone(&shared), place).await?);
-        life.live().await.with_context(|| format!("{place:?}"))?;
+        let state = Arc::new(Tenant::begin(Arc::clone(&shared), place).await?);
+        state.live().await.with_context(|| format!("{place:?}"))?;
     }
     Ok(())
 }
@@ -119,35 +119,35 @@ async fn one_after_the_other(shared: Arc<Shared>, region: usize) -> Result<()> {
 /// An operation whose outcome is unknown.
 struct Open {
     id: OpId,
-    ask: Ask,
+    ask: Request,
     request: RequestId,
 }
 
 /// One tenant in one region, from its first request to its last.
-struct Life {
+struct Tenant {
     shared: Arc<Shared>,
     place: Place,
     client: Client,
-    beginning: String,
+    start_token: String,
     /// The last seen version of each secret, for preconditions.
-    seen: Mutex<BTreeMap<Name, Seen>>,
+    seen: Mutex<BTreeMap<Name, SeenSecret>>,
     open: Mutex<Vec<Open>>,
     operations: AtomicUsize,
     changes: AtomicUsize,
 }
 
-impl Life {
+impl Tenant {
     async fn begin(shared: Arc<Shared>, place: Place) -> Result<Self> {
         // Regions reuse tenant names, which tests that quotas and histories are separate.
         let tenant = format!("chaos-{}", place.tenant);
         let region = &shared.regions[usize::from(place.region)];
-        let client = insist("its credential", || (shared.connect)(tenant.clone(), region.clone())).await?;
-        let beginning = insist("the beginning of its history", || beginning(&client)).await?;
+        let client = retry("its credential", || (shared.connect)(tenant.clone(), region.clone())).await?;
+        let start_token = retry("the beginning of its history", || start_token(&client)).await?;
         Ok(Self {
             shared,
             place,
             client,
-            beginning,
+            start_token,
             seen: Mutex::default(),
             open: Mutex::default(),
             operations: AtomicUsize::new(0),
@@ -167,19 +167,19 @@ impl Life {
         let open = std::mem::take(&mut *lock(&self.open));
         for open in open {
             if rng.random_bool(0.5) {
-                self.learn(0, open).await?;
+                self.resolve(0, open).await?;
             }
         }
         // Read the final state, including payloads.
-        let names: Vec<Name> = match self.insist_on(Ask::List).await? {
-            Got::Listed { secrets, .. } => secrets.into_iter().map(|secret| secret.name).collect(),
+        let names: Vec<Name> = match self.retry_read(Request::List).await? {
+            Response::Listed { secrets, .. } => secrets.into_iter().map(|secret| secret.name).collect(),
             _ => Vec::new(),
         };
         for name in names {
-            self.insist_on(Ask::Access { name }).await?;
+            self.retry_read(Request::Access { name }).await?;
         }
-        self.insist_on(Ask::Count).await?;
-        let changes = insist("its history", || changes_since(&self.client, self.beginning.clone())).await?;
+        self.retry_read(Request::Count).await?;
+        let changes = retry("its history", || changes_since(&self.client, self.start_token.clone())).await?;
         self.shared.recorder.feed(Feed { place: self.place, changes });
         Ok(())
     }
@@ -187,31 +187,31 @@ impl Life {
     /// Runs one client: random requests, one at a time.
     async fn work(self: Arc<Self>, number: u16) -> Result<()> {
         let mut rng = self.rng(number);
-        while self.goes_on() {
+        while self.should_continue() {
             let id = self.id();
-            let ask = self.any(&mut rng);
+            let ask = self.random_request(&mut rng);
             let (request, mutates) = (new_request_id(), ask.mutates());
             let hurried = rng.random_bool(0.05);
             let deadline = if hurried { Duration::from_millis(rng.random_range(2..40)) } else { DEADLINE };
             let end = self.call(number, id, &ask, request, deadline).await;
             let changed = match &end {
-                End::Answered(got) => got.changed_at().is_some(),
-                End::Unavailable | End::Untimely | End::Forgotten => false,
-                End::Unknown => mutates,
+                CallResult::Answered(response) => response.changed_at().is_some(),
+                CallResult::Unavailable | CallResult::Untimely | CallResult::Forgotten => false,
+                CallResult::Unknown => mutates,
             };
             self.changes.fetch_add(usize::from(changed), Ordering::Relaxed);
             match end {
-                End::Unknown if mutates => {
+                CallResult::Unknown if mutates => {
                     let open = Open { id, ask, request };
                     let leave = rng.random_bool(0.4) && lock(&self.open).len() < OPEN_MAX;
-                    if leave { lock(&self.open).push(open) } else { self.learn(number, open).await? }
+                    if leave { lock(&self.open).push(open) } else { self.resolve(number, open).await? }
                 }
                 // A retry must get the same response.
-                End::Answered(_) if mutates && rng.random_bool(0.02) => {
+                CallResult::Answered(_) if mutates && rng.random_bool(0.02) => {
                     self.call(number, id, &ask, request, DEADLINE).await;
                 }
                 // Back off while the region is unavailable.
-                End::Unavailable | End::Untimely | End::Forgotten => {
+                CallResult::Unavailable | CallResult::Untimely | CallResult::Forgotten => {
                     tokio::time::sleep(Duration::from_millis(100)).await
                 }
                 _ => {}
@@ -222,13 +222,13 @@ impl Life {
         Ok(())
     }
 
-    fn goes_on(&self) -> bool {
+    fn should_continue(&self) -> bool {
         !self.shared.stop.load(Ordering::Relaxed)
             && self.operations.load(Ordering::Relaxed) < OPERATIONS_MAX
             && self.changes.load(Ordering::Relaxed) < CHANGES_MAX
     }
 
-    fn any(&self, rng: &mut SmallRng) -> Ask {
+    fn random_request(&self, rng: &mut SmallRng) -> Request {
         let name = rng.random_range(0..NAMES);
         let seen = lock(&self.seen).get(&name).cloned();
         let expect = seen.filter(|_| rng.random_bool(0.4)).map(|seen| match rng.random_bool(0.5) {
@@ -236,55 +236,71 @@ impl Life {
             false => Expect::Revision { revision: seen.revision, writer: seen.writer },
         });
         match rng.random_range(0..100) {
-            0..34 => Ask::Create { name },
-            34..50 => Ask::Update { name, payload: rng.random_bool(0.7), expect },
-            50..65 => Ask::Delete { name, expect },
-            65..75 => Ask::Get { name },
-            75..88 => Ask::Access { name },
-            88..95 => Ask::List,
-            _ => Ask::Count,
+            0..34 => Request::Create { name },
+            34..50 => Request::Update { name, payload: rng.random_bool(0.7), expect },
+            50..65 => Request::Delete { name, expect },
+            65..75 => Request::Get { name },
+            75..88 => Request::Access { name },
+            88..95 => Request::List,
+            _ => Request::Count,
         }
     }
 
     /// Makes one call and records it.
-    async fn call(&self, process: u16, id: OpId, what: &Ask, request: RequestId, deadline: Duration) -> End {
+    async fn call(
+        &self,
+        process: u16,
+        id: OpId,
+        what: &Request,
+        request: RequestId,
+        deadline: Duration,
+    ) -> CallResult {
         let recorder = &self.shared.recorder;
         let invoked_us = recorder.now_us();
         let end = ask(&self.client, id, what, request, deadline).await;
         let returned_us = recorder.now_us();
-        if let End::Answered(got) = &end {
-            self.remember(got);
+        if let CallResult::Answered(response) = &end {
+            self.remember(response);
         }
         let (place, ask, end_too) = (self.place, what.clone(), end.clone());
         recorder.call(Call { id, place, process, ask, invoked_us, returned_us, end: end_too });
         end
     }
 
-    fn remember(&self, got: &Got) {
-        let (Got::Created { secret, .. } | Got::Updated { secret } | Got::Found { secret, .. }) = got else {
+    fn remember(&self, response: &Response) {
+        let (Response::Created { secret, .. }
+        | Response::Updated { secret }
+        | Response::Found { secret, .. }) = response
+        else {
             return;
         };
         lock(&self.seen).insert(secret.name, secret.clone());
     }
 
     /// Retries under the same request id until the region responds or rejects the request's time.
-    async fn learn(&self, process: u16, open: Open) -> Result<()> {
+    async fn resolve(&self, process: u16, open: Open) -> Result<()> {
         let until = Instant::now() + PATIENCE;
         while !matches!(
             self.call(process, open.id, &open.ask, open.request, DEADLINE).await,
-            End::Answered(_) | End::Untimely | End::Forgotten
+            CallResult::Answered(_) | CallResult::Untimely | CallResult::Forgotten
         ) {
-            ensure!(Instant::now() < until, "the outcome of {:?} was not told within {PATIENCE:?}", open.id);
+            ensure!(
+                Instant::now() < until,
+                "the outcome of {:?} was not resolved within {PATIENCE:?}",
+                open.id
+            );
         }
         Ok(())
     }
 
     /// Retries a read until it is answered.
-    async fn insist_on(&self, ask: Ask) -> Result<Got> {
+    async fn retry_read(&self, ask: Request) -> Result<Response> {
         let until = Instant::now() + PATIENCE;
         loop {
-            if let End::Answered(got) = self.call(0, self.id(), &ask, new_request_id(), DEADLINE).await {
-                return Ok(got);
+            if let CallResult::Answered(response) =
+                self.call(0, self.id(), &ask, new_request_id(), DEADLINE).await
+            {
+                return Ok(response);
             }
             ensure!(Instant::now() < until, "{ask:?} was not answered within {PATIENCE:?}");
         }
@@ -303,7 +319,7 @@ impl Life {
     }
 }
 
-async fn insist<T, F>(what: &str, mut attempt: impl FnMut() -> F) -> Result<T>
+async fn retry<T, F>(what: &str, mut attempt: impl FnMut() -> F) -> Result<T>
 where
     F: Future<Output = Result<T>>,
 {

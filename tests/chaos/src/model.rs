@@ -4,11 +4,11 @@ use std::collections::BTreeMap;
 
 use pi_types::limits::SECRETS_QUOTA_DEFAULT;
 
-use crate::history::{Ask, Expect, Got, Name, OpId, Refusal, Seen};
+use crate::history::{Expect, Name, OpId, Refusal, Request, Response, SeenSecret};
 
 /// A secret, described by the operations that wrote it.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub struct Held {
+pub struct StoredSecret {
     /// The operation that created the secret.
     pub creator: OpId,
     /// The operation that last changed the secret.
@@ -19,17 +19,17 @@ pub struct Held {
     pub generation: u64,
 }
 
-impl Held {
+impl StoredSecret {
     /// Whether `seen` shows this version of the secret.
     #[must_use]
-    pub fn is(&self, seen: &Seen) -> bool {
+    pub fn is(&self, seen: &SeenSecret) -> bool {
         (self.creator, self.writer, self.generation) == (seen.creator, seen.writer, seen.generation)
     }
 }
 
 /// All secrets of a tenant in a region.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
-pub struct Secrets(BTreeMap<Name, Held>);
+pub struct Secrets(BTreeMap<Name, StoredSecret>);
 
 impl Secrets {
     /// The number of secrets.
@@ -40,7 +40,7 @@ impl Secrets {
 
     /// Looks up a secret.
     #[must_use]
-    pub fn get(&self, name: Name) -> Option<&Held> {
+    pub fn get(&self, name: Name) -> Option<&StoredSecret> {
         self.0.get(&name)
     }
 
@@ -48,19 +48,19 @@ impl Secrets {
     ///
     /// # Errors
     /// The operation is refused in this state.
-    pub fn after(&self, id: OpId, ask: &Ask) -> Result<Self, Refusal> {
+    pub fn after(&self, id: OpId, ask: &Request) -> Result<Self, Refusal> {
         let mut next = self.clone();
         match ask {
-            Ask::Create { name } => {
+            Request::Create { name } => {
                 if self.0.contains_key(name) {
                     return Err(Refusal::Exists);
                 }
                 if self.used() >= SECRETS_QUOTA_DEFAULT {
                     return Err(Refusal::Quota);
                 }
-                next.0.insert(*name, Held { creator: id, writer: id, payload: id, generation: 1 });
+                next.0.insert(*name, StoredSecret { creator: id, writer: id, payload: id, generation: 1 });
             }
-            Ask::Update { name, payload, expect } => {
+            Request::Update { name, payload, expect } => {
                 self.check(*name, expect.as_ref())?;
                 if let Some(held) = next.0.get_mut(name) {
                     held.writer = id;
@@ -69,12 +69,12 @@ impl Secrets {
                     }
                 }
             }
-            Ask::Delete { name, expect } => {
+            Request::Delete { name, expect } => {
                 self.check(*name, expect.as_ref())?;
                 next.0.remove(name);
             }
-            Ask::Get { name } | Ask::Access { name } => self.check(*name, None)?,
-            Ask::List | Ask::Count => {}
+            Request::Get { name } | Request::Access { name } => self.check(*name, None)?,
+            Request::List | Request::Count => {}
         }
         Ok(next)
     }
@@ -91,35 +91,41 @@ impl Secrets {
 
     /// The state after an operation; `None` if the response is impossible in this state.
     #[must_use]
-    pub fn explains(&self, id: OpId, ask: &Ask, got: &Got) -> Option<Self> {
-        let next = match (self.after(id, ask), got) {
-            (Err(refusal), Got::Refused(told)) => return (refusal == *told).then(|| self.clone()),
-            (Err(_), _) | (_, Got::Refused(_)) => return None,
+    pub fn explains(&self, id: OpId, ask: &Request, response: &Response) -> Option<Self> {
+        let next = match (self.after(id, ask), response) {
+            (Err(refusal), Response::Refused(reported)) => {
+                return (refusal == *reported).then(|| self.clone());
+            }
+            (Err(_), _) | (_, Response::Refused(_)) => return None,
             (Ok(next), _) => next,
         };
-        let is = |secrets: &Self, seen: &Seen| secrets.get(seen.name).is_some_and(|held| held.is(seen));
-        let fits = match (ask, got) {
-            (Ask::Create { name }, Got::Created { secret, used, quota }) => {
+        let is = |secrets: &Self, seen: &SeenSecret| secrets.get(seen.name).is_some_and(|held| held.is(seen));
+        let fits = match (ask, response) {
+            (Request::Create { name }, Response::Created { secret, used, quota }) => {
                 secret.name == *name
                     && is(&next, secret)
                     && (*used, *quota) == (next.used(), SECRETS_QUOTA_DEFAULT)
             }
-            (Ask::Update { name, .. }, Got::Updated { secret }) => secret.name == *name && is(&next, secret),
-            (Ask::Delete { name, .. }, Got::Deleted { secret, used, .. }) => {
+            (Request::Update { name, .. }, Response::Updated { secret }) => {
+                secret.name == *name && is(&next, secret)
+            }
+            (Request::Delete { name, .. }, Response::Deleted { secret, used, .. }) => {
                 secret.name == *name && is(self, secret) && *used == next.used()
             }
-            (Ask::Get { name }, Got::Found { secret, .. }) => secret.name == *name && is(self, secret),
-            (Ask::Access { name }, Got::Opened { secret, payload, .. }) => {
+            (Request::Get { name }, Response::Found { secret, .. }) => {
+                secret.name == *name && is(self, secret)
+            }
+            (Request::Access { name }, Response::Opened { secret, payload, .. }) => {
                 let held = self.get(*name);
                 secret.name == *name && held.is_some_and(|held| held.is(secret) && held.payload == *payload)
             }
-            (Ask::List, Got::Listed { secrets, .. }) => {
+            (Request::List, Response::Listed { secrets, .. }) => {
                 secrets.len() == self.0.len()
                     && self.0.iter().all(|(name, held)| {
                         secrets.iter().filter(|seen| seen.name == *name && held.is(seen)).count() == 1
                     })
             }
-            (Ask::Count, Got::Counted { used, .. }) => *used == self.used(),
+            (Request::Count, Response::Counted { used, .. }) => *used == self.used(),
             _ => false,
         };
         fits.then_some(next)

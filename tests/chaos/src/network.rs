@@ -17,22 +17,22 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 
 /// Offset from a node's advertised ports to its real ones.
-const BEHIND: u16 = 150;
+const PORT_OFFSET: u16 = 150;
 /// Maximum number of nodes per region, including joining ones.
 const NODES_MAX: u64 = 8;
 /// TCP's minimum retransmission timeout.
 const RETRANSMISSION: Duration = Duration::from_millis(200);
 
 /// A node's advertised Raft port; 0 for any other process.
-pub type End = u16;
+pub type PeerPort = u16;
 
 /// The current network faults, by `(sender, receiver)`.
 #[derive(Clone, Debug, Default)]
 pub struct Rules {
     /// Blocked links.
-    pub cut: BTreeSet<(End, End)>,
+    pub cut: BTreeSet<(PeerPort, PeerPort)>,
     /// Slow links.
-    pub slow: BTreeMap<(End, End), Slow>,
+    pub slow: BTreeMap<(PeerPort, PeerPort), Slow>,
 }
 
 /// Parameters of a slow link.
@@ -55,8 +55,8 @@ impl Network {
     ///
     /// # Errors
     /// There are no free ports.
-    pub fn lay(spec: &mut Spec) -> Result<Self> {
-        spec.behind = BEHIND;
+    pub fn install(spec: &mut Spec) -> Result<Self> {
+        spec.behind = PORT_OFFSET;
         spec.choose_base_port()?;
         let (rules, mut listeners) = (watch::Sender::new(Rules::default()), JoinSet::new());
         for region in 0..spec.regions.len() {
@@ -66,8 +66,8 @@ impl Network {
                     let listener = std::net::TcpListener::bind(("127.0.0.1", port))
                         .with_context(|| format!("port {port}"))?;
                     listener.set_nonblocking(true)?;
-                    let door = Door { port, is_for_peers, rules: rules.subscribe() };
-                    listeners.spawn(listen(TcpListener::from_std(listener)?, door));
+                    let proxy = ProxyPort { port, is_for_peers, rules: rules.subscribe() };
+                    listeners.spawn(listen(TcpListener::from_std(listener)?, proxy));
                 }
             }
         }
@@ -87,19 +87,19 @@ impl Network {
 
 /// An advertised port that the proxy listens on.
 #[derive(Clone)]
-struct Door {
+struct ProxyPort {
     port: u16,
     is_for_peers: bool,
     rules: watch::Receiver<Rules>,
 }
 
-async fn listen(listener: TcpListener, door: Door) {
+async fn listen(listener: TcpListener, proxy: ProxyPort) {
     let mut connections = JoinSet::new();
     loop {
         tokio::select! {
             accepted = listener.accept() => {
                 if let Ok((near, from)) = accepted {
-                    connections.spawn(pass(near, from.port(), door.clone()));
+                    connections.spawn(pass(near, from.port(), proxy.clone()));
                 }
             }
             Some(_) = connections.join_next(), if !connections.is_empty() => {}
@@ -107,32 +107,33 @@ async fn listen(listener: TcpListener, door: Door) {
     }
 }
 
-async fn pass(near: TcpStream, from: u16, door: Door) {
-    let dialler = if door.is_for_peers { whose(from, door.port).await.unwrap_or(0) } else { 0 };
-    let (mut there, mut back) = (Way::new(dialler, &door), Way::new(door.port, &door));
-    (there.to, back.to) = (door.port, dialler);
+async fn pass(near: TcpStream, from: u16, proxy: ProxyPort) {
+    let dialler = if proxy.is_for_peers { dialing_node(from, proxy.port).await.unwrap_or(0) } else { 0 };
+    let (mut there, mut back) = (Direction::new(dialler, &proxy), Direction::new(proxy.port, &proxy));
+    (there.to, back.to) = (proxy.port, dialler);
     there.open().await;
     // If the node is down, the dialer sees its connection close.
-    let Ok(far) = TcpStream::connect(SocketAddr::from(([127, 0, 0, 1], door.port + BEHIND))).await else {
+    let Ok(far) = TcpStream::connect(SocketAddr::from(([127, 0, 0, 1], proxy.port + PORT_OFFSET))).await
+    else {
         return;
     };
     if near.set_nodelay(true).and_then(|()| far.set_nodelay(true)).is_err() {
         return;
     }
     let ((near_read, near_write), (far_read, far_write)) = (near.into_split(), far.into_split());
-    tokio::join!(there.carry(near_read, far_write), back.carry(far_read, near_write));
+    tokio::join!(there.forward(near_read, far_write), back.forward(far_read, near_write));
 }
 
 /// One direction of one connection.
-struct Way {
-    from: End,
-    to: End,
+struct Direction {
+    from: PeerPort,
+    to: PeerPort,
     rules: watch::Receiver<Rules>,
 }
 
-impl Way {
-    fn new(from: End, door: &Door) -> Self {
-        Self { from, to: 0, rules: door.rules.clone() }
+impl Direction {
+    fn new(from: PeerPort, proxy: &ProxyPort) -> Self {
+        Self { from, to: 0, rules: proxy.rules.clone() }
     }
 
     /// Waits while the link is cut.
@@ -142,7 +143,7 @@ impl Way {
         let _ = self.rules.wait_for(|rules| !rules.cut.contains(&link)).await;
     }
 
-    async fn carry(mut self, mut from: impl AsyncRead + Unpin, mut to: impl AsyncWrite + Unpin) {
+    async fn forward(mut self, mut from: impl AsyncRead + Unpin, mut to: impl AsyncWrite + Unpin) {
         let mut buffer = vec![0; 64 * 1024];
         loop {
             let read = from.read(&mut buffer).await.unwrap_or(0);
@@ -164,7 +165,7 @@ impl Way {
 }
 
 /// Finds the node that owns the loopback connection from port `from` to port `to`.
-async fn whose(from: u16, to: u16) -> Option<End> {
+async fn dialing_node(from: u16, to: u16) -> Option<PeerPort> {
     tokio::task::spawn_blocking(move || {
         let link = format!("socket:[{}]", inode(from, to)?);
         let processes = std::fs::read_dir("/proc").ok()?.filter_map(Result::ok).map(|entry| entry.path());

@@ -11,11 +11,11 @@ use pi_dev::Cluster;
 use tokio::task::JoinHandle;
 
 /// The polling interval.
-const EVERY: Duration = Duration::from_millis(500);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The observations of a run.
 #[derive(Default)]
-pub struct Seen {
+pub struct Observations {
     /// Region, term and node of each leader.
     pub leaders: BTreeSet<(String, u64, u64)>,
     /// Region, node and log index of each snapshot.
@@ -26,7 +26,7 @@ pub struct Seen {
     pub different: Vec<String>,
 }
 
-impl Seen {
+impl Observations {
     /// The number of leader changes over all regions.
     #[must_use]
     pub fn leader_changes(&self) -> usize {
@@ -38,7 +38,7 @@ impl Seen {
 /// The polling task.
 pub struct Observer {
     stop: Arc<AtomicBool>,
-    looking: JoinHandle<Seen>,
+    task: JoinHandle<Observations>,
 }
 
 impl Observer {
@@ -46,38 +46,38 @@ impl Observer {
     #[must_use]
     pub fn start(dir: PathBuf) -> Self {
         let stop = Arc::new(AtomicBool::new(false));
-        Self { looking: tokio::spawn(look(dir, Arc::clone(&stop))), stop }
+        Self { task: tokio::spawn(poll(dir, Arc::clone(&stop))), stop }
     }
 
     /// Stops polling and returns the observations.
     ///
     /// # Panics
     /// The polling task panicked.
-    pub async fn end(self) -> Seen {
+    pub async fn end(self) -> Observations {
         self.stop.store(true, Ordering::Relaxed);
-        self.looking.await.expect("looking does not panic")
+        self.task.await.expect("the observer does not panic")
     }
 }
 
-async fn look(dir: PathBuf, stop: Arc<AtomicBool>) -> Seen {
-    let mut seen = Seen::default();
+async fn poll(dir: PathBuf, stop: Arc<AtomicBool>) -> Observations {
+    let mut seen = Observations::default();
     // By region and log index: a node, and its digest.
     let mut digests: BTreeMap<(String, u64), (u64, String)> = BTreeMap::new();
     while !stop.load(Ordering::Relaxed) {
-        tokio::time::sleep(EVERY).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
         // Reopen each time, because nodes are added and removed.
         let Ok(cluster) = Cluster::open(&dir) else { continue };
         let cluster = Arc::new(cluster);
-        let mut asked = Vec::new();
+        let mut requests = Vec::new();
         for region in cluster.spec().regions.iter().map(ToString::to_string) {
             for node in cluster.nodes(&region) {
                 let (cluster, region) = (Arc::clone(&cluster), region.clone());
-                asked.push(tokio::spawn(async move {
+                requests.push(tokio::spawn(async move {
                     cluster.node_status(&region, node).await.ok().map(|status| (region, status))
                 }));
             }
         }
-        for answer in asked {
+        for answer in requests {
             let Ok(Some((region, status))) = answer.await else { continue };
             let node = status.node_id;
             if status.role == "leader" {

@@ -14,7 +14,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::check::{Rule, Violation};
-use crate::history::{Ask, Change, Expect, Feed, Got, Kind, Name, OpId, Operation, Outcome, Place, Refusal};
+use crate::history::{
+    Change, Expect, Feed, Kind, Name, OpId, Operation, Outcome, Place, Refusal, Request, Response,
+};
 use crate::model::Secrets;
 
 /// Checks the operations of all tenants of one region against their feeds.
@@ -27,10 +29,10 @@ pub fn check<'a>(tenants: &[(Place, &'a [Operation])], feeds: &BTreeMap<Place, &
     };
     let mut tenants: BTreeMap<Place, Tenant<'a>> =
         tenants.iter().map(|(place, operations)| (*place, tenant(operations))).collect();
-    let told = Told::of(tenants.values());
+    let first_seen = FirstSeen::of(tenants.values());
     for (place, tenant) in &mut tenants {
         match feeds.get(place) {
-            Some(feed) => found.extend(tenant.replay(feed, &told).err()),
+            Some(feed) => found.extend(tenant.replay(feed, &first_seen).err()),
             None => found.push(Violation {
                 rule: Rule::Undecided,
                 place: *place,
@@ -40,7 +42,7 @@ pub fn check<'a>(tenants: &[(Place, &'a [Operation])], feeds: &BTreeMap<Place, &
         }
     }
     let times = Times::of(tenants.values());
-    found.extend(times.against_time());
+    found.extend(times.order_violations());
     let broken: BTreeSet<Place> = found.iter().map(|violation| violation.place).collect();
     for tenant in tenants.iter().filter(|(place, _)| !broken.contains(place)).map(|(_, tenant)| tenant) {
         found.extend(tenant.answers(&times));
@@ -86,7 +88,7 @@ struct Tenant<'a> {
 }
 
 impl<'a> Tenant<'a> {
-    fn replay(&mut self, feed: &Feed, told: &Told) -> Result<(), Violation> {
+    fn replay(&mut self, feed: &Feed, first_seen: &FirstSeen) -> Result<(), Violation> {
         self.states.push(State { revision: 0, secrets: Secrets::default(), marks: BTreeMap::new() });
         let mut writers = BTreeMap::new();
         for change in feed.changes.iter().filter(|change| change.kind != Kind::Deleted) {
@@ -97,16 +99,16 @@ impl<'a> Tenant<'a> {
             }
         }
         for change in &feed.changes {
-            let state = self.change(feed.place, change, told)?;
+            let state = self.change(feed.place, change, first_seen)?;
             self.states.push(state);
         }
         for operation in self.operations.values() {
-            let Outcome::Answered(got) = &operation.outcome else { continue };
-            if let Some(revision) = got.changed_at()
+            let Outcome::Answered(response) = &operation.outcome else { continue };
+            if let Some(revision) = response.changed_at()
                 && !self.changed_at.contains_key(&operation.id)
             {
                 let text =
-                    format!("acknowledged at revision {revision}, and there is no such change: {got:?}");
+                    format!("acknowledged at revision {revision}, and there is no such change: {response:?}");
                 return Err(violation(Rule::Lost, feed.place, [operation.id], text));
             }
         }
@@ -114,7 +116,7 @@ impl<'a> Tenant<'a> {
     }
 
     /// Attributes a change to an operation, validates it, and returns the next state.
-    fn change(&mut self, place: Place, change: &Change, told: &Told) -> Result<State, Violation> {
+    fn change(&mut self, place: Place, change: &Change, first_seen: &FirstSeen) -> Result<State, Violation> {
         let (seen, revision) = (&change.secret, change.revision);
         let last = self.states.last().expect("the empty state comes first");
         let broken = |rule, id: OpId, text: &str| {
@@ -123,14 +125,14 @@ impl<'a> Tenant<'a> {
         if revision <= last.revision {
             return Err(broken(Rule::RevisionReused, seen.writer, "not above the change before it"));
         }
-        let Some(operation) = self.author(change, last, told) else {
-            return Err(broken(Rule::Phantom, seen.writer, "nobody asked for this"));
+        let Some(operation) = self.author(change, last, first_seen) else {
+            return Err(broken(Rule::Phantom, seen.writer, "no operation requested this change"));
         };
         let (id, ask) = (operation.id, &operation.ask);
         let next = match last.secrets.after(id, ask) {
             Ok(next) => next,
             Err(Refusal::Quota) => {
-                return Err(broken(Rule::OverQuota, id, "one secret more than there may be"));
+                return Err(broken(Rule::OverQuota, id, "the quota is exceeded"));
             }
             Err(refusal) => {
                 return Err(broken(Rule::Phantom, id, &format!("it should have been refused: {refusal:?}")));
@@ -152,28 +154,28 @@ impl<'a> Tenant<'a> {
             (_, None) => false,
         };
         if !held.get(seen.name).is_some_and(|held| held.is(seen)) || !uid_is_right {
-            return Err(broken(Rule::Change, id, "the secret is not what this makes of what was there"));
+            return Err(broken(Rule::Change, id, "the resulting secret differs from the model"));
         }
         match &operation.outcome {
             Outcome::Open => {}
             Outcome::Nothing => {
-                return Err(broken(Rule::Phantom, id, "the caller was told that nothing changed"));
+                return Err(broken(Rule::Phantom, id, "the call was reported as not applied"));
             }
-            Outcome::Answered(Got::Refused(refusal)) => {
+            Outcome::Answered(Response::Refused(refusal)) => {
                 return Err(broken(Rule::Phantom, id, &format!("the caller was refused: {refusal:?}")));
             }
-            Outcome::Answered(got) => {
-                let same = match got {
-                    Got::Created { secret, .. } | Got::Updated { secret } | Got::Deleted { secret, .. } => {
-                        secret == seen
-                    }
+            Outcome::Answered(response) => {
+                let same = match response {
+                    Response::Created { secret, .. }
+                    | Response::Updated { secret }
+                    | Response::Deleted { secret, .. } => secret == seen,
                     _ => false,
                 };
                 if !same
-                    || got.changed_at() != Some(revision)
-                    || last.secrets.explains(id, ask, got).is_none()
+                    || response.changed_at() != Some(revision)
+                    || last.secrets.explains(id, ask, response).is_none()
                 {
-                    return Err(broken(Rule::Answer, id, &format!("the caller was told otherwise: {got:?}")));
+                    return Err(broken(Rule::Answer, id, &format!("the response differs: {response:?}")));
                 }
             }
         }
@@ -184,64 +186,70 @@ impl<'a> Tenant<'a> {
     /// Finds the operation that made a change. A secret names its writer, and an answered delete
     /// names its revision. Any other deletion must come from an unanswered delete that started
     /// before a client saw this revision or a later one.
-    fn author(&self, change: &Change, before: &State, told: &Told) -> Option<&'a Operation> {
+    fn author(&self, change: &Change, before: &State, first_seen: &FirstSeen) -> Option<&'a Operation> {
         let name = change.secret.name;
         if change.kind != Kind::Deleted {
             let operation = self.operations.get(&change.secret.writer)?;
             return match (&operation.ask, change.kind) {
-                (Ask::Create { name: asked }, Kind::Created) if *asked == name => Some(operation),
-                (Ask::Update { name: asked, .. }, Kind::Updated) if *asked == name => Some(operation),
+                (Request::Create { name: requested }, Kind::Created) if *requested == name => Some(operation),
+                (Request::Update { name: requested, .. }, Kind::Updated) if *requested == name => {
+                    Some(operation)
+                }
                 _ => None,
             };
         }
         let deletes = self
             .operations
             .values()
-            .filter(|it| matches!(&it.ask, Ask::Delete { name: asked, .. } if *asked == name));
+            .filter(|it| matches!(&it.ask, Request::Delete { name: requested, .. } if *requested == name));
         let answered = |it: &&&Operation| match &it.outcome {
-            Outcome::Answered(got) => got.changed_at() == Some(change.revision),
+            Outcome::Answered(response) => response.changed_at() == Some(change.revision),
             _ => false,
         };
-        let known_us = told.since(change.revision);
-        let may = |it: &&&Operation| {
+        let known_us = first_seen.since(change.revision);
+        let is_possible = |it: &&&Operation| {
             it.outcome == Outcome::Open
                 && it.invoked_us <= known_us
                 && !self.changed_at.contains_key(&it.id)
                 && before.secrets.after(it.id, &it.ask).is_ok()
         };
         // Prefer a delete with a precondition: it fits only here, while others also fit later.
-        let free = |it: &&&Operation| matches!(it.ask, Ask::Delete { expect: None, .. });
-        deletes.clone().find(answered).or_else(|| deletes.filter(may).min_by_key(free)).copied()
+        let is_unconditional = |it: &&&Operation| matches!(it.ask, Request::Delete { expect: None, .. });
+        deletes
+            .clone()
+            .find(answered)
+            .or_else(|| deletes.filter(is_possible).min_by_key(is_unconditional))
+            .copied()
     }
 
     /// Checks reads and refusals.
     fn answers(&self, times: &Times) -> Vec<Violation> {
         let answered = self.operations.values().filter_map(|operation| match &operation.outcome {
-            Outcome::Answered(got) => Some((*operation, got)),
+            Outcome::Answered(response) => Some((*operation, response)),
             _ => None,
         });
-        let wrong = answered.filter_map(|(operation, got)| match got {
-            Got::Refused(refusal) => self.refusal(operation, *refusal, times),
-            got => self.read(operation, got, got.read_at()?),
+        let wrong = answered.filter_map(|(operation, response)| match response {
+            Response::Refused(refusal) => self.refusal(operation, *refusal, times),
+            response => self.read(operation, response, response.read_at()?),
         });
         wrong.collect()
     }
 
     /// Checks that a read matches the state at its revision.
-    fn read(&self, operation: &Operation, got: &Got, revision: u64) -> Option<Violation> {
+    fn read(&self, operation: &Operation, response: &Response, revision: u64) -> Option<Violation> {
         let state = &self.states[self.states.partition_point(|state| state.revision <= revision) - 1];
-        let seen = match got {
-            Got::Found { secret, .. } | Got::Opened { secret, .. } => std::slice::from_ref(secret),
-            Got::Listed { secrets, .. } => secrets,
+        let seen = match response {
+            Response::Found { secret, .. } | Response::Opened { secret, .. } => std::slice::from_ref(secret),
+            Response::Listed { secrets, .. } => secrets,
             _ => &[],
         };
         let marked = seen.iter().all(|it| {
             state.marks.get(&it.name).is_some_and(|(uid, at)| *uid == it.uid && *at == it.revision)
         });
-        if marked && state.secrets.explains(operation.id, &operation.ask, got).is_some() {
+        if marked && state.secrets.explains(operation.id, &operation.ask, response).is_some() {
             return None;
         }
-        let text = format!("read {got:?}; at that revision there was {:?}", state.secrets);
+        let text = format!("read {response:?}; at that revision there was {:?}", state.secrets);
         Some(violation(Rule::Answer, operation.place, [operation.id], text))
     }
 
@@ -252,14 +260,14 @@ impl<'a> Tenant<'a> {
         let while_waiting = || self.states[first..].iter().take_while(|state| state.revision <= to.max(from));
         let right = |state: &State| {
             state.secrets.after(operation.id, &operation.ask) == Err(refusal)
-                && expected_otherwise(&operation.ask, state, refusal)
+                && precondition_failed(&operation.ask, state, refusal)
         };
         if while_waiting().any(right) {
             return None;
         }
         let there: Vec<_> = while_waiting().map(|state| (state.revision, &state.secrets)).collect();
         let text = format!(
-            "{:?} was refused ({refusal:?}), and all there was meanwhile is {there:?}",
+            "{:?} was refused ({refusal:?}), but the states during the call were {there:?}",
             operation.ask
         );
         Some(violation(Rule::Refusal, operation.place, [operation.id], text))
@@ -267,8 +275,9 @@ impl<'a> Tenant<'a> {
 }
 
 /// Confirms a failed precondition against the uid or revision that was actually sent.
-fn expected_otherwise(ask: &Ask, state: &State, refusal: Refusal) -> bool {
-    let (Ask::Update { name, expect: Some(expect), .. } | Ask::Delete { name, expect: Some(expect) }) = ask
+fn precondition_failed(ask: &Request, state: &State, refusal: Refusal) -> bool {
+    let (Request::Update { name, expect: Some(expect), .. } | Request::Delete { name, expect: Some(expect) }) =
+        ask
     else {
         return true;
     };
@@ -286,13 +295,13 @@ fn violation(rule: Rule, place: Place, operations: impl Into<Vec<OpId>>, text: S
 }
 
 /// For each revision, the earliest time at which a client saw it or a later one.
-struct Told(Vec<(u64, u64)>);
+struct FirstSeen(Vec<(u64, u64)>);
 
-impl Told {
+impl FirstSeen {
     fn of<'t>(tenants: impl Iterator<Item = &'t Tenant<'t>>) -> Self {
         let answers = tenants.flat_map(|tenant| tenant.operations.values()).filter_map(|operation| {
-            let Outcome::Answered(got) = &operation.outcome else { return None };
-            Some((got.changed_at().or_else(|| got.read_at())?, operation.returned_us))
+            let Outcome::Answered(response) = &operation.outcome else { return None };
+            Some((response.changed_at().or_else(|| response.read_at())?, operation.returned_us))
         });
         let mut all: Vec<_> = answers.collect();
         all.sort_unstable();
@@ -305,7 +314,7 @@ impl Told {
     }
 
     fn since(&self, revision: u64) -> u64 {
-        let at = self.0.partition_point(|(told, _)| *told < revision);
+        let at = self.0.partition_point(|(seen, _)| *seen < revision);
         self.0.get(at).map_or(u64::MAX, |(_, at_us)| *at_us)
     }
 }
@@ -336,10 +345,10 @@ impl Times {
         for tenant in tenants {
             // The attribution of an unanswered delete is a guess, so it must not constrain others.
             let known =
-                |it: &&&Operation| it.outcome != Outcome::Open || !matches!(it.ask, Ask::Delete { .. });
+                |it: &&&Operation| it.outcome != Outcome::Open || !matches!(it.ask, Request::Delete { .. });
             for operation in tenant.operations.values().filter(known) {
                 let read_at = match &operation.outcome {
-                    Outcome::Answered(got) => got.read_at(),
+                    Outcome::Answered(response) => response.read_at(),
                     _ => None,
                 };
                 let changed_at = tenant.changed_at.get(&operation.id).copied();
@@ -384,7 +393,7 @@ impl Times {
     }
 
     /// Finds operations that returned before one with a lower revision started.
-    fn against_time(&self) -> Vec<Violation> {
+    fn order_violations(&self) -> Vec<Violation> {
         let mut found = Vec::new();
         // The last to start among the operations ordered earlier. Reads of one revision are
         // unordered.
@@ -401,7 +410,7 @@ impl Times {
                         false => (Rule::StaleRead, "read"),
                     };
                     let text = format!(
-                        "a {what} has revision {}, and {} had been told before it began",
+                        "a {what} has revision {}, but a client saw {} before it began",
                         before.revision, it.revision
                     );
                     found.push(violation(rule, before.place, [before.id, it.id], text));

@@ -9,7 +9,7 @@ use std::time::Instant;
 
 use anyhow::{Context, Result};
 
-use crate::history::{Call, End, Fault, Feed, Got, Line};
+use crate::history::{Call, CallResult, Fault, Feed, Line, Response};
 
 /// A complete history.
 #[derive(Default)]
@@ -54,8 +54,8 @@ impl Recorder {
 
     /// Records a call.
     pub fn call(&self, call: Call) {
-        if let End::Answered(got) = &call.end
-            && got.changed_at().is_some()
+        if let CallResult::Answered(response) = &call.end
+            && response.changed_at().is_some()
         {
             self.served[usize::from(call.place.region)].fetch_max(call.invoked_us, Ordering::Relaxed);
         }
@@ -113,7 +113,7 @@ impl Records {
         let mut records = Self::default();
         for (number, line) in (1..).zip(text.lines()) {
             let line = serde_json::from_str(line);
-            match line.with_context(|| format!("{}:{number} is no line of a history", file.display()))? {
+            match line.with_context(|| format!("{}:{number} is not a valid history line", file.display()))? {
                 Line::Run { .. } => {}
                 Line::Call(call) => records.calls.push(call),
                 Line::Feed(feed) => records.feeds.push(feed),
@@ -124,7 +124,7 @@ impl Records {
     }
 
     /// Counts the calls whose result matches `how`.
-    pub fn ended(&self, how: impl Fn(&End) -> bool) -> usize {
+    pub fn ended(&self, how: impl Fn(&CallResult) -> bool) -> usize {
         self.calls.iter().filter(|call| how(&call.end)).count()
     }
 
@@ -133,7 +133,7 @@ impl Records {
     pub fn acknowledged_us(&self, region: u8) -> Vec<u64> {
         let changed = |call: &&Call| {
             call.place.region == region
-                && matches!(&call.end, End::Answered(got) if Got::changed_at(got).is_some())
+                && matches!(&call.end, CallResult::Answered(response) if Response::changed_at(response).is_some())
         };
         let mut times: Vec<u64> = self.calls.iter().filter(changed).map(|call| call.returned_us).collect();
         times.sort_unstable();

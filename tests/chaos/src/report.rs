@@ -8,16 +8,16 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context, Result};
 
 use crate::check::{Rule, Violation};
-use crate::history::{End, Fault, Got, Line};
+use crate::history::{CallResult, Fault, Line, Response};
 use crate::nemesis::Kind;
-use crate::observer::Seen;
+use crate::observer::Observations;
 use crate::record::Records;
 use crate::run::{Plan, gaps_us};
 use crate::timeline;
 
 /// The minimum activity for a run to be valid.
 #[derive(Clone, Copy, Debug)]
-pub struct Least {
+pub struct Minimums {
     /// Calls that were answered.
     pub answered: usize,
     /// Changes of a region's leader.
@@ -48,13 +48,14 @@ impl Report {
         plan: &Plan,
         regions: Vec<String>,
         records: Records,
-        seen: Seen,
+        seen: Observations,
         violations: Vec<Violation>,
     ) -> Self {
-        let answered = records.ended(|end| matches!(end, End::Answered(_)));
-        let refused = records.ended(|end| matches!(end, End::Answered(Got::Refused(_))));
-        let unknown = records.calls.iter().filter(|it| it.end == End::Unknown && it.ask.mutates()).count();
-        let unavailable = records.ended(|end| *end == End::Unavailable);
+        let answered = records.ended(|end| matches!(end, CallResult::Answered(_)));
+        let refused = records.ended(|end| matches!(end, CallResult::Answered(Response::Refused(_))));
+        let unknown =
+            records.calls.iter().filter(|it| it.end == CallResult::Unknown && it.ask.mutates()).count();
+        let unavailable = records.ended(|end| *end == CallResult::Unavailable);
         let changes: usize = records.feeds.iter().map(|feed| feed.changes.len()).sum();
         let mut fired: BTreeMap<String, usize> = plan.faults.iter().map(|kind| (kind.name(), 0)).collect();
         for fault in &records.faults {

@@ -24,7 +24,7 @@ use crate::nemesis::{Kind, Target};
 use crate::network::Network;
 use crate::observer::Observer;
 use crate::record::{Recorder, Records};
-use crate::report::{Least, Report};
+use crate::report::{Minimums, Report};
 
 /// A region that is unavailable this long fails the run, which continues with the next fault.
 const GIVE_UP_AFTER: Duration = Duration::from_secs(60);
@@ -51,7 +51,7 @@ pub struct Plan {
     /// How soon a region must acknowledge a new change when a fault is over.
     pub served_within: Duration,
     /// The minimum activity for the run to be valid.
-    pub least: Least,
+    pub least: Minimums,
     /// Directory for the history, report and timeline. If `None`, only a failed run keeps them.
     pub out: Option<PathBuf>,
 }
@@ -78,7 +78,7 @@ impl Plan {
             hold_max: Duration::from_secs(3),
             calm_max: Duration::from_secs(1),
             served_within: Duration::from_secs(30),
-            least: Least { answered: 500, leader_changes: 2, unknown: 5, snapshots: 1, each_fault: 0 },
+            least: Minimums { answered: 500, leader_changes: 2, unknown: 5, snapshots: 1, each_fault: 0 },
             out: None,
         }
     }
@@ -96,7 +96,7 @@ impl Plan {
             hold_max: Duration::from_secs(10),
             calm_max: Duration::from_secs(3),
             served_within: Duration::from_secs(5),
-            least: Least {
+            least: Minimums {
                 answered: (minutes * 2_000.0) as usize,
                 leader_changes: (minutes * 2.0) as usize,
                 unknown: (minutes * 20.0) as usize,
@@ -113,15 +113,15 @@ impl Plan {
 ///
 /// # Errors
 /// There is no verdict: the cluster did not start, or the load could not continue.
-pub async fn run(mut plan: Plan, tell: &mut (dyn FnMut(&str) + Send)) -> Result<Report> {
+pub async fn run(mut plan: Plan, progress: &mut (dyn FnMut(&str) + Send)) -> Result<Report> {
     let (mut network, mut kernels, mut disks) = (None, None, Ok(BTreeMap::new()));
     let cluster = TestCluster::start("chaos", |spec| {
         spec.regions.truncate(plan.regions);
         spec.gateways = plan.gateways;
         small_snapshots(spec);
-        network = Some(Network::lay(spec));
+        network = Some(Network::install(spec));
         if plan.faults.iter().any(|kind| kind.needs_kernels()) {
-            kernels = Some(Kernels::lay(spec));
+            kernels = Some(Kernels::install(spec));
         }
         if plan.faults.iter().any(|kind| kind.needs_disk()) {
             let disk =
@@ -131,12 +131,14 @@ pub async fn run(mut plan: Plan, tell: &mut (dyn FnMut(&str) + Send)) -> Result<
     })
     .await?;
     let disks = disks.unwrap_or_else(|error: anyhow::Error| {
-        tell(&format!("left out, for want of disks whose power can be cut: power cuts, full and stalled disks ({error:#})"));
+        progress(&format!(
+            "left out, because no disk can be mounted: power cuts, full and stalled disks ({error:#})"
+        ));
         plan.faults.retain(|kind| !kind.needs_disk());
         BTreeMap::new()
     });
     let kernels = kernels.transpose().unwrap_or_else(|error| {
-        tell(&format!("left out: lost pages, wrong clocks, failing and slow syncs ({error:#})"));
+        progress(&format!("left out: lost pages, wrong clocks, failing and slow syncs ({error:#})"));
         plan.faults.retain(|kind| !kind.needs_kernels());
         None
     });
@@ -152,10 +154,10 @@ pub async fn run(mut plan: Plan, tell: &mut (dyn FnMut(&str) + Send)) -> Result<
         cluster,
         disks,
     };
-    let ended = under_chaos(&plan, &mut target, &dir, tell).await;
+    let ended = under_chaos(&plan, &mut target, &dir, progress).await;
     if !ended.as_ref().is_ok_and(Report::passed) {
         target.keep()?;
-        tell(&format!("the cluster's directory is kept: {}", target.cluster.dir().display()));
+        progress(&format!("the cluster's directory is kept: {}", target.cluster.dir().display()));
     }
     let mut report = ended?;
     if !report.passed() || plan.out.is_some() {
@@ -168,7 +170,7 @@ async fn under_chaos(
     plan: &Plan,
     target: &mut Target,
     dir: &Path,
-    tell: &mut (dyn FnMut(&str) + Send),
+    progress: &mut (dyn FnMut(&str) + Send),
 ) -> Result<Report> {
     let regions: Vec<String> = target.cluster.spec().regions.iter().map(ToString::to_string).collect();
     let recorder = Arc::new(Recorder::begin(&dir.join("history.jsonl"), plan.seed, &regions)?);
@@ -179,8 +181,8 @@ async fn under_chaos(
         async move { cluster.client(&tenant, &region).await }.boxed()
     };
     let load = Load::start(Box::new(connect), regions.clone(), Arc::clone(&recorder), plan.seed, plan.load);
-    let mut found = faults(plan, target, &recorder, dir, tell).await?;
-    tell("all is well again; the clients come to their end");
+    let mut found = faults(plan, target, &recorder, dir, progress).await?;
+    progress("faults are over; waiting for the clients to finish");
     for stuck in load.stop().await {
         found.push(Violation::of_region(Rule::NotServing, 0, format!("{stuck:#}")));
     }
@@ -194,7 +196,7 @@ async fn under_chaos(
     found.extend(seen.different.iter().map(|text| Violation::of_region(Rule::Replicas, 0, text.clone())));
     let recorder = Arc::into_inner(recorder).context("all clients have ended")?;
     let records = recorder.end()?;
-    tell(&format!("checking {} calls", records.calls.len()));
+    progress(&format!("checking {} calls", records.calls.len()));
     let began = Instant::now();
     let checked = tokio::task::spawn_blocking(move || {
         let broken = check(&records.calls, &records.feeds);
@@ -202,7 +204,7 @@ async fn under_chaos(
     });
     let (records, broken) = checked.await?;
     found.extend(broken);
-    tell(&format!("checked in {:.1?}", began.elapsed()));
+    progress(&format!("checked in {:.1?}", began.elapsed()));
     Ok(Report::new(plan, regions, records, seen, found))
 }
 
@@ -212,12 +214,12 @@ async fn faults(
     target: &mut Target,
     recorder: &Recorder,
     dir: &Path,
-    tell: &mut (dyn FnMut(&str) + Send),
+    progress: &mut (dyn FnMut(&str) + Send),
 ) -> Result<Vec<Violation>> {
     let regions: Vec<String> = target.cluster.spec().regions.iter().map(ToString::to_string).collect();
     let mut found = Vec::new();
     for region in 0..regions.len() {
-        found.extend(served(target, recorder, region, 0, false, tell).await?.1);
+        found.extend(await_recovery(target, recorder, region, 0, false, progress).await?.1);
     }
     let until = Instant::now() + plan.time;
     let mut next: Vec<Kind> = Vec::new();
@@ -232,7 +234,7 @@ async fn faults(
         let Some(kind) = next.pop() else { break };
         let region = regions.choose(&mut target.rng).context("there is a region")?;
         let at_region = regions.iter().position(|it| it == region).unwrap_or(0);
-        found.extend(started_again(target, excused, at_region, tell)?);
+        found.extend(check_exits(target, excused, at_region, progress)?);
         let from_us = recorder.now_us();
         let done = target.fire(kind, region).await;
         let ended = target.heal()?;
@@ -246,12 +248,12 @@ async fn faults(
         }
         // A fault that failed halfway may not have restarted the nodes that it killed.
         if !kind.may_end_nodes() && is_done {
-            let ended = ended.iter().map(|words| format!("{}: {words}", kind.name()));
+            let ended = ended.iter().map(|last_line| format!("{}: {last_line}", kind.name()));
             found.extend(ended.map(|text| Violation::of_region(Rule::Ended, at_region, text)));
         }
         let mut slowest = Duration::ZERO;
         for (number, region) in regions.iter().enumerate() {
-            let (after, ended) = served(target, recorder, number, to_us, excused, tell).await?;
+            let (after, ended) = await_recovery(target, recorder, number, to_us, excused, progress).await?;
             found.extend(ended);
             slowest = slowest.max(after);
             if after > plan.served_within {
@@ -263,7 +265,7 @@ async fn faults(
                 found.push(Violation::of_region(Rule::NotServing, number, text));
             }
         }
-        tell(&format!("{at}: {what}; served again after {slowest:.1?}"));
+        progress(&format!("{at}: {what}; served again after {slowest:.1?}"));
         if is_done {
             recorder.fault(Fault { fault: kind.name(), what: format!("{region}: {what}"), from_us, to_us });
         }
@@ -272,34 +274,34 @@ async fn faults(
 }
 
 /// Restarts processes that exited on their own. Each is a violation unless `excused`.
-fn started_again(
+fn check_exits(
     target: &mut Target,
     excused: bool,
     region: usize,
-    tell: &mut (dyn FnMut(&str) + Send),
+    progress: &mut (dyn FnMut(&str) + Send),
 ) -> Result<Vec<Violation>> {
-    let ended = target.start_ended()?;
-    for words in &ended {
-        tell(&format!("           ended by itself, and was started again: {words}"));
+    let ended = target.restart_exited()?;
+    for last_line in &ended {
+        progress(&format!("           exited unexpectedly and was restarted: {last_line}"));
     }
     let broken = ended.into_iter().filter(|_| !excused);
-    Ok(broken.map(|words| Violation::of_region(Rule::Ended, region, words)).collect())
+    Ok(broken.map(|last_line| Violation::of_region(Rule::Ended, region, last_line)).collect())
 }
 
 /// Waits until a region acknowledges a change requested after `since_us`. Returns the time waited
 /// and violations for processes that exited meanwhile.
-async fn served(
+async fn await_recovery(
     target: &mut Target,
     recorder: &Recorder,
     region: usize,
     since_us: u64,
     excused: bool,
-    tell: &mut (dyn FnMut(&str) + Send),
+    progress: &mut (dyn FnMut(&str) + Send),
 ) -> Result<(Duration, Vec<Violation>)> {
     let (began, mut found) = (Instant::now(), Vec::new());
     while !recorder.served_since(region, since_us) && began.elapsed() < GIVE_UP_AFTER {
         tokio::time::sleep(Duration::from_millis(10)).await;
-        found.extend(started_again(target, excused, region, tell)?);
+        found.extend(check_exits(target, excused, region, progress)?);
     }
     Ok((began.elapsed(), found))
 }

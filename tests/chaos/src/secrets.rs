@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use pi_client::secrets;
 use pi_e2e::canary::PASSWORD;
 
-use crate::history::{Name, OpId, Seen};
+use crate::history::{Name, OpId, SeenSecret};
 
 /// Secret names per tenant. More than the quota, so that clients often reach it.
 pub const NAMES: Name = 12;
@@ -51,10 +51,10 @@ pub fn payload_of(bytes: &[u8]) -> Option<OpId> {
 
 /// Decodes a secret from a response; `None` if the load cannot have written it.
 #[must_use]
-pub fn seen(secret: &secrets::Secret) -> Option<Seen> {
+pub fn seen(secret: &secrets::Secret) -> Option<SeenSecret> {
     let name: Name = secret.name.strip_prefix("s-")?.parse().ok()?;
     let id = |map: &BTreeMap<String, String>, key| Some(OpId(map.get(key)?.parse().ok()?));
-    let seen = Seen {
+    let seen = SeenSecret {
         name,
         uid: secret.uid.clone(),
         revision: secret.revision,
@@ -70,7 +70,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_payload_tells_whose_it_is_unless_a_byte_differs() {
+    fn only_an_intact_payload_identifies_its_operation() {
         for id in [OpId(7), OpId(8), OpId(1_234_567)] {
             let mut bytes = payload(id);
             assert!(bytes.len() <= 4_096);

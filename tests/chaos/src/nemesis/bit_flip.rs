@@ -30,7 +30,7 @@ pub(super) async fn fire(target: &mut Target, region: &str) -> Result<String> {
     target.cluster.start(Role::Region, region, node)?;
     target.hold(Duration::from_secs(2)).await;
     let alive = target.cluster.process(Role::Region, region, node).alive();
-    let new = replace::by_a_new_one(target, region, node).await?;
+    let new = replace::with_new_node(target, region, node).await?;
     let name = file.strip_prefix(&data).unwrap_or(file).display().to_string();
     let then = if alive { "ran on" } else { "had ended" };
     Ok(format!("node {node} had a wrong bit in {name} at {at} and {then}; node {new} took its place"))

@@ -7,28 +7,28 @@ use pi_dev::Role;
 use rand::Rng;
 
 use super::Target;
-use crate::kernel::Wrong;
+use crate::kernel::SyscallFaults;
 
 /// With a clock further behind, the certificates would not be valid yet.
 const BEHIND_S_MAX: i64 = 3_500;
 
 pub(super) async fn one(target: &mut Target, region: &str) -> Result<String> {
     let node = target.leader_or_any(region).await?;
-    wrong(target, region, &[node], 3_500).await
+    skew(target, region, &[node], 3_500).await
 }
 
 /// Skews a majority equally. The region adopts that time and refuses requests until it is fixed.
 pub(super) async fn most(target: &mut Target, region: &str) -> Result<String> {
     let right = target.any_node(region)?;
     let nodes: Vec<_> = target.nodes(region).into_iter().filter(|node| *node != right).collect();
-    wrong(target, region, &nodes, 24 * 3_600).await
+    skew(target, region, &nodes, 24 * 3_600).await
 }
 
-async fn wrong(target: &mut Target, region: &str, nodes: &[u64], ahead_s_max: i64) -> Result<String> {
+async fn skew(target: &mut Target, region: &str, nodes: &[u64], ahead_s_max: i64) -> Result<String> {
     let clock_ahead_s = target.rng.random_range(-BEHIND_S_MAX..ahead_s_max);
     let starts = target.rng.random_bool(0.5);
     for node in nodes {
-        target.tell(region, *node, Wrong { clock_ahead_s, ..Wrong::default() })?;
+        target.set_faults(region, *node, SyscallFaults { clock_ahead_s, ..SyscallFaults::default() })?;
         if starts {
             target.cluster.kill(Role::Region, region, *node).await?;
             target.cluster.start(Role::Region, region, *node)?;

@@ -13,7 +13,7 @@ use rand::rngs::SmallRng;
 use rustix::process::Signal;
 
 use super::Target;
-use crate::kernel::Wrong;
+use crate::kernel::SyscallFaults;
 
 const PAGE_BYTES: u64 = 4_096;
 
@@ -25,7 +25,7 @@ pub(super) async fn pages(target: &mut Target, region: &str) -> Result<String> {
     // Slow syncs leave more data unsynced.
     let sync_takes = Duration::from_millis(target.rng.random_range(0..400));
     for node in &nodes {
-        target.tell(region, *node, Wrong { sync_takes, ..Wrong::default() })?;
+        target.set_faults(region, *node, SyscallFaults { sync_takes, ..SyscallFaults::default() })?;
     }
     tokio::time::sleep(sync_takes.mul_f64(target.rng.random_range(1.0..3.0))).await;
     for process in &processes {
@@ -37,7 +37,7 @@ pub(super) async fn pages(target: &mut Target, region: &str) -> Result<String> {
     let (mut unsynced, mut lost) = (0, 0);
     for process in &processes {
         for log in logs(&process.dir.join("data/db"))? {
-            let kernels = target.kernels.as_ref().context("nothing is between nodes and their kernels")?;
+            let kernels = target.kernels.as_ref().context("the nodes do not preload kernel.c")?;
             if let Some(synced) = kernels.synced_bytes(process, &log)? {
                 let of = lose(&log, synced, &mut target.rng)?;
                 (unsynced, lost) = (unsynced + of.0, lost + of.1);
@@ -46,7 +46,7 @@ pub(super) async fn pages(target: &mut Target, region: &str) -> Result<String> {
     }
     let held = target.hold(Duration::from_millis(100)).await;
     for node in &nodes {
-        target.tell(region, *node, Wrong::default())?;
+        target.set_faults(region, *node, SyscallFaults::default())?;
         target.cluster.start(Role::Region, region, *node)?;
     }
     Ok(format!("nodes {nodes:?} were dead for {held:.1?} and lost {lost} of {unsynced} unsynced pages"))
@@ -94,7 +94,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_was_synced_is_never_lost() {
+    fn synced_bytes_are_never_lost() {
         let dir = tempfile::tempdir().unwrap();
         let log = dir.path().join("000009.log");
         let mut all_lost = 0;

@@ -12,7 +12,7 @@ use pi_dev::{Role, bin_dir};
 use super::Target;
 
 /// Time for gateways to report the node and for leadership to move.
-const NOTICED: Duration = Duration::from_secs(7);
+const DETECTION_TIME: Duration = Duration::from_secs(7);
 
 /// Gives a node the wrong key file, so that it cannot open payloads.
 pub(super) async fn unsealed(target: &mut Target, region: &str) -> Result<String> {
@@ -23,7 +23,7 @@ pub(super) async fn unsealed(target: &mut Target, region: &str) -> Result<String
         ensure!(made.status.success(), "{}", String::from_utf8_lossy(&made.stderr).trim());
     }
     let another = format!("path = \"{}\"", key.display());
-    with(target, region, "another key file", &|line| {
+    misconfigure(target, region, "another key file", &|line| {
         // Only the `[seal]` section has a `path` key.
         line.starts_with("path = ").then(|| another.clone())
     })
@@ -33,13 +33,13 @@ pub(super) async fn unsealed(target: &mut Target, region: &str) -> Result<String
 /// Makes a node listen on a different client port than it advertises.
 pub(super) async fn hidden(target: &mut Target, region: &str) -> Result<String> {
     let elsewhere = "client_listen = \"127.0.0.1:0\"";
-    with(target, region, "another client port", &|line| {
+    misconfigure(target, region, "another client port", &|line| {
         line.starts_with("client_listen = ").then(|| elsewhere.to_owned())
     })
     .await
 }
 
-async fn with(
+async fn misconfigure(
     target: &mut Target,
     region: &str,
     what: &str,
@@ -52,7 +52,7 @@ async fn with(
     let wrong = wrong.join("\n");
     ensure!(wrong != right.trim_end(), "{} has no such line", path.display());
     restart(target, region, node, &path, &wrong).await?;
-    let held = target.hold(NOTICED).await;
+    let held = target.hold(DETECTION_TIME).await;
     let leader = target.cluster.leader(region).await;
     if leader == Some(node) {
         target.broken.push(format!("node {node} of {region} had {what} for {held:.1?} and still leads"));

@@ -2,13 +2,14 @@
 //!
 //! A new fault needs a module and entries in [`Kind::ALL`] and [`Target::fire`].
 
+mod bit_flip;
 mod certificates;
 mod clock;
-mod decay;
 mod full;
 mod gateway;
 mod kill;
-mod lose;
+mod lost_pages;
+mod misconfigure;
 mod partition;
 mod pause;
 mod power;
@@ -19,7 +20,6 @@ mod slow;
 mod stall;
 mod sync;
 mod transfer;
-mod useless;
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -33,8 +33,8 @@ use rand::rngs::SmallRng;
 use rand::seq::IndexedRandom;
 
 use crate::disk::Disk;
-use crate::kernel::{Kernels, Wrong};
-use crate::network::{End, Network};
+use crate::kernel::{Kernels, SyscallFaults};
+use crate::network::{Network, PeerPort};
 
 /// A fault.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -203,10 +203,10 @@ impl Target {
                 kill::some(self, region, all).await
             }
             Kind::CutPower => power::cut(self, region).await,
-            Kind::LosePages => lose::pages(self, region).await,
+            Kind::LosePages => lost_pages::pages(self, region).await,
             Kind::FillDisk => full::fire(self, region).await,
             Kind::StallDisk => stall::fire(self, region).await,
-            Kind::FlipBit => decay::fire(self, region).await,
+            Kind::FlipBit => bit_flip::fire(self, region).await,
             Kind::PauseLeader => pause::leader(self, region).await,
             Kind::PauseOne => pause::one(self, region).await,
             Kind::TransferLeader => transfer::fire(self, region).await,
@@ -222,15 +222,15 @@ impl Target {
             Kind::ReplaceCertificates => certificates::fire(self).await,
             Kind::SetClock => clock::one(self, region).await,
             Kind::SetMostClocks => clock::most(self, region).await,
-            Kind::LoseKey => useless::unsealed(self, region).await,
-            Kind::HideNode => useless::hidden(self, region).await,
+            Kind::LoseKey => misconfigure::unsealed(self, region).await,
+            Kind::HideNode => misconfigure::hidden(self, region).await,
             Kind::FailSync => sync::fail(self, region).await,
             Kind::SlowSync => sync::slow(self, region).await,
         }
     }
 
     /// Clears network and system call faults, resumes paused processes and calls
-    /// [`Self::start_ended`].
+    /// [`Self::restart_exited`].
     ///
     /// # Errors
     /// A process cannot be started.
@@ -240,7 +240,7 @@ impl Target {
         for process in self.cluster.processes() {
             process.signal(rustix::process::Signal::CONT)?;
         }
-        self.start_ended()
+        self.restart_exited()
     }
 
     /// Restarts exited processes like a service manager, since nodes exit on disk errors. Returns
@@ -248,23 +248,23 @@ impl Target {
     ///
     /// # Errors
     /// A process cannot be started.
-    pub fn start_ended(&mut self) -> Result<Vec<String>> {
+    pub fn restart_exited(&mut self) -> Result<Vec<String>> {
         let ended = self.cluster.processes().iter().filter(|process| !process.alive());
         let ended: Vec<Process> = ended.cloned().collect();
-        let mut words = Vec::new();
+        let mut last_lines = Vec::new();
         for process in ended {
             let log = std::fs::read_to_string(process.log()).unwrap_or_default();
-            words.push(format!("{}: {}", process.name(), log.lines().last().unwrap_or_default()));
+            last_lines.push(format!("{}: {}", process.name(), log.lines().last().unwrap_or_default()));
             self.cluster.start(process.role, &process.region, process.node)?;
         }
-        Ok(words)
+        Ok(last_lines)
     }
 
     /// Returns the status of a region's nodes and copies their logs to the directory `to`.
     pub async fn examine(&self, region: &str, to: &Path) -> String {
-        let mut said = Vec::new();
+        let mut statuses = Vec::new();
         for node in self.nodes(region) {
-            said.push(match self.cluster.node_status(region, node).await {
+            statuses.push(match self.cluster.node_status(region, node).await {
                 Ok(it) => format!(
                     "node {node}: {}, term {}, leader {}, log {}, committed {}, applied {}",
                     it.role, it.term, it.leader_id, it.last_log_index, it.committed_index, it.applied_index
@@ -275,7 +275,7 @@ impl Target {
             // Best effort: the logs are only for debugging.
             let _ = std::fs::copy(log, to.join(format!("{region}-{node}.log")));
         }
-        said.join("; ")
+        statuses.join("; ")
     }
 
     /// Kills all processes and keeps their files.
@@ -309,13 +309,13 @@ impl Target {
         }
     }
 
-    fn tell(&self, region: &str, node: u64, wrong: Wrong) -> Result<()> {
-        let kernels = self.kernels.as_ref().context("nothing is between nodes and their kernels")?;
-        kernels.tell(self.cluster.process(Role::Region, region, node), wrong)
+    fn set_faults(&self, region: &str, node: u64, faults: SyscallFaults) -> Result<()> {
+        let kernels = self.kernels.as_ref().context("the nodes do not preload kernel.c")?;
+        kernels.set_faults(self.cluster.process(Role::Region, region, node), faults)
     }
 
     /// The node's identity in the network rules.
-    fn end(&self, region: &str, node: u64) -> Result<End> {
+    fn end(&self, region: &str, node: u64) -> Result<PeerPort> {
         let address = &self.cluster.process(Role::Region, region, node).raft_address;
         let (_, port) = address.rsplit_once(':').context("an address has a port")?;
         Ok(port.parse()?)

@@ -9,7 +9,7 @@ use rand::Rng;
 use rand::seq::SliceRandom;
 
 use super::Target;
-use crate::network::{End, Rules};
+use crate::network::{PeerPort, Rules};
 
 /// Long enough for an election.
 const LEAST: Duration = Duration::from_millis(1_500);
@@ -40,9 +40,9 @@ pub(super) async fn one_way(target: &mut Target, region: &str) -> Result<String>
     let node = if target.rng.random_bool(0.7) { leader } else { target.any_node(region)? };
     let (me, others) = sides(target, region, node)?;
     let (links, what): (Vec<_>, _) = if target.rng.random_bool(0.5) {
-        (others.iter().map(|other| (me, *other)).collect(), "was not heard")
+        (others.iter().map(|other| (me, *other)).collect(), "could not send")
     } else {
-        (others.iter().map(|other| (*other, me)).collect(), "heard nothing")
+        (others.iter().map(|other| (*other, me)).collect(), "could not receive")
     };
     let held = cut(target, links).await;
     Ok(format!("node {node} {what} for {held:.1?}; {leader} led"))
@@ -57,13 +57,13 @@ pub(super) async fn link(target: &mut Target, region: &str) -> Result<String> {
 }
 
 /// Returns a node and its peers.
-fn sides(target: &Target, region: &str, node: u64) -> Result<(End, Vec<End>)> {
+fn sides(target: &Target, region: &str, node: u64) -> Result<(PeerPort, Vec<PeerPort>)> {
     let others = target.nodes(region).into_iter().filter(|other| *other != node);
     let others: Result<_> = others.map(|other| target.end(region, other)).collect();
     Ok((target.end(region, node)?, others?))
 }
 
-async fn cut(target: &mut Target, links: impl IntoIterator<Item = (End, End)>) -> Duration {
+async fn cut(target: &mut Target, links: impl IntoIterator<Item = (PeerPort, PeerPort)>) -> Duration {
     target.network.rule(Rules { cut: links.into_iter().collect(), ..Rules::default() });
     let held = target.hold(LEAST).await;
     target.network.heal();

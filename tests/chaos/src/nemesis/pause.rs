@@ -23,5 +23,5 @@ async fn pause(target: &mut Target, region: &str, node: u64) -> Result<String> {
     process.signal(Signal::STOP)?;
     let held = target.hold(Duration::from_millis(200)).await;
     process.signal(Signal::CONT)?;
-    Ok(format!("node {node} stood still for {held:.1?}"))
+    Ok(format!("node {node} was paused for {held:.1?}"))
 }

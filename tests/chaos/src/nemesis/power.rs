@@ -30,7 +30,7 @@ pub(super) async fn cut(target: &mut Target, region: &str) -> Result<String> {
     let held = target.hold(Duration::from_millis(100)).await;
     target.disk(region)?.restore_power().await?;
     for (path, content) in ours {
-        fs::create_dir_all(path.parent().context("a file lies in a directory")?)?;
+        fs::create_dir_all(path.parent().context("the file has no parent directory")?)?;
         fs::write(path, content)?;
     }
     for node in &nodes {

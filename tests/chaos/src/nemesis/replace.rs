@@ -19,8 +19,8 @@ pub(super) async fn fire(target: &mut Target, region: &str) -> Result<String> {
     if lost {
         target.cluster.kill(Role::Region, region, old).await?;
     }
-    let new = by_a_new_one(target, region, old).await?;
-    Ok(format!("node {new} took the place of {old}, which {}", if lost { "was dead" } else { "was well" }))
+    let new = with_new_node(target, region, old).await?;
+    Ok(format!("node {new} took the place of {old}, which {}", if lost { "was dead" } else { "was healthy" }))
 }
 
 pub(super) async fn interrupted(target: &mut Target, region: &str) -> Result<String> {
@@ -45,7 +45,7 @@ pub(super) async fn interrupted(target: &mut Target, region: &str) -> Result<Str
 }
 
 /// Replaces node `old` through `pi` and returns the new node's id.
-pub(super) async fn by_a_new_one(target: &mut Target, region: &str, old: u64) -> Result<u64> {
+pub(super) async fn with_new_node(target: &mut Target, region: &str, old: u64) -> Result<u64> {
     let new = target.cluster.new_node(region).await?;
     Command::new(target, region, old, new).until_done(target).await?;
     target.cluster.drop_node(region, old).await?;

@@ -9,6 +9,6 @@ use super::Target;
 pub(super) async fn fire(target: &mut Target, region: &str) -> Result<String> {
     target.disk(region)?.stall()?;
     let held = target.hold(Duration::from_millis(500)).await;
-    target.disk(region)?.go_on()?;
+    target.disk(region)?.resume()?;
     Ok(format!("nothing could be written for {held:.1?}"))
 }

@@ -8,23 +8,23 @@ use pi_e2e::eventually;
 use rand::Rng;
 
 use super::Target;
-use crate::kernel::Wrong;
+use crate::kernel::SyscallFaults;
 
 pub(super) async fn fail(target: &mut Target, region: &str) -> Result<String> {
     let node = target.leader_or_any(region).await?;
-    target.tell(region, node, Wrong { syncs_fail: true, ..Wrong::default() })?;
+    target.set_faults(region, node, SyscallFaults { syncs_fail: true, ..SyscallFaults::default() })?;
     let process = target.cluster.process(Role::Region, region, node).clone();
     let ended = || async { (!process.alive()).then_some(()) };
-    if eventually("its end", ended).await.is_err() {
-        target.broken.push(format!("{} goes on, though its syncs fail", process.name()));
+    if eventually("the node exits", ended).await.is_err() {
+        target.broken.push(format!("{} keeps running although its syncs fail", process.name()));
         target.cluster.kill(Role::Region, region, node).await?;
     }
     let log = std::fs::read_to_string(process.log())?;
     let last: Vec<&str> = log.lines().rev().take(5).collect();
     if !last.iter().any(|line| line.contains("Input/output error") || line.contains("IO error")) {
-        target.broken.push(format!("{} ended without a word about its disk: {last:?}", process.name()));
+        target.broken.push(format!("{} exited without logging an IO error: {last:?}", process.name()));
     }
-    target.tell(region, node, Wrong::default())?;
+    target.set_faults(region, node, SyscallFaults::default())?;
     target.cluster.start(Role::Region, region, node)?;
     Ok(format!("node {node} ended when a sync failed"))
 }
@@ -32,7 +32,7 @@ pub(super) async fn fail(target: &mut Target, region: &str) -> Result<String> {
 pub(super) async fn slow(target: &mut Target, region: &str) -> Result<String> {
     let node = target.leader_or_any(region).await?;
     let sync_takes = Duration::from_millis(target.rng.random_range(20..300));
-    target.tell(region, node, Wrong { sync_takes, ..Wrong::default() })?;
+    target.set_faults(region, node, SyscallFaults { sync_takes, ..SyscallFaults::default() })?;
     let held = target.hold(Duration::from_secs(1)).await;
     Ok(format!("every sync of node {node} took {sync_takes:.0?} longer for {held:.1?}"))
 }

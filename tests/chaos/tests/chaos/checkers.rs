@@ -1,10 +1,10 @@
 //! Tests of the checkers on scripted and random histories.
 
 use pi_chaos::check::{Rule, check};
-use pi_chaos::history::{Ask, End, Expect, Got, OpId, Refusal, operations};
+use pi_chaos::history::{CallResult, Expect, OpId, Refusal, Request, Response, operations};
 use pi_chaos::linear::{self, NoOrder, STEPS_MAX};
 
-use crate::region::{Bug, Region, at_random};
+use crate::region::{Bug, Region, random_history};
 
 /// Returns the rules that the oracle found violated, and whether the history is linearizable.
 fn judge(region: &Region) -> (Vec<Rule>, bool) {
@@ -15,31 +15,31 @@ fn judge(region: &Region) -> (Vec<Rule>, bool) {
     (rules.into_iter().filter(|rule| !is_linear(rule)).collect(), linear)
 }
 
-fn create(name: u8) -> Ask {
-    Ask::Create { name }
+fn create(name: u8) -> Request {
+    Request::Create { name }
 }
 
-fn update(name: u8) -> Ask {
-    Ask::Update { name, payload: true, expect: None }
+fn update(name: u8) -> Request {
+    Request::Update { name, payload: true, expect: None }
 }
 
-fn delete(name: u8) -> Ask {
-    Ask::Delete { name, expect: None }
+fn delete(name: u8) -> Request {
+    Request::Delete { name, expect: None }
 }
 
-fn told_last(region: &mut Region, got: Got) {
-    region.calls.last_mut().expect("there was one").end = End::Answered(got);
+fn replace_last_response(region: &mut Region, response: Response) {
+    region.calls.last_mut().expect("there was one").end = CallResult::Answered(response);
 }
 
 #[test]
-fn right_histories_pass_also_where_outcomes_are_unknown() {
+fn valid_histories_pass_even_with_unknown_outcomes() {
     let (mut calls, mut open) = (0, 0);
     for seed in 0..300 {
-        let region = at_random(seed, None, 500);
+        let region = random_history(seed, None, 500);
         let found = check(&region.calls, &region.feeds());
         assert!(found.is_empty(), "seed {seed}: {found:#?}");
         calls += region.calls.len();
-        open += region.calls.iter().filter(|call| call.end == End::Unknown).count();
+        open += region.calls.iter().filter(|call| call.end == CallResult::Unknown).count();
     }
     assert!(calls > 30_000 && open > 1_000, "{calls} calls, {open} unknown");
 }
@@ -64,7 +64,7 @@ fn a_region_with_any_planted_bug_is_caught_by_each_checker() {
         let seeds = 40;
         let (mut oracle, mut linear) = (0, 0);
         for seed in 0..seeds {
-            let (rules, is_linear) = judge(&at_random(seed, Some(bug), 700));
+            let (rules, is_linear) = judge(&random_history(seed, Some(bug), 700));
             oracle += u64::from(!rules.is_empty());
             linear += u64::from(!is_linear);
         }
@@ -79,27 +79,27 @@ fn a_region_with_any_planted_bug_is_caught_by_each_checker() {
 fn a_stale_read_is_caught() {
     let mut region = Region::default();
     region.ask(create(1));
-    let old = region.ask(Ask::Access { name: 1 });
+    let old = region.ask(Request::Access { name: 1 });
     region.ask(update(1));
-    region.ask(Ask::Access { name: 1 });
+    region.ask(Request::Access { name: 1 });
     assert_eq!(judge(&region), (vec![], true));
-    told_last(&mut region, old);
+    replace_last_response(&mut region, old);
     assert_eq!(judge(&region), (vec![Rule::StaleRead], false));
 }
 
 #[test]
-fn a_read_that_names_a_revision_must_show_what_was_there() {
+fn a_read_must_match_the_state_at_its_revision() {
     let mut region = Region::default();
     region.ask(create(1));
-    let Got::Listed { secrets, .. } = region.ask(Ask::List) else { panic!("a list") };
+    let Response::Listed { secrets, .. } = region.ask(Request::List) else { panic!("a list") };
     region.ask(create(2));
-    let Got::Listed { revision, .. } = region.ask(Ask::List) else { panic!("a list") };
-    told_last(&mut region, Got::Listed { secrets, revision });
+    let Response::Listed { revision, .. } = region.ask(Request::List) else { panic!("a list") };
+    replace_last_response(&mut region, Response::Listed { secrets, revision });
     assert_eq!(judge(&region), (vec![Rule::Answer], false));
 }
 
 #[test]
-fn an_acknowledged_write_that_is_not_there_is_caught() {
+fn a_lost_write_is_caught() {
     let mut region = Region::default();
     region.ask(create(1));
     region.ask(create(2));
@@ -112,11 +112,11 @@ fn an_acknowledged_write_that_is_not_there_is_caught() {
 fn a_deleted_secret_that_comes_back_is_caught() {
     let mut region = Region::default();
     region.ask(create(1));
-    let there = region.ask(Ask::List);
+    let there = region.ask(Request::List);
     region.ask(delete(1));
-    let Got::Listed { revision, .. } = region.ask(Ask::List) else { panic!("a list") };
-    let Got::Listed { secrets, .. } = there else { panic!("a list") };
-    told_last(&mut region, Got::Listed { secrets, revision });
+    let Response::Listed { revision, .. } = region.ask(Request::List) else { panic!("a list") };
+    let Response::Listed { secrets, .. } = there else { panic!("a list") };
+    replace_last_response(&mut region, Response::Listed { secrets, revision });
     assert_eq!(judge(&region), (vec![Rule::Answer], false));
 }
 
@@ -130,42 +130,42 @@ fn a_ninth_secret_is_caught() {
 }
 
 #[test]
-fn a_refusal_although_there_was_room_is_caught() {
+fn a_quota_refusal_below_the_quota_is_caught() {
     let mut region = Region::default();
     for name in 0..8 {
         region.ask(create(name));
     }
-    assert_eq!(region.ask(create(8)), Got::Refused(Refusal::Quota));
+    assert_eq!(region.ask(create(8)), Response::Refused(Refusal::Quota));
     region.ask(delete(0));
     assert_eq!(judge(&region), (vec![], true));
-    region.ask(Ask::Count);
+    region.ask(Request::Count);
     let refused = region.id();
     let invoked_us = region.tick();
-    region.record(refused, create(9), invoked_us, End::Answered(Got::Refused(Refusal::Quota)));
+    region.record(refused, create(9), invoked_us, CallResult::Answered(Response::Refused(Refusal::Quota)));
     assert_eq!(judge(&region), (vec![Rule::Refusal], false));
 }
 
 #[test]
-fn a_refusal_is_right_if_it_was_at_any_moment_while_the_caller_waited() {
+fn a_refusal_may_reflect_any_state_during_the_call() {
     let mut region = Region::default();
     region.ask(create(1));
     let (id, invoked_us) = (region.id(), region.tick());
     region.ask(delete(1));
-    region.record(id, create(1), invoked_us, End::Answered(Got::Refused(Refusal::Exists)));
+    region.record(id, create(1), invoked_us, CallResult::Answered(Response::Refused(Refusal::Exists)));
     assert_eq!(judge(&region), (vec![], true));
 }
 
 #[test]
-fn what_was_done_twice_is_caught() {
+fn a_duplicated_write_is_caught() {
     let mut region = Region::with(Bug::ForgetsRequests);
     let (id, invoked_us) = (region.id(), region.tick());
     region.serve(id, &create(1));
-    region.record(id, create(1), invoked_us, End::Unknown);
+    region.record(id, create(1), invoked_us, CallResult::Unknown);
     region.ask(delete(1));
     let invoked_us = region.tick();
     let again = region.serve(id, &create(1));
-    region.record(id, create(1), invoked_us, End::Answered(again));
-    region.ask(Ask::List);
+    region.record(id, create(1), invoked_us, CallResult::Answered(again));
+    region.ask(Request::List);
     assert_eq!(judge(&region), (vec![Rule::Twice], false));
 }
 
@@ -173,15 +173,20 @@ fn what_was_done_twice_is_caught() {
 fn two_answers_to_one_request_are_caught() {
     let mut region = Region::default();
     region.ask(create(1));
-    let Got::Created { mut secret, used, quota } = region.ask(create(2)) else { panic!("created") };
+    let Response::Created { mut secret, used, quota } = region.ask(create(2)) else { panic!("created") };
     let invoked_us = region.tick();
     secret.generation = 2;
-    region.record(OpId(2), create(2), invoked_us, End::Answered(Got::Created { secret, used, quota }));
+    region.record(
+        OpId(2),
+        create(2),
+        invoked_us,
+        CallResult::Answered(Response::Created { secret, used, quota }),
+    );
     assert_eq!(judge(&region), (vec![Rule::TwoAnswers], true));
 }
 
 #[test]
-fn a_revision_that_names_two_changes_is_caught() {
+fn a_reused_revision_is_caught() {
     let mut region = Region::with(Bug::ReusesRevisions);
     for _ in 0..5 {
         region.ask(create(1));
@@ -192,12 +197,12 @@ fn a_revision_that_names_two_changes_is_caught() {
 }
 
 #[test]
-fn a_change_that_was_said_not_to_have_happened_is_caught() {
-    for end in [End::Unavailable, End::Answered(Got::Refused(Refusal::Quota))] {
+fn a_change_that_was_reported_as_not_applied_is_caught() {
+    for end in [CallResult::Unavailable, CallResult::Answered(Response::Refused(Refusal::Quota))] {
         let mut region = Region::default();
         region.ask(create(1));
         region.calls.last_mut().unwrap().end = end;
-        region.ask(Ask::List);
+        region.ask(Request::List);
         assert_eq!(judge(&region), (vec![Rule::Phantom], false));
     }
 }
@@ -207,27 +212,27 @@ fn a_change_of_unknown_outcome_may_happen_late_or_never() {
     let mut region = Region::default();
     for name in [1, 2] {
         let (id, invoked_us) = (region.id(), region.tick());
-        region.record(id, create(name), invoked_us, End::Unknown);
+        region.record(id, create(name), invoked_us, CallResult::Unknown);
     }
-    assert_eq!(region.ask(Ask::Count), Got::Counted { used: 0, revision: 0 });
+    assert_eq!(region.ask(Request::Count), Response::Counted { used: 0, revision: 0 });
     region.serve(OpId(2), &create(2));
-    assert_eq!(region.ask(Ask::Count), Got::Counted { used: 1, revision: 1 });
+    assert_eq!(region.ask(Request::Count), Response::Counted { used: 1, revision: 1 });
     assert_eq!(judge(&region), (vec![], true));
 }
 
 #[test]
-fn a_deletion_that_nobody_was_told_of_is_whose_it_can_be() {
+fn a_deletion_is_attributed_to_a_possible_unanswered_delete() {
     let mut region = Region::default();
-    let Got::Created { secret, .. } = region.ask(create(1)) else { panic!("created") };
+    let Response::Created { secret, .. } = region.ask(create(1)) else { panic!("created") };
     let (first, invoked_us) = (region.id(), region.tick());
     region.serve(first, &delete(1));
-    region.record(first, delete(1), invoked_us, End::Unknown);
+    region.record(first, delete(1), invoked_us, CallResult::Unknown);
     region.ask(create(2));
     // This delete would fit better, but it started after a client saw later changes.
     let expect = Some(Expect::Uid { uid: secret.uid, creator: secret.creator });
     let (second, invoked_us) = (region.id(), region.tick());
-    region.record(second, Ask::Delete { name: 1, expect }, invoked_us, End::Unknown);
-    assert_eq!(region.ask(delete(1)), Got::Refused(Refusal::NotFound));
+    region.record(second, Request::Delete { name: 1, expect }, invoked_us, CallResult::Unknown);
+    assert_eq!(region.ask(delete(1)), Response::Refused(Refusal::NotFound));
     assert_eq!(judge(&region), (vec![], true));
     // Without the first delete, no operation explains the deletion.
     region.calls.retain(|call| call.id != first);
@@ -243,8 +248,8 @@ fn a_tenant_whose_feed_is_missing_does_not_pass() {
 }
 
 #[test]
-fn a_search_that_does_not_end_decides_nothing() {
-    let region = at_random(1, None, 500);
+fn a_search_that_reaches_its_step_limit_is_undecided() {
+    let region = random_history(1, None, 500);
     let (operations, _) = operations(&region.calls);
     assert_eq!(linear::check(&operations, STEPS_MAX), Ok(()));
     assert_eq!(linear::check(&operations, 10), Err(NoOrder::Undecided(10)));

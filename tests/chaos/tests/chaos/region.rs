@@ -4,7 +4,9 @@
 
 use std::collections::BTreeMap;
 
-use pi_chaos::history::{Ask, Call, Change, End, Expect, Feed, Got, Kind, Name, OpId, Place, Refusal, Seen};
+use pi_chaos::history::{
+    Call, CallResult, Change, Expect, Feed, Kind, Name, OpId, Place, Refusal, Request, Response, SeenSecret,
+};
 use rand::rngs::SmallRng;
 use rand::{Rng, SeedableRng};
 
@@ -32,7 +34,7 @@ pub enum Bug {
 
 #[derive(Clone)]
 struct Secret {
-    seen: Seen,
+    seen: SeenSecret,
     payload: OpId,
 }
 
@@ -45,7 +47,7 @@ pub struct Region {
     past: Vec<(u64, BTreeMap<Name, Secret>)>,
     revision: u64,
     changes: u64,
-    answered: BTreeMap<OpId, Got>,
+    answered: BTreeMap<OpId, Response>,
     pub feed: Vec<Change>,
     pub calls: Vec<Call>,
     pub now: u64,
@@ -72,55 +74,58 @@ impl Region {
     }
 
     /// Executes and records a call that overlaps with no other.
-    pub fn ask(&mut self, ask: Ask) -> Got {
+    pub fn ask(&mut self, ask: Request) -> Response {
         let id = self.id();
         let invoked_us = self.tick();
-        let got = self.serve(id, &ask);
-        self.record(id, ask, invoked_us, End::Answered(got.clone()));
-        got
+        let response = self.serve(id, &ask);
+        self.record(id, ask, invoked_us, CallResult::Answered(response.clone()));
+        response
     }
 
-    pub fn record(&mut self, id: OpId, ask: Ask, invoked_us: u64, end: End) {
+    pub fn record(&mut self, id: OpId, ask: Request, invoked_us: u64, end: CallResult) {
         let returned_us = self.tick();
         self.calls.push(Call { id, place: PLACE, process: 0, ask, invoked_us, returned_us, end });
     }
 
     /// Executes a request. A retry gets the first response.
-    pub fn serve(&mut self, id: OpId, ask: &Ask) -> Got {
-        if let Some(got) = self.answered.get(&id).filter(|_| self.bug != Some(Bug::ForgetsRequests)) {
-            return got.clone();
+    pub fn serve(&mut self, id: OpId, ask: &Request) -> Response {
+        if let Some(response) = self.answered.get(&id).filter(|_| self.bug != Some(Bug::ForgetsRequests)) {
+            return response.clone();
         }
-        let got =
-            if ask.mutates() { self.change(id, ask).unwrap_or_else(Got::Refused) } else { self.read(ask) };
-        self.answered.insert(id, got.clone());
-        got
+        let response = if ask.mutates() {
+            self.change(id, ask).unwrap_or_else(Response::Refused)
+        } else {
+            self.read(ask)
+        };
+        self.answered.insert(id, response.clone());
+        response
     }
 
-    fn read(&self, ask: &Ask) -> Got {
+    fn read(&self, ask: &Request) -> Response {
         let present = (self.revision, self.secrets.clone());
         let stale = self.past.len().checked_sub(6).filter(|_| self.bug == Some(Bug::StaleReads));
         let (revision, secrets) = stale.map_or(present, |at| self.past[at].clone());
-        let missing = Got::Refused(Refusal::NotFound);
+        let missing = Response::Refused(Refusal::NotFound);
         match ask {
-            Ask::Get { name } => {
-                secrets.get(name).map_or(missing, |it| Got::Found { secret: it.seen.clone(), revision })
+            Request::Get { name } => {
+                secrets.get(name).map_or(missing, |it| Response::Found { secret: it.seen.clone(), revision })
             }
-            Ask::Access { name } => secrets.get(name).map_or(missing, |it| Got::Opened {
+            Request::Access { name } => secrets.get(name).map_or(missing, |it| Response::Opened {
                 secret: it.seen.clone(),
                 payload: it.payload,
                 revision,
             }),
-            Ask::List => {
-                Got::Listed { secrets: secrets.values().map(|it| it.seen.clone()).collect(), revision }
+            Request::List => {
+                Response::Listed { secrets: secrets.values().map(|it| it.seen.clone()).collect(), revision }
             }
-            _ => Got::Counted { used: secrets.len() as u32, revision },
+            _ => Response::Counted { used: secrets.len() as u32, revision },
         }
     }
 
-    fn change(&mut self, id: OpId, ask: &Ask) -> Result<Got, Refusal> {
+    fn change(&mut self, id: OpId, ask: &Request) -> Result<Response, Refusal> {
         let tenth = (self.changes + 1).is_multiple_of(10);
         let (name, kind, secret) = match ask {
-            Ask::Create { name } => {
+            Request::Create { name } => {
                 let room = match self.bug {
                     Some(Bug::NinthSecret) => 9,
                     Some(Bug::RefusesWithRoom) => 7,
@@ -133,10 +138,10 @@ impl Region {
                 }
                 let revision = self.next_revision(tenth);
                 let uid = format!("uid-{revision}-{}", id.0);
-                let seen = Seen { name: *name, uid, revision, generation: 1, creator: id, writer: id };
+                let seen = SeenSecret { name: *name, uid, revision, generation: 1, creator: id, writer: id };
                 (*name, Kind::Created, Secret { seen, payload: id })
             }
-            Ask::Update { name, payload, expect } => {
+            Request::Update { name, payload, expect } => {
                 let mut secret = self.expected(*name, expect.as_ref())?;
                 secret.seen.revision = self.next_revision(tenth);
                 secret.seen.writer = id;
@@ -145,7 +150,7 @@ impl Region {
                 }
                 (*name, Kind::Updated, secret)
             }
-            Ask::Delete { name, expect } => {
+            Request::Delete { name, expect } => {
                 let secret = self.expected(*name, expect.as_ref())?;
                 self.next_revision(tenth);
                 (*name, Kind::Deleted, secret)
@@ -171,9 +176,9 @@ impl Region {
         self.past.push((self.revision, self.secrets.clone()));
         let secret = secret.seen;
         Ok(match kind {
-            Kind::Created => Got::Created { secret, used, quota: 8 },
-            Kind::Updated => Got::Updated { secret },
-            Kind::Deleted => Got::Deleted { secret, revision: self.revision, used },
+            Kind::Created => Response::Created { secret, used, quota: 8 },
+            Kind::Updated => Response::Updated { secret },
+            Kind::Deleted => Response::Deleted { secret, revision: self.revision, used },
         })
     }
 
@@ -202,24 +207,24 @@ enum Phase {
     /// A call is in flight. The response is set once the region has executed it.
     Waiting {
         id: OpId,
-        ask: Ask,
+        ask: Request,
         invoked_us: u64,
-        got: Option<Got>,
+        response: Option<Response>,
     },
     /// The outcome is unknown and the client will retry.
     Unsure {
         id: OpId,
-        ask: Ask,
+        ask: Request,
     },
 }
 
 /// Runs four random clients. Some calls lose their response and are retried or abandoned.
-pub fn at_random(seed: u64, bug: Option<Bug>, steps: usize) -> Region {
+pub fn random_history(seed: u64, bug: Option<Bug>, steps: usize) -> Region {
     let mut rng = SmallRng::seed_from_u64(seed);
     let mut region = Region { bug, ..Region::default() };
     let mut clients: Vec<Phase> = (0..4).map(|_| Phase::Idle).collect();
     // Requests that timed out but can still be executed.
-    let mut late: Vec<(OpId, Ask)> = Vec::new();
+    let mut late: Vec<(OpId, Request)> = Vec::new();
     let mut open = 0;
     for _ in 0..steps {
         if !late.is_empty() && rng.random_bool(0.1) {
@@ -230,11 +235,13 @@ pub fn at_random(seed: u64, bug: Option<Bug>, steps: usize) -> Region {
         clients[at] = match std::mem::replace(&mut clients[at], Phase::Idle) {
             Phase::Idle => {
                 let ask = any(&mut rng, &region);
-                Phase::Waiting { id: region.id(), ask, invoked_us: region.tick(), got: None }
+                Phase::Waiting { id: region.id(), ask, invoked_us: region.tick(), response: None }
             }
-            Phase::Unsure { id, ask } => Phase::Waiting { id, ask, invoked_us: region.tick(), got: None },
-            Phase::Waiting { id, ask, invoked_us, got: None } if open < 6 && rng.random_bool(0.06) => {
-                region.record(id, ask.clone(), invoked_us, End::Unknown);
+            Phase::Unsure { id, ask } => {
+                Phase::Waiting { id, ask, invoked_us: region.tick(), response: None }
+            }
+            Phase::Waiting { id, ask, invoked_us, response: None } if open < 6 && rng.random_bool(0.06) => {
+                region.record(id, ask.clone(), invoked_us, CallResult::Unknown);
                 if rng.random_bool(0.5) {
                     late.push((id, ask.clone()));
                 }
@@ -245,14 +252,14 @@ pub fn at_random(seed: u64, bug: Option<Bug>, steps: usize) -> Region {
                     Phase::Idle
                 }
             }
-            Phase::Waiting { id, ask, invoked_us, got: None } => {
-                let got = Some(region.serve(id, &ask));
-                Phase::Waiting { id, ask, invoked_us, got }
+            Phase::Waiting { id, ask, invoked_us, response: None } => {
+                let response = Some(region.serve(id, &ask));
+                Phase::Waiting { id, ask, invoked_us, response }
             }
-            Phase::Waiting { id, ask, invoked_us, got: Some(got) } => {
+            Phase::Waiting { id, ask, invoked_us, response: Some(response) } => {
                 // Served, but the answer is lost.
                 let lost = open < 6 && rng.random_bool(0.04);
-                let end = if lost { End::Unknown } else { End::Answered(got) };
+                let end = if lost { CallResult::Unknown } else { CallResult::Answered(response) };
                 region.record(id, ask.clone(), invoked_us, end);
                 if lost && ask.mutates() { Phase::Unsure { id, ask } } else { Phase::Idle }
             }
@@ -260,13 +267,13 @@ pub fn at_random(seed: u64, bug: Option<Bug>, steps: usize) -> Region {
     }
     for client in clients {
         if let Phase::Waiting { id, ask, invoked_us, .. } = client {
-            region.record(id, ask, invoked_us, End::Unknown);
+            region.record(id, ask, invoked_us, CallResult::Unknown);
         }
     }
     region
 }
 
-fn any(rng: &mut SmallRng, region: &Region) -> Ask {
+fn any(rng: &mut SmallRng, region: &Region) -> Request {
     let name = rng.random_range(0..12);
     // Take preconditions from a recent state, which may be outdated.
     let back = rng.random_range(0..8);
@@ -277,12 +284,12 @@ fn any(rng: &mut SmallRng, region: &Region) -> Ask {
         false => Expect::Revision { revision: seen.revision, writer: seen.writer },
     });
     match rng.random_range(0..10) {
-        0..3 => Ask::Create { name },
-        3..5 => Ask::Update { name, payload: rng.random_bool(0.7), expect },
-        5 => Ask::Delete { name, expect },
-        6 => Ask::Get { name },
-        7 => Ask::Access { name },
-        8 => Ask::List,
-        _ => Ask::Count,
+        0..3 => Request::Create { name },
+        3..5 => Request::Update { name, payload: rng.random_bool(0.7), expect },
+        5 => Request::Delete { name, expect },
+        6 => Request::Get { name },
+        7 => Request::Access { name },
+        8 => Request::List,
+        _ => Request::Count,
     }
 }
