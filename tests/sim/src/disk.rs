@@ -21,7 +21,7 @@ struct State {
     /// The data that survives a power cut.
     synced: MemoryStore,
     /// Writes since the last sync, in order.
-    behind: Vec<Write>,
+    unsynced: Vec<Write>,
     /// The running node's view, including unsynced writes.
     live: Option<Arc<MemoryStore>>,
     fails: bool,
@@ -57,7 +57,7 @@ impl Disk {
             if Bug::PurgesEarly.is_planted() { PurgeLimit::Unchecked } else { PurgeLimit::Applied };
         Self(Mutex::new(State {
             synced: MemoryStore::with_id(id).with_purge_limit(purge_limit),
-            behind: Vec::new(),
+            unsynced: Vec::new(),
             live: None,
             fails: false,
             free_bytes: u64::MAX,
@@ -89,10 +89,10 @@ impl Disk {
         let mut state = self.0.lock();
         state.live = None;
         let kept = match end {
-            End::Process => state.behind.len(),
-            End::Power(rng) => rng.random_range(0..=state.behind.len()),
+            End::Process => state.unsynced.len(),
+            End::Power(rng) => rng.random_range(0..=state.unsynced.len()),
         };
-        state.behind.truncate(kept);
+        state.unsynced.truncate(kept);
         state.flush()
     }
 
@@ -151,8 +151,8 @@ impl Disk {
 impl State {
     /// Makes all pending writes durable.
     fn flush(&mut self) -> io::Result<()> {
-        let Self { synced, behind, .. } = self;
-        behind.drain(..).try_for_each(|write| write.perform(synced))
+        let Self { synced, unsynced, .. } = self;
+        unsynced.drain(..).try_for_each(|write| write.perform(synced))
     }
 
     fn sync(&mut self) -> io::Result<()> {
@@ -161,9 +161,9 @@ impl State {
         }
         // Planted bug: state writes stay unsynced while a log purge becomes durable.
         let is_state = |write: &Write| matches!(write, Write::State(..) | Write::Publish);
-        let replaced = self.behind.iter().any(|write| matches!(write, Write::Install(..)));
-        let (state, log): (Vec<_>, Vec<_>) = self.behind.drain(..).partition(is_state);
-        self.behind = if replaced { Vec::new() } else { state };
+        let replaced = self.unsynced.iter().any(|write| matches!(write, Write::Install(..)));
+        let (state, log): (Vec<_>, Vec<_>) = self.unsynced.drain(..).partition(is_state);
+        self.unsynced = if replaced { Vec::new() } else { state };
         log.into_iter().try_for_each(|write| write.perform(&self.synced))
     }
 }
@@ -213,7 +213,7 @@ impl Mounted {
         if state.fails {
             return Err(io::Error::other("the simulated disk fails"));
         }
-        state.behind.push(write);
+        state.unsynced.push(write);
         if durability == Durability::Synced { state.sync() } else { Ok(()) }
     }
 

@@ -11,7 +11,7 @@ const CALM_MS: std::ops::Range<u64> = 50..1_200;
 /// How long a fault lasts.
 const HOLD_MS: std::ops::Range<u64> = 50..2_500;
 /// Duration multiplier for faults that the region must detect before it moves leadership.
-const NOTICED: u32 = 4;
+const DETECTION_FACTOR: u32 = 4;
 
 /// One fault of one region.
 #[derive(Clone, Copy, Debug)]
@@ -21,12 +21,12 @@ pub struct Fault {
     /// End, measured from when the regions are formed.
     pub to: Duration,
     pub region: usize,
-    pub what: What,
+    pub what: FaultKind,
 }
 
 /// The kind of a fault. A `usize` selects a node by its position among the current members.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum What {
+pub enum FaultKind {
     /// A node's process is killed.
     Kill(usize),
     /// All nodes are killed.
@@ -74,7 +74,7 @@ pub enum What {
     Replace(usize),
 }
 
-impl What {
+impl FaultKind {
     /// The name in reports.
     #[must_use]
     pub fn name(self) -> &'static str {
@@ -147,9 +147,9 @@ pub fn draw(rng: &mut SmallRng, regions: usize, time: Duration) -> Vec<Fault> {
     for region in 0..regions {
         let mut now = Duration::from_millis(rng.random_range(CALM_MS));
         while now < time {
-            let (what, hold) = (What::draw(rng), Duration::from_millis(rng.random_range(HOLD_MS)));
-            let is_noticed = matches!(what, What::LoseKms(_) | What::Hide(_));
-            let to = now + if is_noticed { hold * NOTICED } else { hold };
+            let (what, hold) = (FaultKind::draw(rng), Duration::from_millis(rng.random_range(HOLD_MS)));
+            let is_noticed = matches!(what, FaultKind::LoseKms(_) | FaultKind::Hide(_));
+            let to = now + if is_noticed { hold * DETECTION_FACTOR } else { hold };
             all.push(Fault { from: now, to, region, what });
             now = to + Duration::from_millis(rng.random_range(CALM_MS));
         }

@@ -167,11 +167,11 @@ pub fn make_keys(dir: &Path) -> Result<()> {
 }
 
 /// Whether the KMS is unreachable, for each machine.
-static SILENT: [AtomicBool; seeded::CLOCKS] = [const { AtomicBool::new(false) }; seeded::CLOCKS];
+static KMS_DOWN: [AtomicBool; seeded::CLOCKS] = [const { AtomicBool::new(false) }; seeded::CLOCKS];
 
 /// Sets whether a machine, given by [`Machine::clock`], reaches the KMS.
 pub fn set_kms(machine: usize, answers: bool) {
-    SILENT[machine].store(!answers, Ordering::Relaxed);
+    KMS_DOWN[machine].store(!answers, Ordering::Relaxed);
 }
 
 fn open_kms(config: &pi_seal::Config) -> Result<Arc<dyn Kms>, OpenError> {
@@ -179,41 +179,41 @@ fn open_kms(config: &pi_seal::Config) -> Result<Arc<dyn Kms>, OpenError> {
     let name = config.path.as_ref().and_then(|path| path.file_name()).and_then(|name| name.to_str());
     let machine =
         name.and_then(|name| name.parse().ok()).expect("the path's last part is the machine's clock");
-    Ok(Arc::new(Own { kms: kms(), machine }))
+    Ok(Arc::new(MachineKms { kms: kms(), machine }))
 }
 
 /// One machine's connection to the KMS.
-struct Own {
+struct MachineKms {
     kms: Arc<dyn Kms>,
     machine: usize,
 }
 
-impl Own {
-    fn ask(&self) -> Result<&dyn Kms, kms::Error> {
-        if SILENT[self.machine].load(Ordering::Relaxed) {
+impl MachineKms {
+    fn reach(&self) -> Result<&dyn Kms, kms::Error> {
+        if KMS_DOWN[self.machine].load(Ordering::Relaxed) {
             let (provider, endpoint) = (self.kms.name(), "in memory".to_owned());
-            return Err(kms::Error::Unavailable { provider, endpoint, why: "it is away".to_owned() });
+            return Err(kms::Error::Unavailable { provider, endpoint, why: "it is down".to_owned() });
         }
         Ok(&*self.kms)
     }
 }
 
 #[tonic::async_trait]
-impl Kms for Own {
+impl Kms for MachineKms {
     fn name(&self) -> &'static str {
         self.kms.name()
     }
 
     async fn status(&self) -> Result<Status, kms::Error> {
-        self.ask()?.status().await
+        self.reach()?.status().await
     }
 
     async fn wrap(&self, seed: &Seed) -> Result<Wrapped, kms::Error> {
-        self.ask()?.wrap(seed).await
+        self.reach()?.wrap(seed).await
     }
 
     async fn unwrap(&self, wrapped: &WrappedSeed) -> Result<Seed, kms::Error> {
-        self.ask()?.unwrap(wrapped).await
+        self.reach()?.unwrap(wrapped).await
     }
 }
 

@@ -7,8 +7,8 @@
 
 mod disk;
 mod faults;
+mod hosts;
 mod invariants;
-mod life;
 mod network;
 mod operator;
 mod planted;
@@ -30,7 +30,7 @@ use planted::Bug;
 use world::{Plan, Summary};
 
 /// Number of seeds that run twice to check determinism.
-const TWICE: usize = 3;
+const RERUN_SEEDS: usize = 3;
 /// Prefix of the violation that reports nondeterminism.
 const DIFFER: &str = "two runs differ";
 /// Number of failures that are shrunk and saved with their history.
@@ -98,7 +98,7 @@ fn one(arguments: &Arguments, seed: u64) -> Result<bool> {
         // Use another thread: a thread draws its hash keys when it creates its first map, and this
         // thread's keys must come from the seed.
         let init = || pi_runtime::telemetry::init("pi-sim", &Default::default()).map(drop);
-        thread::scope(|scope| scope.spawn(init).join()).map_err(|_| anyhow!("logs could not begin"))??;
+        thread::scope(|scope| scope.spawn(init).join()).map_err(|_| anyhow!("cannot set up logging"))??;
     }
     let plan = Plan {
         seed,
@@ -125,13 +125,13 @@ fn run(arguments: &Arguments, seed: u64, faults: Option<usize>, out: Option<&Pat
         command.arg("--out").arg(out);
     }
     let output = command.stdin(Stdio::null()).output().context("starting a run")?;
-    let said = String::from_utf8_lossy(&output.stdout);
-    if let Some(summary) = said.lines().last().and_then(|line| serde_json::from_str(line).ok()) {
+    let stdout = String::from_utf8_lossy(&output.stdout);
+    if let Some(summary) = stdout.lines().last().and_then(|line| serde_json::from_str(line).ok()) {
         return Ok(summary);
     }
     let cause = String::from_utf8_lossy(&output.stderr);
     let cause: Vec<_> =
-        cause.lines().chain(said.lines()).filter(|line| !line.trim().is_empty()).take(6).collect();
+        cause.lines().chain(stdout.lines()).filter(|line| !line.trim().is_empty()).take(6).collect();
     let ended = format!("the run ended with {}: {}", output.status, cause.join(" | "));
     Ok(Summary { seed, violations: vec![ended], ..Summary::default() })
 }
@@ -194,7 +194,7 @@ fn all(arguments: &Arguments) -> Result<bool> {
     let seeds: Vec<u64> = known.chain((0..arguments.seeds).map(|at| first.wrapping_add(at))).collect();
     println!("sim: {} seed(s) from {first}, {jobs} at a time", seeds.len());
     let (next, begun) = (AtomicUsize::new(0), Instant::now());
-    let (total, told) = (Mutex::new(Total::default()), AtomicU64::new(0));
+    let (total, reported_minutes) = (Mutex::new(Total::default()), AtomicU64::new(0));
     thread::scope(|scope| {
         for _ in 0..jobs {
             scope.spawn(|| {
@@ -204,8 +204,9 @@ fn all(arguments: &Arguments) -> Result<bool> {
                     if arguments.within.is_some_and(|most| begun.elapsed().as_secs() >= most) {
                         return;
                     }
-                    let summary = run(arguments, *seed, arguments.faults, None)
-                        .and_then(|summary| if at < TWICE { again(arguments, summary) } else { Ok(summary) });
+                    let summary = run(arguments, *seed, arguments.faults, None).and_then(|summary| {
+                        if at < RERUN_SEEDS { rerun(arguments, summary) } else { Ok(summary) }
+                    });
                     let summary = summary.unwrap_or_else(|error| Summary {
                         seed: *seed,
                         violations: vec![format!("{error:#}")],
@@ -217,7 +218,7 @@ fn all(arguments: &Arguments) -> Result<bool> {
                     let mut total = total.lock();
                     total.add(summary);
                     let minutes = begun.elapsed().as_secs() / 60;
-                    if told.fetch_max(minutes, Ordering::Relaxed) < minutes {
+                    if reported_minutes.fetch_max(minutes, Ordering::Relaxed) < minutes {
                         println!("     {minutes} min: {} seeds, {} failed", total.seeds, total.failed.len());
                     }
                     // Stop at the first seed that catches the planted bug.
@@ -234,13 +235,13 @@ fn all(arguments: &Arguments) -> Result<bool> {
     }
     let by_itself = |it: &&Summary| it.violations.iter().any(|broken| !broken.starts_with(DIFFER));
     for summary in total.failed.iter().filter(by_itself).take(EXAMPLES) {
-        smallest(arguments, summary)?;
+        shrink(arguments, summary)?;
     }
     Ok(report(&total, first, begun))
 }
 
 /// Reruns a seed and compares the traces, because failures must be reproducible.
-fn again(arguments: &Arguments, mut first: Summary) -> Result<Summary> {
+fn rerun(arguments: &Arguments, mut first: Summary) -> Result<Summary> {
     let second = run(arguments, first.seed, arguments.faults, None)?;
     if first.trace != second.trace {
         first.violations.push(format!("{DIFFER}: {} and {}", first.trace, second.trace));
@@ -249,7 +250,7 @@ fn again(arguments: &Arguments, mut first: Summary) -> Result<Summary> {
 }
 
 /// Bisects for the shortest failing prefix of a seed's faults, and saves that run's files.
-fn smallest(arguments: &Arguments, failed: &Summary) -> Result<()> {
+fn shrink(arguments: &Arguments, failed: &Summary) -> Result<()> {
     let root = arguments.out.clone().unwrap_or_else(|| std::env::temp_dir().join("sim-failures"));
     let (mut least, mut most) = (0, failed.faults);
     while least < most {
@@ -273,8 +274,8 @@ fn smallest(arguments: &Arguments, failed: &Summary) -> Result<()> {
 
 /// The seed and violation that caught a planted bug. Runs that crashed before checking don't count.
 fn caught<'a>(arguments: &Arguments, total: &'a Total) -> Option<(u64, &'a String)> {
-    let came_to_its_checks = total.failed.iter().filter(|summary| !summary.trace.is_empty());
-    let mut broken = came_to_its_checks.flat_map(|it| it.violations.iter().map(|broken| (it.seed, broken)));
+    let checked = total.failed.iter().filter(|summary| !summary.trace.is_empty());
+    let mut broken = checked.flat_map(|it| it.violations.iter().map(|broken| (it.seed, broken)));
     broken.find(|(_, broken)| broken.starts_with(&arguments.caught_as))
 }
 

@@ -11,12 +11,12 @@ use pi_auth::Token;
 use pi_client::{CallOptions, Client, admin};
 use pi_types::RegionName;
 
-use crate::life::Machine;
+use crate::hosts::Machine;
 
 /// Pause between retries.
 const PAUSE: Duration = Duration::from_millis(200);
 /// Polling interval for new orders.
-const LOOK_EVERY: Duration = Duration::from_millis(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// An admin task for a region.
 pub enum Order {
@@ -30,7 +30,7 @@ pub enum Order {
 
 /// The operator's queue of orders and their results.
 #[derive(Default)]
-pub struct Desk {
+pub struct Operator {
     waiting: Mutex<Vec<Order>>,
     /// The number of unfinished orders.
     open: AtomicUsize,
@@ -38,16 +38,16 @@ pub struct Desk {
     replaced: Mutex<Vec<(RegionName, u64)>>,
 }
 
-impl Desk {
+impl Operator {
     /// Queues an order.
-    pub fn give(&self, order: Order) {
+    pub fn submit(&self, order: Order) {
         self.open.fetch_add(1, Ordering::Relaxed);
         self.waiting.lock().push(order);
     }
 
     /// Whether all orders are finished.
     #[must_use]
-    pub fn is_clear(&self) -> bool {
+    pub fn is_idle(&self) -> bool {
         self.open.load(Ordering::Relaxed) == 0
     }
 
@@ -62,15 +62,15 @@ impl Desk {
         loop {
             let orders = std::mem::take(&mut *self.waiting.lock());
             for order in orders {
-                let (desk, gateway) = (Arc::clone(&self), gateway.clone());
+                let (this, gateway) = (Arc::clone(&self), gateway.clone());
                 tokio::spawn(async move {
-                    while desk.carry_out(&order, &gateway).await.is_err() {
+                    while this.carry_out(&order, &gateway).await.is_err() {
                         tokio::time::sleep(PAUSE).await;
                     }
-                    desk.open.fetch_sub(1, Ordering::Relaxed);
+                    this.open.fetch_sub(1, Ordering::Relaxed);
                 });
             }
-            tokio::time::sleep(LOOK_EVERY).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
 

@@ -14,7 +14,7 @@ use anyhow::{Context, Result};
 use futures::FutureExt as _;
 use parking_lot::Mutex;
 use pi_chaos::check::{Rule, Violation, check};
-use pi_chaos::history::{End as Ended, Fault as FaultLine, Line};
+use pi_chaos::history::{CallResult, Fault as FaultLine, Line};
 use pi_chaos::load::{Load, Shape};
 use pi_chaos::record::{Recorder, Records};
 use pi_chaos::report::write_evidence;
@@ -30,11 +30,11 @@ use turmoil::Sim;
 use xxhash_rust::xxh3::Xxh3;
 
 use crate::disk::{Disk, End, Trap};
-use crate::faults::{self, Fault, What};
-use crate::invariants::{Node, Watch, check_states, converged, sealed};
-use crate::life::{self, Machine};
+use crate::faults::{self, Fault, FaultKind};
+use crate::hosts::{self, Machine};
+use crate::invariants::{Invariants, Node, check_states, converged, sealed};
 use crate::network::{Simulated, machine};
-use crate::operator::{self, Desk, Order};
+use crate::operator::{self, Operator, Order};
 use crate::seeded;
 
 const REGIONS: [&str; 2] = ["us-central1", "eu-west1"];
@@ -44,7 +44,7 @@ const SPARES: usize = 2;
 const GATEWAY: Ipv4Addr = Ipv4Addr::new(127, 0, 9, 1);
 const CLIENTS: Ipv4Addr = Ipv4Addr::new(127, 0, 8, 1);
 /// Interval between invariant checks.
-const LOOK_EVERY: Duration = Duration::from_millis(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// Delay before an exited process is restarted.
 const RESTART_AFTER: Duration = Duration::from_millis(200);
 /// Time limit for the clients to finish after the last fault.
@@ -104,16 +104,16 @@ struct World<'s> {
     sim: Sim<'s>,
     rng: SmallRng,
     sites: Vec<Vec<Site>>,
-    watches: Vec<Watch>,
+    invariants: Vec<Invariants>,
     latency: Duration,
-    desk: Arc<Desk>,
+    orders: Arc<Operator>,
     found: Vec<Violation>,
     /// Pending restarts: time, region and machine.
     restarts: Vec<(Duration, usize, usize)>,
 }
 
 /// The clients' status, shared with the main loop.
-struct Told {
+struct ClientStatus {
     /// Whether the regions are formed.
     ready: AtomicBool,
     /// Errors of clients that could not finish.
@@ -128,7 +128,7 @@ pub fn run(plan: &Plan) -> Result<Summary> {
     seeded::begin(plan.seed);
     pi_net::socket::simulate(Box::new(Simulated));
     let keys = own_directory()?;
-    life::make_keys(keys.path())?;
+    hosts::make_keys(keys.path())?;
     let mut rng = SmallRng::seed_from_u64(plan.seed);
     let mut faults = faults::draw(&mut rng, REGIONS.len(), plan.time);
     faults.truncate(plan.faults_max);
@@ -142,15 +142,15 @@ pub fn run(plan: &Plan) -> Result<Summary> {
         None => PathBuf::from("/dev/null"),
     };
     let recorder = Arc::new(Recorder::begin(&history, plan.seed, &regions)?);
-    let told = Arc::new(Told { ready: AtomicBool::new(false), stuck: Mutex::default() });
+    let status = Arc::new(ClientStatus { ready: AtomicBool::new(false), stuck: Mutex::default() });
     let mut world = World::build(rng)?;
-    world.add_clients(plan, Arc::clone(&recorder), Arc::clone(&told))?;
-    world.live(&faults, &recorder, &told);
+    world.add_clients(plan, Arc::clone(&recorder), Arc::clone(&status))?;
+    world.live(&faults, &recorder, &status);
     let simulated_ms = u64::try_from(world.sim.elapsed().as_millis())?;
-    let World { sim, watches, sites, mut found, .. } = world;
+    let World { sim, invariants, sites, mut found, .. } = world;
     // This also drops the clients' references to the recorder.
     drop(sim);
-    found.extend(told.stuck.lock().drain(..).map(|why| Violation::of_region(Rule::NotServing, 0, why)));
+    found.extend(status.stuck.lock().drain(..).map(|why| Violation::of_region(Rule::NotServing, 0, why)));
     let records = Arc::into_inner(recorder).context("the clients are gone")?.end()?;
     found.extend(check(&records.calls, &records.feeds));
     if let Some(dir) = &plan.out {
@@ -165,9 +165,9 @@ pub fn run(plan: &Plan) -> Result<Summary> {
             fired
         }),
         calls: records.calls.len(),
-        answered: records.ended(|end| matches!(end, Ended::Answered(_))),
-        unknown: records.calls.iter().filter(|it| it.end == Ended::Unknown && it.ask.mutates()).count(),
-        leader_changes: watches.iter().map(|watch| watch.terms().saturating_sub(1)).sum(),
+        answered: records.ended(|end| matches!(end, CallResult::Answered(_))),
+        unknown: records.calls.iter().filter(|it| it.end == CallResult::Unknown && it.ask.mutates()).count(),
+        leader_changes: invariants.iter().map(|watch| watch.terms().saturating_sub(1)).sum(),
         snapshots: sites.iter().flatten().map(installed).sum(),
         simulated_ms,
         trace: trace(&records),
@@ -237,17 +237,17 @@ impl World<'_> {
                 .push((name, machines.iter().take(NODES).map(|it| it.machine.client_address()).collect()));
             sites.push(machines);
         }
-        sim.host(machine(GATEWAY), move || life::gateway(GATEWAY, gateways.clone()));
-        let watches = REGIONS.iter().map(|_| Watch::default()).collect();
-        let (desk, found, restarts) = (Arc::default(), Vec::new(), Vec::new());
-        Ok(Self { sim, rng, sites, watches, latency, desk, found, restarts })
+        sim.host(machine(GATEWAY), move || hosts::gateway(GATEWAY, gateways.clone()));
+        let invariants = REGIONS.iter().map(|_| Invariants::default()).collect();
+        let (orders, found, restarts) = (Arc::default(), Vec::new(), Vec::new());
+        Ok(Self { sim, rng, sites, invariants, latency, orders, found, restarts })
     }
 
     /// Adds the host that forms the regions and runs the load and the operator.
-    fn add_clients(&mut self, plan: &Plan, recorder: Arc<Recorder>, told: Arc<Told>) -> Result<()> {
+    fn add_clients(&mut self, plan: &Plan, recorder: Arc<Recorder>, status: Arc<ClientStatus>) -> Result<()> {
         let shape =
             Shape { tenants: 1, clients: 3, pause: Duration::from_millis(self.rng.random_range(20..120)) };
-        let (seed, time, desk) = (plan.seed, plan.time, Arc::clone(&self.desk));
+        let (seed, time, orders) = (plan.seed, plan.time, Arc::clone(&self.orders));
         let first: Vec<Vec<Machine>> = self
             .sites
             .iter()
@@ -257,9 +257,9 @@ impl World<'_> {
             for nodes in &first {
                 form(nodes).await?;
             }
-            told.ready.store(true, Ordering::Relaxed);
-            let gateway = life::gateway_address(GATEWAY);
-            tokio::spawn(Arc::clone(&desk).work(gateway.clone()));
+            status.ready.store(true, Ordering::Relaxed);
+            let gateway = hosts::gateway_address(GATEWAY);
+            tokio::spawn(Arc::clone(&orders).work(gateway.clone()));
             let connect = move |tenant: String, region: String| {
                 let gateway = gateway.clone();
                 async move { operator::client_as(&format!("insecure:{tenant}"), &gateway, &region.parse()?) }
@@ -269,8 +269,8 @@ impl World<'_> {
             let load = Load::start(Box::new(connect), regions, recorder, seed, shape);
             tokio::time::sleep(time).await;
             let stuck = load.stop().await;
-            told.stuck.lock().extend(stuck.iter().map(|why| format!("{why:#}")));
-            while !desk.is_clear() {
+            status.stuck.lock().extend(stuck.iter().map(|why| format!("{why:#}")));
+            while !orders.is_idle() {
                 tokio::time::sleep(Duration::from_millis(50)).await;
             }
             Ok(())
@@ -279,11 +279,11 @@ impl World<'_> {
     }
 
     /// Steps the simulation until the replicas converge, an invariant fails or time runs out.
-    fn live(&mut self, faults: &[Fault], recorder: &Recorder, told: &Told) {
+    fn live(&mut self, faults: &[Fault], recorder: &Recorder, status: &ClientStatus) {
         let mut waiting = faults.iter().copied().peekable();
         // The active faults, each with whether it could be injected.
         let mut present: Vec<(Fault, bool)> = Vec::new();
-        let (mut ready, mut looked, mut well_since) = (None, Duration::ZERO, Duration::ZERO);
+        let (mut ready, mut verified_at, mut healed_at) = (None, Duration::ZERO, Duration::ZERO);
         let mut done_at = None;
         loop {
             let now = self.sim.elapsed();
@@ -295,7 +295,7 @@ impl World<'_> {
                     return;
                 }
             };
-            if ready.is_none() && told.ready.load(Ordering::Relaxed) {
+            if ready.is_none() && status.ready.load(Ordering::Relaxed) {
                 ready = Some(now);
             }
             if let Some(ready) = ready {
@@ -322,18 +322,18 @@ impl World<'_> {
                 }
             }
             if waiting.peek().is_some() || !present.is_empty() || ready.is_none() {
-                well_since = now;
+                healed_at = now;
             }
-            self.look_after(now);
-            if now >= looked + LOOK_EVERY {
-                looked = now;
-                if !self.look() {
+            self.supervise(now);
+            if now >= verified_at + POLL_INTERVAL {
+                verified_at = now;
+                if !self.verify() {
                     return;
                 }
             }
             let patience = if clients_done { CONVERGED_WITHIN } else { PATIENCE };
             if clients_done {
-                well_since = *done_at.get_or_insert(now);
+                healed_at = *done_at.get_or_insert(now);
                 match self.converged() {
                     Ok(true) => return,
                     Ok(false) => {}
@@ -343,9 +343,9 @@ impl World<'_> {
                     }
                 }
             }
-            if now > well_since + patience {
+            if now > healed_at + patience {
                 let what = if clients_done { "the nodes are not the same" } else { "clients are not served" };
-                let text = format!("{what}, {patience:?} after all was well again: {}", self.describe());
+                let text = format!("{what}, {patience:?} after the last fault: {}", self.describe());
                 self.found.push(Violation::of_region(Rule::NotServing, 0, text));
                 return;
             }
@@ -372,18 +372,18 @@ impl World<'_> {
         let which = |node: usize| members[node % members.len()];
         let name = self.sites[region][0].machine.region.clone();
         match fault.what {
-            What::Kill(node) => self.stop(region, which(node), false),
-            What::KillAll => members.iter().for_each(|at| self.stop(region, *at, false)),
-            What::CutPower(node) => self.stop(region, which(node), true),
-            What::CutAllPower => members.iter().for_each(|at| self.stop(region, *at, true)),
-            What::CutVoter(node) => {
+            FaultKind::Kill(node) => self.stop(region, which(node), false),
+            FaultKind::KillAll => members.iter().for_each(|at| self.stop(region, *at, false)),
+            FaultKind::CutPower(node) => self.stop(region, which(node), true),
+            FaultKind::CutAllPower => members.iter().for_each(|at| self.stop(region, *at, true)),
+            FaultKind::CutVoter(node) => {
                 let (voter, leader) = (which(node), self.leader(region));
                 self.sites[region][voter].machine.disk.set_trap(Trap::Set);
                 // Force an election. If the voter is the leader, it is simply killed.
                 leader.into_iter().for_each(|leader| self.stop(region, leader, false));
             }
-            What::CutOff(node) => self.each_link(region, which(node), |sim, a, b| sim.partition(a, b)),
-            What::Depose => {
+            FaultKind::CutOff(node) => self.each_link(region, which(node), |sim, a, b| sim.partition(a, b)),
+            FaultKind::Depose => {
                 let Some(leader) = self.leader(region) else { return false };
                 self.each_link(region, leader, |sim, a, b| sim.partition(a, b));
                 for other in members.into_iter().filter(|at| *at != leader) {
@@ -391,40 +391,46 @@ impl World<'_> {
                     self.start(region, other);
                 }
             }
-            What::Mute(node) => self.each_link(region, which(node), |sim, a, b| sim.partition_oneway(a, b)),
-            What::Deafen(node) => self.each_link(region, which(node), |sim, a, b| sim.partition_oneway(b, a)),
-            What::Hold(node) => self.each_link(region, which(node), |sim, a, b| sim.hold(a, b)),
-            What::Slow(ms) => self.set_latency(region, Duration::from_millis(ms)),
-            What::FailDisk(node) => self.sites[region][which(node)].machine.disk.fail(),
-            What::FillDisks => {
+            FaultKind::Mute(node) => {
+                self.each_link(region, which(node), |sim, a, b| sim.partition_oneway(a, b))
+            }
+            FaultKind::Deafen(node) => {
+                self.each_link(region, which(node), |sim, a, b| sim.partition_oneway(b, a))
+            }
+            FaultKind::Hold(node) => self.each_link(region, which(node), |sim, a, b| sim.hold(a, b)),
+            FaultKind::Slow(ms) => self.set_latency(region, Duration::from_millis(ms)),
+            FaultKind::FailDisk(node) => self.sites[region][which(node)].machine.disk.fail(),
+            FaultKind::FillDisks => {
                 members.iter().for_each(|at| self.sites[region][*at].machine.disk.set_free(1024 * 1024));
             }
-            What::SetClock(node, ms) => seeded::set_clock(self.sites[region][which(node)].machine.clock, ms),
-            What::SetClocks(right, ms) => {
+            FaultKind::SetClock(node, ms) => {
+                seeded::set_clock(self.sites[region][which(node)].machine.clock, ms)
+            }
+            FaultKind::SetClocks(right, ms) => {
                 let right = which(right);
                 let wrong = members.iter().filter(|at| **at != right);
                 wrong.for_each(|at| seeded::set_clock(self.sites[region][*at].machine.clock, ms));
             }
-            What::SetAllClocks(ms) => seeded::set_all_clocks(ms),
-            What::LoseKms(node) => {
+            FaultKind::SetAllClocks(ms) => seeded::set_all_clocks(ms),
+            FaultKind::LoseKms(node) => {
                 let at = which(node);
-                life::set_kms(self.sites[region][at].machine.clock, false);
+                hosts::set_kms(self.sites[region][at].machine.clock, false);
                 self.stop(region, at, false);
                 self.start(region, at);
             }
-            What::Hide(node) => {
+            FaultKind::Hide(node) => {
                 self.sim
                     .partition(machine(GATEWAY), machine(self.sites[region][which(node)].machine.address));
             }
-            What::KillGateway => self.sim.crash(machine(GATEWAY)),
-            What::Transfer => self.desk.give(Order::Transfer(name)),
-            What::RotateKey => self.desk.give(Order::RotateKey(name)),
-            What::Replace(node) => {
+            FaultKind::KillGateway => self.sim.crash(machine(GATEWAY)),
+            FaultKind::Transfer => self.orders.submit(Order::Transfer(name)),
+            FaultKind::RotateKey => self.orders.submit(Order::RotateKey(name)),
+            FaultKind::Replace(node) => {
                 let spare = self.sites[region].iter().find(|site| site.machine.id() == 0);
                 // One replacement at a time, while spare machines last.
-                let (Some(spare), true) = (spare, self.desk.is_clear()) else { return false };
+                let (Some(spare), true) = (spare, self.orders.is_idle()) else { return false };
                 let old = self.sites[region][which(node)].machine.id();
-                self.desk.give(Order::Replace { old, new: spare.machine.clone() });
+                self.orders.submit(Order::Replace { old, new: spare.machine.clone() });
             }
         }
         true
@@ -433,36 +439,40 @@ impl World<'_> {
     fn end(&mut self, fault: Fault) {
         let region = fault.region;
         match fault.what {
-            What::Kill(_) | What::KillAll | What::CutPower(_) | What::CutAllPower | What::CutVoter(_) => {
+            FaultKind::Kill(_)
+            | FaultKind::KillAll
+            | FaultKind::CutPower(_)
+            | FaultKind::CutAllPower
+            | FaultKind::CutVoter(_) => {
                 self.sites[region].iter().for_each(|site| site.machine.disk.set_trap(Trap::None));
                 (0..self.sites[region].len()).for_each(|at| self.start(region, at));
             }
-            What::CutOff(_) | What::Depose | What::Mute(_) | What::Deafen(_) => {
+            FaultKind::CutOff(_) | FaultKind::Depose | FaultKind::Mute(_) | FaultKind::Deafen(_) => {
                 (0..self.sites[region].len())
                     .for_each(|at| self.each_link(region, at, |sim, a, b| sim.repair(a, b)));
             }
-            What::Hold(_) => {
+            FaultKind::Hold(_) => {
                 (0..self.sites[region].len())
                     .for_each(|at| self.each_link(region, at, |sim, a, b| sim.release(a, b)));
             }
-            What::Slow(_) => self.set_latency(region, self.latency),
-            What::FillDisks => {
+            FaultKind::Slow(_) => self.set_latency(region, self.latency),
+            FaultKind::FillDisks => {
                 self.sites[region].iter().for_each(|site| site.machine.disk.set_free(u64::MAX));
             }
-            What::SetAllClocks(_) => seeded::set_all_clocks(0),
-            What::SetClock(..) | What::SetClocks(..) => {
+            FaultKind::SetAllClocks(_) => seeded::set_all_clocks(0),
+            FaultKind::SetClock(..) | FaultKind::SetClocks(..) => {
                 self.sites[region].iter().for_each(|site| seeded::set_clock(site.machine.clock, 0));
             }
-            What::LoseKms(_) => {
-                self.sites[region].iter().for_each(|site| life::set_kms(site.machine.clock, true));
+            FaultKind::LoseKms(_) => {
+                self.sites[region].iter().for_each(|site| hosts::set_kms(site.machine.clock, true));
             }
-            What::Hide(_) => {
+            FaultKind::Hide(_) => {
                 for site in &self.sites[region] {
                     self.sim.repair(machine(GATEWAY), machine(site.machine.address));
                 }
             }
-            What::KillGateway => self.sim.bounce(machine(GATEWAY)),
-            What::FailDisk(_) | What::Transfer | What::RotateKey | What::Replace(_) => {}
+            FaultKind::KillGateway => self.sim.bounce(machine(GATEWAY)),
+            FaultKind::FailDisk(_) | FaultKind::Transfer | FaultKind::RotateKey | FaultKind::Replace(_) => {}
         }
     }
 
@@ -515,7 +525,7 @@ impl World<'_> {
     }
 
     /// Restarts exited nodes, cuts power after trapped votes, and retires replaced machines.
-    fn look_after(&mut self, now: Duration) {
+    fn supervise(&mut self, now: Duration) {
         for region in 0..self.sites.len() {
             for at in 0..self.sites[region].len() {
                 let ended = self.sites[region][at].machine.ended.lock().take();
@@ -540,7 +550,7 @@ impl World<'_> {
         }
         let due: Vec<_> = self.restarts.extract_if(.., |(when, ..)| *when <= now).collect();
         due.into_iter().for_each(|(_, region, at)| self.start(region, at));
-        for (name, id) in self.desk.replaced() {
+        for (name, id) in self.orders.replaced() {
             let Some(region) = REGIONS.iter().position(|region| *region == name.as_str()) else { continue };
             let Some(at) = self.sites[region].iter().position(|site| site.machine.id() == id) else {
                 continue;
@@ -559,14 +569,14 @@ impl World<'_> {
     }
 
     /// Checks every region's invariants. Returns false after a violation.
-    fn look(&mut self) -> bool {
+    fn verify(&mut self) -> bool {
         for region in 0..self.sites.len() {
             let nodes = self.nodes(region);
             let disks: Vec<_> = self.sites[region]
                 .iter()
                 .map(|site| (site.machine.id(), Arc::clone(&site.machine.disk)))
                 .collect();
-            if let Err((rule, text)) = self.watches[region].look(&nodes, &disks) {
+            if let Err((rule, text)) = self.invariants[region].verify(&nodes, &disks) {
                 self.found.push(Violation::of_region(rule, region, text));
                 return false;
             }
@@ -597,7 +607,7 @@ impl World<'_> {
         check_states(&nodes)?;
         let state = nodes.first().context("a region has nodes")?.live.reader();
         let name = &self.sites[region][0].machine.region;
-        sealed::check(&*state, &*life::kms(), &life::CLUSTER.parse()?, name)
+        sealed::check(&*state, &*hosts::kms(), &hosts::CLUSTER.parse()?, name)
     }
 
     /// Each node's vote and log position, for failure messages.
@@ -616,7 +626,7 @@ impl World<'_> {
                 ));
             }
         }
-        format!("{}; operators {}", text.join("; "), if self.desk.is_clear() { "done" } else { "at work" })
+        format!("{}; operators {}", text.join("; "), if self.orders.is_idle() { "done" } else { "at work" })
     }
 }
 

@@ -12,7 +12,7 @@ use super::Node;
 use crate::disk::Disk;
 
 /// Number of already compared entries that each check compares again.
-const AGAIN: u64 = 4;
+const RECHECKED_ENTRIES: u64 = 4;
 
 /// Every committed entry that was seen.
 #[derive(Default)]
@@ -24,7 +24,7 @@ pub struct Committed {
 }
 
 impl Committed {
-    pub(super) fn look(&mut self, nodes: &[Node], disks: &[(u64, Arc<Disk>)]) -> Result<()> {
+    pub(super) fn verify(&mut self, nodes: &[Node], disks: &[(u64, Arc<Disk>)]) -> Result<()> {
         for node in nodes {
             // The applied index is a lower bound on the commit index.
             let ((Some(committed), membership), bounds) = (node.live.applied()?, node.live.log_bounds()?)
@@ -41,7 +41,11 @@ impl Committed {
             let compared = self.compared.get(&node.id).map_or(0, |end| *end);
             // Recheck the last few entries, or all if the node fell back: it may have rewritten
             // them.
-            let from = if compared > last + 1 { first } else { compared.saturating_sub(AGAIN).max(first) };
+            let from = if compared > last + 1 {
+                first
+            } else {
+                compared.saturating_sub(RECHECKED_ENTRIES).max(first)
+            };
             if from > last {
                 continue;
             }
@@ -67,7 +71,7 @@ impl Committed {
                     let (synced, voters) = (synced.count(), voters.len());
                     ensure!(
                         2 * synced > voters,
-                        "entry {index} is committed, and only {synced} of {voters} voters have it for good"
+                        "entry {index} is committed, and only {synced} of {voters} voters have synced it"
                     );
                 }
             }

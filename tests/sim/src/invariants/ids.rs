@@ -8,7 +8,7 @@ use anyhow::{Result, ensure};
 use crate::disk::Disk;
 
 /// `disks` covers all machines, including replaced ones. Id 0 means unassigned.
-pub(super) fn look(disks: &[(u64, Arc<Disk>)]) -> Result<()> {
+pub(super) fn verify(disks: &[(u64, Arc<Disk>)]) -> Result<()> {
     let mut seen = BTreeSet::new();
     for (id, _) in disks.iter().filter(|(id, _)| *id != 0) {
         ensure!(seen.insert(id), "two machines are node {id}");

@@ -12,7 +12,7 @@ use super::Node;
 pub struct Leaders(BTreeMap<u64, u64>);
 
 impl Leaders {
-    pub(super) fn look(&mut self, nodes: &[Node]) -> Result<()> {
+    pub(super) fn verify(&mut self, nodes: &[Node]) -> Result<()> {
         for node in nodes {
             let Some(vote) = node.live.read_vote()?.filter(|vote| vote.committed) else { continue };
             let (term, leader) = (vote.leader_id.term, vote.leader_id.voted_for);

@@ -30,24 +30,24 @@ pub struct Node {
 
 /// The invariant checkers of one region.
 #[derive(Default)]
-pub struct Watch {
+pub struct Invariants {
     committed: committed::Committed,
     leaders: leaders::Leaders,
     replicas: replicas::Replicas,
 }
 
-impl Watch {
+impl Invariants {
     /// Checks the current state. `disks` has every machine's disk by node id, even if it is down.
     ///
     /// # Errors
     /// The first violation.
-    pub fn look(&mut self, nodes: &[Node], disks: &[(u64, Arc<Disk>)]) -> Result<(), (Rule, String)> {
-        let told = |rule| move |error: anyhow::Error| (rule, format!("{error:#}"));
-        ids::look(disks).map_err(told(Rule::Consensus))?;
-        votes::look(nodes).map_err(told(Rule::Consensus))?;
-        self.leaders.look(nodes).map_err(told(Rule::Consensus))?;
-        self.committed.look(nodes, disks).map_err(told(Rule::Consensus))?;
-        self.replicas.look(nodes).map_err(told(Rule::Replicas))
+    pub fn verify(&mut self, nodes: &[Node], disks: &[(u64, Arc<Disk>)]) -> Result<(), (Rule, String)> {
+        let violation = |rule| move |error: anyhow::Error| (rule, format!("{error:#}"));
+        ids::verify(disks).map_err(violation(Rule::Consensus))?;
+        votes::verify(nodes).map_err(violation(Rule::Consensus))?;
+        self.leaders.verify(nodes).map_err(violation(Rule::Consensus))?;
+        self.committed.verify(nodes, disks).map_err(violation(Rule::Consensus))?;
+        self.replicas.verify(nodes).map_err(violation(Rule::Replicas))
     }
 
     /// The number of terms that had a leader.

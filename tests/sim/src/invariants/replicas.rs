@@ -13,7 +13,7 @@ use super::Node;
 pub struct Replicas(BTreeMap<u64, (u64, [u8; 16])>);
 
 impl Replicas {
-    pub(super) fn look(&mut self, nodes: &[Node]) -> Result<()> {
+    pub(super) fn verify(&mut self, nodes: &[Node]) -> Result<()> {
         for node in nodes {
             let Some(applied) = node.live.applied()?.0 else { continue };
             let digest = Header::read(&*node.live.reader())?.digest;

@@ -17,7 +17,8 @@ pub fn check(state: &dyn Read, keys: &dyn Kms, cluster: &ClusterName, region: &R
     ensure!(seeds.unsealed == 0, "{} payloads are not sealed", seeds.unsealed);
     for seed in seeds.seeds {
         let wrapped = wrapped::decode(&seed).with_context(|| format!("seed {} cannot be read", seed.id))?;
-        let opened = kms::unwrap_seed(keys, &wrapped).now_or_never().context("the KMS takes its time")?;
+        let opened =
+            kms::unwrap_seed(keys, &wrapped).now_or_never().context("the KMS did not respond immediately")?;
         keyring.insert(opened.with_context(|| format!("seed {}", seed.id))?);
     }
     let elsewhere: SecretName = "of-another-name".parse()?;

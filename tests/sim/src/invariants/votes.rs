@@ -7,7 +7,7 @@ use pi_raft::store::Store as _;
 
 use super::Node;
 
-pub(super) fn look(nodes: &[Node]) -> Result<()> {
+pub(super) fn verify(nodes: &[Node]) -> Result<()> {
     for node in nodes {
         let Some(saved) = node.vote else { continue };
         let now = node.live.read_vote()?;
