@@ -27,7 +27,7 @@ pub struct Canary {
     name: String,
     secret: Vec<u8>,
     /// Files and directories that may contain the secret.
-    belongs: Vec<PathBuf>,
+    allowed_in: Vec<PathBuf>,
 }
 
 impl Canary {
@@ -38,14 +38,14 @@ impl Canary {
     #[must_use]
     pub fn new(name: impl Into<String>, secret: impl AsRef<[u8]>) -> Self {
         let (name, secret) = (name.into(), secret.as_ref().to_vec());
-        assert!(secret.len() >= BYTES_MIN, "{name} is too short to be told from other bytes");
-        Self { name, secret, belongs: Vec::new() }
+        assert!(secret.len() >= BYTES_MIN, "{name} is too short for a canary");
+        Self { name, secret, allowed_in: Vec::new() }
     }
 
     /// Allows the secret in and under `path`.
     #[must_use]
-    pub fn belongs(mut self, path: impl Into<PathBuf>) -> Self {
-        self.belongs.push(path.into());
+    pub fn allowed_in(mut self, path: impl Into<PathBuf>) -> Self {
+        self.allowed_in.push(path.into());
         self
     }
 }
@@ -74,7 +74,7 @@ impl Findings {
     /// # Panics
     /// There is a leak, or too little was scanned.
     #[track_caller]
-    pub fn must_be_clean(&self, what: &str, places_min: usize, bytes_min: usize) {
+    pub fn assert_clean(&self, what: &str, places_min: usize, bytes_min: usize) {
         println!("{what}: {self}");
         assert!(self.leaks.is_empty(), "{what}: {self}");
         assert!(self.places >= places_min, "{what}: {} places, expected {places_min} at least", self.places);
@@ -118,7 +118,7 @@ impl Canaries {
     /// Scans a buffer that findings call `place`.
     #[must_use]
     pub fn in_bytes(&self, place: &str, bytes: impl AsRef<[u8]>) -> Findings {
-        self.look(place, bytes.as_ref(), |_| false)
+        self.scan(place, bytes.as_ref(), |_| false)
     }
 
     /// Scans every file under `dir`. Skips files that a running store deletes meanwhile.
@@ -149,13 +149,13 @@ impl Canaries {
     /// Scans a file's content and path.
     fn in_file(&self, path: &Path, bytes: &[u8]) -> Findings {
         let place = path.display().to_string();
-        let belongs = |canary: &Canary| canary.belongs.iter().any(|own| path.starts_with(own));
-        let mut findings = self.look(&place, bytes, belongs);
-        findings.leaks.extend(self.look(&format!("the name of {place}"), place.as_bytes(), |_| false).leaks);
+        let allowed_in = |canary: &Canary| canary.allowed_in.iter().any(|own| path.starts_with(own));
+        let mut findings = self.scan(&place, bytes, allowed_in);
+        findings.leaks.extend(self.scan(&format!("the name of {place}"), place.as_bytes(), |_| false).leaks);
         findings
     }
 
-    fn look(&self, place: &str, bytes: &[u8], belongs: impl Fn(&Canary) -> bool) -> Findings {
+    fn scan(&self, place: &str, bytes: &[u8], allowed_in: impl Fn(&Canary) -> bool) -> Findings {
         let mut findings = Findings { places: 1, bytes: bytes.len(), ..Findings::default() };
         let mut met = BTreeSet::new();
         for found in self.automaton.find_iter(bytes) {
@@ -164,7 +164,7 @@ impl Canaries {
                 continue;
             }
             let canary = &self.canaries[*at];
-            if !belongs(canary) {
+            if !allowed_in(canary) {
                 findings.leaks.insert(format!("{} in {form}: {place}, at {}", canary.name, found.start()));
             }
         }
@@ -234,7 +234,7 @@ mod tests {
     }
 
     /// Encodings of the password, produced independently of [`forms`].
-    fn left_by_others() -> Vec<(String, String)> {
+    fn independent_encodings() -> Vec<(String, String)> {
         let mut left = Vec::new();
         for before in ["", "b", "bo", "bob:"] {
             let pair = format!("{before}{PASSWORD}and more");
@@ -254,10 +254,10 @@ mod tests {
     }
 
     #[test]
-    fn a_secret_is_found_in_every_form_wherever_it_begins_and_ends() {
+    fn a_secret_is_found_in_every_encoding_and_alignment() {
         let canaries = canaries();
         let mut forms_met = BTreeSet::new();
-        for (form, text) in left_by_others() {
+        for (form, text) in independent_encodings() {
             let buried = format!("{}{text}{}", "x".repeat(1000), "y".repeat(1000));
             let found = canaries.in_bytes("a log", &buried);
             assert!(!found.leaks.is_empty(), "{form}: {text}");
@@ -277,7 +277,7 @@ mod tests {
     }
 
     #[test]
-    fn half_a_secret_and_other_bytes_are_no_secret() {
+    fn half_a_secret_or_unrelated_bytes_do_not_match() {
         let (half, _) = PASSWORD.split_at(PASSWORD.len() / 2);
         let other = format!("{half} {} {:?}", STANDARD.encode(half), half.as_bytes());
         assert!(canaries().in_bytes("a log", other).leaks.is_empty());
@@ -285,7 +285,7 @@ mod tests {
     }
 
     #[test]
-    fn files_and_their_names_are_looked_at_at_every_depth_but_not_where_a_secret_belongs() {
+    fn files_and_names_are_scanned_recursively_except_allowed_paths() {
         let dir = tempfile::tempdir().unwrap();
         let deep = dir.path().join("us-central1/1/data/db");
         std::fs::create_dir_all(&deep).unwrap();
@@ -296,13 +296,13 @@ mod tests {
         let found = canaries().in_dir(dir.path()).unwrap();
         assert_eq!((found.places, found.leaks.len()), (3, 2), "{found}");
         let allowed = Canaries::new(vec![
-            Canary::new("a password", PASSWORD).belongs(&deep),
-            Canary::new("a key", [7_u8; 32]).belongs(&own),
+            Canary::new("a password", PASSWORD).allowed_in(&deep),
+            Canary::new("a key", [7_u8; 32]).allowed_in(&own),
         ]);
         let found = allowed.in_dir(dir.path()).unwrap();
         assert_eq!((found.places, found.leaks.len()), (3, 0), "{found}");
         std::fs::write(dir.path().join(STANDARD_NO_PAD.encode(PASSWORD).replace('/', "_")), "").unwrap();
         std::fs::write(dir.path().join(PASSWORD), "").unwrap();
-        assert_eq!(allowed.in_dir(dir.path()).unwrap().leaks.len(), 1, "a file's name tells, too");
+        assert_eq!(allowed.in_dir(dir.path()).unwrap().leaks.len(), 1, "file names are scanned too");
     }
 }

@@ -18,7 +18,7 @@ use tokio::net::TcpStream;
 /// files.
 pub async fn replace_certificates(cluster: &Cluster) -> Result<()> {
     let trusted = cluster.ca().context("the cluster speaks plaintext")?;
-    let pki = trusted.parent().context("a file lies in a directory")?;
+    let pki = trusted.parent().context("the file has no parent directory")?;
     let next = tempfile::tempdir()?;
     let ca = create_ca(next.path(), &"pi-dev".parse()?, SystemTime::now())?;
     let (old, new) = (fs::read(&trusted)?, fs::read(ca.certificate_path())?);

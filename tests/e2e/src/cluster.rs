@@ -116,7 +116,7 @@ impl Drop for TestCluster {
             eprintln!("the cluster's directory is kept: {}", self.dir.display());
             return;
         }
-        must_hold_no_password(&self.dir);
+        assert_no_password(&self.dir);
         if !self.dir.join("keep").exists() {
             let _ = std::fs::remove_dir_all(&self.dir);
         }
@@ -124,11 +124,11 @@ impl Drop for TestCluster {
 }
 
 /// Panics and keeps the directory if a file contains a password.
-fn must_hold_no_password(dir: &Path) {
+fn assert_no_password(dir: &Path) {
     let found = PASSWORDS.in_dir(dir).expect("the cluster's directory can be read");
     if !found.leaks.is_empty() || found.places == 0 {
         std::fs::write(dir.join("keep"), "").expect("the cluster's directory is there");
-        panic!("passwords lie in {}, which is kept: {found}", dir.display());
+        panic!("passwords leaked into {}, which is kept: {found}", dir.display());
     }
 }
 
@@ -204,7 +204,7 @@ impl Drop for Shared {
         let is_last = BORROWED.fetch_sub(1, Ordering::Relaxed) == 1;
         if !std::thread::panicking() {
             if is_last {
-                must_hold_no_password(&self.0.dir);
+                assert_no_password(&self.0.dir);
             }
         } else {
             match std::fs::write(self.0.dir.join("keep"), "") {

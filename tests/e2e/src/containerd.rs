@@ -8,7 +8,7 @@ use std::process::Command;
 use anyhow::{Context as _, Result, ensure};
 use pi_dev::{Registry, eventually};
 
-use crate::Tied;
+use crate::Supervised;
 use crate::disk::may_not_mount;
 
 /// The namespace that the Container Runtime Interface keeps its images in.
@@ -16,14 +16,14 @@ const NAMESPACE: &str = "k8s.io";
 
 /// A running `containerd`. Dropping it stops the process and removes its files.
 pub struct Containerd {
-    _process: Tied,
+    _process: Supervised,
     dir: tempfile::TempDir,
 }
 
 impl Containerd {
     /// The reason why `containerd` cannot run on this machine, if any.
     #[must_use]
-    pub fn is_missing() -> Option<&'static str> {
+    pub fn skip_reason() -> Option<&'static str> {
         let path = std::env::var_os("PATH").unwrap_or_default();
         if !std::env::split_paths(&path).any(|dir| dir.join("containerd").is_file()) {
             return Some("containerd is not installed (cargo xtask setup)");
@@ -50,7 +50,7 @@ impl Containerd {
         );
         std::fs::write(dir.path().join("config.toml"), config)?;
         let log = dir.path().join("log");
-        let process = Tied::start(&log, Path::new("containerd"), &["--config", &at("config.toml")])?;
+        let process = Supervised::start(&log, Path::new("containerd"), &["--config", &at("config.toml")])?;
         let this = Self { _process: process, dir };
         let serves = || async { this.ctr(&["version"]).ok() };
         let served = eventually("containerd serves", serves).await;

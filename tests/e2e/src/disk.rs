@@ -31,7 +31,7 @@ pub struct SmallDisk {
 impl SmallDisk {
     /// The reason why this machine cannot mount an image, if any.
     #[must_use]
-    pub fn is_missing() -> Option<&'static str> {
+    pub fn skip_reason() -> Option<&'static str> {
         if !Path::new("/dev/loop-control").exists() {
             return Some("this machine has no loop devices");
         }
@@ -117,7 +117,7 @@ impl SmallDisk {
     ///
     /// # Errors
     /// The disk is in use.
-    pub fn mend(&self) -> Result<()> {
+    pub fn repair(&self) -> Result<()> {
         run("umount", &[], &[&self.mount])?;
         // Exit code 1 means that errors were corrected.
         let checked = Command::new("e2fsck").arg("-fp").arg(self.image.path()).output()?;

@@ -197,7 +197,7 @@ async fn answer(
         Err(Refused(StatusCode::UNAUTHORIZED, "Unauthorized", "Unauthorized".to_owned()))
     } else {
         let query = head.uri.query().unwrap_or_default();
-        let asked = Asked {
+        let call = ApiRequest {
             method: &head.method,
             path: head.uri.path(),
             is_strict: query.contains("fieldValidation=Strict"),
@@ -205,7 +205,7 @@ async fn answer(
             content_type: header("content-type"),
             body: serde_json::from_slice(&body).unwrap_or_default(),
         };
-        state.lock().expect("no request panics").answer(asked)
+        state.lock().expect("no request panics").answer(call)
     };
     let (status, value) = answered.unwrap_or_else(|Refused(status, reason, message)| {
         let code = status.as_u16();
@@ -217,7 +217,7 @@ async fn answer(
     Ok(response.body(Full::new(value.to_string().into())).expect("the headers are valid"))
 }
 
-struct Asked<'a> {
+struct ApiRequest<'a> {
     method: &'a Method,
     path: &'a str,
     is_strict: bool,
@@ -227,8 +227,8 @@ struct Asked<'a> {
 }
 
 impl State {
-    fn answer(&mut self, asked: Asked<'_>) -> Result<(StatusCode, Value), Refused> {
-        let parts: Vec<&str> = asked.path.trim_matches('/').split('/').collect();
+    fn answer(&mut self, call: ApiRequest<'_>) -> Result<(StatusCode, Value), Refused> {
+        let parts: Vec<&str> = call.path.trim_matches('/').split('/').collect();
         let (namespace, resource, name) = match parts.as_slice() {
             ["api", "v1", "namespaces", namespace, resource @ ("secrets" | "serviceaccounts")] => {
                 (*namespace, *resource, None)
@@ -236,43 +236,43 @@ impl State {
             ["api", "v1", "namespaces", namespace, resource @ ("secrets" | "serviceaccounts"), name] => {
                 (*namespace, *resource, Some(*name))
             }
-            _ => return discovery(asked.path).map(|value| (StatusCode::OK, value)),
+            _ => return discovery(call.path).map(|value| (StatusCode::OK, value)),
         };
-        if asked.method == Method::GET && name.is_none() {
-            return Ok((StatusCode::OK, self.list(namespace, resource, asked.is_metadata)));
+        if call.method == Method::GET && name.is_none() {
+            return Ok((StatusCode::OK, self.list(namespace, resource, call.is_metadata)));
         }
-        if asked.is_strict {
-            check_fields(resource, &asked.body)?;
+        if call.is_strict {
+            check_fields(resource, &call.body)?;
         }
-        let name = name.or(asked.body["metadata"]["name"].as_str()).unwrap_or_default().to_owned();
+        let name = name.or(call.body["metadata"]["name"].as_str()).unwrap_or_default().to_owned();
         let name = name.as_str();
         let place = place(namespace, resource, name);
         let present = self.objects.get(&place).cloned();
         let missing =
             || Refused(StatusCode::NOT_FOUND, "NotFound", format!("{resource} \"{name}\" not found"));
-        let is_apply = asked.content_type.starts_with("application/apply-patch");
-        let (status, object) = match (asked.method.as_str(), present) {
+        let is_apply = call.content_type.starts_with("application/apply-patch");
+        let (status, object) = match (call.method.as_str(), present) {
             ("GET", present) => return Ok((StatusCode::OK, present.ok_or_else(missing)?)),
             ("POST", Some(_)) => {
                 let message = format!("{resource} \"{name}\" already exists");
                 return Err(Refused(StatusCode::CONFLICT, "AlreadyExists", message));
             }
-            ("POST", None) => (StatusCode::CREATED, asked.body),
-            ("PATCH", None) if is_apply => (StatusCode::CREATED, asked.body),
+            ("POST", None) => (StatusCode::CREATED, call.body),
+            ("PATCH", None) if is_apply => (StatusCode::CREATED, call.body),
             ("PUT" | "PATCH" | "DELETE", None) => return Err(missing()),
             ("PUT", Some(present)) => {
-                check_version(&asked.body["metadata"], &present, resource, name)?;
-                (StatusCode::OK, asked.body)
+                check_version(&call.body["metadata"], &present, resource, name)?;
+                (StatusCode::OK, call.body)
             }
             ("PATCH", Some(mut present)) => {
-                check_version(&asked.body["metadata"], &present, resource, name)?;
-                merge(&mut present, asked.body);
+                check_version(&call.body["metadata"], &present, resource, name)?;
+                merge(&mut present, call.body);
                 (StatusCode::OK, present)
             }
             ("DELETE", Some(present)) => {
-                check_version(&asked.body["preconditions"], &present, resource, name)?;
+                check_version(&call.body["preconditions"], &present, resource, name)?;
                 self.objects.remove(&place);
-                self.writes.push(format!("DELETE {}", asked.path));
+                self.writes.push(format!("DELETE {}", call.path));
                 return Ok((
                     StatusCode::OK,
                     json!({"kind": "Status", "apiVersion": "v1", "status": "Success"}),
@@ -288,7 +288,7 @@ impl State {
             check_secret(&object, name)?;
         }
         if self.store(place.clone(), object) {
-            self.writes.push(format!("{} {}", asked.method, asked.path));
+            self.writes.push(format!("{} {}", call.method, call.path));
         }
         Ok((status, self.objects[&place].clone()))
     }

@@ -19,7 +19,7 @@ mod pi;
 mod prometheus;
 pub mod raw;
 mod replicas;
-mod tied;
+mod supervised;
 mod wiretap;
 
 use anyhow::Result;
@@ -33,12 +33,12 @@ pub use containerd::Containerd;
 pub use disk::SmallDisk;
 pub use kubernetes::Kubernetes;
 pub use load::{History, Load};
-pub use pi::{Pi, Ran, pi_region};
+pub use pi::{CommandOutput, Pi, pi_region};
 pub use pi_dev::{PATIENCE, Registry, eventually};
 pub use prometheus::{Prometheus, Series, get};
 pub use replicas::{await_caught_up, await_equal_replicas, check_logs_are_small};
-pub use tied::Tied;
-pub use wiretap::{Link, Passed, Wiretap};
+pub use supervised::Supervised;
+pub use wiretap::{Link, Traffic, Wiretap};
 
 /// A connector for a cluster's gateways and nodes. It presents `pi-dev`'s certificate, which nodes
 /// accept as a gateway's.

@@ -166,11 +166,11 @@ impl Writer {
         let answer = self.outcome(|options| client.update(request.clone(), options)).await?;
         let secret = answer.secret.context("an update is answered with the secret")?;
         self.acknowledge(secret.revision)?;
-        let expected = self.model.get_mut(name).context("only what is there is updated")?;
+        let expected = self.model.get_mut(name).context("the updated secret is not in the model")?;
         expected.generation += 1;
         ensure!(
             answer.changed && secret.uid == expected.uid && secret.generation == expected.generation,
-            "expected {expected:?}, was told {secret:?}"
+            "expected {expected:?}, got {secret:?}"
         );
         (expected.revision, expected.payload) = (secret.revision, payload);
         Ok(())
@@ -198,7 +198,7 @@ impl Writer {
         let client = self.client.clone();
         let answer = self.outcome(|options| client.delete(request.clone(), options)).await?;
         self.acknowledge(answer.revision)?;
-        self.model.remove(name).context("only what is there is deleted")?;
+        self.model.remove(name).context("the deleted secret is not in the model")?;
         Ok(())
     }
 
@@ -227,7 +227,7 @@ impl Writer {
 
     fn acknowledge(&mut self, revision: u64) -> Result<()> {
         if let Some((_, last)) = self.acknowledged.last() {
-            ensure!(revision > *last, "revision {revision} was told after {last}");
+            ensure!(revision > *last, "revision {revision} was returned after {last}");
         }
         self.acknowledged.push((Instant::now(), revision));
         self.total.fetch_add(1, Ordering::Relaxed);
@@ -256,7 +256,7 @@ impl History {
 
     /// Writes that were refused because disks were full, and retried.
     #[must_use]
-    pub fn refused_for_want_of_room(&self) -> u64 {
+    pub fn refused_as_full(&self) -> u64 {
         self.writers.iter().map(|w| w.full).sum()
     }
 

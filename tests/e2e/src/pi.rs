@@ -15,7 +15,7 @@ pub struct Pi {
 
 /// The result of a finished command.
 #[derive(Debug)]
-pub struct Ran {
+pub struct CommandOutput {
     /// The exit code; -1 after a signal.
     pub code: i32,
     /// Standard output.
@@ -65,12 +65,12 @@ impl Pi {
     ///
     /// # Errors
     /// `pi` cannot be started.
-    pub async fn run(&self, args: &[&str]) -> Result<Ran> {
+    pub async fn run(&self, args: &[&str]) -> Result<CommandOutput> {
         let mut command = self.command(args)?;
         let output = tokio::task::spawn_blocking(move || command.output())
             .await?
             .context("cannot run pi; build it with: cargo build --workspace --bins")?;
-        Ok(Ran {
+        Ok(CommandOutput {
             code: output.status.code().unwrap_or(-1),
             out: String::from_utf8(output.stdout)?,
             err: String::from_utf8(output.stderr)?,
@@ -81,7 +81,7 @@ impl Pi {
     ///
     /// # Panics
     /// The exit code is not 0.
-    pub async fn ok(&self, args: &[&str]) -> Ran {
+    pub async fn ok(&self, args: &[&str]) -> CommandOutput {
         self.ends(args, 0).await
     }
 
@@ -89,7 +89,7 @@ impl Pi {
     ///
     /// # Panics
     /// The exit code is not `code`.
-    pub async fn ends(&self, args: &[&str], code: i32) -> Ran {
+    pub async fn ends(&self, args: &[&str], code: i32) -> CommandOutput {
         let ran = self.run(args).await.expect("pi runs");
         assert_eq!(ran.code, code, "pi {}: {ran:#?}", args.join(" "));
         ran
@@ -101,13 +101,17 @@ impl Pi {
 /// # Panics
 /// The program cannot be started, or its output is not UTF-8.
 #[must_use]
-pub fn pi_region(node: &Process, args: &[&str]) -> Ran {
-    let program = bin_dir().expect("the binaries are somewhere").join("pi-region");
+pub fn pi_region(node: &Process, args: &[&str]) -> CommandOutput {
+    let program = bin_dir().expect("the directory of the binaries is known").join("pi-region");
     let mut command = Command::new(program);
     let output = command.args(args).arg("--config").arg(node.config()).stdin(Stdio::null()).output();
     let output = output.expect("pi-region runs; build it with: cargo build --workspace --bins");
-    let text = |bytes| String::from_utf8(bytes).expect("what it says is text");
-    Ran { code: output.status.code().unwrap_or(-1), out: text(output.stdout), err: text(output.stderr) }
+    let text = |bytes| String::from_utf8(bytes).expect("the output is UTF-8");
+    CommandOutput {
+        code: output.status.code().unwrap_or(-1),
+        out: text(output.stdout),
+        err: text(output.stderr),
+    }
 }
 
 /// The client configuration that `pi-dev` wrote.

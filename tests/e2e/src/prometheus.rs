@@ -8,14 +8,14 @@ use serde_json::Value;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 
-use crate::Tied;
+use crate::Supervised;
 
 /// The log text that precedes the listen address.
 const LISTENS: &str = "msg=\"Listening on\" address=";
 
 /// A running Prometheus. Dropping it stops the process and removes its files.
 pub struct Prometheus {
-    _process: Tied,
+    _process: Supervised,
     _dir: tempfile::TempDir,
     address: String,
 }
@@ -32,7 +32,7 @@ pub struct Series {
 impl Prometheus {
     /// The reason why Prometheus cannot run on this machine, if any.
     #[must_use]
-    pub fn is_missing() -> Option<&'static str> {
+    pub fn skip_reason() -> Option<&'static str> {
         let path = std::env::var_os("PATH").unwrap_or_default();
         let here = |name| std::env::split_paths(&path).any(|dir| dir.join(name).is_file());
         (!here("prometheus") || !here("promtool"))
@@ -61,12 +61,12 @@ impl Prometheus {
             format!("--storage.tsdb.path={}", file("data")),
             "--web.listen-address=127.0.0.1:0".to_owned(),
         ];
-        let process = Tied::start(&PathBuf::from(file("log")), Path::new("prometheus"), &arguments)?;
+        let process = Supervised::start(&PathBuf::from(file("log")), Path::new("prometheus"), &arguments)?;
         let listens = || async {
-            let said = process.said();
-            said.split_once(LISTENS)?.1.split_once('\n').map(|(address, _)| address.to_owned())
+            let output = process.output();
+            output.split_once(LISTENS)?.1.split_once('\n').map(|(address, _)| address.to_owned())
         };
-        let address = eventually("prometheus listens", listens).await.with_context(|| process.said())?;
+        let address = eventually("prometheus listens", listens).await.with_context(|| process.output())?;
         let this = Self { _process: process, _dir: dir, address };
         let serves = || async { get(&this.address, "/-/ready").await.filter(|(status, _)| *status == 200) };
         eventually("prometheus serves", serves).await?;
@@ -78,8 +78,8 @@ impl Prometheus {
     /// # Errors
     /// The expression is invalid, or Prometheus does not answer.
     pub async fn query(&self, expression: &str) -> Result<Vec<Series>> {
-        let data = self.ask(&format!("/api/v1/query?query={}", encoded(expression))).await?;
-        let series = data["result"].as_array().context("the answer is no vector")?.iter().map(|one| {
+        let data = self.api_get(&format!("/api/v1/query?query={}", encoded(expression))).await?;
+        let series = data["result"].as_array().context("the result is not a vector")?.iter().map(|one| {
             let value = one["value"][1].as_str().and_then(|value| value.parse().ok());
             Ok(Series { labels: one["metric"].clone(), value: value.context("a series has a value")? })
         });
@@ -91,14 +91,14 @@ impl Prometheus {
     /// # Errors
     /// Prometheus does not answer.
     pub async fn alerts(&self) -> Result<Vec<(String, String)>> {
-        let data = self.ask("/api/v1/rules?type=alert").await?;
+        let data = self.api_get("/api/v1/rules?type=alert").await?;
         let groups = data["groups"].as_array().context("there are groups of rules")?;
         let rules = groups.iter().filter_map(|group| group["rules"].as_array()).flatten();
         let text = |value: &Value| value.as_str().map(str::to_owned).context("a rule has a name and a query");
         rules.map(|rule| Ok((text(&rule["name"])?, text(&rule["query"])?))).collect()
     }
 
-    async fn ask(&self, path: &str) -> Result<Value> {
+    async fn api_get(&self, path: &str) -> Result<Value> {
         let (status, body) = get(&self.address, path).await.context("prometheus does not answer")?;
         ensure!(status == 200, "{status}: {body}");
         Ok(serde_json::from_str::<Value>(&body)?["data"].take())

@@ -26,7 +26,7 @@ pub struct Call {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum End {
     /// Close the stream after the body.
-    BehindBody,
+    AfterBody,
     /// Leave the stream open.
     Never,
 }
@@ -36,7 +36,7 @@ impl Call {
     #[must_use]
     pub fn new(path: &str, tenant: &str, message: &[u8]) -> Self {
         let headers = vec![("authorization", format!("Bearer insecure:{tenant}"))];
-        Self { path: path.to_owned(), headers, body: frame(message), end: End::BehindBody }
+        Self { path: path.to_owned(), headers, body: frame(message), end: End::AfterBody }
     }
 
     /// Sets a header.
@@ -120,7 +120,7 @@ impl Connection {
             request.headers_mut().insert(*name, HeaderValue::from_str(value)?);
         }
         let mut send = self.send.clone().ready().await?;
-        let ends = call.end == End::BehindBody;
+        let ends = call.end == End::AfterBody;
         let (response, mut stream) = send.send_request(request, ends && call.body.is_empty())?;
         if !call.body.is_empty() {
             // h2 queues the body and sends it as the window opens. Sending fails if the server has

@@ -14,15 +14,15 @@ use crate::{PATIENCE, eventually};
 /// # Errors
 /// Two nodes differ at the same index, or it takes longer than [`PATIENCE`].
 pub async fn await_equal_replicas(cluster: &Cluster, region: &str) -> Result<u64> {
-    let mut said: BTreeMap<u64, BTreeMap<u64, String>> = BTreeMap::new();
+    let mut digests: BTreeMap<u64, BTreeMap<u64, String>> = BTreeMap::new();
     let until = Instant::now() + PATIENCE;
     loop {
         let mut last = Vec::new();
         for node in cluster.nodes(region) {
             let Ok(status) = cluster.node_status(region, node).await else { continue };
-            ensure!(status.state_digest.len() == 32, "node {node} says no digest: {status:?}");
+            ensure!(status.state_digest.len() == 32, "node {node} reports no digest: {status:?}");
             last.push((node, status.applied_index));
-            let at_index = said.entry(status.applied_index).or_default();
+            let at_index = digests.entry(status.applied_index).or_default();
             if let Some((other, digest)) = at_index.iter().find(|(_, d)| **d != status.state_digest) {
                 bail!(
                     "{region}: nodes {other} and {node} differ at index {}: {digest} and {}",

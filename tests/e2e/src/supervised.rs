@@ -14,12 +14,12 @@ const SHELL: &str = r#"log=$1; shift; "$@" >>"$log" 2>&1 </dev/null &
     if read -r signal; then kill -"$signal" $!; else kill -9 $!; fi; wait $!"#;
 
 /// A supervised process; killed on drop.
-pub struct Tied {
+pub struct Supervised {
     shell: Child,
     log: PathBuf,
 }
 
-impl Tied {
+impl Supervised {
     /// Starts a program with its output in the file `log`.
     ///
     /// # Errors
@@ -42,7 +42,7 @@ impl Tied {
 
     /// The process's output so far.
     #[must_use]
-    pub fn said(&self) -> String {
+    pub fn output(&self) -> String {
         std::fs::read_to_string(&self.log).unwrap_or_default()
     }
 
@@ -52,13 +52,13 @@ impl Tied {
     /// # Errors
     /// The supervising shell has exited.
     pub fn terminate(mut self) -> Result<Option<i32>> {
-        let stdin = self.shell.stdin.as_mut().context("it is open until the end")?;
+        let stdin = self.shell.stdin.as_mut().context("the shell's stdin is closed")?;
         stdin.write_all(b"TERM\n")?;
         Ok(self.shell.wait()?.code())
     }
 }
 
-impl Drop for Tied {
+impl Drop for Supervised {
     fn drop(&mut self) {
         drop(self.shell.stdin.take());
         let _ = self.shell.wait();

@@ -13,7 +13,7 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinSet;
 
 /// Offset from a node's advertised ports to its real ones.
-const BEHIND: u16 = 150;
+const PORT_OFFSET: u16 = 150;
 
 /// The two parties of a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -25,7 +25,7 @@ pub enum Link {
 }
 
 /// The recorded traffic in one direction of one connection.
-pub struct Passed {
+pub struct Traffic {
     /// The parties.
     pub link: Link,
     /// The port and direction, for failure messages.
@@ -34,7 +34,7 @@ pub struct Passed {
     pub bytes: Vec<u8>,
 }
 
-type Kept = Arc<Mutex<Vec<Arc<Mutex<Passed>>>>>;
+type Kept = Arc<Mutex<Vec<Arc<Mutex<Traffic>>>>>;
 
 /// The proxy. Dropping it closes all its connections.
 pub struct Wiretap {
@@ -47,8 +47,8 @@ impl Wiretap {
     ///
     /// # Errors
     /// There are no free ports.
-    pub fn lay(spec: &mut Spec) -> Result<Self> {
-        spec.behind = BEHIND;
+    pub fn install(spec: &mut Spec) -> Result<Self> {
+        spec.behind = PORT_OFFSET;
         spec.choose_base_port()?;
         let (kept, mut listeners) = (Kept::default(), JoinSet::new());
         for region in 0..spec.regions.len() {
@@ -59,7 +59,7 @@ impl Wiretap {
                         .with_context(|| format!("port {port}"))?;
                     listener.set_nonblocking(true)?;
                     let listener = TcpListener::from_std(listener)?;
-                    let node = SocketAddr::from(([127, 0, 0, 1], port + BEHIND));
+                    let node = SocketAddr::from(([127, 0, 0, 1], port + PORT_OFFSET));
                     listeners.spawn(listen(listener, node, link, Arc::clone(&kept)));
                 }
             }
@@ -69,11 +69,11 @@ impl Wiretap {
 
     /// A copy of the traffic so far.
     #[must_use]
-    pub fn passed(&self) -> Vec<Passed> {
+    pub fn passed(&self) -> Vec<Traffic> {
         let kept = self.kept.lock().unwrap_or_else(PoisonError::into_inner);
-        let copy = |passed: &Arc<Mutex<Passed>>| {
-            let Passed { link, name, bytes } = &*passed.lock().unwrap_or_else(PoisonError::into_inner);
-            Passed { link: *link, name: name.clone(), bytes: bytes.clone() }
+        let copy = |passed: &Arc<Mutex<Traffic>>| {
+            let Traffic { link, name, bytes } = &*passed.lock().unwrap_or_else(PoisonError::into_inner);
+            Traffic { link: *link, name: name.clone(), bytes: bytes.clone() }
         };
         kept.iter().map(copy).collect()
     }
@@ -101,7 +101,7 @@ async fn pass(near: TcpStream, node: SocketAddr, link: Link, kept: Kept) {
     }
     let keep = |way: &str| {
         let name = format!("{link:?} {way} {node}");
-        let passed = Arc::new(Mutex::new(Passed { link, name, bytes: Vec::new() }));
+        let passed = Arc::new(Mutex::new(Traffic { link, name, bytes: Vec::new() }));
         kept.lock().unwrap_or_else(PoisonError::into_inner).push(Arc::clone(&passed));
         passed
     };
@@ -111,7 +111,7 @@ async fn pass(near: TcpStream, node: SocketAddr, link: Link, kept: Kept) {
     tokio::join!(copy(near_read, far_write, &there), copy(far_read, near_write, &back));
 }
 
-async fn copy(mut from: impl AsyncRead + Unpin, mut to: impl AsyncWrite + Unpin, kept: &Mutex<Passed>) {
+async fn copy(mut from: impl AsyncRead + Unpin, mut to: impl AsyncWrite + Unpin, kept: &Mutex<Traffic>) {
     let mut buffer = vec![0; 64 * 1024];
     while let Ok(read @ 1..) = from.read(&mut buffer).await {
         kept.lock().unwrap_or_else(PoisonError::into_inner).bytes.extend_from_slice(&buffer[..read]);

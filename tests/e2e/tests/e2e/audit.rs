@@ -14,7 +14,7 @@ fn audit(node: &Process, args: &[&str]) -> (bool, String) {
 }
 
 /// The matching audit records of all nodes, sorted by time.
-fn records(cluster: &TestCluster, is_meant: impl Fn(&Value) -> bool) -> Vec<Value> {
+fn records(cluster: &TestCluster, matches: impl Fn(&Value) -> bool) -> Vec<Value> {
     let mut found = Vec::new();
     for node in cluster.processes().iter().filter(|process| process.role == Role::Region) {
         for entry in std::fs::read_dir(node.dir.join("data/audit")).unwrap() {
@@ -25,7 +25,7 @@ fn records(cluster: &TestCluster, is_meant: impl Fn(&Value) -> bool) -> Vec<Valu
             }
         }
     }
-    found.retain(is_meant);
+    found.retain(matches);
     found.sort_by_key(|record| record["time"].as_str().unwrap().to_owned());
     found
 }
@@ -38,7 +38,7 @@ fn listing(dir: &Path) -> String {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_trail_is_proven_beside_its_node_and_on_a_disk_that_stays_as_it_is() {
+async fn audit_verify_works_on_running_and_stopped_nodes_without_writing() {
     let shape = |spec: &mut pi_dev::Spec| {
         one_region(spec);
         spec.region_settings.push(("audit.anchor_every_s".to_owned(), "1".to_owned()));
@@ -51,9 +51,9 @@ async fn a_trail_is_proven_beside_its_node_and_on_a_disk_that_stays_as_it_is() {
         cluster.processes().iter().filter(|process| process.role == Role::Region).cloned().collect();
     for node in &nodes {
         let whole = || async {
-            let (good, said) = audit(node, &["verify"]);
-            assert!(good, "{said}");
-            said.contains("the region's log vouches for all of it").then_some(())
+            let (good, printed) = audit(node, &["verify"]);
+            assert!(good, "{printed}");
+            printed.contains("the region's log vouches for all of it").then_some(())
         };
         eventually(&format!("{} is anchored", node.name()), whole).await.unwrap();
     }
@@ -68,19 +68,19 @@ async fn a_trail_is_proven_beside_its_node_and_on_a_disk_that_stays_as_it_is() {
     let before = listing(&nodes[0].dir);
     let (good, heads) = audit(&nodes[0], &["heads"]);
     assert!(good && heads.lines().count() == nodes.len(), "{heads}");
-    let (good, said) = audit(&nodes[0], &["verify"]);
-    assert!(good && said.contains("the region's log vouches"), "{said}");
+    let (good, printed) = audit(&nodes[0], &["verify"]);
+    assert!(good && printed.contains("the region's log vouches"), "{printed}");
     assert_eq!(listing(&nodes[0].dir), before, "something was written");
 
     // Without the heads in the database, verification must fail.
     let (db, hidden) = (nodes[0].dir.join("data/db"), nodes[0].dir.join("db"));
     std::fs::rename(&db, &hidden).unwrap();
-    let (good, said) = audit(&nodes[0], &["verify"]);
-    assert!(!good && said.contains("heads cannot be read") && said.contains("--heads"), "{said}");
+    let (good, printed) = audit(&nodes[0], &["verify"]);
+    assert!(!good && printed.contains("heads cannot be read") && printed.contains("--heads"), "{printed}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_an_operator_did_to_a_credential_is_on_record() {
+async fn credential_changes_and_refusals_are_audited() {
     let shape = |spec: &mut pi_dev::Spec| {
         one_region(spec);
         spec.nodes = 1;
@@ -102,12 +102,12 @@ async fn what_an_operator_did_to_a_credential_is_on_record() {
     let about_it = |record: &Value| record["resource"]["credential"] == key;
     let all = || async { Some(records(&cluster, about_it)).filter(|records| records.len() == 5) };
     let changes = eventually("every change is on record", all).await.unwrap();
-    let told: Vec<_> = changes.iter().map(|record| (&record["action"], &record["detail"])).collect();
+    let recorded: Vec<_> = changes.iter().map(|record| (&record["action"], &record["detail"])).collect();
     let detail = |change: &str, roles: &str| json!({"change": change, "holder": "alice", "roles": roles});
     let (created, changed, deleted) =
         (json!("create_credential"), json!("change_credential"), json!("delete_credential"));
     assert_eq!(
-        told,
+        recorded,
         [
             (&created, &detail("created", "write")),
             (&changed, &detail("roles", "read,access")),

@@ -52,7 +52,7 @@ fn flip(path: &Path, to: &Path) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_region_whose_disks_are_all_lost_is_restored_from_a_backup_and_every_payload_opens() {
+async fn a_region_that_lost_all_disks_is_restored_from_a_backup() {
     let mut cluster = TestCluster::start("restore", one_region).await.unwrap();
     let pi = Pi::configured(cluster.dir());
     let before = Load::start(&cluster, US, 4).await.unwrap();
@@ -127,7 +127,7 @@ async fn a_region_whose_disks_are_all_lost_is_restored_from_a_backup_and_every_p
         let ran = pi.run(&["cluster", "status", "-r", US]).await.ok()?;
         (ran.out.contains("DATA_LOST: node 3") && ran.out.contains("belongs to group")).then_some(ran.out)
     };
-    print!("{}", eventually("node 3 is told apart", alarm).await.unwrap());
+    print!("{}", eventually("an alarm reports node 3's old disk", alarm).await.unwrap());
     cluster.kill(Role::Region, US, 3).await.unwrap();
     let three = cluster.process(Role::Region, US, 3);
     wipe(three);
@@ -137,7 +137,7 @@ async fn a_region_whose_disks_are_all_lost_is_restored_from_a_backup_and_every_p
         let ran = pi.run(&["cluster", "status", "-r", US]).await.ok()?;
         (ran.code == 0 && ran.out.contains("survives the failure of 1 node")).then_some(())
     };
-    eventually("the region is as it was", well).await.unwrap();
+    eventually("the region is healthy", well).await.unwrap();
     await_equal_replicas(&cluster, US).await.unwrap();
 
     // The leader has recorded the followers' store ids, so it detects another wiped disk.
@@ -150,11 +150,11 @@ async fn a_region_whose_disks_are_all_lost_is_restored_from_a_backup_and_every_p
         let ran = pi.run(&["cluster", "status", "-r", US]).await.ok()?;
         ran.out.contains("DATA_LOST: node 2").then_some(())
     };
-    eventually("an empty disk under an old id is told", lost).await.unwrap();
+    eventually("an alarm reports node 2's empty disk", lost).await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_region_whose_majority_is_lost_for_good_goes_on_from_the_survivor_with_the_longest_log() {
+async fn a_region_that_lost_its_majority_recovers_from_one_survivor() {
     let mut cluster = TestCluster::start("recover", one_region).await.unwrap();
     let pi = Pi::configured(cluster.dir());
     let load = Load::start(&cluster, US, 4).await.unwrap();
@@ -179,7 +179,7 @@ async fn a_region_whose_majority_is_lost_for_good_goes_on_from_the_survivor_with
 
     let (behind, ahead) =
         (cluster.process(Role::Region, US, stale), cluster.process(Role::Region, US, survivor));
-    let line = |said: String| said.lines().find(|line| line.starts_with('{')).unwrap().to_owned();
+    let line = |printed: String| printed.lines().find(|line| line.starts_with('{')).unwrap().to_owned();
     let lines = [behind, ahead].map(|node| line(done(node, &["recover"])));
     let refused = pi_region(behind, &["recover", "--accept-loss", "--survivor", &lines[1]]);
     assert!(refused.code == 1 && refused.err.contains("nothing is lost"), "{refused:?}");

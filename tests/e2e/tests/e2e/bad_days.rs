@@ -21,7 +21,7 @@ const DISK_MIB: u64 = 288;
 /// Starts a region with `nodes` on small disks; `None` if this machine cannot mount them. The disks
 /// are first in the tuple so that, once destructured, they are dropped last.
 async fn on_small_disks(name: &str, nodes: &[u64]) -> Option<(Vec<SmallDisk>, TestCluster)> {
-    if let Some(why) = SmallDisk::is_missing() {
+    if let Some(why) = SmallDisk::skip_reason() {
         println!("skipped: {why}");
         return None;
     }
@@ -58,7 +58,7 @@ async fn refused(client: &Client) -> String {
             }
         }
     };
-    eventually("creates are refused for want of room", attempt).await.unwrap()
+    eventually("full disks block creates", attempt).await.unwrap()
 }
 
 /// Checks the operations that must work while disks are full.
@@ -91,7 +91,7 @@ async fn verified(load: Load, cluster: &TestCluster) -> History {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn full_disks_stop_growth_alone_survive_restarts_and_end_by_themselves() {
+async fn full_disks_block_only_growth_until_space_is_freed() {
     let Some((disks, mut cluster)) = on_small_disks("full", &[1, 2, 3]).await else { return };
     let disk = |node: u64| &disks[node as usize - 1];
     let pi = Pi::configured(cluster.dir());
@@ -114,11 +114,11 @@ async fn full_disks_stop_growth_alone_survive_restarts_and_end_by_themselves() {
 
     // With two full disks, creates are refused.
     disk(second).fill().unwrap();
-    let said = refused(&client).await;
-    println!("{said}");
+    let message = refused(&client).await;
+    println!("{message}");
     assert!(
-        said.contains("2 of its 3 nodes have too little room") && said.contains("64 MiB are needed"),
-        "{said}"
+        message.contains("2 of its 3 nodes have too little room") && message.contains("64 MiB are needed"),
+        "{message}"
     );
     reads_and_deletes(&client, "s-0").await;
     let found = alarms(&pi).await;
@@ -126,13 +126,13 @@ async fn full_disks_stop_growth_alone_survive_restarts_and_end_by_themselves() {
         assert!(found.contains(&("DISK_FULL".to_owned(), node)), "{node}: {found:?}");
     }
     // Leadership may have moved since the refusal, and a new leader must poll its peers first.
-    let told = || async {
+    let reported = || async {
         let leader = cluster.leader(US).await?;
         let (_, metrics) = get(cluster.process(Role::Region, US, leader), "/metrics").await?;
         let refuses = |line: &str| line.starts_with("pi_region_writes_refused{") && line.ends_with(" 1");
         metrics.lines().any(refuses).then_some(())
     };
-    eventually("the leader's metrics say that it refuses writes", told).await.unwrap();
+    eventually("the leader's metrics show that it refuses writes", reported).await.unwrap();
     let (code, ready) = get(cluster.process(Role::Region, US, first), "/readyz?verbose").await.unwrap();
     assert!(code == 200 && ready.contains("[!] disk: "), "{code} {ready}");
 
@@ -157,17 +157,17 @@ async fn full_disks_stop_growth_alone_survive_restarts_and_end_by_themselves() {
     eventually("the alarms end", well).await.unwrap();
     let history = verified(load, &cluster).await;
     println!(
-        "{} writes acknowledged, 0 lost, {} refused for want of room and asked again, {} failed calls",
+        "{} writes acknowledged, 0 lost, {} refused because of full disks and retried, {} failed calls",
         history.acknowledged(),
-        history.refused_for_want_of_room(),
+        history.refused_as_full(),
         history.failed()
     );
-    assert!(history.refused_for_want_of_room() > 0);
+    assert!(history.refused_as_full() > 0);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_empty_node_takes_under_140_mib_and_still_deletes_and_restarts_on_a_full_disk() {
-    if let Some(why) = SmallDisk::is_missing() {
+async fn an_empty_node_is_small_and_deletes_and_restarts_on_a_full_disk() {
+    if let Some(why) = SmallDisk::skip_reason() {
         println!("skipped: {why}");
         return;
     }
@@ -222,7 +222,7 @@ async fn ended(process: &Process) -> String {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_whose_disk_takes_no_writes_ends_with_the_cause_and_the_others_go_on() {
+async fn a_node_with_a_failed_disk_exits_and_the_others_continue() {
     let Some((disks, mut cluster)) = on_small_disks("failing", &[1]).await else { return };
     cluster.await_leader(US).await.unwrap();
     let pi = Pi::configured(cluster.dir());
@@ -231,15 +231,18 @@ async fn a_node_whose_disk_takes_no_writes_ends_with_the_cause_and_the_others_go
     load.progress(100).await.unwrap();
 
     disks[0].fail().unwrap();
-    let said = ended(cluster.process(Role::Region, US, 1)).await;
-    println!("{said}");
-    assert!(said.contains("the disk takes no writes") && said.contains("pi cluster replace-node"), "{said}");
+    let message = ended(cluster.process(Role::Region, US, 1)).await;
+    println!("{message}");
+    assert!(
+        message.contains("the disk takes no writes") && message.contains("pi cluster replace-node"),
+        "{message}"
+    );
     load.progress(100).await.unwrap();
     cluster.start(Role::Region, US, 1).unwrap();
-    let said = ended(cluster.process(Role::Region, US, 1)).await;
-    assert!(said.contains("the disk takes no writes"), "it does not start there either: {said}");
+    let message = ended(cluster.process(Role::Region, US, 1)).await;
+    assert!(message.contains("the disk takes no writes"), "it does not start there either: {message}");
 
-    disks[0].mend().unwrap();
+    disks[0].repair().unwrap();
     cluster.start(Role::Region, US, 1).unwrap();
     await_caught_up(&cluster, US, 1).await.unwrap();
     let history = verified(load, &cluster).await;
@@ -268,9 +271,9 @@ async fn a_node_whose_files_were_damaged_does_not_start_and_names_the_remedy() {
     std::fs::write(&log, bytes).unwrap();
 
     cluster.start(Role::Region, US, node).unwrap();
-    let said = ended(cluster.process(Role::Region, US, node)).await;
-    println!("{said}");
-    assert!(said.contains("damaged") && said.contains("pi cluster replace-node"), "{said}");
+    let message = ended(cluster.process(Role::Region, US, node)).await;
+    println!("{message}");
+    assert!(message.contains("damaged") && message.contains("pi cluster replace-node"), "{message}");
     client.create(create("more"), CallOptions::default()).await.unwrap();
 }
 
@@ -298,7 +301,7 @@ async fn writes_do_not_wait_for_a_slow_follower() {
 }
 
 #[test]
-fn every_day_of_the_guide_has_its_test() {
+fn every_test_that_the_bad_days_guide_cites_exists() {
     let guide = read("docs/operating/bad-days.md");
     let mut found = 0;
     for row in guide.lines().filter_map(|line| line.strip_prefix("| `")) {

@@ -16,7 +16,7 @@ use pi_client::{CallOptions, Client, Credential, Error, admin, new_request_id, s
 use pi_dev::{Cluster, Keys, Role, Spec};
 use pi_e2e::canary::{Canaries, Canary, Findings, PASSWORD};
 use pi_e2e::{
-    EU, Link, Load, Passed, Pi, TestCluster, US, Wiretap, await_caught_up, await_equal_replicas, eventually,
+    EU, Link, Load, Pi, TestCluster, Traffic, US, Wiretap, await_caught_up, await_equal_replicas, eventually,
     one_region, payload, pi_region, small_snapshots, tenant,
 };
 use rustix::process::Signal;
@@ -24,7 +24,7 @@ use rustix::process::Signal;
 use crate::monitoring::get;
 
 /// The most verbose log filter, except for openraft's `trace` level, which would write gigabytes.
-const LOUD: &str = "trace,openraft=debug";
+const VERBOSE_LOG: &str = "trace,openraft=debug";
 
 fn options() -> CallOptions {
     CallOptions::default()
@@ -45,17 +45,17 @@ async fn access(client: &Client, name: &str) -> Result<Vec<u8>, Error> {
 }
 
 /// The expected result of a `pi` command.
-enum Ends {
-    Well,
+enum Expected {
+    Success,
     Refused,
 }
 
 /// Collected output, errors and statuses, none of which may contain a secret.
 #[derive(Default)]
-struct Told(Vec<(String, String)>);
+struct Outputs(Vec<(String, String)>);
 
-impl Told {
-    fn say(&mut self, what: &str, text: impl Into<String>) {
+impl Outputs {
+    fn record(&mut self, what: &str, text: impl Into<String>) {
         self.0.push((what.to_owned(), text.into()));
     }
 
@@ -63,27 +63,27 @@ impl Told {
     #[track_caller]
     fn refused<T>(&mut self, what: &str, outcome: Result<T, Error>) {
         let error = outcome.err().unwrap_or_else(|| panic!("{what} must be refused"));
-        self.say(what, format!("{error}\n{error:?}\n{:?}", error.details()));
+        self.record(what, format!("{error}\n{error:?}\n{:?}", error.details()));
     }
 
     /// Runs `pi` and records its output.
-    async fn pi(&mut self, pi: &Pi, args: &[&str], stdin: Option<&Path>, ends: Ends) {
+    async fn pi(&mut self, pi: &Pi, args: &[&str], stdin: Option<&Path>, expect: Expected) {
         let mut command = pi.command(args).unwrap();
         if let Some(stdin) = stdin {
             command.stdin(std::fs::File::open(stdin).unwrap());
         }
         let output = tokio::task::spawn_blocking(move || command.output()).await.unwrap().unwrap();
-        let said =
+        let printed =
             format!("{}{}", String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
-        let expected = match ends {
-            Ends::Well => output.status.success(),
-            Ends::Refused => matches!(output.status.code(), Some(1 | 2)),
+        let expected = match expect {
+            Expected::Success => output.status.success(),
+            Expected::Refused => matches!(output.status.code(), Some(1 | 2)),
         };
-        assert!(expected, "pi {}: {:?}: {said}", args.join(" "), output.status);
-        self.say(&format!("pi {}", args.join(" ")), said);
+        assert!(expected, "pi {}: {:?}: {printed}", args.join(" "), output.status);
+        self.record(&format!("pi {}", args.join(" ")), printed);
     }
 
-    fn look(&self, canaries: &Canaries) -> Findings {
+    fn scan(&self, canaries: &Canaries) -> Findings {
         let mut findings = Findings::default();
         self.0.iter().for_each(|(what, text)| findings.add(canaries.in_bytes(what, text)));
         findings
@@ -121,11 +121,15 @@ impl CommandLines {
     }
 
     /// Whether a command line with an explicit `--docker-password` was seen.
-    fn saw_one_who_may(&self) -> bool {
-        self.seen.lock().unwrap_or_else(PoisonError::into_inner).keys().any(|line| Self::may(line))
+    fn saw_password_argument(&self) -> bool {
+        self.seen
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .keys()
+            .any(|line| Self::has_password_argument(line))
     }
 
-    fn may(line: &[u8]) -> bool {
+    fn has_password_argument(line: &[u8]) -> bool {
         let line = String::from_utf8_lossy(line);
         line.split('\0').any(|argument| argument.starts_with("--docker-password="))
     }
@@ -135,7 +139,7 @@ impl CommandLines {
         self.stop.store(true, Ordering::Relaxed);
         self.thread.join().expect("it does not panic");
         let mut seen = self.seen.lock().unwrap_or_else(PoisonError::into_inner);
-        std::mem::take(&mut *seen).into_keys().filter(|line| !Self::may(line)).collect()
+        std::mem::take(&mut *seen).into_keys().filter(|line| !Self::has_password_argument(line)).collect()
     }
 }
 
@@ -182,11 +186,11 @@ impl Holder {
 }
 
 /// Canaries for a secret key as text and as bytes.
-fn key_canaries(name: &str, keys: &Keys, belongs: &[PathBuf]) -> Vec<Canary> {
+fn key_canaries(name: &str, keys: &Keys, allowed_in: &[PathBuf]) -> Vec<Canary> {
     let text = keys.secret_key.to_text();
     let bytes = URL_SAFE_NO_PAD.decode(text.strip_prefix("pisk_").unwrap()).unwrap();
     let forms = [Canary::new(format!("{name}, text"), text.as_bytes()), Canary::new(name, bytes)];
-    forms.map(|form| belongs.iter().fold(form, Canary::belongs)).into()
+    forms.map(|form| allowed_in.iter().fold(form, Canary::allowed_in)).into()
 }
 
 /// A canary for each `.key` file under `dir`, allowed only in that file.
@@ -199,11 +203,11 @@ fn file_canaries(dir: &Path) -> Vec<Canary> {
                 dirs.push(path);
             } else if path.extension().is_some_and(|extension| extension == "key") {
                 let mode = std::fs::metadata(&path).unwrap().permissions().mode();
-                assert_eq!(mode & 0o077, 0, "{} is others' to read", path.display());
+                assert_eq!(mode & 0o077, 0, "{} is accessible to other users", path.display());
                 let text = String::from_utf8(std::fs::read(&path).unwrap()).unwrap();
                 let body =
                     text.lines().filter(|line| !line.starts_with("-----")).max_by_key(|line| line.len());
-                canaries.push(Canary::new(path.display().to_string(), body.unwrap()).belongs(&path));
+                canaries.push(Canary::new(path.display().to_string(), body.unwrap()).allowed_in(&path));
             }
         }
     }
@@ -218,7 +222,7 @@ fn seal_canaries(dir: &Path) -> Vec<Canary> {
     let keys = keys.filter(|(_, key)| key.len() == 32);
     let canaries: Vec<_> = keys
         .flat_map(|(text, key)| [Canary::new("a seal key, text", text), Canary::new("a seal key", key)])
-        .map(|canary| canary.belongs(&path))
+        .map(|canary| canary.allowed_in(&path))
         .collect();
     assert_eq!(canaries.len(), 2, "one key, in both forms");
     canaries
@@ -240,7 +244,7 @@ fn canaries(cluster: &TestCluster, holder: &Holder) -> Canaries {
 }
 
 /// Provokes every kind of success and error with the typed client.
-async fn ask_for_everything(cluster: &Cluster, holder: &Holder, told: &mut Told) {
+async fn send_all_requests(cluster: &Cluster, holder: &Holder, outputs: &mut Outputs) {
     let client = holder.client(cluster, 0);
     let mut watch = client.watch(secrets::WatchRequest::default(), options()).unwrap();
     let id = CallOptions { request_id: Some(new_request_id()), ..options() };
@@ -252,20 +256,20 @@ async fn ask_for_everything(cluster: &Cluster, holder: &Holder, told: &mut Told)
     assert_eq!(access(&client, "one").await.unwrap(), payload("second"));
     for kind in ["created", "updated"] {
         let seen = watch.next().await.unwrap().unwrap();
-        told.say("a watch", format!("{kind}: {seen:?}"));
+        outputs.record("a watch", format!("{kind}: {seen:?}"));
     }
-    told.say("a list", format!("{:?}", client.list(secrets::ListRequest::default(), options()).await));
+    outputs.record("a list", format!("{:?}", client.list(secrets::ListRequest::default(), options()).await));
     let get = secrets::GetRequest { name: "one".to_owned(), ..secrets::GetRequest::default() };
-    told.say("a get", format!("{:?}", client.get(get, options()).await.unwrap()));
+    outputs.record("a get", format!("{:?}", client.get(get, options()).await.unwrap()));
 
-    told.refused("a name that is taken", client.create(create("one", payload("third")), options()).await);
+    outputs.refused("a name that is taken", client.create(create("one", payload("third")), options()).await);
     let stale = secrets::UpdateRequest { expect_revision: 1, ..update("one", "third") };
-    told.refused("a precondition", client.update(stale, options()).await);
-    told.refused("what is not there", client.update(update("two", "third"), options()).await);
+    outputs.refused("a precondition", client.update(stale, options()).await);
+    outputs.refused("what is not there", client.update(update("two", "third"), options()).await);
     let large = format!("{PASSWORD}{}", "x".repeat(4_096));
-    told.refused("too large", client.create(create("large", payload(&large)), options()).await);
+    outputs.refused("too large", client.create(create("large", payload(&large)), options()).await);
     let huge = format!("{PASSWORD}{}", "x".repeat(300_000)).into_bytes();
-    told.refused("too large for a message", client.create(create("huge", huge), options()).await);
+    outputs.refused("too large for a message", client.create(create("huge", huge), options()).await);
     for (what, text) in [
         ("no JSON", PASSWORD.to_owned()),
         ("half of it", format!(r#"{{"auths":{{"r.example.com":{{"username":"bob","password":"{PASSWORD}"#)),
@@ -282,22 +286,22 @@ async fn ask_for_everything(cluster: &Cluster, holder: &Holder, told: &mut Told)
         if what == "no UTF-8" {
             bytes.push(0xff);
         }
-        told.refused(what, client.create(create("malformed", bytes), options()).await);
+        outputs.refused(what, client.create(create("malformed", bytes), options()).await);
     }
     let elsewhere = secrets::CreateRequest { region: "mars".to_owned(), ..create("x", payload("x")) };
-    told.refused("an unknown region", client.create(elsewhere, options()).await);
+    outputs.refused("an unknown region", client.create(elsewhere, options()).await);
     let selector = secrets::ListRequest { label_selector: "a in (".to_owned(), ..Default::default() };
-    told.refused("a bad selector", client.list(selector, options()).await);
+    outputs.refused("a bad selector", client.list(selector, options()).await);
     for token in 1..holder.tokens.len() {
         let refused = access(&holder.client(cluster, token), "one").await;
-        told.refused(holder.tokens[token].0, refused);
+        outputs.refused(holder.tokens[token].0, refused);
     }
     let operator = cluster.operator(US).unwrap();
-    told.refused("an operator's access", access(&operator, "one").await);
+    outputs.refused("an operator's access", access(&operator, "one").await);
 }
 
 /// Passes valid and invalid secrets to `pi` in files, on stdin and as arguments.
-async fn run_pi(cluster: &TestCluster, lines: &CommandLines, told: &mut Told) {
+async fn run_pi(cluster: &TestCluster, lines: &CommandLines, outputs: &mut Outputs) {
     let files = tempfile::tempdir().unwrap();
     let write = |name: &str, bytes: &[u8]| {
         let path = files.path().join(name);
@@ -307,12 +311,20 @@ async fn run_pi(cluster: &TestCluster, lines: &CommandLines, told: &mut Told) {
     let pi = Pi::configured(cluster.dir());
     let password = write("password", PASSWORD.as_bytes());
     let docker = ["--docker-username=bob", "--docker-password-stdin"];
-    told.pi(&pi, &[&["secret", "create", "cli"][..], &docker].concat(), Some(&password), Ends::Well).await;
-    told.pi(&pi, &[&["secret", "create", "cli"][..], &docker].concat(), Some(&password), Ends::Refused).await;
+    outputs
+        .pi(&pi, &[&["secret", "create", "cli"][..], &docker].concat(), Some(&password), Expected::Success)
+        .await;
+    outputs
+        .pi(&pi, &[&["secret", "create", "cli"][..], &docker].concat(), Some(&password), Expected::Refused)
+        .await;
     let other = write("other", format!("{PASSWORD}other").as_bytes());
-    told.pi(&pi, &[&["secret", "update", "cli"][..], &docker].concat(), Some(&other), Ends::Well).await;
+    outputs
+        .pi(&pi, &[&["secret", "update", "cli"][..], &docker].concat(), Some(&other), Expected::Success)
+        .await;
     let file = format!("--docker-password-file={}", password.display());
-    told.pi(&pi, &["secret", "create", "by-file", "--docker-username=bob", &file], None, Ends::Well).await;
+    outputs
+        .pi(&pi, &["secret", "create", "by-file", "--docker-username=bob", &file], None, Expected::Success)
+        .await;
     let manifest = |data: &str| {
         format!(
             "apiVersion: v1\nkind: Secret\ntype: kubernetes.io/dockerconfigjson\nmetadata: {{name: m}}\n{data}\n"
@@ -321,7 +333,7 @@ async fn run_pi(cluster: &TestCluster, lines: &CommandLines, told: &mut Told) {
     let json = String::from_utf8(payload("applied")).unwrap();
     let good =
         write("good.yaml", manifest(&format!("stringData: {{.dockerconfigjson: '{json}'}}")).as_bytes());
-    told.pi(&pi, &["apply", "-f", good.to_str().unwrap()], None, Ends::Well).await;
+    outputs.pi(&pi, &["apply", "-f", good.to_str().unwrap()], None, Expected::Success).await;
     for (at, data) in [
         format!("data: {{.dockerconfigjson: '{PASSWORD}'}}"),
         format!("stringData: {{.dockerconfigjson: '{PASSWORD}'}}"),
@@ -333,11 +345,11 @@ async fn run_pi(cluster: &TestCluster, lines: &CommandLines, told: &mut Told) {
     .enumerate()
     {
         let bad = write(&format!("bad-{at}.yaml"), manifest(data).as_bytes());
-        told.pi(&pi, &["apply", "-f", bad.to_str().unwrap()], None, Ends::Refused).await;
+        outputs.pi(&pi, &["apply", "-f", bad.to_str().unwrap()], None, Expected::Refused).await;
     }
     let bad = write("bad.json", format!(r#"{{"auths":{{"r.example.com":"{PASSWORD}"}}}}"#).as_bytes());
     let from = format!("--from-file={}", bad.display());
-    told.pi(&pi, &["secret", "create", "bad", &from], None, Ends::Refused).await;
+    outputs.pi(&pi, &["secret", "create", "bad", &from], None, Expected::Refused).await;
     for args in [
         &["secret", "list", "-A"][..],
         &["secret", "get", "cli"],
@@ -351,15 +363,17 @@ async fn run_pi(cluster: &TestCluster, lines: &CommandLines, told: &mut Told) {
         &["cluster", "rotate-key", "-r", US],
         &["cluster", "keys", "-r", US],
     ] {
-        told.pi(&pi, args, None, Ends::Well).await;
+        outputs.pi(&pi, args, None, Expected::Success).await;
     }
     // Positive control: the sampler must see a password argument. The output must still be clean.
     let given = format!("--docker-password={PASSWORD}");
     for number in 0..40 {
         let name = format!("given-{number}");
-        told.pi(&pi, &["secret", "create", &name, "--docker-username=bob", &given], None, Ends::Well).await;
-        told.pi(&pi, &["secret", "delete", &name], None, Ends::Well).await;
-        if lines.saw_one_who_may() {
+        outputs
+            .pi(&pi, &["secret", "create", &name, "--docker-username=bob", &given], None, Expected::Success)
+            .await;
+        outputs.pi(&pi, &["secret", "delete", &name], None, Expected::Success).await;
+        if lines.saw_password_argument() {
             return;
         }
     }
@@ -411,18 +425,18 @@ async fn crash(cluster: &mut TestCluster, role: Role, region: &str, node: u64) {
 }
 
 /// Verifies the audit trails of the stopped nodes.
-fn audit_verify(cluster: &Cluster, told: &mut Told) {
+fn audit_verify(cluster: &Cluster, outputs: &mut Outputs) {
     for node in 1..=3 {
         let process = cluster.process(Role::Region, US, node);
         for command in ["verify", "heads"] {
             let ran = pi_region(process, &["audit", command]);
             assert_eq!(ran.code, 0, "audit {command}: {ran:?}");
-            told.say(&format!("pi-region audit {command}"), ran.out + &ran.err);
+            outputs.record(&format!("pi-region audit {command}"), ran.out + &ran.err);
         }
     }
 }
 
-fn traffic(canaries: &Canaries, passed: &[Passed], link: Link) -> Findings {
+fn traffic(canaries: &Canaries, passed: &[Traffic], link: Link) -> Findings {
     let mut findings = Findings::default();
     for passed in passed.iter().filter(|passed| passed.link == link) {
         findings.add(canaries.in_bytes(&passed.name, &passed.bytes));
@@ -431,30 +445,30 @@ fn traffic(canaries: &Canaries, passed: &[Passed], link: Link) -> Findings {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn no_secret_is_in_a_file_an_output_an_error_a_command_line_or_on_the_wire() {
+async fn no_secret_leaks_into_files_output_command_lines_or_traffic() {
     let lines = CommandLines::watch();
     let mut tap = None;
     let mut cluster = TestCluster::start("canary", |spec: &mut Spec| {
         one_region(spec);
         small_snapshots(spec);
         spec.insecure_tokens = false;
-        spec.log = LOUD.to_owned();
-        tap = Some(Wiretap::lay(spec).unwrap());
+        spec.log = VERBOSE_LOG.to_owned();
+        tap = Some(Wiretap::install(spec).unwrap());
     })
     .await
     .unwrap();
     let tap = tap.unwrap();
     let holder = Holder::new(&cluster, &tenant("canary")).await;
     let canaries = canaries(&cluster, &holder);
-    let (mut told, dir) = (Told::default(), cluster.dir().to_owned());
+    let (mut outputs, dir) = (Outputs::default(), cluster.dir().to_owned());
 
-    ask_for_everything(&cluster, &holder, &mut told).await;
-    run_pi(&cluster, &lines, &mut told).await;
-    canaries.in_dir(&dir).unwrap().must_be_clean("files after requests", 50, 1 << 20);
+    send_all_requests(&cluster, &holder, &mut outputs).await;
+    run_pi(&cluster, &lines, &mut outputs).await;
+    canaries.in_dir(&dir).unwrap().assert_clean("files after requests", 50, 1 << 20);
 
     let load = Load::start(&cluster, US, 6).await.unwrap();
     catch_up_by_snapshot(&mut cluster, &load).await;
-    canaries.in_dir(&dir).unwrap().must_be_clean("files after a snapshot", 50, 1 << 20);
+    canaries.in_dir(&dir).unwrap().assert_clean("files after a snapshot", 50, 1 << 20);
     let leader = cluster.await_leader(US).await.unwrap();
     cluster.kill(Role::Region, US, leader).await.unwrap();
     load.progress(50).await.unwrap();
@@ -468,29 +482,29 @@ async fn no_secret_is_in_a_file_an_output_an_error_a_command_line_or_on_the_wire
     await_equal_replicas(&cluster, US).await.unwrap();
     assert_eq!(access(&holder.client(&cluster, 0), "one").await.unwrap(), payload("second"));
     for node in 1..=3 {
-        told.say("a status", format!("{:?}", cluster.node_status(US, node).await.unwrap()));
+        outputs.record("a status", format!("{:?}", cluster.node_status(US, node).await.unwrap()));
         for path in ["/metrics", "/readyz?verbose"] {
             let (_, answer) = get(cluster.process(Role::Region, US, node), path).await.expect("it monitors");
-            told.say(path, answer);
+            outputs.record(path, answer);
         }
     }
 
     cluster.down().await.unwrap();
-    audit_verify(&cluster, &mut told);
-    canaries.in_dir(&dir).unwrap().must_be_clean("files in the end", 50, 1 << 20);
-    told.look(&canaries).must_be_clean("output and errors", 50, 10_000);
+    audit_verify(&cluster, &mut outputs);
+    canaries.in_dir(&dir).unwrap().assert_clean("files in the end", 50, 1 << 20);
+    outputs.scan(&canaries).assert_clean("output and errors", 50, 10_000);
     let mut seen = Findings::default();
     for line in lines.stop() {
         seen.add(canaries.in_bytes(&String::from_utf8_lossy(&line).replace('\0', " "), &line));
     }
-    seen.must_be_clean("command lines", 10, 500);
+    seen.assert_clean("command lines", 10, 500);
     let passed = tap.passed();
     for passed in passed.iter().filter(|passed| passed.bytes.len() > 2) {
         assert_eq!(passed.bytes[0], 0x16, "{} does not begin with a handshake of TLS", passed.name);
     }
     // The traffic depends on the machine's speed. The minimum is a fifth of a slow machine's.
     for (link, bytes_min) in [(Link::Peers, 200_000), (Link::Gateway, 200_000)] {
-        traffic(&canaries, &passed, link).must_be_clean(&format!("{link:?}"), 4, bytes_min);
+        traffic(&canaries, &passed, link).assert_clean(&format!("{link:?}"), 4, bytes_min);
     }
     // Positive control: the scan finds a planted password.
     let planted = dir.join(US).join("1/log");
@@ -501,13 +515,13 @@ async fn no_secret_is_in_a_file_an_output_an_error_a_command_line_or_on_the_wire
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn beneath_tls_nodes_send_each_other_sealed_payloads_alone() {
+async fn nodes_exchange_only_sealed_payloads_even_without_tls() {
     let mut tap = None;
     let mut cluster = TestCluster::start("beneath", |spec: &mut Spec| {
         one_region(spec);
         small_snapshots(spec);
         spec.insecure_plaintext = true;
-        tap = Some(Wiretap::lay(spec).unwrap());
+        tap = Some(Wiretap::install(spec).unwrap());
     })
     .await
     .unwrap();
@@ -523,11 +537,11 @@ async fn beneath_tls_nodes_send_each_other_sealed_payloads_alone() {
     await_equal_replicas(&cluster, US).await.unwrap();
     let passed = tap.passed();
     let password = Canaries::new(vec![Canary::new("a password", PASSWORD)]);
-    traffic(&password, &passed, Link::Peers).must_be_clean("peers, in plaintext", 4, 200_000);
+    traffic(&password, &passed, Link::Peers).assert_clean("peers, in plaintext", 4, 200_000);
     let names = Canaries::new(vec![Canary::new("a name", name)]);
-    assert!(!traffic(&names, &passed, Link::Peers).leaks.is_empty(), "peers were listened to");
+    assert!(!traffic(&names, &passed, Link::Peers).leaks.is_empty(), "the wiretap saw peer traffic");
     // Gateways send unsealed payloads, which only TLS protects.
-    assert!(!traffic(&password, &passed, Link::Gateway).leaks.is_empty(), "gateways were listened to");
+    assert!(!traffic(&password, &passed, Link::Gateway).leaks.is_empty(), "the wiretap saw gateway traffic");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -536,38 +550,39 @@ async fn the_keys_of_a_new_credential_are_in_its_file_and_nowhere_else() {
         one_region(spec);
         spec.nodes = 1;
         spec.insecure_tokens = false;
-        spec.log = LOUD.to_owned();
+        spec.log = VERBOSE_LOG.to_owned();
     })
     .await
     .unwrap();
-    let (pi, mut told) = (Pi::configured(cluster.dir()), Told::default());
+    let (pi, mut outputs) = (Pi::configured(cluster.dir()), Outputs::default());
     let files = tempfile::tempdir().unwrap();
     let file = files.path().join("bob.yaml");
     let output = format!("--output={}", file.display());
-    told.pi(
-        &pi,
-        &["credential", "create", "bob", "--tenant=acme", "--role=admin", &output],
-        None,
-        Ends::Well,
-    )
-    .await;
+    outputs
+        .pi(
+            &pi,
+            &["credential", "create", "bob", "--tenant=acme", "--role=admin", &output],
+            None,
+            Expected::Success,
+        )
+        .await;
     let text = std::fs::read_to_string(&file).unwrap();
     let field = |name: &str| text.lines().find_map(|line| line.strip_prefix(name)).unwrap().to_owned();
     let (id, secret) = (field("access-key: "), field("secret-key: "));
     let from = format!("--from-file={}", file.display());
-    told.pi(&pi, &["config", "set-credentials", "bob", &from], None, Ends::Well).await;
-    told.pi(&pi, &["-u", "bob", "secret", "list"], None, Ends::Well).await;
-    told.pi(&pi, &["config", "view"], None, Ends::Well).await;
-    told.pi(&pi, &["credential", "disable", &id], None, Ends::Well).await;
-    told.pi(&pi, &["-u", "bob", "secret", "list"], None, Ends::Refused).await;
+    outputs.pi(&pi, &["config", "set-credentials", "bob", &from], None, Expected::Success).await;
+    outputs.pi(&pi, &["-u", "bob", "secret", "list"], None, Expected::Success).await;
+    outputs.pi(&pi, &["config", "view"], None, Expected::Success).await;
+    outputs.pi(&pi, &["credential", "disable", &id], None, Expected::Success).await;
+    outputs.pi(&pi, &["-u", "bob", "secret", "list"], None, Expected::Refused).await;
     let request = admin::ListCredentialsRequest::default();
     let listed = cluster.operator(US).unwrap().list_credentials(request, options()).await.unwrap();
-    told.say("credentials", format!("{listed:?}"));
+    outputs.record("credentials", format!("{listed:?}"));
     let keys =
         Keys { access_key_id: id.parse().unwrap(), secret_key: pi_auth::SecretKey::parse(&secret).unwrap() };
     let own = [cluster.dir().join("config")];
     let canaries = Canaries::new(key_canaries("the key", &keys, &own));
-    canaries.in_dir(cluster.dir()).unwrap().must_be_clean("files", 10, 100_000);
-    told.look(&canaries).must_be_clean("output", 7, 500);
+    canaries.in_dir(cluster.dir()).unwrap().assert_clean("files", 10, 100_000);
+    outputs.scan(&canaries).assert_clean("output", 7, 500);
     assert!(!canaries.in_bytes("its file", &text).leaks.is_empty());
 }

@@ -90,7 +90,7 @@ fn refusal<T>(what: &str, outcome: Result<T, Error>) -> (Code, String) {
 
 /// Clients that fail the handshake: a gateway's certificate on the Raft port, and plaintext. They
 /// have a short deadline, because no response will come.
-fn not_heard(cluster: &TestCluster, keys: &Keys) -> [(&'static str, Client); 2] {
+fn failing_handshakes(cluster: &TestCluster, keys: &Keys) -> [(&'static str, Client); 2] {
     let builder = |endpoints| {
         let builder = Client::builder().endpoints(endpoints).region(US.parse().unwrap());
         builder.credential(keys.credential()).deadline(Duration::from_secs(3))
@@ -129,7 +129,7 @@ fn name(code: Code) -> String {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn who_proves_nothing_or_may_not_is_refused_each_with_its_code() {
+async fn unauthenticated_and_unauthorized_callers_get_the_documented_codes() {
     let cluster = TestCluster::start("denied", signed_only).await.unwrap();
     let (alice, reader, bob) =
         (Keys::generate().unwrap(), Keys::generate().unwrap(), Keys::generate().unwrap());
@@ -148,7 +148,7 @@ async fn who_proves_nothing_or_may_not_is_refused_each_with_its_code() {
     }
 
     let operator = cluster.operator_keys().unwrap();
-    let asking = |(who, credential)| (who, client(credential));
+    let with_client = |(who, credential)| (who, client(credential));
     let mut refused: Vec<(&str, Client)> = Vec::from(
         [
             ("no token", None),
@@ -159,9 +159,9 @@ async fn who_proves_nothing_or_may_not_is_refused_each_with_its_code() {
             ("another tenant's admin", Some(signed(&bob, US, 0))),
             ("an operator", Some(signed(&operator, US, 0))),
         ]
-        .map(asking),
+        .map(with_client),
     );
-    refused.extend(not_heard(&cluster, &alice));
+    refused.extend(failing_handshakes(&cluster, &alice));
     let table = answers(refused).await;
     println!("{table}");
     let page = include_str!("../../../../docs/security.md");
@@ -230,7 +230,7 @@ async fn a_disabled_credential_is_refused_immediately_and_its_watches_end() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn pi_works_with_what_pi_dev_set_up_and_tells_a_region_that_was_away_later() {
+async fn credential_creation_resumes_in_a_region_that_was_down() {
     let mut cluster = TestCluster::start("fan-out", signed_only).await.unwrap();
     let dir = cluster.dir().to_owned();
     let pi = Pi::configured(&dir);

@@ -13,7 +13,7 @@ use pi_e2e::{
 const WRITERS: usize = 8;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn killing_the_leader_under_load_loses_no_acknowledged_write_and_writing_goes_on() {
+async fn killing_the_leader_under_load_loses_no_acknowledged_write() {
     let mut cluster = TestCluster::start("leader", one_region).await.unwrap();
     let load = Load::start(&cluster, US, WRITERS).await.unwrap();
     load.progress(300).await.unwrap();
@@ -35,7 +35,7 @@ async fn killing_the_leader_under_load_loses_no_acknowledged_write_and_writing_g
     check_logs_are_small(&cluster, US).unwrap();
     let gap = history.longest_gap();
     println!(
-        "leaders killed: {dead:?}; {} writes acknowledged, {} outcomes asked again; longest write gap {gap:.2?}",
+        "leaders killed: {dead:?}; {} writes acknowledged, {} unknown outcomes retried; longest write gap {gap:.2?}",
         history.acknowledged(),
         history.unknown()
     );
@@ -58,7 +58,7 @@ async fn killing_all_three_nodes_under_load_loses_no_acknowledged_write() {
     await_equal_replicas(&cluster, US).await.unwrap();
     check_logs_are_small(&cluster, US).unwrap();
     println!(
-        "{} writes acknowledged, {} outcomes asked again; longest write gap {:.2?}",
+        "{} writes acknowledged, {} unknown outcomes retried; longest write gap {:.2?}",
         history.acknowledged(),
         history.unknown(),
         history.longest_gap()
@@ -76,7 +76,7 @@ async fn kill_together(cluster: &Cluster) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_watch_across_the_leaders_death_tells_every_change_once_and_in_order() {
+async fn a_watch_reports_every_change_once_and_in_order_across_a_failover() {
     let mut cluster = TestCluster::start("watch", one_region).await.unwrap();
     let client = cluster.client(&tenant("watch"), US).await.unwrap();
     let mut watch = client.watch(secrets::WatchRequest::default(), CallOptions::default()).unwrap();
@@ -85,7 +85,7 @@ async fn a_watch_across_the_leaders_death_tells_every_change_once_and_in_order()
     let watched = tokio::spawn(async move {
         let mut seen = Vec::new();
         loop {
-            let answer = watch.next().await.expect("not refused").expect("mends itself");
+            let answer = watch.next().await.expect("not refused").expect("the watch reconnects");
             let name = answer.secret.as_ref().map(|secret| secret.name.clone()).unwrap_or_default();
             match answer.kind() {
                 Kind::Progress => {}
@@ -95,7 +95,7 @@ async fn a_watch_across_the_leaders_death_tells_every_change_once_and_in_order()
         }
     });
     let leader = cluster.await_leader(US).await.unwrap();
-    let mut told = Vec::new();
+    let mut acknowledged = Vec::new();
     for number in 0..40 {
         if number == 20 {
             cluster.kill(Role::Region, US, leader).await.unwrap();
@@ -107,10 +107,10 @@ async fn a_watch_across_the_leaders_death_tells_every_change_once_and_in_order()
             ..secrets::CreateRequest::default()
         };
         let created = client.create(request, CallOptions::default()).await.unwrap();
-        told.push((Kind::Created, created.secret.unwrap().revision));
+        acknowledged.push((Kind::Created, created.secret.unwrap().revision));
         let request = secrets::DeleteRequest { name, ..secrets::DeleteRequest::default() };
         let deleted = client.delete(request, CallOptions::default()).await.unwrap();
-        told.push((Kind::Deleted, deleted.revision));
+        acknowledged.push((Kind::Deleted, deleted.revision));
     }
     let request = secrets::CreateRequest {
         name: "end".to_owned(),
@@ -118,5 +118,5 @@ async fn a_watch_across_the_leaders_death_tells_every_change_once_and_in_order()
         ..secrets::CreateRequest::default()
     };
     client.create(request, CallOptions::default()).await.unwrap();
-    assert_eq!(watched.await.unwrap(), told);
+    assert_eq!(watched.await.unwrap(), acknowledged);
 }

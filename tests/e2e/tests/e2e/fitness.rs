@@ -46,7 +46,7 @@ async fn served_by_another(cluster: &TestCluster, node: u64, name: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_node_with_another_key_file_does_not_go_on_leading() {
+async fn a_node_with_the_wrong_key_file_gives_up_leadership() {
     let mut cluster = TestCluster::start("wrong-key", one_region).await.unwrap();
     let pi = Pi::configured(cluster.dir());
     served_by_another(&cluster, 0, "first").await;
@@ -112,7 +112,7 @@ fn cluster_key(config: &str) -> String {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_leader_that_no_gateway_reaches_lets_another_one_lead() {
+async fn a_leader_that_no_gateway_reaches_gives_up_leadership() {
     let mut cluster = TestCluster::start("out-of-reach", one_region).await.unwrap();
     let pi = Pi::configured(cluster.dir());
     let node = cluster.await_leader(US).await.unwrap();

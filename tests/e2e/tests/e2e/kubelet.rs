@@ -10,7 +10,7 @@ use pi_e2e::{Pi, Registry, TestCluster, US, canary, eventually, one_region, tena
 const USER: &str = "bob";
 
 /// A registry, a region with a kubelet that trusts it, and a tenant.
-pub struct Stage {
+pub struct Fixture {
     pub registry: Registry,
     pub cluster: TestCluster,
     pub tenant: String,
@@ -19,12 +19,12 @@ pub struct Stage {
     pub password: String,
 }
 
-impl Stage {
-    async fn set(name: &str) -> Self {
-        Self::set_with(name, |_| {}).await
+impl Fixture {
+    async fn start(name: &str) -> Self {
+        Self::start_with(name, |_| {}).await
     }
 
-    pub async fn set_with(name: &str, shape: impl FnOnce(&mut Spec)) -> Self {
+    pub async fn start_with(name: &str, shape: impl FnOnce(&mut Spec)) -> Self {
         let password = format!("{}{name}", canary::PASSWORD);
         let registry = Registry::start(&[(USER, &password)]).await.unwrap();
         let ca = registry.ca().display().to_string();
@@ -102,48 +102,48 @@ fn events(pod: &pods::Pod) -> Vec<&str> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_private_image_is_pulled_with_the_secret_and_shown_as_it_goes() {
-    let stage = Stage::set("pull").await;
-    let digest = stage.registry.push("team/app", "v1", 300_000).await.unwrap();
-    let server = format!("--docker-server={}", stage.registry.address());
-    let password = format!("--docker-password={}", stage.password);
+async fn a_private_image_is_pulled_with_the_secret_and_reported() {
+    let fixture = Fixture::start("pull").await;
+    let digest = fixture.registry.push("team/app", "v1", 300_000).await.unwrap();
+    let server = format!("--docker-server={}", fixture.registry.address());
+    let password = format!("--docker-password={}", fixture.password);
     let create = ["secret", "create", "regcred", &server, "--docker-username=bob", &password];
-    assert_eq!(stage.pi.ok(&create).await.out, "secret/regcred created\n");
-    let image = format!("--image={}", stage.registry.reference("team/app", "v1"));
-    stage.pi.ok(&["pod", "create", "app", &image, "--image-pull-secrets=regcred"]).await;
-    let pod = stage.is_pulled("app", &digest).await;
+    assert_eq!(fixture.pi.ok(&create).await.out, "secret/regcred created\n");
+    let image = format!("--image={}", fixture.registry.reference("team/app", "v1"));
+    fixture.pi.ok(&["pod", "create", "app", &image, "--image-pull-secrets=regcred"]).await;
+    let pod = fixture.is_pulled("app", &digest).await;
     assert_eq!(
         (condition(&pod).status(), condition(&pod).reason.as_str()),
         (pods::ConditionStatus::True, "Fetched")
     );
     assert_eq!(events(&pod), ["Scheduled", "Pulling", "Pulled"]);
-    let text = stage.pi.ok(&["describe", "pods", "app"]).await.out;
+    let text = fixture.pi.ok(&["describe", "pods", "app"]).await.out;
     for part in ["ImagesPulled", "Successfully pulled image", &digest, "PullSecretsReady"] {
         assert!(text.contains(part), "{part}: {text}");
     }
     // The second pod finds the image on the machine.
-    let asked = stage.registry.requests().unwrap().len();
-    stage.pi.ok(&["pod", "create", "again", &image, "--image-pull-secrets=regcred"]).await;
-    let again = stage.is_pulled("again", &digest).await;
+    let requests_before = fixture.registry.requests().unwrap().len();
+    fixture.pi.ok(&["pod", "create", "again", &image, "--image-pull-secrets=regcred"]).await;
+    let again = fixture.is_pulled("again", &digest).await;
     assert!(again.events.last().unwrap().message.contains("already present on machine"), "{again:?}");
-    assert_eq!(stage.registry.requests().unwrap().len(), asked);
+    assert_eq!(fixture.registry.requests().unwrap().len(), requests_before);
 }
 
 /// As the specification requires, creating a pod does not check that its secret exists.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_pod_waits_for_its_secret_and_is_pulled_once_it_exists() {
-    let stage = Stage::set("wait").await;
-    let digest = stage.registry.push("late/app", "v1", 10_000).await.unwrap();
-    stage.create_pod("app", "late/app", &["regcred"]).await;
-    let waits = stage.becomes("app", "SecretNotFound").await;
+    let fixture = Fixture::start("wait").await;
+    let digest = fixture.registry.push("late/app", "v1", 10_000).await.unwrap();
+    fixture.create_pod("app", "late/app", &["regcred"]).await;
+    let waits = fixture.becomes("app", "SecretNotFound").await;
     let message = &condition(&waits).message;
     assert!(message.contains("secret default/regcred: SecretNotFound"), "{message}");
     assert!(message.contains("pi secret create regcred -n default --region us-central1"), "{message}");
     tokio::time::sleep(Duration::from_secs(10)).await;
-    assert_eq!(stage.pod("app").await.revision, waits.revision, "waiting is no news");
-    assert!(stage.registry.requests().unwrap().is_empty(), "nothing is pulled without the secret");
-    stage.create_secret("regcred", stage.payload(&stage.password)).await;
-    let pod = stage.is_pulled("app", &digest).await;
+    assert_eq!(fixture.pod("app").await.revision, waits.revision, "a waiting pod is not reported again");
+    assert!(fixture.registry.requests().unwrap().is_empty(), "nothing is pulled without the secret");
+    fixture.create_secret("regcred", fixture.payload(&fixture.password)).await;
+    let pod = fixture.is_pulled("app", &digest).await;
     assert_eq!(events(&pod), ["Scheduled", "FailedToRetrieveImagePullSecret", "Pulling", "Pulled"]);
 }
 
@@ -152,19 +152,19 @@ async fn a_pod_waits_for_its_secret_and_is_pulled_once_it_exists() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_pull_starts_within_a_second_of_its_secrets_creation() {
     let runs = std::env::var("PI_E2E_RUNS").ok().and_then(|it| it.parse().ok()).unwrap_or(10_usize);
-    let stage = Stage::set("latency").await;
+    let fixture = Fixture::start("latency").await;
     let mut took = Vec::new();
     for run in 0..runs {
         let repository = format!("run-{run}/app");
-        stage.registry.push(&repository, "v1", 1_000).await.unwrap();
-        stage.create_pod("app", &repository, &["regcred"]).await;
-        stage.becomes("app", "SecretNotFound").await;
+        fixture.registry.push(&repository, "v1", 1_000).await.unwrap();
+        fixture.create_pod("app", &repository, &["regcred"]).await;
+        fixture.becomes("app", "SecretNotFound").await;
         let created = SystemTime::now();
-        stage.create_secret("regcred", stage.payload(&stage.password)).await;
-        let first = stage.registry.first_request(&repository).await.unwrap();
+        fixture.create_secret("regcred", fixture.payload(&fixture.password)).await;
+        let first = fixture.registry.first_request(&repository).await.unwrap();
         took.push(first.began.duration_since(created).unwrap());
-        stage.becomes("app", "ImagesPulled").await;
-        stage.pi.ok(&["delete", "secrets/regcred", "pods/app"]).await;
+        fixture.becomes("app", "ImagesPulled").await;
+        fixture.pi.ok(&["delete", "secrets/regcred", "pods/app"]).await;
     }
     took.sort_unstable();
     let at = |share: f64| took[((took.len() - 1) as f64 * share).round() as usize];
@@ -182,110 +182,110 @@ async fn a_pull_starts_within_a_second_of_its_secrets_creation() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_wrong_password_is_named_and_its_update_ends_the_back_off() {
-    let stage = Stage::set("wrong").await;
-    let digest = stage.registry.push("team/app", "v1", 10_000).await.unwrap();
-    stage.create_secret("regcred", stage.payload("wrong")).await;
-    stage.create_pod("app", "team/app", &["regcred"]).await;
-    let pod = stage.becomes("app", "ImagePullBackOff").await;
+    let fixture = Fixture::start("wrong").await;
+    let digest = fixture.registry.push("team/app", "v1", 10_000).await.unwrap();
+    fixture.create_secret("regcred", fixture.payload("wrong")).await;
+    fixture.create_pod("app", "team/app", &["regcred"]).await;
+    let pod = fixture.becomes("app", "ImagePullBackOff").await;
     let message = &pod.status.as_ref().unwrap().containers[0].message;
-    let address = stage.registry.address();
+    let address = fixture.registry.address();
     let cause =
         format!("401 Unauthorized: {address} rejected the login in secret default/regcred (generation 1");
     assert!(message.contains(&cause), "{message}");
     let request = secrets::UpdateRequest {
         name: "regcred".to_owned(),
-        payload: Some(stage.payload(&stage.password)),
+        payload: Some(fixture.payload(&fixture.password)),
         ..secrets::UpdateRequest::default()
     };
-    stage.client.update(request, CallOptions::default()).await.unwrap();
-    let pod = stage.is_pulled("app", &digest).await;
+    fixture.client.update(request, CallOptions::default()).await.unwrap();
+    let pod = fixture.is_pulled("app", &digest).await;
     let last = |reason: &str| pod.events.iter().rfind(|it| it.reason == reason).unwrap().last_time_ms;
     let back_off_ends = last("Failed") + 10_000;
     assert!(last("Pulled") < back_off_ends, "{:?}", pod.events);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_pod_waits_out_a_gateway_and_a_region_that_are_away() {
-    let mut stage = Stage::set("away").await;
-    let digest = stage.registry.push("team/app", "v1", 10_000).await.unwrap();
-    stage.create_pod("first", "team/app", &["a"]).await;
-    stage.create_pod("second", "team/app", &["b"]).await;
-    stage.becomes("first", "SecretNotFound").await;
-    stage.becomes("second", "SecretNotFound").await;
+async fn a_waiting_pod_survives_gateway_and_region_outages() {
+    let mut fixture = Fixture::start("away").await;
+    let digest = fixture.registry.push("team/app", "v1", 10_000).await.unwrap();
+    fixture.create_pod("first", "team/app", &["a"]).await;
+    fixture.create_pod("second", "team/app", &["b"]).await;
+    fixture.becomes("first", "SecretNotFound").await;
+    fixture.becomes("second", "SecretNotFound").await;
 
-    stage.cluster.kill(Role::Gateway, "", 1).await.unwrap();
+    fixture.cluster.kill(Role::Gateway, "", 1).await.unwrap();
     tokio::time::sleep(Duration::from_secs(2)).await;
-    stage.cluster.start(Role::Gateway, "", 1).unwrap();
-    stage.cluster.ready().await.unwrap();
-    stage.create_secret("a", stage.payload(&stage.password)).await;
-    stage.is_pulled("first", &digest).await;
+    fixture.cluster.start(Role::Gateway, "", 1).unwrap();
+    fixture.cluster.ready().await.unwrap();
+    fixture.create_secret("a", fixture.payload(&fixture.password)).await;
+    fixture.is_pulled("first", &digest).await;
 
     for node in 1..=3 {
-        stage.cluster.kill(Role::Region, US, node).await.unwrap();
+        fixture.cluster.kill(Role::Region, US, node).await.unwrap();
     }
     tokio::time::sleep(Duration::from_secs(2)).await;
     for node in 1..=3 {
-        stage.cluster.start(Role::Region, US, node).unwrap();
+        fixture.cluster.start(Role::Region, US, node).unwrap();
     }
-    stage.cluster.ready().await.unwrap();
-    stage.create_secret("b", stage.payload(&stage.password)).await;
-    stage.is_pulled("second", &digest).await;
+    fixture.cluster.ready().await.unwrap();
+    fixture.create_secret("b", fixture.payload(&fixture.password)).await;
+    fixture.is_pulled("second", &digest).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_kubelet_that_is_killed_while_waiting_or_pulling_goes_on_from_there() {
-    let mut stage = Stage::set("killed").await;
-    let digest = stage.registry.push("team/app", "v1", 3_000_000).await.unwrap();
-    stage.create_pod("app", "team/app", &["regcred"]).await;
-    stage.becomes("app", "SecretNotFound").await;
-    stage.cluster.kill(Role::Kubelet, US, 1).await.unwrap();
-    stage.create_secret("regcred", stage.payload(&stage.password)).await;
-    stage.registry.hang().await.unwrap();
-    stage.cluster.start(Role::Kubelet, US, 1).unwrap();
-    stage.becomes("app", "Pulling").await;
-    stage.cluster.kill(Role::Kubelet, US, 1).await.unwrap();
-    stage.registry.go_on().unwrap();
-    stage.cluster.start(Role::Kubelet, US, 1).unwrap();
-    let pod = stage.is_pulled("app", &digest).await;
+async fn a_kubelet_resumes_after_a_kill_while_waiting_or_pulling() {
+    let mut fixture = Fixture::start("killed").await;
+    let digest = fixture.registry.push("team/app", "v1", 3_000_000).await.unwrap();
+    fixture.create_pod("app", "team/app", &["regcred"]).await;
+    fixture.becomes("app", "SecretNotFound").await;
+    fixture.cluster.kill(Role::Kubelet, US, 1).await.unwrap();
+    fixture.create_secret("regcred", fixture.payload(&fixture.password)).await;
+    fixture.registry.hang().await.unwrap();
+    fixture.cluster.start(Role::Kubelet, US, 1).unwrap();
+    fixture.becomes("app", "Pulling").await;
+    fixture.cluster.kill(Role::Kubelet, US, 1).await.unwrap();
+    fixture.registry.go_on().unwrap();
+    fixture.cluster.start(Role::Kubelet, US, 1).unwrap();
+    let pod = fixture.is_pulled("app", &digest).await;
     // After a clean restart, the kubelet neither pulls the image nor reports the pod again.
-    let asked = stage.registry.requests().unwrap().len();
-    stage.cluster.stop(Role::Kubelet, US, 1).await.unwrap();
-    stage.cluster.start(Role::Kubelet, US, 1).unwrap();
-    stage.create_pod("next", "team/app", &["regcred"]).await;
-    stage.is_pulled("next", &digest).await;
-    assert_eq!(stage.pod("app").await.revision, pod.revision);
-    assert_eq!(stage.registry.requests().unwrap().len(), asked);
+    let requests_before = fixture.registry.requests().unwrap().len();
+    fixture.cluster.stop(Role::Kubelet, US, 1).await.unwrap();
+    fixture.cluster.start(Role::Kubelet, US, 1).unwrap();
+    fixture.create_pod("next", "team/app", &["regcred"]).await;
+    fixture.is_pulled("next", &digest).await;
+    assert_eq!(fixture.pod("app").await.revision, pod.revision);
+    assert_eq!(fixture.registry.requests().unwrap().len(), requests_before);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn of_several_secrets_the_one_that_opens_it_is_found() {
-    let stage = Stage::set("several").await;
-    let digest = stage.registry.push("team/app", "v1", 10_000).await.unwrap();
+async fn a_pull_finds_the_working_secret_among_several() {
+    let fixture = Fixture::start("several").await;
+    let digest = fixture.registry.push("team/app", "v1", 10_000).await.unwrap();
     let elsewhere = Registry::start(&[]).await.unwrap();
-    stage.create_secret("elsewhere", elsewhere.payload(USER, &stage.password)).await;
-    stage.create_secret("wrong", stage.payload("wrong")).await;
-    stage.create_pod("app", "team/app", &["elsewhere", "wrong", "right"]).await;
-    let pod = stage.becomes("app", "SecretNotFound").await;
+    fixture.create_secret("elsewhere", elsewhere.payload(USER, &fixture.password)).await;
+    fixture.create_secret("wrong", fixture.payload("wrong")).await;
+    fixture.create_pod("app", "team/app", &["elsewhere", "wrong", "right"]).await;
+    let pod = fixture.becomes("app", "SecretNotFound").await;
     assert!(condition(&pod).message.contains("default/right"), "{pod:?}");
-    assert!(stage.registry.requests().unwrap().is_empty(), "all of them are waited for");
-    stage.create_secret("right", stage.payload(&stage.password)).await;
-    stage.is_pulled("app", &digest).await;
-    assert!(elsewhere.requests().unwrap().is_empty(), "no credential goes where it is not for");
+    assert!(fixture.registry.requests().unwrap().is_empty(), "the pull waits for all secrets");
+    fixture.create_secret("right", fixture.payload(&fixture.password)).await;
+    fixture.is_pulled("app", &digest).await;
+    assert!(elsewhere.requests().unwrap().is_empty(), "the other registry is not contacted");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_kubelet_reads_what_its_pods_name_and_nothing_else_and_each_try_is_on_record() {
-    let stage = Stage::set("denied").await;
-    stage.create_secret("mine", stage.payload(&stage.password)).await;
-    stage.create_pod("app", "team/none", &["other"]).await;
-    let pod = stage.becomes("app", "SecretNotFound").await;
-    let file = stage.cluster.dir().join("keys").join(format!("kubelet-{US}-1.yaml"));
+async fn a_kubelet_reads_only_its_pods_secrets_and_denials_are_audited() {
+    let fixture = Fixture::start("denied").await;
+    fixture.create_secret("mine", fixture.payload(&fixture.password)).await;
+    fixture.create_pod("app", "team/none", &["other"]).await;
+    let pod = fixture.becomes("app", "SecretNotFound").await;
+    let file = fixture.cluster.dir().join("keys").join(format!("kubelet-{US}-1.yaml"));
     let keys = pi_client::KeyFile::read(&file).unwrap();
     let credential = Some(keys.credential("pi-dev".parse().unwrap()));
-    let kubelet = stage.cluster.client_with(stage.cluster.gateways(), credential, US).unwrap();
+    let kubelet = fixture.cluster.client_with(fixture.cluster.gateways(), credential, US).unwrap();
     let access = |name: &str| secrets::AccessRequest {
         name: name.to_owned(),
-        tenant: stage.tenant.clone(),
+        tenant: fixture.tenant.clone(),
         pod_uid: pod.uid.clone(),
         ..secrets::AccessRequest::default()
     };
@@ -296,7 +296,7 @@ async fn a_kubelet_reads_what_its_pods_name_and_nothing_else_and_each_try_is_on_
     // The kubelet may access the secret that its pod names, which does not exist.
     let error = kubelet.access(access("other"), CallOptions::default()).await.unwrap_err();
     assert_eq!(error.reason(), Some(reason::SECRET_NOT_FOUND), "{error}");
-    let trail = |node: u64| stage.cluster.process(Role::Region, US, node).dir.join("data");
+    let trail = |node: u64| fixture.cluster.process(Role::Region, US, node).dir.join("data");
     let denied = || async {
         let lines: usize =
             (1..=3).map(|node| lines_with(&trail(node), &["access_secret", "PERMISSION_DENIED"])).sum();
@@ -306,16 +306,16 @@ async fn a_kubelet_reads_what_its_pods_name_and_nothing_else_and_each_try_is_on_
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_pages_example_waits_says_why_and_tries_when_its_secret_is_there() {
-    let stage = Stage::set("page").await;
+async fn the_specifications_pod_waits_for_its_secret_and_then_pulls() {
+    let fixture = Fixture::start("page").await;
     let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("pod.yaml");
     // Tests must not contact Docker Hub.
-    let image = stage.registry.reference("janedoe/awesomeapp", "v1");
+    let image = fixture.registry.reference("janedoe/awesomeapp", "v1");
     std::fs::write(&file, super::pods::EXAMPLE.replace("janedoe/awesomeapp:v1", &image)).unwrap();
-    stage.pi.ok(&["create", "-f", file.to_str().unwrap()]).await;
+    fixture.pi.ok(&["create", "-f", file.to_str().unwrap()]).await;
     let status = |expected: &'static [&'static str]| {
-        let pi = &stage.pi;
+        let pi = &fixture.pi;
         move || async move {
             let text = pi.ok(&["describe", "pods", "foo", "-n", "awesomeapps"]).await.out;
             expected.iter().all(|part| text.contains(part)).then_some(text)
@@ -324,7 +324,7 @@ async fn the_pages_example_waits_says_why_and_tries_when_its_secret_is_there() {
     eventually("it waits", status(&["SecretNotFound", "pi secret create myregistrykey -n awesomeapps"]))
         .await
         .unwrap();
-    let server = format!("--docker-server=https://{}/v1/", stage.registry.address());
+    let server = format!("--docker-server=https://{}/v1/", fixture.registry.address());
     let create = [
         "secret",
         "create",
@@ -336,7 +336,7 @@ async fn the_pages_example_waits_says_why_and_tries_when_its_secret_is_there() {
         "--docker-password=x",
         "--docker-email=jane@example.com",
     ];
-    stage.pi.ok(&create).await;
+    fixture.pi.ok(&create).await;
     let tries = status(&["ImagePullBackOff", "rejected the login in secret awesomeapps/myregistrykey"]);
     eventually("it tries", tries).await.unwrap();
 }
@@ -369,8 +369,8 @@ fn written(pid: u32) -> (u64, u64, u64) {
 /// A kubelet's idle traffic must not depend on the number of waiting pods. `PI_E2E_PODS` sets that
 /// number; each tenant has five.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_waiting_costs_does_not_grow_with_the_pods_that_wait() {
-    const LOOK: Duration = Duration::from_secs(5);
+async fn idle_traffic_does_not_grow_with_the_number_of_waiting_pods() {
+    const WINDOW: Duration = Duration::from_secs(5);
     let pods = std::env::var("PI_E2E_PODS").ok().and_then(|it| it.parse().ok()).unwrap_or(100_usize);
     let shape = |spec: &mut Spec| {
         for (key, value) in [("pods_max", "10000"), ("secrets.resync_ms", "3600000")] {
@@ -379,22 +379,22 @@ async fn what_waiting_costs_does_not_grow_with_the_pods_that_wait() {
         // Make heartbeats frequent enough to fall into the measurement.
         spec.region_settings.push(("limits.machine_grace_ms".to_owned(), "4000".to_owned()));
     };
-    let stage = Stage::set_with("many", shape).await;
-    let pid = stage.cluster.process(Role::Kubelet, US, 1).pid.unwrap();
+    let fixture = Fixture::start_with("many", shape).await;
+    let pid = fixture.cluster.process(Role::Kubelet, US, 1).pid.unwrap();
     let idle = async || {
         let (calls, bytes, _) = written(pid);
-        tokio::time::sleep(LOOK).await;
+        tokio::time::sleep(WINDOW).await;
         let (calls_after, bytes_after, memory) = written(pid);
         (calls_after - calls, bytes_after - bytes, memory)
     };
     let before = idle().await;
     let started = Instant::now();
-    let image = stage.registry.reference("team/none", "v1");
+    let image = fixture.registry.reference("team/none", "v1");
     let mut clients = Vec::new();
     for _ in 0..pods.div_ceil(5) {
         let token = pi_auth::Token::new(format!("insecure:{}", tenant("many"))).unwrap();
         let credential = Some(pi_client::Credential::Token(token));
-        clients.push(stage.cluster.client_with(stage.cluster.gateways(), credential, US).unwrap());
+        clients.push(fixture.cluster.client_with(fixture.cluster.gateways(), credential, US).unwrap());
     }
     for client in &clients {
         let create = |number: usize| {
@@ -422,11 +422,15 @@ async fn what_waiting_costs_does_not_grow_with_the_pods_that_wait() {
         eventually("all of a tenant's pods wait", all_wait).await.unwrap();
     }
     let count = clients.len() * 5;
-    println!("{count} pods of {} tenants were bound and told of in {:.1?}", clients.len(), started.elapsed());
+    println!(
+        "{count} pods of {} tenants were bound and reported in {:.1?}",
+        clients.len(),
+        started.elapsed()
+    );
     drop(clients);
     let after = idle().await;
     for (when, (calls, bytes, memory)) in [("no pod", before), ("all waiting", after)] {
-        println!("{when}: {calls} writes of {bytes} bytes in {LOOK:?}, {memory} KiB resident");
+        println!("{when}: {calls} writes of {bytes} bytes in {WINDOW:?}, {memory} KiB resident");
     }
     assert!(after.1 <= 2 * before.1 + 4_096, "{after:?} against {before:?}");
 }

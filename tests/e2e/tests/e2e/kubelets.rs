@@ -2,36 +2,36 @@
 
 use pi_client::{CallOptions, secrets};
 use pi_dev::{Role, Spec, bin_dir};
-use pi_e2e::{Containerd, Pi, Tied, US, eventually};
+use pi_e2e::{Containerd, Pi, Supervised, US, eventually};
 use rustix::process::Signal;
 
-use super::kubelet::Stage;
+use super::kubelet::Fixture;
 
 /// The log message of a kubelet whose machine is held by another kubelet.
 const TAKEN: &str = "another kubelet acts for machine us-central1-1 in region us-central1";
 
 /// A second kubelet with the same credential and machine, but its own data directory.
-struct Beside {
-    process: Tied,
+struct SecondKubelet {
+    process: Supervised,
     dir: tempfile::TempDir,
 }
 
-impl Beside {
-    fn start(stage: &Stage) -> Self {
+impl SecondKubelet {
+    fn start(fixture: &Fixture) -> Self {
         let dir = tempfile::tempdir().unwrap();
-        let config = stage.cluster.process(Role::Kubelet, US, 1).config().display().to_string();
+        let config = fixture.cluster.process(Role::Kubelet, US, 1).config().display().to_string();
         let data = format!("data_dir={}", dir.path().join("data").display());
-        let ca = format!("pull.registry_ca={}", stage.registry.ca().display());
+        let ca = format!("pull.registry_ca={}", fixture.registry.ca().display());
         let arguments = ["--config", &config, "--set", &data, "--set", &ca, "--set", "monitor_listen="];
         let program = bin_dir().unwrap().join("pi-kubelet");
-        let process = Tied::start(&dir.path().join("log"), &program, &arguments).unwrap();
+        let process = Supervised::start(&dir.path().join("log"), &program, &arguments).unwrap();
         Self { process, dir }
     }
 
     async fn is_refused(&self) {
-        let look = || async { self.process.said().contains(TAKEN).then_some(()) };
+        let look = || async { self.process.output().contains(TAKEN).then_some(()) };
         if let Err(error) = eventually("the second kubelet is refused", look).await {
-            panic!("{error}: {}", self.process.said());
+            panic!("{error}: {}", self.process.output());
         }
     }
 
@@ -48,34 +48,34 @@ fn grace(spec: &mut Spec, grace_ms: u64) {
 
 /// The heartbeat timeout is an hour, so the test fails if the restart has to wait for it.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn of_two_kubelets_one_acts_and_a_killed_one_goes_on_at_once_when_it_is_started_again() {
-    let mut stage = Stage::set_with("two", |spec| grace(spec, 3_600_000)).await;
-    let second = Beside::start(&stage);
+async fn a_second_kubelet_is_refused_and_the_first_resumes_after_a_kill() {
+    let mut fixture = Fixture::start_with("two", |spec| grace(spec, 3_600_000)).await;
+    let second = SecondKubelet::start(&fixture);
     second.is_refused().await;
-    stage.create_secret("regcred", stage.payload(&stage.password)).await;
-    let digest = stage.registry.push("team/app", "v1", 10_000).await.unwrap();
-    stage.create_pod("first", "team/app", &["regcred"]).await;
-    stage.is_pulled("first", &digest).await;
+    fixture.create_secret("regcred", fixture.payload(&fixture.password)).await;
+    let digest = fixture.registry.push("team/app", "v1", 10_000).await.unwrap();
+    fixture.create_pod("first", "team/app", &["regcred"]).await;
+    fixture.is_pulled("first", &digest).await;
 
-    stage.cluster.kill(Role::Kubelet, US, 1).await.unwrap();
-    let digest = stage.registry.push("team/next", "v1", 10_000).await.unwrap();
-    stage.create_pod("next", "team/next", &["regcred"]).await;
-    stage.cluster.start(Role::Kubelet, US, 1).unwrap();
-    stage.is_pulled("next", &digest).await;
-    assert!(!second.pulled(), "it was never let in");
+    fixture.cluster.kill(Role::Kubelet, US, 1).await.unwrap();
+    let digest = fixture.registry.push("team/next", "v1", 10_000).await.unwrap();
+    fixture.create_pod("next", "team/next", &["regcred"]).await;
+    fixture.cluster.start(Role::Kubelet, US, 1).unwrap();
+    fixture.is_pulled("next", &digest).await;
+    assert!(!second.pulled(), "the second kubelet must not pull");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_kubelet_that_was_away_for_the_grace_leaves_the_machine_to_who_took_its_place() {
-    let stage = Stage::set_with("away-too-long", |spec| grace(spec, 4_000)).await;
-    stage.create_secret("regcred", stage.payload(&stage.password)).await;
-    let second = Beside::start(&stage);
-    let first = stage.cluster.process(Role::Kubelet, US, 1);
+async fn a_second_kubelet_takes_over_after_the_heartbeat_timeout() {
+    let fixture = Fixture::start_with("away-too-long", |spec| grace(spec, 4_000)).await;
+    fixture.create_secret("regcred", fixture.payload(&fixture.password)).await;
+    let second = SecondKubelet::start(&fixture);
+    let first = fixture.cluster.process(Role::Kubelet, US, 1);
     first.signal(Signal::STOP).unwrap();
-    let digest = stage.registry.push("team/app", "v1", 10_000).await.unwrap();
-    stage.create_pod("app", "team/app", &["regcred"]).await;
-    stage.is_pulled("app", &digest).await;
-    assert!(second.pulled(), "it took the other one's place");
+    let digest = fixture.registry.push("team/app", "v1", 10_000).await.unwrap();
+    fixture.create_pod("app", "team/app", &["regcred"]).await;
+    fixture.is_pulled("app", &digest).await;
+    assert!(second.pulled(), "the second kubelet took over");
 
     first.signal(Signal::CONT).unwrap();
     let log = first.log();
@@ -84,15 +84,15 @@ async fn a_kubelet_that_was_away_for_the_grace_leaves_the_machine_to_who_took_it
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_operator_sees_the_machines_deletes_one_that_is_gone_and_raises_a_quota_of_pods() {
-    let mut stage = Stage::set_with("operator", |spec| {
+async fn an_operator_lists_and_deletes_machines_and_sets_a_pod_quota() {
+    let mut fixture = Fixture::start_with("operator", |spec| {
         spec.kubelets = 2;
         grace(spec, 4_000);
     })
     .await;
-    let operator = Pi::configured(stage.cluster.dir());
+    let operator = Pi::configured(fixture.cluster.dir());
     for name in ["a", "b"] {
-        stage.create_pod(name, "team/none", &["absent"]).await;
+        fixture.create_pod(name, "team/none", &["absent"]).await;
     }
     let both_are_ready = || async {
         let table = operator.ok(&["machine", "list"]).await.out;
@@ -102,64 +102,64 @@ async fn an_operator_sees_the_machines_deletes_one_that_is_gone_and_raises_a_quo
     };
     assert_eq!(eventually("both machines are ready, with a pod each", both_are_ready).await.unwrap(), 3);
 
-    stage.cluster.kill(Role::Kubelet, US, 2).await.unwrap();
+    fixture.cluster.kill(Role::Kubelet, US, 2).await.unwrap();
     let is_deleted = || async {
         let ran = operator.run(&["machine", "delete", "us-central1-2"]).await.ok()?;
         assert!(ran.code == 0 || ran.err.contains("may be alive"), "{ran:?}");
         (ran.out == "machine \"us-central1-2\" deleted\n").then_some(())
     };
-    eventually("it is taken for lost, and deleted", is_deleted).await.unwrap();
+    eventually("the machine times out and is deleted", is_deleted).await.unwrap();
     for name in ["a", "b"] {
         let moved = || async {
-            let node = stage.pod(name).await.status.unwrap().node_name;
+            let node = fixture.pod(name).await.status.unwrap().node_name;
             (node == "us-central1-1").then_some(())
         };
         eventually("the other machine has the pods of both", moved).await.unwrap();
     }
 
-    let set = operator.ok(&["cluster", "set-quota", &stage.tenant, "--pods=30"]).await.out;
-    assert_eq!(set, format!("tenant/{} pod: 2/30, secret: 0/8\n", stage.tenant));
-    let info = stage.pi.ok(&["info"]).await.out;
+    let set = operator.ok(&["cluster", "set-quota", &fixture.tenant, "--pods=30"]).await.out;
+    assert_eq!(set, format!("tenant/{} pod: 2/30, secret: 0/8\n", fixture.tenant));
+    let info = fixture.pi.ok(&["info"]).await.out;
     assert!(info.contains("Resources:  pod: 2/30, secret: 0/8"), "{info}");
 }
 
 /// The kubelet passes the credential to the runtime in the pull request.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_container_runtime_pulls_a_private_image_with_the_pods_secret() {
-    if let Some(why) = Containerd::is_missing() {
+    if let Some(why) = Containerd::skip_reason() {
         println!("SKIPPED: {why}");
         return;
     }
     let runtime = Containerd::start().await.unwrap();
     let endpoint = runtime.endpoint();
-    let stage = Stage::set_with("runtime", |spec| {
+    let fixture = Fixture::start_with("runtime", |spec| {
         spec.kubelet_settings.push(("cri".to_owned(), endpoint));
     })
     .await;
-    runtime.trust(&stage.registry).unwrap();
-    stage.registry.push("team/app", "v1", 100_000).await.unwrap();
-    stage.create_secret("regcred", stage.payload("wrong")).await;
-    stage.create_pod("app", "team/app", &["regcred"]).await;
-    let pod = stage.becomes("app", "ImagePullBackOff").await;
+    runtime.trust(&fixture.registry).unwrap();
+    fixture.registry.push("team/app", "v1", 100_000).await.unwrap();
+    fixture.create_secret("regcred", fixture.payload("wrong")).await;
+    fixture.create_pod("app", "team/app", &["regcred"]).await;
+    let pod = fixture.becomes("app", "ImagePullBackOff").await;
     let message = &pod.status.as_ref().unwrap().containers[0].message;
     let cause = format!(
         "401 Unauthorized: {} rejected the login in secret default/regcred",
-        stage.registry.address()
+        fixture.registry.address()
     );
     assert!(message.contains(&cause), "{message}");
     assert_eq!(runtime.images().unwrap(), [""; 0]);
 
     let request = secrets::UpdateRequest {
         name: "regcred".to_owned(),
-        payload: Some(stage.payload(&stage.password)),
+        payload: Some(fixture.payload(&fixture.password)),
         ..secrets::UpdateRequest::default()
     };
-    stage.client.update(request, CallOptions::default()).await.unwrap();
-    let pod = stage.becomes("app", "ImagesPulled").await;
+    fixture.client.update(request, CallOptions::default()).await.unwrap();
+    let pod = fixture.becomes("app", "ImagesPulled").await;
     let id = &pod.status.as_ref().unwrap().containers[0].image_id;
     let images = runtime.images().unwrap();
     assert!(
-        images.contains(&stage.registry.reference("team/app", "v1")) && images.contains(id),
+        images.contains(&fixture.registry.reference("team/app", "v1")) && images.contains(id),
         "{images:?}: {id}"
     );
 }

@@ -28,9 +28,9 @@ fn create(name: &str) -> secrets::CreateRequest {
 }
 
 /// A server that is a direct child of the test, so that its exit code is available.
-struct Own(std::process::Child);
+struct ChildServer(std::process::Child);
 
-impl Own {
+impl ChildServer {
     /// Starts a process of the cluster again, as `pi-dev` does.
     fn start(cluster: &TestCluster, role: Role, region: &str, node: u64) -> Self {
         let process = cluster.process(role, region, node);
@@ -64,7 +64,7 @@ impl Own {
     }
 }
 
-impl Drop for Own {
+impl Drop for ChildServer {
     fn drop(&mut self) {
         let _ = self.0.kill();
         let _ = self.0.wait();
@@ -74,13 +74,13 @@ impl Drop for Own {
 /// Collects a process's health statuses until the connection closes.
 async fn health(connector: Connector, address: String) -> Vec<ServingStatus> {
     let mut client = HealthClient::new(channel(connector, &address).await.unwrap());
-    let mut said = Vec::new();
+    let mut reported = Vec::new();
     let request = HealthCheckRequest { service: String::new() };
     let mut stream = client.watch(request).await.unwrap().into_inner();
     while let Ok(Some(answer)) = stream.message().await {
-        said.push(answer.status());
+        reported.push(answer.status());
     }
-    said
+    reported
 }
 
 async fn is_serving(connector: Connector, address: &str) -> Option<()> {
@@ -93,14 +93,14 @@ async fn is_serving(connector: Connector, address: &str) -> Option<()> {
 /// Restarts every node twice under load: first as a child of the test, then by SIGTERM, leader
 /// first.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn on_sigterm_a_node_says_not_serving_first_and_ends_with_0_and_writing_goes_on() {
+async fn on_sigterm_a_node_reports_not_serving_and_no_write_fails() {
     let mut cluster = TestCluster::start("sigterm", one_region).await.unwrap();
     let load = Load::start(&cluster, US, 4).await.unwrap();
     load.progress(50).await.unwrap();
     let mut nodes = Vec::new();
     for node in 1..=3 {
         cluster.stop(Role::Region, US, node).await.unwrap();
-        nodes.push((node, Own::start(&cluster, Role::Region, US, node)));
+        nodes.push((node, ChildServer::start(&cluster, Role::Region, US, node)));
         await_caught_up(&cluster, US, node).await.unwrap();
     }
     let leads = async |node: u64| cluster.node_status(US, node).await.is_ok_and(|s| s.role == "leader");
@@ -130,7 +130,7 @@ async fn on_sigterm_a_node_says_not_serving_first_and_ends_with_0_and_writing_go
     history.verify().await.unwrap();
     await_equal_replicas(&cluster, US).await.unwrap();
     println!(
-        "{} writes acknowledged, {} outcomes asked again; longest write gap {:.2?}",
+        "{} writes acknowledged, {} unknown outcomes retried; longest write gap {:.2?}",
         history.acknowledged(),
         history.unknown(),
         history.longest_gap()
@@ -139,10 +139,10 @@ async fn on_sigterm_a_node_says_not_serving_first_and_ends_with_0_and_writing_go
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn on_sigterm_a_gateway_says_not_serving_first_finishes_what_is_under_way_and_ends_with_0() {
+async fn on_sigterm_a_gateway_reports_not_serving_and_exits_with_0() {
     let mut cluster = TestCluster::start("gateway", one_region).await.unwrap();
     cluster.stop(Role::Gateway, "", 1).await.unwrap();
-    let mut own = Own::start(&cluster, Role::Gateway, "", 1);
+    let mut own = ChildServer::start(&cluster, Role::Gateway, "", 1);
     cluster.ready().await.unwrap();
     let client = cluster.client(&tenant("gateway"), US).await.unwrap();
     client.create(create("one"), CallOptions::default()).await.unwrap();
@@ -150,17 +150,17 @@ async fn on_sigterm_a_gateway_says_not_serving_first_finishes_what_is_under_way_
     let connector = connector(&cluster).unwrap();
     let status = tokio::spawn(health(connector.clone(), address.clone()));
     let serving = || is_serving(connector.clone(), &address);
-    eventually("the gateway says that it serves", serving).await.unwrap();
+    eventually("the gateway reports SERVING", serving).await.unwrap();
     let started = Instant::now();
     own.terminate();
     assert_eq!(own.exit_code().await, Some(0));
     println!("the gateway ended within {:.2?}", started.elapsed());
-    let said = status.await.unwrap();
-    assert_eq!(said, [ServingStatus::Serving, ServingStatus::NotServing]);
+    let reported = status.await.unwrap();
+    assert_eq!(reported, [ServingStatus::Serving, ServingStatus::NotServing]);
 }
 
 #[tokio::test]
-async fn a_node_whose_data_is_gone_or_anothers_is_refused_with_the_remedy() {
+async fn a_node_with_missing_or_foreign_data_refuses_to_start() {
     let mut cluster = TestCluster::start("wiped", one_region).await.unwrap();
     let leader = cluster.await_leader(US).await.unwrap();
     let (wiped, other) = (leader % 3 + 1, (leader + 1) % 3 + 1);
@@ -198,15 +198,15 @@ async fn a_node_whose_data_is_gone_or_anothers_is_refused_with_the_remedy() {
 }
 
 #[tokio::test]
-async fn a_member_that_comes_back_under_its_id_with_an_empty_disk_forms_no_majority_that_forgot_a_write() {
+async fn a_wiped_member_cannot_form_a_majority_that_lost_a_write() {
     let mut cluster = TestCluster::start("amnesia", one_region).await.unwrap();
     let leader = cluster.await_leader(US).await.unwrap();
-    let (away, wiped) = (leader % 3 + 1, (leader + 1) % 3 + 1);
+    let (lagging, wiped) = (leader % 3 + 1, (leader + 1) % 3 + 1);
     let tenant = tenant("amnesia");
     let client = cluster.client(&tenant, US).await.unwrap();
 
     // Only the leader and the node that will be wiped store this write.
-    cluster.stop(Role::Region, US, away).await.unwrap();
+    cluster.stop(Role::Region, US, lagging).await.unwrap();
     client.create(create("kept"), CallOptions::default()).await.unwrap();
     cluster.kill(Role::Region, US, wiped).await.unwrap();
     let process = cluster.process(Role::Region, US, wiped);
@@ -217,11 +217,11 @@ async fn a_member_that_comes_back_under_its_id_with_an_empty_disk_forms_no_major
     cluster.kill(Role::Region, US, leader).await.unwrap();
 
     // A majority runs, but neither of its nodes has the write.
-    cluster.start(Role::Region, US, away).unwrap();
+    cluster.start(Role::Region, US, lagging).unwrap();
     cluster.start(Role::Region, US, wiped).unwrap();
     let refused = format!("node {wiped} became a member with store");
-    let said = || async { std::fs::read_to_string(&log).ok().filter(|text| text.contains(&refused)) };
-    eventually("the wiped node says what is wrong", said).await.unwrap();
+    let reported = || async { std::fs::read_to_string(&log).ok().filter(|text| text.contains(&refused)) };
+    eventually("the wiped node logs the cause", reported).await.unwrap();
     let rounds = 20;
     for _ in 0..rounds {
         let led = cluster.leader(US).await;
@@ -258,7 +258,7 @@ async fn processes(dir: &Path) -> Vec<Value> {
 }
 
 #[tokio::test]
-async fn a_second_up_resumes_what_died_and_leaves_the_rest_alone() {
+async fn a_second_up_restarts_only_dead_processes() {
     let cluster = TestCluster::start("resume", one_region).await.unwrap();
     let dir = cluster.dir();
     let client = cluster.client(&tenant("resume"), US).await.unwrap();
@@ -318,7 +318,7 @@ async fn a_second_up_resumes_what_died_and_leaves_the_rest_alone() {
 
 /// A failed write to stdout, as in `pi-dev up | head`, must not fail the command.
 #[tokio::test]
-async fn pi_dev_does_not_mind_that_nobody_takes_what_it_prints() {
+async fn pi_dev_ignores_write_errors_on_stdout() {
     let cluster = shared().await.unwrap();
     // Every write to `/dev/full` fails.
     let full = std::fs::OpenOptions::new().write(true).open("/dev/full").unwrap();

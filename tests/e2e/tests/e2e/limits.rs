@@ -18,7 +18,7 @@ async fn client(cluster: &Cluster, endpoint: &str, tenant: &str) -> Client {
 }
 
 /// Runs `count` concurrent creates, spread over `clients`, and counts the outcomes.
-async fn create_at_once(clients: &[Client], count: usize) -> BTreeMap<String, usize> {
+async fn create_concurrently(clients: &[Client], count: usize) -> BTreeMap<String, usize> {
     let mut creating = JoinSet::new();
     for (number, client) in clients.iter().cycle().take(count).enumerate() {
         let client = client.clone();
@@ -54,7 +54,7 @@ async fn count(client: &Client) -> Result<usize> {
 async fn of_64_concurrent_creates_of_one_tenant_exactly_8_succeed() {
     let cluster = shared().await.unwrap();
     let client = client(&cluster, &cluster.gateways()[0], &tenant("quota")).await;
-    assert_eq!(create_at_once(std::slice::from_ref(&client), 64).await, eight_of_64());
+    assert_eq!(create_concurrently(std::slice::from_ref(&client), 64).await, eight_of_64());
     assert_eq!(count(&client).await.unwrap(), 8);
     await_equal_replicas(&cluster, US).await.unwrap();
 }
@@ -68,7 +68,7 @@ async fn of_64_concurrent_creates_through_two_gateways_exactly_8_succeed() {
         clients.push(client(&cluster, &gateway, &tenant).await);
     }
     assert_eq!(clients.len(), 2);
-    assert_eq!(create_at_once(&clients, 64).await, eight_of_64());
+    assert_eq!(create_concurrently(&clients, 64).await, eight_of_64());
     for client in &clients {
         assert_eq!(count(client).await.unwrap(), 8);
     }

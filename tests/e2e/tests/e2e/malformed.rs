@@ -48,8 +48,8 @@ fn wrong_messages() -> Vec<(&'static str, Vec<u8>)> {
         ("no region", Vec::new()),
         ("an empty region", field(1, b"")),
         ("an unknown region", field(1, b"mars-north1")),
-        ("a region that is no name", field(1, b"../../etc/passwd\0")),
-        ("a region that is no UTF-8", field(1, b"\xff\xfe")),
+        ("an invalid region name", field(1, b"../../etc/passwd\0")),
+        ("a region that is not UTF-8", field(1, b"\xff\xfe")),
         ("a region of 60,000 bytes", field(1, &[b'a'; 60_000])),
         ("the last of two regions, which is unknown", [in_us(&[]), field(1, b"mars-north1")].concat()),
         ("a region of another type", vec![0x08, 0x01]),
@@ -58,7 +58,7 @@ fn wrong_messages() -> Vec<(&'static str, Vec<u8>)> {
         ("a varint without an end", in_us(&[0xff; 12])),
         ("an unmatched end of a group", in_us(&[0x14])),
         ("fields of the wrong wire type", in_us(&[0x10, 0x01, 0x18, 0x01, 0x39, 0, 0, 0, 0, 0, 0, 0, 0])),
-        ("text that is no UTF-8", in_us(&[field(2, b"\xc3\x28"), field(3, b"\xc3\x28")].concat())),
+        ("text that is not UTF-8", in_us(&[field(2, b"\xc3\x28"), field(3, b"\xc3\x28")].concat())),
         ("nothing but noise", vec![0xa5; 300]),
     ]
 }
@@ -68,7 +68,7 @@ const LIST_REGIONS: &str = "/pi.regions.v1.Regions/ListRegions";
 
 /// Asserts an error that has our `ErrorInfo` and is not an internal failure.
 #[track_caller]
-fn is_our_refusal(answer: &Answer, what: &str) {
+fn assert_refusal(answer: &Answer, what: &str) {
     let Some(details) = answer.details() else { panic!("{what}: {answer:?}") };
     assert!(details.reason.is_some(), "{what}: an error without our ErrorInfo: {answer:?}");
     assert!(
@@ -79,7 +79,7 @@ fn is_our_refusal(answer: &Answer, what: &str) {
 }
 
 /// Asserts that no process exited or panicked, and that both regions accept writes.
-async fn all_is_well(cluster: &Shared) {
+async fn assert_healthy(cluster: &Shared) {
     for process in cluster.processes() {
         assert!(process.alive(), "{} died; see {}", process.name(), process.log().display());
         let log = std::fs::read_to_string(process.log()).unwrap();
@@ -110,14 +110,14 @@ async fn malformed_messages_at_every_method_are_refused_with_a_reason() {
             if enough && ["GetRegion", "List", "Watch"].iter().any(|name| method.ends_with(name)) {
                 continue;
             }
-            is_our_refusal(&answer, &format!("{method} with {what}"));
+            assert_refusal(&answer, &format!("{method} with {what}"));
         }
     }
-    all_is_well(&cluster).await;
+    assert_healthy(&cluster).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_gateway_lists_the_regions_for_a_region_that_is_not_there_and_takes_the_last_of_several() {
+async fn an_unknown_region_is_explained_and_the_last_region_field_wins() {
     let cluster = shared().await.unwrap();
     let tenant = tenant("field-one");
     let connection = Connection::open(&cluster, &cluster.gateways()[0]).await.unwrap();
@@ -143,19 +143,19 @@ async fn oversized_messages_at_every_method_are_refused_with_a_reason() {
         for bytes in [limit + 1, 5 << 20] {
             let message = in_us(&field(99, &vec![b'x'; bytes]));
             let answer = connection.call(&Call::new(method, &tenant, &message)).await;
-            is_our_refusal(&answer, &format!("{method} with {} bytes", message.len()));
+            assert_refusal(&answer, &format!("{method} with {} bytes", message.len()));
         }
         // A length prefix of 4 GiB.
         let mut body = BytesMut::from(&[0, 0xff, 0xff, 0xff, 0xff][..]);
         body.put_slice(&in_us(&[]));
         let call = Call { body: body.freeze(), ..Call::new(method, &tenant, &[]) };
-        is_our_refusal(&connection.call(&call).await, &format!("{method} with a frame of 4 GiB"));
+        assert_refusal(&connection.call(&call).await, &format!("{method} with a frame of 4 GiB"));
     }
-    all_is_well(&cluster).await;
+    assert_healthy(&cluster).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn broken_frames_and_headers_are_refused_and_harm_nobody() {
+async fn invalid_frames_and_headers_are_refused_without_affecting_others() {
     let cluster = shared().await.unwrap();
     let tenant = tenant("frames");
     let list = "/pi.secrets.v1.Secrets/List";
@@ -165,13 +165,13 @@ async fn broken_frames_and_headers_are_refused_and_harm_nobody() {
         ("no message at all", Bytes::new()),
         ("half a frame's head", Bytes::from_static(&[0, 0])),
         ("less than the frame says", Bytes::from_static(&[0, 0, 0, 0, 9, 1])),
-        ("a compressed message without saying how", Bytes::from(compressed)),
+        ("a compressed message without grpc-encoding", Bytes::from(compressed)),
         ("two messages", [frame(&in_us(&[])), frame(&in_us(&[]))].concat().into()),
         ("a flag that does not exist", Bytes::from_static(&[7, 0, 0, 0, 0])),
     ];
     let connection = Connection::open(&cluster, &cluster.gateways()[0]).await.unwrap();
     for (what, body) in &bodies {
-        is_our_refusal(&connection.call(&Call { body: body.clone(), ..ok.clone() }).await, what);
+        assert_refusal(&connection.call(&Call { body: body.clone(), ..ok.clone() }).await, what);
     }
     let refused = connection
         .call(&Call { body: bodies[3].1.clone(), ..ok.clone() }.header("grpc-encoding", "gzip"))
@@ -193,20 +193,20 @@ async fn broken_frames_and_headers_are_refused_and_harm_nobody() {
     for (what, call) in [
         ("no credential", ok.clone().header("authorization", "")),
         ("a credential of another kind", ok.clone().header("authorization", "Basic Ym9iOnB3")),
-        ("a tenant that is no name", ok.clone().header("authorization", "Bearer insecure:../acme")),
-        ("a timeout that is none", ok.clone().header("grpc-timeout", "soon")),
+        ("an invalid tenant name", ok.clone().header("authorization", "Bearer insecure:../acme")),
+        ("an invalid timeout", ok.clone().header("grpc-timeout", "soon")),
     ] {
-        is_our_refusal(&connection.call(&call).await, what);
+        assert_refusal(&connection.call(&call).await, what);
     }
     let mutation = Call::new("/pi.secrets.v1.Secrets/Delete", &tenant, &in_us(&field(3, b"x")));
     for (what, id) in [
-        ("a request id that is none", "1"),
-        ("a random one, not by time", "9f1b6e0e-7d3c-4a55-8a0e-1f0f4d2b7c11"),
+        ("an invalid request id", "1"),
+        ("a UUIDv4", "9f1b6e0e-7d3c-4a55-8a0e-1f0f4d2b7c11"),
         ("one from 1970", "00000000-0000-7000-8000-000000000000"),
         ("one of the far future", "ffffffff-ffff-7fff-bfff-ffffffffffff"),
     ] {
         let answer = connection.call(&mutation.clone().header("pi-request-id", id)).await;
-        is_our_refusal(&answer, what);
+        assert_refusal(&answer, what);
         assert_eq!(answer.details().unwrap().code, Code::InvalidArgument, "{what}: {answer:?}");
     }
     for path in [
@@ -217,15 +217,19 @@ async fn broken_frames_and_headers_are_refused_and_harm_nobody() {
         "/pi.raft.v1.Raft/Vote",
     ] {
         let answer = connection.call(&Call { path: path.to_owned(), ..ok.clone() }).await;
-        is_our_refusal(&answer, path);
+        assert_refusal(&answer, path);
         assert_eq!(answer.details().unwrap().code, Code::Unimplemented, "{path}: {answer:?}");
     }
     let huge = Connection::open(&cluster, &cluster.gateways()[0]).await.unwrap();
     let answer = huge.call(&ok.clone().header("x-huge", "x".repeat(100_000))).await;
     assert!(!matches!(answer, Answer::Status(ref status) if status.code() == Code::Ok), "{answer:?}");
     let answer = connection.call(&ok).await;
-    assert_eq!(answer.details().map(|details| details.code), Some(Code::Ok), "others go on: {answer:?}");
-    all_is_well(&cluster).await;
+    assert_eq!(
+        answer.details().map(|details| details.code),
+        Some(Code::Ok),
+        "other connections still work: {answer:?}"
+    );
+    assert_healthy(&cluster).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -240,16 +244,16 @@ async fn a_request_that_never_ends_is_refused_at_its_deadline_at_every_method() 
         calls.spawn(async move {
             let answer = tokio::time::timeout(pi_e2e::PATIENCE, connection.call(&call)).await;
             let answer = answer.unwrap_or_else(|_| panic!("{method}: no answer"));
-            is_our_refusal(&answer, &method);
+            assert_refusal(&answer, &method);
             assert_eq!(answer.details().unwrap().code, Code::DeadlineExceeded, "{method}: {answer:?}");
         });
     }
     calls.join_all().await;
-    all_is_well(&cluster).await;
+    assert_healthy(&cluster).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn random_bytes_behind_a_good_region_never_break_anything() {
+async fn random_fields_after_a_valid_region_break_no_server() {
     let cluster = shared().await.unwrap();
     let tenant = tenant("random");
     let seed = rand::random::<u64>();
@@ -267,12 +271,12 @@ async fn random_bytes_behind_a_good_region_never_break_anything() {
                     Answer::Status(status) if status.code() == Code::Ok => {}
                     // Only gateways implement this method.
                     _ if method == LIST_REGIONS => {}
-                    _ => is_our_refusal(&answer, &format!("seed={seed}: {method}")),
+                    _ => assert_refusal(&answer, &format!("seed={seed}: {method}")),
                 }
             }
         }
     }
-    all_is_well(&cluster).await;
+    assert_healthy(&cluster).await;
 }
 
 /// Bytes that look a little like fields, so that some of them get past the decoder.
@@ -295,7 +299,7 @@ fn noise(random: &mut StdRng) -> Vec<u8> {
 }
 
 #[tokio::test]
-async fn requests_that_are_not_grpc_count_against_the_rate_limit_of_their_address() {
+async fn non_grpc_requests_count_against_the_address_rate_limit() {
     let shape = |spec: &mut pi_dev::Spec| {
         pi_e2e::one_region(spec);
         spec.gateway_settings.push(("limits.public_per_address_per_s".into(), "10".into()));

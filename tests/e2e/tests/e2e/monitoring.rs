@@ -39,12 +39,12 @@ fn reference(prefix: &str) -> BTreeSet<String> {
 }
 
 /// Converts `/metrics` output to rows in the reference's format.
-fn rows(told: &str) -> BTreeSet<String> {
+fn rows(metrics: &str) -> BTreeSet<String> {
     let about = |what: &str, name: &str| {
-        let line = told.lines().find_map(|line| line.strip_prefix(&format!("# {what} {name} ")));
+        let line = metrics.lines().find_map(|line| line.strip_prefix(&format!("# {what} {name} ")));
         line.unwrap_or("–").to_owned()
     };
-    let names = told.lines().filter_map(|line| line.strip_prefix("# TYPE ")?.split(' ').next());
+    let names = metrics.lines().filter_map(|line| line.strip_prefix("# TYPE ")?.split(' ').next());
     let row = |name: &str| {
         let kind = about("TYPE", name);
         let suffix = match kind.as_str() {
@@ -57,21 +57,21 @@ fn rows(told: &str) -> BTreeSet<String> {
     names.map(row).collect()
 }
 
-fn must_be_as_listed(told: &str, prefix: &str) {
-    let (told, listed) = (rows(told), reference(prefix));
+fn assert_matches_reference(metrics: &str, prefix: &str) {
+    let (metrics, listed) = (rows(metrics), reference(prefix));
     let only = |these: &BTreeSet<String>, those: &BTreeSet<String>| {
         these.difference(those).cloned().collect::<Vec<_>>().join("\n")
     };
     assert!(
-        told == listed && !told.is_empty(),
+        metrics == listed && !metrics.is_empty(),
         "docs/reference/metrics.md lacks:\n{}\nand has too much:\n{}",
-        only(&told, &listed),
-        only(&listed, &told)
+        only(&metrics, &listed),
+        only(&listed, &metrics)
     );
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn every_process_tells_what_the_reference_lists_and_names_no_tenant() {
+async fn exported_metrics_match_the_reference_and_name_no_tenant() {
     let shape = |spec: &mut pi_dev::Spec| {
         one_region(spec);
         spec.kubelets = 1;
@@ -95,9 +95,9 @@ async fn every_process_tells_what_the_reference_lists_and_names_no_tenant() {
     // Only the node that led at the time has counted the refusal.
     let counted = || async {
         for node in 1..=3 {
-            let (_, told) = get(cluster.process(Role::Region, US, node), "/metrics").await?;
-            if told.contains("reason=\"QUOTA_EXCEEDED\"} 1\n") {
-                return Some(told);
+            let (_, metrics) = get(cluster.process(Role::Region, US, node), "/metrics").await?;
+            if metrics.contains("reason=\"QUOTA_EXCEEDED\"} 1\n") {
+                return Some(metrics);
             }
         }
         None
@@ -107,15 +107,15 @@ async fn every_process_tells_what_the_reference_lists_and_names_no_tenant() {
         node.contains("method=\"pi.secrets.v1.Secrets/Create\",code=\"RESOURCE_EXHAUSTED\"} 1\n"),
         "{node}"
     );
-    must_be_as_listed(&node, "pi_region_");
+    assert_matches_reference(&node, "pi_region_");
     let of_region = format!("pi_gateway_requests_total{{region=\"{US}\",code=\"RESOURCE_EXHAUSTED\"}} 1\n");
     let gateway = answers(cluster.process(Role::Gateway, "", 1), "/metrics", 200, &of_region).await;
-    must_be_as_listed(&gateway, "pi_gateway_");
+    assert_matches_reference(&gateway, "pi_gateway_");
     let acting = "pi_kubelet_acting 1\n";
     let kubelet = answers(cluster.process(Role::Kubelet, US, 1), "/metrics", 200, acting).await;
-    must_be_as_listed(&kubelet, "pi_kubelet_");
-    for told in [node, gateway, kubelet] {
-        assert!(!told.contains(&tenant), "{told}");
+    assert_matches_reference(&kubelet, "pi_kubelet_");
+    for metrics in [node, gateway, kubelet] {
+        assert!(!metrics.contains(&tenant), "{metrics}");
     }
 
     for process in cluster.processes() {
@@ -143,9 +143,12 @@ async fn monitoring_in_plain_http_is_refused_beyond_loopback() {
     let mut gateway = Command::new(bin_dir().unwrap().join("pi-gateway"));
     gateway.arg("--config").arg(process.config()).args(["--set", "monitor_listen=0.0.0.0:7104"]);
     let output = gateway.output().unwrap();
-    let said = String::from_utf8_lossy(&output.stderr);
-    assert_eq!(output.status.code(), Some(1), "{said}");
-    assert!(said.contains("key `monitor_listen`: found 0.0.0.0:7104") && said.contains("loopback"), "{said}");
+    let printed = String::from_utf8_lossy(&output.stderr);
+    assert_eq!(output.status.code(), Some(1), "{printed}");
+    assert!(
+        printed.contains("key `monitor_listen`: found 0.0.0.0:7104") && printed.contains("loopback"),
+        "{printed}"
+    );
 }
 
 #[tokio::test]
@@ -169,10 +172,10 @@ async fn gateways_and_nodes_report_the_health_of_every_public_service() {
 }
 
 #[test]
-fn alerts_and_dashboard_ask_for_metrics_that_exist() {
+fn alerts_and_dashboard_use_only_existing_metrics() {
     let listed = reference("pi_");
     let listed: BTreeSet<&str> = listed.iter().filter_map(|row| row.split('`').nth(1)).collect();
-    let mut asked = 0;
+    let mut used = 0;
     for file in ["alerts.yml", "alerts-central.yml", "dashboard.json"] {
         let text = read(&format!("deploy/prometheus/{file}"));
         let words = text.split(|c: char| !c.is_ascii_alphanumeric() && c != '_');
@@ -184,8 +187,8 @@ fn alerts_and_dashboard_ask_for_metrics_that_exist() {
                 listed.contains(name.unwrap_or(word)),
                 "{file}: {word} is not in docs/reference/metrics.md"
             );
-            asked += 1;
+            used += 1;
         }
     }
-    assert!(asked > 20, "{asked} metrics are asked for");
+    assert!(used > 20, "{used} metrics are used");
 }

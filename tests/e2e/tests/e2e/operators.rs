@@ -6,7 +6,7 @@ use pi_e2e::{Pi, TestCluster, US, eventually, one_region};
 use super::signals::edit;
 
 #[tokio::test]
-async fn the_last_operator_goes_only_by_force_and_a_configured_one_takes_its_place() {
+async fn disabling_the_last_operator_needs_force_and_is_recoverable() {
     let mut cluster = TestCluster::start("last-operator", one_region).await.unwrap();
     let pi = Pi::configured(cluster.dir());
     let config = std::fs::read_to_string(cluster.process(Role::Region, US, 1).config()).unwrap();

@@ -12,7 +12,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use pi_client::{CallOptions, Client, secrets};
 use pi_dev::{Role, bin_dir};
-use pi_e2e::{Pi, Ran, Registry, TestCluster, US, canary, one_region, shared, tenant};
+use pi_e2e::{CommandOutput, Pi, Registry, TestCluster, US, canary, one_region, shared, tenant};
 use pi_types::docker_config::Keyring;
 use pi_types::document::Node;
 use serde::Deserialize;
@@ -50,7 +50,7 @@ impl Machine {
     }
 
     /// Runs a program in the machine's environment, on a blocking thread.
-    async fn run(&self, words: &[&str], input: &str) -> Ran {
+    async fn run(&self, words: &[&str], input: &str) -> CommandOutput {
         let own = bin_dir().unwrap();
         let path = std::env::var_os("PATH").unwrap_or_default();
         let path = std::env::join_paths([own].into_iter().chain(std::env::split_paths(&path))).unwrap();
@@ -67,7 +67,7 @@ impl Machine {
         });
         let output = output.await.unwrap();
         let text = |bytes| String::from_utf8(bytes).unwrap();
-        let ran = Ran {
+        let ran = CommandOutput {
             code: output.status.code().unwrap_or(-1),
             out: text(output.stdout),
             err: text(output.stderr),
@@ -88,10 +88,10 @@ impl Machine {
         let ran = self.run(words, input).await;
         assert!(started.elapsed() < PATIENCE, "{words:?} took {:?}", started.elapsed());
         assert_eq!(ran.code, 1, "{words:?}: {ran:#?}");
-        let said = ran.err.strip_prefix(&format!("{}: ", words[0])).unwrap_or_else(|| panic!("{ran:#?}"));
-        let expected = if words[0] == "pi-credential-provider" { "" } else { said };
+        let printed = ran.err.strip_prefix(&format!("{}: ", words[0])).unwrap_or_else(|| panic!("{ran:#?}"));
+        let expected = if words[0] == "pi-credential-provider" { "" } else { printed };
         assert!(ran.out == expected || ran.out == NOT_FOUND, "{ran:#?}");
-        said.to_owned()
+        printed.to_owned()
     }
 
     async fn ask_provider(&self, args: &[&str], image: &str) -> Answer {
@@ -193,7 +193,7 @@ fn has_engine() -> bool {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn skopeo_podman_and_docker_pull_with_the_password_that_is_in_pi_now() {
+async fn skopeo_podman_and_docker_pull_with_the_current_password() {
     let (first, second) = (password("first"), password("second"));
     let registry = Registry::start(&[(USER, &first)]).await.unwrap();
     registry.push("team/app", "v1", 10_000).await.unwrap();
@@ -294,7 +294,7 @@ async fn docker_build_and_login_use_pi_as_their_store() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_kubelet_takes_every_answer_and_keeps_none_beyond_the_credentials_end() {
+async fn provider_responses_are_valid_and_never_cached_past_expiry() {
     let cluster = shared().await.unwrap();
     let tenant = tenant("kubelet-plugin");
     let client = cluster.client(&tenant, US).await.unwrap();
@@ -368,7 +368,7 @@ async fn a_kubelet_takes_every_answer_and_keeps_none_beyond_the_credentials_end(
 type Case<'a> = (&'a [&'a str], &'a str, &'a str);
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_plugin_without_an_answer_ends_soon_and_says_what_to_do() {
+async fn a_failing_plugin_exits_in_time_and_names_the_remedy() {
     let mut cluster = TestCluster::start("plugin-faults", one_region).await.unwrap();
     let tenant = tenant("faults");
     let client = cluster.client(&tenant, US).await.unwrap();
@@ -405,8 +405,8 @@ async fn a_plugin_without_an_answer_ends_soon_and_says_what_to_do() {
         (&["pi-credential-provider", "--cash=1"], "", "unknown option --cash"),
     ];
     for (words, input, expected) in faults {
-        let said = machine.fault(words, input).await;
-        assert!(said.contains(expected), "{words:?} {input}: {said}");
+        let printed = machine.fault(words, input).await;
+        assert!(printed.contains(expected), "{words:?} {input}: {printed}");
     }
     let chosen = machine.ask_provider(&["--secret=two"], "r.example.com/app").await;
     assert_eq!(chosen.password(), Some(format!("{secret}two").as_str()));
@@ -428,8 +428,8 @@ async fn a_plugin_without_an_answer_ends_soon_and_says_what_to_do() {
     let operator = Pi::configured(cluster.dir());
     operator.ok(&["credential", "disable", key]).await;
     for (words, input) in [(get, "r.example.com".to_owned()), (provider, request("r.example.com/a"))] {
-        let said = machine.fault(words, &input).await;
-        assert!(said.contains("this credential is disabled: ask an operator"), "{said}");
+        let printed = machine.fault(words, &input).await;
+        assert!(printed.contains("this credential is disabled: ask an operator"), "{printed}");
     }
     operator.ok(&["credential", "enable", key]).await;
 
@@ -437,15 +437,21 @@ async fn a_plugin_without_an_answer_ends_soon_and_says_what_to_do() {
         cluster.kill(Role::Region, US, node).await.unwrap();
     }
     for (words, input) in [(get, "r.example.com".to_owned()), (provider, request("r.example.com/a"))] {
-        let said = machine.fault(words, &input).await;
-        assert!(said.contains("region us-central1 is down") && said.contains("pi region list"), "{said}");
+        let printed = machine.fault(words, &input).await;
+        assert!(
+            printed.contains("region us-central1 is down") && printed.contains("pi region list"),
+            "{printed}"
+        );
     }
     others_can_read(&credential);
-    let said = machine.fault(get, "r.example.com").await;
-    assert!(said.contains("chmod 600"), "{said}");
+    let printed = machine.fault(get, "r.example.com").await;
+    assert!(printed.contains("chmod 600"), "{printed}");
     machine.env = vec![("PI_CONFIG", "nowhere".to_owned())];
-    let said = machine.fault(get, "r.example.com").await;
-    assert!(said.contains("not configured: ") && said.contains("nowhere, which does not exist"), "{said}");
+    let printed = machine.fault(get, "r.example.com").await;
+    assert!(
+        printed.contains("not configured: ") && printed.contains("nowhere, which does not exist"),
+        "{printed}"
+    );
 }
 
 fn others_can_read(file: &Path) {

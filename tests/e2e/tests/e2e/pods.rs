@@ -20,7 +20,7 @@ spec:
 ";
 
 #[tokio::test]
-async fn the_specifications_manifest_is_accepted_as_it_stands_and_shown_in_every_form() {
+async fn the_specifications_manifest_is_accepted_and_shown_in_every_format() {
     let cluster = shared().await.unwrap();
     let pi = Pi::of(&cluster, &tenant("pods")).await.unwrap();
     let dir = tempfile::tempdir().unwrap();
@@ -72,7 +72,7 @@ async fn the_specifications_manifest_is_accepted_as_it_stands_and_shown_in_every
 }
 
 #[tokio::test]
-async fn pods_are_made_of_options_and_deleted_beside_secrets() {
+async fn pods_are_created_from_options_and_deleted_together_with_secrets() {
     let cluster = shared().await.unwrap();
     let pi = Pi::of(&cluster, &tenant("pods-options")).await.unwrap();
     let create = [
@@ -101,7 +101,7 @@ async fn pods_are_made_of_options_and_deleted_beside_secrets() {
 }
 
 #[tokio::test]
-async fn the_largest_manifest_goes_through_the_gateway_and_a_watch_tells_of_it() {
+async fn the_largest_manifest_is_stored_and_reported_by_a_watch() {
     let cluster = shared().await.unwrap();
     let client = cluster.client(&tenant("pods-large"), US).await.unwrap();
     let mut watch = client.watch_pods(pods::WatchRequest::default(), CallOptions::default()).unwrap();
@@ -114,13 +114,13 @@ async fn the_largest_manifest_goes_through_the_gateway_and_a_watch_tells_of_it()
     let request = |manifest| pods::CreateRequest { manifest, ..pods::CreateRequest::default() };
     let created = client.create_pod(request(sized(131_072)), CallOptions::default()).await.unwrap();
     let uid = created.pod.unwrap().uid;
-    let told = loop {
+    let event = loop {
         let answer = watch.next().await.unwrap().unwrap();
         if answer.kind() != Kind::Progress {
             break answer;
         }
     };
-    assert_eq!((told.kind(), told.pod.unwrap().uid), (Kind::Created, uid));
+    assert_eq!((event.kind(), event.pod.unwrap().uid), (Kind::Created, uid));
     let get = pods::GetRequest { name: "big".to_owned(), ..pods::GetRequest::default() };
     assert!(
         client.get_pod(get, CallOptions::default()).await.unwrap().pod.unwrap().manifest == sized(131_072)

@@ -47,9 +47,9 @@ async fn the_specified_command_stores_byte_for_byte_what_kubectl_stores() {
         .join("../../crates/cli/tests/cli/kubectl/specification_json.out");
     assert_eq!(read, stored_by(&std::fs::read_to_string(recorded).unwrap()));
 
-    let asked = ["create", "secret", "docker-registry"];
+    let subcommand = ["create", "secret", "docker-registry"];
     let shown = ["--dry-run=client", "-o", "json"];
-    match kubectl(&[&asked[..], &args[2..], &shown[..]].concat()) {
+    match kubectl(&[&subcommand[..], &args[2..], &shown[..]].concat()) {
         Some(printed) => assert_eq!(read, stored_by(&printed)),
         None => {
             println!("SKIPPED in part: there is no /usr/bin/kubectl; compared with its recorded output only")
@@ -108,7 +108,7 @@ async fn pi_creates_in_several_regions_with_a_line_for_each() {
 }
 
 #[tokio::test]
-async fn pi_ends_with_1_when_refused_with_2_when_misused_and_with_3_when_done_in_part() {
+async fn pi_exits_with_1_on_refusal_2_on_misuse_and_3_on_partial_success() {
     let cluster = shared().await.unwrap();
     let pi = Pi::of(&cluster, &tenant("codes")).await.unwrap();
     let credential = ["--docker-username=bob", "--docker-password=pw"];
@@ -140,10 +140,10 @@ async fn pi_watch_prints_changes_as_they_happen() {
     let mut lines = BufReader::new(child.stdout.take().unwrap()).lines();
     pi.ok(&["secret", "create", "seen", "--docker-username=bob", "--docker-password=pw"]).await;
     pi.ok(&["secret", "delete", "seen"]).await;
-    let mut told = Vec::new();
+    let mut printed = Vec::new();
     let read = async {
-        while told.iter().filter(|line: &&String| line.contains("seen")).count() < 2 {
-            told.push(lines.next_line().await.unwrap().expect("a watch does not end by itself"));
+        while printed.iter().filter(|line: &&String| line.contains("seen")).count() < 2 {
+            printed.push(lines.next_line().await.unwrap().expect("a watch does not end by itself"));
         }
     };
     tokio::time::timeout(pi_e2e::PATIENCE, read).await.expect("both changes are printed");

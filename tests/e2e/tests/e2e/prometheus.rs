@@ -10,7 +10,7 @@ use pi_dev::{Process, Role, Spec, bin_dir};
 use pi_e2e::{Prometheus, Series, TestCluster, US, eventually, one_region, payload};
 use serde_json::Value;
 
-use super::kubelet::Stage;
+use super::kubelet::Fixture;
 use super::monitoring::{read, root};
 
 /// Values for Grafana's variables. The rate interval is longer than the test.
@@ -32,7 +32,7 @@ const PROVOKED: [&str; 6] = [
 ];
 
 /// Shortens periodic work so that it happens during the test.
-fn hurry(spec: &mut Spec) {
+fn short_intervals(spec: &mut Spec) {
     for (key, value) in [("seal.poll_ms", "500"), ("limits.machine_grace_ms", "4000")] {
         spec.region_settings.push((key.to_owned(), value.to_owned()));
     }
@@ -55,7 +55,7 @@ fn panels() -> Vec<(String, String, String)> {
 }
 
 /// Sends one valid and one invalid request.
-async fn use_it(client: &Client) {
+async fn send_requests(client: &Client) {
     for name in ["used", "Not A Name"] {
         let request = secrets::CreateRequest {
             name: name.to_owned(),
@@ -136,16 +136,16 @@ async fn is_quiet(prometheus: &Prometheus, expected: &[&str]) {
     }
 }
 
-async fn every_panel_shows_something(prometheus: &Prometheus, stage: &Stage) {
-    stage.create_secret("regcred", stage.payload(&stage.password)).await;
-    let digest = stage.registry.push("team/app", "v1", 10_000).await.unwrap();
-    stage.create_pod("app", "team/app", &["regcred"]).await;
-    stage.is_pulled("app", &digest).await;
+async fn every_panel_shows_something(prometheus: &Prometheus, fixture: &Fixture) {
+    fixture.create_secret("regcred", fixture.payload(&fixture.password)).await;
+    let digest = fixture.registry.push("team/app", "v1", 10_000).await.unwrap();
+    fixture.create_pod("app", "team/app", &["regcred"]).await;
+    fixture.is_pulled("app", &digest).await;
 
     let panels = panels();
     for (title, expression, legend) in &panels {
         let shows = || async {
-            use_it(&stage.client).await;
+            send_requests(&fixture.client).await;
             let series =
                 prometheus.query(expression).await.unwrap_or_else(|error| panic!("{title}: {error}"));
             let shown = |one: &Series| one.value.is_finite() && has_labels(one, legend);
@@ -159,8 +159,8 @@ async fn every_panel_shows_something(prometheus: &Prometheus, stage: &Stage) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_central_prometheus_scrapes_over_tls_fills_every_panel_and_alerts_only_on_a_broken_region() {
-    if let Some(why) = Prometheus::is_missing() {
+async fn a_central_prometheus_fills_every_panel_and_alerts_only_on_failures() {
+    if let Some(why) = Prometheus::skip_reason() {
         println!("SKIPPED: {why}");
         return;
     }
@@ -177,36 +177,36 @@ async fn a_central_prometheus_scrapes_over_tls_fills_every_panel_and_alerts_only
     let tls =
         files.map(|(key, file)| (format!("monitor.{key}"), keys.path().join(file).display().to_string()));
     let shape = |spec: &mut Spec| {
-        hurry(spec);
+        short_intervals(spec);
         for settings in [&mut spec.region_settings, &mut spec.gateway_settings, &mut spec.kubelet_settings] {
             settings.extend(tls.clone());
         }
     };
-    let mut stage = Stage::set_with("prometheus", shape).await;
+    let mut fixture = Fixture::start_with("prometheus", shape).await;
     let config = central_config(keys.path());
     let anonymous = config.replace("cert_file:", "#").replace("key_file:", "#");
     let bearer = format!("scheme: https\n    authorization: {{credentials_file: {}}}", token.display());
     let bearer = anonymous.replace("scheme: https", &bearer);
-    let all: Vec<_> = stage.cluster.processes().iter().collect();
+    let all: Vec<_> = fixture.cluster.processes().iter().collect();
     let some: Vec<_> = all.iter().copied().filter(|it| it.role != Role::Region || it.node != 3).collect();
     let (prometheus, (), ()) = tokio::join!(
         scraping(&config, &all, 1),
         async { fires(&scraping(&bearer, &some, 1).await, "PiRegionNodeNotScraped").await },
         async { fires(&scraping(&anonymous, &all, 0).await, "PiNoNodeScraped").await },
     );
-    every_panel_shows_something(&prometheus, &stage).await;
+    every_panel_shows_something(&prometheus, &fixture).await;
     is_quiet(&prometheus, &[]).await;
 
-    let leader = stage.cluster.await_leader(US).await.unwrap();
+    let leader = fixture.cluster.await_leader(US).await.unwrap();
     for node in (1..=3).filter(|node| *node != leader) {
-        stage.cluster.kill(Role::Region, US, node).await.unwrap();
+        fixture.cluster.kill(Role::Region, US, node).await.unwrap();
     }
     for name in PROVOKED {
         let firing = || async {
             let options = CallOptions { deadline: Some(Duration::from_secs(3)), ..CallOptions::default() };
             let found = prometheus.query(&format!("ALERTS{{alertname={name:?}}}")).await.unwrap().pop();
             if found.is_none() {
-                _ = stage.client.list(secrets::ListRequest::default(), options).await;
+                _ = fixture.client.list(secrets::ListRequest::default(), options).await;
             }
             found
         };
@@ -222,7 +222,7 @@ async fn a_central_prometheus_scrapes_over_tls_fills_every_panel_and_alerts_only
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_prometheus_on_each_machine_alerts_only_on_a_broken_region() {
-    if let Some(why) = Prometheus::is_missing() {
+    if let Some(why) = Prometheus::skip_reason() {
         println!("SKIPPED: {why}");
         return;
     }
@@ -265,8 +265,8 @@ async fn a_prometheus_on_each_machine_alerts_only_on_a_broken_region() {
 
 /// Runs the `*.test.yml` files, which have made-up series for each alert and compare its text.
 #[test]
-fn every_alert_comes_when_it_should_and_names_the_next_command() {
-    if let Some(why) = Prometheus::is_missing() {
+fn every_alert_fires_when_it_should_and_names_the_next_command() {
+    if let Some(why) = Prometheus::skip_reason() {
         println!("SKIPPED: {why}");
         return;
     }

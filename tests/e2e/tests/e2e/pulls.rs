@@ -15,7 +15,7 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
 use tokio_stream::wrappers::TcpListenerStream;
 
-use super::kubelet::Stage;
+use super::kubelet::Fixture;
 
 const USER: &str = "bob";
 const TOKEN_LIFE: Duration = Duration::from_secs(2);
@@ -23,7 +23,7 @@ const TOKEN_LIFE: Duration = Duration::from_secs(2);
 const CUT: usize = 60_000;
 
 /// The unreliable proxy.
-struct Front<'a> {
+struct FlakyProxy<'a> {
     address: String,
     registry: &'a Registry,
     password: &'a str,
@@ -35,7 +35,7 @@ struct Front<'a> {
     cuts: AtomicUsize,
 }
 
-impl Front<'_> {
+impl FlakyProxy<'_> {
     async fn serve(&self, listener: TcpListener) {
         let connections = TcpListenerStream::new(listener);
         connections.for_each_concurrent(None, async |stream| _ = self.answer(stream.unwrap()).await).await;
@@ -110,12 +110,12 @@ async fn short_tokens_broken_connections_and_a_busy_registry_fail_no_pull() {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap().to_string();
     let insecure = ("pull.insecure_registries".to_owned(), format!("[\"{address}\"]"));
-    let stage = Stage::set_with("bad-day", |spec| spec.kubelet_settings.push(insecure)).await;
-    let digest = stage.registry.push("team/app", "v1", 300_000).await.unwrap();
-    let front = Front {
+    let fixture = Fixture::start_with("bad-day", |spec| spec.kubelet_settings.push(insecure)).await;
+    let digest = fixture.registry.push("team/app", "v1", 300_000).await.unwrap();
+    let proxy = FlakyProxy {
         address: address.clone(),
-        registry: &stage.registry,
-        password: &stage.password,
+        registry: &fixture.registry,
+        password: &fixture.password,
         started: Instant::now(),
         requests: AtomicUsize::new(0),
         tokens: AtomicUsize::new(0),
@@ -123,20 +123,20 @@ async fn short_tokens_broken_connections_and_a_busy_registry_fail_no_pull() {
         cuts: AtomicUsize::new(0),
     };
     let pulls = async {
-        let entry = serde_json::json!({ "username": USER, "password": stage.password });
+        let entry = serde_json::json!({ "username": USER, "password": fixture.password });
         let payload = serde_json::json!({ "auths": { &address: entry } });
-        stage.create_secret("hub", payload.to_string().into_bytes()).await;
+        fixture.create_secret("hub", payload.to_string().into_bytes()).await;
         let image = format!("--image={address}/team/app:v1");
-        stage.pi.ok(&["pod", "create", "app", &image, "--image-pull-secrets=hub"]).await;
-        stage.is_pulled("app", &digest).await
+        fixture.pi.ok(&["pod", "create", "app", &image, "--image-pull-secrets=hub"]).await;
+        fixture.is_pulled("app", &digest).await
     };
     let pod = tokio::select! {
         pod = pulls => pod,
-        () = front.serve(listener) => panic!("the front ended"),
+        () = proxy.serve(listener) => panic!("the proxy stopped"),
     };
     let events: Vec<&str> = pod.events.iter().map(|it| it.reason.as_str()).collect();
     assert_eq!(events, ["Scheduled", "Pulling", "Pulled"]);
-    let counts = [&front.tokens, &front.busy, &front.cuts].map(|it| it.load(Ordering::Relaxed));
+    let counts = [&proxy.tokens, &proxy.busy, &proxy.cuts].map(|it| it.load(Ordering::Relaxed));
     println!("{counts:?} tokens, answers of 503 and broken connections");
     assert!(counts[0] >= 2 && counts[1] >= 2 && counts[2] >= 4, "{counts:?}");
 }

@@ -40,7 +40,7 @@ fn run(command: &mut Command) -> Result<Output> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_python_client_generated_from_the_protos_signs_creates_reads_and_watches() {
+async fn a_generated_python_client_signs_creates_reads_and_watches() {
     let python = match tokio::task::spawn_blocking(environment).await.unwrap() {
         Ok(python) => python,
         Err(error) => {
@@ -63,9 +63,9 @@ async fn a_python_client_generated_from_the_protos_signs_creates_reads_and_watch
         .env("PI_ACCESS_KEY", keys.access_key_id.as_str())
         .env("PI_SECRET_KEY", keys.secret_key.to_text().as_str());
     let output = tokio::task::spawn_blocking(move || run(&mut command)).await.unwrap().unwrap();
-    let told: Value = serde_json::from_slice(&output.stdout).unwrap();
+    let results: Value = serde_json::from_slice(&output.stdout).unwrap();
     assert_eq!(
-        told,
+        results,
         json!({
             "generation": 1,
             "same_uid": true,

@@ -45,7 +45,7 @@ async fn drained_removed_and_isolated_nodes_are_not_ready() {
 }
 
 #[tokio::test]
-async fn failing_backups_and_certificate_files_are_reported_until_they_are_repaired() {
+async fn backup_and_certificate_failures_are_reported_until_repaired() {
     let shape = |spec: &mut pi_dev::Spec| {
         one_region(spec);
         // A file is in the way, so that no backup ever succeeds.

@@ -80,7 +80,7 @@ async fn the_other_region_is_unaffected(name: &str, down: Signal) {
     let (half, last) = (before.len() / 2, before.len() - 1);
     println!(
         "{EU}: create, access, delete took {:.1?} (half), {:.1?} (slowest) before and {:.1?}, {:.1?} while {US} was \
-         down and 64 callers asked it",
+         down and 64 clients called it",
         before[half], before[last], during[half], during[last]
     );
     // The callers take their share of two cores; waiting for the dead region would show as seconds.
@@ -99,23 +99,23 @@ async fn the_other_region_is_unaffected(name: &str, down: Signal) {
         }
         let gateway = channel(connector(&cluster).unwrap(), &cluster.gateways()[0]).await.unwrap();
         let serves = || async { attempt(&gateway, US).await.ok() };
-        eventually("the region serves again after it went on", serves).await.unwrap();
+        eventually("the region serves again after SIGCONT", serves).await.unwrap();
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_region_whose_nodes_are_killed_is_refused_fast_and_the_other_region_is_unaffected() {
+async fn a_killed_region_fails_fast_and_does_not_affect_the_other() {
     the_other_region_is_unaffected("killed", Signal::KILL).await;
 }
 
 /// Unlike killed nodes, paused ones keep their connections open and never respond.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_region_whose_nodes_hang_is_refused_fast_and_the_other_region_is_unaffected() {
+async fn a_hanging_region_fails_fast_and_does_not_affect_the_other() {
     the_other_region_is_unaffected("hanging", Signal::STOP).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn pi_ends_with_3_when_one_of_two_regions_is_down_and_with_1_when_all_are() {
+async fn pi_exits_with_3_if_one_region_is_down_and_with_1_if_all_are() {
     let mut cluster = TestCluster::start("partial", |spec| spec.nodes = 1).await.unwrap();
     let pi = Pi::of(&cluster, &tenant("partial")).await.unwrap();
     let both = format!("--region={US},{EU}");

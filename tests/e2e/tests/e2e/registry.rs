@@ -11,7 +11,7 @@ fn json(bytes: &[u8]) -> Value {
 }
 
 #[tokio::test]
-async fn a_private_image_is_there_for_who_has_the_password_and_the_log_says_what_was_asked() {
+async fn a_private_image_needs_the_password_and_requests_are_logged() {
     let password = format!("{}bob", canary::PASSWORD);
     let registry = Registry::start(&[("bob", &password), ("eve", "eve's own")]).await.unwrap();
     let digest = registry.push("team/app", "v1", 200_000).await.unwrap();
@@ -19,9 +19,9 @@ async fn a_private_image_is_there_for_who_has_the_password_and_the_log_says_what
 
     let tag = "/v2/team/app/manifests/v1";
     let before = SystemTime::now();
-    let nobody = registry.get(tag, None).await.unwrap();
-    assert_eq!(nobody.status, StatusCode::UNAUTHORIZED);
-    assert!(nobody.headers["www-authenticate"].to_str().unwrap().starts_with("Basic realm="));
+    let anonymous = registry.get(tag, None).await.unwrap();
+    assert_eq!(anonymous.status, StatusCode::UNAUTHORIZED);
+    assert!(anonymous.headers["www-authenticate"].to_str().unwrap().starts_with("Basic realm="));
     for wrong in [("bob", "eve's own"), ("mallory", &password)] {
         assert_eq!(registry.get(tag, Some(wrong)).await.unwrap().status, StatusCode::UNAUTHORIZED);
     }
@@ -47,10 +47,10 @@ async fn a_private_image_is_there_for_who_has_the_password_and_the_log_says_what
     }
 
     let requests = registry.requests().unwrap();
-    let told: Vec<_> = requests.iter().map(|r| (r.path.as_str(), r.status.unwrap().as_u16())).collect();
+    let logged: Vec<_> = requests.iter().map(|r| (r.path.as_str(), r.status.unwrap().as_u16())).collect();
     let expected = [(tag, 401), (tag, 401), (tag, 401), (tag, 200), ("/v2/team/app/manifests/v2", 404)];
-    assert_eq!(told[..5], expected, "{told:?}");
-    assert_eq!(told.len(), 8, "{told:?}");
+    assert_eq!(logged[..5], expected, "{logged:?}");
+    assert_eq!(logged.len(), 8, "{logged:?}");
     assert!(requests.iter().all(|r| r.method == "GET"));
     for request in &requests[..5] {
         assert!(before <= request.began && request.began <= after, "{request:?}");
@@ -59,7 +59,7 @@ async fn a_private_image_is_there_for_who_has_the_password_and_the_log_says_what
 }
 
 #[tokio::test]
-async fn a_changed_password_counts_for_the_next_request() {
+async fn a_changed_password_applies_to_the_next_request() {
     let registry = Registry::start(&[("bob", "first")]).await.unwrap();
     let status = async |password| registry.get("/v2/", Some(("bob", password))).await.unwrap().status;
     assert_eq!(status("first").await, StatusCode::OK);
@@ -72,7 +72,7 @@ async fn a_changed_password_counts_for_the_next_request() {
 }
 
 #[tokio::test]
-async fn an_image_for_several_machines_is_one_tag_with_a_manifest_for_each() {
+async fn a_multi_platform_image_has_one_manifest_per_architecture() {
     let registry = Registry::start(&[("bob", "pw")]).await.unwrap();
     let index = registry.push_index("app", "v1", 1_000).await.unwrap();
     let tagged = registry.get("/v2/app/manifests/v1", Some(("bob", "pw"))).await.unwrap();
@@ -90,7 +90,7 @@ async fn an_image_for_several_machines_is_one_tag_with_a_manifest_for_each() {
 }
 
 #[tokio::test]
-async fn a_stopped_registry_is_not_reached_a_hanging_one_does_not_answer_and_both_come_back_as_they_were() {
+async fn a_registry_keeps_its_data_across_a_hang_and_a_restart() {
     let mut registry = Registry::start(&[("bob", "pw")]).await.unwrap();
     let digest = registry.push("app", "v1", 1_000).await.unwrap();
     let address = registry.address().to_owned();

@@ -16,7 +16,7 @@ fn create(name: &str) -> secrets::CreateRequest {
     }
 }
 
-fn under(request_id: RequestId) -> CallOptions {
+fn with_id(request_id: RequestId) -> CallOptions {
     CallOptions { request_id: Some(request_id), ..CallOptions::default() }
 }
 
@@ -42,7 +42,7 @@ async fn raise_quota(cluster: &TestCluster, tenant: &str) {
 
 /// The caller cancels its requests at varying points, then retries them.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_repetition_after_a_lost_answer_gets_the_first_answer_and_does_nothing_again() {
+async fn a_retry_after_a_lost_response_gets_the_first_response() {
     let cluster = TestCluster::start("retry", one_region).await.unwrap();
     let tenant = tenant("retry");
     raise_quota(&cluster, &tenant).await;
@@ -56,36 +56,36 @@ async fn a_repetition_after_a_lost_answer_gets_the_first_answer_and_does_nothing
         let name = format!("s-{number}");
         let patience = Duration::from_micros(number * 150);
         // Dropping the call resets its stream, which cancels the node's handler.
-        let _ = tokio::time::timeout(patience, to_leader.create(create(&name), under(id))).await;
+        let _ = tokio::time::timeout(patience, to_leader.create(create(&name), with_id(id))).await;
         ids.push((name, id));
     }
     let before = all(&through_gateway).await;
     println!("{} of {} happened although the caller had gone away", before.len(), ids.len());
 
     for (name, id) in &ids {
-        let told = through_gateway.create(create(name), under(*id)).await.unwrap().secret.unwrap();
+        let retried = through_gateway.create(create(name), with_id(*id)).await.unwrap().secret.unwrap();
         if let Some(first) = before.iter().find(|secret| secret.name == *name) {
-            assert_eq!(told, *first, "the repetition is told what happened first");
+            assert_eq!(retried, *first, "a retry gets the first response");
         }
-        let again = through_gateway.create(create(name), under(*id)).await.unwrap().secret.unwrap();
-        assert_eq!(again, told);
+        let again = through_gateway.create(create(name), with_id(*id)).await.unwrap().secret.unwrap();
+        assert_eq!(again, retried);
     }
     let after = all(&through_gateway).await;
     assert_eq!(after.len(), ids.len());
     assert!(!before.is_empty(), "no call reached the log before its caller went away: nothing was tested");
 
     // Reusing an id for a different request is refused.
-    let error = through_gateway.create(create("other"), under(ids[0].1)).await.unwrap_err();
+    let error = through_gateway.create(create("other"), with_id(ids[0].1)).await.unwrap_err();
     assert_eq!(error.reason(), Some(reason::REQUEST_REUSED), "{error}");
     // A retried delete returns the first response, not "not found".
     let id = new_request_id();
     let request = secrets::DeleteRequest { name: "s-0".to_owned(), ..secrets::DeleteRequest::default() };
-    let first = through_gateway.delete(request.clone(), under(id)).await.unwrap();
-    assert_eq!(through_gateway.delete(request, under(id)).await.unwrap(), first);
+    let first = through_gateway.delete(request.clone(), with_id(id)).await.unwrap();
+    assert_eq!(through_gateway.delete(request, with_id(id)).await.unwrap(), first);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn creates_under_way_when_the_leader_dies_and_repeated_under_their_ids_happen_once() {
+async fn creates_retried_after_a_leader_crash_take_effect_once() {
     let mut cluster = TestCluster::start("unknown", one_region).await.unwrap();
     let tenant = tenant("unknown");
     raise_quota(&cluster, &tenant).await;
@@ -100,7 +100,7 @@ async fn creates_under_way_when_the_leader_dies_and_repeated_under_their_ids_hap
         let (client, id, name) = (to_leader.clone(), new_request_id(), format!("s-{number}"));
         creating.spawn(async move {
             tokio::time::sleep(Duration::from_millis(number)).await;
-            let options = CallOptions { deadline: Some(Duration::from_millis(1_500)), ..under(id) };
+            let options = CallOptions { deadline: Some(Duration::from_millis(1_500)), ..with_id(id) };
             let outcome = client.create(create(&name), options).await;
             (name, id, outcome)
         });
@@ -128,9 +128,9 @@ async fn creates_under_way_when_the_leader_dies_and_repeated_under_their_ids_hap
             Err(Error::Unavailable { .. }) => assert_eq!(first, None, "{name} was reported as not done"),
             Err(error) => panic!("{name}: {error}"),
         }
-        let told = through_gateway.create(create(&name), under(id)).await.unwrap().secret.unwrap();
+        let retried = through_gateway.create(create(&name), with_id(id)).await.unwrap().secret.unwrap();
         if let Some(first) = first {
-            assert_eq!(told, *first, "{name} happened before its repetition");
+            assert_eq!(retried, *first, "{name} happened before its repetition");
         }
     }
     println!("{acknowledged} acknowledged, {unknown} unknown, of which {happened} had happened");

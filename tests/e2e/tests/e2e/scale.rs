@@ -23,13 +23,13 @@ pub async fn status(pi: &Pi) -> (Value, i32) {
 
 /// Waits until the region has no alarm and these voters.
 pub async fn healthy(pi: &Pi, voters: &[u64]) {
-    let well = || async {
+    let is_healthy = || async {
         let (region, code) = status(pi).await;
         let nodes = region["nodes"].as_array()?;
         let ids: Vec<_> = nodes.iter().filter_map(|node| node["id"].as_u64()).collect();
         (code == 0 && region["healthy"] == true && ids == voters).then_some(())
     };
-    eventually(&format!("{US} has voters {voters:?} and no alarm"), well).await.unwrap();
+    eventually(&format!("{US} has voters {voters:?} and no alarm"), is_healthy).await.unwrap();
 }
 
 /// Ends a load, checks that no acknowledged write is lost, and prints the operation's figures.
@@ -50,7 +50,7 @@ async fn add(cluster: &mut TestCluster, pi: &Pi) -> u64 {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_region_grows_from_3_nodes_to_5_and_shrinks_to_3_others_without_a_failed_request() {
+async fn a_region_grows_to_5_nodes_and_shrinks_without_a_failed_request() {
     let mut cluster = TestCluster::start("scale", one_region).await.unwrap();
     let pi = Pi::configured(cluster.dir());
     healthy(&pi, &[1, 2, 3]).await;
@@ -107,7 +107,7 @@ async fn a_killed_node_whose_disk_is_lost_is_replaced_under_load() {
         let remedy = region["alarms"].as_array()?.iter().find(is_it)?["remedy"].as_str()?.to_owned();
         (code == 4).then_some(remedy)
     };
-    let remedy = eventually("the region says that the node lost its data", lost).await.unwrap();
+    let remedy = eventually("the region reports that the node lost its data", lost).await.unwrap();
     assert!(remedy.contains(&format!("pi cluster replace-node {dead} -r {US}")), "{remedy}");
 
     let new = cluster.new_node(US).await.unwrap();
@@ -132,7 +132,7 @@ async fn a_killed_node_whose_disk_is_lost_is_replaced_under_load() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn leadership_is_handed_over_and_every_node_restarted_with_short_gaps() {
+async fn leadership_transfers_and_a_rolling_restart_fail_no_request() {
     let mut cluster = TestCluster::start("rolling", one_region).await.unwrap();
     let pi = Pi::configured(cluster.dir());
     healthy(&pi, &[1, 2, 3]).await;
@@ -174,7 +174,7 @@ async fn leadership_is_handed_over_and_every_node_restarted_with_short_gaps() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_region_is_upgraded_node_by_node_under_load_and_finalized_when_no_old_one_is_left() {
+async fn a_rolling_upgrade_is_finalized_only_after_the_last_node() {
     // Emulate the previous version by limiting this build's log format. It also forms the region.
     let formed_by_previous = |spec: &mut Spec| {
         one_region(spec);
@@ -224,12 +224,12 @@ async fn a_region_is_upgraded_node_by_node_under_load_and_finalized_when_no_old_
     cluster.start(Role::Region, US, 3).unwrap();
     let ended = || async { (!cluster.process(Role::Region, US, 3).alive()).then_some(()) };
     eventually("the earlier version stops", ended).await.unwrap();
-    let said = std::fs::read_to_string(cluster.process(Role::Region, US, 3).log()).unwrap();
-    assert!(said.contains("upgrade this node"), "{said}");
+    let printed = std::fs::read_to_string(cluster.process(Role::Region, US, 3).log()).unwrap();
+    assert!(printed.contains("upgrade this node"), "{printed}");
 }
 
 #[tokio::test]
-async fn the_status_of_a_region_is_told_when_its_majority_is_away() {
+async fn a_region_reports_its_status_without_a_majority() {
     let mut cluster = TestCluster::start("status", one_region).await.unwrap();
     let pi = Pi::configured(cluster.dir());
     let client = cluster.client(&tenant("status"), US).await.unwrap();
@@ -243,14 +243,14 @@ async fn the_status_of_a_region_is_told_when_its_majority_is_away() {
     for node in [1, 2] {
         cluster.kill(Role::Region, US, node).await.unwrap();
     }
-    let away = || async {
+    let no_quorum = || async {
         let ran = pi.run(&["cluster", "status", "-r", US]).await.ok()?;
         (ran.code == 4 && ran.out.contains("decides nothing until 1 more node(s) answer")).then_some(ran.out)
     };
-    let said = eventually("the remaining node tells how the region is", away).await.unwrap();
-    println!("{said}");
+    let printed = eventually("the remaining node reports the status", no_quorum).await.unwrap();
+    println!("{printed}");
     for part in ["NO_QUORUM", "node 1 does not answer", "node 2 does not answer", "`pi-region recover`"] {
-        assert!(said.contains(part), "{part}: {said}");
+        assert!(printed.contains(part), "{part}: {printed}");
     }
     for node in [1, 2] {
         cluster.start(Role::Region, US, node).unwrap();

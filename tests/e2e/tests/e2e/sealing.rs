@@ -11,7 +11,7 @@ async fn keys(pi: &Pi) -> serde_json::Value {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_rotation_survives_its_operator_and_its_leader_and_loses_nothing() {
+async fn a_rotation_completes_in_the_background_across_a_failover() {
     let mut cluster = TestCluster::start("rotation", one_region).await.unwrap();
     let pi = Pi::configured(cluster.dir());
     let load = Load::start(&cluster, US, 4).await.unwrap();

@@ -166,7 +166,7 @@ fn of<'a>(settings: &'a Table, section: &str, name: &str) -> Option<&'a Value> {
 
 impl Program {
     /// Runs `--dump-config` with an optional `--set`. Returns stdout, or stderr on failure.
-    fn shows(&self, config: &Path, set: Option<(&str, &str)>) -> Result<String, String> {
+    fn dump_config(&self, config: &Path, set: Option<(&str, &str)>) -> Result<String, String> {
         let mut command = Command::new(bin_dir().unwrap().join(self.name));
         command.args(self.arguments).arg("--config").arg(config).arg("--dump-config");
         if let Some((key, value)) = set {
@@ -178,10 +178,10 @@ impl Program {
     }
 
     /// The allowed values of `key`, taken from the error for one of the `wrong` values.
-    fn takes(&self, config: &Path, key: &str, wrong: &[&str]) -> Option<String> {
+    fn allowed_values(&self, config: &Path, key: &str, wrong: &[&str]) -> Option<String> {
         wrong.iter().find_map(|value| {
-            let told = self.shows(config, Some((key, value))).err()?;
-            let about = told.split_once(&format!("key `{key}`: "))?.1;
+            let error = self.dump_config(config, Some((key, value))).err()?;
+            let about = error.split_once(&format!("key `{key}`: "))?.1;
             let expected = about.lines().next()?.split_once("expected ")?.1;
             // An overflow error names only the type, not the bounds.
             (!["u32", "u64", "usize"].contains(&expected)).then(|| expected.to_owned())
@@ -208,15 +208,15 @@ impl Program {
                 kind if TEXTS.contains(&kind) => ("text", &[WRONG_TEXT]),
                 kind => panic!("{key} in {file} is a {kind}: is it a section, or a text?"),
             };
-            let takes = if is_list { None } else { self.takes(config, &key, wrong) };
+            let allowed_values = if is_list { None } else { self.allowed_values(config, &key, wrong) };
             let default = match of(defaults, section, &name) {
                 _ if !has_default => "needed".to_owned(),
                 // A value that comes from the minimal file is not a default.
                 Some(value) if of(&minimal, section, &name).is_none() => format!("`{value}`"),
                 Some(_) | None => "–".to_owned(),
             };
-            let takes = takes.unwrap_or_else(|| "–".to_owned());
-            let row = format!("| `{name}` | {kind} | {default} | {takes} | {meaning} |\n");
+            let allowed_values = allowed_values.unwrap_or_else(|| "–".to_owned());
+            let row = format!("| `{name}` | {kind} | {default} | {allowed_values} | {meaning} |\n");
             page.push_str(&row);
         }
     }
@@ -225,7 +225,7 @@ impl Program {
         let dir = tempfile::tempdir().unwrap();
         let config = dir.path().join("minimal.toml");
         std::fs::write(&config, self.minimal).unwrap();
-        let defaults: Table = self.shows(&config, None).unwrap().parse().unwrap();
+        let defaults: Table = self.dump_config(&config, None).unwrap().parse().unwrap();
         let meanings = fields(self.sections[0].1, self.sections[0].2);
         write!(page, "\n## `{}`\n", self.name).unwrap();
         for (at, (section, ..)) in self.sections.iter().enumerate() {
@@ -243,7 +243,7 @@ impl Program {
 }
 
 #[test]
-fn the_reference_of_settings_says_what_the_programs_take() {
+fn the_settings_reference_matches_the_programs() {
     let mut page = INTRODUCTION.to_owned();
     PROGRAMS.iter().for_each(|program| program.write(&mut page));
     if std::env::var_os("UPDATE_GOLDENFILES").is_some() {

@@ -33,7 +33,7 @@ fn one_of_each(spec: &mut Spec) {
 }
 
 #[tokio::test]
-async fn sighup_changes_the_log_level_and_ends_nothing() {
+async fn sighup_changes_the_log_level_and_stops_no_server() {
     let cluster = TestCluster::start("sighup", one_of_each).await.unwrap();
     let (pi, node) = (Pi::configured(cluster.dir()), cluster.process(Role::Region, US, 1));
     pi.ends(&["secret", "get", "absent", "-r", US], 1).await;
@@ -50,7 +50,7 @@ async fn sighup_changes_the_log_level_and_ends_nothing() {
 }
 
 #[tokio::test]
-async fn servers_notify_their_service_manager_when_they_listen_and_when_they_stop() {
+async fn servers_notify_systemd_when_they_are_ready_and_when_they_stop() {
     let mut cluster = TestCluster::start("notify", one_of_each).await.unwrap();
     cluster.down().await.unwrap();
     let dir = tempfile::tempdir().unwrap();
@@ -76,7 +76,7 @@ async fn servers_notify_their_service_manager_when_they_listen_and_when_they_sto
 }
 
 #[tokio::test]
-async fn a_gateway_serves_new_connections_during_its_stop_delay_and_its_successor_needs_every_region() {
+async fn a_gateway_rollout_honours_stop_delay_and_ready_needs() {
     let shape = |spec: &mut Spec| {
         spec.nodes = 1;
         spec.gateway_settings.push(("limits.stop_delay_ms".into(), "600000".into()));

@@ -14,7 +14,7 @@ use tokio::task::JoinSet;
 const TENANTS: usize = 32;
 const CREATORS: usize = 64;
 /// With fewer secrets and default settings, a new node would get the log instead of a snapshot.
-const SNAPSHOTS_BY_THEMSELVES: usize = 250_000;
+const SNAPSHOT_THRESHOLD: usize = 250_000;
 
 /// Creates `count` secrets, numbered from `from`. Returns creates per second.
 async fn create(clients: &Arc<Vec<Client>>, from: usize, count: usize) -> f64 {
@@ -49,11 +49,11 @@ fn memory_mb(pid: u32) -> u64 {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_a_regions_size_costs() {
+async fn a_large_region_restarts_a_node_and_adds_one_by_snapshot() {
     let secrets = std::env::var("PI_E2E_SECRETS").map_or(3_000, |text| text.parse().expect("a number"));
     let shape = |spec: &mut pi_dev::Spec| {
         one_region(spec);
-        if secrets < SNAPSHOTS_BY_THEMSELVES {
+        if secrets < SNAPSHOT_THRESHOLD {
             small_snapshots(spec);
         }
     };

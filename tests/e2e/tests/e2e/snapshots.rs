@@ -9,7 +9,7 @@ use pi_e2e::{
 };
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_follower_away_for_longer_than_the_log_catches_up_by_snapshot_while_writing_goes_on() {
+async fn a_lagging_follower_catches_up_by_snapshot_under_load() {
     let shape = |spec: &mut pi_dev::Spec| {
         one_region(spec);
         small_snapshots(spec);

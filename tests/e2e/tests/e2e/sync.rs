@@ -9,7 +9,7 @@ use base64::engine::general_purpose::STANDARD;
 use pi_client::{CallOptions, Client, secrets};
 use pi_dev::{Role, bin_dir};
 use pi_e2e::{
-    Kubernetes, Pi, TestCluster, Tied, US, canary, eventually, one_region, payload, shared, tenant,
+    Kubernetes, Pi, Supervised, TestCluster, US, canary, eventually, one_region, payload, shared, tenant,
 };
 use serde_json::{Value, json};
 
@@ -18,12 +18,12 @@ const IN_POD: &str = r#"mount -t tmpfs none /run && mkdir -p /run/secrets/kubern
     cp -r "$1" /run/secrets/kubernetes.io/serviceaccount && shift && exec "$@""#;
 
 /// A tenant with a client, and a separate credential for `pi sync`.
-struct Side {
+struct Tenant {
     pi: Client,
     dir: tempfile::TempDir,
 }
 
-impl Side {
+impl Tenant {
     async fn new(cluster: &TestCluster, name: &str) -> Self {
         let tenant = tenant(name);
         let dir = tempfile::tempdir().unwrap();
@@ -43,10 +43,10 @@ impl Side {
         ["--config", &credential].iter().chain(args).map(|it| (*it).to_owned()).collect()
     }
 
-    fn sync(&self, kubernetes: &Kubernetes, args: &[&str]) -> Tied {
+    fn sync(&self, kubernetes: &Kubernetes, args: &[&str]) -> Supervised {
         let kubeconfig = kubernetes.kubeconfig().display().to_string();
         let args = [&["sync", "--kubeconfig", &kubeconfig, "--namespaces"], args].concat();
-        Tied::start(&self.log(), &bin_dir().unwrap().join("pi"), &self.args(&args)).unwrap()
+        Supervised::start(&self.log(), &bin_dir().unwrap().join("pi"), &self.args(&args)).unwrap()
     }
 
     async fn create(&self, namespace: &str, name: &str, password: &str) {
@@ -95,16 +95,16 @@ async fn gone(kubernetes: &Kubernetes, namespace: &str, name: &str) {
 }
 
 /// Waits until `pi sync` has logged `text` exactly `times` times.
-async fn said(sync: &Tied, text: &str, times: usize) {
-    let look = || async { (sync.said().matches(text).count() == times).then_some(()) };
+async fn await_logged(sync: &Supervised, text: &str, times: usize) {
+    let look = || async { (sync.output().matches(text).count() == times).then_some(()) };
     if eventually(text, look).await.is_err() {
-        panic!("expected {times} times {text:?}:\n{}", sync.said());
+        panic!("expected {times} times {text:?}:\n{}", sync.output());
     }
 }
 
 /// Sends SIGTERM, as Kubernetes does. `pi sync` must exit with 0 and have logged no password.
-async fn end(sync: Tied) {
-    let log = sync.said();
+async fn end(sync: Supervised) {
+    let log = sync.output();
     assert!(!log.contains(canary::PASSWORD), "{log}");
     let ending = tokio::task::spawn_blocking(move || sync.terminate());
     let code = tokio::time::timeout(pi_e2e::PATIENCE, ending).await.unwrap().unwrap().unwrap();
@@ -118,9 +118,9 @@ fn pull_secrets(kubernetes: &Kubernetes, namespace: &str) -> Vec<String> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_kubernetes_cluster_has_pis_secrets_within_a_second_and_keeps_its_own() {
+async fn sync_copies_changes_within_a_second_and_leaves_other_secrets() {
     let cluster = shared().await.unwrap();
-    let side = Side::new(&cluster, "sync").await;
+    let owner = Tenant::new(&cluster, "sync").await;
     let kubernetes = Kubernetes::start(&["prod", "team-a"]).await.unwrap();
     let theirs = json!({"type": "Opaque", "data": {"key": "dmFsdWU="}});
     kubernetes.put("prod", "secrets", "theirs", theirs);
@@ -129,23 +129,23 @@ async fn a_kubernetes_cluster_has_pis_secrets_within_a_second_and_keeps_its_own(
     kubernetes.put("prod", "serviceaccounts", "default", account);
     let foreign = || ["theirs", "unrelated"].map(|name| kubernetes.get("prod", "secrets", name).unwrap());
     let before = foreign();
-    side.create("prod", "regcred", "first").await;
-    side.create("prod", "theirs", "ours").await;
-    side.create("test", "elsewhere", "first").await;
+    owner.create("prod", "regcred", "first").await;
+    owner.create("prod", "theirs", "ours").await;
+    owner.create("test", "elsewhere", "first").await;
 
-    let sync = side.sync(&kubernetes, &["prod,prod:team-a", "--service-accounts", "default"]);
+    let sync = owner.sync(&kubernetes, &["prod,prod:team-a", "--service-accounts", "default"]);
     for namespace in ["prod", "team-a"] {
         let secret = copied(&kubernetes, namespace, "regcred", "first").await;
         assert_eq!(secret["type"], "kubernetes.io/dockerconfigjson");
     }
-    said(&sync, "equal to us-central1", 2).await;
+    await_logged(&sync, "equal to us-central1", 2).await;
     assert_eq!(pull_secrets(&kubernetes, "prod"), ["manual", "regcred"]);
     assert!(kubernetes.get("prod", "secrets", "elsewhere").is_none());
 
     let mut took = Vec::new();
     for round in 0..10 {
         let password = format!("round-{round}");
-        side.update("prod", "regcred", &password).await;
+        owner.update("prod", "regcred", &password).await;
         let updated = Instant::now();
         copied(&kubernetes, "prod", "regcred", &password).await;
         took.push(updated.elapsed());
@@ -159,84 +159,84 @@ async fn a_kubernetes_cluster_has_pis_secrets_within_a_second_and_keeps_its_own(
     changed["data"][".dockerconfigjson"] = json!("e30=");
     kubernetes.put("team-a", "secrets", "regcred", changed);
     kubernetes.delete("prod", "secrets", "regcred");
-    side.create("prod", "another", "first").await;
+    owner.create("prod", "another", "first").await;
     for namespace in ["prod", "team-a"] {
         copied(&kubernetes, namespace, "another", "first").await;
         copied(&kubernetes, namespace, "regcred", "round-9").await;
     }
 
-    side.delete("prod", "regcred").await;
+    owner.delete("prod", "regcred").await;
     gone(&kubernetes, "prod", "regcred").await;
     gone(&kubernetes, "team-a", "regcred").await;
     assert_eq!(pull_secrets(&kubernetes, "prod"), ["manual", "another"]);
-    side.delete("prod", "another").await;
+    owner.delete("prod", "another").await;
     gone(&kubernetes, "prod", "another").await;
     assert_eq!(pull_secrets(&kubernetes, "prod"), ["manual"]);
     assert_eq!(foreign(), before, "secrets of others stay as they are");
-    assert_eq!(sync.said().matches("Warning: prod: secret/theirs").count(), 1, "{}", sync.said());
+    assert_eq!(sync.output().matches("Warning: prod: secret/theirs").count(), 1, "{}", sync.output());
     end(sync).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_sync_that_starts_again_writes_only_what_changed_meanwhile() {
+async fn a_restarted_sync_writes_only_what_changed() {
     let cluster = shared().await.unwrap();
-    let side = Side::new(&cluster, "sync").await;
+    let owner = Tenant::new(&cluster, "sync").await;
     let kubernetes = Kubernetes::start(&["prod"]).await.unwrap();
     for name in ["one", "two", "three"] {
-        side.create("prod", name, "first").await;
+        owner.create("prod", name, "first").await;
     }
     let args = ["prod", "--service-accounts", "default"];
-    let sync = side.sync(&kubernetes, &args);
-    said(&sync, "equal to us-central1 (3 secrets)", 1).await;
+    let sync = owner.sync(&kubernetes, &args);
+    await_logged(&sync, "equal to us-central1 (3 secrets)", 1).await;
     end(sync).await;
     let writes = kubernetes.writes();
-    let sync = side.sync(&kubernetes, &args);
-    said(&sync, "equal to us-central1 (3 secrets)", 2).await;
+    let sync = owner.sync(&kubernetes, &args);
+    await_logged(&sync, "equal to us-central1 (3 secrets)", 2).await;
     assert_eq!(kubernetes.writes(), writes);
     end(sync).await;
 
-    side.update("prod", "two", "second").await;
-    side.delete("prod", "three").await;
-    let sync = side.sync(&kubernetes, &["prod", "--keep"]);
+    owner.update("prod", "two", "second").await;
+    owner.delete("prod", "three").await;
+    let sync = owner.sync(&kubernetes, &["prod", "--keep"]);
     copied(&kubernetes, "prod", "two", "second").await;
-    said(&sync, "equal to us-central1", 3).await;
+    await_logged(&sync, "equal to us-central1", 3).await;
     assert!(kubernetes.get("prod", "secrets", "three").is_some(), "--keep leaves it");
     let changed = kubernetes.writes().split_off(writes.len());
     assert_eq!(changed, ["PATCH /api/v1/namespaces/prod/secrets/two"]);
     end(sync).await;
-    let sync = side.sync(&kubernetes, &args);
+    let sync = owner.sync(&kubernetes, &args);
     gone(&kubernetes, "prod", "three").await;
     end(sync).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_sync_goes_on_when_kubernetes_and_pi_are_back() {
+async fn sync_recovers_from_outages_of_kubernetes_and_pi() {
     let mut cluster = TestCluster::start("sync", one_region).await.unwrap();
-    let side = Side::new(&cluster, "sync").await;
+    let owner = Tenant::new(&cluster, "sync").await;
     let mut kubernetes = Kubernetes::start(&["prod"]).await.unwrap();
-    side.create("prod", "regcred", "first").await;
+    owner.create("prod", "regcred", "first").await;
     // The second namespace does not exist yet.
-    let sync = side.sync(&kubernetes, &["prod,prod:late"]);
+    let sync = owner.sync(&kubernetes, &["prod,prod:late"]);
     copied(&kubernetes, "prod", "regcred", "first").await;
-    said(&sync, "namespaces \"late\" not found; trying again", 1).await;
+    await_logged(&sync, "namespaces \"late\" not found; trying again", 1).await;
     kubernetes.add_namespace("late");
     copied(&kubernetes, "late", "regcred", "first").await;
 
     kubernetes.stop().await;
-    side.update("prod", "regcred", "second").await;
-    said(&sync, "cannot reach Kubernetes at https://127.0.0.1:", 1).await;
+    owner.update("prod", "regcred", "second").await;
+    await_logged(&sync, "cannot reach Kubernetes at https://127.0.0.1:", 1).await;
     cluster.kill(Role::Gateway, "", 1).await.unwrap();
-    said(&sync, "no connection", 1).await;
+    await_logged(&sync, "no connection", 1).await;
     kubernetes.start_again().await.unwrap();
     // The third error: the payload is unavailable. The old copy must remain.
-    said(&sync, "error: ", 3).await;
+    await_logged(&sync, "error: ", 3).await;
     copied(&kubernetes, "prod", "regcred", "first").await;
     cluster.start(Role::Gateway, "", 1).unwrap();
     for namespace in ["prod", "late"] {
         copied(&kubernetes, namespace, "regcred", "second").await;
     }
     kubernetes.stop().await;
-    side.update("prod", "regcred", "third").await;
+    owner.update("prod", "regcred", "third").await;
     kubernetes.start_again().await.unwrap();
     for namespace in ["prod", "late"] {
         copied(&kubernetes, namespace, "regcred", "third").await;
@@ -245,10 +245,10 @@ async fn a_sync_goes_on_when_kubernetes_and_pi_are_back() {
     // A sync that starts while Pi is down waits for it.
     end(sync).await;
     cluster.kill(Role::Gateway, "", 1).await.unwrap();
-    let sync = side.sync(&kubernetes, &["prod"]);
-    said(&sync, "no connection", 2).await;
+    let sync = owner.sync(&kubernetes, &["prod"]);
+    await_logged(&sync, "no connection", 2).await;
     cluster.start(Role::Gateway, "", 1).unwrap();
-    said(&sync, "prod: equal to us-central1 (1 secret)", 2).await;
+    await_logged(&sync, "prod: equal to us-central1 (1 secret)", 2).await;
     end(sync).await;
 }
 
@@ -260,10 +260,10 @@ async fn in_a_pod_a_sync_uses_its_service_account() {
         return;
     }
     let cluster = shared().await.unwrap();
-    let side = Side::new(&cluster, "sync").await;
+    let owner = Tenant::new(&cluster, "sync").await;
     let kubernetes = Kubernetes::start(&["prod"]).await.unwrap();
-    side.create("prod", "regcred", "first").await;
-    let account = side.dir.path().join("serviceaccount");
+    owner.create("prod", "regcred", "first").await;
+    let account = owner.dir.path().join("serviceaccount");
     std::fs::create_dir(&account).unwrap();
     let (host, port) = kubernetes.write_service_account(&account).unwrap();
     let variables = [format!("KUBERNETES_SERVICE_HOST={host}"), format!("KUBERNETES_SERVICE_PORT={port}")];
@@ -271,15 +271,15 @@ async fn in_a_pod_a_sync_uses_its_service_account() {
     let mut args = variables.to_vec();
     args.extend(["unshare", "--mount", "sh", "-c", IN_POD, "sh"].map(str::to_owned));
     args.extend([account.display().to_string(), pi]);
-    args.extend(side.args(&["sync", "--namespaces", "prod"]));
-    let sync = Tied::start(&side.log(), Path::new("env"), &args).unwrap();
-    said(&sync, "equal to us-central1 (1 secret)", 1).await;
+    args.extend(owner.args(&["sync", "--namespaces", "prod"]));
+    let sync = Supervised::start(&owner.log(), Path::new("env"), &args).unwrap();
+    await_logged(&sync, "equal to us-central1 (1 secret)", 1).await;
     copied(&kubernetes, "prod", "regcred", "first").await;
     end(sync).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_is_wrong_with_a_sync_is_said_before_it_begins() {
+async fn sync_refuses_invalid_options_and_kubeconfigs_at_startup() {
     let cluster = shared().await.unwrap();
     let pi = Pi::of(&cluster, &tenant("sync")).await.unwrap();
     let dir = tempfile::tempdir().unwrap();
@@ -324,7 +324,7 @@ async fn what_is_wrong_with_a_sync_is_said_before_it_begins() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn kubectl_applies_what_is_exported_for_kubernetes_with_strict_validation() {
+async fn exported_secrets_pass_kubectls_strict_validation() {
     let cluster = shared().await.unwrap();
     let pi = Pi::of(&cluster, &tenant("export")).await.unwrap();
     for name in ["one", "two"] {

@@ -42,7 +42,7 @@ impl Authority {
 }
 
 /// Whether the server accepts this certificate, in which case it sends HTTP/2 SETTINGS immediately.
-async fn is_let_in(pair: Option<Pair>, trusted: &Path, address: &str) -> bool {
+async fn is_accepted(pair: Option<Pair>, trusted: &Path, address: &str) -> bool {
     let security = Security::load(Paths { ca: Some(trusted.to_owned()), pair }).unwrap();
     let connect = async {
         let mut stream = security.connector(ServerAuth::Name).unwrap().connect(address).await?;
@@ -53,26 +53,26 @@ async fn is_let_in(pair: Option<Pair>, trusted: &Path, address: &str) -> bool {
         stream.read_exact(&mut head).await?;
         std::io::Result::Ok(head[3] == 4)
     };
-    tokio::time::timeout(Duration::from_secs(20), connect).await.expect("it is decided").unwrap_or(false)
+    tokio::time::timeout(Duration::from_secs(20), connect).await.expect("the handshake ends").unwrap_or(false)
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn each_listener_lets_in_those_it_is_for_and_nobody_else() {
+async fn each_listener_accepts_only_its_own_kind_of_certificate() {
     let cluster = shared().await.unwrap();
-    let (ours, strange) = (Authority::of(&cluster), Authority::new());
+    let (ours, foreign) = (Authority::of(&cluster), Authority::new());
     let (node, gateway) = ("pi://pi-dev/region/us-central1/node/2", "pi://pi-dev/gateway/gateway-1");
     let bearers = [
         ("a node", Some(ours.issue("node", node))),
         ("a gateway", Some(ours.issue("gateway", gateway))),
         ("a node of another region", Some(ours.issue("other", "pi://pi-dev/region/eu-west1/node/2"))),
-        ("a node by another authority", Some(strange.issue("node", node))),
-        ("a gateway by another authority", Some(strange.issue("gateway", gateway))),
-        ("nobody", None),
+        ("a node by another authority", Some(foreign.issue("node", node))),
+        ("a gateway by another authority", Some(foreign.issue("gateway", gateway))),
+        ("no certificate", None),
     ];
     // Every client trusts the cluster, so that only the server can refuse.
-    let both = strange.dir.path().join("both.crt");
+    let both = foreign.dir.path().join("both.crt");
     let pem = |path: &Path| std::fs::read_to_string(path).unwrap();
-    let trusted = format!("{}{}", pem(&cluster.ca().unwrap()), pem(strange.ca.certificate_path()));
+    let trusted = format!("{}{}", pem(&cluster.ca().unwrap()), pem(foreign.ca.certificate_path()));
     std::fs::write(&both, trusted).unwrap();
 
     let process = cluster.process(Role::Region, US, 1);
@@ -84,9 +84,9 @@ async fn each_listener_lets_in_those_it_is_for_and_nobody_else() {
     for (bearer, pair) in bearers {
         let mut row = format!("{bearer:<32}");
         for (listener, address, welcome) in &listeners {
-            let let_in = is_let_in(pair.clone(), &both, address).await;
-            assert_eq!(let_in, welcome.contains(&bearer), "{bearer} at {listener}");
-            row.push_str(if let_in { " let in     " } else { " refused    " });
+            let accepted = is_accepted(pair.clone(), &both, address).await;
+            assert_eq!(accepted, welcome.contains(&bearer), "{bearer} at {listener}");
+            row.push_str(if accepted { " let in     " } else { " refused    " });
         }
         println!("{row}");
     }
@@ -95,26 +95,26 @@ async fn each_listener_lets_in_those_it_is_for_and_nobody_else() {
         let plain = Security::Plaintext.connector(ServerAuth::Name).unwrap();
         let mut stream = plain.connect(address).await.unwrap();
         stream.write_all(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0").await.unwrap();
-        let mut said = Vec::new();
-        let closed = tokio::time::timeout(Duration::from_secs(20), stream.read_to_end(&mut said)).await;
+        let mut received = Vec::new();
+        let closed = tokio::time::timeout(Duration::from_secs(20), stream.read_to_end(&mut received)).await;
         closed.expect("it is closed").ok();
-        assert!(said.len() < 16, "{address} answers plaintext: {said:?}");
+        assert!(received.len() < 16, "{address} answers plaintext: {received:?}");
     }
 }
 
 #[tokio::test]
-async fn pi_says_why_it_does_not_trust_a_server() {
+async fn pi_explains_why_it_does_not_trust_a_server() {
     let cluster = shared().await.unwrap();
-    let strange = Authority::new();
+    let foreign = Authority::new();
     let pi = Pi::of(&cluster, &tenant("trust")).await.unwrap();
-    let other = format!("--certificate-authority={}", strange.ca.certificate_path().display());
+    let other = format!("--certificate-authority={}", foreign.ca.certificate_path().display());
     let ran = pi.ends(&["get", "secrets", "--request-timeout=1s", &other], 1).await;
     assert!(ran.err.contains("comes from no authority that is trusted here"), "{}", ran.err);
     pi.ok(&["get", "secrets"]).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn every_certificate_and_the_authority_are_replaced_under_load_and_no_request_fails() {
+async fn rotating_certificates_and_the_authority_fails_no_request() {
     let mut cluster = TestCluster::start("certificates", one_region).await.unwrap();
     let load = Load::start(&cluster, US, 4).await.unwrap();
     load.progress(100).await.unwrap();
@@ -126,7 +126,7 @@ async fn every_certificate_and_the_authority_are_replaced_under_load_and_no_requ
     std::fs::write(&previous, &old).unwrap();
     for address in cluster.gateways().iter().chain([&cluster.process(Role::Region, US, 1).address]) {
         connector(&cluster).unwrap().connect(address).await.unwrap();
-        assert!(!is_let_in(None, &previous, address).await, "{address} still shows an old certificate");
+        assert!(!is_accepted(None, &previous, address).await, "{address} still shows an old certificate");
     }
     load.progress(100).await.unwrap();
     let history = load.stop().await.unwrap();
@@ -145,7 +145,7 @@ async fn every_certificate_and_the_authority_are_replaced_under_load_and_no_requ
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_cluster_without_tls_is_possible_and_says_so() {
+async fn a_plaintext_cluster_works_and_logs_a_warning() {
     let shape = |spec: &mut pi_dev::Spec| {
         one_region(spec);
         spec.insecure_plaintext = true;
@@ -160,6 +160,6 @@ async fn a_cluster_without_tls_is_possible_and_says_so() {
     }
     // An existing cluster cannot switch between plaintext and TLS.
     let spec = pi_dev::Spec { insecure_plaintext: false, ..cluster.spec().clone() };
-    let told = Cluster::up(spec, &mut |_| {}).await.err().unwrap().to_string();
-    assert!(told.contains("plaintext") && told.contains("--dir"), "{told}");
+    let error = Cluster::up(spec, &mut |_| {}).await.err().unwrap().to_string();
+    assert!(error.contains("plaintext") && error.contains("--dir"), "{error}");
 }

@@ -42,12 +42,12 @@ impl TraceService for Collector {
 
 impl Collector {
     /// The first span that matches the trace, service, name and predicate.
-    fn span(&self, trace: &str, service: &str, name: &str, is_meant: impl Fn(&Span) -> bool) -> Option<Span> {
+    fn span(&self, trace: &str, service: &str, name: &str, matches: impl Fn(&Span) -> bool) -> Option<Span> {
         let kept = self.0.lock().unwrap();
         let mut found = kept
             .iter()
             .filter(|(from, span)| from == service && span.name == name && hex(&span.trace_id) == trace);
-        found.find(|(_, span)| is_meant(span)).map(|(_, span)| span.clone())
+        found.find(|(_, span)| matches(span)).map(|(_, span)| span.clone())
     }
 }
 
@@ -65,7 +65,7 @@ fn hex(bytes: &[u8]) -> String {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_traced_request_is_one_trace_down_to_the_log_and_a_silent_collector_harms_nobody() {
+async fn a_request_is_one_trace_and_a_hanging_collector_blocks_nothing() {
     // Until the collector starts, connections to this listener hang.
     let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let address = listener.local_addr().unwrap().to_string();
@@ -141,8 +141,8 @@ async fn a_traced_request_is_one_trace_down_to_the_log_and_a_silent_collector_ha
     }
     let all = collector.0.lock().unwrap();
     assert!(all.iter().all(|(_, span)| ["1", "2"].iter().any(|it| hex(&span.trace_id) == it.repeat(32))));
-    let told = format!("{all:?}");
+    let exported = format!("{all:?}");
     for secret in ["a-secret-name", &tenant, canary::PASSWORD] {
-        assert!(!told.contains(secret), "{secret}: {told}");
+        assert!(!exported.contains(secret), "{secret}: {exported}");
     }
 }

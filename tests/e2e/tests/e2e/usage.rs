@@ -71,12 +71,14 @@ async fn a_secret_is_created_read_listed_updated_and_deleted_through_the_gateway
     let error = client.get(request, options()).await.unwrap_err();
     assert_eq!(error.reason(), Some(reason::SECRET_NOT_FOUND), "{error}");
 
-    let anew = client.create(create("one", payload("third")), options()).await.unwrap().secret.unwrap();
-    assert!(anew.uid != secret.uid && anew.revision > deleted.revision && anew.generation == 1);
+    let recreated = client.create(create("one", payload("third")), options()).await.unwrap().secret.unwrap();
+    assert!(
+        recreated.uid != secret.uid && recreated.revision > deleted.revision && recreated.generation == 1
+    );
 }
 
 #[tokio::test]
-async fn a_watch_tells_the_present_state_and_then_every_change_in_order_and_resumes_behind_its_token() {
+async fn a_watch_sends_the_state_then_changes_and_resumes_from_its_token() {
     let cluster = shared().await.unwrap();
     let client = cluster.client(&tenant("watch"), US).await.unwrap();
     let options = CallOptions::default;
@@ -109,7 +111,7 @@ async fn a_watch_tells_the_present_state_and_then_every_change_in_order_and_resu
 }
 
 #[tokio::test]
-async fn the_same_name_in_two_regions_is_two_secrets_and_tenants_see_only_their_own() {
+async fn secrets_are_separate_between_regions_and_between_tenants() {
     let cluster = shared().await.unwrap();
     let name = tenant("regions");
     let (us, eu) = (cluster.client(&name, US).await.unwrap(), cluster.client(&name, EU).await.unwrap());
@@ -131,7 +133,7 @@ async fn the_same_name_in_two_regions_is_two_secrets_and_tenants_see_only_their_
 }
 
 #[tokio::test]
-async fn a_payload_of_4096_bytes_is_taken_and_one_byte_more_is_refused_and_changes_nothing() {
+async fn a_payload_of_4096_bytes_is_accepted_and_4097_is_refused() {
     let cluster = shared().await.unwrap();
     let client = cluster.client(&tenant("size"), US).await.unwrap();
     client.create(create("fits", payload_of(4_096)), CallOptions::default()).await.unwrap();

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use base64::Engine as _;
 use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
 use pi_dev::Role;
-use pi_e2e::{Pi, Ran, Registry, US, canary, eventually, shared, tenant};
+use pi_e2e::{CommandOutput, Pi, Registry, US, canary, eventually, shared, tenant};
 use serde_json::{Value, json};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpListener;
@@ -15,14 +15,14 @@ use tokio::process::Command;
 use super::monitoring::get;
 
 /// Runs `pi` with `input` on stdin.
-async fn with_input(pi: &Pi, args: &[&str], input: &[u8]) -> Ran {
+async fn with_input(pi: &Pi, args: &[&str], input: &[u8]) -> CommandOutput {
     let mut command = Command::from(pi.command(args).unwrap());
     let command = command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
     let mut running = command.spawn().unwrap();
     running.stdin.take().unwrap().write_all(input).await.unwrap();
     let output = running.wait_with_output().await.unwrap();
-    let [out, err] = [output.stdout, output.stderr].map(|said| String::from_utf8(said).unwrap());
-    Ran { code: output.status.code().unwrap(), out, err }
+    let [out, err] = [output.stdout, output.stderr].map(|printed| String::from_utf8(printed).unwrap());
+    CommandOutput { code: output.status.code().unwrap(), out, err }
 }
 
 async fn store(pi: &Pi, name: &str, entries: &[(&str, &str)]) {
@@ -41,7 +41,7 @@ fn suggested(text: &str) -> Vec<&str> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_credential_is_tried_at_its_registry_and_a_failure_says_what_helps() {
+async fn verify_tries_a_credential_and_names_the_remedy_for_a_failure() {
     let cluster = shared().await.unwrap();
     let pi = Pi::of(&cluster, &tenant("verify")).await.unwrap();
     let [old, new] = ["old", "new"].map(|it| format!("{}{it}", canary::PASSWORD));
@@ -53,7 +53,7 @@ async fn a_credential_is_tried_at_its_registry_and_a_failure_says_what_helps() {
     let verify = async |more: &[&str], code| {
         let args = [&["secret", "verify", "regcred", "-r", US], more].concat();
         let ran = pi.ends(&args, code).await;
-        assert!(![&ran.out, &ran.err].iter().any(|said| said.contains(canary::PASSWORD)), "{ran:?}");
+        assert!(![&ran.out, &ran.err].iter().any(|printed| printed.contains(canary::PASSWORD)), "{ran:?}");
         ran
     };
 
@@ -62,13 +62,13 @@ async fn a_credential_is_tried_at_its_registry_and_a_failure_says_what_helps() {
     for image in ["team/app", "team/app:v1"] {
         assert_eq!(verify(&[&ca, "--image", &format!("{address}/{image}")], 0).await.out, may_pull);
     }
-    for (image, said) in [
+    for (image, printed) in [
         (format!("{address}/team/app:v2"), "404 Not Found: "),
         (format!("{address}/other"), "404 Not Found: "),
         ("127.0.0.1:1/app".to_owned(), "secret regcred has no credential for 127.0.0.1:1/app"),
     ] {
         let ran = verify(&[&ca, "--image", &image], 1).await;
-        assert!(ran.err.contains(said) && ran.out.is_empty(), "{image}: {ran:?}");
+        assert!(ran.err.contains(printed) && ran.out.is_empty(), "{image}: {ran:?}");
     }
     let requests = registry.requests().unwrap().len();
     let unknown = verify(&[], 1).await.err;
@@ -133,7 +133,7 @@ async fn serve(listener: TcpListener, answer: impl Fn(&str, &str) -> String) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_login_goes_to_a_token_server_on_another_host_only_when_the_user_allows_it() {
+async fn a_token_server_on_another_host_gets_a_login_only_if_allowed() {
     let cluster = shared().await.unwrap();
     let pi = Pi::of(&cluster, &tenant("verify")).await.unwrap();
     let [registry, tokens] = [TcpListener::bind("127.0.0.1:0"), TcpListener::bind("127.0.0.1:0")];
@@ -141,7 +141,7 @@ async fn a_login_goes_to_a_token_server_on_another_host_only_when_the_user_allow
     let address = registry.local_addr().unwrap().to_string();
     // The same machine under another name.
     let realm = format!("http://localhost:{}/token", tokens.local_addr().unwrap().port());
-    let (password, asked) = (format!("{}token", canary::PASSWORD), AtomicUsize::new(0));
+    let (password, token_requests) = (format!("{}token", canary::PASSWORD), AtomicUsize::new(0));
     let login = format!("Basic {}", STANDARD.encode(format!("bob:{password}")));
     let servers = async {
         let registry = serve(registry, |_, shown| match shown {
@@ -151,7 +151,7 @@ async fn a_login_goes_to_a_token_server_on_another_host_only_when_the_user_allow
             ),
         });
         let tokens = serve(tokens, |_, shown| {
-            asked.fetch_add(1, Ordering::Relaxed);
+            token_requests.fetch_add(1, Ordering::Relaxed);
             assert_eq!(shown, login);
             "200 OK\r\ncontent-length: 16\r\nconnection: close\r\n\r\n{\"token\":\"good\"}".to_owned()
         });
@@ -163,10 +163,10 @@ async fn a_login_goes_to_a_token_server_on_another_host_only_when_the_user_allow
         let verify = ["secret", "verify", "regcred", "-r", US, &insecure];
         let refused = pi.ends(&verify, 1).await.err;
         assert!(refused.contains("is on another host") && refused.contains("--token-servers"), "{refused}");
-        assert_eq!(asked.load(Ordering::Relaxed), 0);
+        assert_eq!(token_requests.load(Ordering::Relaxed), 0);
         let works = pi.ok(&[&verify[..], &["--token-servers=localhost"]].concat()).await;
         assert_eq!(works.out, format!("{address}: the credential works\n"));
-        assert_eq!(asked.load(Ordering::Relaxed), 1);
+        assert_eq!(token_requests.load(Ordering::Relaxed), 1);
         let plain = pi.ends(&verify[..5], 1).await.err;
         assert!(plain.contains("speaks plain HTTP") && plain.contains("--insecure-registries"), "{plain}");
     };
@@ -185,7 +185,7 @@ fn token(seconds: i64) -> String {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn lists_and_metrics_tell_which_credentials_end() {
+async fn lists_and_metrics_show_expiring_credentials() {
     let cluster = shared().await.unwrap();
     let pi = Pi::of(&cluster, &tenant("ends")).await.unwrap();
     let registries = ["127.0.0.1:5001", "127.0.0.1:5002/team"];
@@ -217,8 +217,8 @@ async fn lists_and_metrics_tell_which_credentials_end() {
 
     for node in 1..=3 {
         let counts = || async {
-            let (_, told) = get(cluster.process(Role::Region, US, node), "/metrics").await?;
-            let count = told.lines().find(|line| line.starts_with("pi_region_secrets_expired{"))?;
+            let (_, metrics) = get(cluster.process(Role::Region, US, node), "/metrics").await?;
+            let count = metrics.lines().find(|line| line.starts_with("pi_region_secrets_expired{"))?;
             (!count.ends_with(" 0")).then_some(())
         };
         eventually("a node counts the credential that has ended", counts).await.unwrap();
