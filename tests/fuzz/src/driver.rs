@@ -165,7 +165,7 @@ mod tests {
     }
 
     #[test]
-    fn it_climbs_from_check_to_check_to_a_panic_that_chance_alone_would_not_meet() {
+    fn outcome_feedback_finds_a_panic_behind_eight_checks() {
         let dir = tempfile::tempdir().unwrap();
         // Eight bytes are checked in order. A random input matches with probability 2^-64.
         let target = target(|input| {
@@ -181,7 +181,7 @@ mod tests {
     }
 
     #[test]
-    fn outcomes_that_differ_only_in_what_they_quote_are_one() {
+    fn outcomes_that_differ_only_in_echoed_input_are_equal() {
         assert_eq!(shape("name \"abcd\": 12 bytes"), shape("name \"wxyzz\": 99 bytes"));
         assert_ne!(shape("name: 9 bytes"), shape("name: 10 bytes"));
         assert_ne!(shape("name: no"), shape("namespace: no"));

@@ -8,10 +8,10 @@ use rand::rngs::StdRng;
 pub const INPUT_BYTES_MAX: usize = 16 * 1024;
 
 /// Boundary values, protobuf tags and delimiters.
-const TELLING_BYTES: &[u8] =
+const INTERESTING_BYTES: &[u8] =
     &[0, 1, 2, 0x0a, 0x12, 0x1a, 0x7f, 0x80, 0xff, b'"', b'\\', b'{', b'}', b'\n', b'.', b'=', b':'];
 /// Boundary values for varints and decimal numbers.
-const TELLING_NUMBERS: &[u64] = &[
+const INTERESTING_NUMBERS: &[u64] = &[
     0,
     1,
     127,
@@ -41,9 +41,9 @@ fn once(input: &mut Vec<u8>, other: &[u8], words: &[&[u8]], rng: &mut StdRng) {
     match rng.random_range(0..13) {
         0 => change(input, at, |byte| *byte ^= 1 << rng.random_range(0..8)),
         1 => change(input, at, |byte| *byte = rng.random()),
-        2 => change(input, at, |byte| *byte = pick(TELLING_BYTES, rng)),
+        2 => change(input, at, |byte| *byte = pick(INTERESTING_BYTES, rng)),
         3 => change(input, at, |byte| *byte = byte.wrapping_add(if rng.random() { 1 } else { u8::MAX })),
-        4 => _ = input.splice(at..at, [pick(TELLING_BYTES, rng)]),
+        4 => _ = input.splice(at..at, [pick(INTERESTING_BYTES, rng)]),
         5 => {
             let end = (at + rng.random_range(1..=8)).min(input.len());
             input.drain(at..end);
@@ -61,7 +61,7 @@ fn once(input: &mut Vec<u8>, other: &[u8], words: &[&[u8]], rng: &mut StdRng) {
             let end = (at + rng.random_range(0..=to - from)).min(input.len());
             _ = input.splice(at..end, other[from..to].iter().copied());
         }
-        9 => _ = input.splice(at..at, varint(pick(TELLING_NUMBERS, rng))),
+        9 => _ = input.splice(at..at, varint(pick(INTERESTING_NUMBERS, rng))),
         // Insert a protobuf field with a random number, wire type and length.
         10 => {
             let tag = rng.random_range(0..40_u64) << 3 | rng.random_range(0..6);
@@ -71,7 +71,7 @@ fn once(input: &mut Vec<u8>, other: &[u8], words: &[&[u8]], rng: &mut StdRng) {
             _ = input.splice(at..at, field);
         }
         11 => {
-            let number = pick(TELLING_NUMBERS, rng);
+            let number = pick(INTERESTING_NUMBERS, rng);
             let text = if rng.random() { number.to_string() } else { format!("-{number}") };
             let end = at + input[at..].iter().take_while(|byte| byte.is_ascii_digit()).count();
             _ = input.splice(at..end, text.into_bytes());

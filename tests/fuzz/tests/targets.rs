@@ -35,7 +35,7 @@ fn no_input_makes_a_decoder_panic_hang_or_contradict_itself() {
 }
 
 #[test]
-fn every_target_has_a_name_of_its_own_and_every_corpus_a_target() {
+fn target_names_are_unique_and_every_corpus_has_a_target() {
     let names: Vec<_> = targets::all().iter().map(|target| target.name).collect();
     let unique: std::collections::BTreeSet<_> = names.iter().copied().collect();
     assert_eq!(unique.len(), names.len());

@@ -129,7 +129,7 @@ fn docker_config(input: &[u8]) -> String {
     if let Ok(payload) = Payload::new(input.to_vec()) {
         let summary = payload.summary();
         let again = Summary::new(summary.registries().to_vec(), summary.expire_time_ms());
-        assert_eq!(again, Ok(summary), "what a node proposes, every node reads");
+        assert_eq!(again, Ok(summary), "a proposed summary must be valid");
     }
     match (checked, found) {
         (Ok(warnings), Ok(found)) => format!("{} warnings, found {found:?}", warnings.len().min(9)),
@@ -222,7 +222,7 @@ fn audit_line(input: &[u8]) -> String {
             assert_eq!(bad, same);
             gist(&bad.to_string())
         }
-        (Err(_), Ok(())) => panic!("a line that is none was followed"),
+        (Err(_), Ok(())) => panic!("an invalid line was accepted"),
     }
 }
 

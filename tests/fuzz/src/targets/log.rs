@@ -77,12 +77,12 @@ fn commands() -> Vec<Vec<u8>> {
         command_of(Kind::SetQuota(quota(Some(9), None)), ""),
         command_of(Kind::SetQuota(quota(None, Some(9))), ""),
     ];
-    commands.extend(of_pods().into_iter().map(|kind| command_of(kind, "acme")));
-    commands.extend(regions_own().into_iter().map(|kind| command_of(kind, "")));
+    commands.extend(pod_commands().into_iter().map(|kind| command_of(kind, "acme")));
+    commands.extend(region_commands().into_iter().map(|kind| command_of(kind, "")));
     commands
 }
 
-fn of_pods() -> Vec<pb::command::Kind> {
+fn pod_commands() -> Vec<pb::command::Kind> {
     use pb::command::Kind;
     let (namespace, name) = ("default".to_owned(), "web".to_owned());
     let uid = Bytes::from_static(&[7; 16]);
@@ -129,7 +129,7 @@ fn seed_id(of: u8) -> Bytes {
 }
 
 /// Commands without a tenant: credentials, seeds, machines, audit heads, node ids and formats.
-fn regions_own() -> Vec<pb::command::Kind> {
+fn region_commands() -> Vec<pb::command::Kind> {
     use pb::command::Kind;
     use pb::put_credential::Grant;
     let access_key_id = String::from_utf8(ACCESS_KEY.to_vec()).expect("it is ASCII");
@@ -195,7 +195,7 @@ fn command(input: &[u8]) -> String {
         Ok(command) => {
             let encoded = codec::encode_command(command.clone());
             let again = codec::decode_command(&encoded).expect("what was encoded decodes");
-            assert_eq!(codec::encode_command(again), encoded, "a command comes back as it was");
+            assert_eq!(codec::encode_command(again), encoded, "a command round-trips");
             format!("{:?}", std::mem::discriminant(&command.kind))
         }
         Err(error) => gist(&error.to_string()),
@@ -232,7 +232,7 @@ fn log_entry(input: &[u8]) -> String {
         Ok(entry) => {
             let bytes = codec::encode_entry(&entry);
             let again = codec::decode_entry(bytes.clone()).expect("what was encoded decodes");
-            assert_eq!(codec::encode_entry(&again), bytes, "an entry comes back as it was");
+            assert_eq!(codec::encode_entry(&again), bytes, "an entry round-trips");
             format!("{:?}", std::mem::discriminant(&entry.payload))
         }
         Err(error) => gist(&error.to_string()),

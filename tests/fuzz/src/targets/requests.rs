@@ -174,10 +174,10 @@ fn delete(input: &[u8]) -> String {
 /// Decodes the input as both a `GetRequest` and an `AccessImageRequest`.
 fn get_and_access(input: &[u8]) -> String {
     let image = decoded(input, |request: wire::AccessImageRequest| {
-        outcome(AccessImage::read(&request), |asked| {
-            let image = asked.image;
+        outcome(AccessImage::read(&request), |access| {
+            let image = access.image;
             assert_eq!(image.as_str().parse().as_ref(), Ok(&image), "a name is read back as the same one");
-            format!("valid {} {}", image.is_registry(), asked.secrets.len())
+            format!("valid {} {}", image.is_registry(), access.secrets.len())
         })
     });
     let secret = decoded(input, |request: wire::GetRequest| {
@@ -320,11 +320,11 @@ fn tokens(input: &[u8]) -> String {
     let arguments = Fingerprint::of(&[b"a"]);
     let page = PageToken::<SecretName>::decode(text, arguments);
     if let Ok(token) = &page {
-        assert_eq!(token.encode(arguments), text, "one token, one text");
+        assert_eq!(token.encode(arguments), text, "the encoding is canonical");
     }
     let resume = ResumeToken::decode(text, &"r".parse().expect("a name"), arguments);
     if let Ok(token) = &resume {
-        assert_eq!(token.encode(arguments), text, "one token, one text");
+        assert_eq!(token.encode(arguments), text, "the encoding is canonical");
     }
     format!("{:?} {:?}", page.map(drop), resume.map(drop))
 }

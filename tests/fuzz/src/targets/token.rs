@@ -24,9 +24,9 @@ const WORDS: &[&[u8]] =
     &[b"Bearer ", b"eyJhbGciOiJFZERTQSJ9", b"eyJhbGciOiJub25lIn0", b".", b"AAAA", b"insecure:"];
 const NOW_MS: i64 = 1_795_521_600_000;
 
-struct One(Arc<CredentialRecord>);
+struct SingleCredential(Arc<CredentialRecord>);
 
-impl Credentials for One {
+impl Credentials for SingleCredential {
     fn lookup(&self, access_key_id: &AccessKeyId) -> Option<Arc<CredentialRecord>> {
         (*access_key_id == self.0.access_key_id).then(|| Arc::clone(&self.0))
     }
@@ -34,7 +34,7 @@ impl Credentials for One {
 
 /// A verifier with one credential, and tokens signed by that credential.
 struct World {
-    verifier: Verifier<One>,
+    verifier: Verifier<SingleCredential>,
     signed: Vec<String>,
 }
 
@@ -57,7 +57,7 @@ static WORLD: LazyLock<World> = LazyLock::new(|| {
     let old = NOW_MS - 3_600_000;
     let signed = [(&here, NOW_MS), (&here, old), (&elsewhere, NOW_MS)];
     let signed = signed.map(|(audience, at)| signer.sign(audience, at).expose().to_owned()).to_vec();
-    World { verifier: Verifier::new(here, One(Arc::new(record)), 16), signed }
+    World { verifier: Verifier::new(here, SingleCredential(Arc::new(record)), 16), signed }
 });
 
 fn tokens() -> Vec<Vec<u8>> {
@@ -67,11 +67,11 @@ fn tokens() -> Vec<Vec<u8>> {
 fn token(input: &[u8]) -> String {
     let Ok(text) = std::str::from_utf8(input) else { return "not UTF-8".to_owned() };
     let insecure = pi_auth::verify(Some(text), None, &pi_auth::InsecurePolicy::LoopbackOnly);
-    assert!(insecure.is_err(), "a token that proves nothing is good for loopback alone");
+    assert!(insecure.is_err(), "an unsigned token is valid only on loopback");
     match WORLD.verifier.verify(Some(text), NOW_MS) {
         Ok(_) => {
             let bare = text.split_once(' ').map_or(text, |(_, token)| token.trim_start_matches(' '));
-            assert_eq!(bare, WORLD.signed[0], "nothing but the signed token itself is one");
+            assert_eq!(bare, WORLD.signed[0], "only the signed token may verify");
             "verified".to_owned()
         }
         Err(error) => format!("{error:?} {}", gist(&insecure.expect_err("asserted above").to_string())),
@@ -92,7 +92,7 @@ fn peer_identity(input: &[u8]) -> String {
     let Ok(text) = std::str::from_utf8(input) else { return "not UTF-8".to_owned() };
     match text.parse::<PeerIdentity>() {
         Ok(identity) => {
-            assert_eq!(identity.to_string(), text, "one identity, one text");
+            assert_eq!(identity.to_string(), text, "the encoding is canonical");
             format!("{:?}", std::mem::discriminant(&identity))
         }
         Err(error) => format!("{error:?}"),
