@@ -14,7 +14,7 @@ const PROGRAMS: [&str; 5] = ["pi-cli", "pi-region", "pi-gateway", "pi-kubelet", 
 /// # Errors
 /// The build, the start or the demonstration failed.
 pub fn run(args: &[String]) -> Result<()> {
-    step::tell_of_rocksdb();
+    step::announce_slow_build();
     let mut build = step::cargo(&["build", "--profile=quick", "--locked", "--bins"]);
     step::run("build", build.args(PROGRAMS.map(|name| format!("--package={name}"))))?;
     let pi_dev = step::bin_dir("quick")?.join("pi-dev");

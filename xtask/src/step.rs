@@ -48,16 +48,16 @@ pub fn run(what: &str, command: &mut Command) -> Result<()> {
 }
 
 /// Prints once that the first build is slow.
-pub fn tell_of_rocksdb() {
-    static TOLD: Once = Once::new();
-    TOLD.call_once(|| {
+pub fn announce_slow_build() {
+    static ANNOUNCED: Once = Once::new();
+    ANNOUNCED.call_once(|| {
         eprintln!("\nThe first build on a machine compiles RocksDB (librocksdb-sys): cargo waits for it for some minutes.");
     });
 }
 
 /// Builds `targets` of the whole workspace, so that all tasks use the same features and artifacts.
 pub fn build(targets: &[&str]) -> Result<()> {
-    tell_of_rocksdb();
+    announce_slow_build();
     run("build", cargo(&["build", "--workspace", "--locked"]).args(targets))
 }
 

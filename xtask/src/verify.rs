@@ -34,7 +34,7 @@ const LICENCES: &[&str] = &[
 /// A check failed.
 pub fn run() -> Result<()> {
     step::run("format (cargo fmt --check)", &mut step::cargo(&["fmt", "--all", "--check"]))?;
-    step::tell_of_rocksdb();
+    step::announce_slow_build();
     let clippy = ["clippy", "--workspace", "--all-targets", "--locked", "--", "-D", "warnings"];
     step::run("lints (cargo clippy)", &mut step::cargo(&clippy))?;
     dependencies().context("dependency policy (xtask/src/verify.rs)")

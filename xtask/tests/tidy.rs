@@ -35,7 +35,7 @@ const IMPURE: &[&str] = &[
 // Dependencies.
 
 #[test]
-fn our_packages_use_each_other_as_the_table_in_architecture_md_says() {
+fn crate_dependencies_match_the_table_in_architecture_md() {
     let table = allowed_edges();
     let mut unused = table.clone();
     let mut wrong = Vec::new();
@@ -60,7 +60,7 @@ fn our_packages_use_each_other_as_the_table_in_architecture_md_says() {
 }
 
 #[test]
-fn rocksdb_is_named_by_storage_alone_and_openraft_by_raft_storage_and_transport() {
+fn rocksdb_and_openraft_are_confined_to_their_crates() {
     let homes: [(&str, &[&str]); 2] =
         [("rocksdb", &["pi-storage"]), ("openraft", &["pi-raft", "pi-storage", "pi-transport"])];
     let mut wrong = Vec::new();
@@ -130,7 +130,7 @@ fn types_and_state_reach_nothing_that_does_io() {
 /// Cargo unifies features over all targets of a build. If tests enable more features than programs,
 /// most packages compile twice. To fix that, enable them in `tests/sim/Cargo.toml` too.
 #[test]
-fn programs_and_tests_share_what_is_compiled() {
+fn programs_and_tests_enable_the_same_features() {
     let features = |edges: &str| -> BTreeSet<String> {
         let mut tree = Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
         tree.args(["tree", "--workspace", "--locked", "--prefix=none", "--format={p} {f}", "--edges", edges]);
@@ -171,7 +171,7 @@ fn every_dependency_is_explained() {
 // Files.
 
 #[test]
-fn every_source_file_says_what_it_is_for() {
+fn every_source_file_starts_with_a_module_comment() {
     let silent = sources().into_iter().filter(|(_, text)| !text.starts_with("//! "));
     report("a file starts with `//!`", silent.map(|(path, _)| path).collect());
 }
@@ -191,7 +191,7 @@ fn lints_are_expected_with_a_reason_and_never_allowed() {
     // Concatenated so that this file does not match.
     let banned = [["#[", "allow("].concat(), ["#![", "allow("].concat()];
     let found = matches(&sources(), |line| banned.iter().any(|ban| line.contains(ban.as_str())));
-    report("`#[expect(…, reason)]`, so that it goes when it is no longer needed", found);
+    report("`#[expect(…, reason)]`, so that an unneeded exception is reported", found);
 }
 
 #[test]
@@ -224,7 +224,7 @@ fn types_and_state_know_no_clock_environment_or_unordered_map() {
     let banned =
         ["HashMap", "HashSet", "Instant", "SystemTime", "std::env", "std::fs", "std::net", "std::thread"];
     report(
-        "one log, one state: nothing here differs between replicas",
+        "pi-types and pi-state must be deterministic",
         matches(&pure, |line| banned.iter().any(|ban| line.contains(ban))),
     );
 }
@@ -253,7 +253,7 @@ fn every_package_has_the_workspaces_lints() {
 
 /// `test = false` saves minutes of compilation, but silently skips the program's tests.
 #[test]
-fn programs_without_tests_of_their_own_have_none() {
+fn programs_with_test_false_contain_no_tests() {
     let sources = sources();
     let mut wrong = Vec::new();
     for package in our_packages() {
