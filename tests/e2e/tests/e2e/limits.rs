@@ -42,37 +42,26 @@ async fn create_concurrently(clients: &[Client], count: usize) -> BTreeMap<Strin
     outcomes
 }
 
-fn eight_of_64() -> BTreeMap<String, usize> {
-    BTreeMap::from([("created".to_owned(), 8), (reason::QUOTA_EXCEEDED.to_owned(), 56)])
-}
-
 async fn count(client: &Client) -> Result<usize> {
     Ok(client.list(secrets::ListRequest::default(), CallOptions::default()).await?.secrets.len())
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn of_64_concurrent_creates_of_one_tenant_exactly_8_succeed() {
+async fn exactly_8_of_64_concurrent_creates_succeed_through_one_or_two_gateways() {
     let cluster = shared().await.unwrap();
-    let client = client(&cluster, &cluster.gateways()[0], &tenant("quota")).await;
-    assert_eq!(create_concurrently(std::slice::from_ref(&client), 64).await, eight_of_64());
-    assert_eq!(count(&client).await.unwrap(), 8);
-    await_equal_replicas(&cluster, US).await.unwrap();
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn of_64_concurrent_creates_through_two_gateways_exactly_8_succeed() {
-    let cluster = shared().await.unwrap();
-    let tenant = tenant("quota");
-    let mut clients = Vec::new();
-    for gateway in cluster.gateways() {
-        clients.push(client(&cluster, &gateway, &tenant).await);
+    let expected = BTreeMap::from([("created".to_owned(), 8), (reason::QUOTA_EXCEEDED.to_owned(), 56)]);
+    for gateways in [1, 2] {
+        let tenant = tenant("quota");
+        let mut clients = Vec::new();
+        for gateway in &cluster.gateways()[..gateways] {
+            clients.push(client(&cluster, gateway, &tenant).await);
+        }
+        assert_eq!(create_concurrently(&clients, 64).await, expected, "{gateways} gateways");
+        for client in &clients {
+            assert_eq!(count(client).await.unwrap(), 8);
+        }
+        await_equal_replicas(&cluster, US).await.unwrap();
     }
-    assert_eq!(clients.len(), 2);
-    assert_eq!(create_concurrently(&clients, 64).await, eight_of_64());
-    for client in &clients {
-        assert_eq!(count(client).await.unwrap(), 8);
-    }
-    await_equal_replicas(&cluster, US).await.unwrap();
 }
 
 #[tokio::test]

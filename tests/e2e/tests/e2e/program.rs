@@ -94,20 +94,6 @@ async fn pi_creates_gets_lists_describes_updates_and_deletes_in_both_spellings()
 }
 
 #[tokio::test]
-async fn pi_creates_in_several_regions_with_a_line_for_each() {
-    let cluster = shared().await.unwrap();
-    let pi = Pi::of(&cluster, &tenant("several")).await.unwrap();
-    let create =
-        ["secret", "create", "one", "--docker-username=bob", "--docker-password=pw", "--all-regions"];
-    let out = pi.ok(&create).await.out;
-    let mut lines: Vec<&str> = out.lines().collect();
-    lines.sort_unstable();
-    assert_eq!(lines, [format!("{EU}: secret/one created"), format!("{US}: secret/one created")]);
-    let regions = pi.ok(&["region", "list"]).await.out;
-    assert!(regions.contains(US) && regions.contains(EU), "{regions}");
-}
-
-#[tokio::test]
 async fn pi_exits_with_1_on_refusal_2_on_misuse_and_3_on_partial_success() {
     let cluster = shared().await.unwrap();
     let pi = Pi::of(&cluster, &tenant("codes")).await.unwrap();

@@ -128,9 +128,14 @@ async fn pi_exits_with_3_if_one_region_is_down_and_with_1_if_all_are() {
     let ends = async |args: Vec<String>, code: i32| {
         pi.ends(&args.iter().map(String::as_str).collect::<Vec<_>>(), code).await
     };
-    let ran = ends(create("one", &both), 0).await;
-    assert!(ran.out.contains(&format!("{US}: secret/one created")), "{ran:?}");
-    assert!(ran.out.contains(&format!("{EU}: secret/one created")), "{ran:?}");
+    for (name, regions) in [("one", both.as_str()), ("everywhere", "--all-regions")] {
+        let out = ends(create(name, regions), 0).await.out;
+        let mut lines: Vec<&str> = out.lines().collect();
+        lines.sort_unstable();
+        assert_eq!(lines, [EU, US].map(|region| format!("{region}: secret/{name} created")));
+    }
+    let regions = pi.ok(&["region", "list"]).await.out;
+    assert!(regions.contains(US) && regions.contains(EU), "{regions}");
 
     cluster.kill(Role::Region, US, 1).await.unwrap();
     let ran = ends(create("two", &both), 3).await;
