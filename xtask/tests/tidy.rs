@@ -15,6 +15,12 @@ use serde_json::Value;
 const OPENRAFT: &str = "0.10.0-alpha.37";
 /// Longer files are split.
 const LINES_MAX: usize = 800;
+
+/// Maximum characters in a line with a comment. Stable rustfmt does not wrap comments.
+const COMMENT_COLUMNS_MAX: usize = 100;
+
+/// Words that hide the subject of a sentence or replace a technical term.
+const VAGUE_WORDS: [&str; 4] = ["whoever", "somebody", "nobody", "anew"];
 /// Packages with IO, clocks, randomness or wire formats. `pi-types` and `pi-state` must not use
 /// them.
 const IMPURE: &[&str] = &[
@@ -184,6 +190,37 @@ fn no_source_file_is_too_long() {
         &format!("at most {LINES_MAX} lines a file"),
         long.map(|(path, lines)| format!("{path}: {lines}")).collect(),
     );
+}
+
+#[test]
+fn comments_fit_in_100_columns() {
+    report(&format!("wrap comments at {COMMENT_COLUMNS_MAX} columns"), long_comments(&sources_and_protos()));
+}
+
+#[test]
+fn comments_and_test_names_avoid_vague_words() {
+    let rule = format!("name the subject and the action instead of {VAGUE_WORDS:?} or \"The same,\"");
+    report(&rule, vague_wording(&sources_and_protos()));
+}
+
+#[test]
+fn the_comment_rules_flag_only_comments_and_test_names() {
+    let file = |text: &str| [("a.rs".to_owned(), text.to_owned())];
+    for (start, columns, found) in
+        [("  /// ", 100, 0), ("  /// ", 101, 1), ("f(); // ", 101, 1), ("f(\"a // ", 101, 0)]
+    {
+        assert_eq!(long_comments(&file(&format!("{start:µ<columns$}"))).len(), found, "{start}");
+    }
+    for (text, found) in [
+        ("//! Whoever calls.", 1),
+        ("f(); // It is nobody's.", 1),
+        ("/// The same, for pods.", 1),
+        ("#[tokio::test]\n#[ignore]\nasync fn it_starts_anew() {}", 1),
+        ("/// The same bytes, owned by the user `nobody`.", 0),
+        ("#[test]\nfn it_restarts() {\nrun_as(\"nobody\");\n}", 0),
+    ] {
+        assert_eq!(vague_wording(&file(text)).len(), found, "{text}");
+    }
 }
 
 #[test]
@@ -460,6 +497,10 @@ fn sources() -> Vec<(String, String)> {
     files(".rs")
 }
 
+fn sources_and_protos() -> Vec<(String, String)> {
+    [sources(), files(".proto")].concat()
+}
+
 fn documents() -> Vec<(String, String)> {
     files(".md")
 }
@@ -494,13 +535,47 @@ fn without_tests(text: &str) -> String {
 
 /// `path:line: text` of every non-comment line that matches.
 fn matches(files: &[(String, String)], holds: impl Fn(&str) -> bool) -> Vec<String> {
+    find_lines(files, |line| !line.trim_start().starts_with("//") && holds(line))
+}
+
+/// `path:line: text` of every line that matches.
+fn find_lines(files: &[(String, String)], mut holds: impl FnMut(&str) -> bool) -> Vec<String> {
     let mut found = Vec::new();
     for (path, text) in files {
         for (at, line) in text.lines().enumerate() {
-            if !line.trim_start().starts_with("//") && holds(line) {
+            if holds(line) {
                 found.push(format!("{path}:{}: {}", at + 1, line.trim()));
             }
         }
     }
     found
+}
+
+/// The text of a line's comment. Slashes after an odd number of quotes count as part of a string.
+fn comment(line: &str) -> Option<&str> {
+    let trailing = || line.split_once(" // ").filter(|(code, _)| code.matches('"').count().is_multiple_of(2));
+    let text = line.trim_start().strip_prefix("//").or_else(|| Some(trailing()?.1))?;
+    Some(text.trim_start_matches(['/', '!', ' ']))
+}
+
+fn long_comments(files: &[(String, String)]) -> Vec<String> {
+    find_lines(files, |line| comment(line).is_some() && line.chars().count() > COMMENT_COLUMNS_MAX)
+}
+
+/// Comments and test names with [`VAGUE_WORDS`] outside code spans, and comments that refer to the
+/// previous one.
+fn vague_wording(files: &[(String, String)]) -> Vec<String> {
+    let is_vague = |text: &str| {
+        let prose = text.split('`').step_by(2);
+        let mut words = prose.flat_map(|part| part.split(|c: char| !c.is_alphabetic()));
+        words.any(|word| VAGUE_WORDS.iter().any(|vague| word.eq_ignore_ascii_case(vague)))
+    };
+    let mut next_is_test = false;
+    find_lines(files, |line| {
+        if let Some(text) = comment(line) {
+            return text.starts_with("The same,") || is_vague(text);
+        }
+        next_is_test |= ["#[test]", "#[tokio::test"].iter().any(|it| line.trim_start().starts_with(it));
+        line.contains("fn ") && std::mem::take(&mut next_is_test) && is_vague(line)
+    })
 }
