@@ -22,7 +22,7 @@ Tasks:
   dev [-- ARGS…]      build, start a two-region cluster on this machine and show it at work
                       (ARGS go to `pi-dev up`, such as --dir DIR)
   test [FILTER]       verify, build and run every test
-  verify              read-only checks: format, lints, licences and sources of dependencies
+  verify              read-only checks: format, repository rules, lints, dependencies
   fix                 format and apply the lints' suggestions
   package [--out DIR] [--bin-dir DIR]
                       release build, then Debian packages and a tarball (docs/install.md)

@@ -28,12 +28,15 @@ const LICENCES: &[&str] = &[
     "Apache-2.0 WITH LLVM-exception",
 ];
 
-/// Format, lints, and the licences and sources of dependencies. Changes nothing.
+/// Checks format, repository rules, lints, and the licences and sources of dependencies.
 ///
 /// # Errors
 /// A check failed.
 pub fn run() -> Result<()> {
     step::run("format (cargo fmt --check)", &mut step::cargo(&["fmt", "--all", "--check"]))?;
+    // Only this package, whose dependencies `cargo xtask` has already built with the same features.
+    let tidy = ["test", "--quiet", "--package=xtask", "--test=tidy", "--locked"];
+    step::run("repository rules (xtask/tests/tidy.rs)", &mut step::cargo(&tidy))?;
     step::announce_slow_build();
     let clippy = ["clippy", "--workspace", "--all-targets", "--locked", "--", "-D", "warnings"];
     step::run("lints (cargo clippy)", &mut step::cargo(&clippy))?;
