@@ -84,6 +84,7 @@ fn main() -> anyhow::Result<()> {
         .btree_map(".")
         // Log entries and snapshot chunks are slices of the received frame, not copies of it.
         .bytes(".pi.raft.v1")
+        .extern_path(".pi.errors.v1.NoDetails", "()")
         .skip_debug(REDACTED)
         .compile_fds(set)
         .context("generating code from /proto")
