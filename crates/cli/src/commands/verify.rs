@@ -213,7 +213,8 @@ impl Verifier {
 
 /// Returns a credential's registry host in the form used in image names.
 fn registry_of(login: &Entry) -> Result<String, Refused> {
-    let address = docker_config::registry(&login.registry_key);
+    // A key that cannot be shown may be a misplaced password, which must not reach a DNS server.
+    let address = login.shown_registry().and_then(|key| docker_config::registry(&key));
     let host = address.as_deref().and_then(|it| it.split('/').next()).unwrap_or_default();
     match host {
         "" => Err(Refused::Failed("no image is on such a registry".to_owned())),
@@ -252,6 +253,8 @@ mod tests {
             ("https://index.docker.io/v1/", Ok("docker.io")),
             ("https://127.0.0.1:5000/v2/", Ok("127.0.0.1:5000")),
             ("127.0.0.1:5000/team", Ok("127.0.0.1:5000")),
+            ("https://bob:pw@127.0.0.1:5000", Ok("127.0.0.1:5000")),
+            ("a-misplaced-token", Err("no image is on such a registry")),
             ("*.dkr.ecr.*.amazonaws.com", Err("stands for several registries")),
         ] {
             let keyring = Keyring::parse([payload(key).as_bytes()]).unwrap();
