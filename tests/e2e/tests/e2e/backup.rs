@@ -140,7 +140,12 @@ async fn a_region_that_lost_all_disks_is_restored_from_a_backup() {
     eventually("the region is healthy", well).await.unwrap();
     await_equal_replicas(&cluster, US).await.unwrap();
 
-    // The leader has recorded the followers' store ids, so it detects another wiped disk.
+    // Once the leader has recorded a follower's store id, it detects another wiped disk.
+    let recorded = || async {
+        let log = |node| std::fs::read_to_string(cluster.process(Role::Region, US, node).log()).unwrap();
+        (1..=3).find(|node| log(*node).contains("recorded the store id of node 2"))
+    };
+    eventually("node 2's store id is recorded", recorded).await.unwrap();
     cluster.kill(Role::Region, US, 2).await.unwrap();
     let two = cluster.process(Role::Region, US, 2);
     wipe(two);

@@ -101,6 +101,9 @@ async fn record_store_ids<S: Store>(node: &Operations<S>) -> Result<(), String> 
         let change = Change::Update(*id, Member { store, ..member.clone() });
         let deadline = Instant::now() + SETTLE_TIMEOUT;
         let noted = node.core.replica().change_members(change, members.membership_index, deadline).await;
+        if noted.is_ok() {
+            tracing::info!("recorded the store id of node {id}");
+        }
         // The membership index has changed, so the next call handles the next member.
         return noted.map_err(|error| format!("the store of node {id} is not noted: {error}"));
     }
