@@ -31,7 +31,7 @@ impl Leader {
     /// Records the node that reports itself as leader, or 0. Returns whether that is a change.
     pub(crate) fn confirm(&self, id: u64) -> bool {
         self.confirmed.store(id != 0, Relaxed);
-        self.history.saw(id);
+        self.history.observe(id);
         let before = self.id.swap(id, Relaxed);
         if id != 0 {
             self.elected.notify_waiters();

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use pi_net::Security;
 use pi_net::monitor::count::{Labels, Requests};
-use pi_net::monitor::{Check, Found, Monitored};
+use pi_net::monitor::{Check, CheckResult, Monitored};
 use pi_runtime::shutdown::Shutdown;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
@@ -95,10 +95,18 @@ impl Monitored for Page {
         let files_work = !self.files_fail();
         let any_answers = self.regions.iter().any(|region| region.was_found() && region.reachable());
         let own = [
-            Check::new("running", !self.shutdown.is_requested(), Found::Unready("the gateway is stopping")),
-            Check::new("certificate", !expired, Found::Unready("it has expired; replace its files")),
-            Check::new("certificate files", files_work, Found::Noted("they cannot be used; see the log")),
-            Check::new("regions", any_answers, Found::Unready("no region answers")),
+            Check::new(
+                "running",
+                !self.shutdown.is_requested(),
+                CheckResult::Unready("the gateway is stopping"),
+            ),
+            Check::new("certificate", !expired, CheckResult::Unready("it has expired; replace its files")),
+            Check::new(
+                "certificate files",
+                files_work,
+                CheckResult::Warning("they cannot be used; see the log"),
+            ),
+            Check::new("regions", any_answers, CheckResult::Unready("no region answers")),
         ];
         let regions = self.regions.iter().map(|region| {
             const NOT_FOUND: &str = "no seed has answered since the start; check `seeds`";
@@ -106,14 +114,14 @@ impl Monitored for Page {
             // and the other regions are still served.
             let has_outdated_seeds = !region.seeds.lock().outdated.is_empty();
             let found = match region.config.nodes.ready_needs {
-                ReadyNeeds::EveryRegion if !region.was_found() => Found::Unready(NOT_FOUND),
-                _ if !region.was_found() => Found::Noted(NOT_FOUND),
-                _ if !region.reachable() => Found::Noted(UNREACHABLE),
-                _ if !region.leader.is_available() => Found::Noted("it has no leader at present"),
-                _ if has_outdated_seeds => Found::Noted("seeds are outdated; see the log"),
-                _ => Found::Well,
+                ReadyNeeds::EveryRegion if !region.was_found() => CheckResult::Unready(NOT_FOUND),
+                _ if !region.was_found() => CheckResult::Warning(NOT_FOUND),
+                _ if !region.reachable() => CheckResult::Warning(UNREACHABLE),
+                _ if !region.leader.is_available() => CheckResult::Warning("it has no leader at present"),
+                _ if has_outdated_seeds => CheckResult::Warning("seeds are outdated; see the log"),
+                _ => CheckResult::Passed,
             };
-            Check { name: format!("region {}", region.name()), found }
+            Check { name: format!("region {}", region.name()), result: found }
         });
         own.into_iter().chain(regions).collect()
     }

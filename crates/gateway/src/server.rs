@@ -101,7 +101,7 @@ fn outside_address(remote: Option<IpAddr>) -> Option<HeaderValue> {
 
 /// `None` if the client sends nothing or fails the handshake.
 async fn handshake(mut socket: Socket, users: Acceptor) -> Option<Stream> {
-    let Ok(Ok(true)) = tokio::time::timeout(FIRST_BYTE_TIMEOUT, socket.has_begun()).await else {
+    let Ok(Ok(true)) = tokio::time::timeout(FIRST_BYTE_TIMEOUT, socket.wait_for_data()).await else {
         return None;
     };
     users

@@ -11,7 +11,7 @@
 use std::fmt;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
-use pi_runtime::places::{Place, Places};
+use pi_runtime::permits::{Permit, Permits};
 use pi_runtime::rate::RateLimit;
 
 use crate::config::Limits;
@@ -55,16 +55,16 @@ impl fmt::Display for Source {
 }
 
 /// A connection's permits under the total limit and under its source's limit.
-pub(crate) type Admission = (Place<()>, Place<Source>);
+pub(crate) type Admission = (Permit<()>, Permit<Source>);
 
 /// The limits that apply before a client is identified.
 pub(crate) struct Sources {
-    all_connections: Places<()>,
-    connections: Places<Source>,
+    all_connections: Permits<()>,
+    connections: Permits<Source>,
     new_connections: RateLimit<Source>,
     /// Answers that need no credential.
     pub(crate) public: RateLimit<Source>,
-    pub(crate) local_streams: Places<Source>,
+    pub(crate) local_streams: Permits<Source>,
 }
 
 /// Why a new connection is closed.
@@ -82,11 +82,11 @@ impl Sources {
     pub(crate) fn new(limits: &Limits) -> Self {
         let rate = |per_s, burst| RateLimit::new(per_s, burst, KEPT_MAX);
         Self {
-            all_connections: Places::new(limits.connections_max),
-            connections: Places::new(limits.connections_per_address_max),
+            all_connections: Permits::new(limits.connections_max),
+            connections: Permits::new(limits.connections_per_address_max),
             new_connections: rate(limits.connections_per_address_per_s, limits.connections_per_address_burst),
             public: rate(limits.public_per_address_per_s, limits.public_per_address_burst),
-            local_streams: Places::new(LOCAL_STREAMS_MAX),
+            local_streams: Permits::new(LOCAL_STREAMS_MAX),
         }
     }
 

@@ -81,8 +81,7 @@ pub struct Secrets {
     pub retry_initial_ms: u64,
     /// The most it grows to.
     pub retry_max_ms: u64,
-    /// Milliseconds after which everything is asked for anew, one request whatever the number of
-    /// pods.
+    /// Milliseconds between full resyncs. Each is one request, whatever the number of pods.
     pub resync_ms: u64,
     /// Fetches at once.
     pub concurrent: usize,
@@ -96,8 +95,8 @@ pub struct Pull {
     pub retry_initial_ms: u64,
     /// The most it grows to.
     pub retry_max_ms: u64,
-    /// Pulls at once, half of them a tenant's at most. One that takes longer than half a minute
-    /// makes room for another, so that a slow registry holds up nobody but its tenant.
+    /// Maximum number of concurrent pulls; one tenant gets at most half. A pull that takes over
+    /// 30 s makes room for another, so that a slow registry delays only its own tenant.
     pub concurrent: usize,
     /// Milliseconds without a byte from the registry after which a pull fails. A slow pull goes on.
     /// Not for a container runtime's pulls.

@@ -16,7 +16,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use anyhow::{Context as _, bail};
 use pi_types::Uid;
-use pi_types::limits::KUBELET_WORDS_BYTES_MAX;
+use pi_types::limits::KUBELET_INFO_BYTES_MAX;
 
 /// Maximum number of runs in the file, as many as a region accepts. On overflow, the first and the
 /// latest runs are kept.
@@ -116,7 +116,7 @@ fn lock_id(file: &File, run: Uid) -> io::Result<String> {
 fn place(dir: &Path) -> String {
     let host = std::fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default();
     let text = format!("{}:{}", host.trim(), dir.display()).replace(char::is_control, "?");
-    crate::plan::clip(&text, KUBELET_WORDS_BYTES_MAX)
+    crate::plan::clip(&text, KUBELET_INFO_BYTES_MAX)
 }
 
 #[cfg(test)]

@@ -5,7 +5,7 @@
 use std::time::Duration;
 
 use pi_net::monitor::count::Labels;
-use pi_net::monitor::{Check, Found, Monitored};
+use pi_net::monitor::{Check, CheckResult, Monitored};
 use pi_runtime::shutdown::Shutdown;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
@@ -77,9 +77,17 @@ impl Monitored for Metrics {
     fn checks(&self) -> Vec<Check> {
         let unacknowledged = "the region does not acknowledge this kubelet; is a gateway reached, and does another one act here?";
         vec![
-            Check::new("running", !self.shutdown.is_requested(), Found::Unready("the kubelet is stopping")),
-            Check::new("acknowledged", self.acting.get() == 1, Found::Unready(unacknowledged)),
-            Check::new("watching", self.watching.get() == 1, Found::Noted("the stream of pods is broken")),
+            Check::new(
+                "running",
+                !self.shutdown.is_requested(),
+                CheckResult::Unready("the kubelet is stopping"),
+            ),
+            Check::new("acknowledged", self.acting.get() == 1, CheckResult::Unready(unacknowledged)),
+            Check::new(
+                "watching",
+                self.watching.get() == 1,
+                CheckResult::Warning("the stream of pods is broken"),
+            ),
         ]
     }
 }

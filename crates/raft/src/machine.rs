@@ -199,7 +199,7 @@ impl<S: Store> Machine<S> {
     pub(crate) fn found(self, at: LogId, membership: Membership) -> io::Result<()> {
         let reader = self.store.reader();
         let mut txn = Txn::begin(&*reader).map_err(io::Error::other)?;
-        txn.found_group(at.index, membership.nodes().map(|(id, _)| *id)).map_err(io::Error::other)?;
+        txn.start_new_group(at.index, membership.nodes().map(|(id, _)| *id)).map_err(io::Error::other)?;
         let done = txn.finish().map_err(io::Error::other)?;
         self.store.commit(&done.ops, at, &StoredMembership::new(Some(at), membership))
     }

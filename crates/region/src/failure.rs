@@ -84,7 +84,7 @@ pub enum Failure {
     Read(#[from] ReadError),
     /// Concurrent changes of the payload invalidated every attempt to update it.
     #[error("update did not settle")]
-    Unsettled,
+    Contended,
     /// This node does not belong to a Raft group yet.
     #[error("not bootstrapped")]
     NotBootstrapped,
@@ -145,10 +145,10 @@ pub enum Failure {
     },
     /// The client stopped reading a backup stream.
     #[error("a backup was given up")]
-    BackupGivenUp,
+    BackupAbandoned,
     /// The node is already taking or sending a backup.
     #[error("a backup is under way")]
-    BackupUnderWay,
+    BackupRunning,
     /// The region lacks disk space, so the change was not proposed.
     #[error("disks are full")]
     StorageFull(Arc<Full>),
@@ -242,7 +242,7 @@ impl Failure {
     /// Whether the refusal depends on this node's record of the credential, which may be stale.
     pub fn is_by_credential(&self) -> bool {
         match self {
-            Self::Token(error) => error.is_by_record(),
+            Self::Token(error) => error.depends_on_record(),
             Self::Denied { .. } => true,
             _ => false,
         }

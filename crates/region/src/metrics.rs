@@ -7,7 +7,7 @@ use std::sync::Arc;
 use pi_net::monitor::count::{Labels, Requests, Running};
 use pi_proto::reason;
 use pi_proto::status::decode;
-use pi_raft::Counts;
+use pi_raft::ReplicaMetrics;
 use pi_seal::kms::Kms;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
@@ -27,7 +27,7 @@ pub struct Metrics {
 }
 
 impl Metrics {
-    pub fn new(identity: &Identity, replica: &Counts) -> Self {
+    pub fn new(identity: &Identity, replica: &ReplicaMetrics) -> Self {
         let mut registry = registry(identity);
         let requests = Requests::new(&mut registry, "method", methods());
         let refusals = Family::<Labels<1>, Counter>::default();
@@ -64,8 +64,8 @@ impl Metrics {
     }
 }
 
-fn count_replica(registry: &mut Registry, replica: &Counts) {
-    let Counts { appends, applies, snapshots_taken, snapshots_installed } = replica.clone();
+fn count_replica(registry: &mut Registry, replica: &ReplicaMetrics) {
+    let ReplicaMetrics { appends, applies, snapshots_taken, snapshots_installed } = replica.clone();
     let help = "Time until a batch of log entries was durable on the node's disk";
     registry.register_with_unit("raft_append_duration", help, Unit::Seconds, appends);
     let help = "Time until a batch of committed entries was applied to the node's state";

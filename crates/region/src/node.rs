@@ -73,7 +73,7 @@ pub async fn run<S: Store>(config: Checked, store: Arc<S>, shutdown: Shutdown) -
     let peer = pi_transport::Identity { cluster, region, node_id, store: store.id(), group: store.group() };
     let network = Network::new(peer.clone(), security.clone(), config.threads);
     let replica = start_replica(&config, Arc::clone(&store), network.clone()).await?;
-    let metrics = Arc::new(Metrics::new(&config.identity, replica.counts()));
+    let metrics = Arc::new(Metrics::new(&config.identity, replica.metrics()));
     let sealing = Arc::new(Sealing::new(Monitor::new(metrics.counted(kms), config.seal.windows())));
     let audit = crate::audit::config::start(&config)?;
     let local = Local { sealing, audit, disk: Arc::new(Disk::new(&config.plain.disk)), security };
@@ -94,11 +94,11 @@ pub async fn run<S: Store>(config: Checked, store: Arc<S>, shutdown: Shutdown) -
     tasks.spawn("client listener", clients);
     let is_monitored = monitor_listener.is_some();
     tasks.spawn("monitoring", monitor::serve(monitor_listener, monitoring.clone(), close.clone()));
-    let (duties, fatal) = (operations.clone(), core.fatal().clone());
+    let (handler, fatal) = (operations.clone(), core.fatal().clone());
     let (heads, reports) = mpsc::channel(anchor::REPORTS_MAX);
     let raft_node =
         LocalNode { identity: peer, raft: replica.raft().clone(), store, fatal, threads: config.threads };
-    let for_peers = pi_transport::Operations { duties, audit_heads: heads };
+    let for_peers = pi_transport::Operations { handler, audit_heads: heads };
     let served =
         pi_transport::serve(raft_listener, security.clone(), raft_node, for_peers, close.requested());
     tasks.spawn("raft listener", served);

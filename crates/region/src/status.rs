@@ -35,9 +35,9 @@ pub fn to_status(failure: &Failure, info: &RequestInfo) -> Status {
         // Names the leader, so that a gateway does not mistake overload for a loss of leadership.
         Failure::Propose(ProposeError::Overloaded)
         | Failure::Read(ReadError::Overloaded)
-        | Failure::Unsettled
+        | Failure::Contended
         | Failure::NodeWatches { .. }
-        | Failure::BackupUnderWay => details.not_proposed(info.leader),
+        | Failure::BackupRunning => details.not_proposed(info.leader),
         // Another node may be able to answer. `Fatal` arises while reading, before any proposal.
         Failure::Propose(ProposeError::Stopped)
         | Failure::Read(ReadError::Timeout | ReadError::Stopped)
@@ -107,7 +107,7 @@ fn kind(failure: &Failure, info: &RequestInfo) -> Kind {
         Failure::Propose(ProposeError::Stopped)
         | Failure::Read(ReadError::Stopped)
         | Failure::ShuttingDown => Kind::ShuttingDown(()),
-        Failure::Unsettled => Kind::SecretContended(object(&info.secret)),
+        Failure::Contended => Kind::SecretContended(object(&info.secret)),
         Failure::NotBootstrapped => Kind::NotBootstrapped(()),
         Failure::AlreadyBootstrapped => Kind::AlreadyBootstrapped(()),
         Failure::MembersAbsent(members) => Kind::MembersAbsent(unreached(members)),
@@ -137,8 +137,8 @@ fn kind(failure: &Failure, info: &RequestInfo) -> Kind {
             active_s: taken.acts_for.as_secs(),
         }),
         Failure::MachineAlive { silent, grace } => Kind::MachineAlive(machine(*silent, *grace, info)),
-        Failure::BackupGivenUp => Kind::BackupAbandoned(()),
-        Failure::BackupUnderWay => Kind::BackupRunning(()),
+        Failure::BackupAbandoned => Kind::BackupAbandoned(()),
+        Failure::BackupRunning => Kind::BackupRunning(()),
         Failure::StorageFull(full) => Kind::StorageFull(problem::Disks {
             free_bytes: full.nodes.iter().copied().collect(),
             needed_bytes: full.floor,

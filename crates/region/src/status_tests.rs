@@ -273,7 +273,7 @@ fn outcomes() -> Vec<Row> {
         ),
         (ReadError::Stopped.into(), Code::Unavailable, reason::SHUTTING_DOWN, &["stopping"], true),
         (
-            Failure::Unsettled,
+            Failure::Contended,
             Code::DeadlineExceeded,
             reason::OVERLOADED,
             &["this update changed nothing"],
@@ -535,7 +535,7 @@ fn overload_errors_name_the_leader() {
         ProposeError::Overloaded.into(),
         ReadError::Overloaded.into(),
         Failure::NodeWatches { limit: 9 },
-        Failure::Unsettled,
+        Failure::Contended,
     ] {
         let details = shown(failure);
         assert_eq!(details.reason.as_deref(), Some(reason::OVERLOADED));

@@ -213,7 +213,7 @@ impl LostLeader {
 async fn is_process_dead(address: &str) -> bool {
     for _ in 0..PROBES_MAX {
         let was_closed = match timeout(CONNECT_WITHIN, Socket::connect(address)).await {
-            Ok(Ok(mut socket)) => timeout(ALIVE_AFTER, socket.has_begun()).await.is_ok(),
+            Ok(Ok(mut socket)) => timeout(ALIVE_AFTER, socket.wait_for_data()).await.is_ok(),
             Ok(Err(error)) if error.kind() == ConnectionRefused => return true,
             Ok(Err(error)) => matches!(error.kind(), ConnectionReset | ConnectionAborted),
             Err(_) => false,

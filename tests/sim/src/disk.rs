@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 use pi_raft::store::{LogBounds, LogRecord, ReceivedSnapshot, StateReceiver, StateView, Store};
-use pi_raft::types::{GroupId, Joined, LogId, SnapshotMeta, StoreId, StoredMembership, Vote};
+use pi_raft::types::{GroupId, JoinedGroup, LogId, SnapshotMeta, StoreId, StoredMembership, Vote};
 use pi_state::{Ops, Read};
 use pi_storage::PurgeLimit;
 use pi_storage::memory::MemoryStore;
@@ -227,7 +227,7 @@ impl Store for Mounted {
         self.live.id()
     }
 
-    fn group(&self) -> Joined {
+    fn group(&self) -> JoinedGroup {
         self.live.group()
     }
 

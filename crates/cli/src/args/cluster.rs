@@ -136,14 +136,14 @@ pub enum ClusterCommand {
         #[arg(short = 'o', long, value_name = "FORMAT", value_parser = formats([Format::Json, Format::Yaml]))]
         output: Option<Format>,
     },
-    /// Seal with a new seed, and seal anew what another one sealed
+    /// Switch to a new seed and reseal all payloads with it
     ///
     /// The region goes on by itself, also when this command is interrupted, nodes stop or the
     /// leader changes; 'pi cluster keys' shows how far it is. Users see no change. Do it after a
     /// KMS key or a key file may have been seen by someone, behind the change of that key; and from
     /// time to time.
     RotateKey {
-        /// Return once the new seed seals, not when the last payload is sealed anew
+        /// Return once the new seed is active, without waiting for the resealing
         #[arg(long)]
         no_wait: bool,
     },

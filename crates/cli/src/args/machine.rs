@@ -21,8 +21,8 @@ pub enum MachineCommand {
     },
     /// Delete machines that are gone for good; their pods wait for other machines
     ///
-    /// A machine that was heard of lately is left alone, unless --force is given. A kubelet that
-    /// lives registers its machine anew: disable its credential first ('pi credential disable').
+    /// A machine with a recent heartbeat is deleted only with --force. A running kubelet
+    /// registers its machine again: disable its credential first ('pi credential disable').
     #[command(visible_alias = "rm")]
     Delete {
         /// Names of machines

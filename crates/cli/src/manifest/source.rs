@@ -95,7 +95,7 @@ impl Source {
             Some(_) => self.yaml(text)?,
         };
         for (index, document) in (1..).zip(&documents) {
-            if let Some(key) = document.twice() {
+            if let Some(key) = document.duplicate_key() {
                 return Err(format!("{}: document {index}: {key}: given twice in one object", self.name));
             }
         }

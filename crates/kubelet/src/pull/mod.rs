@@ -124,7 +124,8 @@ impl Puller {
         if credentials.is_empty() {
             return self.attempt(image, None).await.map(timed).map_err(|refused| {
                 // If there is a login for another path of the registry, the message names the path.
-                let is_known = keyring.entries().any(|it| it.registry_key.contains(reference.registry()));
+                let is_known =
+                    keyring.entries().any(|it| it.expose_registry_key().contains(reference.registry()));
                 let server = if is_known { &repository } else { reference.registry() };
                 PullFailure::new(Login::anonymous(secrets, missing, server).message(&refused, reference))
             });

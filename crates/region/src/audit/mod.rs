@@ -165,7 +165,7 @@ impl Recorder {
         };
         match failure {
             Failure::Unauthenticated(_) | Failure::Token(_) => {
-                self.0.trail.record_denial(Denied::Stranger, body);
+                self.0.trail.record_denial(Denied::Unauthenticated, body);
             }
             Failure::Denied { .. } => self.0.trail.record_denial(Denied::Caller, body),
             Failure::Rejected(_)

@@ -14,7 +14,7 @@ use pi_seal::kms::key_file;
 pub(crate) enum Seal {
     /// Makes a key file with one new key, for `provider = "key-file"` in `[seal]`. Every node of
     /// the region gets a copy of it (mode 0600, owned by the user that the node runs as). Without
-    /// it nobody can open the region's payloads: keep one copy apart from the nodes and their
+    /// it the region's payloads cannot be opened: keep one copy apart from the nodes and their
     /// backups.
     KeyFile {
         /// Where it is written. An existing file is never overwritten.

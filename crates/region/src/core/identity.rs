@@ -15,7 +15,7 @@ use std::sync::{Arc, LazyLock};
 
 use pi_auth::jwt::{Audience, Credentials, Verifier};
 use pi_auth::{AccessKeyId, CredentialRecord, Grant, InsecurePolicy, jwt};
-use pi_raft::Settled;
+use pi_raft::CredentialsVersion;
 use pi_runtime::rate::RateLimit;
 use pi_state::Reject;
 use pi_types::authorize::{Action, Caller, Decision, NoPods, Resource, decide};
@@ -52,7 +52,7 @@ pub struct Identified {
     /// The credential at the time of verification. `None` for an unsigned token.
     pub credential: Option<Arc<CredentialRecord>>,
     /// A point at which the state had exactly this credential. `None` if that is uncertain.
-    pub since: Option<Settled>,
+    pub since: Option<CredentialsVersion>,
 }
 
 impl Identities {
@@ -76,12 +76,12 @@ impl Identities {
     /// Authenticates a caller by its `authorization` header and source address, and enforces the
     /// credential's rate limit.
     pub fn identify(&self, header: Option<&str>, peer: Option<IpAddr>, now_ms: i64) -> Result<Identified> {
-        if header.is_some_and(pi_auth::claims_only) {
+        if header.is_some_and(pi_auth::is_insecure_token) {
             let caller = pi_auth::verify(header, peer, &self.policy)?;
             return Ok(Identified { caller, credential: None, since: None });
         }
         // Read before the lookup, so that `is_unchanged` detects any change after it.
-        let settled = self.verifier.credentials().credentials.settled();
+        let settled = self.verifier.credentials().credentials.version();
         let record = self.verifier.verify(header, now_ms)?.record;
         self.rate.take(&record.access_key_id)?;
         // An operator's credential may come from the configuration and not be in the state yet.

@@ -25,7 +25,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use pi_raft::NodeId;
 use pi_runtime::config::Problems;
 use pi_state::CommandKind;
-use pi_transport::Sent;
+use pi_transport::IncomingData;
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch as signal;
 
@@ -224,12 +224,12 @@ impl Disk {
     }
 
     /// Checks that this node has space for entries or a snapshot from the leader.
-    pub fn has_room(&self, sent: Sent) -> Result<(), String> {
+    pub fn has_room(&self, sent: IncomingData) -> Result<(), String> {
         let (free, levels) = (self.free.load(Ordering::Relaxed), self.levels());
         let needed = match sent {
-            Sent::Entries => levels.critical(),
+            IncomingData::Entries => levels.critical(),
             // The snapshot's size is unknown, so keep a wide margin for other writes.
-            Sent::Snapshot => levels.configured / 2,
+            IncomingData::Snapshot => levels.configured / 2,
         };
         if free >= needed {
             return Ok(());

@@ -155,9 +155,9 @@ fn a_snapshot_needs_more_free_space_than_log_entries() {
         [(600, true, true), (256, true, true), (255, true, false), (31, false, false)]
     {
         disk.set_free(free * MIB, levels());
-        assert_eq!(disk.has_room(Sent::Entries).is_ok(), entries, "{free} MiB");
-        assert_eq!(disk.has_room(Sent::Snapshot).is_ok(), snapshot, "{free} MiB");
+        assert_eq!(disk.has_room(IncomingData::Entries).is_ok(), entries, "{free} MiB");
+        assert_eq!(disk.has_room(IncomingData::Snapshot).is_ok(), snapshot, "{free} MiB");
     }
-    let why = disk.has_room(Sent::Entries).unwrap_err();
+    let why = disk.has_room(IncomingData::Entries).unwrap_err();
     assert_eq!(why, "31 MiB are free on the disk of its data directory, 32 MiB are needed");
 }

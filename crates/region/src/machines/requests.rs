@@ -4,7 +4,7 @@ use pi_proto::nodes::v1::{RegisterRequest, ReportPodRequest};
 use pi_proto::pods::v1::CreateRequest;
 use pi_state::{NewKubelet, PodReport};
 use pi_types::credential::NodeName;
-use pi_types::limits::{KUBELET_WORDS_BYTES_MAX, MACHINE_PODS_MAX, POD_EVENTS_MAX};
+use pi_types::limits::{KUBELET_INFO_BYTES_MAX, MACHINE_PODS_MAX, POD_EVENTS_MAX};
 use pi_types::pod::{Event, Manifest};
 use pi_types::{Labels, Namespace, PodName, TenantId, Uid};
 
@@ -64,7 +64,7 @@ impl Register {
         let instance = fields.named("instance", &request.instance);
         // Operators will see these texts on their terminals.
         for (field, text) in [("place", &place), ("version", &version)] {
-            let (bytes, most) = (text.len(), KUBELET_WORDS_BYTES_MAX);
+            let (bytes, most) = (text.len(), KUBELET_INFO_BYTES_MAX);
             if bytes > most {
                 fields.refuse(field, format!("Too long: must have at most {most} bytes, has {bytes}"));
             } else if text.contains(char::is_control) {

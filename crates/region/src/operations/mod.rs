@@ -21,7 +21,7 @@ use pi_proto::admin::v1::StatusResponse;
 use pi_raft::store::Store;
 use pi_raft::{Member, NodeId};
 use pi_runtime::shutdown::Shutdown;
-use pi_transport::{Duties, Network, Sent};
+use pi_transport::{IncomingData, Network, OperationsHandler};
 use tokio::sync::watch;
 
 use self::backup::Backups;
@@ -81,7 +81,7 @@ impl<S: Store> Operations<S> {
 }
 
 /// Handles the operational requests of other nodes.
-impl<S: Store> Duties for Operations<S> {
+impl<S: Store> OperationsHandler for Operations<S> {
     fn status(&self) -> Result<StatusResponse, String> {
         self.node_status().map_err(|failure| failure.to_string())
     }
@@ -106,7 +106,7 @@ impl<S: Store> Duties for Operations<S> {
         }
     }
 
-    fn has_room(&self, sent: Sent) -> Result<(), String> {
+    fn has_room(&self, sent: IncomingData) -> Result<(), String> {
         self.local.disk.has_room(sent)
     }
 }

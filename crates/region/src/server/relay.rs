@@ -205,7 +205,7 @@ mod tests {
     fn target(requests_max: usize) -> Target {
         let identity =
             Identity { cluster: "pi".parse().unwrap(), region: "eu-west1".parse().unwrap(), node_id: 1 };
-        let metrics = Arc::new(Metrics::new(&identity, &pi_raft::Counts::default()));
+        let metrics = Arc::new(Metrics::new(&identity, &pi_raft::ReplicaMetrics::default()));
         let limits = Limits { requests_max, ..Limits::default() };
         let bound = Bound::new("eu-west1", &limits, Arc::new(|| Some(1)), metrics, None);
         Target::new(unary::regions(&Arc::new(Echo)), bound)

@@ -138,7 +138,7 @@ impl<S: Store> Tenants<S> {
                     return Ok(UpdateResponse { secret, changed, warnings: update.warnings });
                 }
                 Outcome::Reseal { .. } if Instant::now() < call.deadline => {}
-                Outcome::Reseal { .. } => return Err(Failure::Unsettled),
+                Outcome::Reseal { .. } => return Err(Failure::Contended),
                 Outcome::SealAgain { .. } => self.sealing.await_other_seed(seed_id, call.deadline).await?,
                 _ => return Err(Failure::UnexpectedOutcome),
             }

@@ -244,7 +244,7 @@ async fn a_kubelet_resumes_after_a_kill_while_waiting_or_pulling() {
     fixture.cluster.start(Role::Kubelet, US, 1).unwrap();
     fixture.becomes("app", "Pulling").await;
     fixture.cluster.kill(Role::Kubelet, US, 1).await.unwrap();
-    fixture.registry.go_on().unwrap();
+    fixture.registry.resume().unwrap();
     fixture.cluster.start(Role::Kubelet, US, 1).unwrap();
     let pod = fixture.is_pulled("app", &digest).await;
     // After a clean restart, the kubelet neither pulls the image nor reports the pod again.

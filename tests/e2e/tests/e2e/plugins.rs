@@ -133,7 +133,7 @@ struct Auth {
 impl Answer {
     fn decode(text: &str, image: &str) -> Self {
         let answer: Self = serde_json::from_str(text).unwrap_or_else(|error| panic!("{error}: {text}"));
-        assert_eq!(serde_json::from_str::<Node>(text).unwrap().twice(), None, "{text}");
+        assert_eq!(serde_json::from_str::<Node>(text).unwrap().duplicate_key(), None, "{text}");
         assert_eq!(answer.api_version, "credentialprovider.kubelet.k8s.io/v1");
         assert_eq!(
             (answer.kind.as_str(), &answer.cache_key_type),

@@ -100,7 +100,7 @@ async fn a_registry_keeps_its_data_across_a_hang_and_a_restart() {
     registry.hang().await.unwrap();
     let mut answer = Box::pin(registry.get(&path, bob));
     assert!(tokio::time::timeout(Duration::from_millis(300), &mut answer).await.is_err());
-    registry.go_on().unwrap();
+    registry.resume().unwrap();
     assert_eq!(answer.await.unwrap().status, StatusCode::OK);
 
     registry.stop();

@@ -20,7 +20,7 @@ const INTRODUCTION: &str = "\
 
 Each server reads one TOML file, `--config FILE`; commented ones are in `deploy/config`. The environment overrides the file, and `--set`
 both: `PI_GATEWAY_LIMITS__DRAIN_MS=500`, `--set limits.drain_ms=500`. `--dump-config` prints what holds in the end. An unknown key, or a
-value that cannot be, ends the start, and all that is wrong is told at once.
+value that is invalid, stops the server from starting. All problems are reported together.
 
 Settings without a default are needed; in a section that may be absent, they are needed when it is there. Changes take a restart, but for
 the content of certificate files, and for `log.level` and a gateway's `seeds`, which SIGHUP applies.

@@ -91,7 +91,7 @@ async fn verify_tries_a_credential_and_names_the_remedy_for_a_failure() {
     registry.hang().await.unwrap();
     let silent = verify(&[&ca, "--request-timeout=2s"], 1).await.err;
     assert!(silent.contains(&address) && silent.contains("answer"), "{silent}");
-    registry.go_on().unwrap();
+    registry.resume().unwrap();
     registry.stop();
     let gone = verify(&[&ca], 1).await.err;
     assert!(gone.contains(&format!("cannot connect to {address}: connection refused")), "{gone}");

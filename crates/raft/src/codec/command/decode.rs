@@ -42,7 +42,7 @@ pub fn decode_command(bytes: &[u8]) -> Result<Command> {
     Ok(Command {
         time_ms: command.time_ms,
         // Only a command about the region itself may lack a tenant. Apply has the same rule.
-        tenant: if tenant.is_empty() && kind.is_regions() { None } else { Some(valid(COMMAND, tenant)?) },
+        tenant: if tenant.is_empty() && kind.is_region_wide() { None } else { Some(valid(COMMAND, tenant)?) },
         caller: match command.caller {
             None => Caller::Insecure,
             Some(pb::command::Caller::Credential(id)) => Caller::Credential(access_key(&id)?),

@@ -63,7 +63,7 @@ impl<S: Store> Backups<S> {
 
     /// Returns the permit for one backup. Fails while another backup runs.
     pub fn enter(&self) -> Result<OwnedSemaphorePermit> {
-        Arc::clone(&self.permits).try_acquire_owned().map_err(|_| Failure::BackupUnderWay)
+        Arc::clone(&self.permits).try_acquire_owned().map_err(|_| Failure::BackupRunning)
     }
 
     /// The time of the last good scheduled backup, in milliseconds since the Unix epoch, or 0.

@@ -88,7 +88,7 @@ impl<S: Store> Write for Outgoing<'_, S> {
         }
         let sent = self.core.permit_still(self.call).and_then(|()| {
             let send = self.sender.send_timeout(std::mem::take(&mut self.piece), STALL_MAX);
-            Handle::current().block_on(send).map_err(|_| Failure::BackupGivenUp)
+            Handle::current().block_on(send).map_err(|_| Failure::BackupAbandoned)
         });
         sent.map_err(|failure| {
             self.refused = Some(failure);

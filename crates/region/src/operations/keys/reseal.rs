@@ -126,7 +126,7 @@ async fn pass<S: Store>(node: &Keys<S>, active: SeedId) -> Result<Pass> {
     let mut after: Option<SecretPlace> = None;
     loop {
         let batch =
-            query::sealed_otherwise(&*node.core.replica().read_stale(), &active, after.as_ref(), BATCH)?;
+            query::payloads_to_reseal(&*node.core.replica().read_stale(), &active, after.as_ref(), BATCH)?;
         let mut done = futures::stream::iter(batch.found)
             .map(|(place, payload)| reseal(node, active, place, payload))
             .buffer_unordered(CONCURRENCY);
@@ -175,14 +175,14 @@ async fn reseal<S: Store>(
     let payload = SealedPayload { sealed, seed_id, ..stored };
     if seed_id != active {
         // The key was rotated again. Restart the pass with the new seed.
-        return Err(Failure::Unsettled);
+        return Err(Failure::Contended);
     }
     let expect_seed = stored.seed_id;
     let kind = CommandKind::Reseal { namespace: namespace.clone(), name: name.clone(), expect_seed, payload };
     match node.core.propose_as_node(Some(tenant.clone()), kind, deadline).await? {
         // `ResealMissed` means that the secret was updated or deleted, so no work remains.
         Outcome::Resealed | Outcome::Rejected(Reject::ResealMissed) => Ok(Attempt::Resealed),
-        Outcome::SealAgain { .. } => Err(Failure::Unsettled),
+        Outcome::SealAgain { .. } => Err(Failure::Contended),
         outcome => {
             tracing::warn!(%tenant, %namespace, %name, ?outcome, "sealing anew was refused");
             Err(Failure::UnexpectedOutcome)

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use pi_proto::admin::v1::{Alarm, AuditStatus, StatusResponse};
 use pi_proto::reason;
 use pi_raft::NodeId;
-use pi_transport::Silence;
+use pi_transport::PeerError;
 
 use super::fitness::Hindrance;
 use super::{Inspection, PEER_TIMEOUT};
@@ -240,7 +240,7 @@ fn states_differ(seen: &Inspection) -> Option<(NodeId, NodeId, u64)> {
     None
 }
 
-fn of_unreachable(silence: &Silence, id: NodeId, region: &str, has_majority: bool) -> Alarm {
+fn of_unreachable(silence: &PeerError, id: NodeId, region: &str, has_majority: bool) -> Alarm {
     let replace = format!("`pi cluster replace-node {id} -r {region}`");
     let start = "start it (`systemctl start pi-region`)";
     let lost = (Name::DataLost, "counts for nothing");

@@ -24,7 +24,7 @@ use futures::future::join_all;
 use pi_proto::admin::v1::StatusResponse;
 use pi_raft::store::Store;
 use pi_raft::{Member, Members, NodeId};
-use pi_transport::Silence;
+use pi_transport::PeerError;
 
 use super::Operations;
 use crate::disk::Levels;
@@ -55,7 +55,7 @@ pub struct Inspected {
     pub id: NodeId,
     pub member: Member,
     /// The member's status, or why it did not answer.
-    pub status: Result<Box<StatusResponse>, Silence>,
+    pub status: Result<Box<StatusResponse>, PeerError>,
 }
 
 impl Inspection {
@@ -114,7 +114,8 @@ impl<S: Store> Operations<S> {
         let (me, members) = (self.core.node_id(), self.core.replica().members());
         let now_ms = self.core.clock().now_ms();
         // Read the local status first. Otherwise a growing log would make the peers seem to lag.
-        let own = &self.node_status().map_err(|failure| Silence { reason: None, text: failure.to_string() });
+        let own =
+            &self.node_status().map_err(|failure| PeerError { reason: None, text: failure.to_string() });
         let polls = members.nodes.iter().map(|(&id, member)| async move {
             let status =
                 if id == me { own.clone() } else { self.network.status(id, member, PEER_TIMEOUT).await };

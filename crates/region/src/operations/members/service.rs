@@ -18,7 +18,7 @@ use pi_proto::admin::v1::{
 use pi_raft::store::Store;
 use pi_raft::{Change, ChangeError, Member, NodeId, ProposeError};
 use pi_state::{CommandKind, Outcome, query};
-use pi_transport::Duties as _;
+use pi_transport::OperationsHandler as _;
 use pi_types::authorize::Action;
 use serde_json::json;
 use tonic::Request;

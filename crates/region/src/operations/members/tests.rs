@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use pi_proto::admin::v1::{AuditStatus, SealStatus, StatusResponse};
 use pi_proto::reason;
 use pi_raft::{Member, Members, NodeId};
-use pi_transport::Silence;
+use pi_transport::PeerError;
 
 use super::alarms::{Name, alarms};
 use super::fitness::Hindrance;
@@ -46,7 +46,7 @@ fn seen(sets: &[&[NodeId]], last: &[(NodeId, Option<u64>)]) -> Inspection {
         member: Member::default(),
         status: last
             .map(|last| Box::new(healthy(*id, last)))
-            .ok_or_else(|| Silence { reason: None, text: "connection refused".into() }),
+            .ok_or_else(|| PeerError { reason: None, text: "connection refused".into() }),
     };
     let members = Members { nodes, voters, voter_sets, leader: Some(1), term: 3, membership_index: 9 };
     let room = Levels::new(1 << 29, 0);
@@ -76,7 +76,7 @@ fn names(seen: &Inspection) -> Vec<String> {
 fn each_fault_raises_its_alarm_and_a_healthy_region_has_none() {
     let silent = |why: Option<&str>| {
         let mut seen = three();
-        let silence = Silence { reason: why.map(str::to_owned), text: "some cause".into() };
+        let silence = PeerError { reason: why.map(str::to_owned), text: "some cause".into() };
         seen.nodes[1].status = Err(silence);
         seen
     };

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use pi_net::monitor::Found;
+use pi_net::monitor::CheckResult;
 use pi_net::monitor::count::Labels;
 use pi_proto::admin::v1::StatusResponse;
 use pi_raft::store::{Stats, Store};
@@ -142,7 +142,7 @@ fn alarms<S: Store>(now: &mut Registry, status: &StatusResponse, monitoring: &Mo
     let alarms = family("alarm", Name::ALL.iter().map(|name| (name.as_str(), survey.count(*name))));
     now.register("alarms", "Alarms of `pi cluster status` by name, as this node sees its region", alarms);
     let help = "1 while the node belongs to a formed region and was not removed";
-    now.register("member", help, gauge(monitoring.membership() == Found::Well));
+    now.register("member", help, gauge(monitoring.membership() == CheckResult::Passed));
     let help = "1 while the node's scheduled backup fails";
     now.register("backup_failing", help, gauge(!status.backup_failure.is_empty()));
     let help = "1 while the certificate files cannot be used; the node would not start with them";

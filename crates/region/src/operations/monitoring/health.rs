@@ -66,7 +66,7 @@ async fn report_node<S: Store>(monitoring: &Monitoring<S>, reporter: &HealthRepo
             drained = !drained;
             set(reporter, &[""], !drained).await;
         }
-        monitoring.leaders.saw(node.core.replica().leader().unwrap_or_default());
+        monitoring.leaders.observe(node.core.replica().leader().unwrap_or_default());
         if node.core.probe(Instant::now() + PROBE_TIMEOUT).await != serving {
             serving = !serving;
             set(reporter, PUBLIC_SERVICES, serving).await;

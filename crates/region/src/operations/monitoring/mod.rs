@@ -10,9 +10,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use pi_net::monitor::Found::{Noted, Unready};
+use pi_net::monitor::CheckResult::{Unready, Warning};
 use pi_net::monitor::count::Leaders;
-use pi_net::monitor::{Check, Found, Monitored};
+use pi_net::monitor::{Check, CheckResult, Monitored};
 use pi_raft::store::Store;
 use pi_runtime::shutdown::Shutdown;
 use pi_state::query::Totals;
@@ -43,11 +43,11 @@ impl<S: Store> Monitoring<S> {
         Self { node, metrics, shutdown, leaders, totals, expiry, survey }
     }
 
-    fn membership(&self) -> Found {
+    fn membership(&self) -> CheckResult {
         if self.survey.lock().removed {
             Unready("the node was removed from its region; stop it")
         } else if self.node.core.replica().members().nodes.contains_key(&self.node.core.node_id()) {
-            Found::Well
+            CheckResult::Passed
         } else {
             Unready(
                 "the node belongs to no region yet: `pi cluster add-node`; if it lost its disk, \
@@ -56,7 +56,7 @@ impl<S: Store> Monitoring<S> {
         }
     }
 
-    fn leadership(&self) -> Found {
+    fn leadership(&self) -> CheckResult {
         let core = &self.node.core;
         match core.replica().leader() {
             _ if self.survey.lock().count(Name::NoQuorum) > 0 => Unready(
@@ -66,7 +66,7 @@ impl<S: Store> Monitoring<S> {
             Some(id) if id == core.node_id() && !core.confirmed_within(CONFIRMED_WITHIN) => {
                 Unready("this node takes itself for it, and no majority confirms that")
             }
-            Some(_) => Found::Well,
+            Some(_) => CheckResult::Passed,
         }
     }
 }
@@ -95,16 +95,16 @@ impl<S: Store> Monitored for Monitoring<S> {
         vec![
             Check::new("running", !self.shutdown.is_requested(), Unready("the node is stopping")),
             Check::new("in service", !self.node.is_drained(), Unready(drained)),
-            Check { name: "member".to_owned(), found: self.membership() },
+            Check { name: "member".to_owned(), result: self.membership() },
             Check::new("certificate", !security.has_expired(), Unready("it has expired; replace its files")),
-            Check::new("certificate files", security.failure().is_none(), Noted(bad_files)),
-            Check { name: "leader".to_owned(), found: self.leadership() },
+            Check::new("certificate files", security.failure().is_none(), Warning(bad_files)),
+            Check { name: "leader".to_owned(), result: self.leadership() },
             // With a full disk or no KMS a node still lists and deletes, and the other nodes may
             // have the same problem. It therefore stays in service.
-            Check::new("disk", !disk.is_short() && disk.full().is_none(), Noted(disk_full)),
-            Check::new("payloads sealed", sealing.can_seal(), Noted(cannot_seal)),
-            Check::new("payloads open", sealing.can_open(), Noted(cannot_open)),
-            Check::new("audit trail", !audit.is_failing(), Noted(cannot_audit)),
+            Check::new("disk", !disk.is_short() && disk.full().is_none(), Warning(disk_full)),
+            Check::new("payloads sealed", sealing.can_seal(), Warning(cannot_seal)),
+            Check::new("payloads open", sealing.can_open(), Warning(cannot_open)),
+            Check::new("audit trail", !audit.is_failing(), Warning(cannot_audit)),
         ]
     }
 }

@@ -9,7 +9,7 @@ use std::time::Duration;
 use pi_proto::admin::v1::Alarm;
 use pi_proto::reason;
 use pi_raft::store::Store;
-use pi_transport::Silence;
+use pi_transport::PeerError;
 use tokio::time::sleep;
 
 use super::Monitoring;
@@ -37,7 +37,7 @@ impl Survey {
 pub async fn run<S: Store>(monitoring: Arc<Monitoring<S>>) -> anyhow::Result<()> {
     loop {
         let seen = monitoring.node.inspect().await;
-        let is_removal = |silence: &Silence| silence.reason.as_deref() == Some(reason::NODE_REMOVED);
+        let is_removal = |silence: &PeerError| silence.reason.as_deref() == Some(reason::NODE_REMOVED);
         let removed = seen.nodes.iter().any(|node| node.status.as_ref().is_err_and(is_removal));
         let (alarms, pause) = if removed {
             tracing::warn!("this node was removed from its region: stop it, and delete its key and its data");

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use pi_raft::Threads;
 use pi_raft::store::Store;
-use pi_state::query::{self, End, TenantEnds};
+use pi_state::query::{self, SecretExpiry, TenantExpiries};
 use pi_types::TenantId;
 use tokio::time::sleep;
 
@@ -37,28 +37,28 @@ pub struct Expiry {
 struct ExpiryCache {
     /// The cache is current up to this revision.
     revision: u64,
-    ends: HashMap<TenantId, Vec<End>>,
+    expiries: HashMap<TenantId, Vec<SecretExpiry>>,
 }
 
 impl ExpiryCache {
-    fn update(&mut self, changed: Vec<TenantEnds>) {
-        for TenantEnds { tenant, revision, ends } in changed {
+    fn update(&mut self, changed: Vec<TenantExpiries>) {
+        for TenantExpiries { tenant, revision, expiries } in changed {
             self.revision = self.revision.max(revision);
-            if ends.is_empty() {
-                self.ends.remove(&tenant);
+            if expiries.is_empty() {
+                self.expiries.remove(&tenant);
             } else {
-                self.ends.insert(tenant, ends);
+                self.expiries.insert(tenant, expiries);
             }
         }
     }
 
     fn count(&self, now_ms: i64) -> Expiry {
         let mut expiry = Expiry::default();
-        for End { since_ms, end_ms } in self.ends.values().flatten() {
-            let left_ms = end_ms.saturating_sub(now_ms);
+        for SecretExpiry { since_ms, expire_time_ms } in self.expiries.values().flatten() {
+            let left_ms = expire_time_ms.saturating_sub(now_ms);
             expiry.expired += u64::from(left_ms <= 0);
             expiry.expiring +=
-                u64::from(left_ms > 0 && left_ms <= end_ms.saturating_sub(*since_ms) / LAST_PART);
+                u64::from(left_ms > 0 && left_ms <= expire_time_ms.saturating_sub(*since_ms) / LAST_PART);
         }
         expiry
     }
@@ -79,7 +79,7 @@ pub async fn count_expiry<S: Store>(monitoring: Arc<Monitoring<S>>, threads: Thr
     let (core, mut cache) = (&monitoring.node.core, ExpiryCache::default());
     loop {
         let (started, state, revision) = (Instant::now(), core.replica().read_stale(), cache.revision);
-        let changed = threads.blocking(move || Ok(query::ends(&*state, revision))).await?;
+        let changed = threads.blocking(move || Ok(query::expiries(&*state, revision))).await?;
         if let Ok(changed) = core.stop_if_fatal(changed) {
             cache.update(changed);
             *monitoring.expiry.lock() = cache.count(core.clock().now_ms());
@@ -94,10 +94,12 @@ mod tests {
 
     const HOUR: i64 = 3_600_000;
 
-    fn of(tenant: &str, revision: u64, ends: &[(i64, i64)]) -> TenantEnds {
-        let ends =
-            ends.iter().map(|(since, end)| End { since_ms: since * HOUR, end_ms: end * HOUR }).collect();
-        TenantEnds { tenant: tenant.parse().unwrap(), revision, ends }
+    fn of(tenant: &str, revision: u64, expiries: &[(i64, i64)]) -> TenantExpiries {
+        let expiries = expiries
+            .iter()
+            .map(|(since, end)| SecretExpiry { since_ms: since * HOUR, expire_time_ms: end * HOUR })
+            .collect();
+        TenantExpiries { tenant: tenant.parse().unwrap(), revision, expiries }
     }
 
     #[test]
@@ -120,6 +122,6 @@ mod tests {
         assert_eq!(cache.count(9 * HOUR), Expiry { expiring: 1, expired: 0 });
         cache.update(vec![of("other", 4, &[])]);
         assert_eq!(cache.count(9 * HOUR), Expiry::default());
-        assert_eq!(cache.ends.len(), 1);
+        assert_eq!(cache.expiries.len(), 1);
     }
 }
