@@ -28,21 +28,20 @@ pub struct Config {
     /// Always `v1`.
     #[serde(rename = "apiVersion")]
     pub api_version: String,
-    /// Where clusters are.
+    /// Connection settings for each cluster.
     #[serde(deserialize_with = "null_is_empty")]
     pub clusters: Vec<NamedCluster>,
     /// Which user works in which cluster, region and namespace.
     #[serde(deserialize_with = "null_is_empty")]
     pub contexts: Vec<NamedContext>,
-    /// The context used when nothing else is asked for; empty for none.
+    /// The default context; empty for none.
     pub current_context: String,
     /// Always `Config`.
     pub kind: String,
-    /// The context that operators' commands use when nothing else is asked for; empty: the current
-    /// one.
+    /// The default context for operator commands. If empty, they use the current context.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub operator_context: String,
-    /// What kubectl writes into such files; read over.
+    /// Written by kubectl; accepted and ignored.
     #[serde(skip_serializing)]
     pub preferences: serde::de::IgnoredAny,
     /// Credentials.
@@ -60,21 +59,23 @@ pub struct NamedCluster {
     pub cluster: Cluster,
 }
 
-/// Where a cluster is.
+/// A cluster's connection settings.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default, rename_all = "kebab-case")]
 pub struct Cluster {
-    /// File with the certificates (PEM) that the gateway's must come from; a relative path is
-    /// relative to this file.
+    /// PEM file with the CA certificates used to verify the gateway. A relative path is relative to
+    /// the configuration file.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub certificate_authority: Option<PathBuf>,
-    /// The certificates themselves: PEM in base64, as in a kubeconfig. The file comes first.
+    /// Inline CA certificates: base64-encoded PEM, as in a kubeconfig. `certificate-authority`
+    /// takes precedence.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub certificate_authority_data: Option<String>,
-    /// What the cluster calls itself, for which tokens are signed; absent: the entry's name.
+    /// The cluster name that tokens are signed for, as configured on its nodes. Default: this
+    /// entry's name.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub cluster_name: Option<String>,
-    /// Speaks to it without TLS, which is possible on this machine's loopback alone.
+    /// Connects to the cluster without TLS. Allowed only on loopback.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub insecure_plaintext: bool,
     /// Gateway addresses, `host:port` or `https://host:port`, separated by commas.
@@ -112,20 +113,20 @@ pub struct NamedContext {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default, rename_all = "kebab-case")]
 pub struct Context {
-    /// Name of a cluster; empty: the file's only one.
+    /// Name of a cluster. If empty, the file's only cluster is used.
     pub cluster: String,
-    /// The secret in which `docker login` keeps credentials, and `docker logout` deletes them;
-    /// absent: neither is allowed.
+    /// The secret in which `docker login` stores credentials and from which `docker logout` deletes
+    /// them. If unset, both commands are refused.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub login_secret: Option<String>,
-    /// The namespace commands work in; absent: `default`.
+    /// The namespace that commands use. Default: `default`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub namespace: Option<String>,
-    /// The secrets (separated by commas) in which the plugins of Docker and Kubernetes look for
-    /// credentials; absent: all of the namespace.
+    /// Comma-separated secrets that the Docker and Kubernetes plugins search for credentials.
+    /// Default: all secrets in the namespace.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub pull_secrets: Option<String>,
-    /// The region (or regions, separated by commas) commands work in; absent: the user's.
+    /// The region, or comma-separated regions, that commands use. Default: the user's region.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub region: Option<String>,
     /// Name of a user.
@@ -142,14 +143,14 @@ pub struct NamedUser {
     pub user: User,
 }
 
-/// Who calls, in one of four ways, and the region it mostly works in.
+/// A user's identity, in one of four forms, and default region.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default, rename_all = "kebab-case")]
 pub struct User {
     /// Access key of an API credential.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub access_key: Option<Hidden>,
-    /// Its secret key.
+    /// Secret key that belongs to `access-key`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub secret_key: Option<Hidden>,
     /// Claims, without proof, to be an operator of this name; for development clusters on the same

@@ -20,28 +20,29 @@ pub const ENV_PREFIX: &str = "PI_GATEWAY";
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Config {
-    /// Address for users.
+    /// Address on which the gateway accepts client connections.
     pub listen: SocketAddr,
-    /// Where monitoring reads `/metrics`, `/livez` and `/readyz`: `IP:port`; empty: nowhere. Beyond
-    /// loopback it needs `[monitor]`.
+    /// Address (`IP:port`) that serves `/metrics`, `/livez` and `/readyz`; empty disables it. A
+    /// non-loopback address requires `[monitor]`.
     #[serde(default = "monitor_listen")]
     pub monitor_listen: String,
-    /// Worker threads; 1 is the current-thread runtime, which did best on small machines.
+    /// Number of worker threads. 1 selects the current-thread runtime, which performed best on
+    /// small machines.
     #[serde(default = "one")]
     pub worker_threads: usize,
-    /// Whether gRPC reflection tells the public API to tools such as grpcurl.
+    /// Whether gRPC reflection describes the public API to tools such as grpcurl.
     #[serde(default)]
     pub reflection: Reflection,
-    /// Neither users nor nodes are spoken to in TLS: for development on one machine. Allowed on
-    /// loopback alone, and in place of `tls`.
+    /// Disables TLS to both users and nodes, for development on one machine. Allowed only on
+    /// loopback, and not together with `tls`.
     #[serde(default)]
     pub insecure_plaintext: bool,
-    /// This gateway's certificates. Needed, unless `insecure_plaintext` is on.
+    /// This gateway's certificates. Required unless `insecure_plaintext` is on.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub tls: Option<Tls>,
     /// The regions served here.
     pub regions: Vec<Region>,
-    /// Bounds.
+    /// Limits on client connections and requests.
     #[serde(default)]
     pub limits: Limits,
     /// How nodes are reached.
@@ -62,18 +63,19 @@ pub struct Config {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Tls {
-    /// Certificates of the cluster's authorities: nodes are known by them.
+    /// The cluster's CA certificates, used to verify nodes.
     pub ca: PathBuf,
-    /// What this gateway shows to nodes, `URI:pi://<cluster>/gateway/<name>`, which says its
-    /// cluster, too; then what leads from it to the authority.
+    /// The certificate that this gateway presents to nodes, followed by any intermediate
+    /// certificates. Its name, `URI:pi://<cluster>/gateway/<name>`, also determines the gateway's
+    /// cluster.
     pub certificate: PathBuf,
-    /// Its key; mode 0600.
+    /// Private key of `certificate`; mode 0600.
     pub key: PathBuf,
-    /// What is shown to users, when it is another certificate (of a public authority, say).
-    /// Default: `certificate`, which must then have the DNS names and addresses that users dial.
+    /// A separate certificate to present to users, for example from a public CA. Default:
+    /// `certificate`, which must then contain the DNS names and addresses that users connect to.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub user_certificate: Option<PathBuf>,
-    /// Its key; given if and only if `user_certificate` is.
+    /// Private key of `user_certificate`. Set both or neither.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub user_key: Option<PathBuf>,
 }
@@ -82,81 +84,87 @@ pub struct Tls {
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Region {
-    /// Its name, which clients put into field 1 of every request.
+    /// The region's name, which clients put into field 1 of every request.
     pub name: RegionName,
-    /// `host:port` of the client listeners of some of its nodes, to find the others by. Membership
-    /// itself is never configured here: the region is asked for it. SIGHUP applies a change.
+    /// Client addresses (`host:port`) of some of the region's nodes, used to discover the others.
+    /// The gateway always gets the membership from the region, not from this list. SIGHUP applies a
+    /// change.
     pub seeds: Vec<String>,
 }
 
-/// Bounds on what clients can make the gateway hold.
+/// Limits on the gateway resources that clients can use.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct Limits {
-    /// Client connections at once; more are closed at once.
+    /// Maximum number of concurrent client connections; further ones are closed immediately.
     pub connections_max: usize,
-    /// Of these, from one source address (IPv6: from one /64); more are closed at once. 0: no
-    /// bound, for a gateway behind a proxy whose address is everybody's.
+    /// Maximum number of concurrent connections from one source address (for IPv6, one /64);
+    /// further ones are closed immediately. 0 means no limit, for a gateway behind a proxy whose
+    /// address all clients share.
     pub connections_per_address_max: usize,
-    /// New connections a second from one source address in the long run; more are closed at once.
-    /// 0: no bound.
+    /// Maximum sustained rate of new connections per second from one source address; further ones
+    /// are closed immediately. 0 means no limit.
     pub connections_per_address_per_s: u32,
-    /// The same at once, after a time without.
+    /// Maximum burst of new connections from one source address after an idle period.
     pub connections_per_address_burst: u32,
-    /// Answers a second to one source address, in the long run, that need no credential: the list
-    /// of regions, health, reflection, refusals of what no region was asked about, and whatever is
-    /// asked without a credential; more are refused with RESOURCE_EXHAUSTED/RATE_LIMITED. 0: no
-    /// bound.
+    /// Maximum sustained rate of unauthenticated requests per second from one source address. This
+    /// covers the region list, health checks, reflection, requests refused without contacting a
+    /// region, and any request without a credential. Further ones are refused with
+    /// RESOURCE_EXHAUSTED/RATE_LIMITED. 0 means no limit.
     pub public_per_address_per_s: u32,
-    /// The same at once, after a time without.
+    /// Maximum burst of unauthenticated requests from one source address after an idle period.
     pub public_per_address_burst: u32,
-    /// Requests and streams at once on one client connection.
+    /// Maximum number of concurrent requests and streams on one client connection.
     pub streams_per_connection_max: u32,
-    /// Bytes of all headers of one request.
+    /// Maximum total size of one request's headers, in bytes.
     pub header_bytes_max: u32,
-    /// Requests at once over all connections and regions, those still arriving included; more are
-    /// refused with UNAVAILABLE/OVERLOADED.
+    /// Maximum number of concurrent requests across all connections and regions, including those
+    /// still being received; further ones are refused with UNAVAILABLE/OVERLOADED.
     pub requests_max: usize,
-    /// Of these, requests that do not arrive in one HTTP/2 frame (16 KiB) and take up to 256 KiB of
-    /// memory each; more are refused with UNAVAILABLE/OVERLOADED.
+    /// Maximum number of concurrent requests that do not arrive in one HTTP/2 frame (16 KiB);
+    /// further ones are refused with UNAVAILABLE/OVERLOADED. Each uses up to 256 KiB of memory and
+    /// also counts towards `requests_max`.
     pub large_requests_max: usize,
-    /// Requests waiting for one region's first answer; more are refused with
-    /// UNAVAILABLE/OVERLOADED.
+    /// Maximum number of requests per region that are waiting for their first response; further
+    /// ones are refused with UNAVAILABLE/OVERLOADED.
     pub requests_per_region_max: usize,
-    /// Streams (watches) that last, per region; more are refused with UNAVAILABLE/OVERLOADED.
+    /// Maximum number of long-lived streams (watches) per region; further ones are refused with
+    /// UNAVAILABLE/OVERLOADED.
     pub streams_per_region_max: usize,
-    /// Milliseconds until the first answer where a client set no deadline.
+    /// Timeout for the first response if the client sets no deadline, in milliseconds.
     pub deadline_default_ms: u64,
-    /// The longest wait for the first answer whatever a client asks. Streams last longer.
+    /// Maximum wait for the first response regardless of the client's deadline, in milliseconds.
+    /// Streams can stay open longer.
     pub deadline_max_ms: u64,
-    /// Milliseconds that open requests are given to end after the request to stop.
+    /// Time allowed for open requests to finish at shutdown, in milliseconds.
     pub drain_ms: u64,
     /// Milliseconds for which the gateway still accepts connections after SIGTERM, while it reports
     /// that it is not ready. Set it to the time that your load balancer needs to notice.
     pub stop_delay_ms: u64,
 }
 
-/// How nodes are reached and when they are given up.
+/// Connections to nodes, and their timeouts.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct Nodes {
     /// HTTP/2 connections to each node, 1 to 16.
     pub connections: usize,
-    /// Milliseconds for making a connection.
+    /// Timeout for connecting to a node, in milliseconds.
     pub connect_timeout_ms: u64,
-    /// Milliseconds after which a request that found no leader is answered UNAVAILABLE. Longer than
-    /// an election (up to 600 ms and a second round).
+    /// Milliseconds after which a request that finds no leader fails with UNAVAILABLE. Should be
+    /// longer than an election (up to 600 ms, plus a second round).
     pub unavailable_after_ms: u64,
-    /// Milliseconds without a sign of life from any node of a region after which its requests are
-    /// refused at once, until one answers again. Nodes tell their members from memory, with and
-    /// without a leader, so that this need not outlast an election.
+    /// If no node of a region responds for this many milliseconds, requests for the region are
+    /// refused immediately until a node responds. This can be shorter than an election, because
+    /// nodes report the membership from memory even without a leader.
     pub silent_after_ms: u64,
-    /// Milliseconds between looks at membership and leader while all is well.
+    /// Interval between refreshes of a healthy region's membership and leader, in milliseconds.
     pub refresh_ms: u64,
-    /// The same while no leader is known.
+    /// Interval between refreshes of a region's membership and leader while no leader is known, in
+    /// milliseconds.
     pub refresh_without_leader_ms: u64,
-    /// Milliseconds of silence after which a connection is tested by a ping, and after which an
-    /// unanswered ping means that it is gone.
+    /// Idle time after which the gateway pings a connection, in milliseconds. If the ping is
+    /// unanswered for the same time, the connection counts as lost.
     pub keepalive_ms: u64,
     /// With "any-region" the gateway is ready while a region answers. With "every-region" each one
     /// must also have answered once since the start, so that a rollout with outdated seeds stops.
@@ -167,10 +175,10 @@ pub struct Nodes {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Reflection {
-    /// Answer.
+    /// Reflection is served.
     #[default]
     On,
-    /// UNIMPLEMENTED.
+    /// Reflection requests fail with UNIMPLEMENTED.
     Off,
 }
 

@@ -25,38 +25,41 @@ pub const ENV_PREFIX: &str = "PI_KUBELET";
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Config {
-    /// The cluster's name, as its nodes have it: the kubelet's tokens are valid there alone.
+    /// The cluster's name, as configured on its nodes. The kubelet's tokens are valid only in that
+    /// cluster.
     pub cluster: ClusterName,
     /// The region whose pods run here.
     pub region: RegionName,
-    /// This machine's name: the one its credential was made for
+    /// This machine's name. Must match the name that its credential was created for
     /// (`pi credential create NAME --kubelet MACHINE`).
     pub node_name: NodeName,
     /// Gateways, `host:port`, used in turn.
     pub gateways: Vec<String>,
-    /// Where monitoring reads `/metrics`, `/livez` and `/readyz`: `IP:port`; empty: nowhere. Beyond
-    /// loopback it needs `[monitor]`.
+    /// Address (`IP:port`) that serves `/metrics`, `/livez` and `/readyz`; empty disables it. A
+    /// non-loopback address requires `[monitor]`.
     #[serde(default = "monitor_listen")]
     pub monitor_listen: String,
-    /// Where images and the lock against a second kubelet are.
+    /// Directory for images, and for the lock that prevents a second kubelet from using it.
     pub data_dir: PathBuf,
     /// The file that `pi credential create` wrote; mode 0600.
     pub credential: PathBuf,
-    /// PEM file with the authorities that gateways' certificates come from. Needed, unless
+    /// PEM file with the CA certificates used to verify gateways. Required unless
     /// `insecure_plaintext` is on.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ca: Option<PathBuf>,
-    /// Gateways are spoken to without TLS: for development, on loopback alone, in place of `ca`.
+    /// Connects to gateways without TLS, for development. Allowed only on loopback, and not
+    /// together with `ca`.
     #[serde(default)]
     pub insecure_plaintext: bool,
-    /// What pods choose a machine by (`nodeSelector`).
+    /// This machine's labels, which a pod's `nodeSelector` is matched against.
     #[serde(default)]
     pub labels: BTreeMap<String, String>,
-    /// How many pods there is room for, 1 to 10,000. 110 is Kubernetes' own default.
+    /// Maximum number of pods on this machine, 1 to 10,000. Kubernetes also defaults to 110.
     #[serde(default = "pods_max")]
     pub pods_max: u32,
-    /// The container runtime that pulls, `unix:///run/containerd/containerd.sock`. Default: none,
-    /// the kubelet pulls by itself into `data_dir`.
+    /// Socket of the container runtime that pulls images, such as
+    /// `unix:///run/containerd/containerd.sock`. By default the kubelet pulls images itself, into
+    /// `data_dir`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cri: Option<String>,
     /// Pull secrets.
@@ -73,17 +76,18 @@ pub struct Config {
     pub monitor: monitor::Config,
 }
 
-/// How pull secrets are fetched. What the stream tells needs none of it.
+/// How pull secrets are fetched. Updates that arrive on the stream do not depend on these settings.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct Secrets {
-    /// Milliseconds until a fetch that failed is tried again, doubling each time.
+    /// Initial delay before a failed fetch is retried, in milliseconds. It doubles after each
+    /// failure.
     pub retry_initial_ms: u64,
-    /// The most it grows to.
+    /// Maximum delay before a failed fetch is retried, in milliseconds.
     pub retry_max_ms: u64,
     /// Milliseconds between full resyncs. Each is one request, whatever the number of pods.
     pub resync_ms: u64,
-    /// Fetches at once.
+    /// Maximum number of concurrent secret fetches.
     pub concurrent: usize,
 }
 
@@ -91,27 +95,29 @@ pub struct Secrets {
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct Pull {
-    /// Milliseconds until a pull that failed is tried again, doubling each time.
+    /// Initial delay before a failed pull is retried, in milliseconds. It doubles after each
+    /// failure.
     pub retry_initial_ms: u64,
-    /// The most it grows to.
+    /// Maximum delay before a failed pull is retried, in milliseconds.
     pub retry_max_ms: u64,
     /// Maximum number of concurrent pulls; one tenant gets at most half. A pull that takes over
     /// 30 s makes room for another, so that a slow registry delays only its own tenant.
     pub concurrent: usize,
-    /// Milliseconds without a byte from the registry after which a pull fails. A slow pull goes on.
-    /// Not for a container runtime's pulls.
+    /// A pull fails if the registry sends no data for this many milliseconds. A slow pull
+    /// continues. Does not apply to pulls by a container runtime.
     pub progress_timeout_ms: u64,
-    /// Milliseconds that one pull may take in all, even if it makes progress.
+    /// Maximum total duration of one pull, in milliseconds, even if it makes progress.
     pub timeout_ms: u64,
-    /// Bytes of an image's layers and configuration at most. Not for a container runtime's pulls.
+    /// Maximum total size of an image's layers and configuration, in bytes. Does not apply to pulls
+    /// by a container runtime.
     pub image_bytes_max: u64,
-    /// PEM file with certificates that registries are known by, beside the system's: of their
-    /// authorities, or their own. Not for a container runtime's pulls.
+    /// PEM file with certificates used to verify registries, in addition to the system's. These can
+    /// be CA certificates or the registries' own. Does not apply to pulls by a container runtime.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub registry_ca: Option<PathBuf>,
-    /// Registries, `host:port` as in an image's name, that are asked in plain HTTP: anybody on the
-    /// way can read passwords. Also their token servers and storage. Not for a container runtime's
-    /// pulls.
+    /// Registries (`host:port`, as in an image name) that are contacted over plain HTTP, including
+    /// their token servers and storage. This exposes passwords on the network. Does not apply to
+    /// pulls by a container runtime.
     pub insecure_registries: Vec<String>,
 }
 

@@ -13,11 +13,11 @@ use crate::Security;
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Files {
-    /// Certificates of the authorities that the other sides' certificates must come from.
+    /// CA certificates used to verify peers.
     pub ca: PathBuf,
-    /// This process's certificate, then what leads from it to the authority.
+    /// This process's certificate, followed by any intermediate certificates.
     pub certificate: PathBuf,
-    /// Its key; mode 0600.
+    /// Private key of `certificate`; mode 0600.
     pub key: PathBuf,
 }
 

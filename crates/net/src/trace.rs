@@ -45,11 +45,10 @@ pub const HEADERS: [&str; 2] = ["traceparent", "tracestate"];
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Config {
-    /// An OpenTelemetry collector that takes OTLP over gRPC, in plaintext: `IP:port` on loopback;
-    /// empty: nothing is traced.
+    /// Loopback address (`IP:port`) of an OpenTelemetry collector that accepts OTLP over plaintext
+    /// gRPC; empty disables tracing.
     pub collector: String,
-    /// The share of the requests that are traced, where their callers do not say whether they are
-    /// (`traceparent`).
+    /// Fraction of requests to trace when the caller sends no sampling decision (`traceparent`).
     pub ratio: f64,
 }
 

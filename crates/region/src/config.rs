@@ -37,29 +37,29 @@ pub struct Config {
     pub cluster: ClusterName,
     /// The region this node belongs to.
     pub region: RegionName,
-    /// This node's id: 1 to 2^63-1, given out once per region and never again, not even after the
-    /// disk was wiped.
+    /// This node's id, 1 to 2^63-1. An id is never reused within a region, even after the node's
+    /// disk is wiped.
     pub node_id: u64,
-    /// Directory of everything durable; made by `pi-region init`.
+    /// Directory for all persistent data, created by `pi-region init`.
     pub data_dir: PathBuf,
     /// Where clients and gateways connect: `IP:port`.
     pub client_listen: String,
     /// Where the region's other nodes connect: `IP:port`.
     pub raft_listen: String,
-    /// Where monitoring reads `/metrics`, `/livez` and `/readyz`: `IP:port`; empty: nowhere. Beyond
-    /// loopback it needs `[monitor]`.
+    /// Address (`IP:port`) that serves `/metrics`, `/livez` and `/readyz`; empty disables it. A
+    /// non-loopback address requires `[monitor]`.
     #[serde(default = "monitor_listen")]
     pub monitor_listen: String,
-    /// `host:port` under which gateways reach `client_listen`. Default: `client_listen`, unless
-    /// that is a wildcard.
+    /// Address (`host:port`) at which gateways reach `client_listen`. Default: `client_listen`,
+    /// unless that is a wildcard.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub client_address: Option<String>,
-    /// `host:port` under which the other nodes reach `raft_listen`. Default: `raft_listen`, unless
-    /// that is a wildcard.
+    /// Address (`host:port`) at which the other nodes reach `raft_listen`. Default: `raft_listen`,
+    /// unless that is a wildcard.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub raft_address: Option<String>,
-    /// Neither gateways nor the other nodes are spoken to in TLS: for development on one machine.
-    /// Allowed on loopback alone, and in place of `tls`.
+    /// Disables TLS to both gateways and other nodes, for development on one machine. Allowed only
+    /// on loopback, and not together with `tls`.
     #[serde(default)]
     pub insecure_plaintext: bool,
     /// This node's certificates: PEM files, read at start and again when they change. The
@@ -68,40 +68,40 @@ pub struct Config {
     /// on.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub tls: Option<Files>,
-    /// Threads that serve requests; 1 runs everything on one. Default: half of the machine's cores,
-    /// at least 1, because the log's writer, apply and RocksDB's background work have threads of
-    /// their own.
+    /// Number of threads that serve requests; 1 selects a single-threaded runtime. Default: half of
+    /// the machine's cores (at least 1), because writing the log, applying entries and RocksDB's
+    /// background work use separate threads.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub worker_threads: Option<usize>,
-    /// Whether tokens that prove nothing are accepted: "refuse" or "loopback-only" (development on
-    /// one machine).
+    /// Whether tokens that claim an identity without proof are accepted: "refuse" or
+    /// "loopback-only" (for development on one machine).
     #[serde(default)]
     pub insecure_tokens: InsecurePolicy,
-    /// The first operator's credential. Default: none, and operators can only claim to be one
-    /// (`insecure_tokens`).
+    /// The first operator's credential. By default there is none, and operators can only use
+    /// unverified tokens (`insecure_tokens`).
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub operator: Option<OperatorKey>,
-    /// How payloads are sealed: what wraps the region's seeds. The same provider, and for a key
-    /// file the same keys, on every node of the region. Needed; there is no way to store payloads
-    /// unsealed.
+    /// How payloads are sealed: the provider that wraps the region's seeds. Every node of the
+    /// region must use the same provider and, with a key file, the same keys. Required, because
+    /// payloads cannot be stored unsealed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub seal: Option<pi_seal::Config>,
-    /// Whether gRPC reflection answers on the client listener.
+    /// Whether the client listener serves gRPC reflection.
     #[serde(default = "yes")]
     pub reflection: bool,
     /// Timing and log retention of the Raft group.
     #[serde(default)]
     pub raft: Raft,
-    /// Bounds of the client listener.
+    /// Limits of the client listener.
     #[serde(default)]
     pub limits: Limits,
-    /// Room on the disk of `data_dir`.
+    /// Free space required on the disk of `data_dir`.
     #[serde(default)]
     pub disk: crate::disk::Config,
     /// The audit trail.
     #[serde(default)]
     pub audit: Audit,
-    /// Backups that the node takes by itself.
+    /// Scheduled backups.
     #[serde(default)]
     pub backup: Backup,
     /// Traces of requests, for OpenTelemetry.
@@ -115,14 +115,14 @@ pub struct Config {
     pub monitor: monitor::Config,
 }
 
-/// The public half of an operator's credential. Whichever node leads stores it in the region, once;
-/// there it can be disabled and deleted like any other, and once deleted it does not come back.
+/// The public half of an operator's credential. The leader stores it in the region once. It can
+/// then be disabled or deleted like any other credential, and is not recreated after deletion.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct OperatorKey {
-    /// "PIAK" and 20 of the characters A-Z and 2-7.
+    /// The access key id: "PIAK" followed by 20 characters from A-Z and 2-7.
     pub access_key_id: String,
-    /// Ed25519, 43 characters of base64url.
+    /// The Ed25519 public key, as 43 characters of base64url.
     pub public_key: String,
 }
 
@@ -130,19 +130,21 @@ pub struct OperatorKey {
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Raft {
-    /// How often a leader shows that it is there, in milliseconds.
+    /// Interval between the leader's heartbeats, in milliseconds.
     pub heartbeat_ms: u64,
-    /// A follower that heard nothing this long (and a random part up to `election_max_ms`) asks for
-    /// votes.
+    /// Minimum election timeout, in milliseconds. A follower starts an election if it receives
+    /// nothing from the leader for a random time between this and `election_max_ms`.
     pub election_min_ms: u64,
-    /// See `election_min_ms`.
+    /// Maximum election timeout, in milliseconds. The timeout is a random time between
+    /// `election_min_ms` and this.
     pub election_max_ms: u64,
     /// A snapshot is taken after this many entries.
     pub snapshot_every: u64,
-    /// This many entries behind the snapshot stay in the log for followers that are briefly away.
+    /// Number of log entries kept from before the snapshot, for followers that are briefly down.
     pub keep_logs: u64,
-    /// For a region whose nodes have moved and do not find each other: the new `raft_address` of
-    /// each, as "ID=host:port". The leader records them; then the setting can go.
+    /// The new `raft_address` of each node, as "ID=host:port", for a region whose nodes have moved
+    /// and cannot reach each other. The setting can be removed once the leader has recorded the
+    /// addresses.
     pub moved: Vec<String>,
 }
 
@@ -159,36 +161,36 @@ impl Default for Raft {
     }
 }
 
-/// Bounds of the client listener.
+/// Limits of the client listener.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Limits {
-    /// Requests worked on at once; more are answered UNAVAILABLE/OVERLOADED.
+    /// Maximum number of concurrent requests; further ones are refused with UNAVAILABLE/OVERLOADED.
     pub requests_max: usize,
-    /// Streams (requests) one connection may have open at once.
+    /// Maximum number of concurrent streams (requests) on one connection.
     pub streams_per_connection_max: u32,
-    /// Bytes of metadata of one request.
+    /// Maximum size of one request's metadata, in bytes.
     pub header_bytes_max: u32,
-    /// The deadline of a request that names none, in milliseconds.
+    /// Deadline for requests that do not set one, in milliseconds.
     pub deadline_default_ms: u64,
     /// The longest deadline granted to a request other than Watch, in milliseconds.
     pub deadline_max_ms: u64,
-    /// Watches on this node.
+    /// Maximum number of watches on this node.
     pub watches_max: usize,
-    /// Watches of one tenant on this node.
+    /// Maximum number of watches per tenant on this node.
     pub watches_per_tenant_max: usize,
-    /// How often a watch without changes is told so, in milliseconds.
+    /// Interval between progress notifications on a watch without changes, in milliseconds.
     pub watch_progress_ms: u64,
-    /// How long a machine may be silent before its pods are `Unknown`, in milliseconds. Kubelets
-    /// are told; they beat four times as often.
+    /// Heartbeat timeout after which a machine's pods become `Unknown`, in milliseconds. Kubelets
+    /// receive this value and send four heartbeats per timeout.
     pub machine_grace_ms: u64,
-    /// Requests of one credential that this node takes up in a second, in the long run; 0: as many
-    /// as come. More are answered RESOURCE_EXHAUSTED/RATE_LIMITED.
+    /// Maximum sustained rate of requests per second for one credential on this node; further ones
+    /// are refused with RESOURCE_EXHAUSTED/RATE_LIMITED. 0 means no limit.
     pub requests_per_credential_per_s: u32,
-    /// How many more than that it takes up at once, after a pause.
+    /// Burst of requests that one credential may send above `requests_per_credential_per_s` after
+    /// an idle period.
     pub requests_per_credential_burst: u32,
-    /// How long requests under way may take to end after the node was asked to stop, in
-    /// milliseconds.
+    /// Time allowed for open requests to finish at shutdown, in milliseconds.
     pub drain_ms: u64,
 }
 

@@ -27,10 +27,10 @@ const DEFAULT_FILTER: &str = "info,openraft=warn,openraft::core::heartbeat=error
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Log {
-    /// The form of log lines.
+    /// The format of log lines.
     pub format: Format,
-    /// What is logged. SIGHUP applies a change. Default: the environment variable `PI_LOG`, or
-    /// "info".
+    /// The log level or filter. SIGHUP applies a change. Default: the environment variable
+    /// `PI_LOG`, or "info".
     pub level: Option<String>,
 }
 

@@ -11,34 +11,35 @@ use crate::kms::key_file::KeyFile;
 use crate::kms::plugin::Plugin;
 use crate::kms::{self, Kms};
 
-/// How this node seals payloads: the `[seal]` section of a node's configuration. The same provider,
-/// and for a key file the same keys, on every node of a region.
+/// How this node seals payloads: the `[seal]` section of its configuration. Every node of a region
+/// must use the same provider and, with a key file, the same keys.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Config {
-    /// What wraps the region's seeds: "key-file" or "kms-v2".
+    /// The provider that wraps the region's seeds: "key-file" or "kms-v2".
     pub provider: Provider,
-    /// The key file of provider "key-file". Its owner is the user the node runs as, its mode 0600.
+    /// The key file of provider "key-file". It must be owned by the user that runs the node, with
+    /// mode 0600.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub path: Option<PathBuf>,
     /// The socket of provider "kms-v2": `unix:///absolute/path`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub endpoint: Option<String>,
-    /// How long a call of provider "kms-v2" may take, in milliseconds.
+    /// Timeout for a call to provider "kms-v2", in milliseconds.
     #[serde(default = "timeout_ms")]
     pub timeout_ms: u64,
-    /// How often the provider's status is asked for while it is well, in milliseconds.
+    /// Interval between status checks while the provider is healthy, in milliseconds.
     #[serde(default = "poll_ms")]
     pub poll_ms: u64,
-    /// How often while it is not, in milliseconds.
+    /// Interval between status checks while the provider is failing, in milliseconds.
     #[serde(default = "poll_failing_ms")]
     pub poll_failing_ms: u64,
-    /// Payloads are sealed for so long after the provider's last good status, in milliseconds; then
-    /// writes fail.
+    /// How long the node keeps sealing payloads after the provider's last healthy status, in
+    /// milliseconds. After that, writes fail.
     #[serde(default = "write_window_ms")]
     pub write_window_ms: u64,
-    /// Payloads are opened for so long after the provider's last good status, in milliseconds; then
-    /// accesses fail.
+    /// How long the node keeps unsealing payloads after the provider's last healthy status, in
+    /// milliseconds. After that, accesses fail.
     #[serde(default = "read_window_ms")]
     pub read_window_ms: u64,
 }

@@ -22,9 +22,11 @@ pub struct Config {
     pub certificate: Option<PathBuf>,
     /// The certificate's key; mode 0600.
     pub key: Option<PathBuf>,
-    /// Authorities whose scraper certificates may read metrics. Must include that of `certificate`.
+    /// CA certificates used to verify scrapers that may read metrics. Must include the CA of
+    /// `certificate`.
     pub ca: Option<PathBuf>,
-    /// Bearer tokens that may read metrics, one a line, at least 32 characters each; mode 0600.
+    /// File of bearer tokens that may read metrics, one per line, at least 32 characters each; mode
+    /// 0600.
     pub token_file: Option<PathBuf>,
     /// Allows plain HTTP without authentication on a `monitor_listen` that is not loopback.
     pub insecure_plaintext: bool,

@@ -25,34 +25,37 @@ const NAMES_KEY: &str = "audit-names.key";
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Config {
-    /// Whether there is one. Without it, accesses are answered and leave no trace.
+    /// Whether the node keeps an audit trail. Without one, accesses are served but not recorded.
     pub enabled: bool,
-    /// Its directory, absolute. Default: `audit` in `data_dir`.
+    /// Absolute path of the audit trail's directory. Default: `audit` in `data_dir`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub dir: Option<PathBuf>,
-    /// How secrets are named in it: "hashed" (under a key) or "clear".
+    /// How secret names appear in the audit trail: "hashed" (with a key) or "clear".
     pub names: NamesAre,
-    /// The key's file, 32 bytes as 64 hexadecimal digits, mode 0600. Default: `audit-names.key` in
-    /// `data_dir`, made at the first start. Give all nodes of a region the same one
-    /// (`pi-region audit names-key FILE`) to find a secret's records on all of them by one hash.
+    /// File with the key that hashes secret names: 32 bytes as 64 hexadecimal digits, mode 0600.
+    /// Default: `audit-names.key` in `data_dir`, created at the first start. Give all nodes of a
+    /// region the same key (`pi-region audit names-key FILE`), so that one hash finds a secret's
+    /// records on all of them.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub names_key: Option<PathBuf>,
-    /// Bytes of a segment. The room that is reserved grows with the trail, up to two segments.
+    /// Size of a segment, in bytes. The reserved disk space grows with the trail, up to two
+    /// segments.
     pub segment_bytes: u64,
-    /// A segment is closed after so many hours, if it is not full before.
+    /// Hours after which a segment is closed even if it is not full.
     pub segment_hours: u64,
-    /// The oldest segments are deleted while all have more bytes; 0: never for that reason.
+    /// Maximum total size of all segments, in bytes; above it, the oldest are deleted. 0 means no
+    /// size limit.
     pub keep_bytes: u64,
-    /// Segments closed so many days ago are deleted; 0: never for that reason.
+    /// Days after which a closed segment is deleted. 0 means no age limit.
     pub keep_days: u64,
-    /// So many closed segments are kept; 0: as many as the other bounds allow.
+    /// Maximum number of closed segments to keep. With 0, only the other limits apply.
     pub keep_segments: u64,
     /// How often the trail's last record is committed through the region's log, in seconds.
     pub anchor_every_s: u64,
-    /// Denials recorded per second; what is above is counted.
+    /// Maximum number of denials recorded per second; further ones are only counted.
     pub denials_per_second_max: u32,
-    /// A receiver on this machine that also gets every record; empty: none. Requests never wait
-    /// for it.
+    /// A receiver on this machine to which every record is forwarded; empty disables forwarding.
+    /// Requests never wait for the receiver.
     pub forward_to: String,
     /// Whether segments are kept beyond the other limits until their records are forwarded. A
     /// receiver that stays down then fills the disk.

@@ -37,13 +37,13 @@ const RESERVE_STEP: u64 = 4 * MIB;
 /// RocksDB allocates 22 MiB for a new write-ahead log and manifest at a start.
 const START_BYTES: u64 = 24 * MIB;
 
-/// Room on the disk of `data_dir`; the same on every node of the region.
+/// Free space required on the disk of `data_dir`; the same on every node of the region.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Config {
-    /// With less room than this, in bytes, a disk counts as full. Or than the state's files have,
-    /// if that is more: merging them takes as much again. The node reserves up to half of it, for
-    /// deletions and its next start.
+    /// Free space below which a disk counts as full, in bytes. If the state's files are larger,
+    /// their size is the threshold instead, because compacting them needs that much extra space.
+    /// The node reserves up to half of the floor for deletions and its next start.
     pub floor_bytes: u64,
 }
 

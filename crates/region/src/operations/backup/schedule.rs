@@ -30,13 +30,13 @@ const EXTENSION: &str = "pibackup";
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Config {
-    /// Where this node puts backups of its region that it takes by itself, absolute; best another
-    /// disk than that of `data_dir`. Default: it takes none.
+    /// Absolute path of the directory for this node's scheduled backups of its region, preferably
+    /// on a different disk from `data_dir`. Default: no scheduled backups.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub dir: Option<PathBuf>,
-    /// How long after one the next is taken, in seconds.
+    /// Interval between backups, in seconds.
     pub every_s: u64,
-    /// So many are kept; older ones are deleted.
+    /// Number of backups to keep; older ones are deleted.
     pub keep: u64,
 }
 
