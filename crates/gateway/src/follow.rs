@@ -1,8 +1,8 @@
 //! Tracks a region's members and leader by polling every node (`pi.raft.v1.Routing/GetMembers`).
 //!
 //! Nodes answer from memory. They are polled independently, so one that hangs does not delay the
-//! discovery of a new leader. The configured seeds are used until the members are known, and again
-//! when no member answers.
+//! discovery of a new leader. Seeds are the node addresses in the gateway's configuration. They are
+//! polled until the members are known, and again when no member answers.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -26,8 +26,8 @@ use crate::region::Region;
 const POLL_TIMEOUT: Duration = Duration::from_millis(500);
 /// Maximum size of a `GetMembers` response.
 const MEMBERS_BYTES_MAX: usize = 64 * 1024;
-/// After the leader is lost, polling is this many times faster, for this many intervals of
-/// `refresh_without_leader_ms`. A crashed leader is usually replaced within milliseconds.
+/// After the leader is lost, the polling interval is `Schedule::fast / SPEEDUP` for a period of
+/// `Schedule::fast * SPEEDUP`. A crashed leader is usually replaced within milliseconds.
 const SPEEDUP: u32 = 10;
 
 /// Follows `region` until shutdown.
@@ -51,7 +51,9 @@ pub(crate) async fn follow(region: Arc<Region>, shutdown: Shutdown) -> anyhow::R
 /// The polling schedule.
 #[derive(Default)]
 struct Schedule {
+    /// The interval while the region has a leader.
     slow: Duration,
+    /// The interval while the region has no leader.
     fast: Duration,
     last: Option<Instant>,
     without_leader_since: Option<Instant>,
@@ -98,7 +100,7 @@ struct View {
 
 #[derive(Default)]
 struct NodeReport {
-    /// 0 for a seed.
+    /// The node's id, or 0 for a seed, whose id is unknown.
     id: u64,
     /// `None` before the first response, and after a failed poll.
     answer: Option<GetMembersResponse>,
@@ -139,7 +141,7 @@ impl View {
             region.set_reachable(true);
             region.set_members(&summary.members.nodes);
         } else if self.silent_since.get_or_insert_with(Instant::now).elapsed() >= silent_after {
-            // Not after a single refresh, because this gateway may have been starved of CPU.
+            // One failed round is not enough, because this gateway may have been starved of CPU.
             region.set_reachable(false);
         }
         // Requests should not wait for a leader that only the other nodes name.
@@ -175,7 +177,8 @@ impl<'a> Summary<'a> {
 /// Polls one node. The response is `None` if the call fails or the node is in another region.
 pub(crate) async fn poll_node(region: &Region, node: Arc<Node>) -> (Arc<Node>, Option<GetMembersResponse>) {
     let seeds = region.seeds.lock().clone();
-    // With two good seeds, a restarted gateway finds the region even while a node is down.
+    // Report outdated seeds (those that lead to no member) only if fewer than two valid ones
+    // remain. With two, a restarted gateway finds the region even while a node is down.
     let is_urgent = seeds.configured.len() < seeds.outdated.len() + 2;
     let request = GetMembersRequest {
         region: region.name().to_owned(),

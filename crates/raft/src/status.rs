@@ -9,7 +9,7 @@ use pi_state::Header;
 use crate::store::Store;
 use crate::types::{Member, NodeId, TypeConfig};
 
-/// Maximum attempts to read an applied position and a header that belong together.
+/// Maximum attempts to read an applied position and the state's [`Header`] at that position.
 const READ_ATTEMPTS_MAX: usize = 16;
 
 /// A node's role in its group.
@@ -74,7 +74,7 @@ pub struct Status {
     pub snapshot_index: u64,
     /// The last entry purged.
     pub purged_index: u64,
-    /// The region's revision.
+    /// The region's revision, which rises with each entry that changes something a user sees.
     pub revision: u64,
     /// The state's digest: equal on every replica at the same applied index.
     pub state_digest: [u8; 16],

@@ -17,6 +17,7 @@ use crate::{Failure, Result};
 pub struct Fields(pub Vec<Violation>);
 
 impl Fields {
+    /// Returns the parsed value, or notes the error as a violation.
     pub fn take<T>(&mut self, result: Result<T, Invalid>) -> Option<T> {
         result.map_err(|invalid| self.0.push(invalid.into())).ok()
     }
@@ -48,6 +49,7 @@ impl Fields {
         if text.is_empty() { None } else { self.take(text.parse()) }
     }
 
+    /// Parses a namespace and a name. An empty namespace means the default one.
     pub fn target<N: FromStr<Err = Invalid>>(&mut self, namespace: &str, name: &str) -> Option<Target<N>> {
         let namespace = self.optional(namespace).unwrap_or_default();
         Some(Target { namespace, name: self.take(name.parse())? })
@@ -100,7 +102,7 @@ impl<N: FromStr<Err = Invalid>> Target<N> {
 /// How fresh a read must be.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Freshness {
-    /// Served by the leader after a majority has confirmed it (ReadIndex).
+    /// Served by the leader after a majority has confirmed its leadership (ReadIndex).
     Linearizable,
     /// Served from the node's local state, which may lag.
     Stale,

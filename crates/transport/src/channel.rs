@@ -38,7 +38,7 @@ pub(crate) enum Purpose {
     Append,
     Heartbeat,
     Snapshot,
-    /// Checks whether a peer is at an unconfirmed address. Never redirected.
+    /// Checks whether a peer is at an unconfirmed address. Ignores [`Channels::redirect`].
     Probe,
 }
 
@@ -53,6 +53,7 @@ pub(crate) struct Channels {
 #[derive(Debug, Default)]
 struct State {
     open: HashMap<(NodeId, Purpose), Open>,
+    /// The number of connections created so far, from which each [`Lease`] gets its number.
     opened: u64,
     /// The new addresses of peers that have moved. They override the address that a caller passes.
     moved: HashMap<NodeId, String>,

@@ -15,10 +15,11 @@ use crate::core::Call;
 use crate::validate::Fields;
 use crate::{Failure, Result};
 
-/// How long bootstrap waits for the configured operator and the first seed to be stored.
+/// How long bootstrap waits for the region to store the configured operator's credential and the
+/// first seed. A seed is the key material with which payloads are sealed (encrypted).
 const FORMED_WAIT: Duration = Duration::from_secs(2);
 const SEED_CHECK_EVERY: Duration = Duration::from_millis(50);
-/// More initial members than any region should have.
+/// Maximum number of initial members.
 const MEMBERS_MAX: usize = 9;
 
 impl<S: Store> Operations<S> {
@@ -41,13 +42,14 @@ impl<S: Store> Operations<S> {
             // is bounded, because the region may have no majority.
             let until = call.deadline.min(Instant::now() + FORMED_WAIT);
             self.core.await_operator(until).await;
-            // Until then `pi cluster status` would show alarms about sealing.
+            // Until the nodes have the seed, `pi cluster status` would show alarms about sealing.
             _ = tokio::time::timeout_at(until.into(), self.all_have_a_seed()).await;
             Ok(BootstrapResponse {})
         };
         call.carry_out(formed).await
     }
 
+    /// Waits until every node that answers can encrypt (`seals`) and decrypt (`opens`) payloads.
     async fn all_have_a_seed(&self) {
         let has_seed = |status: &StatusResponse| status.seal.as_ref().is_some_and(|it| it.seals && it.opens);
         while !self.inspect().await.answering().all(|(_, status)| has_seed(status)) {
@@ -55,8 +57,9 @@ impl<S: Store> Operations<S> {
         }
     }
 
-    /// Fills in each member's store id, by which the others refuse it if it returns with another
-    /// disk, and the log format that all can read. Fails unless every member is reachable.
+    /// Fills in each member's store id and the newest log format that all members can read. The
+    /// store id lets peers refuse a member that returns with another disk. Fails unless every
+    /// member is reachable at both of its addresses.
     async fn identify(&self, members: &mut BTreeMap<NodeId, Member>) -> Result<()> {
         let answers = members.iter().map(|(id, member)| async move {
             if *id == self.core.node_id() { None } else { Some(self.network.identify(*id, member).await) }

@@ -1,8 +1,8 @@
 //! A write-back cache of the tenants' records. The region's own record has the empty name.
 //!
-//! The records bypass the overlay until the transaction ends, so no other code may touch their
-//! keys. They stay cached for the next transaction: every change needs its tenant's record, and
-//! reading it from the state always goes to a file.
+//! The records bypass the transaction's write buffer ([`Overlay`]) until the transaction ends, so
+//! no other code may touch their keys. They stay cached for the next transaction: every change
+//! needs its tenant's record, and reading it from the state always goes to a file.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -14,15 +14,16 @@ use crate::keys::{TENANTS, scope};
 use crate::overlay::Overlay;
 use crate::{Fatal, Read, codec};
 
-/// The cache is cleared above this size: about 1 MB, and up to 8 MB for the oldest changes. If
-/// more tenants write in turn, most of the read-ahead is wasted.
+/// The cache is cleared above this many records. They take about 1 MB, plus up to 8 MB for
+/// [`CachedTenant::oldest`]. If more tenants write in turn, most of `oldest` is discarded unused.
 const RECORDS_MAX: usize = 4_096;
 
 #[derive(Debug)]
 pub struct CachedTenant {
     /// The current record, to be changed in place.
     pub record: Tenant,
-    /// For each `Feed`, the revision and hash of the oldest changes that were read ahead. They
+    /// The revision and hash of the oldest changes in each `Feed` (the tenant's limited history of
+    /// secrets or of pods). They are read ahead, so that most evictions need no scan. They
     /// stay valid, because changes are never rewritten and are evicted in this order.
     pub oldest: [VecDeque<(u64, PairHash)>; 2],
     key: Vec<u8>,
@@ -40,6 +41,7 @@ pub struct Tenants {
 }
 
 impl Tenants {
+    /// Returns the record of `tenant`, or the region's for `None`. Reads `base` on a cache miss.
     pub fn load(&mut self, base: &dyn Read, tenant: Option<&TenantId>) -> Result<&mut CachedTenant, Fatal> {
         let name = scope(tenant);
         // Two lookups, because `entry` would copy the name on every call.

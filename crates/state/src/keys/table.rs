@@ -7,7 +7,8 @@ use super::key::{Key, Name};
 use crate::codec::{self, Record};
 use crate::store::{Fatal, Read};
 
-/// All pairs whose key begins with one ordinal. Keys have the type `K` and records the type `V`.
+/// All key-value pairs whose key begins with the same byte, the table's ordinal.
+/// Keys have the type `K` and records the type `V`.
 pub struct Table<K, V> {
     ordinal: u8,
     /// The error text for a record that does not decode.
@@ -111,7 +112,7 @@ pub struct Range {
 }
 
 impl Range {
-    /// The prefix ends with an ordinal or a terminator, so its last byte cannot overflow.
+    /// The prefix ends with an ordinal or the 0x00 that ends a name, so adding 1 cannot overflow.
     fn with_prefix(from: Vec<u8>) -> Self {
         let mut to = from.clone();
         *to.last_mut().expect("a key has at least its ordinal") += 1;

@@ -32,6 +32,7 @@ pub async fn run(
         let texts: Vec<_> = regions.iter().map(|(name, region)| text(name, region, host.now_ms())).collect();
         host.print(texts.join("\n"))?;
     }
+    // A region that could not be read decides the exit code before any alarm does.
     tally.outcome()?;
     let alarms: Vec<_> = regions.iter().flat_map(|(_, region)| &region.alarms).collect();
     if alarms.iter().any(|alarm| !alarm.warning) {
@@ -124,6 +125,7 @@ fn node_value(region: &InspectRegionResponse, node: NodeReport) -> Value {
         "answers": node.status.is_some(),
     });
     let Some(status) = node.status else {
+        // The reason why the node is unreachable.
         value["silence"] = json!(node.silence);
         return value;
     };
