@@ -133,8 +133,16 @@ impl Client {
 
 /// Whether a refusal also settles earlier attempts. It does if the region looked up the request id.
 fn answers_earlier_attempts(refusal: &Details) -> bool {
-    let before_lookup =
-        [reason::UNAUTHENTICATED, reason::PERMISSION_DENIED, reason::REQUEST_TOO_OLD, reason::STORAGE_FULL];
+    let before_lookup = [
+        reason::UNAUTHENTICATED,
+        reason::PERMISSION_DENIED,
+        reason::REQUEST_TOO_OLD,
+        reason::STORAGE_FULL,
+        reason::UNKNOWN_REGION,
+        reason::WRONG_REGION,
+        reason::UNKNOWN_METHOD,
+        reason::UPGRADE_NOT_FINAL,
+    ];
     refusal.reason.as_deref().is_some_and(|reason| !before_lookup.contains(&reason))
 }
 

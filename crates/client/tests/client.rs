@@ -186,13 +186,20 @@ async fn an_unknown_outcome_that_a_server_reports_stays_unknown() {
 #[tokio::test]
 async fn a_refusal_before_the_id_lookup_leaves_a_mutation_unknown() {
     let node = Fake::start(1, "eu").await;
-    let denied = || Act::Refuse(Code::PermissionDenied, reason::PERMISSION_DENIED);
-    node.script([Act::ApplyThenCut, denied(), Act::Cut, denied()]);
     let client = client_of(&[node.address]);
-    let mutation = client.create(named("a"), CallOptions::default()).await;
-    assert!(matches!(mutation, Err(Error::Unknown { .. })), "{mutation:?}");
-    let read = client.get(GetRequest::default(), CallOptions::default()).await;
-    assert!(matches!(read, Err(Error::Refused(_))), "{read:?}");
+    for (name, code, reason) in [
+        ("a", Code::PermissionDenied, reason::PERMISSION_DENIED),
+        ("b", Code::InvalidArgument, reason::UNKNOWN_REGION),
+        ("c", Code::InvalidArgument, reason::WRONG_REGION),
+        ("d", Code::Unimplemented, reason::UNKNOWN_METHOD),
+        ("e", Code::FailedPrecondition, reason::UPGRADE_NOT_FINAL),
+    ] {
+        node.script([Act::ApplyThenCut, Act::Refuse(code, reason), Act::Cut, Act::Refuse(code, reason)]);
+        let mutation = client.create(named(name), CallOptions::default()).await;
+        assert!(matches!(mutation, Err(Error::Unknown { .. })), "{reason}: {mutation:?}");
+        let read = client.get(GetRequest::default(), CallOptions::default()).await;
+        assert!(matches!(read, Err(Error::Refused(_))), "{reason}: {read:?}");
+    }
 }
 
 #[tokio::test]
