@@ -145,6 +145,7 @@ pub(crate) fn neutral_cause(details: &Details) -> Option<&'static str> {
         (reason::RATE_LIMITED, _) => "the rate limit was exceeded",
         (reason::SEAL_UNAVAILABLE, _) => "the region cannot use its encryption keys",
         (reason::STORAGE_FULL, _) => "the region's disks are full",
+        (reason::UPGRADE_NOT_FINAL, _) => "the region's upgrade is not finalized",
         (reason::REQUEST_TOO_OLD, _) => "the request id is too old by the region's clock",
         _ => return None,
     })
