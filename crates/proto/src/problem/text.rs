@@ -35,7 +35,7 @@ impl Problem {
     }
 }
 
-/// Tries the groups of `errors.proto` in order. `tests/problems.rs` fails if a kind has no text.
+/// Tries the groups of `errors.proto` in order. A test fails if a kind has no text.
 fn text(kind: &Kind, region: &str, request_id: &str) -> Option<String> {
     secrets(kind, region)
         .or_else(|| pods_and_machines(kind, region))

@@ -1,4 +1,5 @@
-//! Round trips, order and ranges of every key and record. `tests/stored_bytes` pins the bytes.
+//! Round trips, order and ranges of every key and record. The tests in `tests/state/stored_bytes`
+//! pin the bytes.
 
 use std::borrow::Cow;
 use std::fmt::Debug;

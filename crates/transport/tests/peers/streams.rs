@@ -122,7 +122,7 @@ async fn a_commit_index_is_sent_with_entries_or_after_a_delay() {
 }
 
 /// openraft credits an answer to every request for the same position; see
-/// `crates/raft/tests/old_answers.rs`.
+/// `crates/raft/tests/raft/old_answers.rs`.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_answer_to_a_superseded_request_is_withheld() {
     let log_id = |index| LogId::new(1.into(), index);

@@ -1,12 +1,10 @@
 //! Tests [`LogStore`] and [`Machine`] on the in-memory store: openraft's suite and our own cases.
 
-mod common;
-
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use crate::common::store::TestStore;
 use bytes::Bytes;
-use common::store::TestStore;
 use openraft::storage::{IOFlushed, RaftLogReader, RaftLogStorage, RaftSnapshotBuilder, RaftStateMachine};
 use openraft::testing::log::{StoreBuilder, Suite};
 use openraft::{StorageError, type_config::TypeConfigExt};
@@ -185,7 +183,7 @@ async fn the_first_storage_error_is_final() {
 /// An entry with a valid command. `index` starts at 1, because 0 is the first membership.
 fn command(index: u64, owner: &str) -> Entry {
     let payload = EntryPayload::Normal(EncodedCommand::new(pi_raft::codec::encode_command(
-        common::set_quota(owner, 5),
+        crate::common::set_quota(owner, 5),
     )));
     Entry { log_id: LogId::new(1.into(), index), payload }
 }

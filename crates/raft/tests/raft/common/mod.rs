@@ -1,5 +1,4 @@
 //! A Raft group in one process, with in-memory stores and a network that tests can partition.
-#![expect(dead_code, reason = "each test file uses a part of it")]
 
 pub mod net;
 pub mod store;

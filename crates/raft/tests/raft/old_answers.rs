@@ -1,16 +1,14 @@
 //! Shows that openraft confirms a read with a response that a follower sent before the read began.
 //! `pi-transport` must work around that.
 
-mod common;
-
 use std::collections::BTreeSet;
 use std::future::{Future, ready};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use common::store::TestStore;
-use common::{create, members, options, soon};
+use crate::common::store::TestStore;
+use crate::common::{create, members, options, soon};
 use futures::stream::{self, StreamExt};
 use openraft::OptionalSend;
 use openraft::base::{BoxFuture, BoxStream};

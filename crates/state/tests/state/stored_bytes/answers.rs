@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 use pi_state::{Outcome, Reject, Response};
 
+use super::{assert_golden, hex, history, variant};
 use crate::support::{seed_id, uid};
-use crate::{assert_golden, hex, history, variant};
 
 fn rejects() -> Vec<Reject> {
     vec![

@@ -1,9 +1,6 @@
 //! Tests with corrupt storage, invalid log indexes and absurd commands. The first two must stop the
 //! node with a reason. Any command must get an answer.
 
-#[path = "support/mod.rs"]
-mod support;
-
 use std::cell::Cell;
 use std::ops::ControlFlow;
 
@@ -17,7 +14,7 @@ use pi_types::credential::{Grant, PublicKey, Roles};
 use pi_types::limits::{FEED_EVENTS_PER_TENANT_MAX, REQUEST_AGE_MS_MAX, REQUESTS_PER_TENANT_MAX};
 use pi_types::{Annotations, Labels, Namespace};
 
-use support::{EPOCH_MS, access_key, command, parse, payload, request_id, seed_id, uid};
+use crate::support::{EPOCH_MS, access_key, command, parse, payload, request_id, seed_id, uid};
 
 fn create(number: u64, name: &str) -> Command {
     create_at(EPOCH_MS, number, name)

@@ -6,15 +6,13 @@
 mod answers;
 mod clocks;
 mod history;
-#[path = "../support/mod.rs"]
-mod support;
 
 fn hex(bytes: &[u8]) -> String {
     bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
 fn assert_golden(file: &str, lines: &[String]) {
-    let path = std::env::var("CARGO_MANIFEST_DIR").unwrap() + "/tests/stored_bytes/" + file;
+    let path = std::env::var("CARGO_MANIFEST_DIR").unwrap() + "/tests/state/stored_bytes/" + file;
     if std::env::var_os("UPDATE_GOLDENFILES").is_some() {
         std::fs::write(&path, lines.join("\n") + "\n").unwrap();
     }

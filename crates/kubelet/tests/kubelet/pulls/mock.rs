@@ -273,7 +273,7 @@ impl Identity {
     }
 
     fn acceptor(&self) -> TlsAcceptor {
-        crate::install_provider();
+        crate::pulls::install_provider();
         let key = PrivateKeyDer::from(PrivatePkcs8KeyDer::from(self.key.serialize_der()));
         let config = ServerConfig::builder().with_no_client_auth();
         let config = config.with_single_cert(vec![self.certificate.der().clone()], key).unwrap();

@@ -1,11 +1,8 @@
 //! Tests of sealing and opening payloads: round trips, tampering, rotation and the stored format.
 
-#[path = "common/mod.rs"]
-mod common;
-
 use std::sync::Arc;
 
-use common::{Counting, OwnedContext, golden, hex};
+use crate::common::{Counting, OwnedContext, golden, hex};
 use pi_seal::envelope::{OVERHEAD_BYTES, VERSION};
 use pi_seal::{Keyring, NoRandomness, OpenError, Random, SealError, Seed, seed_id_of};
 use pi_types::Uid;

@@ -12,8 +12,8 @@ use pi_types::credential::{Grant, PublicKey, Roles};
 use pi_types::docker_config::Summary;
 use pi_types::pod::{Condition, ConditionStatus, ContainerStatus, Event, EventKind, Phase, Status};
 
+use super::{assert_golden, hex, variant};
 use crate::support::{EPOCH_MS, access_key, command, labels, parse, payload, request_id, seed_id, uid};
-use crate::{assert_golden, hex, variant};
 
 #[test]
 fn a_log_writes_the_same_bytes_as_in_earlier_versions() {

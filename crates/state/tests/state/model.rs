@@ -3,14 +3,11 @@
 //!
 //! On failure, proptest prints the seed and shrinks the history.
 
-#[path = "support/model.rs"]
-mod model;
-#[path = "support/mod.rs"]
-mod support;
+mod naive;
 
 use std::collections::BTreeMap;
 
-use model::Model;
+use naive::Model;
 use pi_state::memory::MemoryState;
 use pi_state::query::{self, AuditHead, CredentialsQuery, ListQuery, PodListQuery, TooOld};
 use pi_state::{
@@ -26,7 +23,7 @@ use pi_types::{
 use proptest::collection::vec;
 use proptest::prelude::*;
 
-use support::{EPOCH_MS, access_key, labels, parse, payload, seed_id, uid};
+use crate::support::{EPOCH_MS, access_key, labels, parse, payload, seed_id, uid};
 
 const HISTORIES: u32 = 110;
 const COMMANDS: usize = 1_000;
@@ -227,7 +224,7 @@ fn command_of(step: &Step, at: usize, clock_ms: i64, model: &mut Model, before: 
     {
         return Command { time_ms: clock_ms, ..command.clone() };
     }
-    let new = |beside_ms: i64| support::request_id(clock_ms + beside_ms, at as u64);
+    let new = |beside_ms: i64| crate::support::request_id(clock_ms + beside_ms, at as u64);
     let request_id = match step.request {
         Request::New(beside_ms) => new(beside_ms),
         Request::Again(ago) | Request::Retry(ago) => earlier(ago).map_or_else(|| new(0), |c| c.request_id),
@@ -335,7 +332,7 @@ fn pods_kind(
     clock_ms: i64,
     namespace: Namespace,
     name: &SecretName,
-    tenant: &model::Tenant,
+    tenant: &naive::Tenant,
 ) -> CommandKind {
     let name: PodName = parse(name.as_str());
     let present = tenant.pods.get(&namespace, &name).map_or(uid(0), |pod| pod.uid);
@@ -617,7 +614,7 @@ fn assert_same_pods(state: &MemoryState, model: &Model, census: check::Census) {
     assert_eq!(waiting.len() as u64 + u64::from(bound), pods);
 }
 
-fn assert_same_requests(state: &MemoryState, model: &Model, id: &str, tenant: &model::Tenant) {
+fn assert_same_requests(state: &MemoryState, model: &Model, id: &str, tenant: &naive::Tenant) {
     let id: Option<TenantId> = (!id.is_empty()).then(|| parse(id));
     for ((request_id, principal), (_, answer)) in &tenant.requests {
         let stored = query::stored_response(state, id.as_ref(), &parse(principal), request_id);

@@ -1,5 +1,4 @@
 //! Shared test helpers: numbered ids, commands with defaults, and one-line formatting of answers.
-#![expect(dead_code, reason = "every test binary compiles this file and uses a part of it")]
 
 use pi_state::query::{Change, ChangeKind};
 use pi_state::{

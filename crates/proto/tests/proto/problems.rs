@@ -11,7 +11,7 @@ use prost_types::{FieldDescriptorProto as Field, FileDescriptorSet};
 use tonic::Status;
 use tonic_types::StatusExt;
 
-const PAGE: &str = include_str!("../../../docs/reference/errors.md");
+const PAGE: &str = include_str!("../../../../docs/reference/errors.md");
 
 /// The fields of a message of `pi.errors.v1`. Empty for any other type.
 fn fields(type_name: &str) -> Vec<Field> {
@@ -44,7 +44,7 @@ fn every_kind() -> impl Iterator<Item = (Field, Problem)> {
 }
 
 fn every_reason() -> BTreeSet<String> {
-    let lines = include_str!("../src/reason.rs").lines();
+    let lines = include_str!("../../src/reason.rs").lines();
     let names = lines.filter_map(|line| line.strip_prefix("pub const ")?.split(':').next());
     names.filter(|name| *name != "DOMAIN").map(str::to_owned).collect()
 }

@@ -2,8 +2,6 @@
 //!
 //! The mock node uses h2 directly, so that a test controls when each frame is sent.
 
-mod support;
-
 use std::collections::VecDeque;
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};
@@ -24,6 +22,8 @@ use pi_runtime::shutdown::Shutdown;
 use tokio::net::TcpListener;
 use tonic::transport::Channel;
 use tonic::{Code, Request, Status};
+
+use crate::support;
 
 /// A part of an answer.
 #[derive(Clone)]

@@ -1,13 +1,10 @@
 //! Tests TLS towards clients and nodes, and the certificate checks at startup.
 
-#[path = "../../client/tests/support/fake.rs"]
-mod fake;
-mod support;
-
 use std::net::SocketAddr;
 use std::time::{Duration, SystemTime};
 
-use fake::Fake;
+use crate::fake::{self, Fake};
+use crate::support;
 use pi_auth::Token;
 use pi_auth::pki::{self, Ca, Validity};
 use pi_client::{CallOptions, Client, Error, secrets};

@@ -1,13 +1,10 @@
 //! Tests the gateway with real clients, and fake nodes that fail on demand.
 
-#[path = "../../client/tests/support/fake.rs"]
-mod fake;
-mod support;
-
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
-use fake::{Act, Fake, dead_address};
+use crate::fake::{Act, Fake, dead_address};
+use crate::support;
 use pi_auth::Token;
 use pi_client::{CallOptions, Client, Error};
 use pi_gateway::Server;

@@ -1,17 +1,13 @@
 //! Tests of the key file: permissions, format and key rotation.
 
-#[path = "common/mod.rs"]
-#[expect(dead_code, reason = "other tests use the rest")]
-mod common;
-
 use std::collections::BTreeMap;
 use std::fs::{self, Permissions};
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 
+use crate::common::{golden, hex};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
-use common::{golden, hex};
 use pi_runtime::files::{self, WrongOwner};
 use pi_seal::kms::key_file::{Error, FILE_BYTES_MAX, KEYS_MAX, KeyFile, create_key_file};
 use pi_seal::kms::{self, new_seed, unwrap_seed, wrap_seed};

@@ -1,13 +1,11 @@
 //! Tests the guarantees of `Replica` with three nodes in one process.
 
-mod common;
-
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use common::{
+use crate::common::{
     Cluster, access_key, create, disable_credential, options, put_credential, put_seed, set_quota, soon,
     tenant,
 };
@@ -63,13 +61,13 @@ async fn the_leader_serves_writes_and_reads_and_followers_redirect() {
 async fn a_group_is_formed_once_by_one_of_its_members() {
     let cluster = Cluster::start(options()).await;
     assert!(cluster.nodes[&1].members().nodes.is_empty());
-    let strangers = common::members().into_iter().filter(|(id, _)| *id != 1).collect();
+    let strangers = crate::common::members().into_iter().filter(|(id, _)| *id != 1).collect();
     assert_eq!(cluster.nodes[&1].bootstrap(strangers).await, Err(BootstrapError::NotAMember { node_id: 1 }));
-    cluster.nodes[&1].bootstrap(common::members()).await.unwrap();
+    cluster.nodes[&1].bootstrap(crate::common::members()).await.unwrap();
     cluster.leader().await;
     for node in cluster.nodes.values() {
-        assert_eq!(node.bootstrap(common::members()).await, Err(BootstrapError::AlreadyBootstrapped));
-        assert_eq!(node.members().nodes, common::members());
+        assert_eq!(node.bootstrap(crate::common::members()).await, Err(BootstrapError::AlreadyBootstrapped));
+        assert_eq!(node.members().nodes, crate::common::members());
     }
 }
 
@@ -341,7 +339,7 @@ async fn a_failed_log_write_stops_the_node_and_is_not_acknowledged() {
     cluster.stores[&leader].broken.store(true, Ordering::SeqCst);
     let outcome = node.propose(create("acme", "one"), soon()).await.unwrap_err();
     assert!(matches!(outcome, ProposeError::Unknown(_)), "{outcome:?}");
-    let reason = tokio::time::timeout(common::TIMEOUT, fatal).await.unwrap();
+    let reason = tokio::time::timeout(crate::common::TIMEOUT, fatal).await.unwrap();
     assert!(reason.contains("injected failure"), "{reason}");
     assert_eq!(node.propose(create("acme", "two"), soon()).await.unwrap_err(), ProposeError::Stopped);
     assert_eq!(node.read(soon()).await.err().unwrap(), ReadError::Stopped);
@@ -355,7 +353,7 @@ async fn a_failed_state_write_stops_the_node_and_is_not_acknowledged() {
     cluster.stores[&leader].state_broken.store(true, Ordering::SeqCst);
     let outcome = node.propose(create("acme", "one"), soon()).await.unwrap_err();
     assert!(matches!(outcome, ProposeError::Unknown(_)), "{outcome:?}");
-    let reason = tokio::time::timeout(common::TIMEOUT, node.fatal()).await.unwrap();
+    let reason = tokio::time::timeout(crate::common::TIMEOUT, node.fatal()).await.unwrap();
     assert!(reason.contains("injected failure"), "{reason}");
 }
 
@@ -402,7 +400,8 @@ async fn a_change_wakes_its_tenants_watchers_on_every_node() {
     let other = cluster.nodes[&1].changed(&tenant("other"));
     let response = cluster.write(&create("acme", "one")).await;
     for watcher in &mut watchers {
-        let seen = tokio::time::timeout(common::TIMEOUT, watcher.wait_for(|at| *at >= response.revision));
+        let seen =
+            tokio::time::timeout(crate::common::TIMEOUT, watcher.wait_for(|at| *at >= response.revision));
         seen.await.unwrap().unwrap();
     }
     assert!(!other.has_changed().unwrap());
@@ -475,7 +474,7 @@ async fn shutdown_releases_the_store() {
     let store = Arc::clone(&cluster.stores[&2]);
     cluster.stop_node(2).await;
     cluster.stores.remove(&2);
-    let deadline = Instant::now() + common::TIMEOUT;
+    let deadline = Instant::now() + crate::common::TIMEOUT;
     while Arc::strong_count(&store) > 1 {
         assert!(Instant::now() < deadline, "{} handles are left", Arc::strong_count(&store));
         tokio::time::sleep(Duration::from_millis(10)).await;

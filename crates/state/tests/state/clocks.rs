@@ -1,17 +1,14 @@
 //! Tests with wrong clocks: no request runs twice, and refusals last no longer than the clocks were
 //! wrong.
 
-#[path = "support/mod.rs"]
-mod support;
-
 use std::collections::BTreeMap;
 
+use crate::support::{EPOCH_MS, command, request_id};
 use pi_state::memory::MemoryState;
 use pi_state::{
     CLOCKS_MAY_GO_BACK, Caller, Command, CommandKind, Header, Outcome, Reject, Response, Txn, check,
 };
 use proptest::prelude::*;
-use support::{EPOCH_MS, command, request_id};
 
 const SECOND: i64 = 1_000;
 const MINUTE: i64 = 60 * SECOND;

@@ -1,10 +1,7 @@
 //! Runs every script in `tests/scripts`: one behaviour each, named as a sentence. The language is
 //! in `support/script.rs`; `UPDATE_GOLDENFILES=1` rewrites the answers.
 
-#[path = "support/script.rs"]
 mod script;
-#[path = "support/mod.rs"]
-mod support;
 
 use std::path::PathBuf;
 

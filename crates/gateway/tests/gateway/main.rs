@@ -1,0 +1,8 @@
+//! Tests of a gateway in front of nodes that fail on request. They form one program, to link once.
+
+mod answers;
+#[path = "../../../client/tests/support/fake.rs"]
+mod fake;
+mod routing;
+mod support;
+mod tls;

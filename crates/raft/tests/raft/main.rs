@@ -1,0 +1,7 @@
+//! Tests of a Raft group in one process. They form one program, to link once.
+
+mod common;
+mod group;
+mod no_lease_reads;
+mod old_answers;
+mod suite;
