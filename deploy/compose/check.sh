@@ -1,36 +1,55 @@
 #!/bin/sh
-# Starts the stack of compose.yaml beside whatever runs, follows ../README.md with it, takes a node's network and another one's disk away,
-# and removes everything again. Called by ../check.sh.
+# Starts the stack of compose.yaml beside whatever runs, follows ../README.md with it, upgrades it, takes a node's network and another
+# one's disk away, and removes everything again. Called by ../check.sh.
 #
 # Usage: PI_BIN_DIR=DIRECTORY_OF_PROGRAMS check.sh EMPTY_DIRECTORY
 set -eu
 
 here=$(cd "$(dirname "$0")" && pwd)
 pi=${PI:-$PI_BIN_DIR/pi}
-export COMPOSE_PROJECT_NAME="pi-check-$$" PI_TAG="check-$$" PI_PORT=0
-export PI_CONFIG="$1/cluster/operator/config" COMPOSE_FILE=compose.yaml
+# The stack starts without .env, as in release 0.1.0: the project is named after the directory.
+project=pi-check-$$
+renamed=$project-renamed
+stack=$1/$project
+unset COMPOSE_PROJECT_NAME
+export PI_TAG="check-$$" PI_PORT=0
+export PI_CONFIG="$stack/cluster/operator/config" COMPOSE_FILE=compose.yaml
 
 clean() {
     code=$?
     trap - EXIT
     [ "$code" = 0 ] || docker-compose logs --no-color --tail=20 >&2 || true
-    docker-compose --profile spare --profile kubelet down --volumes --timeout 5 >/dev/null 2>&1 || true
-    docker rmi "pi-secrets:$PI_TAG" "pi-secrets-setup:$PI_TAG" >/dev/null 2>&1 || true
+    for name in "$project" "$renamed"; do
+        docker-compose -p "$name" --profile spare --profile kubelet down --volumes --timeout 5 >/dev/null 2>&1 || true
+    done
+    for tag in "check-$$" "check-$$-next"; do
+        docker rmi "pi-secrets:$tag" "pi-secrets-setup:$tag" >/dev/null 2>&1 || true
+    done
     exit "$code"
 }
 
 say() { echo "  compose: $*"; }
+
+fail() {
+    echo "$*" >&2
+    cat last.log >&2
+    exit 1
+}
+
+# refused TEXT COMMAND…: the command must fail and print the text.
+refused() {
+    text=$1
+    shift
+    if "$@" >last.log 2>&1; then fail "succeeded: $*"; fi
+    grep -q "$text" last.log || fail "did not print \"$text\": $*"
+}
 
 # eventually COMMAND…: until it succeeds, for a minute and a half at most.
 eventually() {
     tries=0
     until "$@" >last.log 2>&1; do
         tries=$((tries + 1))
-        if [ "$tries" -ge 90 ]; then
-            echo "never succeeded: $*" >&2
-            cat last.log >&2
-            exit 1
-        fi
+        [ "$tries" -lt 90 ] || fail "never succeeded: $*"
         sleep 1
     done
 }
@@ -47,16 +66,20 @@ reads_back() {
         grep -q "password-of-$1"
 }
 
-mkdir -p "$1/cluster"
-cp "$here"/*.yaml "$here"/*.toml "$here"/setup.sh "$1/"
-cd "$1"
+mkdir -p "$stack/cluster"
+cp "$here"/*.yaml "$here"/*.toml "$here"/setup.sh "$here"/upgrade.sh "$stack/"
+cd "$stack"
 trap clean EXIT
 trap 'exit 130' INT TERM
 
 sh "$here/../image/build.sh" "$PI_BIN_DIR" "$PI_TAG" >build.log 2>&1 || { cat build.log >&2; exit 1; }
 docker-compose up -d >up.log 2>&1 || { cat up.log >&2; exit 1; }
-# Any port that was free.
-"$pi" config set-cluster pi-compose --server "$(docker-compose port gateway 7100)" --certificate-authority "$PWD/cluster/operator/ca.crt" >/dev/null
+# The gateway gets any free port when it starts.
+find_gateway() {
+    "$pi" config set-cluster pi-compose --server "$(docker-compose port gateway 7100)" \
+        --certificate-authority "$PWD/cluster/operator/ca.crt" >/dev/null
+}
+find_gateway
 "$pi" config set-credentials root --from-file cluster/operator/root.yaml >/dev/null
 "$pi" config set-context operator --cluster pi-compose --user root >/dev/null
 "$pi" config use-context operator --operator >/dev/null
@@ -83,7 +106,33 @@ machine_is_ready() { "$pi" machine list -r us-central1 | grep -q 'm1 .*Ready'; }
 eventually machine_is_ready
 say "a kubelet has announced its machine"
 
-network=${COMPOSE_PROJECT_NAME}_default
+echo "COMPOSE_PROJECT_NAME=$renamed" >.env
+refused . docker-compose up -d
+[ -z "$(docker ps --quiet --filter "label=com.docker.compose.project=$renamed")" ] || fail "servers run on empty volumes"
+docker-compose logs --no-color setup | grep -q upgrade.sh || fail "setup does not name upgrade.sh"
+say "under another project name, no server starts on the empty volumes"
+
+for image in pi-secrets pi-secrets-setup; do
+    docker tag "$image:$PI_TAG" "$image:$PI_TAG-next"
+done
+PI_TAG=$PI_TAG-next
+sh upgrade.sh >last.log 2>&1 || fail "upgrade.sh failed"
+images=$(docker ps --filter "label=com.docker.compose.project=$project" --format '{{.Image}}' | uniq -c | xargs)
+[ "$images" = "8 pi-secrets:$PI_TAG" ] || fail "expected 8 servers with the new image, found: $images"
+find_gateway
+eventually reads_back first
+eventually "$pi" cluster status --all-regions
+say "upgrade.sh found the volumes, and all servers run the new image"
+
+# With data in both projects, the operator must choose.
+docker run --rm --network none --volume "${renamed}_eu-west1-1:/disk" "pi-secrets-setup:$PI_TAG" -c ': >/disk/marker.json'
+echo "COMPOSE_PROJECT_NAME=$renamed" >.env
+refused 'both have data' sh upgrade.sh
+sh upgrade.sh "$project" >last.log 2>&1 || fail "upgrade.sh $project failed"
+grep -qx "COMPOSE_PROJECT_NAME=$project" .env || fail ".env does not name the project"
+say "with data in two projects, upgrade.sh needs the name of one"
+
+network=${project}_default
 leader=$("$pi" cluster status -r us-central1 | sed -n 's/.*leader node \([0-9]*\).*/\1/p')
 container=$(docker-compose ps -q "us-central1-$leader")
 docker network disconnect "$network" "$container"
@@ -94,7 +143,7 @@ say "the leader lost its network: the region wrote on, and the node is back"
 
 # The container `setup`, which has ended, holds the disks, too.
 docker-compose rm --stop --force us-central1-2 setup >/dev/null 2>&1
-docker volume rm "${COMPOSE_PROJECT_NAME}_us-central1-2" >/dev/null
+docker volume rm "${project}_us-central1-2" >/dev/null
 docker-compose up -d us-central1-2 >/dev/null 2>&1
 refuses_its_disk() { docker-compose logs --no-color us-central1-2 | grep -q 'replace-node'; }
 eventually refuses_its_disk

@@ -20,7 +20,8 @@ x-node: &node
     setup: {condition: service_completed_successfully}
 
 services:
-  # Makes keys, certificates and disks, once; see setup.sh.
+  # Makes keys, certificates and disks, once; see setup.sh. If it fails on an existing stack, the
+  # volumes are under another project name: run `sh upgrade.sh`.
   setup:
     image: pi-secrets-setup:${PI_TAG:-dev}
     command: [/setup.sh]
@@ -98,6 +99,8 @@ services:
     profiles: [kubelet]
     entrypoint: [/usr/bin/pi-kubelet]
     command: [--config, /pi-kubelet.toml]
+    depends_on:
+      setup: {condition: service_completed_successfully}
     volumes:
       - ./pi-kubelet.toml:/pi-kubelet.toml:ro
       - ./cluster/kubelet:/etc/pi:ro

@@ -42,6 +42,19 @@ END
     chown -R 65532:65532 "$dir" "/disks/$1-$2"
 }
 
+# Under another project name, Compose creates new, empty volumes. Failing here keeps the servers
+# from starting on them.
+has_data() {
+    set -- /disks/*/marker.json
+    [ -e "$1" ]
+}
+if [ -e /cluster/made ] && ! has_data; then
+    echo "error: ./cluster belongs to an existing stack, but all volumes of this project are empty." >&2
+    echo "A stack of release 0.1.0 has its volumes under another project name. To use them: sh upgrade.sh" >&2
+    echo "If you deleted the volumes on purpose, empty ./cluster to create a new stack." >&2
+    exit 1
+fi
+
 case ${1:-all} in
 node)
     node "$2" "$3"
