@@ -45,7 +45,7 @@ pub struct Survey {
 }
 
 /// Summarizes a store without changing it.
-pub fn survey<S: Store>(store: &S) -> io::Result<Survey> {
+pub fn survey(store: &dyn Store) -> io::Result<Survey> {
     let (applied, membership) = store.applied()?;
     let committed = applied.map_or(0, |log_id| log_id.index);
     let header = pi_state::Header::read(&*store.reader()).map_err(io::Error::other)?;
@@ -68,12 +68,12 @@ pub fn survey<S: Store>(store: &S) -> io::Result<Survey> {
 
 /// Founds a group with `members` as voters. `node_id` is the store's own node and must be one of
 /// them. Fails if the store is empty.
-pub fn found<S: Store>(
-    store: &Arc<S>,
+pub fn found(
+    store: Arc<dyn Store>,
     node_id: NodeId,
     members: BTreeMap<NodeId, Member>,
 ) -> io::Result<Founded> {
-    let mut machine = Machine::open(Arc::clone(store), FatalSignal::default(), Threads::Inline)?;
+    let mut machine = Machine::open(Arc::clone(&store), FatalSignal::default(), Threads::Inline)?;
     let from = store.applied()?.0;
     // If an installed snapshot is ahead of the log, finish its purge, as openraft does at startup.
     if let Some(applied) =
@@ -81,7 +81,7 @@ pub fn found<S: Store>(
     {
         store.purge(applied)?;
     }
-    read_unapplied(&**store, from, |entry| machine.apply_batch(vec![(entry, None)]))?;
+    read_unapplied(&*store, from, |entry| machine.apply_batch(vec![(entry, None)]))?;
     let last = store.log_bounds()?.last.ok_or_else(|| io::Error::other("the store holds no state"))?;
     let at = LogId::new(last.leader_id, last.index + 1);
     let voters = members.keys().copied().collect();
@@ -99,8 +99,8 @@ pub fn found<S: Store>(
 }
 
 /// Visits the entries after the applied position.
-fn read_unapplied<S: Store>(
-    store: &S,
+fn read_unapplied(
+    store: &dyn Store,
     applied: Option<LogId>,
     mut visit: impl FnMut(Entry) -> io::Result<()>,
 ) -> io::Result<()> {

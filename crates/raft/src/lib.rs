@@ -40,4 +40,4 @@ pub use threads::Threads;
 pub use types::{GroupId, JoinedGroup, Member, NodeId, StoreId};
 
 /// openraft's handle on a region's group, for the transport.
-pub type Group<S> = openraft::Raft<types::TypeConfig, machine::Machine<S>>;
+pub type Group = openraft::Raft<types::TypeConfig, machine::Machine>;

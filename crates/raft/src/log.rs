@@ -43,14 +43,14 @@ const STREAM_BYTES_MAX: usize = 1024 * 1024;
 const READ_ATTEMPTS_MAX: usize = 8;
 
 /// openraft's handle for writing the log and the vote.
-pub struct LogStore<S: Store> {
-    pub(crate) reader: Arc<LogReader<S>>,
+pub struct LogStore {
+    pub(crate) reader: Arc<LogReader>,
     ops: mpsc::Sender<Op>,
 }
 
 /// The stored log and its tail. openraft reads through it, and the log writer shares it.
-pub struct LogReader<S: Store> {
-    store: Arc<S>,
+pub struct LogReader {
+    store: Arc<dyn Store>,
     tail: Mutex<Tail>,
     /// Shared with the node's state machine.
     pub(crate) metrics: ReplicaMetrics,
@@ -68,9 +68,13 @@ impl WriterEnded {
     }
 }
 
-impl<S: Store> LogStore<S> {
+impl LogStore {
     /// Loads the log's bounds and the vote, and starts the log writer.
-    pub fn open(store: Arc<S>, fatal: FatalSignal, threads: Threads) -> io::Result<(Self, WriterEnded)> {
+    pub fn open(
+        store: Arc<dyn Store>,
+        fatal: FatalSignal,
+        threads: Threads,
+    ) -> io::Result<(Self, WriterEnded)> {
         let tail = Mutex::new(Tail::new(store.log_bounds()?, store.read_vote()?));
         let reader = Arc::new(LogReader { store, tail, metrics: ReplicaMetrics::default() });
         let (ops, ended) = writer::start(Arc::clone(&reader), fatal, threads)?;
@@ -92,8 +96,8 @@ fn writer_gone() -> io::Error {
     io::Error::other("the log writer has stopped")
 }
 
-impl<S: Store> RaftLogStorage<TypeConfig> for LogStore<S> {
-    type LogReader = Arc<LogReader<S>>;
+impl RaftLogStorage<TypeConfig> for LogStore {
+    type LogReader = Arc<LogReader>;
 
     async fn get_log_state(&mut self) -> io::Result<LogState<TypeConfig>> {
         let bounds = self.reader.tail.lock().bounds.clone();
@@ -129,7 +133,7 @@ impl<S: Store> RaftLogStorage<TypeConfig> for LogStore<S> {
     }
 }
 
-impl<S: Store> LogReader<S> {
+impl LogReader {
     /// Reads `start..end` in order, and stops after the entry that exceeds `bytes_max`.
     ///
     /// The result may lack entries at the front (purged) and at the back (truncated or not yet
@@ -182,7 +186,7 @@ fn decode_record(record: &LogRecord, index: u64) -> io::Result<Entry> {
     Ok(entry)
 }
 
-impl<S: Store> RaftLogReader<TypeConfig> for Arc<LogReader<S>> {
+impl RaftLogReader<TypeConfig> for Arc<LogReader> {
     async fn entries_stream<R: RangeBounds<u64>>(
         &mut self,
         range: R,

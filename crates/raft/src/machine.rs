@@ -96,8 +96,8 @@ impl Progress {
 }
 
 /// openraft's state machine: applies committed entries, and builds and installs snapshots.
-pub struct Machine<S: Store> {
-    store: Arc<S>,
+pub struct Machine {
+    store: Arc<dyn Store>,
     threads: Threads,
     pub(crate) progress: Arc<Progress>,
     applied: Option<LogId>,
@@ -106,13 +106,17 @@ pub struct Machine<S: Store> {
     cache: pi_state::Cache,
 }
 
-impl<S: Store> Machine<S> {
+impl Machine {
     /// Opens the state in `store`. Later failures trip `fatal`.
-    pub fn open(store: Arc<S>, fatal: FatalSignal, threads: Threads) -> io::Result<Self> {
+    pub fn open(store: Arc<dyn Store>, fatal: FatalSignal, threads: Threads) -> io::Result<Self> {
         Self::with_progress(store, Progress::new(fatal, ReplicaMetrics::default()), threads)
     }
 
-    pub(crate) fn with_progress(store: Arc<S>, progress: Progress, threads: Threads) -> io::Result<Self> {
+    pub(crate) fn with_progress(
+        store: Arc<dyn Store>,
+        progress: Progress,
+        threads: Threads,
+    ) -> io::Result<Self> {
         let (applied, membership) = store.applied()?;
         progress.credentials.load(&*store.reader()).map_err(io::Error::other)?;
         let (progress, cache) = (Arc::new(progress), pi_state::Cache::default());
@@ -229,7 +233,7 @@ impl<S: Store> Machine<S> {
 }
 
 /// Installs a snapshot and makes it the current one.
-fn install_blocking<S: Store>(store: &S, meta: &SnapshotMeta, snapshot: SnapshotSource) -> io::Result<()> {
+fn install_blocking(store: &dyn Store, meta: &SnapshotMeta, snapshot: SnapshotSource) -> io::Result<()> {
     let received = match snapshot {
         SnapshotSource::Received(received) => received,
         SnapshotSource::Sending(view) => {
@@ -251,9 +255,9 @@ fn install_blocking<S: Store>(store: &S, meta: &SnapshotMeta, snapshot: Snapshot
     Ok(())
 }
 
-impl<S: Store> RaftStateMachine<TypeConfig> for Machine<S> {
+impl RaftStateMachine<TypeConfig> for Machine {
     type SnapshotData = SnapshotSource;
-    type SnapshotBuilder = Builder<S>;
+    type SnapshotBuilder = Builder;
 
     async fn applied_state(&mut self) -> io::Result<(Option<LogId>, StoredMembership)> {
         Ok((self.applied, self.membership.clone()))
@@ -291,15 +295,15 @@ impl<S: Store> RaftStateMachine<TypeConfig> for Machine<S> {
 }
 
 /// Turns one frozen view into this node's current snapshot.
-pub struct Builder<S: Store> {
-    store: Arc<S>,
+pub struct Builder {
+    store: Arc<dyn Store>,
     threads: Threads,
     progress: Arc<Progress>,
     /// `None` once built.
     view: Option<io::Result<Box<dyn StateView>>>,
 }
 
-impl<S: Store> Builder<S> {
+impl Builder {
     async fn build(&mut self) -> io::Result<OpenraftSnapshot> {
         let view = self.view.take().ok_or_else(|| io::Error::other("a builder builds one snapshot"))??;
         let meta = view.meta().clone();
@@ -317,7 +321,7 @@ impl<S: Store> Builder<S> {
     }
 }
 
-impl<S: Store> RaftSnapshotBuilder<TypeConfig> for Builder<S> {
+impl RaftSnapshotBuilder<TypeConfig> for Builder {
     type SnapshotData = SnapshotSource;
 
     async fn build_snapshot(&mut self) -> io::Result<OpenraftSnapshot> {

@@ -59,7 +59,7 @@ pub enum ChangeError {
     Stopped,
 }
 
-impl<S: Store> Replica<S> {
+impl Replica {
     /// Executes one step on the leader and waits until it is committed. Fails unless `decided_on`
     /// is still the [`crate::Members::membership_index`].
     pub async fn change_members(
@@ -89,7 +89,7 @@ impl<S: Store> Replica<S> {
 
 /// Whether `node`, which is not a member, used to be one. Ids are never reused, so an id that was
 /// issued and is not reserved belonged to a removed member.
-pub fn has_left<S: Store>(store: &S, node: NodeId) -> io::Result<bool> {
+pub fn has_left(store: &dyn Store, node: NodeId) -> io::Result<bool> {
     let ids = query::node_ids(&*store.reader()).map_err(io::Error::other)?;
     Ok(node <= ids.highest && !ids.reserved.contains(&node))
 }

@@ -21,7 +21,6 @@ use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::Instant;
 
 use crate::Group;
-use crate::store::Store;
 use crate::types::NodeId;
 
 /// Maximum concurrent rounds. More rounds shorten the wait but cost more messages.
@@ -61,7 +60,7 @@ pub(crate) struct Reads {
 
 impl Reads {
     /// Serves up to `limit` waiting readers, until the result is dropped.
-    pub(crate) fn start<S: Store>(group: Group<S>, applied_end: watch::Receiver<u64>, limit: usize) -> Self {
+    pub(crate) fn start(group: Group, applied_end: watch::Receiver<u64>, limit: usize) -> Self {
         let (waiting, arrivals) = mpsc::channel(limit);
         let rounds = Arc::default();
         tokio::spawn(serve(group, arrivals, Arc::clone(&rounds)));
@@ -120,7 +119,7 @@ impl ReadAhead {
     }
 }
 
-async fn serve<S: Store>(group: Group<S>, mut arrivals: mpsc::Receiver<Reader>, started: Arc<AtomicU64>) {
+async fn serve(group: Group, mut arrivals: mpsc::Receiver<Reader>, started: Arc<AtomicU64>) {
     let mut rounds = FuturesUnordered::new();
     loop {
         tokio::select! {
@@ -138,7 +137,7 @@ async fn serve<S: Store>(group: Group<S>, mut arrivals: mpsc::Receiver<Reader>, 
     while rounds.next().await.is_some() {}
 }
 
-async fn round<S: Store>(group: &Group<S>, readers: Vec<Reader>) {
+async fn round(group: &Group, readers: Vec<Reader>) {
     // Needs no timeout: openraft answers within the length of the leader's lease.
     let answer = match group.get_read_linearizer(ReadPolicy::ReadIndex).await {
         Ok(linearizer) => Ok(linearizer.read_log_id().index() + 1),

@@ -95,20 +95,15 @@ pub enum BootstrapError {
 }
 
 /// One node's part in its region's group; cheap to clone.
-pub struct Replica<S: Store> {
-    inner: Arc<Inner<S>>,
+#[derive(Clone)]
+pub struct Replica {
+    inner: Arc<Inner>,
 }
 
-impl<S: Store> Clone for Replica<S> {
-    fn clone(&self) -> Self {
-        Self { inner: Arc::clone(&self.inner) }
-    }
-}
-
-struct Inner<S: Store> {
+struct Inner {
     node_id: NodeId,
-    store: Arc<S>,
-    group: Group<S>,
+    store: Arc<dyn Store>,
+    group: Group,
     reads: Reads,
     progress: Arc<Progress>,
     writer_ended: WriterEnded,
@@ -119,7 +114,7 @@ struct Inner<S: Store> {
     stopping: AtomicBool,
 }
 
-impl<S: Store> Replica<S> {
+impl Replica {
     /// Starts a replica on `store`. A new node waits to be bootstrapped or added to a group.
     ///
     /// Returns before the node has caught up. [`Replica::read`] waits for that, but
@@ -128,7 +123,7 @@ impl<S: Store> Replica<S> {
         cluster: ClusterName,
         region: RegionName,
         node_id: NodeId,
-        store: Arc<S>,
+        store: Arc<dyn Store>,
         network: N,
         options: Options,
     ) -> Result<Self, StartError>
@@ -303,12 +298,12 @@ impl<S: Store> Replica<S> {
     }
 
     /// openraft's handle, for the transport. Services do not use it.
-    pub fn raft(&self) -> &Group<S> {
+    pub fn raft(&self) -> &Group {
         &self.inner.group
     }
 
     /// The store, for the transport's snapshot streams.
-    pub fn store(&self) -> &Arc<S> {
+    pub fn store(&self) -> &Arc<dyn Store> {
         &self.inner.store
     }
 
@@ -330,7 +325,7 @@ impl<S: Store> Replica<S> {
 
     /// Resolves with the reason after a fatal error; the process must then exit.
     /// [`Replica::shutdown`] does not trigger it.
-    pub fn fatal(&self) -> impl Future<Output = Arc<str>> + Send + use<S> {
+    pub fn fatal(&self) -> impl Future<Output = Arc<str>> + Send + use<> {
         let fatal = self.inner.progress.fatal.clone();
         async move { fatal.wait().await }
     }
@@ -386,7 +381,7 @@ fn propose_error(error: ClientWriteError<TypeConfig>) -> ProposeError {
 }
 
 /// Trips `fatal` if openraft fails. Returns after a normal shutdown.
-async fn watch_openraft<S: Store>(group: Group<S>, fatal: FatalSignal) {
+async fn watch_openraft(group: Group, fatal: FatalSignal) {
     let mut metrics = group.metrics();
     drop(group);
     loop {

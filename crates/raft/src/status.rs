@@ -92,7 +92,7 @@ pub(crate) fn members(metrics: &RaftMetrics<TypeConfig>) -> Members {
     }
 }
 
-pub(crate) fn status<S: Store>(metrics: &RaftMetrics<TypeConfig>, store: &S) -> io::Result<Status> {
+pub(crate) fn status(metrics: &RaftMetrics<TypeConfig>, store: &dyn Store) -> io::Result<Status> {
     let (applied_index, header) = applied_index_and_header(store)?;
     Ok(Status {
         role: match metrics.state {
@@ -114,7 +114,7 @@ pub(crate) fn status<S: Store>(metrics: &RaftMetrics<TypeConfig>, store: &S) -> 
 }
 
 /// Reads the applied index and the matching header. Retries if a batch is applied in between.
-fn applied_index_and_header<S: Store>(store: &S) -> io::Result<(u64, Header)> {
+fn applied_index_and_header(store: &dyn Store) -> io::Result<(u64, Header)> {
     for _ in 0..READ_ATTEMPTS_MAX {
         let (before, _) = store.applied()?;
         let header = Header::read(&*store.snapshot_reader()?).map_err(io::Error::other)?;

@@ -63,7 +63,7 @@ pub async fn serve(config: Checked, shutdown: Shutdown) -> anyhow::Result<()> {
 }
 
 /// [`serve`] on any store.
-pub async fn run<S: Store>(config: Checked, store: Arc<S>, shutdown: Shutdown) -> anyhow::Result<()> {
+pub async fn run(config: Checked, store: Arc<dyn Store>, shutdown: Shutdown) -> anyhow::Result<()> {
     let security = load_certificates(&config)?;
     let kms = (config.open_kms)(&config.seal).context("[seal]")?;
     let client_listener = server::bind(config.client_listen).await?;
@@ -130,13 +130,13 @@ pub async fn run<S: Store>(config: Checked, store: Arc<S>, shutdown: Shutdown) -
 }
 
 /// Builds the core, and gives each part what it needs.
-fn services<S: Store>(
+fn services(
     config: &Checked,
-    replica: &Replica<S>,
+    replica: &Replica,
     network: &Network,
     local: &Local,
     shutdown: &Shutdown,
-) -> Services<S> {
+) -> Services {
     if config.plain.insecure_tokens == pi_auth::InsecurePolicy::LoopbackOnly {
         tracing::warn!(
             "insecure_tokens = \"loopback-only\": whoever reaches this machine's loopback is anyone"
@@ -157,10 +157,10 @@ fn services<S: Store>(
 /// Endless loops that shutdown cancels at any await point. A loop belongs here only if it needs no
 /// cleanup and does not audit the outcome of its proposals, which may commit after the
 /// cancellation.
-fn background_tasks<S: Store>(
+fn background_tasks(
     config: &Checked,
-    Services { core, machines, operations, keys, .. }: &Services<S>,
-    monitoring: &Arc<Monitoring<S>>,
+    Services { core, machines, operations, keys, .. }: &Services,
+    monitoring: &Arc<Monitoring>,
     network: Network,
     audit_heads: mpsc::Receiver<ReportedHead>,
 ) -> Vec<(&'static str, BoxFuture<'static, anyhow::Result<()>>)> {
@@ -181,7 +181,7 @@ fn background_tasks<S: Store>(
     ]
 }
 
-async fn await_fatal<S: Store>(core: Arc<Core<S>>) -> anyhow::Result<()> {
+async fn await_fatal(core: Arc<Core>) -> anyhow::Result<()> {
     tokio::select! {
         cause = core.replica().fatal() => anyhow::bail!("the region's group died on this node: {cause}"),
         cause = core.fatal().wait() => anyhow::bail!("this node must stop: {cause}"),
@@ -207,11 +207,7 @@ fn load_certificates(config: &Checked) -> anyhow::Result<Security> {
     Ok(security)
 }
 
-async fn start_replica<S: Store>(
-    config: &Checked,
-    store: Arc<S>,
-    network: Network,
-) -> anyhow::Result<Replica<S>> {
+async fn start_replica(config: &Checked, store: Arc<dyn Store>, network: Network) -> anyhow::Result<Replica> {
     let Raft { heartbeat_ms, election_min_ms, election_max_ms, snapshot_every, keep_logs, .. } =
         config.plain.raft;
     let timing = Timing { heartbeat_ms, election_min_ms, election_max_ms, ..Timing::default() };

@@ -17,9 +17,9 @@ use pi_storage::rocks::{Options, RocksStore};
 /// them, or RocksDB's globals are destroyed first ("pthread lock: Invalid argument").
 struct Builder(Arc<Mutex<Vec<WriterEnded>>>);
 
-type Built = (tempfile::TempDir, LogStore<RocksStore>, Machine<RocksStore>);
+type Built = (tempfile::TempDir, LogStore, Machine);
 
-impl StoreBuilder<TypeConfig, LogStore<RocksStore>, Machine<RocksStore>, tempfile::TempDir> for Builder {
+impl StoreBuilder<TypeConfig, LogStore, Machine, tempfile::TempDir> for Builder {
     async fn build(&self) -> Result<Built, StorageError<TypeConfig>> {
         let dir = tempfile::tempdir().unwrap();
         let (cluster, region) = ("c1".parse().unwrap(), "eu-west1".parse().unwrap());
@@ -29,7 +29,7 @@ impl StoreBuilder<TypeConfig, LogStore<RocksStore>, Machine<RocksStore>, tempfil
         let store =
             Arc::new(RocksStore::open(dir.path(), &Expect::new(&cluster, &region, 1), options).unwrap());
         let fatal = FatalSignal::default();
-        let (log, ended) = LogStore::open(Arc::clone(&store), fatal.clone(), Threads::Real).unwrap();
+        let (log, ended) = LogStore::open(store.clone(), fatal.clone(), Threads::Real).unwrap();
         self.0.lock().unwrap().push(ended);
         Ok((dir, log, Machine::open(store, fatal, Threads::Real).unwrap()))
     }

@@ -15,13 +15,13 @@ use crate::error::Error;
 use crate::identity::{Identity, group_of};
 
 /// The node that [`serve`](crate::serve) answers for.
-pub struct LocalNode<S: Store> {
+pub struct LocalNode {
     /// Requests for any other node are refused.
     pub identity: Identity,
     /// openraft's handle.
-    pub raft: Group<S>,
+    pub raft: Group,
     /// Receives snapshots, and knows the group and its former members.
-    pub store: Arc<S>,
+    pub store: Arc<dyn Store>,
     /// Tripped when the store fails during a request.
     pub fatal: FatalSignal,
     /// Where writing a snapshot may block.
@@ -41,7 +41,7 @@ pub enum IncomingData {
 /// retries.
 pub(crate) type CheckRoom = dyn Fn(IncomingData) -> Result<(), Error> + Send + Sync;
 
-impl<S: Store> LocalNode<S> {
+impl LocalNode {
     /// Checks a request's `peer` field against this node and the connection's certificate.
     pub(crate) fn sender(&self, connection: &Extensions, peer: Option<&pb::Peer>) -> Result<NodeId, Error> {
         let certificate = connection.get::<ConnectInfo>().and_then(|info| info.peer.as_deref());

@@ -10,7 +10,7 @@ use openraft::Snapshot;
 use pi_proto::raft::v1 as pb;
 use pi_proto::raft::v1::snapshot_frame::{Begin, Frame};
 use pi_raft::codec::{SnapshotManifest, snapshot_from_proto};
-use pi_raft::store::{ReceivedSnapshot, Store, TotalsMismatch};
+use pi_raft::store::{ReceivedSnapshot, TotalsMismatch};
 use pi_raft::types::Vote;
 use pi_raft::{SnapshotSource, Threads};
 use tokio::sync::Semaphore;
@@ -27,7 +27,7 @@ const FRAME_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Receives and installs a snapshot, holding a permit of `receiving`. Returns this node's vote.
 pub(crate) async fn snapshot(
-    node: &LocalNode<impl Store>,
+    node: &LocalNode,
     receiving: &Semaphore,
     check_room: &CheckRoom,
     request: Request<Streaming<pb::SnapshotFrame>>,
@@ -74,7 +74,7 @@ fn checked_manifest(identity: &Identity, begin: &Begin, vote: &Vote) -> Result<S
 
 /// Makes the rest of the stream durable. After an error, dropping the receiver removes the pairs.
 async fn store_pairs(
-    node: &LocalNode<impl Store>,
+    node: &LocalNode,
     check_room: &CheckRoom,
     mut stream: Streaming<pb::SnapshotFrame>,
     mut decoder: Decoder,

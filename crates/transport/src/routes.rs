@@ -11,7 +11,6 @@ use std::sync::Arc;
 use futures::stream::BoxStream;
 use pi_proto::admin::v1::StatusResponse;
 use pi_proto::raft::v1 as pb;
-use pi_raft::store::Store;
 use pi_raft::types::NodeId;
 use tonic::{Request, Response, Status, Streaming};
 
@@ -22,13 +21,13 @@ use crate::service::RaftService;
 
 type Answer<T> = Result<Response<T>, Status>;
 
-pub(crate) struct Routes<S: Store> {
-    pub(crate) node: Arc<LocalNode<S>>,
-    pub(crate) raft: Arc<RaftService<S>>,
+pub(crate) struct Routes {
+    pub(crate) node: Arc<LocalNode>,
+    pub(crate) raft: Arc<RaftService>,
     pub(crate) operations: Operations,
 }
 
-impl<S: Store> Routes<S> {
+impl Routes {
     fn sender<T>(&self, request: &Request<T>, peer: &Option<pb::Peer>) -> Result<NodeId, Status> {
         self.node.sender(request.extensions(), peer.as_ref()).map_err(|error| self.node.refuse(error))
     }
@@ -39,7 +38,7 @@ impl<S: Store> Routes<S> {
 }
 
 #[tonic::async_trait]
-impl<S: Store> pb::raft_server::Raft for Routes<S> {
+impl pb::raft_server::Raft for Routes {
     type AppendStreamStream = BoxStream<'static, Result<pb::AppendResponse, Status>>;
 
     async fn append_stream(

@@ -6,7 +6,6 @@ use std::time::Duration;
 use anyhow::Context;
 use pi_net::{ClientAuth, Expected, Listener, Security};
 use pi_proto::raft::v1::raft_server::RaftServer;
-use pi_raft::store::Store;
 use pi_types::limits::{APPEND_BYTES_MAX, PEER_MESSAGE_BYTES_MAX};
 use tonic::transport::Server;
 
@@ -40,10 +39,10 @@ pub async fn listen(address: &str) -> anyhow::Result<Listener> {
 
 /// Serves the nodes of this region, known by their certificates, until `shutdown` resolves. Then
 /// returns within two seconds, whatever the peers do.
-pub async fn serve<S: Store>(
+pub async fn serve(
     listener: Listener,
     security: Security,
-    node: LocalNode<S>,
+    node: LocalNode,
     operations: Operations,
     shutdown: impl Future<Output = ()> + Send + 'static,
 ) -> anyhow::Result<()> {

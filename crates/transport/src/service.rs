@@ -12,7 +12,6 @@ use futures::stream::{self, BoxStream};
 use openraft::raft::{AppendEntriesRequest, VoteResponse};
 use pi_proto::raft::v1 as pb;
 use pi_raft::codec::vote_to_proto;
-use pi_raft::store::Store;
 use pi_raft::types::{NodeId, TypeConfig};
 use pi_runtime::shutdown::Shutdown;
 use tokio::sync::{Semaphore, oneshot};
@@ -28,8 +27,8 @@ const UNARY_MAX: Duration = Duration::from_secs(5);
 
 type Append = AppendEntriesRequest<TypeConfig>;
 
-pub(crate) struct RaftService<S: Store> {
-    node: Arc<LocalNode<S>>,
+pub(crate) struct RaftService {
+    node: Arc<LocalNode>,
     check_room: Box<CheckRoom>,
     /// One snapshot is received at a time, because each takes the disk space of a whole state.
     receiving: Semaphore,
@@ -38,8 +37,8 @@ pub(crate) struct RaftService<S: Store> {
     pub(crate) contact: Arc<LeaderContact>,
 }
 
-impl<S: Store> RaftService<S> {
-    pub(crate) fn new(node: Arc<LocalNode<S>>, check_room: Box<CheckRoom>) -> Self {
+impl RaftService {
+    pub(crate) fn new(node: Arc<LocalNode>, check_room: Box<CheckRoom>) -> Self {
         let receiving = Semaphore::new(1);
         Self { node, check_room, receiving, closing: Shutdown::new(), contact: Arc::default() }
     }
@@ -146,15 +145,15 @@ impl<S: Store> RaftService<S> {
 }
 
 /// The incoming half of an append stream.
-struct Appends<S: Store> {
-    service: Arc<RaftService<S>>,
+struct Appends {
+    service: Arc<RaftService>,
     connection: Extensions,
     messages: Streaming<pb::AppendRequest>,
     /// Set once the first message has named a valid sender.
     open: Option<OpenStream>,
 }
 
-impl<S: Store> Appends<S> {
+impl Appends {
     async fn next(&mut self) -> Result<Option<Append>, Error> {
         let broken = |status| Error::of_stream("append stream", &status);
         let Some(message) = self.messages.message().await.map_err(broken)? else { return Ok(None) };

@@ -22,7 +22,6 @@ use openraft::type_config::alias::WatchReceiverOf;
 use parking_lot::Mutex;
 use pi_net::Socket;
 use pi_raft::Group;
-use pi_raft::store::Store;
 use pi_raft::types::{NodeId, TypeConfig, Vote};
 use tokio::sync::Notify;
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep, timeout, timeout_at};
@@ -113,7 +112,7 @@ impl Drop for OpenStream {
 }
 
 /// Campaigns whenever the leader dies or stops sending. Runs as long as the node does.
-pub(crate) async fn replace_lost_leaders<S: Store>(raft: &Group<S>, contact: &LeaderContact) -> Infallible {
+pub(crate) async fn replace_lost_leaders(raft: &Group, contact: &LeaderContact) -> Infallible {
     let config = raft.config();
     let tick_ms = (config.heartbeat_interval / 2).max(1);
     let timeout_ms = (config.election_timeout_min + config.election_timeout_max) / 2;
@@ -168,11 +167,7 @@ impl LostLeader {
     }
 
     /// Campaigns until an election starts, the leader sends a request or the attempts run out.
-    async fn campaign<S: Store>(
-        &self,
-        raft: &Group<S>,
-        contact: &LeaderContact,
-    ) -> Result<(), Fatal<TypeConfig>> {
+    async fn campaign(&self, raft: &Group, contact: &LeaderContact) -> Result<(), Fatal<TypeConfig>> {
         let mut metrics = raft.metrics();
         self.end_lease(raft).await?;
         let mut pause = STAGGER * self.rank;
@@ -191,7 +186,7 @@ impl LostLeader {
 
     /// openraft has no call to end the lease. But that is the only effect of a leader transfer on a
     /// node that is not its target, so this fakes one.
-    async fn end_lease<S: Store>(&self, raft: &Group<S>) -> Result<(), Fatal<TypeConfig>> {
+    async fn end_lease(&self, raft: &Group) -> Result<(), Fatal<TypeConfig>> {
         let handed_over = TransferLeaderRequest::new(self.vote, self.leader, None);
         // Only the target of a transfer can refuse it.
         raft.handle_transfer_leader(handed_over).await.map(drop)

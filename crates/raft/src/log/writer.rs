@@ -31,8 +31,8 @@ pub(super) enum Op {
 }
 
 /// Starts the writer, which ends when the returned sender is dropped.
-pub(super) fn start<S: Store>(
-    log: Arc<LogReader<S>>,
+pub(super) fn start(
+    log: Arc<LogReader>,
     fatal: FatalSignal,
     threads: Threads,
 ) -> io::Result<(mpsc::Sender<Op>, WriterEnded)> {
@@ -55,8 +55,8 @@ pub(super) fn start<S: Store>(
     Ok((ops, WriterEnded(ended)))
 }
 
-struct Writer<S: Store> {
-    log: Arc<LogReader<S>>,
+struct Writer {
+    log: Arc<LogReader>,
     fatal: FatalSignal,
     /// Encoded, not yet written.
     records: Vec<LogRecord>,
@@ -68,7 +68,7 @@ struct Writer<S: Store> {
     _alive: watch::Sender<()>,
 }
 
-impl<S: Store> Writer<S> {
+impl Writer {
     /// Executes `first` and the operations that are already queued.
     fn batch(&mut self, first: Op, queue: &mut mpsc::Receiver<Op>) {
         self.take(first);
@@ -136,9 +136,13 @@ impl<S: Store> Writer<S> {
 
     /// Runs one store operation, unless an earlier one failed; the first failure trips the fatal
     /// signal.
-    fn attempt(&mut self, what: &str, operation: impl FnOnce(&S) -> io::Result<()>) -> io::Result<()> {
+    fn attempt(
+        &mut self,
+        what: &str,
+        operation: impl FnOnce(&dyn Store) -> io::Result<()>,
+    ) -> io::Result<()> {
         self.check_not_failed()?;
-        operation(&self.log.store).inspect_err(|error| {
+        operation(&*self.log.store).inspect_err(|error| {
             let reason = format!("could not {what}: {}", chain(error));
             self.fatal.trip(&reason);
             self.failed = Some((error.kind(), reason));

@@ -19,12 +19,12 @@ use pi_types::limits::APPEND_BYTES_MAX;
 
 struct Builder(Threads);
 
-impl StoreBuilder<TypeConfig, LogStore<TestStore>, Machine<TestStore>> for Builder {
-    async fn build(&self) -> Result<((), LogStore<TestStore>, Machine<TestStore>), StorageError<TypeConfig>> {
+impl StoreBuilder<TypeConfig, LogStore, Machine> for Builder {
+    async fn build(&self) -> Result<((), LogStore, Machine), StorageError<TypeConfig>> {
         // The suite purges entries that it never applied.
         let store = Arc::new(TestStore::over(MemoryStore::new().with_purge_limit(PurgeLimit::Unchecked)));
         let fatal = FatalSignal::default();
-        let (log, _) = LogStore::open(Arc::clone(&store), fatal.clone(), self.0).unwrap();
+        let (log, _) = LogStore::open(store.clone(), fatal.clone(), self.0).unwrap();
         Ok(((), log, Machine::open(store, fatal, self.0).unwrap()))
     }
 }
@@ -40,9 +40,9 @@ fn openrafts_suite_passes_on_one_thread() {
     runtime.block_on(async { Suite::test_all(Builder(Threads::Inline)).await.unwrap() });
 }
 
-fn open(store: &Arc<TestStore>) -> (LogStore<TestStore>, FatalSignal) {
+fn open(store: &Arc<TestStore>) -> (LogStore, FatalSignal) {
     let fatal = FatalSignal::default();
-    (LogStore::open(Arc::clone(store), fatal.clone(), Threads::Real).unwrap().0, fatal)
+    (LogStore::open(store.clone(), fatal.clone(), Threads::Real).unwrap().0, fatal)
 }
 
 fn entry(term: u64, index: u64, bytes: usize) -> Entry {
@@ -50,7 +50,7 @@ fn entry(term: u64, index: u64, bytes: usize) -> Entry {
     Entry { log_id: LogId::new(term.into(), index), payload }
 }
 
-async fn append(log: &mut LogStore<TestStore>, entries: Vec<Entry>) -> std::io::Result<()> {
+async fn append(log: &mut LogStore, entries: Vec<Entry>) -> std::io::Result<()> {
     let (sender, receiver) = TypeConfig::oneshot();
     log.append(entries, IOFlushed::signal(sender)).await?;
     receiver.await.unwrap()
@@ -188,10 +188,7 @@ fn command(index: u64, owner: &str) -> Entry {
     Entry { log_id: LogId::new(1.into(), index), payload }
 }
 
-async fn apply(
-    machine: &mut Machine<TestStore>,
-    entries: impl IntoIterator<Item = Entry>,
-) -> std::io::Result<()> {
+async fn apply(machine: &mut Machine, entries: impl IntoIterator<Item = Entry>) -> std::io::Result<()> {
     let items: Vec<_> = entries.into_iter().map(|entry| Ok((entry, None))).collect();
     machine.apply(futures::stream::iter(items)).await
 }
@@ -199,7 +196,7 @@ async fn apply(
 #[tokio::test]
 async fn a_snapshot_holds_exactly_the_state_at_the_position_it_names() {
     let store = Arc::new(TestStore::default());
-    let mut machine = Machine::open(Arc::clone(&store), FatalSignal::default(), Threads::Real).unwrap();
+    let mut machine = Machine::open(store.clone(), FatalSignal::default(), Threads::Real).unwrap();
     apply(&mut machine, (1..=10).map(|index| command(index, "before"))).await.unwrap();
     let frozen = store.freeze().unwrap().totals().unwrap();
 
@@ -216,7 +213,7 @@ async fn a_snapshot_holds_exactly_the_state_at_the_position_it_names() {
 #[tokio::test]
 async fn ready_entries_share_commits_and_the_position_is_in_the_same_commit() {
     let store = Arc::new(TestStore::default());
-    let mut machine = Machine::open(Arc::clone(&store), FatalSignal::default(), Threads::Real).unwrap();
+    let mut machine = Machine::open(store.clone(), FatalSignal::default(), Threads::Real).unwrap();
     let count = 10 * pi_raft::machine::APPLY_ENTRIES_MAX as u64;
     apply(&mut machine, (1..=count).map(|index| command(index, "acme"))).await.unwrap();
     assert_eq!(store.commits.load(Ordering::SeqCst), 10);
@@ -227,7 +224,7 @@ async fn ready_entries_share_commits_and_the_position_is_in_the_same_commit() {
 async fn an_undecodable_entry_stops_the_node_without_committing_its_batch() {
     let store = Arc::new(TestStore::default());
     let fatal = FatalSignal::default();
-    let mut machine = Machine::open(Arc::clone(&store), fatal.clone(), Threads::Real).unwrap();
+    let mut machine = Machine::open(store.clone(), fatal.clone(), Threads::Real).unwrap();
     apply(&mut machine, [command(1, "acme"), entry(1, 2, 8)]).await.unwrap_err();
     assert!(fatal.wait().await.contains("corrupt command at log index 2"), "{:?}", fatal.tripped());
     assert_eq!(store.applied().unwrap().0, None);

@@ -6,7 +6,6 @@ use std::time::{Duration, Instant};
 
 use pi_net::ConnectInfo;
 use pi_proto::{metadata, timeout};
-use pi_raft::store::Store;
 use pi_types::RequestId;
 use pi_types::authorize::Action;
 use pi_types::docker_config::ImageName;
@@ -31,7 +30,7 @@ pub enum Named {
     Image(ImageName),
 }
 
-impl<S: Store> Core<S> {
+impl Core {
     /// Admits a request whose field 1 is `region`, or audits its refusal.
     pub async fn admit<T>(
         &self,

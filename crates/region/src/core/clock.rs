@@ -20,7 +20,6 @@ use std::time::{Duration, Instant};
 use futures::future::join_all;
 use parking_lot::Mutex;
 use pi_raft::NodeId;
-use pi_raft::store::Store;
 use pi_transport::Network;
 use pi_types::RequestId;
 use tokio::time::sleep;
@@ -174,7 +173,7 @@ fn median(all: &[i64]) -> i64 {
 ///
 /// A voter that is down still counts: its last reading advances by the monotonic clock. Otherwise a
 /// wrong local clock would be trusted again whenever another node restarts.
-pub async fn run<S: Store>(core: Arc<Core<S>>, network: Network) -> anyhow::Result<()> {
+pub async fn run(core: Arc<Core>, network: Network) -> anyhow::Result<()> {
     let network = &network;
     let uptime_ms = || core.clock.uptime_ms();
     // Each peer's clock, extrapolated back to this node's start.

@@ -16,7 +16,6 @@ mod refused;
 use std::sync::Arc;
 
 use pi_auth::jwt::Audience;
-use pi_raft::store::Store;
 use pi_raft::{FatalSignal, GroupId, NodeId, Replica};
 use pi_runtime::rate::RateLimit;
 use pi_types::RegionName;
@@ -54,9 +53,9 @@ macro_rules! serve {
 pub(crate) use serve;
 
 /// A node's replica, and the checks between a request and that replica.
-pub struct Core<S: Store> {
+pub struct Core {
     identity: Identity,
-    replica: Replica<S>,
+    replica: Replica,
     clock: Clock,
     identities: Identities,
     audit: Recorder,
@@ -68,8 +67,8 @@ pub struct Core<S: Store> {
     fatal: FatalSignal,
 }
 
-impl<S: Store> Core<S> {
-    pub fn new(config: &Checked, replica: Replica<S>, audit: Recorder, disk: Arc<Disk>) -> Self {
+impl Core {
+    pub fn new(config: &Checked, replica: Replica, audit: Recorder, disk: Arc<Disk>) -> Self {
         let (identity, limits) = (config.identity.clone(), config.plain.limits.clone());
         let (per_s, burst) = (limits.requests_per_credential_per_s, limits.requests_per_credential_burst);
         let identities = Identities::new(
@@ -99,7 +98,7 @@ impl<S: Store> Core<S> {
 
     /// For members, notifications and background work. A request reads through [`Self::view`] and
     /// writes through [`Self::propose`], which check its credential.
-    pub fn replica(&self) -> &Replica<S> {
+    pub fn replica(&self) -> &Replica {
         &self.replica
     }
 

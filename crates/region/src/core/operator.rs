@@ -12,7 +12,6 @@ use std::time::{Duration, Instant};
 
 use pi_auth::{AccessKeyId, CredentialRecord, Grant, PublicKey};
 use pi_raft::ProposeError;
-use pi_raft::store::Store;
 use pi_runtime::shutdown::Shutdown;
 use pi_state::{CommandKind, NewCredential, Outcome, Reject, query};
 use tokio::sync::watch;
@@ -57,7 +56,7 @@ impl Operator {
     }
 }
 
-impl<S: Store> Core<S> {
+impl Core {
     /// Waits until the region has stored or refused the configured operator, or until the deadline.
     pub async fn await_operator(&self, deadline: Instant) {
         let mut pending = self.identities.operator().pending.subscribe();
@@ -66,7 +65,7 @@ impl<S: Store> Core<S> {
 }
 
 /// Proposes the configured operator whenever this node leads, until the state stores or refuses it.
-pub async fn run<S: Store>(core: Arc<Core<S>>, shutdown: Shutdown) -> anyhow::Result<()> {
+pub async fn run(core: Arc<Core>, shutdown: Shutdown) -> anyhow::Result<()> {
     let operator = core.identities.operator();
     while let Some(record) = &operator.record
         && let Some(wait) = try_to_store(&core, record).await
@@ -82,7 +81,7 @@ pub async fn run<S: Store>(core: Arc<Core<S>>, shutdown: Shutdown) -> anyhow::Re
 }
 
 /// Returns the pause before the next attempt, or `None` once the state has decided.
-async fn try_to_store<S: Store>(core: &Core<S>, record: &CredentialRecord) -> Option<Duration> {
+async fn try_to_store(core: &Core, record: &CredentialRecord) -> Option<Duration> {
     let CredentialRecord { access_key_id, public_key, principal, grant, .. } = record.clone();
     if let Some(stored) = core.replica.credentials().get(&access_key_id) {
         if stored.public_key != public_key || stored.grant != grant {

@@ -3,7 +3,6 @@
 use std::time::Instant;
 
 use pi_raft::ProposeError;
-use pi_raft::store::Store;
 use pi_state::{CLOCKS_MAY_GO_BACK, Caller, Command, CommandKind, Header, Outcome, Reject, Response, query};
 use pi_types::TenantId;
 
@@ -11,7 +10,7 @@ use super::clock::request_id_at;
 use super::{Call, Core};
 use crate::{Failure, Result};
 
-impl<S: Store> Core<S> {
+impl Core {
     /// Proposes a caller's command and waits until it is applied. A rejection becomes a failure.
     pub async fn propose(
         &self,

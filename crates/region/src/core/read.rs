@@ -7,7 +7,6 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-use pi_raft::store::Store;
 use pi_raft::{ReadAhead, ReadError};
 use pi_runtime::time::millis;
 use pi_state::{Read, Reject, query};
@@ -20,7 +19,7 @@ use crate::{Failure, Result};
 /// The state at one moment.
 pub type View = Arc<dyn Read + Send + Sync>;
 
-impl<S: Store> Core<S> {
+impl Core {
     /// A linearizable view: it has every write that was acknowledged before this call.
     pub async fn view(&self, call: &Call) -> Result<View> {
         self.view_with(call, Freshness::Linearizable).await

@@ -10,7 +10,6 @@ use std::task::{Context, Poll, ready};
 use std::time::{Duration, Instant};
 
 use pi_raft::ReadError;
-use pi_raft::store::Store;
 use pi_state::Fatal;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::error::Elapsed;
@@ -69,8 +68,8 @@ pub enum End {
     Failed(#[from] Failure),
 }
 
-pub struct Outlet<S: Store, A> {
-    core: Arc<Core<S>>,
+pub struct Outlet<A> {
+    core: Arc<Core>,
     call: Call,
     permit: WatchPermit,
     sender: mpsc::Sender<A>,
@@ -78,8 +77,8 @@ pub struct Outlet<S: Store, A> {
     next_check: Instant,
 }
 
-impl<S: Store, A> Outlet<S, A> {
-    pub fn new(core: Arc<Core<S>>, call: Call, permit: WatchPermit) -> (Self, Messages<A>) {
+impl<A> Outlet<A> {
+    pub fn new(core: Arc<Core>, call: Call, permit: WatchPermit) -> (Self, Messages<A>) {
         let (messages, sender, reason) = Messages::new(CHANNEL_MESSAGES);
         (Self { core, call, permit, sender, reason, next_check: Instant::now() + CHECK_EVERY }, messages)
     }

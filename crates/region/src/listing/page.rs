@@ -1,6 +1,5 @@
 //! Validates a list request and reads one page of a tenant's secrets or pods.
 
-use pi_raft::store::Store;
 use pi_state::Header;
 use pi_types::limits::LIST_PAGE_BYTES_MAX;
 use pi_types::{Namespace, RegionName, Selector, TenantId};
@@ -60,9 +59,9 @@ impl<'a> List<'a> {
 
     /// Returns the objects that fit into one message (at least one), the next page's token (empty
     /// after the last page) and the revision.
-    pub(crate) async fn page<S: Store, T: Object>(
+    pub(crate) async fn page<T: Object>(
         &self,
-        core: &Core<S>,
+        core: &Core,
         call: &Call,
         token: &str,
         arguments: Fingerprint,

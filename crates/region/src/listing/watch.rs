@@ -26,7 +26,6 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use pi_proto::secrets::v1::watch_response::Kind;
-use pi_raft::store::Store;
 use pi_state::Header;
 use pi_state::query::{ChangeKind, TooOld};
 use pi_types::limits::LIST_PAGE_DEFAULT;
@@ -70,9 +69,9 @@ impl Watch {
     }
 
     /// Runs every check that can refuse the watch, then starts its task.
-    pub(crate) async fn start<S: Store, T: Object>(
+    pub(crate) async fn start<T: Object>(
         self,
-        core: &Arc<Core<S>>,
+        core: &Arc<Core>,
         watches: &Arc<Watches>,
         call: Call,
         token: &str,
@@ -105,7 +104,7 @@ impl Watch {
         };
         let (outlet, messages) = Outlet::new(Arc::clone(core), call, permit);
         let core = Arc::clone(core);
-        let mut task = Task::<S, T> { core, watch: self, tenant, arguments, selected, outlet, after };
+        let mut task = Task::<T> { core, watch: self, tenant, arguments, selected, outlet, after };
         tokio::spawn(async move {
             let ended = task.follow(initial).await;
             task.outlet.close(ended);
@@ -148,18 +147,18 @@ impl Selected {
     }
 }
 
-struct Task<S: Store, T: Object> {
-    core: Arc<Core<S>>,
+struct Task<T: Object> {
+    core: Arc<Core>,
     watch: Watch,
     tenant: TenantId,
     arguments: Fingerprint,
     selected: Selected,
-    outlet: Outlet<S, T::Event>,
+    outlet: Outlet<T::Event>,
     /// Everything up to this revision was sent.
     after: u64,
 }
 
-impl<S: Store, T: Object> Task<S, T> {
+impl<T: Object> Task<T> {
     async fn follow(&mut self, initial: Option<View>) -> Result<(), End> {
         // Subscribed before the first read of the feed, so that no change is missed.
         let mut changed = self.core.replica().changed(&self.tenant);

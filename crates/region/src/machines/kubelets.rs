@@ -8,7 +8,6 @@ use pi_proto::nodes::v1::{
     DeleteRequest, DeleteResponse, HeartbeatRequest, HeartbeatResponse, ListRequest, ListResponse, Node,
     RegisterRequest, RegisterResponse, ReportPodRequest, ReportPodResponse, WatchRequest, WatchResponse,
 };
-use pi_raft::store::Store;
 use pi_runtime::time::{millis, now_ms};
 use pi_state::{CommandKind, KubeletMeta, NewKubelet, Outcome, Reject, query};
 use pi_types::Uid;
@@ -25,7 +24,7 @@ use crate::validate::{Target, validated};
 use crate::{Failure, Result};
 
 #[tonic::async_trait]
-impl<S: Store> Nodes for Machines<S> {
+impl Nodes for Machines {
     type WatchStream = Messages<WatchResponse>;
 
     async fn register(&self, request: Request<RegisterRequest>) -> Reply<RegisterResponse> {
@@ -53,7 +52,7 @@ impl<S: Store> Nodes for Machines<S> {
     }
 }
 
-impl<S: Store> Machines<S> {
+impl Machines {
     async fn register_machine(&self, call: &mut Call, request: RegisterRequest) -> Result<RegisterResponse> {
         let Register { node_name, labels, pods_max, kubelet, ended } = Register::read(request)?;
         call.about_machine(&node_name);

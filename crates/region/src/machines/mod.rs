@@ -13,23 +13,22 @@ mod watch;
 use std::sync::Arc;
 use std::time::Duration;
 
-use pi_raft::store::Store;
-
 use self::heartbeats::Heartbeats;
 use crate::core::Core;
 use crate::listing::Watches;
 
 /// The context of the handlers in this directory and of the scheduler.
-pub struct Machines<S: Store> {
-    core: Arc<Core<S>>,
+#[derive(Clone)]
+pub struct Machines {
+    core: Arc<Core>,
     watches: Arc<Watches>,
     heartbeats: Arc<Heartbeats>,
     /// The heartbeat timeout, after which a machine counts as lost.
     grace: Duration,
 }
 
-impl<S: Store> Machines<S> {
-    pub fn new(core: Arc<Core<S>>, watches: Arc<Watches>, grace: Duration) -> Self {
+impl Machines {
+    pub fn new(core: Arc<Core>, watches: Arc<Watches>, grace: Duration) -> Self {
         Self { core, watches, heartbeats: Arc::default(), grace }
     }
 
@@ -37,12 +36,5 @@ impl<S: Store> Machines<S> {
     fn heartbeats(&self) -> &Heartbeats {
         self.heartbeats.lead(self.core.replica().members().term);
         &self.heartbeats
-    }
-}
-
-impl<S: Store> Clone for Machines<S> {
-    fn clone(&self) -> Self {
-        let Self { core, watches, heartbeats, grace } = self;
-        Self { core: core.clone(), watches: watches.clone(), heartbeats: heartbeats.clone(), grace: *grace }
     }
 }

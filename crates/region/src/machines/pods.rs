@@ -5,7 +5,6 @@ use pi_proto::pods::v1::{
     CreateRequest, CreateResponse, DeleteRequest, DeleteResponse, GetRequest, GetResponse, ListRequest,
     ListResponse, Pod, WatchRequest, WatchResponse,
 };
-use pi_raft::store::Store;
 use pi_state::query::Usage;
 use pi_state::{CommandKind, Header, NewPod, Outcome, PodMeta, Reject, query};
 use pi_types::Uid;
@@ -20,7 +19,7 @@ use crate::validate::{Fields, Freshness, Target};
 use crate::{Failure, Result};
 
 #[tonic::async_trait]
-impl<S: Store> Pods for Machines<S> {
+impl Pods for Machines {
     type WatchStream = Messages<WatchResponse>;
 
     async fn create(&self, request: Request<CreateRequest>) -> Reply<CreateResponse> {
@@ -44,7 +43,7 @@ impl<S: Store> Pods for Machines<S> {
     }
 }
 
-impl<S: Store> Machines<S> {
+impl Machines {
     async fn create_pod(&self, call: &mut Call, request: CreateRequest) -> Result<CreateResponse> {
         let (namespace, manifest) = requests::create_pod(&request)?;
         call.about_pod(&namespace, manifest.name());
@@ -157,6 +156,6 @@ impl<S: Store> Machines<S> {
     async fn watch_pods(&self, call: &mut Call, request: WatchRequest) -> Result<Messages<WatchResponse>> {
         let watch = Watch::read(&request.namespace, &request.name, &request.label_selector)?;
         call.info.pod = watch.namespace.clone().zip(request.name.parse().ok());
-        watch.start::<S, PodMeta>(&self.core, &self.watches, call.clone(), &request.resume_token).await
+        watch.start::<PodMeta>(&self.core, &self.watches, call.clone(), &request.resume_token).await
     }
 }

@@ -9,7 +9,6 @@ use std::time::{Duration, Instant};
 
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
-use pi_raft::store::Store;
 use pi_state::query::BoundPod;
 use pi_state::{CommandKind, Header, MachineMeta, Placement, query};
 use pi_types::credential::NodeName;
@@ -40,7 +39,7 @@ struct Inputs {
     lost: HashSet<NodeName>,
 }
 
-pub async fn run<S: Store>(machines: Arc<Machines<S>>) -> anyhow::Result<()> {
+pub async fn run(machines: Arc<Machines>) -> anyhow::Result<()> {
     let mut changed = machines.core.replica().pods_changed();
     let mut settled = None;
     loop {
@@ -59,7 +58,7 @@ pub async fn run<S: Store>(machines: Arc<Machines<S>>) -> anyhow::Result<()> {
 }
 
 /// Decides and proposes. Returns its inputs, or `None` if a proposal failed and must be retried.
-async fn round<S: Store>(context: &Machines<S>, settled: Option<Inputs>) -> Result<Option<Inputs>> {
+async fn round(context: &Machines, settled: Option<Inputs>) -> Result<Option<Inputs>> {
     let (heartbeats, view) = (context.heartbeats(), context.core.replica().read_stale());
     let machines = query::machines(&*view, None, MACHINES_MAX)?;
     let names = || machines.iter().map(|machine| &machine.name);
@@ -111,7 +110,7 @@ fn decide(view: View, machines: Vec<MachineMeta>, inputs: &Inputs) -> Result<Vec
 
 /// Returns whether every decision was applied or rejected. A rejection means that the state has
 /// changed, and that change starts another round.
-async fn propose<S: Store>(core: &Core<S>, decisions: Vec<Decision>) -> bool {
+async fn propose(core: &Core, decisions: Vec<Decision>) -> bool {
     let mut rest = decisions.into_iter();
     let mut running = FuturesUnordered::new();
     let mut done = true;

@@ -17,7 +17,6 @@ use pi_proto::nodes::v1::watch_response::Event;
 use pi_proto::nodes::v1::{WatchRequest, WatchResponse};
 use pi_proto::pods::v1::Pod;
 use pi_raft::Touched;
-use pi_raft::store::Store;
 use pi_state::query::BoundPod;
 use pi_state::{SecretMeta, query};
 use pi_types::credential::NodeName;
@@ -38,7 +37,7 @@ const DEBOUNCE: Duration = Duration::from_millis(10);
 /// How long sending one set of differences may take. It pins a view of the store.
 const SEND_TIMEOUT: Duration = Duration::from_secs(30);
 
-impl<S: Store> Machines<S> {
+impl Machines {
     /// Runs every check that can refuse the watch, then starts its task.
     pub async fn watch_machine(
         &self,
@@ -66,19 +65,19 @@ impl<S: Store> Machines<S> {
 /// A secret that a bound pod names.
 type Secret = (TenantId, Namespace, SecretName);
 
-struct Task<S: Store> {
-    machines: Machines<S>,
+struct Task {
+    machines: Machines,
     machine: NodeName,
     /// The kubelet process that is watching.
     instance: Uid,
-    outlet: Outlet<S, WatchResponse>,
+    outlet: Outlet<WatchResponse>,
     /// The last revision sent for each pod.
     pods: HashMap<(TenantId, Uid), u64>,
     /// The last uid and generation sent for each secret. `None` if it was reported absent.
     secrets: BTreeMap<Secret, Option<(Uid, u64)>>,
 }
 
-impl<S: Store> Task<S> {
+impl Task {
     async fn follow(&mut self, view: View, mut touched: broadcast::Receiver<Touched>) -> Result<(), End> {
         self.send(Event::Begin(wire::Begin {})).await?;
         timeout(SEND_TIMEOUT, self.send_differences(view)).await??;

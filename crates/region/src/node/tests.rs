@@ -27,7 +27,7 @@ const CONFIG: &str = r#"
 const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The leader of a region of one node, with a state header that does not decode.
-async fn corrupt_leader() -> Services<MemoryStore> {
+async fn corrupt_leader() -> Services {
     let dir = tempfile::tempdir().unwrap();
     pi_seal::kms::key_file::create_key_file(&dir.path().join("keys")).unwrap();
     let text = CONFIG.replace("DIR", dir.path().to_str().unwrap());
@@ -71,7 +71,7 @@ fn request<T>(message: T) -> Request<T> {
     request
 }
 
-async fn assert_stops(core: Arc<Core<MemoryStore>>) {
+async fn assert_stops(core: Arc<Core>) {
     let ended = tokio::time::timeout(TIMEOUT, await_fatal(core)).await.expect("the node must stop");
     let cause = ended.unwrap_err().to_string();
     assert!(cause.starts_with("this node must stop: the state cannot be read"), "{cause}");

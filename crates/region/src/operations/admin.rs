@@ -5,7 +5,6 @@ use pi_proto::admin::v1::{
     BackupRequest, BackupResponse, BootstrapRequest, BootstrapResponse, SetQuotaRequest, SetQuotaResponse,
     StatusRequest, StatusResponse,
 };
-use pi_raft::store::Store;
 use pi_state::query::Usage;
 use pi_state::{CommandKind, Outcome, query};
 use pi_types::TenantId;
@@ -21,7 +20,7 @@ use crate::validate::Fields;
 use crate::{Failure, Result};
 
 #[tonic::async_trait]
-impl<S: Store> Admin for Operations<S> {
+impl Admin for Operations {
     type BackupStream = Messages<BackupResponse>;
 
     async fn bootstrap(&self, request: Request<BootstrapRequest>) -> Reply<BootstrapResponse> {
@@ -42,7 +41,7 @@ impl<S: Store> Admin for Operations<S> {
     }
 }
 
-impl<S: Store> Operations<S> {
+impl Operations {
     async fn change_quota(&self, call: &mut Call, request: SetQuotaRequest) -> Result<SetQuotaResponse> {
         let mut fields = Fields::default();
         let tenant: Option<TenantId> = fields.take(request.tenant.parse());

@@ -10,7 +10,6 @@ use std::time::{Duration, Instant};
 
 use pi_audit::{Anchor, Hash, Head, State};
 use pi_raft::NodeId;
-use pi_raft::store::Store;
 use pi_state::{CommandKind, Outcome, Read, query};
 use pi_transport::ReportedHead;
 use tokio::sync::mpsc;
@@ -26,8 +25,8 @@ const TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Anchors this node's head periodically, and followers' heads as they arrive. Failures are
 /// retried.
-pub async fn run<S: Store>(
-    node: Arc<Operations<S>>,
+pub async fn run(
+    node: Arc<Operations>,
     mut reports: mpsc::Receiver<ReportedHead>,
     every: Duration,
 ) -> anyhow::Result<()> {
@@ -61,7 +60,7 @@ pub fn anchors(state: &dyn Read) -> Result<Vec<Anchor>, pi_state::Fatal> {
     Ok(query::audit_heads(state)?.into_iter().map(anchor).collect())
 }
 
-async fn anchor_own<S: Store>(node: &Operations<S>, mismatch_reported: &mut bool) -> Result<()> {
+async fn anchor_own(node: &Operations, mismatch_reported: &mut bool) -> Result<()> {
     let status = node.local.audit.trail().status();
     let (me, head) = (node.core.node_id(), status.head);
     if status.state == State::Off || head.sequence == 0 {
@@ -94,7 +93,7 @@ async fn anchor_own<S: Store>(node: &Operations<S>, mismatch_reported: &mut bool
     Ok(())
 }
 
-async fn propose<S: Store>(node: &Operations<S>, of: NodeId, head: Head) -> Result<()> {
+async fn propose(node: &Operations, of: NodeId, head: Head) -> Result<()> {
     let kind = CommandKind::AuditHead { node_id: of, sequence: head.sequence, hash: head.hash.0 };
     match node.core.propose_as_node(None, kind, Instant::now() + TIMEOUT).await? {
         Outcome::AuditHeadSet => tracing::debug!(of, record = head.sequence, "an audit head is anchored"),

@@ -6,7 +6,6 @@ use std::time::{Duration, Instant};
 use futures::future::join_all;
 use pi_proto::admin::v1::{BootstrapRequest, BootstrapResponse, Member as WireMember, StatusResponse};
 use pi_raft::codec::command_format;
-use pi_raft::store::Store;
 use pi_raft::{BootstrapError, Member, NodeId};
 
 use super::Operations;
@@ -22,7 +21,7 @@ const SEED_CHECK_EVERY: Duration = Duration::from_millis(50);
 /// Maximum number of initial members.
 const MEMBERS_MAX: usize = 9;
 
-impl<S: Store> Operations<S> {
+impl Operations {
     pub async fn form_region(&self, call: &mut Call, request: BootstrapRequest) -> Result<BootstrapResponse> {
         let mut members = read_members(request.members, self.core.node_id())?;
         if !self.core.is_pristine() {

@@ -19,7 +19,7 @@ const CHECK_EVERY: Duration = Duration::from_millis(250);
 const REPORT_TTL: Duration = Duration::from_secs(10);
 
 /// Measures this node's disk and adjusts its reserve. Fails if the disk is gone.
-pub async fn run<S: Store>(node: Arc<Operations<S>>, threads: Threads) -> anyhow::Result<()> {
+pub async fn run(node: Arc<Operations>, threads: Threads) -> anyhow::Result<()> {
     let mut held = 0;
     loop {
         let (store, configured) = (Arc::clone(node.core.replica().store()), node.local.disk.configured);
@@ -33,7 +33,7 @@ pub async fn run<S: Store>(node: Arc<Operations<S>>, threads: Threads) -> anyhow
 }
 
 /// Adjusts the reserve. Returns the free bytes, the thresholds and the reserved bytes.
-fn measure<S: Store>(store: &S, configured: u64, held: u64) -> std::io::Result<(u64, Levels, u64)> {
+fn measure(store: &dyn Store, configured: u64, held: u64) -> std::io::Result<(u64, Levels, u64)> {
     let stats = store.stats()?;
     let levels = Levels::new(configured, stats.state_file_bytes.max(stats.log_file_bytes));
     let free = store.free_bytes()?;

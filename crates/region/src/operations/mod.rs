@@ -18,7 +18,6 @@ use std::sync::Arc;
 
 use pi_net::Security;
 use pi_proto::admin::v1::StatusResponse;
-use pi_raft::store::Store;
 use pi_raft::{Member, NodeId};
 use pi_runtime::shutdown::Shutdown;
 use pi_transport::{IncomingData, Network, OperationsHandler};
@@ -32,8 +31,8 @@ use crate::core::Core;
 use crate::disk::Disk;
 use crate::sealing::Sealing;
 
-pub struct Operations<S: Store> {
-    core: Arc<Core<S>>,
+pub struct Operations {
+    core: Arc<Core>,
     network: Network,
     local: Local,
     /// This node's addresses as configured. The membership may still have older ones.
@@ -44,7 +43,7 @@ pub struct Operations<S: Store> {
     out_of_reach: Reports<NodeId>,
     /// One message for each gateway that has too few working seed addresses.
     outdated_seeds: Reports<String>,
-    backups: Arc<Backups<S>>,
+    backups: Arc<Backups>,
 }
 
 /// The resources of this node that can fail while the node keeps running.
@@ -56,14 +55,8 @@ pub struct Local {
     pub security: Security,
 }
 
-impl<S: Store> Operations<S> {
-    pub fn new(
-        core: Arc<Core<S>>,
-        network: Network,
-        local: Local,
-        config: &Checked,
-        stop: &Shutdown,
-    ) -> Self {
+impl Operations {
+    pub fn new(core: Arc<Core>, network: Network, local: Local, config: &Checked, stop: &Shutdown) -> Self {
         let backups = Arc::new(Backups::new(core.clone(), config.plain.backup.clone(), stop.clone()));
         let (configured, drained) = (config.member.clone(), watch::Sender::new(false));
         let (out_of_reach, outdated_seeds) = (Reports::default(), Reports::default());
@@ -81,7 +74,7 @@ impl<S: Store> Operations<S> {
 }
 
 /// Handles the operational requests of other nodes.
-impl<S: Store> OperationsHandler for Operations<S> {
+impl OperationsHandler for Operations {
     fn status(&self) -> Result<StatusResponse, String> {
         self.node_status().map_err(|failure| failure.to_string())
     }

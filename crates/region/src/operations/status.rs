@@ -3,14 +3,13 @@
 use pi_audit::{Anchor, State};
 use pi_proto::admin::v1::{AuditHead, AuditStatus, Member as WireMember, StatusResponse};
 use pi_raft::codec::command_format;
-use pi_raft::store::Store;
 use pi_raft::{GroupId, Member, NodeId};
 
 use super::Operations;
 use super::anchor::anchors;
 use crate::{Failure, Result};
 
-impl<S: Store> Operations<S> {
+impl Operations {
     pub(super) fn node_status(&self) -> Result<StatusResponse> {
         let status = self.core.replica().status().map_err(Failure::Status)?;
         let heads = self.core.stop_if_fatal(anchors(&*self.core.replica().read_stale()))?;

@@ -22,7 +22,6 @@ use pi_proto::regions::v1::regions_server::RegionsServer;
 use pi_proto::secrets::v1::secrets_server::SecretsServer;
 use pi_proto::status::unknown_method;
 use pi_proto::unary;
-use pi_raft::store::Store;
 use pi_runtime::shutdown::Shutdown;
 use pi_types::limits::CLIENT_MESSAGE_BYTES_MAX;
 use tonic::body::Body;
@@ -53,12 +52,12 @@ const PENDING_RESETS_MAX: usize = 64;
 const BODY_GRACE: Duration = Duration::from_secs(1);
 
 /// The contexts that implement the gRPC services.
-pub(crate) struct Services<S: Store> {
-    pub core: Arc<Core<S>>,
-    pub tenants: Arc<Tenants<S>>,
-    pub machines: Arc<Machines<S>>,
-    pub operations: Arc<Operations<S>>,
-    pub keys: Arc<Keys<S>>,
+pub(crate) struct Services {
+    pub core: Arc<Core>,
+    pub tenants: Arc<Tenants>,
+    pub machines: Arc<Machines>,
+    pub operations: Arc<Operations>,
+    pub keys: Arc<Keys>,
 }
 
 /// Binds the listener. Separate from serving, so that an address in use fails the start early.
@@ -68,9 +67,9 @@ pub async fn bind(address: SocketAddr) -> anyhow::Result<Listener> {
 }
 
 /// Adds all services to `routes`, which has the health service.
-pub(crate) fn routes<S: Store>(
+pub(crate) fn routes(
     mut routes: Routes,
-    Services { core, tenants, machines, operations, keys }: &Services<S>,
+    Services { core, tenants, machines, operations, keys }: &Services,
     config: &Checked,
     metrics: &Arc<Metrics>,
     traces: Option<Traces>,

@@ -6,7 +6,6 @@ use std::sync::Arc;
 use pi_net::{ConnectInfo, PeerIdentity};
 use pi_proto::raft::v1::routing_server::Routing;
 use pi_proto::raft::v1::{GetMembersRequest, GetMembersResponse, Node as WireNode, RelayRequests};
-use pi_raft::store::Store;
 use pi_runtime::shutdown::Shutdown;
 use tonic::{Request, Response, Streaming};
 
@@ -16,15 +15,15 @@ use crate::failure::RequestInfo;
 use crate::operations::Operations;
 use crate::status::to_status;
 
-pub struct RoutingService<S: Store> {
-    pub core: Arc<Core<S>>,
-    pub operations: Arc<Operations<S>>,
+pub struct RoutingService {
+    pub core: Arc<Core>,
+    pub operations: Arc<Operations>,
     pub target: Arc<Target>,
     pub shutdown: Shutdown,
 }
 
 #[tonic::async_trait]
-impl<S: Store> Routing for RoutingService<S> {
+impl Routing for RoutingService {
     type RelayStream = Relaying;
 
     async fn relay(&self, request: Request<Streaming<RelayRequests>>) -> Reply<Relaying> {

@@ -6,7 +6,6 @@
 use std::collections::BTreeSet;
 
 use pi_proto::secrets::v1::{AccessImageRequest, AccessImageResponse};
-use pi_raft::store::Store;
 use pi_state::{Header, Reject, query};
 use pi_types::Selector;
 use pi_types::docker_config::Keyring;
@@ -19,7 +18,7 @@ use crate::core::{Call, View};
 use crate::listing::Object as _;
 use crate::{Failure, Result};
 
-impl<S: Store> Tenants<S> {
+impl Tenants {
     /// Always linearizable, because a stale login must never be served.
     pub async fn image_login(
         &self,

@@ -18,7 +18,6 @@ use pi_proto::secrets::v1::{
     DeleteRequest, DeleteResponse, GetRequest, GetResponse, ListRequest, ListResponse, UpdateRequest,
     UpdateResponse, WatchRequest, WatchResponse,
 };
-use pi_raft::store::Store;
 use pi_state::{SealedPayload, SecretMeta};
 use pi_types::TenantId;
 use pi_types::authorize::Action;
@@ -31,14 +30,14 @@ use crate::sealing::{self, Sealing};
 use crate::validate::Target;
 
 /// The context of the handlers in this directory.
-pub struct Tenants<S: Store> {
-    core: Arc<Core<S>>,
+pub struct Tenants {
+    core: Arc<Core>,
     sealing: Arc<Sealing>,
     watches: Arc<Watches>,
 }
 
-impl<S: Store> Tenants<S> {
-    pub fn new(core: Arc<Core<S>>, sealing: Arc<Sealing>, watches: Arc<Watches>) -> Self {
+impl Tenants {
+    pub fn new(core: Arc<Core>, sealing: Arc<Sealing>, watches: Arc<Watches>) -> Self {
         Self { core, sealing, watches }
     }
 
@@ -59,7 +58,7 @@ impl<S: Store> Tenants<S> {
 type Stored = (SecretMeta, SealedPayload);
 
 #[tonic::async_trait]
-impl<S: Store> Secrets for Tenants<S> {
+impl Secrets for Tenants {
     type WatchStream = Messages<WatchResponse>;
 
     async fn create(&self, request: Request<CreateRequest>) -> Reply<CreateResponse> {

@@ -7,7 +7,6 @@ use pi_proto::secrets::v1::{
     AccessRequest, AccessResponse, GetRequest, GetResponse, ListRequest, ListResponse, WatchRequest,
     WatchResponse,
 };
-use pi_raft::store::Store;
 use pi_state::{Header, Reject, SecretMeta, query};
 use pi_types::authorize::{Caller, Resource};
 use pi_types::{TenantId, Uid};
@@ -26,7 +25,7 @@ struct Access {
     pod_uid: Option<Uid>,
 }
 
-impl<S: Store> Tenants<S> {
+impl Tenants {
     pub async fn get_secret(&self, call: &mut Call, request: GetRequest) -> Result<GetResponse> {
         let Target { namespace, name } = Target::read(&request.namespace, &request.name)?;
         let freshness = Freshness::read(request.consistency)?;
@@ -86,7 +85,7 @@ impl<S: Store> Tenants<S> {
         let watch = Watch::read(&request.namespace, &request.name, &request.label_selector)?;
         let mut call = call.clone();
         call.info.secret = watch.namespace.clone().zip(request.name.parse().ok());
-        watch.start::<S, SecretMeta>(&self.core, &self.watches, call, &request.resume_token).await
+        watch.start::<SecretMeta>(&self.core, &self.watches, call, &request.resume_token).await
     }
 }
 

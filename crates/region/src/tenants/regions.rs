@@ -6,7 +6,6 @@ use pi_proto::regions::v1::regions_server::Regions;
 use pi_proto::regions::v1::{
     GetRegionRequest, GetRegionResponse, ListRegionsRequest, ListRegionsResponse, Node, Region,
 };
-use pi_raft::store::Store;
 use pi_state::{Header, query};
 use pi_types::authorize::{Action, Caller};
 use pi_types::credential::Role;
@@ -18,7 +17,7 @@ use crate::core::{Call, Reply, serve};
 use crate::validate::Freshness;
 
 #[tonic::async_trait]
-impl<S: Store> Regions for Tenants<S> {
+impl Regions for Tenants {
     /// Needs no credential: it reveals no more than connecting does.
     async fn list_regions(&self, _: Request<ListRegionsRequest>) -> Reply<ListRegionsResponse> {
         let available = self.core.replica().members().leader.is_some();
@@ -32,7 +31,7 @@ impl<S: Store> Regions for Tenants<S> {
     }
 }
 
-impl<S: Store> Tenants<S> {
+impl Tenants {
     async fn describe_region(&self, call: &mut Call, request: GetRegionRequest) -> Result<GetRegionResponse> {
         let freshness = Freshness::read(request.consistency)?;
         let view = self.core.view_with(call, freshness).await?;

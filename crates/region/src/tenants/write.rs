@@ -16,7 +16,6 @@ use std::time::Instant;
 use pi_proto::secrets::v1::{
     CreateRequest, CreateResponse, DeleteRequest, DeleteResponse, UpdateRequest, UpdateResponse,
 };
-use pi_raft::store::Store;
 use pi_state::{CommandKind, Outcome, Reject, SUMMARIES_AND_PULLERS, SealedPayload, SecretMeta, query};
 use pi_types::docker_config::Summary;
 use pi_types::{Payload, SeedId, Uid};
@@ -34,7 +33,7 @@ const FIRST_GENERATION: u64 = 1;
 /// A secret's uid and the generation of its payload.
 type Version = (Uid, u64);
 
-impl<S: Store> Tenants<S> {
+impl Tenants {
     pub async fn create_secret(&self, call: &mut Call, request: CreateRequest) -> Result<CreateResponse> {
         let validate_only = request.validate_only;
         let create = Create::read(request)?;

@@ -6,7 +6,7 @@ use pi_raft::types::{GroupId, Vote};
 use super::{Case, append, commit, read, record, record_of};
 use crate::position::log_id;
 
-pub(super) fn cases<S: Store>() -> Vec<Case<S>> {
+pub(super) fn cases() -> Vec<Case> {
     vec![
         ("an empty store has nothing", empty),
         ("appended records are read back", append_and_read),
@@ -33,7 +33,7 @@ pub(super) fn cases<S: Store>() -> Vec<Case<S>> {
     ]
 }
 
-fn empty<S: Store>(store: &S) {
+fn empty(store: &dyn Store) {
     assert_eq!(store.log_bounds().unwrap(), LogBounds::default());
     assert_eq!(store.read_vote().unwrap(), None);
     assert_eq!(store.applied().unwrap(), Default::default());
@@ -42,7 +42,7 @@ fn empty<S: Store>(store: &S) {
     assert!(store.free_bytes().unwrap() > 0);
 }
 
-fn group<S: Store>(store: &S) {
+fn group(store: &dyn Store) {
     let (ours, other) = (GroupId::from_bytes([1; 16]), GroupId::from_bytes([2; 16]));
     let joined = store.group();
     assert_eq!(joined.get(), GroupId::UNKNOWN);
@@ -53,7 +53,7 @@ fn group<S: Store>(store: &S) {
     assert_eq!(store.group().get(), ours);
 }
 
-fn append_and_read<S: Store>(store: &S) {
+fn append_and_read(store: &dyn Store) {
     append(store, 1, 0..=2);
     append(store, 2, 3..=4);
     assert_eq!(store.log_bounds().unwrap(), LogBounds { purged: None, last: Some(log_id(2, 4)) });
@@ -62,14 +62,14 @@ fn append_and_read<S: Store>(store: &S) {
     assert_eq!(store.read_log(3, 4, 0).unwrap()[0].bytes, record(2, 3).bytes);
 }
 
-fn append_nothing<S: Store>(store: &S) {
+fn append_nothing(store: &dyn Store) {
     store.append(&[]).unwrap();
     append(store, 1, 0..=1);
     store.append(&[]).unwrap();
     assert_eq!(read(store, 0, 2).len(), 2);
 }
 
-fn no_gap<S: Store>(store: &S) {
+fn no_gap(store: &dyn Store) {
     append(store, 1, 0..=2);
     store.append(&[record(1, 4)]).unwrap_err();
     store.append(&[record(1, 3), record(1, 5)]).unwrap_err();
@@ -78,19 +78,19 @@ fn no_gap<S: Store>(store: &S) {
     assert_eq!(read(store, 0, 4).len(), 4);
 }
 
-fn no_repetition<S: Store>(store: &S) {
+fn no_repetition(store: &dyn Store) {
     append(store, 1, 0..=2);
     store.append(&[record(1, 2)]).unwrap_err();
     store.append(&[record(1, 3), record(1, 3)]).unwrap_err();
     assert_eq!(store.log_bounds().unwrap().last, Some(log_id(1, 2)));
 }
 
-fn no_falling_term<S: Store>(store: &S) {
+fn no_falling_term(store: &dyn Store) {
     append(store, 2, 0..=2);
     store.append(&[record(1, 3)]).unwrap_err();
 }
 
-fn read_outside<S: Store>(store: &S) {
+fn read_outside(store: &dyn Store) {
     store.read_log(0, 1, 1).unwrap_err();
     append(store, 1, 0..=5);
     commit(store, 5, &Default::default());
@@ -101,14 +101,14 @@ fn read_outside<S: Store>(store: &S) {
     assert!(read(store, 9, 3).is_empty());
 }
 
-fn read_cap<S: Store>(store: &S) {
+fn read_cap(store: &dyn Store) {
     let records: Vec<_> = (0..4).map(|index| record_of(1, index, 100)).collect();
     store.append(&records).unwrap();
     let count = |bytes_max| store.read_log(0, 4, bytes_max).unwrap().len();
     assert_eq!([0, 1, 99, 100, 199, 200, 399, 400].map(count), [1, 1, 1, 1, 1, 2, 3, 4]);
 }
 
-fn truncate<S: Store>(store: &S) {
+fn truncate(store: &dyn Store) {
     append(store, 1, 0..=5);
     store.truncate_after(Some(log_id(1, 2))).unwrap();
     assert_eq!(store.log_bounds().unwrap().last, Some(log_id(1, 2)));
@@ -117,7 +117,7 @@ fn truncate<S: Store>(store: &S) {
     assert_eq!(read(store, 0, 5), [(1, 0), (1, 1), (1, 2), (3, 3), (3, 4)]);
 }
 
-fn truncate_all<S: Store>(store: &S) {
+fn truncate_all(store: &dyn Store) {
     store.truncate_after(None).unwrap();
     append(store, 1, 0..=5);
     store.truncate_after(None).unwrap();
@@ -126,14 +126,14 @@ fn truncate_all<S: Store>(store: &S) {
     assert_eq!(read(store, 0, 2), [(2, 0), (2, 1)]);
 }
 
-fn truncate_beyond<S: Store>(store: &S) {
+fn truncate_beyond(store: &dyn Store) {
     append(store, 1, 0..=3);
     store.truncate_after(Some(log_id(1, 3))).unwrap();
     store.truncate_after(Some(log_id(1, 9))).unwrap();
     assert_eq!(read(store, 0, 4).len(), 4);
 }
 
-fn truncate_unknown<S: Store>(store: &S) {
+fn truncate_unknown(store: &dyn Store) {
     append(store, 2, 0..=5);
     store.truncate_after(Some(log_id(1, 3))).unwrap_err();
     commit(store, 1, &Default::default());
@@ -143,7 +143,7 @@ fn truncate_unknown<S: Store>(store: &S) {
     assert_eq!(read(store, 4, 6).len(), 2);
 }
 
-fn truncate_to_purged<S: Store>(store: &S) {
+fn truncate_to_purged(store: &dyn Store) {
     append(store, 1, 0..=5);
     commit(store, 3, &Default::default());
     store.purge(log_id(1, 2)).unwrap();
@@ -159,7 +159,7 @@ fn truncate_to_purged<S: Store>(store: &S) {
     assert_eq!(read(store, 3, 4), [(3, 3)]);
 }
 
-fn purge<S: Store>(store: &S) {
+fn purge(store: &dyn Store) {
     append(store, 1, 0..=5);
     commit(store, 4, &Default::default());
     store.purge(log_id(1, 1)).unwrap();
@@ -173,7 +173,7 @@ fn purge<S: Store>(store: &S) {
     assert_eq!(read(store, 4, 7).len(), 3);
 }
 
-fn purge_all<S: Store>(store: &S) {
+fn purge_all(store: &dyn Store) {
     append(store, 1, 0..=5);
     commit(store, 5, &Default::default());
     store.purge(log_id(1, 5)).unwrap();
@@ -185,7 +185,7 @@ fn purge_all<S: Store>(store: &S) {
     assert_eq!(read(store, 6, 8), [(1, 6), (1, 7)]);
 }
 
-fn purge_unapplied<S: Store>(store: &S) {
+fn purge_unapplied(store: &dyn Store) {
     append(store, 1, 0..=5);
     store.purge(log_id(1, 0)).unwrap_err();
     commit(store, 3, &Default::default());
@@ -195,7 +195,7 @@ fn purge_unapplied<S: Store>(store: &S) {
     store.purge(log_id(1, 3)).unwrap();
 }
 
-fn purge_again<S: Store>(store: &S) {
+fn purge_again(store: &dyn Store) {
     append(store, 1, 0..=5);
     commit(store, 5, &Default::default());
     store.purge(log_id(1, 3)).unwrap();
@@ -205,7 +205,7 @@ fn purge_again<S: Store>(store: &S) {
     assert_eq!(read(store, 4, 6).len(), 2);
 }
 
-fn purge_beyond<S: Store>(store: &S) {
+fn purge_beyond(store: &dyn Store) {
     append(store, 1, 0..=5);
     commit(store, 9, &Default::default());
     store.purge(log_id(1, 9)).unwrap();
@@ -215,7 +215,7 @@ fn purge_beyond<S: Store>(store: &S) {
     assert_eq!(read(store, 10, 12), [(2, 10), (2, 11)]);
 }
 
-fn purge_other_history<S: Store>(store: &S) {
+fn purge_other_history(store: &dyn Store) {
     append(store, 1, 0..=9);
     store.commit(&Default::default(), log_id(2, 5), &Default::default()).unwrap();
     store.purge(log_id(2, 5)).unwrap();
@@ -225,14 +225,14 @@ fn purge_other_history<S: Store>(store: &S) {
     assert_eq!(read(store, 6, 8), [(2, 6), (2, 7)]);
 }
 
-fn vote<S: Store>(store: &S) {
+fn vote(store: &dyn Store) {
     for vote in [Vote::new(1, 1), Vote::new_committed(1, 1), Vote::new(2, 3), Vote::new(2, 3)] {
         store.save_vote(&vote).unwrap();
         assert_eq!(store.read_vote().unwrap(), Some(vote));
     }
 }
 
-fn vote_monotone<S: Store>(store: &S) {
+fn vote_monotone(store: &dyn Store) {
     store.save_vote(&Vote::new_committed(5, 2)).unwrap();
     for lower in
         [Vote::new(4, 3), Vote::new_committed(4, 3), Vote::new(5, 2), Vote::new(5, 3), Vote::new(5, 1)]

@@ -16,11 +16,11 @@ use pi_state::Ops;
 
 use crate::position::log_id;
 
-type Case<S> = (&'static str, fn(&S));
+type Case = (&'static str, fn(&dyn Store));
 
 /// Runs each case on a store from `make`. Prints each case's name, and panics at the first failure.
 pub fn run<S: Store>(make: &dyn Fn() -> S) {
-    let cases: Vec<Case<S>> = [log::cases(), state::cases(), snapshots::cases()].concat();
+    let cases: Vec<Case> = [log::cases(), state::cases(), snapshots::cases()].concat();
     for (name, case) in cases {
         eprintln!("conformance: {name}");
         case(&make());
@@ -36,13 +36,13 @@ pub(crate) fn record(term: u64, index: u64) -> LogRecord {
     record_of(term, index, 10)
 }
 
-pub(crate) fn append<S: Store>(store: &S, term: u64, indexes: std::ops::RangeInclusive<u64>) {
+pub(crate) fn append(store: &dyn Store, term: u64, indexes: std::ops::RangeInclusive<u64>) {
     let records: Vec<LogRecord> = indexes.map(|index| record(term, index)).collect();
     store.append(&records).unwrap();
 }
 
 /// The term and index of each record in `from..to`.
-pub(crate) fn read<S: Store>(store: &S, from: u64, to: u64) -> Vec<(u64, u64)> {
+pub(crate) fn read(store: &dyn Store, from: u64, to: u64) -> Vec<(u64, u64)> {
     let records = store.read_log(from, to, usize::MAX).unwrap();
     records.iter().map(|record| (record.term, record.index)).collect()
 }
@@ -66,7 +66,7 @@ pub(crate) fn membership(at: LogId, voter: u64) -> StoredMembership {
 }
 
 /// Commits `ops` at a position of term 1.
-pub(crate) fn commit<S: Store>(store: &S, index: u64, ops: &Ops) {
+pub(crate) fn commit(store: &dyn Store, index: u64, ops: &Ops) {
     store.commit(ops, log_id(1, index), &membership(log_id(1, 1), 1)).unwrap();
 }
 
@@ -83,7 +83,7 @@ pub(crate) fn pairs(view: &dyn StateView) -> Vec<(String, String)> {
 }
 
 /// The store's live pairs.
-pub(crate) fn live<S: Store>(store: &S) -> Vec<(String, String)> {
+pub(crate) fn live(store: &dyn Store) -> Vec<(String, String)> {
     pairs(&*store.freeze().unwrap())
 }
 
@@ -92,7 +92,7 @@ pub(crate) fn text(pairs: &[(&str, &str)]) -> Vec<(String, String)> {
 }
 
 /// Transfers a view to a store, as the transport would.
-pub(crate) fn send<S: Store>(view: &dyn StateView, to: &S) -> std::io::Result<ReceivedSnapshot> {
+pub(crate) fn send(view: &dyn StateView, to: &dyn Store) -> std::io::Result<ReceivedSnapshot> {
     let (keys, digest) = view.totals()?;
     let mut receiver = to.receive()?;
     view.visit(&mut |key, value| receiver.put(key, value))?;

@@ -11,7 +11,7 @@ use crate::position::log_id;
 /// The contract's time limit for a freeze.
 const FREEZE_MAX: Duration = Duration::from_millis(50);
 
-pub(super) fn cases<S: Store>() -> Vec<Case<S>> {
+pub(super) fn cases() -> Vec<Case> {
     vec![
         ("a frozen view is not affected by later commits", freeze),
         ("a freeze is quick however much is unflushed", freeze_is_quick),
@@ -32,7 +32,7 @@ pub(super) fn cases<S: Store>() -> Vec<Case<S>> {
     ]
 }
 
-fn freeze<S: Store>(store: &S) {
+fn freeze(store: &dyn Store) {
     let members = membership(log_id(1, 1), 1);
     store.commit(&puts(&["a", "b"], "1"), log_id(1, 2), &members).unwrap();
     let view = store.freeze().unwrap();
@@ -42,7 +42,7 @@ fn freeze<S: Store>(store: &S) {
     assert_eq!(live(store), text(&[("a", "1"), ("b", "2"), ("c", "2")]));
 }
 
-fn freeze_is_quick<S: Store>(store: &S) {
+fn freeze_is_quick(store: &dyn Store) {
     let value = "x".repeat(1_000);
     for index in 1..=20 {
         let keys: Vec<String> = (0..400).map(|key| format!("{index}-{key}")).collect();
@@ -60,7 +60,7 @@ fn freeze_is_quick<S: Store>(store: &S) {
     assert_eq!(view.totals().unwrap().0, 8_000);
 }
 
-fn totals<S: Store>(store: &S) {
+fn totals(store: &dyn Store) {
     let empty = store.freeze().unwrap().totals().unwrap();
     assert_eq!(empty.0, 0);
     commit(store, 1, &puts(&["a", "b"], "1"));
@@ -74,7 +74,7 @@ fn totals<S: Store>(store: &S) {
     assert_eq!(one, again);
 }
 
-fn visitor_error<S: Store>(store: &S) {
+fn visitor_error(store: &dyn Store) {
     commit(store, 1, &puts(&["a", "b"], "1"));
     let mut visited = 0;
     let result = store.freeze().unwrap().visit(&mut |_, _| {
@@ -84,7 +84,7 @@ fn visitor_error<S: Store>(store: &S) {
     assert_eq!((result.unwrap_err().to_string().as_str(), visited), ("enough", 1));
 }
 
-fn publish<S: Store>(store: &S) {
+fn publish(store: &dyn Store) {
     commit(store, 1, &puts(&["a"], "1"));
     store.publish(store.freeze().unwrap()).unwrap();
     commit(store, 2, &puts(&["a"], "2"));
@@ -98,7 +98,7 @@ fn publish<S: Store>(store: &S) {
     assert_eq!(pairs(&*second), text(&[("a", "2")]));
 }
 
-fn publish_older<S: Store>(store: &S) {
+fn publish_older(store: &dyn Store) {
     commit(store, 1, &puts(&["a"], "1"));
     let older = store.freeze().unwrap();
     commit(store, 2, &puts(&["a"], "2"));
@@ -108,7 +108,7 @@ fn publish_older<S: Store>(store: &S) {
 }
 
 /// A complete snapshot of `entries` at a position, as another node would have sent it.
-fn snapshot<S: Store>(store: &S, at: (u64, u64), entries: &[(&str, &str)]) -> ReceivedSnapshot {
+fn snapshot(store: &dyn Store, at: (u64, u64), entries: &[(&str, &str)]) -> ReceivedSnapshot {
     let at = log_id(at.0, at.1);
     let meta = SnapshotMeta { last_log_id: Some(at), last_membership: membership(at, 7) };
     let scratch = Scratch { meta, entries };
@@ -134,7 +134,7 @@ impl Scratch<'_> {
     }
 }
 
-fn invisible<S: Store>(store: &S) {
+fn invisible(store: &dyn Store) {
     commit(store, 1, &puts(&["a"], "1"));
     let received = snapshot(store, (1, 5), &[("b", "2")]);
     assert_eq!(live(store), text(&[("a", "1")]));
@@ -144,7 +144,7 @@ fn invisible<S: Store>(store: &S) {
     assert_eq!(live(store), text(&[("a", "2")]));
 }
 
-fn install<S: Store>(store: &S) {
+fn install(store: &dyn Store) {
     append(store, 1, 0..=4);
     store.save_vote(&Vote::new_committed(3, 2)).unwrap();
     commit(store, 2, &puts(&["a", "b"], "1"));
@@ -156,7 +156,7 @@ fn install<S: Store>(store: &S) {
     assert_eq!(store.read_vote().unwrap(), Some(Vote::new_committed(3, 2)));
 }
 
-fn install_current<S: Store>(store: &S) {
+fn install_current(store: &dyn Store) {
     commit(store, 1, &puts(&["a"], "1"));
     let older = store.freeze().unwrap();
     store.publish(store.freeze().unwrap()).unwrap();
@@ -169,7 +169,7 @@ fn install_current<S: Store>(store: &S) {
     assert_eq!(store.current().unwrap().unwrap().meta().last_log_id, Some(log_id(1, 5)));
 }
 
-fn install_under_readers<S: Store>(store: &S) {
+fn install_under_readers(store: &dyn Store) {
     commit(store, 1, &puts(&["a"], "1"));
     let (reader, frozen) = (store.reader(), store.snapshot_reader().unwrap());
     let view = store.freeze().unwrap();
@@ -180,7 +180,7 @@ fn install_under_readers<S: Store>(store: &S) {
     assert_eq!(view.totals().unwrap().0, 1);
 }
 
-fn writes_after_install<S: Store>(store: &S) {
+fn writes_after_install(store: &dyn Store) {
     append(store, 1, 0..=4);
     store.install(snapshot(store, (2, 9), &[("b", "x")])).unwrap();
     store.purge(log_id(2, 9)).unwrap();
@@ -194,7 +194,7 @@ fn writes_after_install<S: Store>(store: &S) {
     assert_eq!(live(store), text(&[("d", "z")]));
 }
 
-fn install_empty<S: Store>(store: &S) {
+fn install_empty(store: &dyn Store) {
     commit(store, 1, &puts(&["a"], "1"));
     store.install(snapshot(store, (1, 5), &[])).unwrap();
     assert!(live(store).is_empty());
@@ -203,7 +203,7 @@ fn install_empty<S: Store>(store: &S) {
     assert_eq!(live(store), text(&[("a", "2")]));
 }
 
-fn install_older<S: Store>(store: &S) {
+fn install_older(store: &dyn Store) {
     commit(store, 5, &puts(&["a"], "1"));
     store.install(snapshot(store, (1, 4), &[("b", "2")])).unwrap_err();
     let nothing = store.receive().unwrap();
@@ -214,7 +214,7 @@ fn install_older<S: Store>(store: &S) {
     commit(store, 6, &puts(&["a"], "2"));
 }
 
-fn damaged_streams<S: Store>(store: &S) {
+fn damaged_streams(store: &dyn Store) {
     let sent = [("a", "1"), ("b", "2"), ("c", "3")];
     let meta = SnapshotMeta { last_log_id: Some(log_id(1, 5)), ..SnapshotMeta::default() };
     let (keys, digest) = Scratch { meta: meta.clone(), entries: &sent }.totals();
@@ -239,7 +239,7 @@ fn damaged_streams<S: Store>(store: &S) {
     assert_eq!(store.applied().unwrap(), Default::default());
 }
 
-fn dropped<S: Store>(store: &S) {
+fn dropped(store: &dyn Store) {
     let mut receiver = store.receive().unwrap();
     receiver.put(b"a", b"1").unwrap();
     drop(receiver);
@@ -256,7 +256,7 @@ fn dropped<S: Store>(store: &S) {
     assert!(dir.is_none_or(|dir| !dir.exists()));
 }
 
-fn concurrent_receivers<S: Store>(store: &S) {
+fn concurrent_receivers(store: &dyn Store) {
     let meta = |index| SnapshotMeta { last_log_id: Some(log_id(1, index)), ..SnapshotMeta::default() };
     let (mut first, mut second) = (store.receive().unwrap(), store.receive().unwrap());
     first.put(b"a", b"1").unwrap();

@@ -8,7 +8,7 @@ use pi_state::{Ops, Read};
 use super::{Case, commit, live, membership, puts, text};
 use crate::position::log_id;
 
-pub(super) fn cases<S: Store>() -> Vec<Case<S>> {
+pub(super) fn cases() -> Vec<Case> {
     vec![
         ("a commit changes state, position and membership together", commit_is_atomic),
         ("a commit deletes and overwrites", commit_deletes),
@@ -22,7 +22,7 @@ pub(super) fn cases<S: Store>() -> Vec<Case<S>> {
     ]
 }
 
-fn commit_is_atomic<S: Store>(store: &S) {
+fn commit_is_atomic(store: &dyn Store) {
     let (position, members) = (log_id(3, 7), membership(log_id(3, 6), 2));
     store.commit(&puts(&["a", "b"], "1"), position, &members).unwrap();
     assert_eq!(store.applied().unwrap(), (Some(position), members));
@@ -33,7 +33,7 @@ fn commit_is_atomic<S: Store>(store: &S) {
     assert_eq!(live(store), text(&[("a", "1"), ("b", "1")]));
 }
 
-fn commit_deletes<S: Store>(store: &S) {
+fn commit_deletes(store: &dyn Store) {
     commit(store, 1, &puts(&["a", "b", "c"], "1"));
     let mut ops = puts(&["b"], "2");
     ops.insert(b"a".to_vec(), None);
@@ -43,7 +43,7 @@ fn commit_deletes<S: Store>(store: &S) {
     assert_eq!(store.reader().get(b"a").unwrap(), None);
 }
 
-fn commit_once<S: Store>(store: &S) {
+fn commit_once(store: &dyn Store) {
     commit(store, 5, &puts(&["a"], "1"));
     for at in [log_id(1, 5), log_id(1, 4), log_id(2, 5), log_id(0, 6)] {
         store.commit(&puts(&["a"], "2"), at, &Default::default()).unwrap_err();
@@ -52,7 +52,7 @@ fn commit_once<S: Store>(store: &S) {
     assert_eq!(store.applied().unwrap().0, Some(log_id(1, 5)));
 }
 
-fn live_reader<S: Store>(store: &S) {
+fn live_reader(store: &dyn Store) {
     let reader = store.reader();
     assert_eq!(reader.get(b"a").unwrap(), None);
     for (index, value) in [(1, "x"), (2, "y")] {
@@ -71,7 +71,7 @@ fn keys(reader: &dyn Read, from: &str, to: &str, limit: usize) -> Vec<String> {
     keys
 }
 
-fn scan<S: Store>(store: &S) {
+fn scan(store: &dyn Store) {
     commit(store, 1, &puts(&["b", "a", "d", "c", "ab"], "1"));
     let frozen = store.snapshot_reader().unwrap();
     let live = store.reader();
@@ -84,7 +84,7 @@ fn scan<S: Store>(store: &S) {
     }
 }
 
-fn nested_read<S: Store>(store: &S) {
+fn nested_read(store: &dyn Store) {
     commit(store, 1, &puts(&["a", "b"], "1"));
     let reader = store.reader();
     let mut found = 0;
@@ -96,7 +96,7 @@ fn nested_read<S: Store>(store: &S) {
     assert_eq!(found, 2);
 }
 
-fn snapshot_reader<S: Store>(store: &S) {
+fn snapshot_reader(store: &dyn Store) {
     commit(store, 1, &puts(&["a", "b"], "1"));
     let reader = store.snapshot_reader().unwrap();
     commit(store, 2, &puts(&["a", "c"], "2"));
@@ -106,7 +106,7 @@ fn snapshot_reader<S: Store>(store: &S) {
 
 /// If the applied position is the same before and after a read, the read shows the state at that
 /// position. A node's status relies on this to pair its digest with an index.
-fn applied_keeps_up<S: Store>(store: &S) {
+fn applied_keeps_up(store: &dyn Store) {
     commit(store, 1, &puts(&["a"], "1"));
     std::thread::scope(|scope| {
         let writer = scope.spawn(|| {
@@ -126,7 +126,7 @@ fn applied_keeps_up<S: Store>(store: &S) {
     });
 }
 
-fn log_and_state_are_independent<S: Store>(store: &S) {
+fn log_and_state_are_independent(store: &dyn Store) {
     super::append(store, 1, 0..=4);
     commit(store, 3, &puts(&["a"], "1"));
     store.truncate_after(Some(log_id(1, 3))).unwrap();

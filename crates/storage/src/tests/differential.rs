@@ -56,7 +56,7 @@ fn ops(keys: &BTreeSet<u8>, value: Option<u8>) -> Ops {
 }
 
 /// A snapshot of a scratch state ahead of the store's own, received by the store.
-fn transfer<S: Store>(store: &S, term: u64, index: u64) -> std::io::Result<ReceivedSnapshot> {
+fn transfer(store: &dyn Store, term: u64, index: u64) -> std::io::Result<ReceivedSnapshot> {
     let scratch = MemoryStore::new();
     let at = log_id(term, index);
     scratch.commit(&ops(&[1, 5].into(), Some(index as u8)), at, &membership(at, 2))?;
@@ -64,7 +64,7 @@ fn transfer<S: Store>(store: &S, term: u64, index: u64) -> std::io::Result<Recei
 }
 
 /// Makes a call and formats its result. Error texts are dropped, because they may differ.
-fn answer<S: Store>(store: &S, call: &Call, views: &mut Vec<Box<dyn StateView>>) -> Result<String, ()> {
+fn answer(store: &dyn Store, call: &Call, views: &mut Vec<Box<dyn StateView>>) -> Result<String, ()> {
     let last = store.log_bounds().unwrap().last.map_or(0, |last| last.index + 1);
     let applied = store.applied().unwrap().0.map_or(0, |applied| applied.index);
     let done = match call.clone() {
@@ -106,7 +106,7 @@ fn answer<S: Store>(store: &S, call: &Call, views: &mut Vec<Box<dyn StateView>>)
 }
 
 /// A store's observable content.
-fn content<S: Store>(store: &S) -> String {
+fn content(store: &dyn Store) -> String {
     let bounds = store.log_bounds().unwrap();
     let first = bounds.purged.map_or(0, |purged| purged.index + 1);
     let end = bounds.last.map_or(first, |last| last.index + 1);

@@ -4,7 +4,6 @@ use std::sync::Arc;
 
 use pi_proto::admin::v1::StatusResponse;
 use pi_proto::raft::v1 as pb;
-use pi_raft::store::Store;
 use pi_raft::types::NodeId;
 use tokio::sync::mpsc;
 
@@ -53,7 +52,7 @@ pub struct ReportedHead {
 }
 
 impl Operations {
-    pub(crate) fn identify(&self, node: &LocalNode<impl Store>) -> pb::IdentifyResponse {
+    pub(crate) fn identify(&self, node: &LocalNode) -> pb::IdentifyResponse {
         pb::IdentifyResponse {
             store: node.identity.store.to_wire(),
             formed: node.metrics(|now| now.membership_config.membership().nodes().next().is_some()),
@@ -71,7 +70,7 @@ impl Operations {
     /// Drains or undrains this node. Only members may ask, not a node that waits to join.
     pub(crate) fn change_drain(
         &self,
-        node: &LocalNode<impl Store>,
+        node: &LocalNode,
         from: NodeId,
         change: fn(&dyn OperationsHandler),
     ) -> Result<pb::DrainResponse, Error> {

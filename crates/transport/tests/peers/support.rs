@@ -180,7 +180,7 @@ pub fn identity(node_id: NodeId) -> Identity {
 }
 
 pub struct Node {
-    pub replica: Replica<MemoryStore>,
+    pub replica: Replica,
     pub address: String,
     pub fatal: FatalSignal,
     pub handler: Arc<FakeHandler>,
@@ -215,7 +215,7 @@ impl Node {
             ProxiedNetwork { network: Network::new(id.clone(), security.clone(), Threads::Real), addresses };
         let (cluster, region) = (id.cluster.clone(), id.region.clone());
         let replica =
-            Replica::start(cluster, region, node_id, Arc::clone(&store), network, options).await.unwrap();
+            Replica::start(cluster, region, node_id, store.clone(), network, options).await.unwrap();
         let fatal = FatalSignal::default();
         let raft = replica.raft().clone();
         let node = LocalNode { identity: id, raft, store, fatal: fatal.clone(), threads: Threads::Real };

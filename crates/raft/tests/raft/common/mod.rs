@@ -30,7 +30,7 @@ pub fn options() -> Options {
 pub struct Cluster {
     pub router: Arc<Router>,
     pub stores: BTreeMap<NodeId, Arc<TestStore>>,
-    pub nodes: BTreeMap<NodeId, Replica<TestStore>>,
+    pub nodes: BTreeMap<NodeId, Replica>,
     pub options: Options,
 }
 

@@ -15,18 +15,16 @@ use parking_lot::Mutex;
 use pi_raft::types::{Member, NodeId, TypeConfig, Vote};
 use pi_raft::{Group, SnapshotSource};
 
-use super::store::TestStore;
-
 type OpenraftSnapshot = openraft::type_config::alias::SnapshotOf<TypeConfig, SnapshotSource>;
 
 #[derive(Default)]
 pub struct Router {
-    groups: Mutex<BTreeMap<NodeId, Group<TestStore>>>,
+    groups: Mutex<BTreeMap<NodeId, Group>>,
     cut: Mutex<BTreeSet<(NodeId, NodeId)>>,
 }
 
 impl Router {
-    pub fn join(&self, id: NodeId, group: Group<TestStore>) {
+    pub fn join(&self, id: NodeId, group: Group) {
         self.groups.lock().insert(id, group);
     }
 
@@ -54,7 +52,7 @@ impl Router {
         !self.cut.lock().contains(&(from, to))
     }
 
-    fn reach(&self, from: NodeId, to: NodeId) -> Result<Group<TestStore>, Unreachable<TypeConfig>> {
+    fn reach(&self, from: NodeId, to: NodeId) -> Result<Group, Unreachable<TypeConfig>> {
         let group = self.groups.lock().get(&to).cloned();
         match group {
             Some(group) if self.passes(from, to) => Ok(group),
@@ -86,7 +84,7 @@ impl Link {
     async fn call<T, E: std::fmt::Display, F: Future<Output = Result<T, E>>>(
         &self,
         option: &RPCOption,
-        call: impl FnOnce(Group<TestStore>) -> F,
+        call: impl FnOnce(Group) -> F,
     ) -> Result<T, RPCError<TypeConfig>> {
         let group = self.router.reach(self.from, self.to)?;
         let lost = |why: String| RPCError::Unreachable(Unreachable::from_string(why));

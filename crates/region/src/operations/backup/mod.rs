@@ -20,7 +20,6 @@ use std::time::Duration;
 
 use anyhow::ensure;
 use parking_lot::Mutex;
-use pi_raft::store::Store;
 use pi_raft::types::Membership;
 use pi_runtime::process;
 use pi_runtime::shutdown::Shutdown;
@@ -35,8 +34,8 @@ use crate::{Failure, Result};
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Writes this node's backups and tracks their status.
-pub struct Backups<S: Store> {
-    core: Arc<Core<S>>,
+pub struct Backups {
+    core: Arc<Core>,
     config: schedule::Config,
     shutdown: Shutdown,
     /// Allows one backup at a time, because each pins a view of the state and reads all of it.
@@ -45,8 +44,8 @@ pub struct Backups<S: Store> {
     failure: Mutex<String>,
 }
 
-impl<S: Store> Backups<S> {
-    pub fn new(core: Arc<Core<S>>, config: schedule::Config, shutdown: Shutdown) -> Self {
+impl Backups {
+    pub fn new(core: Arc<Core>, config: schedule::Config, shutdown: Shutdown) -> Self {
         let permits = Arc::new(Semaphore::new(1));
         Self { core, config, shutdown, permits, last_ms: AtomicI64::new(0), failure: Mutex::default() }
     }

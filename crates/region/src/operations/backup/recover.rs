@@ -158,8 +158,9 @@ fn found_alone(config: &Checked, members: &Membership) -> anyhow::Result<String>
         RocksStore::found(&config.plain.data_dir, &config.expected_marker(), new_group(), Founding::Recover)?;
     let own = Member { store: store.id(), ..config.member.clone() };
     let store = Arc::new(store);
-    let founded = found::found(&store, config.identity.node_id, [(config.identity.node_id, own)].into())
-        .context("founding the region's new group")?;
+    let founded =
+        found::found(store.clone(), config.identity.node_id, [(config.identity.node_id, own)].into())
+            .context("founding the region's new group")?;
     store.founded()?;
     Ok(format!(
         "recovered: node {} is the region's only one now, at log entry {}\nnext: start it (`pi-region serve`). The other nodes must not start as they \

@@ -55,7 +55,7 @@ pub fn restore(config: &Checked, path: &Path, members: Members) -> anyhow::Resul
         RocksStore::found(&config.plain.data_dir, &config.expected_marker(), new_group(), Founding::Restore)?;
     fill(&store, path)?;
     let store = Arc::new(store);
-    found::found(&store, config.identity.node_id, members.clone())
+    found::found(store.clone(), config.identity.node_id, members.clone())
         .context("founding the region's new group")?;
     store.founded()?;
     let others: Vec<_> = members.keys().filter(|id| **id != config.identity.node_id).collect();

@@ -13,7 +13,6 @@ use std::time::Duration;
 use anyhow::Context as _;
 use jiff::Timestamp;
 use pi_raft::Threads;
-use pi_raft::store::Store;
 use pi_runtime::config::{Problem, Problems};
 use pi_runtime::time::now_ms;
 use serde::{Deserialize, Serialize};
@@ -58,7 +57,7 @@ impl Config {
 }
 
 /// Takes backups until shutdown. A failure is logged and retried.
-pub async fn run<S: Store>(node: Arc<Operations<S>>, threads: Threads) -> anyhow::Result<()> {
+pub async fn run(node: Arc<Operations>, threads: Threads) -> anyhow::Result<()> {
     let Backups { config, shutdown, .. } = &*node.backups;
     let Some(dir) = config.dir.clone() else {
         shutdown.requested().await;
@@ -80,7 +79,7 @@ pub async fn run<S: Store>(node: Arc<Operations<S>>, threads: Threads) -> anyhow
     Ok(())
 }
 
-fn take_if_due<S: Store>(backups: &Backups<S>, dir: &Path) -> anyhow::Result<()> {
+fn take_if_due(backups: &Backups, dir: &Path) -> anyhow::Result<()> {
     let Backups { core, config, .. } = backups;
     // Several nodes, and regions, may share a directory.
     let own = format!("{}-node{}-", core.region(), core.node_id());
@@ -110,7 +109,7 @@ fn take_if_due<S: Store>(backups: &Backups<S>, dir: &Path) -> anyhow::Result<()>
     Ok(())
 }
 
-fn write<S: Store>(backups: &Backups<S>, path: &Path) -> anyhow::Result<i64> {
+fn write(backups: &Backups, path: &Path) -> anyhow::Result<i64> {
     // Never write into an existing file, whether an earlier attempt or another user created it.
     match fs::remove_file(path) {
         Err(error) if error.kind() != ErrorKind::NotFound => return Err(error.into()),

@@ -10,7 +10,6 @@ use std::time::Duration;
 
 use pi_proto::admin::v1::{BackupRequest, BackupResponse};
 use pi_raft::ReadError;
-use pi_raft::store::Store;
 use pi_state::Header;
 use tokio::runtime::Handle;
 use tokio::sync::mpsc;
@@ -28,7 +27,7 @@ const PIECES_AHEAD: usize = 4;
 /// The stream is aborted if the client reads nothing for this long.
 const STALL_MAX: Duration = Duration::from_secs(30);
 
-impl<S: Store> Operations<S> {
+impl Operations {
     pub async fn stream_backup(&self, call: &mut Call, _: BackupRequest) -> Result<Messages<BackupResponse>> {
         let view = match self.core.view(call).await {
             // A backup is needed most when the region is about to be lost.
@@ -63,8 +62,8 @@ impl<S: Store> Operations<S> {
 }
 
 /// Cuts the backup into pieces and sends them. Only the first piece has the revision.
-struct Outgoing<'a, S: Store> {
-    core: &'a Core<S>,
+struct Outgoing<'a> {
+    core: &'a Core,
     call: &'a Call,
     piece: BackupResponse,
     sender: mpsc::Sender<BackupResponse>,
@@ -72,7 +71,7 @@ struct Outgoing<'a, S: Store> {
     refused: Option<Failure>,
 }
 
-impl<S: Store> Write for Outgoing<'_, S> {
+impl Write for Outgoing<'_> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         let taken = bytes.len().min(PIECE_BYTES_MAX - self.piece.data.len());
         self.piece.data.extend_from_slice(&bytes[..taken]);

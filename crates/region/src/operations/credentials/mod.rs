@@ -11,7 +11,6 @@ use pi_proto::admin::v1::{
     DeleteCredentialResponse, ListCredentialsRequest, ListCredentialsResponse, SetCredentialDisabledRequest,
     SetCredentialDisabledResponse, SetCredentialRolesRequest, SetCredentialRolesResponse, credentials_server,
 };
-use pi_raft::store::Store;
 use pi_state::{CommandKind, Outcome, query};
 use pi_types::authorize::{Action, Decision, Resource};
 use pi_types::{PrincipalName, TenantId};
@@ -25,15 +24,15 @@ use crate::listing::tokens::{CredentialsToken, Fingerprint, read_token};
 use crate::validate::validated;
 use crate::{Failure, Result};
 
-pub struct Credentials<S: Store> {
-    core: Arc<Core<S>>,
+pub struct Credentials {
+    core: Arc<Core>,
     /// Held while a credential is disabled or deleted, so that two operators who do that to
     /// themselves concurrently cannot each count on the other one to remain.
     revoking: Mutex<()>,
 }
 
 #[tonic::async_trait]
-impl<S: Store> credentials_server::Credentials for Credentials<S> {
+impl credentials_server::Credentials for Credentials {
     async fn create_credential(
         &self,
         request: Request<CreateCredentialRequest>,
@@ -70,8 +69,8 @@ impl<S: Store> credentials_server::Credentials for Credentials<S> {
     }
 }
 
-impl<S: Store> Credentials<S> {
-    pub fn new(core: Arc<Core<S>>) -> Self {
+impl Credentials {
+    pub fn new(core: Arc<Core>) -> Self {
         Self { core, revoking: Mutex::default() }
     }
 

@@ -9,7 +9,6 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use pi_raft::ProposeError;
-use pi_raft::store::Store;
 use pi_seal::health::State;
 use pi_seal::{Keyring, WrappedSeed, kms};
 use pi_state::query::Seed;
@@ -59,7 +58,7 @@ struct Pause {
 }
 
 /// Polls the KMS periodically, and logs changes of its state.
-pub async fn poll<S: Store>(node: Arc<Keys<S>>) -> anyhow::Result<()> {
+pub async fn poll(node: Arc<Keys>) -> anyhow::Result<()> {
     let report = |state: State, line: &str| match state {
         State::Healthy => tracing::info!(kms = %state.as_str(), "{line}"),
         State::Failing | State::ReadOnly | State::Stopped => tracing::warn!(kms = %state.as_str(), "{line}"),
@@ -69,7 +68,7 @@ pub async fn poll<S: Store>(node: Arc<Keys<S>>) -> anyhow::Result<()> {
 }
 
 /// Keeps this node's keyring in sync with the stored seeds. Failures are retried.
-pub async fn run<S: Store>(node: Arc<Keys<S>>) -> anyhow::Result<()> {
+pub async fn run(node: Arc<Keys>) -> anyhow::Result<()> {
     let mut seeds = node.core.replica().seeds_changed();
     let mut keys = node.sealing.monitor().key_ids();
     let mut retired = BTreeMap::new();
@@ -107,7 +106,7 @@ pub async fn run<S: Store>(node: Arc<Keys<S>>) -> anyhow::Result<()> {
 
 /// Unwraps the stored seeds that the keyring lacks, the active one first. While the active seed is
 /// not open, the node seals nothing, because the state machine may refuse other seeds.
-async fn open<S: Store>(node: &Keys<S>, retired: &mut BTreeMap<SeedId, Instant>) -> Result<(), Error> {
+async fn open(node: &Keys, retired: &mut BTreeMap<SeedId, Instant>) -> Result<(), Error> {
     let mut stored = node.stored()?;
     stored.seeds.sort_by_key(|seed| Some(seed.id) != stored.active);
     let before = node.sealing.keyring();
@@ -155,7 +154,7 @@ async fn open<S: Store>(node: &Keys<S>, retired: &mut BTreeMap<SeedId, Instant>)
 }
 
 /// On the leader, creates the first seed or rewraps seeds. Returns the pause until the next call.
-async fn lead<S: Store>(node: &Keys<S>, pause: &mut Option<Pause>) -> Result<Duration, Error> {
+async fn lead(node: &Keys, pause: &mut Option<Pause>) -> Result<Duration, Error> {
     let stored = node.stored()?;
     let leads = node.core.leads();
     let monitor = node.sealing.monitor();
@@ -194,7 +193,7 @@ async fn lead<S: Store>(node: &Keys<S>, pause: &mut Option<Pause>) -> Result<Dur
 ///
 /// Polls the KMS first, because a cached key id may name a key that is about to be removed. Fails
 /// if the KMS wraps with a different key than it reports, which would cause endless rewrapping.
-async fn rewrap<S: Store>(node: &Keys<S>, seed: &Seed) -> Result<(), Error> {
+async fn rewrap(node: &Keys, seed: &Seed) -> Result<(), Error> {
     let wrapped = decode(seed)?;
     let monitor = node.sealing.monitor();
     let current_key = monitor.poll().await?.key_id;
@@ -223,11 +222,11 @@ fn decode(seed: &Seed) -> Result<WrappedSeed, Error> {
     wrapped::decode(seed).ok_or(Error::Unreadable(seed.id))
 }
 
-async fn unwrap<S: Store>(node: &Keys<S>, seed: &Seed) -> Result<pi_seal::Seed, Error> {
+async fn unwrap(node: &Keys, seed: &Seed) -> Result<pi_seal::Seed, Error> {
     Ok(kms::unwrap_seed(node.sealing.monitor().kms(), &decode(seed)?).await?)
 }
 
-async fn propose<S: Store>(node: &Keys<S>, put: CommandKind) -> Duration {
+async fn propose(node: &Keys, put: CommandKind) -> Duration {
     match node.core.propose_as_node(None, put, Instant::now() + PROPOSE_TIMEOUT).await {
         Ok(Outcome::SeedPut { active }) => {
             tracing::info!(seed = %active, "a seed is stored; this one is active");

@@ -11,7 +11,6 @@ use std::sync::Arc;
 use pi_proto::admin::v1::{
     GetRotationRequest, GetRotationResponse, RotateKeyRequest, RotateKeyResponse, SealingSeed, keys_server,
 };
-use pi_raft::store::Store;
 use pi_seal::{SystemRandom, kms};
 use pi_state::query::{Seed, Seeds};
 use pi_state::{CommandKind, Outcome, Reject, query};
@@ -27,14 +26,14 @@ use crate::sealing::{Sealing, wrapped};
 use crate::validate::validated;
 use crate::{Failure, Result};
 
-pub struct Keys<S: Store> {
-    core: Arc<Core<S>>,
+pub struct Keys {
+    core: Arc<Core>,
     sealing: Arc<Sealing>,
     disk: Arc<Disk>,
 }
 
 #[tonic::async_trait]
-impl<S: Store> keys_server::Keys for Keys<S> {
+impl keys_server::Keys for Keys {
     async fn rotate_key(&self, request: Request<RotateKeyRequest>) -> Reply<RotateKeyResponse> {
         serve!(self, request, Action::RotateKey, rotate)
     }
@@ -44,8 +43,8 @@ impl<S: Store> keys_server::Keys for Keys<S> {
     }
 }
 
-impl<S: Store> Keys<S> {
-    pub fn new(core: Arc<Core<S>>, sealing: Arc<Sealing>, disk: Arc<Disk>) -> Self {
+impl Keys {
+    pub fn new(core: Arc<Core>, sealing: Arc<Sealing>, disk: Arc<Disk>) -> Self {
         Self { core, sealing, disk }
     }
 

@@ -9,7 +9,6 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use futures::StreamExt as _;
-use pi_raft::store::Store;
 use pi_state::query::{SecretPlace, Seeds};
 use pi_state::{CommandKind, Outcome, Reject, SealedPayload, query};
 use pi_types::SeedId;
@@ -47,7 +46,7 @@ enum Attempt {
 }
 
 /// Reseals payloads and retires seeds whenever this node leads. Failures are retried.
-pub async fn run<S: Store>(node: Arc<Keys<S>>) -> anyhow::Result<()> {
+pub async fn run(node: Arc<Keys>) -> anyhow::Result<()> {
     let mut seeds = node.core.replica().seeds_changed();
     let mut stuck = None;
     loop {
@@ -74,7 +73,7 @@ struct Stuck {
 }
 
 /// Runs one pass, or retires seeds if no payload is left. Returns the pause until the next step.
-async fn step<S: Store>(node: &Keys<S>, stuck: &mut Option<Stuck>) -> Result<Duration> {
+async fn step(node: &Keys, stuck: &mut Option<Stuck>) -> Result<Duration> {
     if !node.core.leads() {
         return Ok(CHECK_EVERY);
     }
@@ -121,7 +120,7 @@ async fn step<S: Store>(node: &Keys<S>, stuck: &mut Option<Stuck>) -> Result<Dur
     Ok(CHECK_EVERY)
 }
 
-async fn pass<S: Store>(node: &Keys<S>, active: SeedId) -> Result<Pass> {
+async fn pass(node: &Keys, active: SeedId) -> Result<Pass> {
     let mut pass = Pass::default();
     let mut after: Option<SecretPlace> = None;
     loop {
@@ -150,12 +149,7 @@ async fn pass<S: Store>(node: &Keys<S>, active: SeedId) -> Result<Pass> {
     }
 }
 
-async fn reseal<S: Store>(
-    node: &Keys<S>,
-    active: SeedId,
-    place: SecretPlace,
-    stored: SealedPayload,
-) -> Result<Attempt> {
+async fn reseal(node: &Keys, active: SeedId, place: SecretPlace, stored: SealedPayload) -> Result<Attempt> {
     let deadline = Instant::now() + TIMEOUT;
     let SecretPlace { tenant, namespace, name } = place;
     let context =

@@ -6,7 +6,6 @@
 
 use std::time::{Duration, Instant};
 
-use pi_raft::store::Store;
 use pi_raft::{NodeId, ReadError};
 
 use super::plan::Refusal;
@@ -53,7 +52,7 @@ pub fn successor(seen: &Inspection, wanted: Option<NodeId>) -> Result<NodeId, Re
     }
 }
 
-impl<S: Store> Operations<S> {
+impl Operations {
     /// Transfers leadership to `to`, waits until another node leads, and returns that node. Even
     /// after a timeout, this node has stopped leading.
     pub async fn hand_over(&self, to: NodeId) -> Result<NodeId> {

@@ -22,7 +22,6 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use pi_proto::admin::v1::StatusResponse;
-use pi_raft::store::Store;
 use pi_raft::{Member, Members, NodeId};
 use pi_transport::PeerError;
 
@@ -108,7 +107,7 @@ impl Inspection {
     }
 }
 
-impl<S: Store> Operations<S> {
+impl Operations {
     /// Collects the status of every member. Takes at most [`PEER_TIMEOUT`].
     pub async fn inspect(&self) -> Inspection {
         let (me, members) = (self.core.node_id(), self.core.replica().members());

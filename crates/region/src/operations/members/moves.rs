@@ -13,7 +13,6 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use futures::future::join_all;
-use pi_raft::store::Store;
 use pi_raft::{Change, Member, NodeId};
 
 use super::reach::Unreached;
@@ -23,7 +22,7 @@ use crate::operations::Operations;
 const CHECK_EVERY: Duration = Duration::from_millis(250);
 const RECORD_TIMEOUT: Duration = Duration::from_secs(5);
 
-impl<S: Store> Operations<S> {
+impl Operations {
     /// Verifies that a member runs at `raft_address`, and returns it with both of its new
     /// addresses. The error is a text for the operator.
     pub async fn find_moved(
@@ -83,14 +82,14 @@ impl<S: Store> Operations<S> {
 }
 
 /// Keeps the network's addresses current. `moved` is `raft.moved`. Failures are logged and retried.
-pub async fn run<S: Store>(node: Arc<Operations<S>>, moved: BTreeMap<NodeId, String>) -> anyhow::Result<()> {
+pub async fn run(node: Arc<Operations>, moved: BTreeMap<NodeId, String>) -> anyhow::Result<()> {
     let searches = moved.iter().map(|(id, address)| search(&node, *id, address));
     futures::future::join(follow_membership(&node), join_all(searches)).await;
     Ok(())
 }
 
 /// Passes changed addresses to the network, because openraft's streams keep their initial ones.
-async fn follow_membership<S: Store>(node: &Operations<S>) {
+async fn follow_membership(node: &Operations) {
     let mut before = node.core.replica().members().nodes;
     loop {
         tokio::time::sleep(CHECK_EVERY).await;
@@ -105,7 +104,7 @@ async fn follow_membership<S: Store>(node: &Operations<S>) {
 }
 
 /// Looks for one member at its configured address, until the membership has that address.
-async fn search<S: Store>(node: &Operations<S>, id: NodeId, address: &str) {
+async fn search(node: &Operations, id: NodeId, address: &str) {
     let mut logged = String::new();
     loop {
         let members = node.core.replica().members();

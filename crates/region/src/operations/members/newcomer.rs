@@ -1,6 +1,5 @@
 //! The checks that a node must pass before it joins the region.
 
-use pi_raft::store::Store;
 use pi_raft::{Member, NodeId};
 use pi_state::query;
 
@@ -21,7 +20,7 @@ pub struct Newcomer<'a> {
     pub replaces: Option<NodeId>,
 }
 
-impl<S: Store> Operations<S> {
+impl Operations {
     /// Checks that the node's id was reserved, that it answers with its own certificate, and that
     /// its data directory is empty.
     pub(super) async fn check_newcomer(&self, call: &Call, new: Newcomer<'_>) -> Result<Member> {

@@ -10,7 +10,6 @@ use std::time::{Duration, Instant};
 use parking_lot::Mutex;
 use pi_net::{Expected, Security, ServerAuth};
 use pi_raft::NodeId;
-use pi_raft::store::Store;
 
 use crate::operations::Operations;
 
@@ -53,7 +52,7 @@ pub enum Unreached {
     TimedOut,
 }
 
-impl<S: Store> Operations<S> {
+impl Operations {
     /// Connects to a client address, and checks by the certificate that node `id` answers.
     pub async fn reaches(&self, id: NodeId, address: &str) -> Result<(), Unreached> {
         let (cluster, region) = (&self.core.identity().cluster, self.core.region());

@@ -15,7 +15,6 @@ use pi_proto::admin::v1::{
     ReserveNodeResponse, StatusResponse, TransferLeaderRequest, TransferLeaderResponse, UndrainNodeRequest,
     UndrainNodeResponse,
 };
-use pi_raft::store::Store;
 use pi_raft::{Change, ChangeError, Member, NodeId, ProposeError};
 use pi_state::{CommandKind, Outcome, query};
 use pi_transport::OperationsHandler as _;
@@ -38,7 +37,7 @@ use crate::{Failure, Result};
 const CONFLICT_PAUSE: Duration = Duration::from_millis(100);
 
 #[tonic::async_trait]
-impl<S: Store> Members for Operations<S> {
+impl Members for Operations {
     async fn inspect_region(&self, request: Request<InspectRegionRequest>) -> Reply<InspectRegionResponse> {
         serve!(self, request, Action::ReadStatus, report)
     }
@@ -82,7 +81,7 @@ impl<S: Store> Members for Operations<S> {
     }
 }
 
-impl<S: Store> Operations<S> {
+impl Operations {
     /// Works without a leader or a majority, because operators need it most during an outage.
     async fn report(&self, _: &mut Call, _: InspectRegionRequest) -> Result<InspectRegionResponse> {
         if self.core.is_pristine() {

@@ -5,7 +5,6 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use pi_raft::store::Store;
 use pi_raft::{Change, Member, StoreId};
 use tokio::time::timeout;
 
@@ -24,13 +23,13 @@ const SETTLE_AFTER: Duration = Duration::from_secs(5);
 const SETTLE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Never returns. Failures are logged and retried.
-pub async fn run<S: Store>(node: Arc<Operations<S>>) -> anyhow::Result<()> {
+pub async fn run(node: Arc<Operations>) -> anyhow::Result<()> {
     tokio::join!(inspect(&node), maintain(&node));
     Ok(())
 }
 
 /// While this node leads, checks all nodes' disk space and whether another node should lead.
-async fn inspect<S: Store>(node: &Operations<S>) {
+async fn inspect(node: &Operations) {
     let mut disks = Disks::default();
     let mut was_hindered = false;
     let mut yielded_at: Option<Instant> = None;
@@ -60,7 +59,7 @@ async fn inspect<S: Store>(node: &Operations<S>) {
 }
 
 /// While this node leads, acts on a drain, finishes abandoned changes and records store ids.
-async fn maintain<S: Store>(node: &Operations<S>) {
+async fn maintain(node: &Operations) {
     let mut drained = node.drained.subscribe();
     let mut unsettled = None;
     let mut logged = String::new();
@@ -89,7 +88,7 @@ pub(super) fn log_once(done: Result<(), String>, logged: &mut String) {
 
 /// Records the store ids that were unknown at a restore. Without its id in the membership, a member
 /// could return with an empty disk and vote.
-async fn record_store_ids<S: Store>(node: &Operations<S>) -> Result<(), String> {
+async fn record_store_ids(node: &Operations) -> Result<(), String> {
     let members = node.core.replica().members();
     let unknown = members.nodes.iter().filter(|(_, member)| member.store == StoreId::UNKNOWN);
     for (id, member) in unknown.filter(|_| node.core.replica().store().id() != StoreId::UNKNOWN) {
@@ -111,7 +110,7 @@ async fn record_store_ids<S: Store>(node: &Operations<S>) -> Result<(), String> 
 }
 
 /// Finishes an abandoned joint consensus. `seen` is its log index and when this node first saw it.
-async fn settle<S: Store>(node: &Operations<S>, seen: &mut Option<(u64, Instant)>) -> Result<(), String> {
+async fn settle(node: &Operations, seen: &mut Option<(u64, Instant)>) -> Result<(), String> {
     let members = node.core.replica().members();
     if members.voter_sets.len() < 2 {
         *seen = None;

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use pi_net::monitor::CheckResult;
 use pi_net::monitor::count::Labels;
 use pi_proto::admin::v1::StatusResponse;
-use pi_raft::store::{Stats, Store};
+use pi_raft::store::Stats;
 use pi_raft::{NodeId, Role};
 use pi_state::query::Totals;
 use prometheus_client::metrics::counter::ConstCounter;
@@ -18,7 +18,7 @@ use super::{CONFIRMED_WITHIN, Monitoring};
 use crate::disk::Disk;
 use crate::operations::members::alarms::Name;
 
-pub fn measure<S: Store>(monitoring: &Monitoring<S>) -> Result<Registry, String> {
+pub fn measure(monitoring: &Monitoring) -> Result<Registry, String> {
     let (node, core) = (&monitoring.node, &monitoring.node.core);
     let status = node.node_status().map_err(|failure| format!("the node's status: {failure}"))?;
     let stats = core.replica().store().stats().map_err(|error| format!("the store's size: {error}"))?;
@@ -137,7 +137,7 @@ fn peers(now: &mut Registry, status: &StatusResponse, ahead_ms: &BTreeMap<NodeId
     now.register("peer_out_of_reach", help, reach);
 }
 
-fn alarms<S: Store>(now: &mut Registry, status: &StatusResponse, monitoring: &Monitoring<S>) {
+fn alarms(now: &mut Registry, status: &StatusResponse, monitoring: &Monitoring) {
     let (node, survey) = (&monitoring.node, monitoring.survey.lock().clone());
     let alarms = family("alarm", Name::ALL.iter().map(|name| (name.as_str(), survey.count(*name))));
     now.register("alarms", "Alarms of `pi cluster status` by name, as this node sees its region", alarms);

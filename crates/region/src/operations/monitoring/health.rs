@@ -8,7 +8,6 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use pi_proto::methods::PUBLIC_SERVICES;
-use pi_raft::store::Store;
 use pi_runtime::shutdown::Shutdown;
 use tokio::time::sleep;
 use tonic::service::Routes;
@@ -37,8 +36,8 @@ pub async fn service() -> (HealthReporter, Routes) {
 }
 
 /// Reports health until shutdown. Then hands over leadership and triggers `close`.
-pub async fn run<S: Store>(
-    monitoring: Arc<Monitoring<S>>,
+pub async fn run(
+    monitoring: Arc<Monitoring>,
     mut reporter: HealthReporter,
     close: Shutdown,
 ) -> anyhow::Result<()> {
@@ -59,7 +58,7 @@ pub async fn run<S: Store>(
     Ok(())
 }
 
-async fn report_node<S: Store>(monitoring: &Monitoring<S>, reporter: &HealthReporter) {
+async fn report_node(monitoring: &Monitoring, reporter: &HealthReporter) {
     let (node, mut serving, mut drained) = (&monitoring.node, false, false);
     loop {
         if node.is_drained() != drained {

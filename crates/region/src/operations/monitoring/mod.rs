@@ -13,7 +13,6 @@ use parking_lot::Mutex;
 use pi_net::monitor::CheckResult::{Unready, Warning};
 use pi_net::monitor::count::Leaders;
 use pi_net::monitor::{Check, CheckResult, Monitored};
-use pi_raft::store::Store;
 use pi_runtime::shutdown::Shutdown;
 use pi_state::query::Totals;
 use prometheus_client::registry::Registry;
@@ -27,8 +26,8 @@ use crate::metrics::Metrics;
 /// How old the proof of leadership may be. The health task renews it every half second.
 const CONFIRMED_WITHIN: Duration = Duration::from_secs(3);
 
-pub struct Monitoring<S: Store> {
-    node: Arc<Operations<S>>,
+pub struct Monitoring {
+    node: Arc<Operations>,
     metrics: Arc<Metrics>,
     shutdown: Shutdown,
     leaders: Leaders,
@@ -37,8 +36,8 @@ pub struct Monitoring<S: Store> {
     survey: Mutex<Survey>,
 }
 
-impl<S: Store> Monitoring<S> {
-    pub fn new(node: Arc<Operations<S>>, metrics: Arc<Metrics>, shutdown: Shutdown) -> Self {
+impl Monitoring {
+    pub fn new(node: Arc<Operations>, metrics: Arc<Metrics>, shutdown: Shutdown) -> Self {
         let (leaders, totals, expiry, survey) = Default::default();
         Self { node, metrics, shutdown, leaders, totals, expiry, survey }
     }
@@ -71,7 +70,7 @@ impl<S: Store> Monitoring<S> {
     }
 }
 
-impl<S: Store> Monitored for Monitoring<S> {
+impl Monitored for Monitoring {
     fn counted(&self) -> &Registry {
         &self.metrics.registry
     }

@@ -8,7 +8,6 @@ use std::time::Duration;
 
 use pi_proto::admin::v1::Alarm;
 use pi_proto::reason;
-use pi_raft::store::Store;
 use pi_transport::PeerError;
 use tokio::time::sleep;
 
@@ -34,7 +33,7 @@ impl Survey {
     }
 }
 
-pub async fn run<S: Store>(monitoring: Arc<Monitoring<S>>) -> anyhow::Result<()> {
+pub async fn run(monitoring: Arc<Monitoring>) -> anyhow::Result<()> {
     loop {
         let seen = monitoring.node.inspect().await;
         let is_removal = |silence: &PeerError| silence.reason.as_deref() == Some(reason::NODE_REMOVED);

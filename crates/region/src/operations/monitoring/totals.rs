@@ -8,7 +8,6 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use pi_raft::Threads;
-use pi_raft::store::Store;
 use pi_state::query::{self, SecretExpiry, TenantExpiries};
 use pi_types::TenantId;
 use tokio::time::sleep;
@@ -64,7 +63,7 @@ impl ExpiryCache {
     }
 }
 
-pub async fn count_totals<S: Store>(monitoring: Arc<Monitoring<S>>, threads: Threads) -> anyhow::Result<()> {
+pub async fn count_totals(monitoring: Arc<Monitoring>, threads: Threads) -> anyhow::Result<()> {
     let core = &monitoring.node.core;
     loop {
         let (started, state) = (Instant::now(), core.replica().read_stale());
@@ -75,7 +74,7 @@ pub async fn count_totals<S: Store>(monitoring: Arc<Monitoring<S>>, threads: Thr
     }
 }
 
-pub async fn count_expiry<S: Store>(monitoring: Arc<Monitoring<S>>, threads: Threads) -> anyhow::Result<()> {
+pub async fn count_expiry(monitoring: Arc<Monitoring>, threads: Threads) -> anyhow::Result<()> {
     let (core, mut cache) = (&monitoring.node.core, ExpiryCache::default());
     loop {
         let (started, state, revision) = (Instant::now(), core.replica().read_stale(), cache.revision);

@@ -17,7 +17,7 @@ fn store() -> std::sync::Arc<MemoryStore> {
     let record = pi_raft::store::LogRecord { index: 0, term: 1, bytes: codec::encode_entry(&entry) };
     store.append(&[record]).unwrap();
     let member = Member { store: StoreId::from_bytes([3; 16]), ..Member::default() };
-    found::found(&store, 1, [(1, member)].into()).unwrap();
+    found::found(store.clone(), 1, [(1, member)].into()).unwrap();
     store
 }
 
