@@ -42,7 +42,7 @@ impl Drop for Scratch {
 fn the_packages_are_complete_and_work_in_an_empty_debian() {
     let dir = Scratch::new("packages");
     if !dir.run("command -v dpkg-shlibdeps").status.success() {
-        println!("SKIPPED: dpkg-dev is not installed");
+        pi_test_report::skip("dpkg-dev is not installed");
         return;
     }
     // xz would take a minute. The umask must not show in the packages.
@@ -73,7 +73,9 @@ fn the_packages_are_complete_and_work_in_an_empty_debian() {
         assert!(dir.0.join(page).with_file_name(link.trim_end_matches([')', '#'])).exists(), "{found}");
     }
 
-    println!("{}", dir.ok(r#""$CARGO_MANIFEST_DIR/../deploy/debian/check.sh" out"#));
+    let installation = dir.ok(r#""$CARGO_MANIFEST_DIR/../deploy/debian/check.sh" out"#);
+    println!("{installation}");
+    pi_test_report::forward_skips(&installation);
 }
 
 /// Every document that the extracted programs and units name has been extracted, too.

@@ -164,7 +164,7 @@ mod tests {
         let at = dir.path().join("disk");
         let disk = match Disk::mount(&at) {
             Ok(disk) => disk,
-            Err(error) => return println!("skipped: {error:#}"),
+            Err(error) => return pi_test_report::skip(&format!("{error:#}")),
         };
         let mut file = File::create(at.join("log")).unwrap();
         file.write_all(b"synced").unwrap();

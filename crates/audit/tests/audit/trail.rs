@@ -361,7 +361,7 @@ async fn a_disabled_trail_accepts_and_discards_records() {
 #[tokio::test]
 async fn preallocated_space_stays_writable_on_a_full_disk() {
     let Some(disk) = SmallDisk::mount() else {
-        eprintln!("skipped: this needs root and tmpfs");
+        pi_test_report::skip("mounting a small disk needs root");
         return;
     };
     let dir = disk.path().join("audit");

@@ -95,7 +95,7 @@ fn a_file_of_another_user_is_refused_with_the_command() {
     let directory = directory();
     let path = file_of(&directory, &[1]);
     if std::os::unix::fs::chown(&path, Some(12_345), None).is_err() {
-        // Only root can change a file's owner.
+        pi_test_report::skip("changing a file's owner needs root");
         return;
     }
     let error = error(&path);

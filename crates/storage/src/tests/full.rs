@@ -48,7 +48,7 @@ impl Drop for Disk {
 #[test]
 fn the_reserve_lets_a_store_open_on_a_full_disk_without_data_loss() {
     let Some(disk) = Disk::of(96) else {
-        println!("skipped: this process may not mount a file system of its own; run the test as root");
+        pi_test_report::skip("mounting a small disk needs root");
         return;
     };
     RocksStore::format(disk.path(), &marker()).unwrap();

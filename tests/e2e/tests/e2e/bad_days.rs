@@ -22,7 +22,7 @@ const DISK_MIB: u64 = 288;
 /// are first in the tuple so that, once destructured, they are dropped last.
 async fn on_small_disks(name: &str, nodes: &[u64]) -> Option<(Vec<SmallDisk>, TestCluster)> {
     if let Some(why) = SmallDisk::skip_reason() {
-        println!("skipped: {why}");
+        pi_test_report::skip(why);
         return None;
     }
     let mut cluster = TestCluster::start(name, one_region).await.unwrap();
@@ -168,7 +168,7 @@ async fn full_disks_block_only_growth_until_space_is_freed() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_empty_node_is_small_and_deletes_and_restarts_on_a_full_disk() {
     if let Some(why) = SmallDisk::skip_reason() {
-        println!("skipped: {why}");
+        pi_test_report::skip(why);
         return;
     }
     let production_defaults = |spec: &mut pi_dev::Spec| {

@@ -21,6 +21,25 @@ fn all_servers_accept_the_configuration_in_deploy() {
     }
 }
 
+#[test]
+fn the_default_pull_timeout_is_30_minutes_with_a_runtime_and_24_hours_without() {
+    for (options, expected_ms) in [
+        ("", 86_400_000),
+        ("--cri=unix:///runtime.sock", 1_800_000),
+        ("--set=cri=unix:///runtime.sock", 1_800_000),
+        ("--cri=unix:///runtime.sock --set=pull.timeout_ms=86400000", 86_400_000),
+        ("--set=pull.timeout_ms=5000", 5_000),
+    ] {
+        let mut command = Command::new(pi_dev::bin_dir().unwrap().join("pi-kubelet"));
+        command.arg("--config").arg(root().join("deploy/config/pi-kubelet.toml")).arg("--dump-config");
+        let output = command.args(options.split_whitespace()).output().unwrap();
+        assert!(output.status.success(), "{options}: {output:?}");
+
+        let settings: toml::Table = String::from_utf8(output.stdout).unwrap().parse().unwrap();
+        assert_eq!(settings["pull"]["timeout_ms"].as_integer(), Some(expected_ms), "{options}");
+    }
+}
+
 /// The script has its own timeouts, and prints the checks that it skips because a tool is missing.
 #[test]
 fn units_manifests_and_the_compose_stack_pass_their_checks() {
@@ -29,5 +48,6 @@ fn units_manifests_and_the_compose_stack_pass_their_checks() {
     let output = command.stdin(Stdio::null()).output().unwrap();
     let printed = String::from_utf8_lossy(&output.stdout);
     println!("{printed}");
+    pi_test_report::forward_skips(&printed);
     assert!(output.status.success(), "{printed}{}", String::from_utf8_lossy(&output.stderr));
 }

@@ -127,7 +127,7 @@ async fn an_operator_lists_and_deletes_machines_and_sets_a_pod_quota() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_container_runtime_pulls_a_private_image_with_the_pods_secret() {
     if let Some(why) = Containerd::skip_reason() {
-        println!("SKIPPED: {why}");
+        pi_test_report::skip(why);
         return;
     }
     let runtime = Containerd::start().await.unwrap();

@@ -187,7 +187,7 @@ async fn update(client: &Client, name: &str, payload: Vec<u8>) {
 fn has_engine() -> bool {
     let there = Command::new("docker").arg("version").output().is_ok_and(|output| output.status.success());
     if !there {
-        println!("no Docker engine runs here: docker is left out");
+        pi_test_report::skip("the part with Docker: no engine answers");
     }
     there
 }

@@ -161,7 +161,7 @@ async fn every_panel_shows_something(prometheus: &Prometheus, fixture: &Fixture)
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_central_prometheus_fills_every_panel_and_alerts_only_on_failures() {
     if let Some(why) = Prometheus::skip_reason() {
-        println!("SKIPPED: {why}");
+        pi_test_report::skip(why);
         return;
     }
     let keys = tempfile::tempdir().unwrap();
@@ -223,7 +223,7 @@ async fn a_central_prometheus_fills_every_panel_and_alerts_only_on_failures() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_prometheus_on_each_machine_alerts_only_on_a_broken_region() {
     if let Some(why) = Prometheus::skip_reason() {
-        println!("SKIPPED: {why}");
+        pi_test_report::skip(why);
         return;
     }
     // A file in place of the directory: no backup succeeds until it is removed.
@@ -267,7 +267,7 @@ async fn a_prometheus_on_each_machine_alerts_only_on_a_broken_region() {
 #[test]
 fn every_alert_fires_when_it_should_and_names_the_next_command() {
     if let Some(why) = Prometheus::skip_reason() {
-        println!("SKIPPED: {why}");
+        pi_test_report::skip(why);
         return;
     }
     for line in [

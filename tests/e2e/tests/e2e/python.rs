@@ -44,7 +44,7 @@ async fn a_generated_python_client_signs_creates_reads_and_watches() {
     let python = match tokio::task::spawn_blocking(environment).await.unwrap() {
         Ok(python) => python,
         Err(error) => {
-            println!("SKIPPED: no Python with grpcio here (needs python3 and PyPI): {error:#}");
+            pi_test_report::skip(&format!("grpcio needs python3 and PyPI: {error:#}"));
             return;
         }
     };

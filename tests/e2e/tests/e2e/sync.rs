@@ -256,7 +256,7 @@ async fn sync_recovers_from_outages_of_kubernetes_and_pi() {
 async fn in_a_pod_a_sync_uses_its_service_account() {
     let can_mount = Command::new("unshare").args(["--mount", "true"]).stderr(Stdio::null()).status();
     if !can_mount.is_ok_and(|status| status.success()) {
-        println!("SKIPPED: this user cannot make mount namespaces");
+        pi_test_report::skip("creating a mount namespace needs root");
         return;
     }
     let cluster = shared().await.unwrap();
@@ -358,7 +358,7 @@ async fn exported_secrets_pass_kubectls_strict_validation() {
     let applied = match kubectl(&apply, &one).await.unwrap() {
         Ok(output) => output,
         Err(error) => {
-            println!("SKIPPED in part: kubectl does not run here: {error}");
+            pi_test_report::skip(&format!("the part with kubectl, which cannot be started: {error}"));
             return;
         }
     };

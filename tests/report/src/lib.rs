@@ -1,0 +1,37 @@
+//! Lines that a test prints even if it passes: what it skipped, and its random seed.
+//!
+//! The test harness hides what a passed test prints with `println!`. These functions write to the
+//! process's standard error directly. `cargo xtask test` repeats their lines at its end.
+
+use std::io::Write as _;
+
+/// Starts a line about a check that did not run. Shell scripts print the same word.
+pub const SKIPPED: &str = "SKIPPED ";
+/// Starts a line with a fact that is needed to repeat a test.
+pub const NOTE: &str = "NOTE ";
+
+/// Reports that the calling test, or a part of it, cannot run on this machine. In CI, this fails
+/// the run.
+pub fn skip(reason: &str) {
+    report(SKIPPED, reason);
+}
+
+/// Reports each skip in `output`, which a program or script of the calling test has printed.
+pub fn forward_skips(output: &str) {
+    output.lines().filter_map(|line| line.strip_prefix(SKIPPED)).for_each(skip);
+}
+
+/// Reports a fact that is needed to repeat the calling test, such as its seed.
+pub fn note(fact: &str) {
+    report(NOTE, fact);
+}
+
+fn report(kind: &str, text: &str) {
+    // The harness names each test's thread after the test.
+    let thread = std::thread::current();
+    let test = thread.name().unwrap_or("a test");
+
+    // A single write that starts a new line, because other tests write concurrently.
+    let line = format!("\n{kind}{test}: {}\n", text.replace('\n', " "));
+    std::io::stderr().write_all(line.as_bytes()).expect("a test's standard error is open");
+}
