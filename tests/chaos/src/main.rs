@@ -22,7 +22,7 @@ struct Arguments {
     /// How long to inject faults.
     #[arg(long, default_value_t = 10.0)]
     minutes: f64,
-    /// The short run of the test suite: one minute, one region, few faults.
+    /// The short run of the test suite: 90 s, one region, and ten faults that the seed selects.
     #[arg(long, conflicts_with_all = ["minutes", "fault"])]
     bounded: bool,
     /// Seed of all random choices. Default: the current time.
@@ -85,6 +85,8 @@ fn main() -> ExitCode {
     }
     plan.out = arguments.out;
     println!("chaos: {:.1} minute(s), seed {seed}", plan.time.as_secs_f64() / 60.0);
+    let faults: Vec<String> = plan.faults.iter().map(|kind| kind.name()).collect();
+    println!("faults: {}", faults.join(", "));
     let runtime = tokio::runtime::Runtime::new().expect("threads can be started");
     match runtime.block_on(run(plan, &mut |line| println!("{line}"))) {
         Ok(report) => {

@@ -10,6 +10,7 @@ use anyhow::{Context, Result};
 use futures::FutureExt as _;
 use pi_dev::Cluster;
 use pi_e2e::{Pi, TestCluster, await_equal_replicas, small_snapshots};
+use pi_test_report::SKIPPED;
 use pi_types::RegionName;
 use rand::rngs::SmallRng;
 use rand::seq::{IndexedRandom, SliceRandom};
@@ -28,6 +29,18 @@ use crate::report::{Minimums, Report};
 
 /// A region that is unavailable this long fails the run, which continues with the next fault.
 const GIVE_UP_AFTER: Duration = Duration::from_secs(60);
+
+/// The faults that expose most bugs. Every bounded run has them.
+const MAIN_FAULTS: [Kind; 6] = [
+    Kind::KillLeader,
+    Kind::CutPower,
+    Kind::PauseLeader,
+    Kind::CutLeader,
+    Kind::TransferLeader,
+    Kind::ReplaceNode,
+];
+/// How many of the other faults a bounded run draws by its seed.
+const DRAWN_FAULTS: usize = 4;
 
 /// The parameters of a run.
 #[derive(Clone, Debug)]
@@ -57,24 +70,21 @@ pub struct Plan {
 }
 
 impl Plan {
-    /// The test suite's run: one minute, one region, and the faults that expose most bugs. It must
+    /// The test suite's run: 90 s, one region, the main faults and some that `seed` draws. It must
     /// pass on two busy cores, so the recovery limit is generous.
     #[must_use]
     pub fn bounded(seed: u64) -> Self {
+        let mut others = Kind::ALL.to_vec();
+        others.retain(|kind| !MAIN_FAULTS.contains(kind));
+        others.shuffle(&mut SmallRng::seed_from_u64(seed));
+
         Self {
             seed,
-            time: Duration::from_secs(55),
+            time: Duration::from_secs(90),
             regions: 1,
             gateways: 2,
             load: Shape { tenants: 6, clients: 3, pause: Duration::from_millis(20) },
-            faults: vec![
-                Kind::KillLeader,
-                Kind::CutPower,
-                Kind::PauseLeader,
-                Kind::CutLeader,
-                Kind::TransferLeader,
-                Kind::ReplaceNode,
-            ],
+            faults: [&MAIN_FAULTS, &others[..DRAWN_FAULTS]].concat(),
             hold_max: Duration::from_secs(3),
             calm_max: Duration::from_secs(1),
             served_within: Duration::from_secs(30),
@@ -131,14 +141,12 @@ pub async fn run(mut plan: Plan, progress: &mut (dyn FnMut(&str) + Send)) -> Res
     })
     .await?;
     let disks = disks.unwrap_or_else(|error: anyhow::Error| {
-        progress(&format!(
-            "left out, because no disk can be mounted: power cuts, full and stalled disks ({error:#})"
-        ));
+        progress(&format!("{SKIPPED}power cuts, full and stalled disks: cannot mount a disk ({error:#})"));
         plan.faults.retain(|kind| !kind.needs_disk());
         BTreeMap::new()
     });
     let kernels = kernels.transpose().unwrap_or_else(|error| {
-        progress(&format!("left out: lost pages, wrong clocks, failing and slow syncs ({error:#})"));
+        progress(&format!("{SKIPPED}lost pages, wrong clocks, failing and slow syncs: {error:#}"));
         plan.faults.retain(|kind| !kind.needs_kernels());
         None
     });

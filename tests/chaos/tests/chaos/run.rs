@@ -1,20 +1,34 @@
 //! A short chaos run for the test suite.
 
+use std::collections::BTreeSet;
 use std::process::Command;
 
+use pi_chaos::nemesis::Kind;
+use pi_chaos::run::Plan;
 use pi_dev::bin_dir;
 
 #[test]
-fn guarantees_hold_under_kills_pauses_and_partitions() {
+fn guarantees_hold_under_the_main_faults_and_some_drawn_by_a_seed() {
+    let seed = std::env::var("PI_CHAOS_SEED").map_or_else(|_| rand::random(), |seed| seed.parse().unwrap());
+    let faults: Vec<String> = Plan::bounded(seed).faults.into_iter().map(Kind::name).collect();
+    pi_test_report::note(&format!("PI_CHAOS_SEED={seed} selects: {}", faults.join(", ")));
+
     // A child process gets its own mount namespace, so its disks vanish when it exits.
     let mut chaos = Command::new(bin_dir().unwrap().join("pi-chaos"));
-    chaos.arg("--bounded");
-    if let Ok(seed) = std::env::var("PI_CHAOS_SEED") {
-        chaos.args(["--seed", &seed]);
-    }
+    chaos.args(["--bounded", "--seed", &seed.to_string()]);
     let output = chaos.output().expect("cargo build --workspace --bins has been run");
+
     let stdout = String::from_utf8_lossy(&output.stdout);
     println!("{stdout}{}", String::from_utf8_lossy(&output.stderr));
-    assert!(output.status.success(), "to repeat the run, set PI_CHAOS_SEED to the seed in the last line");
+    pi_test_report::forward_skips(&stdout);
+    assert!(output.status.success(), "to repeat the run: PI_CHAOS_SEED={seed} cargo xtask test --all run::");
     assert!(stdout.lines().last().is_some_and(|line| line.starts_with("chaos: passed; ")));
+}
+
+#[test]
+fn the_seed_decides_the_faults_and_fifty_seeds_cover_every_kind() {
+    assert_eq!(Plan::bounded(7).faults, Plan::bounded(7).faults);
+
+    let drawn: BTreeSet<Kind> = (0..50).flat_map(|seed| Plan::bounded(seed).faults).collect();
+    assert_eq!(drawn, BTreeSet::from(Kind::ALL));
 }
