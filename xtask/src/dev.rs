@@ -4,19 +4,28 @@ use std::process::Command;
 
 use anyhow::Result;
 
-use crate::step;
+use crate::step::{self, Profile};
 
-/// The packages of the programs that a cluster consists of.
-const PROGRAMS: [&str; 5] = ["pi-cli", "pi-region", "pi-gateway", "pi-kubelet", "pi-dev"];
+/// The programs for users and operators.
+pub const PROGRAMS: [&str; 7] = [
+    "pi",
+    "pi-region",
+    "pi-gateway",
+    "pi-kubelet",
+    "pi-dev",
+    "docker-credential-pi",
+    "pi-credential-provider",
+];
 
 /// Builds the programs, then runs `pi-dev up` and `pi-dev demo`.
 ///
 /// # Errors
 /// The build, the start or the demonstration failed.
 pub fn run(args: &[String]) -> Result<()> {
-    step::announce_slow_build();
-    let mut build = step::cargo(&["build", "--profile=quick", "--locked", "--bins"]);
-    step::run("build", build.args(PROGRAMS.map(|name| format!("--package={name}"))))?;
+    let mut targets = vec![Profile::Quick.option()];
+    targets.extend(PROGRAMS.into_iter().flat_map(|name| ["--bin", name]));
+    step::build(&targets)?;
+
     let pi_dev = step::bin_dir("quick")?.join("pi-dev");
     step::run("start the cluster", Command::new(&pi_dev).args(["up", "--detach"]).args(args))?;
     let dir: Vec<&String> = match args.iter().position(|arg| arg == "--dir") {

@@ -2,6 +2,7 @@
 
 mod bench;
 mod chaos;
+mod compat;
 mod dev;
 mod fuzz;
 mod package;
@@ -14,6 +15,7 @@ mod verify;
 use std::process::ExitCode;
 
 use setup::Purpose::{Build, Demo, Test};
+use step::Profile;
 
 const USAGE: &str = "\
 Usage: cargo xtask <TASK>
@@ -21,7 +23,11 @@ Usage: cargo xtask <TASK>
 Tasks:
   dev [-- ARGS…]      build, start a two-region cluster on this machine and show it at work
                       (ARGS go to `pi-dev up`, such as --dir DIR)
-  test [FILTER]       verify, build and run every test
+  test                the tests of all crates and the main job; reuses the build of dev, needs no root
+  test --all          every check and test, as in CI, with optimised programs
+  test [--all] [--nocapture] FILTER…
+                      only the tests with FILTER in their name
+  compat COMMIT|DIR   old and new programs together, and a rolling upgrade from that release
   verify              read-only checks: format, repository rules, lints, dependencies
   fix                 format and apply the lints' suggestions
   package [--out DIR] [--bin-dir DIR]
@@ -43,8 +49,9 @@ fn main() -> ExitCode {
     let rest: Vec<String> = args.filter(|arg| arg != "--").collect();
     let done = match task.as_str() {
         "dev" => setup::run(Demo).and_then(|()| dev::run(&rest)),
-        "test" => setup::run(Test).and_then(|()| test::run(&rest)),
-        "verify" => setup::run(Build).and_then(|()| verify::run()),
+        "test" => test::run(&rest),
+        "compat" => setup::run(Demo).and_then(|()| compat::run(&rest)),
+        "verify" => setup::run(Build).and_then(|()| verify::run(Profile::Quick)),
         "fix" => setup::run(Build).and_then(|()| verify::fix()),
         "package" => setup::run(Build).and_then(|()| package::run(&rest)),
         "bench" => setup::run(Build).and_then(|()| bench::run(&rest)),

@@ -27,9 +27,9 @@ const RUNTIME: &str = "containerd";
 pub enum Purpose {
     /// Compile the programs.
     Build,
-    /// Run the demonstration.
+    /// Run the demonstration or the quick tests.
     Demo,
-    /// Run the tests.
+    /// Run all tests.
     Test,
 }
 

@@ -9,7 +9,26 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, bail};
 
 /// How often a long step reports that it still runs.
-const PROGRESS_EVERY: Duration = Duration::from_secs(60);
+pub const PROGRESS_EVERY: Duration = Duration::from_secs(60);
+
+/// A profile of `Cargo.toml` in which tests run.
+#[derive(Clone, Copy)]
+pub enum Profile {
+    /// No optimisation: the shortest build.
+    Quick,
+    /// Cargo's `dev`: fast enough for simulation, chaos and fuzzing.
+    Optimised,
+}
+
+impl Profile {
+    /// Cargo's option for this profile.
+    pub fn option(self) -> &'static str {
+        match self {
+            Self::Quick => "--profile=quick",
+            Self::Optimised => "--profile=dev",
+        }
+    }
+}
 
 /// The workspace root. Read at run time, since checkouts with one target directory share this
 /// binary.
@@ -47,6 +66,11 @@ pub fn run(what: &str, command: &mut Command) -> Result<()> {
     Ok(())
 }
 
+/// Formats a duration like `9 min 5 s`.
+pub fn minutes_and_seconds(duration: Duration) -> String {
+    format!("{} min {} s", duration.as_secs() / 60, duration.as_secs() % 60)
+}
+
 /// Prints once that the first build is slow.
 pub fn announce_slow_build() {
     static ANNOUNCED: Once = Once::new();
@@ -58,7 +82,12 @@ pub fn announce_slow_build() {
 /// Builds `targets` of the whole workspace, so that all tasks use the same features and artifacts.
 pub fn build(targets: &[&str]) -> Result<()> {
     announce_slow_build();
-    run("build", cargo(&["build", "--workspace", "--locked"]).args(targets))
+    run("build", &mut build_command(targets))
+}
+
+/// The command of [`build`].
+pub fn build_command(targets: &[&str]) -> Command {
+    cargo(&[&["build", "--workspace", "--locked"], targets].concat())
 }
 
 /// Runs a command that must succeed, and returns its standard output.

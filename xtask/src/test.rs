@@ -1,23 +1,163 @@
-//! Builds and runs every test.
+//! `cargo xtask test`: builds the tests and runs the quick ones, those that match a filter, or all.
 
-use anyhow::Result;
+mod program;
+mod quick;
+mod runner;
+mod summary;
 
-use crate::{step, verify};
+use std::time::Instant;
 
-/// Verifies, builds the binaries that end-to-end tests start, and runs all tests (or those that
-/// match a filter).
+use anyhow::{Result, bail, ensure};
+
+use self::program::Program;
+use self::runner::Job;
+use self::summary::{SkipPolicy, Summary};
+use crate::setup::{self, Purpose};
+use crate::step::{self, Profile};
+use crate::verify;
+
+/// The command line of the task.
+#[derive(Debug, Default, PartialEq, Eq)]
+struct Options {
+    /// `--all`: use optimised programs, and run every check and test.
+    all: bool,
+    /// Run only the tests whose names contain one of these texts, and no other check.
+    filters: Vec<String>,
+    /// `--nocapture`: show what passed tests print.
+    show_output: bool,
+    /// Other options, for the test harness.
+    harness_options: Vec<String>,
+}
+
+impl Options {
+    fn parse(args: &[String]) -> Result<Self> {
+        let mut options = Self::default();
+        for arg in args {
+            match arg.as_str() {
+                "--all" => options.all = true,
+                "--nocapture" | "--no-capture" | "--show-output" => options.show_output = true,
+                "--exact" => options.harness_options.push(arg.clone()),
+                other if other.starts_with('-') => {
+                    bail!("unknown option {other}. Usage: cargo xtask test [--all] [--nocapture] [FILTER…]")
+                }
+                _ => options.filters.push(arg.clone()),
+            }
+        }
+        Ok(options)
+    }
+}
+
+/// Runs the checks and tests that `args` select.
 ///
 /// # Errors
-/// A check, the build or a test failed.
-pub fn run(filter: &[String]) -> Result<()> {
-    if filter.is_empty() {
-        verify::run()?;
+/// A check, the build or a test failed, or a test was skipped in CI.
+pub fn run(args: &[String]) -> Result<()> {
+    let begun = Instant::now();
+    let options = Options::parse(args)?;
+    let profile = if options.all { Profile::Optimised } else { Profile::Quick };
+    setup::run(if options.all { Purpose::Test } else { Purpose::Demo })?;
+
+    // The checks come first, because they fail sooner than the build of all tests.
+    let is_whole_run = options.filters.is_empty();
+    if is_whole_run && options.all {
+        verify::run(profile)?;
+        verify::documentation(profile)?;
+    } else if is_whole_run {
+        verify::format()?;
     }
-    step::build(&["--bins", "--tests"])?;
-    let mut test = step::cargo(&["test", "--workspace", "--tests", "--locked", "--no-fail-fast"]);
-    test.env("PI_BIN_DIR", step::bin_dir("debug")?);
-    if !filter.is_empty() {
-        test.arg("--").args(filter);
+
+    let programs = Program::build_all(profile)?;
+    if is_whole_run && options.all {
+        let doctests = ["test", "--quiet", "--workspace", "--doc", "--locked", profile.option()];
+        step::run("doctests", &mut step::cargo(&doctests))?;
     }
-    step::run("tests", &mut test)
+
+    let jobs = select(&programs, &options)?;
+    let mut summary = Summary::default();
+    runner::run(jobs, &mut summary)?;
+
+    eprintln!("\nThe run took {}.", step::minutes_and_seconds(begun.elapsed()));
+    if is_whole_run && !options.all {
+        let total: usize = programs.iter().map(|program| program.tests.len()).sum();
+        let left = total - summary.tests_run();
+        eprintln!("`cargo xtask test --all` adds {left} slower tests, the linter and the documentation.");
+    }
+    summary.conclude(SkipPolicy::from_environment())
+}
+
+/// Runs the tests of [`crate::compat`] with the released programs in `released`.
+///
+/// # Errors
+/// The build or a test failed.
+pub fn run_against_release(released: &std::path::Path) -> Result<()> {
+    let programs = Program::build_all(Profile::Quick)?;
+    let options = Options { filters: vec!["compat::".to_owned()], show_output: true, ..Options::default() };
+    let mut jobs = select(&programs, &options)?;
+    for job in &mut jobs {
+        job.command.env("PI_RELEASED_BIN_DIR", released);
+    }
+
+    let mut summary = Summary::default();
+    runner::run(jobs, &mut summary)?;
+    summary.conclude(SkipPolicy::from_environment())
+}
+
+/// One job for each program that has selected tests.
+fn select(programs: &[Program], options: &Options) -> Result<Vec<Job>> {
+    let mut jobs = Vec::new();
+    for program in programs {
+        let filters = if options.all || !options.filters.is_empty() {
+            Some(options.filters.clone())
+        } else {
+            quick::filters(program)?
+        };
+        let Some(filters) = filters else { continue };
+        let has_tests = filters.iter().any(|filter| program.has_test(filter));
+        if program.tests.is_empty() || !filters.is_empty() && !has_tests {
+            continue;
+        }
+
+        let mut job = Job::new(program);
+        job.command.args(&filters).args(&options.harness_options);
+        if options.show_output {
+            job.show_output();
+        }
+        if !options.all {
+            // Tests with thousands of random cases run fewer in unoptimised programs.
+            job.command.env("PI_TEST_QUICK", "1");
+        }
+        jobs.push(job);
+    }
+    ensure!(!jobs.is_empty(), "no test has {} in its name", options.filters.join(" or "));
+    Ok(jobs)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn parse(line: &str) -> Result<Options> {
+        Options::parse(&line.split(' ').map(str::to_owned).collect::<Vec<_>>())
+    }
+
+    fn selected(programs: &[Program], line: &str) -> Result<Vec<String>> {
+        Ok(select(programs, &parse(line)?)?.into_iter().map(|job| job.name).collect())
+    }
+
+    #[test]
+    fn a_misspelt_option_is_refused_instead_of_running_fewer_tests() {
+        assert!(parse("--al").unwrap_err().to_string().starts_with("unknown option --al."));
+    }
+
+    #[test]
+    fn all_selects_every_program_and_a_filter_only_those_with_a_match() {
+        let programs = [
+            Program::example("crates/state", "state", &["model::quota_holds"]),
+            Program::example("tests/chaos", "chaos", &["run::guarantees_hold"]),
+        ];
+
+        assert_eq!(selected(&programs, "--all").unwrap(), ["crates/state state", "tests/chaos chaos"]);
+        assert_eq!(selected(&programs, "guarantees").unwrap(), ["tests/chaos chaos"]);
+        assert_eq!(selected(&programs, "qouta").unwrap_err().to_string(), "no test has qouta in its name");
+    }
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use anyhow::{Context, Result, bail};
 
-use crate::step;
+use crate::step::{self, Profile};
 
 /// Licences a dependency may have: permissive, or weak copyleft at file level. A package with an
 /// `OR` needs one of them, one with an `AND` needs all.
@@ -32,15 +32,36 @@ const LICENCES: &[&str] = &[
 ///
 /// # Errors
 /// A check failed.
-pub fn run() -> Result<()> {
-    step::run("format (cargo fmt --check)", &mut step::cargo(&["fmt", "--all", "--check"]))?;
+pub fn run(profile: Profile) -> Result<()> {
+    format()?;
+
     // Only this package, whose dependencies `cargo xtask` has already built with the same features.
     let tidy = ["test", "--quiet", "--package=xtask", "--test=tidy", "--locked"];
     step::run("repository rules (xtask/tests/tidy.rs)", &mut step::cargo(&tidy))?;
+
+    // Clippy needs the output of build scripts, RocksDB included. It shares them with `profile`.
     step::announce_slow_build();
-    let clippy = ["clippy", "--workspace", "--all-targets", "--locked", "--", "-D", "warnings"];
+    let clippy =
+        ["clippy", "--workspace", "--all-targets", "--locked", profile.option(), "--", "-D", "warnings"];
     step::run("lints (cargo clippy)", &mut step::cargo(&clippy))?;
     dependencies().context("dependency policy (xtask/src/verify.rs)")
+}
+
+/// Checks the format of all Rust files.
+///
+/// # Errors
+/// A file is not formatted.
+pub fn format() -> Result<()> {
+    step::run("format (cargo fmt --check)", &mut step::cargo(&["fmt", "--all", "--check"]))
+}
+
+/// Builds the API documentation. After [`run`] with the same profile, no dependency is compiled.
+///
+/// # Errors
+/// Rustdoc warns, for example about a broken link.
+pub fn documentation(profile: Profile) -> Result<()> {
+    let mut doc = step::cargo(&["doc", "--workspace", "--lib", "--no-deps", "--locked", profile.option()]);
+    step::run("documentation (cargo doc)", doc.arg("--keep-going").env("RUSTDOCFLAGS", "-D warnings"))
 }
 
 /// Formats and applies what clippy suggests.
@@ -49,7 +70,7 @@ pub fn run() -> Result<()> {
 /// A command failed.
 pub fn fix() -> Result<()> {
     let clippy = ["clippy", "--workspace", "--all-targets", "--fix", "--allow-dirty", "--allow-staged"];
-    step::run("cargo clippy --fix", &mut step::cargo(&clippy))?;
+    step::run("cargo clippy --fix", step::cargo(&clippy).arg(Profile::Quick.option()))?;
     step::run("cargo fmt", &mut step::cargo(&["fmt", "--all"]))
 }
 

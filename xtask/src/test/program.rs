@@ -1,0 +1,96 @@
+//! Builds the test programs and lists their tests.
+
+use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
+
+use anyhow::{Context, Result};
+use serde_json::Value;
+
+use crate::step::{self, Profile};
+
+/// An executable with tests.
+pub struct Program {
+    /// The package's directory, relative to the workspace: `crates/state`.
+    pub package: PathBuf,
+    /// The name of the integration test, or `unit`.
+    pub target: String,
+    /// The names of its tests, without the ignored ones.
+    pub tests: Vec<String>,
+    executable: PathBuf,
+}
+
+impl Program {
+    /// Builds all test programs, and the programs that they start.
+    pub fn build_all(profile: Profile) -> Result<Vec<Self>> {
+        let targets = ["--bins", "--tests", profile.option()];
+        step::build(&targets)?;
+
+        // Everything is built, so this call only lists the files.
+        let messages = step::output(step::build_command(&targets).arg("--message-format=json"))?;
+        let mut programs = Vec::new();
+        for line in String::from_utf8(messages)?.lines() {
+            let message: Value = serde_json::from_str(line)?;
+            if message["profile"]["test"] == true {
+                programs.push(Self::from_artifact(&message)?);
+            }
+        }
+        programs.sort_by_key(Self::name);
+        Ok(programs)
+    }
+
+    fn from_artifact(artifact: &Value) -> Result<Self> {
+        let text = |pointer: &str| {
+            let value = artifact.pointer(pointer).and_then(Value::as_str);
+            value.with_context(|| format!("cargo's message about a test program has no {pointer}"))
+        };
+        let manifest = Path::new(text("/manifest_path")?).strip_prefix(step::root())?;
+        let is_integration_test = text("/target/kind/0")? == "test";
+
+        let mut program = Self {
+            package: manifest.parent().context("a manifest is in a directory")?.to_owned(),
+            target: if is_integration_test { text("/target/name")? } else { "unit" }.to_owned(),
+            tests: Vec::new(),
+            executable: text("/executable")?.into(),
+        };
+        let ignored = program.list(&["--ignored"])?;
+        program.tests = program.list(&[])?;
+        program.tests.retain(|test| !ignored.contains(test));
+        Ok(program)
+    }
+
+    fn list(&self, options: &[&str]) -> Result<Vec<String>> {
+        let listed = String::from_utf8(step::output(self.command().arg("--list").args(options))?)?;
+        Ok(listed.lines().filter_map(|line| line.strip_suffix(": test")).map(str::to_owned).collect())
+    }
+
+    /// The name in the output: `crates/state unit`.
+    pub fn name(&self) -> String {
+        format!("{} {}", self.package.display(), self.target)
+    }
+
+    /// Whether the name of a test contains `filter`.
+    pub fn has_test(&self, filter: &str) -> bool {
+        self.tests.iter().any(|test| test.contains(filter))
+    }
+
+    /// Starts the program like `cargo test`, in its package's directory.
+    pub fn command(&self) -> Command {
+        let package = step::root().join(&self.package);
+        let mut command = Command::new(&self.executable);
+        command.current_dir(&package).env("CARGO_MANIFEST_DIR", &package).stdin(Stdio::null());
+
+        // Without this variable, tests start the programs that were built with them.
+        command.env_remove("PI_BIN_DIR");
+        command
+    }
+
+    #[cfg(test)]
+    pub fn example(package: &str, target: &str, tests: &[&str]) -> Self {
+        Self {
+            package: package.into(),
+            target: target.to_owned(),
+            tests: tests.iter().map(|&test| test.to_owned()).collect(),
+            executable: "true".into(),
+        }
+    }
+}

@@ -1,0 +1,208 @@
+//! Reads the output of test programs, and prints the last lines of a run: what was skipped and why,
+//! and what failed.
+
+use std::collections::BTreeSet;
+use std::fmt;
+use std::process::Output;
+
+use anyhow::{Result, ensure};
+use pi_test_report::{NOTE, SKIPPED};
+
+/// The result of one test program.
+pub struct Outcome {
+    /// The name of the program.
+    pub program: String,
+    /// The names of the failed tests, or the exit status of a program that crashed.
+    pub failures: Vec<String>,
+    /// Tests that ran completely and passed.
+    passed: usize,
+    /// Tests that skipped all or some of their checks.
+    skipped: usize,
+    /// `test: reason` for each skip.
+    skips: BTreeSet<String>,
+    /// `test: fact` for each note.
+    notes: BTreeSet<String>,
+}
+
+impl Outcome {
+    /// Reads the lines of the test harness and of `pi_test_report`.
+    pub fn read(program: String, output: &Output) -> Self {
+        let stdout = String::from_utf8_lossy(&output.stdout);
+        let stderr = String::from_utf8_lossy(&output.stderr);
+        let reported = |kind: &str| -> BTreeSet<String> {
+            stderr.lines().filter_map(|line| line.strip_prefix(kind)).map(str::to_owned).collect()
+        };
+        let skips = reported(SKIPPED);
+
+        let mut failures = Vec::new();
+        if !output.status.success() {
+            let failed =
+                stdout.lines().filter_map(|line| line.strip_prefix("test ")?.strip_suffix(" ... FAILED"));
+            failures.extend(failed.map(str::to_owned));
+            if failures.is_empty() {
+                failures.push(format!("the program ended with {}", output.status));
+            }
+        }
+
+        // The harness counts a test that skipped its checks as passed.
+        let mut skipped: BTreeSet<&str> =
+            skips.iter().filter_map(|skip| Some(skip.split_once(": ")?.0)).collect();
+        skipped.retain(|test| !failures.iter().any(|failed| failed == test));
+        let skipped = skipped.len();
+        let passed = passed_by_harness(&stdout).unwrap_or(0).saturating_sub(skipped);
+
+        Self { program, failures, passed, skipped, skips, notes: reported(NOTE) }
+    }
+}
+
+/// The number in the last line like `test result: ok. 12 passed; 0 failed; …`.
+fn passed_by_harness(stdout: &str) -> Option<usize> {
+    let result = stdout.lines().rev().find_map(|line| line.strip_prefix("test result: "))?;
+    result.split(' ').nth(1)?.parse().ok()
+}
+
+impl fmt::Display for Outcome {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}: {} passed", self.program, self.passed)?;
+        if self.skipped > 0 {
+            write!(f, ", {} skipped", self.skipped)?;
+        }
+        if !self.failures.is_empty() {
+            write!(f, ", {} FAILED", self.failures.len())?;
+        }
+        Ok(())
+    }
+}
+
+/// What a skipped test means for the run.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum SkipPolicy {
+    /// The run lists the skip and passes.
+    List,
+    /// The run lists the skip and fails.
+    Fail,
+}
+
+impl SkipPolicy {
+    /// A skip fails the run in CI, where the variable `CI` is set.
+    pub fn from_environment() -> Self {
+        match std::env::var("CI").unwrap_or_default().as_str() {
+            "" | "0" | "false" => Self::List,
+            _ => Self::Fail,
+        }
+    }
+}
+
+/// The results of all programs of a run.
+#[derive(Default)]
+pub struct Summary(Vec<Outcome>);
+
+impl Summary {
+    /// Adds the result of a program.
+    pub fn add(&mut self, outcome: Outcome) {
+        self.0.push(outcome);
+    }
+
+    /// The number of tests that were started.
+    pub fn tests_run(&self) -> usize {
+        self.sum(|outcome| outcome.passed + outcome.skipped + outcome.failures.len())
+    }
+
+    /// Prints the summary.
+    ///
+    /// # Errors
+    /// A test failed, or was skipped against `policy`.
+    pub fn conclude(&self, policy: SkipPolicy) -> Result<()> {
+        println!("{self}");
+
+        let failed = self.sum(|outcome| outcome.failures.len());
+        ensure!(failed == 0, "{failed} failed. To repeat one: cargo xtask test [--all] NAME");
+        let skipped = self.sum(|outcome| outcome.skipped);
+        ensure!(skipped == 0 || policy == SkipPolicy::List, "{skipped} skipped. CI must run every test");
+        Ok(())
+    }
+
+    fn sum(&self, count: impl Fn(&Outcome) -> usize) -> usize {
+        self.0.iter().map(count).sum()
+    }
+}
+
+impl fmt::Display for Summary {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        for Outcome { program, notes, .. } in &self.0 {
+            notes.iter().try_for_each(|note| writeln!(f, "{NOTE}{program}, {note}"))?;
+        }
+        for Outcome { program, skips, .. } in &self.0 {
+            skips.iter().try_for_each(|skip| writeln!(f, "{SKIPPED}{program}, {skip}"))?;
+        }
+        for Outcome { program, failures, .. } in &self.0 {
+            failures.iter().try_for_each(|failure| writeln!(f, "FAILED {program}, {failure}"))?;
+        }
+
+        let passed = self.sum(|outcome| outcome.passed);
+        let failed = self.sum(|outcome| outcome.failures.len());
+        let skipped = self.sum(|outcome| outcome.skipped);
+        write!(f, "{passed} passed, {failed} failed, {skipped} skipped")
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::os::unix::process::ExitStatusExt as _;
+    use std::process::{Command, ExitStatus};
+
+    use super::*;
+
+    const CHILD: &str = "PI_XTASK_TEST_CHILD";
+
+    fn summary_of(output: &Output) -> Summary {
+        Summary(vec![Outcome::read("xtask unit".to_owned(), output)])
+    }
+
+    /// Runs the test `name` again in a real harness, with [`CHILD`] set.
+    fn run_as_child(name: &str) -> Output {
+        let mut child = Command::new(std::env::current_exe().unwrap());
+        child.args([name, "--test-threads=2"]).env(CHILD, "1").output().unwrap()
+    }
+
+    #[test]
+    fn a_skip_is_listed_and_fails_only_ci() {
+        if std::env::var_os(CHILD).is_some() {
+            pi_test_report::note("seed 7");
+            pi_test_report::skip("it needs root");
+            return pi_test_report::forward_skips("ok\nSKIPPED compose: no Docker\n");
+        }
+
+        let summary = summary_of(&run_as_child("a_skip_is_listed_and_fails_only_ci"));
+
+        let test = "xtask unit, test::summary::tests::a_skip_is_listed_and_fails_only_ci";
+        let expected = format!(
+            "NOTE {test}: seed 7\nSKIPPED {test}: compose: no Docker\nSKIPPED {test}: it needs root\n\
+             0 passed, 0 failed, 1 skipped"
+        );
+        assert_eq!(summary.to_string(), expected);
+        assert!(summary.conclude(SkipPolicy::List).is_ok());
+        assert!(summary.conclude(SkipPolicy::Fail).is_err());
+    }
+
+    #[test]
+    fn a_failed_test_is_named_and_fails_the_run() {
+        assert!(std::env::var_os(CHILD).is_none(), "the child fails on purpose");
+
+        let summary = summary_of(&run_as_child("a_failed_test_is_named_and_fails_the_run"));
+
+        let expected = "FAILED xtask unit, test::summary::tests::a_failed_test_is_named_and_fails_the_run\n\
+                        0 passed, 1 failed, 0 skipped";
+        assert_eq!(summary.to_string(), expected);
+        assert!(summary.conclude(SkipPolicy::List).is_err());
+    }
+
+    #[test]
+    fn a_program_that_crashes_fails_the_run() {
+        let stdout = b"running 2 tests\ntest first ... ok\n".to_vec();
+        let summary = summary_of(&Output { status: ExitStatus::from_raw(6), stdout, stderr: Vec::new() });
+
+        assert!(summary.to_string().contains("ended with signal: 6"), "{summary}");
+        assert!(summary.conclude(SkipPolicy::List).is_err());
+    }
+}
