@@ -20,6 +20,10 @@ use crate::plan::Policy;
 
 /// Prefix of environment variables: `PI_KUBELET_REGION`, `PI_KUBELET_PULL__CONCURRENT`.
 pub const ENV_PREFIX: &str = "PI_KUBELET";
+/// Default of `pull.timeout_ms` if the kubelet pulls: 24 hours.
+const OWN_PULL_TIMEOUT_MS: u64 = 86_400_000;
+/// Default of `pull.timeout_ms` if a container runtime pulls: 30 minutes.
+const RUNTIME_PULL_TIMEOUT_MS: u64 = 1_800_000;
 
 /// The whole configuration file.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -106,8 +110,10 @@ pub struct Pull {
     /// A pull fails if the registry sends no data for this many milliseconds. A slow pull
     /// continues. Does not apply to pulls by a container runtime.
     pub progress_timeout_ms: u64,
-    /// Maximum total duration of one pull, in milliseconds, even if it makes progress.
-    pub timeout_ms: u64,
+    /// Maximum total duration of one pull, in milliseconds, even if it makes progress. With `cri`
+    /// the default is 1800000 (30 minutes), because only this limit detects a hung runtime.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub timeout_ms: Option<u64>,
     /// Maximum total size of an image's layers and configuration, in bytes. Does not apply to pulls
     /// by a container runtime.
     pub image_bytes_max: u64,
@@ -134,7 +140,7 @@ impl Default for Pull {
             retry_max_ms: 300_000,
             concurrent: 4,
             progress_timeout_ms: 300_000,
-            timeout_ms: 86_400_000,
+            timeout_ms: None,
             image_bytes_max: 10 << 30,
             registry_ca: None,
             insecure_registries: Vec::new(),
@@ -197,7 +203,7 @@ impl Settings for Config {
             ("pull.retry_max_ms", self.pull.retry_max_ms, 3_600_000),
             ("pull.concurrent", self.pull.concurrent as u64, 1_000),
             ("pull.progress_timeout_ms", self.pull.progress_timeout_ms, 86_400_000),
-            ("pull.timeout_ms", self.pull.timeout_ms, 86_400_000),
+            ("pull.timeout_ms", self.pull_timeout_ms(), 86_400_000),
             ("pull.image_bytes_max", self.pull.image_bytes_max, 1 << 50),
         ] {
             problems.within(key, value, 1..=max);
@@ -217,6 +223,21 @@ impl Settings for Config {
 }
 
 impl Config {
+    /// Applies the option `--cri` and fills in the default that depends on it, so that
+    /// `--dump-config` shows the effective values.
+    #[must_use]
+    pub fn with_cri_option(mut self, cri: Option<String>) -> Self {
+        self.cri = cri.or(self.cri);
+        self.pull.timeout_ms = Some(self.pull_timeout_ms());
+        self
+    }
+
+    /// The value of `pull.timeout_ms`, or its default for the program that pulls.
+    pub fn pull_timeout_ms(&self) -> u64 {
+        let default = if self.cri.is_some() { RUNTIME_PULL_TIMEOUT_MS } else { OWN_PULL_TIMEOUT_MS };
+        self.pull.timeout_ms.unwrap_or(default)
+    }
+
     /// The delays between retries. Cannot fail for a configuration that was loaded.
     pub fn policy(&self) -> Result<Policy, backoff::Invalid> {
         let backoff = |initial_ms, max_ms, jitter| {

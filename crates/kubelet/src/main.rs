@@ -24,7 +24,7 @@ fn main() -> ExitCode {
 
 fn run(Arguments { source, cri }: Arguments) -> anyhow::Result<()> {
     let dump_config = source.dump_config;
-    let load = move || source.load(ENV_PREFIX).map(|it: Config| Config { cri: cri.clone().or(it.cri), ..it });
+    let load = move || source.load(ENV_PREFIX).map(|config: Config| config.with_cri_option(cri.clone()));
     let config = load()?;
     if dump_config {
         print!("{}", config::dump(&config));

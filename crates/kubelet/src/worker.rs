@@ -97,7 +97,7 @@ impl Worker {
         let secrets: Vec<_> = keys.iter().filter_map(|key| self.secrets().get(key).cloned()).collect();
         tracing::info!(tenant = %pod.tenant, pod = %pod.uid, image = image.name, "pulling");
         let pull = self.puller.pull(&image, &secrets, keys.len() - secrets.len());
-        let limit = Duration::from_millis(self.context.config.pull.timeout_ms);
+        let limit = Duration::from_millis(self.context.config.pull_timeout_ms());
         let result = timeout(limit, hold(permit, PERMIT_TIME, pull)).await.unwrap_or_else(|_| {
             Err(PullFailure::new(format!(
                 "the pull took longer than {} s (pull.timeout_ms)",

@@ -140,3 +140,23 @@ async fn short_tokens_broken_connections_and_a_busy_registry_fail_no_pull() {
     println!("{counts:?} tokens, answers of 503 and broken connections");
     assert!(counts[0] >= 2 && counts[1] >= 2 && counts[2] >= 4, "{counts:?}");
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_pull_through_a_hung_runtime_fails_after_the_pull_timeout() {
+    let dir = tempfile::tempdir().unwrap();
+    let socket = dir.path().join("runtime.sock");
+    let _never_answers = std::os::unix::net::UnixListener::bind(&socket).unwrap();
+    let fixture = Fixture::start_with("hung-runtime", |spec| {
+        spec.kubelet_settings.push(("cri".to_owned(), format!("unix://{}", socket.display())));
+        spec.kubelet_settings.push(("pull.timeout_ms".to_owned(), "1000".to_owned()));
+    })
+    .await;
+
+    fixture.create_pod("app", "team/app", &[]).await;
+
+    let timed_out = || async {
+        let events = fixture.pod("app").await.events;
+        events.into_iter().find(|event| event.message.contains("longer than 1 s (pull.timeout_ms)"))
+    };
+    pi_e2e::eventually("the pull times out", timed_out).await.unwrap();
+}
