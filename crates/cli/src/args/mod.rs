@@ -220,7 +220,7 @@ pub enum Command {
     },
     /// Show the versions of pi, the gateway and the regions, and whether they fit
     ///
-    /// They fit if pi is not newer than the servers, and the gateway is not newer than the regions.
+    /// They fit if the gateway is not newer than the regions. The version of pi may differ.
     /// The third number of a version does not count. Asks one node of each region, or of those that
     /// -r names. The exit code is 0 also if a server does not answer or does not fit: scripts read
     /// "fit" in -o json.

@@ -199,7 +199,7 @@ pub const EXAMPLES: &[(&str, &str)] = &[
     ),
     (
         "machine list",
-        "pi machine list\nNAME   STATUS           PODS     VERSION   AGE   LABELS\nm1     Ready            12/110   0.1.0     40d   disk=ssd\nm2     Silent for 17m   9/110    0.1.0     40d   <none>",
+        "pi machine list\nNAME   STATUS           PODS     VERSION   AGE   LABELS\nm1     Ready            12/110   0.3.0     40d   disk=ssd\nm2     Silent for 17m   9/110    0.3.0     40d   <none>",
     ),
     (
         "machine delete",
@@ -276,7 +276,7 @@ pub const EXAMPLES: &[(&str, &str)] = &[
         "pi integrate docker\nnote: add this to ~/.docker/config.json of each user who runs docker; …\n{\n    \"credHelpers\": {\n        \"registry.example.com\": \"pi\"\n    }\n}",
     ),
     ("completion", "source <(pi completion bash)"),
-    ("version", "pi version\npi 0.1.0\ngateway 0.1.0\nregion us-central1 0.1.0\nThe versions fit."),
+    ("version", "pi version\npi 0.3.0\ngateway 0.3.0\nregion us-central1 0.3.0\nThe versions fit."),
 ];
 
 /// Renders the reference as Markdown.

@@ -8,6 +8,7 @@ use pi_types::RegionName;
 use serde_json::{Value, json};
 
 use super::print;
+use super::version::release;
 use crate::args::{Format, GlobalArgs, MachineCommand};
 use crate::failure::Result;
 use crate::fanout::labelled;
@@ -37,8 +38,12 @@ async fn list(format: Option<Format>, no_headers: bool, session: &Session, host:
             print::value(json!({"machines": Value::from_iter(rows.iter().map(value))}), format, host)?;
         }
         _ if !rows.is_empty() => {
+            let is_ambiguous = rows.iter().any(|(_, machine)| machine.version == release::AMBIGUOUS);
             let table = table(rows, session.targets.named, format.is_some(), host.now_ms());
             host.print(table.render_part(&mut Vec::new(), no_headers))?;
+            if is_ambiguous {
+                host.note("note: a kubelet that reports 0.1.0 runs release 0.1.0 or 0.2.0");
+            }
         }
         _ if tally.failed == 0 => host.note("No machines found: none has a kubelet that registered."),
         _ => {}

@@ -3,6 +3,8 @@
 //!
 //! Scripts run it to see whether `pi` is installed, so an unreachable server is only a warning.
 
+pub(super) mod release;
+
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -22,10 +24,11 @@ const CLIENT_VERSION: &str = env!("CARGO_PKG_VERSION");
 /// Shorter than the usual read timeout, because the command is also run offline.
 const TIMEOUT: Duration = Duration::from_secs(2);
 
-/// The servers' versions. A version is `None` if the server did not respond, and empty if the
-/// server is too old to report it.
+/// The versions that the servers report. A version is `None` if the server did not respond.
 #[derive(Default)]
 struct Servers {
+    /// Whether the configured server responded. It is a gateway or, in development, a node.
+    answered: bool,
     gateway: Option<String>,
     regions: BTreeMap<String, Option<String>>,
 }
@@ -41,15 +44,20 @@ pub async fn run(client_only: bool, format: Option<Format>, global: &GlobalArgs,
             Ok(()) => {}
             Err(usage @ Failure::Usage(_)) => return Err(usage),
             Err(failure) => {
-                let subject = if servers.gateway.is_some() { "regions" } else { "servers" };
+                let subject = if servers.answered { "regions" } else { "servers" };
                 host.warn(&format!("the versions of the {subject} are unknown: {failure}"));
             }
         }
     }
-    match format {
-        Some(format) => print::value(servers.value(), format, host),
-        None => host.print(servers.text()),
+
+    if let Some(format) = format {
+        return print::value(servers.value(), format, host);
     }
+    host.print(servers.text())?;
+    for note in servers.notes() {
+        host.note(&format!("note: {note}"));
+    }
+    Ok(())
 }
 
 impl Servers {
@@ -65,38 +73,50 @@ impl Servers {
         let mut session = Session::anonymous(settings)?;
         let cluster = fanout::wait_for(host, "the gateway", session.describe_cluster()).await?;
         let mut targets = Targets { regions: region_names(&cluster)?, named: true };
-        self.gateway = Some(cluster.gateway_version);
+        // A gateway of 0.1.0 sends neither its version nor the cluster's name.
+        let is_node = cluster.gateway_version.is_empty() && !cluster.cluster.is_empty();
+        self.answered = true;
+        self.gateway = (!is_node).then_some(cluster.gateway_version);
         if !global.region.is_empty() {
             targets = Targets::resolve(&session.settings, Vec::new())?;
         }
         self.regions = targets.regions.iter().map(|region| (region.to_string(), None)).collect();
         session.sign_in(&cluster.cluster)?;
-        let query =
-            async |region: &RegionName| session.describe_region(region, true).await.map(|it| it.version);
+        let query = async |region: &RegionName| session.describe_region(region, true).await;
         targets
             .each(host, query, |host, region, answer| {
-                let version = answer.inspect_err(|failure| host.warn(&format!("{region}: {failure}")));
-                self.regions.insert(region.to_string(), version.ok());
+                let answer = answer.inspect_err(|failure| host.warn(&format!("{region}: {failure}")));
+                self.regions.insert(region.to_string(), answer.ok().map(|region| region.version));
                 Ok(())
             })
             .await
     }
 
-    /// A sentence for each server that is older than a program that calls it.
+    /// The gateway and each region, as messages name them, with the reported version.
+    fn all(&self) -> impl Iterator<Item = (String, Option<&str>)> {
+        let gateway = ("the gateway".to_owned(), self.gateway.as_deref());
+        let regions =
+            self.regions.iter().map(|(name, version)| (format!("region {name}"), version.as_deref()));
+        std::iter::once(gateway).chain(regions)
+    }
+
+    /// The names of the servers whose reported version satisfies `condition`.
+    fn names(&self, condition: impl Fn(Option<&str>) -> bool) -> Vec<String> {
+        self.all().filter(|(_, version)| condition(*version)).map(|(name, _)| name).collect()
+    }
+
+    /// The names of the servers that are known to be older than `caller`.
+    fn older_than(&self, caller: Option<&str>) -> Vec<String> {
+        self.names(|version| {
+            Series::of(version).zip(Series::of(caller)).is_some_and(|(own, other)| own < other)
+        })
+    }
+
+    /// A sentence for each region that is older than the gateway. `pi` works with servers of any
+    /// release, so its own version is never a problem.
     fn problems(&self) -> Vec<String> {
-        let (own, gateway) = (release(Some(CLIENT_VERSION)), release(self.gateway.as_deref()));
-        let mut problems = Vec::new();
-        for (name, version) in &self.regions {
-            let region = release(version.as_deref());
-            if region.is_some() && region < own.max(gateway) {
-                let caller = if region < gateway { "the gateway" } else { "pi" };
-                problems.push(format!("region {name} is older than {caller}"));
-            }
-        }
-        if gateway.is_some() && gateway < own {
-            problems.push("the gateway is older than pi".to_owned());
-        }
-        problems
+        let older = self.older_than(self.gateway.as_deref());
+        older.iter().map(|name| format!("{name} is older than the gateway")).collect()
     }
 
     /// Whether the versions are compatible. `None` if the known ones are, but some are unknown.
@@ -104,34 +124,57 @@ impl Servers {
         if !self.problems().is_empty() {
             return Some(false);
         }
-        let mut versions = self.regions.values().chain([&self.gateway]);
-        versions.all(|it| release(it.as_deref()).is_some()).then_some(true)
+        self.all().all(|(_, version)| Series::of(version).is_some()).then_some(true)
+    }
+
+    /// Explains the versions that are inferred, and what to expect from servers older than `pi`.
+    fn notes(&self) -> Vec<String> {
+        let groups = [
+            (
+                self.names(|version| version == Some("")),
+                "0.1.0 is assumed for servers that report no version",
+            ),
+            (
+                self.names(|version| version == Some(release::AMBIGUOUS)),
+                "servers of release 0.2.0 show 0.1.0 in --version, logs and metrics",
+            ),
+            (
+                self.older_than(Some(CLIENT_VERSION)),
+                "pi works with older servers, but they lack the features of later releases",
+            ),
+        ];
+        let applicable = groups.iter().filter(|(names, _)| !names.is_empty());
+        applicable.map(|(names, text)| format!("{text} ({})", names.join(", "))).collect()
     }
 
     fn value(&self) -> Value {
+        let regions = self.regions.iter().map(|(name, version)| (name, release_of(version.as_deref())));
         json!({
             "client": CLIENT_VERSION,
-            "gateway": self.gateway,
-            "regions": self.regions,
+            "gateway": release_of(self.gateway.as_deref()),
+            "regions": regions.collect::<BTreeMap<_, _>>(),
             "fit": self.fit(),
             "problems": self.problems(),
+            "reported": {"gateway": self.gateway, "regions": self.regions},
         })
     }
 
     fn text(&self) -> String {
-        if self.gateway.is_none() {
+        if !self.answered {
             return String::new();
         }
+
         let mut text = format!("gateway {}\n", shown(self.gateway.as_deref()));
         for (name, version) in &self.regions {
             text += &format!("region {name} {}\n", shown(version.as_deref()));
         }
+
         match self.fit() {
             Some(true) => text + "The versions fit.\n",
             None => text + "The known versions fit.\n",
             Some(false) => format!(
                 "{text}The versions do not fit: {}.\n\
-                 An older server refuses requests that it does not know. Upgrade nodes first, then gateways, then pi:\n\
+                 Upgrade the nodes before the gateways:\n\
                  /usr/share/doc/pi-secrets/operating/restarting.md\n",
                 self.problems().join("; ")
             ),
@@ -139,20 +182,25 @@ impl Servers {
     }
 }
 
-fn shown(version: Option<&str>) -> String {
-    match version {
-        None => "<unknown>".to_owned(),
-        Some("") => "<too old to report its version>".to_owned(),
-        Some(version) => version.escape_debug().to_string(),
-    }
+fn release_of(reported: Option<&str>) -> Option<&str> {
+    reported.map(release::of_server)
 }
 
-/// The major and minor number. A server that reports no version is older than all that do.
-fn release(version: Option<&str>) -> Option<(u64, u64)> {
-    let version = version?;
-    if version.is_empty() {
-        return Some((0, 0));
+fn shown(reported: Option<&str>) -> String {
+    release_of(reported).unwrap_or("<unknown>").escape_debug().to_string()
+}
+
+/// The first two numbers of a release. The third one does not affect compatibility.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct Series {
+    major: u64,
+    minor: u64,
+}
+
+impl Series {
+    /// `None` if the server did not respond, or its version does not start with two numbers.
+    fn of(reported: Option<&str>) -> Option<Self> {
+        let mut numbers = release_of(reported)?.split('.').map(str::parse);
+        Some(Self { major: numbers.next()?.ok()?, minor: numbers.next()?.ok()? })
     }
-    let mut numbers = version.split('.').map(str::parse::<u64>);
-    Some((numbers.next()?.ok()?, numbers.next()?.ok()?))
 }

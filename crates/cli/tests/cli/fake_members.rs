@@ -1,5 +1,6 @@
 //! The fake gateway's `Members` service. `us-central1` is healthy, and `eu-west1` has one node
-//! down. Adding a node takes several steps, one of which fails as during an election.
+//! down. `mixed` and `not-final` are being upgraded. Adding a node takes several steps, one of
+//! which fails as during an election.
 
 use pi_proto::admin::v1::members_server::Members;
 use pi_proto::admin::v1::*;
@@ -89,6 +90,17 @@ impl Members for Fake {
                 text: "node 2 does not answer: connection refused".into(),
                 remedy: "start it".into(),
             }];
+        }
+        let builds = match region.as_str() {
+            "mixed" => vec![("0.1.0", 5), ("0.1.0", 7), ("0.3.0", 7)],
+            "not-final" => vec![("0.3.0", 7); 3],
+            _ => Vec::new(),
+        };
+        let statuses = answer.nodes.iter_mut().flat_map(|node| &mut node.status);
+        for (status, (version, log_format)) in statuses.zip(builds) {
+            status.version = version.into();
+            status.log_format = log_format;
+            status.region_log_format = 5;
         }
         Ok(Response::new(answer))
     }

@@ -9,7 +9,7 @@ const CLIENT_VERSION: &str = env!("CARGO_PKG_VERSION");
 const LONG_TIMEOUT: &str = "--request-timeout=30s";
 
 #[test]
-fn versions_fit_unless_a_server_is_older_than_its_caller() {
+fn versions_fit_unless_a_region_is_older_than_the_gateway() {
     let fake = Fake::start(&["eu"], &[]);
     let home = home_of(&fake);
     for (gateway, region, fit, verdict) in [
@@ -17,8 +17,8 @@ fn versions_fit_unless_a_server_is_older_than_its_caller() {
         ("90.9.0", "90.10.0", json!(true), "The versions fit."),
         ("90.1.7", "90.1.0-rc.1", json!(true), "The versions fit."),
         ("90.2.0", "90.1.0", json!(false), "fit: region eu is older than the gateway."),
-        ("0.0.9", CLIENT_VERSION, json!(false), "fit: the gateway is older than pi."),
-        ("", "", json!(false), "fit: region eu is older than pi; the gateway is older than pi."),
+        ("0.0.9", CLIENT_VERSION, json!(true), "The versions fit."),
+        ("0.0.9", "0.0.9", json!(true), "The versions fit."),
         (CLIENT_VERSION, "nightly", Value::Null, "The known versions fit."),
     ] {
         *fake.versions.lock().unwrap() = (gateway, region);
@@ -29,6 +29,58 @@ fn versions_fit_unless_a_server_is_older_than_its_caller() {
         assert_eq!(value["fit"], fit, "{value}");
         assert_eq!((&value["gateway"], &value["regions"]), (&json!(gateway), &json!({"eu": region})));
     }
+}
+
+#[test]
+fn releases_that_report_no_version_or_a_wrong_one_are_recognised() {
+    let fake = Fake::start(&["eu"], &[]);
+    let home = home_of(&fake);
+
+    *fake.versions.lock().unwrap() = ("0.1.0", "0.1.0");
+    let ran = home.pi(&["version", LONG_TIMEOUT]);
+    ran.prints(&format!("pi {CLIENT_VERSION}\ngateway 0.2.0\nregion eu 0.2.0\nThe versions fit.\n"));
+    assert!(ran.err.contains("0.2.0 show 0.1.0 in --version"), "{ran:?}");
+    assert!(ran.err.contains("later releases (the gateway, region eu)"), "{ran:?}");
+
+    *fake.versions.lock().unwrap() = ("0.1.0", "");
+    let ran = home.pi(&["version", LONG_TIMEOUT]);
+    assert!(ran.out.contains("region eu 0.1.0\nThe versions do not fit: region eu is older"), "{ran:?}");
+    assert!(ran.err.contains("0.1.0 is assumed for servers that report no version (region eu)"), "{ran:?}");
+
+    let value: Value = serde_json::from_str(&home.pi(&["version", LONG_TIMEOUT, "-o", "json"]).out).unwrap();
+    assert_eq!((&value["gateway"], &value["regions"]["eu"]), (&json!("0.2.0"), &json!("0.1.0")));
+    assert_eq!(value["reported"], json!({"gateway": "0.1.0", "regions": {"eu": ""}}));
+}
+
+#[test]
+fn a_node_that_answers_directly_is_not_shown_as_an_old_gateway() {
+    let fake = Fake::start(&["eu"], &[]);
+    *fake.versions.lock().unwrap() = ("", CLIENT_VERSION);
+
+    let ran = home_of(&fake).pi(&["version", LONG_TIMEOUT]);
+    let servers = format!("gateway <unknown>\nregion eu {CLIENT_VERSION}\nThe known versions fit.\n");
+    assert_eq!(ran.prints(&format!("pi {CLIENT_VERSION}\n{servers}")).err, "");
+}
+
+#[test]
+fn cluster_status_tells_releases_apart_and_names_the_next_step_of_an_upgrade() {
+    let fake = Fake::start(&["mixed", "not-final"], &[]);
+    let home = home_of(&fake);
+
+    let ran = home.pi(&["cluster", "status", "-r", "mixed"]);
+    let column: Vec<_> = ran.out.lines().skip(2).filter_map(|row| row.split_whitespace().nth(11)).collect();
+    assert_eq!((ran.code, column), (0, vec!["0.1.0", "0.2.0", "0.3.0"]), "{ran:?}");
+    assert!(ran.err.contains("different versions (0.1.0, 0.2.0, 0.3.0)"), "{ran:?}");
+    assert!(!ran.err.contains("finalize"), "{ran:?}");
+
+    let ran = home.pi(&["cluster", "status", "-r", "mixed", "-o", "json"]);
+    let value: Value = serde_json::from_str(&ran.out).unwrap();
+    let node = &value["regions"][0]["nodes"][1];
+    assert_eq!((&node["version"], &node["reportedVersion"]), (&json!("0.2.0"), &json!("0.1.0")));
+    assert_eq!((&node["logFormat"], &node["regionLogFormat"]), (&json!(7), &json!(5)));
+
+    let ran = home.pi(&["cluster", "status", "-r", "not-final"]);
+    assert!(ran.code == 0 && ran.err.contains("upgrade finalize -r not-final"), "{ran:?}");
 }
 
 #[test]

@@ -51,9 +51,7 @@ async fn the_specified_command_stores_byte_for_byte_what_kubectl_stores() {
     let shown = ["--dry-run=client", "-o", "json"];
     match kubectl(&[&subcommand[..], &args[2..], &shown[..]].concat()) {
         Some(printed) => assert_eq!(read, stored_by(&printed)),
-        None => {
-            println!("SKIPPED in part: there is no /usr/bin/kubectl; compared with its recorded output only")
-        }
+        None => pi_test_report::skip("/usr/bin/kubectl is missing, so only its recorded output was compared"),
     }
 }
 
@@ -140,8 +138,11 @@ async fn a_tenant_sees_the_versions_of_the_gateway_and_all_regions() {
     let cluster = shared().await.unwrap();
     let pi = Pi::of(&cluster, &tenant("version")).await.unwrap();
     let own = env!("CARGO_PKG_VERSION");
+
+    let ran = pi.ok(&["version", "--request-timeout=30s"]).await;
     assert_eq!(
-        pi.ok(&["version", "--request-timeout=30s"]).await.out,
+        ran.out,
         format!("pi {own}\ngateway {own}\nregion {EU} {own}\nregion {US} {own}\nThe versions fit.\n")
     );
+    assert!(!ran.err.contains("note:"), "{ran:?}");
 }

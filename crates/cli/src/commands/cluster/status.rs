@@ -1,5 +1,7 @@
 //! `pi cluster status`: prints the nodes and alarms of each region.
 
+use std::collections::BTreeSet;
+
 use pi_client::Client;
 use pi_client::admin::{InspectRegionRequest, InspectRegionResponse, NodeReport, StatusResponse};
 use pi_types::RegionName;
@@ -7,6 +9,7 @@ use serde_json::{Value, json};
 
 use crate::args::Format;
 use crate::commands::print;
+use crate::commands::version::release;
 use crate::failure::{Failure, Result};
 use crate::host::Host;
 use crate::output::{Table, age, bytes, timestamp};
@@ -31,6 +34,9 @@ pub async fn run(
     } else {
         let texts: Vec<_> = regions.iter().map(|(name, region)| text(name, region, host.now_ms())).collect();
         host.print(texts.join("\n"))?;
+        for note in regions.iter().filter_map(|(name, region)| upgrade_note(name, region)) {
+            host.note(&note);
+        }
     }
     // A region that could not be read decides the exit code before any alarm does.
     tally.outcome()?;
@@ -67,7 +73,7 @@ fn text(name: &RegionName, region: &InspectRegionResponse, now_ms: i64) -> Strin
         .column("CERTIFICATE", reported(certificate))
         .column("AUDIT", reported(|it| it.audit.clone().unwrap_or_default().state))
         .column("SEAL", reported(|it| it.seal.clone().unwrap_or_default().state))
-        .column("VERSION", reported(|it| it.version.clone()))
+        .column("VERSION", reported(|status| release::of_node(status).to_owned()))
         .column("ADDRESS", |node| node.member.clone().unwrap_or_default().raft_address);
     let mut text = format!("Region {name}: leader {leader}, term {}; {survives}\n", region.term);
     text += &table.render();
@@ -81,6 +87,31 @@ fn text(name: &RegionName, region: &InspectRegionResponse, now_ms: i64) -> Strin
         );
     }
     text
+}
+
+/// The next step of an unfinished upgrade. It is no alarm, because the region is healthy meanwhile.
+fn upgrade_note(name: &RegionName, region: &InspectRegionResponse) -> Option<String> {
+    let statuses: Vec<_> = region.nodes.iter().flat_map(|node| &node.status).collect();
+    let releases: BTreeSet<_> = statuses.iter().map(|status| release::of_node(status)).collect();
+    if releases.len() > 1 {
+        return Some(format!(
+            "note: the nodes of {name} run different versions ({}). To continue the upgrade: \
+             /usr/share/doc/pi-secrets/operating/restarting.md",
+            Vec::from_iter(releases).join(", ")
+        ));
+    }
+
+    // A node that does not answer may run an older version. A node that lags behind reports an
+    // older format of the region, or 0 before its first entry.
+    let all_answer = statuses.len() == region.nodes.len();
+    let in_use = statuses.iter().map(|status| status.region_log_format).max()?;
+    let supported = statuses.iter().map(|status| status.log_format).min()?;
+    (all_answer && region.leader_id != 0 && (1..supported).contains(&in_use)).then(|| {
+        format!(
+            "note: {name} uses log format {in_use}, and all its nodes support {supported}. To enable it, \
+             which rules out a downgrade: `pi cluster upgrade finalize -r {name}`"
+        )
+    })
 }
 
 /// A column that shows a part of a node's status, or `-` if the node did not answer.
@@ -130,6 +161,10 @@ fn node_value(region: &InspectRegionResponse, node: NodeReport) -> Value {
         return value;
     };
     value["role"] = json!(status.role);
+    value["version"] = json!(release::of_node(&status));
+    value["reportedVersion"] = json!(status.version);
+    value["logFormat"] = json!(status.log_format);
+    value["regionLogFormat"] = json!(status.region_log_format);
     value["term"] = json!(status.term);
     value["lastLogIndex"] = json!(status.last_log_index);
     value["appliedIndex"] = json!(status.applied_index);
@@ -139,7 +174,6 @@ fn node_value(region: &InspectRegionResponse, node: NodeReport) -> Value {
     value["certificateEnd"] = json!(certificate_end_ms(&status).map(timestamp));
     value["audit"] = json!(status.audit.unwrap_or_default().state);
     value["seal"] = json!(status.seal.unwrap_or_default().state);
-    value["version"] = json!(status.version);
     value["drained"] = json!(status.drained);
     value
 }
