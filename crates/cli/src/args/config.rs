@@ -21,7 +21,8 @@ pub enum ConfigCommand {
     /// Set where a cluster is: set-cluster NAME --server=ADDRESS --certificate-authority=FILE
     /// --cluster-name=NAME
     ///
-    /// The cluster's own name is what tokens are signed for; without --cluster-name it is NAME.
+    /// Tokens are signed for the cluster's own name. Without --cluster-name, pi asks the gateway
+    /// for it.
     SetCluster {
         /// Name of the cluster in this configuration
         name: String,

@@ -94,7 +94,8 @@ pub struct SecretCreateArgs {
 #[derive(Debug, Default, Clone, Args)]
 #[command(next_help_heading = "Credential")]
 pub struct CredentialArgs {
-    /// Server location for Docker registry (default https://index.docker.io/v1/)
+    /// Server location for Docker registry. Default: https://index.docker.io/v1/; an update of a
+    /// secret with one registry keeps that registry
     #[arg(long, value_name = "SERVER")]
     pub docker_server: Option<String>,
     /// Username for Docker registry authentication
