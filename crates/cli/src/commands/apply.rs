@@ -1,6 +1,7 @@
 //! `pi create -f` and `pi apply -f`: creates or updates the secrets and pods of manifests.
 //! Every manifest is read and checked before anything is sent.
 
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 use pi_client::reason;
@@ -63,11 +64,10 @@ pub async fn run(
         Verb::Create if documents.len() == 1 => Source::CommandLine,
         Verb::Create => Source::Created,
     };
-    if let Some(error) = documents.iter().find_map(|it| region_mismatch(&it.header, &session, global, host)) {
-        return Err(Failure::usage(format!("{error}, or -r {} to copy it", session.targets.join(","))));
-    }
     let objects = documents.iter().map(|it| Ok((locate(&it.header, &session, global)?, it)));
     let objects = objects.collect::<Result<Vec<_>>>()?;
+    warn_of_copies(&documents, &session, global, host);
+
     let work = async |region: &RegionName| {
         let series = session.series(&objects, async |(id, Document { header, content, .. })| {
             let outcome = match (content, verb) {
@@ -85,20 +85,39 @@ pub async fn run(
     print::changes(&session, output, host, work).await
 }
 
-/// Returns an error message if a manifest was exported from one region and the command targets
-/// another. That requires an explicit `-r`, `--all-regions` or `PI_REGION`.
-pub fn region_mismatch(
-    header: &Header,
+/// Warns once for each other region that the documents were exported from. Scripts copy objects
+/// between regions in this way, so it is not an error.
+fn warn_of_copies(documents: &[Document], session: &Session, global: &GlobalArgs, host: &mut Host) {
+    let mut places_by_region = BTreeMap::<&str, Vec<&str>>::new();
+    for Document { header, .. } in documents {
+        if let Some(own) = other_region(header, session, global, host) {
+            places_by_region.entry(own).or_default().push(&header.place);
+        }
+    }
+
+    let targets = session.targets.join(",");
+    for (own, places) in places_by_region {
+        let more = if places.len() > 1 { format!(" (and {} more)", places.len() - 1) } else { String::new() };
+        host.warn(&format!(
+            "{}{more}: it comes from region {own}, and this command copies it to {targets}. Add -r {own} \
+             to act there instead, or -r {targets} to copy without this warning",
+            places[0]
+        ));
+    }
+}
+
+/// Returns the region that a manifest was exported from, if the command acts in another one that
+/// the user did not choose with `-r`, `--all-regions` or `PI_REGION`.
+pub fn other_region<'a>(
+    header: &'a Header,
     session: &Session,
     global: &GlobalArgs,
     host: &Host,
-) -> Option<String> {
-    let (place, own, targets) = (&header.place, header.region.as_ref()?, session.targets.join(","));
+) -> Option<&'a str> {
+    let own = header.region.as_deref()?;
     let is_explicit = !global.region.is_empty() || global.all_regions || host.var("PI_REGION").is_some();
     let differs = session.targets.regions.iter().any(|it| it.as_str() != own);
-    (differs && !is_explicit).then(|| {
-        format!("{place}: it comes from region {own}, and this command acts in {targets}. Add -r {own}")
-    })
+    (differs && !is_explicit).then_some(own)
 }
 
 /// Identifies a document's object. As in kubectl, its namespace overrides the configured one.

@@ -12,7 +12,7 @@ use super::print::{self, Done};
 use crate::args::{DeleteOptions, DryRun, GlobalArgs};
 use crate::failure::{Failure, Result};
 use crate::host::Host;
-use crate::manifest;
+use crate::manifest::{self, Header};
 use crate::object::{Id, Kind, Resource};
 use crate::session::{Completion, Session, required};
 
@@ -41,7 +41,9 @@ pub async fn run(kinds: &[Names], options: &DeleteOptions, global: &GlobalArgs, 
         .await
 }
 
-/// Deletes the secrets and pods that manifests name.
+/// Deletes the secrets and pods that manifests name. Refuses an export of another region unless the
+/// user names the region: the object of that name here is a different one, and the manifest cannot
+/// restore it.
 pub async fn files(
     files: &[PathBuf],
     options: &DeleteOptions,
@@ -53,8 +55,13 @@ pub async fn files(
     }
     let headers = manifest::read_headers(files, host)?;
     let session = Session::open(global, host).await?;
-    let locate = |header| match apply::region_mismatch(header, &session, global, host) {
-        Some(error) => Err(Failure::usage(error)),
+    let targets = session.targets.join(",");
+    let locate = |header: &Header| match apply::other_region(header, &session, global, host) {
+        Some(own) => Err(Failure::usage(format!(
+            "{}: it comes from region {own}, and this command acts in {targets}. Add -r {own} to delete \
+             the original, or -r {targets} to delete the objects of that name there",
+            header.place
+        ))),
         None => apply::locate(header, &session, global),
     };
     let ids = headers.iter().map(locate).collect::<Result<Vec<Id>>>()?;

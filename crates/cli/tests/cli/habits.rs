@@ -112,7 +112,7 @@ fn an_update_skips_a_region_whose_secret_cannot_be_read() {
 }
 
 #[test]
-fn a_manifest_from_another_region_needs_an_explicit_region() {
+fn a_manifest_from_another_region_is_copied_with_a_warning_but_not_deleted() {
     let fake = Fake::start(&["eu-west1", "us-central1"], &[]);
     let home = Home::new()
         .var("PI_SERVER", fake.address.to_string())
@@ -123,14 +123,27 @@ fn a_manifest_from_another_region_needs_an_explicit_region() {
     create(&home, "x", &["--all-regions"]);
     home.file("x.yaml", &home.pi(&["get", "secret", "x", "--reveal", "-o=yaml", "-r=eu-west1"]).out, 0o600);
     let message = "it comes from region eu-west1, and this command acts in us-central1. Add -r eu-west1";
-    home.pi(&["delete", "-f", "x.yaml"]).fails(2, &format!("{message}\n"));
-    home.pi(&["apply", "-f", "x.yaml"]).fails(2, &format!("{message}, or -r us-central1 to copy it\n"));
-    home.pi(&["apply", "-f", "x.yaml", "-r=us-central1"]).prints("secret/x unchanged\n");
+    home.pi(&["delete", "-f", "x.yaml"])
+        .fails(2, &format!("{message} to delete the original, or -r us-central1 "));
+
+    let warning = "Warning: x.yaml: document 1: it comes from region eu-west1, and this command copies it to \
+                   us-central1. Add -r eu-west1 to act there instead, or -r us-central1 to copy without this \
+                   warning\n";
+    assert_eq!(home.pi(&["apply", "-f", "x.yaml"]).prints("secret/x unchanged\n").err, warning);
+    assert_eq!(home.pi(&["apply", "-f", "x.yaml", "-r=us-central1"]).prints("secret/x unchanged\n").err, "");
+    home.pi(&["delete", "-f", "x.yaml", "-r=us-central1"]).prints("secret \"x\" deleted\n");
+    assert_eq!(home.pi(&["create", "-f", "x.yaml"]).prints("secret/x created\n").err, warning);
+
+    let twice = home.pi(&["apply", "-f", "x.yaml,x.yaml"]);
+    assert_eq!(twice.err, warning.replace("document 1", "document 1 (and 1 more)"));
+
     home.pi(&["delete", "-f", "x.yaml", "-r=eu-west1"]).prints("secret \"x\" deleted\n");
     home.pi(&["get", "secrets", "-o=name"]).prints("secret/x\n");
     home.pi(&["config", "set-context", "here", "--region=eu-west1,us-central1"]);
-    home.pi(&["apply", "-f", "x.yaml"])
+    home.pi(&["delete", "-f", "x.yaml"])
         .fails(2, "this command acts in eu-west1,us-central1. Add -r eu-west1");
+    let both = home.pi(&["apply", "-f", "x.yaml"]);
+    assert!(both.code == 0 && both.err.contains("copies it to eu-west1,us-central1"), "{both:?}");
 }
 
 #[test]
