@@ -80,16 +80,24 @@ pub(crate) fn syntax_error(text: &str) -> Option<String> {
 /// Parses and validates every object in `source`. The error has a line for each problem. Documents
 /// and `List` items are numbered from 1, including empty documents.
 pub fn parse(source: &Source) -> Result<Vec<Document>, String> {
-    objects(source, &|document, kind, place| match kind {
+    objects(source, &read_object, &mut Vec::new())
+}
+
+fn read_object(document: &Node, kind: Kind, place: &str) -> Result<Document, String> {
+    match kind {
         Kind::Pod => read_pod(document, place),
-        Kind::Secret => secret::read(document, place).map_err(|it| refusal(place, &it)),
-    })
+        Kind::Secret => secret::read(document, place).map_err(|invalid| refusal(place, &invalid)),
+    }
 }
 
 /// Reads and checks every object of the files, and prints their warnings.
 pub(crate) fn read(paths: &[PathBuf], host: &mut Host) -> Result<Vec<Document>> {
-    let documents = all(source::collect(paths, host)?.iter().map(parse))
+    let sources = source::collect(paths, host)?;
+    let mut yaml_warnings = Vec::new();
+    let documents = all(sources.iter().map(|source| objects(source, &read_object, &mut yaml_warnings)))
         .map_err(|refusals| Failure::local(format!("{refusals}\nNothing was changed")))?;
+
+    yaml_warnings.iter().for_each(|warning| host.warn(warning));
     for Document { header, warnings, .. } in &documents {
         warnings.iter().for_each(|warning| host.warn(&format!("{}: {warning}", header.place)));
     }
@@ -100,7 +108,8 @@ pub(crate) fn read(paths: &[PathBuf], host: &mut Host) -> Result<Vec<Document>> 
 pub(crate) fn read_headers(paths: &[PathBuf], host: &mut Host) -> Result<Vec<Header>> {
     let read: Read<'_, _> =
         &|node, kind, place| read_header(node, kind, place).map_err(|it| refusal(place, &it));
-    all(source::collect(paths, host)?.iter().map(|source| objects(source, read))).map_err(Failure::Local)
+    all(source::collect(paths, host)?.iter().map(|source| objects(source, read, &mut Vec::new())))
+        .map_err(Failure::Local)
 }
 
 /// Concatenates the results. If any failed, returns all errors, one per line.
@@ -118,8 +127,8 @@ fn all<T>(read: impl Iterator<Item = Result<Vec<T>, String>>) -> Result<Vec<T>, 
 /// A function that reads an object from its node, kind and location.
 type Read<'a, T> = &'a dyn Fn(&Node, Kind, &str) -> Result<T, String>;
 
-fn objects<T>(source: &Source, read: Read<'_, T>) -> Result<Vec<T>, String> {
-    let documents = source.documents()?;
+fn objects<T>(source: &Source, read: Read<'_, T>, yaml_warnings: &mut Vec<String>) -> Result<Vec<T>, String> {
+    let documents = source.documents(yaml_warnings)?;
     let objects = all(documents.iter().enumerate().map(|(index, document)| {
         read_document(document, &format!("{}: document {}", source.name, index + 1), read)
     }))?;

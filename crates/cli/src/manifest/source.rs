@@ -85,14 +85,16 @@ fn manifests_in(directory: &Path) -> Result<Vec<PathBuf>> {
 
 impl Source {
     /// Parses the documents as JSON if the text starts with `{` or `[`, and otherwise as YAML.
-    /// Errors give a position and never quote a value.
-    pub(super) fn documents(&self) -> Result<Vec<Node>, String> {
+    /// Errors give a position and never quote a value. YAML's warnings are added to `warnings`.
+    pub(super) fn documents(&self, warnings: &mut Vec<String>) -> Result<Vec<Node>, String> {
         let text = self.text.as_str();
         let documents = match text.trim_start().bytes().next() {
             None => Vec::new(),
             // YAML flow style starts like JSON. If both parsers fail, the JSON error is clearer.
-            Some(b'{' | b'[') => self.json(text).or_else(|reason| self.yaml(text).map_err(|_| reason))?,
-            Some(_) => self.yaml(text)?,
+            Some(b'{' | b'[') => {
+                self.json(text).or_else(|reason| self.yaml(text, warnings).map_err(|_| reason))?
+            }
+            Some(_) => self.yaml(text, warnings)?,
         };
         for (index, document) in (1..).zip(&documents) {
             if let Some(key) = document.duplicate_key() {
@@ -115,7 +117,7 @@ impl Source {
         Ok(documents)
     }
 
-    fn yaml(&self, text: &str) -> Result<Vec<Node>, String> {
+    fn yaml(&self, text: &str, warnings: &mut Vec<String>) -> Result<Vec<Node>, String> {
         // Split before parsing, so that errors have a document number and empty documents are
         // counted. A line that starts with `---` ends a document even inside a block scalar.
         let mut parts = split(text);
@@ -130,14 +132,19 @@ impl Source {
                 documents.push(Node::Null);
                 continue;
             }
-            let parsed = yaml::read(document).map_err(|error| {
-                let line = error.line + first_line;
+
+            let message = |line: usize, column: usize, what: &str| {
                 format!(
-                    "{}: document {index}: line {line}, column {}: {}",
-                    self.name, error.column, error.what
+                    "{}: document {index}: line {}, column {column}: {what}",
+                    self.name,
+                    line + first_line
                 )
-            })?;
-            documents.extend(parsed);
+            };
+            let parsed =
+                yaml::read(document).map_err(|error| message(error.line, error.column, error.what))?;
+            warnings
+                .extend(parsed.warnings.iter().map(|found| message(found.line, found.column, &found.what)));
+            documents.extend(parsed.documents);
         }
         Ok(documents)
     }

@@ -60,7 +60,7 @@ fn values_are_read_as_kubectl_reads_them() {
     for row in KUBECTL.lines() {
         let (text, expected) = row.rsplit_once('\t').unwrap();
         let source = Source { name: "f".to_owned(), text: Zeroizing::new(format!("x: {text}\n")) };
-        let read = source.documents().map(|it| it[0].get("x").unwrap().to_json());
+        let read = source.documents(&mut Vec::new()).map(|it| it[0].get("x").unwrap().to_json());
         match (read, expected) {
             (Err(_), "-") => {}
             (Ok(value), _) => {
@@ -95,7 +95,7 @@ fn the_documented_scalar_examples_are_correct() {
 fn documents_are_read_as_kubectl_reads_them() {
     let json = |text: &str| {
         let source = Source { name: "f".to_owned(), text: Zeroizing::new(text.to_owned()) };
-        let documents = source.documents().unwrap_or_else(|reason| panic!("{text}: {reason}"));
+        let documents = source.documents(&mut Vec::new()).unwrap_or_else(|reason| panic!("{text}: {reason}"));
         documents.iter().map(|it| String::from_utf8(it.to_bytes().to_vec()).unwrap()).collect::<Vec<_>>()
     };
     for (text, expected) in [

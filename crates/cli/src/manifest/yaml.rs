@@ -1,5 +1,6 @@
 //! Builds a [`Node`] tree from YAML parser events, with kubectl's rules for aliases, merge keys and
-//! tags. [`super::scalar`] resolves unquoted values.
+//! tags. [`super::scalar`] resolves unquoted values. Warns where such a rule changes what the
+//! author probably meant.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -23,16 +24,32 @@ pub(super) struct ParseError {
     pub(super) what: &'static str,
 }
 
+/// Fields of a pod that hold file permissions, for which octal numbers are usual.
+const OCTAL_FIELDS: [&str; 2] = ["mode", "defaultMode"];
+
+/// A place where one of kubectl's rules changed a key or a value. Line and column start at 1.
+pub(super) struct Warning {
+    pub(super) line: usize,
+    pub(super) column: usize,
+    pub(super) what: String,
+}
+
+/// The documents of a text, and the warnings about them.
+pub(super) struct Parsed {
+    pub(super) documents: Vec<Node>,
+    pub(super) warnings: Vec<Warning>,
+}
+
 /// Parses all documents in `text`.
-pub(super) fn read(text: &str) -> Result<Vec<Node>, ParseError> {
+pub(super) fn read(text: &str) -> Result<Parsed, ParseError> {
     let mut options = Options::default();
     options.set_emit_comments(false);
     let parser = Parser::new_from_str_with_options(text, options);
-    let mut reader = Reader { text, parser, anchors: BTreeMap::new(), aliased: 0 };
+    let mut reader = Reader { text, parser, anchors: BTreeMap::new(), aliased: 0, warnings: Vec::new() };
     let mut documents = Vec::new();
     loop {
         match reader.next()? {
-            (Event::StreamEnd, _) => return Ok(documents),
+            (Event::StreamEnd, _) => return Ok(Parsed { documents, warnings: reader.warnings }),
             (Event::StreamStart | Event::DocumentStart(..) | Event::DocumentEnd, _) => {}
             (event, span) => documents.push(reader.node(event, span)?),
         }
@@ -46,6 +63,7 @@ struct Reader<'t> {
     anchors: BTreeMap<usize, Node>,
     /// The JSON size of the aliases expanded so far, in bytes.
     aliased: usize,
+    warnings: Vec<Warning>,
 }
 
 /// The entries of a mapping; `true` marks those that came from a merge.
@@ -60,10 +78,22 @@ impl<'t> Reader<'t> {
         }
     }
 
+    fn warn(&mut self, span: Span, what: impl Into<String>) {
+        self.warnings.push(Warning {
+            line: span.start.line(),
+            column: span.start.col() + 1,
+            what: what.into(),
+        });
+    }
+
     fn node(&mut self, event: Event<'t>, span: Span) -> Result<Node, ParseError> {
         let (node, anchor) = match event {
             Event::Alias(anchor) => return self.alias(anchor, span),
             Event::Scalar(text, style, anchor, tag) => {
+                let is_bare = style == ScalarStyle::Plain && tag.is_none();
+                if is_bare && let Some(what) = scalar::value_warning(&text) {
+                    self.warn(span, what);
+                }
                 (scalar_node(text, style, tag.as_deref()).map_err(|what| error_at(span, what))?, anchor)
             }
             Event::SequenceStart(_, anchor, _) => {
@@ -103,14 +133,10 @@ impl<'t> Reader<'t> {
             let key = match event {
                 Event::MappingEnd => break,
                 Event::Scalar(text, ScalarStyle::Plain, _, None) if text == "<<" => {
-                    let (event, span) = self.next()?;
-                    let merged = self.node(event, span)?;
-                    merge(&mut entries, merged).map_err(|what| error_at(span, what))?;
+                    self.merge_next(&mut entries, span)?;
                     continue;
                 }
-                Event::Scalar(text, ScalarStyle::Plain, 0, None) => {
-                    scalar::key(&text).map_err(|what| error_at(span, what))?
-                }
+                Event::Scalar(text, ScalarStyle::Plain, 0, None) => self.plain_key(&text, span)?,
                 event => match self.node(event, span)? {
                     Node::String(text) => text.to_string(),
                     Node::Bool(value) => value.to_string(),
@@ -118,8 +144,7 @@ impl<'t> Reader<'t> {
                     _ => return Err(error_at(span, "a key must be text")),
                 },
             };
-            let (event, span) = self.next()?;
-            let value = self.node(event, span)?;
+            let value = self.value_of(&key)?;
             let key = Zeroizing::new(key);
             match entries.iter_mut().find(|(other, _, is_merged)| *is_merged && *other == key) {
                 Some(entry) => *entry = (key, value, false),
@@ -127,6 +152,47 @@ impl<'t> Reader<'t> {
             }
         }
         Ok(Node::Map(entries.into_iter().map(|(key, value, _)| (key, value)).collect()))
+    }
+
+    fn plain_key(&mut self, text: &str, span: Span) -> Result<String, ParseError> {
+        let key = scalar::key(text).map_err(|what| error_at(span, what))?;
+        if key != text {
+            self.warn(
+                span,
+                format!("the key {text} is read as {key}, as in kubectl. To keep it, write {text:?}"),
+            );
+        }
+        Ok(key)
+    }
+
+    /// Reads the value that follows `key`.
+    fn value_of(&mut self, key: &str) -> Result<Node, ParseError> {
+        let (event, span) = self.next()?;
+        let earlier_warnings = self.warnings.len();
+        let value = self.node(event, span)?;
+
+        if OCTAL_FIELDS.contains(&key) && matches!(value, Node::Number(_)) {
+            self.warnings.truncate(earlier_warnings);
+        }
+        Ok(value)
+    }
+
+    /// Reads the value of the merge key at `key_span`, and merges it into `entries`.
+    fn merge_next(&mut self, entries: &mut Entries, key_span: Span) -> Result<(), ParseError> {
+        let count_own = |entries: &Entries| entries.iter().filter(|(.., is_merged)| !is_merged).count();
+        let own_before = count_own(entries);
+
+        let (event, span) = self.next()?;
+        let merged = self.node(event, span)?;
+        merge(entries, merged).map_err(|what| error_at(span, what))?;
+
+        if count_own(entries) < own_before {
+            self.warn(
+                key_span,
+                "<< overrides a key before it, as in kubectl. To keep that key's value, put << first",
+            );
+        }
+        Ok(())
     }
 
     /// Converts a parser error, with hints for common copy-and-paste mistakes. Never quotes the

@@ -14,3 +14,4 @@ mod offline;
 mod service;
 mod terminal;
 mod version;
+mod yaml;
