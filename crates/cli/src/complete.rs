@@ -129,11 +129,12 @@ fn global() -> GlobalArgs {
 }
 
 fn configuration() -> Config {
-    config::path(&global(), &Host::process()).and_then(|path| config::load(&path)).unwrap_or_default()
+    let host = &mut Host::process().without_notes();
+    config::path(&global(), host).and_then(|path| config::load(&path, host)).unwrap_or_default()
 }
 
 fn query_cluster(query: impl AsyncFnOnce(&mut Host) -> Result<Vec<String>>) -> Vec<String> {
-    let host = &mut Host::process();
+    let host = &mut Host::process().without_notes();
     let names = async { tokio::time::timeout(TIMEOUT, query(host)).await.unwrap_or(Ok(Vec::new())) };
     session::block_on(names).unwrap_or_default()
 }

@@ -5,6 +5,7 @@ use std::io::Write;
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 
+use pi_client::KeyFile;
 pub use pi_client::config::Config;
 use pi_client::config::is_key_file;
 use pi_client::settings::{Options, Settings, Side};
@@ -15,7 +16,7 @@ use crate::host::Host;
 use crate::partial::Partial;
 
 /// Merges the settings of a run. Options override the environment, which overrides the file.
-pub(crate) fn settings(global: &GlobalArgs, side: Side, host: &Host) -> Result<Settings> {
+pub(crate) fn settings(global: &GlobalArgs, side: Side, host: &mut Host) -> Result<Settings> {
     let (path, global) = (path(global, host)?, global.clone());
     let options = Options {
         access_key: global.access_key,
@@ -33,12 +34,12 @@ pub(crate) fn settings(global: &GlobalArgs, side: Side, host: &Host) -> Result<S
         request_timeout: global.request_timeout,
         request_id: global.request_id,
     };
-    let config = load(&path)?.resolved(&path);
+    let config = load(&path, host)?.resolved(&path);
     Ok(Settings::merge(&options, &|name| host.var(name).map(str::to_owned), &config, side)?)
 }
 
 /// Merges the settings, and checks that they have a server, a credential and a region.
-pub(crate) fn complete_settings(global: &GlobalArgs, side: Side, host: &Host) -> Result<Settings> {
+pub(crate) fn complete_settings(global: &GlobalArgs, side: Side, host: &mut Host) -> Result<Settings> {
     let (settings, path) = (settings(global, side, host)?, path(global, host)?);
     let Err(failure) = settings.check().map_err(Failure::from) else { return Ok(settings) };
     let file = format!("{}{}", path.display(), if path.exists() { "" } else { ", which does not exist" });
@@ -55,9 +56,22 @@ pub(crate) fn path(global: &GlobalArgs, host: &Host) -> Result<PathBuf> {
     }
 }
 
-/// Reads the configuration at `path`. A missing file is an empty configuration.
-pub(crate) fn load(path: &Path) -> Result<Config> {
-    Ok(pi_client::config::load(path, crate::manifest::syntax_error)?)
+/// Reads the configuration at `path`, and warns of ignored fields. A missing file counts as empty.
+pub(crate) fn load(path: &Path, host: &mut Host) -> Result<Config> {
+    let config = pi_client::config::load(path, crate::manifest::syntax_error)?;
+    if let Some(warning) = config.warning(path) {
+        host.warn_once(&warning);
+    }
+    Ok(config)
+}
+
+/// Reads a credential file, and warns of ignored fields.
+pub(crate) fn load_key_file(path: &Path, host: &mut Host) -> Result<KeyFile> {
+    let file = KeyFile::read(path)?;
+    if let Some(warning) = file.warning(path) {
+        host.warn_once(&warning);
+    }
+    Ok(file)
 }
 
 /// Atomically replaces the configuration with a file of mode 0600.
@@ -89,7 +103,7 @@ mod tests {
         let message = |text: &str| {
             let mut file = tempfile::NamedTempFile::new().unwrap();
             file.write_all(text.as_bytes()).unwrap();
-            load(file.path()).unwrap_err().to_string()
+            load(file.path(), &mut Host::process()).unwrap_err().to_string()
         };
         let tabs = message("clusters:\n- name: dev\n  cluster:\n\tserver: g:1\n");
         assert!(tabs.contains("not with tabs"), "{tabs}");

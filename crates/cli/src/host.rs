@@ -1,7 +1,7 @@
 //! Access to environment variables, standard streams, input files and the clock. Commands receive a
 //! [`Host`], so that tests can substitute the environment and streams.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::{IsTerminal, Read, Write};
 use std::path::PathBuf;
 
@@ -21,6 +21,8 @@ pub struct Host {
     stdin_is_terminal: bool,
     out: Box<dyn Write + Send>,
     err: Box<dyn Write + Send>,
+    /// The texts that [`Host::warn_once`] has written.
+    warned: BTreeSet<String>,
 }
 
 impl Host {
@@ -34,13 +36,25 @@ impl Host {
             stdin_is_terminal: std::io::stdin().is_terminal(),
             out: Box::new(std::io::stdout()),
             err: Box::new(std::io::stderr()),
+            warned: BTreeSet::new(),
         }
     }
 
+    /// Discards notes and warnings, which would garble the command line during shell completion.
+    pub fn without_notes(self) -> Host {
+        Host { err: Box::new(std::io::sink()), ..self }
+    }
+
     /// A host without variables and without a terminal.
-    #[cfg(test)]
     pub fn with(stdin: Box<dyn Read + Send>, err: Box<dyn Write + Send>) -> Host {
-        Host { vars: BTreeMap::new(), stdin, stdin_is_terminal: false, out: Box::new(std::io::sink()), err }
+        Host {
+            vars: BTreeMap::new(),
+            stdin,
+            stdin_is_terminal: false,
+            out: Box::new(std::io::sink()),
+            err,
+            warned: BTreeSet::new(),
+        }
     }
 
     /// Returns an environment variable. An empty value counts as unset.
@@ -107,6 +121,13 @@ impl Host {
     /// Writes a warning to standard error.
     pub fn warn(&mut self, text: &str) {
         self.note(&format!("Warning: {text}"));
+    }
+
+    /// Writes a warning unless this run has already written it.
+    pub fn warn_once(&mut self, text: &str) {
+        if self.warned.insert(text.to_owned()) {
+            self.warn(text);
+        }
     }
 }
 

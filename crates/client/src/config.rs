@@ -3,6 +3,7 @@
 //! each.
 //!
 //! [`crate::settings`] decides which values apply, and `pi config` edits the file.
+//! `unknown.rs` has the rule for fields that this version does not know.
 
 use std::path::{Path, PathBuf};
 
@@ -13,7 +14,8 @@ use serde::{Deserialize, Deserializer, Serialize};
 use zeroize::Zeroizing;
 
 use crate::settings::{Authority, Unusable, Var};
-use crate::{Hidden, KeyFile};
+use crate::unknown::{self, Section};
+use crate::{Hidden, KeyFile, UnknownFields};
 
 /// Far larger than any hand-written configuration.
 const CONFIG_BYTES_MAX: u64 = 1024 * 1024;
@@ -21,9 +23,42 @@ const CONFIG_BYTES_MAX: u64 = 1024 * 1024;
 /// Replaces secret keys and tokens in `pi config view`, as in kubectl.
 pub const REDACTED: &str = "REDACTED";
 
+const TOP: Section = Section {
+    place: "at the top level",
+    fields: &[
+        "apiVersion",
+        "clusters",
+        "contexts",
+        "current-context",
+        "kind",
+        "operator-context",
+        "preferences",
+        "users",
+    ],
+};
+const CLUSTER: Section = Section {
+    place: "in a cluster",
+    fields: &[
+        "certificate-authority",
+        "certificate-authority-data",
+        "cluster-name",
+        "insecure-plaintext",
+        "server",
+    ],
+};
+const CONTEXT: Section = Section {
+    place: "in a context",
+    fields: &["cluster", "login-secret", "namespace", "pull-secrets", "region", "user"],
+};
+const USER: Section = Section {
+    place: "in a user",
+    fields: &["access-key", "secret-key", "insecure-operator", "insecure-tenant", "region", "token"],
+};
+const SECTIONS: [&Section; 4] = [&TOP, &CLUSTER, &CONTEXT, &USER];
+
 /// The whole file.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields, default, rename_all = "kebab-case")]
+#[serde(default, rename_all = "kebab-case")]
 pub struct Config {
     /// Always `v1`.
     #[serde(rename = "apiVersion")]
@@ -47,6 +82,12 @@ pub struct Config {
     /// Credentials.
     #[serde(deserialize_with = "null_is_empty")]
     pub users: Vec<NamedUser>,
+    /// Top-level fields of later versions.
+    #[serde(flatten)]
+    pub unknown: UnknownFields,
+    /// The names and places of the harmless unknown fields that the parsed text had.
+    #[serde(skip)]
+    pub ignored: Vec<String>,
 }
 
 /// A cluster and its name.
@@ -61,7 +102,7 @@ pub struct NamedCluster {
 
 /// A cluster's connection settings.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields, default, rename_all = "kebab-case")]
+#[serde(default, rename_all = "kebab-case")]
 pub struct Cluster {
     /// PEM file with the CA certificates used to verify the gateway. A relative path is relative to
     /// the configuration file.
@@ -80,6 +121,10 @@ pub struct Cluster {
     pub insecure_plaintext: bool,
     /// Gateway addresses, `host:port` or `https://host:port`, separated by commas.
     pub server: String,
+    /// Fields of later versions. [`crate::settings::Settings::merge`] refuses to use this entry if
+    /// one of them may restrict access.
+    #[serde(flatten)]
+    pub unknown: UnknownFields,
 }
 
 impl Cluster {
@@ -111,7 +156,7 @@ pub struct NamedContext {
 
 /// Which user works in which cluster, region and namespace.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields, default, rename_all = "kebab-case")]
+#[serde(default, rename_all = "kebab-case")]
 pub struct Context {
     /// Name of a cluster. If empty, the file's only cluster is used.
     pub cluster: String,
@@ -131,6 +176,10 @@ pub struct Context {
     pub region: Option<String>,
     /// Name of a user.
     pub user: String,
+    /// Fields of later versions. [`crate::settings::Settings::merge`] refuses to use this entry if
+    /// one of them may restrict access.
+    #[serde(flatten)]
+    pub unknown: UnknownFields,
 }
 
 /// A user and its name.
@@ -145,7 +194,7 @@ pub struct NamedUser {
 
 /// A user's identity, in one of four forms, and default region.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields, default, rename_all = "kebab-case")]
+#[serde(default, rename_all = "kebab-case")]
 pub struct User {
     /// Access key of an API credential.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -166,14 +215,50 @@ pub struct User {
     /// A bearer token, sent as it is.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub token: Option<Hidden>,
+    /// Fields of later versions. [`crate::settings::Settings::merge`] refuses to use this entry if
+    /// one of them may restrict access.
+    #[serde(flatten)]
+    pub unknown: UnknownFields,
 }
 
 impl User {
     /// Replaces the user's credential with these keys.
     pub fn set_keys(&mut self, access_key: &str, secret_key: Hidden) {
-        let region = self.region.take();
-        let (access_key, secret_key) = (Some(Hidden::new(access_key)), Some(secret_key));
-        *self = User { access_key, secret_key, region, ..User::default() };
+        self.clear_credential();
+        self.access_key = Some(Hidden::new(access_key));
+        self.secret_key = Some(secret_key);
+    }
+
+    /// Removes the user's credential. The region and the fields of later versions stay.
+    pub fn clear_credential(&mut self) {
+        let User { region, unknown, .. } = std::mem::take(self);
+        *self = User { region, unknown, ..User::default() };
+    }
+}
+
+/// A cluster, context or user, as far as the rule for unknown fields needs it.
+struct Entry<'a> {
+    section: &'static Section,
+    /// For messages: `in user "ci"`.
+    place: String,
+    unknown: &'a UnknownFields,
+}
+
+impl<'a> Entry<'a> {
+    fn cluster(name: &str, cluster: &'a Cluster) -> Self {
+        Entry { section: &CLUSTER, place: format!("in cluster {name:?}"), unknown: &cluster.unknown }
+    }
+
+    fn context(name: &str, context: &'a Context) -> Self {
+        Entry { section: &CONTEXT, place: format!("in context {name:?}"), unknown: &context.unknown }
+    }
+
+    fn user(name: &str, user: &'a User) -> Self {
+        Entry { section: &USER, place: format!("in user {name:?}"), unknown: &user.unknown }
+    }
+
+    fn check_supported(&self) -> Result<(), String> {
+        self.unknown.check_supported(self.section, &self.place)
     }
 }
 
@@ -193,6 +278,8 @@ impl Default for Config {
             operator_context: String::new(),
             preferences: serde::de::IgnoredAny,
             users: Vec::new(),
+            unknown: UnknownFields::default(),
+            ignored: Vec::new(),
         }
     }
 }
@@ -206,7 +293,7 @@ impl Config {
         if is_key_file(text) {
             return Config::of_key_file(&KeyFile::parse(text)?);
         }
-        let config: Config = serde_saphyr::from_str(text).map_err(|error| {
+        let mut config: Config = serde_saphyr::from_str(text).map_err(|error| {
             let place = error.location().map(|at| format!("line {}, column {}: ", at.line(), at.column()));
             let hint = if text.contains('\u{a0}') { "; it has a non-breaking space: type a normal one" } else { "" };
             format!(
@@ -218,7 +305,54 @@ impl Config {
         if config.kind != "Config" {
             return Err(format!("kind is {:?}, expected \"Config\"", config.kind));
         }
+
+        config.ignored = config.check_unknown_fields(text)?;
         Ok(config)
+    }
+
+    /// Refuses mistakes in the whole file, and unsupported fields at its top level. An unsupported
+    /// entry is refused only when it is used. Returns the harmless fields.
+    fn check_unknown_fields(&self, text: &str) -> Result<Vec<String>, String> {
+        self.unknown.check_spelling(&TOP, &SECTIONS, TOP.place, text)?;
+        self.unknown.check_supported(&TOP, TOP.place)?;
+
+        let mut ignored = self.unknown.ignored(TOP.place);
+        for Entry { section, place, unknown } in self.entries() {
+            unknown.check_spelling(section, &SECTIONS, &place, text)?;
+            ignored.extend(unknown.ignored(&place));
+        }
+        Ok(ignored)
+    }
+
+    fn entries(&self) -> impl Iterator<Item = Entry<'_>> {
+        let clusters = self.clusters.iter().map(|named| Entry::cluster(&named.name, &named.cluster));
+        let contexts = self.contexts.iter().map(|named| Entry::context(&named.name, &named.context));
+        let users = self.users.iter().map(|named| Entry::user(&named.name, &named.user));
+        clusters.chain(contexts).chain(users)
+    }
+
+    /// Fails if any cluster, context or user has a field that only a later version supports.
+    pub fn check_all_supported(&self) -> Result<(), String> {
+        self.entries().try_for_each(|entry| entry.check_supported())
+    }
+
+    /// Fails if one of these entries has a field that only a later version supports.
+    pub(crate) fn check_supported(&self, cluster: &str, context: &str, user: &str) -> Result<(), Unusable> {
+        let used = [
+            self.cluster(cluster).map(|found| Entry::cluster(cluster, found)),
+            self.context(context).map(|found| Entry::context(context, found)),
+            self.user(user).map(|found| Entry::user(user, found)),
+        ];
+
+        let checked = used.iter().flatten().try_for_each(Entry::check_supported);
+        checked.map_err(|reason| {
+            Unusable::configured(format!("configuration: {reason}, or use another context"))
+        })
+    }
+
+    /// The warning about harmless unknown fields, which the program prints to standard error.
+    pub fn warning(&self, path: &Path) -> Option<String> {
+        unknown::warning(path, &self.ignored)
     }
 
     /// Converts a credential file to a configuration.
@@ -245,6 +379,7 @@ impl Config {
         };
         let (access_key, secret_key) = file.keys();
         config.user_entry(name).set_keys(&access_key, secret_key);
+        config.ignored.clone_from(&file.ignored);
         Ok(config)
     }
 
@@ -256,7 +391,8 @@ impl Config {
     }
 
     /// A copy with secret keys and tokens replaced by [`REDACTED`]. A valid access key is public.
-    /// An invalid one is hidden too, because it may be a misplaced secret key.
+    /// An invalid one is hidden too, because it may be a misplaced secret key. So are the values of
+    /// unknown fields.
     #[must_use]
     pub fn redacted(&self) -> Config {
         let mut shown = self.clone();
@@ -267,6 +403,13 @@ impl Config {
             if user.access_key.as_ref().is_some_and(|it| it.expose().parse::<AccessKeyId>().is_err()) {
                 hide(&mut user.access_key);
             }
+        }
+
+        let clusters = shown.clusters.iter_mut().map(|named| &mut named.cluster.unknown);
+        let contexts = shown.contexts.iter_mut().map(|named| &mut named.context.unknown);
+        let users = shown.users.iter_mut().map(|named| &mut named.user.unknown);
+        for unknown in clusters.chain(contexts).chain(users).chain([&mut shown.unknown]) {
+            unknown.redact(REDACTED);
         }
         shown
     }

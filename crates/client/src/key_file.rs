@@ -16,10 +16,31 @@ use zeroize::Zeroizing;
 
 use crate::credential::Credential;
 use crate::hidden::Hidden;
+use crate::unknown::{self, Section, UnknownFields};
 
 /// Larger than any valid credential file.
 const KEY_FILE_BYTES_MAX: u64 = 16 * 1024;
 const KIND: &str = "Credential";
+
+const TOP: Section = Section {
+    place: "at the top level",
+    fields: &[
+        "kind",
+        "access-key",
+        "secret-key",
+        "principal",
+        "tenant",
+        "roles",
+        "kubelet",
+        "region",
+        "operator",
+        "connection",
+    ],
+};
+const CONNECTION: Section = Section {
+    place: "in \"connection\"",
+    fields: &["server", "cluster-name", "certificate-authority-data", "region"],
+};
 
 /// An unusable credential file. The text quotes no value, which could be a misplaced secret key.
 #[derive(Debug, thiserror::Error)]
@@ -85,6 +106,8 @@ pub struct KeyFile {
     pub grant: Grant,
     /// Connection settings, which let the holder work without a configuration file.
     pub connection: Option<Connection>,
+    /// The names and places of the harmless unknown fields that the parsed text had.
+    pub(crate) ignored: Vec<String>,
 }
 
 /// The settings for connecting to a cluster.
@@ -103,9 +126,36 @@ pub struct Connection {
     pub region: Option<String>,
 }
 
+/// [`Connection`] as a file has it, with the fields of later versions.
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default, rename_all = "kebab-case")]
+struct ConnectionFields {
+    server: String,
+    cluster_name: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    certificate_authority_data: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    region: Option<String>,
+    #[serde(flatten)]
+    unknown: UnknownFields,
+}
+
+impl From<Connection> for ConnectionFields {
+    fn from(Connection { server, cluster_name, certificate_authority_data, region }: Connection) -> Self {
+        Self { server, cluster_name, certificate_authority_data, region, unknown: UnknownFields::default() }
+    }
+}
+
+impl From<ConnectionFields> for Connection {
+    fn from(fields: ConnectionFields) -> Self {
+        let ConnectionFields { server, cluster_name, certificate_authority_data, region, .. } = fields;
+        Self { server, cluster_name, certificate_authority_data, region }
+    }
+}
+
 /// The serialized form of [`KeyFile`].
 #[derive(Default, Serialize, Deserialize)]
-#[serde(deny_unknown_fields, default, rename_all = "kebab-case")]
+#[serde(default, rename_all = "kebab-case")]
 struct Fields {
     kind: String,
     access_key: String,
@@ -122,14 +172,36 @@ struct Fields {
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     operator: bool,
     #[serde(skip_serializing_if = "Option::is_none")]
-    connection: Option<Connection>,
+    connection: Option<ConnectionFields>,
+    #[serde(flatten)]
+    unknown: UnknownFields,
+}
+
+impl Fields {
+    /// Refuses unknown fields that are mistakes or may restrict access. Returns the harmless ones.
+    fn check_unknown_fields(&self, text: &str) -> Result<Vec<String>, String> {
+        let connection = self.connection.as_ref().map(|connection| (&CONNECTION, &connection.unknown));
+
+        let mut ignored = Vec::new();
+        for (section, unknown) in [(&TOP, &self.unknown)].into_iter().chain(connection) {
+            unknown.check_spelling(section, &[&TOP, &CONNECTION], section.place, text)?;
+            unknown.check_supported(section, section.place)?;
+            ignored.extend(unknown.ignored(section.place));
+        }
+        Ok(ignored)
+    }
 }
 
 impl KeyFile {
     /// Generates a credential with new keys.
     pub fn generate(principal: PrincipalName, grant: Grant) -> Result<Self, KeyFileError> {
         let (access_key, secret_key) = pi_auth::credential::generate().map_err(KeyFileError::cannot_make)?;
-        Ok(Self { access_key, secret_key, principal, grant, connection: None })
+        Ok(Self { access_key, secret_key, principal, grant, connection: None, ignored: Vec::new() })
+    }
+
+    /// The warning about harmless unknown fields, which the program prints or logs.
+    pub fn warning(&self, path: &Path) -> Option<String> {
+        unknown::warning(path, &self.ignored)
     }
 
     /// The signing key. The caller must not log it or leave unwiped copies.
@@ -160,7 +232,7 @@ impl KeyFile {
             access_key,
             secret_key,
             principal: self.principal.to_string(),
-            connection: self.connection.clone(),
+            connection: self.connection.clone().map(ConnectionFields::from),
             ..Fields::default()
         };
         match &self.grant {
@@ -201,6 +273,8 @@ impl KeyFile {
             "not a file of 'pi credential create' (kind Credential with access-key, secret-key, principal \
              and a grant)",
         )?;
+        let ignored = fields.check_unknown_fields(text)?;
+
         let access_key = fields.access_key.parse().map_err(|error| format!("access-key: {error}"))?;
         let secret_key =
             SecretKey::parse(fields.secret_key.expose()).map_err(|error| format!("secret-key: {error}"))?;
@@ -220,7 +294,8 @@ impl KeyFile {
             (None, None, None, None, true) => Grant::Operator,
             _ => return Err("expected tenant and roles, kubelet and region, or operator: true".to_owned()),
         };
-        Ok(Self { access_key, secret_key, principal, grant, connection: fields.connection })
+        let connection = fields.connection.map(Connection::from);
+        Ok(Self { access_key, secret_key, principal, grant, connection, ignored })
     }
 }
 
@@ -255,7 +330,7 @@ mod tests {
             (good.replace("principal: alice", "principal: a canary"), "principal: "),
             (good.replace("roles: read", "roles: canary"), "roles: "),
             (good.replace("roles: read", "operator: true"), "expected tenant and roles"),
-            (format!("{}canary: x\n", *good), "kind Credential"),
+            (format!("{}pisk_canary: x\n", *good), "unknown field at the top level"),
         ];
         for (text, expected) in cases {
             let message = KeyFile::parse(&text).err().expect(expected);

@@ -21,6 +21,7 @@ mod hidden;
 mod identity;
 mod key_file;
 pub mod settings;
+mod unknown;
 mod watch;
 
 use std::sync::Arc;
@@ -53,6 +54,7 @@ pub use pi_proto::{
     admin::v1 as admin, nodes::v1 as nodes, pods::v1 as pods, problem, reason, regions::v1 as regions,
     secrets::v1 as secrets,
 };
+pub use unknown::UnknownFields;
 pub use watch::{Link, Watch, Watched};
 
 use attempt::Operation;

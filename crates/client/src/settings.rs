@@ -146,6 +146,8 @@ impl Settings {
             (name, [only]) if name.is_empty() => (only.name.clone(), only.cluster.clone()),
             (name, all) => (name.clone(), find("cluster", name, all, |it| (&it.name, &it.cluster))?),
         };
+        config.check_supported(&entry, &context_name, &user_name)?;
+
         let server = option_or_env(&options.server, "PI_SERVER").unwrap_or_else(|| cluster.server.clone());
         let ca_of_env = || var("PI_CERTIFICATE_AUTHORITY").map(PathBuf::from);
         let is_plaintext =

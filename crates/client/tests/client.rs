@@ -2,6 +2,8 @@
 
 #[path = "support/fake.rs"]
 mod fake;
+#[path = "support/files.rs"]
+mod files;
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -22,6 +22,10 @@ pub struct Context {
 pub fn client(config: &Config) -> anyhow::Result<Client> {
     let Config { node_name, region, credential, .. } = config;
     let key = KeyFile::read(credential).context("key `credential`")?;
+    if let Some(warning) = key.warning(credential) {
+        tracing::warn!("{warning}");
+    }
+
     let file = credential.display();
     let remedy = format!("make one with: pi credential create NAME --kubelet {node_name} --region {region}");
     let Grant::Kubelet { node_name: its_name, region: its_region } = &key.grant else {

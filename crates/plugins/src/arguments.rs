@@ -63,6 +63,10 @@ impl Arguments {
         let var = |name: &str| std::env::var(name).ok().filter(|value| !value.is_empty());
         let path = self.config.clone().map_or_else(|| config::path(&var), Ok)?;
         let config = config::load(&path, |_| None)?.resolved(&path);
+        if let Some(warning) = config.warning(&path) {
+            eprintln!("Warning: {warning}");
+        }
+
         let settings = Settings::merge(&self.options, &var, &config, Side::Tenant)?;
         settings.check().map_err(|unusable| {
             let missing = if path.exists() { "" } else { ", which does not exist" };

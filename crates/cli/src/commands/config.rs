@@ -4,14 +4,14 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use pi_client::config::{Cluster, NamedCluster, NamedContext, User};
+use pi_client::Hidden;
+use pi_client::config::{Cluster, NamedCluster, NamedContext};
 use pi_client::settings::{Authority, given, parse_keys};
-use pi_client::{Hidden, KeyFile};
 use zeroize::Zeroizing;
 
 use super::input;
 use crate::args::{ConfigCommand, Format, GlobalArgs, SetCredentialsArgs};
-use crate::config::{Config, load, path, store};
+use crate::config::{Config, load, load_key_file, path, store};
 use crate::failure::{Failure, Result};
 use crate::host::{Host, SECRET_INPUT_BYTES_MAX, unreadable};
 use crate::output::{self, Table};
@@ -20,7 +20,7 @@ use crate::typed;
 /// Runs `pi config …`.
 pub fn run(command: ConfigCommand, global: &GlobalArgs, host: &mut Host) -> Result {
     let path = path(global, host)?;
-    let mut config = load(&path)?;
+    let mut config = load(&path, host)?;
     let file = path.display();
     let message = match command {
         ConfigCommand::View { output, raw } => return view(&config, output, raw, host),
@@ -29,7 +29,7 @@ pub fn run(command: ConfigCommand, global: &GlobalArgs, host: &mut Host) -> Resu
         }
         ConfigCommand::CurrentContext => return host.line(current_context(&config)?),
         ConfigCommand::SetCredentials(args) => set_credentials(&mut config, &args, global, host)?,
-        ConfigCommand::Import { file } => import(&mut config, &path, &file)?,
+        ConfigCommand::Import { file } => import(&mut config, &path, &file, host)?,
         ConfigCommand::SetCluster { name } => set_cluster(&mut config, &name, global)?,
         ConfigCommand::SetContext { name, current, cluster, pull_secrets, login_secret } => {
             let name = match (name, current) {
@@ -105,12 +105,14 @@ fn current_context(config: &Config) -> Result<String> {
 
 /// Merges the clusters, users and contexts of `file` into `config`. Existing entries are kept. An
 /// imported entry whose name is taken by a different one gets a numeric suffix.
-fn import(config: &mut Config, path: &Path, file: &Path) -> Result<String> {
+fn import(config: &mut Config, path: &Path, file: &Path, host: &mut Host) -> Result<String> {
     if !file.exists() {
         return Err(Failure::local(format!("{}: no such file", file.display())));
     }
     let directory = file.canonicalize().unwrap_or_else(|_| file.to_owned());
-    let mut other = load(file)?.resolved(&directory);
+    let mut other = load(file, host)?.resolved(&directory);
+    // An entry may be merged into an equivalent one, which would drop a restriction.
+    other.check_all_supported().map_err(|reason| Failure::local(format!("{}: {reason}", file.display())))?;
     if other.contexts.is_empty() && other.users.is_empty() && other.clusters.is_empty() {
         return Err(Failure::local(format!("{}: contains no cluster, user or context", file.display())));
     }
@@ -223,20 +225,17 @@ fn set_credentials(
         )));
     }
     let keys = match &args.from_file {
-        Some(file) => Some(KeyFile::read(file)?.keys()),
+        Some(file) => Some(load_key_file(file, host)?.keys()),
         None => read_keys(args, access_key, global, host)?,
     };
     let user = config.user_entry(&args.name);
     if let Some((access_key, secret_key)) = keys {
         user.set_keys(&access_key, secret_key);
     } else if identities == 1 {
-        *user = User {
-            token: args.token.clone(),
-            insecure_tenant: args.insecure_tenant.as_ref().map(ToString::to_string),
-            insecure_operator: args.insecure_operator.as_ref().map(ToString::to_string),
-            region: user.region.take(),
-            ..User::default()
-        };
+        user.clear_credential();
+        user.token.clone_from(&args.token);
+        user.insecure_tenant = args.insecure_tenant.as_ref().map(ToString::to_string);
+        user.insecure_operator = args.insecure_operator.as_ref().map(ToString::to_string);
     }
     set(&mut user.region, region);
     Ok(format!("User {:?} set.", args.name))

@@ -9,6 +9,7 @@ mod fake_members;
 mod habits;
 mod home;
 mod input;
+mod later_fields;
 mod members;
 mod offline;
 mod service;

@@ -21,7 +21,7 @@ use crate::session::{Completion, Session, required};
 /// Creates a credential, or with `--resume` registers an existing one again.
 pub async fn run(args: &ApiCredentialCreateArgs, global: &GlobalArgs, host: &mut Host) -> Result {
     let mut new = match (&args.resume, &args.name) {
-        (Some(file), _) => KeyFile::read(file)?,
+        (Some(file), _) => config::load_key_file(file, host)?,
         (None, Some(name)) => KeyFile::generate(name.clone(), grant(args, global)?)?,
         (None, None) => return Err(Failure::usage("give the credential a NAME")),
     };
@@ -197,12 +197,12 @@ fn offline(new: &KeyFile, args: &ApiCredentialCreateArgs, global: &GlobalArgs, h
 }
 
 /// Validates the user name, and returns the configuration and its path.
-fn config_for(user: &str, global: &GlobalArgs, host: &Host) -> Result<(Config, PathBuf)> {
+fn config_for(user: &str, global: &GlobalArgs, host: &mut Host) -> Result<(Config, PathBuf)> {
     if user.trim().is_empty() {
         return Err(Failure::usage("--set-credentials: the name of a user must not be empty"));
     }
     let path = config::path(global, host)?;
-    Ok((config::load(&path)?, path))
+    Ok((config::load(&path, host)?, path))
 }
 
 fn write_user(user: &str, new: &KeyFile, global: &GlobalArgs, host: &mut Host) -> Result {

@@ -1,0 +1,210 @@
+//! Decides what a reader does with a field of a configuration or credential file that it does not
+//! know: ignore it as a harmless addition of a later version, or refuse it. The rule is a promise
+//! to later versions, and is described in `docs/reference/files.md`.
+//!
+//! No message quotes a value, or a name that does not look like the name of a field.
+
+use std::fmt;
+use std::path::Path;
+
+use pi_types::document::{Node, Text};
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
+use zeroize::Zeroizing;
+
+/// The field that lists the other fields of its object that a reader must not ignore.
+const REQUIRES: &str = "requires";
+
+/// Words that mark a field as one that limits access, proves an identity or verifies a server. Such
+/// a field is never ignored, even if [`REQUIRES`] does not list it.
+const RESERVED_WORDS: [&str; 17] = [
+    "allow",
+    "audience",
+    "certificate",
+    "claim",
+    "deny",
+    "exec",
+    "expiration",
+    "expire",
+    "insecure",
+    "issuer",
+    "namespace",
+    "only",
+    "proxy",
+    "scope",
+    "secret",
+    "tls",
+    "token",
+];
+
+/// A longer name could be a misplaced key or token.
+const NAME_BYTES_MAX: usize = 32;
+
+const VERSION: &str = env!("CARGO_PKG_VERSION");
+
+/// The fields of one object that this version does not know, kept so that they can be written back.
+/// `Debug` shows only their number, because they may hold secrets.
+#[derive(Clone, Default)]
+pub struct UnknownFields(Vec<(Text, Node)>);
+
+/// One kind of object in a file.
+pub(crate) struct Section {
+    /// Where such an object is, for messages: `in a cluster`.
+    pub(crate) place: &'static str,
+    /// The fields that this version knows.
+    pub(crate) fields: &'static [&'static str],
+}
+
+impl UnknownFields {
+    /// Refuses fields that are misspelt, or that belong to another section of the file. `place`
+    /// names this object, and `text` is the whole file.
+    pub(crate) fn check_spelling(
+        &self,
+        section: &Section,
+        all_sections: &[&Section],
+        place: &str,
+        text: &str,
+    ) -> Result<(), String> {
+        for name in self.names().filter(|name| !self.is_required(name)) {
+            let Some(advice) = correction(name, section, all_sections) else { continue };
+
+            let line = line_of(name, text).map(|line| format!("line {line}: ")).unwrap_or_default();
+            let shown = if is_field_name(name) { format!(" {name:?}") } else { String::new() };
+            return Err(format!("{line}unknown field{shown} {place}: {advice}"));
+        }
+        Ok(())
+    }
+
+    /// Refuses the object if it has a field that must not be ignored.
+    pub(crate) fn check_supported(&self, section: &Section, place: &str) -> Result<(), String> {
+        let Some(required) = self.required() else {
+            return Err(format!("{REQUIRES:?} {place} must be a list of field names"));
+        };
+
+        let binding = self.names().find(|name| required.contains(name) || is_reserved(name));
+        let field = match binding {
+            Some(name) if is_field_name(name) => format!("the field {name:?}"),
+            None if required.iter().all(|name| section.fields.contains(name)) => return Ok(()),
+            _ => format!("a field in the list {REQUIRES:?}"),
+        };
+        Err(format!(
+            "version {VERSION} does not support {field} {place}, and cannot ignore it because it may \
+             restrict access. Upgrade this program"
+        ))
+    }
+
+    /// Describes each harmless field for [`warning`].
+    pub(crate) fn ignored(&self, place: &str) -> Vec<String> {
+        let is_harmless = |name: &&str| !self.is_required(name) && !is_reserved(name);
+        self.names().filter(is_harmless).map(|name| format!("{name:?} {place}")).collect()
+    }
+
+    /// Replaces the values, because any of them may be a secret of a later version.
+    pub(crate) fn redact(&mut self, replacement: &str) {
+        for (_, value) in self.0.iter_mut().filter(|(name, _)| name.as_str() != REQUIRES) {
+            *value = Node::String(Zeroizing::new(replacement.to_owned()));
+        }
+    }
+
+    fn names(&self) -> impl Iterator<Item = &str> {
+        self.0.iter().map(|(name, _)| name.as_str()).filter(|name| *name != REQUIRES)
+    }
+
+    /// The names that [`REQUIRES`] lists. `None` if it is not a list of strings.
+    fn required(&self) -> Option<Vec<&str>> {
+        match self.0.iter().find(|(name, _)| name.as_str() == REQUIRES) {
+            None => Some(Vec::new()),
+            Some((_, Node::Seq(items))) => items.iter().map(as_text).collect(),
+            Some(_) => None,
+        }
+    }
+
+    fn is_required(&self, name: &str) -> bool {
+        self.required().is_some_and(|required| required.contains(&name))
+    }
+}
+
+/// The warning about the harmless fields of a file, if it has any.
+pub(crate) fn warning(path: &Path, ignored: &[String]) -> Option<String> {
+    let fields = ignored.join(", ");
+    (!ignored.is_empty()).then(|| {
+        format!("{}: ignoring fields that version {VERSION} does not know: {fields}", path.display())
+    })
+}
+
+fn as_text(node: &Node) -> Option<&str> {
+    if let Node::String(text) = node { Some(text) } else { None }
+}
+
+/// How to correct a name that is probably a mistake. `None` if a later version may have written it.
+fn correction(name: &str, section: &Section, all_sections: &[&Section]) -> Option<String> {
+    let mut known = section.fields.iter().chain(&[REQUIRES]);
+    if let Some(meant) = known.find(|field| is_near(name, field)) {
+        return Some(format!("did you mean {meant:?}?"));
+    }
+
+    if let Some(other) = all_sections.iter().find(|other| other.fields.contains(&name)) {
+        return Some(format!("it belongs {}", other.place));
+    }
+
+    (!is_field_name(name))
+        .then(|| format!("a name has at most {NAME_BYTES_MAX} lower-case letters and hyphens"))
+}
+
+fn is_field_name(name: &str) -> bool {
+    let is_allowed = |byte: u8| byte.is_ascii_lowercase() || byte == b'-';
+    (1..=NAME_BYTES_MAX).contains(&name.len()) && name.bytes().all(is_allowed)
+}
+
+fn is_reserved(name: &str) -> bool {
+    let is_like = |word: &str, reserved: &str| word.starts_with(reserved) || is_near(word, reserved);
+    name.split('-').any(|word| RESERVED_WORDS.iter().any(|reserved| is_like(word, reserved)))
+}
+
+/// Whether `name` differs from `known` by at most two edits, or by one if `known` is short.
+fn is_near(name: &str, known: &str) -> bool {
+    let edits_max = if known.len() > 5 { 2 } else { 1 };
+
+    // Comparing the lengths first keeps the quadratic edit distance away from long names.
+    name.len().abs_diff(known.len()) <= edits_max
+        && strsim::osa_distance(&name.to_ascii_lowercase(), &known.to_ascii_lowercase()) <= edits_max
+}
+
+/// The number of the line that sets the field, if exactly one line does.
+fn line_of(name: &str, text: &str) -> Option<usize> {
+    let sets_field = |line: &str| {
+        line.trim_start_matches([' ', '-']).strip_prefix(name).is_some_and(|rest| rest.starts_with(':'))
+    };
+
+    let mut numbers = (1..).zip(text.lines()).filter(|(_, line)| sets_field(line)).map(|(number, _)| number);
+    numbers.next().filter(|_| numbers.next().is_none())
+}
+
+impl fmt::Debug for UnknownFields {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "[{} fields]", self.0.len())
+    }
+}
+
+impl PartialEq for UnknownFields {
+    fn eq(&self, other: &Self) -> bool {
+        let json = |fields: &Self| Node::Map(fields.0.clone()).to_bytes();
+        json(self) == json(other)
+    }
+}
+
+impl Eq for UnknownFields {}
+
+impl Serialize for UnknownFields {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.collect_map(self.0.iter().map(|(name, value)| (name.as_str(), value)))
+    }
+}
+
+impl<'de> Deserialize<'de> for UnknownFields {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        match Node::deserialize(deserializer)? {
+            Node::Map(fields) => Ok(Self(fields)),
+            _ => Err(serde::de::Error::custom("expected an object")),
+        }
+    }
+}
