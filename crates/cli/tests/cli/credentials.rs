@@ -64,6 +64,22 @@ fn create_registers_in_all_regions_and_writes_a_private_key_file() {
     assert!(raw.out.contains(field(&yaml, "secret-key")), "{}", raw.out);
 }
 
+/// Version 0.1.0 refuses a credential file with any other field.
+#[test]
+fn offline_and_resume_give_a_registered_file_with_only_the_fields_of_0_1_0() {
+    let (home, fake) = operator(&[]);
+    let create = ["credential", "create", "alice", "--tenant=acme", "--role=admin"];
+    home.pi(&[&create[..], &["--offline", "--output=a.yaml"]].concat()).prints("");
+    assert_eq!(home.pi(&["credential", "create", "--resume=a.yaml"]).code, 0);
+
+    let yaml = std::fs::read_to_string(home.path("a.yaml")).unwrap();
+    let names: Vec<&str> = yaml.lines().map(|line| line.split(':').next().unwrap()).collect();
+    assert_eq!(names, ["kind", "access-key", "secret-key", "principal", "tenant", "roles"]);
+
+    let regions = fake.credentials.lock().unwrap();
+    assert_eq!(regions.values().filter(|stored| stored.contains_key(field(&yaml, "access-key"))).count(), 2);
+}
+
 #[test]
 fn without_a_file_stdout_has_only_the_keys() {
     let (home, _) = operator(&[]);
