@@ -118,10 +118,13 @@ impl Machine {
         threads: Threads,
     ) -> io::Result<Self> {
         let (applied, membership) = store.applied()?;
-        progress.credentials.load(&*store.reader()).map_err(io::Error::other)?;
         let (progress, cache) = (Arc::new(progress), pi_state::Cache::default());
         let machine = Self { store, threads, progress, applied, membership, cache };
-        machine.publish_applied(&Header::read(&*machine.store.reader()).map_err(io::Error::other)?)?;
+
+        // The format is checked first, because records of a later format can look corrupt.
+        let reader = machine.store.reader();
+        machine.publish_applied(&Header::read(&*reader).map_err(io::Error::other)?)?;
+        machine.progress.credentials.load(&*reader).map_err(io::Error::other)?;
         Ok(machine)
     }
 

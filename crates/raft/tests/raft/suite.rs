@@ -230,6 +230,23 @@ async fn an_undecodable_entry_stops_the_node_without_committing_its_batch() {
     assert_eq!(store.applied().unwrap().0, None);
 }
 
+#[test]
+fn a_state_of_a_later_format_asks_for_an_upgrade_instead_of_reporting_corruption() {
+    let store = Arc::new(TestStore::default());
+    let reader = store.reader();
+    let mut txn = pi_state::Txn::begin(&*reader).unwrap();
+    txn.begin_with_format(pi_raft::codec::command_format() + 1);
+    txn.skip(0).unwrap();
+
+    let mut ops = txn.finish().unwrap().ops;
+    let credential_key = [&[0x08], crate::common::access_key().as_str().as_bytes()].concat();
+    ops.insert(credential_key, Some(b"a record of the later format".to_vec()));
+    store.commit(&ops, LogId::new(1.into(), 0), &Default::default()).unwrap();
+
+    let error = Machine::open(store, FatalSignal::default(), Threads::Inline).err().unwrap();
+    assert!(error.to_string().ends_with("upgrade this node"), "{error}");
+}
+
 /// A hook purges the log between the reader's lookup and its read from the store.
 #[tokio::test]
 async fn a_read_is_retried_after_a_concurrent_purge() {
