@@ -1,0 +1,320 @@
+//! Generates random histories. Names come from small sets, so that steps collide. The weights make
+//! most commands succeed, and `coverage.rs` fails if they make a required case unreachable.
+
+use pi_state::CLOCKS_MAY_GO_BACK;
+use pi_types::credential::{Role, Roles};
+use pi_types::pod::Phase;
+use proptest::collection::vec;
+use proptest::option;
+use proptest::prelude::*;
+use proptest::sample::{select, subsequence};
+
+use super::step::{
+    Clock, Contents, Decision, Entry, Guess, History, Holder, Kubelet, MACHINES, Name, PRINCIPALS, Pairs,
+    Path, Payload, PayloadUpdate, Report, Request, Seed, Sender, Step,
+};
+use super::{COMMANDS_PER_HISTORY, NEWEST_FORMAT};
+
+const MINUTE_MS: i64 = 60_000;
+const SEEDS: u8 = 3;
+const LABELS: &[Pairs] = &[&[], &[("app", "shop")], &[("app", "bank"), ("tier", "web")]];
+const ANNOTATIONS: &[Pairs] = &[&[], &[("note", "seen")]];
+const MESSAGES: &[Name] = &["a", "b"];
+
+/// The weights that vary between histories.
+#[derive(Clone, Copy, Debug)]
+struct Mix {
+    secrets: u32,
+    pods: u32,
+    placements: u32,
+    credentials: u32,
+    seeds: u32,
+    machines: u32,
+    /// The other senders weigh 7 together.
+    intended_senders: u32,
+}
+
+const BALANCED: Mix = Mix {
+    secrets: 40,
+    pods: 10,
+    placements: 20,
+    credentials: 10,
+    seeds: 6,
+    machines: 4,
+    intended_senders: 10,
+};
+/// A feed overflows only in a history that consists mostly of its changes.
+const MOSTLY_SECRETS: Mix = Mix { secrets: 500, intended_senders: 70, ..BALANCED };
+const MOSTLY_PODS: Mix = Mix { secrets: 10, pods: 120, placements: 80, intended_senders: 70, ..BALANCED };
+/// With few secrets, seeds become unused and can be retired.
+const MOSTLY_OPERATIONS: Mix = Mix {
+    secrets: 4,
+    pods: 8,
+    placements: 45,
+    credentials: 20,
+    seeds: 25,
+    machines: 15,
+    intended_senders: 30,
+};
+const MIXES: &[Mix] =
+    &[BALANCED, BALANCED, BALANCED, MOSTLY_SECRETS, MOSTLY_PODS, MOSTLY_OPERATIONS, MOSTLY_OPERATIONS];
+
+pub fn history() -> impl Strategy<Value = History> {
+    let format = prop_oneof![4 => 0..CLOCKS_MAY_GO_BACK, 2 => CLOCKS_MAY_GO_BACK..=NEWEST_FORMAT];
+    let mix = select(MIXES).no_shrink();
+    // The flag starts as true and shrinks to false, so shrinking removes entries one by one.
+    let entries = mix
+        .prop_flat_map(|mix| vec((prop::bool::weighted(1.0), entry(mix).no_shrink()), COMMANDS_PER_HISTORY));
+    let batch_sizes = vec(1..60_usize, 32).no_shrink();
+
+    (format.no_shrink(), entries, batch_sizes).prop_map(|(format, entries, batch_sizes)| {
+        let entries = entries.into_iter().filter_map(|(is_kept, entry)| is_kept.then_some(entry));
+        History { format, entries: entries.collect(), batch_sizes }
+    })
+}
+
+fn entry(mix: Mix) -> impl Strategy<Value = Entry> {
+    let step = prop_oneof![
+        mix.secrets => secret_step(),
+        mix.pods => pod_step(),
+        mix.placements => placement_step(),
+        mix.credentials => credential_step(),
+        mix.seeds => seed_step(),
+        mix.machines => machine_step(),
+        4 => region_step(),
+    ];
+    (step, sender(mix), request(), clock()).prop_map(|(step, sender, request, clock)| Entry {
+        step,
+        sender,
+        request,
+        clock,
+    })
+}
+
+fn secret_step() -> BoxedStrategy<Step> {
+    let create = (path(), select(LABELS), select(ANNOTATIONS), payload()).prop_map(
+        |(secret, labels, annotations, payload)| Step::CreateSecret { secret, labels, annotations, payload },
+    );
+
+    let replace =
+        (guess(), payload()).prop_map(|(generation, payload)| PayloadUpdate::Replace { generation, payload });
+    let payload = prop_oneof![
+        3 => replace,
+        2 => Just(PayloadUpdate::Keep),
+        1 => guess().prop_map(|generation| PayloadUpdate::Equal { generation }),
+    ];
+    let labels = option::of(select(LABELS));
+    let annotations = option::weighted(0.3, select(ANNOTATIONS));
+    let update = (path(), payload, labels, annotations, precondition(), precondition()).prop_map(
+        |(secret, payload, labels, annotations, expect_uid, expect_revision)| Step::UpdateSecret {
+            secret,
+            payload,
+            labels,
+            annotations,
+            expect_uid,
+            expect_revision,
+        },
+    );
+
+    let delete =
+        (path(), precondition(), precondition()).prop_map(|(secret, expect_uid, expect_revision)| {
+            Step::DeleteSecret { secret, expect_uid, expect_revision }
+        });
+
+    // Quotas are often small enough to be reached, and sometimes close to their limit.
+    let secrets_max =
+        option::weighted(0.8, prop_oneof![2 => 0..12_u32, 4 => 12..20_u32, 1 => 999_990..1_000_010_u32]);
+    let pods_max = option::of(prop_oneof![6 => 0..24_u32, 1 => 9_990..10_010_u32]);
+    let quota = (tenant(), secrets_max, pods_max)
+        .prop_map(|(tenant, secrets_max, pods_max)| Step::SetQuota { tenant, secrets_max, pods_max });
+
+    prop_oneof![10 => create, 12 => update, 5 => delete, 2 => quota].boxed()
+}
+
+fn credential_step() -> BoxedStrategy<Step> {
+    // No machine can register before its kubelet has a credential.
+    let new_holder = prop_oneof![3 => holder(), 1 => machine().prop_map(Holder::Kubelet)];
+    let public_key = prop_oneof![9 => Just(0_u8), 1 => Just(1)];
+    let put =
+        (new_holder, public_key).prop_map(|(holder, public_key)| Step::PutCredential { holder, public_key });
+
+    let disable = (holder(), prop::bool::weighted(0.35))
+        .prop_map(|(holder, disabled)| Step::SetCredentialDisabled { holder, disabled });
+
+    let roles = subsequence(Role::ALL.to_vec(), 0..=Role::ALL.len()).prop_map(Roles::from_iter);
+    let set_roles = (holder(), roles).prop_map(|(holder, roles)| Step::SetCredentialRoles { holder, roles });
+
+    let delete = holder().prop_map(|holder| Step::DeleteCredential { holder });
+
+    prop_oneof![6 => put, 2 => disable, 1 => set_roles, 1 => delete].boxed()
+}
+
+fn seed_step() -> BoxedStrategy<Step> {
+    let put = (1..=SEEDS, vec(0..7_u8, 1..=2), guess())
+        .prop_map(|(seed, wrapped, expect_active)| Step::PutSeed { seed, wrapped, expect_active });
+
+    let retire = (1..=SEEDS).prop_map(|seed| Step::RetireSeed { seed });
+
+    let reseal = (path(), guess(), seed(), summary())
+        .prop_map(|(secret, expect_seed, seed, summary)| Step::Reseal { secret, expect_seed, seed, summary });
+
+    prop_oneof![1 => put, 1 => retire, 3 => reseal].boxed()
+}
+
+fn pod_step() -> BoxedStrategy<Step> {
+    let node_selector = prop_oneof![5 => Just(LABELS[0]), 1 => Just(LABELS[1])];
+    let containers = prop_oneof![9 => 1..=32_u32, 1 => 32..=33_u32];
+    let manifest_bytes = prop_oneof![4 => 1..64_usize, 1 => 4_000..5_000_usize];
+    let create = (path(), select(LABELS), node_selector, containers, manifest_bytes).prop_map(
+        |(pod, labels, node_selector, containers, manifest_bytes)| Step::CreatePod {
+            pod,
+            labels,
+            node_selector,
+            containers,
+            manifest_bytes,
+        },
+    );
+
+    let delete = (path(), precondition()).prop_map(|(pod, expect_uid)| Step::DeletePod { pod, expect_uid });
+
+    prop_oneof![3 => create, 2 => delete].boxed()
+}
+
+fn placement_step() -> BoxedStrategy<Step> {
+    let report =
+        (path(), guess(), report()).prop_map(|(pod, uid, report)| Step::SetPodStatus { pod, uid, report });
+
+    let decision = prop_oneof![
+        3 => machine().prop_map(|machine| Decision::Bind { machine }),
+        1 => select(MESSAGES).prop_map(|why| Decision::Pending { why }),
+        1 => guess().prop_map(|machine| Decision::Lost { machine }),
+        2 => guess().prop_map(|machine| Decision::Released { machine }),
+    ];
+    let place =
+        (path(), guess(), decision).prop_map(|(pod, uid, decision)| Step::PlacePod { pod, uid, decision });
+
+    prop_oneof![3 => report, 5 => place].boxed()
+}
+
+fn report() -> impl Strategy<Value = Report> {
+    let phase = select(&[Phase::Pending, Phase::Running, Phase::Running, Phase::Succeeded, Phase::Failed]);
+    // Some reports have more events than a pod keeps.
+    let events = prop_oneof![9 => vec(0..20_u8, 0..3), 1 => vec(0..20_u8, 30)];
+
+    (option::weighted(0.7, instance()), phase, select(MESSAGES), any::<bool>(), events).prop_map(
+        |(instance, phase, message, is_ready, events)| Report { instance, phase, message, is_ready, events },
+    )
+}
+
+fn machine_step() -> BoxedStrategy<Step> {
+    let kubelet = (instance(), 0..3_u8, option::of(instance()))
+        .prop_map(|(instance, version, instead_of)| Kubelet { instance, version, instead_of });
+    let pods_max = prop_oneof![6 => 0..12_u32, 1 => 10_000..=10_001_u32];
+    let register = (machine(), select(LABELS), pods_max, option::weighted(0.8, kubelet)).prop_map(
+        |(machine, labels, pods_max, kubelet)| Step::RegisterMachine { machine, labels, pods_max, kubelet },
+    );
+
+    let delete = machine().prop_map(|machine| Step::DeleteMachine { machine });
+
+    prop_oneof![5 => register, 2 => delete].boxed()
+}
+
+fn region_step() -> BoxedStrategy<Step> {
+    let number = || prop_oneof![6 => 0..12_u64, 1 => 12..1_000_000_u64];
+    let audit_head = (1..=2_u64, number(), 0..2_u8).prop_map(|(node_id, sequence, hash)| Step::AuditHead {
+        node_id,
+        sequence,
+        hash,
+    });
+
+    let reserve = number().prop_map(|above| Step::ReserveNode { above });
+
+    // Most formats are old ones, so that a history spends time in each.
+    let format = prop_oneof![6 => 0..CLOCKS_MAY_GO_BACK, 1 => CLOCKS_MAY_GO_BACK..=NEWEST_FORMAT];
+    let raise = format.prop_map(|format| Step::RaiseFormat { format });
+
+    prop_oneof![3 => audit_head, 2 => reserve, 4 => raise].boxed()
+}
+
+fn sender(mix: Mix) -> impl Strategy<Value = Sender> {
+    let principal = || select(&PRINCIPALS);
+    prop_oneof![
+        mix.intended_senders => principal().prop_map(|principal| Sender::Intended { principal }),
+        5 => (holder(), guess()).prop_map(|(holder, principal)| Sender::Credential { holder, principal }),
+        1 => principal().prop_map(|principal| Sender::Insecure { principal }),
+        1 => principal().prop_map(|principal| Sender::Node { principal }),
+    ]
+}
+
+fn request() -> impl Strategy<Value = Request> {
+    let window_edges = &[-10 * MINUTE_MS - 1, -10 * MINUTE_MS, MINUTE_MS, MINUTE_MS + 1];
+    let new = |ahead_ms| Request::New { ahead_ms };
+    // The window covers about 70 entries, so some of these requests are already evicted.
+    let entries_ago = || prop_oneof![2 => 1..40_usize, 1 => 40..200_usize];
+    prop_oneof![
+        14 => Just(new(0)),
+        2 => (-12 * MINUTE_MS..2 * MINUTE_MS).prop_map(new),
+        1 => select(window_edges).prop_map(new),
+        1 => entries_ago().prop_map(|entries_ago| Request::Reuse { entries_ago }),
+        2 => entries_ago().prop_map(|entries_ago| Request::Retry { entries_ago }),
+    ]
+}
+
+fn clock() -> impl Strategy<Value = Clock> {
+    let advance = |ms| Clock::Advance { ms };
+    let skew = (-15 * MINUTE_MS..40 * MINUTE_MS, 1..100_usize)
+        .prop_map(|(ahead_ms, entries)| Clock::Skew { ahead_ms, entries });
+    prop_oneof![
+        240 => (0..2_000_i64).prop_map(advance),
+        48 => (-5_000..5_000_i64).prop_map(advance),
+        12 => (0..400_000_i64).prop_map(advance),
+        1 => skew,
+    ]
+}
+
+/// Mostly one tenant, so that its feeds overflow.
+fn tenant() -> impl Strategy<Value = Name> {
+    select(&["acme", "acme", "acme", "acme", "acme", "acme", "acme-2", "zeta"])
+}
+
+/// Some names are prefixes of others, to test the order and ranges of keys.
+fn path() -> impl Strategy<Value = Path> {
+    (tenant(), select(&["default", "prod"]), select(&["a", "ab", "a-b", "a.b", "b", "c", "d"]))
+        .prop_map(|(tenant, namespace, name)| Path { tenant, namespace, name })
+}
+
+fn payload() -> impl Strategy<Value = Payload> {
+    let bytes = prop_oneof![8 => 1..64_u32, 1 => 4_000..=4_096_u32, 1 => 4_097..5_000_u32];
+    (bytes, seed(), summary()).prop_map(|(bytes, seed, summary)| Payload { bytes, seed, summary })
+}
+
+fn summary() -> impl Strategy<Value = Option<Contents>> {
+    let contents = (0..4_usize, option::weighted(0.8, -MINUTE_MS..60 * MINUTE_MS))
+        .prop_map(|(registries, expires_in_ms)| Contents { registries, expires_in_ms });
+    option::weighted(0.7, contents)
+}
+
+fn seed() -> impl Strategy<Value = Seed> {
+    prop_oneof![4 => Just(Seed::Active), 1 => (0..=SEEDS).prop_map(Seed::Number)]
+}
+
+fn guess() -> impl Strategy<Value = Guess> {
+    prop::bool::weighted(0.85).prop_map(|is_right| if is_right { Guess::Right } else { Guess::Wrong })
+}
+
+fn precondition() -> impl Strategy<Value = Option<Guess>> {
+    option::weighted(0.3, guess())
+}
+
+fn holder() -> impl Strategy<Value = Holder> {
+    select(Holder::all())
+}
+
+fn machine() -> impl Strategy<Value = Name> {
+    select(&MACHINES)
+}
+
+/// Mostly the same one of a machine's two kubelets.
+fn instance() -> impl Strategy<Value = u64> {
+    select(&[1, 1, 1, 2])
+}

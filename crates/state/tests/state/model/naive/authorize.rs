@@ -1,0 +1,104 @@
+//! The model's permissions: which caller may send which command.
+
+use pi_state::{Caller, Command, CommandKind, Reject};
+use pi_types::TenantId;
+use pi_types::credential::{Grant, NodeName, Role, Roles};
+
+use super::Model;
+
+/// The kind of caller that a command is meant for.
+#[derive(Clone, Copy, PartialEq)]
+enum Audience {
+    User,
+    Operator,
+    Kubelet,
+    Node,
+}
+
+fn audience(kind: &CommandKind) -> Audience {
+    use CommandKind::*;
+    match kind {
+        CreateSecret { .. } | UpdateSecret { .. } | DeleteSecret { .. } | CreatePod(_) | DeletePod { .. } => {
+            Audience::User
+        }
+        SetQuota { .. }
+        | PutCredential(_)
+        | SetCredentialDisabled { .. }
+        | SetCredentialRoles { .. }
+        | DeleteCredential { .. }
+        | PutSeed { .. }
+        | RetireSeed { .. }
+        | DeleteMachine { .. }
+        | ReserveNode { .. }
+        | RaiseFormat { .. } => Audience::Operator,
+        SetPodStatus { .. } | RegisterMachine { .. } => Audience::Kubelet,
+        Reseal { .. } | AuditHead { .. } | PlacePod { .. } => Audience::Node,
+    }
+}
+
+fn may_write(role: Role) -> bool {
+    match role {
+        Role::Admin | Role::Writer => true,
+        Role::MetadataReader | Role::Accessor | Role::Puller => false,
+    }
+}
+
+impl Model {
+    pub(super) fn authorize(&self, command: &Command) -> Result<(), Reject> {
+        let audience = audience(&command.kind);
+        let id = match &command.caller {
+            Caller::Insecure => return permit(matches!(audience, Audience::User | Audience::Operator)),
+            Caller::Node => return permit(audience == Audience::Node || node_may_operate(&command.kind)),
+            Caller::Credential(id) => id,
+        };
+
+        let credential = self.credentials.get(id).ok_or(Reject::CallerUnknown)?;
+        if credential.disabled {
+            return Err(Reject::CallerDisabled);
+        }
+        permit(credential.principal == command.principal)?;
+
+        match &credential.grant {
+            Grant::Operator => permit(audience == Audience::Operator),
+            Grant::Kubelet { node_name, .. } => permit(self.kubelet_may(node_name, command)),
+            Grant::Tenant { tenant, roles } => authorize_user(tenant, *roles, command),
+        }
+    }
+
+    fn kubelet_may(&self, node: &NodeName, command: &Command) -> bool {
+        match &command.kind {
+            CommandKind::RegisterMachine { node_name, .. } => node_name == node,
+            CommandKind::SetPodStatus { uid, .. } => self
+                .pods_of(node)
+                .iter()
+                .any(|(place, pod)| Some(&place.tenant) == command.tenant.as_ref() && pod.uid == *uid),
+            _ => false,
+        }
+    }
+}
+
+/// The operators' commands that a node may send too.
+fn node_may_operate(kind: &CommandKind) -> bool {
+    match kind {
+        CommandKind::PutCredential(new) => new.grant == Grant::Operator,
+        CommandKind::PutSeed { .. } | CommandKind::RetireSeed { .. } => true,
+        _ => false,
+    }
+}
+
+fn authorize_user(tenant: &TenantId, roles: Roles, command: &Command) -> Result<(), Reject> {
+    permit(audience(&command.kind) == Audience::User)?;
+    permit(Role::ALL.into_iter().any(|role| roles.contains(role) && may_write(role)))?;
+
+    // Another tenant's secrets and pods look as if they did not exist.
+    match command.kind {
+        _ if command.tenant.as_ref() == Some(tenant) => Ok(()),
+        CommandKind::CreateSecret { .. } | CommandKind::CreatePod(_) => Err(Reject::NotPermitted),
+        CommandKind::DeletePod { .. } => Err(Reject::PodNotFound),
+        _ => Err(Reject::NotFound),
+    }
+}
+
+fn permit(is_allowed: bool) -> Result<(), Reject> {
+    if is_allowed { Ok(()) } else { Err(Reject::NotPermitted) }
+}
