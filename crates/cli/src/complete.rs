@@ -130,7 +130,7 @@ fn global() -> GlobalArgs {
 
 fn configuration() -> Config {
     let host = &mut Host::process().without_notes();
-    config::path(&global(), host).and_then(|path| config::load(&path, host)).unwrap_or_default()
+    config::path(&global(), host).and_then(|path| config::load(&path, host)).unwrap_or_default().config
 }
 
 fn query_cluster(query: impl AsyncFnOnce(&mut Host) -> Result<Vec<String>>) -> Vec<String> {

@@ -5,6 +5,7 @@ use std::io::Write;
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 
+pub use pi_client::ConfigFile;
 use pi_client::KeyFile;
 pub use pi_client::config::Config;
 use pi_client::config::is_key_file;
@@ -34,8 +35,8 @@ pub(crate) fn settings(global: &GlobalArgs, side: Side, host: &mut Host) -> Resu
         request_timeout: global.request_timeout,
         request_id: global.request_id,
     };
-    let config = load(&path, host)?.resolved(&path);
-    Ok(Settings::merge(&options, &|name| host.var(name).map(str::to_owned), &config, side)?)
+    let file = load(&path, host)?.resolved(&path);
+    Ok(file.settings(&options, &|name| host.var(name).map(str::to_owned), side)?)
 }
 
 /// Merges the settings, and checks that they have a server, a credential and a region.
@@ -57,12 +58,12 @@ pub(crate) fn path(global: &GlobalArgs, host: &Host) -> Result<PathBuf> {
 }
 
 /// Reads the configuration at `path`, and warns of ignored fields. A missing file counts as empty.
-pub(crate) fn load(path: &Path, host: &mut Host) -> Result<Config> {
-    let config = pi_client::config::load(path, crate::manifest::syntax_error)?;
-    if let Some(warning) = config.warning(path) {
+pub(crate) fn load(path: &Path, host: &mut Host) -> Result<ConfigFile> {
+    let file = ConfigFile::load(path, crate::manifest::syntax_error)?;
+    if let Some(warning) = file.warning(path) {
         host.warn_once(&warning);
     }
-    Ok(config)
+    Ok(file)
 }
 
 /// Reads a credential file, and warns of ignored fields.
@@ -75,7 +76,7 @@ pub(crate) fn load_key_file(path: &Path, host: &mut Host) -> Result<KeyFile> {
 }
 
 /// Atomically replaces the configuration with a file of mode 0600.
-pub(crate) fn store(path: &Path, config: &Config) -> Result {
+pub(crate) fn store(path: &Path, file: &ConfigFile) -> Result {
     if std::fs::read(path).is_ok_and(|bytes| pi_types::text::read(&bytes).is_ok_and(|it| is_key_file(&it))) {
         return Err(Failure::usage(format!(
             "{0} is the file of a credential, and is not changed. To change settings, make it part of a configuration: `mv {0} {0}.credential && pi config import {0}.credential`",
@@ -85,7 +86,7 @@ pub(crate) fn store(path: &Path, config: &Config) -> Result {
     let failed = |cause: std::io::Error| {
         Failure::local(format!("error writing {}: {}", path.display(), pi_client::plain(&cause)))
     };
-    let text = config.to_yaml()?;
+    let text = file.to_yaml()?;
     // Replace the target of a symlink, not the symlink.
     let path = &path.canonicalize().unwrap_or_else(|_| path.to_owned());
     let directory = path.parent().filter(|it| !it.as_os_str().is_empty()).unwrap_or(Path::new("."));

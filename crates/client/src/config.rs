@@ -2,8 +2,10 @@
 //! users and contexts like a kubeconfig. A credential file counts as a configuration with one of
 //! each.
 //!
-//! [`crate::settings`] decides which values apply, and `pi config` edits the file.
-//! `unknown.rs` has the rule for fields that this version does not know.
+//! [`crate::settings`] decides which values apply, and `pi config` edits the file. [`ConfigFile`]
+//! adds the fields that this version does not know.
+//!
+//! Other programs build these structs with literals, so a new field would break them.
 
 use std::path::{Path, PathBuf};
 
@@ -14,8 +16,7 @@ use serde::{Deserialize, Deserializer, Serialize};
 use zeroize::Zeroizing;
 
 use crate::settings::{Authority, Unusable, Var};
-use crate::unknown::{self, Section};
-use crate::{Hidden, KeyFile, UnknownFields};
+use crate::{ConfigFile, Hidden, KeyFile};
 
 /// Far larger than any hand-written configuration.
 const CONFIG_BYTES_MAX: u64 = 1024 * 1024;
@@ -23,42 +24,9 @@ const CONFIG_BYTES_MAX: u64 = 1024 * 1024;
 /// Replaces secret keys and tokens in `pi config view`, as in kubectl.
 pub const REDACTED: &str = "REDACTED";
 
-const TOP: Section = Section {
-    place: "at the top level",
-    fields: &[
-        "apiVersion",
-        "clusters",
-        "contexts",
-        "current-context",
-        "kind",
-        "operator-context",
-        "preferences",
-        "users",
-    ],
-};
-const CLUSTER: Section = Section {
-    place: "in a cluster",
-    fields: &[
-        "certificate-authority",
-        "certificate-authority-data",
-        "cluster-name",
-        "insecure-plaintext",
-        "server",
-    ],
-};
-const CONTEXT: Section = Section {
-    place: "in a context",
-    fields: &["cluster", "login-secret", "namespace", "pull-secrets", "region", "user"],
-};
-const USER: Section = Section {
-    place: "in a user",
-    fields: &["access-key", "secret-key", "insecure-operator", "insecure-tenant", "region", "token"],
-};
-const SECTIONS: [&Section; 4] = [&TOP, &CLUSTER, &CONTEXT, &USER];
-
-/// The whole file.
+/// The known fields of the whole file. Deserializing it with serde refuses every other field.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-#[serde(default, rename_all = "kebab-case")]
+#[serde(deny_unknown_fields, default, rename_all = "kebab-case")]
 pub struct Config {
     /// Always `v1`.
     #[serde(rename = "apiVersion")]
@@ -82,12 +50,6 @@ pub struct Config {
     /// Credentials.
     #[serde(deserialize_with = "null_is_empty")]
     pub users: Vec<NamedUser>,
-    /// Top-level fields of later versions.
-    #[serde(flatten)]
-    pub unknown: UnknownFields,
-    /// The names and places of the harmless unknown fields that the parsed text had.
-    #[serde(skip)]
-    pub ignored: Vec<String>,
 }
 
 /// A cluster and its name.
@@ -102,7 +64,7 @@ pub struct NamedCluster {
 
 /// A cluster's connection settings.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default, rename_all = "kebab-case")]
+#[serde(deny_unknown_fields, default, rename_all = "kebab-case")]
 pub struct Cluster {
     /// PEM file with the CA certificates used to verify the gateway. A relative path is relative to
     /// the configuration file.
@@ -121,10 +83,6 @@ pub struct Cluster {
     pub insecure_plaintext: bool,
     /// Gateway addresses, `host:port` or `https://host:port`, separated by commas.
     pub server: String,
-    /// Fields of later versions. [`crate::settings::Settings::merge`] refuses to use this entry if
-    /// one of them may restrict access.
-    #[serde(flatten)]
-    pub unknown: UnknownFields,
 }
 
 impl Cluster {
@@ -156,7 +114,7 @@ pub struct NamedContext {
 
 /// Which user works in which cluster, region and namespace.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default, rename_all = "kebab-case")]
+#[serde(deny_unknown_fields, default, rename_all = "kebab-case")]
 pub struct Context {
     /// Name of a cluster. If empty, the file's only cluster is used.
     pub cluster: String,
@@ -176,10 +134,6 @@ pub struct Context {
     pub region: Option<String>,
     /// Name of a user.
     pub user: String,
-    /// Fields of later versions. [`crate::settings::Settings::merge`] refuses to use this entry if
-    /// one of them may restrict access.
-    #[serde(flatten)]
-    pub unknown: UnknownFields,
 }
 
 /// A user and its name.
@@ -194,7 +148,7 @@ pub struct NamedUser {
 
 /// A user's identity, in one of four forms, and default region.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default, rename_all = "kebab-case")]
+#[serde(deny_unknown_fields, default, rename_all = "kebab-case")]
 pub struct User {
     /// Access key of an API credential.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -215,55 +169,21 @@ pub struct User {
     /// A bearer token, sent as it is.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub token: Option<Hidden>,
-    /// Fields of later versions. [`crate::settings::Settings::merge`] refuses to use this entry if
-    /// one of them may restrict access.
-    #[serde(flatten)]
-    pub unknown: UnknownFields,
 }
 
 impl User {
     /// Replaces the user's credential with these keys.
     pub fn set_keys(&mut self, access_key: &str, secret_key: Hidden) {
-        self.clear_credential();
-        self.access_key = Some(Hidden::new(access_key));
-        self.secret_key = Some(secret_key);
-    }
-
-    /// Removes the user's credential. The region and the fields of later versions stay.
-    pub fn clear_credential(&mut self) {
-        let User { region, unknown, .. } = std::mem::take(self);
-        *self = User { region, unknown, ..User::default() };
-    }
-}
-
-/// A cluster, context or user, as far as the rule for unknown fields needs it.
-struct Entry<'a> {
-    section: &'static Section,
-    /// For messages: `in user "ci"`.
-    place: String,
-    unknown: &'a UnknownFields,
-}
-
-impl<'a> Entry<'a> {
-    fn cluster(name: &str, cluster: &'a Cluster) -> Self {
-        Entry { section: &CLUSTER, place: format!("in cluster {name:?}"), unknown: &cluster.unknown }
-    }
-
-    fn context(name: &str, context: &'a Context) -> Self {
-        Entry { section: &CONTEXT, place: format!("in context {name:?}"), unknown: &context.unknown }
-    }
-
-    fn user(name: &str, user: &'a User) -> Self {
-        Entry { section: &USER, place: format!("in user {name:?}"), unknown: &user.unknown }
-    }
-
-    fn check_supported(&self) -> Result<(), String> {
-        self.unknown.check_supported(self.section, &self.place)
+        let region = self.region.take();
+        let (access_key, secret_key) = (Some(Hidden::new(access_key)), Some(secret_key));
+        *self = User { access_key, secret_key, region, ..User::default() };
     }
 }
 
 /// kubectl writes `users: null` for an empty list.
-fn null_is_empty<'de, D: Deserializer<'de>, T: Deserialize<'de>>(list: D) -> Result<Vec<T>, D::Error> {
+pub(crate) fn null_is_empty<'de, D: Deserializer<'de>, T: Deserialize<'de>>(
+    list: D,
+) -> Result<Vec<T>, D::Error> {
     Ok(Option::<Vec<T>>::deserialize(list)?.unwrap_or_default())
 }
 
@@ -278,85 +198,23 @@ impl Default for Config {
             operator_context: String::new(),
             preferences: serde::de::IgnoredAny,
             users: Vec::new(),
-            unknown: UnknownFields::default(),
-            ignored: Vec::new(),
         }
     }
 }
 
 impl Config {
     /// Reads a configuration from its text. Errors quote no value, because it may be a key.
+    ///
+    /// Drops harmless unknown fields, and refuses the whole text if any entry has a field that may
+    /// restrict access. [`ConfigFile::parse`] keeps both kinds.
     pub fn parse(text: &str) -> Result<Config, String> {
-        if text.trim().is_empty() {
-            return Ok(Config::default());
-        }
-        if is_key_file(text) {
-            return Config::of_key_file(&KeyFile::parse(text)?);
-        }
-        let mut config: Config = serde_saphyr::from_str(text).map_err(|error| {
-            let place = error.location().map(|at| format!("line {}, column {}: ", at.line(), at.column()));
-            let hint = if text.contains('\u{a0}') { "; it has a non-breaking space: type a normal one" } else { "" };
-            format!(
-                "{}not a configuration of pi (kind Config with clusters, contexts, users; an unknown or misspelt \
-                 field, or a value of the wrong kind){hint}",
-                place.unwrap_or_default()
-            )
-        })?;
-        if config.kind != "Config" {
-            return Err(format!("kind is {:?}, expected \"Config\"", config.kind));
-        }
-
-        config.ignored = config.check_unknown_fields(text)?;
-        Ok(config)
-    }
-
-    /// Refuses mistakes in the whole file, and unsupported fields at its top level. An unsupported
-    /// entry is refused only when it is used. Returns the harmless fields.
-    fn check_unknown_fields(&self, text: &str) -> Result<Vec<String>, String> {
-        self.unknown.check_spelling(&TOP, &SECTIONS, TOP.place, text)?;
-        self.unknown.check_supported(&TOP, TOP.place)?;
-
-        let mut ignored = self.unknown.ignored(TOP.place);
-        for Entry { section, place, unknown } in self.entries() {
-            unknown.check_spelling(section, &SECTIONS, &place, text)?;
-            ignored.extend(unknown.ignored(&place));
-        }
-        Ok(ignored)
-    }
-
-    fn entries(&self) -> impl Iterator<Item = Entry<'_>> {
-        let clusters = self.clusters.iter().map(|named| Entry::cluster(&named.name, &named.cluster));
-        let contexts = self.contexts.iter().map(|named| Entry::context(&named.name, &named.context));
-        let users = self.users.iter().map(|named| Entry::user(&named.name, &named.user));
-        clusters.chain(contexts).chain(users)
-    }
-
-    /// Fails if any cluster, context or user has a field that only a later version supports.
-    pub fn check_all_supported(&self) -> Result<(), String> {
-        self.entries().try_for_each(|entry| entry.check_supported())
-    }
-
-    /// Fails if one of these entries has a field that only a later version supports.
-    pub(crate) fn check_supported(&self, cluster: &str, context: &str, user: &str) -> Result<(), Unusable> {
-        let used = [
-            self.cluster(cluster).map(|found| Entry::cluster(cluster, found)),
-            self.context(context).map(|found| Entry::context(context, found)),
-            self.user(user).map(|found| Entry::user(user, found)),
-        ];
-
-        let checked = used.iter().flatten().try_for_each(Entry::check_supported);
-        checked.map_err(|reason| {
-            Unusable::configured(format!("configuration: {reason}, or use another context"))
-        })
-    }
-
-    /// The warning about harmless unknown fields, which the program prints to standard error.
-    pub fn warning(&self, path: &Path) -> Option<String> {
-        unknown::warning(path, &self.ignored)
+        let file = ConfigFile::parse(text)?;
+        file.check_all_supported()?;
+        Ok(file.config)
     }
 
     /// Converts a credential file to a configuration.
-    fn of_key_file(file: &KeyFile) -> Result<Config, String> {
+    pub(crate) fn of_key_file(file: &KeyFile) -> Result<Config, String> {
         let connection = file.connection.as_ref().ok_or(
             "a credential without the cluster's address. To add it to your configuration: 'pi config set-credentials NAME \
              --from-file FILE'",
@@ -379,20 +237,16 @@ impl Config {
         };
         let (access_key, secret_key) = file.keys();
         config.user_entry(name).set_keys(&access_key, secret_key);
-        config.ignored.clone_from(&file.ignored);
         Ok(config)
     }
 
     /// Serializes the configuration, including its secrets.
     pub fn to_yaml(&self) -> Result<Zeroizing<String>, Unusable> {
-        let options = serde_saphyr::ser_options! { compact_list_indent: true, prefer_block_scalars: false };
-        let text = serde_saphyr::to_string_with_options(self, options);
-        text.map(Zeroizing::new).map_err(|error| Unusable::configured(format!("cannot write YAML: {error}")))
+        to_yaml(self)
     }
 
     /// A copy with secret keys and tokens replaced by [`REDACTED`]. A valid access key is public.
-    /// An invalid one is hidden too, because it may be a misplaced secret key. So are the values of
-    /// unknown fields.
+    /// An invalid one is hidden too, because it may be a misplaced secret key.
     #[must_use]
     pub fn redacted(&self) -> Config {
         let mut shown = self.clone();
@@ -403,13 +257,6 @@ impl Config {
             if user.access_key.as_ref().is_some_and(|it| it.expose().parse::<AccessKeyId>().is_err()) {
                 hide(&mut user.access_key);
             }
-        }
-
-        let clusters = shown.clusters.iter_mut().map(|named| &mut named.cluster.unknown);
-        let contexts = shown.contexts.iter_mut().map(|named| &mut named.context.unknown);
-        let users = shown.users.iter_mut().map(|named| &mut named.user.unknown);
-        for unknown in clusters.chain(contexts).chain(users).chain([&mut shown.unknown]) {
-            unknown.redact(REDACTED);
         }
         shown
     }
@@ -478,6 +325,12 @@ impl Config {
     }
 }
 
+pub(crate) fn to_yaml(config: &impl Serialize) -> Result<Zeroizing<String>, Unusable> {
+    let options = serde_saphyr::ser_options! { compact_list_indent: true, prefer_block_scalars: false };
+    let text = serde_saphyr::to_string_with_options(config, options);
+    text.map(Zeroizing::new).map_err(|error| Unusable::configured(format!("cannot write YAML: {error}")))
+}
+
 /// Whether `text` is a credential file as `pi credential create` writes it.
 pub fn is_key_file(text: &str) -> bool {
     #[derive(Deserialize)]
@@ -504,13 +357,22 @@ pub fn path(var: Var<'_>) -> Result<PathBuf, Unusable> {
 
 /// Reads the configuration, and refuses a file that other users can access. A missing file counts
 /// as empty. If parsing fails, `explain` gets the text and may return a better error message.
+/// Treats unknown fields as [`Config::parse`] does.
 pub fn load(path: &Path, explain: impl Fn(&str) -> Option<String>) -> Result<Config, Unusable> {
+    load_with(path, Config::parse, explain)
+}
+
+pub(crate) fn load_with<T: Default>(
+    path: &Path,
+    parse: fn(&str) -> Result<T, String>,
+    explain: impl Fn(&str) -> Option<String>,
+) -> Result<T, Unusable> {
     let bytes = crate::key_file::read_private(path, CONFIG_BYTES_MAX, "configuration")
         .map_err(|error| Unusable::configured(error.to_string()))?;
-    let Some(bytes) = bytes else { return Ok(Config::default()) };
+    let Some(bytes) = bytes else { return Ok(T::default()) };
     let shown = path.display();
     let text = pi_types::text::read(&bytes).map_err(|why| Unusable::configured(format!("{shown}: {why}")))?;
-    Config::parse(&text)
+    parse(&text)
         .map_err(|reason| Unusable::configured(format!("{shown}: {}", explain(&text).unwrap_or(reason))))
 }
 

@@ -16,7 +16,7 @@ use zeroize::Zeroizing;
 
 use crate::credential::Credential;
 use crate::hidden::Hidden;
-use crate::unknown::{self, Section, UnknownFields};
+use crate::unknown::{self, Known, Section, UnknownFields, WithUnknown};
 
 /// Larger than any valid credential file.
 const KEY_FILE_BYTES_MAX: u64 = 16 * 1024;
@@ -126,31 +126,8 @@ pub struct Connection {
     pub region: Option<String>,
 }
 
-/// [`Connection`] as a file has it, with the fields of later versions.
-#[derive(Default, Serialize, Deserialize)]
-#[serde(default, rename_all = "kebab-case")]
-struct ConnectionFields {
-    server: String,
-    cluster_name: String,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    certificate_authority_data: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    region: Option<String>,
-    #[serde(flatten)]
-    unknown: UnknownFields,
-}
-
-impl From<Connection> for ConnectionFields {
-    fn from(Connection { server, cluster_name, certificate_authority_data, region }: Connection) -> Self {
-        Self { server, cluster_name, certificate_authority_data, region, unknown: UnknownFields::default() }
-    }
-}
-
-impl From<ConnectionFields> for Connection {
-    fn from(fields: ConnectionFields) -> Self {
-        let ConnectionFields { server, cluster_name, certificate_authority_data, region, .. } = fields;
-        Self { server, cluster_name, certificate_authority_data, region }
-    }
+impl Known for Connection {
+    const SECTION: &'static Section = &CONNECTION;
 }
 
 /// The serialized form of [`KeyFile`].
@@ -172,15 +149,17 @@ struct Fields {
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     operator: bool,
     #[serde(skip_serializing_if = "Option::is_none")]
-    connection: Option<ConnectionFields>,
-    #[serde(flatten)]
-    unknown: UnknownFields,
+    connection: Option<WithUnknown<Connection>>,
 }
 
-impl Fields {
+impl Known for Fields {
+    const SECTION: &'static Section = &TOP;
+}
+
+impl WithUnknown<Fields> {
     /// Refuses unknown fields that are mistakes or may restrict access. Returns the harmless ones.
     fn check_unknown_fields(&self, text: &str) -> Result<Vec<String>, String> {
-        let connection = self.connection.as_ref().map(|connection| (&CONNECTION, &connection.unknown));
+        let connection = self.known.connection.as_ref().map(|connection| (&CONNECTION, &connection.unknown));
 
         let mut ignored = Vec::new();
         for (section, unknown) in [(&TOP, &self.unknown)].into_iter().chain(connection) {
@@ -232,7 +211,10 @@ impl KeyFile {
             access_key,
             secret_key,
             principal: self.principal.to_string(),
-            connection: self.connection.clone().map(ConnectionFields::from),
+            connection: self
+                .connection
+                .clone()
+                .map(|known| WithUnknown { known, unknown: UnknownFields::default() }),
             ..Fields::default()
         };
         match &self.grant {
@@ -269,11 +251,13 @@ impl KeyFile {
 
     /// Parses a credential file. Errors quote no value, which could be a misplaced secret key.
     pub fn parse(text: &str) -> Result<Self, String> {
-        let fields = serde_saphyr::from_str::<Fields>(text).ok().filter(|it| it.kind == KIND).ok_or(
+        let parsed = serde_saphyr::from_str::<WithUnknown<Fields>>(text).ok();
+        let parsed = parsed.filter(|parsed| parsed.known.kind == KIND).ok_or(
             "not a file of 'pi credential create' (kind Credential with access-key, secret-key, principal \
              and a grant)",
         )?;
-        let ignored = fields.check_unknown_fields(text)?;
+        let ignored = parsed.check_unknown_fields(text)?;
+        let fields = parsed.known;
 
         let access_key = fields.access_key.parse().map_err(|error| format!("access-key: {error}"))?;
         let secret_key =
@@ -294,7 +278,7 @@ impl KeyFile {
             (None, None, None, None, true) => Grant::Operator,
             _ => return Err("expected tenant and roles, kubelet and region, or operator: true".to_owned()),
         };
-        let connection = fields.connection.map(Connection::from);
+        let connection = fields.connection.map(|connection| connection.known);
         Ok(Self { access_key, secret_key, principal, grant, connection, ignored })
     }
 }

@@ -14,6 +14,7 @@ mod backup;
 mod builder;
 mod call;
 pub mod config;
+mod config_file;
 mod credential;
 mod error;
 pub mod explain;
@@ -43,6 +44,7 @@ use tonic::transport::Channel;
 pub use backup::Backup;
 pub use builder::Builder;
 pub use call::new_request_id;
+pub use config_file::{ConfigFile, EntryKind};
 pub use credential::Credential;
 pub use error::{Error, Unavailable};
 pub use hidden::Hidden;
@@ -54,7 +56,6 @@ pub use pi_proto::{
     admin::v1 as admin, nodes::v1 as nodes, pods::v1 as pods, problem, reason, regions::v1 as regions,
     secrets::v1 as secrets,
 };
-pub use unknown::UnknownFields;
 pub use watch::{Link, Watch, Watched};
 
 use attempt::Operation;

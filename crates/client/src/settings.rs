@@ -10,7 +10,7 @@ use pi_types::{Invalid, Namespace, RegionName, RequestId, SecretName};
 
 use crate::config::{Config, Context, User};
 use crate::identity::{self, Identity};
-use crate::{Builder, Client, Credential, Hidden};
+use crate::{Builder, Client, Credential, EntryKind, Hidden};
 
 pub use crate::identity::parse_keys;
 
@@ -133,6 +133,17 @@ const HOW_TO_SET_REGION: &str = "--region REGION (or several: --region A,B, or -
 impl Settings {
     /// Merges options, environment and configuration. Fails on invalid or unknown names.
     pub fn merge(options: &Options, var: Var<'_>, config: &Config, side: Side) -> Result<Settings, Unusable> {
+        Self::merge_checked(options, var, config, side, |_, _| Ok(()))
+    }
+
+    /// Merges, and lets `check` refuse the chosen cluster, context and user by name.
+    pub(crate) fn merge_checked(
+        options: &Options,
+        var: Var<'_>,
+        config: &Config,
+        side: Side,
+        check: impl Fn(EntryKind, &str) -> Result<(), Unusable>,
+    ) -> Result<Settings, Unusable> {
         let option_or_env = |option: &Option<String>, variable: &str| given(option).or_else(|| var(variable));
         let context_name = option_or_env(&options.context, "PI_CONTEXT").unwrap_or_else(|| match side {
             Side::Operator if !config.operator_context.is_empty() => config.operator_context.clone(),
@@ -146,7 +157,10 @@ impl Settings {
             (name, [only]) if name.is_empty() => (only.name.clone(), only.cluster.clone()),
             (name, all) => (name.clone(), find("cluster", name, all, |it| (&it.name, &it.cluster))?),
         };
-        config.check_supported(&entry, &context_name, &user_name)?;
+
+        check(EntryKind::Cluster, &entry)?;
+        check(EntryKind::Context, &context_name)?;
+        check(EntryKind::User, &user_name)?;
 
         let server = option_or_env(&options.server, "PI_SERVER").unwrap_or_else(|| cluster.server.clone());
         let ca_of_env = || var("PI_CERTIFICATE_AUTHORITY").map(PathBuf::from);

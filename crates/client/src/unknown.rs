@@ -5,9 +5,12 @@
 //! No message quotes a value, or a name that does not look like the name of a field.
 
 use std::fmt;
+use std::marker::PhantomData;
 use std::path::Path;
 
 use pi_types::document::{Node, Text};
+use serde::de::value::{MapAccessDeserializer, StrDeserializer};
+use serde::de::{DeserializeSeed, MapAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use zeroize::Zeroizing;
 
@@ -36,6 +39,9 @@ const RESERVED_WORDS: [&str; 17] = [
     "token",
 ];
 
+/// A shorter name is probably an abbreviation of a field that matters, such as `ns` or `ca`.
+const NAME_BYTES_MIN: usize = 4;
+
 /// A longer name could be a misplaced key or token.
 const NAME_BYTES_MAX: usize = 32;
 
@@ -44,7 +50,7 @@ const VERSION: &str = env!("CARGO_PKG_VERSION");
 /// The fields of one object that this version does not know, kept so that they can be written back.
 /// `Debug` shows only their number, because they may hold secrets.
 #[derive(Clone, Default)]
-pub struct UnknownFields(Vec<(Text, Node)>);
+pub(crate) struct UnknownFields(Vec<(Text, Node)>);
 
 /// One kind of object in a file.
 pub(crate) struct Section {
@@ -146,6 +152,10 @@ fn correction(name: &str, section: &Section, all_sections: &[&Section]) -> Optio
         return Some(format!("it belongs {}", other.place));
     }
 
+    if name.len() < NAME_BYTES_MIN && !is_reserved(name) {
+        return Some(format!("write the name in full, with at least {NAME_BYTES_MIN} letters"));
+    }
+
     (!is_field_name(name))
         .then(|| format!("a name has at most {NAME_BYTES_MAX} lower-case letters and hyphens"))
 }
@@ -185,26 +195,75 @@ impl fmt::Debug for UnknownFields {
     }
 }
 
-impl PartialEq for UnknownFields {
-    fn eq(&self, other: &Self) -> bool {
-        let json = |fields: &Self| Node::Map(fields.0.clone()).to_bytes();
-        json(self) == json(other)
-    }
-}
-
-impl Eq for UnknownFields {}
-
 impl Serialize for UnknownFields {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         serializer.collect_map(self.0.iter().map(|(name, value)| (name.as_str(), value)))
     }
 }
 
-impl<'de> Deserialize<'de> for UnknownFields {
+/// A struct for the known fields of one kind of object.
+pub(crate) trait Known {
+    /// Lists the struct's fields.
+    const SECTION: &'static Section;
+}
+
+/// An object of a file, split into its known and its unknown fields.
+///
+/// Reading does not use `flatten`, which would parse `namespace: no` as a boolean before it knows
+/// that the field is a string.
+#[derive(Serialize)]
+pub(crate) struct WithUnknown<T> {
+    #[serde(flatten)]
+    pub(crate) known: T,
+    #[serde(flatten)]
+    pub(crate) unknown: UnknownFields,
+}
+
+impl<'de, T: Known + Deserialize<'de>> Deserialize<'de> for WithUnknown<T> {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        match Node::deserialize(deserializer)? {
-            Node::Map(fields) => Ok(Self(fields)),
-            _ => Err(serde::de::Error::custom("expected an object")),
+        deserializer.deserialize_map(SplitVisitor(PhantomData))
+    }
+}
+
+struct SplitVisitor<T>(PhantomData<T>);
+
+impl<'de, T: Known + Deserialize<'de>> Visitor<'de> for SplitVisitor<T> {
+    type Value = WithUnknown<T>;
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("an object")
+    }
+
+    fn visit_map<A: MapAccess<'de>>(self, object: A) -> Result<Self::Value, A::Error> {
+        let mut unknown = UnknownFields::default();
+        let known_only = KnownOnly { object, section: T::SECTION, unknown: &mut unknown };
+
+        let known = T::deserialize(MapAccessDeserializer::new(known_only))?;
+        Ok(WithUnknown { known, unknown })
+    }
+}
+
+/// Yields the fields of `object` that `section` lists, and collects the others in `unknown`.
+struct KnownOnly<'a, A> {
+    object: A,
+    section: &'static Section,
+    unknown: &'a mut UnknownFields,
+}
+
+impl<'de, A: MapAccess<'de>> MapAccess<'de> for KnownOnly<'_, A> {
+    type Error = A::Error;
+
+    fn next_key_seed<K: DeserializeSeed<'de>>(&mut self, seed: K) -> Result<Option<K::Value>, A::Error> {
+        while let Some(name) = self.object.next_key::<String>()? {
+            if self.section.fields.contains(&name.as_str()) {
+                return seed.deserialize(StrDeserializer::new(&name)).map(Some);
+            }
+            self.unknown.0.push((Zeroizing::new(name), self.object.next_value()?));
         }
+        Ok(None)
+    }
+
+    fn next_value_seed<V: DeserializeSeed<'de>>(&mut self, seed: V) -> Result<V::Value, A::Error> {
+        self.object.next_value_seed(seed)
     }
 }

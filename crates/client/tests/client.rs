@@ -4,6 +4,8 @@
 mod fake;
 #[path = "support/files.rs"]
 mod files;
+#[path = "support/literals.rs"]
+mod literals;
 
 use std::sync::Arc;
 use std::time::Duration;

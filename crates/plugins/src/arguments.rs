@@ -3,8 +3,8 @@
 
 use std::path::PathBuf;
 
-use pi_client::config;
 use pi_client::settings::{Options, Settings, Side};
+use pi_client::{ConfigFile, config};
 
 use crate::Fault;
 
@@ -62,12 +62,12 @@ impl Arguments {
     pub(crate) fn settings(&self) -> Result<Settings, Fault> {
         let var = |name: &str| std::env::var(name).ok().filter(|value| !value.is_empty());
         let path = self.config.clone().map_or_else(|| config::path(&var), Ok)?;
-        let config = config::load(&path, |_| None)?.resolved(&path);
-        if let Some(warning) = config.warning(&path) {
+        let file = ConfigFile::load(&path, |_| None)?.resolved(&path);
+        if let Some(warning) = file.warning(&path) {
             eprintln!("Warning: {warning}");
         }
 
-        let settings = Settings::merge(&self.options, &var, &config, Side::Tenant)?;
+        let settings = file.settings(&self.options, &var, Side::Tenant)?;
         settings.check().map_err(|unusable| {
             let missing = if path.exists() { "" } else { ", which does not exist" };
             let path = path.display();

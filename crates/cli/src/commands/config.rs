@@ -4,14 +4,14 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use pi_client::Hidden;
-use pi_client::config::{Cluster, NamedCluster, NamedContext};
+use pi_client::config::{Cluster, NamedCluster, NamedContext, NamedUser, User};
 use pi_client::settings::{Authority, given, parse_keys};
+use pi_client::{EntryKind, Hidden};
 use zeroize::Zeroizing;
 
 use super::input;
 use crate::args::{ConfigCommand, Format, GlobalArgs, SetCredentialsArgs};
-use crate::config::{Config, load, load_key_file, path, store};
+use crate::config::{Config, ConfigFile, load, load_key_file, path, store};
 use crate::failure::{Failure, Result};
 use crate::host::{Host, SECRET_INPUT_BYTES_MAX, unreadable};
 use crate::output::{self, Table};
@@ -20,21 +20,22 @@ use crate::typed;
 /// Runs `pi config …`.
 pub fn run(command: ConfigCommand, global: &GlobalArgs, host: &mut Host) -> Result {
     let path = path(global, host)?;
-    let mut config = load(&path, host)?;
+    let mut loaded = load(&path, host)?;
+    let config = &mut loaded.config;
     let file = path.display();
     let message = match command {
-        ConfigCommand::View { output, raw } => return view(&config, output, raw, host),
+        ConfigCommand::View { output, raw } => return view(&loaded, output, raw, host),
         ConfigCommand::GetContexts { output, no_headers } => {
-            return get_contexts(&config, output, no_headers, host);
+            return get_contexts(config, output, no_headers, host);
         }
-        ConfigCommand::CurrentContext => return host.line(current_context(&config)?),
-        ConfigCommand::SetCredentials(args) => set_credentials(&mut config, &args, global, host)?,
-        ConfigCommand::Import { file } => import(&mut config, &path, &file, host)?,
-        ConfigCommand::SetCluster { name } => set_cluster(&mut config, &name, global)?,
+        ConfigCommand::CurrentContext => return host.line(current_context(config)?),
+        ConfigCommand::SetCredentials(args) => set_credentials(config, &args, global, host)?,
+        ConfigCommand::Import { file } => import(&mut loaded, &path, &file, host)?,
+        ConfigCommand::SetCluster { name } => set_cluster(config, &name, global)?,
         ConfigCommand::SetContext { name, current, cluster, pull_secrets, login_secret } => {
             let name = match (name, current) {
                 (Some(name), false) => name,
-                (None, true) => current_context(&config)?,
+                (None, true) => current_context(config)?,
                 _ => return Err(Failure::usage("which context? Give its NAME, or --current")),
             };
             let secrets =
@@ -42,13 +43,13 @@ pub fn run(command: ConfigCommand, global: &GlobalArgs, host: &mut Host) -> Resu
             for secret in secrets.filter(|it| !it.is_empty()) {
                 input::secret_name(secret)?;
             }
-            let message = set_context(&mut config, &name, cluster, global)?;
+            let message = set_context(config, &name, cluster, global)?;
             let context = config.context_entry(&name);
             set(&mut context.pull_secrets, pull_secrets);
             set(&mut context.login_secret, login_secret);
             message
         }
-        ConfigCommand::UseContext { name, operator } => use_context(&mut config, name, operator)?,
+        ConfigCommand::UseContext { name, operator } => use_context(config, name, operator)?,
         ConfigCommand::DeleteCredentials { name } => {
             if config.users.extract_if(.., |it| it.name == name).count() == 0 {
                 return Err(Failure::local(format!("cannot delete user {name}, not in {file}")));
@@ -66,12 +67,12 @@ pub fn run(command: ConfigCommand, global: &GlobalArgs, host: &mut Host) -> Resu
             format!("deleted context {name} from {file}")
         }
     };
-    store(&path, &config)?;
+    store(&path, &loaded)?;
     host.print(typed::with_connection(&message) + "\n")
 }
 
-fn view(config: &Config, output: Option<Format>, raw: bool, host: &mut Host) -> Result {
-    let shown = if raw { config.clone() } else { config.redacted() };
+fn view(file: &ConfigFile, output: Option<Format>, raw: bool, host: &mut Host) -> Result {
+    let shown = if raw { file.clone() } else { file.redacted() };
     match output {
         Some(Format::Json) => host.print(Zeroizing::new(output::json(&shown)?).as_bytes()),
         _ => host.print(shown.to_yaml()?.as_bytes()),
@@ -103,35 +104,40 @@ fn current_context(config: &Config) -> Result<String> {
     Ok(config.current_context.clone())
 }
 
-/// Merges the clusters, users and contexts of `file` into `config`. Existing entries are kept. An
-/// imported entry whose name is taken by a different one gets a numeric suffix.
-fn import(config: &mut Config, path: &Path, file: &Path, host: &mut Host) -> Result<String> {
+/// Merges the clusters, users and contexts of `file` into `target`. Existing entries are kept. An
+/// imported entry whose name is taken by a different one gets a numeric suffix. Only known fields
+/// count in that comparison, and only a new entry gets the unknown fields of the imported one.
+fn import(target: &mut ConfigFile, path: &Path, file: &Path, host: &mut Host) -> Result<String> {
     if !file.exists() {
         return Err(Failure::local(format!("{}: no such file", file.display())));
     }
     let directory = file.canonicalize().unwrap_or_else(|_| file.to_owned());
-    let mut other = load(file, host)?.resolved(&directory);
+    let source = load(file, host)?.resolved(&directory);
     // An entry may be merged into an equivalent one, which would drop a restriction.
-    other.check_all_supported().map_err(|reason| Failure::local(format!("{}: {reason}", file.display())))?;
+    source.check_all_supported().map_err(|reason| Failure::local(format!("{}: {reason}", file.display())))?;
+
+    let mut other = source.config.clone();
     if other.contexts.is_empty() && other.users.is_empty() && other.clusters.is_empty() {
         return Err(Failure::local(format!("{}: contains no cluster, user or context", file.display())));
     }
-    config.name_only_cluster();
+    target.config.name_only_cluster();
     other.name_only_cluster();
-    let before = config.contexts.clone();
+    let before = target.config.contexts.clone();
     let has_one_context = other.contexts.len() == 1;
     let (mut clusters, mut users, mut contexts) = (BTreeMap::new(), BTreeMap::new(), BTreeMap::new());
     for it in other.clusters {
-        clusters.insert(it.name.clone(), add_cluster(config, path, &it)?);
+        clusters.insert(it.name.clone(), add_cluster(target, path, &it, &source)?);
     }
-    for it in other.users {
-        let present = config.users.iter().find(|present| present.user == it.user);
-        let name = match present {
-            Some(present) => present.name.clone(),
-            None => free_name(&it.name, |name| config.user(name).is_some()),
+    for NamedUser { name: own, user } in other.users {
+        let name = if let Some(present) = target.config.users.iter().find(|present| present.user == user) {
+            present.name.clone()
+        } else {
+            let name = free_name(&own, |name| target.config.user(name).is_some());
+            *target.config.user_entry(&name) = user;
+            target.copy_unknown_fields(EntryKind::User, &name, &source, &own);
+            name
         };
-        *config.user_entry(&name) = it.user;
-        users.insert(it.name, name);
+        users.insert(own, name);
     }
     for NamedContext { name: own, mut context } in other.contexts {
         for (name, names) in [(&mut context.cluster, &clusters), (&mut context.user, &users)] {
@@ -148,12 +154,15 @@ fn import(config: &mut Config, path: &Path, file: &Path, host: &mut Host) -> Res
         let name = if let Some(present) = before.iter().find(is_same) {
             present.name.clone()
         } else {
-            let name = free_name(&own, |name| config.context(name).is_some());
-            config.contexts.push(NamedContext { name: name.clone(), context });
+            let name = free_name(&own, |name| target.config.context(name).is_some());
+            target.config.contexts.push(NamedContext { name: name.clone(), context });
+            target.copy_unknown_fields(EntryKind::Context, &name, &source, &own);
             name
         };
         contexts.insert(own, name);
     }
+
+    let config = &mut target.config;
     if config.current_context.is_empty() {
         config.current_context = contexts.get(&other.current_context).cloned().unwrap_or_default();
     }
@@ -172,8 +181,13 @@ fn free_name(name: &str, is_taken: impl Fn(&str) -> bool) -> String {
     std::iter::once(name.to_owned()).chain(numbered).find(|it| !is_taken(it)).unwrap_or_default()
 }
 
-/// Adds a cluster unless `config` has an equivalent one. Returns its name in `config`.
-fn add_cluster(config: &mut Config, path: &Path, new: &NamedCluster) -> Result<String> {
+/// Adds a cluster of `source` unless `target` has an equivalent one. Returns its name in `target`.
+fn add_cluster(
+    target: &mut ConfigFile,
+    path: &Path,
+    new: &NamedCluster,
+    source: &ConfigFile,
+) -> Result<String> {
     let pem = |cluster: &Cluster| match cluster.authority()? {
         Some(Authority::File(file)) => Ok(std::fs::read(file).ok()),
         Some(Authority::Pem(pem)) => Ok(Some(pem)),
@@ -188,12 +202,13 @@ fn add_cluster(config: &mut Config, path: &Path, new: &NamedCluster) -> Result<S
             // A cluster with invalid CA settings never matches.
             && pem(present).is_ok_and(|present| present == authority)
     };
-    let present = config.clone().resolved(path).clusters;
+    let present = target.config.clone().resolved(path).clusters;
     if let Some(present) = present.into_iter().find(|it| is_same(&it.cluster)) {
         return Ok(present.name);
     }
-    let name = free_name(&new.name, |name| config.cluster(name).is_some());
-    *config.cluster_entry(&name) = new.cluster.clone();
+    let name = free_name(&new.name, |name| target.config.cluster(name).is_some());
+    *target.config.cluster_entry(&name) = new.cluster.clone();
+    target.copy_unknown_fields(EntryKind::Cluster, &name, source, &new.name);
     Ok(name)
 }
 
@@ -232,10 +247,13 @@ fn set_credentials(
     if let Some((access_key, secret_key)) = keys {
         user.set_keys(&access_key, secret_key);
     } else if identities == 1 {
-        user.clear_credential();
-        user.token.clone_from(&args.token);
-        user.insecure_tenant = args.insecure_tenant.as_ref().map(ToString::to_string);
-        user.insecure_operator = args.insecure_operator.as_ref().map(ToString::to_string);
+        *user = User {
+            token: args.token.clone(),
+            insecure_tenant: args.insecure_tenant.as_ref().map(ToString::to_string),
+            insecure_operator: args.insecure_operator.as_ref().map(ToString::to_string),
+            region: user.region.take(),
+            ..User::default()
+        };
     }
     set(&mut user.region, region);
     Ok(format!("User {:?} set.", args.name))

@@ -115,3 +115,38 @@ fn every_command_that_reads_a_credential_file_applies_the_rule() {
     // An import adds no field that would make the configuration unreadable for version 0.2.0.
     assert!(!std::fs::read_to_string(home.path(".pi/config")).unwrap().contains("note"));
 }
+
+#[test]
+fn unknown_fields_follow_a_renamed_import_and_go_with_a_deleted_entry() {
+    let home = Home::new();
+    let file = |text: &str| {
+        format!(
+            "clusters: [{{name: a, cluster: {{server: {text}, note: {text}}}}}]
+contexts: [{{name: a, context: {{user: a, note: {text}}}}}]
+users: [{{name: a, user: {{token: {text}, note: {text}}}}}]"
+        )
+    };
+    let pi = |command: &str| {
+        let ran = home.pi(&command.split(' ').collect::<Vec<_>>());
+        assert_eq!(ran.code, 0, "{command}: {ran:?}");
+        ran.out
+    };
+    let notes = |kind: &str| {
+        let config: serde_json::Value = serde_json::from_str(&pi("config view --raw -o=json")).unwrap();
+        let entries = config[format!("{kind}s")].as_array().unwrap().iter();
+        entries.map(|entry| format!("{}={}", entry["name"], entry[kind]["note"])).collect::<Vec<_>>()
+    };
+    home.file(".pi/config", &file("mine"), 0o600);
+    home.file("other", &file("theirs"), 0o600);
+    home.file("edited", &file("theirs").replace("note: theirs", "note: edited"), 0o600);
+
+    pi("config import other");
+    pi("config import edited");
+    for kind in ["cluster", "context", "user"] {
+        assert_eq!(notes(kind), [r#""a"="mine""#, r#""a-2"="theirs""#], "{kind}");
+    }
+
+    pi("config delete-credentials a");
+    pi("config set-credentials a --token=t");
+    assert_eq!(notes("user"), [r#""a-2"="theirs""#, r#""a"=null"#]);
+}

@@ -2,8 +2,8 @@
 
 use pi_auth::Grant;
 use pi_client::config::{Cluster, Config, Context, User};
-use pi_client::settings::{Options, Settings, Side};
-use pi_client::{Connection, Hidden, KeyFile, UnknownFields};
+use pi_client::settings::{Options, Side};
+use pi_client::{ConfigFile, Connection, Hidden, KeyFile};
 
 const SECTIONS: [&str; 4] = ["top", "cluster", "context", "user"];
 
@@ -19,16 +19,17 @@ fn config_with(section: &str, fields: &str) -> String {
 
 /// Reads and uses a configuration. Returns the ignored fields, or the error.
 fn use_config(text: &str) -> Result<Vec<String>, String> {
-    let config = Config::parse(text)?;
-    Settings::merge(&Options::default(), &|_| None, &config, Side::Tenant)
-        .map_err(|error| error.to_string())?;
-    Ok(config.ignored)
+    let file = ConfigFile::parse(text)?;
+    file.settings(&Options::default(), &|_| None, Side::Tenant).map_err(|error| error.to_string())?;
+    Ok(file.ignored().to_vec())
 }
 
 #[track_caller]
 fn assert_refused(text: &str, expected: &str) {
-    let message = use_config(text).expect_err(text);
-    assert!(message.contains(expected) && !message.contains("canary"), "{text}: {message}");
+    for message in [use_config(text).expect_err(text), Config::parse(text).expect_err(text)] {
+        assert!(message.contains(expected) && !message.contains("canary"), "{text}: {message}");
+    }
+    assert!(serde_saphyr::from_str::<Config>(text).is_err(), "{text}");
 }
 
 /// A credential file whose last object is `connection`.
@@ -118,6 +119,7 @@ fn misspelt_and_misplaced_fields_are_refused_with_a_correction() {
         ("cluster", "certificateAuthority", "did you mean \"certificate-authority\"?"),
         ("context", "namespce", "\"namespce\" in context \"c\": did you mean \"namespace\"?"),
         ("context", "Region", "did you mean \"region\"?"),
+        ("context", "ns", "\"ns\" in context \"c\": write the name in full"),
         ("user", "namespace", "it belongs in a context"),
         ("top", "server", "it belongs in a cluster"),
         ("user", "pisk_canary", "lower-case letters and hyphens"),
@@ -141,7 +143,6 @@ fn a_typo_in_any_known_field_is_refused() {
         cluster_name: text(),
         insecure_plaintext: true,
         server: "a".to_owned(),
-        unknown: UnknownFields::default(),
     };
     *config.context_entry("a") = Context {
         cluster: "a".to_owned(),
@@ -150,7 +151,6 @@ fn a_typo_in_any_known_field_is_refused() {
         pull_secrets: text(),
         region: text(),
         user: "a".to_owned(),
-        unknown: UnknownFields::default(),
     };
     *config.user_entry("a") = User {
         access_key: hidden(),
@@ -159,7 +159,6 @@ fn a_typo_in_any_known_field_is_refused() {
         insecure_tenant: text(),
         region: text(),
         token: hidden(),
-        unknown: UnknownFields::default(),
     };
 
     assert_eq!(misspell_each_field(&config.to_yaml().unwrap()), 30);
@@ -177,6 +176,24 @@ fn known_fields_keep_text_that_looks_like_another_type() {
 
 #[test]
 fn debug_shows_no_value_of_an_unknown_field() {
-    let config = Config::parse(&config_with("user", "password: canary")).unwrap();
+    let config = ConfigFile::parse(&config_with("user", "password: canary")).unwrap();
     assert!(!format!("{config:?}").contains("canary"));
+}
+
+#[test]
+fn a_plain_config_refuses_an_unsupported_entry_that_no_context_uses() {
+    let text = "users: [{name: unused, user: {scope: a}}]";
+
+    assert_eq!(use_config(text), Ok(Vec::new()));
+    assert!(Config::parse(text).unwrap_err().contains("\"scope\" in user \"unused\""));
+}
+
+#[test]
+fn entries_of_the_same_name_keep_their_own_unknown_fields() {
+    let text = "contexts: [{name: a, context: {note: other}}]
+users: [{name: a, user: {scope: first}}, {name: a, user: {note: second}}]";
+
+    let written = ConfigFile::parse(text).unwrap().to_yaml().unwrap();
+    let users = "users:\n- name: a\n  user:\n    scope: first\n- name: a\n  user:\n    note: second\n";
+    assert!(written.ends_with(users), "{}", *written);
 }

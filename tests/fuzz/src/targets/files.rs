@@ -173,10 +173,11 @@ fn gateway_config(input: &[u8]) -> String {
 
 fn cli_config(input: &[u8]) -> String {
     let Ok(text) = std::str::from_utf8(input) else { return "not UTF-8".to_owned() };
-    match pi_cli::config::Config::parse(text) {
-        Ok(config) => {
+    match pi_cli::config::ConfigFile::parse(text) {
+        Ok(file) => {
             // Redacting and printing must not panic either.
-            _ = config.redacted().to_yaml();
+            _ = file.redacted().to_yaml();
+            let config = file.config;
             format!("{} clusters, {} users", config.clusters.len().min(9), config.users.len().min(9))
         }
         Err(error) => gist(&error),

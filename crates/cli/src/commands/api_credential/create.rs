@@ -12,7 +12,7 @@ use pi_types::RegionName;
 use super::{open, wire_roles};
 use crate::args::{ApiCredentialCreateArgs, GlobalArgs};
 use crate::commands::input;
-use crate::config::{self, Config};
+use crate::config::{self, ConfigFile};
 use crate::failure::{Failure, Result, Tally};
 use crate::fanout::labelled;
 use crate::host::{Host, unreadable};
@@ -101,9 +101,9 @@ async fn open_for(
         Grant::Tenant { .. } | Grant::Operator => global.region.clone(),
     };
     let session = open(regions, global, host).await?;
-    if let Some((name, (config, _))) = user.zip(config)
+    if let Some((name, (file, _))) = user.zip(config)
         && new.grant != Grant::Operator
-        && let Some(key) = config.user(name).and_then(|it| it.access_key.as_ref())
+        && let Some(key) = file.config.user(name).and_then(|it| it.access_key.as_ref())
         && session.settings.acts_with(key.expose())
     {
         return Err(Failure::usage(format!(
@@ -197,7 +197,7 @@ fn offline(new: &KeyFile, args: &ApiCredentialCreateArgs, global: &GlobalArgs, h
 }
 
 /// Validates the user name, and returns the configuration and its path.
-fn config_for(user: &str, global: &GlobalArgs, host: &mut Host) -> Result<(Config, PathBuf)> {
+fn config_for(user: &str, global: &GlobalArgs, host: &mut Host) -> Result<(ConfigFile, PathBuf)> {
     if user.trim().is_empty() {
         return Err(Failure::usage("--set-credentials: the name of a user must not be empty"));
     }
@@ -206,10 +206,10 @@ fn config_for(user: &str, global: &GlobalArgs, host: &mut Host) -> Result<(Confi
 }
 
 fn write_user(user: &str, new: &KeyFile, global: &GlobalArgs, host: &mut Host) -> Result {
-    let (mut config, path) = config_for(user, global, host)?;
+    let (mut file, path) = config_for(user, global, host)?;
     let (access_key, secret_key) = new.keys();
-    config.user_entry(user).set_keys(&access_key, secret_key);
-    config::store(&path, &config)?;
+    file.config.user_entry(user).set_keys(&access_key, secret_key);
+    config::store(&path, &file)?;
     host.note(&format!("note: user {user:?} of {} has its keys now", path.display()));
     Ok(())
 }
