@@ -9,7 +9,6 @@ use anyhow::{Result, ensure};
 
 use crate::cluster::Cluster;
 use crate::credentials::Keys;
-use crate::files::registry_pki;
 use crate::process::{Process, binary};
 use crate::registry::Registry;
 use crate::wait::{PATIENCE, Progress, pause};
@@ -71,11 +70,10 @@ impl Demo<'_> {
     }
 
     /// Shows a pod with a private image that waits until its secret is created.
-    async fn pull(&self) -> Result<()> {
+    async fn pull(&self, cluster: &Cluster) -> Result<()> {
         let password = uuid::Uuid::new_v4().to_string();
-        let pki = registry_pki(self.dir);
         let progress = Progress::new("waiting for docker-registry to start");
-        let registry = progress.during(Registry::start_with(Some(pki), &[("bob", &password)])).await?;
+        let registry = progress.during(Registry::start_for(cluster, &[("bob", &password)])).await?;
         registry.push("demo/app", "v1", 100_000).await?;
         println!(
             "\nA pod whose image is private waits for its secret, and is pulled as soon as that is there:"
@@ -125,7 +123,7 @@ pub async fn run(cluster: &Cluster) -> Result<()> {
              sudo apt-get install docker-registry && sudo systemctl disable --now docker-registry"
         );
     } else {
-        demo.pull().await?;
+        demo.pull(cluster).await?;
         demo.run(&["delete", "pods/app", "secrets/regcred"], 0)?;
     }
 

@@ -27,6 +27,8 @@ use pi_net::{Connector, Paths, Security, ServerAuth};
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::json;
 
+use crate::cluster::Cluster;
+use crate::files::registry_pki;
 use crate::wait::{PATIENCE, eventually, pause};
 use image::{Image, digest};
 pub use requests::Request;
@@ -105,8 +107,13 @@ impl Registry {
         Self::start_with(None, users).await
     }
 
-    /// Like [`Self::start`], but can use the CA in `pki`, which running kubelets already trust.
-    pub(crate) async fn start_with(pki: Option<PathBuf>, users: &[(&str, &str)]) -> Result<Self> {
+    /// Like [`Self::start`], but with a CA that the cluster's kubelets already trust.
+    pub async fn start_for(cluster: &Cluster, users: &[(&str, &str)]) -> Result<Self> {
+        Self::start_with(Some(registry_pki(&cluster.spec().dir)), users).await
+    }
+
+    /// Uses the CA in `pki`, or creates a new one.
+    async fn start_with(pki: Option<PathBuf>, users: &[(&str, &str)]) -> Result<Self> {
         let dir = tempfile::Builder::new().prefix("pi-dev-registry-").tempdir()?.keep();
         let address = format!("127.0.0.1:{}", free_port()?);
         let pki = pki.unwrap_or_else(|| dir.join("pki"));

@@ -74,6 +74,30 @@ impl TestCluster {
         }
     }
 
+    /// Starts [`US`] with three nodes and a kubelet through `pi_dev`, which may be another build's.
+    /// It writes the configuration files and starts the servers that are in `programs`.
+    ///
+    /// # Errors
+    /// The cluster does not start. The error quotes `pi_dev`.
+    pub async fn start_by(name: &str, pi_dev: &Path, programs: &Path, gateways: usize) -> Result<Self> {
+        let slot = Arc::clone(&SLOTS).acquire_owned().await.context("the semaphore is never closed")?;
+        let dir = tempfile::Builder::new().prefix(&format!("pi-e2e-{name}-")).tempdir()?.keep();
+        // Only this process knows which ports its other clusters are about to take.
+        let mut spec = Spec { gateways, ..Spec::new(&dir) };
+        spec.choose_base_port()?;
+        let watchdog = watch_over(&dir)?;
+
+        let mut up = Command::new(pi_dev);
+        up.args(["up", "--detach", "--region", US, "--dir"]).arg(&dir).env("PI_BIN_DIR", programs);
+        up.arg(format!("--gateways={gateways}")).arg(format!("--port={}", spec.base_port));
+        let ran = crate::pi::output_of(up).await?;
+        if ran.code != 0 {
+            std::fs::write(dir.join("keep"), "")?;
+            anyhow::bail!("{name}: the cluster did not come up; see {}: {}", dir.display(), ran.err);
+        }
+        Ok(Self { cluster: Cluster::open(&dir)?, dir, watchdog, _slot: slot })
+    }
+
     /// The directory with all of the cluster's files.
     #[must_use]
     pub fn dir(&self) -> &Path {

@@ -55,6 +55,8 @@ struct Writer {
     unknown: u64,
     /// Calls that timed out without changing anything.
     unavailable: u64,
+    /// Reads that timed out.
+    failed_reads: u64,
     /// Calls that were refused because disks were full.
     full: u64,
     total: Arc<AtomicU64>,
@@ -90,6 +92,7 @@ impl Load {
                 acknowledged: Vec::new(),
                 unknown: 0,
                 unavailable: 0,
+                failed_reads: 0,
                 full: 0,
                 total: Arc::clone(&total),
             };
@@ -188,7 +191,10 @@ impl Writer {
                 );
                 Ok(())
             }
-            Err(Error::Unavailable { .. }) => Ok(()),
+            Err(Error::Unavailable { .. }) => {
+                self.failed_reads += 1;
+                Ok(())
+            }
             Err(error) => Err(error.into()),
         }
     }
@@ -252,6 +258,12 @@ impl History {
     #[must_use]
     pub fn failed(&self) -> u64 {
         self.writers.iter().map(|w| w.unknown + w.unavailable).sum()
+    }
+
+    /// Reads that timed out. They are not retried.
+    #[must_use]
+    pub fn failed_reads(&self) -> u64 {
+        self.writers.iter().map(|w| w.failed_reads).sum()
     }
 
     /// Writes that were refused because disks were full, and retried.

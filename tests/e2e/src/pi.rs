@@ -1,5 +1,6 @@
-//! Runs `pi` and `pi-region` commands as child processes.
+//! Runs `pi`, the credential plugins and `pi-region` commands as child processes.
 
+use std::io::{Seek as _, Write as _};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
@@ -11,6 +12,8 @@ pub struct Pi {
     config: PathBuf,
     /// The credential; `None` uses the configuration file's.
     keys: Option<Keys>,
+    /// The directory of the programs; `None` uses [`bin_dir`].
+    programs: Option<PathBuf>,
 }
 
 /// The result of a finished command.
@@ -31,13 +34,25 @@ impl Pi {
     /// A region does not answer.
     pub async fn of(cluster: &Cluster, tenant: &str) -> Result<Self> {
         let keys = cluster.tenant_keys(tenant).await?;
-        Ok(Self { config: config(&cluster.spec().dir), keys: Some(keys) })
+        Ok(Self { keys: Some(keys), ..Self::configured(&cluster.spec().dir) })
     }
 
     /// Acts as the tenant or operator of the configuration file in the cluster directory `dir`.
     #[must_use]
     pub fn configured(dir: &Path) -> Self {
-        Self { config: config(dir), keys: None }
+        Self::with_config(config(dir))
+    }
+
+    /// Uses this configuration or credential file, which need not exist yet.
+    #[must_use]
+    pub fn with_config(file: impl Into<PathBuf>) -> Self {
+        Self { config: file.into(), keys: None, programs: None }
+    }
+
+    /// Runs the programs in `dir`, such as those of a release.
+    #[must_use]
+    pub fn with_programs(self, dir: &Path) -> Self {
+        Self { programs: Some(dir.to_path_buf()), ..self }
     }
 
     /// Builds the command without running it.
@@ -45,7 +60,12 @@ impl Pi {
     /// # Errors
     /// The directory of the binaries is unknown.
     pub fn command(&self, args: &[&str]) -> Result<Command> {
-        let mut command = Command::new(bin_dir()?.join("pi"));
+        self.command_of("pi", args)
+    }
+
+    fn command_of(&self, program: &str, args: &[&str]) -> Result<Command> {
+        let dir = self.programs.clone().map_or_else(bin_dir, Ok)?;
+        let mut command = Command::new(dir.join(program));
         command
             .args(args)
             .env_clear()
@@ -66,15 +86,21 @@ impl Pi {
     /// # Errors
     /// `pi` cannot be started.
     pub async fn run(&self, args: &[&str]) -> Result<CommandOutput> {
-        let mut command = self.command(args)?;
-        let output = tokio::task::spawn_blocking(move || command.output())
-            .await?
-            .context("cannot run pi; build it with: cargo build --workspace --bins")?;
-        Ok(CommandOutput {
-            code: output.status.code().unwrap_or(-1),
-            out: String::from_utf8(output.stdout)?,
-            err: String::from_utf8(output.stderr)?,
-        })
+        output_of(self.command(args)?).await
+    }
+
+    /// Runs a credential plugin with the same configuration, and `input` as its standard input.
+    ///
+    /// # Errors
+    /// The plugin cannot be started.
+    pub async fn run_plugin(&self, plugin: &str, args: &[&str], input: &str) -> Result<CommandOutput> {
+        let mut stdin = tempfile::tempfile()?;
+        stdin.write_all(input.as_bytes())?;
+        stdin.rewind()?;
+
+        let mut command = self.command_of(plugin, args)?;
+        command.stdin(stdin);
+        output_of(command).await
     }
 
     /// Runs `pi` and expects success.
@@ -94,6 +120,19 @@ impl Pi {
         assert_eq!(ran.code, code, "pi {}: {ran:#?}", args.join(" "));
         ran
     }
+}
+
+/// Runs a command to completion on a blocking thread.
+pub(crate) async fn output_of(mut command: Command) -> Result<CommandOutput> {
+    let program = command.get_program().to_owned();
+    let output = tokio::task::spawn_blocking(move || command.output())
+        .await?
+        .with_context(|| format!("cannot run {program:?}; build it with: cargo xtask dev"))?;
+    Ok(CommandOutput {
+        code: output.status.code().unwrap_or(-1),
+        out: String::from_utf8(output.stdout)?,
+        err: String::from_utf8(output.stderr)?,
+    })
 }
 
 /// Runs a `pi-region` command, such as `init`, to completion with a node's configuration.

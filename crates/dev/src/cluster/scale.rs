@@ -39,9 +39,15 @@ impl Cluster {
         Ok(node)
     }
 
-    /// Sets the binary for a node's next starts. `None` selects the default.
-    pub fn use_program(&mut self, region: &str, node: u64, program: Option<PathBuf>) -> Result<()> {
-        let at = self.find(Role::Region, region, node);
+    /// Sets the binary for a process's next starts. `None` selects the default.
+    pub fn use_program(
+        &mut self,
+        role: Role,
+        region: &str,
+        node: u64,
+        program: Option<PathBuf>,
+    ) -> Result<()> {
+        let at = self.find(role, region, node);
         self.state.processes[at].program = program;
         self.state.save()
     }

@@ -5,6 +5,7 @@ mod audit;
 mod backup;
 mod bad_days;
 mod canary;
+mod compat;
 mod credentials;
 mod deploy;
 mod faults;

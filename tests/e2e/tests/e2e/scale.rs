@@ -195,7 +195,7 @@ async fn a_rolling_upgrade_is_finalized_only_after_the_last_node() {
     for node in [2, 3, 1] {
         pi.ok(&["cluster", "drain", &node.to_string(), "-r", US]).await;
         cluster.stop(Role::Region, US, node).await.unwrap();
-        cluster.use_program(US, node, None).unwrap();
+        cluster.use_program(Role::Region, US, node, None).unwrap();
         cluster.start(Role::Region, US, node).unwrap();
         await_caught_up(&cluster, US, node).await.unwrap();
         healthy(&pi, &[1, 2, 3]).await;
@@ -220,7 +220,7 @@ async fn a_rolling_upgrade_is_finalized_only_after_the_last_node() {
 
     // After finalizing, the older version must exit with an explanation.
     cluster.stop(Role::Region, US, 3).await.unwrap();
-    cluster.use_program(US, 3, Some(previous)).unwrap();
+    cluster.use_program(Role::Region, US, 3, Some(previous)).unwrap();
     cluster.start(Role::Region, US, 3).unwrap();
     let ended = || async { (!cluster.process(Role::Region, US, 3).alive()).then_some(()) };
     eventually("the earlier version stops", ended).await.unwrap();

@@ -1,0 +1,121 @@
+//! Files that one build's `pi` writes and the other's reads, and the JSON that scripts parse.
+
+use pi_e2e::{Pi, US, tenant};
+use serde_json::Value;
+
+use super::build::{Build, Gap};
+use super::plugins;
+use super::site::{Site, await_pulled, json_of, refused};
+
+/// Hands a credential file, configuration files and an exported secret from `writer` to `reader`.
+pub async fn hand_over(site: &Site, writer: &Build, reader: &Build) {
+    let tenant = tenant("files");
+    site.create_login(&site.admin(&tenant, writer).await, "regcred").await;
+    let credential = site.new_path();
+    let create = ["credential", "create", "alice", "--tenant", &tenant, "--role", "admin"];
+    site.operator(writer).ok(&[&create[..], &["-r", US, "--output", &credential]].concat()).await;
+
+    // The reader takes the keys from the credential file.
+    let pi = Pi::with_config(site.new_path()).with_programs(reader.dir());
+    if reader.has(Gap::ConnectionInCredentialFile) {
+        let set = ["config", "set-credentials", "alice", "--from-file", &credential];
+        refused(&pi, &set, "not a file of 'pi credential create'").await;
+
+        // The remedy of `docs/operating/api-credentials.md`.
+        let plain = site.new_path();
+        site.operator(writer).ok(&[&create[..], &["--offline", "--output", &plain]].concat()).await;
+        site.operator(writer).ok(&["credential", "create", "--resume", &plain]).await;
+        configure(site, &pi, &plain).await;
+    } else {
+        configure(site, &pi, &credential).await;
+    }
+    assert_lists_the_secret(&pi).await;
+
+    // The reader uses and changes the writer's configuration, which the writer can still use.
+    let config = site.new_path();
+    let [writing, reading] =
+        [writer, reader].map(|build| Pi::with_config(&config).with_programs(build.dir()));
+    configure(site, &writing, &credential).await;
+    assert_lists_the_secret(&reading).await;
+    reading.ok(&["config", "set-context", "spare", "--cluster", "pi-dev", "--user", "alice"]).await;
+    assert_lists_the_secret(&writing).await;
+
+    if !writer.has(Gap::ImportedConfiguration) {
+        use_imported_configuration(site, &credential, writer, reader).await;
+    }
+    if !writer.has(Gap::Plugins) && !reader.has(Gap::Plugins) {
+        plugins::assert_both_answer(site, &Pi::with_config(&credential).with_programs(reader.dir())).await;
+    }
+
+    let export = site.write(writing.ok(&["secret", "get", "regcred", "--reveal", "-o", "yaml"]).await.out);
+    let apply = ["apply", "-f", &export];
+    if reader.has(Gap::RegistriesInExport) {
+        refused(&reading, &apply, "metadata.registries").await;
+    } else {
+        assert_eq!(reading.ok(&apply).await.out, "secret/regcred unchanged\n");
+    }
+}
+
+/// Writes a configuration with the commands of `pi config`.
+async fn configure(site: &Site, pi: &Pi, credential: &str) {
+    let server = format!("--server={}", site.cluster.gateways().join(","));
+    let ca = format!("--certificate-authority={}", site.cluster.ca().unwrap().display());
+    pi.ok(&["config", "set-cluster", "pi-dev", &server, &ca]).await;
+    pi.ok(&["config", "set-credentials", "alice", "--from-file", credential]).await;
+    pi.ok(&["config", "set-context", "work", "--cluster", "pi-dev", "--user", "alice", "--region", US]).await;
+    pi.ok(&["config", "use-context", "work"]).await;
+}
+
+async fn use_imported_configuration(site: &Site, credential: &str, writer: &Build, reader: &Build) {
+    let config = site.new_path();
+    Pi::with_config(&config).with_programs(writer.dir()).ok(&["config", "import", credential]).await;
+
+    let pi = Pi::with_config(&config).with_programs(reader.dir());
+    if reader.has(Gap::ImportedConfiguration) {
+        refused(&pi, &["secret", "list"], &config).await;
+    } else {
+        assert_lists_the_secret(&pi).await;
+    }
+}
+
+async fn assert_lists_the_secret(pi: &Pi) {
+    assert_eq!(pi.ok(&["secret", "list", "-o", "name"]).await.out, "secret/regcred\n");
+}
+
+/// Expects the current `pi` to print every JSON field of the released one, with the same type.
+pub async fn compare_json(site: &Site, released: &Build, current: &Build) {
+    let tenant = tenant("json");
+    let admins = [site.admin(&tenant, released).await, site.admin(&tenant, current).await];
+    site.create_login(&admins[0], "regcred").await;
+    let digest = site.create_pod(&admins[0], "app", "regcred").await;
+    await_pulled(&admins[0], "app", &digest).await;
+
+    let operators = [site.operator(released), site.operator(current)];
+    let commands: [(&[Pi; 2], &[&str]); 10] = [
+        (&admins, &["secret", "get", "regcred", "--reveal"]),
+        (&admins, &["secret", "list"]),
+        (&admins, &["pod", "list"]),
+        (&admins, &["info"]),
+        (&admins, &["region", "list"]),
+        (&operators, &["config", "view"]),
+        (&operators, &["credential", "list", "--tenant", &tenant]),
+        (&operators, &["machine", "list", "-r", US]),
+        (&operators, &["cluster", "status", "-r", US]),
+        (&operators, &["cluster", "keys", "-r", US]),
+    ];
+    for ([old, new], args) in commands {
+        let path = format!("pi {}: ", args.join(" "));
+        assert_keeps_fields(&json_of(old, args).await, &json_of(new, args).await, &path);
+    }
+}
+
+fn assert_keeps_fields(old: &Value, new: &Value, path: &str) {
+    assert_eq!(std::mem::discriminant(old), std::mem::discriminant(new), "{path} was {old} and is {new}");
+
+    for (name, field) in old.as_object().into_iter().flatten() {
+        assert_keeps_fields(field, &new[name], &format!("{path}.{name}"));
+    }
+    for (index, item) in old.as_array().into_iter().flatten().enumerate() {
+        assert_keeps_fields(item, &new[index], &format!("{path}[{index}]"));
+    }
+}
