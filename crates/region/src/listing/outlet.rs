@@ -13,7 +13,7 @@ use pi_raft::ReadError;
 use pi_state::Fatal;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::error::Elapsed;
-use tokio::time::sleep_until;
+use tokio::time::{self, sleep_until};
 use tokio_stream::Stream;
 use tonic::Status;
 
@@ -74,13 +74,16 @@ pub struct Outlet<A> {
     permit: WatchPermit,
     sender: mpsc::Sender<A>,
     reason: oneshot::Sender<Status>,
-    next_check: Instant,
+    /// On the timer's clock. If the system clock lagged behind it, as in simulation, a watch would
+    /// spin between an expired timer and a check that is not due yet.
+    next_check: time::Instant,
 }
 
 impl<A> Outlet<A> {
     pub fn new(core: Arc<Core>, call: Call, permit: WatchPermit) -> (Self, Messages<A>) {
         let (messages, sender, reason) = Messages::new(CHANNEL_MESSAGES);
-        (Self { core, call, permit, sender, reason, next_check: Instant::now() + CHECK_EVERY }, messages)
+        let next_check = time::Instant::now() + CHECK_EVERY;
+        (Self { core, call, permit, sender, reason, next_check }, messages)
     }
 
     /// When a progress message is due, counted from now.
@@ -97,7 +100,7 @@ impl<A> Outlet<A> {
             }
         };
         tokio::select! {
-            () = sleep_until(self.next_check.into()) => Ok(()),
+            () = sleep_until(self.next_check) => Ok(()),
             () = self.permit.watches.shutdown.requested() => Err(Failure::ShuttingDown.into()),
             () = self.sender.closed() => Err(End::Disconnected),
             () = own_deadline => Err(Failure::WatchDeadline.into()),
@@ -107,7 +110,7 @@ impl<A> Outlet<A> {
     /// Checks leadership and permission, at most every [`CHECK_EVERY`]. Every loop of a watch must
     /// call it, because changes may come so fast that no timer fires.
     pub fn check_if_due(&mut self) -> Result<()> {
-        let now = Instant::now();
+        let now = time::Instant::now();
         if now < self.next_check {
             return Ok(());
         }
