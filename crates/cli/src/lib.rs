@@ -31,6 +31,8 @@ mod typed;
 use std::ffi::OsString;
 use std::process::ExitCode;
 
+#[doc(hidden)]
+pub use crate::commands::sync::sync_into;
 use crate::failure::{EXIT_OK, EXIT_USAGE, Failure, error_line};
 use crate::host::Host;
 

@@ -9,6 +9,8 @@ use std::time::Duration;
 use anyhow::{Context, Result};
 use parking_lot::Mutex;
 use pi_auth::InsecurePolicy;
+use pi_gateway::config::Config as GatewayConfig;
+use pi_net::config::Files;
 use pi_raft::Threads;
 use pi_region::config::{Checked, Config, Limits, Raft};
 use pi_region::node;
@@ -39,6 +41,8 @@ pub struct Machine {
     pub id: Arc<AtomicU64>,
     pub disk: Arc<Disk>,
     pub raft: Raft,
+    /// The node's certificates. `None` means plaintext.
+    pub tls: Option<Files>,
     /// Why the node exited, if it did so on its own.
     pub ended: Arc<Mutex<Option<String>>>,
 }
@@ -46,20 +50,25 @@ pub struct Machine {
 impl Machine {
     /// Runs the node once it has an id. Never returns; an exit is recorded in `ended`.
     pub async fn run(self) -> turmoil::Result {
-        while self.id() == 0 {
-            tokio::time::sleep(Duration::from_millis(10)).await;
-        }
-        let ended = async {
-            let store = Arc::new(self.disk.mount()?);
-            node::run(self.config()?, store, Shutdown::new()).await
-        };
-        let why = match ended.await {
+        let why = match self.serve(Shutdown::new()).await {
             Ok(()) => "it stopped without being asked to".to_owned(),
             Err(error) => format!("{error:#}"),
         };
         *self.ended.lock() = Some(why);
         // The world's supervisor crashes the host, which drops the node's remaining tasks.
         std::future::pending().await
+    }
+
+    /// Waits until the node has an id, then runs it until `shutdown`.
+    ///
+    /// # Errors
+    /// The node failed.
+    pub async fn serve(&self, shutdown: Shutdown) -> Result<()> {
+        while self.id() == 0 {
+            tokio::time::sleep(Duration::from_millis(10)).await;
+        }
+        let store = Arc::new(self.disk.mount()?);
+        node::run(self.config()?, store, shutdown).await
     }
 
     #[must_use]
@@ -90,8 +99,8 @@ impl Machine {
             monitor: Default::default(),
             client_address: None,
             raft_address: None,
-            insecure_plaintext: true,
-            tls: None,
+            insecure_plaintext: self.tls.is_none(),
+            tls: self.tls.clone(),
             worker_threads: None,
             insecure_tokens: InsecurePolicy::LoopbackOnly,
             operator: None,
@@ -111,13 +120,11 @@ impl Machine {
     }
 }
 
-/// Runs a gateway for all regions.
-///
-/// # Errors
-/// The gateway exited.
-pub async fn gateway(address: Ipv4Addr, regions: Vec<(RegionName, Vec<String>)>) -> turmoil::Result {
-    use pi_gateway::config::{Config, Limits, Reflection, Region};
-    let config = Config {
+/// The configuration of a plaintext gateway for `regions`, each given with its seeds.
+#[must_use]
+pub fn gateway_config(address: Ipv4Addr, regions: Vec<(RegionName, Vec<String>)>) -> GatewayConfig {
+    use pi_gateway::config::{Limits, Reflection, Region};
+    GatewayConfig {
         listen: (address, GATEWAY_PORT).into(),
         monitor_listen: String::new(),
         monitor: Default::default(),
@@ -136,7 +143,14 @@ pub async fn gateway(address: Ipv4Addr, regions: Vec<(RegionName, Vec<String>)>)
         nodes: Default::default(),
         traces: Default::default(),
         log: Default::default(),
-    };
+    }
+}
+
+/// Runs a gateway.
+///
+/// # Errors
+/// The gateway exited.
+pub async fn gateway(config: GatewayConfig) -> turmoil::Result {
     let ended = async { pi_gateway::Server::bind(config).await?.run(Shutdown::new()).await };
     Err(format!("the gateway ended: {:?}", ended.await).into())
 }

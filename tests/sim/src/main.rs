@@ -3,7 +3,7 @@
 //!
 //! Each seed runs in its own process, because time and randomness are replaced process-wide
 //! ([`seeded`]). [`world`] executes a run with [`faults`], and [`invariants`] and `pi_chaos::check`
-//! verify it.
+//! verify it. [`scenarios`] are scripted runs that measure the times which the documents promise.
 
 mod disk;
 mod faults;
@@ -12,6 +12,7 @@ mod invariants;
 mod network;
 mod operator;
 mod planted;
+mod scenarios;
 mod seeded;
 mod world;
 
@@ -27,6 +28,7 @@ use clap::Parser;
 use parking_lot::Mutex;
 
 use planted::Bug;
+use scenarios::Scenario;
 use world::{Plan, Summary};
 
 /// Number of seeds that run twice to check determinism.
@@ -73,6 +75,9 @@ struct Arguments {
     /// Injects only the first COUNT faults of a seed.
     #[arg(long, value_name = "COUNT")]
     faults: Option<usize>,
+    /// Runs a script instead of the seed's faults, and prints the simulated time of each step.
+    #[arg(long, value_name = "NAME", requires = "one")]
+    scenario: Option<Scenario>,
 }
 
 fn main() -> ExitCode {
@@ -99,6 +104,12 @@ fn one(arguments: &Arguments, seed: u64) -> Result<bool> {
         // thread's keys must come from the seed.
         let init = || pi_runtime::telemetry::init("pi-sim", &Default::default()).map(drop);
         thread::scope(|scope| scope.spawn(init).join()).map_err(|_| anyhow!("cannot set up logging"))??;
+    }
+    if let Some(scenario) = arguments.scenario {
+        for (step, time) in scenario.run(seed)? {
+            println!("{} ms: {step}", time.as_millis());
+        }
+        return Ok(true);
     }
     let plan = Plan {
         seed,

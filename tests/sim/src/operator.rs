@@ -13,8 +13,10 @@ use pi_types::RegionName;
 
 use crate::hosts::Machine;
 
+/// The operator's unsigned token.
+pub const TOKEN: &str = "insecure-operator:root";
 /// Pause between retries.
-const PAUSE: Duration = Duration::from_millis(200);
+pub const PAUSE: Duration = Duration::from_millis(200);
 /// Polling interval for new orders.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
@@ -86,30 +88,66 @@ impl Operator {
                 client(gateway, region)?.rotate_key(request, CallOptions::default()).await?;
             }
             Order::Replace { old, new } => {
-                let operator = client(gateway, &new.region)?;
-                if new.id() == 0 {
-                    let reserved = operator
-                        .reserve_node(admin::ReserveNodeRequest::default(), CallOptions::default())
-                        .await?;
-                    new.id.store(reserved.node_id, Ordering::Relaxed);
-                }
-                loop {
-                    let request = admin::AddNodeRequest {
-                        node_id: new.id(),
-                        raft_address: new.raft_address(),
-                        replaces: *old,
-                        ..admin::AddNodeRequest::default()
-                    };
-                    let step = operator.add_node(request, CallOptions::default()).await?;
-                    if step.change.is_some_and(|change| change.done) {
-                        break;
-                    }
-                    tokio::time::sleep(PAUSE).await;
-                }
+                add_node(&client(gateway, &new.region)?, new, *old).await?;
                 self.replaced.lock().push((new.region.clone(), *old));
             }
         }
         Ok(())
+    }
+}
+
+/// Forms a region of `nodes`. `first` is connected to one of them.
+pub async fn bootstrap(first: &Client, nodes: &[Machine]) {
+    let members: Vec<_> = nodes
+        .iter()
+        .map(|node| admin::Member {
+            id: node.id(),
+            raft_address: node.raft_address(),
+            client_address: node.client_address(),
+        })
+        .collect();
+    loop {
+        let request =
+            admin::BootstrapRequest { members: members.clone(), ..admin::BootstrapRequest::default() };
+        match first.bootstrap(request, CallOptions::default()).await {
+            Ok(_) => return,
+            Err(error) if error.reason() == Some(pi_client::reason::ALREADY_BOOTSTRAPPED) => return,
+            Err(_) => tokio::time::sleep(Duration::from_millis(50)).await,
+        }
+    }
+}
+
+/// Gives the spare machine `new` a node id, which makes its node start.
+///
+/// # Errors
+/// The request failed.
+pub async fn reserve_node(operator: &Client, new: &Machine) -> Result<()> {
+    let reserved =
+        operator.reserve_node(admin::ReserveNodeRequest::default(), CallOptions::default()).await?;
+    new.id.store(reserved.node_id, Ordering::Relaxed);
+    Ok(())
+}
+
+/// Makes the spare machine `new` a voter. It takes the place of node `replaces`, unless that is 0.
+///
+/// # Errors
+/// A request failed. Another call continues the change.
+pub async fn add_node(operator: &Client, new: &Machine, replaces: u64) -> Result<()> {
+    if new.id() == 0 {
+        reserve_node(operator, new).await?;
+    }
+    loop {
+        let request = admin::AddNodeRequest {
+            node_id: new.id(),
+            raft_address: new.raft_address(),
+            replaces,
+            ..admin::AddNodeRequest::default()
+        };
+        let step = operator.add_node(request, CallOptions::default()).await?;
+        if step.change.is_some_and(|change| change.done) {
+            return Ok(());
+        }
+        tokio::time::sleep(PAUSE).await;
     }
 }
 
@@ -118,7 +156,7 @@ impl Operator {
 /// # Errors
 /// The address is invalid.
 pub fn client(address: &str, region: &RegionName) -> Result<Client> {
-    client_as("insecure-operator:root", address, region)
+    client_as(TOKEN, address, region)
 }
 
 /// A client that authenticates with an unsigned token.

@@ -18,7 +18,6 @@ use pi_chaos::history::{CallResult, Fault as FaultLine, Line};
 use pi_chaos::load::{Load, Shape};
 use pi_chaos::record::{Recorder, Records};
 use pi_chaos::report::write_evidence;
-use pi_client::{CallOptions, admin};
 use pi_raft::StoreId;
 use pi_raft::store::Store as _;
 use pi_region::config::Raft;
@@ -177,7 +176,7 @@ pub fn run(plan: &Plan) -> Result<Summary> {
 
 /// A private directory, named after the process id. A random name could collide with a concurrent
 /// run of the same seed, and the retry would shift the random sequence.
-fn own_directory() -> Result<tempfile::TempDir> {
+pub fn own_directory() -> Result<tempfile::TempDir> {
     let name = format!("pi-sim-{}", std::process::id());
     // Remove leftovers of a killed run with the same process id.
     _ = std::fs::remove_dir_all(std::env::temp_dir().join(&name));
@@ -227,6 +226,7 @@ impl World<'_> {
                     id: Arc::new(AtomicU64::new(id)),
                     disk: Arc::new(Disk::new(StoreId::from_bytes(rng.random()))),
                     raft: raft.clone(),
+                    tls: None,
                     ended: Arc::default(),
                 };
                 let program = machine.clone();
@@ -237,7 +237,8 @@ impl World<'_> {
                 .push((name, machines.iter().take(NODES).map(|it| it.machine.client_address()).collect()));
             sites.push(machines);
         }
-        sim.host(machine(GATEWAY), move || hosts::gateway(GATEWAY, gateways.clone()));
+        let gateway = hosts::gateway_config(GATEWAY, gateways);
+        sim.host(machine(GATEWAY), move || hosts::gateway(gateway.clone()));
         let invariants = REGIONS.iter().map(|_| Invariants::default()).collect();
         let (orders, found, restarts) = (Arc::default(), Vec::new(), Vec::new());
         Ok(Self { sim, rng, sites, invariants, latency, orders, found, restarts })
@@ -255,7 +256,8 @@ impl World<'_> {
             .collect();
         self.sim.client(machine(CLIENTS), async move {
             for nodes in &first {
-                form(nodes).await?;
+                let first = operator::client(&nodes[0].client_address(), &nodes[0].region)?;
+                operator::bootstrap(&first, nodes).await;
             }
             status.ready.store(true, Ordering::Relaxed);
             let gateway = hosts::gateway_address(GATEWAY);
@@ -627,27 +629,5 @@ impl World<'_> {
             }
         }
         format!("{}; operators {}", text.join("; "), if self.orders.is_idle() { "done" } else { "at work" })
-    }
-}
-
-/// Bootstraps a region with its initial nodes.
-async fn form(nodes: &[Machine]) -> Result<()> {
-    let members: Vec<_> = nodes
-        .iter()
-        .map(|node| admin::Member {
-            id: node.id(),
-            raft_address: node.raft_address(),
-            client_address: node.client_address(),
-        })
-        .collect();
-    let first = operator::client(&nodes[0].client_address(), &nodes[0].region)?;
-    loop {
-        let request =
-            admin::BootstrapRequest { members: members.clone(), ..admin::BootstrapRequest::default() };
-        match first.bootstrap(request, CallOptions::default()).await {
-            Ok(_) => return Ok(()),
-            Err(error) if error.reason() == Some(pi_client::reason::ALREADY_BOOTSTRAPPED) => return Ok(()),
-            Err(_) => tokio::time::sleep(Duration::from_millis(50)).await,
-        }
     }
 }

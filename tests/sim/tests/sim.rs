@@ -1,4 +1,5 @@
-//! The simulation in the test suite: as many seeds as fit into two minutes, and every planted bug.
+//! The simulation in the test suite: as many seeds as fit into two minutes, every planted bug, and
+//! the scenarios that measure promised times.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -68,5 +69,83 @@ fn guarantees_hold_in_simulation_and_every_planted_bug_is_caught() {
     for (bug, rule) in PLANTED {
         let planted = ["--planted", bug, "--caught-as", rule];
         run(&program, &[&planted[..], &["--seeds", "100000", "--within", WITHIN_S]].concat());
+    }
+}
+
+/// The times that the documents promise. They are simulated, so they hold on any machine.
+mod promised_times {
+    use std::fmt::Debug;
+    use std::ops::RangeBounds;
+
+    use super::{bin_dir, run};
+
+    /// Runs a scenario, and checks that each of its `steps` took a time within `bounds_ms`. Returns
+    /// the shortest time.
+    fn check(scenario: &str, steps: usize, bounds_ms: impl RangeBounds<u64> + Debug) -> u64 {
+        let stdout = run(&bin_dir().unwrap().join("pi-sim"), &["--one", "1", "--scenario", scenario]);
+        let lines: Vec<_> = stdout.lines().filter_map(|line| line.split_once(" ms: ")).collect();
+        assert_eq!(lines.len(), steps, "{stdout}");
+
+        let mut shortest_ms = u64::MAX;
+        for (time_ms, step) in lines {
+            let time_ms = time_ms.parse().unwrap();
+            assert!(bounds_ms.contains(&time_ms), "{step}: {time_ms} ms, expected {bounds_ms:?}");
+            shortest_ms = shortest_ms.min(time_ms);
+        }
+        shortest_ms
+    }
+
+    /// `docs/operating/restarting.md` promises 25 to 60 ms.
+    #[test]
+    fn writes_wait_at_most_60_ms_for_a_killed_leader() {
+        check("killed-leader", 3, ..=60);
+    }
+
+    /// `docs/operating/restarting.md` promises about 0.6 s, and twice that after a split vote.
+    #[test]
+    fn writes_wait_600_ms_for_a_frozen_leader_and_at_most_one_more_election() {
+        let shortest_ms = check("frozen-leader", 2, ..=1_200);
+        assert!(shortest_ms <= 600, "{shortest_ms} ms");
+    }
+
+    /// `docs/operating/restarting.md` promises 30 to 80 ms when leadership is handed over.
+    #[test]
+    fn writes_wait_at_most_80_ms_during_a_rolling_restart() {
+        check("rolling-restart", 5, ..=80);
+    }
+
+    /// The only wait is for the hand-over by a leader that is removed.
+    #[test]
+    fn writes_wait_at_most_80_ms_while_nodes_are_added_removed_and_replaced() {
+        check("changed-members", 3, ..=80);
+    }
+
+    /// The only wait is for the hand-over by the leader that restarts at the end.
+    #[test]
+    fn writes_wait_at_most_80_ms_while_certificates_and_the_ca_are_replaced() {
+        check("replaced-certificates", 4, ..=80);
+    }
+
+    #[test]
+    fn every_waiting_pod_is_pulled_within_a_second_of_its_secrets_creation() {
+        check("waiting-pod", 6, ..1_000);
+    }
+
+    /// Promised in `docs/operating/kubernetes-sync.md`.
+    #[test]
+    fn sync_writes_every_change_to_kubernetes_within_a_second() {
+        check("synced-secret", 7, ..1_000);
+    }
+
+    /// Promised in `docs/security.md`.
+    #[test]
+    fn watches_end_within_a_second_of_their_credentials_revocation() {
+        check("revoked-credential", 3, ..1_000);
+    }
+
+    /// The scenario sets `limits.deadline_max_ms` to 300.
+    #[test]
+    fn the_gateway_ends_an_unanswered_watch_at_its_maximum_deadline() {
+        check("unanswered-watch", 1, 300..320);
     }
 }

@@ -17,7 +17,7 @@ mod pod;
 mod print;
 mod read;
 mod region;
-mod sync;
+pub mod sync;
 mod update;
 mod verify;
 mod version;

@@ -11,6 +11,8 @@ mod plan;
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
+use std::ffi::OsString;
+use std::io;
 
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
@@ -19,7 +21,7 @@ use pi_runtime::shutdown;
 use self::copies::{Context, Copies};
 use self::kubernetes::{Cluster, SyncError};
 use self::mirror::Mirror;
-use crate::args::{GlobalArgs, Pair, SyncArgs};
+use crate::args::{Command, GlobalArgs, Pair, SyncArgs};
 use crate::failure::{Failure, Result, error_line};
 use crate::host::Host;
 use crate::session::Session;
@@ -32,12 +34,28 @@ pub async fn run(args: &SyncArgs, global: &GlobalArgs, host: &mut Host) -> Resul
     tokio::select! {
         // Cancelling is safe, because each change is a single request.
         () = shutdown.requested() => Ok(()),
-        failed = sync(args, global, host) => failed,
+        failed = sync(args, global, host, Cluster::open(args.kubeconfig.as_deref())) => failed,
     }
 }
 
+/// Runs the command line `pi sync …` against `kubernetes` until it fails, without signals,
+/// environment variables or output. `tests/sim` uses it to run the sync in simulated time.
+pub async fn sync_into(kubernetes: kube::Client, args: Vec<OsString>) -> Result<(), String> {
+    let cli = crate::args::parse(args).map_err(|error| error.to_string())?;
+    let Command::Sync(args) = &cli.command else { return Err("expected `pi sync`".to_owned()) };
+
+    let mut host = Host::with(Box::new(io::empty()), Box::new(io::sink()));
+    let cluster = async { Ok(Cluster::new(kubernetes, "the given client".to_owned())) };
+    sync(args, &cli.global, &mut host, cluster).await.map_err(|failure| failure.to_string())
+}
+
 /// Returns only on error. The region may be down at startup, because the watch retries.
-async fn sync(args: &SyncArgs, global: &GlobalArgs, host: &mut Host) -> Result {
+async fn sync(
+    args: &SyncArgs,
+    global: &GlobalArgs,
+    host: &mut Host,
+    cluster: impl Future<Output = Result<Cluster>>,
+) -> Result {
     if global.namespace.is_some() {
         return Err(Failure::usage("pi sync takes its namespaces from --namespaces, not from -n"));
     }
@@ -50,7 +68,7 @@ async fn sync(args: &SyncArgs, global: &GlobalArgs, host: &mut Host) -> Result {
             )));
         }
     }
-    let cluster = &Cluster::open(args.kubeconfig.as_deref()).await?;
+    let cluster = &cluster.await?;
     let session = &Session::open(global, host).await?;
     let region = session.targets.only(
         "pi sync follows one region: a Kubernetes cluster has one secret of each name. Give one with -r",

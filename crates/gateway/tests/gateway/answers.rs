@@ -283,7 +283,7 @@ async fn the_gateways_deadline_applies_only_to_the_first_message() {
     let started = Instant::now();
     let error = raw.watch(with_timeout(3_600)).await.unwrap_err();
     assert_eq!(kind(&error), is(Code::DeadlineExceeded, reason::REGION_UNAVAILABLE));
-    // Without the setting it would take 60 s.
+    // Without the setting it would take 60 s. `tests/sim` checks the exact time.
     assert!(started.elapsed() < Duration::from_secs(30), "{:?}", started.elapsed());
 }
 

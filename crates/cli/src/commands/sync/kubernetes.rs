@@ -88,7 +88,12 @@ impl Cluster {
         let client = Client::try_from(config).map_err(|cause| {
             Failure::local(format!("cannot use the credential for {server}: {}", root_cause(&cause)))
         })?;
-        Ok(Cluster { client, server, permits: Semaphore::new(REQUESTS_MAX) })
+        Ok(Cluster::new(client, server))
+    }
+
+    /// Wraps a client. `server` is its address in error messages.
+    pub fn new(client: Client, server: String) -> Cluster {
+        Cluster { client, server, permits: Semaphore::new(REQUESTS_MAX) }
     }
 
     /// Lists the metadata of all Secrets in a namespace, by name.

@@ -1,0 +1,75 @@
+//! Short scripted runs that measure the times which the documents promise. Time is simulated, so
+//! the results do not depend on the machine or its load.
+//!
+//! A scenario fails if a step goes wrong. The bounds on its times are in `tests/sim.rs`.
+
+mod certificates;
+mod deadline;
+mod kubelet;
+mod revocation;
+mod stage;
+mod sync;
+mod writes;
+
+use std::time::Duration;
+
+use anyhow::Result;
+use clap::ValueEnum;
+
+use stage::Stage;
+
+/// What each step of a scenario did, and the simulated time that it measured.
+pub type Times = Vec<(String, Duration)>;
+
+/// A script for one region of three nodes and a gateway.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub enum Scenario {
+    /// How long writes wait when the leader's process is killed.
+    KilledLeader,
+    /// How long writes wait when the leader stops responding.
+    FrozenLeader,
+    /// How long writes wait during a transfer of leadership and orderly restarts.
+    RollingRestart,
+    /// How long writes wait while nodes are added, removed and replaced.
+    ChangedMembers,
+    /// How long writes wait while all certificates and the CA are replaced.
+    ReplacedCertificates,
+    /// The time from a secret's creation to the pull of the pod that waits for it.
+    WaitingPod,
+    /// The time from a change in Pi until `pi sync` has written it to Kubernetes.
+    SyncedSecret,
+    /// The time from a credential's revocation to the end of its watches.
+    RevokedCredential,
+    /// How long a gateway with `limits.deadline_max_ms = 300` waits for a watch's first message.
+    UnansweredWatch,
+}
+
+impl Scenario {
+    /// Runs the scenario. Call it once per process, because time and randomness are global.
+    ///
+    /// # Errors
+    /// A step failed or did not finish.
+    pub fn run(self, seed: u64) -> Result<Times> {
+        stage::run(self, seed)
+    }
+
+    async fn script(self, stage: &Stage) -> Result<Times> {
+        match self {
+            Self::KilledLeader => writes::kill_leaders(stage).await,
+            Self::FrozenLeader => writes::freeze_leaders(stage).await,
+            Self::RollingRestart => writes::restart_nodes(stage).await,
+            Self::ChangedMembers => writes::change_members(stage).await,
+            Self::ReplacedCertificates => certificates::replace(stage).await,
+            Self::WaitingPod => kubelet::create_secrets_late(stage).await,
+            Self::SyncedSecret => sync::update_secret(stage).await,
+            Self::RevokedCredential => revocation::revoke_credentials(stage).await,
+            Self::UnansweredWatch => deadline::watch_frozen_region(stage).await,
+        }
+    }
+}
+
+/// A `.dockerconfigjson` for `registry.example.com`.
+fn payload(password: &str) -> Vec<u8> {
+    let login = serde_json::json!({ "username": "bob", "password": password });
+    serde_json::json!({ "auths": { "registry.example.com": login } }).to_string().into_bytes()
+}
