@@ -158,7 +158,7 @@ impl Canaries {
     fn scan(&self, place: &str, bytes: &[u8], allowed_in: impl Fn(&Canary) -> bool) -> Findings {
         let mut findings = Findings { places: 1, bytes: bytes.len(), ..Findings::default() };
         let mut met = BTreeSet::new();
-        for found in self.automaton.find_iter(bytes) {
+        for found in self.automaton.find_iter(without_zero_tail(bytes)) {
             let (at, form) = &self.patterns[found.pattern().as_usize()];
             if !met.insert(found.pattern()) {
                 continue;
@@ -170,6 +170,14 @@ impl Canaries {
         }
         findings
     }
+}
+
+/// Cuts trailing blocks of zeros down to one, in which a match may still end. Each node reserves
+/// 32 MiB of zeros, which an unoptimised automaton takes seconds to search.
+fn without_zero_tail(bytes: &[u8]) -> &[u8] {
+    const ZEROS: [u8; 4096] = [0; 4096];
+    let blocks = bytes.rchunks_exact(ZEROS.len()).take_while(|block| **block == ZEROS).count();
+    &bytes[..bytes.len() - blocks.saturating_sub(1) * ZEROS.len()]
 }
 
 /// A scanner for [`PASSWORD`] only.
