@@ -1,0 +1,220 @@
+//! The data directories and backups of every release open with all of their content.
+//!
+//! The expected values are what each release's own programs printed for its data. The files are in
+//! `tests/e2e/fixtures`, whose README explains how to add a release.
+
+mod fixture;
+
+use std::fs;
+
+use pi_client::{CallOptions, Client, KeyFile, reason, secrets};
+use pi_dev::{Cluster, Role, Spec};
+use pi_e2e::{EU, Pi, TestCluster, US, await_equal_replicas, eventually, payload};
+use serde_json::Value;
+
+use self::fixture::{Fixture, run_offline};
+
+/// Fields that describe the moment of a request instead of stored data.
+const TRANSIENT_FIELDS: [&str; 4] = ["revision", "ready", "silentSeconds", "detail"];
+/// The new secrets that fill the quota of 8. Every fixture has 3 secrets in each region.
+const NEW_SECRETS: [&str; 5] = ["new-4", "new-5", "new-6", "new-7", "new-8"];
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_data_and_the_backup_of_0_1_0_open_whole() {
+    let fixture = Fixture::of("0.1.0");
+    let mut cluster = fixture.start().await;
+
+    check_data(&mut cluster, &fixture).await;
+    check_backup(&mut cluster, &fixture).await;
+    check_kubelets_take_over(&mut cluster).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_data_and_the_backup_of_0_2_0_open_whole() {
+    let fixture = Fixture::of("0.2.0");
+    let mut cluster = fixture.start().await;
+
+    check_data(&mut cluster, &fixture).await;
+    check_pull_role(&cluster).await;
+
+    check_backup(&mut cluster, &fixture).await;
+    check_pull_role(&cluster).await;
+
+    check_kubelets_take_over(&mut cluster).await;
+}
+
+/// Checks the released data before and after new writes, finalizing and a restart.
+async fn check_data(cluster: &mut TestCluster, fixture: &Fixture) {
+    check_content(cluster, fixture, &[US, EU]).await;
+
+    fill_quota_while_finalizing(cluster).await;
+    cluster.down().await.unwrap();
+    start_stopped(cluster, 0).await;
+
+    let pi = Pi::configured(cluster.dir());
+    for name in NEW_SECRETS {
+        let revealed = pi.ok(&["secret", "get", name, "--reveal"]).await.out;
+        assert_eq!(revealed.as_bytes(), payload(name));
+    }
+    pi.ok(&[&["secret", "delete"][..], &NEW_SECRETS].concat()).await;
+
+    check_content(cluster, fixture, &[US, EU]).await;
+    check_audit_trails_continue(cluster, fixture);
+}
+
+/// Empties the disks of [`US`], and restores the backup as `docs/operating/backups.md` describes.
+async fn check_backup(cluster: &mut TestCluster, fixture: &Fixture) {
+    let backup = fixture.backup().display().to_string();
+    for id in cluster.nodes(US) {
+        cluster.kill(Role::Region, US, id).await.unwrap();
+        fs::remove_dir_all(cluster.process(Role::Region, US, id).dir.join("data")).unwrap();
+    }
+
+    let verified = run_offline(cluster.process(Role::Region, US, 1), &["backup", "verify", &backup]);
+    assert!(verified.contains("good: region us-central1 of cluster pi-dev"), "{verified}");
+
+    for id in cluster.nodes(US) {
+        let node = cluster.process(Role::Region, US, id);
+        let command: &[&str] = if id == 1 { &["restore", &backup] } else { &["init"] };
+        run_offline(node, &[command, &["--config", node.config().to_str().unwrap()]].concat());
+    }
+    start_stopped(cluster, 0).await;
+
+    check_content(cluster, fixture, &[US]).await;
+    fill_quota_while_finalizing(cluster).await;
+}
+
+/// Starts every process that is not running, with `kubelets` kubelets in each region.
+async fn start_stopped(cluster: &mut TestCluster, kubelets: u64) {
+    let spec = Spec { kubelets, ..cluster.spec().clone() };
+    **cluster = Cluster::up(spec, &mut |_| {}).await.unwrap();
+}
+
+/// A client with a released credential file. Unlike [`Cluster::client`], it registers nothing.
+fn client_of(cluster: &TestCluster, file: &str) -> Client {
+    let keys = KeyFile::read(&cluster.dir().join(file)).unwrap();
+    let credential = keys.credential("pi-dev".parse().unwrap());
+    cluster.client_with(cluster.gateways(), Some(credential), US).unwrap()
+}
+
+/// Repeats the commands that the release answered, and checks that all nodes have the same state.
+async fn check_content(cluster: &TestCluster, fixture: &Fixture, regions: &[&str]) {
+    let pi = Pi::configured(cluster.dir());
+    for region in regions {
+        for (command, expected) in fixture.expected(region) {
+            let args: Vec<&str> = command.split(' ').chain(["--request-timeout=30s"]).collect();
+            let actual = serde_json::from_str(&pi.ok(&args).await.out).unwrap();
+            assert_contains(&actual, &expected, &format!("pi {command}: "));
+        }
+        await_equal_replicas(cluster, region).await.unwrap();
+    }
+}
+
+/// Asserts that two values are equal, except that objects in `actual` may have more fields.
+fn assert_contains(actual: &Value, expected: &Value, path: &str) {
+    match (actual, expected) {
+        (Value::Object(_), Value::Object(fields)) => {
+            for (name, field) in fields.iter().filter(|(name, _)| !TRANSIENT_FIELDS.contains(&name.as_str()))
+            {
+                assert_contains(&actual[name], field, &format!("{path}.{name}"));
+            }
+        }
+        (Value::Array(actual), Value::Array(expected)) if actual.len() == expected.len() => {
+            for (index, (actual, expected)) in actual.iter().zip(expected).enumerate() {
+                assert_contains(actual, expected, &format!("{path}[{index}]"));
+            }
+        }
+        _ => assert_eq!(actual, expected, "{path}"),
+    }
+}
+
+/// Fills the quota in [`US`], partly before and partly after finalizing the upgrade.
+async fn fill_quota_while_finalizing(cluster: &TestCluster) {
+    let client = client_of(cluster, "keys/tenant-acme.yaml");
+    let create = |name: &str| {
+        let name = name.to_owned();
+        let request = secrets::CreateRequest { payload: payload(&name), name, ..Default::default() };
+        client.create(request, CallOptions::default())
+    };
+
+    let (before, after) = NEW_SECRETS.split_at(2);
+    for name in before {
+        create(name).await.unwrap();
+    }
+
+    for region in [US, EU] {
+        finalize(cluster, region).await;
+    }
+
+    for name in after {
+        create(name).await.unwrap();
+    }
+    assert_eq!(create("new-9").await.unwrap_err().reason(), Some(reason::QUOTA_EXCEEDED));
+}
+
+/// Finalizes a region's upgrade, and waits until every node uses its newest log format.
+async fn finalize(cluster: &TestCluster, region: &str) {
+    let pi = Pi::configured(cluster.dir());
+    // The command is refused while a node does not answer, which happens on a busy machine.
+    let accepted = || async {
+        let ran = pi.run(&["cluster", "upgrade", "finalize", "-r", region]).await.unwrap();
+        eprint!("{}", ran.err);
+        (ran.code == 0).then_some(())
+    };
+    eventually(&format!("{region} is finalized"), accepted).await.unwrap();
+
+    for node in cluster.nodes(region) {
+        let upgraded = || async {
+            let status = cluster.node_status(region, node).await.ok()?;
+            (status.region_log_format == status.log_format).then_some(())
+        };
+        eventually(&format!("{region}/{node} uses its newest log format"), upgraded).await.unwrap();
+    }
+}
+
+/// Checks that every node has appended to the release's records, and that the hash chain holds.
+fn check_audit_trails_continue(cluster: &TestCluster, fixture: &Fixture) {
+    const SEGMENT: &str = "data/audit/audit-00000000000000000001.jsonl";
+    let original = tempfile::tempdir().unwrap();
+    fixture.unpack(original.path());
+
+    for node in cluster.processes().iter().filter(|process| process.role == Role::Region) {
+        let released = fs::read_to_string(original.path().join(node.name()).join(SEGMENT)).unwrap();
+        let current = fs::read_to_string(node.dir.join(SEGMENT)).unwrap();
+        let appended = current.strip_prefix(&released);
+        assert!(appended.is_some_and(|records| records.contains("audit_started")), "{current}");
+
+        run_offline(node, &["audit", "verify", "--config", node.config().to_str().unwrap()]);
+    }
+}
+
+/// Starts the kubelets on their released directories. The heartbeat timeout is an hour, so a region
+/// accepts a kubelet only if its directory proves that the release's kubelet has stopped.
+async fn check_kubelets_take_over(cluster: &mut TestCluster) {
+    start_stopped(cluster, 1).await;
+
+    let pi = Pi::configured(cluster.dir());
+    for region in [US, EU] {
+        let dir = cluster.process(Role::Kubelet, region, 1).dir.display().to_string();
+        let registered = || async {
+            let machines = pi.ok(&["machine", "list", "-o", "json", "-r", region]).await.out;
+            machines.contains(&dir).then_some(())
+        };
+        eventually(&format!("the kubelet of {region} registers"), registered).await.unwrap();
+    }
+}
+
+/// Checks that the credential in `puller.yaml` gets an image's password, but no whole payload.
+async fn check_pull_role(cluster: &TestCluster) {
+    let client = client_of(cluster, "puller.yaml");
+
+    let image = "r2.example.com/app".to_owned();
+    let request = secrets::AccessImageRequest { namespace: "ns2".into(), image, ..Default::default() };
+    let login = client.access_image(request, CallOptions::default()).await.unwrap();
+    assert_eq!((login.username.as_str(), login.password.as_str()), ("u", "new"));
+
+    let request =
+        secrets::AccessRequest { namespace: "ns2".into(), name: "kept-2".into(), ..Default::default() };
+    let refused = client.access(request, CallOptions::default()).await.unwrap_err();
+    assert_eq!(refused.reason(), Some(reason::PERMISSION_DENIED));
+}

@@ -1,0 +1,156 @@
+//! Starts a release's cluster in a temporary directory, on free ports, with new certificates.
+//!
+//! The stored Raft membership names the ports that the release used. Another cluster may use them,
+//! and even `raft.moved` and `pi-region restore` probe them. Nodes and gateways therefore preload
+//! `ports.c`, which maps those ports to free ones. The stored addresses stay valid, as they do in
+//! an upgrade in place.
+
+use std::fs;
+use std::os::unix::fs::PermissionsExt as _;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::time::SystemTime;
+
+use pi_dev::{Process, Role, Spec, bin_dir};
+use pi_e2e::TestCluster;
+use serde_json::{Value, json};
+
+/// Overrides of the released configuration. Pods keep their status while no kubelet runs, and
+/// leaders keep their role on a busy machine.
+const NODE_SETTINGS: [(&str, &str); 4] = [
+    ("limits.machine_grace_ms", "3600000"),
+    ("raft.heartbeat_ms", "300"),
+    ("raft.election_min_ms", "1000"),
+    ("raft.election_max_ms", "2000"),
+];
+
+/// The files of one release in `tests/e2e/fixtures`.
+pub struct Fixture {
+    dir: PathBuf,
+}
+
+impl Fixture {
+    /// The fixture of a version, such as `0.1.0`.
+    pub fn of(version: &str) -> Self {
+        let package = std::env::var_os("CARGO_MANIFEST_DIR").expect("cargo sets it");
+        Self { dir: Path::new(&package).join("fixtures").join(version) }
+    }
+
+    /// The backup of `us-central1`.
+    pub fn backup(&self) -> PathBuf {
+        self.dir.join("us-central1.pibackup")
+    }
+
+    /// The arguments of `pi` commands in a region, each with the JSON that the release printed.
+    pub fn expected(&self, region: &str) -> Vec<(String, Value)> {
+        let text = fs::read_to_string(self.dir.join("expected.txt")).unwrap();
+        let parse = |entry: &str| {
+            let (command, output) = entry.split_once('\n').unwrap();
+            (command.to_owned(), serde_json::from_str(output).unwrap())
+        };
+
+        let mut entries: Vec<_> = text.split("$ pi ").skip(1).map(parse).collect();
+        entries.retain(|(command, _)| command.ends_with(region));
+        assert!(!entries.is_empty(), "expected.txt in {} lacks {region}", self.dir.display());
+        entries
+    }
+
+    /// Unpacks the cluster's directory unchanged.
+    pub fn unpack(&self, to: &Path) {
+        run(Command::new("tar").arg("-xzf").arg(self.dir.join("cluster.tar.gz")).arg("-C").arg(to));
+    }
+
+    /// Starts the nodes and the gateway. Kubelets would change the pods, so none is started.
+    pub async fn start(&self) -> TestCluster {
+        let install = |spec: &mut Spec| {
+            spec.choose_base_port().unwrap();
+            self.unpack(&spec.dir);
+            relocate(&spec.dir.canonicalize().unwrap(), spec.base_port);
+        };
+        TestCluster::start("released", install).await.unwrap()
+    }
+}
+
+/// Runs a `pi-region` command with a node's port mapping, expects success, and returns its output.
+pub fn run_offline(node: &Process, args: &[&str]) -> String {
+    run(Command::new(node.program.as_ref().unwrap()).args(args))
+}
+
+fn run(command: &mut Command) -> String {
+    let output = command.output().unwrap_or_else(|error| panic!("{command:?}: {error}"));
+    assert!(output.status.success(), "{command:?}: {output:?}");
+    String::from_utf8(output.stdout).unwrap()
+}
+
+/// Adapts an unpacked cluster to its directory and ports. No file of a data directory changes.
+fn relocate(dir: &Path, base_port: u16) {
+    let state_file = dir.join("cluster.json");
+    let mut state: Value = serde_json::from_slice(&fs::read(&state_file).unwrap()).unwrap();
+    let old_base_port: u16 = serde_json::from_value(state["spec"]["base_port"].take()).unwrap();
+    let mut processes: Vec<Process> = serde_json::from_value(state["processes"].take()).unwrap();
+    processes.retain(|process| process.role != Role::Kubelet);
+
+    // A process's directory is `DIR/REGION/NODE` or `DIR/gateway/NUMBER`.
+    let old_dir = processes[0].dir.ancestors().nth(2).unwrap().display().to_string();
+    let new_dir = dir.display().to_string();
+    let new_address = |old: &str| match old.split_once(':') {
+        Some((host, port)) => format!("{host}:{}", port.parse::<u16>().unwrap() - old_base_port + base_port),
+        None => String::new(),
+    };
+
+    let library = compile_port_mapping(dir, old_base_port, base_port);
+    for process in &mut processes {
+        // The recorded process id may belong to any process of this machine.
+        process.pid = None;
+        process.dir = dir.join(process.name());
+        process.address = new_address(&process.address);
+        process.raft_address = new_address(&process.raft_address);
+        process.program = Some(write_wrapper(dir, process.role, &library));
+        replace_in(&process.config(), &old_dir, &new_dir);
+    }
+
+    let old_gateway = format!("127.0.0.1:{old_base_port}");
+    replace_in(&dir.join("config"), &old_gateway, &new_address(&old_gateway));
+    replace_in(&dir.join("config"), &old_dir, &new_dir);
+
+    state["processes"] = json!(processes);
+    state["spec"]["base_port"] = json!(base_port);
+    state["spec"]["region_settings"] = json!(NODE_SETTINGS);
+    fs::write(state_file, state.to_string()).unwrap();
+
+    // `Cluster::up` issues the certificates. Without a CA it would also replace the release's
+    // configuration files.
+    pi_auth::pki::create_ca(&dir.join("pki"), &"pi-dev".parse().unwrap(), SystemTime::now()).unwrap();
+}
+
+fn replace_in(file: &Path, old: &str, new: &str) {
+    let text = fs::read_to_string(file).unwrap();
+    assert!(text.contains(old), "{} does not contain {old}", file.display());
+    fs::write(file, text.replace(old, new)).unwrap();
+}
+
+/// Compiles `ports.c` and returns the library's path.
+fn compile_port_mapping(dir: &Path, from: u16, to: u16) -> PathBuf {
+    let source = dir.join("ports.c");
+    let library = dir.join("ports.so");
+    fs::write(&source, include_str!("ports.c")).unwrap();
+
+    let mut compiler = Command::new("cc");
+    compiler.args(["-shared", "-fPIC", &format!("-DFROM={from}"), &format!("-DTO={to}")]);
+    run(compiler.arg("-o").arg(&library).arg(&source));
+    library
+}
+
+/// Writes a script that runs a role's program with `library` preloaded, and returns its path.
+fn write_wrapper(dir: &Path, role: Role, library: &Path) -> PathBuf {
+    let wrapper = dir.join(role.program());
+    let program = bin_dir().unwrap().join(role.program());
+    let script =
+        format!("#!/bin/sh\nLD_PRELOAD='{}' exec '{}' \"$@\"\n", library.display(), program.display());
+
+    // A child process writes the script. If this process held it open while another test forks,
+    // executing it would fail with ETXTBSY.
+    run(Command::new("sh").args(["-c", r#"printf %s "$1" >"$2""#, "sh", &script]).arg(&wrapper));
+    fs::set_permissions(&wrapper, fs::Permissions::from_mode(0o700)).unwrap();
+    wrapper
+}
