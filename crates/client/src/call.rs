@@ -6,8 +6,8 @@
 use std::time::{Duration, Instant};
 
 use pi_auth::jwt::Audience;
-use pi_proto::status::Details;
-use pi_proto::{metadata, reason};
+use pi_proto::metadata;
+use pi_proto::reason::settles_earlier_attempts;
 use pi_runtime::backoff::Backoff;
 use pi_types::RequestId;
 use pi_types::limits::CLIENT_MESSAGE_BYTES_MAX;
@@ -71,7 +71,9 @@ impl Client {
                 Ok(Ok(answer)) => return Ok(answer.into_inner()),
                 Ok(Err(status)) => match self.classify(&status) {
                     Ok(undecided) => undecided,
-                    Err(refusal) if may_have_happened && !answers_earlier_attempts(&refusal) => {
+                    Err(refusal)
+                        if may_have_happened && !settles_earlier_attempts(refusal.reason.as_deref()) =>
+                    {
                         (last.cause, last.neutral_cause) = (message(&refusal), neutral_cause(&refusal));
                         break;
                     }
@@ -129,21 +131,6 @@ impl Client {
         }
         request
     }
-}
-
-/// Whether a refusal also settles earlier attempts. It does if the region looked up the request id.
-fn answers_earlier_attempts(refusal: &Details) -> bool {
-    let before_lookup = [
-        reason::UNAUTHENTICATED,
-        reason::PERMISSION_DENIED,
-        reason::REQUEST_TOO_OLD,
-        reason::STORAGE_FULL,
-        reason::UNKNOWN_REGION,
-        reason::WRONG_REGION,
-        reason::UNKNOWN_METHOD,
-        reason::UPGRADE_NOT_FINAL,
-    ];
-    refusal.reason.as_deref().is_some_and(|reason| !before_lookup.contains(&reason))
 }
 
 fn check_size(request: &impl Message) -> Result<(), Error> {

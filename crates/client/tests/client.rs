@@ -197,6 +197,8 @@ async fn a_refusal_before_the_id_lookup_leaves_a_mutation_unknown() {
         ("c", Code::InvalidArgument, reason::WRONG_REGION),
         ("d", Code::Unimplemented, reason::UNKNOWN_METHOD),
         ("e", Code::FailedPrecondition, reason::UPGRADE_NOT_FINAL),
+        ("f", Code::DataLoss, reason::PAYLOAD_UNREADABLE),
+        ("g", Code::FailedPrecondition, "REASON_OF_A_LATER_VERSION"),
     ] {
         node.script([Act::ApplyThenCut, Act::Refuse(code, reason), Act::Cut, Act::Refuse(code, reason)]);
         let mutation = client.create(named(name), CallOptions::default()).await;

@@ -99,3 +99,37 @@ pub const OTHER_GROUP: &str = "OTHER_GROUP";
 pub const SEAL_UNAVAILABLE: &str = "SEAL_UNAVAILABLE";
 /// The node cannot write its audit trail, so it returns no payloads.
 pub const AUDIT_UNAVAILABLE: &str = "AUDIT_UNAVAILABLE";
+
+/// Whether the refusal of a retry also settles an earlier attempt whose answer was lost.
+///
+/// After any other refusal, the outcome of a mutation stays unknown. That includes a refusal
+/// without a reason, and the reasons of later versions.
+pub fn settles_earlier_attempts(reason: Option<&str>) -> bool {
+    // The state machine looked up the request id first, and would have repeated an earlier answer.
+    let after_lookup = [
+        SECRET_EXISTS,
+        SECRET_NOT_FOUND,
+        POD_EXISTS,
+        POD_NOT_FOUND,
+        POD_QUOTA_EXCEEDED,
+        MACHINE_NOT_FOUND,
+        MACHINE_TAKEN,
+        MACHINE_ALIVE,
+        MACHINES_FULL,
+        QUOTA_EXCEEDED,
+        PRECONDITION_FAILED,
+        REQUEST_FROM_FUTURE,
+        REQUEST_REUSED,
+        REQUEST_TABLE_FULL,
+        CREDENTIAL_EXISTS,
+        CREDENTIAL_NOT_FOUND,
+        CREDENTIALS_FULL,
+    ];
+    // Every attempt has the same content, so every attempt is refused.
+    let about_content = [INVALID_ARGUMENT, PAYLOAD_TOO_LARGE];
+    // An operator's command works towards a state. These report the state that the region is in.
+    let about_state = [LAST_OPERATOR, ALREADY_BOOTSTRAPPED, NOT_BOOTSTRAPPED, QUORUM_AT_RISK, NODE_NOT_READY];
+
+    let settling = [&after_lookup[..], &about_content, &about_state];
+    reason.is_some_and(|reason| settling.iter().any(|reasons| reasons.contains(&reason)))
+}

@@ -25,8 +25,8 @@ const BOOTSTRAP: &str = "/pi.admin.v1.Admin/Bootstrap";
 pub(super) enum Attempt {
     /// A success, or a refusal that is final.
     Answered(Response<Body>),
-    /// Refused before the state machine saw the request id. An earlier attempt may have succeeded,
-    /// because credentials, rates and disk space change.
+    /// A refusal of this attempt alone. An earlier attempt may have succeeded, for example before
+    /// the credential was disabled or the disk became full.
     NotAdmitted(Code, Response<Body>),
     /// The node did not propose the request to Raft, so this attempt changed nothing.
     NotProposed { leader: Option<u64>, overloaded: bool, answer: Response<Body> },
@@ -99,15 +99,9 @@ impl Ending {
             let overloaded = reason().as_deref() == Some(reason::OVERLOADED);
             return Attempt::NotProposed { leader, overloaded, answer };
         }
+
         let code = self.status.as_ref().map_or(Code::Unknown, Status::code);
-        let not_admitted = match code {
-            Code::Unavailable | Code::Unauthenticated | Code::PermissionDenied => true,
-            // The state machine uses this code too, for quotas.
-            Code::ResourceExhausted => {
-                matches!(reason().as_deref(), Some(reason::STORAGE_FULL | reason::RATE_LIMITED))
-            }
-            _ => false,
-        };
-        if not_admitted { Attempt::NotAdmitted(code, answer) } else { Attempt::Answered(answer) }
+        let is_final = code == Code::Ok || reason::settles_earlier_attempts(reason().as_deref());
+        if is_final { Attempt::Answered(answer) } else { Attempt::NotAdmitted(code, answer) }
     }
 }

@@ -4,8 +4,8 @@
 //! only before its first message.
 //!
 //! **Invariant:** the answer is "nothing changed" only if no attempt was [`Failure::Broken`]. After
-//! such an attempt, [`Attempt::NotAdmitted`] becomes OUTCOME_UNKNOWN. Any other error passes: it is
-//! from the state machine, which would have repeated the answer to the earlier attempt.
+//! such an attempt, [`Attempt::NotAdmitted`] becomes OUTCOME_UNKNOWN. Only the refusals that
+//! [`pi_proto::reason::settles_earlier_attempts`] lists pass unchanged.
 
 mod answer;
 mod attempt;

@@ -319,6 +319,12 @@ async fn an_admission_error_after_an_unanswered_write_is_an_unknown_outcome() {
         (Code::Unavailable, reason::REGION_UNAVAILABLE),
         (Code::ResourceExhausted, reason::STORAGE_FULL),
         (Code::ResourceExhausted, reason::RATE_LIMITED),
+        (Code::FailedPrecondition, reason::UPGRADE_NOT_FINAL),
+        (Code::FailedPrecondition, reason::REQUEST_TOO_OLD),
+        (Code::InvalidArgument, reason::WRONG_REGION),
+        (Code::Unimplemented, reason::UNKNOWN_METHOD),
+        (Code::DataLoss, reason::PAYLOAD_UNREADABLE),
+        (Code::FailedPrecondition, "REASON_OF_A_LATER_VERSION"),
     ] {
         node.script([vec![Part::Reset], refused(code, reason)]);
         let error = raw.create(create()).await.unwrap_err();
