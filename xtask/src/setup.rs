@@ -4,7 +4,7 @@
 //!   not per profile or checkout (`.cargo/c++`).
 //! - docker-registry serves test images, which containerd, skopeo and podman pull.
 //! - prometheus evaluates the dashboard and the alerts.
-//! - xfs_io simulates power cuts (`tests/chaos`).
+//! - xfs_io simulates power cuts (`tests/chaos`), and strace shows which files a command syncs.
 //! - On Debian, dpkg-dev builds the packages, and mmdebstrap an empty system to install them in.
 
 use std::path::Path;
@@ -62,6 +62,7 @@ const NEEDS: &[Need] = &[
     Need { purpose: Test, what: "containerd", package: RUNTIME, present: || step::on_path(RUNTIME) },
     Need { purpose: Test, what: "prometheus", package: PROMETHEUS, present: || step::on_path(PROMETHEUS) },
     Need { purpose: Test, what: "xfs_io", package: "xfsprogs", present: || is_program("xfs_io") },
+    Need { purpose: Test, what: "strace", package: "strace", present: || step::on_path("strace") },
 ];
 
 /// Installs the missing packages.

@@ -1,5 +1,5 @@
 //! Atomic file replacement for the configuration and for backups: write a temporary file of mode
-//! 0600 in the same directory, sync it, then rename it.
+//! 0600 in the same directory, sync it, rename it, then sync the directory.
 
 use std::fs::{File, OpenOptions, remove_file, rename};
 use std::io::{self, Write as _};
@@ -25,11 +25,12 @@ impl Partial {
         Ok(Self { file, temporary, path: path.to_owned() })
     }
 
-    /// Syncs the file and renames it over the destination.
+    /// Replaces the destination, so that the new file survives a power cut.
     pub fn persist(self) -> io::Result<()> {
         (&self.file).flush()?;
         self.file.sync_all()?;
-        rename(&self.temporary, &self.path)
+        rename(&self.temporary, &self.path)?;
+        pi_runtime::files::sync_parent(&self.path)
     }
 }
 

@@ -92,13 +92,15 @@ pub fn read_owned(path: &Path, bytes_max: u64) -> Result<Zeroizing<Vec<u8>>, Err
     read_secret(file.take(bytes_max), bytes_max).map_err(Error::io(path, "read"))
 }
 
-/// Writes and syncs a new file that only its owner can ever read. Never replaces a file.
+/// Writes a new file that only its owner can ever read, and makes its content and name durable.
+/// Never replaces a file.
 pub fn create_private(path: &Path, bytes: &[u8]) -> io::Result<()> {
     let mut file = File::options().write(true).create_new(true).mode(0o600).open(path)?;
     // An unusual umask also removes the owner's permissions.
     file.set_permissions(Permissions::from_mode(0o600))
         .and_then(|()| file.write_all(bytes))
         .and_then(|()| file.sync_all())
+        .and_then(|()| sync_parent(path))
         // A partial file would make the next attempt fail.
         .inspect_err(|_| _ = fs::remove_file(path))
 }
@@ -114,6 +116,20 @@ pub fn create_key(path: &Path, bytes: &[u8]) -> Result<(), Error> {
 /// Makes the creation, renaming and removal of a directory's files durable.
 pub fn sync_dir(dir: &Path) -> io::Result<()> {
     File::open(dir)?.sync_all()
+}
+
+/// Makes the name of a file durable after it was created or renamed.
+///
+/// Does nothing in a directory that this user may write but not read, or on a file system that
+/// cannot sync directories. The file itself is complete in both cases.
+pub fn sync_parent(path: &Path) -> io::Result<()> {
+    use io::ErrorKind::{InvalidInput, PermissionDenied, Unsupported};
+
+    let parent = path.parent().filter(|parent| !parent.as_os_str().is_empty());
+    match sync_dir(parent.unwrap_or(Path::new("."))) {
+        Err(error) if matches!(error.kind(), PermissionDenied | InvalidInput | Unsupported) => Ok(()),
+        synced => synced,
+    }
 }
 
 fn open(path: &Path, bytes_max: u64) -> Result<(File, Metadata), Error> {

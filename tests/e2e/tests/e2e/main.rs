@@ -9,6 +9,7 @@ mod command_lines;
 mod compat;
 mod credentials;
 mod deploy;
+mod durable_files;
 mod faults;
 mod fitness;
 mod kubelet;

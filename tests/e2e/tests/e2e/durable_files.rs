@@ -1,0 +1,37 @@
+//! A file that a command reports as written survives a power cut. By fsync(2), that takes a sync of
+//! the file's directory, which strace shows.
+
+use std::fs;
+use std::process::Command;
+
+use pi_dev::bin_dir;
+use pi_e2e::{TestCluster, US, one_region};
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn commands_sync_the_directory_of_a_new_key_backup_or_configuration() {
+    if Command::new("strace").arg("--version").output().is_err() {
+        return pi_test_report::skip("strace is not installed (cargo xtask setup)");
+    }
+    let cluster = TestCluster::start("durable", one_region).await.unwrap();
+    let out = tempfile::tempdir().unwrap();
+    fs::copy(cluster.dir().join("config"), out.path().join("config")).unwrap();
+
+    for line in [
+        "pi-region seal key-file seal.keys".to_owned(),
+        "pi-region audit names-key names.key".to_owned(),
+        format!("pi cluster backup -r {US} --output region.pibackup"),
+        format!("pi credential create second --operator -r {US} --output second.yaml"),
+        "pi --config ./config config set-cluster other --server=127.0.0.1:1".to_owned(),
+    ] {
+        let (program, args) = line.split_once(' ').unwrap();
+        let mut traced = Command::new("strace");
+        traced.args(["-fy", "-e", "trace=fsync", "-o", "trace"]).arg(bin_dir().unwrap().join(program));
+        traced.args(args.split(' ')).current_dir(&out).env("PI_CONFIG", cluster.dir().join("config"));
+        let output = traced.output().unwrap();
+        assert!(output.status.success(), "{line}: {}", String::from_utf8_lossy(&output.stderr));
+
+        let trace = fs::read_to_string(out.path().join("trace")).unwrap();
+        let directory = format!("<{}>", out.path().canonicalize().unwrap().display());
+        assert!(trace.contains(&directory), "{line} synced only:\n{trace}");
+    }
+}
