@@ -20,7 +20,7 @@ use crate::types::{
     Vote,
 };
 
-pub(crate) use command::{BASE_FORMAT, format_of};
+pub(crate) use command::BASE_FORMAT;
 pub use command::{command_format, decode::decode_command, encode::encode_command};
 
 type Result<T, E = Error> = std::result::Result<T, E>;

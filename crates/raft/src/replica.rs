@@ -17,7 +17,6 @@ use tokio::sync::{Semaphore, oneshot, watch};
 use tokio::time::{Duration, Instant};
 
 use crate::Group;
-use crate::codec;
 use crate::credentials::Credentials;
 use crate::fatal::{FatalSignal, chain};
 use crate::log::{LogStore, WriterEnded};
@@ -170,7 +169,7 @@ impl Replica {
         deadline: impl Into<Instant>,
     ) -> Result<Response, ProposeError> {
         let deadline = deadline.into();
-        let (needed, allowed) = (codec::format_of(&command.kind), self.log_format());
+        let (needed, allowed) = (command.kind.properties().format, self.log_format());
         if needed > allowed && !matches!(command.kind, CommandKind::RaiseFormat { .. }) {
             return Err(ProposeError::TooNew { needed, allowed });
         }

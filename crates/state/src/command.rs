@@ -230,32 +230,6 @@ impl CommandKind {
     pub(crate) const fn lets_clocks_go_back(&self) -> bool {
         matches!(self, Self::RaiseFormat { format } if *format >= CLOCKS_MAY_GO_BACK)
     }
-
-    /// Whether the command is region-wide. Exactly these commands have no tenant.
-    pub const fn is_region_wide(&self) -> bool {
-        match self {
-            Self::PutCredential(_)
-            | Self::SetCredentialDisabled { .. }
-            | Self::SetCredentialRoles { .. }
-            | Self::DeleteCredential { .. }
-            | Self::PutSeed { .. }
-            | Self::RetireSeed { .. }
-            | Self::AuditHead { .. }
-            | Self::RegisterMachine { .. }
-            | Self::DeleteMachine { .. }
-            | Self::ReserveNode { .. }
-            | Self::RaiseFormat { .. } => true,
-            Self::CreateSecret { .. }
-            | Self::UpdateSecret { .. }
-            | Self::DeleteSecret { .. }
-            | Self::SetQuota { .. }
-            | Self::Reseal { .. }
-            | Self::CreatePod(_)
-            | Self::DeletePod { .. }
-            | Self::SetPodStatus { .. }
-            | Self::PlacePod { .. } => false,
-        }
-    }
 }
 
 /// A seed encrypted by a KMS. `Debug` shows only its size.

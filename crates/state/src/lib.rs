@@ -17,6 +17,7 @@ mod keys;
 pub mod memory;
 mod overlay;
 mod pod;
+mod properties;
 pub mod query;
 mod response;
 mod store;
@@ -29,5 +30,6 @@ pub use command::{
 pub use digest::DigestCheck;
 pub use keys::header::Header;
 pub use pod::{KubeletMeta, MachineMeta, NewKubelet, NewPod, Placement, PodMeta, PodReport};
+pub use properties::{NEWEST_FORMAT, OnFullDisk, Properties, Proposers, Scope};
 pub use response::{Outcome, Reject, Response, SecretMeta};
 pub use store::{Fatal, Ops, Read, Visit};

@@ -10,19 +10,16 @@
 //! | 4 | which kubelet acts for a machine, deleting machines, the pod quota, node ids |
 //! | 5 | raising the log's format |
 //! | 6 | the log's time may go back ([`pi_state::CLOCKS_MAY_GO_BACK`]) |
-//! | 7 | payload summaries and the role `pull` ([`SUMMARIES_AND_PULLERS`]) |
+//! | 7 | payload summaries and the role `pull` ([`pi_state::SUMMARIES_AND_PULLERS`]) |
 
 pub(super) mod decode;
 pub(super) mod encode;
 
 use std::sync::LazyLock;
 
-use pi_state::{CommandKind, NewCredential, Placement, SUMMARIES_AND_PULLERS};
-use pi_types::credential::{Grant, Role};
+use pi_state::NEWEST_FORMAT;
 use pi_types::pod::{ConditionStatus, Phase};
 
-/// The latest format of commands that this build writes and reads.
-const COMMAND_FORMAT: u32 = SUMMARIES_AND_PULLERS;
 /// The latest format that a log may hold before its first upgrade is finalized.
 pub(crate) const BASE_FORMAT: u32 = 4;
 
@@ -37,30 +34,5 @@ const CONDITIONS: [ConditionStatus; 3] =
 pub fn command_format() -> u32 {
     static EARLIER: LazyLock<Option<u32>> =
         LazyLock::new(|| std::env::var("PI_COMMAND_FORMAT").ok()?.parse().ok());
-    if cfg!(debug_assertions) { EARLIER.unwrap_or(COMMAND_FORMAT) } else { COMMAND_FORMAT }
-}
-
-/// The earliest format that can express a command.
-pub(crate) fn format_of(kind: &CommandKind) -> u32 {
-    use CommandKind::*;
-    match kind {
-        // An older node must stop at this command, not at a later one.
-        RaiseFormat { format } => (*format).clamp(5, COMMAND_FORMAT),
-        CreateSecret { payload, .. } | UpdateSecret { payload: Some(payload), .. }
-            if payload.summary.is_some() =>
-        {
-            SUMMARIES_AND_PULLERS
-        }
-        PutCredential(NewCredential { grant: Grant::Tenant { roles, .. }, .. })
-        | SetCredentialRoles { roles, .. }
-            if roles.contains(Role::Puller) =>
-        {
-            SUMMARIES_AND_PULLERS
-        }
-        SetPodStatus { report, .. } if report.instance.is_some() => 4,
-        RegisterMachine { kubelet: Some(_), .. } | PlacePod { placement: Placement::Released(_), .. } => 4,
-        SetQuota { pods_max: Some(_), .. } | DeleteMachine { .. } | ReserveNode { .. } => 4,
-        CreatePod(_) | DeletePod { .. } | SetPodStatus { .. } | PlacePod { .. } | RegisterMachine { .. } => 3,
-        _ => 2,
-    }
+    if cfg!(debug_assertions) { EARLIER.unwrap_or(NEWEST_FORMAT) } else { NEWEST_FORMAT }
 }

@@ -6,7 +6,7 @@
 //! - If the leader's disk is full, it transfers leadership to a node with space
 //!   (`operations::members::fitness`). No request is refused.
 //! - If the voters with space are not a majority, the leader refuses commands that add data
-//!   ([`grows`]) before it proposes them.
+//!   ([`OnFullDisk`]) before it proposes them.
 //! - Below [`Levels::critical`], a node accepts no log entries and lags until it has space.
 //!
 //! Each node also reserves space as its store grows, up to half the floor ([`Levels::reserve`]). It
@@ -24,7 +24,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use pi_raft::NodeId;
 use pi_runtime::config::Problems;
-use pi_state::CommandKind;
+use pi_state::{CommandKind, OnFullDisk};
 use pi_transport::IncomingData;
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch as signal;
@@ -120,37 +120,6 @@ impl Levels {
     }
 }
 
-/// Whether a command adds data or recurs without bound. The other commands delete data or help an
-/// operator repair the region, so they are allowed while disks are full.
-pub const fn grows(kind: &CommandKind) -> bool {
-    match kind {
-        CommandKind::CreateSecret { .. }
-        | CommandKind::UpdateSecret { .. }
-        | CommandKind::CreatePod(_)
-        // A kubelet keeps reporting on a pod whose image cannot be pulled.
-        | CommandKind::SetPodStatus { .. }
-        | CommandKind::PutCredential(_)
-        // A key rotation rewrites every payload.
-        | CommandKind::Reseal { .. } => true,
-        CommandKind::DeleteSecret { .. }
-        | CommandKind::DeletePod { .. }
-        | CommandKind::SetQuota { .. }
-        | CommandKind::SetCredentialDisabled { .. }
-        | CommandKind::SetCredentialRoles { .. }
-        | CommandKind::DeleteCredential { .. }
-        | CommandKind::PutSeed { .. }
-        | CommandKind::RetireSeed { .. }
-        | CommandKind::AuditHead { .. }
-        // Frees the pods of a deleted machine.
-        | CommandKind::PlacePod { .. }
-        // A restarted kubelet must register to read the secrets of its existing pods.
-        | CommandKind::RegisterMachine { .. }
-        | CommandKind::DeleteMachine { .. }
-        // The first step of replacing a node.
-        | CommandKind::ReserveNode { .. } | CommandKind::RaiseFormat { .. } => false,
-    }
-}
-
 /// The full disks that make a region refuse commands that add data.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Full {
@@ -220,7 +189,7 @@ impl Disk {
 
     /// Returns the full disks if they rule out this command.
     pub fn refuses(&self, kind: &CommandKind) -> Option<Arc<Full>> {
-        self.full().filter(|full| full.wholly || grows(kind))
+        self.full().filter(|full| full.wholly || kind.properties().on_full_disk == OnFullDisk::Refused)
     }
 
     /// Checks that this node has space for entries or a snapshot from the leader.

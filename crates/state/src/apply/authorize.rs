@@ -14,8 +14,9 @@ use pi_types::{Namespace, SecretName, TenantId, Uid};
 
 use super::{Stop, Txn, invalid, require};
 use crate::CommandKind::*;
+use crate::Proposers::{Kubelets, Nodes, Users, UsersAndNodes};
 use crate::keys::BOUND_PODS;
-use crate::{Caller, Command, CommandKind, NewCredential, Reject};
+use crate::{Caller, Command, NewCredential, Reject};
 
 /// The cache of callers is cleared when it reaches this size, which is about 1 MB.
 const CALLERS_MAX: usize = 4_096;
@@ -31,10 +32,13 @@ impl Txn<'_> {
             (Some(_), true) => return invalid("tenant", "must not be set for what is the region's"),
             (Some(_), false) | (None, true) => {}
         }
-        match command.caller {
-            Caller::Credential(id) => self.authorize_credential(id, command),
-            Caller::Insecure => require(!needs_node_or_kubelet(&command.kind), Reject::NotPermitted),
-            Caller::Node => require(is_allowed_for_node(&command.kind), Reject::NotPermitted),
+
+        match (command.caller, command.kind.properties().proposers) {
+            (Caller::Credential(id), _) => self.authorize_credential(id, command),
+            (Caller::Insecure, Users | UsersAndNodes) | (Caller::Node, Nodes | UsersAndNodes) => Ok(()),
+            (Caller::Insecure, Nodes | Kubelets) | (Caller::Node, Users | Kubelets) => {
+                Err(Reject::NotPermitted.into())
+            }
         }
     }
 
@@ -87,23 +91,6 @@ impl Pods for ThisPod {
 
     fn bound_to(&self, _: &NodeName, _: &TenantId, _: Uid) -> bool {
         self.is_bound
-    }
-}
-
-/// An unsigned token never allows these commands.
-fn needs_node_or_kubelet(kind: &CommandKind) -> bool {
-    matches!(
-        kind,
-        Reseal { .. } | AuditHead { .. } | PlacePod { .. } | SetPodStatus { .. } | RegisterMachine { .. }
-    )
-}
-
-/// A node may add its first operator and do the region's housekeeping, and nothing else.
-fn is_allowed_for_node(kind: &CommandKind) -> bool {
-    match kind {
-        PutCredential(new) => new.grant == Grant::Operator,
-        PutSeed { .. } | RetireSeed { .. } | Reseal { .. } | AuditHead { .. } | PlacePod { .. } => true,
-        _ => false,
     }
 }
 

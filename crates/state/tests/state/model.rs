@@ -59,14 +59,9 @@ fn answers_and_state_are_those_of_the_model() {
     assert!(missing.is_empty(), "{histories} histories never exercised: {missing:#?}");
 }
 
-/// `pi-raft` defines the newest format, and depends on this crate, so its source is read instead.
 #[test]
 fn the_model_knows_the_newest_log_format() {
-    let source = include_str!("../../../raft/src/codec/command.rs");
-    assert!(
-        source.contains("const COMMAND_FORMAT: u32 = SUMMARIES_AND_PULLERS;"),
-        "COMMAND_FORMAT changed: update NEWEST_FORMAT and this test, and add the new rules to the model"
-    );
+    assert_eq!(NEWEST_FORMAT, pi_state::NEWEST_FORMAT, "add the rules of the new format to the model");
 }
 
 /// Checks the saved histories and `histories` new ones. Panics at the first that fails.

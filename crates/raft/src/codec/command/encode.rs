@@ -9,12 +9,12 @@ use pi_types::pod::{Event, EventKind, Status};
 use pi_types::{SeedId, Uid};
 use prost::Message;
 
-use super::{CONDITIONS, PHASES, format_of};
+use super::{CONDITIONS, PHASES};
 
 /// Encodes a command for the log.
 pub fn encode_command(command: Command) -> Bytes {
     let mut message = pb::Command {
-        format: format_of(&command.kind),
+        format: command.kind.properties().format,
         time_ms: command.time_ms,
         tenant: command.tenant.map(String::from).unwrap_or_default(),
         principal: command.principal.into(),

@@ -11,8 +11,8 @@ use pi_state::{CLOCKS_MAY_GO_BACK, Caller, Command, CommandKind as Kind, Outcome
 use pi_types::limits::{REQUEST_AGE_MS_MAX, REQUEST_AHEAD_MS_MAX, REQUESTS_PER_TENANT_MAX};
 use xxhash_rust::xxh3::{Xxh3, xxh3_64};
 
-use crate::support::{EPOCH_MS, command, request_id};
 use super::{assert_golden, variant};
+use crate::support::{EPOCH_MS, command, request_id};
 
 const HOUR_MS: i64 = 3_600_000;
 const DAY_MS: i64 = 24 * HOUR_MS;

@@ -1,0 +1,127 @@
+//! One table with the properties of every command, for the upgrade gate, authorization and the
+//! policy for full disks. It has no default row, so a new command does not compile without its own.
+
+use pi_types::credential::{Grant, Role, Roles};
+
+use crate::{CommandKind, Placement, SUMMARIES_AND_PULLERS, SealedPayload};
+
+/// The latest log format that this build writes and reads.
+pub const NEWEST_FORMAT: u32 = SUMMARIES_AND_PULLERS;
+
+/// What the rest of the system must know about a command before it is applied.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Properties {
+    /// The earliest log format that can express the command. An older node would misread it.
+    pub format: u32,
+    /// Whether the command names a tenant.
+    pub scope: Scope,
+    /// Who may propose the command.
+    pub proposers: Proposers,
+    /// What happens to the command while the region's disks are full.
+    pub on_full_disk: OnFullDisk,
+}
+
+/// What a command belongs to.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Scope {
+    /// The tenant in [`crate::Command::tenant`].
+    Tenant,
+    /// The whole region. The command has no tenant.
+    Region,
+}
+
+/// The callers that may propose a command. A credential also needs the permission for it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Proposers {
+    /// Tenants and operators, also with an unsigned token.
+    Users,
+    /// Users, and a node for itself.
+    UsersAndNodes,
+    /// Only a node for itself.
+    Nodes,
+    /// Only a kubelet with its credential.
+    Kubelets,
+}
+
+/// The treatment of a command while the region's disks are full.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum OnFullDisk {
+    /// The command adds data or recurs without bound.
+    Refused,
+    /// The command deletes data or helps an operator to repair the region.
+    Allowed,
+}
+
+impl CommandKind {
+    /// This command's row of the table.
+    pub fn properties(&self) -> Properties {
+        use OnFullDisk::{Allowed, Refused};
+        use Proposers::{Kubelets, Nodes, Users, UsersAndNodes};
+        use Scope::{Region, Tenant};
+
+        let row =
+            |format, scope, proposers, on_full_disk| Properties { format, scope, proposers, on_full_disk };
+        match self {
+            Self::CreateSecret { payload, .. } => row(format_of_payload(payload), Tenant, Users, Refused),
+            Self::UpdateSecret { payload, .. } => {
+                row(payload.as_ref().map_or(2, format_of_payload), Tenant, Users, Refused)
+            }
+            Self::DeleteSecret { .. } => row(2, Tenant, Users, Allowed),
+            Self::SetQuota { pods_max: None, .. } => row(2, Tenant, Users, Allowed),
+            Self::SetQuota { pods_max: Some(_), .. } => row(4, Tenant, Users, Allowed),
+
+            Self::PutCredential(new) => match &new.grant {
+                // A node adds the region's first operator from its configuration.
+                Grant::Operator => row(2, Region, UsersAndNodes, Refused),
+                Grant::Tenant { roles, .. } => row(format_of_roles(*roles), Region, Users, Refused),
+                Grant::Kubelet { .. } => row(2, Region, Users, Refused),
+            },
+            Self::SetCredentialRoles { roles, .. } => row(format_of_roles(*roles), Region, Users, Allowed),
+            Self::SetCredentialDisabled { .. } | Self::DeleteCredential { .. } => {
+                row(2, Region, Users, Allowed)
+            }
+
+            Self::PutSeed { .. } | Self::RetireSeed { .. } => row(2, Region, UsersAndNodes, Allowed),
+            // A key rotation rewrites every payload.
+            Self::Reseal { .. } => row(2, Tenant, Nodes, Refused),
+            Self::AuditHead { .. } => row(2, Region, Nodes, Allowed),
+
+            Self::CreatePod(_) => row(3, Tenant, Users, Refused),
+            Self::DeletePod { .. } => row(3, Tenant, Users, Allowed),
+            // A kubelet keeps reporting on a pod whose image cannot be pulled.
+            Self::SetPodStatus { report, .. } if report.instance.is_none() => {
+                row(3, Tenant, Kubelets, Refused)
+            }
+            Self::SetPodStatus { .. } => row(4, Tenant, Kubelets, Refused),
+            // Releasing frees the pods of a deleted machine.
+            Self::PlacePod { placement: Placement::Released(_), .. } => row(4, Tenant, Nodes, Allowed),
+            Self::PlacePod {
+                placement: Placement::Bind(_) | Placement::Pending(_) | Placement::Lost(_),
+                ..
+            } => row(3, Tenant, Nodes, Allowed),
+
+            // A restarted kubelet must register to read the secrets of its existing pods.
+            Self::RegisterMachine { kubelet: None, .. } => row(3, Region, Kubelets, Allowed),
+            Self::RegisterMachine { kubelet: Some(_), .. } => row(4, Region, Kubelets, Allowed),
+            Self::DeleteMachine { .. } => row(4, Region, Users, Allowed),
+
+            // The first step of replacing a node.
+            Self::ReserveNode { .. } => row(4, Region, Users, Allowed),
+            // An older node must stop at this command, not at a later one.
+            Self::RaiseFormat { format } => row((*format).clamp(5, NEWEST_FORMAT), Region, Users, Allowed),
+        }
+    }
+
+    /// Whether the command is region-wide. Exactly these commands have no tenant.
+    pub fn is_region_wide(&self) -> bool {
+        self.properties().scope == Scope::Region
+    }
+}
+
+fn format_of_payload(payload: &SealedPayload) -> u32 {
+    if payload.summary.is_some() { SUMMARIES_AND_PULLERS } else { 2 }
+}
+
+fn format_of_roles(roles: Roles) -> u32 {
+    if roles.contains(Role::Puller) { SUMMARIES_AND_PULLERS } else { 2 }
+}
