@@ -26,8 +26,9 @@ pub const US: &str = "us-central1";
 /// The second of the two regions.
 pub const EU: &str = "eu-west1";
 
-/// Limits concurrent clusters, including the shared one. Each has three or six nodes that fsync.
-static SLOTS: LazyLock<Arc<Semaphore>> = LazyLock::new(|| Arc::new(Semaphore::new(2)));
+/// Limits concurrent clusters. Each has three or six nodes that fsync. The shared cluster keeps one
+/// slot until the process ends.
+static SLOTS: LazyLock<Arc<Semaphore>> = LazyLock::new(|| Arc::new(Semaphore::new(4)));
 
 /// Waits for EOF on stdin, which comes however the test process exits, then stops the cluster.
 const WATCHDOG: &str = r#"cat >/dev/null; "$1" down --dir "$2" && { [ -e "$2/keep" ] || rm -rf "$2"; }"#;
