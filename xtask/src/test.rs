@@ -25,8 +25,6 @@ struct Options {
     filters: Vec<String>,
     /// `--nocapture`: show what passed tests print.
     show_output: bool,
-    /// Other options, for the test harness.
-    harness_options: Vec<String>,
 }
 
 impl Options {
@@ -36,7 +34,6 @@ impl Options {
             match arg.as_str() {
                 "--all" => options.all = true,
                 "--nocapture" | "--no-capture" | "--show-output" => options.show_output = true,
-                "--exact" => options.harness_options.push(arg.clone()),
                 other if other.starts_with('-') => {
                     bail!("unknown option {other}. Usage: cargo xtask test [--all] [--nocapture] [FILTER…]")
                 }
@@ -78,7 +75,7 @@ pub fn run(args: &[String]) -> Result<()> {
 
     eprintln!("\nThe run took {}.", step::minutes_and_seconds(begun.elapsed()));
     if is_whole_run && !options.all {
-        let total: usize = programs.iter().map(|program| program.tests.len()).sum();
+        let total: usize = programs.iter().map(|program| program.count(&[])).sum();
         let left = total - summary.tests_run();
         eprintln!("`cargo xtask test --all` adds {left} slower tests, the linter and the documentation.");
     }
@@ -112,13 +109,11 @@ fn select(programs: &[Program], options: &Options) -> Result<Vec<Job>> {
             quick::filters(program)?
         };
         let Some(filters) = filters else { continue };
-        let has_tests = filters.iter().any(|filter| program.has_test(filter));
-        if program.tests.is_empty() || !filters.is_empty() && !has_tests {
+        if program.count(&filters) == 0 {
             continue;
         }
 
-        let mut job = Job::new(program);
-        job.command.args(&filters).args(&options.harness_options);
+        let mut job = Job::new(program, &filters);
         if options.show_output {
             job.show_output();
         }

@@ -15,7 +15,7 @@ pub struct Program {
     /// The name of the integration test, or `unit`.
     pub target: String,
     /// The names of its tests, without the ignored ones.
-    pub tests: Vec<String>,
+    tests: Vec<String>,
     executable: PathBuf,
 }
 
@@ -68,9 +68,10 @@ impl Program {
         format!("{} {}", self.package.display(), self.target)
     }
 
-    /// Whether the name of a test contains `filter`.
-    pub fn has_test(&self, filter: &str) -> bool {
-        self.tests.iter().any(|test| test.contains(filter))
+    /// The number of tests that the harness selects for `filters`: all, if there is no filter.
+    pub fn count(&self, filters: &[String]) -> usize {
+        let matches = |test: &str| filters.iter().any(|filter| test.contains(filter));
+        self.tests.iter().filter(|test| filters.is_empty() || matches(test)).count()
     }
 
     /// Starts the program like `cargo test`, in its package's directory.

@@ -45,10 +45,12 @@ pub fn filters(program: &Program) -> Result<Option<Vec<String>>> {
     let Some((_, filters)) = OUTSIDE_CRATES.iter().find(|(listed, _)| *listed == name) else {
         return Ok(None);
     };
-    for filter in *filters {
-        ensure!(program.has_test(filter), "{name} has no test {filter}. Update xtask/src/test/quick.rs");
+    let filters: Vec<String> = filters.iter().map(|&filter| filter.to_owned()).collect();
+    for filter in &filters {
+        let matches = program.count(std::slice::from_ref(filter));
+        ensure!(matches > 0, "{name} has no test {filter}. Update xtask/src/test/quick.rs");
     }
-    Ok(Some(filters.iter().map(|&filter| filter.to_owned()).collect()))
+    Ok(Some(filters))
 }
 
 #[cfg(test)]

@@ -1,8 +1,9 @@
 //! Runs test programs concurrently. Most tests wait for timers and disks, so one program alone
 //! leaves the cores idle.
 
-use std::collections::{BTreeSet, VecDeque};
-use std::process::Command;
+use std::collections::VecDeque;
+use std::io::{self, BufRead as _, BufReader, Read as _};
+use std::process::{Command, Output, Stdio};
 use std::sync::mpsc::{RecvTimeoutError, sync_channel};
 use std::time::Instant;
 
@@ -30,13 +31,18 @@ pub struct Job {
     pub name: String,
     /// The program with its filters and environment.
     pub command: Command,
+    /// The number of tests that the program must run.
+    selected: usize,
     shows_output: bool,
 }
 
 impl Job {
-    /// A run of all tests in `program`.
-    pub fn new(program: &Program) -> Self {
-        let mut job = Self { name: program.name(), command: program.command(), shows_output: false };
+    /// A run of the tests in `program` that match `filters`.
+    pub fn new(program: &Program, filters: &[String]) -> Self {
+        let selected = program.count(filters);
+        let mut job =
+            Self { name: program.name(), command: program.command(), selected, shows_output: false };
+        job.command.args(filters);
         if job.name == LONGEST && std::env::var_os("RUST_TEST_THREADS").is_none() {
             job.command.arg(LONGEST_THREADS);
         }
@@ -51,8 +57,8 @@ impl Job {
 
     fn run(mut self) -> Result<Outcome> {
         let begun = Instant::now();
-        let output = self.command.output().with_context(|| format!("cannot start {}", self.name))?;
-        let outcome = Outcome::read(self.name, &output);
+        let output = self.output().with_context(|| format!("cannot run {}", self.name))?;
+        let outcome = Outcome::read(self.name, self.selected, &output);
 
         if self.shows_output || !outcome.failures.is_empty() {
             println!(
@@ -63,6 +69,31 @@ impl Job {
         }
         eprintln!("    {outcome} in {:.1} s", begun.elapsed().as_secs_f64());
         Ok(outcome)
+    }
+
+    /// Collects the program's output. Slow and failed tests are named immediately, so that the log
+    /// of an aborted run has them too.
+    fn output(&mut self) -> io::Result<Output> {
+        let mut child = self.command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn()?;
+        let lines = BufReader::new(child.stdout.take().expect("stdout is piped")).split(b'\n');
+        let mut errors = child.stderr.take().expect("stderr is piped");
+        let reading_errors = std::thread::spawn(move || {
+            let mut stderr = Vec::new();
+            errors.read_to_end(&mut stderr).map(|_| stderr)
+        });
+
+        let mut stdout = Vec::new();
+        for line in lines {
+            let line = line?;
+            if line.ends_with(b" ... FAILED") || line.ends_with(b" has been running for over 60 seconds") {
+                eprintln!("    {}: {}", self.name, String::from_utf8_lossy(&line));
+            }
+            stdout.extend(line);
+            stdout.push(b'\n');
+        }
+
+        let stderr = reading_errors.join().expect("reading does not panic")?;
+        Ok(Output { status: child.wait()?, stdout, stderr })
     }
 }
 
@@ -78,12 +109,12 @@ pub fn run(mut jobs: Vec<Job>, summary: &mut Summary) -> Result<()> {
 
 fn run_queue(mut waiting: VecDeque<Job>, concurrent_max: usize, summary: &mut Summary) -> Result<()> {
     let (finished, outcomes) = sync_channel(concurrent_max);
-    let mut running = BTreeSet::new();
+    let mut running = Vec::new();
     loop {
         while running.len() < concurrent_max
             && let Some(job) = waiting.pop_front()
         {
-            running.insert(job.name.clone());
+            running.push(job.name.clone());
             let finished = finished.clone();
             std::thread::spawn(move || finished.send(job.run()));
         }
@@ -94,11 +125,13 @@ fn run_queue(mut waiting: VecDeque<Job>, concurrent_max: usize, summary: &mut Su
         match outcomes.recv_timeout(step::PROGRESS_EVERY) {
             Ok(outcome) => {
                 let outcome = outcome?;
-                running.remove(&outcome.program);
+                // The unit tests of a package's library and of its binary have the same name.
+                let position = running.iter().position(|name| *name == outcome.program);
+                running.remove(position.expect("only a running job finishes"));
                 summary.add(outcome);
             }
             Err(RecvTimeoutError::Timeout | RecvTimeoutError::Disconnected) => {
-                eprintln!("    still running: {}", Vec::from_iter(running.clone()).join(", "));
+                eprintln!("    still running: {}", running.join(", "));
             }
         }
     }

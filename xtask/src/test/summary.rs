@@ -25,8 +25,9 @@ pub struct Outcome {
 }
 
 impl Outcome {
-    /// Reads the lines of the test harness and of `pi_test_report`.
-    pub fn read(program: String, output: &Output) -> Self {
+    /// Reads the lines of the test harness and of `pi_test_report`. A program that did not run all
+    /// `selected` tests has failed, whatever its exit status.
+    pub fn read(program: String, selected: usize, output: &Output) -> Self {
         let stdout = String::from_utf8_lossy(&output.stdout);
         let stderr = String::from_utf8_lossy(&output.stderr);
         let reported = |kind: &str| -> BTreeSet<String> {
@@ -34,6 +35,7 @@ impl Outcome {
         };
         let skips = reported(SKIPPED);
 
+        let passed_or_skipped = passed_by_harness(&stdout).unwrap_or(0);
         let mut failures = Vec::new();
         if !output.status.success() {
             let failed =
@@ -42,6 +44,8 @@ impl Outcome {
             if failures.is_empty() {
                 failures.push(format!("the program ended with {}", output.status));
             }
+        } else if passed_or_skipped != selected {
+            failures.push(format!("the program ran {passed_or_skipped} of {selected} selected tests"));
         }
 
         // The harness counts a test that skipped its checks as passed.
@@ -49,7 +53,7 @@ impl Outcome {
             skips.iter().filter_map(|skip| Some(skip.split_once(": ")?.0)).collect();
         skipped.retain(|test| !failures.iter().any(|failed| failed == test));
         let skipped = skipped.len();
-        let passed = passed_by_harness(&stdout).unwrap_or(0).saturating_sub(skipped);
+        let passed = passed_or_skipped.saturating_sub(skipped);
 
         Self { program, failures, passed, skipped, skips, notes: reported(NOTE) }
     }
@@ -156,7 +160,7 @@ mod tests {
     const CHILD: &str = "PI_XTASK_TEST_CHILD";
 
     fn summary_of(output: &Output) -> Summary {
-        Summary(vec![Outcome::read("xtask unit".to_owned(), output)])
+        Summary(vec![Outcome::read("xtask unit".to_owned(), 1, output)])
     }
 
     /// Runs the test `name` again in a real harness, with [`CHILD`] set.
@@ -194,6 +198,14 @@ mod tests {
         let expected = "FAILED xtask unit, test::summary::tests::a_failed_test_is_named_and_fails_the_run\n\
                         0 passed, 1 failed, 0 skipped";
         assert_eq!(summary.to_string(), expected);
+        assert!(summary.conclude(SkipPolicy::List).is_err());
+    }
+
+    #[test]
+    fn a_program_that_leaves_out_a_selected_test_fails_the_run() {
+        let summary = summary_of(&run_as_child("no_such_test"));
+
+        assert!(summary.to_string().contains("ran 0 of 1 selected tests"), "{summary}");
         assert!(summary.conclude(SkipPolicy::List).is_err());
     }
 
