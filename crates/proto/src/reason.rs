@@ -114,7 +114,6 @@ pub fn settles_earlier_attempts(reason: Option<&str>) -> bool {
         POD_QUOTA_EXCEEDED,
         MACHINE_NOT_FOUND,
         MACHINE_TAKEN,
-        MACHINE_ALIVE,
         MACHINES_FULL,
         QUOTA_EXCEEDED,
         PRECONDITION_FAILED,
@@ -128,7 +127,7 @@ pub fn settles_earlier_attempts(reason: Option<&str>) -> bool {
     // Every attempt has the same content, so every attempt is refused.
     let about_content = [INVALID_ARGUMENT, PAYLOAD_TOO_LARGE];
     // An operator's command works towards a state. These report the state that the region is in.
-    let about_state = [LAST_OPERATOR, ALREADY_BOOTSTRAPPED, NOT_BOOTSTRAPPED, QUORUM_AT_RISK, NODE_NOT_READY];
+    let about_state = [ALREADY_BOOTSTRAPPED, NOT_BOOTSTRAPPED, QUORUM_AT_RISK, NODE_NOT_READY];
 
     let settling = [&after_lookup[..], &about_content, &about_state];
     reason.is_some_and(|reason| settling.iter().any(|reasons| reasons.contains(&reason)))

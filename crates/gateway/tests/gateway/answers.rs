@@ -323,6 +323,8 @@ async fn an_admission_error_after_an_unanswered_write_is_an_unknown_outcome() {
         (Code::FailedPrecondition, reason::REQUEST_TOO_OLD),
         (Code::InvalidArgument, reason::WRONG_REGION),
         (Code::Unimplemented, reason::UNKNOWN_METHOD),
+        (Code::FailedPrecondition, reason::LAST_OPERATOR),
+        (Code::FailedPrecondition, reason::MACHINE_ALIVE),
         (Code::DataLoss, reason::PAYLOAD_UNREADABLE),
         (Code::FailedPrecondition, "REASON_OF_A_LATER_VERSION"),
     ] {
