@@ -19,12 +19,15 @@ const REQUIRES: &str = "requires";
 
 /// Words that mark a field as one that limits access, proves an identity or verifies a server. Such
 /// a field is never ignored, even if [`REQUIRES`] does not list it.
-const RESERVED_WORDS: [&str; 17] = [
+const RESERVED_WORDS: &[&str] = &[
+    "after",
     "allow",
     "audience",
+    "before",
     "certificate",
     "claim",
     "deny",
+    "disable",
     "exec",
     "expiration",
     "expire",
@@ -32,11 +35,19 @@ const RESERVED_WORDS: [&str; 17] = [
     "issuer",
     "namespace",
     "only",
+    "password",
+    "permission",
     "proxy",
+    "readonly",
+    "restrict",
+    "revoke",
+    "role",
     "scope",
     "secret",
     "tls",
     "token",
+    "until",
+    "valid",
 ];
 
 /// A shorter name is probably an abbreviation of a field that matters, such as `ns` or `ca`.
