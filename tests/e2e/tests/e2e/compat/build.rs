@@ -49,7 +49,11 @@ impl Build {
 
     /// The programs of the release, or the current ones if no release is named.
     pub fn released() -> Self {
-        let named = std::env::var_os(RELEASED_BIN_DIR).map_or_else(|| bin_dir().unwrap(), PathBuf::from);
+        let stand_in = || {
+            pi_test_report::note("both sides are this build. For a release: cargo xtask compat COMMIT");
+            bin_dir().unwrap()
+        };
+        let named = std::env::var_os(RELEASED_BIN_DIR).map_or_else(stand_in, PathBuf::from);
         for program in ["pi", "pi-dev", "pi-region", "pi-gateway", "pi-kubelet"] {
             assert!(named.join(program).is_file(), "{RELEASED_BIN_DIR} is {named:?}, which lacks {program}");
         }

@@ -57,7 +57,8 @@ impl Fixture {
 
     /// Unpacks the cluster's directory unchanged.
     pub fn unpack(&self, to: &Path) {
-        run(Command::new("tar").arg("-xzf").arg(self.dir.join("cluster.tar.gz")).arg("-C").arg(to));
+        // Files get the current time (-m), because an old audit segment would be rotated.
+        run(Command::new("tar").arg("-xzmf").arg(self.dir.join("cluster.tar.gz")).arg("-C").arg(to));
     }
 
     /// Starts the nodes and the gateway. Kubelets would change the pods, so none is started.
