@@ -95,7 +95,7 @@ mod promised_times {
         shortest_ms
     }
 
-    /// `docs/operating/restarting.md` promises 25 to 60 ms.
+    /// `docs/operating/restarting.md` promises 60 ms, unless the machine is busy.
     #[test]
     fn writes_wait_at_most_60_ms_for_a_killed_leader() {
         check("killed-leader", 3, ..=60);
