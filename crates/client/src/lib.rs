@@ -8,6 +8,34 @@
 //! - Every attempt of one mutation carries the same request id.
 //! - A mutation is *unavailable* only if no attempt can have reached the log, otherwise *unknown*.
 //! - No error, log line or `Debug` of this crate shows a payload or a token.
+//!
+//! # Example
+//!
+//! Deletes a secret. If the answer is lost, a retry with the same request id learns the outcome.
+//!
+//! ```no_run
+//! use pi_client::secrets::DeleteRequest;
+//! use pi_client::{CallOptions, Client, Error, KeyFile};
+//!
+//! # async fn example() -> Result<(), Box<dyn std::error::Error>> {
+//! let keys = KeyFile::read("alice.yaml".as_ref())?;
+//! let client = Client::builder()
+//!     .endpoints(vec!["pi.example.com:7100".to_owned()])
+//!     .ca("ca.crt".into())
+//!     .credential(keys.credential("production".parse()?))
+//!     .region("us-central1".parse()?)
+//!     .connect_lazy()?;
+//!
+//! let request = DeleteRequest { name: "regcred".to_owned(), ..DeleteRequest::default() };
+//! let mut outcome = client.delete(request.clone(), CallOptions::default()).await;
+//! if let Err(Error::Unknown { request_id, .. }) = outcome {
+//!     let same_id = CallOptions { request_id: Some(request_id), ..CallOptions::default() };
+//!     outcome = client.delete(request, same_id).await;
+//! }
+//! outcome?;
+//! # Ok(())
+//! # }
+//! ```
 
 mod attempt;
 mod backup;
