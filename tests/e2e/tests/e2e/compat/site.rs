@@ -79,17 +79,18 @@ impl Site {
         self.assert_executables();
     }
 
-    /// Asks the kernel which file each process executes. Every process must be running.
+    /// Checks from which file each process was started. Every process must be running.
     pub fn assert_executables(&self) {
         for process in self.cluster.processes() {
             let name = process.name();
             assert!(process.alive(), "{name} has exited; see {}", process.log().display());
 
-            let link = std::fs::read_link(format!("/proc/{}/exe", process.pid.unwrap())).unwrap();
-            // The kernel appends this suffix if a compiler has replaced the file meanwhile.
-            let running = link.to_str().unwrap().trim_end_matches(" (deleted)");
+            // Only root may read /proc/PID/exe of a server, because servers disable core dumps.
+            let arguments =
+                std::fs::read_to_string(format!("/proc/{}/cmdline", process.pid.unwrap())).unwrap();
+            let running = std::fs::canonicalize(arguments.split('\0').next().unwrap()).unwrap();
             let expected = self.builds[&name].program(process.role.program());
-            assert_eq!(running, expected.to_str().unwrap(), "the executable of {name}");
+            assert_eq!(running, expected.canonicalize().unwrap(), "the executable of {name}");
         }
     }
 
