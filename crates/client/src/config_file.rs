@@ -141,7 +141,7 @@ impl ConfigFile {
             let Some(fields) = self.entries.first(kind, name) else { return Ok(()) };
 
             fields.check_supported(kind.section(), &kind.place(name)).map_err(|reason| {
-                Unusable::configured(format!("configuration: {reason}, or use another context"))
+                Unusable::configured(format!("configuration: {reason}. Other contexts are not affected"))
             })
         })
     }

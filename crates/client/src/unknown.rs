@@ -24,15 +24,18 @@ const RESERVED_WORDS: &[&str] = &[
     "allow",
     "audience",
     "before",
+    "block",
     "certificate",
     "claim",
     "deny",
     "disable",
+    "enable",
     "exec",
     "expiration",
     "expire",
     "insecure",
     "issuer",
+    "limit",
     "namespace",
     "only",
     "password",
@@ -48,6 +51,8 @@ const RESERVED_WORDS: &[&str] = &[
     "token",
     "until",
     "valid",
+    "verbs",
+    "whitelist",
 ];
 
 /// A shorter name is probably an abbreviation of a field that matters, such as `ns` or `ca`.

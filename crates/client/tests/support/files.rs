@@ -86,6 +86,8 @@ fn a_field_that_may_restrict_access_is_refused_in_every_section() {
         "readonly",
         "disabled",
         "revoked",
+        "enabled",
+        "ip-whitelist",
         "not-after",
         "valid-until",
         "restrict-to",
