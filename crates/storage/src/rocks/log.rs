@@ -13,6 +13,7 @@ use pi_raft::store::{LogBounds, LogRecord};
 use pi_raft::types::{LogId, Vote};
 use rocksdb::{ReadOptions, WriteBatch};
 
+use super::cleaner::Cleaner;
 use super::database::{Database, Durability, key};
 use super::options::LOG;
 use crate::error::Result;
@@ -36,6 +37,7 @@ struct Writer {
     chain: u32,
     vote: Option<Vote>,
     high_water: HighWater,
+    cleaner: Cleaner,
     scratch: Vec<u8>,
 }
 
@@ -79,7 +81,7 @@ impl Log {
         }
 
         high_water.set_log_end(last);
-        let writer = Writer { chain, vote, high_water, scratch: Vec::new() };
+        let writer = Writer { chain, vote, high_water, cleaner: Cleaner::default(), scratch: Vec::new() };
         let bounds = Bounds { purged, first, last };
         Ok(Log { writer: Mutex::new(writer), removal: RwLock::new(()), bounds: Mutex::new(bounds), database })
     }
@@ -182,7 +184,7 @@ impl Log {
         // A lost purge is simply repeated, so it needs no sync. But if it moves the log's end, the
         // high-water file may record that end at any time, so it must be durable first.
         let durability = if last == bounds.last { Durability::Buffered } else { Durability::Synced };
-        let _removal = self.removal.write();
+        let removal = self.removal.write();
         failpoint::reach("purge.before");
         self.database.write("purge the log", batch, durability)?;
         failpoint::reach("purge.written");
@@ -191,7 +193,9 @@ impl Log {
         }
         writer.high_water.set_log_end(last);
         *self.bounds.lock() = Bounds { purged: Some(upto), first: upto.index + 1, last };
-        Ok(())
+        drop(removal);
+
+        writer.cleaner.start(&self.database, upto.index)
     }
 
     pub(super) fn read(&self, from: u64, to: u64, bytes_max: usize) -> Result<Vec<LogRecord>> {
@@ -245,6 +249,11 @@ impl Log {
         failpoint::reach("vote.recorded");
         writer.vote = Some(*vote);
         Ok(())
+    }
+
+    #[cfg(test)]
+    pub(super) fn wait_for_cleaner(&self) -> Result<()> {
+        self.writer.lock().cleaner.wait()
     }
 
     /// The checksum of the record at `id`; `None` if the log lacks that index or has another term.

@@ -3,6 +3,7 @@
 //! This file passes each call to `log.rs` or `state.rs`; `open.rs` formats and opens a directory.
 //! `OVERVIEW.md` lists each call's writes and the effect of a crash during it.
 
+mod cleaner;
 mod database;
 mod log;
 mod open;
@@ -171,6 +172,18 @@ impl RocksStore {
     /// How often the write-ahead log was synced since the open.
     pub(crate) fn wal_syncs(&self) -> u64 {
         self.database.setup.db.get_ticker_count(rocksdb::statistics::Ticker::WalFileSynced)
+    }
+
+    /// Waits until the files of purged records are deleted.
+    pub(crate) fn wait_for_cleaner(&self) {
+        self.log.wait_for_cleaner().unwrap();
+    }
+
+    /// Writes the log's memtable to a file, and waits for all background work.
+    pub(crate) fn settle(&self) {
+        self.wait_for_cleaner();
+        self.database.db.flush_cf(&self.database.family(LOG).unwrap()).unwrap();
+        self.database.db.wait_for_compact(&rocksdb::WaitForCompactOptions::default()).unwrap();
     }
 
     /// Makes every later write fail, as a failed sync does.

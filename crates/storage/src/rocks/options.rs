@@ -21,8 +21,8 @@ pub(super) const DEFAULT: &str = "default";
 
 /// Sorted runs of the state that trigger a merge. Each run is one more filter to check per read.
 const STATE_RUNS: i32 = 6;
-/// Sorted runs of the log that trigger a merge. Most of a run is purged before that.
-const LOG_RUNS: i32 = 16;
+/// The last of RocksDB's seven levels.
+pub(super) const LAST_LEVEL: i32 = 6;
 
 /// The name of the column family of state `number`.
 pub(super) fn state_name(number: u64) -> String {
@@ -34,6 +34,8 @@ pub(super) fn state_name(number: u64) -> String {
 pub struct Options {
     /// The size at which the state's memtable is flushed.
     pub state_memtable_bytes: usize,
+    /// The size at which the log's memtable is flushed, and so the size of the log's files.
+    pub log_memtable_bytes: usize,
     /// The size at which a received snapshot continues in a new file.
     pub snapshot_file_bytes: usize,
     /// How far the log may be purged.
@@ -47,6 +49,7 @@ impl Default for Options {
     fn default() -> Self {
         Options {
             state_memtable_bytes: 16 * MIB,
+            log_memtable_bytes: 16 * MIB,
             snapshot_file_bytes: 64 * MIB,
             purge_limit: PurgeLimit::Applied,
             #[cfg(test)]
@@ -110,6 +113,7 @@ impl Setup {
         let mut family = rocksdb::Options::default().get_options_from_string("paranoid_file_checks=true")?;
         // Ciphertext does not compress.
         family.set_compression_type(DBCompressionType::None);
+        family.set_max_write_buffer_number(3);
 
         let mut table = BlockBasedOptions::default();
         table.set_index_type(BlockBasedIndexType::BinarySearch);
@@ -122,10 +126,9 @@ impl Setup {
             META | DEFAULT => family.set_write_buffer_size(2 * MIB),
             // The log is written once in key order, rarely read, and purged from the front.
             LOG => {
-                family.set_write_buffer_size(16 * MIB);
-                merge_whole_runs(&mut family, LOG_RUNS);
-                family.set_level_zero_slowdown_writes_trigger(4 * LOG_RUNS);
-                family.set_level_zero_stop_writes_trigger(6 * LOG_RUNS);
+                family.set_write_buffer_size(self.options.log_memtable_bytes);
+                family.set_target_file_size_base(self.options.log_memtable_bytes as u64);
+                family = keep_files_in_key_order(family)?;
                 table.set_block_size(64 << 10);
             }
             // A state serves range scans, and reads of absent keys (new secrets and request ids).
@@ -134,9 +137,7 @@ impl Setup {
                 family.set_memtable_whole_key_filtering(true);
                 family.set_memtable_prefix_bloom_ratio(0.02);
                 family.set_target_file_size_base(16 * MIB as u64);
-                merge_whole_runs(&mut family, STATE_RUNS);
-                family.set_level_zero_slowdown_writes_trigger(5 * STATE_RUNS);
-                family.set_level_zero_stop_writes_trigger(8 * STATE_RUNS);
+                merge_whole_runs(&mut family);
                 set_state_layout(&mut table);
                 // A create checks every run's filter for two keys, so these are never evicted. They
                 // take 2 bytes per key and 40 per block: 20 MB for a million secrets.
@@ -167,14 +168,29 @@ fn set_state_layout(table: &mut BlockBasedOptions) {
     table.set_optimize_filters_for_memory(true);
 }
 
+/// Moves each flushed file directly to the last level, where `cleaner.rs` can delete it. Only a
+/// purge or a truncation makes files overlap, so most records are never rewritten.
+fn keep_files_in_key_order(mut family: rocksdb::Options) -> Result<rocksdb::Options, Error> {
+    family.set_compaction_style(DBCompactionStyle::Level);
+    family.set_level_zero_file_num_compaction_trigger(1);
+    family.set_level_zero_slowdown_writes_trigger(64);
+    family.set_level_zero_stop_writes_trigger(96);
+    // RocksDB uses a further level only for a log of more than this size.
+    family.set_level_compaction_dynamic_level_bytes(true);
+    family.set_max_bytes_for_level_base(1 << 50);
+    // By default, RocksDB rewrites each file of the last level when an older snapshot is released.
+    family.get_options_from_string(format!("bottommost_file_compaction_delay={}", u32::MAX))
+}
+
 /// Universal compaction rewrites a byte two or three times, and needs up to twice the space.
 /// Leveled compaction rewrote the state's scattered keys about ten times, which tripled the CPU
-/// time of a create after 250,000 of them. It would also rewrite log entries before their purge.
-fn merge_whole_runs(family: &mut rocksdb::Options, runs: i32) {
+/// time of a create after 250,000 of them.
+fn merge_whole_runs(family: &mut rocksdb::Options) {
     let mut universal = UniversalCompactOptions::default();
     universal.set_max_size_amplification_percent(100);
     family.set_compaction_style(DBCompactionStyle::Universal);
     family.set_universal_compaction_options(&universal);
-    family.set_level_zero_file_num_compaction_trigger(runs);
-    family.set_max_write_buffer_number(3);
+    family.set_level_zero_file_num_compaction_trigger(STATE_RUNS);
+    family.set_level_zero_slowdown_writes_trigger(5 * STATE_RUNS);
+    family.set_level_zero_stop_writes_trigger(8 * STATE_RUNS);
 }

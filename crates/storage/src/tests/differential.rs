@@ -16,15 +16,43 @@ use crate::rocks::RocksStore;
 /// One call. Positions are drawn from a small range, so that many are refused.
 #[derive(Clone, Debug)]
 enum Call {
-    Append { term: u64, ahead: u64, count: u64, bytes: usize },
-    Truncate { at: Option<(u64, u64)> },
-    Purge { term: u64, index: u64 },
-    Read { from: u64, count: u64, bytes_max: usize },
-    Vote { term: u64, node: u64, committed: bool },
-    Commit { term: u64, ahead: u64, keys: BTreeSet<u8>, value: Option<u8> },
+    Append {
+        term: u64,
+        ahead: u64,
+        count: u64,
+        bytes: usize,
+    },
+    Truncate {
+        at: Option<(u64, u64)>,
+    },
+    Purge {
+        term: u64,
+        index: u64,
+    },
+    Read {
+        from: u64,
+        count: u64,
+        bytes_max: usize,
+    },
+    Vote {
+        term: u64,
+        node: u64,
+        committed: bool,
+    },
+    Commit {
+        term: u64,
+        ahead: u64,
+        keys: BTreeSet<u8>,
+        value: Option<u8>,
+    },
     Freeze,
     Publish,
-    Transfer { term: u64, ahead: u64 },
+    Transfer {
+        term: u64,
+        ahead: u64,
+    },
+    /// Writes the log to a file, which a later purge can delete.
+    Settle,
     Reopen,
 }
 
@@ -47,6 +75,7 @@ fn call() -> impl Strategy<Value = Call> {
         1 => Just(Call::Freeze),
         1 => Just(Call::Publish),
         1 => (0..4_u64, 0..4_u64).prop_map(|(term, ahead)| Call::Transfer { term, ahead }),
+        2 => Just(Call::Settle),
         1 => Just(Call::Reopen),
     ]
 }
@@ -100,7 +129,7 @@ fn answer(store: &dyn Store, call: &Call, views: &mut Vec<Box<dyn StateView>>) -
         Call::Transfer { term, ahead } => transfer(store, term, applied + ahead)
             .and_then(|received| store.install(received))
             .map(|()| String::new()),
-        Call::Reopen => Ok(String::new()),
+        Call::Settle | Call::Reopen => Ok(String::new()),
     };
     done.map_err(|_| ())
 }
@@ -135,6 +164,9 @@ fn compare(calls: &[Call]) {
             rocks = None;
         }
         let store = rocks.get_or_insert_with(|| dir.open());
+        if let Call::Settle = call {
+            store.settle();
+        }
         let expected = answer(&memory, call, &mut memory_views);
         let found = answer(store, call, &mut rocks_views);
         assert_eq!(found, expected, "call {at}, {call:?}");

@@ -1,6 +1,8 @@
 //! Tests of whole stores: conformance, differential runs, restarts, crashes and corruption.
 
 #[cfg(feature = "rocksdb")]
+mod cleaning;
+#[cfg(feature = "rocksdb")]
 mod corruption;
 #[cfg(feature = "rocksdb")]
 mod crash;
@@ -70,12 +72,16 @@ mod fixture {
             Dir { dir }
         }
 
+        pub(super) fn open(&self) -> RocksStore {
+            self.open_with(&Options::default())
+        }
+
         /// Retries while the directory is locked: a child that another test has forked holds copies
         /// of our file descriptors until it calls exec.
-        pub(super) fn open(&self) -> RocksStore {
+        pub(super) fn open_with(&self, options: &Options) -> RocksStore {
             let until = std::time::Instant::now() + std::time::Duration::from_secs(5);
             loop {
-                match try_open(self.path()) {
+                match RocksStore::open(self.path(), &expect(), options.clone()) {
                     Err(Error::Locked { .. }) if std::time::Instant::now() < until => {
                         std::thread::sleep(std::time::Duration::from_millis(5));
                     }

@@ -1,0 +1,104 @@
+//! Deletes the log's files that hold only purged records.
+//!
+//! A purge alone frees no space. The current snapshot was pinned before it, so a compaction must
+//! keep every purged record. Deleting whole files ignores pins, which is safe because no view reads
+//! the log.
+
+use std::sync::Arc;
+use std::thread::{self, JoinHandle};
+
+use rocksdb::LiveFile;
+
+use super::database::Database;
+use super::options::{LAST_LEVEL, LOG};
+use crate::error::Result;
+use crate::failpoint;
+use crate::files::at;
+use crate::record::log_key;
+
+/// Deletes files on a thread of its own, so that no append waits for it.
+#[derive(Default)]
+pub(super) struct Cleaner {
+    running: Option<JoinHandle<Result<()>>>,
+}
+
+impl Cleaner {
+    /// Begins to delete the files whose records end at or before the index `purged`. Returns the
+    /// error of the previous run, if it had one.
+    pub(super) fn start(&mut self, database: &Arc<Database>, purged: u64) -> Result<()> {
+        self.wait()?;
+        let files = database.db.live_files().map_err(database.rocks("list its files"))?;
+        if !can_delete(&files, purged) {
+            return Ok(());
+        }
+
+        let shared = Arc::clone(database);
+        let thread = thread::Builder::new().name("log-cleaner".to_owned());
+        let running = thread.spawn(move || delete(&shared, purged));
+        self.running = Some(running.map_err(at("start a thread to delete files", &database.layout.db))?);
+        Ok(())
+    }
+
+    /// Waits for the deletion that was started last.
+    pub(super) fn wait(&mut self) -> Result<()> {
+        let Some(running) = self.running.take() else { return Ok(()) };
+        running.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))
+    }
+}
+
+/// The thread keeps the directory locked, so it must not outlive the store.
+impl Drop for Cleaner {
+    fn drop(&mut self) {
+        // Files that remain are deleted after a later purge.
+        _ = self.wait();
+    }
+}
+
+/// Whether a file of the log holds only purged records, and deleting it is safe.
+///
+/// It is not safe while the log has files between level 0 and the last level, as earlier releases
+/// leave them. Such a file may hold the deletion of a record in a deeper file, and that record
+/// would reappear. RocksDB moves these files to the last level soon after the open.
+fn can_delete(files: &[LiveFile], purged: u64) -> bool {
+    let below_level_0 = || files.iter().filter(|file| file.column_family_name == LOG && file.level > 0);
+    let is_purged = |file: &LiveFile| file.end_key.as_deref().is_some_and(|end| end <= &log_key(purged)[..]);
+    below_level_0().all(|file| file.level == LAST_LEVEL) && below_level_0().any(is_purged)
+}
+
+fn delete(database: &Database, purged: u64) -> Result<()> {
+    // The purge must be durable first. Otherwise a power cut would leave a log without its start.
+    database.sync()?;
+
+    failpoint::reach("clean.before");
+    let deleted = database.db.delete_file_in_range_cf(&database.family(LOG)?, log_key(0), log_key(purged));
+    database.poison_on_error(deleted.map_err(database.rocks("delete the files of purged log entries")))?;
+    failpoint::reach("clean.deleted");
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn file(family: &str, level: i32, end: u64) -> LiveFile {
+        LiveFile {
+            column_family_name: family.to_owned(),
+            name: String::new(),
+            size: 0,
+            level,
+            start_key: None,
+            end_key: Some(log_key(end).to_vec()),
+            num_entries: 0,
+            num_deletions: 0,
+        }
+    }
+
+    #[test]
+    fn files_are_deleted_only_from_a_log_with_one_level_below_level_0() {
+        let oldest = || file(LOG, LAST_LEVEL, 10);
+        assert!(can_delete(&[oldest(), file(LOG, 0, 30), file("state-1", 5, 0)], 10));
+        assert!(!can_delete(&[oldest()], 9), "the file's last record is not purged");
+        assert!(!can_delete(&[oldest(), file(LOG, 5, 30)], 10));
+        assert!(!can_delete(&[file(LOG, 0, 5), file("state-1", LAST_LEVEL, 5)], 10));
+    }
+}

@@ -1,0 +1,167 @@
+//! Purged log records must free their disk space, although a snapshot pins them.
+
+use std::ops::Range;
+use std::process::{Command, Stdio};
+
+use pi_raft::store::Store;
+use rocksdb::DB;
+
+use super::fixture::{Dir, try_open};
+use crate::conformance::{commit, puts, read, record_of};
+use crate::failpoint::CRASH_AT;
+use crate::position::log_id;
+use crate::rocks::{Options, RocksStore};
+
+const CHILD_DIR: &str = "PI_STORAGE_CLEANING_DIR";
+const RECORD_BYTES: u64 = 1_000;
+/// The records of one file.
+const PER_FILE: u64 = 50;
+
+fn open_with_small_files(dir: &Dir) -> RocksStore {
+    dir.open_with(&Options { log_memtable_bytes: 64 << 10, ..Options::default() })
+}
+
+/// Appends and applies records, and writes them to files.
+fn fill(store: &RocksStore, term: u64, indexes: Range<u64>) {
+    for first in indexes.step_by(PER_FILE as usize) {
+        let records: Vec<_> =
+            (first..first + PER_FILE).map(|index| record_of(term, index, RECORD_BYTES as usize)).collect();
+        store.append(&records).unwrap();
+        store.settle();
+    }
+}
+
+/// Takes a snapshot at the index `at`, and purges the log up to the index `purge`.
+fn snapshot(store: &RocksStore, at: u64, purge: u64) {
+    commit(store, at, &puts(&["a"], "1"));
+    store.publish(store.freeze().unwrap()).unwrap();
+    store.purge(log_id(1, purge)).unwrap();
+}
+
+/// The size of the log's files, in records.
+fn stored_records(store: &RocksStore) -> u64 {
+    store.settle();
+    store.stats().unwrap().log_file_bytes / RECORD_BYTES
+}
+
+/// Checks that the log is exactly these records of term 1.
+fn assert_log(store: &RocksStore, indexes: Range<u64>) {
+    assert_eq!(store.log_bounds().unwrap().purged, Some(log_id(1, indexes.start - 1)));
+    let expected: Vec<_> = indexes.clone().map(|index| (1, index)).collect();
+    assert_eq!(read(store, indexes.start, indexes.end), expected);
+}
+
+#[test]
+fn the_log_shrinks_to_the_kept_records_after_each_snapshot() {
+    let dir = Dir::formatted();
+    let store = open_with_small_files(&dir);
+    for end in [500, 1_000, 1_500, 2_000] {
+        fill(&store, 1, end - 500..end);
+        assert!(stored_records(&store) >= 500);
+
+        snapshot(&store, end - 1, end - 76);
+        let stored = stored_records(&store);
+        assert!((75..75 + 2 * PER_FILE).contains(&stored), "{stored} records at {end}, 75 are kept");
+        assert_log(&store, end - 75..end);
+    }
+
+    drop(store);
+    assert_log(&dir.open(), 1_925..2_000);
+}
+
+#[test]
+fn a_file_stays_until_its_last_record_is_purged() {
+    let dir = Dir::formatted();
+    let store = open_with_small_files(&dir);
+    fill(&store, 1, 0..2 * PER_FILE);
+    snapshot(&store, PER_FILE, PER_FILE - 2);
+    assert!(stored_records(&store) >= 2 * PER_FILE);
+    assert_log(&store, PER_FILE - 1..2 * PER_FILE);
+}
+
+/// Otherwise a power cut could keep the deletion of the files and lose the purge.
+#[test]
+fn a_purge_is_synced_if_it_deletes_files() {
+    let dir = Dir::formatted();
+    let store = open_with_small_files(&dir);
+    fill(&store, 1, 0..2 * PER_FILE);
+    commit(&store, PER_FILE, &puts(&["a"], "1"));
+
+    let syncs = store.wal_syncs();
+    store.purge(log_id(1, PER_FILE)).unwrap();
+    store.wait_for_cleaner();
+    assert!(store.wal_syncs() > syncs);
+}
+
+/// Releases up to 0.2.0 left the log's files in several levels. Here the deeper file has records
+/// that a file in level 5 deletes, and only the latter ends within the purged records.
+#[test]
+fn a_log_with_files_in_several_levels_is_cleaned_too() {
+    let dir = Dir::formatted();
+    let store = dir.open();
+    let records: Vec<_> = (0..500).map(|index| record_of(1, index, RECORD_BYTES as usize)).collect();
+    store.append(&records).unwrap();
+    store.settle();
+    commit(&store, 499, &puts(&["a"], "1"));
+    store.purge(log_id(1, 99)).unwrap();
+    drop(store);
+    move_new_log_file_to_level_5(&dir);
+
+    let store = open_with_small_files(&dir);
+    store.purge(log_id(1, 199)).unwrap();
+    assert_log(&store, 200..500);
+    fill(&store, 1, 500..700);
+    snapshot(&store, 699, 649);
+    assert!(stored_records(&store) < 3 * PER_FILE);
+
+    drop(store);
+    assert_log(&dir.open(), 650..700);
+}
+
+/// Flushes what the write-ahead log has for the log, and compacts that file into level 5.
+fn move_new_log_file_to_level_5(dir: &Dir) {
+    let path = dir.path().join("db");
+    let mut options = rocksdb::Options::default();
+    options.set_disable_auto_compactions(true);
+    options.set_compression_type(rocksdb::DBCompressionType::None);
+    options.set_level_compaction_dynamic_level_bytes(true);
+    // With so small a first level, RocksDB compacts level 0 into level 5.
+    options.set_max_bytes_for_level_base(100 * RECORD_BYTES);
+    options.set_level_zero_file_num_compaction_trigger(1);
+    let families = DB::list_cf(&options, &path).unwrap().into_iter().map(|name| (name, options.clone()));
+    let db = DB::open_cf_with_opts(&options, &path, families).unwrap();
+    db.set_options_cf(&db.cf_handle("log").unwrap(), &[("disable_auto_compactions", "false")]).unwrap();
+    db.wait_for_compact(&rocksdb::WaitForCompactOptions::default()).unwrap();
+
+    let files = db.live_files().unwrap();
+    let levels: Vec<_> =
+        files.iter().filter(|it| it.column_family_name == "log").map(|it| it.level).collect();
+    assert_eq!(levels, [5, 6]);
+}
+
+/// A child process that purges the log in the directory that a parent test passes.
+#[test]
+#[ignore = "run by another test of this file in a process of its own"]
+fn purging_child() {
+    let Some(dir) = std::env::var_os(CHILD_DIR) else { return };
+    snapshot(&try_open(dir.as_ref()).unwrap(), 199, 120);
+}
+
+#[test]
+fn a_kill_while_files_are_deleted_leaves_the_kept_records() {
+    for step in ["clean.before", "clean.deleted"] {
+        let dir = Dir::formatted();
+        fill(&open_with_small_files(&dir), 1, 0..200);
+        let child = dir.copy();
+        let status = Command::new(std::env::current_exe().unwrap())
+            .args(["--exact", "tests::cleaning::purging_child", "--ignored", "--test-threads=1"])
+            .env(CHILD_DIR, child.path())
+            .env(CRASH_AT, step)
+            .stdout(Stdio::null())
+            .stderr(Stdio::null())
+            .status()
+            .unwrap();
+        assert_eq!(status.code(), None, "the child did not abort at {step}");
+        assert_log(&child.open(), 121..200);
+    }
+}
