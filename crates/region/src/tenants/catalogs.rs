@@ -4,9 +4,10 @@
 //! An index holds no credentials, and is never stale: each use first compares it with the caller's
 //! view of the state, and applies the tenant's change feed up to that view.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use indexmap::IndexMap;
 use pi_state::query::{self, ChangeKind, FeedEnd, ListQuery};
 use pi_state::{Fatal, SecretMeta};
 use pi_types::docker_config::{Age, Catalog};
@@ -22,7 +23,7 @@ const SECRETS_PER_TURN: usize = 32;
 /// The indexes of the tenants that this node has served.
 #[derive(Default)]
 pub(super) struct Catalogs {
-    tenants: parking_lot::Mutex<HashMap<TenantId, Arc<tokio::sync::Mutex<Index>>>>,
+    tenants: parking_lot::Mutex<IndexMap<TenantId, Arc<tokio::sync::Mutex<Index>>>>,
 }
 
 /// The default is the index of a tenant that never had a secret.
@@ -75,8 +76,7 @@ impl Catalogs {
         }
         if tenants.len() >= TENANTS_MAX {
             // Any tenant will do, because its index can be built again.
-            let victim = tenants.keys().nth(rand::random_range(0..tenants.len())).cloned();
-            victim.and_then(|id| tenants.remove(&id));
+            tenants.swap_remove_index(rand::random_range(0..TENANTS_MAX));
         }
         tenants.entry(tenant.clone()).or_default().clone()
     }
@@ -142,4 +142,20 @@ impl Index {
 
 pub(super) fn age_of(secret: &SecretMeta) -> Age {
     Age { create_time_ms: secret.create_time_ms, name: secret.name.clone() }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_further_tenant_replaces_one_index() {
+        let catalogs = Catalogs::default();
+        for number in 0..TENANTS_MAX + 10 {
+            let tenant: TenantId = format!("tenant-{number}").parse().unwrap();
+            let index = catalogs.index_of(&tenant);
+            assert!(Arc::ptr_eq(&index, &catalogs.index_of(&tenant)));
+            assert_eq!(catalogs.tenants.lock().len(), TENANTS_MAX.min(number + 1));
+        }
+    }
 }
