@@ -16,17 +16,21 @@ use crate::failpoint;
 use crate::files::at;
 use crate::record::log_key;
 
-/// Deletes files on a thread of its own, so that no append waits for it.
+/// Deletes files on a thread of its own, because that can take longer than a write may wait. Files
+/// that one run misses are deleted after the next purge.
 #[derive(Default)]
 pub(super) struct Cleaner {
-    running: Option<JoinHandle<Result<()>>>,
+    running: Option<JoinHandle<()>>,
 }
 
 impl Cleaner {
-    /// Begins to delete the files whose records end at or before the index `purged`. Returns the
-    /// error of the previous run, if it had one.
+    /// Begins to delete the files whose records end at or before the index `purged`, unless the
+    /// previous run has not ended.
     pub(super) fn start(&mut self, database: &Arc<Database>, purged: u64) -> Result<()> {
-        self.wait()?;
+        if self.running.as_ref().is_some_and(|running| !running.is_finished()) {
+            return Ok(());
+        }
+        self.wait();
         let files = database.db.live_files().map_err(database.rocks("list its files"))?;
         if !can_delete(&files, purged) {
             return Ok(());
@@ -34,23 +38,29 @@ impl Cleaner {
 
         let shared = Arc::clone(database);
         let thread = thread::Builder::new().name("log-cleaner".to_owned());
-        let running = thread.spawn(move || delete(&shared, purged));
+        let running = thread.spawn(move || {
+            // The next write fails too, and stops the node, but does not know the cause.
+            if let Err(error) = shared.poison_on_error(delete(&shared, purged)) {
+                let cause = std::error::Error::source(&error).map(ToString::to_string);
+                tracing::error!(%error, cause, "cannot free the disk space of purged Raft log entries");
+            }
+        });
         self.running = Some(running.map_err(at("start a thread to delete files", &database.layout.db))?);
         Ok(())
     }
 
     /// Waits for the deletion that was started last.
-    pub(super) fn wait(&mut self) -> Result<()> {
-        let Some(running) = self.running.take() else { return Ok(()) };
-        running.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))
+    pub(super) fn wait(&mut self) {
+        if let Some(Err(panic)) = self.running.take().map(JoinHandle::join) {
+            std::panic::resume_unwind(panic);
+        }
     }
 }
 
 /// The thread keeps the directory locked, so it must not outlive the store.
 impl Drop for Cleaner {
     fn drop(&mut self) {
-        // Files that remain are deleted after a later purge.
-        _ = self.wait();
+        self.wait();
     }
 }
 
@@ -58,7 +68,8 @@ impl Drop for Cleaner {
 ///
 /// It is not safe while the log has files between level 0 and the last level, as earlier releases
 /// leave them. Such a file may hold the deletion of a record in a deeper file, and that record
-/// would reappear. RocksDB moves these files to the last level soon after the open.
+/// would reappear. RocksDB moves these files to the last level soon after the open. It runs one
+/// compaction at a time, so none can refill a level after it was found empty.
 fn can_delete(files: &[LiveFile], purged: u64) -> bool {
     let below_level_0 = || files.iter().filter(|file| file.column_family_name == LOG && file.level > 0);
     let is_purged = |file: &LiveFile| file.end_key.as_deref().is_some_and(|end| end <= &log_key(purged)[..]);
@@ -71,7 +82,7 @@ fn delete(database: &Database, purged: u64) -> Result<()> {
 
     failpoint::reach("clean.before");
     let deleted = database.db.delete_file_in_range_cf(&database.family(LOG)?, log_key(0), log_key(purged));
-    database.poison_on_error(deleted.map_err(database.rocks("delete the files of purged log entries")))?;
+    deleted.map_err(database.rocks("delete files of the log"))?;
     failpoint::reach("clean.deleted");
     Ok(())
 }

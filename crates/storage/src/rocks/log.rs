@@ -252,8 +252,8 @@ impl Log {
     }
 
     #[cfg(test)]
-    pub(super) fn wait_for_cleaner(&self) -> Result<()> {
-        self.writer.lock().cleaner.wait()
+    pub(super) fn wait_for_cleaner(&self) {
+        self.writer.lock().cleaner.wait();
     }
 
     /// The checksum of the record at `id`; `None` if the log lacks that index or has another term.

@@ -176,14 +176,15 @@ impl RocksStore {
 
     /// Waits until the files of purged records are deleted.
     pub(crate) fn wait_for_cleaner(&self) {
-        self.log.wait_for_cleaner().unwrap();
+        self.log.wait_for_cleaner();
     }
 
     /// Writes the log's memtable to a file, and waits for all background work.
     pub(crate) fn settle(&self) {
         self.wait_for_cleaner();
-        self.database.db.flush_cf(&self.database.family(LOG).unwrap()).unwrap();
-        self.database.db.wait_for_compact(&rocksdb::WaitForCompactOptions::default()).unwrap();
+        let (db, log) = (&self.database.db, self.database.family(LOG).expect("an open store has a log"));
+        let settled = db.flush_cf(&log).and_then(|()| db.wait_for_compact(&Default::default()));
+        settled.expect("a test's disk works");
     }
 
     /// Makes every later write fail, as a failed sync does.

@@ -85,6 +85,7 @@ impl Setup {
         db.set_db_write_buffer_size(64 * MIB);
         // Bounds the time of an open after a crash: about 1 s for 100 MiB.
         db.set_max_total_wal_size(96 * MIB as u64);
+        // One flush and one compaction. `cleaner.rs` relies on there being only one compaction.
         db.set_max_background_jobs(2);
         // Write back evenly, so that a log append's fsync does not wait for a whole flushed file.
         db.set_bytes_per_sync(MIB as u64);
@@ -169,7 +170,7 @@ fn set_state_layout(table: &mut BlockBasedOptions) {
 }
 
 /// Moves each flushed file directly to the last level, where `cleaner.rs` can delete it. Only a
-/// purge or a truncation makes files overlap, so most records are never rewritten.
+/// purge or a truncation makes files overlap: the records that a purge keeps are rewritten once.
 fn keep_files_in_key_order(mut family: rocksdb::Options) -> Result<rocksdb::Options, Error> {
     family.set_compaction_style(DBCompactionStyle::Level);
     family.set_level_zero_file_num_compaction_trigger(1);

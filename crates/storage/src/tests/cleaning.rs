@@ -1,6 +1,7 @@
 //! Purged log records must free their disk space, although a snapshot pins them.
 
 use std::ops::Range;
+use std::path::PathBuf;
 use std::process::{Command, Stdio};
 
 use pi_raft::store::Store;
@@ -73,10 +74,11 @@ fn the_log_shrinks_to_the_kept_records_after_each_snapshot() {
 fn a_file_stays_until_its_last_record_is_purged() {
     let dir = Dir::formatted();
     let store = open_with_small_files(&dir);
-    fill(&store, 1, 0..2 * PER_FILE);
-    snapshot(&store, PER_FILE, PER_FILE - 2);
-    assert!(stored_records(&store) >= 2 * PER_FILE);
-    assert_log(&store, PER_FILE - 1..2 * PER_FILE);
+    fill(&store, 1, 0..3 * PER_FILE);
+
+    snapshot(&store, 2 * PER_FILE, 2 * PER_FILE - 2);
+    assert_eq!(stored_records(&store) / PER_FILE, 2, "only the first of three files is deleted");
+    assert_log(&store, 2 * PER_FILE - 1..3 * PER_FILE);
 }
 
 /// Otherwise a power cut could keep the deletion of the files and lose the purge.
@@ -93,8 +95,8 @@ fn a_purge_is_synced_if_it_deletes_files() {
     assert!(store.wal_syncs() > syncs);
 }
 
-/// Releases up to 0.2.0 left the log's files in several levels. Here the deeper file has records
-/// that a file in level 5 deletes, and only the latter ends within the purged records.
+/// Earlier releases leave the log's files in several levels. Here the deeper file has records that
+/// a file in level 5 deletes, and only the latter ends within the purged records.
 #[test]
 fn a_log_with_files_in_several_levels_is_cleaned_too() {
     let dir = Dir::formatted();
@@ -109,6 +111,8 @@ fn a_log_with_files_in_several_levels_is_cleaned_too() {
 
     let store = open_with_small_files(&dir);
     store.purge(log_id(1, 199)).unwrap();
+    drop(store);
+    let store = open_with_small_files(&dir);
     assert_log(&store, 200..500);
     fill(&store, 1, 500..700);
     snapshot(&store, 699, 649);
@@ -118,18 +122,41 @@ fn a_log_with_files_in_several_levels_is_cleaned_too() {
     assert_log(&dir.open(), 650..700);
 }
 
+/// An operator may return to an earlier release, which uses universal compaction for the log.
+#[test]
+fn a_cleaned_log_survives_universal_compaction() {
+    let dir = Dir::formatted();
+    let store = open_with_small_files(&dir);
+    fill(&store, 1, 0..500);
+    snapshot(&store, 499, 324);
+    drop(store);
+
+    let mut options = rocksdb::Options::default();
+    options.set_compaction_style(rocksdb::DBCompactionStyle::Universal);
+    let db = open_database(&dir, options);
+    db.compact_range_cf(&db.cf_handle("log").unwrap(), None::<&[u8]>, None::<&[u8]>);
+    drop(db);
+
+    assert_log(&dir.open(), 325..500);
+}
+
+/// Opens the directory's database without a store, with `options` for all column families.
+fn open_database(dir: &Dir, mut options: rocksdb::Options) -> DB {
+    let path = dir.path().join("db");
+    options.set_compression_type(rocksdb::DBCompressionType::None);
+    let families = DB::list_cf(&options, &path).unwrap().into_iter().map(|name| (name, options.clone()));
+    DB::open_cf_with_opts(&options, &path, families).unwrap()
+}
+
 /// Flushes what the write-ahead log has for the log, and compacts that file into level 5.
 fn move_new_log_file_to_level_5(dir: &Dir) {
-    let path = dir.path().join("db");
     let mut options = rocksdb::Options::default();
     options.set_disable_auto_compactions(true);
-    options.set_compression_type(rocksdb::DBCompressionType::None);
     options.set_level_compaction_dynamic_level_bytes(true);
     // With so small a first level, RocksDB compacts level 0 into level 5.
     options.set_max_bytes_for_level_base(100 * RECORD_BYTES);
     options.set_level_zero_file_num_compaction_trigger(1);
-    let families = DB::list_cf(&options, &path).unwrap().into_iter().map(|name| (name, options.clone()));
-    let db = DB::open_cf_with_opts(&options, &path, families).unwrap();
+    let db = open_database(dir, options);
     db.set_options_cf(&db.cf_handle("log").unwrap(), &[("disable_auto_compactions", "false")]).unwrap();
     db.wait_for_compact(&rocksdb::WaitForCompactOptions::default()).unwrap();
 
@@ -149,7 +176,7 @@ fn purging_child() {
 
 #[test]
 fn a_kill_while_files_are_deleted_leaves_the_kept_records() {
-    for step in ["clean.before", "clean.deleted"] {
+    for (step, log_files) in [("clean.before", 4), ("clean.deleted", 2)] {
         let dir = Dir::formatted();
         fill(&open_with_small_files(&dir), 1, 0..200);
         let child = dir.copy();
@@ -162,6 +189,9 @@ fn a_kill_while_files_are_deleted_leaves_the_kept_records() {
             .status()
             .unwrap();
         assert_eq!(status.code(), None, "the child did not abort at {step}");
+
+        let is_of_log = |file: &PathBuf| file.metadata().unwrap().len() > PER_FILE * RECORD_BYTES;
+        assert_eq!(child.files("sst").into_iter().filter(is_of_log).count(), log_files, "{step}");
         assert_log(&child.open(), 121..200);
     }
 }
