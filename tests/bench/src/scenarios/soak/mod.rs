@@ -1,18 +1,18 @@
 //! The case `soak`: a long, steady load on a fixed set of names. It shows whether memory, disk
 //! usage and latency level off.
 
+mod disk;
 mod traffic;
 mod watches;
 
 use std::ops::Range;
-use std::os::unix::fs::MetadataExt;
-use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
 use futures::future::try_join_all;
 use pi_dev::{Cluster, Role};
+use tokio::time::Instant;
 
 use self::traffic::{Traffic, WRITE_SHARE};
 use super::generate::{Window, open_loop};
@@ -30,6 +30,8 @@ const SNAPSHOT_EVERY_DEFAULT: u64 = 200_000;
 const SNAPSHOTS: u64 = 6;
 /// A figure counts as growing if the last third exceeds the middle third by this factor.
 const GROWING: f64 = 1.1;
+/// How often the nodes are inspected for one sample.
+const POLLS: u32 = 12;
 
 /// `run`, with more frequent snapshots if the default would yield too few.
 pub fn with_snapshots(run: &Run) -> Result<Run> {
@@ -76,10 +78,11 @@ async fn soak(subject: &Subject, run: &Run) -> Result<Round> {
     let mut failures = 0;
     for number in 1..=count {
         let window = Window::new(Duration::ZERO, interval);
-        let (tally, cpu, ()) = tokio::try_join!(
+        let (tally, cpu, (), disks) = tokio::try_join!(
             open_loop(window, rate.into(), |_| Arc::clone(&traffic).next()),
             Cpu::during(cluster, window),
             snapshots.count(cluster, window),
+            async { Ok(disk::measure(cluster, window).await) },
         )?;
         let minute = rounded(minutes * f64::from(number) / f64::from(count));
         round.require_success(&format!("minute {minute}"), &tally);
@@ -88,7 +91,8 @@ async fn soak(subject: &Subject, run: &Run) -> Result<Round> {
         }
         failures += tally.failed();
 
-        let mut sample = resources(cluster)?;
+        let mut sample = memory(cluster)?;
+        sample.extend(disks);
         sample.push(Figure::new("p50 ms", tally.latency_ms(0.5)));
         sample.push(Figure::new("p99 ms", tally.latency_ms(0.99)));
         sample.push(Figure::new("servers' cores", cpu.servers()));
@@ -119,42 +123,49 @@ async fn soak(subject: &Subject, run: &Run) -> Result<Round> {
 struct Figure {
     name: String,
     value: f64,
-    /// False for the audit trail, which grows until it reaches `audit.keep_bytes`.
-    levels_off: bool,
+    trend: Trend,
 }
 
 impl Figure {
     fn new(name: impl Into<String>, value: f64) -> Self {
-        Self { name: name.into(), value, levels_off: true }
+        Self { name: name.into(), value, trend: Trend::Mean }
     }
 }
 
-/// Memory and disk usage of each server.
-fn resources(cluster: &Cluster) -> Result<Vec<Figure>> {
+/// What must level off in a figure.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Trend {
+    Mean,
+    Peak,
+    /// Nothing: the audit trail grows until it reaches `audit.keep_bytes`.
+    Grows,
+}
+
+impl Trend {
+    /// Combines the values of a span of time.
+    fn summarize(self, values: impl ExactSizeIterator<Item = f64>) -> f64 {
+        let count = values.len() as f64;
+        match self {
+            Self::Mean => values.sum::<f64>() / count,
+            Self::Peak | Self::Grows => values.fold(0.0, f64::max),
+        }
+    }
+}
+
+/// The memory of each server.
+fn memory(cluster: &Cluster) -> Result<Vec<Figure>> {
     let mut figures = Vec::new();
     for process in cluster.processes() {
         let is_node = process.role == Role::Region;
         let server = if is_node { format!("node {}", process.node) } else { "gateway".to_owned() };
         figures.push(Figure::new(format!("{server} memory MB"), meter::megabytes(process)?));
-        if is_node {
-            let data = process.dir.join("data");
-            let audit = data.join("audit");
-            figures.push(Figure::new(format!("{server} data MB"), disk_megabytes(&data, &audit)));
-            let trail = Figure::new(format!("{server} audit MB"), disk_megabytes(&audit, &data));
-            figures.push(Figure { levels_off: false, ..trail });
-        }
     }
     Ok(figures)
 }
 
-/// The disk space of the files below `path`, without those below `except`. It includes reserved
-/// space. A file that its server deletes meanwhile counts as empty.
-fn disk_megabytes(path: &Path, except: &Path) -> f64 {
-    let Ok(entries) = std::fs::read_dir(path) else {
-        return path.metadata().map_or(0.0, |file| file.blocks() as f64 * 512.0 / 1e6);
-    };
-    let paths = entries.flatten().map(|entry| entry.path()).filter(|path| path != except);
-    paths.map(|path| disk_megabytes(&path, except)).sum()
+/// The times at which the nodes are inspected during `window`. The last one is its end.
+fn polls(window: Window) -> impl Iterator<Item = Instant> {
+    (1..=POLLS).map(move |poll| window.begin + (window.end - window.begin) * poll / POLLS)
 }
 
 /// Counts the snapshots of the first node.
@@ -168,9 +179,8 @@ impl Snapshots {
     /// Polls the node several times during `window`. A missed poll is harmless, because a run has
     /// few snapshots.
     async fn count(&mut self, cluster: &Cluster, window: Window) -> Result<()> {
-        const POLLS: u32 = 6;
-        for poll in 1..=POLLS {
-            tokio::time::sleep_until(window.begin + (window.end - window.begin) * poll / POLLS).await;
+        for at in polls(window) {
+            tokio::time::sleep_until(at).await;
             if let Ok(status) = cluster.node_status(REGION, 1).await {
                 self.taken += u64::from(status.snapshot_index > self.index);
                 self.index = status.snapshot_index;
@@ -180,21 +190,20 @@ impl Snapshots {
     }
 }
 
-/// Adds each figure's mean in the middle and the last third. The first third is the warmup: a
+/// Adds each figure's value in the middle and the last third. The first third is the warmup: a
 /// region remembers requests for ten minutes.
 fn compare_thirds(samples: &[Vec<Figure>], round: &mut Round) {
     let third = samples.len() / 3;
     let last_begins = samples.len() - third;
-    for (index, Figure { name, levels_off, .. }) in samples[0].iter().enumerate() {
-        let mean = |range: Range<usize>| {
-            samples[range].iter().map(|sample| sample[index].value).sum::<f64>() / third as f64
-        };
-        let middle = mean(last_begins - third..last_begins);
-        let last = mean(last_begins..samples.len());
+    for (index, Figure { name, trend, .. }) in samples[0].iter().enumerate() {
+        let during =
+            |range: Range<usize>| trend.summarize(samples[range].iter().map(|sample| sample[index].value));
+        let middle = during(last_begins - third..last_begins);
+        let last = during(last_begins..samples.len());
 
         round.add(format!("{name}, middle third"), middle);
         round.add(format!("{name}, last third"), last);
-        if *levels_off && last > middle * GROWING {
+        if *trend != Trend::Grows && last > middle * GROWING {
             round.remark(format!("GROWING: {name} rose by {:.0} %", (last / middle - 1.0) * 100.0));
         }
     }
@@ -211,8 +220,11 @@ mod tests {
     fn only_growth_after_the_first_third_is_reported() {
         let sample = |minute: u8| {
             let minute = f64::from(minute);
-            let audit = Figure { levels_off: false, ..Figure::new("audit", minute) };
-            vec![Figure::new("cache", minute.min(2.0)), Figure::new("leak", minute), audit]
+            let audit = Figure { trend: Trend::Grows, ..Figure::new("audit", minute) };
+            let cycle =
+                Figure { trend: Trend::Peak, ..Figure::new("cycle", if minute == 4.0 { 1.0 } else { 9.0 }) };
+            let peak = Figure { trend: Trend::Peak, ..Figure::new("peak", minute) };
+            vec![Figure::new("cache", minute.min(2.0)), Figure::new("leak", minute), audit, cycle, peak]
         };
         let mut round = Round::default();
         compare_thirds(&(1..=7).map(sample).collect::<Vec<_>>(), &mut round);
@@ -221,7 +233,10 @@ mod tests {
         table.add(0, round);
         let text = table.to_string();
         assert!(text.contains("| leak, middle third | 4.50 |\n| leak, last third | 6.50 |"), "{text}");
-        assert!(text.ends_with("|\n\npi: GROWING: leak rose by 44 %"), "{text}");
+        assert!(
+            text.ends_with("|\n\npi: GROWING: leak rose by 44 %\npi: GROWING: peak rose by 40 %"),
+            "{text}"
+        );
     }
 
     #[test]
@@ -235,16 +250,5 @@ mod tests {
         assert_eq!(settings("pi-bench --rate 1000").unwrap(), "");
         assert_eq!(settings("pi-bench --region-set raft.snapshot_every=7").unwrap(), "raft.snapshot_every=7");
         assert_eq!(settings("pi-bench --minutes 0"), None);
-    }
-
-    #[test]
-    fn disk_usage_leaves_out_the_excepted_directory() {
-        let dir = tempfile::tempdir().unwrap();
-        let audit = dir.path().join("audit");
-        std::fs::create_dir(&audit).unwrap();
-        std::fs::write(audit.join("segment"), vec![1; 2_000_000]).unwrap();
-        std::fs::write(dir.path().join("table"), vec![1; 1_000_000]).unwrap();
-        assert_eq!(disk_megabytes(dir.path(), &audit).round(), 1.0);
-        assert_eq!(disk_megabytes(&audit, dir.path()).round(), 2.0);
     }
 }
