@@ -2,18 +2,16 @@
 
 use std::ops::Range;
 use std::path::PathBuf;
-use std::process::{Command, Stdio};
 
 use pi_raft::store::Store;
 use rocksdb::DB;
 
+use super::crash::{CHILD_DIR, run_until};
 use super::fixture::{Dir, try_open};
 use crate::conformance::{commit, puts, read, record_of};
-use crate::failpoint::CRASH_AT;
 use crate::position::log_id;
 use crate::rocks::{Options, RocksStore};
 
-const CHILD_DIR: &str = "PI_STORAGE_CLEANING_DIR";
 const RECORD_BYTES: u64 = 1_000;
 /// The records of one file.
 const PER_FILE: u64 = 50;
@@ -22,11 +20,11 @@ fn open_with_small_files(dir: &Dir) -> RocksStore {
     dir.open_with(&Options { log_memtable_bytes: 64 << 10, ..Options::default() })
 }
 
-/// Appends and applies records, and writes them to files.
-fn fill(store: &RocksStore, term: u64, indexes: Range<u64>) {
+/// Appends records of term 1, and writes them to files.
+fn fill(store: &RocksStore, indexes: Range<u64>) {
     for first in indexes.step_by(PER_FILE as usize) {
         let records: Vec<_> =
-            (first..first + PER_FILE).map(|index| record_of(term, index, RECORD_BYTES as usize)).collect();
+            (first..first + PER_FILE).map(|index| record_of(1, index, RECORD_BYTES as usize)).collect();
         store.append(&records).unwrap();
         store.settle();
     }
@@ -57,7 +55,7 @@ fn the_log_shrinks_to_the_kept_records_after_each_snapshot() {
     let dir = Dir::formatted();
     let store = open_with_small_files(&dir);
     for end in [500, 1_000, 1_500, 2_000] {
-        fill(&store, 1, end - 500..end);
+        fill(&store, end - 500..end);
         assert!(stored_records(&store) >= 500);
 
         snapshot(&store, end - 1, end - 76);
@@ -74,7 +72,7 @@ fn the_log_shrinks_to_the_kept_records_after_each_snapshot() {
 fn a_file_stays_until_its_last_record_is_purged() {
     let dir = Dir::formatted();
     let store = open_with_small_files(&dir);
-    fill(&store, 1, 0..3 * PER_FILE);
+    fill(&store, 0..3 * PER_FILE);
 
     snapshot(&store, 2 * PER_FILE, 2 * PER_FILE - 2);
     assert_eq!(stored_records(&store) / PER_FILE, 2, "only the first of three files is deleted");
@@ -86,7 +84,7 @@ fn a_file_stays_until_its_last_record_is_purged() {
 fn a_purge_is_synced_if_it_deletes_files() {
     let dir = Dir::formatted();
     let store = open_with_small_files(&dir);
-    fill(&store, 1, 0..2 * PER_FILE);
+    fill(&store, 0..2 * PER_FILE);
     commit(&store, PER_FILE, &puts(&["a"], "1"));
 
     let syncs = store.wal_syncs();
@@ -114,7 +112,7 @@ fn a_log_with_files_in_several_levels_is_cleaned_too() {
     drop(store);
     let store = open_with_small_files(&dir);
     assert_log(&store, 200..500);
-    fill(&store, 1, 500..700);
+    fill(&store, 500..700);
     snapshot(&store, 699, 649);
     assert!(stored_records(&store) < 3 * PER_FILE);
 
@@ -127,7 +125,7 @@ fn a_log_with_files_in_several_levels_is_cleaned_too() {
 fn a_cleaned_log_survives_universal_compaction() {
     let dir = Dir::formatted();
     let store = open_with_small_files(&dir);
-    fill(&store, 1, 0..500);
+    fill(&store, 0..500);
     snapshot(&store, 499, 324);
     drop(store);
 
@@ -178,16 +176,9 @@ fn purging_child() {
 fn a_kill_while_files_are_deleted_leaves_the_kept_records() {
     for (step, log_files) in [("clean.before", 4), ("clean.deleted", 2)] {
         let dir = Dir::formatted();
-        fill(&open_with_small_files(&dir), 1, 0..200);
+        fill(&open_with_small_files(&dir), 0..200);
         let child = dir.copy();
-        let status = Command::new(std::env::current_exe().unwrap())
-            .args(["--exact", "tests::cleaning::purging_child", "--ignored", "--test-threads=1"])
-            .env(CHILD_DIR, child.path())
-            .env(CRASH_AT, step)
-            .stdout(Stdio::null())
-            .stderr(Stdio::null())
-            .status()
-            .unwrap();
+        let status = run_until("tests::cleaning::purging_child", child.path(), step).status;
         assert_eq!(status.code(), None, "the child did not abort at {step}");
 
         let is_of_log = |file: &PathBuf| file.metadata().unwrap().len() > PER_FILE * RECORD_BYTES;

@@ -7,7 +7,7 @@
 use std::fmt::Write as _;
 use std::io::Write as _;
 use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
+use std::process::{Command, Output};
 
 use pi_raft::store::Store;
 use pi_raft::types::Vote;
@@ -19,7 +19,7 @@ use crate::memory::MemoryStore;
 use crate::position::log_id;
 use crate::rocks::RocksStore;
 
-const CHILD_DIR: &str = "PI_STORAGE_CRASH_DIR";
+pub(super) const CHILD_DIR: &str = "PI_STORAGE_CRASH_DIR";
 
 /// Reports to the parent that a call returned, so its effect must survive.
 fn acknowledge(what: &str) {
@@ -76,15 +76,19 @@ impl Outcome {
     }
 }
 
-/// Runs the child on `dir` until it aborts at `step`.
-fn run_child(dir: &Path, step: &str) -> Outcome {
-    let output = Command::new(std::env::current_exe().unwrap())
-        .args(["--exact", "tests::crash::child", "--ignored", "--nocapture", "--test-threads=1"])
+/// Runs the ignored test `name` on `dir` in a process of its own, which aborts at `step`.
+pub(super) fn run_until(name: &str, dir: &Path, step: &str) -> Output {
+    Command::new(std::env::current_exe().unwrap())
+        .args(["--exact", name, "--ignored", "--nocapture", "--test-threads=1"])
         .env(CHILD_DIR, dir)
         .env(CRASH_AT, step)
-        .stderr(Stdio::null())
         .output()
-        .unwrap();
+        .unwrap()
+}
+
+/// Runs the child on `dir` until it aborts at `step`.
+fn run_child(dir: &Path, step: &str) -> Outcome {
+    let output = run_until("tests::crash::child", dir, step);
     let stdout = String::from_utf8_lossy(&output.stdout);
     let acknowledged =
         stdout.lines().filter_map(|line| line.split_once("ack ")).map(|(_, what)| what.to_owned());
@@ -220,14 +224,7 @@ fn formatting_child() {
 fn an_interrupted_format_cannot_be_opened_but_can_be_repeated() {
     for step in ["format.begun", "format.filled", "format.marked"] {
         let dir = tempfile::tempdir().unwrap();
-        let status = Command::new(std::env::current_exe().unwrap())
-            .args(["--exact", "tests::crash::formatting_child", "--ignored", "--test-threads=1"])
-            .env(CHILD_DIR, dir.path())
-            .env(CRASH_AT, step)
-            .stdout(Stdio::null())
-            .stderr(Stdio::null())
-            .status()
-            .unwrap();
+        let status = run_until("tests::crash::formatting_child", dir.path(), step).status;
         assert!(!status.success(), "{step}");
         let whole = step == "format.marked";
         assert_eq!(try_open(dir.path()).is_ok(), whole, "{step}");

@@ -16,42 +16,15 @@ use crate::rocks::RocksStore;
 /// One call. Positions are drawn from a small range, so that many are refused.
 #[derive(Clone, Debug)]
 enum Call {
-    Append {
-        term: u64,
-        ahead: u64,
-        count: u64,
-        bytes: usize,
-    },
-    Truncate {
-        at: Option<(u64, u64)>,
-    },
-    Purge {
-        term: u64,
-        index: u64,
-    },
-    Read {
-        from: u64,
-        count: u64,
-        bytes_max: usize,
-    },
-    Vote {
-        term: u64,
-        node: u64,
-        committed: bool,
-    },
-    Commit {
-        term: u64,
-        ahead: u64,
-        keys: BTreeSet<u8>,
-        value: Option<u8>,
-    },
+    Append { term: u64, ahead: u64, count: u64, bytes: usize },
+    Truncate { at: Option<(u64, u64)> },
+    Purge { term: u64, index: u64 },
+    Read { from: u64, count: u64, bytes_max: usize },
+    Vote { term: u64, node: u64, committed: bool },
+    Commit { term: u64, ahead: u64, keys: BTreeSet<u8>, value: Option<u8> },
     Freeze,
     Publish,
-    Transfer {
-        term: u64,
-        ahead: u64,
-    },
-    /// Writes the log to a file, which a later purge can delete.
+    Transfer { term: u64, ahead: u64 },
     Settle,
     Reopen,
 }
@@ -165,6 +138,7 @@ fn compare(calls: &[Call]) {
         }
         let store = rocks.get_or_insert_with(|| dir.open());
         if let Call::Settle = call {
+            // Writes the log to a file, which a later purge can delete.
             store.settle();
         }
         let expected = answer(&memory, call, &mut memory_views);
