@@ -30,13 +30,14 @@ use proptest::test_runner::{Config, FileFailurePersistence, TestRunner};
 const NEWEST_FORMAT: u32 = pi_state::KEEPS_AN_OPERATOR;
 
 const COMMANDS_PER_HISTORY: usize = 1_000;
-const HISTORIES: u32 = 110;
+const HISTORIES: u32 = 140;
 /// The number of histories if `PI_TEST_QUICK` is set, for unoptimised builds.
 const HISTORIES_QUICK: u32 = 30;
 /// How many histories are added at a time while a required case is missing.
 const HISTORIES_EXTRA: u32 = 2;
-/// A required case that is missing after this many histories counts as unreachable.
-const HISTORIES_MAX: u32 = 300;
+/// A required case that is missing after this many histories counts as unreachable. The rarest
+/// occurs in 3 % of them. Even one in 1 % would be missed only once in 500 million runs.
+const HISTORIES_MAX: u32 = 2_000;
 const SHRINK_MS_MAX: u32 = 60_000;
 
 #[test]

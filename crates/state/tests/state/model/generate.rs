@@ -21,9 +21,10 @@ const LABELS: &[Pairs] = &[&[], &[("app", "shop")], &[("app", "bank"), ("tier", 
 const ANNOTATIONS: &[Pairs] = &[&[], &[("note", "seen")]];
 const MESSAGES: &[Name] = &["a", "b"];
 
-/// The weights that vary between histories.
+/// What varies between histories: the first log format, and the weights.
 #[derive(Clone, Copy, Debug)]
 struct Mix {
+    starts_in_newest_format: bool,
     secrets: u32,
     history: u32,
     pods: u32,
@@ -31,11 +32,13 @@ struct Mix {
     credentials: u32,
     seeds: u32,
     machines: u32,
-    /// The other senders weigh 7 together.
+    /// The senders without a field here weigh 7 together.
     intended_senders: u32,
+    restricted_senders: u32,
 }
 
 const BALANCED: Mix = Mix {
+    starts_in_newest_format: false,
     secrets: 40,
     history: 8,
     pods: 10,
@@ -44,6 +47,7 @@ const BALANCED: Mix = Mix {
     seeds: 6,
     machines: 4,
     intended_senders: 10,
+    restricted_senders: 0,
 };
 /// A feed overflows only in a history that consists mostly of its changes.
 const MOSTLY_SECRETS: Mix = Mix { secrets: 500, history: 100, intended_senders: 70, ..BALANCED };
@@ -58,16 +62,40 @@ const MOSTLY_OPERATIONS: Mix = Mix {
     seeds: 25,
     machines: 15,
     intended_senders: 30,
+    ..BALANCED
 };
-const MIXES: &[Mix] =
-    &[BALANCED, BALANCED, BALANCED, MOSTLY_SECRETS, MOSTLY_PODS, MOSTLY_OPERATIONS, MOSTLY_OPERATIONS];
+/// Older log formats have neither rollbacks nor restricted credentials.
+const ROLLBACKS_AND_RESTRICTIONS: Mix = Mix {
+    starts_in_newest_format: true,
+    secrets: 150,
+    history: 100,
+    credentials: 60,
+    seeds: 15,
+    intended_senders: 60,
+    restricted_senders: 8,
+    ..BALANCED
+};
+const MIXES: &[Mix] = &[
+    BALANCED,
+    BALANCED,
+    BALANCED,
+    MOSTLY_SECRETS,
+    MOSTLY_PODS,
+    MOSTLY_OPERATIONS,
+    MOSTLY_OPERATIONS,
+    ROLLBACKS_AND_RESTRICTIONS,
+    ROLLBACKS_AND_RESTRICTIONS,
+];
 
 pub fn history() -> impl Strategy<Value = History> {
-    let format = prop_oneof![4 => 0..CLOCKS_MAY_GO_BACK, 2 => CLOCKS_MAY_GO_BACK..=NEWEST_FORMAT];
-    let mix = select(MIXES).no_shrink();
+    select(MIXES).no_shrink().prop_flat_map(history_with)
+}
+
+fn history_with(mix: Mix) -> impl Strategy<Value = History> {
+    let format = prop_oneof![4 => 0..CLOCKS_MAY_GO_BACK, 2 => CLOCKS_MAY_GO_BACK..=NEWEST_FORMAT]
+        .prop_map(move |format| if mix.starts_in_newest_format { NEWEST_FORMAT } else { format });
     // The flag starts as true and shrinks to false, so shrinking removes entries one by one.
-    let entries = mix
-        .prop_flat_map(|mix| vec((prop::bool::weighted(1.0), entry(mix).no_shrink()), COMMANDS_PER_HISTORY));
+    let entries = vec((prop::bool::weighted(1.0), entry(mix).no_shrink()), COMMANDS_PER_HISTORY);
     let batch_sizes = vec(1..60_usize, 32).no_shrink();
 
     (format.no_shrink(), entries, batch_sizes).prop_map(|(format, entries, batch_sizes)| {
@@ -278,8 +306,10 @@ fn region_step() -> BoxedStrategy<Step> {
 
 fn sender(mix: Mix) -> impl Strategy<Value = Sender> {
     let principal = || select(&PRINCIPALS);
+    let restricted = Sender::Credential { holder: Holder::Restricted, principal: Guess::Right };
     prop_oneof![
         mix.intended_senders => principal().prop_map(|principal| Sender::Intended { principal }),
+        mix.restricted_senders => Just(restricted),
         5 => (holder(), guess()).prop_map(|(holder, principal)| Sender::Credential { holder, principal }),
         1 => principal().prop_map(|principal| Sender::Insecure { principal }),
         1 => principal().prop_map(|principal| Sender::Node { principal }),
