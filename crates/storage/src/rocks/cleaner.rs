@@ -76,7 +76,8 @@ fn can_delete(files: &[LiveFile], purged: u64) -> bool {
     below_level_0().all(|file| file.level == LAST_LEVEL) && below_level_0().any(is_purged)
 }
 
-fn delete(database: &Database, purged: u64) -> Result<()> {
+/// Deletes the files whose records end at or before the index `purged`.
+pub(super) fn delete(database: &Database, purged: u64) -> Result<()> {
     // The purge must be durable first. Otherwise a power cut would leave a log without its start.
     database.sync()?;
 

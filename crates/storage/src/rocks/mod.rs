@@ -174,6 +174,11 @@ impl RocksStore {
         self.database.setup.db.get_ticker_count(rocksdb::statistics::Ticker::WalFileSynced)
     }
 
+    /// Does the work of the cleaner's thread, without a purge.
+    pub(crate) fn delete_log_files(&self, purged: u64) -> Result<()> {
+        cleaner::delete(&self.database, purged)
+    }
+
     /// Waits until the files of purged records are deleted.
     pub(crate) fn wait_for_cleaner(&self) {
         self.log.wait_for_cleaner();

@@ -93,6 +93,20 @@ fn a_purge_is_synced_if_it_deletes_files() {
     assert!(store.wal_syncs() > syncs);
 }
 
+/// Shows that the sync comes before the deletion.
+#[test]
+fn no_file_is_deleted_if_the_sync_fails() {
+    let dir = Dir::formatted();
+    let store = open_with_small_files(&dir);
+    fill(&store, 0..3 * PER_FILE);
+    store.delete_log_files(PER_FILE).unwrap();
+    assert_eq!(stored_records(&store) / PER_FILE, 2);
+
+    store.fail_next_writes();
+    store.delete_log_files(2 * PER_FILE).unwrap_err();
+    assert_eq!(stored_records(&store) / PER_FILE, 2);
+}
+
 /// Earlier releases leave the log's files in several levels. Here the deeper file has records that
 /// a file in level 5 deletes, and only the latter ends within the purged records.
 #[test]
