@@ -268,7 +268,8 @@ mod tests {
         for text in ["", "00", &"zz".repeat(32), &"0".repeat(65)] {
             std::fs::write(&path, text).unwrap();
             std::fs::set_permissions(&path, PermissionsExt::from_mode(0o600)).unwrap();
-            let error = refused();
+            // The directory's name is random, and may contain "zz".
+            let error = refused().replace(path.to_str().unwrap(), "");
             assert!(error.contains("64 hexadecimal digits") && !error.contains("zz"), "{error}");
         }
         std::fs::write(&path, "ab".repeat(32)).unwrap();
