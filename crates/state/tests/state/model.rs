@@ -36,7 +36,8 @@ const HISTORIES_QUICK: u32 = 30;
 /// How many histories are added at a time while a required case is missing.
 const HISTORIES_EXTRA: u32 = 2;
 /// A required case that is missing after this many histories counts as unreachable. The rarest
-/// occurs in 3 % of them. Even one in 1 % would be missed only once in 500 million runs.
+/// case occurs in 3 % of all histories. A case that occurs in 1 % would be missed once in 500
+/// million runs.
 const HISTORIES_MAX: u32 = 2_000;
 const SHRINK_MS_MAX: u32 = 60_000;
 
