@@ -1,8 +1,9 @@
 //! The command line of `pi-bench`, and of the load process it starts.
 
-use std::path::PathBuf;
+use std::fs::File;
+use std::path::{Path, PathBuf};
 
-use anyhow::Result;
+use anyhow::{Context, Result};
 use clap::{Args, Parser, Subcommand, ValueEnum};
 use pi_runtime::config::key_value;
 use serde::{Deserialize, Serialize};
@@ -73,7 +74,7 @@ pub struct Run {
     /// Where the fresh data directory is made. Default: beside this program.
     #[arg(long, value_name = "DIR")]
     pub dir: Option<PathBuf>,
-    /// Keeps the data directory.
+    /// Keeps the data directory. It is always kept after an error or an interruption.
     #[arg(long)]
     pub keep: bool,
     /// A setting for every region node, as in `pi-region --set KEY=VALUE`; repeat for several.
@@ -106,6 +107,19 @@ impl Run {
         Ok(operations.flat_map(with_clients).collect())
     }
 
+    /// Checks the paths that are first used minutes into a run.
+    pub fn check_paths(&self) -> Result<()> {
+        for path in self.json.iter().chain(&self.chart) {
+            check_writable(path).with_context(|| format!("cannot write {}", path.display()))?;
+        }
+        if let Some(dir) = &self.build {
+            for name in ["pi-region", "pi-gateway"] {
+                anyhow::ensure!(dir.join(name).is_file(), "--build {} has no program {name}", dir.display());
+            }
+        }
+        Ok(())
+    }
+
     /// The peers that are measured under load.
     pub fn load_peers(&self) -> Vec<Kind> {
         let has_load = self.cases.iter().any(|case| case.operation().is_some());
@@ -134,6 +148,18 @@ impl Run {
             .filter(is_selected)
             .collect()
     }
+}
+
+/// Checks that `path` can be written, without changing or creating it.
+fn check_writable(path: &Path) -> std::io::Result<()> {
+    if !path.exists() {
+        let dir = path.parent().filter(|dir| !dir.as_os_str().is_empty());
+        tempfile::tempfile_in(dir.unwrap_or(Path::new(".")))?;
+    } else if path.is_file() || path.is_dir() {
+        // Not a pipe, whose reader would take the close for the end of the output.
+        File::options().write(true).open(path)?;
+    }
+    Ok(())
 }
 
 /// The other side of a comparison.

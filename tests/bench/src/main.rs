@@ -58,6 +58,8 @@ fn main() -> ExitCode {
 async fn benchmark(run: &Run) -> Result<ExitCode> {
     let mut stop = Signals::install()?;
     let loads = run.loads()?;
+    run.check_paths()?;
+    scenarios::check(run)?;
     let programs = Programs::find_or_install(&[run.load_peers(), run.failover_peers()].concat())?;
     let versions = programs.versions()?;
     let base = match &run.dir {

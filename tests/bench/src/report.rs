@@ -117,7 +117,7 @@ impl Round {
         }
         let _ = write!(
             line,
-            "  load {:.0}  others {:.0} %",
+            "  load {:.0}  others {:.0} % of a core",
             m.load_cpu_seconds * 1e6 / m.operations as f64,
             self.foreign_cpu_seconds / m.seconds * 100.0
         );

@@ -27,6 +27,31 @@ fn figure(table: &Value, name: &str) -> f64 {
     found.unwrap_or_else(|| panic!("no figure {name:?} in {table}"))
 }
 
+#[test]
+fn bad_options_are_refused_before_anything_is_started_or_written() {
+    let dir = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
+    std::fs::write(dir.path().join("old.json"), "old").unwrap();
+    let table = [
+        ("--json none/report.json", "cannot write none/report.json: No such file"),
+        ("--json old.json --chart none/chart.svg", "cannot write none/chart.svg: No such file"),
+        ("--json new.json --chart .", "cannot write .: Is a directory"),
+        ("--against build --build none", "--build none has no program pi-region"),
+        ("--cases soak --minutes 0", "--minutes is 0, expected"),
+    ];
+
+    for (arguments, error) in table {
+        let mut bench = Command::new(env!("CARGO_BIN_EXE_pi-bench"));
+        bench.args(["--cases", "list", "--dir", "."]).args(arguments.split(' '));
+        let output = bench.current_dir(dir.path()).output().unwrap();
+
+        let stderr = String::from_utf8_lossy(&output.stderr);
+        assert_eq!(output.status.code(), Some(1), "{arguments}: {stderr}");
+        assert!(stderr.starts_with(&format!("error: {error}")), "{arguments}: {stderr}");
+    }
+    assert_eq!(std::fs::read_dir(dir.path()).unwrap().count(), 1);
+    assert_eq!(std::fs::read_to_string(dir.path().join("old.json")).unwrap(), "old");
+}
+
 /// One test, because concurrent runs would starve each other.
 #[test]
 fn every_case_runs_and_checks_its_answers() {

@@ -62,6 +62,14 @@ struct Subject {
     programs: PathBuf,
 }
 
+/// Checks the options whose limits depend on the cases.
+pub fn check(run: &Run) -> Result<()> {
+    if run.cases.contains(&Case::Soak) {
+        soak::with_snapshots(run)?;
+    }
+    Ok(())
+}
+
 /// Measures the cases of this module that `run` names. After an error, the caller stops the
 /// clusters in `dir`.
 pub async fn measure(run: &Run, dir: &Path) -> Result<Vec<Table>> {
