@@ -10,6 +10,7 @@ use pi_client::KeyFile;
 pub use pi_client::config::Config;
 use pi_client::config::is_key_file;
 use pi_client::settings::{Options, Settings, Side};
+use pi_runtime::files;
 
 use crate::args::GlobalArgs;
 use crate::failure::{Failure, Result};
@@ -100,7 +101,7 @@ pub(crate) fn store(path: &Path, file: &ConfigFile) -> Result {
 
     // Replace the target of a symlink, not the symlink.
     let path = &path.canonicalize().unwrap_or_else(|_| path.to_owned());
-    let directory = path.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."));
+    let directory = files::parent_dir(path);
     std::fs::DirBuilder::new().recursive(true).mode(0o700).create(directory).map_err(failed)?;
     let mut partial = Partial::create(path).map_err(failed)?;
     partial.file.write_all(text.as_bytes()).and_then(|()| partial.persist()).map_err(failed)

@@ -121,6 +121,11 @@ pub fn sync_dir(dir: &Path) -> io::Result<()> {
     File::open(dir)?.sync_all()
 }
 
+/// The directory that contains `path`. For a bare file name, that is `.`.
+pub fn parent_dir(path: &Path) -> &Path {
+    path.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."))
+}
+
 /// Makes the name of a file durable after it was created or renamed.
 ///
 /// Does nothing in a directory that this user may write but not read, or on a file system that
@@ -128,8 +133,7 @@ pub fn sync_dir(dir: &Path) -> io::Result<()> {
 pub fn sync_parent(path: &Path) -> io::Result<()> {
     use io::ErrorKind::{InvalidInput, PermissionDenied, Unsupported};
 
-    let parent = path.parent().filter(|parent| !parent.as_os_str().is_empty());
-    match sync_dir(parent.unwrap_or(Path::new("."))) {
+    match sync_dir(parent_dir(path)) {
         Err(error) if matches!(error.kind(), PermissionDenied | InvalidInput | Unsupported) => Ok(()),
         synced => synced,
     }

@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context, Result};
 use clap::{Args, Parser, Subcommand, ValueEnum};
 use pi_runtime::config::key_value;
+use pi_runtime::files;
 use serde::{Deserialize, Serialize};
 
 use crate::peers::Kind;
@@ -153,8 +154,7 @@ impl Run {
 /// Checks that `path` can be written, without changing or creating it.
 fn check_writable(path: &Path) -> std::io::Result<()> {
     if !path.exists() {
-        let dir = path.parent().filter(|dir| !dir.as_os_str().is_empty());
-        tempfile::tempfile_in(dir.unwrap_or(Path::new(".")))?;
+        tempfile::tempfile_in(files::parent_dir(path))?;
     } else if path.is_file() || path.is_dir() {
         // Not a pipe, whose reader would take the close for the end of the output.
         File::options().write(true).open(path)?;

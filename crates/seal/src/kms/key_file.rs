@@ -96,7 +96,7 @@ pub fn create_key_file(path: &Path) -> Result<String, super::Error> {
     files::create_key(path, text.as_bytes()).map_err(Error::File)?;
     // `create_key` accepts a directory that it cannot sync. Payloads depend on this file, so here
     // that is an error.
-    let directory = path.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."));
+    let directory = files::parent_dir(path);
     files::sync_dir(directory).map_err(files::Error::io(path, "create")).map_err(Error::File)?;
     Ok(key_id(&key))
 }
