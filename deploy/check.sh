@@ -66,7 +66,7 @@ check_kubernetes() {
             { python3 -m venv "$kept" && timeout 180 "$python" -m pip install --quiet kubernetes-validate PyYAML; } >/dev/null 2>&1 ||
             { echo "SKIPPED $part: kubernetes-validate is not installed, and PyPI is unreachable"; return; }
     fi
-    "$python" "$here/kubernetes/validate.py" "$here"/kubernetes/*.yaml || fail "see above"
+    "$python" "$here/kubernetes/validate.py" "$here"/kubernetes/*.yaml "$here"/kubernetes/once/*.yaml || fail "see above"
     if command -v kubectl >/dev/null; then
         kubectl kustomize "$here/kubernetes" >"$work/built.yaml" || fail "kubectl kustomize failed"
         "$python" "$here/kubernetes/validate.py" "$work/built.yaml" || fail "see above"

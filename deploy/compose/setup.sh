@@ -53,6 +53,7 @@ if [ -e /cluster/made ] && ! has_data; then
     echo "error: ./cluster belongs to an existing stack, but all volumes of this project are empty." >&2
     echo "A stack of release 0.1.0 has its volumes under another project name. To use them: sh upgrade.sh" >&2
     echo "If you deleted the volumes on purpose, empty ./cluster to create a new stack." >&2
+    echo "Keep a copy of ./cluster/seal first: no backup can be read without it." >&2
     exit 1
 fi
 

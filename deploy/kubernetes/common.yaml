@@ -1,10 +1,31 @@
-# The namespace, and how servers get their keys.
-apiVersion: v1
-kind: Namespace
+# What protects the namespace, and how servers get their keys.
+#
+# Deleting the namespace pi deletes the nodes' volumes and the seal key. It is therefore not part of
+# the kustomization (once/namespace.yaml), and Kubernetes refuses to delete it while the following
+# object exists. That also stops a GitOps tool from pruning the namespace, which the manifests of
+# releases up to 0.3.0 contained.
+#
+# The webhook has no server, so it always refuses. A ValidatingAdmissionPolicy would need Kubernetes
+# 1.30, and takes effect too late for a tool that prunes immediately after it applies.
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingWebhookConfiguration
 metadata:
-  name: pi
-  labels:
-    pod-security.kubernetes.io/enforce: restricted
+  name: pi-keep-namespace
+  annotations:
+    # Argo CD prunes before it applies the objects of the same wave.
+    argocd.argoproj.io/sync-wave: "-1"
+webhooks:
+  # Kubernetes' error shows this name and that of the service.
+  - name: namespace-has-the-volumes-and-the-seal-key.secrets.pi
+    clientConfig:
+      service: {namespace: pi, name: first-delete-validatingwebhookconfiguration-pi-keep-namespace}
+    rules:
+      - {apiGroups: [""], apiVersions: [v1], resources: [namespaces], operations: [DELETE]}
+    namespaceSelector:
+      matchLabels: {kubernetes.io/metadata.name: pi}
+    failurePolicy: Fail
+    sideEffects: None
+    admissionReviewVersions: [v1]
 ---
 apiVersion: v1
 kind: ConfigMap

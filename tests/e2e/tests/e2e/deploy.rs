@@ -3,6 +3,8 @@
 use std::path::PathBuf;
 use std::process::{Command, Stdio};
 
+use pi_e2e::{ControlPlane, eventually};
+
 fn root() -> PathBuf {
     let package = std::env::var_os("CARGO_MANIFEST_DIR").expect("cargo sets it");
     PathBuf::from(package).join("../..")
@@ -50,4 +52,23 @@ fn units_manifests_and_the_compose_stack_pass_their_checks() {
     println!("{printed}");
     pi_test_report::forward_skips(&printed);
     assert!(output.status.success(), "{printed}{}", String::from_utf8_lossy(&output.stderr));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn neither_deleting_nor_pruning_the_manifests_deletes_the_namespace_with_the_data() {
+    let Some(kube) = ControlPlane::shared_or_skip().await else { return };
+    let manifests = root().join("deploy/kubernetes").display().to_string();
+    let succeeds = async |args: &[&str]| {
+        let ran = kube.kubectl(args).await.unwrap();
+        assert_eq!(ran.code, 0, "{ran:?}");
+    };
+    succeeds(&["apply", "-f", &format!("{manifests}/once/namespace.yaml")]).await;
+    succeeds(&["apply", "-k", &manifests]).await;
+
+    let prune = ["delete", "namespace", "pi", "--dry-run=server"];
+    let is_refused = || async { kube.kubectl(&prune).await.unwrap().err.contains("seal-key").then_some(()) };
+    eventually("the namespace is protected", is_refused).await.unwrap();
+
+    succeeds(&["delete", "-k", &manifests]).await;
+    assert_eq!(kube.get("/api/v1/namespaces/pi").await.unwrap().unwrap()["status"]["phase"], "Active");
 }
