@@ -29,6 +29,10 @@ rules:
     # The service accounts in --service-accounts.
     resourceNames: [default]
     verbs: [get, list, watch, patch]
+  # Optional. Shows the users of a namespace why a Secret is not synced.
+  - apiGroups: [""]
+    resources: [events]
+    verbs: [create]
 ---
 # Lets the sync see a new namespace immediately.
 apiVersion: rbac.authorization.k8s.io/v1

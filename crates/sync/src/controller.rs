@@ -4,6 +4,7 @@
 //! an object in Kubernetes for each unit of work, and a copy may not exist yet.
 
 mod cache;
+mod events;
 mod observe;
 mod queue;
 mod reconcile;
@@ -12,6 +13,7 @@ use std::cell::RefCell;
 use std::collections::BTreeSet;
 
 use self::cache::Cache;
+use self::events::Events;
 use self::queue::{Key, Kind, Queue};
 use crate::Options;
 use crate::kubernetes::Cluster;
@@ -27,6 +29,7 @@ pub struct Controller<'a> {
     report: &'a Report<'a>,
     cache: RefCell<Cache>,
     queue: Queue,
+    events: Events,
 }
 
 impl<'a> Controller<'a> {
@@ -40,8 +43,8 @@ impl<'a> Controller<'a> {
         let selector =
             options.selector.as_ref().filter(|selector| !selector.is_everything()).map(ToString::to_string);
         let (queue, requests) = Queue::new();
-        let this =
-            Controller { options, selector, region, cluster, report, cache: RefCell::default(), queue };
+        let (cache, events) = Default::default();
+        let this = Controller { options, selector, region, cluster, report, cache, queue, events };
 
         let on_change = |source: &str, names: Option<&BTreeSet<String>>| this.source_changed(source, names);
         let work = async |key: Key| this.work_on(&key).await;
@@ -49,6 +52,7 @@ impl<'a> Controller<'a> {
             region.follow(&on_change),
             cluster.follow_credential(report),
             this.observe(),
+            this.send_events(),
             this.queue.run(requests, work),
         );
     }

@@ -14,6 +14,8 @@ const DELAY_MAX: Duration = Duration::from_secs(10);
 const REFUSALS_EVERY: Duration = Duration::from_millis(100);
 /// How many such retries may come without that interval after a quiet time.
 const REFUSALS_BURST: u32 = 20;
+/// A conflict is reported after this many failures in a row. Fewer are ordinary races.
+const LASTING_CONFLICT: u32 = 4;
 
 /// A failure of one object or one watch.
 #[derive(Debug, Clone, thiserror::Error)]
@@ -46,9 +48,14 @@ impl Fault {
         self.code() == Some(409)
     }
 
-    /// Whether a retry will probably fail until a person changes something.
+    /// Whether to report this failure of an object, which follows `earlier` ones.
+    pub fn is_reported_after(&self, earlier: u32) -> bool {
+        !self.is_conflict() || earlier >= LASTING_CONFLICT
+    }
+
+    /// Whether an early retry will probably fail too.
     fn is_refusal(&self) -> bool {
-        matches!(self.code(), Some(400 | 403 | 404 | 422))
+        matches!(self.code(), Some(400 | 403 | 404 | 422 | 429))
     }
 
     /// What all objects with this failure have in common. Omits causes that vary between attempts.
@@ -97,6 +104,13 @@ impl Throttle {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_conflict_is_reported_once_it_lasts_and_any_other_failure_immediately() {
+        let fault = |code| Fault::Answered { code, message: String::new() };
+        assert_eq!([0, 3, 4].map(|earlier| fault(409).is_reported_after(earlier)), [false, false, true]);
+        assert!(fault(403).is_reported_after(0));
+    }
 
     #[test]
     fn many_refusals_share_one_rate_and_outages_do_not() {

@@ -2,13 +2,14 @@
 
 mod connect;
 mod feed;
+mod pause;
 
 use std::cell::RefCell;
 use std::path::Path;
 use std::time::Duration;
 
-use k8s_openapi::api::core::v1::{Secret, ServiceAccount};
-use kube::api::{DeleteParams, ListParams, Patch, PatchParams, Preconditions};
+use k8s_openapi::api::core::v1::{Event, Secret, ServiceAccount};
+use kube::api::{DeleteParams, ListParams, Patch, PatchParams, PostParams, Preconditions};
 use kube::{Api, Client};
 use pi_runtime::proxy;
 use serde_json::Value;
@@ -17,6 +18,7 @@ use tokio::time::{sleep, timeout};
 
 use self::connect::{Connection, Origin};
 pub use self::feed::{Feed, Item, Update};
+use self::pause::Pause;
 use crate::Error;
 use crate::fault::{Fault, Throttle};
 use crate::plan::{Found, MANAGER};
@@ -43,12 +45,14 @@ pub struct Cluster {
     listings: Semaphore,
     watches: Semaphore,
     pub(crate) throttle: Throttle,
+    /// Work waits for it before it begins, so that it does not act on what it read before.
+    pub(crate) pause: Pause,
 }
 
 impl Cluster {
     /// Reads a kubeconfig, or else the pod's service account. Does not connect yet.
     pub async fn open(kubeconfig: Option<&Path>, proxies: proxy::Rules) -> Result<Cluster, Error> {
-        let origin = Origin { kubeconfig: kubeconfig.map(Path::to_owned), proxies };
+        let origin = Origin { kubeconfig: kubeconfig.map(Path::to_owned), proxies, pause: Pause::new() };
         Ok(Cluster::new(origin.connect().await?, Some(origin)))
     }
 
@@ -60,6 +64,7 @@ impl Cluster {
     fn new(connection: Connection, origin: Option<Origin>) -> Cluster {
         Cluster {
             connection: RefCell::new(connection),
+            pause: origin.as_ref().map_or_else(Pause::new, |origin| origin.pause.clone()),
             origin,
             reload: Notify::new(),
             listings: Semaphore::new(LISTINGS_MAX),
@@ -111,6 +116,22 @@ impl Cluster {
         self.send(self.api(namespace).patch(name, &params, &Patch::Apply(object))).await
     }
 
+    /// Asks whether Kubernetes would create this Secret if none had its name. Changes nothing.
+    pub(crate) async fn try_create_secret(&self, namespace: &str, object: Value) -> Result<(), Fault> {
+        let mut secret: Secret = serde_json::from_value(object).expect("the plan builds a valid Secret");
+        secret.metadata.resource_version = None;
+        let params = PostParams { dry_run: true, field_manager: Some(MANAGER.to_owned()) };
+        let api = self.api::<Secret>(namespace);
+        self.send(async {
+            match api.create(&params, &secret).await {
+                // Kubernetes checks the name last: after the role, the webhooks and the quota.
+                Err(kube::Error::Api(status)) if status.reason == "AlreadyExists" => Ok(()),
+                answer => answer.map(drop),
+            }
+        })
+        .await
+    }
+
     pub(crate) async fn patch_secret(
         &self,
         namespace: &str,
@@ -148,6 +169,10 @@ impl Cluster {
         patch: Value,
     ) -> Result<ServiceAccount, Fault> {
         self.send(self.api(namespace).patch(name, &merge_params(), &Patch::Merge(patch))).await
+    }
+
+    pub(crate) async fn create_event(&self, namespace: &str, event: &Event) -> Result<(), Fault> {
+        self.send(self.api::<Event>(namespace).create(&PostParams::default(), event)).await.map(drop)
     }
 
     pub(crate) fn client(&self) -> Client {

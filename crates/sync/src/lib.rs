@@ -8,7 +8,8 @@
 //!   seen, and is conditional on the object's resource version. The object therefore cannot hold
 //!   anything newer, however many syncs run and whichever of them are cut off.
 //! - **Invariant:** a Secret with another owner's labels is never changed.
-//! - **Invariant:** no line of output and no metric contains a payload, a token or a proxy's login.
+//! - **Invariant:** a copy is deleted only if the region that answers has or had its secret.
+//! - **Invariant:** no output, metric or Event contains a payload, a token or a proxy's login.
 
 mod controller;
 mod fault;

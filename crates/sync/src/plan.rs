@@ -1,22 +1,29 @@
-//! Decides who owns a Secret, and what copies and service accounts should look like. Does no I/O.
+//! Decides who owns a Secret, and what a copy should look like. Does no I/O.
 //!
-//! A copy's labels name its owner and its namespace in Pi, so the sync needs no storage.
+//! `step` decides what happens to a Secret, and `account` what happens to a service account. A
+//! copy's labels name its owner and its annotations its origin, so the sync needs no storage.
+
+mod account;
+mod found;
+mod step;
+#[cfg(test)]
+mod tests;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use k8s_openapi::ByteString;
-use k8s_openapi::api::core::v1::{Secret, ServiceAccount};
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::ManagedFieldsEntry;
 use pi_client::secrets::Secret as PiSecret;
 use pi_types::{PAYLOAD_KEY, SECRET_TYPE};
 use serde_json::{Value, json};
 use zeroize::Zeroizing;
 
+pub use self::account::Account;
+pub use self::found::{Found, handover_patch};
+pub use self::step::{Step, Write};
+
 /// The sync's field manager.
 pub const MANAGER: &str = "pi-sync";
-/// The field manager that Kubernetes recorded for release 0.2.0, which sent no name.
-const MANAGER_OF_0_2: &str = "unknown";
 
 // Labels. Release 0.2.0 set only the region and the namespace.
 const CLUSTER: &str = "secrets.pi/cluster";
@@ -24,17 +31,35 @@ const REGION: &str = "secrets.pi/region";
 const TENANT: &str = "secrets.pi/tenant";
 const NAMESPACE: &str = "secrets.pi/namespace";
 
-// Annotations.
+// Annotations. Releases up to 0.3.0 set neither the group nor the place.
 const UID: &str = "secrets.pi/uid";
 const GENERATION: &str = "secrets.pi/generation";
 const REVISION: &str = "secrets.pi/revision";
+/// `REGION:ID`, the Raft group that had the secret when the copy was written.
+const GROUP: &str = "secrets.pi/group";
+/// `NAMESPACE/NAME` in Kubernetes, where the sync wrote the copy. A duplicate is somewhere else.
+const PLACE: &str = "secrets.pi/place";
 /// `REGION:COUNT`, if the region had been restored when the copy was written.
 const RESTORES: &str = "secrets.pi/restores";
 /// The label selectors that chose the copy's namespace, separated by semicolons.
 const SELECTORS: &str = "secrets.pi/selectors";
 const SELECTORS_MAX: usize = 8;
-/// Where kubectl keeps a whole object, including its payload. The sync neither keeps nor sets it.
+/// Where kubectl keeps a whole object, including its payload.
 const LAST_APPLIED: &str = "kubectl.kubernetes.io/last-applied-configuration";
+
+/// The labels and annotations by which kubectl, Helm, Argo CD and Flux claim an object.
+const CLAIMS: [&str; 10] = [
+    LAST_APPLIED,
+    "applyset.kubernetes.io/part-of",
+    "app.kubernetes.io/instance",
+    "app.kubernetes.io/managed-by",
+    "meta.helm.sh/release-name",
+    "meta.helm.sh/release-namespace",
+    "argocd.argoproj.io/instance",
+    "argocd.argoproj.io/tracking-id",
+    "kustomize.toolkit.fluxcd.io/name",
+    "kustomize.toolkit.fluxcd.io/namespace",
+];
 
 /// A resource version that no Secret has. A write with it creates a Secret or fails.
 const NO_VERSION: &str = "1";
@@ -66,118 +91,46 @@ impl Original {
     pub fn new(metadata: PiSecret, payload: Zeroizing<Vec<u8>>) -> Original {
         Original { metadata, digest: blake3::hash(&payload), payload }
     }
-}
 
-/// What the sync remembers of a Secret in Kubernetes. It keeps only a digest of the payload.
-#[derive(Debug, Clone)]
-pub struct Found {
-    pub uid: String,
-    pub version: String,
-    pub is_pull_secret: bool,
-    pub is_immutable: bool,
-    /// The Secret has been deleted, and a finalizer still holds it.
-    pub is_deleted: bool,
-    digest: Option<blake3::Hash>,
-    labels: Map,
-    annotations: Map,
-    /// Labels of the owner that were removed while the sync watched.
-    removed_labels: Map,
-}
-
-impl From<Secret> for Found {
-    fn from(secret: Secret) -> Found {
-        let payload = secret.data.and_then(|mut data| data.remove(PAYLOAD_KEY));
-        let mut annotations = secret.metadata.annotations.unwrap_or_default();
-        annotations.remove(LAST_APPLIED);
-        Found {
-            uid: secret.metadata.uid.unwrap_or_default(),
-            version: secret.metadata.resource_version.unwrap_or_default(),
-            is_pull_secret: secret.type_.as_deref() == Some(SECRET_TYPE),
-            is_immutable: secret.immutable == Some(true),
-            is_deleted: secret.metadata.deletion_timestamp.is_some(),
-            digest: payload.map(|payload| blake3::hash(&Zeroizing::new(payload.0))),
-            labels: secret.metadata.labels.unwrap_or_default(),
-            annotations,
-            removed_labels: Map::new(),
-        }
+    /// Whether `text` contains a password of this secret, or any payload.
+    pub fn is_revealed_by(&self, text: &str) -> bool {
+        let mut texts = Map::from([(String::new(), text.to_owned())]);
+        !pi_types::docker_config::drop_revealing(&mut texts, &self.payload).is_empty()
     }
 }
 
-impl Found {
-    /// Keeps the owner of `before`, so that an edit which removes the labels is repaired too.
-    pub fn succeed(&mut self, before: &Found) {
-        for key in [CLUSTER, REGION, TENANT, NAMESPACE] {
-            if let Some(value) = before.claim(key)
-                && before.uid == self.uid
-                && !self.labels.contains_key(key)
-            {
-                self.removed_labels.insert(key.to_owned(), value.to_owned());
-            }
-        }
-    }
-
-    fn claim(&self, label: &str) -> Option<&str> {
-        self.labels.get(label).or_else(|| self.removed_labels.get(label)).map(String::as_str)
-    }
-
-    fn annotation(&self, key: &str) -> &str {
-        self.annotations.get(key).map_or("", String::as_str)
-    }
-
-    /// Whether this is a copy of that very secret, and not only of one with the same name.
-    pub fn is_copy_of(&self, original: &PiSecret) -> bool {
-        self.annotation(UID) == original.uid
-    }
-
-    pub fn has_payload_of(&self, original: &Original) -> bool {
-        self.digest == Some(original.digest)
-    }
-
-    fn selectors(&self) -> impl Iterator<Item = &str> {
-        self.annotation(SELECTORS).split(';').filter(|selector| !selector.is_empty())
-    }
-
-    /// Describes the labels of another owner.
-    pub fn origin(&self) -> String {
-        let parts = [("tenant", TENANT), ("cluster", CLUSTER), ("region", REGION), ("namespace", NAMESPACE)];
-        let parts = parts.iter().filter_map(|(word, label)| Some(format!("{word} {}", self.claim(label)?)));
-        parts.collect::<Vec<_>>().join(", ")
-    }
+/// What one read of a namespace in Pi has shown.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Listing {
+    /// The id of the Raft group that answered. A region that is formed again, restored or recovered
+    /// has a new one. A secret that is missing from the group that had it was therefore deleted.
+    pub group: String,
+    /// How often the region has been restored.
+    pub restores: u64,
+    /// The uid of each secret, by name.
+    pub uids: Map,
 }
 
-/// What the sync remembers of a service account.
-#[derive(Debug, Clone)]
-pub struct Account {
-    pub version: String,
-    pull_secrets: Vec<String>,
-    annotations: Map,
-}
-
-impl From<ServiceAccount> for Account {
-    fn from(account: ServiceAccount) -> Account {
-        Account {
-            version: account.metadata.resource_version.unwrap_or_default(),
-            pull_secrets: account
-                .image_pull_secrets
-                .into_iter()
-                .flatten()
-                .map(|secret| secret.name)
-                .collect(),
-            annotations: account.metadata.annotations.unwrap_or_default(),
-        }
-    }
+/// What the sync has learned about one Kubernetes namespace, and its objects do not show.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub struct Memory {
+    /// For each kind of copy that records no group: a group that had the secret of such a copy.
+    witnessed: BTreeSet<(Ownership, String)>,
+    /// The copies that this sync deleted, while an account may still name them.
+    pub deleted: BTreeSet<String>,
 }
 
 /// Whose a Secret is.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Ownership {
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Ownership {
+    /// It has this sync's labels. Another installation with the same names may have written it.
     Own,
     /// Release 0.2.0 copied it from this region and namespace. Its labels name no tenant.
     Legacy,
     /// A sync copied it from another cluster, region, tenant or namespace.
     OtherSync,
-    /// No sync made it.
-    Unmarked,
+    /// No sync created it. It may be a user's duplicate of a copy.
+    User,
 }
 
 /// How one Kubernetes namespace gets its secrets.
@@ -186,58 +139,86 @@ pub struct Plan<'a> {
     pub owner: &'a Owner,
     /// The namespace in Pi.
     pub source: &'a str,
+    pub listing: &'a Listing,
+    /// The namespace in Kubernetes.
+    pub namespace: &'a str,
     pub selector: Option<&'a str>,
-    /// How often the region has been restored.
-    pub restores: u64,
+    /// False in a namespace that the label selector does not match.
+    pub is_selected: bool,
+    /// `--keep`.
+    pub keep: bool,
+    /// `--adopt`.
+    pub adopt: bool,
 }
 
 impl Plan<'_> {
+    /// Whether the namespace should have a copy with this name.
+    pub fn wants(&self, name: &str) -> bool {
+        self.is_selected && self.listing.uids.contains_key(name)
+    }
+
+    /// Whether a Secret is this sync's copy of a secret that exists in Pi.
+    pub fn is_live_copy(&self, found: &Found) -> bool {
+        self.ownership(found) == Ownership::Own && self.is_listed(found)
+    }
+
     fn own_labels(&self) -> [(&'static str, &str); 4] {
         let Owner { cluster, region, tenant } = self.owner;
         [(CLUSTER, cluster), (REGION, region), (TENANT, tenant), (NAMESPACE, self.source)]
     }
 
-    pub fn ownership(&self, found: &Found) -> Ownership {
+    fn own_group(&self) -> String {
+        format!("{}:{}", self.owner.region, self.listing.group)
+    }
+
+    fn place_of(&self, name: &str) -> String {
+        format!("{}/{name}", self.namespace)
+    }
+
+    fn ownership(&self, found: &Found) -> Ownership {
         let labels = self.own_labels();
-        if labels.iter().any(|(key, own)| found.claim(key).is_some_and(|value| value != *own)) {
+        if labels.iter().any(|(key, own)| found.mark(key).is_some_and(|value| value != *own)) {
             Ownership::OtherSync
-        } else if labels.iter().all(|(key, _)| found.claim(key).is_some()) {
+        } else if found.mark(REGION).is_none() || found.mark(NAMESPACE).is_none() || self.is_duplicate(found)
+        {
+            Ownership::User
+        } else if labels.iter().all(|(key, _)| found.mark(key).is_some()) {
             Ownership::Own
-        } else if self.has_same_source(found) {
-            Ownership::Legacy
         } else {
-            Ownership::Unmarked
+            Ownership::Legacy
         }
     }
 
-    /// Whether a copy is from a region and a namespace with the same names, of any tenant.
-    pub fn has_same_source(&self, found: &Found) -> bool {
-        found.claim(REGION) == Some(&self.owner.region) && found.claim(NAMESPACE) == Some(self.source)
+    /// Whether Pi has this copy's very secret, and not only one with the same name.
+    fn is_listed(&self, found: &Found) -> bool {
+        self.listing.uids.get(&found.name).is_some_and(|uid| found.mark(UID) == Some(uid))
     }
 
-    /// Whether a copy comes from a later restore than the region that answers. The nodes from
-    /// before a restore can still form a majority, so their reads are linearizable and yet old.
-    pub fn is_from_later_restore(&self, found: &Found) -> bool {
-        let count = found.annotation(RESTORES).split_once(':').filter(|(of, _)| *of == self.owner.region);
-        count.and_then(|(_, count)| count.parse::<u64>().ok()).is_some_and(|count| count > self.restores)
+    /// Whether a user duplicated a copy, with its marks, to a place where the sync puts none.
+    fn is_duplicate(&self, found: &Found) -> bool {
+        let is_listed = self.is_listed(found);
+        match found.mark(PLACE) {
+            Some(place) => place != self.place_of(&found.name) && !(is_listed && self.is_selected),
+            None => !is_listed && self.listing.uids.values().any(|uid| found.mark(UID) == Some(uid)),
+        }
     }
 
-    /// The command that lets the sync overwrite a copy from a later restore.
-    pub fn how_to_accept_restore(namespace: &str, name: &str) -> String {
-        format!("kubectl annotate secret {name} -n {namespace} {RESTORES}-")
+    /// Whether the sync looks after a copy here. Outside its selection, a copy may belong to a sync
+    /// of the same tenant with another selector.
+    fn is_responsible_for(&self, found: &Found) -> bool {
+        self.is_selected || found.selectors().any(|selector| Some(selector) == self.selector)
     }
 
-    /// Whether this sync's label selector is a reason for the copy to exist.
-    pub fn was_selected(&self, found: &Found) -> bool {
-        found.selectors().any(|selector| Some(selector) == self.selector)
-    }
-
-    /// Whether a copy has all that [`Self::copy`] would give it.
-    pub fn is_current(&self, original: &Original, found: &Found) -> bool {
-        let contains = |all: &Map, part: Map| part.iter().all(|(key, value)| all.get(key) == Some(value));
+    /// Whether a copy has all that [`Self::copy`] would give it, and no password in an annotation.
+    fn is_current(&self, original: &Original, found: &Found) -> bool {
+        let has_label = |(key, value): (&String, &String)| found.labels.get(key) == Some(value);
+        let has_annotation = |(key, value): (&String, &String)| {
+            found.annotations.get(key) == Some(value) || found.revealing.contains(key)
+        };
         found.has_payload_of(original)
-            && contains(&found.labels, self.labels(original))
-            && contains(&found.annotations, self.annotations(original, Some(found)))
+            && self.labels(original).iter().all(has_label)
+            && self.annotations(original, Some(found)).iter().all(has_annotation)
+            && self.cleanup_patch(original, found).is_none()
     }
 
     /// The object for a server-side apply. It fails unless the Secret is still as `found`.
@@ -256,6 +237,29 @@ impl Plan<'_> {
         json!({"apiVersion": "v1", "kind": "Secret", "type": SECRET_TYPE, "metadata": metadata, "data": data})
     }
 
+    /// A merge patch that removes what a server-side apply would leave: passwords in annotations,
+    /// and the former owner of an adopted Secret, which could otherwise delete it.
+    pub fn cleanup_patch(&self, original: &Original, found: &Found) -> Option<Value> {
+        let is_adopted = self.ownership(found) == Ownership::User;
+        let claims = CLAIMS.into_iter().filter(|_| is_adopted);
+        let revealing = found.revealing.iter().map(String::as_str);
+
+        // The apply would add the annotations of the secret in Pi again.
+        let is_from_pi = |key: &str| key != LAST_APPLIED && original.metadata.annotations.contains_key(key);
+        let keys = revealing.chain(claims.clone()).filter(|key| !is_from_pi(key));
+        let annotations: BTreeMap<&str, Value> = keys.map(|key| (key, Value::Null)).collect();
+        if annotations.is_empty() {
+            return None;
+        }
+
+        let mut metadata = json!({"resourceVersion": found.version, "annotations": annotations});
+        if is_adopted {
+            metadata["labels"] = claims.map(|key| (key, Value::Null)).collect();
+            metadata["ownerReferences"] = Value::Null;
+        }
+        Some(json!({"metadata": metadata}))
+    }
+
     fn labels(&self, original: &Original) -> Map {
         let own = self.own_labels().map(|(key, value)| (key.to_owned(), value.to_owned()));
         original.metadata.labels.clone().into_iter().chain(own).collect()
@@ -268,8 +272,10 @@ impl Plan<'_> {
         all.insert(UID.to_owned(), secret.uid.clone());
         all.insert(GENERATION.to_owned(), secret.generation.to_string());
         all.insert(REVISION.to_owned(), secret.revision.to_string());
-        if self.restores > 0 {
-            all.insert(RESTORES.to_owned(), format!("{}:{}", self.owner.region, self.restores));
+        all.insert(GROUP.to_owned(), self.own_group());
+        all.insert(PLACE.to_owned(), self.place_of(&secret.name));
+        if self.listing.restores > 0 {
+            all.insert(RESTORES.to_owned(), format!("{}:{}", self.owner.region, self.listing.restores));
         }
 
         // Other selectors stay listed, so that two syncs do not keep overwriting each other.
@@ -284,55 +290,19 @@ impl Plan<'_> {
         all
     }
 
-    /// A merge patch that adds `names` to an account's `imagePullSecrets`, and removes those that a
-    /// sync added and that are not `needed`. An annotation on the account records the additions.
-    ///
-    /// A server-side apply would take the whole list from other controllers, because it is atomic.
-    pub fn account_patch(
-        &self,
-        account: &Account,
-        names: &BTreeSet<&str>,
-        needed: impl Fn(&str) -> bool,
-    ) -> Option<Value> {
-        let key = format!("{}.secrets.pi/{}", self.owner.region, self.source);
-        let added = account.annotations.get(&key).map_or("", String::as_str);
-        let added: BTreeSet<&str> = added.split(',').filter(|name| !name.is_empty()).collect();
-        let listed: Vec<&str> = account.pull_secrets.iter().map(String::as_str).collect();
-
-        let new = names.iter().copied().filter(|name| !listed.contains(name));
-        let stays = |name: &&str| !added.contains(name) || needed(name);
-        let wanted: Vec<&str> = listed.iter().copied().filter(stays).chain(new.clone()).collect();
-        let own: BTreeSet<&str> = added.iter().copied().filter(stays).chain(new).collect();
-        if wanted == listed && own == added {
-            return None;
+    /// The line for a namespace that needs no further write, and has this many live copies.
+    pub fn summary(&self, copies: usize) -> String {
+        let Plan { namespace, source, owner: Owner { region, tenant, .. }, .. } = self;
+        let noun = if copies == 1 { "secret" } else { "secrets" };
+        let state = format!("{namespace}: in sync with {region} ({copies} {noun})");
+        match copies {
+            0 if self.listing.uids.is_empty() => format!(
+                "Warning: {state}, because tenant {tenant} has nothing to copy in Pi's namespace {source}. \
+                 Check --namespaces, the region and the credential. To list the tenant's secrets: \
+                 `pi secret list -A -r {region}`"
+            ),
+            0 => format!("Warning: {state}, because other Secrets have the names of all secrets in Pi"),
+            _ => format!("note: {state}"),
         }
-
-        let own = (!own.is_empty()).then(|| Vec::from_iter(own).join(","));
-        let references: Vec<Value> = wanted.iter().map(|name| json!({"name": name})).collect();
-        Some(json!({
-            "metadata": {"resourceVersion": account.version, "annotations": {key: own}},
-            "imagePullSecrets": references,
-        }))
     }
 }
-
-/// A merge patch that gives the fields which release 0.2.0 wrote to the sync's field manager.
-/// Otherwise a label would stay on the copy after it is removed in Pi.
-pub fn handover_patch(secret: &Secret) -> Option<Value> {
-    let is_of = |entry: &ManagedFieldsEntry, manager: &str| entry.manager.as_deref() == Some(manager);
-    let has_uid = |entry: &ManagedFieldsEntry| {
-        let annotations = entry.fields_v1.as_ref().map(|fields| &fields.0["f:metadata"]["f:annotations"]);
-        annotations.is_some_and(|fields| fields.get(format!("f:{UID}")).is_some())
-    };
-
-    let mut entries = secret.metadata.managed_fields.clone()?;
-    entries.retain(|entry| !is_of(entry, MANAGER));
-    let legacy = entries.iter_mut().find(|entry| is_of(entry, MANAGER_OF_0_2) && has_uid(entry))?;
-    legacy.manager = Some(MANAGER.to_owned());
-    legacy.operation = Some("Apply".to_owned());
-    Some(json!({"metadata": {"resourceVersion": secret.metadata.resource_version, "managedFields": entries}}))
-}
-
-#[cfg(test)]
-#[path = "plan_tests.rs"]
-mod tests;

@@ -3,6 +3,7 @@
 //! The watch only signals that something changed. `source` then reads the secrets, so nothing
 //! depends on resuming a watch, or on the order of revisions across a restore.
 
+mod group;
 mod source;
 
 use std::cell::RefCell;
@@ -12,10 +13,10 @@ use std::time::Duration;
 use futures::future::join_all;
 use pi_client::regions::GetRegionRequest;
 use pi_client::secrets::watch_response::Kind;
-use pi_client::secrets::{AccessRequest, ListRequest, WatchRequest};
-use pi_client::{CallOptions, Client, explain, reason};
+use pi_client::secrets::{AccessRequest, ListRequest, WatchRequest, WatchResponse};
+use pi_client::{CallOptions, Client, Watch, explain, reason};
 use pi_types::RegionName;
-use tokio::sync::{Notify, watch};
+use tokio::sync::{Mutex, Notify, watch};
 use tokio::time::{Instant, sleep, timeout};
 
 pub use self::source::{Source, View};
@@ -40,6 +41,8 @@ pub struct Region<'a> {
     reload: Notify,
     /// What does not work: the watch (`None`), or the reading of a source.
     broken: RefCell<BTreeSet<Option<String>>>,
+    /// Held while a watch for the group id of an older region is open.
+    extra_watch: Mutex<()>,
     report: &'a Report<'a>,
 }
 
@@ -69,7 +72,15 @@ impl<'a> Region<'a> {
         let sources =
             namespaces.into_iter().map(|namespace| (namespace.to_owned(), Source::new(namespace))).collect();
         let client = watch::Sender::new(client);
-        Ok(Region { owner, sources, client, reload: Notify::new(), broken: RefCell::default(), report })
+        Ok(Region {
+            owner,
+            sources,
+            client,
+            reload: Notify::new(),
+            broken: RefCell::default(),
+            extra_watch: Mutex::new(()),
+            report,
+        })
     }
 
     /// Panics unless the namespace was passed to [`Region::connect`].
@@ -123,11 +134,9 @@ impl<'a> Region<'a> {
         };
 
         loop {
-            let event = match timeout(SILENCE_MAX, watch.next()).await {
-                Ok(Some(Ok(event))) => event,
-                Ok(Some(Err(error))) => return describe(&error),
-                Ok(None) => return "the server closed the watch stream".to_owned(),
-                Err(_) => return format!("no response within {} s", SILENCE_MAX.as_secs()),
+            let event = match next_event(&mut watch).await {
+                Ok(event) => event,
+                Err(cause) => return cause,
             };
             if event.kind() == Kind::Synced {
                 on_success();
@@ -205,6 +214,14 @@ impl<'a> Region<'a> {
             self.report.metrics.region_connected.set(1);
             self.report.note(&self.owner.region, "reconnected");
         }
+    }
+}
+
+async fn next_event(watch: &mut Watch) -> Result<WatchResponse, String> {
+    match timeout(SILENCE_MAX, watch.next()).await {
+        Ok(Some(event)) => event.map_err(|error| describe(&error)),
+        Ok(None) => Err("the server closed the watch stream".to_owned()),
+        Err(_) => Err(format!("no response within {} s", SILENCE_MAX.as_secs())),
     }
 }
 

@@ -25,11 +25,19 @@ pub struct Report<'a> {
     problems: RefCell<BTreeMap<Subject, String>>,
     /// How many subjects have each topic.
     topics: RefCell<BTreeMap<String, usize>>,
+    /// The text of each problem that is a warning.
+    warnings: RefCell<BTreeMap<Subject, String>>,
 }
 
 impl<'a> Report<'a> {
     pub fn new(frontend: &'a dyn Frontend, metrics: &'a Metrics) -> Self {
-        Self { frontend, metrics, problems: RefCell::default(), topics: RefCell::default() }
+        Self {
+            frontend,
+            metrics,
+            problems: RefCell::default(),
+            topics: RefCell::default(),
+            warnings: RefCell::default(),
+        }
     }
 
     /// Reports a write, such as "created".
@@ -49,10 +57,13 @@ impl<'a> Report<'a> {
         }
     }
 
-    /// Reports that an object of another owner is in the way.
+    /// Reports that an object stays as it is until a person acts. Logs each new reason.
     pub fn warn(&self, subject: &Subject, text: &str) {
         let topic = format!("conflict with {} in {}", subject.what, subject.place());
-        if self.record(subject, topic) {
+        let is_new = self.warnings.borrow().get(subject).is_none_or(|logged| logged != text);
+        self.record(subject, topic);
+        self.warnings.borrow_mut().insert(subject.clone(), text.to_owned());
+        if is_new {
             self.frontend.note(&format!("Warning: {}: {}: {text}", subject.place(), subject.what));
         }
     }
@@ -86,6 +97,7 @@ impl<'a> Report<'a> {
     /// Removes a subject's problem. Returns its topic if no other subject has it.
     fn remove(&self, subject: &Subject) -> Option<String> {
         let topic = self.problems.borrow_mut().remove(subject)?;
+        self.warnings.borrow_mut().remove(subject);
         self.metrics.out_of_date.dec();
 
         let mut topics = self.topics.borrow_mut();

@@ -277,7 +277,7 @@ impl Secrets for Fake {
             let page: Vec<_> = matching.by_ref().skip(after).take(2).collect();
             let more = matching.next().is_some();
             let next_page_token = if more { (after + 2).to_string() } else { String::new() };
-            Ok(secrets::ListResponse { secrets: page, next_page_token, revision: 1, stale: false })
+            Ok(secrets::ListResponse { secrets: page, next_page_token, revision: 1, ..Default::default() })
         })
     }
 

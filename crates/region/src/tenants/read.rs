@@ -77,7 +77,8 @@ impl Tenants {
         let convert = |_: &View, meta: SecretMeta| Ok(meta.into_wire(self.core.region()));
         let Listed { objects: secrets, next_page_token, revision } =
             list.page(&self.core, call, page_token, arguments, convert).await?;
-        Ok(ListResponse { secrets, next_page_token, revision, stale: list.freshness.is_stale() })
+        let group_id = self.core.group().to_string();
+        Ok(ListResponse { secrets, next_page_token, revision, stale: list.freshness.is_stale(), group_id })
     }
 
     pub async fn watch_secrets(

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
-use crate::plan::{Account, Found};
+use crate::plan::{Account, Found, Memory};
 
 #[derive(Default)]
 pub struct Cache {
@@ -19,8 +19,34 @@ pub struct Cache {
     pub connected: BTreeSet<String>,
     /// The namespaces that were reported as equal to the region.
     pub announced: BTreeSet<String>,
-    /// The namespaces whose copies from release 0.2.0 are known to be of this sync's tenant.
-    pub with_own_legacy: BTreeSet<String>,
+    /// By namespace. Most namespaces have no entry.
+    memories: BTreeMap<String, Memory>,
+}
+
+impl Cache {
+    pub fn account(&self, namespace: &str, name: &str) -> Option<Rc<Account>> {
+        self.accounts.get(name)?.get(namespace, name)
+    }
+
+    /// Lets `work` read the cache, and read and change the memory of a namespace.
+    pub fn with_memory<T>(&mut self, namespace: &str, work: impl FnOnce(&Cache, &mut Memory) -> T) -> T {
+        let mut memory = self.memories.remove(namespace).unwrap_or_default();
+        let result = work(self, &mut memory);
+        if memory != Memory::default() {
+            self.memories.insert(namespace.to_owned(), memory);
+        }
+        result
+    }
+
+    pub fn forget(&mut self, namespace: &str) {
+        self.announced.remove(namespace);
+        self.memories.remove(namespace);
+    }
+
+    /// The Secrets of a namespace.
+    pub fn secrets_in(&self, namespace: &str) -> impl Iterator<Item = &Found> {
+        self.secrets.within(namespace).map(|(_, found)| &**found)
+    }
 }
 
 /// The objects of one kind, by namespace and name. A scope is a namespace, or empty for all.

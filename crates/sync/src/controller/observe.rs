@@ -117,11 +117,11 @@ impl Observer<'_> {
         } else {
             let mut cache = cache.borrow_mut();
             cache.selected.remove(name);
-            cache.announced.remove(name);
-            cache.with_own_legacy.remove(name);
+            cache.forget(name);
             report.metrics.namespaces.dec();
         }
         self.controller.queue.forget(name);
+        self.controller.events.forget(name);
         report.forget(name);
 
         if let Some(exists) = self.exists.get(name) {

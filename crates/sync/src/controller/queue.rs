@@ -67,9 +67,14 @@ pub struct Trigger {
 struct Pending {
     trigger: Trigger,
     /// Set after a failure.
-    delays: Option<Box<Delays>>,
+    retries: Option<Box<Retries>>,
     /// Nothing is known to need work; the turn only looks for a change.
     is_poll: bool,
+}
+
+struct Retries {
+    delays: Delays,
+    failures: u32,
 }
 
 pub struct Queue {
@@ -131,7 +136,7 @@ impl Queue {
     }
 
     fn lane(&self, key: &Key) -> Rc<Semaphore> {
-        let is_retry = self.pending.borrow().get(key).is_some_and(|work| work.delays.is_some());
+        let is_retry = self.pending.borrow().get(key).is_some_and(|work| work.retries.is_some());
         let name = (!is_retry).then(|| key.name.clone());
         let mut lanes = self.lanes.borrow_mut();
         lanes.get(&name).and_then(Weak::upgrade).unwrap_or_else(|| {
@@ -153,8 +158,8 @@ impl Queue {
         self.triggers.set(self.triggers.get() + 1);
         let trigger = Trigger { at: Instant::now(), serial: self.triggers.get() };
         let mut pending = self.pending.borrow_mut();
-        let delays = pending.remove(key).and_then(|before| before.delays);
-        pending.insert(key.clone(), Pending { trigger, delays, is_poll: false });
+        let retries = pending.remove(key).and_then(|before| before.retries);
+        pending.insert(key.clone(), Pending { trigger, retries, is_poll: false });
     }
 
     /// `None` if the object needs no work.
@@ -166,7 +171,7 @@ impl Queue {
     pub fn done(&self, key: &Key, trigger: Trigger) {
         let mut pending = self.pending.borrow_mut();
         match pending.get_mut(key) {
-            Some(again) if again.trigger != trigger => again.delays = None,
+            Some(again) if again.trigger != trigger => again.retries = None,
             _ => _ = pending.remove(key),
         }
     }
@@ -174,8 +179,16 @@ impl Queue {
     /// Schedules another turn, at the time that `when` derives from the object's delays.
     pub fn retry(&self, key: &Key, when: impl FnOnce(&mut Delays) -> Instant) {
         if let Some(pending) = self.pending.borrow_mut().get_mut(key) {
-            self.schedule(key.clone(), when(pending.delays.get_or_insert_with(|| Box::new(delays()))));
+            let retries =
+                pending.retries.get_or_insert_with(|| Box::new(Retries { delays: delays(), failures: 0 }));
+            retries.failures = retries.failures.saturating_add(1);
+            self.schedule(key.clone(), when(&mut retries.delays));
         }
+    }
+
+    /// How many turns of an object have failed in a row.
+    pub fn failures(&self, key: &Key) -> u32 {
+        self.pending.borrow().get(key).and_then(|work| work.retries.as_ref()).map_or(0, |it| it.failures)
     }
 
     /// Asks for another turn at `when`, without a failure.

@@ -1,9 +1,8 @@
-//! Brings one Secret or service account up to date.
+//! Carries out what `plan` decides for one Secret or service account.
 //!
 //! Each is planned twice. The latest view of Pi shows whether a write is needed at all. If so, the
 //! write is planned again from a view that is confirmed to be newer than the object.
 
-use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -13,15 +12,11 @@ use tokio::time::Instant;
 use super::Controller;
 use super::queue::{Key, Kind, Trigger};
 use crate::fault::Fault;
-use crate::plan::{Account, Found, Original, Ownership, Plan, handover_patch};
+use crate::plan::{Account, Found, Original, Plan, Step, Write, handover_patch};
 use crate::region::{Source, View};
 
 /// How often the sync looks whether a Secret of another type is still in the way.
 const POLL_IN_THE_WAY_EVERY: Duration = Duration::from_secs(10);
-
-const LEGACY: &str =
-    "this Secret's tenant is unknown, because an older pi sync (0.2.0) created it without a tenant label";
-const ADOPT: &str = ". Or run `pi sync` with --adopt to overwrite the Secret";
 
 /// How the work on an object ended, unless it failed.
 enum Outcome {
@@ -32,10 +27,10 @@ enum Outcome {
     InTheWay(String),
 }
 
-/// What a Secret needs.
-enum Step {
-    Nothing(Outcome),
-    Write(Rc<Original>),
+/// A change that the plan asks for.
+enum Change {
+    None(Outcome),
+    Write(Write, Rc<Original>),
     Delete(Rc<Found>),
 }
 
@@ -51,6 +46,7 @@ struct Job<'a> {
 
 impl<'a> Controller<'a> {
     pub(super) async fn work_on(&'a self, key: &Key) {
+        self.cluster.pause.over().await;
         let Some(trigger) = self.queue.trigger(key) else { return };
         let outcome = match self.job(key, trigger) {
             Some(job) => job.run().await,
@@ -65,16 +61,19 @@ impl<'a> Controller<'a> {
             Ok(Outcome::Waiting) => return,
             Ok(Outcome::Done) => {
                 self.report.recovered(&key.subject());
+                self.events.clear(key);
                 self.queue.done(key, trigger);
             }
             Ok(Outcome::InTheWay(text)) => {
                 self.report.warn(&key.subject(), &text);
+                self.events.set(key, text);
                 self.queue.done(key, trigger);
                 self.poll_if_unwatched(key);
             }
             Err(fault) => {
-                if !fault.is_conflict() {
+                if fault.is_reported_after(self.queue.failures(key)) {
                     self.report.failed(&key.subject(), &fault);
+                    self.events.set(key, fault.to_string());
                 }
                 self.queue.retry(key, |delays| self.cluster.throttle.retry_at(&fault, delays));
             }
@@ -114,19 +113,24 @@ impl<'a> Controller<'a> {
         let Some(source) = self.source_of(namespace) else { return };
         let Some(view) = source.latest() else { return };
 
-        let plan = self.plan(source, &view);
-        let is_copy = |name: &String, found: &Found| {
-            view.secrets.contains_key(name) && plan.ownership(found) == Ownership::Own
-        };
-        let count = cache.secrets.within(namespace).filter(|(name, found)| is_copy(name, found)).count();
-        let noun = if count == 1 { "secret" } else { "secrets" };
-        self.report.note(namespace, &format!("in sync with {} ({count} {noun})", self.region.owner.region));
+        let plan = self.plan(namespace, source, &view);
+        let copies = cache.secrets_in(namespace).filter(|found| plan.is_live_copy(found)).count();
+        self.report.frontend.note(&plan.summary(copies));
         cache.announced.insert(namespace.to_owned());
     }
 
-    fn plan<'p>(&'p self, source: &'p Source, view: &View) -> Plan<'p> {
-        let selector = self.selector.as_deref();
-        Plan { owner: &self.region.owner, source: &source.namespace, selector, restores: view.restores }
+    /// The plan for a selected namespace.
+    fn plan<'p>(&'p self, namespace: &'p str, source: &'p Source, view: &'p View) -> Plan<'p> {
+        Plan {
+            owner: &self.region.owner,
+            source: &source.namespace,
+            listing: &view.listing,
+            namespace,
+            selector: self.selector.as_deref(),
+            is_selected: true,
+            keep: self.options.keep,
+            adopt: self.options.adopt,
+        }
     }
 }
 
@@ -138,7 +142,7 @@ impl Job<'_> {
 
         let outcome = match kind {
             Kind::Secret => self.reconcile_secret(&latest).await,
-            Kind::Account => self.reconcile_account(&latest).await,
+            Kind::Account => self.reconcile_account(&latest).await.inspect(|_| self.forget_unnamed_copies()),
         };
         if outcome.as_ref().is_err_and(Fault::is_conflict) {
             self.read_again().await?;
@@ -146,32 +150,25 @@ impl Job<'_> {
         outcome
     }
 
-    fn plan(&self, view: &View) -> Plan<'_> {
-        self.controller.plan(self.source, view)
+    fn plan<'p>(&'p self, view: &'p View) -> Plan<'p> {
+        Plan { is_selected: self.is_selected, ..self.controller.plan(&self.key.namespace, self.source, view) }
     }
 
     async fn reconcile_secret(&self, latest: &View) -> Result<Outcome, Fault> {
-        let Controller { cache, cluster, queue, report, .. } = self.controller;
         let Key { namespace, name, .. } = self.key;
-        let found = cache.borrow().secrets.get(namespace, name);
+        let found = self.controller.cache.borrow().secrets.get(namespace, name);
         if found.as_ref().is_some_and(|secret| !secret.is_pull_secret) && self.is_gone().await? {
             return Ok(Outcome::Waiting);
         }
-        if let Step::Nothing(outcome) = self.step(latest, found.as_ref()).await? {
+        if let Change::None(outcome) = self.change(latest, found.as_ref()).await? {
             return Ok(outcome);
         }
 
         let Some(view) = self.source.confirmed(self.trigger.at).await else { return Ok(Outcome::Waiting) };
-        match self.step(&view, found.as_ref()).await? {
-            Step::Nothing(outcome) => return Ok(outcome),
-            Step::Write(original) => self.write(&self.plan(&view), &original, found).await?,
-            Step::Delete(found) => {
-                queue.count_write(self.key)?;
-                if cluster.delete_secret(namespace, name, &found).await? {
-                    report.wrote(&self.key.subject(), "deleted");
-                }
-                self.remember(None);
-            }
+        match self.change(&view, found.as_ref()).await? {
+            Change::None(outcome) => return Ok(outcome),
+            Change::Write(write, original) => self.write(&self.plan(&view), write, &original, found).await?,
+            Change::Delete(found) => self.delete(&found).await?,
         }
         Ok(Outcome::Done)
     }
@@ -188,108 +185,59 @@ impl Job<'_> {
         Ok(is_gone)
     }
 
-    async fn step(&self, view: &View, found: Option<&Rc<Found>>) -> Result<Step, Fault> {
+    /// Asks the plan, with the payload from Pi if the namespace should have a copy.
+    async fn change(&self, view: &View, found: Option<&Rc<Found>>) -> Result<Change, Fault> {
+        let Key { namespace, name, .. } = self.key;
         let plan = self.plan(view);
-        let listed = view.secrets.get(&self.key.name).filter(|_| self.is_selected);
-        if found.is_some_and(|found| plan.ownership(found) == Ownership::Legacy) {
-            self.look_for_own_legacy(view);
-        }
-
-        let Some(listed) = listed else {
-            return found
-                .map_or(Ok(Step::Nothing(Outcome::Done)), |found| self.step_without_original(&plan, found));
+        let original = match view.secrets.get(name).filter(|_| plan.wants(name)) {
+            Some(listed) => match listed.original(self.controller.region).await? {
+                None => return Ok(Change::None(Outcome::Waiting)),
+                original => original,
+            },
+            None => None,
         };
-        if let Some(found) = found {
-            if let Some(text) = self.obstacle(&plan, found) {
-                return Ok(Step::Nothing(Outcome::InTheWay(text)));
-            }
-            self.check_restores(&plan, found)?;
-        }
 
-        Ok(match listed.original(self.controller.region).await? {
-            None => Step::Nothing(Outcome::Waiting),
-            Some(original) if found.is_some_and(|copy| plan.is_current(&original, copy)) => {
-                Step::Nothing(Outcome::Done)
+        let step = self.controller.cache.borrow_mut().with_memory(namespace, |cache, memory| {
+            if let Some(found) = found {
+                plan.look_for_witness(found, cache.secrets_in(namespace), memory);
             }
-            Some(original) => Step::Write(original),
+            match (&original, found) {
+                (Some(original), found) => plan.step(original, found.map(Rc::as_ref), memory),
+                (None, Some(found)) => plan.step_without_original(found, memory),
+                (None, None) => Step::Nothing,
+            }
+        });
+        Ok(match step {
+            Step::Nothing => Change::None(Outcome::Done),
+            Step::Leave(text) => Change::None(Outcome::InTheWay(text)),
+            Step::Refuse(text) => return Err(Fault::Blocked(text)),
+            Step::Write(write) => {
+                Change::Write(write, original.expect("only a step with an original writes"))
+            }
+            Step::Delete => Change::Delete(found.cloned().expect("only a step with a Secret deletes")),
         })
     }
 
-    /// The step for a Secret whose name Pi does not have, or whose namespace is not selected.
-    fn step_without_original(&self, plan: &Plan<'_>, found: &Rc<Found>) -> Result<Step, Fault> {
+    async fn delete(&self, found: &Found) -> Result<(), Fault> {
+        let Controller { cache, cluster, options, queue, report, .. } = self.controller;
         let Key { namespace, name, .. } = self.key;
-        // In a namespace that is not selected, a copy may be there for another sync of this tenant.
-        let is_responsible = self.is_selected || plan.was_selected(found);
-        if self.controller.options.keep || found.is_deleted || !is_responsible {
-            return Ok(Step::Nothing(Outcome::Done));
+        queue.count_write(self.key)?;
+
+        // Before the request, because the watch may report the deletion before the answer arrives.
+        if !options.service_accounts.is_empty() {
+            cache.borrow_mut().with_memory(namespace, |_, memory| memory.deleted.insert(name.clone()));
         }
-
-        match plan.ownership(found) {
-            Ownership::Legacy if !self.has_own_legacy() => Ok(Step::Nothing(Outcome::InTheWay(format!(
-                "{LEGACY}. Pi has no matching secret. pi sync does not delete Secrets of unknown \
-                 tenants. To delete the Secret yourself: `kubectl delete secret {name} -n {namespace}`"
-            )))),
-            Ownership::Own | Ownership::Legacy => {
-                self.check_restores(plan, found)?;
-                Ok(Step::Delete(Rc::clone(found)))
-            }
-            Ownership::OtherSync | Ownership::Unmarked => Ok(Step::Nothing(Outcome::Done)),
+        if cluster.delete_secret(namespace, name, found).await? {
+            report.wrote(&self.key.subject(), "deleted");
         }
-    }
-
-    fn has_own_legacy(&self) -> bool {
-        self.controller.cache.borrow().with_own_legacy.contains(&self.key.namespace)
-    }
-
-    /// Release 0.2.0 allowed one tenant in a namespace. If one of its copies has the uid of a
-    /// secret of this tenant, all are this tenant's. The answer is kept, because adoption removes
-    /// the proof.
-    fn look_for_own_legacy(&self, view: &View) {
-        let plan = self.plan(view);
-        let mut cache = self.controller.cache.borrow_mut();
-        let is_proof = |(name, found): (&String, &Rc<Found>)| {
-            plan.ownership(found) == Ownership::Legacy
-                && view.secrets.get(name).is_some_and(|listed| found.is_copy_of(&listed.metadata))
-        };
-        if cache.secrets.within(&self.key.namespace).any(is_proof) {
-            cache.with_own_legacy.insert(self.key.namespace.clone());
-        }
-    }
-
-    /// Why the sync may not overwrite a Secret that has the name of a secret in Pi.
-    fn obstacle(&self, plan: &Plan<'_>, found: &Found) -> Option<String> {
-        let Key { namespace, name, .. } = self.key;
-        let (what, alternative) = match plan.ownership(found) {
-            _ if !found.is_pull_secret => ("this Secret is not an image pull secret".to_owned(), ""),
-            Ownership::Own => return None,
-            Ownership::Legacy if self.has_own_legacy() => return None,
-            Ownership::Legacy | Ownership::Unmarked if self.controller.options.adopt => return None,
-            Ownership::Legacy => (LEGACY.to_owned(), ADOPT),
-            Ownership::Unmarked => ("this Secret was not created by pi sync".to_owned(), ADOPT),
-            Ownership::OtherSync => (format!("this Secret was synced from {}", found.origin()), ""),
-        };
-        Some(format!(
-            "{what}. The Kubernetes Secret was left unchanged. To have it replaced with the secret from Pi, \
-             delete it: `kubectl delete secret {name} -n {namespace}`{alternative}"
-        ))
-    }
-
-    fn check_restores(&self, plan: &Plan<'_>, found: &Found) -> Result<(), Fault> {
-        if !plan.is_from_later_restore(found) {
-            return Ok(());
-        }
-        Err(Fault::Blocked(format!(
-            "refusing to change this Secret: pi sync is connected to outdated nodes. They still serve the \
-             data that region {} had before it was restored from a backup. Stop these nodes. To accept \
-             their outdated data instead, run `{}`",
-            plan.owner.region,
-            Plan::how_to_accept_restore(&self.key.namespace, &self.key.name)
-        )))
+        self.remember(None);
+        Ok(())
     }
 
     async fn write(
         &self,
         plan: &Plan<'_>,
+        write: Write,
         original: &Original,
         found: Option<Rc<Found>>,
     ) -> Result<(), Fault> {
@@ -297,27 +245,47 @@ impl Job<'_> {
         let Key { namespace, name, .. } = self.key;
         queue.count_write(self.key)?;
 
-        let (verb, found) = match found {
-            None => ("created", None),
-            // Kubernetes refuses a new payload in an immutable Secret.
-            Some(found) if found.is_immutable && !found.has_payload_of(original) => {
-                cluster.delete_secret(namespace, name, &found).await?;
-                ("replaced", None)
+        let hide = |fault| without_password(fault, original);
+        let version = found.as_ref().map(|found| found.version.clone());
+        let mut found = match (write, found) {
+            (Write::Replace, Some(found)) => {
+                self.delete_for_replacement(plan, original, &found).await?;
+                None
             }
-            Some(found) => match plan.ownership(&found) {
-                Ownership::Legacy => ("adopted", Some(self.take_over_fields(found).await?)),
-                Ownership::Unmarked => ("adopted", Some(found)),
-                Ownership::Own | Ownership::OtherSync => ("updated", Some(found)),
-            },
+            (Write::AdoptLegacy, Some(found)) => Some(self.take_over_fields(found).await?),
+            (_, found) => found,
         };
+        // Before the apply, after which nothing shows that the Secret had another owner.
+        if let Some(patch) = found.as_ref().and_then(|found| plan.cleanup_patch(original, found)) {
+            found = Some(Rc::new(cluster.patch_secret(namespace, name, patch).await.map_err(hide)?.into()));
+        }
 
         let object = plan.copy(original, found.as_deref());
-        let written = Found::from(cluster.apply_secret(namespace, name, object).await?);
-        if found.is_none_or(|found| found.version != written.version) {
-            report.wrote(&self.key.subject(), verb);
+        let written = Found::from(cluster.apply_secret(namespace, name, object).await.map_err(hide)?);
+        if version.as_ref() != Some(&written.version) {
+            report.wrote(&self.key.subject(), write.verb());
         }
         self.remember(Some(written));
         Ok(())
+    }
+
+    /// Deletes an immutable Secret, unless Kubernetes would refuse the new one.
+    async fn delete_for_replacement(
+        &self,
+        plan: &Plan<'_>,
+        original: &Original,
+        found: &Found,
+    ) -> Result<(), Fault> {
+        let cluster = self.controller.cluster;
+        let Key { namespace, name, .. } = self.key;
+        let tried = cluster.try_create_secret(namespace, plan.copy(original, None)).await;
+        match tried.map_err(|fault| without_password(fault, original)) {
+            Ok(()) => cluster.delete_secret(namespace, name, found).await.map(drop),
+            Err(Fault::Answered { code, message }) => {
+                Err(Fault::Answered { code, message: message + &plan.replacement_refused(name) })
+            }
+            Err(fault) => Err(fault),
+        }
     }
 
     /// Makes the sync the field manager of a copy from release 0.2.0, and returns the copy.
@@ -396,24 +364,34 @@ impl Job<'_> {
         Ok(Outcome::Done)
     }
 
-    /// A name is added once its copy exists, and removed once the copy is gone for good.
     fn account_patch(&self, view: &View, account: &Account) -> Option<Value> {
-        let plan = self.plan(view);
-        let cache = self.controller.cache.borrow();
-        let is_in_pi = |name: &str| self.is_selected && view.secrets.contains_key(name);
+        let namespace = &self.key.namespace;
+        self.controller.cache.borrow_mut().with_memory(namespace, |cache, memory| {
+            self.plan(view).account_patch(account, cache.secrets_in(namespace), memory)
+        })
+    }
 
-        let is_kept = self.is_selected && self.controller.options.keep;
-        let copies = cache
-            .secrets
-            .within(&self.key.namespace)
-            .filter(|(name, found)| plan.ownership(found) == Ownership::Own && (is_kept || is_in_pi(name)));
-        let names: BTreeSet<&str> = copies.map(|(name, _)| name.as_str()).collect();
+    /// Forgets the deleted copies that no account names any more.
+    fn forget_unnamed_copies(&self) {
+        let namespace = &self.key.namespace;
+        let scope = self.controller.scope_of(namespace);
+        self.controller.cache.borrow_mut().with_memory(namespace, |cache, memory| {
+            let may_name = |account: &str, copy: &String| {
+                !cache.accounts.get(account).is_some_and(|accounts| accounts.is_listed(scope))
+                    || cache.account(namespace, account).is_some_and(|it| it.pull_secrets.contains(copy))
+            };
+            let accounts = &self.controller.options.service_accounts;
+            memory.deleted.retain(|copy| accounts.iter().any(|account| may_name(account.as_str(), copy)));
+        });
+    }
+}
 
-        // Syncs of other tenants share the account's annotation, so their names stay too.
-        let is_needed = |name: &str| match cache.secrets.get(&self.key.namespace, name) {
-            Some(found) => plan.has_same_source(&found),
-            None => is_in_pi(name),
-        };
-        plan.account_patch(account, &names, is_needed)
+/// An admission webhook may quote the object that it refuses, and many users can read Events.
+fn without_password(fault: Fault, original: &Original) -> Fault {
+    match fault {
+        Fault::Answered { code, message } if original.is_revealed_by(&message) => {
+            Fault::Answered { code, message: "(a message that contains the password)".to_owned() }
+        }
+        fault => fault,
     }
 }

@@ -7,16 +7,17 @@ use std::path::{Path, PathBuf};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use http::header::USER_AGENT;
-use http::{HeaderValue, Uri};
-use kube::client::{AuthError, RustlsTlsError};
+use http::{HeaderValue, Response, Uri};
+use kube::client::{AuthError, ClientBuilder, DynBody, RustlsTlsError};
 use kube::config::{Cluster, Kubeconfig, KubeconfigError};
 use kube::{Client, Config};
 use pi_runtime::host;
 use pi_runtime::proxy::{self, Protocol, Proxy};
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject as _;
+use tower::util::MapResponseLayer;
 
-use super::REQUEST_TIMEOUT;
+use super::{Pause, REQUEST_TIMEOUT};
 use crate::Error;
 
 const AGENT: HeaderValue = HeaderValue::from_static(concat!("pi-sync/", env!("CARGO_PKG_VERSION")));
@@ -33,6 +34,8 @@ pub struct Origin {
     /// `None` for the pod's service account.
     pub kubeconfig: Option<PathBuf>,
     pub proxies: proxy::Rules,
+    /// Gets the `Retry-After` of each client that is built.
+    pub pause: Pause,
 }
 
 impl Origin {
@@ -60,8 +63,13 @@ impl Origin {
         // The controller retries instead, with the current state.
         config.default_retry = false;
 
-        match Client::try_from(config) {
-            Ok(client) => Ok(Connection { client, server }),
+        let pause = self.pause.clone();
+        let layer = MapResponseLayer::new(move |response: Response<Box<DynBody>>| {
+            pause.note(&response);
+            response
+        });
+        match ClientBuilder::try_from(config) {
+            Ok(builder) => Ok(Connection { client: builder.with_layer(&layer).build(), server }),
             Err(cause) => {
                 Err(Error::Setup(format!("cannot use the credential for {server}: {}", describe(&cause))))
             }

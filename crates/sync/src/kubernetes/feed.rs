@@ -23,6 +23,8 @@ const PAGE_SIZE: u32 = 250;
 const WATCH_SECONDS: u32 = 120;
 /// A watch that lasted this long was healthy, so the next retry comes quickly.
 const HEALTHY_AFTER: Duration = Duration::from_secs(10);
+/// A watch that breaks more often than this is reported, and begins again with a listing.
+const RESUME_EVERY: Duration = Duration::from_secs(1);
 
 /// An object, reduced to what the sync keeps of it.
 pub struct Item<T> {
@@ -92,6 +94,7 @@ where
 
     async fn list_and_watch(&self, cluster: &Cluster, handle: &impl Fn(Update<T>)) -> End {
         let listing_turn = cluster.listings.acquire().await;
+        cluster.pause.over().await;
         let config = self.selection.clone().page_size(PAGE_SIZE).timeout(WATCH_SECONDS);
         let mut events = pin!(watcher((self.api)(), config));
         let mut items = Vec::new();
@@ -115,8 +118,13 @@ where
                  --namespace-selector, or with a wildcard such as --namespaces 'shared:team-*'",
             );
         };
+        let mut resumed = Instant::now();
         loop {
             match events.next().await {
+                // A balancer resets idle connections. The watcher resumes from its last version.
+                Some(Err(watcher::Error::WatchFailed(_))) if resumed.elapsed() > RESUME_EVERY => {
+                    resumed = Instant::now();
+                }
                 Some(Ok(Event::Apply(object))) => handle(Update::Applied(self.item(object))),
                 Some(Ok(Event::Delete(object))) => handle(Update::Deleted(self.item(object))),
                 Some(Ok(_)) | None => return End::Expired,

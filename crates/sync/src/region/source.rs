@@ -16,7 +16,7 @@ use zeroize::Zeroizing;
 
 use super::{Region, describe};
 use crate::fault::{Fault, delays};
-use crate::plan::Original;
+use crate::plan::{Listing, Original};
 
 /// Interval of the reads that no event asks for.
 const READ_EVERY: Duration = Duration::from_secs(60);
@@ -39,8 +39,8 @@ pub struct Source {
 /// The result of one read.
 pub struct View {
     started: Instant,
-    /// How often the region has been restored.
-    pub restores: u64,
+    revision: u64,
+    pub listing: Listing,
     pub secrets: BTreeMap<String, Rc<Listed>>,
 }
 
@@ -113,9 +113,9 @@ impl Source {
                     delays.reset();
                     READ_EVERY
                 }
-                Err(error) => {
+                Err(cause) => {
                     self.view.send_replace(None);
-                    region.failed(Some(&self.namespace), &describe(&error));
+                    region.failed(Some(&self.namespace), &cause);
                     delays.next_delay()
                 }
             };
@@ -124,8 +124,14 @@ impl Source {
     }
 
     /// Lists the secrets. Those that are unchanged since `before` keep their payloads.
-    async fn read(&self, region: &Region<'_>, before: Option<&View>) -> Result<View, pi_client::Error> {
-        let mut view = View { started: Instant::now(), restores: 0, secrets: BTreeMap::new() };
+    async fn read(&self, region: &Region<'_>, before: Option<&View>) -> Result<View, String> {
+        let client = region.client();
+        let mut view = View {
+            started: Instant::now(),
+            revision: 0,
+            listing: Listing::default(),
+            secrets: BTreeMap::new(),
+        };
         let mut request = ListRequest {
             region: region.owner.region.clone(),
             namespace: self.namespace.clone(),
@@ -133,33 +139,54 @@ impl Source {
             ..ListRequest::default()
         };
         loop {
-            let page = region.client().list(request.clone(), CallOptions::default()).await?;
-            view.restores = page.revision >> REVISION_BITS_PER_GROUP;
-            for metadata in page.secrets {
-                let known = before.and_then(|before| before.secrets.get(&metadata.name));
-                let listed = match known.filter(|known| known.metadata == metadata) {
-                    Some(known) => Rc::clone(known),
-                    None => Rc::new(Listed { metadata, payload: Mutex::new(Payload::Unread) }),
-                };
-                view.secrets.insert(listed.metadata.name.clone(), listed);
+            let page =
+                client.list(request.clone(), CallOptions::default()).await.map_err(|it| describe(&it))?;
+            if !request.page_token.is_empty() && page.group_id != view.listing.group {
+                return Err("the region changed while it was read".to_owned());
             }
+            view.add(page.secrets, before);
+            view.revision = page.revision;
+            view.listing.restores = page.revision >> REVISION_BITS_PER_GROUP;
+            view.listing.group = page.group_id;
 
             if page.next_page_token.is_empty() {
-                return Ok(view);
+                break;
             }
             request.page_token = page.next_page_token;
         }
+
+        if view.listing.group.is_empty() {
+            let same =
+                before.filter(|it| it.revision == view.revision && it.listing.uids == view.listing.uids);
+            view.listing.group = match same {
+                Some(same) => same.listing.group.clone(),
+                None => region.group_from_watch(&client, &self.namespace, &view.listing.uids).await?,
+            };
+        }
+        Ok(view)
     }
 }
 
 impl View {
-    /// The names of the secrets that differ. `None` after a restore, which affects all copies.
+    fn add(&mut self, secrets: Vec<Secret>, before: Option<&View>) {
+        for metadata in secrets {
+            self.listing.uids.insert(metadata.name.clone(), metadata.uid.clone());
+            let known = before.and_then(|before| before.secrets.get(&metadata.name));
+            let listed = match known.filter(|known| known.metadata == metadata) {
+                Some(known) => Rc::clone(known),
+                None => Rc::new(Listed { metadata, payload: Mutex::new(Payload::Unread) }),
+            };
+            self.secrets.insert(listed.metadata.name.clone(), listed);
+        }
+    }
+
+    /// The names of the secrets that differ. `None` in another group, which affects all copies.
     fn changes_since(&self, before: &View) -> Option<BTreeSet<String>> {
         let differs = |name: &&String| {
             self.secrets.get(*name).map(Rc::as_ptr) != before.secrets.get(*name).map(Rc::as_ptr)
         };
         let names = self.secrets.keys().chain(before.secrets.keys()).filter(differs).cloned();
-        (self.restores == before.restores).then(|| names.collect())
+        (self.listing.group == before.listing.group).then(|| names.collect())
     }
 }
 
@@ -198,6 +225,11 @@ impl Listed {
         // A payload that is newer than the listing is written with its own metadata, and not kept.
         let metadata = answer.secret.unwrap_or_else(|| self.metadata.clone());
         let original = Rc::new(Original::new(metadata, Zeroizing::new(answer.payload)));
+        // The secret was created again, or another installation has answered.
+        if original.metadata.uid != self.metadata.uid {
+            region.source(&self.metadata.namespace).invalidate();
+            return Ok(None);
+        }
         if original.metadata.revision == self.metadata.revision {
             *payload = Payload::Read(Rc::clone(&original));
         }

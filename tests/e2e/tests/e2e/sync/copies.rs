@@ -27,11 +27,15 @@ async fn copies_follow_pi_and_keep_the_fields_of_other_controllers() {
     assert_eq!(metadata["annotations"]["other.test/note"], "x");
     assert_eq!(metadata["labels"].get("team"), None);
 
+    let duplicate =
+        json!({"name": "chart", "labels": metadata["labels"], "annotations": metadata["annotations"]});
+    let duplicate = site.put_secret(&prod, duplicate, "second").await;
     site.delete("regcred").await;
     site.await_gone(&prod, "regcred").await;
     site.await_gone(&team, "regcred").await;
     site.await_pull_secrets(&prod, &["manual"]).await;
     end(sync).await;
+    assert_eq!(site.secret(&prod, "chart").await.unwrap(), duplicate);
 }
 
 /// Every wait is shorter than the interval of a sync that polls.
@@ -82,7 +86,13 @@ async fn secrets_of_others_stay_unless_they_are_deleted_or_adopted() {
     let prod = site.namespace("prod").await;
     let opaque = json!({"metadata": {"name": "opaque"}, "data": {"key": "dmFsdWU="}});
     let opaque = site.kube.post(&format!("/api/v1/namespaces/{prod}/secrets"), &opaque).await.unwrap();
-    let manual = site.put_secret(&prod, json!({"name": "manual", "labels": {"by": "hand"}}), "theirs").await;
+    let manual = json!({
+        "name": "manual",
+        "labels": {"by": "hand"},
+        "annotations": {"tool.test/original": data("theirs").to_string()},
+        "ownerReferences": [{"apiVersion": "v1", "kind": "Secret", "name": "opaque", "uid": opaque["metadata"]["uid"]}],
+    });
+    let manual = site.put_secret(&prod, manual, "theirs").await;
     site.put_secret(&prod, json!({"name": "deleted"}), "theirs").await;
     for name in ["opaque", "manual", "deleted"] {
         site.create(name, "ours").await;
@@ -102,6 +112,8 @@ async fn secrets_of_others_stay_unless_they_are_deleted_or_adopted() {
     let adopted = site.await_copy(&prod, "manual", "ours").await;
     assert_eq!(adopted["metadata"]["uid"], manual["metadata"]["uid"], "it never ceased to exist");
     assert_eq!(adopted["metadata"]["labels"]["by"], "hand");
+    assert_eq!(adopted["metadata"]["annotations"].get("tool.test/original"), None);
+    assert_eq!(adopted["metadata"].get("ownerReferences"), None);
     await_logged(&sync, "in sync with us-central1 (2 secrets)").await;
     assert_eq!(site.secret(&prod, "opaque").await.unwrap(), opaque);
     end(sync).await;

@@ -1,12 +1,14 @@
-//! `pi sync` while Pi or Kubernetes is down, refuses it, or has been restored.
+//! `pi sync` while Pi or Kubernetes is down, refuses it, or has been restored or replaced.
 
 use std::net::TcpListener;
 use std::process::Stdio;
 use std::time::Instant;
 
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
 use pi_client::KeyFile;
 use pi_dev::Role;
-use pi_e2e::{ControlPlane, TestCluster, US, eventually, get, one_region, pi_region, tenant};
+use pi_e2e::{ControlPlane, Pi, TestCluster, US, eventually, get, one_region, pi_region, tenant};
 use serde_json::json;
 
 use super::fixture::{Site, await_logged, await_logged_times, data, end, secret_path};
@@ -118,6 +120,76 @@ async fn copies_follow_a_restored_region_and_not_the_one_from_before() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn another_installation_with_the_same_names_keeps_the_copies_until_they_are_adopted() {
+    let Some((_cluster, site)) = Site::shared().await else { return };
+    let prod = site.namespace("prod").await;
+    site.create("regcred", "last").await;
+    let sync = site.sync(&[&prod], &["--service-accounts=default"]);
+    site.await_pull_secrets(&prod, &["regcred"]).await;
+    end(sync).await;
+    let copy = site.secret(&prod, "regcred").await.unwrap();
+
+    let one_node = |spec: &mut pi_dev::Spec| {
+        one_region(spec);
+        spec.nodes = 1;
+    };
+    let empty = TestCluster::start("sync-empty", one_node).await.unwrap();
+    let credential = site.file("empty").display().to_string();
+    let create = ["credential", "create", "sync", "--tenant", &site.name, "--role=admin", "-r", US];
+    Pi::configured(empty.dir()).ok(&[&create[..], &["--output", &credential]].concat()).await;
+
+    let monitor = free_address();
+    let sync =
+        site.sync_with("empty", &[&prod], &["--service-accounts=default", "--monitor-listen", &monitor]);
+    await_logged(&sync, "has nothing to copy").await;
+    await_monitored(&monitor, "/metrics", "pi_sync_out_of_date 1").await;
+    site.await_event(&prod, "regcred", "this copy is from another installation").await;
+    assert_eq!(site.secret(&prod, "regcred").await.unwrap(), copy);
+    site.await_pull_secrets(&prod, &["regcred"]).await;
+
+    // The advice is a pipeline from kubectl to pi.
+    let log = sync.output();
+    let advice = log.split("store it in Pi: `kubectl ").nth(1).unwrap().split('`').next().unwrap();
+    let (get, store) = advice.split_once(" | base64 -d | pi ").unwrap();
+    let encoded = site.kube.kubectl(&get.replace('\'', "").split(' ').collect::<Vec<_>>()).await.unwrap().out;
+    let file = site.file("payload").display().to_string();
+    std::fs::write(&file, STANDARD.decode(encoded).unwrap()).unwrap();
+    let store: Vec<&str> = store.split(' ').map(|word| if word == "-" { &file } else { word }).collect();
+    Pi::with_config(site.file("empty")).ok(&store).await;
+
+    await_logged(&sync, "secret/regcred adopted").await;
+    await_monitored(&monitor, "/metrics", "pi_sync_out_of_date 0").await;
+    end(sync).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_immutable_copy_stays_while_kubernetes_would_refuse_its_replacement() {
+    let Some((_cluster, site)) = Site::shared().await else { return };
+    let prod = site.namespace("prod").await;
+    site.create("regcred", "old").await;
+    let sync = site.sync(&[&prod], &[]);
+    site.await_copy(&prod, "regcred", "old").await;
+    site.kube.patch(&secret_path(&prod, "regcred"), &json!({"immutable": true})).await.unwrap();
+
+    // This control plane has no controller that counts for a quota.
+    let quotas = format!("/api/v1/namespaces/{prod}/resourcequotas");
+    let none = json!({"secrets": "0"});
+    site.kube.post(&quotas, &json!({"metadata": {"name": "none"}, "spec": {"hard": none}})).await.unwrap();
+    let status = json!({"status": {"hard": none, "used": none}});
+    site.kube.patch(&format!("{quotas}/none/status"), &status).await.unwrap();
+    let probe = ["create", "secret", "generic", "probe", "--dry-run=server", "-n", &prod];
+    let is_refused = || async { (site.kube.kubectl(&probe).await.unwrap().code != 0).then_some(()) };
+    eventually("the quota applies", is_refused).await.unwrap();
+
+    site.update("regcred", "new").await;
+    site.await_event(&prod, "regcred", "Kubernetes would refuse its replacement").await;
+    assert_eq!(site.secret(&prod, "regcred").await.unwrap()["data"], data("old"));
+    site.kube.delete(&format!("{quotas}/none")).await.unwrap();
+    site.await_copy(&prod, "regcred", "new").await;
+    end(sync).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_webhook_that_hangs_for_one_secret_delays_no_other() {
     let Some((_cluster, site)) = Site::shared().await else { return };
     let prod = site.namespace("prod").await;
@@ -213,9 +285,7 @@ async fn a_replaced_credential_file_is_used_unless_it_is_of_another_tenant() {
 
     // At the start, a refused credential ends the command.
     let kubeconfig = format!("--kubeconfig={}", site.file("kubeconfig").display());
-    pi_e2e::Pi::with_config(site.file("disabled"))
-        .ends(&["sync", "--namespaces=default", &kubeconfig], 1)
-        .await;
+    Pi::with_config(site.file("disabled")).ends(&["sync", "--namespaces=default", &kubeconfig], 1).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -225,7 +295,7 @@ async fn a_sync_without_health_checks_exits_if_its_credential_stays_refused() {
     site.create("regcred", "first").await;
     let key = KeyFile::read(&site.file("credential")).unwrap().access_key.to_string();
 
-    let pi = pi_e2e::Pi::with_config(site.file("credential"));
+    let pi = Pi::with_config(site.file("credential"));
     let namespaces = format!("--namespaces=default:{prod}");
     let kubeconfig = format!("--kubeconfig={}", site.file("kubeconfig").display());
     let mut command = pi.command(&["sync", &namespaces, &kubeconfig]).unwrap();

@@ -130,11 +130,15 @@ impl Site {
         self.kube.requests_of(&format!("system:serviceaccount:pi-sync:{}", self.name))
     }
 
-    /// How many of [`Self::requests`] tried to change something. Conflicts do not count: they
-    /// occur when the watch has not yet shown the sync its own last write.
+    /// How many of [`Self::requests`] tried to change a Secret or an account. Conflicts do not
+    /// count: they occur when the watch has not yet shown the sync its own last write.
     pub fn writes(&self) -> usize {
-        let reads = ["get", "list", "watch"];
-        self.requests().iter().filter(|it| !reads.contains(&it.verb.as_str()) && it.code != 409).count()
+        let is_write = |it: &&ApiRequest| !["get", "list", "watch"].contains(&it.verb.as_str());
+        self.requests()
+            .iter()
+            .filter(is_write)
+            .filter(|it| it.code != 409 && !it.uri.contains("/events"))
+            .count()
     }
 
     pub async fn create(&self, name: &str, password: &str) -> secrets::Secret {
@@ -185,6 +189,13 @@ impl Site {
     pub async fn await_gone(&self, namespace: &str, name: &str) {
         let look = || async { self.secret(namespace, name).await.is_none().then_some(()) };
         eventually(&format!("{name} is gone from {namespace}"), look).await.unwrap();
+    }
+
+    /// Waits until the Secret has an Event whose message contains `text`.
+    pub async fn await_event(&self, namespace: &str, name: &str, text: &str) {
+        let path = format!("/api/v1/namespaces/{namespace}/events?fieldSelector=involvedObject.name={name}");
+        let look = || async { self.kube.get(&path).await.unwrap()?.to_string().contains(text).then_some(()) };
+        eventually(&format!("{name} has an Event with {text:?}"), look).await.unwrap();
     }
 
     /// Waits until the account `default` has exactly these pull secrets, in any order.

@@ -1,0 +1,108 @@
+//! Decides which names a service account gains and loses in its `imagePullSecrets`.
+//!
+//! An annotation on the account records the names that this sync added. It removes no others.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use k8s_openapi::api::core::v1::ServiceAccount;
+use serde_json::{Value, json};
+
+use super::{Found, Map, Memory, Owner, Ownership, Plan};
+
+/// What the sync remembers of a service account.
+#[derive(Debug, Clone)]
+pub struct Account {
+    pub uid: String,
+    pub version: String,
+    pub pull_secrets: Vec<String>,
+    annotations: Map,
+}
+
+impl From<ServiceAccount> for Account {
+    fn from(account: ServiceAccount) -> Account {
+        Account {
+            uid: account.metadata.uid.unwrap_or_default(),
+            version: account.metadata.resource_version.unwrap_or_default(),
+            pull_secrets: account.image_pull_secrets.into_iter().flatten().map(|it| it.name).collect(),
+            annotations: account.metadata.annotations.unwrap_or_default(),
+        }
+    }
+}
+
+impl Account {
+    fn record(&self, key: &str) -> BTreeSet<&str> {
+        let names = self.annotations.get(key).into_iter().flat_map(|names| names.split(','));
+        names.filter(|name| !name.is_empty()).collect()
+    }
+}
+
+/// What happens to a name that this sync added.
+#[derive(PartialEq, Eq)]
+enum Fate {
+    Stays,
+    /// The name stays, and leaves the record, because it is that of another sync's copy.
+    Released,
+    Removed,
+}
+
+impl Plan<'_> {
+    /// A merge patch that adds a name once its copy exists, and removes it once the copy is gone
+    /// for good. `secrets` are those of the account's namespace.
+    ///
+    /// A server-side apply would take the whole list from other controllers, because it is atomic.
+    pub fn account_patch<'f>(
+        &self,
+        account: &Account,
+        secrets: impl Iterator<Item = &'f Found>,
+        memory: &Memory,
+    ) -> Option<Value> {
+        let secrets: BTreeMap<&str, &Found> = secrets.map(|found| (found.name.as_str(), found)).collect();
+        let is_own = |name: &str| {
+            secrets
+                .get(name)
+                .is_some_and(|it| self.ownership(it) == Ownership::Own && self.is_responsible_for(it))
+        };
+        let fate = |name: &str| self.fate(name, secrets.get(name).copied(), memory);
+
+        // Releases up to 0.3.0 kept one record for all tenants. Names of own copies move out of it.
+        let Owner { cluster, region, tenant } = self.owner;
+        let own_key = format!("{tenant}.{region}.{cluster}.secrets.pi/{}", self.source);
+        let shared_key = format!("{region}.secrets.pi/{}", self.source);
+        let (moved, shared): (BTreeSet<&str>, BTreeSet<&str>) = account
+            .record(&shared_key)
+            .into_iter()
+            .partition(|name| is_own(name) || memory.deleted.contains(*name));
+        let added = &account.record(&own_key) | &moved;
+
+        let listed: Vec<&str> = account.pull_secrets.iter().map(String::as_str).collect();
+        let is_wanted = |name: &str| is_own(name) && (self.wants(name) || (self.is_selected && self.keep));
+        let new = secrets.keys().copied().filter(|name| is_wanted(name) && !listed.contains(name));
+        let kept = listed.iter().copied().filter(|name| !added.contains(name) || fate(name) != Fate::Removed);
+        let wanted: Vec<&str> = kept.chain(new.clone()).collect();
+        let own: BTreeSet<&str> =
+            added.iter().copied().filter(|name| fate(name) == Fate::Stays).chain(new).collect();
+        if wanted == listed && own == added && moved.is_empty() {
+            return None;
+        }
+
+        let record = |names: BTreeSet<&str>| (!names.is_empty()).then(|| Vec::from_iter(names).join(","));
+        let annotations = json!({own_key: record(own), shared_key: record(shared)});
+        let references: Vec<Value> = wanted.iter().map(|name| json!({"name": name})).collect();
+        Some(json!({
+            "metadata": {"resourceVersion": account.version, "annotations": annotations},
+            "imagePullSecrets": references,
+        }))
+    }
+
+    fn fate(&self, name: &str, found: Option<&Found>, memory: &Memory) -> Fate {
+        // Outside its selection, the sync removes only the names of copies that it deleted.
+        let is_responsible = self.is_selected || memory.deleted.contains(name);
+        match found.map(|found| self.ownership(found)) {
+            _ if !is_responsible => Fate::Stays,
+            Some(Ownership::Own | Ownership::Legacy) => Fate::Stays,
+            None if self.wants(name) => Fate::Stays,
+            Some(Ownership::OtherSync) => Fate::Released,
+            Some(Ownership::User) | None => Fate::Removed,
+        }
+    }
+}

@@ -1,0 +1,144 @@
+//! What the sync remembers of a Secret in Kubernetes. `plan` draws the conclusions.
+
+use k8s_openapi::api::core::v1::Secret;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::ManagedFieldsEntry;
+use pi_types::docker_config::drop_revealing;
+use pi_types::{PAYLOAD_KEY, SECRET_TYPE};
+use serde_json::{Value, json};
+use zeroize::Zeroizing;
+
+use super::{
+    CLUSTER, GROUP, LAST_APPLIED, MANAGER, Map, NAMESPACE, Original, PLACE, REGION, SELECTORS, TENANT, UID,
+};
+
+/// The field manager that Kubernetes recorded for release 0.2.0, which sent no name.
+const MANAGER_OF_0_2: &str = "unknown";
+/// The labels and annotations that identify a copy.
+const MARKS: [&str; 7] = [CLUSTER, REGION, TENANT, NAMESPACE, UID, GROUP, PLACE];
+
+/// A Secret in Kubernetes, with only a digest of its payload.
+#[derive(Debug, Clone)]
+pub struct Found {
+    pub name: String,
+    pub uid: String,
+    pub version: String,
+    pub is_pull_secret: bool,
+    pub(super) is_immutable: bool,
+    /// The Secret has been deleted, and a finalizer still holds it.
+    pub(super) is_deleted: bool,
+    pub(super) finalizers: Vec<String>,
+    /// Kubernetes recorded a sync as the writer. kubectl does not duplicate that record.
+    pub(super) is_written_by_sync: bool,
+    pub(super) labels: Map,
+    /// Without those in `revealing`.
+    pub(super) annotations: Map,
+    /// The keys of the annotations that contain a password.
+    pub(super) revealing: Vec<String>,
+    digest: Option<blake3::Hash>,
+    /// Marks that were removed while the sync watched.
+    removed_marks: Map,
+}
+
+impl From<Secret> for Found {
+    fn from(secret: Secret) -> Found {
+        let payload = secret.data.and_then(|mut data| data.remove(PAYLOAD_KEY));
+        let payload = payload.map(|payload| Zeroizing::new(payload.0));
+        let metadata = secret.metadata;
+        let mut annotations = metadata.annotations.unwrap_or_default();
+        let revealing = take_revealing(&mut annotations, payload.as_deref().map_or(&[], Vec::as_slice));
+        let is_of_sync = |entry: &ManagedFieldsEntry| is_of(entry, MANAGER) || is_of(entry, MANAGER_OF_0_2);
+
+        Found {
+            name: metadata.name.unwrap_or_default(),
+            uid: metadata.uid.unwrap_or_default(),
+            version: metadata.resource_version.unwrap_or_default(),
+            is_pull_secret: secret.type_.as_deref() == Some(SECRET_TYPE),
+            is_immutable: secret.immutable == Some(true),
+            is_deleted: metadata.deletion_timestamp.is_some(),
+            finalizers: metadata.finalizers.unwrap_or_default(),
+            is_written_by_sync: metadata
+                .managed_fields
+                .iter()
+                .flatten()
+                .any(|it| is_of_sync(it) && has_uid(it)),
+            labels: metadata.labels.unwrap_or_default(),
+            annotations,
+            revealing,
+            digest: payload.map(|payload| blake3::hash(&payload)),
+            removed_marks: Map::new(),
+        }
+    }
+}
+
+/// Removes the annotations that contain a password, and returns their keys.
+fn take_revealing(annotations: &mut Map, payload: &[u8]) -> Vec<String> {
+    // The sync's own annotations can contain a password such as "default" only by chance.
+    let mut harmless: Map = annotations.extract_if(.., |key, _| !key.starts_with("secrets.pi/")).collect();
+    let mut keys: Vec<String> = harmless.keys().cloned().collect();
+    harmless.retain(|key, value| key != LAST_APPLIED || !value.contains(PAYLOAD_KEY));
+    drop_revealing(&mut harmless, payload);
+
+    keys.retain(|key| !harmless.contains_key(key));
+    annotations.append(&mut harmless);
+    keys
+}
+
+impl Found {
+    /// Keeps the marks of `before`, so that an edit which removes them is repaired too.
+    pub fn succeed(&mut self, before: &Found) {
+        for key in MARKS {
+            if let Some(value) = before.mark(key)
+                && before.uid == self.uid
+                && self.mark(key).is_none()
+            {
+                self.removed_marks.insert(key.to_owned(), value.to_owned());
+            }
+        }
+    }
+
+    /// The value of one of [`MARKS`].
+    pub(super) fn mark(&self, key: &str) -> Option<&str> {
+        let is_label = [CLUSTER, REGION, TENANT, NAMESPACE].contains(&key);
+        let present = if is_label { &self.labels } else { &self.annotations };
+        present.get(key).or_else(|| self.removed_marks.get(key)).map(String::as_str)
+    }
+
+    pub(super) fn annotation(&self, key: &str) -> &str {
+        self.annotations.get(key).map_or("", String::as_str)
+    }
+
+    pub(super) fn has_payload_of(&self, original: &Original) -> bool {
+        self.digest == Some(original.digest)
+    }
+
+    pub(super) fn selectors(&self) -> impl Iterator<Item = &str> {
+        self.annotation(SELECTORS).split(';').filter(|selector| !selector.is_empty())
+    }
+
+    /// Describes the labels of another owner.
+    pub(super) fn origin(&self) -> String {
+        let parts = [("tenant", TENANT), ("cluster", CLUSTER), ("region", REGION), ("namespace", NAMESPACE)];
+        let parts = parts.iter().filter_map(|(word, label)| Some(format!("{word} {}", self.mark(label)?)));
+        parts.collect::<Vec<_>>().join(", ")
+    }
+}
+
+/// A merge patch that gives the fields which release 0.2.0 wrote to the sync's field manager.
+/// Otherwise a label would stay on the copy after it is removed in Pi.
+pub fn handover_patch(secret: &Secret) -> Option<Value> {
+    let mut entries = secret.metadata.managed_fields.clone()?;
+    entries.retain(|entry| !is_of(entry, MANAGER));
+    let legacy = entries.iter_mut().find(|entry| is_of(entry, MANAGER_OF_0_2) && has_uid(entry))?;
+    legacy.manager = Some(MANAGER.to_owned());
+    legacy.operation = Some("Apply".to_owned());
+    Some(json!({"metadata": {"resourceVersion": secret.metadata.resource_version, "managedFields": entries}}))
+}
+
+fn is_of(entry: &ManagedFieldsEntry, manager: &str) -> bool {
+    entry.manager.as_deref() == Some(manager)
+}
+
+fn has_uid(entry: &ManagedFieldsEntry) -> bool {
+    let annotations = entry.fields_v1.as_ref().map(|fields| &fields.0["f:metadata"]["f:annotations"]);
+    annotations.is_some_and(|fields| fields.get(format!("f:{UID}")).is_some())
+}

@@ -1,0 +1,261 @@
+//! Decides whether a Secret is written, deleted or left alone, and gives the reason.
+//!
+//! **Invariant:** without `--adopt`, a payload is deleted or overwritten only if the region that
+//! answers has or had its secret. Any other copy may be the last place that has the password.
+
+use super::{Found, GROUP, Memory, Original, Ownership, Plan, RESTORES};
+
+const LEGACY: &str =
+    "this Secret's tenant is unknown, because an older pi sync (0.2.0) created it without a tenant label";
+const ADOPT: &str = ". Or run `pi sync` with --adopt to overwrite the Secret";
+
+/// What a Secret needs.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Step {
+    Nothing,
+    /// The Secret differs from Pi, and stays until a person acts. The text has reason and remedy.
+    Leave(String),
+    /// The region that answers is outdated, which can end at any time. The text has the remedy.
+    Refuse(String),
+    Write(Write),
+    Delete,
+}
+
+/// How a copy is written.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Write {
+    Create,
+    Update,
+    /// Overwrite in place a Secret that was not a copy from this region.
+    Adopt,
+    /// Adopt a copy of release 0.2.0, with its fields.
+    AdoptLegacy,
+    /// Delete an immutable Secret and create it again, if a dry run shows that this will succeed.
+    Replace,
+}
+
+impl Write {
+    /// The word for the log.
+    pub fn verb(self) -> &'static str {
+        match self {
+            Write::Create => "created",
+            Write::Update => "updated",
+            Write::Adopt | Write::AdoptLegacy => "adopted",
+            Write::Replace => "replaced",
+        }
+    }
+}
+
+impl Plan<'_> {
+    /// Looks for evidence about `found` among the `secrets` of its namespace, if it needs any.
+    ///
+    /// Releases up to 0.3.0 recorded no group, and kept all their copies equal to one region. If a
+    /// group has the secret of one such copy, the others are from that group too. For release 0.2.0
+    /// this also proves the tenant. The result is remembered, because a write removes the evidence.
+    pub fn look_for_witness<'f>(
+        &self,
+        found: &Found,
+        mut secrets: impl Iterator<Item = &'f Found>,
+        memory: &mut Memory,
+    ) {
+        let kind = self.ownership(found);
+        let is_candidate = |found: &Found| found.mark(GROUP).is_none() && self.ownership(found) == kind;
+        let entry = (kind, self.listing.group.clone());
+        if matches!(kind, Ownership::Own | Ownership::Legacy)
+            && is_candidate(found)
+            && !memory.witnessed.contains(&entry)
+            && secrets.any(|other| self.is_listed(other) && is_candidate(other))
+        {
+            memory.witnessed.insert(entry);
+        }
+    }
+
+    /// Whether the region that answers has this copy's secret, or had it and deleted it.
+    fn knows(&self, found: &Found, memory: &Memory) -> bool {
+        self.is_listed(found)
+            || match found.mark(GROUP) {
+                Some(group) => group == self.own_group(),
+                None => {
+                    found.is_written_by_sync
+                        && self.restores_of(found) == self.listing.restores
+                        && memory.witnessed.contains(&(self.ownership(found), self.listing.group.clone()))
+                }
+            }
+    }
+
+    /// The step for a name that the namespace [wants](Self::wants).
+    pub fn step(&self, original: &Original, found: Option<&Found>, memory: &Memory) -> Step {
+        let Some(found) = found else { return Step::Write(Write::Create) };
+        let write = match self.right_to_write(original, found, memory) {
+            Ok(write) => write,
+            Err(text) => return Step::Leave(text),
+        };
+
+        let has_payload = found.has_payload_of(original);
+        // Outdated nodes have the same uid. A user who stored the copy in a new region has another.
+        let is_stored_again = has_payload && !self.is_listed(found);
+        if self.is_from_later_restore(found) && !is_stored_again {
+            Step::Refuse(self.outdated_nodes(found))
+        } else if self.is_current(original, found) {
+            Step::Nothing
+        } else if has_payload || !found.is_immutable {
+            Step::Write(write)
+        } else if found.finalizers.is_empty() {
+            Step::Write(Write::Replace)
+        } else {
+            Step::Leave(self.held_by_finalizer(found, "is immutable and has an outdated password"))
+        }
+    }
+
+    /// The step for a Secret whose name Pi does not have, or whose namespace is not selected.
+    pub fn step_without_original(&self, found: &Found, memory: &Memory) -> Step {
+        let ownership = self.ownership(found);
+        if !matches!(ownership, Ownership::Own | Ownership::Legacy) || !self.is_responsible_for(found) {
+            return Step::Nothing;
+        }
+
+        let is_known = self.knows(found, memory);
+        // `--keep` expects copies of deleted secrets, also from before a restore or an upgrade.
+        let is_of_other_installation = !is_known && found.mark(GROUP).is_some() && self.listing.restores == 0;
+        if self.keep && !is_of_other_installation {
+            Step::Nothing
+        } else if found.is_deleted {
+            Step::Leave(self.held_by_finalizer(found, "was deleted, but still has its password"))
+        } else if !is_known && ownership == Ownership::Legacy {
+            Step::Leave(format!(
+                "{LEGACY}. Pi has no matching secret. pi sync does not delete Secrets of unknown tenants. \
+                 To delete the Secret yourself: `{}`",
+                self.delete_command(&found.name)
+            ))
+        } else if !is_known {
+            Step::Leave(self.unknown_to_region(found))
+        } else if self.is_from_later_restore(found) {
+            Step::Refuse(self.outdated_nodes(found))
+        } else {
+            Step::Delete
+        }
+    }
+
+    /// How the sync may overwrite a Secret that has the name of a secret in Pi, or why it may not.
+    fn right_to_write(&self, original: &Original, found: &Found, memory: &Memory) -> Result<Write, String> {
+        let (what, alternative) = match self.ownership(found) {
+            _ if !found.is_pull_secret => ("this Secret is not an image pull secret".to_owned(), ""),
+            Ownership::Own if self.knows(found, memory) => return Ok(Write::Update),
+            // A user hands a copy over to this region by changing its label.
+            Ownership::Own
+                if self.adopt || found.has_payload_of(original) || self.former_region(found).is_some() =>
+            {
+                return Ok(Write::Adopt);
+            }
+            Ownership::Own => return Err(self.unknown_to_region(found) + ADOPT),
+            Ownership::Legacy if self.adopt || self.knows(found, memory) => return Ok(Write::AdoptLegacy),
+            Ownership::Legacy => (LEGACY.to_owned(), ADOPT),
+            Ownership::User if self.adopt => return Ok(Write::Adopt),
+            Ownership::User => ("this Secret was not created by pi sync".to_owned(), ADOPT),
+            Ownership::OtherSync => (format!("this Secret was synced from {}", found.origin()), ""),
+        };
+        Err(format!(
+            "{what}. The Kubernetes Secret was left unchanged. To have it replaced with the secret from Pi, \
+             delete it: `{}`{alternative}",
+            self.delete_command(&found.name)
+        ))
+    }
+
+    /// The region that wrote a copy, if that is not this one.
+    fn former_region<'f>(&self, found: &'f Found) -> Option<&'f str> {
+        let (region, _) = found.mark(GROUP)?.split_once(':')?;
+        (region != self.owner.region).then_some(region)
+    }
+
+    /// How often this region had been restored when it wrote a copy.
+    fn restores_of(&self, found: &Found) -> u64 {
+        let count = found.annotation(RESTORES).split_once(':').filter(|(of, _)| *of == self.owner.region);
+        count.and_then(|(_, count)| count.parse().ok()).unwrap_or(0)
+    }
+
+    /// Whether a copy comes from a later restore than the region that answers. The nodes from
+    /// before a restore can still form a majority, so their reads are linearizable and yet old.
+    fn is_from_later_restore(&self, found: &Found) -> bool {
+        self.restores_of(found) > self.listing.restores
+    }
+
+    fn unknown_to_region(&self, found: &Found) -> String {
+        let (Plan { namespace, source, .. }, region, name) = (self, &self.owner.region, &found.name);
+        let other_installation = format!(
+            "another installation (region {region} was formed again, or the credential is for another \
+             cluster with the same names)"
+        );
+        let cause = if let Some(former) = self.former_region(found) {
+            format!("this copy is from region {former}, and region {region} does not have its secret")
+        } else if found.mark(GROUP).is_none() {
+            format!(
+                "this copy does not record its installation, so its secret was either deleted in Pi, or is \
+                 from {other_installation}"
+            )
+        } else if self.is_from_later_restore(found) {
+            format!(
+                "this copy is from {other_installation}, or the nodes that answer are from before a restore"
+            )
+        } else if self.listing.restores > 0 {
+            format!(
+                "region {region} was restored or recovered without this copy's secret, or the copy is from \
+                 another installation"
+            )
+        } else {
+            format!("this copy is from {other_installation}")
+        };
+
+        let (action, verb) = if self.listing.uids.contains_key(name) {
+            ("replace the secret in Pi with it", "update")
+        } else {
+            ("store it in Pi", "create")
+        };
+        format!(
+            "{cause}. It was kept, because Pi may not have its password. To adopt it, {action}: \
+             `kubectl get secret {name} -n {namespace} -o jsonpath='{{.data.\\.dockerconfigjson}}' | base64 -d \
+             | pi secret {verb} {name} --from-file - -n {source} -r {region}`. To discard it: `{}`",
+            self.delete_command(name)
+        )
+    }
+
+    fn outdated_nodes(&self, found: &Found) -> String {
+        let (Plan { namespace, .. }, region, name) = (self, &self.owner.region, &found.name);
+        let accept = format!("kubectl annotate secret {name} -n {namespace} {RESTORES}-");
+        if self.is_listed(found) {
+            format!(
+                "refusing to change this Secret: pi sync is connected to outdated nodes. They still serve the \
+                 data that region {region} had before it was restored from a backup. Stop these nodes. To \
+                 accept their outdated data instead, run `{accept}`"
+            )
+        } else {
+            format!(
+                "refusing to change this Secret: it is from a restored region, and the nodes that answer are \
+                 either another installation or from before that restore. To overwrite it with their \
+                 secret, run `{accept}`"
+            )
+        }
+    }
+
+    fn held_by_finalizer(&self, found: &Found, state: &str) -> String {
+        format!(
+            "this Secret {state}. It cannot be removed or replaced while it has the finalizers {}. Ask their \
+             owner, or remove them: `kubectl patch secret {} -n {} -p '{{\"metadata\":{{\"finalizers\":null}}}}'`",
+            found.finalizers.join(", "),
+            found.name,
+            self.namespace
+        )
+    }
+
+    /// What to add to Kubernetes' refusal of the dry run for a [`Write::Replace`].
+    pub fn replacement_refused(&self, name: &str) -> String {
+        format!(
+            ". The immutable Secret keeps its outdated password, because Kubernetes would refuse its \
+             replacement. If only this Secret fills a quota, delete it: `{}`",
+            self.delete_command(name)
+        )
+    }
+
+    fn delete_command(&self, name: &str) -> String {
+        format!("kubectl delete secret {name} -n {}", self.namespace)
+    }
+}
