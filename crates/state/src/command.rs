@@ -32,6 +32,10 @@ pub const RESTRICTED_CREDENTIALS: u32 = 8;
 /// The first log format that can keep earlier payloads. An older node would erase them.
 pub const PAYLOAD_HISTORY: u32 = 8;
 
+/// The first log format in which a rollback evicts no earlier payload, and keeps personal logins
+/// marked. An older node would evict, and would leave the annotations unchanged.
+pub const LOSSLESS_ROLLBACKS: u32 = 9;
+
 /// One proposal. The proposer supplies every nondeterministic input, such as time and uids.
 #[derive(Clone, Debug)]
 pub struct Command {

@@ -4,12 +4,12 @@
 use pi_types::credential::{Grant, Role, Roles};
 
 use crate::{
-    CommandKind, KEEPS_AN_OPERATOR, PAYLOAD_HISTORY, Placement, RESTRICTED_CREDENTIALS,
+    CommandKind, KEEPS_AN_OPERATOR, LOSSLESS_ROLLBACKS, PAYLOAD_HISTORY, Placement, RESTRICTED_CREDENTIALS,
     SUMMARIES_AND_PULLERS, SealedPayload,
 };
 
 /// The latest log format that this build writes and reads.
-pub const NEWEST_FORMAT: u32 = KEEPS_AN_OPERATOR;
+pub const NEWEST_FORMAT: u32 = LOSSLESS_ROLLBACKS;
 
 /// What the rest of the system must know about a command before it is applied.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -15,6 +15,7 @@
 //! | 8 | a reseal adds a missing summary ([`pi_state::RESEALS_ADD_SUMMARIES`]) |
 //! | 8 | restricted credentials and the role `manage` ([`pi_state::RESTRICTED_CREDENTIALS`]) |
 //! | 8 | earlier payloads and rollbacks ([`pi_state::PAYLOAD_HISTORY`]) |
+//! | 9 | rollbacks evict nothing and keep logins personal ([`pi_state::LOSSLESS_ROLLBACKS`]) |
 
 pub(super) mod decode;
 pub(super) mod encode;

@@ -133,7 +133,7 @@ async fn the_pull_role_and_payload_summaries_need_a_finalized_upgrade() {
 
     let request = FinalizeUpgradeRequest { region: REGION.into(), validate_only: false };
     let finalized = MembersClient::new(node.channel.clone()).finalize_upgrade(operator(request)).await;
-    assert_eq!(finalized.unwrap().into_inner().log_format, 8);
+    assert_eq!(finalized.unwrap().into_inner().log_format, pi_state::NEWEST_FORMAT);
     node.create_puller(&puller).await.unwrap();
     assert_eq!(node.access_image(|request| puller.sign(request)).await, "bob");
 

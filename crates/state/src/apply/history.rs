@@ -9,15 +9,17 @@
 //!   It also drops those from before history was turned off. Both kinds are already unusable.
 
 use std::cmp::Reverse;
+use std::collections::BTreeSet;
 
+use pi_types::docker_config::PERSONAL_LOGINS;
 use pi_types::limits::{VERSIONS_PER_NAME_MAX, VERSIONS_PER_QUOTA_MAX};
-use pi_types::{Namespace, PrincipalName, SeedId, TenantId, Uid};
+use pi_types::{Annotations, Invalid, Namespace, PrincipalName, SeedId, TenantId, Uid};
 
 use super::secrets::{Current, SecretPath, Update, check_resealed};
 use super::{Handled, Txn, require};
 use crate::keys::records::{ChangeKind, IndexedVersion, Share};
 use crate::keys::{Range, SECRETS, TENANTS, VERSION_SHARES, VERSIONS, VERSIONS_BY_AGE, secret};
-use crate::{Fatal, Origin, Outcome, Reject, Return, Rollback, SealedPayload, Version};
+use crate::{Fatal, LOSSLESS_ROLLBACKS, Origin, Outcome, Reject, Return, Rollback, SealedPayload, Version};
 
 /// The most versions that one change erases for the tenant's limit. Only a lowered quota needs more
 /// than one.
@@ -100,10 +102,14 @@ impl Txn<'_> {
         // The version is used up, so a repeated rollback must recognize the copy.
         let copy_of = Some((source, version.secret.revision));
         let origin = self.new_origin(author).map(|origin| Origin { copy_of, ..origin });
-        let outcome = if current.is_some() {
+        let outcome = if let Some(Current { secret, .. }) = &current {
+            let annotations = &if self.header.log_format >= LOSSLESS_ROLLBACKS {
+                with_personal_logins(&secret.annotations, &version.secret.annotations)?
+            } else {
+                None
+            };
             let earlier = Earlier::Swap(version.end_revision);
-            let update =
-                Update { payload, equal_to: &None, labels: &None, annotations: &None, earlier, origin };
+            let update = Update { payload, equal_to: &None, labels: &None, annotations, earlier, origin };
             self.update_secret(path, (None, None), update)?
         } else {
             self.create_secret(path, &version.secret.labels, &version.secret.annotations, copy, origin)?
@@ -158,6 +164,11 @@ impl Txn<'_> {
         self.register(tenant, &version)?;
         versions.push(version);
         self.overlay.put(VERSIONS, path, &versions)?;
+
+        // A swap adds no version, so it leaves the excess of a lowered quota to other changes.
+        if matches!(earlier, Earlier::Swap(_)) && self.header.log_format >= LOSSLESS_ROLLBACKS {
+            return Ok(());
+        }
         self.evict_over_limit(tenant, namespace)
     }
 
@@ -325,4 +336,25 @@ impl Txn<'_> {
     fn versions(&mut self, path: SecretPath<'_>) -> Result<Vec<Version>, Fatal> {
         Ok(self.overlay.get(VERSIONS, path)?.unwrap_or_default())
     }
+}
+
+/// Adds the registries that `earlier` marks as personal logins to the mark in `current`. Returns
+/// `None` if `earlier` has no mark. Without its mark, one user's login could serve all others.
+fn with_personal_logins(
+    current: &Annotations,
+    earlier: &Annotations,
+) -> Result<Option<Annotations>, Invalid> {
+    let Some(restored) = earlier.get(PERSONAL_LOGINS) else { return Ok(None) };
+    let mut registries: Vec<&str> =
+        current.get(PERSONAL_LOGINS).into_iter().flat_map(|list| list.split(',')).collect();
+    let mut seen = BTreeSet::from_iter(registries.iter().copied());
+    registries.extend(restored.split(',').filter(|registry| seen.insert(registry)));
+
+    let mut annotations = current.as_map().clone();
+    annotations.insert(PERSONAL_LOGINS.to_owned(), registries.join(","));
+    let refused = |Invalid { field, reason }| {
+        let remedy = "Remove an annotation, and repeat the rollback";
+        Invalid::new(field, format!("the rollback must also restore {PERSONAL_LOGINS}: {reason}. {remedy}"))
+    };
+    Annotations::from_map(annotations).map(Some).map_err(refused)
 }

@@ -215,7 +215,7 @@ async fn a_rolling_upgrade_is_finalized_only_after_the_last_node() {
             assert_eq!(ran.code, 1, "{ran:?}");
         }
     }
-    assert_eq!(pi.ok(&finalize).await.out, format!("region/{US} upgraded: log format 8\n"));
+    assert_eq!(pi.ok(&finalize).await.out, format!("region/{US} upgraded: log format 9\n"));
     load.progress(50).await.unwrap();
     let history = load.stop().await.unwrap();
     history.verify().await.unwrap();

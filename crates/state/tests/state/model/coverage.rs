@@ -168,6 +168,10 @@ const SITUATIONS: &[Situation] = &[
         }
         _ => false,
     }),
+    // Log format 9.
+    ("a rollback marks a personal login again", |seen| {
+        seen.after.tenants.values().any(|tenant| tenant.history.marked_again > 0)
+    }),
 ];
 
 /// Something that a run must exercise at least once.

@@ -3,6 +3,7 @@
 
 use pi_state::CLOCKS_MAY_GO_BACK;
 use pi_types::credential::{Role, Roles};
+use pi_types::docker_config::PERSONAL_LOGINS;
 use pi_types::pod::Phase;
 use proptest::collection::vec;
 use proptest::option;
@@ -18,13 +19,18 @@ use super::{COMMANDS_PER_HISTORY, NEWEST_FORMAT};
 const MINUTE_MS: i64 = 60_000;
 const SEEDS: u8 = 3;
 const LABELS: &[Pairs] = &[&[], &[("app", "shop")], &[("app", "bank"), ("tier", "web")]];
-const ANNOTATIONS: &[Pairs] = &[&[], &[("note", "seen")]];
+const ANNOTATIONS: &[Pairs] = &[
+    &[],
+    &[("note", "seen")],
+    &[(PERSONAL_LOGINS, "a.io")],
+    &[("note", "seen"), (PERSONAL_LOGINS, "b.io,a.io")],
+];
 const MESSAGES: &[Name] = &["a", "b"];
 
 /// What varies between histories: the first log format, and the weights.
 #[derive(Clone, Copy, Debug)]
 struct Mix {
-    starts_in_newest_format: bool,
+    starts_with_history: bool,
     secrets: u32,
     history: u32,
     pods: u32,
@@ -38,7 +44,7 @@ struct Mix {
 }
 
 const BALANCED: Mix = Mix {
-    starts_in_newest_format: false,
+    starts_with_history: false,
     secrets: 40,
     history: 8,
     pods: 10,
@@ -66,7 +72,7 @@ const MOSTLY_OPERATIONS: Mix = Mix {
 };
 /// Older log formats have neither rollbacks nor restricted credentials.
 const ROLLBACKS_AND_RESTRICTIONS: Mix = Mix {
-    starts_in_newest_format: true,
+    starts_with_history: true,
     secrets: 150,
     history: 100,
     credentials: 60,
@@ -92,8 +98,11 @@ pub fn history() -> impl Strategy<Value = History> {
 }
 
 fn history_with(mix: Mix) -> impl Strategy<Value = History> {
-    let format = prop_oneof![4 => 0..CLOCKS_MAY_GO_BACK, 2 => CLOCKS_MAY_GO_BACK..=NEWEST_FORMAT]
-        .prop_map(move |format| if mix.starts_in_newest_format { NEWEST_FORMAT } else { format });
+    let format = if mix.starts_with_history {
+        (pi_state::PAYLOAD_HISTORY..=NEWEST_FORMAT).boxed()
+    } else {
+        prop_oneof![4 => 0..CLOCKS_MAY_GO_BACK, 2 => CLOCKS_MAY_GO_BACK..=NEWEST_FORMAT].boxed()
+    };
     // The flag starts as true and shrinks to false, so shrinking removes entries one by one.
     let entries = vec((prop::bool::weighted(1.0), entry(mix).no_shrink()), COMMANDS_PER_HISTORY);
     let batch_sizes = vec(1..60_usize, 32).no_shrink();

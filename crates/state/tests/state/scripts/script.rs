@@ -2,6 +2,7 @@
 //!
 //! Each change is its own transaction, except between `begin` and `commit`:
 //! - Secrets: `create NAME`, `update NAME`, `delete NAME`, `quota [N] [pods=N]`.
+//! - History: `history on|off`, `rollback NAME`, and the query `versions NAME`.
 //! - Credentials: `credential KEY` with `tenant=acme roles=admin`, `kubelet=NODE` or
 //!   `operator=true`, and optionally `name=` and `public=N`. Also `disable KEY`, `enable KEY`,
 //!   `roles KEY ROLES` and `forget KEY`. With `keep=true`, `disable` and `forget` keep the last
@@ -39,7 +40,8 @@ use goldenscript::{ArgumentConsumer, Context};
 use pi_state::memory::MemoryState;
 use pi_state::query::{self, CredentialsQuery, ListQuery};
 use pi_state::{
-    Caller, Command, CommandKind, Header, NewCredential, Response, SealedPayload, Txn, WrappedSeed, check,
+    Caller, Command, CommandKind, Header, NewCredential, Response, Rollback, SealedPayload, Txn, WrappedSeed,
+    check,
 };
 use pi_types::credential::{Grant, PublicKey, Roles};
 use pi_types::docker_config::Summary;
@@ -93,7 +95,8 @@ impl goldenscript::Runner for Script {
             }
             "blank" => self.submit(None)?,
             "create" | "update" | "delete" | "quota" | "credential" | "disable" | "enable" | "roles"
-            | "forget" | "seed" | "retire" | "reseal" | "head" | "reserve" | "raise-format" => {
+            | "forget" | "seed" | "retire" | "reseal" | "head" | "reserve" | "raise-format" | "history"
+            | "rollback" => {
                 let command = self.command(&line.name, &mut args)?;
                 self.submit(Some(command))?
             }
@@ -166,6 +169,11 @@ impl Script {
             "create" | "update" | "delete" | "reseal" => {
                 let place = place(args)?;
                 (Some(place.tenant.clone()), self.kind(method, place, args)?)
+            }
+            "history" => (None, CommandKind::SetHistory { enabled: args.next_pos() == Some("on") }),
+            "rollback" => {
+                let place = place(args)?;
+                (Some(place.tenant.clone()), self.rollback(place)?)
             }
             _ => (None, region_wide_kind(method, args)?),
         };
@@ -255,6 +263,21 @@ impl Script {
         })
     }
 
+    /// Returns an existing secret to its last earlier payload.
+    fn rollback(&self, Place { tenant, namespace, name }: Place) -> Result<CommandKind> {
+        let current = query::get(&self.state, &tenant, &namespace, &name)?.ok_or("no such secret")?;
+        let last = query::versions(&self.state, &tenant, &namespace, &name)?.pop().ok_or("no version")?;
+        let copy = SealedPayload { uid: current.uid, generation: current.generation + 1, ..last.payload() };
+        Ok(CommandKind::RollbackSecret(Box::new(Rollback {
+            namespace,
+            name,
+            to_revision: None,
+            expect_revision: None,
+            source: last.origin.revision,
+            payload: Some(copy),
+        })))
+    }
+
     fn fill(&mut self, args: &mut ArgumentConsumer<'_>) -> Result<String> {
         let count: u64 = args.next_pos().ok_or("fill N")?.parse()?;
         let tenant = args.take_key("tenant").unwrap_or("acme").to_owned();
@@ -316,6 +339,12 @@ impl Script {
                     Some(secret) => writeln!(output, "{}", show_secret(&secret))?,
                     None => writeln!(output, "none")?,
                 }
+            }
+            "versions" => {
+                let place = place(args)?;
+                let versions = query::versions(&self.state, &place.tenant, &place.namespace, &place.name)?;
+                let generations: Vec<_> = versions.iter().map(|version| version.secret.generation).collect();
+                writeln!(output, "generations {generations:?}")?;
             }
             "payload" => {
                 let place = place(args)?;

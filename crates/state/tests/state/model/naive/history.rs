@@ -3,8 +3,9 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
-use pi_state::{Origin, Outcome, Reject, Return, Rollback, SealedPayload, SecretMeta};
-use pi_types::{Namespace, SecretName, SeedId, Uid};
+use pi_state::{LOSSLESS_ROLLBACKS, Origin, Outcome, Reject, Return, Rollback, SealedPayload, SecretMeta};
+use pi_types::docker_config::PERSONAL_LOGINS;
+use pi_types::{Annotations, Namespace, SecretName, SeedId, Uid};
 
 use super::secrets::Path;
 use super::{Decided, Model};
@@ -31,6 +32,8 @@ pub struct History {
     pub expired: usize,
     /// How many rollbacks ignored versions because history was turned off in between.
     pub cleared: usize,
+    /// How many rollbacks marked a personal login again.
+    pub marked_again: usize,
 }
 
 impl History {
@@ -118,13 +121,16 @@ impl Model {
         if self.keeps_history {
             self.history(tenant).origins.insert(place, origin);
             if let Some(before) = before.filter(|_| !purge) {
-                self.keep(path, Kept { deleted: generation.is_none(), ..before });
+                let is_rollback = matches!(outcome, Outcome::RolledBack { .. });
+                let spares_others = is_rollback && self.log_format >= LOSSLESS_ROLLBACKS;
+                let evicted_max = if spares_others { 0 } else { EVICTED_PER_ENTRY };
+                self.keep(path, Kept { deleted: generation.is_none(), ..before }, evicted_max);
             }
         }
         Ok(outcome)
     }
 
-    fn keep(&mut self, path: Path<'_>, version: Kept) {
+    fn keep(&mut self, path: Path<'_>, version: Kept, evicted_max: usize) {
         let tenant = self.tenant(path.0);
         let limit = tenant.quota() as usize * PER_QUOTA_MAX;
         let history = &mut tenant.history;
@@ -136,7 +142,7 @@ impl Model {
             history.versions.remove(oldest);
             history.evicted_for_name += 1;
         }
-        let excess = history.versions.len().saturating_sub(limit).min(EVICTED_PER_ENTRY);
+        let excess = history.versions.len().saturating_sub(limit).min(evicted_max);
         for _ in 0..excess {
             let evicted = history.versions.remove(history.next_to_evict());
             history.evicted_elsewhere += usize::from(evicted.secret.namespace != *path.1);
@@ -200,9 +206,11 @@ impl Model {
             return Ok(Outcome::Reseal { uid: last.uid, generation: last.generation });
         };
 
+        let marked = current.as_ref().filter(|_| self.log_format >= LOSSLESS_ROLLBACKS);
+        let marked = marked.and_then(|secret| marked_again(secret, &version.secret));
         let outcome = self.with_history(path, false, |model| {
             let outcome = match current {
-                Some(_) => model.update_secret(path, Some(copy), None, None, None)?,
+                Some(_) => model.update_secret(path, Some(copy), None, None, marked.as_ref())?,
                 None => {
                     model.create_secret(path, &version.secret.labels, &version.secret.annotations, copy)?
                 }
@@ -219,6 +227,7 @@ impl Model {
             let place = (rollback.namespace.clone(), rollback.name.clone());
             let origin = self.history(tenant).origins.get_mut(&place).expect("history is on");
             origin.copy_of = Some((source, version.secret.revision));
+            self.history(tenant).marked_again += usize::from(marked.is_some());
         }
         Ok(outcome)
     }
@@ -262,4 +271,16 @@ impl Model {
     fn history(&mut self, tenant: &str) -> &mut History {
         &mut self.tenant(tenant).history
     }
+}
+
+/// The annotations of `current` with the personal logins of `earlier`, if it lacks any of them.
+fn marked_again(current: &SecretMeta, earlier: &SecretMeta) -> Option<Annotations> {
+    let mut annotations = current.annotations.as_map().clone();
+    for registry in earlier.annotations.get(PERSONAL_LOGINS)?.split(',') {
+        let list = annotations.entry(PERSONAL_LOGINS.to_owned()).or_insert_with(|| registry.to_owned());
+        if !list.split(',').any(|listed| listed == registry) {
+            *list = format!("{list},{registry}");
+        }
+    }
+    Some(Annotations::from_map(annotations).unwrap()).filter(|new| *new != current.annotations)
 }
