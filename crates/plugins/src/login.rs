@@ -4,8 +4,12 @@
 //!
 //! The login secret is an ordinary secret of the namespace. If another secret already serves a
 //! registry, the login is marked as personal, so that other users and nodes keep their credential.
+//!
+//! A logout also erases the secret's earlier payloads, or any writer could roll back to the login.
 
-use pi_client::secrets::{AccessRequest, CreateRequest, DeleteRequest, Secret, StringMap, UpdateRequest};
+use pi_client::secrets::{
+    AccessRequest, CreateRequest, DeleteRequest, ListVersionsRequest, Secret, StringMap, UpdateRequest,
+};
 use pi_client::{Error, reason};
 use pi_types::SecretName;
 use pi_types::docker_config::{Credential, ImageName, Logins, PERSONAL_LOGINS, same_registry, write};
@@ -25,6 +29,13 @@ struct Content {
     personal: Vec<String>,
 }
 
+/// What a change does with the earlier payloads of the login secret.
+#[derive(Clone, Copy, PartialEq)]
+enum Earlier {
+    Keep,
+    Purge,
+}
+
 /// Adds a login, replacing any for the same registry.
 pub(crate) async fn store(
     region: &Region,
@@ -35,7 +46,7 @@ pub(crate) async fn store(
     let is_personal = is_served_by_another(region, secret, registry).await?;
     let new = Logins::parse(&write(login)).map_err(Fault::other)?;
 
-    let warnings = change(region, secret, |content| {
+    let warnings = change(region, secret, Earlier::Keep, |content| {
         content.logins.merge(&new);
         if is_personal && !content.personal.iter().any(|registry| same_registry(registry, &login.server)) {
             content.personal.push(login.server.clone());
@@ -71,11 +82,32 @@ async fn is_served_by_another(
 /// Removes a registry's login, and deletes the secret if it was the last. A missing login is not an
 /// error, because `docker logout` tries several spellings of the registry.
 pub(crate) async fn erase(region: &Region, secret: &SecretName, server: &str) -> Result<(), Fault> {
-    let removed = change(region, secret, |content| {
+    let is_in_history = is_in_history(region, secret, server).await?;
+    let removed = change(region, secret, Earlier::Purge, |content| {
         content.personal.retain(|registry| !same_registry(registry, server));
-        content.logins.remove(server)
+        content.logins.remove(server) || is_in_history
     });
     removed.await.map(drop)
+}
+
+/// Whether a version of the secret has a login for the registry. The current one may lack it after
+/// a rollback, a delete, or the logout of an older helper.
+async fn is_in_history(region: &Region, secret: &SecretName, server: &str) -> Result<bool, Error> {
+    let request = ListVersionsRequest {
+        region: region.name.clone(),
+        namespace: region.namespace.clone(),
+        name: secret.to_string(),
+    };
+    match region.client.list_versions(request, region.call_options()).await {
+        Ok(history) => {
+            let mut registries =
+                history.versions.into_iter().filter_map(|it| it.secret).flat_map(|it| it.registries);
+            Ok(registries.any(|registry| same_registry(&registry, server)))
+        }
+        Err(error @ Error::Unavailable(_)) => Err(error),
+        // The secret has no versions, or the region is too old to show them to this caller.
+        Err(_) => Ok(false),
+    }
 }
 
 /// Reads, edits and writes back the login secret. `edit` returns whether it changed anything.
@@ -83,6 +115,7 @@ pub(crate) async fn erase(region: &Region, secret: &SecretName, server: &str) ->
 async fn change(
     region: &Region,
     secret: &SecretName,
+    earlier: Earlier,
     edit: impl Fn(&mut Content) -> bool,
 ) -> Result<Vec<String>, Fault> {
     let mut attempts = 0;
@@ -101,7 +134,16 @@ async fn change(
                  PI_LOGIN_SECRET to another secret"
             ))
         })?;
-        match save(region, secret, old, payload.map(|bytes| bytes.to_vec()), &content.personal).await {
+        let save = |earlier| {
+            let payload = payload.as_ref().map(|bytes| bytes.to_vec());
+            save(region, secret, old.clone(), payload, &content.personal, earlier)
+        };
+        let saved = match save(earlier).await {
+            // A region before 0.3.0 cannot purge, and keeps no earlier payloads.
+            Err(error) if error.reason() == Some(reason::UNKNOWN_METHOD) => save(Earlier::Keep).await,
+            saved => saved,
+        };
+        match saved {
             Err(error) if is_conflict(&error) && attempts < ATTEMPTS_MAX => {}
             saved => return Ok(saved?),
         }
@@ -145,6 +187,7 @@ async fn save(
     old: Option<Secret>,
     payload: Option<Vec<u8>>,
     personal: &[String],
+    earlier: Earlier,
 ) -> Result<Vec<String>, Error> {
     let region = at.name.clone();
     let namespace = at.namespace.clone();
@@ -155,29 +198,38 @@ async fn save(
         annotations.insert(PERSONAL_LOGINS.to_owned(), personal.join(","));
     }
 
-    let Some(Secret { uid: expect_uid, revision: expect_revision, .. }) = old else {
-        let payload = payload.unwrap_or_default();
-        let request = CreateRequest { region, namespace, name, payload, annotations, ..Default::default() };
-        return Ok(at.client.create(request, at.call_options()).await?.warnings);
+    let exists = old.is_some();
+    let Secret { uid: expect_uid, revision: expect_revision, .. } = old.unwrap_or_default();
+    let Some(payload) = payload else {
+        let request = DeleteRequest { region, namespace, name, expect_uid, expect_revision };
+        match earlier {
+            Earlier::Keep => at.client.delete(request, at.call_options()).await?,
+            Earlier::Purge => at.client.delete_and_purge(request, at.call_options()).await?,
+        };
+        return Ok(Vec::new());
     };
 
-    if payload.is_none() {
-        let request = DeleteRequest { region, namespace, name, expect_uid, expect_revision };
-        return at.client.delete(request, at.call_options()).await.map(|_| Vec::new());
+    if !exists {
+        let request = CreateRequest { region, namespace, name, payload, annotations, ..Default::default() };
+        return Ok(at.client.create(request, at.call_options()).await?.warnings);
     }
 
     let request = UpdateRequest {
         region,
         namespace,
         name,
-        payload,
+        payload: Some(payload),
         annotations: Some(StringMap { entries: annotations }),
         expect_uid,
         expect_revision,
         ..Default::default()
     };
 
-    Ok(at.client.update(request, at.call_options()).await?.warnings)
+    let updated = match earlier {
+        Earlier::Keep => at.client.update(request, at.call_options()).await?,
+        Earlier::Purge => at.client.update_and_purge(request, at.call_options()).await?,
+    };
+    Ok(updated.warnings)
 }
 
 fn is_conflict(error: &Error) -> bool {

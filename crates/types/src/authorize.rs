@@ -125,6 +125,8 @@ actions! {
     CreateSecret "create_secret" => "create secrets",
     /// Reads metadata of one secret.
     GetSecret "get_secret" => "read secrets",
+    /// Lists the metadata of one secret's payloads. It is recorded as a read of the secret.
+    ListVersions "get_secret" => "read secrets",
     /// Reads a payload.
     AccessSecret "access_secret" => "access the payload of secrets",
     /// Reads the credential that matches an image.
@@ -234,6 +236,8 @@ impl Action {
         match self {
             CreateSecret | UpdateSecret | DeleteSecret | RollbackSecret => (On::Secret, &[User(Writer)]),
             GetSecret => (On::Secret, &[User(MetadataReader)]),
+            // A caller that takes a registry from the payload must see who put it there.
+            ListVersions => (On::Secret, &[User(MetadataReader), User(Accessor)]),
             AccessSecret => (On::Secret, &[User(Accessor), Kubelet]),
             AccessImage => (On::Tenant, &[User(Puller)]),
             ListSecrets | WatchSecrets | ListPods | WatchPods => (On::Tenant, &[User(MetadataReader)]),

@@ -108,6 +108,7 @@ impl Policy {
             | Action::ChangeMembership
             | Action::Backup => Self::Changing,
             Action::GetSecret
+            | Action::ListVersions
             | Action::ListSecrets
             | Action::WatchSecrets
             | Action::ListReaders

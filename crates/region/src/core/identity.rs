@@ -246,6 +246,7 @@ fn any_resource(caller: &Caller, action: Action) -> Resource<'_> {
     match action {
         Action::CreateSecret
         | Action::GetSecret
+        | Action::ListVersions
         | Action::AccessSecret
         | Action::UpdateSecret
         | Action::RollbackSecret

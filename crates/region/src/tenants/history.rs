@@ -32,7 +32,7 @@ use crate::{Failure, Result};
 #[tonic::async_trait]
 impl History for Tenants {
     async fn list_versions(&self, request: Request<ListVersionsRequest>) -> Reply<ListVersionsResponse> {
-        serve!(self, request, Action::GetSecret, versions, |it| named(&it.namespace, &it.name))
+        serve!(self, request, Action::ListVersions, versions, |it| named(&it.namespace, &it.name))
     }
 
     async fn rollback(&self, request: Request<RollbackRequest>) -> Reply<RollbackResponse> {

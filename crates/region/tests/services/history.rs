@@ -133,6 +133,21 @@ async fn a_writer_undoes_wrong_passwords_and_no_rollback_evicts_the_good_one() {
 }
 
 #[tokio::test]
+async fn listing_versions_needs_the_role_read_or_access() {
+    let (node, user) = start().await;
+    node.create("db").await.unwrap();
+    for (roles, is_allowed) in [
+        (&[Role::MetadataReader][..], true),
+        (&[Role::Writer, Role::Puller], false),
+        (&[Role::Accessor], true),
+    ] {
+        let holder = restrictions::stored(&node, roles, None).await;
+        let request = ListVersionsRequest { region: REGION.into(), name: "db".into(), ..Default::default() };
+        assert_eq!(user.history().list_versions(holder.sign(request)).await.is_ok(), is_allowed, "{roles:?}");
+    }
+}
+
+#[tokio::test]
 async fn a_repeated_rollback_to_a_revision_succeeds_and_changes_nothing() {
     let (node, user) = start().await;
     let good = node.create("db").await.unwrap().secret.unwrap().revision;

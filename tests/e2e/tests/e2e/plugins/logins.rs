@@ -55,6 +55,40 @@ async fn a_login_comes_first_for_its_user_and_last_for_all_others() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn no_rollback_brings_a_login_back_after_its_logout() {
+    let cluster = shared().await.unwrap();
+    let tenant = tenant("logout");
+    let admin = Pi::of(&cluster, &tenant).await.unwrap();
+    let secret = async |verb, code| admin.ends(&["secret", verb, "logins", "-r", US], code).await;
+    let mut alice = Machine::with(&cluster, &tenant, "write,access").await;
+    alice.env.push(("PI_LOGIN_SECRET", "logins".to_owned()));
+    let logout = async |server| alice.ok(&["docker-credential-pi", "erase"], server).await;
+
+    // The login is in the current payload, or after a rollback only in an earlier one.
+    alice.login("kept.example.com", "alice", "kept").await;
+    for is_rolled_back in [false, true] {
+        alice.login("r.example.com", "alice", "first").await;
+        logout("unrelated.example.com").await;
+        if is_rolled_back {
+            secret("rollback", 0).await;
+        }
+        logout("r.example.com").await;
+        secret("rollback", 1).await;
+        assert_eq!(alice.get("kept.example.com").await, ["alice", "kept"]);
+    }
+
+    // It is the last login, or its secret is already deleted.
+    for is_deleted in [false, true] {
+        alice.login("kept.example.com", "alice", "second").await;
+        if is_deleted {
+            secret("delete", 0).await;
+        }
+        logout("kept.example.com").await;
+        secret("history", 1).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn long_passwords_and_identity_tokens_come_back_unchanged() {
     let cluster = shared().await.unwrap();
     let mut machine = Machine::with(&cluster, &tenant("tokens"), "write,access").await;
