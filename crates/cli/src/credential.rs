@@ -3,7 +3,7 @@
 
 mod accept;
 
-use pi_types::docker_config::{Credential, IDENTITY_TOKEN_USER, Logins};
+use pi_types::docker_config::{Credential, IDENTITY_TOKEN_USER, LIST_SEPARATORS, Logins};
 use pi_types::terminal::escaped;
 use pi_types::text::{self, NotText};
 use pi_types::{DEFAULT_SERVER, PAYLOAD_KEY};
@@ -33,8 +33,22 @@ pub fn is_given(args: &CredentialArgs) -> bool {
         || args.from_docker_config
 }
 
+/// Refuses several registries in `--docker-server`, which would become one unusable address.
+pub fn check_one_server(args: &CredentialArgs) -> Result {
+    // The text before `@` may be a password, so the value is not quoted either.
+    let address = args.docker_server.as_deref().and_then(|server| server.rsplit('@').next());
+    if address.is_some_and(|address| address.contains(LIST_SEPARATORS)) {
+        return Err(Failure::usage(
+            "--docker-server takes one registry, not a list. Store the credential for the first one. Then \
+             add each other one by an update with --merge, --docker-server and --docker-username",
+        ));
+    }
+    Ok(())
+}
+
 /// Builds the payload that the options describe.
 pub async fn prepare(args: &CredentialArgs, host: &mut Host) -> Result<Accepted> {
+    check_one_server(args)?;
     if let Some(from) = &args.from_file {
         if args.docker_server.is_some() {
             return Err(Failure::usage(
@@ -131,6 +145,13 @@ fn read_options(args: &CredentialArgs, host: &mut Host) -> Result<Credential> {
     let password = read_password(args, &server, &username, host)?;
     if password.is_empty() {
         return Err(Failure::usage(empty_password(args)));
+    }
+
+    if args.docker_server.is_none() {
+        host.note(&format!(
+            "note: the credential is for Docker Hub ({DEFAULT_SERVER}). For another registry, use \
+             --docker-server"
+        ));
     }
 
     let email = args.docker_email.clone().filter(|email| !email.is_empty());

@@ -31,7 +31,33 @@ pub async fn check(
     wanted: Option<Wanted<'_>>,
     login: &Entry,
 ) -> Result<Checked, Refused> {
-    let session = Session::new(connections, registry, wanted.map(|image| image.repository), Some(login))?;
+    let pulled = request(connections, registry, wanted, Some(login)).await?;
+    if wanted.is_none() {
+        return Ok(pulled);
+    }
+
+    // A public image proves nothing: Harbor answers a wrong password with an anonymous token.
+    if pulled == Checked::Accepted {
+        let anonymous = request(connections, registry, wanted, None).await;
+        if matches!(anonymous, Err(Refused::Status(401 | 403 | 404))) {
+            return Ok(Checked::Accepted);
+        }
+    }
+    match request(connections, registry, None, Some(login)).await {
+        // The registry does not serve the root of its API. The caller would blame the image.
+        Err(Refused::Status(404)) => Ok(Checked::NotNeeded),
+        checked => checked,
+    }
+}
+
+/// Requests `wanted`, or else the root of the API, in a new session.
+async fn request(
+    connections: &Connections,
+    registry: &str,
+    wanted: Option<Wanted<'_>>,
+    login: Option<&Entry>,
+) -> Result<Checked, Refused> {
+    let session = Session::new(connections, registry, wanted.map(|image| image.repository), login)?;
     let (method, url, accept) = match wanted.map(|image| image.version) {
         None => (Method::GET, session.base.clone(), "*/*"),
         Some(None) => (Method::GET, session.url("tags/list?n=1")?, "application/json"),

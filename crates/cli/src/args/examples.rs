@@ -82,8 +82,9 @@ secret/my-secret rolled back to revision 37",
     (
         "secret update",
         r"
-$ aws ecr get-login-password | pi secret update ecr --docker-password-stdin
-secret/ecr updated",
+$ pi secret update my-secret --docker-server=registry.example.com \
+    --docker-password-stdin --verify < password
+secret/my-secret updated",
     ),
     (
         "secret verify",
@@ -367,7 +368,7 @@ node/1 undrained",
         "cluster upgrade finalize",
         r"
 $ pi cluster upgrade finalize -r us-central1
-region/us-central1 upgraded: log format 8",
+region/us-central1 upgraded: log format 9",
     ),
     (
         "config",

@@ -32,10 +32,10 @@ pub enum SecretCommand {
     },
     /// Update the password, data, labels or annotations of a secret
     ///
-    /// To change a password, pass only the new one. If the secret has several registries, add
-    /// --docker-server. With --docker-username, --from-file or --from-docker-config, all stored
-    /// credentials are replaced. With --labels, all labels are replaced. To keep the existing ones,
-    /// add --merge.
+    /// To change a password, pass --docker-server and the new password. Without --docker-server,
+    /// the secret's registry is used, unless there are several or another API credential changed
+    /// it. With --docker-username, --from-file or --from-docker-config, all stored credentials are
+    /// replaced. With --labels, all labels are replaced. To keep the existing ones, add --merge.
     Update(SecretUpdateArgs),
     /// Delete secrets
     #[command(visible_alias = "rm")]

@@ -69,7 +69,8 @@ pub async fn list(args: &SecretHistoryArgs, global: &GlobalArgs, host: &mut Host
     tally.outcome()
 }
 
-async fn versions(session: &Session, region: &RegionName, id: &Id) -> Result<ListVersionsResponse> {
+/// Lists the versions of a secret, oldest first.
+pub async fn versions(session: &Session, region: &RegionName, id: &Id) -> Result<ListVersionsResponse> {
     let Id { namespace, name, .. } = id.clone();
     let request = ListVersionsRequest { region: region.to_string(), namespace, name };
     session.read(region, Client::list_versions, request).await
@@ -84,7 +85,8 @@ fn state(version: &Version) -> &'static str {
     }
 }
 
-fn registries(version: &Version) -> &[String] {
+/// The registries of a version, as its payload spells them.
+pub fn registries(version: &Version) -> &[String] {
     version.secret.as_ref().map_or(&[], |secret| &secret.registries)
 }
 

@@ -5,7 +5,7 @@
 
 use futures::{StreamExt as _, stream};
 use pi_types::Payload;
-use pi_types::docker_config::{Entry, Keyring, Logins};
+use pi_types::docker_config::{Entry, Keyring, untestable};
 
 use super::verify::{Subject, Verifier};
 use crate::args::{GlobalArgs, RegistryArgs, VerifyArgs};
@@ -74,7 +74,7 @@ impl Precheck {
         // Every login is tried. Those that a kubelet would use for the image must also pull it.
         let mut trials = Vec::new();
         for (new, keyring) in payloads.iter().zip(&keyrings) {
-            check_all_can_be_tried(new, keyring)?;
+            check_all_can_be_tried(new)?;
             let covering =
                 verifier.repository().map(|repository| keyring.lookup(&repository)).unwrap_or_default();
             trials.extend(keyring.entries().map(|login| {
@@ -124,18 +124,15 @@ async fn try_all(verifier: &Verifier, trials: &[Trial<'_>], host: &mut Host) -> 
 }
 
 /// A keyring skips entries that no kubelet can use. They must not pass as verified.
-fn check_all_can_be_tried(new: &NewPayload<'_>, keyring: &Keyring) -> Result {
-    let logins =
-        Logins::parse(new.payload.expose()).map_err(|invalid| Failure::local(invalid.to_string()))?;
-    let is_known = |address: &str| keyring.entries().any(|entry| entry.expose_registry_key() == address);
-    let Some(skipped) = logins.iter().find(|login| !login.username.is_empty() && !is_known(login.address))
-    else {
+fn check_all_can_be_tried(new: &NewPayload<'_>) -> Result {
+    let skipped = untestable(new.payload.expose());
+    if skipped.is_empty() {
         return Ok(());
-    };
+    }
     let text = format!(
         "{}: --verify requires a username, a password and a valid registry address. Nothing was stored. To \
          store the credential without checking it, omit --verify",
-        skipped.shown()
+        skipped.join(", ")
     );
     Err(Failure::local(labelled(new.label, &text)))
 }

@@ -2,22 +2,24 @@
 //!
 //! By default, a new payload replaces all logins and `--labels` replaces all labels, with a warning
 //! for each removed entry. `--merge` keeps those entries. A password without a username changes
-//! only the password of an existing login.
+//! only the password of an existing login. `defaults` decides which login that is.
 //!
 //! Regions audit every payload access, so the command reuses its first read where that is safe.
 
+mod defaults;
+
 use std::cell::RefCell;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use pi_client::reason;
 use pi_client::secrets::{Secret, StringMap, UpdateRequest};
 use pi_types::docker_config::{Login, Logins, same_registry};
-use pi_types::{Annotations, DEFAULT_SERVER, Invalid, Labels, Payload, RegionName};
+use pi_types::{Annotations, Invalid, Labels, Payload, RegionName};
 
 use super::precheck::Precheck;
 use super::print::{self, Done};
 use super::{history, input};
-use crate::args::{CredentialArgs, DryRun, GlobalArgs, SecretUpdateArgs};
+use crate::args::{DryRun, GlobalArgs, SecretUpdateArgs};
 use crate::credential::{self, refusal};
 use crate::docker_login::LeftOut;
 use crate::failure::{Failure, Result};
@@ -67,7 +69,8 @@ pub async fn run(args: &SecretUpdateArgs, global: &GlobalArgs, host: &mut Host) 
     if !has_payload && has_no_other_work {
         return Err(Failure::usage(
             "nothing to update. Specify at least one change:\n  \
-             credential: --docker-username, --from-file or --from-docker-config\n  \
+             password: --docker-password-stdin or --docker-password-file\n  \
+             all credentials: --from-file or --from-docker-config\n  \
              labels: --labels or --clear-labels\n  \
              annotations: --annotation or --clear-annotations",
         ));
@@ -82,6 +85,7 @@ pub async fn run(args: &SecretUpdateArgs, global: &GlobalArgs, host: &mut Host) 
         )));
     }
 
+    credential::check_one_server(&args.credential)?;
     let precheck = Precheck::new(&args.verify, global)?;
     let session = &Session::open(global, host).await?;
     let id = session.id(Kind::Secret, name.as_str());
@@ -124,84 +128,6 @@ pub async fn run(args: &SecretUpdateArgs, global: &GlobalArgs, host: &mut Host) 
 }
 
 impl Update<'_> {
-    /// Takes registry, username and email from the stored secret if the options leave them out.
-    async fn fill_in(&mut self, options: &mut CredentialArgs, host: &mut Host) -> Result {
-        let mut agreed = None;
-        let mut denied = None;
-        let mut emails = BTreeSet::new();
-        for region in &self.session.targets.regions {
-            let Some(read) = self.access_if_allowed(region).await.transpose() else {
-                denied = Some(region);
-                continue;
-            };
-            if let Ok(old) = &read {
-                let filled = self.filled(&old.logins)?;
-                if agreed.as_ref().is_some_and(|other| !is_same_login(other, &filled)) {
-                    return Err(Failure::usage(format!(
-                        "the registry or username of secret \"{}\" differs between {region} and another \
-                         region. Update one region at a time, or specify --docker-server and \
-                         --docker-username",
-                        self.id.name
-                    )));
-                }
-                emails.insert(filled.docker_email.clone());
-                agreed = Some(filled);
-            }
-            self.prefetched.get_mut().insert(region.clone(), read);
-        }
-
-        // The stored values apply only if every region that has the secret could be read.
-        match (agreed, denied) {
-            (Some(_), Some(region)) => {
-                return Err(Failure::usage(format!(
-                    "you do not have permission to look up the secret's registry address in {region}. \
-                     Specify --docker-server and --docker-username, or update one region at a time"
-                )));
-            }
-            (Some(filled), None) => {
-                *options = filled;
-                options.docker_email.take_if(|_| emails.len() > 1);
-                options.docker_username.take_if(|username| self.is_password_only && username.is_empty());
-            }
-            (None, Some(_)) if !self.is_password_only => host.warn(&format!(
-                "assuming Docker Hub ({DEFAULT_SERVER}), because you do not have permission to look up the \
-                 secret's registry address. For another registry, use --docker-server"
-            )),
-            (None, _) => {}
-        }
-        Ok(())
-    }
-
-    /// Returns the options with missing values taken from the matching stored login.
-    fn filled(&self, logins: &Logins) -> Result<CredentialArgs> {
-        let mut options = self.args.credential.clone();
-        let first = logins.iter().next().map_or("", |login| login.address);
-        let has_one_registry = logins.iter().all(|login| same_registry(login.address, first));
-        let login = match &options.docker_server {
-            Some(server) => logins.find(server),
-            None if has_one_registry => logins.iter().next(),
-            // A username without a server means Docker Hub. `removal_warnings` warns of the removed
-            // logins.
-            None if !self.is_password_only && !self.args.merge => None,
-            None => {
-                return Err(Failure::usage(format!(
-                    "secret \"{}\" has credentials for several registries. Choose one with --docker-server \
-                     ({})",
-                    self.id.name,
-                    logins.iter().map(|login| login.shown()).collect::<Vec<_>>().join(", ")
-                )));
-            }
-        };
-
-        let Some(login) = login else { return Ok(options) };
-        options.docker_server.get_or_insert_with(|| login.address.to_owned());
-        if self.is_password_only {
-            options.docker_username = Some(login.username);
-            options.docker_email = options.docker_email.or(login.email.map(str::to_owned));
-        }
-        Ok(options)
-    }
-
     /// Whether the update is a read-modify-write, which needs a revision precondition.
     fn merges(&self) -> bool {
         self.args.merge || self.is_password_only
@@ -211,6 +137,7 @@ impl Update<'_> {
         let old = self.read_stored(region).await?;
         self.check_left_out(region, &old).await?;
         let mut warnings = self.removal_warnings(&old);
+        let untested = self.untested(&old);
         let request = self.request(old)?;
         let is_purged = self.args.purge && !request.validate_only;
         let updated = if self.args.purge {
@@ -219,10 +146,23 @@ impl Update<'_> {
             self.session.update(region, &self.id, request).await?
         };
 
-        let note = is_purged.then(|| history::PURGED.to_owned());
+        let purged = is_purged.then(|| history::PURGED.to_owned());
+        let note = untested.into_iter().chain(purged).reduce(|first, second| format!("{first}; {second}"));
         warnings.extend(updated.warnings);
         let verb = if updated.changed { "updated" } else { "unchanged" };
         Ok(Done { warnings, note, ..Done::of_secret(updated.secret, verb, self.args.dry_run)? })
+    }
+
+    /// Names the logins that a merge keeps, because `--verify` tests only the new ones.
+    fn untested(&self, old: &Stored) -> Option<String> {
+        let (_, new) = self.payload.as_ref().filter(|_| self.merges() && self.args.verify.is_wanted())?;
+        let is_replaced = |login: &Login<'_>| {
+            if self.is_password_only { has_user(new, login) } else { new.find(login.address).is_some() }
+        };
+        let kept: Vec<_> =
+            old.logins.iter().filter(|login| !is_replaced(login)).map(|it| it.shown()).collect();
+        (!kept.is_empty())
+            .then(|| format!("the unchanged credentials for {} were not tested", kept.join(", ")))
     }
 
     /// Refuses to remove a login only because Docker's credential helper failed to return it.
@@ -416,14 +356,6 @@ fn has_user(logins: &Logins, login: &Login<'_>) -> bool {
     logins
         .iter()
         .any(|stored| same_registry(stored.address, login.address) && stored.username == login.username)
-}
-
-fn is_same_login(a: &CredentialArgs, b: &CredentialArgs) -> bool {
-    let is_same_server = match (&a.docker_server, &b.docker_server) {
-        (Some(a), Some(b)) => same_registry(a, b),
-        (a, b) => a == b,
-    };
-    is_same_server && a.docker_username == b.docker_username
 }
 
 /// Retries a read-modify-write that failed its precondition.

@@ -73,6 +73,9 @@ pub async fn run(args: &SecretVerifyArgs, global: &GlobalArgs, host: &mut Host) 
     // Only the checks count as successes, but a failed read counts as a failure.
     let mut tally = Tally { done: 0, ..accessed };
     for (region, (_, payload)) in payloads {
+        for line in verifier.untested(&payload) {
+            host.note(&format!("note: {}", labelled(targets.label(&region), &line)));
+        }
         let checks = verifier.verify_stored(&payload, &secret, &region, host.now_ms());
         for checked in fanout::wait_for(host, "the registries", checks).await {
             if let Some(verified) = tally.record(host, targets.label(&region), checked) {
@@ -157,6 +160,23 @@ impl Verifier {
         self.image().map(Image::qualified_repository)
     }
 
+    /// A line for each credential of a stored payload that [`Self::verify_stored`] does not test.
+    fn untested(&self, payload: &[u8]) -> Vec<String> {
+        let why = "a test requires a username, a password and a valid registry address";
+        let line = |registry, why: &str| format!("{registry}: the credential was not tested, because {why}");
+        let mut lines: Vec<_> =
+            docker_config::untestable(payload).into_iter().map(|registry| line(registry, why)).collect();
+
+        if let (Some(repository), Ok(keyring)) = (self.repository(), Keyring::parse([payload])) {
+            let covering = keyring.lookup(&repository);
+            let others =
+                keyring.entries().filter(|login| !covering.iter().any(|it| std::ptr::eq(*it, *login)));
+            let why = format!("it is not for {repository}");
+            lines.extend(others.map(|login| line(shown(login), &why)));
+        }
+        lines
+    }
+
     /// Checks a stored payload's credentials concurrently. With an image, only those for it.
     async fn verify_stored(
         &self,
@@ -196,8 +216,7 @@ impl Verifier {
         subject: Subject<'_>,
         now_ms: i64,
     ) -> Result<Verified> {
-        let shown =
-            login.shown_registry().unwrap_or_else(|| "an entry without a valid registry address".to_owned());
+        let shown = shown(login);
         let checked = self.check(login, image).await.map_err(|refused| {
             let expired_ms = login.expire_time_ms().filter(|expiry_ms| *expiry_ms <= now_ms);
             let expired_for = expired_ms.map(|expired_ms| output::span(now_ms.saturating_sub(expired_ms)));
@@ -238,6 +257,11 @@ impl Verifier {
             )))
         })
     }
+}
+
+/// A credential's registry, for messages.
+fn shown(login: &Entry) -> String {
+    login.shown_registry().unwrap_or_else(|| "an entry without a valid registry address".to_owned())
 }
 
 /// Describes why a credential failed and how to fix it. `expired_for` is the time since it expired.

@@ -31,7 +31,9 @@ fn a_new_password_keeps_registry_and_username() {
     let home = home();
     create(&home, "x", &["--docker-server=quay.io", "--docker-email=b@c.d"]).prints("secret/x created\n");
     let update = ["secret", "update", "x", "--docker-password-stdin"];
-    home.pi_stdin(&update, "new\n").prints("secret/x updated\n");
+    let note = "note: the new password is for quay.io (user bob), as in secret \"x\". No history shows who \
+                stored that registry\n";
+    assert_eq!(home.pi_stdin(&update, "new\n").prints("secret/x updated\n").err, note);
     assert_eq!(logins(&home, "x"), ["quay.io=bob"]);
     let payload = home.pi(&["secret", "get", "x", "--reveal"]).out;
     assert!(payload.contains(r#""password":"new","email":"b@c.d""#), "{payload}");
@@ -92,10 +94,43 @@ fn a_new_password_for_one_of_several_registries_keeps_the_others() {
     home.pi_stdin(&update, "new\n").fails(2, "Choose one with --docker-server (quay.io, gcr.io)");
     let updated = home.pi_stdin(&[&update[..], &gcr[..1]].concat(), "new\n");
     updated.prints("secret/x updated\n");
-    assert_eq!(
-        (updated.err.as_str(), logins(&home, "x")),
-        ("", vec!["quay.io=bob".into(), "gcr.io=al".into()])
-    );
+    assert_eq!(updated.err, "note: the new password is for gcr.io (user al), as in secret \"x\"\n");
+    assert_eq!(logins(&home, "x"), ["quay.io=bob", "gcr.io=al"]);
+}
+
+#[test]
+fn an_update_never_guesses_a_registry() {
+    let home = home();
+    let stored =
+        r#"{"auths":{"a.io":{"username":"u","password":"p"},"b.io":{"username":"u","password":"p"}}}"#;
+    home.pi_stdin(&["secret", "create", "x", "--from-file=-"], stored).prints("secret/x created\n");
+    let update = |more: &[&str]| {
+        home.pi_stdin(&[&["secret", "update", "x", "--docker-password-stdin"], more].concat(), "new")
+    };
+
+    for more in [&[][..], &["--docker-username=al"], &["--docker-username=al", "--merge"]] {
+        update(more).fails(2, "Choose one with --docker-server (a.io, b.io)");
+    }
+    update(&["--docker-server=c.io"]).fails(2, "only for a.io, b.io. To add a registry");
+    create(&home, "x", &["--docker-server=c.io", "-r=eu-west1"]);
+    create(&home, "y", &["--docker-server=c.io", "-r=eu-west1"]);
+    create(&home, "y", &["--docker-server=d.io"]);
+    update(&["--docker-username=al", "--all-regions"]).fails(2, "several registries");
+    home.pi_stdin(&["secret", "update", "y", "--docker-password-stdin", "--all-regions"], "new")
+        .fails(2, "differs between");
+    assert_eq!(logins(&home, "x"), ["a.io=u", "b.io=u"]);
+}
+
+#[test]
+fn a_list_of_registries_is_refused_as_an_address() {
+    let home = home();
+    create(&home, "x", &["--docker-server=a.io"]);
+    for server in ["--docker-server=a.io,b.io", "--docker-server=a.io;b.io", "--docker-server=a.io, b.io"] {
+        create(&home, "y", &[server]).fails(2, "takes one registry");
+        home.pi(&["secret", "create", "y", "--from-docker-config", server]).fails(2, "takes one registry");
+        home.pi_stdin(&["secret", "update", "x", "--docker-password-stdin", server], "new")
+            .fails(2, "takes one registry");
+    }
 }
 
 #[test]
@@ -143,7 +178,7 @@ fn an_update_skips_a_region_whose_secret_cannot_be_read() {
     let update = ["secret", "update", "x", "--docker-username=bob", "--docker-password-stdin"];
     let updated = home.pi_stdin(&[&update[..], &["--all-regions"]].concat(), "new\n");
     assert!(updated.code == 3 && updated.out == "us-central1: secret/x updated\n", "{updated:?}");
-    assert!(updated.err.starts_with("error: eu-west1: region eu-west1 has had no leader"), "{}", updated.err);
+    assert!(updated.err.contains("\nerror: eu-west1: region eu-west1 has had no leader"), "{}", updated.err);
     assert_eq!(logins(&home, "x"), ["quay.io=bob"]);
     home.pi_stdin(&["secret", "update", "y", "--docker-password-stdin"], "new\n").fails(1, "\"y\" not found");
 }

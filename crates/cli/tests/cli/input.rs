@@ -31,6 +31,7 @@ fn input_files_may_use_windows_encodings() {
         "secret",
         "create",
         "a",
+        "--docker-server=r.io",
         "--docker-username=bob",
         "--docker-password-file=f",
         "--dry-run=client",

@@ -134,7 +134,15 @@ const ACCESS_KEY: &str = "PIAKAAAAAAAAAAAAAAAAAAAA";
 #[test]
 fn only_a_password_on_the_command_line_causes_a_warning() {
     let home = Home::new();
-    let create = ["secret", "create", "x", "--docker-username=bob", "--dry-run=client", "-o", "yaml"];
+    let create = [
+        "secret",
+        "create",
+        "x",
+        "--docker-server=r.io",
+        "--docker-username=bob",
+        "--dry-run=client",
+        "-oyaml",
+    ];
     let with = |more: &[&'static str]| create.iter().copied().chain(more.iter().copied()).collect::<Vec<_>>();
     let argv = home.pi(&with(&["--docker-password=pw"]));
     assert_eq!(argv.err.matches("Warning: ").count(), 1, "{}", argv.err);
@@ -160,7 +168,7 @@ fn a_token_too_long_for_kubectls_form_is_written_with_auth_alone() {
     let ran = home.pi_stdin(&create, &"x".repeat(2_714));
     ran.prints("secret/ecr created (dry run)\n");
     assert!(
-        ran.err.starts_with("note: the generated .dockerconfigjson was too large (6422 bytes"),
+        ran.err.contains("note: the generated .dockerconfigjson was too large (6422 bytes"),
         "{}",
         ran.err
     );

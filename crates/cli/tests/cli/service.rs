@@ -28,7 +28,7 @@ fn a_secret_is_created_shown_updated_and_deleted() {
     let home = home();
     let created = create(&home, "my-secret", &[]);
     created.prints("secret/my-secret created\n");
-    assert_eq!(created.err, "");
+    assert!(created.err.starts_with("note: the credential is for Docker Hub ("), "{created:?}");
     let exists = create(&home, "my-secret", &[]);
     exists.fails(1, "error: secrets \"my-secret\" already exists");
 
@@ -186,7 +186,7 @@ fn a_server_dry_run_changes_nothing_and_shows_size_and_quota() {
     let home = home();
     let ran = create(&home, "x", &["--dry-run=server"]);
     ran.prints("secret/x created (server dry run)\n");
-    assert_eq!(ran.err, "note: 94/4096 bytes, 1/8 secrets\n");
+    assert!(ran.err.ends_with("\nnote: 94/4096 bytes, 1/8 secrets\n"), "{ran:?}");
     assert_eq!(home.pi(&["get", "secrets"]).out, "");
 }
 
@@ -204,7 +204,7 @@ fn the_request_id_option_is_validated_and_sent() {
 #[test]
 fn warnings_and_the_stale_note_are_printed_to_stderr() {
     let home = home();
-    let odd = create(&home, "odd", &[]);
+    let odd = create(&home, "odd", &["--docker-server=r.io"]);
     odd.prints("secret/odd created\n");
     assert_eq!(odd.err, "Warning: odd, but allowed\n");
     let stale = home.pi(&["get", "secrets", "odd", "-o", "name", "--stale"]);

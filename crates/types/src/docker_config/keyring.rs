@@ -113,6 +113,17 @@ impl Keyring {
     }
 }
 
+/// The registries of a payload whose secrets a [`Keyring`] lacks, so that no check of its entries
+/// tests them: tokens without a password, and logins under an invalid address. Safe to show.
+pub fn untestable(payload: &[u8]) -> Vec<String> {
+    let entries = read::read(payload).ok().and_then(|document| document.entries).unwrap_or_default();
+    let untestable = entries.iter().filter(|entry| {
+        let has_only_a_token = entry.password.is_empty() && entry.has_token();
+        has_only_a_token || (!entry.is_empty() && index_key(&entry.key).is_none())
+    });
+    untestable.map(|entry| summary::printable(&entry.key)).collect()
+}
+
 /// Normalizes an address for matching. Drops scheme, user and query, and also `/v1` or `/v2` if a
 /// slash follows.
 pub(super) fn index_key(address: &str) -> Option<String> {

@@ -3,7 +3,10 @@
 //! A payload that no client can use is refused. An entry that never matches only gets a warning,
 //! because the user's client may have other rules.
 
+use std::num::NonZeroU16;
+
 use super::go_url::{self, GoUrl};
+use super::image::ImageName;
 use super::read::{self, RawEntry};
 use super::{FIELD, IDENTITY_TOKEN_USER, Summary};
 use crate::{DEFAULT_SERVER, Invalid};
@@ -11,6 +14,9 @@ use crate::{DEFAULT_SERVER, Invalid};
 /// Docker Hub's API and website hosts, which image names do not use.
 pub(super) const HUB_ALIASES: [&str; 4] =
     ["registry-1.docker.io", "registry.hub.docker.com", "hub.docker.com", "registry.docker.io"];
+
+/// The characters with which users join several addresses. No image name contains them.
+pub const LIST_SEPARATORS: [char; 2] = [',', ';'];
 
 /// Checks a payload's format, but not its size. Returns warnings that suggest a correction.
 ///
@@ -132,9 +138,55 @@ fn key_warning(entry: &RawEntry) -> Option<String> {
              as \"quay.io\""
         ));
     };
-    let Misspelled { why, right } = misspelled(scheme, &url)?;
+    let Some(Misspelled { why, right }) = misspelled(scheme, &url) else {
+        return impossible(&url).map(|why| format!("{path}: matches no image, because {why}"));
+    };
     let advice = if read::is_address(&right) { format!(". Use {right:?}") } else { String::new() };
     Some(format!("{path}: kubelets will not use this entry for any image, because {why}{advice}"))
+}
+
+/// Finds what no image name can contain, although a URL may. Returns the cause and the remedy.
+fn impossible(url: &GoUrl) -> Option<&'static str> {
+    let GoUrl { host, path } = url;
+    if host.contains(LIST_SEPARATORS) || path.contains(LIST_SEPARATORS) {
+        return Some("an address cannot be a list. Give each registry its own entry");
+    }
+
+    // A pattern is valid if a host that it stands for is.
+    let is_ipv6 = host.starts_with('[') && ImageName::of_server(host).is_ok();
+    let host = if is_ipv6 { host.clone() } else { example_of(host) };
+    let port = host.rsplit_once(':').map(|(_, port)| port).filter(|port| !port.ends_with(']'));
+    if ImageName::of_server(&host).is_err() || port.is_some_and(|port| port.parse::<NonZeroU16>().is_err()) {
+        return Some(
+            "its host or port is invalid. Write them as in an image name, such as \"quay.io\" or \
+             \"registry.example.com:5000\"",
+        );
+    }
+    if !host.contains(['.', ':']) && host != "localhost" {
+        return Some(
+            "the registry in an image name has a dot or a port. Use the full host, such as \"quay.io\", or \
+             \"docker.io\" for Docker Hub",
+        );
+    }
+
+    let is_invalid = path.contains("//") || ImageName::of_server(&format!("{host}{path}")).is_err();
+    is_invalid.then_some(
+        "its path is not the start of a repository name. A path needs no wildcard: \"quay.io/team\" covers \
+         all images below it",
+    )
+}
+
+/// Replaces each `*` and each class, such as `[12]`, by a digit.
+fn example_of(pattern: &str) -> String {
+    let mut example = String::new();
+    let mut rest = pattern;
+    while let Some((before, class)) = rest.split_once('[')
+        && let Some((_, after)) = class.split_once(']')
+    {
+        example.extend([before, "1"]);
+        rest = after;
+    }
+    (example + rest).replace('*', "1")
 }
 
 struct Misspelled {

@@ -52,7 +52,7 @@ impl<'a> Login<'a> {
 
     /// The registry's address for messages.
     pub fn shown(&self) -> String {
-        summary::shown(self.address).unwrap_or_else(|| "(unprintable address)".to_owned())
+        summary::printable(self.address)
     }
 }
 

@@ -95,3 +95,8 @@ pub(super) fn shown(key: &str) -> Option<String> {
     let is_safe = is_ipv6 || is_address(&name.replace(['[', ']'], ""));
     (is_safe && name.len() <= NAME_BYTES_MAX).then_some(name)
 }
+
+/// The result of [`shown`], or a placeholder.
+pub(super) fn printable(key: &str) -> String {
+    shown(key).unwrap_or_else(|| "(unprintable address)".to_owned())
+}

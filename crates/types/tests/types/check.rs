@@ -1,6 +1,6 @@
 //! Tests the errors and warnings of payload validation.
 
-use pi_types::docker_config::{Keyring, check};
+use pi_types::docker_config::{Keyring, check, untestable};
 use pi_types::{DEFAULT_SERVER, Invalid, Payload};
 
 /// A document, and the field and a part of the reason with which it is refused.
@@ -237,6 +237,61 @@ fn an_invalid_or_partly_ignored_address_gets_a_warning() {
         assert_eq!(warnings.len(), 1, "{address}: {warnings:?}");
         assert!(warnings[0].contains(expected), "{address}: {warnings:?}");
     }
+}
+
+#[test]
+fn an_address_that_can_match_no_image_gets_a_warning() {
+    let warnings = |address: &str| {
+        check(serde_json::json!({"auths": {address: {"auth": "Ym9iOnB3"}}}).to_string().as_bytes()).unwrap()
+    };
+    let cases: [(&[&str], &str); 5] = [
+        (
+            &["a.io,b.io", "a.io;b.io", "a.io:1,b.io:2", "a.io/team,b.io", "https://a.io,", "a.io/,b.io/"],
+            "cannot be a list",
+        ),
+        (&["a.io b.io", "a.io, b.io", "a.io|b.io", " a.io", "${HOST}"], "not a valid"),
+        (
+            &[
+                "\"a.io\"",
+                "'a.io'",
+                "$host.io",
+                "<host>",
+                "a..io",
+                ".a.io",
+                "a.io.",
+                "a.io:",
+                "a.io:0",
+                "a.io:65536",
+                "\u{430}.io",
+                "a.io\u{200b}",
+                "=a.io",
+                "a[.io",
+            ],
+            "host or port is invalid",
+        ),
+        (&["dockerhub", "acme/app", "*", "[a.io]"], "has a dot or a port"),
+        (&["a.io/*", "a.io/team/*", "a.io//", "a.io//team", "a.io/team app", "a.io/ "], "its path is not"),
+    ];
+    for (addresses, cause) in cases {
+        for address in addresses {
+            let warnings = warnings(address);
+            assert!(warnings.len() == 1 && warnings[0].contains(cause), "{address}: {warnings:?}");
+        }
+    }
+    for address in
+        ["[::1]:5000", "[fd00::1]", "r[12].a.io", "*:5000", "nas:5000/team/", "localhost", "a_b.io/team-"]
+    {
+        assert_eq!(warnings(address), [""; 0], "{address}");
+    }
+}
+
+#[test]
+fn tokens_and_logins_without_an_address_are_untestable() {
+    let document = r#"{"auths":{
+        "password.io":{"auth":"Ym9iOnB3","identitytoken":"x"}, "empty.io":{}, "a.io":{"identitytoken":"x"},
+        "b.io":{"auth":"Og==","identitytoken":"x"}, "c.io":{"auth":"Ym9iOg==","identitytoken":"x"},
+        "d.io":{"registrytoken":"x"}, "e .io":{"password":"pw"}}}"#;
+    assert_eq!(untestable(document.as_bytes()), ["a.io", "b.io", "c.io", "d.io", "(unprintable address)"]);
 }
 
 #[test]

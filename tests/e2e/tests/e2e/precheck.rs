@@ -96,9 +96,12 @@ async fn a_refused_credential_is_stored_by_no_command_in_no_region() {
             .contains("none of the new credentials matches repository 127.0.0.1:1/app")
     );
 
-    let token = site.file("token.json", json!({"auths": {&address: {"identitytoken": "x"}}}).to_string());
-    let untried = site.verified(&format!("secret create new --from-file={token}"), 1).await;
-    assert!(untried.err.contains("--verify requires a username, a password"), "{untried:?}");
+    for auth in ["", "Og==", "Ym9iOg=="] {
+        let payload = json!({"auths": {&address: {"auth": auth, "identitytoken": "x"}}});
+        let token = site.file("token.json", payload.to_string());
+        let untried = site.verified(&format!("secret create new --from-file={token}"), 1).await;
+        assert!(untried.err.contains("--verify requires a username, a password"), "{untried:?}");
+    }
     site.verified("secret update db --labels=a=b", 2).await;
     site.pi.ends(&["secret", "create", "new", "--from-file", &right, "--token-servers=localhost"], 2).await;
     site.pi.ends(&["create", "--verify", "secret", "docker-registry", "new", "--from-file", &wrong], 2).await;

@@ -13,6 +13,7 @@ use tokio::net::TcpListener;
 use tokio::process::Command;
 
 use super::monitoring::get;
+use crate::restricted::run;
 
 /// Runs `pi` with `input` on stdin.
 async fn with_input(pi: &Pi, args: &[&str], input: &[u8]) -> CommandOutput {
@@ -177,6 +178,54 @@ async fn a_token_server_on_another_host_gets_a_login_only_if_allowed() {
     tokio::select! {
         () = uses => {}
         () = servers => panic!("the servers ended"),
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_public_image_does_not_verify_a_password_and_untested_logins_are_named() {
+    let cluster = shared().await.unwrap();
+    let pi = Pi::of(&cluster, &tenant("public")).await.unwrap();
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let address = listener.local_addr().unwrap().to_string();
+    let right = format!("Basic {}", STANDARD.encode("bob:right"));
+
+    // Like Harbor, it answers a wrong password with an anonymous token if a repository is named.
+    let registry = serve(listener, |path, shown| {
+        let is_public = path.contains("/open/") || (path.contains("/library/") && shown == "Bearer anon");
+        let (status, token) = match (path.starts_with("/token"), shown == right) {
+            (true, true) => (200, "user"),
+            (true, false) if path.contains("scope=") => (200, "anon"),
+            (false, _) if is_public || shown == "Bearer user" => (200, "none"),
+            _ => (401, "none"),
+        };
+        format!(
+            "{status} X\r\nwww-authenticate: Bearer realm=\"http://{address}/token\"\r\n\
+             content-length: 16\r\nconnection: close\r\n\r\n{{\"token\":\"{token}\"}}"
+        )
+    });
+    let uses = async {
+        let secret = async |line: String, code| {
+            run(&pi, &format!("secret {line} --insecure-registries={address} -r {US}"), code).await
+        };
+        store(&pi, "db", &[(&address, "wrong"), ("127.0.0.1:1", "other")]).await;
+        let update = format!("update db --docker-server={address} --docker-password");
+        for image in ["library", "open", "private"].map(|project| format!("{address}/{project}/app")) {
+            assert!(secret(format!("{update}=typo --verify-image={image}"), 1).await.contains(": 401 "));
+            let stored = secret(format!("verify db --image={image}"), 1).await;
+            assert!(stored.contains("127.0.0.1:1: the credential was not tested"), "{stored}");
+
+            let works = secret(format!("{update}=right --verify-image={image} --dry-run"), 0).await;
+            assert!(works.contains("the credential can pull"), "{works}");
+            assert!(works.contains("the unchanged credentials for 127.0.0.1:1 were not tested"), "{works}");
+        }
+
+        let token = json!({"auths": {&address: {"identitytoken": "x"}}}).to_string();
+        with_input(&pi, &["secret", "create", "token", "--from-file=-"], token.as_bytes()).await;
+        assert!(secret("verify token".to_owned(), 0).await.contains("the credential was not tested"));
+    };
+    tokio::select! {
+        () = uses => {}
+        () = registry => panic!("the server ended"),
     }
 }
 
