@@ -318,7 +318,8 @@ impl Layout {
             };
             format!(
                 "{}invalid pi configuration: a field is unknown or has the wrong type (expected kind Config \
-                 with clusters, contexts and users){hint}",
+                 with clusters, contexts and users). Only these three are lists, and each of their entries \
+                 begins with `- name:`{hint}",
                 place.unwrap_or_default()
             )
         })

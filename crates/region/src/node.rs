@@ -18,6 +18,7 @@ use pi_net::config::Mode;
 use pi_net::{PeerIdentity, Security, monitor};
 use pi_raft::store::Store;
 use pi_raft::{Options, Replica, Timing};
+use pi_runtime::process::User;
 use pi_runtime::shutdown::Shutdown;
 use pi_runtime::tasks::Supervisor;
 use pi_seal::kms::monitor::Monitor;
@@ -51,6 +52,14 @@ pub fn init(config: &Checked) -> anyhow::Result<()> {
     config.format_data_dir(&config.new_marker())?;
     let Config { data_dir, node_id, .. } = &config.plain;
     tracing::info!(data_dir = %data_dir.display(), node_id, "data directory formatted");
+
+    if let Some(owner) = User::other_owner(data_dir) {
+        tracing::warn!(
+            "the data directory belongs to user {owner}, who cannot open the new files. If the node runs as \
+             that user, run `chown -R {owner} {}`",
+            data_dir.display()
+        );
+    }
     Ok(())
 }
 

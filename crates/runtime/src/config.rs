@@ -4,6 +4,7 @@
 //! loaded type ([`Settings`]) defines the keys, their defaults and their validation.
 
 mod problems;
+mod shape;
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -121,7 +122,15 @@ pub fn dump<T: Serialize>(config: &T) -> String {
 
 fn syntax(path: &Path, text: &str, error: &toml::de::Error) -> Error {
     let before = error.span().and_then(|span| text.get(..span.start)).unwrap_or_default();
-    Error::Syntax(path.to_owned(), before.matches('\n').count() + 1, error.message().to_owned())
+    let line = before.matches('\n').count();
+
+    let mut reason = error.message().to_owned();
+    let is_header = text.lines().nth(line).is_some_and(|line| line.trim_start().starts_with('['));
+    if is_header && reason.contains("duplicate key") {
+        reason += ". A section `[NAME]` can appear only once. In a list of sections, every entry begins \
+                   with `[[NAME]]`";
+    }
+    Error::Syntax(path.to_owned(), line + 1, reason)
 }
 
 /// The merged sources, and the origin of each overridden key.
@@ -153,7 +162,7 @@ impl Merged {
                 Ok(settings) => break Some(settings),
                 Err(error) => error,
             };
-            let (problem, mut path) = unreadable::<T>(&error);
+            let (problem, mut path) = unreadable::<T>(&error, &values);
             let key = problem.key().to_owned();
             let replacement = example::<T>(&path);
             let is_new = !reported.contains(&key);
@@ -208,25 +217,36 @@ fn insert(mut table: &mut Table, key: &str, value: Value) -> Result<(), &'static
 }
 
 /// Converts a deserialization error to a problem and the path of its key.
-fn unreadable<T: Settings>(error: &serde_path_to_error::Error<toml::de::Error>) -> (Problem, Vec<Segment>) {
+fn unreadable<T: Settings>(
+    error: &serde_path_to_error::Error<toml::de::Error>,
+    values: &Value,
+) -> (Problem, Vec<Segment>) {
     let is_key_or_index = |step: &&Segment| matches!(step, Segment::Map { .. } | Segment::Seq { .. });
     let mut path: Vec<Segment> = error.path().iter().filter(is_key_or_index).cloned().collect();
+    if let Some((path, reason)) = shape::mix_up::<T>(values, &path) {
+        return (Problem::new(key_of(&path), reason), path);
+    }
+
     let reason = error.inner().message();
     // serde reports a missing key only as text, and with the path of its section.
     let missing = reason.strip_prefix("missing field `").and_then(|rest| rest.strip_suffix('`'));
     path.extend(missing.map(|key| Segment::Map { key: key.to_owned() }));
-    let key = path.iter().fold(String::new(), |text, step| match step {
-        Segment::Seq { index } => format!("{text}[{index}]"),
-        Segment::Map { key } if text.is_empty() => key.clone(),
-        Segment::Map { key } => format!("{text}.{key}"),
-        Segment::Enum { .. } | Segment::Unknown => text,
-    });
     let reason = match (missing, example::<T>(&path)) {
         (Some(name), Some(value)) => format!("missing; for example: {name} = {value}"),
         (Some(_), None) => "missing".to_owned(),
         (None, _) => reason.to_owned(),
     };
-    (Problem::new(key, reason), path)
+    (Problem::new(key_of(&path), reason), path)
+}
+
+/// Formats a path as a key, such as `regions[0].name`.
+fn key_of(path: &[Segment]) -> String {
+    path.iter().fold(String::new(), |text, step| match step {
+        Segment::Seq { index } => format!("{text}[{index}]"),
+        Segment::Map { key } if text.is_empty() => key.clone(),
+        Segment::Map { key } => format!("{text}.{key}"),
+        Segment::Enum { .. } | Segment::Unknown => text,
+    })
 }
 
 /// The example's value at `path`. The first element of a list stands for every index.
@@ -277,6 +297,8 @@ mod tests {
         listen: String,
         #[serde(default)]
         limits: Limits,
+        #[serde(default, skip_serializing_if = "Vec::is_empty")]
+        tiers: Vec<Limits>,
     }
 
     #[derive(Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -360,7 +382,7 @@ mod tests {
              SECTION must be a configuration section",
             "  pi.toml: key `limits.names[0]`: invalid type: integer `1`, expected a string",
             "  pi.toml: key `limits.stream`: unknown field `stream`, expected `streams` or `names`",
-            "  pi.toml: key `listne`: unknown field `listne`, expected `listen` or `limits`",
+            "  pi.toml: key `listne`: unknown field `listne`, expected one of `listen`, `limits`, `tiers`",
             "  pi.toml: key `listen`: missing; for example: listen = \"a:1\"",
             "  environment variable PI_TEST_LIMITS__STREAMS: key `limits.streams`: found 10, expected 0 to 9",
         ]) {
@@ -390,5 +412,24 @@ mod tests {
     fn a_dumped_configuration_loads_unchanged() {
         let config = sample(FILE, &[], &[]).unwrap();
         assert_eq!(sample(&dump(&config), &[], &[]).unwrap(), config);
+    }
+
+    #[test]
+    fn a_mix_up_of_section_list_and_value_shows_the_right_spelling() {
+        for (text, spelling) in [
+            ("[tiers]\nstreams = 1", "key `tiers`: expected a list of sections. Write `[[tiers]]`"),
+            ("[tiers.gold]\nstreams = 1", "Write `[[tiers]]`"),
+            ("[tiers]\n[tiers]", "every entry begins with `[[NAME]]`"),
+            ("[[tiers]]\n[tiers]", "every entry begins with `[[NAME]]`"),
+            ("[[limits]]\nstreams = 1", "key `limits`: found a list, expected one section. Write `[limits]`"),
+            ("limits = 1", "expected a section. Write `[limits]`"),
+            ("[limits]\nnames = 'a'", "key `limits.names`: expected a list. Write `names = [VALUE, …]`"),
+            ("[[tiers]]\nnames = 'a'", "key `tiers[0].names`: expected a list. Write `names = ["),
+            ("[limits]\nstreams = [1]", "expected a single value. Write `streams = VALUE`"),
+            ("[limit]\nstreams = 1", "unknown field `limit`"),
+        ] {
+            let error = sample(&format!("listen = 'a:1'\n{text}"), &[], &[]).unwrap_err();
+            assert!(error.contains(spelling) && error.lines().count() == 1, "{text}: {error}");
+        }
     }
 }

@@ -11,6 +11,8 @@ use rustix::fs::{Mode, OFlags};
 use rustix::io::Errno;
 use zeroize::Zeroizing;
 
+use crate::process::User;
+
 /// Larger than any chain, bundle or key. Keeps a wrong path from exhausting memory.
 const FILE_BYTES_MAX: u64 = 4 * 1024 * 1024;
 
@@ -36,7 +38,10 @@ pub enum Error {
 
 /// A file belongs to another user.
 #[derive(Debug, thiserror::Error)]
-#[error("{path} is owned by user {owner}, but this process runs as user {user}. {}", self.advice())]
+#[error(
+    "{path} is owned by user {}, but this process runs as user {}. {}",
+    User(self.owner), User(self.user), self.advice()
+)]
 pub struct WrongOwner {
     /// The file.
     pub path: PathBuf,
@@ -50,10 +55,10 @@ impl WrongOwner {
     /// The remedy. Never advises root to `chown` the file, because a service may need to own it.
     pub fn advice(&self) -> String {
         let path = self.path.display();
-        let user = self.user;
-        let as_owner = format!("run the command as the file's owner: `sudo -u '#{}' COMMAND`", self.owner);
+        let user = User(self.user);
+        let as_owner = format!("run the command as the file's owner: `{}`", User(self.owner).run_as(user));
         match user {
-            0 => {
+            User(0) => {
                 format!("If a service uses the file, {as_owner}. Otherwise use a root-owned copy of the file")
             }
             _ => {
@@ -206,9 +211,10 @@ mod tests {
     #[test]
     fn root_is_advised_to_run_as_the_owner_and_a_service_to_own_its_file() {
         let text = |owner, user| WrongOwner { path: "/key".into(), owner, user }.to_string();
-        let root = text(999, 0);
-        assert!(root.contains("sudo -u '#999'") && !root.contains("chown"), "{root}");
-        assert!(text(0, 999).contains("chown 999 /key"));
+        let root = text(12_345, 0);
+        assert!(root.contains("sudo -u '#12345'") && !root.contains("chown"), "{root}");
+        let service = text(0, 12_345);
+        assert!(service.contains("owned by user root") && service.contains("chown 12345 /key"), "{service}");
     }
 
     #[test]

@@ -3,6 +3,8 @@
 //! [`crate::files`] checks the permissions of key files. The service manager (`deploy/`) provides a
 //! dedicated user, a read-only root file system and `NoNewPrivileges`.
 
+use std::fmt;
+use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 
 use rustix::fs::Mode;
@@ -50,11 +52,46 @@ pub fn warn_if_root() {
     }
 }
 
-/// Whether this process's user owns `path`. If not, the owner may be unable to open files that this
-/// process creates there.
-pub fn owns(path: &Path) -> std::io::Result<bool> {
-    use std::os::unix::fs::MetadataExt as _;
-    Ok(std::fs::metadata(path)?.uid() == rustix::process::geteuid().as_raw())
+/// A user of the operating system, by uid. Displays its name, or the uid if `/etc/passwd` has none.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct User(pub u32);
+
+impl User {
+    /// The effective user of this process.
+    pub fn current() -> Self {
+        Self(rustix::process::geteuid().as_raw())
+    }
+
+    /// The owner of `path`, if it exists and belongs to another user than this process's. That user
+    /// may be unable to open files that this process creates there.
+    pub fn other_owner(path: &Path) -> Option<Self> {
+        let owner = Self(std::fs::metadata(path).ok()?.uid());
+        (owner != Self::current()).then_some(owner)
+    }
+
+    /// The command line with which `caller` runs a command as this user.
+    pub fn run_as(self, caller: Self) -> String {
+        match (self.name(), caller) {
+            (Some(name), Self(0)) => format!("runuser -u {name} -- COMMAND"),
+            (Some(name), _) => format!("sudo -u {name} COMMAND"),
+            (None, _) => format!("sudo -u '#{}' COMMAND", self.0),
+        }
+    }
+
+    fn name(self) -> Option<String> {
+        let passwd = std::fs::read_to_string("/etc/passwd").ok()?;
+        passwd.lines().find_map(|line| {
+            let mut fields = line.split(':');
+            let name = fields.next()?;
+            (fields.nth(1)?.parse() == Ok(self.0)).then(|| name.to_owned())
+        })
+    }
+}
+
+impl fmt::Display for User {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.name().unwrap_or_else(|| self.0.to_string()))
+    }
 }
 
 /// Docker and Podman create marker files. systemd-nspawn, LXC and Kubernetes set variables.
@@ -74,5 +111,14 @@ mod tests {
         assert!(in_container(root.path(), |name| name == "KUBERNETES_SERVICE_HOST"));
         std::fs::write(root.path().join(".dockerenv"), "").unwrap();
         assert!(in_container(root.path(), |_| false));
+    }
+
+    #[test]
+    fn a_user_is_shown_by_name_if_it_has_one() {
+        let [root, nameless] = [User(0), User(1_234_567)];
+        assert_eq!([root.to_string(), nameless.to_string()], ["root", "1234567"]);
+        assert_eq!(root.run_as(root), "runuser -u root -- COMMAND");
+        assert_eq!(root.run_as(nameless), "sudo -u root COMMAND");
+        assert_eq!(nameless.run_as(root), "sudo -u '#1234567' COMMAND");
     }
 }

@@ -24,6 +24,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use parking_lot::RwLock;
 use pi_runtime::files::{self, WrongOwner};
+use pi_runtime::process::User;
 use zeroize::Zeroizing;
 
 use super::{Kms, Status, Wrapped};
@@ -74,6 +75,7 @@ fn describe(error: &files::Error) -> String {
             format!("{file} is accessible to other users (mode {mode:04o}). Run `chmod 600 {path}`")
         }
         Owner(wrong @ WrongOwner { owner, user, .. }) => {
+            let [owner, user] = [User(*owner), User(*user)];
             format!(
                 "{file} belongs to user {owner}, but this program runs as user {user}. {}",
                 wrong.advice()

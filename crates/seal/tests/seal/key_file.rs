@@ -102,7 +102,9 @@ fn a_file_of_another_user_is_refused_with_the_command() {
     assert!(matches!(error, Error::File(files::Error::Owner(WrongOwner { owner: 12_345, .. }))), "{error}");
     let text = error.to_string();
     assert!(text.contains("sudo -u '#12345'") && !text.contains("chown"), "{text}");
-    assert!(Error::File(WrongOwner { path, owner: 0, user: 999 }.into()).to_string().contains("chown 999 "));
+    assert!(
+        Error::File(WrongOwner { path, owner: 0, user: 12_345 }.into()).to_string().contains("chown 12345 ")
+    );
 }
 
 #[test]

@@ -18,11 +18,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::Duration;
 
-use anyhow::ensure;
+use anyhow::{bail, ensure};
 use parking_lot::Mutex;
 use pi_proto::problem::Kind;
 use pi_raft::types::Membership;
-use pi_runtime::process;
+use pi_runtime::process::User;
 use pi_runtime::shutdown::Shutdown;
 use pi_runtime::time::now_ms;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
@@ -107,12 +107,12 @@ fn check_new_group(config: &Checked, members: &Membership) -> anyhow::Result<()>
 
 /// Refuses to open `data_dir` as a user whose files the node could not open.
 fn check_owner(data_dir: &Path) -> anyhow::Result<()> {
-    ensure!(
-        process::owns(data_dir).unwrap_or(true),
-        "{} belongs to another user; run this command as its owner (`runuser -u USER -- …`)",
-        data_dir.display()
-    );
-    Ok(())
+    let Some(owner) = User::other_owner(data_dir) else { return Ok(()) };
+    bail!(
+        "{} belongs to user {owner}. Run this command as that user: `{}`",
+        data_dir.display(),
+        owner.run_as(User::current())
+    )
 }
 
 /// A writer that fails once shutdown is requested.
