@@ -217,7 +217,7 @@ impl Client {
             }
 
             let failure = self.classify(&status, mismatch).map_err(Failed::Refused)?;
-            if mismatch == Some(Mismatch::ExpectsTls) {
+            if mismatch.is_some() {
                 attempts.tls_refused.insert(connection.target.server);
             }
             return Err(Failed::Undecided(Undecided { target, ..failure }));
@@ -280,7 +280,7 @@ impl Client {
     ) -> Result<Undecided, Box<Details>> {
         let details = decode(status);
         let expects_tls = mismatch == Some(Mismatch::ExpectsTls);
-        let no_connection = expects_tls || was_not_sent(status);
+        let no_connection = mismatch.is_some() || was_not_sent(status);
         let may_have_happened = match (details.reason.as_deref(), details.code) {
             (Some(reason::OUTCOME_UNKNOWN), _) => true,
             (Some(reason::OVERLOADED | reason::RATE_LIMITED), _)
@@ -298,10 +298,12 @@ impl Client {
                 return Err(Box::new(details));
             }
         };
-        let cause = match &details.problem {
-            Some(problem) => problem.cause(),
-            None if expects_tls => format!("{} expects TLS", self.inner.endpoints.join(",")),
-            None => with_root_cause(status),
+        let cause = match (kind(&details), &details.problem) {
+            // The full text of these two repeats the advice of the error that quotes the cause.
+            (Some(Kind::ChangeUnanswered(cause) | Kind::ChangeBrokenOff(cause)), _) => cause.clone(),
+            (_, Some(problem)) => problem.cause(),
+            (_, None) if expects_tls => format!("{} expects TLS", self.inner.endpoints.join(",")),
+            (_, None) => with_root_cause(status),
         };
         // A server of 0.1.0 sends only the reason.
         let is_region_down = details.reason.as_deref() == Some(reason::REGION_UNAVAILABLE)

@@ -47,6 +47,11 @@ fn unanswered(unavailable: &Unavailable) -> String {
                  PI_INSECURE_PLAINTEXT, or by insecure-plaintext in the configuration file"
             )
         }
+        (Some(servers), _) if *mismatch == Some(Mismatch::CertificateRequired) => format!(
+            "{servers} is not a gateway: it requires a client certificate, as a region's nodes do. Use a \
+             gateway's address in --server, PI_SERVER or the configuration file. To see that file: `pi \
+             config view`"
+        ),
         (Some(servers), _) if let Some(proxy) = proxy => format!(
             "cannot connect to {servers} through {proxy}: {cause}. The proxy comes from PI_PROXY or from \
              proxy-url in the configuration"
@@ -74,10 +79,6 @@ fn unanswered(unavailable: &Unavailable) -> String {
             };
             format!("region {region} has had no leader for at least {elapsed}. Nothing was changed. {advice}")
         }
-        (None, _) if *mismatch == Some(Mismatch::CertificateRequired) => String::from(
-            "the server is a region node, which accepts connections only from gateways. Set --server to the \
-             address of a gateway",
-        ),
         (None, _) => unavailable.to_string(),
     }
 }

@@ -186,10 +186,11 @@ async fn an_unknown_outcome_does_not_claim_that_nothing_changed() {
 async fn an_unknown_outcome_that_a_server_reports_stays_unknown() {
     let typed = Problem::in_region("eu", Kind::ChangeUnanswered("x".into())).into_details();
     for code in [Code::Unavailable, Code::DeadlineExceeded] {
-        for problem in [typed.problem.clone(), None] {
+        // The error adds its own advice, so it takes only the cause from a typed problem.
+        for (problem, expected) in [(typed.problem.clone(), "x"), (None, typed.message.as_str())] {
             let error =
                 create_failing_with(Kind::NoLeader(()), Details { code, problem, ..typed.clone() }).await;
-            assert!(matches!(&error, Error::Unknown { cause, .. } if *cause == typed.message), "{error}");
+            assert!(matches!(&error, Error::Unknown { cause, .. } if cause == expected), "{error}");
         }
     }
 }

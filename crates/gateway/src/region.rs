@@ -134,6 +134,13 @@ impl Region {
         self.reachable.load(Relaxed)
     }
 
+    /// [`UNREACHABLE`], with the addresses that do not answer.
+    pub(crate) fn unreachable_cause(&self) -> String {
+        let nodes = self.nodes.load();
+        let addresses: Vec<_> = nodes.iter().map(|node| node.address.as_str()).collect();
+        format!("{UNREACHABLE} (the gateway tried {})", addresses.join(", "))
+    }
+
     /// Whether a node has answered since the gateway started.
     pub(crate) fn was_found(&self) -> bool {
         self.found.load(Relaxed)

@@ -120,7 +120,10 @@ impl ServerCertVerifier for Verifier<ServerAuth> {
     ) -> Result<ServerCertVerified, Error> {
         let trust = self.material.trust().ok_or(CertificateError::UnknownIssuer)?;
         match &self.accepts {
-            ServerAuth::Name => trust.servers.verify_server_cert(leaf, intermediates, name, ocsp, now),
+            ServerAuth::Name => {
+                let verified = trust.servers.verify_server_cert(leaf, intermediates, name, ocsp, now);
+                verified.map_err(|error| if_node(error, leaf))
+            }
             ServerAuth::Peer(expected) => {
                 trust.verify_server_chain(leaf, intermediates, now)?;
                 expected.check(&PeerIdentity::of_certificate(leaf)?)?;
@@ -130,6 +133,17 @@ impl ServerCertVerifier for Verifier<ServerAuth> {
     }
 
     verify_signatures!();
+}
+
+/// Explains a wrong host name if the server is a node: the user has its address for a gateway's.
+fn if_node(error: Error, leaf: &CertificateDer<'_>) -> Error {
+    let is_name = matches!(error, Error::InvalidCertificate(CertificateError::NotValidForNameContext { .. }));
+    match PeerIdentity::of_certificate(leaf) {
+        Ok(node @ PeerIdentity::Node { .. }) if is_name => {
+            IdentityError::Other { wanted: "a gateway".to_owned(), got: node.to_string() }.into()
+        }
+        _ => error,
+    }
 }
 
 /// The text reaches the log of the side that refuses. The other side sees only an alert.

@@ -15,7 +15,6 @@ use crate::body::Body;
 use crate::frames::Failure;
 use crate::headers::{GRPC_TIMEOUT, NotProposed, take_markers};
 use crate::node::Node;
-use crate::region::UNREACHABLE;
 
 /// How often a waiting request checks for a new leader or an unreachable region.
 pub(super) const CHECK_INTERVAL: Duration = Duration::from_millis(50);
@@ -58,7 +57,7 @@ pub(super) async fn attempt(call: &Call<'_>, node: &Node) -> Result<Attempt, Fai
             )));
         }
         if !call.region.reachable() {
-            return Err(Failure::Broken(UNREACHABLE.to_owned()));
+            return Err(Failure::Broken(call.region.unreachable_cause()));
         }
         call.region.leader.refresh.notify_one();
     }

@@ -25,7 +25,7 @@ pub(crate) use self::call::Call;
 use crate::body::{Body, status_response};
 use crate::frames::Failure;
 use crate::refusal;
-use crate::region::{Region, UNREACHABLE};
+use crate::region::Region;
 
 /// Returns a node's answer, or an error after looking for a leader for `retry_for`.
 pub(crate) async fn forward(call: &Call<'_>, retry_for: Duration) -> Response<Body> {
@@ -129,7 +129,7 @@ impl Failures {
         }
         let region = call.region;
         status_response(&match self.not_proposed {
-            _ if !region.reachable() => refusal::unavailable(region, UNREACHABLE),
+            _ if !region.reachable() => refusal::unavailable(region, &region.unreachable_cause()),
             Some(_) if self.is_redirect => refusal::no_leader(region.name()),
             Some(answer) => return *answer,
             None if Instant::now() >= call.deadline => refusal::deadline(region, &self.not_sent),

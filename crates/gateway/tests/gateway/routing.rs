@@ -273,7 +273,7 @@ async fn a_dead_region_answers_unavailable_fast_and_the_other_is_not_slowed() {
     for _ in ["pending", "new"] {
         for error in timeout(HANG_GUARD, call_dead(&raw).join_all()).await.unwrap() {
             assert_refused(&error, Code::Unavailable, reason::REGION_UNAVAILABLE);
-            assert!(error.message().contains("none of the region's nodes is reachable"), "{error}");
+            assert!(error.message().contains("nodes is reachable (the gateway tried 127."), "{error}");
             assert!(decode(&error).retry_after.is_some());
         }
     }

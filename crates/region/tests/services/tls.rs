@@ -95,6 +95,8 @@ async fn only_a_gateway_of_the_cluster_can_connect() {
         Security::load(Paths { ca: Some(issuer.ca.certificate_path().to_owned()), pair: None }).unwrap();
     let by_name = user.connector(ServerAuth::Name).unwrap();
     let endpoint = Endpoint::from_shared(format!("https://{address}")).unwrap();
+    let refused = by_name.connect(&address).await.unwrap_err().to_string();
+    assert!(refused.contains(&format!("expected a gateway, but the peer is {NODE}")), "{refused}");
     get_status(endpoint.connect_with_connector_lazy(by_name), None).await.expect_err("no certificate");
     let plain = Endpoint::from_shared(format!("http://{address}")).unwrap();
     get_status(plain.connect_lazy(), None).await.expect_err("plaintext");

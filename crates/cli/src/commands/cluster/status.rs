@@ -2,8 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use pi_client::Client;
 use pi_client::admin::{InspectRegionRequest, InspectRegionResponse, NodeReport, StatusResponse};
+use pi_client::{Client, Error, reason};
 use pi_types::RegionName;
 use serde_json::{Value, json};
 
@@ -24,9 +24,8 @@ pub async fn run(
     host: &mut Host,
 ) -> Result {
     let inspect = async |region: &RegionName| {
-        session
-            .read(region, Client::inspect_region, InspectRegionRequest { region: region.to_string() })
-            .await
+        let request = InspectRegionRequest { region: region.to_string() };
+        session.read(region, Client::inspect_region, request).await.map_err(if_down)
     };
 
     let (regions, tally) = session.targets.read_all(host, inspect).await?;
@@ -48,6 +47,22 @@ pub async fn run(
     }
 
     if alarms.is_empty() || ignore_warnings { Ok(()) } else { Err(Failure::Warned) }
+}
+
+/// Words the error for a region that is down for its operator: with the gateway's cause, which has
+/// the addresses that it tried.
+fn if_down(failure: Failure) -> Failure {
+    if let Failure::Service { source, .. } = &failure
+        && let Error::Unavailable(unavailable) = &**source
+        && failure.is(reason::REGION_UNAVAILABLE)
+    {
+        return Failure::local(format!(
+            "{}. Check the nodes with `systemctl status pi-region`. If they are running, `seeds` in the \
+             gateway's configuration must list their client addresses (usually port 7101)",
+            unavailable.cause
+        ));
+    }
+    failure
 }
 
 fn text(name: &RegionName, region: &InspectRegionResponse, now_ms: i64) -> String {
