@@ -491,6 +491,7 @@ fn resume(mut state: State, spec: &Spec, progress: OnStep<'_>) -> Result<State> 
 
 /// Writes the files of a new cluster and formats its nodes.
 fn create(mut spec: Spec, progress: OnStep<'_>) -> Result<State> {
+    check_unused(&spec)?;
     if spec.base_port == 0 {
         spec.choose_base_port()?;
     } else if let Some(port) = spec.ports().into_iter().find(|port| !is_free(*port)) {
@@ -499,8 +500,7 @@ fn create(mut spec: Spec, progress: OnStep<'_>) -> Result<State> {
 
     let state = State::create(spec)?;
     for process in state.with_role(Role::Region) {
-        // `cluster.json` is written last, so no node has ever run here. Any data is left over from
-        // an interrupted first `up`.
+        // No node has run here, so any data is left over from an interrupted first `up`.
         let data = process.dir.join("data");
         if data.exists() {
             std::fs::remove_dir_all(&data).with_context(|| format!("cannot clear {}", data.display()))?;
@@ -513,7 +513,48 @@ fn create(mut spec: Spec, progress: OnStep<'_>) -> Result<State> {
     Ok(state)
 }
 
+/// Refuses a directory without `cluster.json` in which a new cluster would overwrite a
+/// configuration that `pi-dev` did not write, or the data of a node that has run.
+fn check_unused(spec: &Spec) -> Result<()> {
+    let config = spec.dir.join("config");
+    let is_foreign = config.exists() && credentials::operator(&spec.dir)?.is_none();
+    let nodes = spec.regions.iter().flat_map(|region| {
+        (1..=spec.nodes).map(|node| Process::new(spec, Role::Region, region.as_str(), node))
+    });
+    let used = nodes.filter(|node| node.log().exists()).map(|node| node.dir);
+
+    let Some(path) = is_foreign.then_some(config).into_iter().chain(used).next() else { return Ok(()) };
+    bail!(
+        "a new cluster would overwrite {}, and {} has no cluster.json of an existing one. Use an empty --dir",
+        path.display(),
+        spec.dir.display()
+    )
+}
+
 /// Formats the data directory of a new node.
 fn format_data(node: &Process) -> Result<()> {
     run_offline("init", &["--config".as_ref(), node.config().as_ref()], &node.name())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_new_cluster_overwrites_no_foreign_configuration_and_no_used_node() {
+        let dir = tempfile::tempdir().unwrap();
+        let spec = Spec::new(dir.path());
+        check_unused(&spec).unwrap();
+        std::fs::write(dir.path().join("config"), "").unwrap();
+        assert!(check_unused(&spec).is_err());
+
+        // An interrupted first `up` has created the operator's keys before the configuration.
+        credentials::make_operator(dir.path()).unwrap();
+        check_unused(&spec).unwrap();
+
+        let node = Process::new(&spec, Role::Region, "eu-west1", 2);
+        std::fs::create_dir_all(&node.dir).unwrap();
+        std::fs::write(node.log(), "").unwrap();
+        assert!(check_unused(&spec).is_err());
+    }
 }
