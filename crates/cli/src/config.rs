@@ -1,10 +1,12 @@
 //! Finds, reads and writes the configuration file, and merges it with options and environment.
 //! Its format and the rules for merging are in `pi_client`, because the plugins share them.
 
+use std::collections::BTreeMap;
 use std::io::Write;
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 
+use pi_auth::AccessKeyId;
 pub use pi_client::ConfigFile;
 use pi_client::KeyFile;
 pub use pi_client::config::Config;
@@ -80,8 +82,9 @@ pub(crate) fn load_key_file(path: &Path, host: &mut Host) -> Result<KeyFile> {
     Ok(file)
 }
 
-/// Atomically replaces the configuration with a file of mode 0600.
-pub(crate) fn store(path: &Path, file: &ConfigFile) -> Result {
+/// Atomically replaces the configuration with a file of mode 0600. Warns of each secret key that
+/// this removes, because the file may have held its only copy.
+pub(crate) fn store(path: &Path, file: &ConfigFile, host: &mut Host) -> Result {
     if std::fs::read(path)
         .is_ok_and(|bytes| pi_types::text::read(&bytes).is_ok_and(|text| is_key_file(&text)))
     {
@@ -98,13 +101,32 @@ pub(crate) fn store(path: &Path, file: &ConfigFile) -> Result {
         Failure::local(format!("error writing {}: {}", path.display(), pi_client::plain(&cause)))
     };
     let text = file.to_yaml()?;
+    let before = ConfigFile::load(path, |_| None).unwrap_or_default();
 
     // Replace the target of a symlink, not the symlink.
     let path = &path.canonicalize().unwrap_or_else(|_| path.to_owned());
     let directory = files::parent_dir(path);
     std::fs::DirBuilder::new().recursive(true).mode(0o700).create(directory).map_err(failed)?;
     let mut partial = Partial::create(path).map_err(failed)?;
-    partial.file.write_all(text.as_bytes()).and_then(|()| partial.persist()).map_err(failed)
+    partial.file.write_all(text.as_bytes()).and_then(|()| partial.persist()).map_err(failed)?;
+
+    let kept = keys(&file.config);
+    for (access_key, user) in keys(&before.config).into_iter().filter(|(key, _)| !kept.contains_key(key)) {
+        host.warn(&format!(
+            "the secret key of credential {access_key} (user {user:?}) was removed from {}. The credential \
+             stays valid until it is deleted",
+            path.display()
+        ));
+    }
+    Ok(())
+}
+
+/// The credentials whose secret key is in the configuration, each with the name of its user.
+fn keys(config: &Config) -> BTreeMap<AccessKeyId, &str> {
+    let holders = config.users.iter().filter(|entry| entry.user.secret_key.is_some());
+    let keys = holders
+        .filter_map(|entry| Some((entry.user.access_key.as_ref()?.expose().parse().ok()?, &*entry.name)));
+    keys.collect()
 }
 
 #[cfg(test)]

@@ -7,6 +7,7 @@
 mod expiries;
 mod feed;
 mod history;
+mod inventory;
 mod pods;
 mod region;
 mod secrets;
@@ -21,6 +22,7 @@ pub use crate::keys::records::{AuditHead, ChangeKind, NodeIds};
 pub use expiries::*;
 pub use feed::*;
 pub use history::*;
+pub use inventory::*;
 pub use pods::*;
 pub use region::*;
 pub use secrets::*;

@@ -84,6 +84,14 @@ pub enum Error {
          empty directory"
     )]
     NotEmpty { path: PathBuf, entry: String },
+    /// `format` found the marker of a node.
+    #[error(
+        "{path} is not empty: it holds a node's data and, by default, its audit trail. Nothing was changed. \
+         To run that node: `pi-region serve --config FILE`. To restore a backup instead, stop the node and \
+         save the trail's heads: `pi-region audit heads --config FILE > heads.jsonl`. Then move the \
+         directory's contents to another place (/usr/share/doc/pi-secrets/operating/backups.md)"
+    )]
+    HoldsNode { path: PathBuf },
     /// The database or the high-water file belongs to another store than the marker.
     #[error(
         "files from two data directories are mixed: {path} comes from the directory with id {found}, but \

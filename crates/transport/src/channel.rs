@@ -114,6 +114,10 @@ impl Channels {
             .connect_with_connector_lazy(connector))
     }
 
+    pub(crate) fn uses_tls(&self) -> bool {
+        matches!(self.security, Security::Tls(_))
+    }
+
     /// Makes further connections to `peer` at `address`.
     pub(crate) fn redirect(&self, peer: NodeId, address: &str) {
         self.state.lock().moved.insert(peer, address.to_owned());

@@ -129,7 +129,8 @@ pub enum ClusterCommand {
     /// The region keeps accepting writes, and secret data stays encrypted in the file. To restore
     /// the backup, run `pi-region restore` on a node.
     Backup {
-        /// File to write. An existing file is replaced only when the backup is complete
+        /// File to write. An earlier backup is replaced once the new one is complete. Any other
+        /// file is refused
         #[arg(long, value_name = "FILE")]
         output: PathBuf,
     },
@@ -151,18 +152,16 @@ pub enum ClusterCommand {
     },
     /// Set how many secrets or pods a tenant may have in a region
     ///
-    /// Lowering a quota deletes nothing. A tenant that is over its quota cannot create more
-    /// objects.
+    /// Lowering a quota deletes no secret or pod. A tenant that is over its quota cannot create
+    /// more objects. A tenant keeps at most 4 times its quota of previous revisions, so its next
+    /// changes may erase the oldest ones.
     SetQuota(SetQuotaArgs),
     /// Show or set whether a region keeps previous revisions of secrets
     ///
     /// Secret history is on by default, except in regions upgraded from version 0.2.0 or earlier.
-    /// Turning it off erases the previous revisions of all tenants' secrets.
-    History {
-        /// Whether to keep secret history: "on" or "off". Omit to show the current setting
-        #[arg(value_name = "SETTING")]
-        setting: Option<super::HistorySetting>,
-    },
+    /// Turning it off erases the previous revisions of all tenants' secrets. The command shows
+    /// their number first, and asks for confirmation on a terminal.
+    History(super::ClusterHistoryArgs),
 }
 
 /// `pi cluster upgrade …`.

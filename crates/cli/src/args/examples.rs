@@ -302,7 +302,9 @@ region/us-central1 formed",
         "cluster history",
         r"
 $ pi cluster history on -r us-central1
-history is on",
+history is on
+$ pi cluster history off --dry-run -r us-central1
+history would be turned off, which erases 5 previous revision(s) of 3 secret(s) …",
     ),
     ("cluster keys", "$ pi cluster keys --region us-central1"),
     (

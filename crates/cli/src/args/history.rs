@@ -33,6 +33,20 @@ pub struct SecretRollbackArgs {
     pub output: Option<Format>,
 }
 
+/// `pi cluster history`.
+#[derive(Debug, Args)]
+pub struct ClusterHistoryArgs {
+    /// Whether to keep secret history: "on" or "off". Omit to show the current setting
+    #[arg(value_name = "SETTING")]
+    pub setting: Option<HistorySetting>,
+    /// Only show what would change, and how many revisions would be erased
+    #[arg(long, requires = "setting")]
+    pub dry_run: bool,
+    /// Do not ask for confirmation
+    #[arg(short = 'y', long)]
+    pub yes: bool,
+}
+
 /// The argument of `pi cluster history`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum HistorySetting {

@@ -40,7 +40,7 @@ pub use config::{ConfigCommand, SetCredentialsArgs};
 pub use create::{CreateArgs, CreateKind, CreateSecretKind, GenericArgs};
 pub use format::Format;
 use format::formats;
-pub use history::{HistorySetting, SecretHistoryArgs, SecretRollbackArgs};
+pub use history::{ClusterHistoryArgs, HistorySetting, SecretHistoryArgs, SecretRollbackArgs};
 use ignored::IgnoredInChanges;
 pub use integrate::{IntegrateArgs, KUBELET_FILE, KUBELET_PLUGINS, Puller};
 pub use machine::MachineCommand;

@@ -1,11 +1,12 @@
 //! `pi cluster …`: operator commands for regions. This file dispatches them, and implements
 //! `backup` and `set-quota`.
 
+mod history;
 mod keys;
 mod members;
 mod status;
 
-use std::io::{self, Write as _};
+use std::io::{self, Read as _, Write as _};
 use std::path::Path;
 use std::time::Duration;
 
@@ -27,6 +28,8 @@ use crate::session::{Completion, Session};
 const POLL_EVERY: Duration = Duration::from_millis(500);
 /// The command fails after this long without progress, so that an operator investigates.
 const STUCK_AFTER: Duration = Duration::from_secs(60);
+/// The first bytes of every backup file.
+const BACKUP_MAGIC: &[u8] = b"pibackup";
 
 /// Runs `pi cluster …`.
 pub async fn run(command: ClusterCommand, global: &GlobalArgs, host: &mut Host) -> Result {
@@ -60,7 +63,7 @@ pub async fn run(command: ClusterCommand, global: &GlobalArgs, host: &mut Host) 
         ClusterCommand::Backup { output } => backup(region()?, &output, session, host).await,
         ClusterCommand::Keys { output } => keys::list(output, session, host).await,
         ClusterCommand::RotateKey { no_wait } => keys::rotate(no_wait, session, host).await,
-        ClusterCommand::History { setting } => super::history::setting(setting, session, host).await,
+        ClusterCommand::History(args) => history::run(&args, session, host).await,
         ClusterCommand::SetQuota(args) => set_quota(&args, session, host).await,
     }
 }
@@ -69,6 +72,12 @@ pub async fn run(command: ClusterCommand, global: &GlobalArgs, host: &mut Host) 
 async fn backup(region: &RegionName, path: &Path, session: &Session, host: &mut Host) -> Result {
     let shown = &path.display().to_string();
     let failed = |what, cause: io::Error| Failure::local(format!("cannot write {what}: {}", plain(&cause)));
+
+    if !is_replaceable(path).map_err(|cause| failed(shown.as_str(), cause))? {
+        return Err(Failure::local(format!(
+            "{shown} exists and is not a backup, so it was not replaced. Pass another file name to --output"
+        )));
+    }
 
     // The file has mode 0600, because only the payloads in a backup are encrypted, not the names.
     let mut partial = Partial::create(path).map_err(|cause| failed(shown.as_str(), cause))?;
@@ -89,6 +98,20 @@ async fn backup(region: &RegionName, path: &Path, session: &Session, host: &mut 
          {shown}`"
     ));
     Ok(())
+}
+
+/// Whether `path` is absent, an empty file or an earlier backup. Any other file may be the only
+/// copy of a key.
+fn is_replaceable(path: &Path) -> io::Result<bool> {
+    match path.metadata() {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(true),
+        Ok(metadata) if !metadata.is_file() => return Ok(false),
+        _ => {}
+    }
+
+    let mut start = Vec::new();
+    std::fs::File::open(path)?.take(BACKUP_MAGIC.len() as u64).read_to_end(&mut start)?;
+    Ok(start.is_empty() || start == BACKUP_MAGIC)
 }
 
 /// Sets a tenant's quotas in each region, and prints how much of them it uses.

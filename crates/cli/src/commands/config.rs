@@ -71,7 +71,7 @@ pub fn run(command: ConfigCommand, global: &GlobalArgs, host: &mut Host) -> Resu
         }
     };
 
-    store(&path, &loaded)?;
+    store(&path, &loaded, host)?;
     host.line(typed::with_connection(&message))
 }
 

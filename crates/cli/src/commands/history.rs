@@ -1,8 +1,7 @@
-//! `pi secret history`, `pi secret rollback`, `pi cluster history`, and the requests of `--purge`.
+//! `pi secret history`, `pi secret rollback`, and the requests of `--purge`.
 //!
 //! The region chooses the version of a rollback, so the command needs no permission to read.
 
-use pi_client::admin::{GetHistoryRequest, SetHistoryRequest};
 use pi_client::secrets::version::State;
 use pi_client::secrets::{
     DeleteRequest, ListVersionsRequest, ListVersionsResponse, RollbackRequest, Secret, UpdateRequest,
@@ -14,9 +13,8 @@ use serde_json::{Value, json};
 
 use super::input;
 use super::print::{self, Done};
-use crate::args::{DryRun, GlobalArgs, HistorySetting, SecretHistoryArgs, SecretRollbackArgs};
+use crate::args::{DryRun, GlobalArgs, SecretHistoryArgs, SecretRollbackArgs};
 use crate::failure::{Failure, Result};
-use crate::fanout::labelled;
 use crate::host::Host;
 use crate::object::{Id, Kind};
 use crate::output::{Table, timestamp};
@@ -187,7 +185,7 @@ pub async fn delete_and_purge(
 const WITHOUT_PURGE: &str = ". Run the command without --purge";
 
 /// Explains the refusal by a region of an earlier release.
-fn if_older(failure: Failure, region: &RegionName, advice: &str) -> Failure {
+pub fn if_older(failure: Failure, region: &RegionName, advice: &str) -> Failure {
     if !failure.is(reason::UNKNOWN_METHOD) || failure.may_have_happened() {
         return failure;
     }
@@ -195,26 +193,4 @@ fn if_older(failure: Failure, region: &RegionName, advice: &str) -> Failure {
         "nothing was changed: region {region} runs a release before 0.3.0, which does not support secret \
          history{advice}"
     ))
-}
-
-/// Sets whether each region keeps history, or reads the setting, and prints it.
-pub async fn setting(wanted: Option<HistorySetting>, session: &Session, host: &mut Host) -> Result {
-    let apply = async |region: &RegionName| -> Result<bool> {
-        let Some(wanted) = wanted else {
-            let request = GetHistoryRequest { region: region.to_string() };
-            return Ok(session.read(region, Client::get_history, request).await?.enabled);
-        };
-        let enabled = wanted == HistorySetting::On;
-        let request = SetHistoryRequest { region: region.to_string(), enabled: Some(enabled) };
-        session.change(region, Completion::Typed, Client::set_history, request).await?;
-        Ok(enabled)
-    };
-
-    let work = async |region: &RegionName| {
-        vec![apply(region).await.map_err(|failure| if_older(failure, region, ""))]
-    };
-    let tally = session.targets.change_all(host, work, |host, label, enabled| {
-        host.line(labelled(label, if enabled { "history is on" } else { "history is off" }))
-    });
-    tally.await?.outcome()
 }

@@ -7,6 +7,7 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use pi_proto::admin::v1::admin_server::AdminServer;
 use pi_proto::admin::v1::credentials_server::CredentialsServer;
 use pi_proto::admin::v1::members_server::MembersServer;
 use pi_proto::reason;
@@ -32,6 +33,8 @@ pub struct Fake {
     pub credentials: Arc<Mutex<crate::fake_credentials::Stored>>,
     /// The number of membership change steps requested.
     pub steps: Arc<Mutex<u64>>,
+    /// The regions whose history was turned off.
+    pub history_off: Arc<Mutex<Vec<String>>>,
     /// If set, resuming a watch fails with `WATCH_TOO_OLD`.
     pub forgets_changes: Arc<AtomicBool>,
     /// Set when a request to create the secret `hangs` arrives. That request never completes.
@@ -62,6 +65,7 @@ impl Fake {
             state: Arc::new(Mutex::new(up.map(|it| ((*it).to_owned(), BTreeMap::new())).collect())),
             credentials: Arc::default(),
             steps: Arc::default(),
+            history_off: Arc::default(),
             forgets_changes: Arc::default(),
             hanging: Arc::default(),
             versions: Arc::default(),
@@ -82,6 +86,7 @@ impl Fake {
                 let server = tonic::transport::Server::builder()
                     .add_service(SecretsServer::new(served.clone()))
                     .add_service(CredentialsServer::new(served.clone()))
+                    .add_service(AdminServer::new(served.clone()))
                     .add_service(MembersServer::new(served.clone()))
                     .add_service(RegionsServer::new(served));
                 server.serve_with_incoming(incoming).await.unwrap();

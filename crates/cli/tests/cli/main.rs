@@ -13,6 +13,7 @@ mod input;
 mod later_fields;
 mod members;
 mod offline;
+mod operator;
 mod service;
 mod terminal;
 mod text;

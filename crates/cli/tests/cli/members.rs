@@ -49,7 +49,8 @@ fn add_node_prints_each_step_and_survives_an_election() {
     assert_eq!(given.out, "node/4 given out\n");
     for part in [
         "pi-region cert node --region us-central1 --node-id 4",
-        "pi-region init",
+        "seal.keys",
+        "runuser -u pi-region -- pi-region init",
         "pi cluster add-node 4 --address ADDRESS -r us-central1",
     ] {
         assert!(given.err.contains(part), "{part}: {}", given.err);

@@ -7,18 +7,25 @@ use anyhow::Context as _;
 use clap::{Args, Subcommand};
 
 use crate::config::Checked;
-use crate::operations::backup::file::verify;
+use crate::operations::backup::contents::Contents;
 use crate::operations::backup::recover::{Mode, Survivor};
-use crate::operations::backup::restore::Members;
-use crate::operations::backup::{recover, restore};
+use crate::operations::backup::restore::{Members, Options};
+use crate::operations::backup::{key, recover, restore};
 
 /// What can be done with a backup.
 #[derive(Debug, Subcommand)]
 pub enum Command {
     /// Checks that a backup is complete and undamaged, and exits with 1 if it is not.
     ///
-    /// This does not prove who wrote the backup.
+    /// With --key-file or --config, it also checks that the key opens the backup. This does not
+    /// prove who wrote the backup.
     Verify {
+        /// Also check that this key file opens the backup.
+        #[arg(long, value_name = "FILE")]
+        key_file: Option<PathBuf>,
+        /// Also check that the key file or KMS of this node's configuration opens the backup.
+        #[arg(long, value_name = "FILE", conflicts_with = "key_file")]
+        config: Option<PathBuf>,
         /// The backup file.
         #[arg(value_name = "BACKUP")]
         path: PathBuf,
@@ -28,9 +35,19 @@ pub enum Command {
 impl Command {
     /// Returns the command's output.
     pub fn run(&self) -> anyhow::Result<String> {
-        let Self::Verify { path } = self;
-        let about = verify(path).with_context(|| path.display().to_string())?;
-        Ok(format!("{}: good: {about}\n", path.display()))
+        let Self::Verify { key_file, config, path } = self;
+        let configured = config.as_deref().map(Checked::load).transpose()?.map(|config| config.seal);
+        let Contents { about, inventory } = Contents::read(path)?;
+        let path = path.display();
+
+        let Some(seal) = configured.or_else(|| key_file.as_ref().map(pi_seal::Config::key_file)) else {
+            eprintln!(
+                "note: to also check that your key opens the backup, add --key-file FILE or --config FILE"
+            );
+            return Ok(format!("{path}: good: {about}\n"));
+        };
+        key::check(&seal, &inventory.seeds).with_context(|| format!("{path} is undamaged"))?;
+        Ok(format!("{path}: good: {about}\n{path}: the key opens the backup\n"))
     }
 }
 
@@ -46,6 +63,13 @@ pub struct Restore {
     /// voters must then start with empty data directories.
     #[arg(long)]
     alone: bool,
+    /// Restore even if the configured key cannot open the backup. Its payloads stay unreadable
+    /// until the nodes get the right key.
+    #[arg(long)]
+    accept_wrong_key: bool,
+    /// Only check the backup and the key, and list what would come back. The nodes may be running.
+    #[arg(long)]
+    dry_run: bool,
     /// The backup file.
     #[arg(value_name = "BACKUP")]
     backup: PathBuf,
@@ -56,7 +80,8 @@ impl Restore {
     /// emptied.
     pub fn run(&self) -> anyhow::Result<String> {
         let members = if self.alone { Members::Alone } else { Members::AsBefore };
-        restore::restore(&Checked::load(&self.config)?, &self.backup, members)
+        let options = Options { members, accept_wrong_key: self.accept_wrong_key, dry_run: self.dry_run };
+        restore::restore(&Checked::load(&self.config)?, &self.backup, options)
     }
 }
 

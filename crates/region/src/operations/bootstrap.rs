@@ -10,6 +10,7 @@ use pi_raft::codec::command_format;
 use pi_raft::{BootstrapError, Member, NodeId};
 
 use super::Operations;
+use super::members::plan::Refusal;
 use crate::address::is_reachable;
 use crate::core::Call;
 use crate::validate::Fields;
@@ -64,8 +65,14 @@ impl Operations {
     /// store id lets peers refuse a member that returns with another disk. Fails unless every
     /// member is reachable at both of its addresses.
     async fn identify(&self, members: &mut BTreeMap<NodeId, Member>) -> Result<()> {
+        // This node does not call itself, so it compares the ports with its configuration.
+        let me = self.core.node_id();
+        if members.get(&me).is_some_and(|own| has_swapped_ports(own, &self.configured)) {
+            return Err(swapped(me, &members[&me], "has its two addresses in the wrong order"));
+        }
+
         let answers = members.iter().map(|(id, member)| async move {
-            if *id == self.core.node_id() { None } else { Some(self.network.identify(*id, member).await) }
+            if *id == me { None } else { Some(self.network.identify(*id, member).await) }
         });
         let answers = join_all(answers).await;
 
@@ -79,6 +86,11 @@ impl Operations {
                 Some(Ok(peer)) => {
                     member.store = peer.store;
                     log_format = log_format.min(peer.log_format);
+                }
+                Some(Err(_)) if self.has_client_listener_at_raft_address(*id, member).await => {
+                    let cause = "is running, but does not accept other nodes at its first address. Either its \
+                                 tls.ca differs, or its two addresses are in the wrong order";
+                    return Err(swapped(*id, member, cause));
                 }
                 Some(Err(why)) => absent.push(format!("node {id} at {}: {why}", member.raft_address)),
             }
@@ -99,6 +111,25 @@ impl Operations {
         }
         Ok(())
     }
+}
+
+/// Whether `given` has the two ports of `configured`, each in the other's place.
+fn has_swapped_ports(given: &Member, configured: &Member) -> bool {
+    fn ports(member: &Member) -> [Option<&str>; 2] {
+        [&member.raft_address, &member.client_address].map(|address| address.rsplit(':').next())
+    }
+    let [raft, client] = ports(configured);
+    raft != client && ports(given) == [client, raft]
+}
+
+/// The refusal of a member whose client address was given as its Raft address.
+fn swapped(id: NodeId, member: &Member, cause: &str) -> Failure {
+    let Member { raft_address, client_address, .. } = member;
+    Failure::from(Refusal::NotReady(format!(
+        "node {id} {cause}. The Raft address comes first, so pass `--node \
+         {id}={client_address},{raft_address}`, and check the order for the other nodes. The region was not \
+         formed"
+    )))
 }
 
 /// Parses the first members. Ids and addresses must be distinct, and `own` must be among the ids.

@@ -6,8 +6,10 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use futures::StreamExt as _;
-use pi_proto::admin::v1::{GetHistoryRequest, GetHistoryResponse, SetHistoryRequest, SetHistoryResponse};
-use pi_state::query::{SecretPlace, VersionId};
+use pi_proto::admin::v1::{
+    GetHistoryRequest, GetHistoryResponse, HistoryCount, SetHistoryRequest, SetHistoryResponse,
+};
+use pi_state::query::{SecretPlace, VersionCount, VersionId};
 use pi_state::{CommandKind, Header, Outcome, query};
 use pi_types::limits::VERSION_AGE_MS_MAX;
 use serde_json::json;
@@ -22,6 +24,8 @@ const CHECK_EVERY: Duration = Duration::from_secs(1);
 const PASS_EVERY_MS: u64 = 600_000;
 /// Versions scanned per view of the state.
 const BATCH: usize = 256;
+/// A count ends after this many batches (25,600 secrets), so that it meets its deadline.
+const COUNTED_BATCHES_MAX: usize = 100;
 /// Concurrent proposals. The number is low, to leave capacity for users' writes.
 const CONCURRENCY: usize = 8;
 const TIMEOUT: Duration = Duration::from_secs(5);
@@ -32,7 +36,22 @@ impl Operations {
         call: &mut Call,
         _: GetHistoryRequest,
     ) -> Result<GetHistoryResponse> {
-        Ok(GetHistoryResponse { enabled: Header::read(&*self.core.view(call).await?)?.keeps_history })
+        let enabled = Header::read(&*self.core.view(call).await?)?.keeps_history;
+
+        let now_ms = self.core.clock().now_ms();
+        let mut count = VersionCount::default();
+        let mut partial = false;
+        for _ in 0..COUNTED_BATCHES_MAX {
+            partial = enabled && count.add_batch(&*self.core.replica().read_stale(), now_ms, BATCH)?;
+            if !partial {
+                break;
+            }
+            tokio::task::yield_now().await;
+        }
+
+        let VersionCount { payloads, secrets, deleted_secrets, tenants, .. } = count;
+        let count = HistoryCount { payloads, secrets, deleted_secrets, tenants, partial };
+        Ok(GetHistoryResponse { enabled, count: Some(count) })
     }
 
     pub(super) async fn switch_history(

@@ -14,7 +14,7 @@ use std::time::Instant;
 
 use parking_lot::Mutex;
 use pi_proto::admin::v1::SealStatus;
-use pi_seal::health::Unavailable;
+use pi_seal::health::{State, Unavailable};
 use pi_seal::kms::monitor::Monitor;
 use pi_seal::{Keyring, OpenError, SealContext, SealError};
 use pi_state::SealedPayload;
@@ -140,8 +140,10 @@ impl Sealing {
         let (state, line) = self.monitor.describe();
         let more = [self.open_error.lock().clone(), self.leader_error.lock().clone()];
         let detail = more.into_iter().flatten().fold(line, |line, more| format!("{line}; {more}"));
+        let loading =
+            state == State::Healthy && !self.has_unopened_seeds() && self.keyring.borrow().active().is_none();
         let state = state.as_str().to_owned();
-        SealStatus { state, detail, seals: self.can_seal(), opens: self.can_open() }
+        SealStatus { state, detail, seals: self.can_seal(), opens: self.can_open(), loading }
     }
 
     pub(crate) fn set_leader_error(&self, leader_error: Option<String>) {

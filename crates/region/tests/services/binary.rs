@@ -68,7 +68,7 @@ fn a_data_directory_is_formatted_once_and_serves_only_its_own_node() {
     assert!(code == Some(1) && text.contains("pi-region init"), "{text}");
     assert_eq!(run(dir.path(), &["init"]).0, Some(0));
     let (code, text) = run(dir.path(), &["init"]);
-    assert!(code == Some(1) && text.contains("is not empty"), "{text}");
+    assert!(code == Some(1) && text.contains("is not empty: it holds a node's data"), "{text}");
     let (code, text) = run(dir.path(), &["serve", "--set", "node_id=2"]);
     assert!(code == Some(1) && text.contains("node_id is 1, but the configured value is 2"), "{text}");
 }

@@ -3,7 +3,7 @@
 use std::sync::atomic::{AtomicI64, Ordering};
 
 use pi_proto::admin::v1::admin_client::AdminClient;
-use pi_proto::admin::v1::{BootstrapRequest, Role, SetHistoryRequest};
+use pi_proto::admin::v1::{BootstrapRequest, GetHistoryRequest, HistoryCount, Role, SetHistoryRequest};
 use pi_proto::secrets::v1::history_client::HistoryClient;
 use pi_proto::secrets::v1::secrets_client::SecretsClient;
 use pi_proto::secrets::v1::version::State;
@@ -328,6 +328,29 @@ async fn turning_history_off_and_on_revives_nothing() {
     retry("erase the old payload", || async { (stored(&node) == 1).then_some(()).ok_or("kept") }).await;
     user.roll_back("db", 0).await.unwrap();
     user.assert_password("db", "second").await;
+}
+
+#[tokio::test]
+async fn the_count_of_earlier_payloads_is_what_turning_history_off_erases() {
+    let (node, user) = start().await;
+    for name in ["changed", "deleted", "created-again", "untouched"] {
+        node.create(name).await.unwrap();
+    }
+    user.update("changed", "second").await;
+    user.update("changed", "third").await;
+    user.delete("deleted").await;
+    user.delete("created-again").await;
+    node.create("created-again").await.unwrap();
+    let count = async || {
+        let request = operator(GetHistoryRequest { region: REGION.into() });
+        node.admin().get_history(request).await.unwrap().into_inner().count.unwrap()
+    };
+
+    let expected = HistoryCount { payloads: 4, secrets: 3, deleted_secrets: 1, tenants: 1, partial: false };
+    assert_eq!(count().await, expected);
+    switch(&node.channel, false).await.unwrap();
+    switch(&node.channel, true).await.unwrap();
+    assert_eq!(count().await, HistoryCount::default());
 }
 
 #[tokio::test]

@@ -21,6 +21,7 @@ mod node;
 mod pods;
 mod readers;
 mod refusals;
+mod restore;
 mod restrictions;
 mod retries;
 mod sealing;

@@ -274,3 +274,34 @@ async fn leadership_transfers_to_any_voter_but_a_drained_one() {
     assert_eq!(drained, [false, false, true]);
     assert!(seen.alarms.iter().any(|alarm| (alarm.name.as_str(), alarm.node_id) == ("DRAINED", 3)));
 }
+
+#[tokio::test]
+async fn a_client_address_in_place_of_a_raft_address_is_named_as_the_cause() {
+    let (one, two) = (
+        Harness::pristine_node(1, Limits::default()).await,
+        Harness::pristine_node(2, Limits::default()).await,
+    );
+    let form = async |members| {
+        one.admin().bootstrap(operator(BootstrapRequest { region: REGION.into(), members })).await
+    };
+
+    // The first is the node that receives the request.
+    for wrong in 0..2 {
+        let mut members = vec![one.member.clone(), two.member.clone()];
+        let member = &mut members[wrong];
+        let right = format!("`--node {}={},{}`", member.id, member.raft_address, member.client_address);
+        std::mem::swap(&mut member.raft_address, &mut member.client_address);
+
+        let details = refusal(form(members).await);
+        assert_eq!(details.reason.as_deref(), Some("NODE_NOT_READY"), "{}", details.message);
+        assert!(details.message.contains(&right), "{}", details.message);
+    }
+
+    form(vec![one.member.clone()]).await.unwrap();
+    retry("lead", || one.create("db")).await;
+    let nodes = [one];
+    assert_eq!(reserve(&nodes).await, 2);
+    let request = AddNodeRequest { raft_address: two.member.client_address.clone(), ..add_request(&two) };
+    let details = refusal(add_step(&nodes, &request).await);
+    assert!(details.message.contains("probably the node's client address"), "{}", details.message);
+}

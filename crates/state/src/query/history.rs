@@ -27,6 +27,49 @@ pub struct VersionBatch {
     pub next: Option<(TenantId, Namespace, u64)>,
 }
 
+/// Counts the earlier payloads that a rollback can still use, in batches.
+#[derive(Clone, Debug, Default)]
+pub struct VersionCount {
+    /// Earlier payloads.
+    pub payloads: u64,
+    /// Names that have earlier payloads.
+    pub secrets: u64,
+    /// Names that have earlier payloads, but no secret.
+    pub deleted_secrets: u64,
+    /// Tenants that have earlier payloads.
+    pub tenants: u64,
+    last_scanned: Option<SecretPlace>,
+    last_tenant: Option<TenantId>,
+}
+
+impl VersionCount {
+    /// Adds the next `scan_max` names of the region. Returns whether more follow.
+    pub fn add_batch(&mut self, state: &dyn Read, now_ms: i64, scan_max: usize) -> Result<bool, Fatal> {
+        let header = Header::read(state)?;
+        let is_usable = |version: &&Version| {
+            now_ms < version.keep_until_ms() && !header.cleared_history_after(version.end_revision)
+        };
+        let range = VERSIONS.after(self.last_scanned.as_ref().map(Place::key));
+        let (scanned, more) = range.page(state, scan_max, |key, value| {
+            let (tenant, namespace, name) = VERSIONS.decode_key(key)?;
+            let usable = VERSIONS.decode(key, value)?.iter().filter(is_usable).count();
+            Ok(Some((Place { tenant, namespace, name }, usable as u64)))
+        })?;
+
+        for (place, usable) in scanned {
+            if usable > 0 {
+                self.payloads += usable;
+                self.secrets += 1;
+                self.deleted_secrets += u64::from(!SECRETS.contains(state, place.key())?);
+                self.tenants += u64::from(self.last_tenant.as_ref() != Some(&place.tenant));
+                self.last_tenant = Some(place.tenant.clone());
+            }
+            self.last_scanned = Some(place);
+        }
+        Ok(more)
+    }
+}
+
 /// A secret, and the change that stored its payload.
 pub fn origin(
     state: &dyn Read,

@@ -106,7 +106,11 @@ fn claim(data_dir: &Path, expect: &Expect) -> Result<(Layout, File, Marker)> {
 
 /// Allows only the files that an interrupted format or a new file system leaves.
 fn check_empty(layout: &Layout) -> Result<()> {
-    let interrupted = layout.formatting.exists() && !layout.marker.exists();
+    if layout.marker.exists() {
+        return Err(Error::HoldsNode { path: layout.root.clone() });
+    }
+
+    let interrupted = layout.formatting.exists();
     for path in list(&layout.root)? {
         let entry = path.file_name().unwrap_or_default().to_string_lossy();
         match &*entry {

@@ -147,7 +147,7 @@ fn foreign_wiped_and_nonempty_directories_are_refused() {
     let other = Expect { node_id: 4, ..expect() };
     let refused = RocksStore::open(dir.path(), &other, Options::default()).err().unwrap();
     assert!(matches!(refused, Error::ForeignMarker { .. }));
-    assert!(matches!(RocksStore::format(dir.path(), &marker()), Err(Error::NotEmpty { .. })));
+    assert!(matches!(RocksStore::format(dir.path(), &marker()), Err(Error::HoldsNode { .. })));
     let wiped = tempfile::tempdir().unwrap();
     assert!(matches!(try_open(wiped.path()), Err(Error::NoMarker { .. })));
     assert_eq!(fs::read_dir(wiped.path()).unwrap().count(), 0, "a refused directory is left as it was");

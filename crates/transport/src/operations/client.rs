@@ -69,6 +69,19 @@ impl Network {
         peer_info(call_identify(self.peer(target, member, Purpose::Probe)).await?)
     }
 
+    /// Whether the server at `member`'s Raft address treats this node as a client listener does:
+    /// with TLS it closes the connection, and without TLS it does not know the method. A closed
+    /// port also counts with TLS, so the caller must have connected to the address before.
+    pub async fn is_turned_away(&self, target: NodeId, member: &Member) -> bool {
+        let peer = self.peer(target, member, Purpose::Probe);
+        let request = pb::IdentifyRequest { peer: Some(peer.header()) };
+        let answer = peer.call(IDENTIFY_TIMEOUT, async |mut client| client.identify(request).await).await;
+        let Err(Failure::Status(status)) = answer else { return false };
+
+        let is_cut_off = pi_proto::status::decode(&status).reason.is_none();
+        status.code() == tonic::Code::Unimplemented || (is_cut_off && peer.channels.uses_tls())
+    }
+
     /// A peer's clock during this call, in milliseconds since the Unix epoch. `None` from an older
     /// version.
     pub async fn time_ms(&self, target: NodeId, member: &Member) -> Result<Option<i64>, String> {

@@ -99,13 +99,23 @@ async fn a_region_that_lost_all_disks_is_restored_from_a_backup() {
         cluster.kill(Role::Region, US, node).await.unwrap();
     }
     let lost = Instant::now();
+    let addresses = || async {
+        let ran = pi.run(&["cluster", "status", "-r", US]).await.ok()?;
+        (ran.code == 1 && ran.err.contains(&cluster.process(Role::Region, US, 3).address)).then_some(())
+    };
+    eventually("the status names the addresses that do not answer", addresses).await.unwrap();
     for node in 1..=2 {
         wipe(cluster.process(Role::Region, US, node));
     }
     let one = cluster.process(Role::Region, US, 1);
     let refused = pi_region(one, &["restore", bad.to_str().unwrap()]);
     assert!(refused.code == 1 && refused.err.contains("damaged"), "{refused:?}");
-    print!("{}", done(one, &["restore", path]));
+    let restored = done(one, &["restore", path]);
+    for listed in
+        [": operator\n", ": tenant restore", ": 2 secret(s), 1 earlier payload(s)\n", "History is on"]
+    {
+        assert!(restored.contains(listed), "{listed}: {restored}");
+    }
     let again = pi_region(one, &["restore", path]);
     assert!(again.code == 1 && again.err.contains("not empty"), "{again:?}");
     done(cluster.process(Role::Region, US, 2), &["init"]);
@@ -275,14 +285,24 @@ async fn a_region_that_lost_its_majority_recovers_from_one_survivor() {
     history.verify().await.unwrap();
     println!("{} writes acknowledged, 0 lost", history.acknowledged());
 
+    // A node's client address is neither a gateway's nor a Raft address.
+    let address = cluster.process(Role::Region, US, survivor).address.clone();
+    let refused = pi.ends(&["secret", "list", "--server", &address], 1).await;
+    assert!(refused.err.contains("is not a gateway"), "{refused:?}");
+
     // Grow back to three nodes, with new ids.
     for node in [leader, stale] {
         cluster.drop_node(US, node).await.unwrap();
     }
     for _ in 0..2 {
         let node = cluster.new_node(US).await.unwrap();
-        let address = cluster.process(Role::Region, US, node).raft_address.clone();
-        pi.ok(&["cluster", "add-node", &node.to_string(), "--address", &address, "-r", US]).await;
+        let Process { address, raft_address, .. } = cluster.process(Role::Region, US, node);
+        let add = ["cluster", "add-node", &node.to_string(), "-r", US, "--address"];
+        let refused = pi.ends(&[&add[..], &[address]].concat(), 1).await;
+        assert!(refused.err.contains("probably the node's client address"), "{refused:?}");
+
+        let added = pi.ok(&[&add[..], &[raft_address]].concat()).await;
+        assert!(!added.err.contains("cannot decrypt"), "{added:?}");
     }
     history.verify().await.unwrap();
     await_equal_replicas(&cluster, US).await.unwrap();

@@ -299,7 +299,7 @@ fn config_for(user: &str, global: &GlobalArgs, host: &mut Host) -> Result<(Confi
 fn write_user(user: &str, new: &KeyFile, global: &GlobalArgs, host: &mut Host) -> Result {
     let (mut file, path) = config_for(user, global, host)?;
     new.write_user(file.config.user_entry(user));
-    config::store(&path, &file)?;
+    config::store(&path, &file, host)?;
     host.note(&format!("note: saved the keys as user {user:?} in {}", path.display()));
     Ok(())
 }

@@ -14,6 +14,10 @@ use crate::failure::{Failure, Result};
 use crate::host::Host;
 use crate::session::{Completion, Session};
 
+/// The note after a node has left its region.
+const REMOVED: &str = "note: stop the removed node permanently. Its id cannot be reused. Before you delete \
+     its data directory, save its audit trail (`audit/`): no other node has these records";
+
 /// Membership commands for one region. Node ids are only meaningful within their region.
 pub struct Members<'a> {
     pub session: &'a Session,
@@ -49,7 +53,11 @@ impl Members<'_> {
             Some(old) => format!("node/{old} replaced by node/{node_id}"),
             None => format!("node/{node_id} added"),
         };
-        self.change(step, done, host).await
+        self.change(step, done, host).await?;
+        if old.is_some() && !validate_only {
+            host.note(REMOVED);
+        }
+        Ok(())
     }
 
     pub async fn remove(self, node_id: u64, host: &mut Host) -> Result {
@@ -60,10 +68,7 @@ impl Members<'_> {
             async |options| Ok(self.session.client.remove_node(request.clone(), options).await?.change);
         self.change(step, format!("node/{node_id} removed"), host).await?;
         if !validate_only {
-            host.note(
-                "note: stop the removed node permanently. Its data directory is no longer needed, and its \
-                 id cannot be reused",
-            );
+            host.note(REMOVED);
         }
         Ok(())
     }
@@ -164,12 +169,19 @@ impl Members<'_> {
             "Next steps:\n\
              1. On the machine that has the cluster's CA, create the node's certificate:\n   \
              pi-region cert node --region {region} --node-id {id} --ca DIR --out DIR\n\
-             2. On the new machine, copy another node's configuration. Set node_id = {id}, data_dir, the \
-             certificate and the addresses. Then run:\n   \
-             pi-region init --config FILE\n   \
-             pi-region serve --config FILE\n\
-             3. Add the node to the region (ADDRESS is its raft_address):\n   \
-             pi cluster {command} {id} --address ADDRESS -r {region}"
+             2. Copy the certificate and its key to the new machine. From another node, copy \
+             /etc/pi-region.toml and every file that it names: ca.crt, seal.keys, audit-names.key, and each \
+             issuer's ca, keys_file and token_file.\n\
+             3. In the configuration, set node_id = {id}, the certificate and the addresses. If it has \
+             [backup], prepare that directory. Then run as root:\n   \
+             chown -R pi-region: /etc/pi-region\n   \
+             install -d -o pi-region -m 0700 /var/lib/pi-region\n   \
+             runuser -u pi-region -- pi-region init --config /etc/pi-region.toml\n   \
+             systemctl enable --now pi-region\n\
+             4. Add the node to the region (ADDRESS is its raft_address, usually with port 7102):\n   \
+             pi cluster {command} {id} --address ADDRESS -r {region}\n\
+             5. Add the node's client address to `seeds` of every gateway, and reload the gateways.\n\
+             For details, see /usr/share/doc/pi-secrets/operating/scaling.md"
         ));
         Ok(())
     }

@@ -5,7 +5,9 @@
 //! Payloads stay sealed and seeds stay wrapped, so a backup reveals no payload without the KMS. The
 //! guide for operators is `docs/operating/backups.md`.
 
+pub mod contents;
 pub mod file;
+pub mod key;
 pub mod recover;
 pub mod restore;
 pub mod schedule;

@@ -204,8 +204,11 @@ fn found_alone(config: &Checked, members: &Membership) -> anyhow::Result<String>
         "recovered: node {} is now the region's only member, at Raft log entry {}\n\
          next:\n\
          1. Start this node: `pi-region serve`\n\
-         2. Empty the data directories of the other nodes. Do not start those nodes with their old data.\n\
-         3. Add them as new nodes: `pi cluster add-node`\n",
+         2. Save the audit trails of the other nodes, then empty their data directories. Do not start those \
+         nodes with their old data.\n\
+         3. Add them as new nodes: `pi cluster add-node`\n\
+         4. The lost writes may include revocations and purges. Review the credentials: `pi credential \
+         list`\n",
         config.identity.node_id, founded.at.index
     ))
 }

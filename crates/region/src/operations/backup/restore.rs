@@ -9,15 +9,18 @@ use std::io::BufReader;
 use std::path::Path;
 use std::sync::Arc;
 
-use anyhow::{Context as _, ensure};
+use anyhow::{Context as _, bail, ensure};
 use pi_raft::store::Store as _;
 use pi_raft::types::Membership;
 use pi_raft::{GroupId, Member, NodeId, StoreId, found};
+use pi_runtime::time::now_ms;
 use pi_storage::marker::Founding;
 use pi_storage::rocks::RocksStore;
 use uuid::Uuid;
 
-use super::file::{Backup, verify};
+use super::contents::Contents;
+use super::file::Backup;
+use super::key;
 use crate::config::{Checked, Identity};
 
 /// The members of the new group.
@@ -29,10 +32,21 @@ pub enum Members {
     Alone,
 }
 
+/// The options of the command.
+#[derive(Clone, Copy, Debug)]
+pub struct Options {
+    pub members: Members,
+    /// Whether to continue with a key that cannot open the backup.
+    pub accept_wrong_key: bool,
+    /// Whether to stop after the checks that do not need the nodes stopped and emptied.
+    pub dry_run: bool,
+}
+
 /// Runs the command and returns its output.
-pub fn restore(config: &Checked, path: &Path, members: Members) -> anyhow::Result<String> {
+pub fn restore(config: &Checked, path: &Path, options: Options) -> anyhow::Result<String> {
     // Verify the whole backup before writing anything.
-    let about = verify(path).with_context(|| path.display().to_string())?;
+    let contents = Contents::read(path)?;
+    let about = &contents.about;
 
     // Sealed payloads are bound to both names, and would not decrypt under others.
     let manifest = &about.manifest;
@@ -48,13 +62,20 @@ pub fn restore(config: &Checked, path: &Path, members: Members) -> anyhow::Resul
 
     let marker = config.new_marker();
     let before = manifest.meta.last_membership.membership();
-    super::check_new_group(config, before)?;
-
-    // This node joins with its new store and its configured addresses.
-    let mut members = match members {
+    let mut members = match options.members {
         Members::Alone => BTreeMap::new(),
         Members::AsBefore => former_voters(before, config.identity.node_id)?,
     };
+
+    let comes_back = contents.what_comes_back(now_ms());
+    if options.dry_run {
+        check_key(config, &contents, options)?;
+        return Ok(format!("would restore {about}\n{comes_back}nothing was changed (dry run)\n"));
+    }
+    super::check_new_group(config, before)?;
+    check_key(config, &contents, options)?;
+
+    // This node joins with its new store and its configured addresses.
     let store = StoreId::from_bytes(marker.store_uuid.into_bytes());
     members.insert(config.identity.node_id, Member { store, ..config.member.clone() });
 
@@ -80,7 +101,24 @@ pub fn restore(config: &Checked, path: &Path, members: Members) -> anyhow::Resul
              (`pi-region init`, then `pi-region serve`). A node that still has its old data cannot join"
         ),
     };
-    Ok(format!("restored {about}\nnext: {next}\n"))
+    Ok(format!("restored {about}\n{comes_back}next: {next}\n"))
+}
+
+/// Refuses a wrong key. Only warns if the key is unavailable: after a disaster, the key file or the
+/// KMS may return later than the disks.
+fn check_key(config: &Checked, contents: &Contents, options: Options) -> anyhow::Result<()> {
+    match key::check(&config.seal, &contents.inventory.seeds) {
+        Ok(()) => {}
+        Err(error @ key::Error::Wrong { .. }) if !options.accept_wrong_key => bail!(
+            "{error}. Nothing was changed. Set [seal] to the key that the region had at the time of the \
+             backup. To restore without being able to read these payloads, add --accept-wrong-key"
+        ),
+        Err(error) => eprintln!(
+            "Warning: {error}. Without the right key, the region cannot return payloads. To check it later: \
+             `pi-region backup verify --config FILE BACKUP`"
+        ),
+    }
+    Ok(())
 }
 
 /// A new group id. As a UUIDv7 it sorts after the earlier ones.

@@ -4,7 +4,7 @@
 //! after it was read back and verified.
 
 use std::fs::{self, OpenOptions};
-use std::io::{BufWriter, ErrorKind};
+use std::io::{BufReader, BufWriter, ErrorKind};
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -12,13 +12,13 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use jiff::Timestamp;
-use pi_raft::Threads;
+use pi_raft::{GroupId, Threads};
 use pi_runtime::config::{Problem, Problems};
 use pi_runtime::time::now_ms;
 use serde::{Deserialize, Serialize};
 
 use super::Backups;
-use super::file::verify;
+use super::file::{Backup, verify};
 use crate::operations::Operations;
 
 /// The longest interval between checks whether a backup is due.
@@ -109,11 +109,34 @@ fn take_if_due(backups: &Backups, dir: &Path) -> anyhow::Result<()> {
     tracing::info!(path = %path.display(), "backup taken");
 
     // Delete old backups last, so that a failure never reduces their number.
-    let surplus = (before.len() + 1).saturating_sub(usize::try_from(config.keep).unwrap_or(usize::MAX));
-    for (_, old) in before.into_iter().take(surplus) {
+    let earlier = before.into_iter().map(|(_, path)| (group_of(&path), path)).collect();
+    for old in surplus(earlier, core.group(), config.keep) {
         fs::remove_file(&old).with_context(|| format!("cannot delete {}", old.display()))?;
     }
     Ok(())
+}
+
+/// Chooses the backups to delete after a new one was taken. `earlier` is ordered oldest first.
+///
+/// The last backup of each other Raft group stays, and does not count. After a region was formed
+/// again, restored or recovered, that backup may be the only copy of the former data.
+fn surplus<T>(earlier: Vec<(Option<GroupId>, T)>, own: GroupId, keep: u64) -> Vec<T> {
+    let mut groups = vec![own];
+    let mut counted = Vec::new();
+    for (group, backup) in earlier.into_iter().rev() {
+        match group.filter(|group| !groups.contains(group)) {
+            Some(other) => groups.push(other),
+            None => counted.push(backup),
+        }
+    }
+
+    let kept = usize::try_from(keep.saturating_sub(1)).unwrap_or(usize::MAX);
+    counted.into_iter().skip(kept).rev().collect()
+}
+
+/// The Raft group in a backup's header. `None` if the header cannot be read.
+fn group_of(path: &Path) -> Option<GroupId> {
+    Some(Backup::open(BufReader::new(fs::File::open(path).ok()?)).ok()?.about.group)
 }
 
 fn write(backups: &Backups, path: &Path) -> anyhow::Result<i64> {
@@ -174,5 +197,17 @@ mod tests {
         let found: Vec<_> =
             list(dir.path(), "eu-west1-node1-").unwrap().into_iter().map(|(time_ms, _)| time_ms).collect();
         assert_eq!(found, [5, 1_797_499_800_000, 1_797_499_800_123]);
+    }
+
+    #[test]
+    fn the_last_backup_of_a_former_raft_group_is_never_deleted() {
+        let [first, second, own] = [1, 2, 3].map(|byte| GroupId::from_bytes([byte; 16]));
+        let groups = [Some(first), Some(first), Some(second), None, Some(own), Some(own)];
+        let deleted = |keep| surplus(groups.into_iter().zip(1..).collect(), own, keep);
+
+        assert_eq!(deleted(1), [1, 4, 5, 6]);
+        assert_eq!(deleted(3), [1, 4]);
+        assert_eq!(deleted(4), [1]);
+        assert!(deleted(5).is_empty());
     }
 }

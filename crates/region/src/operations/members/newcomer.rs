@@ -42,12 +42,22 @@ impl Operations {
 
         let member = Member { raft_address: address.to_owned(), ..Member::default() };
         let not_ready = |why: String| Err(Failure::from(Refusal::NotReady(why)));
-        let peer = self.network.identify(id, &member).await.map_err(|why| {
-            Refusal::NotReady(format!(
-                "node {id} does not answer at {address}: {why}. Start it with its own certificate \
-                 (`pi-region init`, then `pi-region serve`) and retry"
-            ))
-        })?;
+        let peer = match self.network.identify(id, &member).await {
+            Ok(peer) => peer,
+            Err(_) if self.has_client_listener_at_raft_address(id, &member).await => {
+                return not_ready(format!(
+                    "node {id} is running, but {address} does not accept other nodes, so it is probably the \
+                     node's client address. Pass --address with the port of raft_listen in the node's \
+                     configuration (usually 7102). If it is that port, check the node's log and its tls.ca"
+                ));
+            }
+            Err(why) => {
+                return not_ready(format!(
+                    "node {id} does not answer at {address}: {why}. Start it with its own certificate \
+                     (`pi-region init`, then `pi-region serve`) and retry"
+                ));
+            }
+        };
 
         // The node must be able to read the region's log, and must not have one of its own.
         let reads = peer.log_format.max(UNREPORTED_FORMAT);

@@ -26,6 +26,8 @@ pub enum Next {
     },
     /// Retry later: the learner does not answer, perhaps because it is installing a snapshot.
     AwaitAnswer,
+    /// Retry later: the learner has the log, but has not unwrapped the region's seeds yet.
+    AwaitSeeds,
     /// Retry after a repair: the learner is less fit than the leader ([`super::fitness`]).
     Unfit,
     /// Make the learner a voter.
@@ -102,7 +104,8 @@ pub fn add(seen: &Inspection, node: NodeId, replaces: Option<NodeId>) -> Result<
         return Ok(Next::Wait { behind });
     }
     if seen.penalty(node) > seen.penalty(seen.me) {
-        return Ok(Next::Unfit);
+        let seal = seen.status(node).and_then(|status| status.seal.as_ref());
+        return Ok(if seal.is_some_and(|seal| seal.loading) { Next::AwaitSeeds } else { Next::Unfit });
     }
 
     // The leader cannot give away its own vote, so it hands over first.

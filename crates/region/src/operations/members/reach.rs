@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 use parking_lot::Mutex;
 use pi_net::{Expected, Security, ServerAuth};
 use pi_proto::admin::v1::GatewayReach;
-use pi_raft::NodeId;
+use pi_raft::{Member, NodeId};
 
 use super::Inspection;
 use crate::operations::Operations;
@@ -138,6 +138,11 @@ impl Operations {
             Ok(connected) => connected.map(drop).map_err(|error| wrong_address(error.to_string())),
             Err(_) => Err(Unreached::TimedOut),
         }
+    }
+
+    /// Whether node `id` runs at `member`'s Raft address, but has its client listener there.
+    pub async fn has_client_listener_at_raft_address(&self, id: NodeId, member: &Member) -> bool {
+        self.reaches(id, &member.raft_address).await.is_ok() && self.network.is_turned_away(id, member).await
     }
 }
 

@@ -206,7 +206,10 @@ impl Operations {
             let change = self.change_of(call, next, new).await?;
             // A step that changes nothing is not audited.
             call.skip_audit = validate_only
-                || matches!(next, Next::Done | Next::Wait { .. } | Next::AwaitAnswer | Next::Unfit);
+                || matches!(
+                    next,
+                    Next::Done | Next::Wait { .. } | Next::AwaitAnswer | Next::AwaitSeeds | Next::Unfit
+                );
             if !validate_only {
                 if let Some(change) = change {
                     let at = seen.members.membership_index;
@@ -243,7 +246,12 @@ impl Operations {
             Next::Demote(node) => Change::Demote(node),
             Next::Leave(node) => Change::Leave(node),
             Next::Settle => Change::Settle,
-            Next::Wait { .. } | Next::AwaitAnswer | Next::Unfit | Next::HandOver | Next::Done => {
+            Next::Wait { .. }
+            | Next::AwaitAnswer
+            | Next::AwaitSeeds
+            | Next::Unfit
+            | Next::HandOver
+            | Next::Done => {
                 return Ok(None);
             }
         }))
@@ -405,6 +413,7 @@ fn describe_step(next: Next, new: NodeId, done: bool, seen: &Inspection) -> Memb
         Next::AwaitAnswer => {
             format!("node {new} has joined as a learner, but does not answer yet: {}", seen.silence(new))
         }
+        Next::AwaitSeeds => format!("node {new} is loading the region's encryption keys"),
         Next::Unfit => format!(
             "node {new} has caught up, but cannot become a voter until this is fixed: {}",
             seen.describe_hindrances(new).unwrap_or_default()
@@ -422,7 +431,7 @@ fn describe_step(next: Next, new: NodeId, done: bool, seen: &Inspection) -> Memb
     let behind = match next {
         Next::Wait { behind } => behind,
         // The number is unknown, and 0 would mean that the node is ready.
-        Next::AwaitAnswer | Next::Unfit => 1,
+        Next::AwaitAnswer | Next::AwaitSeeds | Next::Unfit => 1,
         _ => 0,
     };
     let voters = seen.members.voters.iter().copied().collect();

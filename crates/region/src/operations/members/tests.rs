@@ -219,6 +219,10 @@ fn a_node_is_added_and_another_one_replaced_step_by_step() {
     let mut unfit = seen(&[&[1, 2, 3]], &up(&[1, 2, 3, 4]));
     unfit.nodes[3].status.as_mut().unwrap().seal.as_mut().unwrap().opens = false;
     assert_eq!(plan::add(&unfit, 4, None), Ok(Next::Unfit));
+    // A learner that is only loading its seeds needs no repair.
+    let mut loading = unfit.clone();
+    loading.nodes[3].status.as_mut().unwrap().seal.as_mut().unwrap().loading = true;
+    assert_eq!(plan::add(&loading, 4, None), Ok(Next::AwaitSeeds));
     unfit.nodes[0].status.as_mut().unwrap().seal.as_mut().unwrap().opens = false;
     assert_eq!(plan::add(&unfit, 4, None), Ok(Next::Promote { instead_of: None }));
     let unreachable = seen(&[&[1, 2, 3]], &[&up(&[1, 2, 3])[..], &[(4, None)]].concat());

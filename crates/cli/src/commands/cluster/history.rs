@@ -1,0 +1,100 @@
+//! `pi cluster history`: shows or sets whether regions keep earlier payloads. Before it turns
+//! history off, it shows what that erases.
+
+use pi_client::Client;
+use pi_client::admin::{GetHistoryRequest, GetHistoryResponse, HistoryCount, SetHistoryRequest};
+use pi_types::RegionName;
+
+use crate::args::{ClusterHistoryArgs, HistorySetting};
+use crate::commands::history::if_older;
+use crate::failure::{Failure, Result};
+use crate::fanout::labelled;
+use crate::host::Host;
+use crate::session::{Completion, Session};
+
+/// What is erased in a region that reports no count.
+const UNCOUNTED: &str = "the previous revisions of all tenants' secrets (the region did not count them)";
+
+/// Runs the command in each region.
+pub async fn run(args: &ClusterHistoryArgs, session: &Session, host: &mut Host) -> Result {
+    if args.setting == Some(HistorySetting::Off) && !args.dry_run {
+        announce(args, session, host).await?;
+    }
+
+    let apply = async |region: &RegionName| -> Result<String> {
+        let Some(wanted) = args.setting else {
+            return Ok(format!("history is {}", word(read(session, region).await?.enabled)));
+        };
+        let enabled = wanted == HistorySetting::On;
+        if args.dry_run {
+            return Ok(preview(&read(session, region).await?, wanted));
+        }
+
+        let request = SetHistoryRequest { region: region.to_string(), enabled: Some(enabled) };
+        session.change(region, Completion::Typed, Client::set_history, request).await?;
+        Ok(format!("history is {}", word(enabled)))
+    };
+
+    let work = async |region: &RegionName| {
+        vec![apply(region).await.map_err(|failure| if_older(failure, region, ""))]
+    };
+    let tally = session.targets.change_all(host, work, |host, label, line| host.line(labelled(label, &line)));
+    tally.await?.outcome()
+}
+
+/// Shows what each region will erase, and asks on a terminal. A region that does not answer counts
+/// as one with history, and the change itself reports its error.
+async fn announce(args: &ClusterHistoryArgs, session: &Session, host: &mut Host) -> Result {
+    let mut affected = Vec::new();
+    let work = async |region: &RegionName| read(session, region).await;
+    let announced = session.targets.for_each_region(host, work, |host, region, answer| {
+        let count = match answer {
+            Ok(GetHistoryResponse { enabled: false, .. }) => return Ok(()),
+            Ok(history) => history.count,
+            Err(failure) if failure.retryable() => None,
+            // The region refuses this caller or has no history, so it also refuses the change.
+            Err(_) => return Ok(()),
+        };
+        host.warn(&format!("turning history off in {region} permanently erases {}", erased(count)));
+        affected.push(region.to_string());
+        Ok(())
+    });
+    announced.await?;
+
+    let asks = !affected.is_empty() && !args.yes && host.interactive();
+    if asks && !host.confirm(&format!("Erase the secret history of all tenants in {}?", affected.join(", ")))
+    {
+        return Err(Failure::local("nothing was changed. To skip the question, add --yes"));
+    }
+    Ok(())
+}
+
+fn preview(now: &GetHistoryResponse, wanted: HistorySetting) -> String {
+    match (now.enabled, wanted) {
+        (false, HistorySetting::On) => "history would be turned on (dry run)".to_owned(),
+        (true, HistorySetting::Off) => {
+            format!("history would be turned off, which erases {} (dry run)", erased(now.count))
+        }
+        (enabled, _) => format!("history is already {} (dry run)", word(enabled)),
+    }
+}
+
+fn erased(count: Option<HistoryCount>) -> String {
+    let Some(HistoryCount { payloads, secrets, deleted_secrets, tenants, partial }) = count else {
+        return UNCOUNTED.to_owned();
+    };
+    let bound = if partial { "at least " } else { "" };
+    let deleted = match deleted_secrets {
+        0 => String::new(),
+        deleted => format!(", including the last copy of {deleted} deleted secret(s)"),
+    };
+    format!("{bound}{payloads} previous revision(s) of {secrets} secret(s) of {tenants} tenant(s){deleted}")
+}
+
+async fn read(session: &Session, region: &RegionName) -> Result<GetHistoryResponse> {
+    session.read(region, Client::get_history, GetHistoryRequest { region: region.to_string() }).await
+}
+
+fn word(enabled: bool) -> &'static str {
+    if enabled { "on" } else { "off" }
+}

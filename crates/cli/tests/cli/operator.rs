@@ -1,0 +1,145 @@
+//! Tests that operators' commands show what they destroy: `pi cluster history off`, `pi cluster
+//! backup` and changes of the configuration.
+
+use std::io::Write as _;
+use std::process::{Command, Stdio};
+
+use pi_proto::admin::v1::admin_server::Admin;
+use pi_proto::admin::v1::*;
+use tonic::{Request, Response, Status};
+
+use crate::fake::Fake;
+use crate::home::{Home, home_of};
+
+const COUNTED: &str =
+    "5 previous revision(s) of 3 secret(s) of 2 tenant(s), including the last copy of 1 deleted secret(s)";
+
+/// History is on until it is turned off. The region `older` reports no count, like one of 0.3.0.
+#[tonic::async_trait]
+impl Admin for Fake {
+    type BackupStream = tokio_stream::Once<Result<BackupResponse, Status>>;
+
+    async fn get_history(
+        &self,
+        request: Request<GetHistoryRequest>,
+    ) -> Result<Response<GetHistoryResponse>, Status> {
+        let region = request.into_inner().region;
+        let count = HistoryCount { payloads: 5, secrets: 3, deleted_secrets: 1, tenants: 2, partial: false };
+        let enabled = !self.history_off.lock().unwrap().contains(&region);
+        Ok(Response::new(GetHistoryResponse { enabled, count: (region != "older").then_some(count) }))
+    }
+
+    async fn set_history(
+        &self,
+        request: Request<SetHistoryRequest>,
+    ) -> Result<Response<SetHistoryResponse>, Status> {
+        let SetHistoryRequest { region, enabled } = request.into_inner();
+        let mut off = self.history_off.lock().unwrap();
+        off.retain(|other| *other != region);
+        off.extend((enabled == Some(false)).then_some(region));
+        Ok(Response::new(SetHistoryResponse {}))
+    }
+
+    async fn backup(&self, _: Request<BackupRequest>) -> Result<Response<Self::BackupStream>, Status> {
+        let piece = BackupResponse { data: b"pibackup, new".to_vec(), revision: 7 };
+        Ok(Response::new(tokio_stream::once(Ok(piece))))
+    }
+
+    async fn bootstrap(&self, _: Request<BootstrapRequest>) -> Result<Response<BootstrapResponse>, Status> {
+        Err(Status::unimplemented("tested against real nodes"))
+    }
+
+    async fn set_quota(&self, _: Request<SetQuotaRequest>) -> Result<Response<SetQuotaResponse>, Status> {
+        Err(Status::unimplemented("tested against real nodes"))
+    }
+
+    async fn status(&self, _: Request<StatusRequest>) -> Result<Response<StatusResponse>, Status> {
+        Err(Status::unimplemented("tested against real nodes"))
+    }
+}
+
+#[test]
+fn history_off_shows_the_count_and_does_not_ask_a_script() {
+    let home = home_of(&Fake::start(&["us-central1", "older"], &[]));
+    let history = |args: &[&str]| home.pi(&[&["cluster", "history"], args].concat());
+
+    history(&["off", "--dry-run"])
+        .prints(&format!("history would be turned off, which erases {COUNTED} (dry run)\n"));
+    history(&[]).prints("history is on\n");
+
+    let off = history(&["off"]);
+    off.prints("history is off\n");
+    assert_eq!(
+        off.err,
+        format!("Warning: turning history off in us-central1 permanently erases {COUNTED}\n")
+    );
+    assert_eq!(history(&["off"]).prints("history is off\n").err, "");
+    history(&["on", "--dry-run"]).prints("history would be turned on (dry run)\n");
+    history(&["off", "--dry-run"]).prints("history is already off (dry run)\n");
+
+    let older = history(&["off", "-r", "older"]);
+    assert!(older.prints("history is off\n").err.contains("did not count them"), "{older:?}");
+}
+
+#[test]
+fn history_off_asks_once_on_a_terminal_for_all_regions() {
+    let fake = Fake::start(&["us-central1", "older"], &[]);
+    let home = Home::new();
+    let on_terminal = |options: &str, answer: &str| {
+        let line = format!("\"$PI\" cluster history off --all-regions --insecure-plaintext {options}");
+        let mut script = Command::new("script")
+            .args(["--quiet", "--return", "--command", &line, "/dev/null"])
+            .env_clear()
+            .env("HOME", home.directory.path())
+            .env("PI", env!("CARGO_BIN_EXE_pi"))
+            .env("PI_SERVER", fake.address.to_string())
+            .env("PI_TOKEN", "insecure-operator:ops")
+            .stdin(Stdio::piped())
+            .stdout(Stdio::piped())
+            .spawn()
+            .unwrap();
+        script.stdin.take().unwrap().write_all(answer.as_bytes()).unwrap();
+        let output = script.wait_with_output().unwrap();
+
+        let questions = String::from_utf8_lossy(&output.stdout).matches("[y/N]").count();
+        let turned_off = std::mem::take(&mut *fake.history_off.lock().unwrap()).len();
+        (output.status.code(), questions, turned_off)
+    };
+
+    assert_eq!(on_terminal("", "\n"), (Some(1), 1, 0));
+    assert_eq!(on_terminal("", "y\n"), (Some(0), 1, 2));
+    assert_eq!(on_terminal("--yes", ""), (Some(0), 0, 2));
+    assert_eq!(on_terminal("--dry-run", ""), (Some(0), 0, 0));
+}
+
+#[test]
+fn a_backup_replaces_only_an_earlier_backup_or_an_empty_file() {
+    let home = home_of(&Fake::start(&["us-central1"], &[]));
+    for (before, code, after) in
+        [("pibackup, old", 0, "pibackup, new"), ("", 0, "pibackup, new"), ("a key", 1, "a key")]
+    {
+        let file = home.file("out", before, 0o600);
+        let ran = home.pi(&["cluster", "backup", "--output", "out"]);
+        assert_eq!((ran.code, std::fs::read_to_string(file).unwrap().as_str()), (code, after), "{ran:?}");
+    }
+    home.pi(&["cluster", "backup", "--output", "."]).fails(1, "exists and is not a backup");
+}
+
+#[test]
+fn removing_the_last_copy_of_a_secret_key_from_the_configuration_names_its_credential() {
+    let home = Home::new();
+    let pi = |line: &str| {
+        let ran = home.pi(&Vec::from_iter(line.split(' ')));
+        assert_eq!(ran.code, 0, "{ran:?}");
+        ran.err.contains("Warning: the secret key of credential PIAK")
+    };
+
+    assert!(!pi("credential create a --operator --offline --output a.yaml"));
+    for user in ["one", "one", "two"] {
+        assert!(!pi(&format!("config set-credentials {user} --from-file a.yaml")));
+    }
+    assert!(!pi("config delete-credentials two"), "user one still has the key");
+    assert!(pi("credential create b --operator --offline --set-credentials one"));
+    assert!(pi("config set-credentials one --from-file a.yaml"));
+    assert!(pi("config delete-credentials one"));
+}

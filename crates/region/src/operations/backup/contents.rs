@@ -1,0 +1,108 @@
+//! Reads what a backup holds, and lists for the operator what a restore brings back.
+//!
+//! A backup knows nothing of later changes. The list therefore has everything that a later
+//! revocation or purge may have removed, and the commands that review it.
+
+use std::fs::File;
+use std::io::{BufReader, ErrorKind};
+use std::path::Path;
+
+use anyhow::{Context as _, bail};
+use pi_runtime::process::User;
+use pi_state::query::{Holding, Inventory, InventoryBuilder};
+use pi_types::credential::{CredentialRecord, Grant};
+use pi_types::terminal::{escaped, shell_word};
+
+use super::file::{Backup, Metadata};
+
+/// The maximum length of each list. A region can have 100,000 credentials.
+const LISTED_MAX: usize = 100;
+
+/// A backup that was read to its end and is intact.
+pub struct Contents {
+    pub about: Metadata,
+    pub inventory: Inventory,
+}
+
+impl Contents {
+    /// Verifies the backup at `path`.
+    pub fn read(path: &Path) -> anyhow::Result<Self> {
+        let shown = path.display().to_string();
+        let file = match File::open(path) {
+            // `pi cluster backup` writes the file with mode 0600, usually as another user.
+            Err(error) if error.kind() == ErrorKind::PermissionDenied => {
+                let user = User::current();
+                bail!(
+                    "{shown}: permission denied for user {user}. As root, give that user a copy, and pass the \
+                     copy instead: `install -o {user} -m 0600 {} /var/tmp/restore.pibackup`",
+                    shell_word(&shown)
+                )
+            }
+            file => file.context(shown.clone())?,
+        };
+
+        let mut inventory = InventoryBuilder::default();
+        let mut add = |key: &[u8], value: &[u8]| {
+            inventory.add(key, value);
+            Ok(())
+        };
+        let about = Backup::open(BufReader::new(file)).and_then(|backup| backup.pairs(&mut add));
+        Ok(Self { about: about.context(shown.clone())?, inventory: inventory.finish().context(shown)? })
+    }
+
+    /// Lists the credentials and payloads that a restore at `now_ms` makes usable.
+    pub fn what_comes_back(&self, now_ms: i64) -> String {
+        let Inventory { keeps_history, holdings, credentials, .. } = &self.inventory;
+        let region = &self.about.manifest.region;
+        let time = jiff::Timestamp::from_millisecond(self.about.time_ms).unwrap_or_default();
+
+        // Operators come first, so that a shortened list still has them.
+        let mut valid: Vec<_> =
+            credentials.iter().filter(|it| !it.disabled && !it.grant.is_expired(now_ms)).collect();
+        valid.sort_by_key(|&it| (it.grant != Grant::Operator, it.grant.tenant(), it.principal.as_str()));
+
+        let secrets: u64 = holdings.iter().map(|holding| u64::from(holding.secrets)).sum();
+        let versions: u64 = holdings.iter().map(|holding| u64::from(holding.versions)).sum();
+        let history = if *keeps_history { "on" } else { "off" };
+        format!(
+            "A restore undoes every change after {time}, including revocations and purges.\n\
+             {} credential(s) are valid with these roles, even if they were deleted or disabled or lost \
+             roles later:\n\
+             {}\
+             {secrets} secret(s) and {versions} earlier payload(s) come back, even if they were deleted or \
+             purged later:\n\
+             {}\
+             History is {history}. Once the region runs:\n\
+             - Review the credentials: `pi credential list`. One that differs between regions has several \
+             rows.\n\
+             - Revoke again: `pi credential delete ACCESS_KEY -r {region}`, or with `disable` or `set-roles`.\n\
+             - Ask the tenants to review their secrets (`pi secret list -A -r {region}`), and to repeat \
+             their updates, deletes and purges.\n",
+            valid.len(),
+            list(&valid, |credential| describe_credential(credential)),
+            list(holdings, describe_holding),
+        )
+    }
+}
+
+/// One indented line for each of the first [`LISTED_MAX`] items.
+fn list<T>(items: &[T], describe: impl Fn(&T) -> String) -> String {
+    let more = (items.len() > LISTED_MAX).then(|| format!("and {} more", items.len() - LISTED_MAX));
+    let lines = items.iter().take(LISTED_MAX).map(describe).chain(more);
+    lines.map(|line| format!("  {}\n", escaped(&line))).collect()
+}
+
+fn describe_credential(credential: &CredentialRecord) -> String {
+    let holder = match &credential.grant {
+        Grant::Operator => "operator".to_owned(),
+        Grant::Kubelet { node_name, .. } => format!("kubelet of {node_name}"),
+        Grant::Tenant { tenant, roles } | Grant::Restricted { tenant, roles, .. } => {
+            format!("tenant {tenant}, roles {roles}")
+        }
+    };
+    format!("{} {}: {holder}", credential.access_key_id, credential.principal.as_str())
+}
+
+fn describe_holding(Holding { tenant, secrets, versions }: &Holding) -> String {
+    format!("tenant {tenant}: {secrets} secret(s), {versions} earlier payload(s)")
+}

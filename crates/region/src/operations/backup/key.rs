@@ -1,0 +1,68 @@
+//! Checks whether a key file or a KMS opens the seeds of a backup, and so its payloads.
+
+use pi_seal::SystemRandom;
+use pi_seal::config::OpenError;
+use pi_seal::kms::{self, Kms, key_file};
+use pi_state::query::{Seed, Seeds};
+
+use crate::sealing::wrapped;
+
+/// Why a key was not shown to open a backup.
+#[derive(Debug, thiserror::Error)]
+pub enum Error {
+    /// The provider works, but lacks the key.
+    #[error("the key cannot open {unreadable} of the backup's {payloads} payload(s): {cause}")]
+    Wrong { unreadable: u64, payloads: u64, cause: String },
+    /// The key file cannot be read, or the KMS is down. The key may still be right.
+    #[error("cannot check whether the key opens the backup: {0}")]
+    Unavailable(String),
+}
+
+/// Unwraps the active seed and every seed that has payloads. Blocks.
+pub fn check(seal: &pi_seal::Config, seeds: &Seeds) -> Result<(), Error> {
+    let runtime = pi_runtime::build(Some(1)).map_err(|error| Error::Unavailable(error.to_string()))?;
+    runtime.block_on(async {
+        let payloads = seeds.seeds.iter().map(|seed| seed.payloads).sum();
+        let kms = seal.open().map_err(|error| match error {
+            OpenError::Kms(kms::Error::KeyFile(key_file::Error::Content(..))) => {
+                Error::Wrong { unreadable: payloads, payloads, cause: error.to_string() }
+            }
+            _ => Error::Unavailable(error.to_string()),
+        })?;
+
+        let mut unreadable = 0;
+        let mut wrong = None;
+        for seed in seeds.seeds.iter().filter(|seed| seed.payloads > 0 || Some(seed.id) == seeds.active) {
+            match refusal(&*kms, seed).await {
+                Ok(None) => {}
+                Ok(Some(cause)) => {
+                    unreadable += seed.payloads;
+                    wrong.get_or_insert(cause);
+                }
+                // An outage does not cancel an earlier refusal.
+                Err(_) if wrong.is_some() => break,
+                Err(error) => return Err(Error::Unavailable(error.to_string())),
+            }
+        }
+        wrong.map_or(Ok(()), |cause| Err(Error::Wrong { unreadable, payloads, cause }))
+    })
+}
+
+/// Why the provider cannot unwrap `seed`, or `None` if it can. Fails if the provider is down.
+async fn refusal(kms: &dyn Kms, seed: &Seed) -> Result<Option<String>, kms::Error> {
+    let Some(wrapped) = wrapped::decode(seed) else {
+        return Ok(Some(format!("this version of pi-region cannot read encryption seed {}", seed.id)));
+    };
+
+    match kms::unwrap_seed(kms, &wrapped).await {
+        Ok(_) => Ok(None),
+        // A plugin reports a wrong key like an outage. If it can wrap and unwrap a new seed, and
+        // then still fails for this one, the key is the cause.
+        Err(kms::Error::Unavailable { .. }) => {
+            kms::new_seed(kms, &SystemRandom, 0).await?;
+            let refused = kms::unwrap_seed(kms, &wrapped).await.err();
+            Ok(refused.map(|error| format!("the KMS works, but not with key {} ({error})", wrapped.key_id)))
+        }
+        Err(error) => Ok(Some(error.to_string())),
+    }
+}
