@@ -13,15 +13,17 @@ pub use pi_client::config::Config;
 use pi_client::config::is_key_file;
 use pi_client::settings::{Options, Settings, Side};
 use pi_runtime::files;
+use pi_types::terminal::shell_word;
 
 use crate::args::GlobalArgs;
 use crate::failure::{Failure, Result};
 use crate::host::Host;
 use crate::partial::Partial;
+use crate::typed;
 
 /// Merges the settings of a run. Options override the environment, which overrides the file.
 pub(crate) fn settings(global: &GlobalArgs, side: Side, host: &mut Host) -> Result<Settings> {
-    let path = path(global, host)?;
+    let (file, path) = load_current(global, host)?;
     let global = global.clone();
     let options = Options {
         access_key: global.access_key,
@@ -40,8 +42,12 @@ pub(crate) fn settings(global: &GlobalArgs, side: Side, host: &mut Host) -> Resu
         request_id: global.request_id,
     };
 
-    let file = load(&path, host)?.resolved(&path);
-    Ok(file.settings(&options, &|name| host.var(name).map(str::to_owned), side)?)
+    let settings =
+        file.resolved(&path).settings(&options, &|name| host.var(name).map(str::to_owned), side)?;
+    if let Ok(servers) = settings.endpoints() {
+        typed::remember_servers(servers);
+    }
+    Ok(settings)
 }
 
 /// Merges the settings, and checks that they have a server, a credential and a region.
@@ -61,6 +67,26 @@ pub(crate) fn path(global: &GlobalArgs, host: &Host) -> Result<PathBuf> {
         Some(path) if path.exists() => Ok(path.clone()),
         Some(path) => Err(Failure::local(format!("--config {}: no such file", path.display()))),
         None => Ok(pi_client::config::path(&|name| host.var(name).map(str::to_owned))?),
+    }
+}
+
+/// Reads the configuration that this run uses, and returns it with its path.
+pub(crate) fn load_current(global: &GlobalArgs, host: &mut Host) -> Result<(ConfigFile, PathBuf)> {
+    let path = path(global, host)?;
+    match load(&path, host) {
+        Err(_) if path.is_file() && KeyFile::read(&path).is_ok_and(|file| file.connection.is_none()) => {
+            typed::forget_config();
+            let shown = path.display().to_string();
+            let (source, unset) =
+                if global.config.is_some() { ("--config", "") } else { ("PI_CONFIG", "unset PI_CONFIG; ") };
+            Err(Failure::local(format!(
+                "{shown}: this credential file does not contain the cluster's address, so it does not work \
+                 with {source}. To add the credential to your configuration: `{unset}pi config \
+                 set-credentials NAME --from-file {}`. Then use --user NAME instead of {source}",
+                shell_word(&shown)
+            )))
+        }
+        loaded => Ok((loaded?, path)),
     }
 }
 
@@ -90,10 +116,10 @@ pub(crate) fn store(path: &Path, file: &ConfigFile, host: &mut Host) -> Result {
     {
         let path = path.display().to_string();
         let renamed = format!("{path}.credential");
-        let [from, to] = [&path, &renamed].map(|path| pi_types::terminal::shell_word(path));
+        let [from, to] = [&path, &renamed].map(|path| shell_word(path));
         return Err(Failure::usage(format!(
             "cannot save settings: {path} is a credential file. To convert it to a configuration file: `mv \
-             {from} {to} && pi config import {to}`"
+             {from} {to} && PI_CONFIG={from} pi config import {to}`"
         )));
     }
 

@@ -103,6 +103,11 @@ impl Failure {
         }
     }
 
+    /// Whether the region has no credential with the caller's keys.
+    pub fn is_unknown_credential(&self) -> bool {
+        matches!(self, Failure::Service { source, .. } if source.is_unknown_credential())
+    }
+
     pub fn exit_code(&self) -> u8 {
         match self {
             Failure::Usage(_) => EXIT_USAGE,

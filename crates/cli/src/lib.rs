@@ -46,12 +46,12 @@ pub fn main(args: impl Iterator<Item = OsString>) -> ExitCode {
     let typed = typed::remember(&args);
     let mut host = Host::process();
     let has_controls = args.iter().any(|arg| arg.to_string_lossy().contains(pi_types::terminal::is_control));
-    let outcome = match args::parse(args) {
+    let outcome = match args::parse(args.clone()) {
         Ok(mut cli) => {
             cli.global.typed = typed;
             session::block_on(commands::run(cli, &mut host))
         }
-        Err(error) => match args::better_message(&error) {
+        Err(error) => match args::better_message(&error).or_else(|| args::meant_command(&error, &args)) {
             Some(text) => Err(Failure::usage(text)),
             // clap would repeat an invalid argument unescaped.
             None if has_controls && error.use_stderr() => {

@@ -1,9 +1,9 @@
 //! Reuses the user's command line in the commands that `pi` suggests. A suggested command must use
 //! the same cluster and credential, and must not reveal a password, a key or a container's
-//! environment.
+//! environment. A command for an operator keeps only the cluster.
 
 use std::ffi::OsString;
-use std::sync::OnceLock;
+use std::sync::{LazyLock, Mutex, MutexGuard, PoisonError};
 
 use pi_types::terminal::shell_word;
 
@@ -61,23 +61,39 @@ struct Connection {
     all: String,
     /// Only `--config`, for `pi config …`, which would write the other options to the file.
     config: String,
+    /// `--server` with the cluster's address, once it is known. It replaces `all` in a command for
+    /// an operator, who has another credential.
+    server: Option<String>,
 }
 
-static TYPED_CONNECTION: OnceLock<Connection> = OnceLock::new();
+fn typed_connection() -> MutexGuard<'static, Connection> {
+    static TYPED: LazyLock<Mutex<Connection>> = LazyLock::new(Mutex::default);
+    TYPED.lock().unwrap_or_else(PoisonError::into_inner)
+}
 
 /// Stores the connection options for [`with_connection`]. Returns the command line without secrets,
 /// or `None` if it is not safe to show.
 pub fn remember(args: &[OsString]) -> Option<String> {
     let words: Vec<String> = args.iter().skip(1).map(|arg| arg.to_string_lossy().into_owned()).collect();
     let parts = parts(&words);
-    let _ = TYPED_CONNECTION.set(connection(&parts));
+    *typed_connection() = connection(&parts);
     command(&parts)
+}
+
+/// Stores the addresses of the cluster that the command line has selected.
+pub fn remember_servers(servers: &[String]) {
+    typed_connection().server = Some(format!("--server {}", shell_word(&servers.join(","))));
+}
+
+/// Omits `--config` from suggested `pi config` commands, because they cannot use that file.
+pub fn forget_config() {
+    typed_connection().config.clear();
 }
 
 /// Adds the connection options to each `pi` command in `text` that is quoted or starts an indented
 /// line.
 pub fn with_connection(text: &str) -> String {
-    TYPED_CONNECTION.get().map_or_else(|| text.to_owned(), |connection| add(connection, text))
+    add(&typed_connection(), text)
 }
 
 fn add(connection: &Connection, text: &str) -> String {
@@ -88,6 +104,9 @@ fn add(connection: &Connection, text: &str) -> String {
         let options = match after {
             _ if !begins_command(&whole) || after.starts_with("--config") => "",
             _ if after.starts_with("config ") => &connection.config,
+            _ if is_for_operator(&whole) && !connection.all.is_empty() => {
+                connection.server.as_ref().unwrap_or(&connection.all)
+            }
             _ => &connection.all,
         };
         // A command in single quotes cannot contain a quoted option, so it gets backticks.
@@ -115,6 +134,12 @@ fn begins_command(before: &str) -> bool {
     let is_in_backticks = before.matches('`').count() % 2 == 1;
     let is_quoted = before.ends_with('`') || (before.ends_with(['\'', '"']) && !is_in_backticks);
     is_quoted || before.rsplit_once('\n').is_some_and(is_indented)
+}
+
+/// Whether the sentence before a command passes that command on to an operator.
+fn is_for_operator(before: &str) -> bool {
+    let sentence = before.rsplit(". ").next().unwrap_or_default().to_lowercase();
+    ["ask an operator", "an operator can", "an operator runs"].iter().any(|phrase| sentence.contains(phrase))
 }
 
 /// How an option is treated in a suggested command.
@@ -195,6 +220,7 @@ fn connection(parts: &[Part<'_>]) -> Connection {
     Connection {
         all: shown(&|part| part.kind == OptionKind::Connection),
         config: shown(&|part| part.words[0].split('=').next() == Some("--config")),
+        server: None,
     }
 }
 
@@ -234,6 +260,21 @@ mod tests {
         }
         assert_eq!(shown(&["pod", "create", "x", "--", "sh", "-c", "canary"]), None);
         assert_eq!(shown(&["pod", "create", "x", "--env", "PASSWORD=canary"]), None);
+    }
+
+    #[test]
+    fn a_command_for_an_operator_keeps_the_cluster_but_not_the_credential() {
+        let known = |line: &[&str]| Connection {
+            server: Some("--server g:1".to_owned()),
+            ..connection(&parts(&words(line)))
+        };
+        let text = "Delete one, or ask an operator: `pi cluster set-quota a`. To list them: `pi secret list`";
+        assert_eq!(
+            add(&known(&["--config=alice.yaml"]), text),
+            "Delete one, or ask an operator: `pi --server g:1 cluster set-quota a`. To list them: `pi \
+             --config=alice.yaml secret list`"
+        );
+        assert_eq!(add(&known(&[]), text), text);
     }
 
     #[test]

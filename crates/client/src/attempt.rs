@@ -294,6 +294,7 @@ impl Client {
             _ => {
                 if let (Some(credential), Code::Unauthenticated) = (&self.credential, details.code) {
                     credential.forget_tokens();
+                    return Err(Box::new(self.inner.origin.explain(details)));
                 }
                 return Err(Box::new(details));
             }

@@ -14,6 +14,7 @@ use tonic::transport::Endpoint;
 
 use crate::clock::Clocks;
 use crate::gateways::Gateways;
+use crate::origin::Origin;
 use crate::settings::Authority;
 use crate::{Client, Credential, Error, Inner};
 
@@ -33,6 +34,7 @@ pub struct Builder {
     pub(crate) authority: Option<Authority>,
     pair: Option<Pair>,
     pub(crate) proxy: Option<Proxy>,
+    pub(crate) origin: Origin,
 }
 
 impl Builder {
@@ -87,7 +89,7 @@ impl Builder {
 
     /// Checks addresses and certificates; connects at first use. Needs a Tokio runtime.
     pub fn connect_lazy(self) -> Result<Client, Error> {
-        let Self { endpoints, credential, region, deadline, authority, pair, proxy } = self;
+        let Self { endpoints, credential, region, deadline, authority, pair, proxy, origin } = self;
         if endpoints.is_empty() {
             return Err(Error::invalid(
                 "no server address: use `--server HOST:PORT` or set one in the configuration",
@@ -106,7 +108,7 @@ impl Builder {
 
         let gateways = Gateways::new(parsed, connector);
         let deadline = deadline.unwrap_or(DEADLINE_DEFAULT);
-        let inner = Inner { gateways, clocks: Clocks::default(), endpoints, region, deadline };
+        let inner = Inner { gateways, clocks: Clocks::default(), endpoints, region, deadline, origin };
         Ok(Client { inner: Arc::new(inner), credential: credential.map(Arc::new), waits_for_regions: true })
     }
 }

@@ -66,6 +66,8 @@ pub struct ConfigFile {
     entries: EntryFields,
     /// The names and places of the harmless unknown fields that the parsed text had.
     ignored: Vec<String>,
+    /// Whether the parsed text was a credential file.
+    is_key_file: bool,
 }
 
 /// One of the three lists of a configuration.
@@ -121,7 +123,7 @@ impl ConfigFile {
         if config::is_key_file(text) {
             let file = KeyFile::parse(text)?;
             let config = Config::of_key_file(&file)?;
-            return Ok(Self { config, ignored: file.ignored, ..Self::default() });
+            return Ok(Self { config, ignored: file.ignored, is_key_file: true, ..Self::default() });
         }
 
         let WithUnknown { known: layout, unknown: top } = Layout::parse(text)?;
@@ -140,7 +142,7 @@ impl ConfigFile {
             entries.push(kind, name, fields.clone());
         }
 
-        Ok(Self { config: layout.into_config(), top, entries, ignored })
+        Ok(Self { config: layout.into_config(), top, entries, ignored, is_key_file: false })
     }
 
     /// Merges like [`Settings::merge`]. Fails if the chosen cluster, context or user has a field
@@ -160,6 +162,7 @@ impl ConfigFile {
             .entries
             .first(EntryKind::Cluster, &settings.entry)
             .and_then(|cluster| cluster.text(PROXY_URL));
+        settings.is_from_key_file = self.is_key_file;
         settings.proxy = settings.proxy.or(proxy.map(Hidden::new));
         Ok(settings)
     }

@@ -114,6 +114,12 @@ impl Error {
         self.details().and_then(crate::clock::request_ahead_ms).is_some()
     }
 
+    /// Whether the region has no credential with the caller's keys: they are wrong, or the
+    /// credential was not created in this region.
+    pub fn is_unknown_credential(&self) -> bool {
+        self.details().is_some_and(crate::origin::is_unknown_credential)
+    }
+
     /// Whether a retry may succeed. After [`Error::Unknown`] it must use the same request id.
     pub fn retryable(&self) -> bool {
         match self {

@@ -8,6 +8,7 @@ use pi_proto::reason;
 
 use crate::attempt::Operation;
 use crate::error::in_region;
+use crate::origin::EXPLANATION;
 use crate::{Error, Unavailable};
 
 /// The text of an error. `retry_advice` explains how to complete a change whose outcome is unknown.
@@ -19,10 +20,16 @@ pub fn text(error: &Error, retry_advice: Option<&str>) -> String {
                     "{error}. The correct cluster name is {cluster:?}. Set it in --cluster-name, \
                      PI_CLUSTER_NAME or the configuration file"
                 ),
-                None => format!(
-                    "{error}. The credential comes from --access-key, PI_ACCESS_KEY, PI_TOKEN or the \
-                     configuration file. To see that file: `pi config view`"
-                ),
+                None if let Some(explanation) = details.metadata.get(EXPLANATION) => explanation.clone(),
+                None => {
+                    let missing = ". If they are correct, the credential was deleted, or was created only for \
+                                   other regions";
+                    format!(
+                        "{error}{}. The credential comes from --access-key, PI_ACCESS_KEY, PI_TOKEN or the \
+                         configuration file. To see that file: `pi config view`",
+                        if error.is_unknown_credential() { missing } else { "" }
+                    )
+                }
             }
         }
         Error::Unknown { request_id, operation, region, cause } => {

@@ -349,8 +349,15 @@ impl KeyFile {
 
     /// Creates the file with mode 0600. Fails if it exists.
     pub fn write(&self, path: &Path) -> Result<(), KeyFileError> {
-        pi_runtime::files::create_private(path, self.to_yaml()?.as_bytes())
-            .map_err(|cause| KeyFileError::io("writing", path, &cause))
+        pi_runtime::files::create_private(path, self.to_yaml()?.as_bytes()).map_err(|cause| {
+            let error = KeyFileError::io("writing", path, &cause);
+            match cause.kind() {
+                io::ErrorKind::AlreadyExists => KeyFileError(format!(
+                    "{error}. It may hold the only copy of another key, so it was kept. Choose another file"
+                )),
+                _ => error,
+            }
+        })
     }
 
     /// Reads a credential file and checks its mode.

@@ -52,6 +52,7 @@ mod gateways;
 mod hidden;
 mod identity;
 mod key_file;
+mod origin;
 pub mod settings;
 mod unknown;
 mod watch;
@@ -123,6 +124,7 @@ struct Inner {
     endpoints: Vec<String>,
     region: Option<RegionName>,
     deadline: Duration,
+    origin: origin::Origin,
 }
 
 /// Hides the credential.

@@ -13,6 +13,8 @@ use pi_types::{Invalid, Namespace, RegionName, RequestId, SecretName};
 
 use crate::config::{Config, Context, User};
 use crate::identity::{self, Identity};
+use crate::origin::Origin;
+use crate::workload;
 use crate::{Builder, Client, Credential, EntryKind, Hidden, Proxy};
 
 pub use crate::identity::parse_keys;
@@ -106,6 +108,12 @@ pub struct Settings {
     /// The name of the cluster's entry in the configuration.
     pub(crate) entry: String,
     identity: Identity,
+    /// The configuration's user, which options and environment may have overridden.
+    user: User,
+    /// The regions that the configuration names, which options and environment may have overridden.
+    configured_regions: Option<String>,
+    /// Whether the configuration is a credential file, which `pi config` cannot edit.
+    pub(crate) is_from_key_file: bool,
     regions: Option<Regions>,
     /// The name of the chosen context, or empty.
     context: String,
@@ -131,8 +139,8 @@ pub enum Authority {
 pub type Var<'a> = &'a dyn Fn(&str) -> Option<String>;
 
 const HOW_TO_SET_SERVER: &str = "Use --server HOST:PORT or PI_SERVER. Or, to save the address, run `pi \
-                                 config set-cluster NAME --server HOST:PORT`, then `pi config set-context \
-                                 NAME --cluster NAME`";
+                                 config set-cluster NAME --server HOST:PORT --certificate-authority FILE`, \
+                                 then `pi config set-context NAME --cluster NAME`";
 const HOW_TO_SET_REGION: &str = "Use --region REGION, --all-regions or PI_REGION. To set a default: `pi \
                                  config set-context NAME --region REGION`. To list the regions: `pi region \
                                  list`";
@@ -195,6 +203,9 @@ impl Settings {
             namespace: namespace.map(|text| parse("namespace", &text)).transpose()?,
             identity: Identity::choose(options, var, &user, explicit_user)?,
             regions: chosen_regions(options, var, &context, &user)?,
+            configured_regions: context.region.or_else(|| user.region.clone()),
+            user,
+            is_from_key_file: false,
             context: context_name,
             pull_secrets: option_or_env(&options.pull_secrets, "PI_PULL_SECRETS").or(context.pull_secrets),
             login_secret: var("PI_LOGIN_SECRET").or(context.login_secret),
@@ -299,11 +310,37 @@ impl Settings {
         self.regions.as_ref().ok_or_else(|| {
             let context = shell_word(if self.context.is_empty() { "NAME" } else { &self.context });
             let command = set_off(&format!("pi config set-context {context} --region REGION"));
+            let default =
+                if self.is_editable() { format!(". To set a default: {command}") } else { String::new() };
             Unusable::Given(format!(
                 "no region specified. Use -r REGION or PI_REGION. For several regions, use -r A,B or \
-                 --all-regions. To list the regions: `pi region list`. To set a default: {command}"
+                 --all-regions. To list the regions: `pi region list`{default}"
             ))
         })
+    }
+
+    /// Whether `pi config` can change the configuration. It cannot change a credential file.
+    pub fn is_editable(&self) -> bool {
+        !self.is_from_key_file
+    }
+
+    fn origin(&self) -> Origin {
+        let uses_issuer = match &self.identity {
+            Identity::Workload(_) => true,
+            Identity::Token(token) => Unverified::read(token.expose()).is_some(),
+            Identity::Keys { .. } | Identity::Missing => false,
+        };
+
+        // A token in PI_TOKEN replaces the configured user, but is meant for its credential.
+        let configured =
+            self.user.token.as_ref().and_then(|token| token.expose().strip_prefix(workload::PREFIX));
+        let access_key = self.workload_access_key().or_else(|| configured?.parse().ok());
+
+        // The configured regions are unrelated to keys from an option or the environment.
+        let has_configured_keys =
+            self.user.access_key.as_ref().is_some_and(|key| self.acts_with(key.expose()));
+        let is_configured = has_configured_keys || (uses_issuer && configured.is_some());
+        Origin { regions: self.configured_regions.clone().filter(|_| is_configured), uses_issuer, access_key }
     }
 
     /// Whether `key` is the caller's own access key.
@@ -336,6 +373,7 @@ impl Settings {
     /// A client builder for the configured servers, without a credential.
     pub fn client(&self) -> Result<Builder, Unusable> {
         let mut builder = Client::builder().endpoints(self.endpoints()?.to_vec()).deadline(self.timeout());
+        builder.origin = self.origin();
         builder.authority = Some(self.authority()?.clone());
         let proxy =
             self.proxy.as_ref().filter(|url| !url.is_empty()).map(|url| url.expose().parse::<Proxy>());

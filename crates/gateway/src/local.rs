@@ -72,6 +72,7 @@ pub(crate) fn services(
         let builder = || {
             tonic_reflection::server::Builder::configure()
                 .register_file_descriptor_set(public.clone())
+                .register_encoded_file_descriptor_set(pi_proto::ERROR_DETAILS_DESCRIPTOR_SET)
                 .register_encoded_file_descriptor_set(tonic_health::pb::FILE_DESCRIPTOR_SET)
         };
         routes = routes

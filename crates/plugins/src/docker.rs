@@ -11,9 +11,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::process::ExitCode;
 
 use pi_client::Hidden;
-use pi_types::DEFAULT_SERVER;
+use pi_client::settings::Settings;
 use pi_types::docker_config::{self, ImageName};
 use pi_types::terminal::escaped;
+use pi_types::{DEFAULT_SERVER, SecretName};
 use serde::{Deserialize, Serialize};
 use zeroize::Zeroizing;
 
@@ -28,8 +29,6 @@ const NOT_FOUND: &str = "credentials not found in native keychain";
 const NO_SERVER: &str = "no credentials server URL";
 const NO_USERNAME: &str = "no credentials username";
 const NAME: &str = "docker-credential-pi";
-const NO_LOGIN_SECRET: &str = "no secret is configured for `docker login`. Set PI_LOGIN_SECRET, or run \
-     `pi config set-context --current --login-secret NAME`";
 const EXAMPLE: &str = "`echo registry.example.com | docker-credential-pi get`";
 const VERSION_LINE: &str = concat!("docker-credential-pi (Pi Secrets) ", env!("CARGO_PKG_VERSION"), "\n");
 const USAGE: &str = "\
@@ -119,13 +118,14 @@ async fn store(arguments: &Arguments) -> Result<(), Fault> {
     let (_, registry) = server(login.server.as_bytes())?;
     let server = escaped(&login.server);
     let elsewhere = format!(
-        "To store this credential outside Pi, set \"credHelpers\": {{\"{server}\": \"\"}} in \
+        "To store this credential outside Pi, set DOCKER_CONFIG to another directory for this login and its \
+         pulls. With Docker, but not with oras, you can instead set \"credHelpers\": {{\"{server}\": \"\"}} in \
          ~/.docker/config.json"
     );
 
     let stored = async {
         let settings = arguments.settings()?;
-        let secret = settings.login_secret()?.ok_or_else(|| Fault::other(NO_LOGIN_SECRET))?;
+        let secret = login_secret(&settings)?;
         let regions = Regions::of(&settings, Wait::Full).await?;
         login::store(regions.first(), &secret, &registry, &login).await?;
         Hint::load(&settings, registry.as_str()).record(&Ok(()));
@@ -146,7 +146,7 @@ async fn erase(arguments: &Arguments) -> Result<(), Fault> {
 
     // Without a login secret, Pi cannot have stored this login.
     let configured = arguments.settings().and_then(|settings| {
-        let secret = settings.login_secret()?.ok_or_else(|| Fault::other(NO_LOGIN_SECRET))?;
+        let secret = login_secret(&settings)?;
         Ok((settings, secret))
     });
 
@@ -172,6 +172,15 @@ async fn erase(arguments: &Arguments) -> Result<(), Fault> {
 
     report(&problem);
     Ok(())
+}
+
+/// The secret that holds the user's own logins.
+fn login_secret(settings: &Settings) -> Result<SecretName, Fault> {
+    settings.login_secret()?.ok_or_else(|| {
+        let save = ", or run `pi config set-context --current --login-secret NAME`";
+        let save = if settings.is_editable() { save } else { "" };
+        Fault::Other(format!("no secret is configured for `docker login`. Set PI_LOGIN_SECRET{save}"))
+    })
 }
 
 /// Parses the registry name from the caller's input.

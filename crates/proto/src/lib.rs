@@ -23,6 +23,9 @@ pub mod unary;
 /// The compiled `/proto`, encoded as a `google.protobuf.FileDescriptorSet`, for gRPC reflection.
 pub const FILE_DESCRIPTOR_SET: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/descriptors.bin"));
 
+/// The descriptors of `google.rpc`, so that grpcurl can print the details of an error.
+pub const ERROR_DETAILS_DESCRIPTOR_SET: &[u8] = tonic_types::pb::FILE_DESCRIPTOR_SET;
+
 /// Declares the module `v1` with the messages, clients and servers of a package of `/proto`.
 macro_rules! generated_v1 {
     ($package:literal) => {

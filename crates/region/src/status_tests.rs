@@ -47,7 +47,7 @@ fn rejections() -> Vec<Row> {
             reason::SECRET_EXISTS,
             &[
                 "secret \"db\" already exists in region us-central1, namespace default",
-                "`pi secret update db -n default -r us-central1`",
+                "`pi secret update db --from-file=FILE -n default -r us-central1`",
             ],
             false,
         ),

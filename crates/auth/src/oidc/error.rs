@@ -1,7 +1,7 @@
 //! Why an issuer's token was refused.
 //!
-//! `Display` is sent to the caller. It quotes no text of a token. It may name a claim that differs,
-//! but only after a valid signature, and never the expected value.
+//! `Display` is sent to the caller. It quotes nothing of a token that is not verified. After a
+//! valid signature it shows the token's value of a claim that differs, never the expected value.
 
 use pi_types::credential::IssuerName;
 
@@ -21,7 +21,9 @@ pub enum Error {
     )]
     WrongAlgorithm,
     /// No audience selects a credential in this region.
-    #[error("the token's audience is not accepted: expected {0}/ACCESS_KEY")]
+    #[error(
+        "the token's audience is not accepted: expected {0}/ACCESS_KEY. Request a token with this audience"
+    )]
     WrongAudience(Box<Audience>),
     /// The credential names an issuer that is not in this node's configuration.
     #[error("the credential's OIDC issuer {0} is not configured in this region: ask an operator to add it")]
@@ -50,8 +52,16 @@ pub enum Error {
         limit_s: i64,
     },
     /// The token lacks a claim that the credential binds, or has another value.
-    #[error("the token's claim `{0}` is missing or does not have the value that the credential requires")]
-    ClaimDiffers(String),
+    #[error(
+        "the token's claim `{name}` is {found}, but the credential requires another value. Compare it with \
+         `claims` in the credential's file, and use a credential that was created for this job or pod"
+    )]
+    ClaimDiffers {
+        /// The claim's name.
+        name: String,
+        /// A description of the token's value: short, and without control characters.
+        found: String,
+    },
     /// The issuer's settings have changed, so that the credential no longer binds an owner.
     #[error(
         "this credential is no longer accepted, because the settings of OIDC issuer {0} have changed. \
@@ -78,7 +88,7 @@ impl Error {
             Self::UnknownKey(_) => "unknown_issuer_key",
             Self::BadSignature(_) => "bad_signature",
             Self::WrongLifetime { .. } => "wrong_lifetime",
-            Self::ClaimDiffers(_) => "claim_differs",
+            Self::ClaimDiffers { .. } => "claim_differs",
             Self::NoOwner(_) => "no_owner_claim",
         }
     }

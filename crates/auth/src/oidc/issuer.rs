@@ -38,6 +38,26 @@ impl Kind {
         }
     }
 
+    /// The form of a claim's values, if the platform never issues `value`.
+    fn expected_form(self, claim: &str, value: &str) -> Option<&'static str> {
+        let is_number = value.bytes().all(|byte| byte.is_ascii_digit());
+        let is_account = value.starts_with("system:serviceaccount:") && value.split(':').count() == 4;
+
+        match (self, claim) {
+            (Self::Github, "repository_id") if !is_number => {
+                Some("a number, not a name. To look it up: `gh api repos/OWNER/NAME --jq .id`")
+            }
+            (Self::Github, "repository_owner_id" | "actor_id") if !is_number => {
+                Some("a number, not a name. To look it up: `gh api users/NAME --jq .id`")
+            }
+            (Self::Gitlab, "project_id" | "namespace_id" | "user_id") if !is_number => {
+                Some("a number, not a name. GitLab shows it in the settings of the project, group or user")
+            }
+            (Self::Kubernetes, "sub") if !is_account => Some("system:serviceaccount:NAMESPACE:NAME"),
+            _ => None,
+        }
+    }
+
     /// What the audit trail records beside `sub`: a label, and the claim's path.
     pub(super) const fn audited_claims(self) -> &'static [(&'static str, &'static [&'static str])] {
         match self {
@@ -76,6 +96,21 @@ pub struct Trust {
 }
 
 impl Trust {
+    /// Like [`Self::check`], for a new credential. Also refuses claims that no token can match.
+    pub fn check_new(&self, restrictions: &Restrictions) -> Result<(), Invalid> {
+        self.check(restrictions)?;
+
+        for (claim, value) in restrictions.binding().into_iter().flat_map(|binding| binding.claims()) {
+            if let Some(form) = self.kind.expected_form(claim, value) {
+                let name = &self.name;
+                let reason =
+                    format!("no token of issuer {name} has {claim}={value}: the value must be {form}");
+                return Err(Invalid::new("claims", reason));
+            }
+        }
+        Ok(())
+    }
+
     /// Refuses restrictions that would accept the tokens of strangers.
     pub fn check(&self, restrictions: &Restrictions) -> Result<(), Invalid> {
         let name = &self.name;
@@ -187,6 +222,24 @@ mod tests {
     use std::sync::atomic::{AtomicU32, Ordering};
 
     use super::*;
+
+    #[test]
+    fn a_claim_that_the_platform_never_issues_is_recognized() {
+        for (kind, claim, value, is_possible) in [
+            (Kind::Github, "repository_id", "123456", true),
+            (Kind::Github, "repository_id", "acme/app", false),
+            (Kind::Github, "repository_owner_id", "acme", false),
+            (Kind::Github, "environment_node_id", "EN_kwDO", true),
+            (Kind::Gitlab, "project_id", "acme/app", false),
+            (Kind::Gitlab, "namespace_id", "7", true),
+            (Kind::Kubernetes, "sub", "system:serviceaccount:prod:sync", true),
+            (Kind::Kubernetes, "sub", "system:serviceaccount:prod", false),
+            (Kind::Kubernetes, "sub", "prod/sync", false),
+            (Kind::Other, "project_id", "my-project", true),
+        ] {
+            assert_eq!(kind.expected_form(claim, value).is_none(), is_possible, "{claim}={value}");
+        }
+    }
 
     #[test]
     fn unknown_key_ids_cause_one_fetch_a_minute_and_keys_end() {

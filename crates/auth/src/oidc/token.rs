@@ -16,6 +16,8 @@ const REFUSED_HEADERS: [&str; 7] = ["crit", "b64", "enc", "zip", "jwk", "jku", "
 const TYPES: [&str; 2] = ["jwt", "at+jwt"];
 /// Longer values are cut in the audit trail, whose records are limited.
 const AUDITED_CHARS_MAX: usize = 340;
+/// Longer values are cut in an error, which must fit into a response's headers.
+const SHOWN_CHARS_MAX: usize = 120;
 
 /// A well-formed token whose signature has not been checked.
 pub(super) struct Parsed<'a> {
@@ -65,6 +67,19 @@ impl<'a> Parsed<'a> {
     /// A claim that is a string.
     pub(super) fn text(&self, name: &str) -> Option<&str> {
         self.claims.get(name)?.as_str()
+    }
+
+    /// Describes a claim's value for the token's holder. Call it only after a valid signature.
+    pub(super) fn describe(&self, name: &str) -> String {
+        match self.claims.get(name) {
+            None | Some(Value::Null) => "missing".to_owned(),
+            Some(Value::String(text)) => {
+                let shown: String = text.chars().take(SHOWN_CHARS_MAX).collect();
+                format!("{shown:?}{}", if shown.len() < text.len() { " (shortened)" } else { "" })
+            }
+            Some(value @ (Value::Bool(_) | Value::Number(_))) => format!("{value} (not a string)"),
+            Some(Value::Array(_) | Value::Object(_)) => "not a string".to_owned(),
+        }
     }
 
     /// The credential that the first audience for `here` selects, or without `here` for any region.

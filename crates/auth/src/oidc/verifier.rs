@@ -156,7 +156,7 @@ impl Verifier {
 fn check_claims(token: &Parsed<'_>, restrictions: &Restrictions) -> Result<Option<Namespace>, jwt::Error> {
     let mut bound = restrictions.binding().into_iter().flat_map(|binding| binding.claims());
     if let Some((name, _)) = bound.find(|(name, value)| token.text(name) != Some(value.as_str())) {
-        return Err(Error::ClaimDiffers(name.clone()).into());
+        return Err(Error::ClaimDiffers { name: name.clone(), found: token.describe(name) }.into());
     }
 
     if *restrictions.scope() != Scope::OfToken {

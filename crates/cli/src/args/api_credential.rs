@@ -7,7 +7,7 @@ use pi_auth::{AccessKeyId, NodeName, Roles};
 use pi_types::credential::IssuerName;
 use pi_types::{Namespace, PrincipalName, TenantId};
 
-use super::{Format, formats};
+use super::{Format, formats, output_file};
 
 /// `pi credential …`.
 #[derive(Debug, Subcommand)]
@@ -20,8 +20,8 @@ pub enum ApiCredentialCommand {
     Create(Box<ApiCredentialCreateArgs>),
     /// List API credentials
     ///
-    /// Operators see all credentials. Users with the "manage" role see those of their own tenant. A
-    /// credential appears in several rows if its settings differ between regions.
+    /// Operators see all credentials. Users with the role "admin" or "manage" see those of their
+    /// own tenant. A credential appears in several rows if its settings differ between regions.
     #[command(visible_alias = "ls")]
     List(ApiCredentialListArgs),
     /// Disable API credentials immediately
@@ -67,7 +67,7 @@ pub struct ApiCredentialCreateArgs {
     pub operator: bool,
     /// Save the credential and the connection settings to a new file (mode 0600), for use with `pi
     /// --config FILE`
-    #[arg(long, value_name = "FILE")]
+    #[arg(short = 'o', long, value_name = "FILE", value_parser = output_file())]
     pub output: Option<PathBuf>,
     /// Save the keys to this user entry of the configuration file
     #[arg(long, value_name = "USER")]

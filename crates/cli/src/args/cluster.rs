@@ -131,7 +131,7 @@ pub enum ClusterCommand {
     Backup {
         /// File to write. An earlier backup is replaced once the new one is complete. Any other
         /// file is refused
-        #[arg(long, value_name = "FILE")]
+        #[arg(short = 'o', long, value_name = "FILE", value_parser = super::output_file())]
         output: PathBuf,
     },
     /// Show a region's encryption seeds (master keys) and key rotation progress

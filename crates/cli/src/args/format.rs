@@ -1,8 +1,9 @@
 //! The output formats of `-o`, and their parsers.
 
 use std::ffi::OsStr;
+use std::path::PathBuf;
 
-use clap::builder::{PossibleValue, PossibleValuesParser, TypedValueParser};
+use clap::builder::{PathBufValueParser, PossibleValue, PossibleValuesParser, TypedValueParser};
 use clap::error::ErrorKind;
 use clap::{Arg, Command};
 
@@ -21,6 +22,17 @@ pub enum Format {
     Kubernetes,
     /// The template is leaked, so that `Format` can be `Copy`.
     JsonPath(&'static Template),
+}
+
+/// Parses an `--output` that names a file. Refuses what that option means in other commands.
+pub fn output_file() -> impl TypedValueParser<Value = PathBuf> {
+    PathBufValueParser::new().try_map(|path| match path.to_str().unwrap_or_default() {
+        "-" => Err("expected the name of a file; \"-\" does not mean standard output here".to_owned()),
+        word if ["json", "yaml", "name", "wide"].contains(&word) || word.starts_with("jsonpath=") => {
+            Err(format!("expected the name of a file, not a format. For a file of this name, use ./{word}"))
+        }
+        _ => Ok(path),
+    })
 }
 
 impl Format {

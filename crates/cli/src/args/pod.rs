@@ -26,7 +26,7 @@ pub enum PodCommand {
         select: SelectArgs,
     },
     /// Delete pods immediately
-    #[command(visible_alias = "rm")]
+    #[command(visible_alias = "rm", mut_arg("purge", |secrets_only| secrets_only.hide(true)))]
     Delete {
         /// Names of pods
         #[arg(value_name = "NAME")]

@@ -5,17 +5,19 @@
 mod create;
 mod list;
 mod restrictions;
+pub mod tenants;
 mod whoami;
 
+use futures::future::join_all;
 use pi_auth::{AccessKeyId, Role, Roles};
-use pi_client::admin::{self, Credential, credential};
+use pi_client::admin::{self, Credential};
 use pi_client::settings::Side;
 use pi_client::{Client, reason};
 use pi_types::RegionName;
 
 pub use self::whoami::run as whoami;
 use crate::args::{AccessKeys, ApiCredentialCommand, GlobalArgs};
-use crate::failure::{Result, Tally};
+use crate::failure::{Failure, Result, Tally};
 use crate::fanout::labelled;
 use crate::host::Host;
 use crate::session::{Completion, Session, required};
@@ -40,7 +42,13 @@ pub async fn run(command: ApiCredentialCommand, global: &GlobalArgs, host: &mut 
         ApiCredentialCommand::SetRoles { keys, role } => (keys, Change::SetRoles(role)),
         ApiCredentialCommand::Delete(args) => (args.keys, Change::Delete { force: args.force }),
     };
-    change.apply(&keys, &open(global.region.clone(), global, host).await?, host).await
+
+    // A change that takes rights away must report every region in which it was not made.
+    let mut session = open(global.region.clone(), global, host).await?;
+    if matches!(change, Change::SetDisabled { disabled: false, .. }) {
+        keep_own_regions(&mut session, global, host).await;
+    }
+    change.apply(&keys, &session, host).await
 }
 
 /// Opens an operator session for `region`, or for all regions if that is empty. Ignores the default
@@ -50,12 +58,34 @@ async fn open(region: Vec<String>, global: &GlobalArgs, host: &mut Host) -> Resu
     Session::open_as(Side::Operator, &global, host).await
 }
 
+/// Drops the regions that do not have the caller's own credential, unless the user has selected
+/// them. Returns whether it has dropped any. Wrong keys drop none, because all regions refuse them.
+async fn keep_own_regions(session: &mut Session, global: &GlobalArgs, host: &mut Host) -> bool {
+    let regions = &session.targets.regions;
+    if global.all_regions || !global.region.is_empty() || regions.len() < 2 {
+        return false;
+    }
+
+    let answers = join_all(regions.iter().map(|region| session.describe_region(region, true))).await;
+    let foreign: Vec<RegionName> = (regions.iter().zip(&answers))
+        .filter(|(_, answer)| answer.as_ref().is_err_and(Failure::is_unknown_credential))
+        .map(|(region, _)| region.clone())
+        .collect();
+    if foreign.is_empty() || !answers.iter().any(Result::is_ok) {
+        return false;
+    }
+
+    session.targets.regions.retain(|region| !foreign.contains(region));
+    let names = foreign.iter().map(RegionName::as_str).collect::<Vec<_>>().join(", ");
+    host.note(&format!("note: skipping {names}, where your own credential does not exist"));
+    true
+}
+
 impl Change {
     /// Changes each credential in each region.
     ///
-    /// "Not found" counts as success if another region had the credential, and either it belongs to
-    /// a kubelet or the change is a deletion, which may be a retry. A misspelt access key therefore
-    /// still fails in every region.
+    /// "Not found" counts as success if another region had the credential, because a credential
+    /// need not exist everywhere. A misspelt access key still fails in every region.
     async fn apply(self, keys: &AccessKeys, session: &Session, host: &mut Host) -> Result {
         let done = match self {
             Change::SetDisabled { disabled: true, .. } => "disabled",
@@ -76,15 +106,13 @@ impl Change {
         let targets = &session.targets;
         let mut tally = Tally::default();
         let mut missing = Vec::new();
-        let mut may_be_missing = Vec::new();
+        let mut found = Vec::new();
         let sent = targets.for_each_region(host, work, |host, region, outcomes| {
             for (key, outcome) in outcomes {
                 if outcome.as_ref().is_err_and(|failure| failure.is(reason::CREDENTIAL_NOT_FOUND)) {
                     missing.push((region.clone(), key, outcome.map(drop)));
-                } else if let Some(credential) = tally.record(host, targets.label(region), outcome) {
-                    if is_for_kubelet(&credential) || matches!(self, Change::Delete { .. }) {
-                        may_be_missing.push(key);
-                    }
+                } else if tally.record(host, targets.label(region), outcome).is_some() {
+                    found.push(key);
                     host.line(labelled(targets.label(region), &format!("credential/{key} {done}")))?;
                 }
             }
@@ -94,7 +122,7 @@ impl Change {
         sent.await?;
 
         for (region, key, not_found) in missing {
-            let outcome = if may_be_missing.contains(&key) { Ok(()) } else { not_found };
+            let outcome = if found.contains(&key) { Ok(()) } else { not_found };
             if tally.record(host, targets.label(&region), outcome).is_some() {
                 host.line(labelled(targets.label(&region), &format!("credential/{key} was not there")))?;
             }
@@ -130,11 +158,6 @@ impl Change {
 
         required(credential, "credential")
     }
-}
-
-/// A kubelet's credential exists in only one region.
-fn is_for_kubelet(credential: &Credential) -> bool {
-    matches!(credential.grant, Some(credential::Grant::Kubelet(_)))
 }
 
 fn wire_roles(roles: Roles) -> Vec<i32> {

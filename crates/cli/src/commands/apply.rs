@@ -7,7 +7,9 @@ use std::path::PathBuf;
 use pi_client::reason;
 use pi_client::secrets::UpdateRequest;
 use pi_types::RegionName;
+use pi_types::terminal::shell_word;
 
+use super::batch::{Batch, Usage};
 use super::precheck::{NewPayload, Precheck};
 use super::print::{self, Done};
 use super::update::{removed_keys, replacement};
@@ -80,21 +82,35 @@ pub async fn run(
     let objects = objects.collect::<Result<Vec<_>>>()?;
     warn_of_copies(&documents, &session, global, host);
 
+    let batch = Batch::new(dry_run);
     let change = async |region: &RegionName, (id, Document { header, content, .. }): &(Id, &Document)| {
         let outcome = match (content, verb) {
-            (Content::Secret(secret), _) => write_secret(verb, &session, region, id, secret, dry_run).await,
-            (Content::Pod(manifest), Verb::Create) => {
-                pod::send(&session, region, id, manifest, dry_run).await
+            (_, Verb::Create) if batch.has(region, id) => Err(Failure::local(format!(
+                "{} {:?} would already exist, because an earlier document creates it. Remove one of them",
+                id.kind, id.name
+            ))),
+            (Content::Secret(secret), _) => {
+                let written = write_secret(verb, &session, region, id, secret, &batch).await;
+                written.map_err(|failure| {
+                    create::if_exists(failure, region, id, &how_to_apply(files, global, region))
+                })
             }
-            (Content::Pod(manifest), Verb::Apply) => {
-                pod::apply(&session, region, id, manifest, dry_run).await
-            }
+            (Content::Pod(manifest), Verb::Create) => pod::send(&session, region, id, manifest, &batch).await,
+            (Content::Pod(manifest), Verb::Apply) => pod::apply(&session, region, id, manifest, &batch).await,
         };
         let in_document = |failure| Failure::At { place: header.place.clone(), failure: Box::new(failure) };
         if documents.len() > 1 { outcome.map_err(in_document) } else { outcome }
     };
 
     print::series(&session, &objects, output, host, change).await
+}
+
+/// The advice for a secret of these files that exists.
+fn how_to_apply(files: &[PathBuf], global: &GlobalArgs, region: &RegionName) -> String {
+    let files = files.iter().map(|file| format!("-f {}", shell_word(&file.to_string_lossy())));
+    let namespace = global.namespace.iter().map(|namespace| format!("-n {}", shell_word(namespace)));
+    let options = files.chain(namespace).collect::<Vec<_>>().join(" ");
+    format!("To replace it: `pi apply {options} -r {region}`")
 }
 
 fn new_payloads(documents: &[Document]) -> Vec<NewPayload<'_>> {
@@ -166,8 +182,9 @@ async fn write_secret(
     region: &RegionName,
     id: &Id,
     secret: &NewSecret,
-    dry_run: DryRun,
+    batch: &Batch,
 ) -> Result<Done> {
+    let dry_run = batch.dry_run;
     let mut attempts = 1;
     let mut done = loop {
         if verb == Verb::Apply {
@@ -184,6 +201,9 @@ async fn write_secret(
             }
             created => {
                 let created = created?;
+                let usage = Usage { used: created.quota_used, quota: created.quota_limit };
+                batch.count(session, region, id, usage).await?;
+
                 let warnings = new_warnings(id, created.warnings).collect();
                 break Done { warnings, ..Done::of_secret(created.secret, "created", dry_run)? };
             }

@@ -16,6 +16,7 @@ use pi_client::{Client, plain};
 use pi_types::RegionName;
 
 use self::members::Members;
+use super::api_credential::tenants::NewTenant;
 use crate::args::{ClusterCommand, GlobalArgs, SetQuotaArgs, UpgradeCommand};
 use crate::failure::{Failure, Result};
 use crate::fanout::labelled;
@@ -128,5 +129,12 @@ async fn set_quota(args: &SetQuotaArgs, session: &Session, host: &mut Host) -> R
         let secrets = format!("secret: {}/{}", quota.secrets_used, quota.secrets_max);
         host.line(labelled(label, &format!("tenant/{} {pods}, {secrets}", args.tenant)))
     });
-    tally.await?.outcome()
+    let tally = tally.await?;
+
+    if tally.done > 0
+        && let Some(tenant) = NewTenant::find(session, &args.tenant).await
+    {
+        tenant.report("If so, run the command again with that name", host);
+    }
+    tally.outcome()
 }

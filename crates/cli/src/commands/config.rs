@@ -12,7 +12,7 @@ use zeroize::Zeroizing;
 
 use super::input;
 use crate::args::{ConfigCommand, Format, GlobalArgs, SetCredentialsArgs};
-use crate::config::{Config, ConfigFile, load, load_key_file, path, store};
+use crate::config::{Config, ConfigFile, load, load_current, load_key_file, store};
 use crate::failure::{Failure, Result};
 use crate::host::{Host, SECRET_INPUT_BYTES_MAX, unreadable};
 use crate::output::{self, Table};
@@ -20,8 +20,7 @@ use crate::typed;
 
 /// Runs `pi config …`.
 pub fn run(command: ConfigCommand, global: &GlobalArgs, host: &mut Host) -> Result {
-    let path = path(global, host)?;
-    let mut loaded = load(&path, host)?;
+    let (mut loaded, path) = load_current(global, host)?;
     let config = &mut loaded.config;
     let file = path.display();
     let message = match command {
@@ -403,7 +402,9 @@ fn set_context(
 
 fn use_context(config: &mut Config, name: String, operator: bool) -> Result<String> {
     if config.context(&name).is_none() {
-        return Err(Failure::local(format!("no context exists with the name: {name:?}")));
+        return Err(Failure::local(format!(
+            "no context exists with the name: {name:?}. To list them: `pi config get-contexts`"
+        )));
     }
     Ok(if operator {
         config.operator_context = name;

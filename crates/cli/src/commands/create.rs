@@ -3,7 +3,8 @@
 use pi_client::secrets::{CreateRequest, CreateResponse};
 use pi_client::{Client, reason};
 use pi_types::limits::PAYLOAD_BYTES_MAX;
-use pi_types::{PAYLOAD_KEY, RegionName, SECRET_TYPE};
+use pi_types::terminal::shell_word;
+use pi_types::{DEFAULT_SERVER, PAYLOAD_KEY, RegionName, SECRET_TYPE};
 
 use super::input;
 use super::precheck::Precheck;
@@ -43,8 +44,59 @@ pub async fn run(args: &SecretCreateArgs, command: &str, global: &GlobalArgs, ho
     precheck.one(&payload, host).await?;
     let annotations = annotations.map(|given| input::without_credentials(given, &payload, host));
     let secret = NewSecret { name, labels, annotations, payload };
-    let work = async |region: &RegionName| vec![create(&session, region, &secret, args.dry_run).await];
+
+    let id = session.id(Kind::Secret, secret.name.as_str());
+    let Id { namespace, name, .. } = &id;
+    let options = same_credential(&args.credential, host);
+    let work = async |region: &RegionName| {
+        let advice = format!(
+            "To replace its data: `pi secret update {name} {options} -n {namespace} -r {region}`. To keep its \
+             other registries, add --merge"
+        );
+        let created = create(&session, region, &secret, args.dry_run).await;
+        vec![created.map_err(|failure| if_exists(failure, region, &id, &advice))]
+    };
     print::changes(&session, args.output, host, work).await
+}
+
+/// Replaces the region's advice for an existing secret, because the region does not know the user's
+/// options. Returns other failures unchanged.
+pub fn if_exists(failure: Failure, region: &RegionName, id: &Id, advice: &str) -> Failure {
+    let Id { namespace, name, .. } = id;
+    if !failure.is(reason::SECRET_EXISTS) {
+        return failure;
+    }
+    Failure::local(format!(
+        "secret \"{name}\" already exists in region {region}, namespace {namespace}. {advice}"
+    ))
+}
+
+/// The options that give an update the same credential. They always name the registry, or the
+/// update would store this password for the secret's current one.
+fn same_credential(args: &CredentialArgs, host: &Host) -> String {
+    let option = |name: &str, value: &str| format!("--{name}={}", shell_word(value));
+    if let Some(file) = &args.from_file {
+        return option("from-file", file);
+    }
+
+    // An address with `@` may contain a password.
+    let server =
+        args.docker_server.as_deref().map(|server| if server.contains('@') { "SERVER" } else { server });
+    let mut options = Vec::new();
+    if args.from_docker_config {
+        options.push("--from-docker-config".to_owned());
+        options.extend(server.map(|server| option("docker-server", server)));
+        return options.join(" ");
+    }
+
+    options.push(option("docker-server", server.unwrap_or(DEFAULT_SERVER)));
+    options.extend(args.docker_username.as_deref().map(|user| option("docker-username", user)));
+    if let Some(file) = &args.docker_password_file {
+        options.push(option("docker-password-file", &file.to_string_lossy()));
+    } else if args.docker_password_stdin || !host.interactive() {
+        options.push("--docker-password-stdin".to_owned());
+    }
+    options.join(" ")
 }
 
 async fn create(session: &Session, region: &RegionName, secret: &NewSecret, dry_run: DryRun) -> Result<Done> {

@@ -74,6 +74,12 @@ fn kind(word: &str) -> Result<Kind> {
             "node" | "nodes" | "machine" | "machines" => ". For worker machines, use `pi machine list`",
             "region" | "regions" => ". For regions, use `pi region list`",
             "credential" | "credentials" => ". For credentials, use `pi credential list`",
+            "tenant" | "tenants" => ". For tenants and their credentials, use `pi credential list`",
+            "quota" | "quotas" => ". For your quota, use `pi info`",
+            "context" | "contexts" => ". For contexts, use `pi config get-contexts`",
+            "ns" | "namespace" | "namespaces" => {
+                ". For the namespaces that have secrets, use `pi secret list -A`"
+            }
             _ => "",
         };
         Failure::usage(format!("unknown type {word:?}: this command supports only secrets and pods{instead}"))

@@ -3,6 +3,7 @@
 
 mod api_credential;
 mod apply;
+mod batch;
 mod cluster;
 mod config;
 mod create;

@@ -2,10 +2,13 @@
 
 use pi_client::pods::CreateRequest;
 use pi_client::{Client, reason};
+use pi_registry::reference;
+use pi_types::docker_config::ImageName;
 use pi_types::pod::Manifest;
 use pi_types::{Labels, RegionName};
 use serde_json::{Value, json};
 
+use super::batch::{Batch, Usage};
 use super::input;
 use super::print::{self, Done};
 use crate::args::{DryRun, GlobalArgs, PodCreateArgs};
@@ -25,7 +28,8 @@ pub async fn create(args: &PodCreateArgs, command: &str, global: &GlobalArgs, ho
     }
     let session = Session::open(global, host).await?;
     let id = session.id(Kind::Pod, name);
-    let work = async |region: &RegionName| vec![send(&session, region, &id, &manifest, args.dry_run).await];
+    let batch = Batch::new(args.dry_run);
+    let work = async |region: &RegionName| vec![send(&session, region, &id, &manifest, &batch).await];
     print::changes(&session, args.output, host, work).await
 }
 
@@ -35,16 +39,35 @@ pub async fn send(
     region: &RegionName,
     id: &Id,
     manifest: &Manifest,
-    dry_run: DryRun,
+    batch: &Batch,
 ) -> Result<Done> {
-    let validate_only = dry_run == DryRun::Server;
+    let validate_only = batch.dry_run == DryRun::Server;
     let namespace = id.namespace.clone();
     let json = manifest.json().to_owned();
     let request = CreateRequest { region: region.to_string(), namespace, manifest: json, validate_only };
     let answer = session.change(region, session.completion(id, validate_only), Client::create_pod, request);
-    let created = required(answer.await?.pod, "pod")?;
+    let answer = answer.await?;
+    batch.count(session, region, id, Usage { used: answer.quota_used, quota: answer.quota_limit }).await?;
+
+    let created = required(answer.pod, "pod")?;
     let object = if validate_only { pod::unsent(manifest, None, None) } else { pod::existing(&created) };
-    Ok(Done::new(object?, "created", dry_run))
+    Ok(Done { warnings: invalid_images(manifest), ..Done::new(object?, "created", batch.dry_run) })
+}
+
+/// As in Kubernetes, a region accepts any image name, and only the kubelet refuses an invalid one.
+fn invalid_images(manifest: &Manifest) -> Vec<String> {
+    let invalid =
+        manifest.containers().iter().filter(|container| reference::parse(&container.image).is_none());
+    let warnings = invalid.map(|container| {
+        format!(
+            "pod {} cannot start, because container {} has an invalid image name: {}. Delete the pod, and \
+             create it with a valid name",
+            manifest.name(),
+            container.name,
+            ImageName::why_invalid(&container.image)
+        )
+    });
+    warnings.collect()
 }
 
 /// Creates a pod unless it exists. Fails if its manifest differs, because pods are immutable.
@@ -53,9 +76,9 @@ pub async fn apply(
     region: &RegionName,
     id: &Id,
     manifest: &Manifest,
-    dry_run: DryRun,
+    batch: &Batch,
 ) -> Result<Done> {
-    match send(session, region, id, manifest, dry_run).await {
+    match send(session, region, id, manifest, batch).await {
         Err(failure) if failure.is(reason::POD_EXISTS) => {}
         outcome => return outcome,
     }

@@ -122,7 +122,8 @@ fn certificates(path: &Path) -> Result<Vec<u8>> {
 fn parse_image(text: &str, option: &str) -> Result<Image> {
     let parsed = reference::parse(text).ok_or_else(|| {
         Failure::usage(format!(
-            "invalid {option} {text}: expected [REGISTRY[:PORT]/]REPOSITORY[:TAG][@DIGEST]"
+            "invalid {option} {text}: {}",
+            pi_types::docker_config::ImageName::why_invalid(text)
         ))
     })?;
     // The parser defaults to the tag "latest", which may not exist in the repository.

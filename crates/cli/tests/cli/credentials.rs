@@ -48,7 +48,11 @@ fn create_registers_in_all_regions_and_writes_a_private_key_file() {
     );
     assert_eq!(
         (ran.code, ran.err.as_str()),
-        (0, "note: the credential file has no default region, so commands that use it need -r REGION\n")
+        (
+            0,
+            "note: the credential file has no default region, so commands that use it need -r REGION\n\
+             note: tenant \"acme\" is new in eu-west1, us-central1. To see all tenants: `pi credential list`\n"
+        )
     );
     let secret_key = pi_auth::SecretKey::parse(field(&yaml, "secret-key")).unwrap();
     for (region, stored) in fake.credentials.lock().unwrap().iter() {
@@ -86,7 +90,7 @@ fn without_a_file_stdout_has_only_the_keys() {
     let ran =
         home.pi(&["credential", "create", "ci", "--tenant=acme", "--role=read,write", "-r", "eu-west1"]);
     let key = field(&ran.out, "access-key");
-    assert_eq!(ran.err, format!("credential/{key} created\n"));
+    assert!(ran.err.starts_with(&format!("credential/{key} created\n")), "{}", ran.err);
     assert_eq!((field(&ran.out, "roles"), field(&ran.out, "principal")), ("write,read", "ci"));
     assert!(!ran.err.contains("pisk_"));
     // The printed output is valid input for `--resume`.
@@ -213,4 +217,54 @@ fn a_new_credential_can_go_straight_into_the_configuration() {
     assert!(ran.code == 0 && !ran.out.contains("pisk_"), "{ran:?}");
     let raw = home.pi(&["config", "view", "--raw"]);
     assert!(raw.out.contains("- name: bob\n  user:\n    access-key: PIAK"), "{}", raw.out);
+}
+
+#[test]
+fn a_credential_of_one_region_is_changed_without_an_error() {
+    let (home, _) = operator(&[]);
+    let create = ["credential", "create", "ci", "--tenant=acme", "--role=read", "-r", "us-central1"];
+    let created = home.pi(&create);
+    let key = field(&created.out, "access-key");
+
+    for change in [&["disable", key][..], &["enable", key], &["set-roles", key, "--role=pull"]] {
+        let ran = home.pi(&[&["credential"], change].concat());
+        assert_eq!((ran.code, ran.err.as_str()), (0, ""), "{change:?}");
+        assert!(ran.out.ends_with(&format!("eu-west1: credential/{key} was not there\n")), "{ran:?}");
+    }
+}
+
+#[test]
+fn a_region_that_is_down_still_fails_a_revocation() {
+    let (home, _) = operator(&["eu-west1"]);
+    let create = ["credential", "create", "ci", "--tenant=acme", "--role=read", "-r", "us-central1"];
+    let created = home.pi(&create);
+    let ran = home.pi(&["credential", "disable", field(&created.out, "access-key"), "--request-timeout=60s"]);
+    assert_eq!(ran.code, 3, "{ran:?}");
+}
+
+#[test]
+fn a_new_tenant_is_reported_with_the_one_that_was_probably_meant() {
+    let (home, _) = operator(&[]);
+    let create = |tenant| home.pi(&["credential", "create", "ci", "--tenant", tenant, "--role=read"]).err;
+
+    assert!(create("acme").contains("note: tenant \"acme\" is new"));
+    assert!(!create("acme").contains("is new"));
+    assert!(create("amce").contains("Did you mean \"acme\"? If so, delete this credential"));
+    assert!(create("zeta").contains("note: tenant \"zeta\" is new"));
+    assert!(home.pi(&["credential", "list", "--tenant=zetta"]).err.contains("the tenant \"zeta\"?"));
+}
+
+#[test]
+fn a_format_is_not_taken_for_the_name_of_a_file() {
+    let (home, _) = operator(&[]);
+    let create = ["credential", "create", "ci", "--operator", "-o"];
+    for command in [&create[..], &["cluster", "backup", "--output"]] {
+        for word in ["json", "yaml", "-"] {
+            home.pi(&[command, &[word]].concat()).fails(2, "expected the name of a file");
+            assert!(!home.path(word).exists());
+        }
+    }
+
+    assert_eq!(home.pi(&[&create[..], &["./json"]].concat()).code, 0);
+    assert!(home.path("json").exists());
 }

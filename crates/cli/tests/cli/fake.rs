@@ -214,7 +214,7 @@ impl Secrets for Fake {
             if !request.validate_only {
                 stored.insert(key, (secret.clone(), request.payload.to_vec()));
             }
-            let quota_used = stored.len() as u32 + u32::from(request.validate_only);
+            let quota_used = stored.len() as u32;
             let warnings =
                 if secret.name == "odd" { vec!["odd, but allowed".to_owned()] } else { Vec::new() };
             Ok(secrets::CreateResponse {

@@ -208,7 +208,8 @@ fn the_configuration_is_kept_private_and_shown_without_keys() {
         .prints("Context \"tenant\" created.\n");
     home.pi(&["config", "set-context", "tenant", "-n", "prod"]).prints("Context \"tenant\" modified.\n");
     home.pi(&["config", "use-context", "tenant"]).prints("Switched to context \"tenant\".\n");
-    home.pi(&["config", "use-context", "x"]).fails(1, "error: no context exists with the name: \"x\"\n");
+    home.pi(&["config", "use-context", "x"])
+        .fails(1, "error: no context exists with the name: \"x\". To list");
     home.pi(&["config", "set-context", "ops", "--cluster=dev", "-r", "us-central1"])
         .prints("Context \"ops\" created.\n");
     home.pi(&["config", "use-context", "ops", "--operator"])

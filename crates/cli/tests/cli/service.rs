@@ -30,7 +30,7 @@ fn a_secret_is_created_shown_updated_and_deleted() {
     created.prints("secret/my-secret created\n");
     assert!(created.err.starts_with("note: the credential is for Docker Hub ("), "{created:?}");
     let exists = create(&home, "my-secret", &[]);
-    exists.fails(1, "error: secrets \"my-secret\" already exists");
+    exists.fails(1, "error: secret \"my-secret\" already exists");
 
     let table = "NAME        TYPE                             DATA   AGE\n\
                  my-secret   kubernetes.io/dockerconfigjson   1      60m\n";
@@ -139,7 +139,7 @@ fn regions_succeed_and_fail_independently() {
     );
     assert!(some.err.contains("error: asia-east1: "), "{}", some.err);
     let duplicate = create(&home, "y", &["-r", "us-central1,eu-west1"]);
-    duplicate.fails(1, "error: eu-west1: secrets \"y\" already exists");
+    duplicate.fails(1, "error: eu-west1: secret \"y\" already exists");
 
     let table = home.pi(&["get", "secrets", "x", "-r", "us-central1,eu-west1"]);
     table.prints(
@@ -170,7 +170,7 @@ fn manifests_are_created_and_applied() {
     let two = format!("{}---\n{}", manifest("a", "one"), manifest("b", "one"));
     home.pi_stdin(&["create", "-f", "-"], &two).prints("secret/a created\nsecret/b created\n");
     home.pi_stdin(&["create", "-f", "-"], &two)
-        .fails(1, "error: standard input: document 2: secrets \"b\" already exists");
+        .fails(1, "error: standard input: document 2: secret \"b\" already exists");
     let mixed = format!("{}---\n{}---\n{}", manifest("a", "one"), manifest("b", "two"), manifest("c", "one"));
     home.pi_stdin(&["apply", "-f", "-", "--dry-run=server"], &mixed).prints(
         "secret/a unchanged (server dry run)\nsecret/b configured (server dry run)\nsecret/c created (server dry run)\n",
@@ -186,7 +186,7 @@ fn a_server_dry_run_changes_nothing_and_shows_size_and_quota() {
     let home = home();
     let ran = create(&home, "x", &["--dry-run=server"]);
     ran.prints("secret/x created (server dry run)\n");
-    assert!(ran.err.ends_with("\nnote: 94/4096 bytes, 1/8 secrets\n"), "{ran:?}");
+    assert!(ran.err.ends_with("\nnote: 94/4096 bytes, 0/8 secrets\n"), "{ran:?}");
     assert_eq!(home.pi(&["get", "secrets"]).out, "");
 }
 
@@ -279,4 +279,31 @@ fn a_restarted_watch_reports_missed_deletions() {
 fn an_invalid_credential_is_reported() {
     let home = home().var("PI_TOKEN", "insecure:other");
     home.pi(&["get", "secrets"]).fails(1, "error: no credential. The credential comes from --access-key");
+}
+
+#[test]
+fn a_server_dry_run_counts_all_its_objects_against_the_quota_of_each_region() {
+    let fake = Fake::start(&["eu-west1", "us-central1"], &[]);
+    let home = home_of(&fake);
+    let manifests = |numbers: &[u32]| {
+        let data = r#"stringData: {.dockerconfigjson: '{"auths": {"r.io": {"auth": "YTpi"}}}'}"#;
+        let kind = "apiVersion: v1\nkind: Secret\ntype: kubernetes.io/dockerconfigjson";
+        let documents =
+            numbers.iter().map(|number| format!("{kind}\nmetadata: {{name: s{number}}}\n{data}\n"));
+        documents.collect::<Vec<_>>().join("---\n")
+    };
+    let dry_run = |verb, numbers: &[u32]| {
+        home.pi_stdin(&[verb, "-f", "-", "--dry-run=server", "--all-regions"], &manifests(numbers))
+    };
+    assert_eq!(home.pi_stdin(&["apply", "-f", "-"], &manifests(&[1, 2])).code, 0);
+
+    // An update and a repeated document need no further quota.
+    assert_eq!(dry_run("apply", &[1, 2, 3, 4, 5, 6, 7, 8, 8]).code, 0);
+    assert!(dry_run("create", &[3, 3]).err.contains("\"s3\" would already exist"));
+
+    for verb in ["apply", "create"] {
+        let ran = dry_run(verb, &[3, 4, 5, 6, 7, 8, 9]);
+        assert_eq!((ran.code, ran.out.lines().count(), ran.err.lines().count()), (3, 13, 1), "{ran:?}");
+        assert!(ran.err.contains("set-quota acme --secrets 9 -r us-central1`"), "{}", ran.err);
+    }
 }

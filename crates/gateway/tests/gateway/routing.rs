@@ -560,6 +560,15 @@ async fn shutdown_reports_not_serving_ends_streams_and_drains_requests() {
 }
 
 #[tokio::test]
+async fn reflection_describes_the_details_of_errors() {
+    let gateway = Gateway::start(&[("eu", vec![dead_address().await])], &[]).await;
+    // ServerReflectionRequest{file_containing_symbol: "google.rpc.ErrorInfo"}.
+    let path = "/grpc.reflection.v1.ServerReflection/ServerReflectionInfo";
+    let answer = call_raw(gateway.channel().await, path, b"\x22\x14google.rpc.ErrorInfo".to_vec()).await;
+    assert!(String::from_utf8_lossy(&answer.unwrap()).contains("error_details.proto"));
+}
+
+#[tokio::test]
 async fn reflection_can_be_turned_off() {
     for (setting, expected) in [("on", true), ("off", false)] {
         let settings = [("reflection", setting)];

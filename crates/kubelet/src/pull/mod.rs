@@ -15,6 +15,7 @@ use oci_spec::distribution::Reference;
 use pi_registry::{Refused, reference};
 use pi_runtime::time::millis;
 use pi_types::TenantId;
+use pi_types::docker_config::ImageName;
 use pi_types::docker_config::{Entry, Keyring};
 use pi_types::pod::PullPolicy;
 use zeroize::Zeroizing;
@@ -48,10 +49,12 @@ pub struct Image {
 impl Image {
     /// Fails with [`INVALID_IMAGE_NAME`].
     pub fn parse(tenant: TenantId, name: String, policy: PullPolicy) -> Result<Self, PullFailure> {
-        let why = "invalid image name: expected [REGISTRY[:PORT]/]REPOSITORY[:TAG][@DIGEST]";
         match reference::parse(&name) {
             Some(reference) => Ok(Self { tenant, name, reference, policy }),
-            None => Err(PullFailure { reason: INVALID_IMAGE_NAME, message: why.to_owned() }),
+            None => {
+                let message = format!("invalid image name: {}", ImageName::why_invalid(&name));
+                Err(PullFailure { reason: INVALID_IMAGE_NAME, message })
+            }
         }
     }
 }

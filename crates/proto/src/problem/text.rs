@@ -53,8 +53,8 @@ fn text(kind: &Kind, region: &str, request_id: &str) -> Option<String> {
 fn secrets(kind: &Kind, region: &str) -> Option<String> {
     Some(match kind {
         Kind::SecretExists(Object { namespace, name }) => format!(
-            "secret \"{name}\" already exists in region {region}, namespace {namespace}. To change it: \
-             `pi secret update {name} -n {namespace} -r {region}`"
+            "secret \"{name}\" already exists in region {region}, namespace {namespace}. To replace its \
+             data: `pi secret update {name} --from-file=FILE -n {namespace} -r {region}`"
         ),
         Kind::SecretNotFound(it) => not_found("secret", it, region),
         Kind::SecretChanged(it) => changed("secret", it, region),
@@ -65,8 +65,8 @@ fn secrets(kind: &Kind, region: &str) -> Option<String> {
         Kind::SecretQuota(it) => quota_reached("secret", it, region),
         Kind::PayloadUnreadable(Unreadable { namespace, name, cause }) => format!(
             "cannot decrypt the data of secret \"{name}\" in region {region}, namespace {namespace}: \
-             {cause}. Notify an operator. To replace the data: `pi secret update {name} -n {namespace} \
-             -r {region}`"
+             {cause}. Notify an operator. To replace the data: `pi secret update {name} --from-file=FILE \
+             -n {namespace} -r {region}`"
         ),
         Kind::NoCredentialForImage(it) => no_credential(it, region),
         Kind::SeveralCredentialsForImage(it) => several_credentials(it, region),
@@ -215,8 +215,8 @@ fn credentials_and_keys(kind: &Kind, region: &str) -> Option<String> {
              {region}. Create a new credential with `pi credential create`"
         ),
         Kind::CredentialNotFound(()) => format!(
-            "region {region} has no credential with this access key. To list all: \
-             `pi credential list -r {region}`"
+            "region {region} has no credential with this access key. To list all credentials and their \
+             regions: `pi credential list`"
         ),
         Kind::RegionCredentialsFull(it) => credentials_full("region", it.limit, region),
         Kind::TenantCredentialsFull(it) => credentials_full("tenant", it.limit, region),
@@ -429,7 +429,7 @@ fn between_nodes(kind: &Kind) -> Option<String> {
 fn not_found(noun: &str, Object { namespace, name }: &Object, region: &str) -> String {
     format!(
         "{noun} \"{name}\" not found in region {region}, namespace {namespace}. To list all: \
-         `pi {noun} list -A -r {region}`"
+         `pi {noun} list -A -r {region}`. To include the other regions: `pi {noun} list -A --all-regions`"
     )
 }
 
@@ -444,8 +444,9 @@ fn changed(noun: &str, Changed { namespace, name, uid, revision }: &Changed, reg
 fn quota_reached(noun: &str, Quota { tenant, used, quota }: &Quota, region: &str) -> String {
     format!(
         "quota reached: tenant {tenant} has {used} of {quota} {noun}s in region {region}, across all \
-         namespaces. Delete one, or ask an operator for a higher quota. To list them: `pi {noun} list -A -r \
-         {region}`"
+         namespaces. Delete one, or ask an operator for a higher quota: `pi cluster set-quota {tenant} \
+         --{noun}s {} -r {region}`. To list them: `pi {noun} list -A -r {region}`",
+        used.saturating_add(1)
     )
 }
 

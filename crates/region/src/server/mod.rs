@@ -112,6 +112,7 @@ pub(crate) fn routes(
     if config.plain.reflection {
         let reflection = tonic_reflection::server::Builder::configure()
             .register_encoded_file_descriptor_set(pi_proto::FILE_DESCRIPTOR_SET)
+            .register_encoded_file_descriptor_set(pi_proto::ERROR_DETAILS_DESCRIPTOR_SET)
             .register_encoded_file_descriptor_set(tonic_health::pb::FILE_DESCRIPTOR_SET);
         routes = routes.add_service(reflection.build_v1().context("cannot set up gRPC reflection")?);
     }

@@ -36,8 +36,8 @@ async fn the_quota_holds_under_64_concurrent_creates() {
         assert_eq!(
             details.message,
             "quota reached: tenant acme has 8 of 8 secrets in region us-central1, across all namespaces. \
-             Delete one, or ask an operator for a higher quota. To list them: `pi secret list -A -r \
-             us-central1`"
+             Delete one, or ask an operator for a higher quota: `pi cluster set-quota acme --secrets 9 -r \
+             us-central1`. To list them: `pi secret list -A -r us-central1`"
         );
         assert_eq!(details.quotas[0].limit, 8);
     }

@@ -53,14 +53,22 @@ impl ImageName {
         self.host() == HUB
     }
 
+    /// Explains why a parser has refused `text` as the name of an image. Does not quote it.
+    pub fn why_invalid(text: &str) -> &'static str {
+        match without_scheme(text) {
+            Some(_) => "the name of an image must not start with http:// or https://",
+            None => common_mistake(text, Kind::Image)
+                .unwrap_or("expected [REGISTRY[:PORT]/]REPOSITORY[:TAG][@DIGEST]"),
+        }
+    }
+
     fn read(text: &str, kind: Kind) -> Result<Self, Invalid> {
         // The value is not quoted: it may be an address with a password in it.
         let invalid = || {
-            Invalid::new(
-                "image",
-                "Invalid value: must be an image name, such as registry.example.com/team/app:1.2, or a \
-                 registry host, such as registry.example.com",
-            )
+            let expected = "Invalid value: must be an image name, such as registry.example.com/team/app:1.2, \
+                            or a registry host, such as registry.example.com";
+            let mistake = common_mistake(text, kind).map(|mistake| format!(": {mistake}"));
+            Invalid::new("image", format!("{expected}{}", mistake.unwrap_or_default()))
         };
 
         let name = without_digest(text).filter(|name| !name.is_empty()).ok_or_else(invalid)?;
@@ -120,6 +128,29 @@ enum Kind {
     Server,
     /// A registry if it looks like one, and otherwise part of a repository on Docker Hub.
     Image,
+}
+
+/// Names the mistake in an invalid name, if it is a common one.
+fn common_mistake(text: &str, kind: Kind) -> Option<&'static str> {
+    let name = text.split('@').next().unwrap_or_default();
+    let (_, path) = split(name, kind);
+    let repository = path.split(':').next().unwrap_or_default();
+
+    Some(if text.contains(['$', '{']) {
+        "the name contains a variable that was not replaced by its value"
+    } else if text.contains(char::is_whitespace) {
+        "the name must not contain spaces or line breaks"
+    } else if repository.contains(|letter: char| letter.is_ascii_uppercase()) {
+        "the repository's name must be in lower case"
+    } else if path.ends_with(':') {
+        "the tag after ':' is empty"
+    } else if !repository.is_empty() && without_tag(path).is_none() {
+        "a tag must consist of 1 to 128 letters, digits, '_', '.' and '-'"
+    } else if text.contains("@sha") && without_digest(text).is_none() {
+        "the digest must be complete, such as sha256: followed by 64 hexadecimal digits"
+    } else {
+        return None;
+    })
 }
 
 /// Splits a name into registry and repository. An API path (`/v1`, `/v2`) is not a repository.

@@ -171,3 +171,24 @@ proptest! {
         prop_assert!(summary(&[("quay.io", &password)]).expire_time_ms().is_none_or(|time| time > 0));
     }
 }
+
+#[test]
+fn a_common_mistake_in_an_image_name_is_named() {
+    for (image, mistake) in [
+        ("r.example.com:5000/MyOrg/web:v1", "lower case"),
+        ("Nginx", "lower case"),
+        ("https://r.example.com/web", "must not start with http"),
+        ("r.example.com/web:${TAG}", "variable"),
+        ("r.example.com/web:v1 ", "spaces"),
+        ("R.example.com/web:", "is empty"),
+        ("r.example.com/web:feature/Login", "a tag must consist of"),
+        ("r.example.com/web:V1@sha256:abc", "digest"),
+        ("r.example.com//web", "expected [REGISTRY"),
+    ] {
+        let why = ImageName::why_invalid(image);
+        assert!(why.contains(mistake), "{image}: {why}");
+    }
+
+    let refusal = "r.example.com/MyOrg/web".parse::<ImageName>().unwrap_err().to_string();
+    assert!(refusal.ends_with("must be in lower case") && !refusal.contains("MyOrg"), "{refusal}");
+}

@@ -75,6 +75,11 @@ async fn plugins_match_their_snapshots() {
 
 /// Runs a script as a new tenant of the shared cluster.
 async fn check_with_cluster(script: &'static str) {
+    with_cluster(move |shell| shell.check(script)).await;
+}
+
+/// Gives `work` the shell of a new tenant of the shared cluster.
+pub async fn with_cluster(work: impl FnOnce(&mut Shell) + Send + 'static) {
     let cluster = shared().await.unwrap();
     let cluster_dir = cluster.spec().dir.clone();
     let mut shell = Shell::new();
@@ -82,7 +87,7 @@ async fn check_with_cluster(script: &'static str) {
 
     let run = move || {
         shell.log_in(&cluster_dir);
-        shell.check(script);
+        work(&mut shell);
     };
     tokio::task::spawn_blocking(run).await.unwrap();
 }
@@ -93,14 +98,15 @@ fn scripts_dir() -> PathBuf {
 }
 
 /// The environment in which the lines of one script run.
-struct Shell {
+pub struct Shell {
     home: TempDir,
-    tenant: String,
+    pub tenant: String,
     mask: Mask,
 }
 
 impl Shell {
-    fn new() -> Self {
+    /// A shell without a configuration.
+    pub fn new() -> Self {
         let home = tempfile::tempdir().unwrap();
         for file in fs::read_dir(scripts_dir().join("files")).unwrap() {
             let file = file.unwrap();
@@ -133,7 +139,8 @@ impl Shell {
         goldenscript::run(self, &path).unwrap_or_else(|error| panic!("{}: {error}", path.display()));
     }
 
-    fn execute(&self, line: &str) -> CommandOutput {
+    /// Runs a line in `sh`, with empty input.
+    pub fn execute(&self, line: &str) -> CommandOutput {
         let system_path = std::env::var_os("PATH").unwrap_or_default();
         let dirs = std::iter::once(bin_dir().unwrap()).chain(std::env::split_paths(&system_path));
 

@@ -23,6 +23,7 @@ use pi_e2e::{PATIENCE, Reservation, eventually};
 
 use self::page::Step;
 use self::shell::{Ran, Shell};
+use crate::command_lines::with_cluster;
 
 #[tokio::test]
 async fn the_commands_of_the_readme_work() {
@@ -57,6 +58,27 @@ async fn the_commands_of_the_tutorial_work() {
     assert!(registry.starts_with("127.0.0.1:"), "{registry}");
     let has_stopped = || async { TcpStream::connect(&registry).is_err().then_some(()) };
     eventually("the registry stops with the cluster", has_stopped).await.unwrap();
+}
+
+/// Begins after the first operator, who needs a region that is not formed yet.
+#[tokio::test]
+async fn the_commands_of_the_guide_to_api_credentials_show_no_error() {
+    let page = fs::read_to_string(root().join("docs/operating/api-credentials.md")).unwrap();
+    let (_, page) = page.split_once("## Users, machines, operators").unwrap();
+    let blocks = page.split("```").skip(1).step_by(2).collect::<String>().replace("\\\n", "");
+
+    with_cluster(move |shell| {
+        let lines = blocks.lines().map(|line| line.trim_start_matches("$ "));
+        let lines: Vec<&str> = lines.filter(|line| line.starts_with("pi ")).collect();
+        assert!(lines.len() > 10, "{lines:?}");
+
+        for line in lines {
+            let alices_key = "$(sed -n 's/^access-key: //p' alice.yaml)";
+            let ran = shell.execute(&line.replace("acme", &shell.tenant).replace("ACCESS_KEY", alices_key));
+            assert!(ran.code == 0 && !ran.err.contains("error"), "{line}: {ran:#?}");
+        }
+    })
+    .await;
 }
 
 /// Runs the steps of a page in order, and panics at the first one whose result differs.

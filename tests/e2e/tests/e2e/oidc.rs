@@ -187,8 +187,9 @@ async fn bad_tokens_and_bindings_are_refused_with_their_cause() {
         (json!({"by": "rsa2", "kid": "rsa1"}), "signature does not match"),
         (json!({"by": "rsa2"}), "does not publish"),
         (json!({"by": "ed25519", "alg": "EdDSA", "kid": job.access_key()}), "invalid credential"),
-        (json!({"repository_id": "2"}), "`repository_id`"),
-        (json!({"repository_id": 1}), "`repository_id`"),
+        (json!({"repository_id": "2"}), "`repository_id` is \"2\""),
+        (json!({"repository_id": "\u{1b}".repeat(900)}), "\\u{1b}\" (shortened)"),
+        (json!({"repository_id": 1}), "`repository_id` is 1 (not a string)"),
         (json!({"repository_id": ["1"]}), "`repository_id`"),
         (json!({"nbf": "99999999999"}), "`nbf`"),
         (json!({"exp": null}), "`exp`"),
@@ -201,6 +202,18 @@ async fn bad_tokens_and_bindings_are_refused_with_their_cause() {
             error.reason() == Some(reason::UNAUTHENTICATED) && error.to_string().contains(cause),
             "{changes}: {error}"
         );
+    }
+
+    // `pi` completes the audience from the credential's file, and gives no advice on keys.
+    for (changes, cause) in [
+        (json!({"aud": "pi"}), format!("expected pi-dev/{US}/{}", job.access_key())),
+        (json!({"repository_id": "2"}), "`repository_id` is \"2\"".to_owned()),
+    ] {
+        for line in ["pi secret list", "echo r.example | docker-credential-pi get"] {
+            let ran = job.run(line, vec![("PI_TOKEN", issuer.sign(&job.options(changes.clone())))]).await;
+            let error = String::from_utf8(ran.stderr).unwrap();
+            assert!(error.contains(&cause) && !error.contains("--access-key"), "{line}: {error}");
+        }
     }
 
     // `pi` refuses to send such a token.
@@ -222,6 +235,7 @@ async fn bad_tokens_and_bindings_are_refused_with_their_cause() {
     for (options, code, cause) in [
         ("--issuer github", 2, "names the owner"),
         ("--issuer github --claim repository=acme/app", 1, "repository_id or repository_owner_id"),
+        ("--issuer github --claim repository_id=acme/app", 1, "must be a number"),
         ("--issuer github --namespace-from-token", 1, "kind \"kubernetes\""),
         ("--issuer gitlab --claim project_id=1", 1, "configured issuers: github"),
     ] {

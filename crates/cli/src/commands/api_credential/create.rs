@@ -4,13 +4,16 @@
 
 use std::path::{Path, PathBuf};
 
+use futures::future::OptionFuture;
 use pi_auth::{Grant, Roles, oidc};
 use pi_client::admin::{self, create_credential_request::Grant as WireGrant};
 use pi_client::settings::Authority;
 use pi_client::{CallOptions, Client, Connection, Error, KeyFile};
+use pi_types::terminal::shell_word;
 use pi_types::{RegionName, TenantId};
 
-use super::{open, restrictions, wire_roles};
+use super::tenants::NewTenant;
+use super::{keep_own_regions, open, restrictions, wire_roles};
 use crate::args::{ApiCredentialCreateArgs, GlobalArgs};
 use crate::commands::input;
 use crate::config::{self, ConfigFile};
@@ -18,6 +21,9 @@ use crate::failure::{Failure, Result, Tally};
 use crate::fanout::labelled;
 use crate::host::{Host, unreadable};
 use crate::session::{Completion, Session, required};
+
+/// The name under which a region stores the credential of its `[operator]` section.
+const CONFIGURED_OPERATOR: &str = "operator";
 
 /// Creates a credential, or with `--resume` registers an existing one again.
 pub async fn run(args: &ApiCredentialCreateArgs, global: &GlobalArgs, host: &mut Host) -> Result {
@@ -38,8 +44,15 @@ pub async fn run(args: &ApiCredentialCreateArgs, global: &GlobalArgs, host: &mut
         return offline(&new, args, global, host);
     }
 
+    // `--resume` completes a credential, so it reports every region that it does not reach.
+    let mut session = open_for(&new, args.set_credentials.as_deref(), global, host).await?;
+    if args.resume.is_none() {
+        keep_own_regions(&mut session, global, host).await;
+    }
+    let new_tenant = OptionFuture::from(new.grant.tenant().map(|tenant| NewTenant::find(&session, tenant)));
+    let new_tenant = new_tenant.await.flatten();
+
     // A user's file also gets the connection settings, so that it works with `--config` alone.
-    let session = open_for(&new, args.set_credentials.as_deref(), global, host).await?;
     if args.resume.is_none() && args.set_credentials.is_none() && !matches!(new.grant, Grant::Kubelet { .. })
     {
         let connection = connection(&session, global).await?;
@@ -61,6 +74,10 @@ pub async fn run(args: &ApiCredentialCreateArgs, global: &GlobalArgs, host: &mut
     let tally = register(&new, &session, is_printed, host).await?;
     if tally.done > 0 {
         note_audience(&new, &session, host);
+        if let Some(tenant) = new_tenant {
+            let remedy = format!("If so, delete this credential: `pi credential delete {}`", new.access_key);
+            tenant.report(&remedy, host);
+        }
     }
 
     // No region can have registered the key, so its file is useless.
@@ -78,29 +95,34 @@ pub async fn run(args: &ApiCredentialCreateArgs, global: &GlobalArgs, host: &mut
     }
 
     // Some region may accept the key, so the user needs it even after a partial failure.
+    hand_out(&new, args, global, host)?;
+    if tally.failed > 0 {
+        let file = file.unwrap_or(Path::new("FILE")).display().to_string();
+        let command = format!("pi credential create --resume {}", shell_word(&file));
+        let saved =
+            if is_printed { ". FILE must contain the printed credential and have mode 0600" } else { "" };
+        host.note(&format!("note: to retry in the regions that failed, run `{command}`{saved}"));
+    }
+    tally.outcome()
+}
+
+/// Saves a registered key in the configuration, or prints it if it has no file either.
+fn hand_out(new: &KeyFile, args: &ApiCredentialCreateArgs, global: &GlobalArgs, host: &mut Host) -> Result {
+    let has_file = args.resume.is_some() || args.output.is_some();
     let handed_out = match &args.set_credentials {
-        Some(user) => write_user(user, &new, global, host),
-        None if is_printed => host.print(new.to_yaml()?.as_bytes()),
+        Some(user) => write_user(user, new, global, host),
+        None if !has_file => host.print(new.to_yaml()?.as_bytes()),
         None => Ok(()),
     };
 
-    if handed_out.is_err() && file.is_none() {
+    if handed_out.is_err() && !has_file {
         let key = &new.access_key;
         host.note(&format!(
             "note: the secret key of credential {key} could not be saved, so the credential is unusable. \
              Delete it: `pi credential delete {key}`"
         ));
     }
-
-    handed_out?;
-    if tally.failed > 0 {
-        let command =
-            format!("pi credential create --resume {}", file.unwrap_or(Path::new("FILE")).display());
-        let saved =
-            if is_printed { ". FILE must contain the printed credential and have mode 0600" } else { "" };
-        host.note(&format!("note: to retry in the regions that failed, run `{command}`{saved}"));
-    }
-    tally.outcome()
+    handed_out
 }
 
 /// Names the audience that the holder must request its tokens for.
@@ -281,6 +303,13 @@ fn offline(new: &KeyFile, args: &ApiCredentialCreateArgs, global: &GlobalArgs, h
     if new.grant == Grant::Operator {
         let access_key = new.access_key;
         let public_key = new.public_key();
+        if new.principal.as_str() != CONFIGURED_OPERATOR {
+            host.note(&format!(
+                "note: lists and the audit trail show a credential from the nodes' configuration as \
+                 \"{CONFIGURED_OPERATOR}\", not as \"{}\"",
+                new.principal
+            ));
+        }
         host.note("note: add this section to the configuration file of every pi-region node:");
         host.line(format!("[operator]\naccess_key_id = \"{access_key}\"\npublic_key = \"{public_key}\""))?;
     }
@@ -292,8 +321,7 @@ fn config_for(user: &str, global: &GlobalArgs, host: &mut Host) -> Result<(Confi
     if user.trim().is_empty() {
         return Err(Failure::usage("--set-credentials: the user name must not be empty"));
     }
-    let path = config::path(global, host)?;
-    Ok((config::load(&path, host)?, path))
+    config::load_current(global, host)
 }
 
 fn write_user(user: &str, new: &KeyFile, global: &GlobalArgs, host: &mut Host) -> Result {

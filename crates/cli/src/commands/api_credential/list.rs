@@ -4,16 +4,16 @@ use pi_auth::Role;
 use pi_client::Client;
 use pi_client::admin::credential::Grant;
 use pi_client::admin::{Credential, ListCredentialsRequest, TenantGrant};
-use pi_types::RegionName;
+use pi_types::{RegionName, TenantId};
 use serde_json::{Value, json};
 
-use super::{is_for_kubelet, open, restrictions, wire_role};
+use super::{keep_own_regions, open, restrictions, tenants, wire_role};
 use crate::args::{ApiCredentialListArgs, Format, GlobalArgs};
 use crate::commands::print;
 use crate::failure::Result;
 use crate::host::Host;
 use crate::output::{Table, age, or_none, timestamp};
-use crate::session::{PAGE_SIZE, all_pages};
+use crate::session::{PAGE_SIZE, Session, all_pages};
 
 /// A credential, and the regions that store an identical record of it.
 struct Row {
@@ -23,22 +23,10 @@ struct Row {
 
 /// Prints the credentials of all tenants, or of one.
 pub async fn run(args: &ApiCredentialListArgs, global: &GlobalArgs, host: &mut Host) -> Result {
-    let session = open(global.region.clone(), global, host).await?;
-    let list = async |region: &RegionName| {
-        all_pages(async |page_token| {
-            let tenant = args.tenant.as_ref().map(ToString::to_string).unwrap_or_default();
-            let request = ListCredentialsRequest {
-                region: region.to_string(),
-                tenant,
-                page_size: PAGE_SIZE,
-                page_token,
-            };
-            let page = session.read(region, Client::list_credentials, request).await?;
-            Ok((page.credentials, page.next_page_token))
-        })
-        .await
-    };
+    let mut session = open(global.region.clone(), global, host).await?;
+    let has_skipped = keep_own_regions(&mut session, global, host).await;
 
+    let list = async |region: &RegionName| stored(&session, region, args.tenant.as_ref()).await;
     let (answers, tally) = session.targets.read_all(host, list).await?;
     let mut rows = merged(answers);
     match args.output {
@@ -51,15 +39,38 @@ pub async fn run(args: &ApiCredentialListArgs, global: &GlobalArgs, host: &mut H
         Some(format) => {
             print::value(json!({"credentials": Value::from_iter(rows.iter().map(value))}), format, host)?
         }
-        None if rows.is_empty() && tally.failed == 0 => host.note("No credentials found."),
+        None if rows.is_empty() && tally.failed == 0 => {
+            host.note("No credentials found.");
+            if let Some(tenant) = &args.tenant
+                && let Some(similar) = tenants::similar(&session, tenant).await
+            {
+                host.note(&format!("note: did you mean the tenant {similar:?}?"));
+            }
+        }
         None if rows.is_empty() => {}
         None => {
             // A region that failed or was not queried may disagree.
-            let all = (tally.failed == 0 && global.region.is_empty()).then_some(tally.done);
+            let all = (tally.failed == 0 && global.region.is_empty() && !has_skipped).then_some(tally.done);
             host.print(table(&rows, all, host.now_ms()).render_part(&mut Vec::new(), args.no_headers))?;
         }
     }
     tally.outcome()
+}
+
+/// Reads a region's credentials: those of `tenant`, or else all that the caller may see.
+pub(super) async fn stored(
+    session: &Session,
+    region: &RegionName,
+    tenant: Option<&TenantId>,
+) -> Result<Vec<Credential>> {
+    all_pages(async |page_token| {
+        let tenant = tenant.map(ToString::to_string).unwrap_or_default();
+        let request =
+            ListCredentialsRequest { region: region.to_string(), tenant, page_size: PAGE_SIZE, page_token };
+        let page = session.read(region, Client::list_credentials, request).await?;
+        Ok((page.credentials, page.next_page_token))
+    })
+    .await
 }
 
 fn merged(answers: Vec<(RegionName, Vec<Credential>)>) -> Vec<Row> {
@@ -130,8 +141,13 @@ fn value(Row { credential, regions }: &Row) -> Value {
     value
 }
 
+/// A kubelet's credential exists in only one region.
+fn is_for_kubelet(credential: &Credential) -> bool {
+    matches!(credential.grant, Some(Grant::Kubelet(_)))
+}
+
 /// The tenant and roles of a tenant's user.
-fn user(credential: &Credential) -> Option<&TenantGrant> {
+pub(super) fn user(credential: &Credential) -> Option<&TenantGrant> {
     match credential.grant.as_ref()? {
         Grant::Tenant(user) => Some(user),
         Grant::Restricted(grant) => grant.tenant.as_ref(),

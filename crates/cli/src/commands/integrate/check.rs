@@ -85,8 +85,11 @@ pub async fn run(args: &IntegrateArgs, host: &mut Host) -> Result {
 fn target(text: &str) -> Result<Target> {
     Target::parse(text).ok_or_else(|| {
         Failure::usage(format!(
-            "{text:?} is neither a registry nor an image. Examples: registry.example.com, \
-             registry.example.com/team/app:v1"
+            "{text:?} is neither a registry nor an image: {}. Examples: registry.example.com, \
+             registry.example.com/team/app:v1",
+            pi_types::docker_config::ImageName::why_invalid(
+                text.split_once("://").map_or(text, |(_, name)| name)
+            )
         ))
     })
 }

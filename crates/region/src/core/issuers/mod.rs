@@ -73,11 +73,11 @@ impl Issuers {
         self.0.iter().map(|followed| Arc::clone(&followed.issuer)).collect()
     }
 
-    /// Refuses a new credential whose issuer is unknown, or that binds no owner claim.
+    /// Refuses a new credential whose issuer is unknown, or whose claims are unsafe or impossible.
     pub fn check(&self, restrictions: &Restrictions) -> Result<(), Invalid> {
         let Some(name) = restrictions.binding().map(|binding| binding.issuer()) else { return Ok(()) };
         if let Some(followed) = self.0.iter().find(|followed| followed.config.name == *name) {
-            return followed.issuer.trust().check(restrictions);
+            return followed.issuer.trust().check_new(restrictions);
         }
 
         let names: Vec<_> = self.0.iter().map(|followed| followed.config.name.as_str()).collect();

@@ -1,0 +1,97 @@
+//! Finds the command that the user meant, if a command line has the right words in the wrong order,
+//! lacks the first word, or uses another tool's verb. clap suggests only similar spellings.
+
+use std::ffi::OsString;
+
+use clap::error::{ContextKind, ContextValue, ErrorKind};
+use clap::{Command, CommandFactory};
+
+use super::Cli;
+
+/// Verbs of other tools, and our verbs for the same work. The first that a group has is suggested.
+const SYNONYMS: [(&[&str], &[&str]); 6] = [
+    (&["show", "view", "inspect", "get", "describe"], &["describe", "view", "list", "status"]),
+    (&["add", "new", "put"], &["create"]),
+    (&["edit", "set", "change", "rotate", "patch"], &["update"]),
+    (&["remove", "del", "rm"], &["delete"]),
+    (&["revoke"], &["disable"]),
+    (&["undo", "restore", "undelete"], &["rollback"]),
+];
+
+/// The error for an unknown command, if the command line shows which one was meant. It quotes only
+/// words that are names of commands or synonyms, because any other may be a password.
+pub fn meant_command(error: &clap::Error, args: &[OsString]) -> Option<String> {
+    let (ErrorKind::InvalidSubcommand, Some(ContextValue::String(unknown))) =
+        (error.kind(), error.get(ContextKind::InvalidSubcommand))
+    else {
+        return None;
+    };
+
+    let root = Cli::command();
+    let words: Vec<&str> = args.iter().skip(1).filter_map(|arg| arg.to_str()).collect();
+    let at = words.iter().position(|word| word == unknown)?;
+    let named = |word: &&str| root.find_subcommand(word);
+    let before = words[..at].iter().rev().find_map(|word| Some((named(word)?, *word)));
+
+    let meant: Vec<String> = match (before, words.get(at + 1).and_then(named)) {
+        // `pi secret show`, or else `pi create credential`.
+        (Some((first, verb)), _) => {
+            vec![in_group(first, unknown).or_else(|| in_group(root.find_subcommand(unknown)?, verb))?]
+        }
+        // `pi list secrets`.
+        (None, Some(group)) if let Some(command) = in_group(group, unknown) => vec![command],
+        // `pi whoami`.
+        (None, _) => root
+            .get_subcommands()
+            .filter(|group| group.find_subcommand(unknown).is_some())
+            .filter_map(|group| in_group(group, unknown))
+            .collect(),
+    };
+
+    // kubectl's users know the other form.
+    let kubectl = match meant.as_slice() {
+        [] => return None,
+        [only] if only == "`pi secret list`" => " or `pi get secrets`",
+        [only] if only == "`pi pod list`" => " or `pi get pods`",
+        _ => "",
+    };
+    Some(format!("unknown command {unknown:?}: did you mean {}{kubectl}?", meant.join(" or ")))
+}
+
+/// The command of `group` that `verb` or one of its synonyms names, in backticks.
+fn in_group(group: &Command, verb: &str) -> Option<String> {
+    let synonyms = SYNONYMS.iter().filter(|(others, _)| others.contains(&verb)).flat_map(|(_, ours)| *ours);
+    let command = [&verb].into_iter().chain(synonyms).find_map(|name| group.find_subcommand(name))?;
+    Some(pi_types::terminal::set_off(&["pi", group.get_name(), command.get_name()].join(" ")))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::args::parse;
+
+    fn meant(line: &str) -> Option<String> {
+        let args: Vec<OsString> = line.split(' ').map(Into::into).collect();
+        let text = meant_command(&parse(args.clone()).unwrap_err(), &args)?;
+        Some(text.split_once("did you mean ").unwrap().1.replace(['`', '?'], ""))
+    }
+
+    #[test]
+    fn swapped_words_missing_words_and_synonyms_lead_to_the_command() {
+        for (line, expected) in [
+            ("pi list secrets", Some("pi secret list or pi get secrets")),
+            ("pi -r eu ls credentials", Some("pi credential list")),
+            ("pi update secret app", Some("pi secret update")),
+            ("pi edit secret app", Some("pi secret update")),
+            ("pi create credential ci", Some("pi credential create")),
+            ("pi secret show app", Some("pi secret describe")),
+            ("pi credential revoke KEY", Some("pi credential disable")),
+            ("pi whoami", Some("pi auth whoami")),
+            ("pi secrte list", None),
+            ("pi secret lsit", None),
+            ("pi secret canary", None),
+        ] {
+            assert_eq!(meant(line).as_deref(), expected, "{line}");
+        }
+    }
+}

@@ -1,0 +1,104 @@
+//! Explains a refused login with facts that only the caller's settings have: the regions in its
+//! configuration, and the access key that an issuer's token must name. [`crate::explain`] shows the
+//! result.
+
+use pi_auth::{AccessKeyId, jwt};
+use pi_proto::problem::Kind;
+use pi_proto::reason;
+use pi_proto::status::Details;
+
+use crate::error::message;
+
+/// The key in [`Details::metadata`] under which the client keeps its explanation.
+pub(crate) const EXPLANATION: &str = "pi-client/explanation";
+
+/// What the settings reveal about the caller's credential.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Origin {
+    /// The regions that the configuration names for the credential, separated by commas.
+    pub regions: Option<String>,
+    /// Whether the caller logs in with an issuer's token.
+    pub uses_issuer: bool,
+    /// The credential that an issuer's token is meant for.
+    pub access_key: Option<AccessKeyId>,
+}
+
+impl Origin {
+    /// Adds an explanation to a refused login, if the settings allow a better one than the usual.
+    pub(crate) fn explain(&self, mut refusal: Details) -> Details {
+        if let Some(text) = self.other_region(&refusal).or_else(|| self.refused_token(&refusal)) {
+            refusal.metadata.insert(EXPLANATION.to_owned(), text);
+        }
+        refusal
+    }
+
+    fn other_region(&self, refusal: &Details) -> Option<String> {
+        let own = self.regions.as_ref().filter(|_| is_unknown_credential(refusal))?;
+        let region = refusal.metadata.get("region")?;
+        own.split(',').all(|name| name.trim() != region).then(|| {
+            format!(
+                "this credential may exist only in {own}, the region in its configuration: {region} does not \
+                 accept it. Use -r {own}, or ask an operator to register the credential's file there: `pi \
+                 credential create --resume FILE -r {region}`"
+            )
+        })
+    }
+
+    /// The usual advice on keys does not apply to an issuer's token.
+    fn refused_token(&self, refusal: &Details) -> Option<String> {
+        if !self.uses_issuer {
+            return None;
+        }
+        if is_unknown_credential(refusal) {
+            return Some(
+                "invalid credential: the region has no credential for the access key in the OIDC token's \
+                 audience. Check the audience, or ask an operator to look it up: `pi credential list`"
+                    .to_owned(),
+            );
+        }
+
+        let text = message(refusal);
+        Some(match self.access_key {
+            Some(key) => text.replace("/ACCESS_KEY", &format!("/{key}")),
+            None => text,
+        })
+    }
+}
+
+/// Whether the region has no credential with the caller's keys. All refused logins have one reason,
+/// so this compares the cause with that of the verifier's error.
+pub(crate) fn is_unknown_credential(refusal: &Details) -> bool {
+    let kind = refusal.problem.as_ref().and_then(|problem| problem.kind.as_ref());
+    refusal.reason.as_deref() == Some(reason::UNAUTHENTICATED)
+        && matches!(kind, Some(Kind::Unauthenticated(cause)) if *cause == jwt::Error::UnknownKey.to_string())
+}
+
+#[cfg(test)]
+mod tests {
+    use pi_proto::problem::Problem;
+
+    use super::*;
+    use crate::{Error, explain};
+
+    fn explained(origin: &Origin, region: &str, cause: &jwt::Error) -> String {
+        let refusal = Problem::in_region(region, Kind::Unauthenticated(cause.to_string())).into_details();
+        explain::text(&Error::Refused(Box::new(origin.explain(refusal))), None)
+    }
+
+    #[test]
+    fn only_an_unknown_credential_in_another_region_is_blamed_on_the_region() {
+        let origin = Origin { regions: Some("us,asia".to_owned()), ..Origin::default() };
+        let blames_region = |region, cause| explained(&origin, region, &cause).contains("only in us,asia");
+
+        assert!(blames_region("eu", jwt::Error::UnknownKey));
+        assert!(!blames_region("asia", jwt::Error::UnknownKey));
+        assert!(!blames_region("eu", jwt::Error::Disabled));
+    }
+
+    /// Released regions send this text, and [`is_unknown_credential`] compares it.
+    #[test]
+    fn the_cause_for_an_unknown_credential_is_stable() {
+        let released = "invalid credential: check the access key and the secret key";
+        assert_eq!(jwt::Error::UnknownKey.to_string(), released);
+    }
+}
