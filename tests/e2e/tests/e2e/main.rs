@@ -45,6 +45,7 @@ mod settings;
 mod signals;
 mod size;
 mod snapshots;
+mod suggestions;
 mod sync;
 mod tls;
 mod traces;

@@ -1,0 +1,162 @@
+//! Ordinary mistakes whose messages suggest commands. They run in order, as the admin of `$TENANT`
+//! whose configuration also has an operator's context. Standard input is always a password.
+
+/// Creates the files and secrets that the mistakes need.
+pub const SETUP: &str = r#"set -e
+echo '{"auths":{"r.example.com":{"username":"bob","password":"s3cret"}}}' >login.json
+pi secret create db --from-file=login.json
+pi secret create far --from-file=login.json -r eu-west1
+pi pod create web --image=r.example.com/web
+
+create="pi credential create --tenant $TENANT"
+$create alice --role admin,manage -r us-central1 --output alice.yaml
+$create anywhere --role read --output anywhere.yaml
+$create gone --role read -r us-central1 --output gone.yaml
+$create bare --role read --offline --output bare.yaml
+pi credential delete $(sed -n 's/^access-key: //p' gone.yaml)
+
+copies() { text=$(cat); for n in $(seq $1); do echo "$text" | sed s/copy/copy$n/; echo ---; done; }
+pi secret create copy --from-file=login.json --dry-run=client -o yaml | copies 12 >secrets.yaml
+pi pod create copy --image=r.example.com/web --dry-run=client -o yaml | copies 21 >pods.yaml
+
+mkdir login && cp login.json login/config.json
+echo '{"auths":{"r.example.com":{}},"credsStore":"absent"}' >desktop.json
+sed -n 's/^ *server: /SERVER=/p; s/^ *certificate-authority: /CA=/p' .pi/config >values
+sed -n 's/^access-key: /ACCESS=/p; s/^secret-key: /SECRET=/p' alice.yaml >>values
+"#;
+
+/// Values for the placeholders that a user fills in.
+const PLACEHOLDERS: [(&str, &str); 3] = [("NAME", "db"), ("REGION", "us-central1"), ("USER", "bob")];
+
+/// A command line, and what it must print.
+pub struct Mistake {
+    pub line: &'static str,
+    /// The exit code. A slip that succeeds with a warning has 0.
+    pub code: i32,
+    /// A part of the message.
+    pub cause: &'static str,
+    /// Shell commands that precede the line and each suggested command.
+    pub environment: &'static str,
+    /// Whether the line succeeds after the suggested commands.
+    pub is_repaired: bool,
+    /// Take precedence over [`PLACEHOLDERS`].
+    placeholders: &'static [(&'static str, &'static str)],
+}
+
+const fn mistake(line: &'static str, code: i32, cause: &'static str) -> Mistake {
+    Mistake { line, code, cause, environment: "", is_repaired: false, placeholders: &[] }
+}
+
+impl Mistake {
+    const fn repaired(self) -> Self {
+        Self { is_repaired: true, ..self }
+    }
+
+    const fn after(self, environment: &'static str) -> Self {
+        Self { environment, ..self }
+    }
+
+    const fn with(self, placeholders: &'static [(&'static str, &'static str)]) -> Self {
+        Self { placeholders, ..self }
+    }
+
+    /// Fills in the placeholders of a suggested command.
+    pub fn fill(&self, command: &str) -> String {
+        let all = self.placeholders.iter().chain(&PLACEHOLDERS);
+        all.fold(command.to_owned(), |text, (placeholder, value)| text.replace(placeholder, value))
+    }
+}
+
+/// A configuration that a mistake may change.
+const COPY: &str = "[ -e copy ] || cp .pi/config copy; export PI_CONFIG=copy";
+
+pub const MISTAKES: &[Mistake] = &[
+    // Commands and types.
+    mistake("pi list secrets", 2, "`pi get secrets`"),
+    mistake("pi list pods", 2, "`pi pod list`"),
+    mistake("pi --help", 0, "Usage").with(&[("<COMMAND>", "secret")]),
+    mistake("pi whoami", 2, "unknown command"),
+    mistake("pi create", 2, "must specify -f FILE"),
+    mistake("pi secret create", 2, "exactly one NAME"),
+    mistake("pi get nodes", 2, "unknown type"),
+    mistake("pi get regions", 2, "unknown type"),
+    mistake("pi get tenants", 2, "unknown type"),
+    mistake("pi get quota", 2, "unknown type"),
+    mistake("pi get contexts", 2, "unknown type"),
+    mistake("pi get namespaces", 2, "unknown type"),
+    mistake("pi label secrets team=web", 2, "name is required")
+        .with(&[("NAME... KEY=VALUE", "db team=web")]),
+    mistake("pi apply -k dir", 2, "-f is required").with(&[("kubectl kustomize DIR", "cat app.yaml")]),
+    // Secrets and pods that exist, or do not.
+    mistake("pi secret get far", 1, "--all-regions"),
+    mistake("pi pod get missing", 1, "not found"),
+    mistake("pi secret create db --from-file=login.json", 1, "already exists"),
+    mistake(
+        "pi secret create db --docker-server=r.example.com --docker-username='robot$ci' --docker-password=x",
+        1,
+        "--docker-server=r.example.com --docker-username='robot$ci' --docker-password-stdin",
+    ),
+    mistake("pi create -f app.yaml", 1, "already exists"),
+    mistake("pi pod create web --image=r.example.com/web", 1, "already exists").repaired(),
+    mistake("pi secret update db -l team=db --expect-revision 1", 1, "has been modified"),
+    mistake("pi secret rollback far -r eu-west1", 1, "no earlier payload"),
+    mistake("pi secret create new --from-file=desktop.json", 1, "uses a credential helper")
+        .after("export DOCKER_CONFIG=login PI_REGION=eu-west1"),
+    // Quotas.
+    mistake("pi apply -f secrets.yaml --dry-run=server -r eu-west1", 3, "would have 14 of 8 secrets").repaired(),
+    mistake("pi create -f pods.yaml --dry-run=server", 3, "would have 22 of 20 pods").repaired(),
+    mistake("pi --config alice.yaml secret create third --from-file=login.json", 1, "2 of 2 secrets")
+        .after("[ -e full ] || pi cluster set-quota $TENANT --secrets 2 >full")
+        .repaired(),
+    // Credentials.
+    mistake("pi --config alice.yaml secret list -r eu-west1", 1, "may exist only in us-central1")
+        .with(&[("FILE", "alice.yaml")])
+        .repaired(),
+    mistake("pi --config gone.yaml secret list", 1, "the credential was deleted"),
+    mistake("pi --config anywhere.yaml secret list", 2, "no region specified"),
+    mistake("pi --config alice.yaml credential create boss --tenant $TENANT --role manage -r us-central1", 1, "permission denied"),
+    mistake("pi credential disable alice", 2, "an access key must be"),
+    mistake("pi credential disable PIAKAAAAAAAAAAAAAAAAAAAA", 1, "no credential with this access key"),
+    mistake("pi credential create ci --tenant ${TENANT}x --role read --output ci.yaml", 0, "Did you mean"),
+    mistake("pi cluster set-quota unlike-$TENANT --secrets 50", 0, "is new"),
+    mistake("pi cluster remove-node 9 --dry-run", 1, "never a member"),
+    mistake("pi secret list --context operator", 1, "operators cannot"),
+    // The configuration.
+    mistake("pi secret list", 1, "no server is configured")
+        .after(". ./values; export PI_CONFIG=a PI_REGION=us-central1 PI_ACCESS_KEY=$ACCESS PI_SECRET_KEY=$SECRET")
+        .with(&[("HOST:PORT", "$SERVER"), ("FILE", "$CA")])
+        .repaired(),
+    mistake("pi secret list", 1, "no credential is configured")
+        .after(". ./values; export PI_CONFIG=b PI_REGION=us-central1 PI_SERVER=$SERVER PI_CERTIFICATE_AUTHORITY=$CA")
+        .with(&[("KEY", "$ACCESS --secret-key $SECRET")])
+        .repaired(),
+    mistake("pi config set-cluster c --server $SERVER && pi region list", 1, "no CA certificate")
+        .after(". ./values; export PI_CONFIG=c")
+        .with(&[("FILE", "$CA")])
+        .repaired(),
+    mistake("pi secret list --cluster-name Pi_Dev", 1, "invalid cluster name").after(COPY).with(&[("NAME", "pi-dev")]),
+    mistake("pi --config bare.yaml cluster status", 1, "does not contain the cluster's address").after(COPY),
+    mistake("pi secret list", 1, "does not work with PI_CONFIG").after("export PI_CONFIG=bare.yaml"),
+    mistake("pi config import bare.yaml", 1, "does not contain the cluster's address")
+        .after(COPY)
+        .with(&[("FILE", "bare.yaml")]),
+    mistake("pi --config anywhere.yaml config set-context --current -r eu-west1", 2, "is a credential file")
+        .repaired(),
+    mistake("pi config import alice.yaml", 0, "to use it").after(COPY),
+    mistake("pi config set-credentials db", 2, "nothing to set").after(COPY),
+    mistake("pi config use-context prod", 1, "no context exists"),
+    mistake("pi secret list --context prod", 1, "has no context"),
+    mistake("pi config set-context lost --user tenant && pi --context lost secret list", 2, "no region").repaired(),
+    // The plugins.
+    mistake("echo other.example.com | docker-credential-pi get", 1, "has a credential for")
+        .after("export PI_REGION=eu-west1")
+        .with(&[("NAME", "other --docker-password-stdin")])
+        .repaired(),
+    mistake(
+        r#"echo '{"ServerURL": "r.example.com", "Username": "bob", "Secret": "x"}' | docker-credential-pi store"#,
+        1,
+        "no secret is configured",
+    )
+    .after("[ -e docker ] || cp .pi/config docker; export PI_CONFIG=docker")
+    .repaired(),
+];
