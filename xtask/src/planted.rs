@@ -16,7 +16,7 @@ use crate::step;
 /// The directory of the patches, relative to the workspace root.
 const PATCHES: &str = "tests/sim/planted";
 /// Options of `pi-sim`. A bug that shows in every twentieth seed can take minutes to catch.
-const SEARCH: [&str; 3] = ["--theme=brief", "--seeds=100000", "--within=600"];
+const SEARCH: [&str; 2] = ["--theme=brief", "--seeds=400"];
 
 /// Tests the patches that `args` name, or all of them.
 ///

@@ -221,7 +221,6 @@ mod tests {
     }
 
     proptest! {
-        #![proptest_config(ProptestConfig { failure_persistence: None, ..ProptestConfig::default() })]
 
         #[test]
         fn an_intact_chain_verifies_up_to_its_head(bodies in bodies()) {

@@ -30,6 +30,15 @@ pub struct Target {
     pub seeds: fn() -> Vec<Vec<u8>>,
 }
 
+/// When a run stops mutating inputs.
+#[derive(Clone, Copy, Debug)]
+pub enum Limit {
+    /// After this many inputs, so that a seed checks the same inputs on every machine.
+    Inputs(u64),
+    /// After this time.
+    Time(Duration),
+}
+
 /// Statistics of a run without findings.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Done {
@@ -51,11 +60,11 @@ pub struct Finding {
     path: PathBuf,
 }
 
-/// Runs `target` for `time`. Saves a finding under the directory `corpus`.
+/// Runs `target` up to `limit`. Saves a finding under the directory `corpus`.
 ///
 /// # Errors
 /// The first finding.
-pub fn run(target: &Target, corpus: &Path, seed: u64, time: Duration) -> Result<Done, Finding> {
+pub fn run(target: &Target, corpus: &Path, seed: u64, limit: Limit) -> Result<Done, Finding> {
     let dir = corpus.join(target.name);
     let mut population = (target.seeds)();
     population.extend(files(&dir));
@@ -64,21 +73,26 @@ pub fn run(target: &Target, corpus: &Path, seed: u64, time: Duration) -> Result<
     for input in &population {
         session.is_new(input)?;
     }
+
     let mut rng = StdRng::seed_from_u64(seed);
-    let end = Instant::now() + time;
-    while Instant::now() < end {
-        for _ in 0..64 {
-            // Half of the time, mutate a recent discovery.
-            let from = if rng.random() { population.len().saturating_sub(64) } else { 0 };
-            let mut input = population[rng.random_range(from..population.len())].clone();
-            let other = &population[rng.random_range(0..population.len())];
-            mutate(&mut input, other, target.words, &mut rng);
-            if session.is_new(&input)? {
-                if population.len() >= POPULATION_MAX {
-                    population.drain(..POPULATION_MAX / 2);
-                }
-                population.push(input);
+    let begun = Instant::now();
+    for mutated in 0.. {
+        match limit {
+            Limit::Inputs(inputs) if mutated >= inputs => break,
+            Limit::Time(time) if begun.elapsed() >= time => break,
+            _ => {}
+        }
+
+        // Half of the time, mutate a recent discovery.
+        let from = if rng.random() { population.len().saturating_sub(64) } else { 0 };
+        let mut input = population[rng.random_range(from..population.len())].clone();
+        let other = &population[rng.random_range(0..population.len())];
+        mutate(&mut input, other, target.words, &mut rng);
+        if session.is_new(&input)? {
+            if population.len() >= POPULATION_MAX {
+                population.drain(..POPULATION_MAX / 2);
             }
+            population.push(input);
         }
     }
     Ok(Done { runs: session.runs, outcomes: session.seen.len() })
@@ -173,10 +187,10 @@ mod tests {
             assert!(right < 8);
             "x".repeat(right)
         });
-        let finding = run(&target, dir.path(), 1, Duration::from_secs(60)).unwrap_err();
+        let finding = run(&target, dir.path(), 1, Limit::Inputs(100_000_000)).unwrap_err();
         assert_eq!(finding.what, "panics");
         // The finding was saved, so the next run replays it immediately.
-        let again = run(&target, dir.path(), 2, Duration::ZERO).unwrap_err();
+        let again = run(&target, dir.path(), 2, Limit::Inputs(0)).unwrap_err();
         assert_eq!(again.path, finding.path);
     }
 

@@ -7,7 +7,7 @@
 //! decoder's outcome is new. The decoders' errors are precise, so each passed check changes it.
 //!
 //! `corpus/TARGET/` holds seed inputs and a `regression-…` file for each finding, and is replayed
-//! first. Runs have a time limit, and a failure prints the seed that reproduces it.
+//! first. A failure prints the seed that reproduces it.
 
 pub mod driver;
 pub mod mutate;

@@ -5,7 +5,7 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::Parser;
-use pi_fuzz::driver::run;
+use pi_fuzz::driver::{Limit, run};
 use pi_fuzz::targets;
 
 /// Runs fuzz targets for a time; a finding ends the run with exit code 1 and is written into the
@@ -38,7 +38,7 @@ fn main() -> ExitCode {
         return ExitCode::from(2);
     }
     for target in chosen {
-        match run(&target, &arguments.corpus, seed, Duration::from_secs(arguments.seconds)) {
+        match run(&target, &arguments.corpus, seed, Limit::Time(Duration::from_secs(arguments.seconds))) {
             Ok(done) => {
                 println!("{}: {} inputs, {} outcomes, seed {seed}", target.name, done.runs, done.outcomes)
             }

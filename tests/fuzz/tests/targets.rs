@@ -1,14 +1,13 @@
-//! A bounded run of every fuzz target: its corpus, then mutations for `PI_FUZZ_SECONDS` (1 by
-//! default).
+//! A bounded run of every fuzz target: its corpus, then a fixed number of mutations.
 
 use std::path::PathBuf;
-use std::time::Duration;
 
-use pi_fuzz::driver::run;
+use pi_fuzz::driver::{Limit, run};
 use pi_fuzz::targets;
 
-/// Minimum inputs and outcomes in one second on a slow machine. Fewer mean that a target is stuck.
-const RUNS_MIN: u64 = 200;
+/// The mutated inputs of each target.
+const INPUTS: u64 = 10_000;
+/// Fewer outcomes mean that a target is stuck.
 const OUTCOMES_MIN: usize = 3;
 
 fn corpus() -> PathBuf {
@@ -17,20 +16,17 @@ fn corpus() -> PathBuf {
 
 #[test]
 fn no_input_makes_a_decoder_panic_hang_or_contradict_itself() {
-    let seconds = std::env::var("PI_FUZZ_SECONDS").ok().and_then(|text| text.parse().ok()).unwrap_or(1.0);
-    // A new seed for each run. Findings include it.
-    let seed = std::time::UNIX_EPOCH.elapsed().expect("a clock after 1970").as_secs();
+    let seed = pi_test_report::seed(1);
     let mut findings = Vec::new();
     for target in targets::all() {
         // A stack overflow aborts the process, and its message shows only the thread's name.
         let thread = std::thread::Builder::new().name(format!("{} with seed {seed}", target.name));
-        let fuzzing = thread.spawn(move || run(&target, &corpus(), seed, Duration::from_secs_f64(seconds)));
+        let fuzzing = thread.spawn(move || run(&target, &corpus(), seed, Limit::Inputs(INPUTS)));
 
         match fuzzing.expect("a thread").join().expect("the driver catches panics") {
             Ok(done) => {
                 println!("{}: {} inputs, {} outcomes", target.name, done.runs, done.outcomes);
-                let explored = done.runs >= RUNS_MIN && done.outcomes >= OUTCOMES_MIN;
-                assert!(explored || seconds < 1.0, "{} explored nothing: {done:?}", target.name);
+                assert!(done.outcomes >= OUTCOMES_MIN, "{} explored nothing: {done:?}", target.name);
             }
             Err(finding) => findings.push(finding.to_string()),
         }

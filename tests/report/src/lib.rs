@@ -9,6 +9,19 @@ use std::io::Write as _;
 pub const SKIPPED: &str = "SKIPPED ";
 /// Starts a line with a fact that is needed to repeat a test.
 pub const NOTE: &str = "NOTE ";
+/// The variable that replaces the recorded seed of every test. `cargo xtask test --seed` sets it.
+pub const SEED: &str = "PI_TEST_SEED";
+
+/// The seed of the calling test: the value of [`SEED`], or else `recorded`. It is reported too.
+///
+/// # Panics
+/// The variable is not a number.
+pub fn seed(recorded: u64) -> u64 {
+    let chosen = std::env::var(SEED).map(|text| text.parse().expect("PI_TEST_SEED is a number"));
+    let seed = chosen.unwrap_or(recorded);
+    note(&format!("seed {seed}"));
+    seed
+}
 
 /// Reports that the calling test, or a part of it, cannot run on this machine. In CI, this fails
 /// the run.

@@ -315,12 +315,13 @@ fn shrink(arguments: &Arguments, failed: &Summary) -> Result<()> {
     Ok(())
 }
 
-/// The seed and violation that caught a planted bug. Runs that crashed before checking don't count.
+/// The lowest seed that caught a planted bug, and its violation. Runs that crashed before checking
+/// don't count.
 fn caught<'a>(arguments: &Arguments, total: &'a Total) -> Option<(u64, &'a String)> {
     let checked = total.failed.iter().filter(|summary| !summary.trace.is_empty());
-    let mut broken = checked.flat_map(|it| it.violations.iter().map(|broken| (it.seed, broken)));
+    let broken = checked.flat_map(|it| it.violations.iter().map(|broken| (it.seed, broken)));
     let rule = arguments.caught_as.as_deref().unwrap_or_default();
-    broken.find(|(_, broken)| broken.starts_with(rule))
+    broken.filter(|(_, broken)| broken.starts_with(rule)).min_by_key(|(seed, _)| *seed)
 }
 
 /// Prints the verdict. `xtask/src/planted.rs` reads the seed from it.

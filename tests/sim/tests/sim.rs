@@ -1,5 +1,5 @@
-//! The simulation in the test suite: as many seeds as fit into two minutes, every bug that is
-//! planted in the simulated disks, and the scenarios that measure promised times.
+//! The simulation in the test suite: a fixed number of seeds, every bug that is planted in the
+//! simulated disks, and the scenarios that measure promised times.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -7,20 +7,25 @@ use std::process::{Command, Stdio};
 
 use pi_dev::bin_dir;
 
-/// Every bug of `--planted`, and the rule that must catch it within [`WITHIN_S`].
-const PLANTED: [(&str, &str); 7] = [
-    ("forgets-requests", "TwoAnswers"),
-    ("appends-unsynced", "Consensus"),
-    ("votes-unsynced", "Consensus"),
-    ("purges-early", "Ended"),
-    ("snapshots-misdated", "Replicas"),
-    ("forgets-answers", "TwoAnswers"),
-    ("hides-stalls", "Liveness"),
+/// The number of worlds, besides those of `regressions`.
+const SEEDS: &str = "60";
+
+/// Every bug of `--planted`, a rule that must catch it, and a seed with which it does.
+///
+/// A change of the product can change what a seed does. The search then continues with the next
+/// seeds. To save that time, record the seed that the test reports.
+const PLANTED: [(&str, &str, u64); 8] = [
+    ("forgets-requests", "TwoAnswers", 1),
+    ("appends-unsynced", "Consensus", 1),
+    ("votes-unsynced", "Consensus", 1),
+    ("purges-early", "Ended", 1),
+    ("snapshots-misdated", "Replicas", 1),
+    ("forgets-answers", "TwoAnswers", 1),
+    ("hides-stalls", "Liveness", 1),
+    ("hides-stalls", "Honesty", 1),
 ];
-/// Most bugs are caught in seconds. One that shows in every twentieth seed can take minutes.
-const WITHIN_S: &str = "600";
-/// The minimum number of seeds for a meaningful run.
-const SEEDS_MIN: usize = 20;
+/// The rarest bug shows in every twentieth seed, so this many miss it once in 800 million searches.
+const PLANTED_SEEDS_MAX: &str = "400";
 
 fn run(program: &Path, arguments: &[&str]) -> String {
     let output = Command::new(program).args(arguments).output();
@@ -56,22 +61,31 @@ fn a_seed_is_deterministic_regardless_of_logging_and_concurrency() {
     }
 }
 
-/// Both parts are one test, because each uses all cores.
 #[test]
-fn guarantees_hold_in_simulation_and_every_planted_bug_is_caught() {
+fn guarantees_hold_in_random_worlds() {
+    let first_seed = pi_test_report::seed(1).to_string();
+    let stdout = run(&bin_dir().unwrap().join("pi-sim"), &["--first-seed", &first_seed, "--seeds", SEEDS]);
+    assert!(stdout.lines().last().is_some_and(|line| line.starts_with("sim: passed; ")));
+}
+
+#[test]
+fn every_planted_bug_is_caught() {
     let program = bin_dir().unwrap().join("pi-sim");
-    let stdout = run(&program, &["--seeds", "100000", "--within", "120"]);
-    let seeds = stdout
-        .lines()
-        .last()
-        .and_then(|line| line.strip_prefix("sim: passed; ")?.split(' ').next()?.parse().ok());
-    assert!(seeds.is_some_and(|seeds: usize| seeds >= SEEDS_MIN), "{seeds:?} seeds");
     let help = run(&program, &["--help"]).split_whitespace().collect::<String>();
-    let tested = PLANTED.map(|(bug, _)| bug).join(",");
-    assert!(help.contains(&format!("values:{tested}]")), "PLANTED must list every bug");
-    for (bug, rule) in PLANTED.into_iter().chain([("hides-stalls", "Honesty")]) {
-        let planted = ["--planted", bug, "--caught-as", rule];
-        run(&program, &[&planted[..], &["--seeds", "100000", "--within", WITHIN_S]].concat());
+    let mut tested = PLANTED.map(|(bug, ..)| bug).to_vec();
+    tested.dedup();
+    assert!(help.contains(&format!("values:{}]", tested.join(","))), "PLANTED must list every bug");
+
+    for (bug, rule, recorded) in PLANTED {
+        let first_seed = pi_test_report::seed(recorded).to_string();
+        let search = ["--first-seed", &first_seed, "--seeds", PLANTED_SEEDS_MAX];
+        let stdout = run(&program, &[&["--planted", bug, "--caught-as", rule][..], &search].concat());
+
+        let (_, verdict) = stdout.split_once("caught by seed ").unwrap();
+        let (seed, _) = verdict.split_once(',').unwrap();
+        if seed != first_seed {
+            pi_test_report::note(&format!("{rule} catches {bug} with the seed {seed}"));
+        }
     }
 }
 

@@ -156,7 +156,7 @@ fn an_overlap_names_the_secret_that_is_chosen() {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 500, failure_persistence: None, ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig::with_cases(500))]
 
     /// A search relies on this when it skips a secret, or stops early.
     #[test]

@@ -153,7 +153,7 @@ fn a_summary_keeps_to_its_bounds() {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 2_000, failure_persistence: None, ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig::with_cases(2_000))]
 
     #[test]
     fn image_parsing_never_panics_and_names_round_trip(

@@ -45,7 +45,7 @@ fn matches_by_definition(pattern: &[u8], text: &[u8]) -> bool {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 2_000, failure_persistence: None, ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig::with_cases(2_000))]
 
     #[test]
     fn written_payloads_are_valid_and_round_trip(

@@ -7,11 +7,19 @@ use pi_chaos::nemesis::Kind;
 use pi_chaos::run::Plan;
 use pi_dev::bin_dir;
 
+/// The first digits of the commit's id, so that each commit has its own faults and keeps them. A
+/// source tree without git has the seed 1.
+fn seed_of_commit() -> u64 {
+    let id = Command::new("git").args(["rev-parse", "HEAD"]).output().map(|output| output.stdout);
+    let id = String::from_utf8(id.unwrap_or_default()).unwrap();
+    id.get(..8).map_or(1, |digits| u64::from_str_radix(digits, 16).unwrap())
+}
+
 #[test]
 fn guarantees_hold_under_the_main_faults_and_some_drawn_by_a_seed() {
-    let seed = std::env::var("PI_CHAOS_SEED").map_or_else(|_| rand::random(), |seed| seed.parse().unwrap());
+    let seed = pi_test_report::seed(seed_of_commit());
     let faults: Vec<String> = Plan::bounded(seed).faults.into_iter().map(Kind::name).collect();
-    pi_test_report::note(&format!("PI_CHAOS_SEED={seed} selects: {}", faults.join(", ")));
+    pi_test_report::note(&format!("the seed selects: {}", faults.join(", ")));
 
     // A child process gets its own mount namespace, so its disks vanish when it exits.
     let mut chaos = Command::new(bin_dir().unwrap().join("pi-chaos"));
@@ -21,7 +29,7 @@ fn guarantees_hold_under_the_main_faults_and_some_drawn_by_a_seed() {
     let stdout = String::from_utf8_lossy(&output.stdout);
     println!("{stdout}{}", String::from_utf8_lossy(&output.stderr));
     pi_test_report::forward_skips(&stdout);
-    assert!(output.status.success(), "to repeat the run: PI_CHAOS_SEED={seed} cargo xtask test --all run::");
+    assert!(output.status.success(), "to repeat the run: cargo xtask test --all --seed {seed} run::");
     assert!(stdout.lines().last().is_some_and(|line| line.starts_with("chaos: passed; ")));
 }
 

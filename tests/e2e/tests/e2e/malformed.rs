@@ -257,8 +257,7 @@ async fn a_request_that_never_ends_is_refused_at_its_deadline_at_every_method() 
 async fn random_fields_after_a_valid_region_break_no_server() {
     let cluster = shared().await.unwrap();
     let tenant = tenant("random");
-    let seed = rand::random::<u64>();
-    println!("seed={seed}");
+    let seed = pi_test_report::seed(1);
     let mut random = StdRng::seed_from_u64(seed);
     let addresses = [cluster.gateways()[0].clone(), cluster.process(Role::Region, US, 1).address.clone()];
     for address in &addresses {
