@@ -1,4 +1,4 @@
-# For `buf lint` and `buf breaking` (https://buf.build), where buf is installed; the build itself uses protox.
+# For `buf lint`, and for `buf breaking` in `cargo xtask compat` (https://buf.build). The build uses protox.
 version: v2
 modules:
   - path: proto

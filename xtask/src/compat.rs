@@ -1,5 +1,11 @@
-//! `cargo xtask compat`: tests this checkout against the programs of a release. The tests are in
-//! `tests/e2e/tests/e2e/compat`.
+//! `cargo xtask compat`: checks that what was written against a release works with this checkout.
+//!
+//! There are three checks: the tests in `tests/e2e/tests/e2e/compat` with the release's programs,
+//! the `.proto` files, and the Rust API of `pi-client` ([`api`]).
+
+mod api;
+mod exposed;
+mod release;
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -7,77 +13,81 @@ use std::process::Command;
 
 use anyhow::{Context, Result, bail, ensure};
 
-use crate::{step, test};
+use self::release::Release;
+use crate::setup::tools;
+use crate::step::{self, Profile};
+use crate::test::{self, Summary};
 
 /// The programs that every release has.
 const REQUIRED: [&str; 5] = ["pi", "pi-region", "pi-gateway", "pi-kubelet", "pi-dev"];
 
-/// The profile `quick`, also for releases that lack it. It gives RocksDB the same compiler flags as
-/// `cargo xtask dev`, so ccache supplies it.
-const QUICK_PROFILE: [&str; 6] = [
-    r#"profile.quick.inherits="dev""#,
-    "profile.quick.opt-level=0",
-    "profile.quick.debug=false",
-    "profile.quick.incremental=false",
-    r#"profile.quick.package."*".opt-level=0"#,
-    "profile.quick.package.librocksdb-sys.opt-level=0",
-];
-
-/// Runs the compatibility tests against a commit, or against a directory with its programs.
+/// Runs all checks against the previous release, or the tests against the programs of a commit or a
+/// directory.
 ///
 /// # Errors
-/// The release cannot be found or built, or a test failed.
+/// The release cannot be found or built, or a check failed.
 pub fn run(args: &[String]) -> Result<()> {
-    let [release] = args else {
-        bail!("name one release: cargo xtask compat COMMIT|DIR. CHANGELOG.md lists the commits");
+    // The build of a release reuses the dependencies of this one.
+    step::build(&["--bins", Profile::Quick.option()])?;
+
+    let mut summary = Summary::default();
+    let programs = match args {
+        [] => check_previous_release(Profile::Quick, &mut summary)?
+            .context("this clone lacks the previous release. Run `git fetch --unshallow`")?,
+        [dir] if Path::new(dir).is_dir() => fs::canonicalize(dir)?,
+        [commit] => Release::find(commit, Profile::Quick)?
+            .with_context(|| format!("{commit} is neither a directory nor a commit of this clone"))?
+            .programs(),
+        _ => {
+            bail!("name at most one release: cargo xtask compat [COMMIT|DIR]. CHANGELOG.md lists the commits")
+        }
     };
-    let programs = if Path::new(release).is_dir() { fs::canonicalize(release)? } else { build(release)? };
 
     for name in REQUIRED {
         ensure!(programs.join(name).is_file(), "{} has no program {name}", programs.display());
     }
-    test::run_against_release(&programs)
+    test::run_against_release(&programs, summary)
 }
 
-/// Returns the directory with a commit's programs, and builds them if it does not exist.
-fn build(release: &str) -> Result<PathBuf> {
-    let commit = step::output(git().args(["rev-parse", "--verify", &format!("{release}^{{commit}}")]))
-        .ok()
-        .with_context(|| format!("{release} is neither a directory nor a commit of this clone"))?;
-    let commit = String::from_utf8(commit)?.trim().to_owned();
-    let programs = step::cache()?.join("releases").join(&commit);
-    if programs.is_dir() {
-        return Ok(programs);
+/// Compares the `.proto` files and the Rust API with those of the previous release, and returns the
+/// directory of its programs. Returns `None` in a clone without its commit.
+///
+/// # Errors
+/// The release cannot be built, or an interface has changed incompatibly.
+pub fn check_previous_release(profile: Profile, summary: &mut Summary) -> Result<Option<PathBuf>> {
+    let changelog = fs::read_to_string(step::root().join("CHANGELOG.md"))?;
+    let commit = newest_release(&changelog).context("no line of CHANGELOG.md starts with \"Commit \"")?;
+    let Some(release) = Release::find(commit, profile)? else {
+        let why = format!("this clone lacks the commit {commit}. Run `git fetch --unshallow`");
+        summary.skip_check("programs, .proto files and Rust API of the previous release", &why);
+        return Ok(None);
+    };
+
+    if let Some(buf) = tools::buf()? {
+        let mut breaking = Command::new(buf);
+        breaking.args(["breaking", "--against"]).arg(release.source()).current_dir(step::root());
+        step::run(&format!(".proto files against {commit} (buf breaking)"), &mut breaking)?;
+    } else {
+        summary.skip_check(".proto files of the previous release", "it needs buf or micromamba on PATH");
     }
 
-    // The source is outside this checkout, because cargo would apply our `.cargo/config.toml` too.
-    let source = programs.with_extension("build");
-    let archive = source.join("source.tar");
-    fs::create_dir_all(&source)?;
-    step::output(git().args(["archive", &commit, "--output"]).arg(&archive))?;
-    step::output(Command::new("tar").arg("-xf").arg(&archive).current_dir(&source))?;
-
-    let mut cargo = step::cargo(&["build", "--profile=quick", "--locked", "--bins", "--target-dir=target"]);
-    cargo.args(QUICK_PROFILE.map(|setting| format!("--config={setting}"))).current_dir(&source);
-    step::run(&format!("build {release}"), &mut cargo)?;
-
-    // The rename makes the directory appear only when it is complete.
-    let staged = source.join("programs");
-    fs::create_dir_all(&staged)?;
-    for name in crate::dev::PROGRAMS {
-        let built = source.join("target/quick").join(name);
-        if built.is_file() {
-            fs::copy(built, staged.join(name))?;
-        }
-    }
-    fs::rename(staged, &programs)?;
-    fs::remove_dir_all(source)?;
-    eprintln!("    the programs of {release} are kept in {}", programs.display());
-    Ok(programs)
+    let current = api::describe(&step::root(), &step::target_dir()?, &[profile.option().to_owned()])?;
+    api::compare(&release.api(), &current)?;
+    Ok(Some(release.programs()))
 }
 
-fn git() -> Command {
-    let mut git = Command::new("git");
-    git.current_dir(step::root());
-    git
+/// The commit of the first section that names one. A section names it when it is released.
+fn newest_release(changelog: &str) -> Option<&str> {
+    changelog.lines().find_map(|line| line.strip_prefix("Commit ")?.split('.').next())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_previous_release_is_the_newest_with_a_commit() {
+        let changelog = "## 0.3.0\n\n## 0.2.0\n\nCommit 497e982. Text.\n\n## 0.1.0\n\nCommit 457dba7.\n";
+        assert_eq!(newest_release(changelog), Some("497e982"));
+    }
 }

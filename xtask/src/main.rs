@@ -26,8 +26,10 @@ Tasks:
                       (ARGS go to `pi-dev up`, such as --dir DIR)
   test                the tests of all crates and the main job; reuses the build of dev, needs no root
   test --all          every check and test, as in CI, with optimised programs
-  test [--all] [--nocapture] FILTER…
-                      only the tests with FILTER in their name
+  test [--all] [--nocapture] [--seed N] FILTER…
+                      only the tests with FILTER in their name; N replaces their recorded seeds
+  search --minutes N  properties, model, fuzzing, simulation and chaos with new seeds
+  compat              programs, .proto files and Rust API against the previous release
   compat COMMIT|DIR   old and new programs together, and a rolling upgrade from that release
   verify              read-only checks: format, repository rules, lints, dependencies
   fix                 format and apply the lints' suggestions
@@ -53,6 +55,7 @@ fn main() -> ExitCode {
     let done = match task.as_str() {
         "dev" => setup::run(Demo).and_then(|()| dev::run(&rest)),
         "test" => test::run(&rest),
+        "search" => test::search::run(&rest),
         "compat" => setup::run(Demo).and_then(|()| compat::run(&rest)),
         "verify" => setup::run(Build).and_then(|()| verify::run(Profile::Quick)),
         "fix" => setup::run(Build).and_then(|()| verify::fix()),
@@ -62,7 +65,7 @@ fn main() -> ExitCode {
         "chaos" => setup::run(Test).and_then(|()| chaos::run(&rest)),
         "sim" => setup::run(Build).and_then(|()| sim::run(&rest)),
         "planted" => setup::run(Build).and_then(|()| planted::run(&rest)),
-        "setup" => setup::run(Test).and_then(|()| setup::kubernetes::install()),
+        "setup" => setup::run(Test).and_then(|()| setup::tools::kubernetes()),
         "" | "help" | "-h" | "--help" => {
             println!("{USAGE}");
             return ExitCode::SUCCESS;

@@ -9,7 +9,7 @@
 //! - On Debian, dpkg-dev builds the packages, and mmdebstrap an empty system to install them in.
 //! - A real Kubernetes needs openssl for a key, and busybox, runc and ip for its node.
 
-pub mod kubernetes;
+pub mod tools;
 
 use std::path::Path;
 use std::process::Command;

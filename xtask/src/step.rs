@@ -1,6 +1,6 @@
 //! Runs one external command as a named, timed step. Every task shows its steps the same way.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::Once;
 use std::sync::mpsc::{RecvTimeoutError, sync_channel};
@@ -28,13 +28,21 @@ impl Profile {
             Self::Optimised => "--profile=dev",
         }
     }
+
+    /// The name of its directory below the target directory.
+    pub fn dir(self) -> &'static str {
+        match self {
+            Self::Quick => "quick",
+            Self::Optimised => "debug",
+        }
+    }
 }
 
 /// The workspace root. Read at run time, since checkouts with one target directory share this
 /// binary.
 pub fn root() -> PathBuf {
     let xtask = std::env::var_os("CARGO_MANIFEST_DIR").expect("cargo sets it: run `cargo xtask`");
-    PathBuf::from(xtask).parent().map_or_else(|| PathBuf::from("."), std::path::Path::to_path_buf)
+    PathBuf::from(xtask).parent().map_or_else(|| PathBuf::from("."), Path::to_path_buf)
 }
 
 /// A cargo command in the workspace's root.
@@ -99,12 +107,21 @@ pub fn output(command: &mut Command) -> Result<Vec<u8>> {
     Ok(output.stdout)
 }
 
+/// Cargo's description of the packages of the workspace in `dir`.
+pub fn metadata(dir: &Path) -> Result<serde_json::Value> {
+    let metadata = output(cargo(&["metadata", "--format-version=1", "--no-deps"]).current_dir(dir))?;
+    Ok(serde_json::from_slice(&metadata)?)
+}
+
+/// Cargo's target directory for this checkout.
+pub fn target_dir() -> Result<PathBuf> {
+    let metadata = metadata(&root())?;
+    Ok(metadata["target_directory"].as_str().context("cargo metadata names no target_directory")?.into())
+}
+
 /// Where cargo puts what it builds for `profile` ("debug", "quick" or "release").
 pub fn bin_dir(profile: &str) -> Result<PathBuf> {
-    let metadata = output(&mut cargo(&["metadata", "--format-version=1", "--no-deps"]))?;
-    let metadata: serde_json::Value = serde_json::from_slice(&metadata)?;
-    let target = metadata["target_directory"].as_str().context("cargo metadata names no target_directory")?;
-    Ok(PathBuf::from(target).join(profile))
+    Ok(target_dir()?.join(profile))
 }
 
 /// Where tasks keep programs, for all checkouts of this user.

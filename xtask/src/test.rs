@@ -3,18 +3,23 @@
 mod program;
 mod quick;
 mod runner;
+pub mod search;
 mod summary;
 
+use std::path::Path;
 use std::time::Instant;
 
-use anyhow::{Result, bail, ensure};
+use anyhow::{Context, Result, bail, ensure};
 
 use self::program::Program;
 use self::runner::Job;
-use self::summary::{SkipPolicy, Summary};
+use self::summary::SkipPolicy;
+pub use self::summary::Summary;
 use crate::setup::{self, Purpose};
 use crate::step::{self, Profile};
-use crate::verify;
+use crate::{compat, verify};
+
+const USAGE: &str = "cargo xtask test [--all] [--nocapture] [--seed N] [FILTER…]";
 
 /// The command line of the task.
 #[derive(Debug, Default, PartialEq, Eq)]
@@ -25,18 +30,24 @@ struct Options {
     filters: Vec<String>,
     /// `--nocapture`: show what passed tests print.
     show_output: bool,
+    /// `--seed`: replaces the recorded seeds.
+    seed: Option<u64>,
 }
 
 impl Options {
     fn parse(args: &[String]) -> Result<Self> {
         let mut options = Self::default();
-        for arg in args {
+        let mut args = args.iter();
+        while let Some(arg) = args.next() {
             match arg.as_str() {
                 "--all" => options.all = true,
                 "--nocapture" | "--no-capture" | "--show-output" => options.show_output = true,
-                other if other.starts_with('-') => {
-                    bail!("unknown option {other}. Usage: cargo xtask test [--all] [--nocapture] [FILTER…]")
+                "--seed" => {
+                    let seed = args.next().and_then(|seed| seed.parse().ok());
+                    options.seed =
+                        Some(seed.with_context(|| format!("--seed needs a number. Usage: {USAGE}"))?);
                 }
+                other if other.starts_with('-') => bail!("unknown option {other}. Usage: {USAGE}"),
                 _ => options.filters.push(arg.clone()),
             }
         }
@@ -54,7 +65,7 @@ pub fn run(args: &[String]) -> Result<()> {
     let profile = if options.all { Profile::Optimised } else { Profile::Quick };
     setup::run(if options.all { Purpose::Test } else { Purpose::Demo })?;
     if options.all {
-        setup::kubernetes::install()?;
+        setup::tools::kubernetes()?;
     }
 
     // The checks come first, because they fail sooner than the build of all tests.
@@ -67,13 +78,17 @@ pub fn run(args: &[String]) -> Result<()> {
     }
 
     let programs = Program::build_all(profile)?;
+    let mut jobs = select(&programs, &options)?;
+    let mut summary = Summary::default();
     if is_whole_run && options.all {
         let doctests = ["test", "--quiet", "--workspace", "--doc", "--locked", profile.option()];
         step::run("doctests", &mut step::cargo(&doctests))?;
+
+        if let Some(released) = compat::check_previous_release(profile, &mut summary)? {
+            use_release(&mut jobs, &released);
+        }
     }
 
-    let jobs = select(&programs, &options)?;
-    let mut summary = Summary::default();
     runner::run(jobs, &mut summary)?;
 
     eprintln!("\nThe run took {}.", step::minutes_and_seconds(begun.elapsed()));
@@ -89,17 +104,21 @@ pub fn run(args: &[String]) -> Result<()> {
 ///
 /// # Errors
 /// The build or a test failed.
-pub fn run_against_release(released: &std::path::Path) -> Result<()> {
+pub fn run_against_release(released: &Path, mut summary: Summary) -> Result<()> {
     let programs = Program::build_all(Profile::Quick)?;
     let options = Options { filters: vec!["compat::".to_owned()], show_output: true, ..Options::default() };
     let mut jobs = select(&programs, &options)?;
-    for job in &mut jobs {
-        job.command.env("PI_RELEASED_BIN_DIR", released);
-    }
+    use_release(&mut jobs, released);
 
-    let mut summary = Summary::default();
     runner::run(jobs, &mut summary)?;
     summary.conclude(SkipPolicy::from_environment())
+}
+
+/// Names the released programs for the tests in `tests/e2e/tests/e2e/compat`.
+fn use_release(jobs: &mut [Job], released: &Path) {
+    for job in jobs {
+        job.command.env("PI_RELEASED_BIN_DIR", released);
+    }
 }
 
 /// One job for each program that has selected tests.
@@ -119,6 +138,10 @@ fn select(programs: &[Program], options: &Options) -> Result<Vec<Job>> {
         let mut job = Job::new(program, &filters);
         if options.show_output {
             job.show_output();
+        }
+        if let Some(seed) = options.seed {
+            job.command
+                .envs([pi_test_report::SEED, "PROPTEST_RNG_SEED"].map(|name| (name, seed.to_string())));
         }
         if !options.all {
             // Tests with thousands of random cases run fewer in unoptimised programs.
@@ -145,6 +168,7 @@ mod tests {
     #[test]
     fn a_misspelt_option_is_refused_instead_of_running_fewer_tests() {
         assert!(parse("--al").unwrap_err().to_string().starts_with("unknown option --al."));
+        assert!(parse("--seed quota").unwrap_err().to_string().starts_with("--seed needs a number."));
     }
 
     #[test]

@@ -21,9 +21,8 @@ const LONGEST: &str = "tests/e2e e2e";
 /// Concurrent tests in [`LONGEST`]. `tests/e2e/src/cluster.rs` limits their clusters.
 const LONGEST_THREADS: &str = "--test-threads=3";
 
-/// Programs that compute for a fixed time. They run alone, because any other program would reduce
-/// the number of cases that they check.
-const ALONE: [&str; 2] = ["tests/fuzz targets", "tests/sim sim"];
+/// A program that uses all cores. It runs alone, because it would starve tests with deadlines.
+const ALONE: &str = "tests/sim sim";
 
 /// One run of a test program.
 pub struct Job {
@@ -101,7 +100,7 @@ impl Job {
 pub fn run(mut jobs: Vec<Job>, summary: &mut Summary) -> Result<()> {
     eprintln!("\n==> tests");
     jobs.sort_by_key(|job| job.name != LONGEST);
-    let (alone, together) = jobs.into_iter().partition(|job| ALONE.contains(&job.name.as_str()));
+    let (alone, together) = jobs.into_iter().partition(|job| job.name == ALONE);
 
     run_queue(together, CONCURRENT_MAX, summary)?;
     run_queue(alone, 1, summary)

@@ -99,12 +99,33 @@ impl SkipPolicy {
 
 /// The results of all programs of a run.
 #[derive(Default)]
-pub struct Summary(Vec<Outcome>);
+pub struct Summary {
+    outcomes: Vec<Outcome>,
+    /// `check: reason` for each check against a release that could not run.
+    skipped_checks: Vec<String>,
+}
 
 impl Summary {
     /// Adds the result of a program.
     pub fn add(&mut self, outcome: Outcome) {
-        self.0.push(outcome);
+        self.outcomes.push(outcome);
+    }
+
+    /// Lists a check that could not run. It fails no run, because CI services often clone only the
+    /// last commit.
+    pub fn skip_check(&mut self, check: &str, reason: &str) {
+        self.skipped_checks.push(format!("{check}: {reason}"));
+    }
+
+    /// Whether no test and no program has failed.
+    pub fn has_passed(&self) -> bool {
+        self.outcomes.iter().all(|outcome| outcome.failures.is_empty())
+    }
+
+    /// The names of the failed tests. The failure of a whole program is a sentence, and is omitted.
+    pub fn failed_tests(&self) -> impl Iterator<Item = &str> {
+        let failures = self.outcomes.iter().flat_map(|outcome| &outcome.failures);
+        failures.map(String::as_str).filter(|failure| !failure.contains(' '))
     }
 
     /// The number of tests that were started.
@@ -127,25 +148,26 @@ impl Summary {
     }
 
     fn sum(&self, count: impl Fn(&Outcome) -> usize) -> usize {
-        self.0.iter().map(count).sum()
+        self.outcomes.iter().map(count).sum()
     }
 }
 
 impl fmt::Display for Summary {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        for Outcome { program, notes, .. } in &self.0 {
+        for Outcome { program, notes, .. } in &self.outcomes {
             notes.iter().try_for_each(|note| writeln!(f, "{NOTE}{program}, {note}"))?;
         }
-        for Outcome { program, skips, .. } in &self.0 {
+        for Outcome { program, skips, .. } in &self.outcomes {
             skips.iter().try_for_each(|skip| writeln!(f, "{SKIPPED}{program}, {skip}"))?;
         }
-        for Outcome { program, failures, .. } in &self.0 {
+        self.skipped_checks.iter().try_for_each(|check| writeln!(f, "{SKIPPED}{check}"))?;
+        for Outcome { program, failures, .. } in &self.outcomes {
             failures.iter().try_for_each(|failure| writeln!(f, "FAILED {program}, {failure}"))?;
         }
 
         let passed = self.sum(|outcome| outcome.passed);
         let failed = self.sum(|outcome| outcome.failures.len());
-        let skipped = self.sum(|outcome| outcome.skipped);
+        let skipped = self.sum(|outcome| outcome.skipped) + self.skipped_checks.len();
         write!(f, "{passed} passed, {failed} failed, {skipped} skipped")
     }
 }
@@ -160,7 +182,7 @@ mod tests {
     const CHILD: &str = "PI_XTASK_TEST_CHILD";
 
     fn summary_of(output: &Output) -> Summary {
-        Summary(vec![Outcome::read("xtask unit".to_owned(), 1, output)])
+        Summary { outcomes: vec![Outcome::read("xtask unit".to_owned(), 1, output)], ..Summary::default() }
     }
 
     /// Runs the test `name` again in a real harness, with [`CHILD`] set.
@@ -187,6 +209,15 @@ mod tests {
         assert_eq!(summary.to_string(), expected);
         assert!(summary.conclude(SkipPolicy::List).is_ok());
         assert!(summary.conclude(SkipPolicy::Fail).is_err());
+    }
+
+    #[test]
+    fn a_check_without_its_release_is_listed_and_does_not_fail_ci() {
+        let mut summary = Summary::default();
+        summary.skip_check("programs", "no commit");
+
+        assert_eq!(summary.to_string(), "SKIPPED programs: no commit\n0 passed, 0 failed, 1 skipped");
+        assert!(summary.conclude(SkipPolicy::Fail).is_ok());
     }
 
     #[test]

@@ -1,7 +1,7 @@
 //! Runs the programs of a release together with the current ones.
 //!
-//! `cargo xtask compat` names the release's folder in `PI_RELEASED_BIN_DIR`. Without the variable,
-//! the current programs stand in for the release, which keeps these tests working.
+//! `cargo xtask compat` and `cargo xtask test --all` name the release's folder in
+//! `PI_RELEASED_BIN_DIR`. Without the variable, the current programs stand in for the release.
 //!
 //! The checks use only commands and fields of 0.1.0, so they apply to every release. The known
 //! incompatibilities are listed in [`build::Gap`].

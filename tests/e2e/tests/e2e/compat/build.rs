@@ -50,7 +50,7 @@ impl Build {
     /// The programs of the release, or the current ones if no release is named.
     pub fn released() -> Self {
         let stand_in = || {
-            pi_test_report::note("both sides are this build. For a release: cargo xtask compat COMMIT");
+            pi_test_report::note("both sides are this build. For a release: cargo xtask compat");
             bin_dir().unwrap()
         };
         let named = std::env::var_os(RELEASED_BIN_DIR).map_or_else(stand_in, PathBuf::from);

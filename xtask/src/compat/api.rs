@@ -1,0 +1,91 @@
+//! Compares the Rust API of `pi-client` with that of a release, using cargo-semver-checks.
+//!
+//! That tool looks at one crate, but the API includes types of our other crates, such as a
+//! credential's `Grant`. Those crates are compared too, reduced to their [`super::exposed`] items.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use anyhow::{Context, Result, bail};
+
+use super::exposed;
+use crate::setup::tools;
+use crate::step;
+
+/// The crate whose API is promised.
+const CLIENT: &str = "pi_client";
+/// The crate that is generated from the `.proto` files.
+const GENERATED: &str = "pi_proto";
+/// What a new field, enum value or RPC causes in [`GENERATED`]. Protocol buffers allow these.
+const ADDITIONS: [&str; 3] = ["constructible_struct_adds_field", "enum_variant_added", "trait_method_added"];
+
+/// The options with which cargo-semver-checks itself runs rustdoc.
+const RUSTDOC_FLAGS: &str = "-Zunstable-options --output-format=json --document-private-items --document-hidden-items --cap-lints=allow";
+
+/// Describes each crate of the workspace in `source` in a JSON file, and returns their directory.
+/// `options` are those of its build, so that no dependency is compiled again.
+pub fn describe(source: &Path, target: &Path, options: &[String]) -> Result<PathBuf> {
+    let mut doc =
+        step::cargo(&["doc", "--quiet", "--workspace", "--lib", "--no-deps", "--locked", "--target-dir"]);
+    doc.arg(target).args(options).current_dir(source);
+    doc.env("RUSTDOC", step::root().join(".cargo/rustdoc-json")).env("RUSTDOCFLAGS", RUSTDOC_FLAGS);
+    step::run("describe the Rust API (rustdoc)", &mut doc)?;
+    Ok(target.join("doc"))
+}
+
+/// Compares two directories of [`describe`].
+///
+/// # Errors
+/// A program that compiles with the released API may not compile with the current one.
+pub fn compare(released: &Path, current: &Path) -> Result<()> {
+    let tool = tools::semver_checks()?;
+    eprintln!("\n==> Rust API of pi-client against the release (cargo semver-checks)");
+
+    let mut broken = Vec::new();
+    for (name, description) in exposed::by(CLIENT, released)? {
+        let baseline = current.join(format!("released-{name}.json"));
+        fs::write(&baseline, description.to_string())?;
+
+        let mut check = Command::new(&tool);
+        check.args(["semver-checks", "--release-type=minor", "--color=never", "--baseline-rustdoc"]);
+        check.arg(&baseline).arg("--current-rustdoc").arg(current.join(format!("{name}.json")));
+        let output = check.output().context("cannot start cargo-semver-checks")?;
+
+        let report = String::from_utf8_lossy(&output.stdout);
+        if output.status.success() || has_only_allowed_failures(&name, &report) {
+            eprintln!("    {name}: compatible");
+        } else {
+            eprintln!("{report}{}", String::from_utf8_lossy(&output.stderr));
+            broken.push(name);
+        }
+    }
+
+    if !broken.is_empty() {
+        bail!("the released API is broken in {}. Add the new API beside the old one", broken.join(", "));
+    }
+    Ok(())
+}
+
+/// Whether the tool's report about a crate has failures, and all of them are allowed.
+fn has_only_allowed_failures(name: &str, report: &str) -> bool {
+    let failed = report.lines().filter_map(|line| line.strip_prefix("--- failure ")?.split(':').next());
+    let failed: Vec<&str> = failed.collect();
+    name == GENERATED && !failed.is_empty() && failed.iter().all(|lint| ADDITIONS.contains(lint))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_generated_code_may_gain_fields_and_it_may_lose_none() {
+        let added = "--- failure constructible_struct_adds_field: a struct adds a field ---\n";
+        let removed = "--- failure struct_pub_field_missing: a field was removed ---\n";
+
+        assert!(has_only_allowed_failures(GENERATED, added));
+        assert!(!has_only_allowed_failures(CLIENT, added));
+        assert!(!has_only_allowed_failures(GENERATED, &format!("{added}{removed}")));
+        assert!(!has_only_allowed_failures(GENERATED, ""), "the tool itself failed");
+    }
+}

@@ -1,0 +1,90 @@
+//! Installs the programs for tests and checks that Debian lacks, below [`step::cache`].
+
+use std::path::PathBuf;
+use std::process::Command;
+
+use anyhow::Result;
+
+use crate::step;
+
+/// `tests/e2e/src/control_plane.rs` looks for this version in the same place.
+const KUBERNETES: &str = "1.34";
+/// One program of each package.
+const KUBERNETES_PROGRAMS: [&str; 4] = ["kube-apiserver", "kubelet", "kubectl", "etcd"];
+const BUF: &str = "1.66";
+/// It must support the JSON format of this toolchain's rustdoc.
+const SEMVER_CHECKS: &str = "0.51.0";
+
+/// Installs Kubernetes and etcd if they are missing. Without micromamba it prints what to do, and
+/// the tests that need them are skipped.
+///
+/// # Errors
+/// micromamba fails.
+pub fn kubernetes() -> Result<()> {
+    if std::env::var_os("PI_KUBERNETES_BIN").is_some() {
+        return Ok(());
+    }
+
+    let mut packages =
+        ["server", "node", "client"].map(|part| format!("kubernetes-{part}={KUBERNETES}")).to_vec();
+    packages.push("etcd".to_owned());
+    if from_conda_forge(&format!("kubernetes-{KUBERNETES}"), &packages, &KUBERNETES_PROGRAMS)?.is_none() {
+        eprintln!(
+            "warning: the tests with Kubernetes will be skipped, because micromamba is not on PATH. It installs \
+             Kubernetes {KUBERNETES} and etcd from conda-forge.\nInstall micromamba and run `cargo xtask setup`, or \
+             set PI_KUBERNETES_BIN to a directory with {} and kube-controller-manager.",
+            KUBERNETES_PROGRAMS.join(", ")
+        );
+    }
+    Ok(())
+}
+
+/// The path of `buf`, or `None` if neither it nor micromamba is available.
+///
+/// # Errors
+/// micromamba fails.
+pub fn buf() -> Result<Option<PathBuf>> {
+    let installed = from_conda_forge(&format!("buf-{BUF}"), &[format!("buf={BUF}")], &["buf"])?;
+    Ok(installed.map(|bin| bin.join("buf")).or_else(|| step::on_path("buf").then(|| "buf".into())))
+}
+
+/// The path of `cargo-semver-checks`, which is compiled once.
+///
+/// # Errors
+/// The build fails.
+pub fn semver_checks() -> Result<PathBuf> {
+    let root = step::cache()?.join(format!("cargo-semver-checks-{SEMVER_CHECKS}"));
+    let program = root.join("bin/cargo-semver-checks");
+    if program.is_file() {
+        return Ok(program);
+    }
+
+    // An optimised build takes several times as long. This checkout's settings must not apply.
+    std::fs::create_dir_all(&root)?;
+    let mut install = step::cargo(&["install", "--quiet", "--locked", "--debug", "--root=."]);
+    install.arg(format!("cargo-semver-checks@{SEMVER_CHECKS}")).current_dir(&root);
+    install
+        .env_remove("CARGO_TARGET_DIR")
+        .env("CARGO_PROFILE_DEV_DEBUG", "none")
+        .env("CARGO_INCREMENTAL", "0");
+    step::run("install cargo-semver-checks", &mut install)?;
+    Ok(program)
+}
+
+/// Installs `packages` into the cache's directory `name`, unless it has all `programs`. Returns the
+/// directory of the programs, or `None` without micromamba.
+fn from_conda_forge(name: &str, packages: &[String], programs: &[&str]) -> Result<Option<PathBuf>> {
+    let prefix = step::cache()?.join(name);
+    let bin = prefix.join("bin");
+    if programs.iter().all(|program| bin.join(program).is_file()) {
+        return Ok(Some(bin));
+    }
+    if !step::on_path("micromamba") {
+        return Ok(None);
+    }
+
+    let mut create = Command::new("micromamba");
+    create.args(["create", "--yes", "--quiet", "--override-channels", "--channel=conda-forge", "--prefix"]);
+    step::run(&format!("install {name}"), create.arg(prefix).args(packages))?;
+    Ok(Some(bin))
+}
