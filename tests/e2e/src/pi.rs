@@ -72,6 +72,8 @@ impl Pi {
             .env("PATH", std::env::var_os("PATH").unwrap_or_default())
             .env("HOME", self.config.parent().unwrap_or(Path::new("/")))
             .env("PI_CONFIG", &self.config)
+            // A test that runs with another clock passes it on.
+            .envs(std::env::var_os("LD_PRELOAD").map(|library| ("LD_PRELOAD", library)))
             .stdin(Stdio::null());
         if let Some(keys) = &self.keys {
             command

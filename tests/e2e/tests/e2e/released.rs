@@ -5,9 +5,12 @@
 
 mod fixture;
 
+use std::collections::BTreeSet;
 use std::fs;
+use std::path::Path;
 
-use pi_client::{CallOptions, Client, KeyFile, reason, secrets};
+use pi_auth::Token;
+use pi_client::{CallOptions, Client, Credential, KeyFile, reason, secrets};
 use pi_dev::{Cluster, Role, Spec};
 use pi_e2e::{EU, Pi, TestCluster, US, await_equal_replicas, eventually, payload};
 use serde_json::Value;
@@ -39,6 +42,27 @@ async fn the_data_and_the_backup_of_0_2_0_open_whole() {
 
     check_backup(&mut cluster, &fixture).await;
     check_pull_role(&cluster).await;
+
+    check_kubelets_take_over(&mut cluster).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_data_and_the_backup_of_0_3_0_open_whole() {
+    let fixture = Fixture::of("0.3.0");
+    if fixture.reruns_at_its_time() {
+        return;
+    }
+    let mut cluster = fixture.start().await;
+    assert!(cluster.node_status(US, 1).await.unwrap().purged_index > 0);
+
+    check_data(&mut cluster, &fixture).await;
+    check_restricted_and_keyless_credentials(&cluster).await;
+    check_rollbacks(&cluster).await;
+
+    check_backup(&mut cluster, &fixture).await;
+    check_restricted_and_keyless_credentials(&cluster).await;
+    Pi::configured(cluster.dir()).ok(&[&["secret", "delete"][..], &NEW_SECRETS].concat()).await;
+    check_rollbacks(&cluster).await;
 
     check_kubelets_take_over(&mut cluster).await;
 }
@@ -174,18 +198,25 @@ async fn finalize(cluster: &TestCluster, region: &str) {
 
 /// Checks that every node has appended to the release's records, and that the hash chain holds.
 fn check_audit_trails_continue(cluster: &TestCluster, fixture: &Fixture) {
-    const SEGMENT: &str = "data/audit/audit-00000000000000000001.jsonl";
     let original = tempfile::tempdir().unwrap();
     fixture.unpack(original.path());
 
     for node in cluster.processes().iter().filter(|process| process.role == Role::Region) {
-        let released = fs::read_to_string(original.path().join(node.name()).join(SEGMENT)).unwrap();
-        let current = fs::read_to_string(node.dir.join(SEGMENT)).unwrap();
+        let released = audit_records(&original.path().join(node.name()));
+        let current = audit_records(&node.dir);
         let appended = current.strip_prefix(&released);
         assert!(appended.is_some_and(|records| records.contains("audit_started")), "{current}");
 
         run_offline(node, &["audit", "verify", "--config", node.config().to_str().unwrap()]);
     }
+}
+
+/// The content of all audit segments in a node's directory, oldest first.
+fn audit_records(node: &Path) -> String {
+    let files = fs::read_dir(node.join("data/audit")).unwrap().map(|entry| entry.unwrap().path());
+    let segments: BTreeSet<_> =
+        files.filter(|path| path.extension().is_some_and(|it| it == "jsonl")).collect();
+    segments.iter().map(|segment| fs::read_to_string(segment).unwrap()).collect()
 }
 
 /// Starts the kubelets on their released directories. The heartbeat timeout is an hour, so a region
@@ -217,4 +248,31 @@ async fn check_pull_role(cluster: &TestCluster) {
         secrets::AccessRequest { namespace: "ns2".into(), name: "kept-2".into(), ..Default::default() };
     let refused = client.access(request, CallOptions::default()).await.unwrap_err();
     assert_eq!(refused.reason(), Some(reason::PERMISSION_DENIED));
+}
+
+/// Checks that the key in `puller.yaml` and the token in `job.token` each reach only one namespace.
+async fn check_restricted_and_keyless_credentials(cluster: &TestCluster) {
+    let token = Token::new(fs::read_to_string(cluster.dir().join("job.token")).unwrap()).unwrap();
+    let job = cluster.client_with(cluster.gateways(), Some(Credential::Token(token)), US).unwrap();
+    let puller = client_of(cluster, "puller.yaml");
+
+    for (client, own, password) in [(puller, "ns1", "pw-1-ö"), (job, "ns2", "new")] {
+        let pull = |namespace: &str| {
+            let (namespace, image) = (namespace.to_owned(), "r.example.com/app".to_owned());
+            let request = secrets::AccessImageRequest { namespace, image, ..Default::default() };
+            client.access_image(request, CallOptions::default())
+        };
+        assert_eq!(pull(own).await.unwrap().password.as_str(), password);
+        assert_eq!(pull("ns3").await.unwrap_err().reason(), Some(reason::PERMISSION_DENIED));
+    }
+}
+
+/// Checks that the payloads which the release replaced and deleted come back.
+async fn check_rollbacks(cluster: &TestCluster) {
+    let pi = Pi::configured(cluster.dir());
+    for (name, namespace, password) in [("kept-2", "ns2", "pw-2-ö"), ("gone", "ns1", "gone-password")] {
+        pi.ok(&["secret", "rollback", name, "-n", namespace]).await;
+        let revealed = pi.ok(&["secret", "get", name, "-n", namespace, "--reveal"]).await.out;
+        assert!(revealed.contains(password), "{name}: {revealed}");
+    }
 }

@@ -24,6 +24,11 @@ const NODE_SETTINGS: [(&str, &str); 4] = [
     ("raft.election_max_ms", "2000"),
 ];
 
+/// Set in a test that runs with the clock of its fixture.
+const HAS_FIXTURE_CLOCK: &str = "PI_TEST_HAS_FIXTURE_CLOCK";
+/// How long after a fixture was written its test begins, in seconds.
+const AGE_S: i64 = 600;
+
 /// The files of one release in `tests/e2e/fixtures`.
 pub struct Fixture {
     dir: PathBuf,
@@ -34,6 +39,32 @@ impl Fixture {
     pub fn of(version: &str) -> Self {
         let package = std::env::var_os("CARGO_MANIFEST_DIR").expect("cargo sets it");
         Self { dir: Path::new(&package).join("fixtures").join(version) }
+    }
+
+    /// Runs the calling test again, in a process whose clock is just after the fixture's time.
+    /// Returns `false` in that process. History and tokens would otherwise expire with the years.
+    pub fn reruns_at_its_time(&self) -> bool {
+        if std::env::var_os(HAS_FIXTURE_CLOCK).is_some() {
+            return false;
+        }
+
+        let written: i64 = fs::read_to_string(self.dir.join("time")).unwrap().trim().parse().unwrap();
+        let now = i64::try_from(SystemTime::UNIX_EPOCH.elapsed().unwrap().as_secs()).unwrap();
+        let dir = tempfile::tempdir().unwrap();
+        let shift = format!("-DSHIFT={}", written + AGE_S - now);
+        let library = compile(dir.path(), "clock", include_str!("clock.c"), &[shift]);
+
+        // The harness names each test's thread after the test.
+        let mut test = Command::new(std::env::current_exe().unwrap());
+        test.args(["--exact", std::thread::current().name().unwrap()]);
+        let output = test.env(HAS_FIXTURE_CLOCK, "1").env("LD_PRELOAD", library).output().unwrap();
+        let stdout = String::from_utf8_lossy(&output.stdout);
+        assert!(
+            stdout.contains("test result: ok. 1 passed"),
+            "{stdout}{}",
+            String::from_utf8_lossy(&output.stderr)
+        );
+        true
     }
 
     /// The backup of `us-central1`.
@@ -99,7 +130,8 @@ fn relocate(dir: &Path, base_port: u16) {
         None => String::new(),
     };
 
-    let library = compile_port_mapping(dir, old_base_port, base_port);
+    let ports = [format!("-DFROM={old_base_port}"), format!("-DTO={base_port}")];
+    let library = compile(dir, "ports", include_str!("ports.c"), &ports);
     for process in &mut processes {
         // The recorded process id may belong to any process of this machine.
         process.pid = None;
@@ -130,14 +162,14 @@ fn replace_in(file: &Path, old: &str, new: &str) {
     fs::write(file, text.replace(old, new)).unwrap();
 }
 
-/// Compiles `ports.c` and returns the library's path.
-fn compile_port_mapping(dir: &Path, from: u16, to: u16) -> PathBuf {
-    let source = dir.join("ports.c");
-    let library = dir.join("ports.so");
-    fs::write(&source, include_str!("ports.c")).unwrap();
+/// Compiles `code` into a library in `dir`, and returns its path.
+fn compile(dir: &Path, name: &str, code: &str, definitions: &[String]) -> PathBuf {
+    let source = dir.join(format!("{name}.c"));
+    let library = source.with_extension("so");
+    fs::write(&source, code).unwrap();
 
     let mut compiler = Command::new("cc");
-    compiler.args(["-shared", "-fPIC", &format!("-DFROM={from}"), &format!("-DTO={to}")]);
+    compiler.args(["-shared", "-fPIC"]).args(definitions);
     run(compiler.arg("-o").arg(&library).arg(&source));
     library
 }
@@ -146,8 +178,11 @@ fn compile_port_mapping(dir: &Path, from: u16, to: u16) -> PathBuf {
 fn write_wrapper(dir: &Path, role: Role, library: &Path) -> PathBuf {
     let wrapper = dir.join(role.program());
     let program = bin_dir().unwrap().join(role.program());
-    let script =
-        format!("#!/bin/sh\nLD_PRELOAD='{}' exec '{}' \"$@\"\n", library.display(), program.display());
+    let script = format!(
+        "#!/bin/sh\nLD_PRELOAD='{}':$LD_PRELOAD exec '{}' \"$@\"\n",
+        library.display(),
+        program.display()
+    );
 
     // A child process writes the script. If this process held it open while another test forks,
     // executing it would fail with ETXTBSY.
