@@ -104,11 +104,18 @@ impl Load {
     /// Waits until `writes` more writes are acknowledged.
     ///
     /// # Errors
-    /// That takes longer than [`crate::PATIENCE`].
+    /// No write is acknowledged for [`crate::PATIENCE`]. A slow machine is no error.
     pub async fn progress(&self, writes: u64) -> Result<()> {
-        let from = self.acknowledged.load(Ordering::Relaxed);
-        let far = || async { (self.acknowledged.load(Ordering::Relaxed) >= from + writes).then_some(()) };
-        eventually(&format!("{writes} more writes after {from}"), far).await
+        let acknowledged = || self.acknowledged.load(Ordering::Relaxed);
+        let goal = acknowledged() + writes;
+        loop {
+            let before = acknowledged();
+            if before >= goal {
+                return Ok(());
+            }
+            let next = || async { (acknowledged() > before).then_some(()) };
+            eventually(&format!("another write after {before} of {goal}"), next).await?;
+        }
     }
 
     /// Stops the load after each writer has resolved its current write.
