@@ -89,20 +89,23 @@ impl Node {
     }
 
     /// Sends a complete gRPC body over the next connection, and waits for the answer's head.
+    ///
+    /// The node cannot have seen the request before `on_connected` is called.
     pub(crate) fn send(
         &self,
         path: &PathAndQuery,
         headers: HeaderMap,
         body: &Bytes,
+        on_connected: impl FnOnce(),
     ) -> impl Future<Output = NodeAnswer> {
         let link = &self.links[self.turn.fetch_add(1, Ordering::Relaxed) % self.links.len()];
-        self.send_over(link, path, headers, body)
+        self.send_over(link, path, headers, body, on_connected)
     }
 
     /// Like [`Node::send`], but always over the same connection. A node counts its gateways by the
     /// connections that poll it.
     pub(crate) async fn poll(&self, path: &PathAndQuery, headers: HeaderMap, body: &Bytes) -> NodeAnswer {
-        self.send_over(&self.links[0], path, headers, body).await
+        self.send_over(&self.links[0], path, headers, body, || {}).await
     }
 
     /// Uses the [`Relay`] if possible. The slow paths are boxed to keep every request's future
@@ -113,12 +116,15 @@ impl Node {
         path: &PathAndQuery,
         headers: HeaderMap,
         body: &Bytes,
+        on_connected: impl FnOnce(),
     ) -> NodeAnswer {
         let open = link.open.lock().clone();
         let connection = match open {
             Some(connection) => connection,
             None => Box::pin(self.connect_once(link)).await.map_err(Failure::NotSent)?,
         };
+
+        on_connected();
         if let Some(answer) = connection.relay.send(path, &headers, body).await {
             return answer;
         }

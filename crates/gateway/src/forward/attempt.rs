@@ -1,5 +1,6 @@
 //! One attempt: sends a request to one node and classifies the beginning of its answer.
 
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use http::{HeaderMap, HeaderValue, Response, StatusCode};
@@ -36,7 +37,13 @@ pub(super) enum Attempt {
 
 /// Stops waiting for `node` when another node leads or the region is unreachable.
 pub(super) async fn attempt(call: &Call<'_>, node: &Node) -> Result<Attempt, Failure> {
-    let mut answering = std::pin::pin!(send(call, node));
+    // A request that is abandoned while it waits for a connection has changed nothing.
+    let is_sent = AtomicBool::new(false);
+    let abandon = |cause| {
+        if is_sent.load(Ordering::Relaxed) { Failure::Broken(cause) } else { Failure::NotSent(cause) }
+    };
+
+    let mut answering = std::pin::pin!(send(call, node, &is_sent));
     loop {
         match timeout_at(call.deadline.min(Instant::now() + CHECK_INTERVAL), &mut answering).await {
             Ok(result) => return result,
@@ -51,19 +58,16 @@ pub(super) async fn attempt(call: &Call<'_>, node: &Node) -> Result<Attempt, Fai
         // A node that hangs would otherwise use up the whole deadline. A redirect is not enough
         // evidence: without a majority, the nodes keep naming their last leader.
         if call.region.leader.is_other_than(node.id) {
-            return Err(Failure::Broken(format!(
-                "node {} lost leadership before it responded",
-                node.address
-            )));
+            return Err(abandon(format!("node {} lost leadership before it responded", node.address)));
         }
         if !call.region.reachable() {
-            return Err(Failure::Broken(call.region.unreachable_cause()));
+            return Err(abandon(call.region.unreachable_cause()));
         }
         call.region.leader.refresh.notify_one();
     }
 }
 
-async fn send(call: &Call<'_>, node: &Node) -> Result<Attempt, Failure> {
+async fn send(call: &Call<'_>, node: &Node, is_sent: &AtomicBool) -> Result<Attempt, Failure> {
     let mut headers = call.headers.clone();
     if let Some(deadline) = call.client_deadline
         && let Ok(remaining) = HeaderValue::try_from(pi_proto::timeout::format(deadline - Instant::now()))
@@ -71,7 +75,8 @@ async fn send(call: &Call<'_>, node: &Node) -> Result<Attempt, Failure> {
         headers.insert(GRPC_TIMEOUT, remaining);
     }
 
-    let (mut head, mut frames) = node.send(&call.path, headers, &call.body).await?.into_parts();
+    let on_connected = || is_sent.store(true, Ordering::Relaxed);
+    let (mut head, mut frames) = node.send(&call.path, headers, &call.body, on_connected).await?.into_parts();
     if head.status != StatusCode::OK {
         return Err(Failure::Broken(format!("{}: HTTP status {}", node.address, head.status)));
     }
