@@ -100,3 +100,39 @@ fn client(ca: Option<&[u8]>, is_local: bool) -> reqwest::Result<Client> {
     }
     builder.build()
 }
+
+#[cfg(test)]
+mod tests {
+    use tokio::io::AsyncReadExt as _;
+
+    use super::*;
+
+    const CHILD: &str = "PI_TEST_CHILD";
+    const EXPECTED: &[u8] = b"CONNECT issuer.test:443";
+
+    /// The fetch runs in a child process, because it reads the environment.
+    #[tokio::test]
+    async fn all_proxy_reaches_an_issuer() {
+        if std::env::var_os(CHILD).is_some() {
+            let url = "https://issuer.test/keys".parse().unwrap();
+            let get = Get { url, token: None, ca: None, timeout: Duration::from_secs(60), bytes_max: 1 };
+            return drop(get.send().await);
+        }
+
+        let proxy = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let mut child = tokio::process::Command::new(std::env::current_exe().unwrap());
+        child.arg("all_proxy_reaches_an_issuer").env_clear().env(CHILD, "1").kill_on_drop(true);
+        child.env("ALL_PROXY", format!("http://{}", proxy.local_addr().unwrap()));
+
+        let request = async {
+            let mut request = [0; EXPECTED.len()];
+            proxy.accept().await.unwrap().0.read_exact(&mut request).await.unwrap();
+            request
+        };
+        tokio::select! {
+            biased;
+            request = request => assert_eq!(request, EXPECTED),
+            ended = child.output() => panic!("the fetch did not use the proxy: {ended:?}"),
+        }
+    }
+}

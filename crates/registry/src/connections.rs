@@ -58,10 +58,10 @@ pub enum TokenServers {
 
 /// The HTTP clients that all sessions share.
 pub struct Connections {
-    /// Trusts the system's authorities and those in [`Settings::ca`].
-    client: Client,
-    /// A fallback that trusts only [`Settings::ca`], including listed server certificates.
-    listed: Option<Client>,
+    /// They follow [`Self::proxies`].
+    clients: Clients,
+    /// They use no proxy, and exist only if `ALL_PROXY` is in use.
+    direct: Option<Clients>,
     proxies: Rules,
     pub(crate) settings: Settings,
 }
@@ -69,7 +69,7 @@ pub struct Connections {
 impl Connections {
     /// Connects to nothing yet. Fails if the certificates cannot be read.
     pub fn new(settings: Settings) -> anyhow::Result<Self> {
-        Self::with_proxies(settings, Rules::new(|name| std::env::var(name).ok()))
+        Self::with_proxies(settings, Rules::with_all_proxy(|name| std::env::var(name).ok()))
     }
 
     fn with_proxies(settings: Settings, proxies: Rules) -> anyhow::Result<Self> {
@@ -79,13 +79,10 @@ impl Connections {
 
         // This fails harmlessly if the process already has a crypto provider.
         let _ = rustls::crypto::aws_lc_rs::default_provider().install_default();
-        let ca = settings.ca.as_deref();
-        let extra = ca.map(reqwest::Certificate::from_pem_bundle).transpose()?.unwrap_or_default();
-        let listed = (!extra.is_empty()).then_some(ca).flatten().map(certificate::listed).transpose()?;
-        let builder = || client(&settings, proxies.clone());
-        let listed = listed.map(|tls| builder().tls_backend_preconfigured(tls).build()).transpose()?;
-        let client = builder().tls_certs_merge(extra).build()?;
-        Ok(Self { client, listed, proxies, settings })
+        let clients = Clients::new(&settings, &proxies)?;
+        let direct =
+            proxies.uses_all_proxy().then(|| Clients::new(&settings, &Rules::default())).transpose()?;
+        Ok(Self { clients, direct, proxies, settings })
     }
 
     /// The proxy that a request to `url` goes through.
@@ -97,7 +94,43 @@ impl Connections {
         self.settings.insecure.iter().any(|listed| listed == server)
     }
 
+    /// Sends a request. `ALL_PROXY` may be meant for other hosts, and Docker ignores it, so a
+    /// server that its proxy does not reach is tried directly.
     pub(crate) async fn execute(&self, request: Request) -> reqwest::Result<Response> {
+        let is_optional = self.proxy(request.url()).is_some_and(Chosen::is_all_proxy);
+        let again = if is_optional { self.direct.as_ref().zip(request.try_clone()) } else { None };
+        match (self.clients.execute(request).await, again) {
+            // Retrying is safe, because the request was not sent. If no connection works, the
+            // error that names the proxy is the more useful one.
+            (Err(error), Some((direct, request))) if error.is_connect() => direct
+                .execute(request)
+                .await
+                .map_err(|second| if second.is_connect() { error } else { second }),
+            (sent, _) => sent,
+        }
+    }
+}
+
+/// The clients for one set of proxy rules.
+struct Clients {
+    /// Trusts the system's authorities and those in [`Settings::ca`].
+    client: Client,
+    /// A fallback that trusts only [`Settings::ca`], including listed server certificates.
+    listed: Option<Client>,
+}
+
+impl Clients {
+    fn new(settings: &Settings, proxies: &Rules) -> anyhow::Result<Self> {
+        let ca = settings.ca.as_deref();
+        let extra = ca.map(reqwest::Certificate::from_pem_bundle).transpose()?.unwrap_or_default();
+        let listed = (!extra.is_empty()).then_some(ca).flatten().map(certificate::listed).transpose()?;
+
+        let builder = || client(settings, proxies.clone());
+        let listed = listed.map(|tls| builder().tls_backend_preconfigured(tls).build()).transpose()?;
+        Ok(Self { client: builder().tls_certs_merge(extra).build()?, listed })
+    }
+
+    async fn execute(&self, request: Request) -> reqwest::Result<Response> {
         let again = self.listed.as_ref().zip(request.try_clone());
         match (self.client.execute(request).await, again) {
             // Retrying is safe, because the handshake failed before the request was sent.
@@ -211,7 +244,7 @@ pub(crate) mod tests {
     }
 
     fn behind(variable: &str, proxy: &str) -> Connections {
-        let proxies = Rules::new(|name| (name == variable).then(|| proxy.to_owned()));
+        let proxies = Rules::with_all_proxy(|name| (name == variable).then(|| proxy.to_owned()));
         Connections::with_proxies(settings(), proxies).unwrap()
     }
 
@@ -221,7 +254,7 @@ pub(crate) mod tests {
     #[tokio::test]
     async fn loopback_bypasses_the_proxy() {
         let ((proxy, proxied), (registry, direct)) = (server(200), server(200));
-        let client = behind("http_proxy", &format!("bob:hunter%2F2@{proxy}")).client;
+        let client = behind("http_proxy", &format!("bob:hunter%2F2@{proxy}")).clients.client;
         client.get(format!("http://{registry}/direct")).send().await.unwrap();
         let direct = direct.join().unwrap();
         assert!(direct.starts_with("get /direct ") && !direct.contains(LOGIN), "{direct}");
@@ -230,6 +263,39 @@ pub(crate) mod tests {
         client.get("http://registry.test/proxied").send().await.unwrap();
         let proxied = proxied.join().unwrap();
         assert!(proxied.starts_with("get http://registry.test/proxied ") && proxied.contains(LOGIN));
+    }
+
+    fn get(url: &str) -> Request {
+        Request::new(reqwest::Method::GET, url.parse().unwrap())
+    }
+
+    #[tokio::test]
+    async fn all_proxy_reaches_a_registry() {
+        let (proxy, proxied) = server(200);
+        let response = behind("ALL_PROXY", &proxy).execute(get("http://registry.test/v2/")).await.unwrap();
+
+        assert_eq!(response.status(), 200);
+        assert!(proxied.join().unwrap().starts_with("get http://registry.test/v2/ "));
+    }
+
+    #[tokio::test]
+    async fn a_registry_that_all_proxy_does_not_reach_is_tried_directly() {
+        let (registry, direct) = server(200);
+        // A socket that does not listen refuses connections.
+        let socket = tokio::net::TcpSocket::new_v4().unwrap();
+        socket.bind("127.0.0.1:0".parse().unwrap()).unwrap();
+        let closed = socket.local_addr().unwrap().to_string();
+        let url = "http://registry.test/v2/";
+
+        let mut connections = behind("ALL_PROXY", &closed);
+        let resolving =
+            client(&settings(), Rules::default()).resolve("registry.test", registry.parse().unwrap());
+        connections.direct.as_mut().unwrap().client = resolving.build().unwrap();
+        assert_eq!(connections.execute(get(url)).await.unwrap().status(), 200);
+        assert!(direct.join().unwrap().starts_with("get /v2/ "));
+
+        // A proxy that is named for the scheme is never bypassed.
+        assert!(behind("HTTP_PROXY", &closed).direct.is_none());
     }
 
     #[tokio::test]

@@ -3,7 +3,8 @@
 //! Docker, containerd, Skopeo and kubectl are written in Go, so an environment that works for them
 //! must work here. The callers read the environment and open the connections.
 //!
-//! - `HTTPS_PROXY` is for `https`, and `HTTP_PROXY` for `http`. `ALL_PROXY` is not read.
+//! - `HTTPS_PROXY` is for `https`, and `HTTP_PROXY` for `http`.
+//! - Go does not read `ALL_PROXY`. Only [`Rules::with_all_proxy`] does.
 //! - A variable in capitals counts first, unless it is empty.
 //! - `localhost` and loopback addresses never use a proxy, nor do the entries of `NO_PROXY`.
 //!
@@ -139,6 +140,15 @@ pub struct Chosen {
     pub variable: &'static str,
 }
 
+impl Chosen {
+    /// Whether the variable is `ALL_PROXY`, which is often set for other programs.
+    pub fn is_all_proxy(&self) -> bool {
+        ALL_PROXY.contains(&self.variable)
+    }
+}
+
+const ALL_PROXY: [&str; 2] = ["ALL_PROXY", "all_proxy"];
+
 /// The proxy variables of an environment. The default uses no proxy.
 #[derive(Clone, Debug, Default)]
 pub struct Rules {
@@ -151,25 +161,44 @@ pub struct Rules {
 impl Rules {
     /// Reads the variables through `variable`, which returns the value of a name.
     pub fn new(variable: impl Fn(&str) -> Option<String>) -> Self {
-        let find = |names: [&'static str; 2]| {
-            names.into_iter().find_map(|name| Some((name, variable(name).filter(|value| !value.is_empty())?)))
-        };
-        let mut ignored = Vec::new();
-        let mut choose = |names| {
-            let (name, value) = find(names)?;
-            let proxy = Zeroizing::new(value).parse().map_err(|error| ignored.push((name, error))).ok()?;
-            Some(Chosen { proxy, variable: name })
-        };
-        let https = choose(["HTTPS_PROXY", "https_proxy"]);
-        let http = choose(["HTTP_PROXY", "http_proxy"]);
+        let mut rules = Self::default();
+        rules.https = rules.read(&variable, ["HTTPS_PROXY", "https_proxy"]);
+        rules.http = rules.read(&variable, ["HTTP_PROXY", "http_proxy"]);
 
         // In a CGI program, the header `Proxy` of a request becomes the variable `HTTP_PROXY`.
-        let is_cgi = variable("REQUEST_METHOD").is_some_and(|method| !method.is_empty());
-        let http = http.filter(|_| !is_cgi);
+        if variable("REQUEST_METHOD").is_some_and(|method| !method.is_empty()) {
+            rules.http = None;
+        }
 
-        let list = find(["NO_PROXY", "no_proxy"]).map(|(_, list)| list).unwrap_or_default();
-        let direct = list.split(',').filter_map(Exception::parse).collect();
-        Self { https, http, direct, ignored }
+        let list = first_set(&variable, ["NO_PROXY", "no_proxy"]).map(|(_, list)| list).unwrap_or_default();
+        rules.direct = list.split(',').filter_map(Exception::parse).collect();
+        rules
+    }
+
+    /// Like [`Rules::new`], but a scheme without a proxy of its own gets that of `ALL_PROXY`,
+    /// unless that is a SOCKS proxy.
+    pub fn with_all_proxy(variable: impl Fn(&str) -> Option<String>) -> Self {
+        let mut rules = Self::new(&variable);
+        let all = rules.read(&variable, ALL_PROXY).filter(|all| all.proxy.protocol != Protocol::Socks5);
+        rules.https = rules.https.or_else(|| all.clone());
+        rules.http = rules.http.or(all);
+        rules
+    }
+
+    /// Whether some requests go through the proxy of `ALL_PROXY`.
+    pub fn uses_all_proxy(&self) -> bool {
+        self.https.iter().chain(&self.http).any(Chosen::is_all_proxy)
+    }
+
+    /// The proxy that one of `names` sets. An invalid value is recorded as ignored.
+    fn read(
+        &mut self,
+        variable: impl Fn(&str) -> Option<String>,
+        names: [&'static str; 2],
+    ) -> Option<Chosen> {
+        let (name, value) = first_set(variable, names)?;
+        let proxy = Zeroizing::new(value).parse().map_err(|error| self.ignored.push((name, error))).ok()?;
+        Some(Chosen { proxy, variable: name })
     }
 
     /// The variables that are ignored because their values are invalid. Callers warn about them.
@@ -193,6 +222,14 @@ impl Rules {
         let is_listed = self.direct.iter().any(|entry| entry.covers(&host, ip, port));
         (!is_loopback && !is_listed).then_some(chosen)
     }
+}
+
+/// The name and value of the first of these variables that is not empty.
+fn first_set(
+    variable: impl Fn(&str) -> Option<String>,
+    names: [&'static str; 2],
+) -> Option<(&'static str, String)> {
+    names.into_iter().find_map(|name| Some((name, variable(name).filter(|value| !value.is_empty())?)))
 }
 
 /// An entry of `NO_PROXY`.
@@ -264,8 +301,12 @@ fn split_port(text: &str) -> (&str, Option<&str>) {
 mod tests {
     use super::*;
 
+    fn value_of(variables: &[(&str, &str)], name: &str) -> Option<String> {
+        variables.iter().find(|it| it.0 == name).map(|it| it.1.to_owned())
+    }
+
     fn rules(variables: &[(&str, &str)]) -> Rules {
-        Rules::new(|name| variables.iter().find(|it| it.0 == name).map(|it| it.1.to_owned()))
+        Rules::new(|name| value_of(variables, name))
     }
 
     #[test]
@@ -323,6 +364,23 @@ mod tests {
         ];
         for (variables, scheme, expected) in cases {
             let variable = rules(variables).choose(scheme, "r.test", None).map(|chosen| chosen.variable);
+            assert_eq!(variable, expected, "{variables:?} {scheme}");
+        }
+    }
+
+    #[test]
+    fn all_proxy_serves_the_schemes_that_have_no_proxy_of_their_own() {
+        let cases: [(&[(&str, &str)], _, _); 6] = [
+            (&[("ALL_PROXY", "a")], "https", Some("ALL_PROXY")),
+            (&[("all_proxy", "a")], "http", Some("all_proxy")),
+            (&[("ALL_PROXY", "a"), ("https_proxy", "b")], "https", Some("https_proxy")),
+            (&[("ALL_PROXY", "a"), ("https_proxy", "b")], "http", Some("ALL_PROXY")),
+            (&[("ALL_PROXY", "a"), ("NO_PROXY", "r.test")], "https", None),
+            (&[("ALL_PROXY", "socks5://a")], "https", None),
+        ];
+        for (variables, scheme, expected) in cases {
+            let rules = Rules::with_all_proxy(|name| value_of(variables, name));
+            let variable = rules.choose(scheme, "r.test", None).map(|chosen| chosen.variable);
             assert_eq!(variable, expected, "{variables:?} {scheme}");
         }
     }
