@@ -44,6 +44,13 @@ pub enum Error {
          replace the node with `pi cluster replace-node` (/usr/share/doc/pi-secrets/operating/scaling.md)"
     )]
     LostSynced { path: PathBuf, offset: u64 },
+    /// The log's files must be rewritten, and the disk lacks the space.
+    #[error(
+        "{path}: the node must rewrite its Raft log before it starts. That needs {needed_mib} MiB of free \
+         disk space, but only {free_mib} MiB are free. Free up disk space and restart the node. No data was \
+         lost (/usr/share/doc/pi-secrets/operating/bad-days.md)"
+    )]
+    NoSpaceToRewrite { path: PathBuf, needed_mib: u64, free_mib: u64 },
     #[error(transparent)]
     Refused(#[from] Refused),
     /// An earlier write failed, so nothing more is written.
@@ -140,7 +147,7 @@ impl Error {
 
 impl From<Error> for io::Error {
     fn from(error: Error) -> io::Error {
-        use io::ErrorKind::{InvalidData, InvalidInput, Other, ResourceBusy};
+        use io::ErrorKind::{InvalidData, InvalidInput, Other, ResourceBusy, StorageFull};
         let kind = match &error {
             Error::File { source, .. } => source.kind(),
             Error::Rocks { source, .. } => match source.kind() {
@@ -149,6 +156,7 @@ impl From<Error> for io::Error {
             },
             Error::Corrupt { .. } | Error::BelowHighWater { .. } | Error::LostSynced { .. } => InvalidData,
             Error::Poisoned => Other,
+            Error::NoSpaceToRewrite { .. } => StorageFull,
             Error::Locked { .. } => ResourceBusy,
             // A refused call, or the wrong directory.
             _ => InvalidInput,

@@ -80,6 +80,7 @@ impl Log {
             return Err(high_water.below(Mark { vote, last }));
         }
 
+        super::compaction::start(&database, first)?;
         high_water.set_log_end(last);
         let writer = Writer { chain, vote, high_water, cleaner: Cleaner::default(), scratch: Vec::new() };
         let bounds = Bounds { purged, first, last };

@@ -4,6 +4,7 @@
 //! `OVERVIEW.md` lists each call's writes and the effect of a crash during it.
 
 mod cleaner;
+mod compaction;
 mod database;
 mod log;
 mod open;

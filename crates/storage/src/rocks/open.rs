@@ -3,7 +3,7 @@
 //! Format writes `FORMATTING`, the database, the high-water file and the marker, and then removes
 //! `FORMATTING`. Open locks the directory, checks the marker, releases the reserve, reads the
 //! high-water file and repairs the write-ahead logs ([`super::wal`]). Then it opens the database,
-//! checks its store id, removes a crash's leftovers and verifies the log.
+//! checks its store id, removes a crash's leftovers, verifies the log and starts its compactions.
 
 use std::fs::{self, File};
 use std::path::Path;

@@ -172,6 +172,8 @@ fn set_state_layout(table: &mut BlockBasedOptions) {
 /// Moves each flushed file directly to the last level, where `cleaner.rs` can delete it. Only a
 /// purge or a truncation makes files overlap: the records that a purge keeps are rewritten once.
 fn keep_files_in_key_order(mut family: rocksdb::Options) -> Result<rocksdb::Options, Error> {
+    // `compaction.rs` enables them after it has checked the disk's free space.
+    family.set_disable_auto_compactions(true);
     family.set_compaction_style(DBCompactionStyle::Level);
     family.set_level_zero_file_num_compaction_trigger(1);
     family.set_level_zero_slowdown_writes_trigger(64);

@@ -1,7 +1,7 @@
 //! Purged log records must free their disk space, although a snapshot pins them.
 
 use std::ops::Range;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use pi_raft::store::Store;
 use rocksdb::DB;
@@ -145,7 +145,7 @@ fn a_cleaned_log_survives_universal_compaction() {
 
     let mut options = rocksdb::Options::default();
     options.set_compaction_style(rocksdb::DBCompactionStyle::Universal);
-    let db = open_database(&dir, options);
+    let db = open_database(dir.path(), options);
     db.compact_range_cf(&db.cf_handle("log").unwrap(), None::<&[u8]>, None::<&[u8]>);
     drop(db);
 
@@ -153,8 +153,8 @@ fn a_cleaned_log_survives_universal_compaction() {
 }
 
 /// Opens the directory's database without a store, with `options` for all column families.
-fn open_database(dir: &Dir, mut options: rocksdb::Options) -> DB {
-    let path = dir.path().join("db");
+pub(super) fn open_database(dir: &Path, mut options: rocksdb::Options) -> DB {
+    let path = dir.join("db");
     options.set_compression_type(rocksdb::DBCompressionType::None);
     let families = DB::list_cf(&options, &path).unwrap().into_iter().map(|name| (name, options.clone()));
     DB::open_cf_with_opts(&options, &path, families).unwrap()
@@ -168,7 +168,7 @@ fn move_new_log_file_to_level_5(dir: &Dir) {
     // With so small a first level, RocksDB compacts level 0 into level 5.
     options.set_max_bytes_for_level_base(100 * RECORD_BYTES);
     options.set_level_zero_file_num_compaction_trigger(1);
-    let db = open_database(dir, options);
+    let db = open_database(dir.path(), options);
     db.set_options_cf(&db.cf_handle("log").unwrap(), &[("disable_auto_compactions", "false")]).unwrap();
     db.wait_for_compact(&rocksdb::WaitForCompactOptions::default()).unwrap();
 

@@ -7,9 +7,12 @@ use std::process::Command;
 use pi_raft::store::Store;
 use rustix::fs::{FallocateFlags, fallocate};
 
+use super::cleaning::open_database;
 use super::fixture::{expect, marker};
-use crate::conformance::append;
+use crate::conformance::{append, commit, puts, read, record_of};
+use crate::error::Error;
 use crate::files::free_bytes;
+use crate::position::log_id;
 use crate::rocks::{Options, RocksStore};
 
 const MIB: u64 = 1 << 20;
@@ -31,11 +34,12 @@ impl Disk {
         self.0.path()
     }
 
-    /// Uses up all free space.
-    fn fill(&self) {
+    /// Uses up all space but `bytes`.
+    fn leave_free(&self, bytes: u64) {
+        // Creating the file frees what an earlier call took.
         let filler = File::create(self.path().join("filler")).unwrap();
-        fallocate(&filler, FallocateFlags::empty(), 0, free_bytes(self.path()).unwrap()).unwrap();
-        assert_eq!(free_bytes(self.path()).unwrap(), 0);
+        fallocate(&filler, FallocateFlags::empty(), 0, free_bytes(self.path()).unwrap() - bytes).unwrap();
+        assert_eq!(free_bytes(self.path()).unwrap(), bytes);
     }
 }
 
@@ -64,7 +68,7 @@ fn the_reserve_lets_a_store_open_on_a_full_disk_without_data_loss() {
     let taken = before - free_bytes(disk.path()).unwrap();
     assert_eq!((taken, reserved()), (32 * MIB, 32 * MIB), "a reserve that cannot grow stays as it is");
     append(&store, 1, 0..=999);
-    disk.fill();
+    disk.leave_free(0);
     append(&store, 1, 1_000..=1_099);
     drop(store);
 
@@ -75,10 +79,48 @@ fn the_reserve_lets_a_store_open_on_a_full_disk_without_data_loss() {
     drop(store);
 
     // Without a reserve, the open reports the full disk, and succeeds once there is space.
-    std::fs::remove_file(disk.path().join("filler")).unwrap();
-    disk.fill();
+    disk.leave_free(0);
     let refused = open().err().expect("there is no room to open").to_string();
     assert!(refused.contains("the disk is full. Free up disk space"), "{refused}");
     std::fs::remove_file(disk.path().join("filler")).unwrap();
     assert_eq!(open().unwrap().log_bounds().unwrap().last.map(|last| last.index), Some(1_099));
+}
+
+#[test]
+fn a_log_of_an_earlier_release_is_rewritten_only_if_the_space_suffices() {
+    let Some(disk) = Disk::of(128) else {
+        pi_test_report::skip("mounting a small disk needs root");
+        return;
+    };
+    RocksStore::format(disk.path(), &marker()).unwrap();
+    let open = || RocksStore::open(disk.path(), &expect(), Options::default());
+
+    // The log keeps 30 of its 40 MiB.
+    let store = open().unwrap();
+    let records: Vec<_> = (0..640).map(|index| record_of(1, index, 64 << 10)).collect();
+    store.append(&records).unwrap();
+    store.settle();
+    commit(&store, 639, &puts(&["a"], "1"));
+    store.purge(log_id(1, 159)).unwrap();
+    drop(store);
+
+    // 0.1.0 and 0.2.0 leave the purge in a newer file, which overlaps those with the records.
+    let mut universal = rocksdb::Options::default();
+    universal.set_compaction_style(rocksdb::DBCompactionStyle::Universal);
+    universal.set_disable_auto_compactions(true);
+    drop(open_database(disk.path(), universal));
+
+    disk.leave_free(10 * MIB);
+    let Err(Error::NoSpaceToRewrite { needed_mib, free_mib, .. }) = open() else {
+        panic!("the store must refuse to open");
+    };
+    assert!((30..=36).contains(&needed_mib) && free_mib <= 10, "{needed_mib} needed, {free_mib} free");
+
+    // The named space suffices, even if the node takes all that is left right after the open.
+    disk.leave_free((needed_mib + 10 - free_mib) * MIB);
+    let store = open().unwrap();
+    disk.leave_free(8 * MIB);
+    append(&store, 1, 640..=640);
+    store.settle();
+    assert_eq!(read(&store, 160, 641), (160..641).map(|index| (1, index)).collect::<Vec<_>>());
 }
