@@ -2,6 +2,7 @@
 
 mod common;
 mod group;
+mod membership;
 mod no_lease_reads;
 mod old_answers;
 mod suite;

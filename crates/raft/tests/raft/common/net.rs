@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::Future;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use openraft::errors::{RPCError, ReplicationClosed, StreamingError, Unreachable};
 use openraft::network::{RPCOption, RaftNetworkFactory, RaftNetworkV2};
@@ -21,6 +22,8 @@ type OpenraftSnapshot = openraft::type_config::alias::SnapshotOf<TypeConfig, Sna
 pub struct Router {
     groups: Mutex<BTreeMap<NodeId, Group>>,
     cut: Mutex<BTreeSet<(NodeId, NodeId)>>,
+    /// Requests with log entries are dropped while this is set. Votes and heartbeats pass.
+    pub drops_entries: AtomicBool,
 }
 
 impl Router {
@@ -105,6 +108,9 @@ impl RaftNetworkV2<TypeConfig> for Link {
         rpc: AppendEntriesRequest<TypeConfig>,
         option: RPCOption,
     ) -> Result<AppendEntriesResponse<TypeConfig>, RPCError<TypeConfig>> {
+        if !rpc.entries.is_empty() && self.router.drops_entries.load(Ordering::SeqCst) {
+            return Err(Unreachable::from_string("entries are dropped").into());
+        }
         self.call(&option, |group| async move { group.append_entries(rpc).await }).await
     }
 
