@@ -45,7 +45,10 @@ pub fn client(programs: &Path, usr: &Path) -> Result<()> {
         copy(&format!("deploy/systemd/{unit}"), &usr.join(UNITS).join(unit))?;
     }
     copy("LICENSE", &usr.join("share/doc/pi/copyright"))?;
-    documents(usr, &["README.md", "CHANGELOG.md", "CONTRIBUTING.md", "LICENSE", "docs", "proto/pi"])?;
+    documents(
+        usr,
+        &["README.md", "CHANGELOG.md", "CONTRIBUTING.md", "SECURITY.md", "LICENSE", "docs", "proto/pi"],
+    )?;
     documents(usr, &["deploy/README.md", "deploy/kubernetes"])
 }
 
