@@ -398,6 +398,31 @@ fn paths_in_documents_exist() {
     report("paths", wrong);
 }
 
+/// A test is quoted by its name, after its crate and file or alone. A goldenscript counts too.
+#[test]
+fn tests_that_guard_a_rule_exist() {
+    let code: String = sources().into_iter().map(|(_, text)| text).collect();
+    let exists = |name: &str| {
+        code.contains(&format!("fn {name}(")) || root().join("crates/state/tests/scripts").join(name).exists()
+    };
+
+    let mut wrong = Vec::new();
+    for path in ["docs/internals/safeguards.md", "docs/security.md"] {
+        let page = read(path);
+        let spans = rows(&page)
+            .filter_map(|cells| cells.last().copied())
+            .flat_map(|it| it.split('`').skip(1).step_by(2));
+        let names = spans.filter_map(|span| span.rsplit(": ").next());
+        let is_test = |name: &&str| {
+            name.split('_').count() > 3
+                && name.chars().all(|c| c.is_ascii_lowercase() || c.is_ascii_digit() || c == '_')
+        };
+        wrong
+            .extend(names.filter(is_test).filter(|name| !exists(name)).map(|name| format!("{path}: {name}")));
+    }
+    report("these tests do not exist", wrong);
+}
+
 #[test]
 fn messages_name_documents_that_an_installed_machine_has() {
     let mut wrong = Vec::new();
