@@ -5,6 +5,8 @@ resources:
   - common.yaml
   - region.yaml
   - gateway.yaml
+configurations:
+  - rename.yaml
 # Set the registry that holds the images from ../image/build.sh.
 images:
   - name: pi-secrets

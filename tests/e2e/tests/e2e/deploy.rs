@@ -71,4 +71,12 @@ async fn neither_deleting_nor_pruning_the_manifests_deletes_the_namespace_with_t
 
     succeeds(&["delete", "-k", &manifests]).await;
     assert_eq!(kube.get("/api/v1/namespaces/pi").await.unwrap().unwrap()["status"]["phase"], "Active");
+
+    // An overlay that renames the namespace protects the new one.
+    let overlay = tempfile::tempdir().unwrap();
+    std::os::unix::fs::symlink(&manifests, overlay.path().join("base")).unwrap();
+    std::fs::write(overlay.path().join("kustomization.yaml"), "namespace: renamed\nresources: [base]\n")
+        .unwrap();
+    let rendered = kube.kubectl(&["kustomize", overlay.path().to_str().unwrap()]).await.unwrap();
+    assert!(rendered.out.contains("kubernetes.io/metadata.name: renamed"), "{rendered:?}");
 }
