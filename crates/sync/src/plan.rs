@@ -47,7 +47,8 @@ const SELECTORS_MAX: usize = 8;
 /// Where kubectl keeps a whole object, including its payload.
 const LAST_APPLIED: &str = "kubectl.kubernetes.io/last-applied-configuration";
 
-/// The labels and annotations by which kubectl, Helm, Argo CD and Flux claim an object.
+/// The labels and annotations by which kubectl, Helm, Argo CD and Flux claim an object. A secret
+/// that was imported into Pi may have them. No copy gets them, or that tool could prune it.
 const CLAIMS: [&str; 10] = [
     LAST_APPLIED,
     "applyset.kubernetes.io/part-of",
@@ -245,7 +246,8 @@ impl Plan<'_> {
         let revealing = found.revealing.iter().map(String::as_str);
 
         // The apply would add the annotations of the secret in Pi again.
-        let is_from_pi = |key: &str| key != LAST_APPLIED && original.metadata.annotations.contains_key(key);
+        let is_from_pi =
+            |key: &str| !CLAIMS.contains(&key) && original.metadata.annotations.contains_key(key);
         let keys = revealing.chain(claims.clone()).filter(|key| !is_from_pi(key));
         let annotations: BTreeMap<&str, Value> = keys.map(|key| (key, Value::Null)).collect();
         if annotations.is_empty() {
@@ -262,13 +264,17 @@ impl Plan<'_> {
 
     fn labels(&self, original: &Original) -> Map {
         let own = self.own_labels().map(|(key, value)| (key.to_owned(), value.to_owned()));
-        original.metadata.labels.clone().into_iter().chain(own).collect()
+        let mut all: Map = original.metadata.labels.clone().into_iter().chain(own).collect();
+        all.retain(|key, _| !CLAIMS.contains(&key.as_str()));
+        all
     }
 
     fn annotations(&self, original: &Original, found: Option<&Found>) -> Map {
         let secret = &original.metadata;
         let mut all: Map = secret.annotations.clone().into_iter().collect();
-        all.retain(|key, _| ![RESTORES, SELECTORS, LAST_APPLIED].contains(&key.as_str()));
+        all.retain(|key, _| {
+            ![RESTORES, SELECTORS].contains(&key.as_str()) && !CLAIMS.contains(&key.as_str())
+        });
         all.insert(UID.to_owned(), secret.uid.clone());
         all.insert(GENERATION.to_owned(), secret.generation.to_string());
         all.insert(REVISION.to_owned(), secret.revision.to_string());

@@ -320,6 +320,23 @@ fn an_adopted_secret_loses_its_old_password_and_its_former_owner() {
 }
 
 #[test]
+fn the_claims_that_an_imported_secret_has_reach_no_copy() {
+    let region = first();
+    let mut imported = original(region.plan(), "a", "password");
+    for key in ["app.kubernetes.io/instance", "argocd.argoproj.io/tracking-id", "team"] {
+        imported.metadata.labels.insert(key.to_owned(), "web".to_owned());
+        imported.metadata.annotations.insert(key.to_owned(), "web".to_owned());
+    }
+
+    let copy = region.plan().copy(&imported, None);
+    for kind in ["labels", "annotations"] {
+        let from_pi =
+            copy["metadata"][kind].as_object().unwrap().keys().filter(|key| !key.starts_with("secrets.pi/"));
+        assert_eq!(Vec::from_iter(from_pi), ["team"]);
+    }
+}
+
+#[test]
 fn a_copy_loses_only_the_annotations_that_have_a_password() {
     let region = first();
     let with_applied = |applied: Value| {
