@@ -16,6 +16,9 @@ const PROBE_AFTER: Duration = Duration::from_secs(30);
 const PROBE_EVERY: Duration = Duration::from_secs(10);
 const PROBES: u32 = 3;
 
+/// How long a request waits for the proxy of `ALL_PROXY` before it also tries a direct connection.
+const PROXY_HEAD_START: Duration = Duration::from_secs(1);
+
 /// A program's connection and trust settings.
 #[derive(Clone, Debug)]
 pub struct Settings {
@@ -94,20 +97,35 @@ impl Connections {
         self.settings.insecure.iter().any(|listed| listed == server)
     }
 
-    /// Sends a request. `ALL_PROXY` may be meant for other hosts, and Docker ignores it, so a
-    /// server that its proxy does not reach is tried directly.
+    /// Sends a request. `ALL_PROXY` may be meant for other hosts, and Docker ignores it. If its proxy
+    /// fails or is slow, the server is therefore tried directly too.
     pub(crate) async fn execute(&self, request: Request) -> reqwest::Result<Response> {
         let is_optional = self.proxy(request.url()).is_some_and(Chosen::is_all_proxy);
-        let again = if is_optional { self.direct.as_ref().zip(request.try_clone()) } else { None };
-        match (self.clients.execute(request).await, again) {
-            // Retrying is safe, because the request was not sent. If no connection works, the
-            // error that names the proxy is the more useful one.
-            (Err(error), Some((direct, request))) if error.is_connect() => direct
-                .execute(request)
-                .await
-                .map_err(|second| if second.is_connect() { error } else { second }),
-            (sent, _) => sent,
+        let (Some(direct), true) = (&self.direct, is_optional) else {
+            return self.clients.execute(request).await;
+        };
+
+        // Every request is a read or asks for a token, so sending it twice is harmless.
+        let directly = async |copy: Option<Request>, delay| {
+            tokio::time::sleep(delay).await;
+            direct.execute(copy?).await.ok()
+        };
+        let (beside, afterwards) = (request.try_clone(), request.try_clone());
+        let is_plain = request.url().scheme() == "http";
+        let proxied = tokio::select! {
+            proxied = self.clients.execute(request) => proxied,
+            Some(response) = directly(beside, PROXY_HEAD_START) => return Ok(response),
+        };
+
+        // For plain HTTP, a proxy reports its failure as the response.
+        let has_failed = match &proxied {
+            Ok(response) => is_plain && matches!(response.status().as_u16(), 403 | 407 | 502..=504),
+            Err(error) => error.is_connect(),
+        };
+        if has_failed && let Some(response) = directly(afterwards, Duration::ZERO).await {
+            return Ok(response);
         }
+        proxied
     }
 }
 
@@ -280,22 +298,26 @@ pub(crate) mod tests {
 
     #[tokio::test]
     async fn a_registry_that_all_proxy_does_not_reach_is_tried_directly() {
-        let (registry, direct) = server(200);
-        // A socket that does not listen refuses connections.
-        let socket = tokio::net::TcpSocket::new_v4().unwrap();
-        socket.bind("127.0.0.1:0".parse().unwrap()).unwrap();
-        let closed = socket.local_addr().unwrap().to_string();
-        let url = "http://registry.test/v2/";
+        // A socket that does not listen refuses connections, and one that only listens never answers.
+        let refusing = tokio::net::TcpSocket::new_v4().unwrap();
+        refusing.bind("127.0.0.1:0".parse().unwrap()).unwrap();
+        let silent = TcpListener::bind("127.0.0.1:0").unwrap();
+        let [refusing_at, silent_at] =
+            [refusing.local_addr(), silent.local_addr()].map(|it| it.unwrap().to_string());
 
-        let mut connections = behind("ALL_PROXY", &closed);
-        let resolving =
-            client(&settings(), Rules::default()).resolve("registry.test", registry.parse().unwrap());
-        connections.direct.as_mut().unwrap().client = resolving.build().unwrap();
-        assert_eq!(connections.execute(get(url)).await.unwrap().status(), 200);
-        assert!(direct.join().unwrap().starts_with("get /v2/ "));
+        for proxy in [refusing_at, silent_at, server(502).0] {
+            let (registry, direct) = server(200);
+            let mut connections = behind("ALL_PROXY", &proxy);
+            let resolving =
+                client(&settings(), Rules::default()).resolve("registry.test", registry.parse().unwrap());
+            connections.direct.as_mut().unwrap().client = resolving.build().unwrap();
 
-        // A proxy that is named for the scheme is never bypassed.
-        assert!(behind("HTTP_PROXY", &closed).direct.is_none());
+            assert_eq!(connections.execute(get("http://registry.test/v2/")).await.unwrap().status(), 200);
+            assert!(direct.join().unwrap().starts_with("get /v2/ "));
+
+            // A proxy that is named for the scheme is never bypassed.
+            assert!(behind("HTTP_PROXY", &proxy).direct.is_none());
+        }
     }
 
     #[tokio::test]
