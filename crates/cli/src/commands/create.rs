@@ -4,7 +4,7 @@ use pi_client::secrets::{CreateRequest, CreateResponse};
 use pi_client::{Client, reason};
 use pi_types::limits::PAYLOAD_BYTES_MAX;
 use pi_types::terminal::shell_word;
-use pi_types::{DEFAULT_SERVER, PAYLOAD_KEY, RegionName, SECRET_TYPE};
+use pi_types::{PAYLOAD_KEY, RegionName, SECRET_TYPE};
 
 use super::input;
 use super::precheck::Precheck;
@@ -89,7 +89,8 @@ fn same_credential(args: &CredentialArgs, host: &Host) -> String {
         return options.join(" ");
     }
 
-    options.push(option("docker-server", server.unwrap_or(DEFAULT_SERVER)));
+    // Without a server, the user may have forgotten it. Docker Hub would replace the stored logins.
+    options.push(option("docker-server", server.unwrap_or("SERVER")));
     options.extend(args.docker_username.as_deref().map(|user| option("docker-username", user)));
     if let Some(file) = &args.docker_password_file {
         options.push(option("docker-password-file", &file.to_string_lossy()));

@@ -293,8 +293,8 @@ fn explain(
         }
         (403, None, Some(repository)) => {
             format!(
-                "{status}: the credential is not allowed to pull {repository}. Grant pull access in the \
-                 registry's settings"
+                "{status}: the credential is not allowed to pull {repository}. Check its username and \
+                 password, or grant pull access in the registry's settings"
             )
         }
         (401 | 403, None, _) => format!(

@@ -1,8 +1,8 @@
 //! `pi cluster history`: shows or sets whether regions keep earlier payloads. Before it turns
 //! history off, it shows what that erases.
 
-use pi_client::Client;
 use pi_client::admin::{GetHistoryRequest, GetHistoryResponse, HistoryCount, SetHistoryRequest};
+use pi_client::{Client, reason};
 use pi_types::RegionName;
 
 use crate::args::{ClusterHistoryArgs, HistorySetting};
@@ -11,6 +11,10 @@ use crate::failure::{Failure, Result};
 use crate::fanout::labelled;
 use crate::host::Host;
 use crate::session::{Completion, Session};
+
+/// A region that refuses the caller, or is too old to have a history, erases nothing.
+const ALSO_REFUSE_THE_CHANGE: [&str; 3] =
+    [reason::UNAUTHENTICATED, reason::PERMISSION_DENIED, reason::UNKNOWN_METHOD];
 
 /// What is erased in a region that reports no count.
 const UNCOUNTED: &str = "the previous revisions of all tenants' secrets (the region did not count them)";
@@ -51,9 +55,8 @@ async fn announce(args: &ClusterHistoryArgs, session: &Session, host: &mut Host)
         let count = match answer {
             Ok(GetHistoryResponse { enabled: false, .. }) => return Ok(()),
             Ok(history) => history.count,
-            Err(failure) if failure.retryable() => None,
-            // The region refuses this caller or has no history, so it also refuses the change.
-            Err(_) => return Ok(()),
+            Err(failure) if ALSO_REFUSE_THE_CHANGE.iter().any(|reason| failure.is(reason)) => return Ok(()),
+            Err(_) => None,
         };
         host.warn(&format!("turning history off in {region} permanently erases {}", erased(count)));
         affected.push(region.to_string());
