@@ -2,6 +2,7 @@
 //! for a missing password, and encodes credentials exactly as kubectl does.
 
 mod accept;
+mod doubts;
 
 use pi_types::docker_config::{Credential, IDENTITY_TOKEN_USER, LIST_SEPARATORS, Logins};
 use pi_types::terminal::escaped;
@@ -15,6 +16,7 @@ use crate::failure::{Failure, Result};
 use crate::host::{Host, SECRET_INPUT_BYTES_MAX, read_file};
 
 pub use accept::{Accepted, accept, refusal};
+pub use doubts::{doubts, looks_wrong};
 
 const NO_CREDENTIAL: &str = "no credential specified. Use one of these:\n  \
      --docker-server and --docker-username (prompts for the password)\n  \
@@ -87,12 +89,13 @@ pub async fn prepare(args: &CredentialArgs, host: &mut Host) -> Result<Accepted>
     Ok(Accepted { left_out, ..accepted })
 }
 
-/// Validates the payload as a region would, and prints a note if it had to be shortened.
+/// Validates the payload as a region would, and reports if it had to be shortened or looks wrong.
 fn finish(bytes: &[u8], place: &str, advice: &str, host: &mut Host) -> Result<Accepted> {
     let accepted = accept(bytes, "").map_err(|invalid| Failure::local(refusal(place, &invalid) + advice))?;
     if let Some(shortened) = &accepted.shortened {
         host.note(&format!("note: {place} {shortened}"));
     }
+    doubts(&accepted.payload).iter().for_each(|doubt| host.warn(doubt));
     Ok(accepted)
 }
 
@@ -164,7 +167,9 @@ fn empty_password(args: &CredentialArgs) -> String {
         "--docker-password is empty. To read the password from standard input, use --docker-password-stdin"
             .to_owned()
     } else if args.docker_password_stdin {
-        "--docker-password-stdin: the password on standard input is empty".to_owned()
+        "--docker-password-stdin: the password on standard input is empty. Check the variable or command \
+         that supplies it"
+            .to_owned()
     } else if let Some(path) = &args.docker_password_file {
         format!("--docker-password-file: {} is empty", path.display())
     } else {
@@ -190,6 +195,12 @@ fn read_password(
         return read(&path.display().to_string(), &read_file(path, SECRET_INPUT_BYTES_MAX)?);
     }
     let (place, password) = if let Some(password) = &args.docker_password {
+        if password.expose() == "-" {
+            return Err(Failure::usage(
+                "--docker-password takes the password itself, not \"-\". To read it from standard input, \
+                 use --docker-password-stdin",
+            ));
+        }
         host.warn(
             "--docker-password is visible in the process list and your shell history. Omit it to be \
              prompted, or use --docker-password-stdin",

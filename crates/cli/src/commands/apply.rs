@@ -7,18 +7,20 @@ use std::path::PathBuf;
 use pi_client::reason;
 use pi_client::secrets::UpdateRequest;
 use pi_types::RegionName;
+use pi_types::docker_config::same_registry;
 use pi_types::terminal::shell_word;
 
 use super::batch::{Batch, Usage};
 use super::precheck::{NewPayload, Precheck};
 use super::print::{self, Done};
 use super::update::{removed_keys, replacement};
-use super::{create, input, pod};
+use super::{create, history, input, pod, slips};
 use crate::args::{ChangeOptions, DryRun, GlobalArgs, VerifyArgs};
+use crate::credential;
 use crate::failure::{Failure, Result};
 use crate::host::Host;
 use crate::manifest::{self, Content, Document, Header, NewSecret};
-use crate::object::{self, Id};
+use crate::object::{self, Id, Kind};
 use crate::session::{Session, Source};
 
 /// Maximum attempts to apply a secret that another client concurrently creates and deletes.
@@ -80,7 +82,11 @@ pub async fn run(
     let objects =
         documents.iter().map(|document| Ok((locate(&document.header, &session, global)?, document)));
     let objects = objects.collect::<Result<Vec<_>>>()?;
+    slips::check_empty_options(global, &session, false, host)?;
     warn_of_copies(&documents, &session, global, host);
+    if verb == Verb::Apply {
+        warn_of_duplicates(&objects, host);
+    }
 
     let batch = Batch::new(dry_run);
     let change = async |region: &RegionName, (id, Document { header, content, .. }): &(Id, &Document)| {
@@ -119,6 +125,22 @@ fn new_payloads(documents: &[Document]) -> Vec<NewPayload<'_>> {
         Content::Pod(_) => None,
     });
     payloads.collect()
+}
+
+/// Warns of each object that an earlier document also defines. As in kubectl, both are applied.
+fn warn_of_duplicates(objects: &[(Id, &Document)], host: &mut Host) {
+    let mut places = BTreeMap::new();
+    for (id, Document { header, .. }) in objects {
+        if let Some(earlier) = places.insert(id, &header.place).filter(|it| **it != header.place) {
+            let Id { kind, namespace, name } = id;
+            let effect = if *kind == Kind::Secret { ", so the second replaces the first" } else { "" };
+            host.warn(&format!(
+                "{earlier} and {} both define {kind} \"{name}\" in namespace {namespace}{effect}. Rename or \
+                 remove one of them, and apply the files again",
+                header.place
+            ));
+        }
+    }
 }
 
 /// Warns once for each other region that the documents were exported from. Scripts copy objects
@@ -226,11 +248,22 @@ async fn update(
     let labels = secret.labels.as_ref().map(|labels| labels.as_map());
     let annotations = secret.annotations.as_ref().map(|annotations| annotations.as_map());
     let mut warnings = Vec::new();
+    let mut removes_login = false;
 
     // Unlike in Kubernetes, the manifest also replaces labels that other clients set, so warn.
     if labels.or(annotations).is_some()
         && let Ok(old) = session.get_secret(region, id, false).await
     {
+        let summary = secret.payload.summary();
+        let is_kept = |old: &str| summary.registries().iter().any(|new| same_registry(old, new));
+        for registry in old.registries.iter().filter(|old| !is_kept(old)) {
+            removes_login = true;
+            warnings.push(format!(
+                "{}: the credential for {registry} was removed, because it is not in the manifest",
+                id.name
+            ));
+        }
+
         for (kind, old, new) in [("label", old.labels, labels), ("annotation", old.annotations, annotations)]
         {
             let warning =
@@ -250,7 +283,10 @@ async fn update(
     let updated = session.update(region, id, request).await?;
     warnings.extend(new_warnings(id, updated.warnings));
     let verb = if updated.changed { "configured" } else { "unchanged" };
-    Ok(Done { warnings, ..Done::of_secret(updated.secret, verb, dry_run)? })
+    let is_doubtful = removes_login || credential::looks_wrong(&secret.payload);
+    let note =
+        (is_doubtful && updated.changed && dry_run == DryRun::None).then(|| history::undo_note(region, id));
+    Ok(Done { warnings, note, ..Done::of_secret(updated.secret, verb, dry_run)? })
 }
 
 /// A region's warnings, except those about the payload's fields: [`manifest::read`] has already

@@ -40,6 +40,7 @@ pub async fn run(args: &SecretCreateArgs, command: &str, global: &GlobalArgs, ho
 
     // Open the session first, so that configuration errors come before the password prompt.
     let session = Session::open(global, host).await?;
+    super::slips::check_empty_options(global, &session, false, host)?;
     let payload = credential::prepare(&args.credential, host).await?.payload;
     precheck.one(&payload, host).await?;
     let annotations = annotations.map(|given| input::without_credentials(given, &payload, host));
@@ -53,7 +54,15 @@ pub async fn run(args: &SecretCreateArgs, command: &str, global: &GlobalArgs, ho
             "To replace its data: `pi secret update {name} {options} -n {namespace} -r {region}`. To keep its \
              other registries, add --merge"
         );
-        let created = create(&session, region, &secret, args.dry_run).await;
+        let mut created = create(&session, region, &secret, args.dry_run).await;
+        if let Ok(done) = &mut created
+            && args.dry_run == DryRun::None
+            && credential::looks_wrong(&secret.payload)
+        {
+            done.note = Some(format!(
+                "to correct the credential: `pi secret update {name} {options} -n {namespace} -r {region}`"
+            ));
+        }
         vec![created.map_err(|failure| if_exists(failure, region, &id, &advice))]
     };
     print::changes(&session, args.output, host, work).await

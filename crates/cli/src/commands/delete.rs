@@ -8,7 +8,7 @@ use pi_types::RegionName;
 
 use super::input::{self, Names};
 use super::print::{self, Done};
-use super::{apply, history};
+use super::{apply, history, slips};
 use crate::args::{DeleteOptions, DryRun, GlobalArgs};
 use crate::failure::{Failure, Result};
 use crate::host::Host;
@@ -34,6 +34,7 @@ pub async fn run(kinds: &[Names], options: &DeleteOptions, global: &GlobalArgs, 
     }?;
 
     let session = Session::open(global, host).await?;
+    slips::check_empty_options(global, &session, options.purge, host)?;
     if selects {
         return delete_selected(kinds, options, &session, host).await;
     }
@@ -41,6 +42,7 @@ pub async fn run(kinds: &[Names], options: &DeleteOptions, global: &GlobalArgs, 
     let ids = Vec::from_iter(
         kinds.iter().flat_map(|group| group.names.iter().map(|name| session.id(group.kind, name))),
     );
+    slips::check_no_region_is_a_name(&ids, global, &session).await?;
     print::changes(&session, options.output, host, async |region| {
         delete_all(&session, region, &ids, options).await
     })
@@ -61,6 +63,7 @@ pub async fn files(
     }
     let headers = manifest::read_headers(files, host)?;
     let session = Session::open(global, host).await?;
+    slips::check_empty_options(global, &session, options.purge, host)?;
     let targets = session.targets.join(",");
     let locate = |header: &Header| match apply::other_region(header, &session, global, host) {
         Some(own) => Err(Failure::usage(format!(

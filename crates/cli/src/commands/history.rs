@@ -11,8 +11,8 @@ use pi_client::{Client, reason};
 use pi_types::RegionName;
 use serde_json::{Value, json};
 
-use super::input;
 use super::print::{self, Done};
+use super::{input, slips};
 use crate::args::{DryRun, GlobalArgs, SecretHistoryArgs, SecretRollbackArgs};
 use crate::failure::{Failure, Result};
 use crate::host::Host;
@@ -21,10 +21,28 @@ use crate::output::{Table, timestamp};
 use crate::session::{Completion, Session, required};
 
 /// The note after an update with `--purge`.
-pub const PURGED: &str = "the secret's history was erased, but backups still contain the old data. \
+const PURGED: &str = "the secret's history was erased, but backups still contain the old data. \
      If a password has leaked, revoke it at the registry";
 
 const UNKNOWN: &str = "<unknown>";
+
+/// Says what an update with `--purge` has erased, and what it has left.
+pub fn purge_note(session: &Session, region: &RegionName, has_new_payload: bool) -> String {
+    let mut note = PURGED.to_owned();
+    if !has_new_payload {
+        note += ". The current password was kept, and standard input was not read. To replace the password, \
+                 add --docker-password-stdin";
+    }
+    if !session.targets.named {
+        note += &format!(". Only region {region} was changed. To include the others, use --all-regions");
+    }
+    note
+}
+
+/// The note after a change of the payload that the user may not have meant.
+pub fn undo_note(region: &RegionName, Id { namespace, name, .. }: &Id) -> String {
+    format!("to restore the previous credentials: `pi secret rollback {name} -n {namespace} -r {region}`")
+}
 
 /// Prints the versions of a secret in each region, oldest first.
 pub async fn list(args: &SecretHistoryArgs, global: &GlobalArgs, host: &mut Host) -> Result {
@@ -112,6 +130,7 @@ pub async fn roll_back(args: &SecretRollbackArgs, global: &GlobalArgs, host: &mu
 
     // After an update that missed a region, a rollback there would undo a good password.
     session.targets.only("each region has its own secret history. Specify one region with -r REGION")?;
+    slips::check_empty_options(global, session, false, host)?;
     let now_ms = host.now_ms();
 
     let roll_back = async |region: &RegionName| -> Result<Done> {
@@ -141,7 +160,21 @@ pub async fn roll_back(args: &SecretRollbackArgs, global: &GlobalArgs, host: &mu
         let warning = expired_ms.map(|expiry_ms| {
             format!("the rollback restored a registry credential that expired at {}", timestamp(expiry_ms))
         });
-        Ok(Done { warnings: Vec::from_iter(warning), ..Done::of_secret(answer.secret, &verb, DryRun::None)? })
+
+        // Without a revision, users expect a general undo that goes further back each time.
+        let note = (args.to_revision == 0 && answer.changed && !answer.restored).then(|| {
+            format!(
+                "the credentials changed, but not the labels or annotations. A second rollback undoes this \
+                 one. To go further back, pass --to-revision with a revision from `pi secret history {name} \
+                 -n {} -r {region}`",
+                session.namespace()
+            )
+        });
+        Ok(Done {
+            warnings: Vec::from_iter(warning),
+            note,
+            ..Done::of_secret(answer.secret, &verb, DryRun::None)?
+        })
     };
 
     print::changes(session, args.output, host, async |region| vec![roll_back(region).await]).await

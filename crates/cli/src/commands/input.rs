@@ -89,7 +89,9 @@ fn kind(word: &str) -> Result<Kind> {
 /// Requires exactly one name, with kubectl's error message.
 pub fn only_name<'a>(names: &'a [String], command: &str) -> Result<&'a str> {
     let [name] = names else {
-        let help = format!("See `{command} -h` for help and examples");
+        let hint =
+            if names.is_empty() { "" } else { "Separate values by commas, not spaces, as in -r A,B. " };
+        let help = format!("{hint}See `{command} -h` for help and examples");
         return Err(Failure::usage(format!("exactly one NAME is required, got {}\n{help}", names.len())));
     };
     Ok(name)

@@ -21,6 +21,7 @@ mod print;
 mod read;
 mod readers;
 mod region;
+mod slips;
 pub mod sync;
 mod update;
 mod verify;

@@ -88,7 +88,8 @@ impl Precheck {
         {
             return Err(Failure::local(format!(
                 "--verify-image: none of the new credentials matches repository {repository}. Nothing was \
-                 stored"
+                 stored. Name an image in the credential's registry, or correct the credential's address \
+                 (--docker-server)"
             )));
         }
 

@@ -18,7 +18,7 @@ use pi_types::{Annotations, Invalid, Labels, Payload, RegionName};
 
 use super::precheck::Precheck;
 use super::print::{self, Done};
-use super::{history, input};
+use super::{history, input, slips};
 use crate::args::{DryRun, GlobalArgs, SecretUpdateArgs};
 use crate::credential::{self, refusal};
 use crate::docker_login::LeftOut;
@@ -88,6 +88,7 @@ pub async fn run(args: &SecretUpdateArgs, global: &GlobalArgs, host: &mut Host) 
     credential::check_one_server(&args.credential)?;
     let precheck = Precheck::new(&args.verify, global)?;
     let session = &Session::open(global, host).await?;
+    slips::check_empty_options(global, session, args.purge, host)?;
     let id = session.id(Kind::Secret, name.as_str());
 
     // Options that the user omitted are taken from the stored login.
@@ -123,6 +124,10 @@ pub async fn run(args: &SecretUpdateArgs, global: &GlobalArgs, host: &mut Host) 
         update.payload = Some((payload, logins));
     }
 
+    if args.purge {
+        update.check_purge().await?;
+    }
+
     let work = async |region: &RegionName| vec![retry_on_conflict(|| update.attempt(region)).await];
     print::changes(session, args.output, host, work).await
 }
@@ -138,7 +143,12 @@ impl Update<'_> {
         self.check_left_out(region, &old).await?;
         let mut warnings = self.removal_warnings(&old);
         let untested = self.untested(&old);
+        let is_doubtful = self.payload.as_ref().is_some_and(|(payload, new)| {
+            credential::looks_wrong(payload)
+                || (!self.merges() && old.logins.dropped_by(new).next().is_some())
+        });
         let request = self.request(old)?;
+        let is_undoable = !self.args.purge && !request.validate_only;
         let is_purged = self.args.purge && !request.validate_only;
         let updated = if self.args.purge {
             history::update_and_purge(self.session, region, &self.id, request).await?
@@ -146,11 +156,65 @@ impl Update<'_> {
             self.session.update(region, &self.id, request).await?
         };
 
-        let purged = is_purged.then(|| history::PURGED.to_owned());
-        let note = untested.into_iter().chain(purged).reduce(|first, second| format!("{first}; {second}"));
+        let purged = is_purged.then(|| history::purge_note(self.session, region, self.payload.is_some()));
+        let undo =
+            (is_doubtful && is_undoable && updated.changed).then(|| history::undo_note(region, &self.id));
+        let note = untested
+            .into_iter()
+            .chain(purged)
+            .chain(undo)
+            .reduce(|first, second| format!("{first}; {second}"));
         warnings.extend(updated.warnings);
         let verb = if updated.changed { "updated" } else { "unchanged" };
         Ok(Done { warnings, note, ..Done::of_secret(updated.secret, verb, self.args.dry_run)? })
+    }
+
+    /// Refuses a purge that would make a likely slip final, before any region is changed.
+    async fn check_purge(&self) -> Result {
+        const INSIST: &str = "If the update is right, run it without --purge. Then run an update with only \
+                              --purge";
+        let Some((payload, new)) = &self.payload else { return Ok(()) };
+        if credential::looks_wrong(payload) {
+            return Err(Failure::usage(format!(
+                "the new credential looks wrong (a placeholder, or extra characters or white space), and \
+                 --purge would erase the previous one. Nothing was changed. {INSIST}"
+            )));
+        }
+        if self.merges() {
+            return Ok(());
+        }
+
+        let regions = &self.session.targets.regions;
+        let stored = futures::future::join_all(regions.iter().map(|region| self.registries(region))).await;
+        for (region, stored) in regions.iter().zip(stored) {
+            match stored {
+                Ok(mut lost) => {
+                    lost.retain(|registry| new.find(registry).is_none());
+                    if !lost.is_empty() {
+                        return Err(Failure::usage(format!(
+                            "--purge would erase the credential for {} in region {region}, because the update \
+                             has none for it. Nothing was changed. Check the registry's address, or add \
+                             --merge to keep the credential. {INSIST}",
+                            lost.join(", ")
+                        )));
+                    }
+                }
+                // The region's attempt fails with this error, so that nothing is purged unchecked.
+                Err(failure) => drop(self.prefetched.borrow_mut().insert(region.clone(), Err(failure))),
+            }
+        }
+        Ok(())
+    }
+
+    /// The secret's registries. Empty if the caller may read neither metadata nor payload.
+    async fn registries(&self, region: &RegionName) -> Result<Vec<String>> {
+        match self.session.get_secret(region, &self.id, false).await {
+            Err(failure) if failure.is(reason::PERMISSION_DENIED) => {
+                let old = self.access_if_allowed(region).await?;
+                Ok(old.map(|old| old.logins.iter().map(|login| login.shown()).collect()).unwrap_or_default())
+            }
+            secret => Ok(secret?.registries),
+        }
     }
 
     /// Names the logins that a merge keeps, because `--verify` tests only the new ones.

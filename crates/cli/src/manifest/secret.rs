@@ -12,7 +12,7 @@ use super::{
     Content, Document, Kind, LAST_APPLIED, NewSecret, optional_string, read_header, required_string,
     string_or_null,
 };
-use crate::credential::{Accepted, accept};
+use crate::credential::{Accepted, accept, doubts};
 
 /// Fields of `metadata` that servers and controllers write. They are not part of the desired state.
 const METADATA_IGNORED: [&str; 14] = [
@@ -51,10 +51,14 @@ pub(super) fn read(document: &Node, place: &str) -> Result<Document, Invalid> {
             }
             other => {
                 let known = ["apiVersion", "metadata", "type", "data", "stringData", "immutable"];
-                return Err(Invalid::new(
-                    other,
-                    format!("unknown field of Secret{}", case_hint(other, &known)),
-                ));
+                let hint = match other {
+                    "name" | "namespace" | "labels" | "annotations" => {
+                        ": indent it under metadata".to_owned()
+                    }
+                    PAYLOAD_KEY => ": indent it under data or stringData".to_owned(),
+                    _ => case_hint(other, &known),
+                };
+                return Err(Invalid::new(other, format!("unknown field of Secret{hint}")));
             }
         }
     }
@@ -70,7 +74,7 @@ pub(super) fn read(document: &Node, place: &str) -> Result<Document, Invalid> {
         })
         .transpose()?;
     let annotations = string_map(metadata, "annotations", "metadata.annotations")?;
-    let (field, accepted) = read_payload(document)?;
+    let (field, accepted) = read_payload(document, &header.name)?;
 
     // Copies of the object are dropped first, because they may exceed the limit of annotations.
     let annotations = annotations
@@ -86,6 +90,7 @@ pub(super) fn read(document: &Node, place: &str) -> Result<Document, Invalid> {
         })
         .transpose()?;
     warnings.extend(accepted.warnings);
+    warnings.extend(doubts(&accepted.payload));
     warnings.extend(accepted.shortened.map(|shortened| format!("{field} {shortened}")));
     let secret = NewSecret { name: header.name.clone(), labels, annotations, payload: accepted.payload };
     Ok(Document { header, content: Content::Secret(secret), warnings })
@@ -115,6 +120,10 @@ fn check_metadata_fields(metadata: &Node) -> Result<(), Invalid> {
                     "this field is not supported. Use metadata.name",
                 ));
             }
+            "type" | "data" | "stringData" => {
+                let reason = "not supported here: remove its indentation, so that it is not under metadata";
+                return Err(Invalid::new(format!("metadata.{field}"), reason));
+            }
             other => {
                 let hint = match case_hint(other, &["name", "namespace", "labels", "annotations"]) {
                     hint if hint.is_empty() => ": remove the field".to_owned(),
@@ -135,7 +144,7 @@ fn case_hint(field: &str, known: &[&str]) -> String {
 
 /// Returns the payload's field path and the payload. As in Kubernetes, `stringData` overrides
 /// `data`.
-fn read_payload(document: &Node) -> Result<(String, Accepted), Invalid> {
+fn read_payload(document: &Node, name: &str) -> Result<(String, Accepted), Invalid> {
     let mut bytes: Option<(String, Zeroizing<Vec<u8>>)> = None;
     for section in ["data", "stringData"] {
         let Some(entries) = optional_object(document, section, section)? else { continue };
@@ -153,7 +162,10 @@ fn read_payload(document: &Node) -> Result<(String, Accepted), Invalid> {
     }
 
     let Some((field, bytes)) = bytes else {
-        let reason = "Required value (`pi get -o yaml` includes it only with --reveal)";
+        let reason = format!(
+            "Required value (`pi get -o yaml` includes it only with --reveal). If the secret was deleted, \
+             restore it in its namespace and region: `pi secret rollback {name}`"
+        );
         return Err(Invalid::new(format!("data[{PAYLOAD_KEY}]"), reason));
     };
 

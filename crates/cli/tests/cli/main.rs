@@ -15,6 +15,7 @@ mod members;
 mod offline;
 mod operator;
 mod service;
+mod slips;
 mod terminal;
 mod text;
 mod version;

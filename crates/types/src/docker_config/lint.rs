@@ -86,7 +86,8 @@ fn credential_warnings(entry: &RawEntry) -> Vec<String> {
     if entry.contradicts_auth && warnings.is_empty() {
         warnings.push(format!(
             "{path}: \"username\" and \"password\" do not match the \"auth\" field. Only \"auth\" is used. \
-             Check whether the username contains a ':'"
+             If you changed the password, remove \"auth\" and store the credential again. A username must not \
+             contain ':'"
         ));
     }
     if entry.username.is_empty() {
@@ -118,7 +119,8 @@ fn typo(text: &str) -> Option<&'static str> {
     if text.contains(char::is_control) {
         return Some("contains a control character");
     }
-    (text.trim() != text).then_some("begins or ends with whitespace")
+    (text.trim() != text)
+        .then_some("begins or ends with whitespace. If that is a mistake, remove the whitespace")
 }
 
 /// Explains why an entry's address matches no image, and how to correct it.

@@ -23,7 +23,9 @@ async fn a_wrong_password_and_a_delete_are_undone_unless_they_are_purged() {
     assert_eq!((rows[1][2], rows[2][2], rows[2][5]), ("replaced", "current", "r.example"));
 
     assert!(run(&pi, "secret rollback db --all-regions", 2).await.contains("Specify one region"));
-    assert_eq!(secret("rollback db", 0).await, format!("secret/db rolled back to revision {first}\n"));
+    let undone = secret("rollback db", 0).await;
+    assert!(undone.contains(&format!("secret/db rolled back to revision {first}\n")), "{undone}");
+    assert!(undone.contains("A second rollback undoes this one"), "{undone}");
     secret("delete db", 0).await;
     assert!(secret("rollback db", 0).await.starts_with("secret/db restored from revision "));
     assert_eq!(secret("get db --reveal -o kubernetes", 0).await, good);

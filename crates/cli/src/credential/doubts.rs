@@ -1,0 +1,76 @@
+//! Recognizes new passwords that are probably something else, such as a template's placeholder.
+//! Any text can be a password, so these are warnings. They never quote the password.
+
+use pi_types::Payload;
+use pi_types::docker_config::Keyring;
+
+/// How templates and shells enclose a name.
+const ENCLOSURES: [(&str, &str); 4] = [("${", "}"), ("$(", ")"), ("{{", "}}"), ("<", ">")];
+
+/// What programs print for a missing or hidden value, and what examples contain.
+const STAND_INS: [&str; 9] =
+    ["-", "null", "nil", "none", "undefined", "redacted", "[redacted]", "changeme", "todo"];
+
+/// A warning for each username and password of the payload that is unlikely to be meant.
+pub fn doubts(payload: &Payload) -> Vec<String> {
+    let Ok(keyring) = Keyring::parse([payload.expose()]) else { return Vec::new() };
+    let mut doubts = Vec::new();
+    for entry in keyring.entries() {
+        let registry = entry.shown_registry().unwrap_or_else(|| "a registry".to_owned());
+        // Some registries ignore the username, and Docker calls that of a token `<token>`.
+        if is_variable(entry.username()) && entry.username() != super::IDENTITY_TOKEN_USER {
+            doubts.push(format!("the username for {registry} {VARIABLE}"));
+        }
+        doubts.extend(doubt(entry.password()).map(|why| format!("the password for {registry} {why}")));
+    }
+
+    doubts.dedup();
+    doubts
+}
+
+/// Whether there are [`doubts`], or a password has white space around it, of which regions warn.
+pub fn looks_wrong(payload: &Payload) -> bool {
+    let is_padded = |text: &str| text.trim() != text && !text.trim().contains('\n');
+    let has_padding = |keyring: Keyring| keyring.entries().any(|entry| is_padded(entry.password()));
+    !doubts(payload).is_empty() || Keyring::parse([payload.expose()]).is_ok_and(has_padding)
+}
+
+const VARIABLE: &str = "looks like an unexpanded variable or a placeholder. Substitute its value first";
+
+fn doubt(password: &str) -> Option<&'static str> {
+    let text = password.trim();
+    let is_mask = text.len() > 2 && text.bytes().all(|byte| byte == b'*');
+    let is_quoted = ['"', '\'']
+        .into_iter()
+        .any(|quote| text.strip_prefix(quote).is_some_and(|rest| rest.ends_with(quote)));
+    let is_assignment = text.split_once('=').is_some_and(|(name, _)| {
+        let name = name.trim_start_matches("export ");
+        is_upper_case_name(name) && ["PASSWORD", "TOKEN", "SECRET"].iter().any(|word| name.ends_with(word))
+    });
+
+    if is_variable(text) {
+        Some(VARIABLE)
+    } else if is_mask || STAND_INS.iter().any(|word| word.eq_ignore_ascii_case(text)) {
+        Some("looks like a placeholder for a missing value. Check the file or command that supplied it")
+    } else if text.contains('\n') && !(text.starts_with('{') && text.ends_with('}')) {
+        Some("has several lines and is not a JSON key. Pass only the line with the password")
+    } else if is_quoted {
+        Some("includes the quotes around it. Remove them, for example with `jq -r`")
+    } else if is_assignment {
+        Some("looks like a NAME=VALUE line. Pass only the value")
+    } else {
+        None
+    }
+}
+
+/// Whether the whole text is a reference such as `$NAME`, `%NAME%`, `${name}` or `{{ name }}`.
+fn is_variable(text: &str) -> bool {
+    let inside = |(open, close): (&str, &str)| text.strip_prefix(open)?.strip_suffix(close);
+    let bare = text.strip_prefix("$env:").or_else(|| text.strip_prefix('$')).or_else(|| inside(("%", "%")));
+    ENCLOSURES.into_iter().any(|ends| inside(ends).is_some()) || bare.is_some_and(is_upper_case_name)
+}
+
+fn is_upper_case_name(text: &str) -> bool {
+    text.starts_with(|first: char| first.is_ascii_uppercase())
+        && text.bytes().all(|byte| matches!(byte, b'A'..=b'Z' | b'0'..=b'9' | b'_'))
+}

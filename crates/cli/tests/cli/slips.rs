@@ -1,0 +1,92 @@
+//! Valid commands that the user probably did not mean get a warning. They are refused if their harm
+//! would be final.
+
+use crate::fake::Fake;
+use crate::home::{Home, Ran, home_of};
+
+const LOGIN: &str = "--docker-server=r.io --docker-username=bob --docker-password-stdin";
+const UNDO: &str = "`pi secret rollback db -n default -r us-central1`";
+
+fn run(home: &Home, line: &str, stdin: &str) -> Ran {
+    home.pi_stdin(&line.split(' ').collect::<Vec<_>>(), stdin)
+}
+
+/// A tenant with the secret `db`.
+fn home() -> Home {
+    let home = home_of(&Fake::start(&["eu-west1", "us-central1"], &[]));
+    assert_eq!(run(&home, &format!("secret create db {LOGIN}"), "good").err, "");
+    home
+}
+
+fn manifest(password: &str) -> String {
+    format!(
+        "apiVersion: v1\nkind: Secret\ntype: kubernetes.io/dockerconfigjson\nmetadata: {{name: db}}\n\
+         stringData: {{.dockerconfigjson: '{{\"auths\": {{\"r.io\": {{\"username\": \"bob\", \"password\": \
+         \"{password}\"}}}}}}'}}\n"
+    )
+}
+
+#[test]
+fn an_unlikely_password_gets_a_warning_and_the_way_back() {
+    let home = home();
+    let update = |password| run(&home, &format!("secret update db {LOGIN}"), password);
+    for odd in
+        ["$PW", "${pw}", "${{ secrets.PW }}", "{{ .pw }}", "<pw>", "%PW%", "null", "a\nb", "\"a\"", "TOKEN=a"]
+    {
+        let ran = update(odd);
+        ran.prints("secret/db updated\n");
+        assert!(ran.err.contains("Warning: the password for r.io ") && ran.err.contains(UNDO), "{ran:?}");
+    }
+    for real in ["$ecret1", "$2y$10$abc", "a<b>", "QUJD==", "{\n \"type\": \"key\"\n}"] {
+        assert_eq!(update(real).err, "", "{real}");
+    }
+
+    let applied = run(&home, "apply -f -", &manifest("${PW}"));
+    assert!(applied.err.contains("unexpanded variable") && applied.err.contains(UNDO), "{applied:?}");
+    let created = run(&home, &format!("secret create new {LOGIN}"), "a\nb");
+    assert!(created.err.contains(&format!("`pi secret update new {LOGIN} -n default")), "{created:?}");
+    run(&home, "secret update db --docker-server=r.io --docker-password -", "pw")
+        .fails(2, "use --docker-password-stdin");
+}
+
+#[test]
+fn a_purge_makes_no_slip_final() {
+    let home = home();
+    let typo = format!("secret update db {}", LOGIN.replace("r.io", "t.io"));
+    run(&home, &format!("{typo} --purge"), "pw").fails(2, "would erase the credential for r.io");
+    run(&home, &format!("secret update db {LOGIN} --purge"), "$PW").fails(2, "without --purge");
+    for line in ["delete db --purge --namespace=", "update db --purge --context="] {
+        run(&home, &format!("secret {line}"), "").fails(2, "is empty, so --purge would erase");
+    }
+    run(&home, "secret delete db --purge --region=", "").fails(2, "no region specified");
+    assert!(run(&home, "secret get db --reveal", "").out.contains("good"));
+
+    assert!(run(&home, &typo, "pw").err.contains(UNDO));
+    let deleted = run(&home, "secret delete db --namespace=", "");
+    assert!(deleted.prints("secret \"db\" deleted\n").err.contains("namespace default"), "{deleted:?}");
+}
+
+#[test]
+fn a_region_is_not_taken_for_a_name_unless_a_secret_has_it() {
+    let home = home();
+    let delete = || run(&home, "secret delete db -r us-central1 eu-west1", "");
+    delete().fails(2, "-r us-central1,eu-west1");
+    run(&home, &format!("secret create eu-west1 {LOGIN}"), "pw");
+    delete().prints("secret \"db\" deleted\nsecret \"eu-west1\" deleted\n");
+}
+
+#[test]
+fn slips_in_manifests_are_explained() {
+    let home = home();
+    let twice = run(&home, "apply -f -", &format!("{}---\n{}", manifest("a"), manifest("b")));
+    assert!(twice.err.contains("document 1 and standard input: document 2 both define"), "{twice:?}");
+    assert_eq!(run(&home, "apply -f -", &manifest("c")).err, "");
+
+    let moved = manifest("c").replace("r.io", "t.io").replace("name: db", "name: db, labels: {a: b}");
+    let moved = run(&home, "apply -f -", &moved);
+    assert!(moved.err.contains("credential for r.io was removed") && moved.err.contains(UNDO), "{moved:?}");
+
+    run(&home, "apply -f -", &(manifest("a") + "namespace: x\n")).fails(1, "indent it under metadata");
+    let export = run(&home, "secret get db -o yaml", "").out;
+    run(&home, "apply -f -", &export).fails(1, "`pi secret rollback db`");
+}
