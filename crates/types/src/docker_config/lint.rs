@@ -86,8 +86,8 @@ fn credential_warnings(entry: &RawEntry) -> Vec<String> {
     if entry.contradicts_auth && warnings.is_empty() {
         warnings.push(format!(
             "{path}: \"username\" and \"password\" do not match the \"auth\" field. Only \"auth\" is used. \
-             If you changed the password, remove \"auth\" and store the credential again. A username must not \
-             contain ':'"
+             If you changed the password, remove \"auth\" and store the credential again. A username must \
+             not contain ':'"
         ));
     }
     if entry.username.is_empty() {
