@@ -8,10 +8,10 @@ use std::path::{Path, PathBuf};
 
 use pi_auth::AccessKeyId;
 pub use pi_client::ConfigFile;
-use pi_client::KeyFile;
 pub use pi_client::config::Config;
 use pi_client::config::is_key_file;
 use pi_client::settings::{Options, Settings, Side};
+use pi_client::{Hidden, KeyFile};
 use pi_runtime::files;
 use pi_types::terminal::shell_word;
 
@@ -108,8 +108,8 @@ pub(crate) fn load_key_file(path: &Path, host: &mut Host) -> Result<KeyFile> {
     Ok(file)
 }
 
-/// Atomically replaces the configuration with a file of mode 0600. Warns of each secret key that
-/// this removes, because the file may have held its only copy.
+/// Atomically replaces the configuration with a file of mode 0600. Each secret key that this
+/// removes is first saved in a file of its own, because it may be the only copy.
 pub(crate) fn store(path: &Path, file: &ConfigFile, host: &mut Host) -> Result {
     if std::fs::read(path)
         .is_ok_and(|bytes| pi_types::text::read(&bytes).is_ok_and(|text| is_key_file(&text)))
@@ -133,26 +133,50 @@ pub(crate) fn store(path: &Path, file: &ConfigFile, host: &mut Host) -> Result {
     let path = &path.canonicalize().unwrap_or_else(|_| path.to_owned());
     let directory = files::parent_dir(path);
     std::fs::DirBuilder::new().recursive(true).mode(0o700).create(directory).map_err(failed)?;
-    let mut partial = Partial::create(path).map_err(failed)?;
-    partial.file.write_all(text.as_bytes()).and_then(|()| partial.persist()).map_err(failed)?;
 
     let kept = keys(&file.config);
-    for (access_key, user) in keys(&before.config).into_iter().filter(|(key, _)| !kept.contains_key(key)) {
+    for (secret_key, (key, user)) in keys(&before.config).into_iter().filter(|(it, _)| !kept.contains_key(it))
+    {
+        let saved = save_key(path, key, secret_key).map_err(failed)?.display().to_string();
         host.warn(&format!(
-            "the secret key of credential {access_key} (user {user:?}) was removed from {}. The credential \
-             stays valid until it is deleted",
-            path.display()
+            "the secret key of credential {key} (user {user:?}) moves from {} to {saved}. Delete that file if \
+             you do not need the key. The credential stays valid until it is deleted. To undo: `cat {} | pi \
+             config set-credentials {} --access-key {key} --secret-key-stdin`",
+            path.display(),
+            shell_word(&saved),
+            shell_word(user)
         ));
     }
-    Ok(())
+
+    let mut partial = Partial::create(path).map_err(failed)?;
+    partial.file.write_all(text.as_bytes()).and_then(|()| partial.persist()).map_err(failed)
 }
 
-/// The credentials whose secret key is in the configuration, each with the name of its user.
-fn keys(config: &Config) -> BTreeMap<AccessKeyId, &str> {
-    let holders = config.users.iter().filter(|entry| entry.user.secret_key.is_some());
-    let keys = holders
-        .filter_map(|entry| Some((entry.user.access_key.as_ref()?.expose().parse().ok()?, &*entry.name)));
+/// The secret keys in the configuration, each with its access key and the name of its user.
+fn keys(config: &Config) -> BTreeMap<&str, (AccessKeyId, &str)> {
+    let keys = config.users.iter().filter_map(|entry| {
+        let access_key = entry.user.access_key.as_ref()?.expose().parse().ok()?;
+        Some((entry.user.secret_key.as_ref().map(Hidden::expose)?, (access_key, &*entry.name)))
+    });
     keys.collect()
+}
+
+/// Writes a secret key to a private file next to the configuration, and overwrites no other key.
+fn save_key(config: &Path, access_key: AccessKeyId, secret_key: &str) -> std::io::Result<PathBuf> {
+    let mut path = config.as_os_str().to_owned();
+    path.push(format!(".{access_key}"));
+    loop {
+        path.push(".removed");
+        let path = Path::new(&path);
+        if !path.exists() {
+            files::create_private(path, secret_key.as_bytes())?;
+            files::sync_parent(path)?;
+            return Ok(path.to_owned());
+        }
+        if files::read_private(path).is_ok_and(|saved| *saved == secret_key.as_bytes()) {
+            return Ok(path.to_owned());
+        }
+    }
 }
 
 #[cfg(test)]

@@ -33,7 +33,7 @@ pub enum Failure {
     #[error("{0}")]
     Local(String),
     /// The service returned an error or did not respond.
-    #[error("{}", explain::text(source, retry_hint.as_deref()))]
+    #[error("{}", service_text(source, retry_hint.as_deref()))]
     Service {
         source: Box<pi_client::Error>,
         /// Instructions for completing a change whose outcome is unknown.
@@ -54,6 +54,16 @@ pub enum Failure {
     /// `pi cluster status` printed warnings only.
     #[error("a region has a warning")]
     Warned,
+}
+
+/// The client's explanation, unless that would call a region down whose gateway has wrong seeds.
+fn service_text(error: &pi_client::Error, retry_hint: Option<&str>) -> String {
+    match error {
+        pi_client::Error::Unavailable(unavailable) if unavailable.cause.contains("`seeds`") => {
+            format!("{}. Nothing was changed", unavailable.cause)
+        }
+        _ => explain::text(error, retry_hint),
+    }
 }
 
 impl From<pi_client::KeyFileError> for Failure {

@@ -16,7 +16,7 @@ use h2::client::SendRequest;
 use http::uri::{Authority, PathAndQuery, Scheme};
 use http::{HeaderMap, Request, Uri, Version};
 use parking_lot::Mutex;
-use pi_net::Connector;
+use pi_net::{Connector, Refused};
 use tokio::sync::Notify;
 
 use crate::config::Nodes;
@@ -47,6 +47,8 @@ pub(crate) struct Node {
     config: Nodes,
     links: Box<[Arc<Link>]>,
     turn: AtomicUsize,
+    /// Why TLS refused the last connection. The server runs then, but is not the expected one.
+    pub(crate) refusal: Mutex<Option<String>>,
 }
 
 /// Holds at most one connection, made when it is first needed.
@@ -85,6 +87,7 @@ impl Node {
             config: config.clone(),
             links: (0..connections).map(|_| Arc::default()).collect(),
             turn: AtomicUsize::new(0),
+            refusal: Mutex::default(),
         }))
     }
 
@@ -157,7 +160,12 @@ impl Node {
             return Err(cause.clone());
         }
         let limit = Duration::from_millis(self.config.connect_timeout_ms);
-        let cause = match tokio::time::timeout(limit, self.connect(link)).await {
+        let connected = tokio::time::timeout(limit, self.connect(link)).await;
+        let error = connected.as_ref().ok().and_then(|result| result.as_ref().err());
+        *self.refusal.lock() =
+            error.filter(|error| Refused::is_cause(error.as_ref())).map(ToString::to_string);
+
+        let cause = match connected {
             Ok(Ok(connection)) => return Ok(connection),
             Ok(Err(error)) => format!("{}: {error}", self.address),
             Err(_) => format!("{}: no connection within {limit:?}", self.address),

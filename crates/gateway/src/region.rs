@@ -29,6 +29,9 @@ use crate::secure::Certificates;
 const OUT_OF_REACH_AFTER: Duration = Duration::from_secs(3);
 /// Describes a region that is not [reachable](Region::reachable).
 pub(crate) const UNREACHABLE: &str = "none of the region's nodes is reachable";
+/// The advice for a server that is no node of the region. `pi` recognizes it by "`seeds`".
+const CHECK_SEEDS: &str = "In the gateway's configuration, `seeds` must list the client addresses of this \
+     region's own nodes, and [tls] their CA. Correct it and reload the gateway";
 /// Describes a region whose nodes the gateway [ignores](Region::ignores_nodes).
 pub(crate) const IGNORED: &str = "all reachable nodes seem to hold old data from before the region was \
      restored or recovered. The gateway ignores these nodes";
@@ -57,6 +60,8 @@ pub(crate) struct Region {
     ignores_nodes: AtomicBool,
     /// The members that do not answer, and since when.
     silent: Mutex<BTreeMap<u64, Instant>>,
+    /// The addresses at which a server runs that is no node of this region, with the evidence.
+    strangers: Mutex<BTreeMap<String, String>>,
     turn: AtomicUsize,
     /// A permit for each request that waits for its first message.
     pub(crate) requests: Semaphore,
@@ -90,6 +95,7 @@ impl Region {
             leaderless: AtomicBool::new(false),
             ignores_nodes: AtomicBool::new(false),
             silent: Mutex::default(),
+            strangers: Mutex::default(),
             turn: AtomicUsize::new(0),
             requests: Semaphore::new(limits.requests_per_region_max),
             callers: Callers::new(limits.requests_per_token),
@@ -138,7 +144,25 @@ impl Region {
     pub(crate) fn unreachable_cause(&self) -> String {
         let nodes = self.nodes.load();
         let addresses: Vec<_> = nodes.iter().map(|node| node.address.as_str()).collect();
-        format!("{UNREACHABLE} (the gateway tried {})", addresses.join(", "))
+        let tried = format!("{UNREACHABLE} (the gateway tried {})", addresses.join(", "));
+
+        let strangers = self.strangers.lock();
+        match addresses.iter().find_map(|address| strangers.get_key_value(*address)) {
+            Some((address, why)) => format!("{tried}. {address} runs, but is refused: {why}. {CHECK_SEEDS}"),
+            None => tried,
+        }
+    }
+
+    /// Records why the server at `address` is not accepted as a node of this region, if it is not.
+    pub(crate) fn set_stranger(&self, address: &str, why: Option<String>) {
+        let mut strangers = self.strangers.lock();
+        let Some(why) = why else {
+            strangers.remove(address);
+            return;
+        };
+        if strangers.insert(address.to_owned(), why.clone()).is_none() {
+            tracing::warn!(region = self.name(), node = address, "ignoring a server: {why}. {CHECK_SEEDS}");
+        }
     }
 
     /// Whether a node has answered since the gateway started.

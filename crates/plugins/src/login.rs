@@ -6,9 +6,11 @@
 //! registry, the login is marked as personal, so that other users and nodes keep their credential.
 //!
 //! A logout also erases the secret's earlier payloads, or any writer could roll back to the login.
+//! It does so only in a secret that `docker login` created: any other may be shared with a team.
 
 use pi_client::secrets::{
-    AccessRequest, CreateRequest, DeleteRequest, ListVersionsRequest, Secret, StringMap, UpdateRequest,
+    AccessRequest, CreateRequest, DeleteRequest, ListVersionsRequest, ListVersionsResponse, Secret,
+    StringMap, UpdateRequest,
 };
 use pi_client::{Error, reason};
 use pi_types::SecretName;
@@ -20,6 +22,9 @@ use crate::{Fault, warn};
 
 /// Maximum number of attempts when concurrent changes conflict.
 const ATTEMPTS_MAX: usize = 3;
+
+/// The annotation of a secret that `docker login` created. Helpers before 0.4.0 do not set it.
+const CREATED_BY_LOGIN: &str = "secrets.pi/created-by-docker-login";
 
 /// The content of a login secret.
 #[derive(Default)]
@@ -36,6 +41,14 @@ enum Earlier {
     Purge,
 }
 
+/// The result of a change.
+struct Changed {
+    /// The region's warnings.
+    warnings: Vec<String>,
+    /// Whether the last login is gone, and with it the secret.
+    is_deleted: bool,
+}
+
 /// Adds a login, replacing any for the same registry.
 pub(crate) async fn store(
     region: &Region,
@@ -46,7 +59,7 @@ pub(crate) async fn store(
     let is_personal = is_served_by_another(region, secret, registry).await?;
     let new = Logins::parse(&write(login)).map_err(Fault::other)?;
 
-    let warnings = change(region, secret, Earlier::Keep, |content| {
+    let changed = change(region, secret, Earlier::Keep, |content| {
         content.logins.merge(&new);
         if is_personal && !content.personal.iter().any(|registry| same_registry(registry, &login.server)) {
             content.personal.push(login.server.clone());
@@ -54,7 +67,7 @@ pub(crate) async fn store(
         true
     });
     // The region would warn of an overlap that a personal login has on purpose.
-    warnings.await?.iter().filter(|_| !is_personal).for_each(warn);
+    changed.await?.into_iter().flat_map(|it| it.warnings).filter(|_| !is_personal).for_each(warn);
     Ok(())
 }
 
@@ -82,48 +95,69 @@ async fn is_served_by_another(
 /// Removes a registry's login, and deletes the secret if it was the last. A missing login is not an
 /// error, because `docker logout` tries several spellings of the registry.
 pub(crate) async fn erase(region: &Region, secret: &SecretName, server: &str) -> Result<(), Fault> {
-    let is_in_history = is_in_history(region, secret, server).await?;
-    let removed = change(region, secret, Earlier::Purge, |content| {
+    let history = history(region, secret).await?;
+    let (current, _) = read(region, secret).await?;
+    let versions = || history.iter().flat_map(|it| &it.versions).filter_map(|it| it.secret.as_ref());
+    let is_own = versions().chain(&current).all(|it| it.annotations.contains_key(CREATED_BY_LOGIN));
+
+    // After a rollback, a delete or an older helper's logout, only the history has the login.
+    let is_in_history = versions().flat_map(|it| &it.registries).any(|it| same_registry(it, server));
+    let earlier = if is_own { Earlier::Purge } else { Earlier::Keep };
+    let removed = change(region, secret, earlier, |content| {
         content.personal.retain(|registry| !same_registry(registry, server));
-        content.logins.remove(server) || is_in_history
+        content.logins.remove(server) || (is_own && is_in_history)
     });
-    removed.await.map(drop)
+
+    let Some(Changed { is_deleted, .. }) = removed.await?.filter(|_| !is_own) else { return Ok(()) };
+    let Region { name, namespace, .. } = region;
+    let purge = if is_deleted {
+        format!("`pi secret delete {secret} --purge -n {namespace} -r {name}`")
+    } else {
+        format!("`pi secret update {secret} --purge -n {namespace} -r {name}`")
+    };
+    let advice = if history.is_some_and(|history| !history.enabled) {
+        "The region keeps no history. If others need the login, store it again".to_owned()
+    } else {
+        format!(
+            "If others need the login, undo this with `pi secret rollback {secret} -n {namespace} -r {name}`, \
+             and choose a login secret of your own. If it was yours, erase it from the history too: {purge}"
+        )
+    };
+    warn(format!(
+        "removed the login for {server} from secret {secret}, which may be shared: it lacks the mark that \
+         docker login sets since 0.4.0. {advice}"
+    ));
+    Ok(())
 }
 
-/// Whether a version of the secret has a login for the registry. The current one may lack it after
-/// a rollback, a delete, or the logout of an older helper.
-async fn is_in_history(region: &Region, secret: &SecretName, server: &str) -> Result<bool, Error> {
+/// The versions of the secret, including the current one.
+async fn history(region: &Region, secret: &SecretName) -> Result<Option<ListVersionsResponse>, Error> {
     let request = ListVersionsRequest {
         region: region.name.clone(),
         namespace: region.namespace.clone(),
         name: secret.to_string(),
     };
     match region.client.list_versions(request, region.call_options()).await {
-        Ok(history) => {
-            let mut registries =
-                history.versions.into_iter().filter_map(|it| it.secret).flat_map(|it| it.registries);
-            Ok(registries.any(|registry| same_registry(&registry, server)))
-        }
         Err(error @ Error::Unavailable(_)) => Err(error),
         // The secret has no versions, or the region is too old to show them to this caller.
-        Err(_) => Ok(false),
+        answer => Ok(answer.ok()),
     }
 }
 
 /// Reads, edits and writes back the login secret. `edit` returns whether it changed anything.
-/// Returns the region's warnings.
+/// Returns `None` if it did not.
 async fn change(
     region: &Region,
     secret: &SecretName,
     earlier: Earlier,
     edit: impl Fn(&mut Content) -> bool,
-) -> Result<Vec<String>, Fault> {
+) -> Result<Option<Changed>, Fault> {
     let mut attempts = 0;
     loop {
         attempts += 1;
         let (old, mut content) = read(region, secret).await?;
         if !edit(&mut content) {
-            return Ok(Vec::new());
+            return Ok(None);
         }
 
         // No payload means that the last login is gone, which deletes the secret.
@@ -145,7 +179,7 @@ async fn change(
         };
         match saved {
             Err(error) if is_conflict(&error) && attempts < ATTEMPTS_MAX => {}
-            saved => return Ok(saved?),
+            saved => return Ok(Some(Changed { warnings: saved?, is_deleted: payload.is_none() })),
         }
     }
 }
@@ -210,6 +244,7 @@ async fn save(
     };
 
     if !exists {
+        annotations.insert(CREATED_BY_LOGIN.to_owned(), String::new());
         let request = CreateRequest { region, namespace, name, payload, annotations, ..Default::default() };
         return Ok(at.client.create(request, at.call_options()).await?.warnings);
     }

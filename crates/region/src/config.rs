@@ -383,6 +383,47 @@ impl Config {
         })
     }
 
+    /// Describes the settings that are valid, but have no effect or endanger data.
+    pub fn warnings(&self) -> Vec<String> {
+        let mut warnings = Vec::new();
+        let usual = Backup::default();
+        if self.backup.dir.is_none() && (self.backup.every_s, self.backup.keep) != (usual.every_s, usual.keep)
+        {
+            warnings.push(
+                "backup.every_s and backup.keep have no effect: this node takes no backups until you set \
+                 backup.dir"
+                    .to_owned(),
+            );
+        }
+        if !self.audit.enabled && (self.audit.dir.is_some() || !self.audit.forward_to.is_empty()) {
+            warnings.push(
+                "audit.dir and audit.forward_to have no effect: this node records nothing until you set \
+                 audit.enabled = true"
+                    .to_owned(),
+            );
+        }
+
+        let real = |path: &Path| path.canonicalize().unwrap_or_else(|_| path.to_owned());
+        let needed_for_restore = [
+            ("backup.dir", self.backup.dir.as_ref()),
+            ("seal.path", self.seal.as_ref().and_then(|seal| seal.path.as_ref())),
+            ("tls.key", self.tls.as_ref().map(|tls| &tls.key)),
+        ];
+        for (key, path) in needed_for_restore {
+            let is_inside = |path: &&PathBuf| {
+                path.starts_with(&self.data_dir) || real(path).starts_with(real(&self.data_dir))
+            };
+            warnings.extend(path.filter(is_inside).map(|path| {
+                format!(
+                    "{key} ({}) is inside data_dir, so it is lost with that disk, and when you empty data_dir \
+                     for a restore. Move it to another disk, and change {key}",
+                    path.display()
+                )
+            }));
+        }
+        warnings
+    }
+
     fn check_advertised(&self, [client, raft]: [Listener; 2], problems: &mut Problems) -> Option<Member> {
         let mut advertised = |key, text: Option<&str>, (listen_key, listen): Listener| {
             let address = text.map(str::to_owned).or_else(|| listen.map(|listen| listen.to_string()))?;

@@ -65,6 +65,10 @@ pub fn init(config: &Checked) -> anyhow::Result<()> {
 
 /// Runs the node until it is asked to stop or fails.
 pub async fn serve(config: Checked, shutdown: Shutdown) -> anyhow::Result<()> {
+    for warning in config.plain.warnings() {
+        tracing::warn!("{warning}");
+    }
+
     let dir = &config.plain.data_dir;
     let store = RocksStore::open(dir, &config.expected_marker(), rocks::Options::default())
         .with_context(|| format!("cannot open data_dir {}", dir.display()))?;

@@ -8,6 +8,8 @@ mod restrictions;
 pub mod tenants;
 mod whoami;
 
+use std::collections::BTreeMap;
+
 use futures::future::join_all;
 use pi_auth::{AccessKeyId, Role, Roles};
 use pi_client::admin::{self, Credential};
@@ -95,9 +97,15 @@ impl Change {
         };
 
         let work = async |region: &RegionName| {
+            // The earlier roles serve only a note, so failing to read them stops nothing.
+            let before = match self {
+                Change::SetRoles(_) => list::stored(session, region, None).await.unwrap_or_default(),
+                _ => Vec::new(),
+            };
             let mut outcomes = Vec::new();
             for key in &keys.access_keys {
-                outcomes.push((key, self.send(session, region, key).await));
+                let old = before.iter().find(|it| it.access_key_id == key.as_str()).map(roles_of);
+                outcomes.push((key, old, self.send(session, region, key).await));
             }
             outcomes
         };
@@ -107,12 +115,16 @@ impl Change {
         let mut tally = Tally::default();
         let mut missing = Vec::new();
         let mut found = Vec::new();
+        let mut replaced = BTreeMap::<_, Vec<String>>::new();
         let sent = targets.for_each_region(host, work, |host, region, outcomes| {
-            for (key, outcome) in outcomes {
+            for (key, old, outcome) in outcomes {
                 if outcome.as_ref().is_err_and(|failure| failure.is(reason::CREDENTIAL_NOT_FOUND)) {
                     missing.push((region.clone(), key, outcome.map(drop)));
                 } else if tally.record(host, targets.label(region), outcome).is_some() {
                     found.push(key);
+                    if let Some(old) = old {
+                        replaced.entry((key, old.bits())).or_default().push(region.to_string());
+                    }
                     host.line(labelled(targets.label(region), &format!("credential/{key} {done}")))?;
                 }
             }
@@ -120,6 +132,13 @@ impl Change {
         });
 
         sent.await?;
+
+        for ((key, old), mut regions) in replaced {
+            if let (Change::SetRoles(new), Some(old)) = (self, Roles::from_bits(old)) {
+                regions.sort();
+                note_removed_roles(key, old, new, &regions.join(","), host);
+            }
+        }
 
         for (region, key, not_found) in missing {
             let outcome = if found.contains(&key) { Ok(()) } else { not_found };
@@ -158,6 +177,23 @@ impl Change {
 
         required(credential, "credential")
     }
+}
+
+/// Names the roles that a credential has lost, because the user may have meant to add a role.
+fn note_removed_roles(key: &AccessKeyId, roles: Roles, new: Roles, regions: &str, host: &mut Host) {
+    let removed: Roles =
+        Role::ALL.into_iter().filter(|role| roles.contains(*role) && !new.allow(*role)).collect();
+    if !removed.is_empty() {
+        host.note(&format!(
+            "note: credential {key} lost the role(s) {removed}, because --role replaces all roles. To add a \
+             role, list the others too. To undo: `pi credential set-roles {key} --role {roles} -r {regions}`"
+        ));
+    }
+}
+
+fn roles_of(credential: &Credential) -> Roles {
+    let has = |role: &Role| list::user(credential).is_some_and(|user| user.roles.contains(&wire_role(*role)));
+    Role::ALL.into_iter().filter(has).collect()
 }
 
 fn wire_roles(roles: Roles) -> Vec<i32> {

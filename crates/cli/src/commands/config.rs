@@ -1,6 +1,8 @@
 //! `pi config …`: shows and edits the configuration file. Global options such as `--region` and
 //! `--access-key` supply the values to write. Environment variables are never written.
 
+mod overrides;
+
 use std::collections::BTreeMap;
 use std::path::Path;
 
@@ -21,6 +23,8 @@ use crate::typed;
 /// Runs `pi config …`.
 pub fn run(command: ConfigCommand, global: &GlobalArgs, host: &mut Host) -> Result {
     let (mut loaded, path) = load_current(global, host)?;
+    let is_switch = matches!(command, ConfigCommand::UseContext { operator: false, .. });
+    let before = if is_switch { Config::default() } else { loaded.config.clone() };
     let config = &mut loaded.config;
     let file = path.display();
     let message = match command {
@@ -44,6 +48,12 @@ pub fn run(command: ConfigCommand, global: &GlobalArgs, host: &mut Host) -> Resu
                 input::secret_name(secret)?;
             }
             let message = set_context(config, &name, cluster, global)?;
+            if let Some(secret) = login_secret.as_ref().filter(|secret| !secret.is_empty()) {
+                host.note(&format!(
+                    "note: docker login and docker logout replace and remove logins in secret {secret:?}, so \
+                     it must not be a secret that others rely on"
+                ));
+            }
             let context = config.context_entry(&name);
             set(&mut context.pull_secrets, pull_secrets);
             set(&mut context.login_secret, login_secret);
@@ -71,6 +81,7 @@ pub fn run(command: ConfigCommand, global: &GlobalArgs, host: &mut Host) -> Resu
     };
 
     store(&path, &loaded, host)?;
+    overrides::warn(&before, &loaded.config, global, host);
     host.line(typed::with_connection(&message))
 }
 
@@ -127,6 +138,15 @@ fn import(target: &mut ConfigFile, path: &Path, file: &Path, host: &mut Host) ->
             "nothing to import: {} contains no cluster, user or context",
             file.display()
         )));
+    }
+
+    if is_kubeconfig(&other) {
+        host.warn(&format!(
+            "{} looks like a kubeconfig, and pi cannot use a Kubernetes cluster's address or credential. \
+             Import the credential file from your Pi operator instead. To undo this import, use the \
+             subcommands delete-context and delete-credentials",
+            file.display()
+        ));
     }
 
     target.config.name_only_cluster();
@@ -192,6 +212,14 @@ fn import(target: &mut ConfigFile, path: &Path, file: &Path, host: &mut Host) ->
     };
 
     Ok(format!("Imported context {} ({used}).", names.join(", ")))
+}
+
+/// Whether the servers are URLs, as in a kubeconfig, and nothing in the file is specific to Pi.
+fn is_kubeconfig(config: &Config) -> bool {
+    let is_foreign = |it: &Cluster| it.server.starts_with("https://") && it.cluster_name.is_none();
+    config.clusters.iter().any(|entry| is_foreign(&entry.cluster))
+        && config.users.iter().all(|entry| entry.user.access_key.is_none() && entry.user.region.is_none())
+        && config.contexts.iter().all(|entry| entry.context.region.is_none())
 }
 
 /// Returns the first unused name among `name`, `name-2`, `name-3` and so on.

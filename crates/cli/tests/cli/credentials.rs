@@ -226,7 +226,7 @@ fn a_credential_of_one_region_is_changed_without_an_error() {
     let created = home.pi(&create);
     let key = field(&created.out, "access-key");
 
-    for change in [&["disable", key][..], &["enable", key], &["set-roles", key, "--role=pull"]] {
+    for change in [&["disable", key][..], &["enable", key], &["set-roles", key, "--role=read,pull"]] {
         let ran = home.pi(&[&["credential"], change].concat());
         assert_eq!((ran.code, ran.err.as_str()), (0, ""), "{change:?}");
         assert!(ran.out.ends_with(&format!("eu-west1: credential/{key} was not there\n")), "{ran:?}");
@@ -267,4 +267,20 @@ fn a_format_is_not_taken_for_the_name_of_a_file() {
 
     assert_eq!(home.pi(&[&create[..], &["./json"]].concat()).code, 0);
     assert!(home.path("json").exists());
+}
+
+#[test]
+fn lost_roles_and_a_short_life_are_pointed_out() {
+    let (home, _) = operator(&[]);
+    let create = |more| home.pi(&["credential", "create", "ci", "--tenant=acme", "--role=read,write", more]);
+    assert!(create("--expires=6m").err.contains("expires in 6 minute(s)"));
+    assert!(!create("--expires=180d").err.contains("expires"));
+
+    let created = create("--all-regions");
+    let key = field(&created.out, "access-key");
+    let set = |roles| home.pi(&["credential", "set-roles", key, "--role", roles]).err;
+    let lost = set("read,pull");
+    assert!(lost.contains("lost the role(s) write,") && lost.lines().count() == 1, "{lost}");
+    assert!(lost.contains("--role write,read -r eu-west1,us-central1`"), "{lost}");
+    assert_eq!(set("admin"), "");
 }

@@ -6,6 +6,8 @@ use std::process::{Command, Stdio};
 
 use pi_proto::admin::v1::admin_server::Admin;
 use pi_proto::admin::v1::*;
+use pi_proto::raft::v1::{BackupHeader, SnapshotMeta};
+use prost::Message as _;
 use tonic::{Request, Response, Status};
 
 use crate::fake::Fake;
@@ -13,6 +15,15 @@ use crate::home::{Home, home_of};
 
 const COUNTED: &str =
     "5 previous revision(s) of 3 secret(s) of 2 tenant(s), including the last copy of 1 deleted secret(s)";
+
+/// The start of a backup file.
+fn backup(cluster: &str, region: &str, group: &str) -> String {
+    let snapshot = SnapshotMeta { cluster: cluster.into(), region: region.into(), ..Default::default() };
+    let header =
+        BackupHeader { snapshot: Some(snapshot), group: group.to_owned().into(), ..Default::default() };
+    let length = u32::try_from(header.encoded_len()).unwrap().to_le_bytes();
+    String::from_utf8([b"pibackup", &length[..], &[0; 8], &header.encode_to_vec()].concat()).unwrap()
+}
 
 /// History is on until it is turned off. The region `older` reports no count, like one of 0.3.0.
 #[tonic::async_trait]
@@ -40,8 +51,9 @@ impl Admin for Fake {
         Ok(Response::new(SetHistoryResponse {}))
     }
 
-    async fn backup(&self, _: Request<BackupRequest>) -> Result<Response<Self::BackupStream>, Status> {
-        let piece = BackupResponse { data: b"pibackup, new".to_vec(), revision: 7 };
+    async fn backup(&self, request: Request<BackupRequest>) -> Result<Response<Self::BackupStream>, Status> {
+        let piece =
+            BackupResponse { data: backup("pi", &request.get_ref().region, "new").into(), revision: 7 };
         Ok(Response::new(tokio_stream::once(Ok(piece))))
     }
 
@@ -49,8 +61,12 @@ impl Admin for Fake {
         Err(Status::unimplemented("tested against real nodes"))
     }
 
-    async fn set_quota(&self, _: Request<SetQuotaRequest>) -> Result<Response<SetQuotaResponse>, Status> {
-        Err(Status::unimplemented("tested against real nodes"))
+    async fn set_quota(
+        &self,
+        request: Request<SetQuotaRequest>,
+    ) -> Result<Response<SetQuotaResponse>, Status> {
+        let secrets_max = request.get_ref().secrets_max();
+        Ok(Response::new(SetQuotaResponse { secrets_used: 22, secrets_max, ..Default::default() }))
     }
 
     async fn status(&self, _: Request<StatusRequest>) -> Result<Response<StatusResponse>, Status> {
@@ -115,9 +131,17 @@ fn history_off_asks_once_on_a_terminal_for_all_regions() {
 #[test]
 fn a_backup_replaces_only_an_earlier_backup_or_an_empty_file() {
     let home = home_of(&Fake::start(&["us-central1"], &[]));
-    for (before, code, after) in
-        [("pibackup, old", 0, "pibackup, new"), ("", 0, "pibackup, new"), ("a key", 1, "a key")]
-    {
+    let new = backup("pi", "us-central1", "new");
+    for (before, code) in [
+        (&*format!("{new}, older"), 0),
+        ("pibackup, damaged", 0),
+        ("", 0),
+        ("a key", 1),
+        (&backup("pi", "eu-west1", "new"), 1),
+        (&backup("other", "us-central1", "new"), 1),
+        (&backup("pi", "us-central1", "former"), 1),
+    ] {
+        let after = if code == 0 { &new } else { before };
         let file = home.file("out", before, 0o600);
         let ran = home.pi(&["cluster", "backup", "--output", "out"]);
         assert_eq!((ran.code, std::fs::read_to_string(file).unwrap().as_str()), (code, after), "{ran:?}");
@@ -142,4 +166,41 @@ fn removing_the_last_copy_of_a_secret_key_from_the_configuration_names_its_crede
     assert!(pi("credential create b --operator --offline --set-credentials one"));
     assert!(pi("config set-credentials one --from-file a.yaml"));
     assert!(pi("config delete-credentials one"));
+}
+
+#[test]
+fn a_secret_key_that_leaves_the_configuration_can_be_put_back() {
+    let home = Home::new();
+    home.pi(&["credential", "create", "a", "--operator", "--offline", "--set-credentials=root"]);
+    let view = || home.pi(&["config", "view", "--raw"]).out;
+    let before = view();
+
+    let warning = home.pi(&["config", "set-credentials", "root", "--token=other"]).err;
+    let (file, undo) = warning.split_once("`cat ").unwrap().1.split_once(" | pi ").unwrap();
+    let undo = Vec::from_iter(undo.trim_end_matches(['`', '\n']).split(' '));
+    home.pi_stdin(&undo, &std::fs::read_to_string(file).unwrap());
+    assert_eq!(view(), before);
+}
+
+#[test]
+fn a_variable_that_overrides_a_new_setting_is_named() {
+    let home = Home::new().var("PI_REGION", "us-central1").var("PI_TOKEN", "hidden");
+    let config = |line: &str| home.pi(&Vec::from_iter(["config"].into_iter().chain(line.split(' ')))).err;
+
+    assert_eq!(config("set-context a --user a -r us-central1"), "");
+    assert!(config("set-context --current -r eu-west1").contains("PI_REGION=us-central1 in your"));
+    assert_eq!(config("set-context --current -n dev"), "");
+    assert!(config("use-context a").contains("unset PI_REGION"));
+    assert!(config("set-credentials a --token=t").starts_with("Warning: PI_TOKEN in your"));
+}
+
+#[test]
+fn a_full_quota_and_an_imported_kubeconfig_get_a_warning() {
+    let home = home_of(&Fake::start(&["us-central1"], &[]));
+    let set = |secrets| home.pi(&["cluster", "set-quota", "acme", "--secrets", secrets]).err;
+    assert!(set("5").contains("set-quota acme --secrets 27 -r us-central1`"));
+    assert_eq!(set("23"), "");
+
+    home.file("kube", "clusters:\n- name: k\n  cluster: {server: 'https://127.0.0.1:1'}\n", 0o600);
+    assert!(home.pi(&["config", "import", "kube"]).err.contains("looks like a kubeconfig"));
 }

@@ -112,6 +112,7 @@ async fn a_server_without_the_regions_node_certificate_gets_no_request() {
         let gateway = authority.gateway(stranger.address).await;
         let error = authority.client(gateway).create(create(), long_deadline()).await.unwrap_err();
         assert!(matches!(error, Error::Unavailable { .. }), "{uri}: {error}");
+        assert!(error.to_string().contains(uri), "{error}");
         assert_eq!(stranger.seen().len(), 0, "{uri}");
     }
     // A node without TLS, and one with a certificate from another authority.

@@ -192,3 +192,19 @@ fn an_issuer_needs_https_a_unique_name_and_one_source_of_keys() {
         assert!(message.contains(key) && !message.contains("canary"), "{fields}: {message}");
     }
 }
+
+#[test]
+fn settings_that_have_no_effect_or_endanger_a_restore_get_a_warning() {
+    let warnings = |text: &str| {
+        let file = Some((Path::new("node.toml"), text));
+        let config = pi_runtime::config::from_sources::<Config>(file, ENV_PREFIX, std::iter::empty(), &[]);
+        config.unwrap().warnings().join("\n")
+    };
+    let with = |more: &str| warnings(&format!("{MINIMAL}\n{more}"));
+
+    assert_eq!(with("[backup]\ndir = '/var/lib/pi-region-backups'\nkeep = 3"), "");
+    assert!(with("[backup]\nkeep = 3").contains("until you set backup.dir"));
+    assert!(with("[backup]\ndir = '/var/lib/pi-region/backups'").contains("inside data_dir"));
+    assert!(with("[audit]\nenabled = false\ndir = '/audit'").contains("no effect"));
+    assert!(warnings(&MINIMAL.replace("/etc/pi/seal", "/var/lib/pi-region/seal")).starts_with("seal.path"));
+}

@@ -40,6 +40,10 @@ pub async fn run(args: &ApiCredentialCreateArgs, global: &GlobalArgs, host: &mut
         );
     }
 
+    if let Some(time_ms) = new.grant.expire_time_ms().filter(|_| args.resume.is_none()) {
+        restrictions::note_short_life(time_ms, host);
+    }
+
     if args.offline {
         return offline(&new, args, global, host);
     }

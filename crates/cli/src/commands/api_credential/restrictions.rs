@@ -8,7 +8,11 @@ use serde_json::Value;
 
 use crate::args::RestrictionArgs;
 use crate::failure::{Failure, Result};
+use crate::host::Host;
 use crate::output::timestamp;
+
+/// A shorter life of a new credential gets a note.
+const SHORT_LIFE_MINUTES: i64 = 60;
 
 /// The restrictions that the options ask for. `Grant::for_tenant` validates them.
 pub fn read(args: &RestrictionArgs, now_ms: i64) -> Result<RawRestrictions> {
@@ -44,6 +48,18 @@ fn expire_time_ms(text: &str, now_ms: i64) -> Result<i64> {
             "invalid --expires {text:?}: expected a duration such as 12h or 90d, or a timestamp such as \
              2027-03-01T12:00:00Z"
         ))),
+    }
+}
+
+/// Points out an expiry within the hour, because `6m` may be meant as six months.
+pub fn note_short_life(expire_time_ms: i64, host: &mut Host) {
+    let minutes = (expire_time_ms - host.now_ms() + 30_000) / 60_000;
+    if minutes < SHORT_LIFE_MINUTES {
+        host.note(&format!(
+            "note: the credential expires in {minutes} minute(s), at {}. In --expires, m means minutes. For \
+             months, create a credential with days instead, such as --expires 180d",
+            timestamp(expire_time_ms)
+        ));
     }
 }
 

@@ -55,6 +55,7 @@ fn if_down(failure: Failure) -> Failure {
     if let Failure::Service { source, .. } = &failure
         && let Error::Unavailable(unavailable) = &**source
         && failure.is(reason::REGION_UNAVAILABLE)
+        && !unavailable.cause.contains("`seeds`")
     {
         return Failure::local(format!(
             "{}. Check the nodes with `systemctl status pi-region`. If they are running, `seeds` in the \

@@ -54,7 +54,8 @@ pub fn restore(config: &Checked, path: &Path, options: Options) -> anyhow::Resul
     ensure!(
         manifest.cluster == cluster.as_str() && manifest.region == region.as_str(),
         "cannot restore {}: the cluster and region names must match. The backup is from cluster \"{}\", \
-         region \"{}\". This node is in cluster \"{cluster}\", region \"{region}\"",
+         region \"{}\". This node is in cluster \"{cluster}\", region \"{region}\". Use a backup of \
+         this node's region, or run the command on a node of the backup's region",
         path.display(),
         manifest.cluster,
         manifest.region

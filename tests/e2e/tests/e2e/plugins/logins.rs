@@ -89,6 +89,21 @@ async fn no_rollback_brings_a_login_back_after_its_logout() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_logout_from_a_shared_secret_can_be_undone() {
+    let cluster = shared().await.unwrap();
+    let tenant = tenant("shared-logout");
+    let admin = Pi::of(&cluster, &tenant).await.unwrap();
+    create(&cluster.client(&tenant, US).await.unwrap(), "team", payload(&[("r.example.com", "team")])).await;
+    let mut alice = Machine::with(&cluster, &tenant, "write,access").await;
+    alice.env.push(("PI_LOGIN_SECRET", "team".to_owned()));
+
+    let logout = alice.run(&["docker-credential-pi", "erase"], "r.example.com").await;
+    assert!(logout.code == 0 && logout.err.contains("may be shared"), "{logout:#?}");
+    admin.ends(&["secret", "rollback", "team", "-r", US], 0).await;
+    assert_eq!(alice.get("r.example.com").await, [USER, "team"]);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn long_passwords_and_identity_tokens_come_back_unchanged() {
     let cluster = shared().await.unwrap();
     let mut machine = Machine::with(&cluster, &tenant("tokens"), "write,access").await;

@@ -119,6 +119,11 @@ pub const MISTAKES: &[Mistake] = &[
     mistake("pi credential disable alice", 2, "an access key must be"),
     mistake("pi credential disable PIAKAAAAAAAAAAAAAAAAAAAA", 1, "no credential with this access key"),
     mistake("pi credential create ci --tenant ${TENANT}x --role read --output ci.yaml", 0, "Did you mean"),
+    mistake(
+        "pi credential set-roles $(pi credential create roles --tenant $TENANT --role read 2>/dev/null | sed -n 's/^access-key: //p') --role pull",
+        0,
+        "lost the role(s) read",
+    ),
     mistake("pi cluster set-quota unlike-$TENANT --secrets 50", 0, "is new"),
     mistake("pi cluster remove-node 9 --dry-run", 1, "never a member"),
     mistake("pi secret list --context operator", 1, "operators cannot"),
@@ -144,6 +149,7 @@ pub const MISTAKES: &[Mistake] = &[
     mistake("pi --config anywhere.yaml config set-context --current -r eu-west1", 2, "is a credential file")
         .repaired(),
     mistake("pi config import alice.yaml", 0, "to use it").after(COPY),
+    mistake("pi config delete-credentials tenant", 0, "To undo").after(COPY),
     mistake("pi config set-credentials db", 2, "nothing to set").after(COPY),
     mistake("pi config use-context prod", 1, "no context exists"),
     mistake("pi secret list --context prod", 1, "has no context"),
@@ -160,4 +166,18 @@ pub const MISTAKES: &[Mistake] = &[
     )
     .after("[ -e docker ] || cp .pi/config docker; export PI_CONFIG=docker")
     .repaired(),
+    mistake(
+        "pi secret create team --from-file=login.json && echo r.example.com | docker-credential-pi erase",
+        0,
+        "may be shared",
+    )
+    .after("export PI_REGION=eu-west1 PI_NAMESPACE=logout PI_LOGIN_SECRET=team"),
+    mistake(
+        r#"pi secret create team --from-file=login.json &&
+           echo '{"ServerURL": "own.example.com", "Username": "bob", "Secret": "x"}' | docker-credential-pi store &&
+           echo own.example.com | docker-credential-pi erase"#,
+        0,
+        "may be shared",
+    )
+    .after("export PI_REGION=eu-west1 PI_NAMESPACE=logout PI_LOGIN_SECRET=team"),
 ];
