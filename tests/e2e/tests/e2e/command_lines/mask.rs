@@ -61,7 +61,7 @@ impl Mask {
         }
 
         // `pi` prints this note whenever an answer takes more than a second.
-        let is_progress = |line: &str| line.starts_with("waiting for ") && line.ends_with(" to answer\n");
+        let is_progress = |line: &str| line.starts_with("waiting for ") && line.ends_with(" to respond\n");
         let mut lines: Vec<&str> = text.split_inclusive('\n').filter(|line| !is_progress(line)).collect();
 
         // Regions answer in any order.
