@@ -1,40 +1,31 @@
 //! `pi cluster …`: operator commands for regions. This file dispatches them, and implements
-//! `backup` and `set-quota`.
+//! `set-quota`.
 
+mod backup;
 mod history;
 mod keys;
 mod members;
 mod status;
 
-use std::io::{self, Read as _, Write as _};
-use std::path::Path;
 use std::time::Duration;
 
-use pi_client::admin::{BackupRequest, SetQuotaRequest, SetQuotaResponse};
+use pi_client::Client;
+use pi_client::admin::{SetQuotaRequest, SetQuotaResponse};
 use pi_client::settings::Side;
-use pi_client::{Client, plain};
-use pi_proto::raft::v1::BackupHeader;
 use pi_types::RegionName;
-use prost::Message as _;
 
 use self::members::Members;
 use super::api_credential::tenants::NewTenant;
 use crate::args::{ClusterCommand, GlobalArgs, SetQuotaArgs, UpgradeCommand};
-use crate::failure::{Failure, Result};
+use crate::failure::Result;
 use crate::fanout::labelled;
 use crate::host::Host;
-use crate::output;
-use crate::partial::Partial;
 use crate::session::{Completion, Session};
 
 /// Poll interval during a key rotation or a membership change.
 const POLL_EVERY: Duration = Duration::from_millis(500);
 /// The command fails after this long without progress, so that an operator investigates.
 const STUCK_AFTER: Duration = Duration::from_secs(60);
-/// The first bytes of every backup file.
-const BACKUP_MAGIC: &[u8] = b"pibackup";
-/// A backup's header lies within this many bytes from its start.
-const BACKUP_START_BYTES: usize = 64 * 1024;
 
 /// Runs `pi cluster …`.
 pub async fn run(command: ClusterCommand, global: &GlobalArgs, host: &mut Host) -> Result {
@@ -65,96 +56,11 @@ pub async fn run(command: ClusterCommand, global: &GlobalArgs, host: &mut Host) 
         ClusterCommand::Upgrade(UpgradeCommand::Finalize { dry_run }) => {
             members(dry_run)?.finalize_upgrade(host).await
         }
-        ClusterCommand::Backup { output } => backup(region()?, &output, session, host).await,
+        ClusterCommand::Backup { output } => backup::run(region()?, &output, session, host).await,
         ClusterCommand::Keys { output } => keys::list(output, session, host).await,
         ClusterCommand::RotateKey { no_wait } => keys::rotate(no_wait, session, host).await,
         ClusterCommand::History(args) => history::run(&args, session, host).await,
         ClusterCommand::SetQuota(args) => set_quota(&args, session, host).await,
-    }
-}
-
-/// Downloads a region's backup. The file appears at `path` only once it is complete.
-async fn backup(region: &RegionName, path: &Path, session: &Session, host: &mut Host) -> Result {
-    let shown = &path.display().to_string();
-    let failed = |what, cause: io::Error| Failure::local(format!("cannot write {what}: {}", plain(&cause)));
-
-    if !is_replaceable(path).map_err(|cause| failed(shown.as_str(), cause))? {
-        return Err(Failure::local(format!(
-            "{shown} exists and is not a backup, so it was not replaced. Pass another file name to --output"
-        )));
-    }
-
-    // The file has mode 0600, because only the payloads in a backup are encrypted, not the names.
-    let mut partial = Partial::create(path).map_err(|cause| failed(shown.as_str(), cause))?;
-    let mut stream =
-        session.read(region, Client::backup, BackupRequest { region: region.to_string() }).await?;
-    let mut revision = 0;
-    let mut size = 0;
-    let mut start = Vec::new();
-    while let Some(piece) = stream.next().await? {
-        revision = piece.revision.max(revision);
-        size += piece.data.len() as u64;
-        start.extend(piece.data.iter().take(BACKUP_START_BYTES - start.len()));
-        partial.file.write_all(&piece.data).map_err(|cause| failed("the backup", cause))?;
-    }
-
-    // The file is read only now, because another backup may have finished during the download.
-    let old = start_of(path).ok().and_then(|start| Source::of(&start));
-    if let Some((old, new)) = old.zip(Source::of(&start)).filter(|(old, new)| old != new) {
-        let is_namesake = (&old.cluster, &old.region) == (&new.cluster, &new.region);
-        let which =
-            if is_namesake { " (another installation, or from before a restore or recovery)" } else { "" };
-        return Err(Failure::local(format!(
-            "{shown} is a backup of region {} of cluster {}{which}, so it was not replaced. Pass another \
-             file name to --output, or delete the file if you do not need it",
-            old.region, old.cluster
-        )));
-    }
-
-    partial.persist().map_err(|cause| failed(shown, cause))?;
-    host.line(format!("region/{region} backed up: {shown} ({}, revision {revision})", output::bytes(size)))?;
-    host.note(&format!(
-        "note: after copying the backup to its destination, verify it there: `pi-region backup verify \
-         {shown}`"
-    ));
-    Ok(())
-}
-
-/// Whether `path` is absent, an empty file or an earlier backup. Any other file may be the only
-/// copy of a key.
-fn is_replaceable(path: &Path) -> io::Result<bool> {
-    match path.metadata() {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(true),
-        Ok(metadata) if !metadata.is_file() => return Ok(false),
-        _ => {}
-    }
-
-    let start = start_of(path)?;
-    Ok(start.is_empty() || start.starts_with(BACKUP_MAGIC))
-}
-
-fn start_of(path: &Path) -> io::Result<Vec<u8>> {
-    let mut start = Vec::new();
-    std::fs::File::open(path)?.take(BACKUP_START_BYTES as u64).read_to_end(&mut start)?;
-    Ok(start)
-}
-
-/// Whose data a backup holds.
-#[derive(PartialEq)]
-struct Source {
-    cluster: String,
-    region: String,
-    group: Vec<u8>,
-}
-
-impl Source {
-    /// Reads the header, which follows the magic, its own length (4 bytes) and its hash (8 bytes).
-    fn of(start: &[u8]) -> Option<Self> {
-        let (length, rest) = start.strip_prefix(BACKUP_MAGIC)?.split_first_chunk()?;
-        let header = rest.get(8..)?.get(..u32::from_le_bytes(*length) as usize)?;
-        let header = BackupHeader::decode(header).ok()?;
-        let snapshot = header.snapshot?;
-        Some(Self { cluster: snapshot.cluster, region: snapshot.region, group: header.group.to_vec() })
     }
 }
 

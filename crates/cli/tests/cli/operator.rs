@@ -132,19 +132,23 @@ fn history_off_asks_once_on_a_terminal_for_all_regions() {
 fn a_backup_replaces_only_an_earlier_backup_or_an_empty_file() {
     let home = home_of(&Fake::start(&["us-central1"], &[]));
     let new = backup("pi", "us-central1", "new");
-    for (before, code) in [
-        (&*format!("{new}, older"), 0),
-        ("pibackup, damaged", 0),
-        ("", 0),
-        ("a key", 1),
-        (&backup("pi", "eu-west1", "new"), 1),
-        (&backup("other", "us-central1", "new"), 1),
-        (&backup("pi", "us-central1", "former"), 1),
-    ] {
+    for (before, code) in [(&*format!("{new}, older"), 0), ("pibackup, damaged", 0), ("", 0), ("a key", 1)] {
         let after = if code == 0 { &new } else { before };
         let file = home.file("out", before, 0o600);
         let ran = home.pi(&["cluster", "backup", "--output", "out"]);
         assert_eq!((ran.code, std::fs::read_to_string(file).unwrap().as_str()), (code, after), "{ran:?}");
+    }
+
+    // The backup of another region, cluster or Raft group gets the group's id as its extension.
+    for (cluster, region, group) in
+        [("pi", "eu-west1", "AAAA"), ("other", "us-central1", "AAAA"), ("pi", "us-central1", "AAAA")]
+    {
+        let other = backup(cluster, region, group);
+        let file = home.file("out", &other, 0o600);
+        let ran = home.pi(&["cluster", "backup", "--output", "out"]);
+        assert!(ran.code == 0 && ran.err.contains("was moved to out.41414141"), "{ran:?}");
+        assert_eq!(std::fs::read_to_string(file.with_extension("41414141")).unwrap(), other);
+        assert_eq!(std::fs::read_to_string(file).unwrap(), new);
     }
     home.pi(&["cluster", "backup", "--output", "."]).fails(1, "exists and is not a backup");
 }

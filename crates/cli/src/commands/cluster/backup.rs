@@ -1,0 +1,113 @@
+//! `pi cluster backup`: downloads a region's backup, and overwrites nothing but an earlier one.
+
+use std::io::{self, Read as _, Write as _};
+use std::path::Path;
+
+use pi_client::admin::BackupRequest;
+use pi_client::{Client, plain};
+use pi_proto::raft::v1::BackupHeader;
+use pi_types::RegionName;
+use prost::Message as _;
+
+use crate::failure::{Failure, Result};
+use crate::host::Host;
+use crate::output;
+use crate::partial::Partial;
+use crate::session::Session;
+
+/// The first bytes of every backup file.
+const BACKUP_MAGIC: &[u8] = b"pibackup";
+/// A backup's header lies within this many bytes from its start.
+const BACKUP_START_BYTES: usize = 64 * 1024;
+
+/// Downloads a region's backup. The file appears at `path` only once it is complete.
+pub async fn run(region: &RegionName, path: &Path, session: &Session, host: &mut Host) -> Result {
+    let shown = &path.display().to_string();
+    let failed = |what, cause: io::Error| Failure::local(format!("cannot write {what}: {}", plain(&cause)));
+
+    if !is_replaceable(path).map_err(|cause| failed(shown.as_str(), cause))? {
+        return Err(Failure::local(format!(
+            "{shown} exists and is not a backup, so it was not replaced. Pass another file name to --output"
+        )));
+    }
+
+    // The file has mode 0600, because only the payloads in a backup are encrypted, not the names.
+    let mut partial = Partial::create(path).map_err(|cause| failed(shown.as_str(), cause))?;
+    let mut stream =
+        session.read(region, Client::backup, BackupRequest { region: region.to_string() }).await?;
+    let mut revision = 0;
+    let mut size = 0;
+    let mut start = Vec::new();
+    while let Some(piece) = stream.next().await? {
+        revision = piece.revision.max(revision);
+        size += piece.data.len() as u64;
+        start.extend(piece.data.iter().take(BACKUP_START_BYTES - start.len()));
+        partial.file.write_all(&piece.data).map_err(|cause| failed("the backup", cause))?;
+    }
+
+    // The file is read only now, because another backup may have finished during the download.
+    let old = start_of(path).ok().and_then(|start| Source::of(&start));
+    if let Some((old, new)) = old.zip(Source::of(&start)).filter(|(old, new)| old != new) {
+        let is_namesake = (&old.cluster, &old.region) == (&new.cluster, &new.region);
+        let which =
+            if is_namesake { " (another installation, or from before a restore or recovery)" } else { "" };
+
+        // A refusal would stop scripts that reuse one file name.
+        let group: String = old.group.iter().take(4).map(|byte| format!("{byte:02x}")).collect();
+        let kept = path.with_added_extension(group);
+        std::fs::rename(path, &kept).map_err(|cause| failed(shown.as_str(), cause))?;
+        host.warn(&format!(
+            "{shown} was a backup of region {} of cluster {}{which}. It was moved to {}. Pass a file name \
+             for each region to --output",
+            old.region,
+            old.cluster,
+            kept.display()
+        ));
+    }
+
+    partial.persist().map_err(|cause| failed(shown, cause))?;
+    host.line(format!("region/{region} backed up: {shown} ({}, revision {revision})", output::bytes(size)))?;
+    host.note(&format!(
+        "note: after copying the backup to its destination, verify it there: `pi-region backup verify \
+         {shown}`"
+    ));
+    Ok(())
+}
+
+/// Whether `path` is absent, an empty file or an earlier backup. Any other file may be the only
+/// copy of a key.
+fn is_replaceable(path: &Path) -> io::Result<bool> {
+    match path.metadata() {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(true),
+        Ok(metadata) if !metadata.is_file() => return Ok(false),
+        _ => {}
+    }
+
+    let start = start_of(path)?;
+    Ok(start.is_empty() || start.starts_with(BACKUP_MAGIC))
+}
+
+fn start_of(path: &Path) -> io::Result<Vec<u8>> {
+    let mut start = Vec::new();
+    std::fs::File::open(path)?.take(BACKUP_START_BYTES as u64).read_to_end(&mut start)?;
+    Ok(start)
+}
+
+/// Whose data a backup holds.
+#[derive(PartialEq)]
+struct Source {
+    cluster: String,
+    region: String,
+    group: Vec<u8>,
+}
+
+impl Source {
+    /// Reads the header, which follows the magic, its own length (4 bytes) and its hash (8 bytes).
+    fn of(start: &[u8]) -> Option<Self> {
+        let (length, rest) = start.strip_prefix(BACKUP_MAGIC)?.split_first_chunk()?;
+        let header = rest.get(8..)?.get(..u32::from_le_bytes(*length) as usize)?;
+        let header = BackupHeader::decode(header).ok()?;
+        let snapshot = header.snapshot?;
+        Some(Self { cluster: snapshot.cluster, region: snapshot.region, group: header.group.to_vec() })
+    }
+}
