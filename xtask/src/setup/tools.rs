@@ -62,6 +62,7 @@ pub fn semver_checks() -> Result<PathBuf> {
     // An optimised build takes several times as long. This checkout's settings must not apply.
     std::fs::create_dir_all(&root)?;
     let mut install = step::cargo(&["install", "--quiet", "--locked", "--debug", "--root=."]);
+    install.arg(r#"--config=profile.dev.package."*".opt-level=0"#);
     install.arg(format!("cargo-semver-checks@{SEMVER_CHECKS}")).current_dir(&root);
     install
         .env_remove("CARGO_TARGET_DIR")
