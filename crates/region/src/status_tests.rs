@@ -553,10 +553,18 @@ fn no_text_names_a_command_that_this_version_lacks() {
     for (failure, ..) in all() {
         let message = shown(failure).message;
         for command in message.split("pi cluster ").skip(1) {
-            let known =
-                ["add-node", "replace-node", "remove-node", "form", "status", "undrain", "upgrade finalize"]
-                    .iter()
-                    .any(|known| command.starts_with(known));
+            let known = [
+                "add-node",
+                "replace-node",
+                "remove-node",
+                "form",
+                "set-quota",
+                "status",
+                "undrain",
+                "upgrade finalize",
+            ]
+            .iter()
+            .any(|known| command.starts_with(known));
             assert!(known, "{message}");
         }
     }

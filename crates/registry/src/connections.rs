@@ -97,8 +97,8 @@ impl Connections {
         self.settings.insecure.iter().any(|listed| listed == server)
     }
 
-    /// Sends a request. `ALL_PROXY` may be meant for other hosts, and Docker ignores it. If its proxy
-    /// fails or is slow, the server is therefore tried directly too.
+    /// Sends a request. `ALL_PROXY` may be meant for other hosts, and Docker ignores it. If its
+    /// proxy fails or is slow, the server is therefore tried directly too.
     pub(crate) async fn execute(&self, request: Request) -> reqwest::Result<Response> {
         let is_optional = self.proxy(request.url()).is_some_and(Chosen::is_all_proxy);
         let (Some(direct), true) = (&self.direct, is_optional) else {
@@ -298,7 +298,7 @@ pub(crate) mod tests {
 
     #[tokio::test]
     async fn a_registry_that_all_proxy_does_not_reach_is_tried_directly() {
-        // A socket that does not listen refuses connections, and one that only listens never answers.
+        // A socket that does not listen refuses connections. One that only listens never answers.
         let refusing = tokio::net::TcpSocket::new_v4().unwrap();
         refusing.bind("127.0.0.1:0".parse().unwrap()).unwrap();
         let silent = TcpListener::bind("127.0.0.1:0").unwrap();
