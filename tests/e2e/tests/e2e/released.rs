@@ -61,7 +61,7 @@ async fn the_data_and_the_backup_of_0_3_0_open_whole() {
 
     check_backup(&mut cluster, &fixture).await;
     check_restricted_and_keyless_credentials(&cluster).await;
-    Pi::configured(cluster.dir()).ok(&[&["secret", "delete"][..], &NEW_SECRETS].concat()).await;
+    purge_new_secrets(&cluster).await;
     check_rollbacks(&cluster).await;
 
     check_kubelets_take_over(&mut cluster).await;
@@ -80,10 +80,17 @@ async fn check_data(cluster: &mut TestCluster, fixture: &Fixture) {
         let revealed = pi.ok(&["secret", "get", name, "--reveal"]).await.out;
         assert_eq!(revealed.as_bytes(), payload(name));
     }
-    pi.ok(&[&["secret", "delete"][..], &NEW_SECRETS].concat()).await;
+    purge_new_secrets(cluster).await;
 
     check_content(cluster, fixture, &[US, EU]).await;
     check_audit_trails_continue(cluster, fixture);
+}
+
+/// Deletes [`NEW_SECRETS`] with their history, so that only the release's payloads are left.
+async fn purge_new_secrets(cluster: &TestCluster) {
+    for name in NEW_SECRETS {
+        Pi::configured(cluster.dir()).ok(&["secret", "delete", name, "--purge"]).await;
+    }
 }
 
 /// Empties the disks of [`US`], and restores the backup as `docs/operating/backups.md` describes.
