@@ -55,7 +55,14 @@ pub(crate) fn complete_settings(global: &GlobalArgs, side: Side, host: &mut Host
     let settings = settings(global, side, host)?;
     let path = path(global, host)?;
     let Err(failure) = settings.check().map_err(Failure::from) else { return Ok(settings) };
-    let file = format!("{}{}", path.display(), if path.exists() { "" } else { ", which does not exist" });
+    let missing = if path.exists() {
+        ""
+    } else if path.to_string_lossy().contains(':') {
+        ", which does not exist. Unlike KUBECONFIG, PI_CONFIG takes one file, not a list"
+    } else {
+        ", which does not exist"
+    };
+    let file = format!("{}{missing}", path.display());
     let text =
         format!("{failure}\nThe configuration file is {file}. To use another, set --config or PI_CONFIG");
     Err(if let Failure::Usage(_) = failure { Failure::Usage(text) } else { Failure::Local(text) })
@@ -138,10 +145,11 @@ pub(crate) fn store(path: &Path, file: &ConfigFile, host: &mut Host) -> Result {
     for (secret_key, (key, user)) in keys(&before.config).into_iter().filter(|(it, _)| !kept.contains_key(it))
     {
         let saved = save_key(path, key, secret_key).map_err(failed)?.display().to_string();
+        let restore = typed::with_connection("`pi config set-credentials`").replace('`', "");
         host.warn(&format!(
             "the secret key of credential {key} (user {user:?}) moves from {} to {saved}. Delete that file if \
-             you do not need the key. The credential stays valid until it is deleted. To undo: `cat {} | pi \
-             config set-credentials {} --access-key {key} --secret-key-stdin`",
+             you do not need the key. The credential stays valid until it is disabled or deleted. To undo: \
+             `cat {} | {restore} {} --access-key {key} --secret-key-stdin`",
             path.display(),
             shell_word(&saved),
             shell_word(user)

@@ -76,6 +76,9 @@ impl From<Unusable> for Failure {
     fn from(unusable: Unusable) -> Failure {
         match unusable {
             Unusable::Given(text) => Failure::Usage(text),
+            Unusable::Configured(text) if text.starts_with("invalid secret key:") => Failure::Local(format!(
+                "{text}. If the key is REDACTED, it was copied from config view, which needs --raw to show it"
+            )),
             Unusable::Configured(text) => Failure::Local(text),
         }
     }

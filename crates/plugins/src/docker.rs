@@ -81,6 +81,10 @@ fn answer(arguments: &Arguments) -> Result<Zeroizing<Vec<u8>>, Fault> {
         ["erase"] => run(erase(arguments)).map(|()| Zeroizing::default()),
         ["version" | "--version"] => Ok(Zeroizing::new(VERSION_LINE.into())),
         ["--help"] => Ok(Zeroizing::new(format!("{USAGE}{OPTIONS}").into_bytes())),
+        ["get" | "store" | "erase", _, ..] => Err(Fault::other(
+            "get, store and erase take no arguments. Pass the registry on standard input, as in: echo \
+             REGISTRY | docker-credential-pi get",
+        )),
         _ => Err(Fault::other("expected one of the commands get, list, store, erase or version; see --help")),
     }
 }

@@ -45,7 +45,7 @@ pub use history::{ClusterHistoryArgs, HistorySetting, SecretHistoryArgs, SecretR
 use ignored::IgnoredInChanges;
 pub use integrate::{IntegrateArgs, KUBELET_FILE, KUBELET_PLUGINS, Puller};
 pub use machine::MachineCommand;
-pub use meant::meant_command;
+pub use meant::{meant_argument, meant_command};
 pub use options::{ChangeOptions, DeleteOptions, DryRun, InvalidDryRun, ReadOptions, SelectArgs, WatchArgs};
 pub use parse::{better_message, parse, rewrite_legacy_server};
 pub use pod::{PodCommand, PodCreateArgs};

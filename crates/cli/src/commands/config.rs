@@ -47,7 +47,16 @@ pub fn run(command: ConfigCommand, global: &GlobalArgs, host: &mut Host) -> Resu
             for secret in secrets.filter(|secret| !secret.is_empty()) {
                 input::secret_name(secret)?;
             }
+            let options = [&cluster, &pull_secrets, &login_secret, &global.user, &global.namespace];
+            let sets_nothing =
+                options.iter().all(|it| it.is_none()) && global.region.is_empty() && !global.all_regions;
             let message = set_context(config, &name, cluster, global)?;
+            if sets_nothing && config.current_context != name {
+                host.note(&format!(
+                    "note: the current context is still {:?}. To switch, run use-context instead of set-context",
+                    config.current_context
+                ));
+            }
             if let Some(secret) = login_secret.as_ref().filter(|secret| !secret.is_empty()) {
                 host.note(&format!(
                     "note: docker login and docker logout replace and remove logins in secret {secret:?}, so \

@@ -21,7 +21,7 @@ pub struct Names {
 
 impl Names {
     pub fn new(kind: Kind, names: Vec<String>) -> Result<Names> {
-        names.iter().try_for_each(|name| kind.check_name(name)).map_err(usage)?;
+        names.iter().try_for_each(|name| kind.check_name(name).map_err(|why| invalid_name(name, &why)))?;
         Ok(Names { kind, names })
     }
 }
@@ -89,8 +89,16 @@ fn kind(word: &str) -> Result<Kind> {
 /// Requires exactly one name, with kubectl's error message.
 pub fn only_name<'a>(names: &'a [String], command: &str) -> Result<&'a str> {
     let [name] = names else {
-        let hint =
-            if names.is_empty() { "" } else { "Separate values by commas, not spaces, as in -r A,B. " };
+        let hint = match names {
+            [] => "",
+            _ if names.iter().any(|name| ["client", "server", "none"].contains(&name.as_str())) => {
+                "The value of --dry-run needs an equals sign, as in --dry-run=server. "
+            }
+            _ => {
+                "Separate values by commas, not spaces, as in -r A,B. Flags take no value: with \
+                 --docker-password-stdin, pipe the password into the command. "
+            }
+        };
         let help = format!("{hint}See `{command} -h` for help and examples");
         return Err(Failure::usage(format!("exactly one NAME is required, got {}\n{help}", names.len())));
     };
@@ -105,7 +113,19 @@ pub fn only_secret(names: &[String], command: &str) -> Result<String> {
 
 /// Checks the name of a secret.
 pub fn secret_name(text: &str) -> Result<String> {
-    text.parse::<SecretName>().map(String::from).map_err(usage)
+    text.parse::<SecretName>().map(String::from).map_err(|why| invalid_name(text, &why))
+}
+
+/// The error for an invalid name, with a hint if it is a pattern or a path.
+fn invalid_name(text: &str, invalid: &Invalid) -> Failure {
+    let hint = if text.contains(['*', '?']) {
+        "\nNames have no wildcards. Specify each name, or select by label with -l"
+    } else if text.contains('/') {
+        "\nSpecify only the name. For a namespace, use -n NAMESPACE"
+    } else {
+        ""
+    };
+    Failure::usage(format!("{invalid}{hint}"))
 }
 
 /// Parses `KEY=VALUE` arguments into labels or annotations. `None` if `texts` is empty.

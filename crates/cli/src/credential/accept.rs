@@ -56,6 +56,14 @@ pub fn accept(bytes: &[u8], field: &str) -> Result<Accepted, Invalid> {
                 format!("{}: the value is JSON with an extra layer of base64 encoding", invalid.reason);
             Err(with_field(Invalid::new(invalid.field, reason)))
         }
+        Err(invalid) if text.contains("\"service_account\"") && !text.contains("\"auths\"") => {
+            let reason = format!(
+                "{}: this is a Google service account key, not a Docker config. Pass it with \
+                 --docker-password-file, --docker-username=_json_key and --docker-server",
+                invalid.reason
+            );
+            Err(with_field(Invalid::new(invalid.field, reason)))
+        }
         Err(invalid) => Err(with_field(invalid)),
     }
 }

@@ -1,8 +1,10 @@
 //! Recognizes new passwords that are probably something else, such as a template's placeholder.
 //! Any text can be a password, so these are warnings. They never quote the password.
 
+use base64::Engine;
 use pi_types::Payload;
 use pi_types::docker_config::Keyring;
+use zeroize::Zeroizing;
 
 /// How templates and shells enclose a name.
 const ENCLOSURES: [(&str, &str); 4] = [("${", "}"), ("$(", ")"), ("{{", "}}"), ("<", ">")];
@@ -10,6 +12,9 @@ const ENCLOSURES: [(&str, &str); 4] = [("${", "}"), ("$(", ")"), ("{{", "}}"), (
 /// What programs print for a missing or hidden value, and what examples contain.
 const STAND_INS: [&str; 9] =
     ["-", "null", "nil", "none", "undefined", "redacted", "[redacted]", "changeme", "todo"];
+
+/// How the access tokens of GitHub, GitLab and Docker Hub begin.
+const TOKEN_PREFIXES: [&str; 6] = ["ghp_", "gho_", "ghs_", "github_pat_", "glpat-", "dckr_pat_"];
 
 /// A warning for each username and password of the payload that is unlikely to be meant.
 pub fn doubts(payload: &Payload) -> Vec<String> {
@@ -20,6 +25,19 @@ pub fn doubts(payload: &Payload) -> Vec<String> {
         // Some registries ignore the username, and Docker calls that of a token `<token>`.
         if is_variable(entry.username()) && entry.username() != super::IDENTITY_TOKEN_USER {
             doubts.push(format!("the username for {registry} {VARIABLE}"));
+        }
+        // GitHub accepts a token as the username, with this fixed password.
+        if is_token(entry.username()) && !is_token(entry.password()) && entry.password() != "x-oauth-basic" {
+            doubts.push(format!(
+                "the username for {registry} looks like a token, and usernames are not hidden. Check whether \
+                 the username and the password are swapped"
+            ));
+        }
+        if is_auth_of(entry.username(), entry.password()) {
+            doubts.push(format!(
+                "the password for {registry} is USERNAME:PASSWORD in base64, like \"auth\" in a Docker \
+                 config. Decode it, and pass only the password"
+            ));
         }
         doubts.extend(doubt(entry.password()).map(|why| format!("the password for {registry} {why}")));
     }
@@ -61,6 +79,18 @@ fn doubt(password: &str) -> Option<&'static str> {
     } else {
         None
     }
+}
+
+fn is_token(text: &str) -> bool {
+    text.len() >= 20 && TOKEN_PREFIXES.iter().any(|prefix| text.starts_with(prefix))
+}
+
+/// Whether `password` is the base64 of `username`, a colon and more.
+fn is_auth_of(username: &str, password: &str) -> bool {
+    let decoded = base64::engine::general_purpose::STANDARD.decode(password.trim()).map(Zeroizing::new);
+    let has_user =
+        |bytes: &[u8]| bytes.strip_prefix(username.as_bytes()).is_some_and(|it| it.starts_with(b":"));
+    !username.is_empty() && decoded.is_ok_and(|bytes| has_user(&bytes))
 }
 
 /// Whether the whole text is a reference such as `$NAME`, `%NAME%`, `${name}` or `{{ name }}`.

@@ -106,7 +106,9 @@ impl Source {
 
         for (index, document) in (1..).zip(&documents) {
             if let Some(key) = document.duplicate_key() {
-                return Err(format!("{}: document {index}: {key}: duplicate key", self.name));
+                let is_joined = ["apiVersion", "kind"].contains(&key.as_str());
+                let hint = if is_joined { ". Separate documents with a line of ---" } else { "" };
+                return Err(format!("{}: document {index}: {key}: duplicate key{hint}", self.name));
             }
         }
         Ok(documents)

@@ -90,3 +90,29 @@ fn slips_in_manifests_are_explained() {
     let export = run(&home, "secret get db -o yaml", "").out;
     run(&home, "apply -f -", &export).fails(1, "`pi secret rollback db`");
 }
+
+#[test]
+fn habits_from_other_tools_get_a_hint() {
+    let home = home();
+    let update = format!("secret update db {LOGIN}");
+    let file = env!("CARGO_BIN_EXE_pi");
+    run(&home, "config set-context first -n a", "");
+    for (line, stdin, hint) in [
+        (update.replace("bob", "ghp_0123456789abcdefghij").as_str(), "bob", "are swapped"),
+        (&update, "Ym9iOmNhbmFyeQ==", "USERNAME:PASSWORD in base64"),
+        (&update.replace("-stdin", &format!("={file}")), "", "use --docker-password-file"),
+        ("secret create key --from-file -", r#"{"type": "service_account"}"#, "_json_key"),
+        (&format!("{update} --dry-run server"), "pw", "--dry-run=server"),
+        (&format!("{update} canary"), "", "pipe the password"),
+        ("secret delete db --docker-server=r.io", "", "removes the whole secret"),
+        ("secret delete tmp-*", "", "no wildcards"),
+        ("secret get prod/db", "", "-n NAMESPACE"),
+        (&format!("apply -f a.yaml {file}"), "", "Repeat -f"),
+        ("apply -f -", &manifest("canary").repeat(2), "a line of ---"),
+        ("secret list -e PIAKAAAAAAAAAAAAAAAAAAAA -k REDACTED", "", "--raw"),
+        ("config set-context second", "", "use-context"),
+    ] {
+        let ran = run(&home, line, stdin);
+        assert!(ran.err.contains(hint) && !ran.err.contains("canary"), "{line}: {ran:?}");
+    }
+}
