@@ -6,7 +6,7 @@ resources:
   - region.yaml
   - gateway.yaml
 configurations:
-  - rename.yaml
+  - kustomize/rename.yaml
 # Set the registry that holds the images from ../image/build.sh.
 images:
   - name: pi-secrets
