@@ -8,12 +8,12 @@ use pi_raft::store::Store;
 use rustix::fs::{FallocateFlags, fallocate};
 
 use super::cleaning::open_database;
-use super::fixture::{expect, marker};
+use super::fixture::{marker, try_open};
 use crate::conformance::{append, commit, puts, read, record_of};
 use crate::error::Error;
 use crate::files::free_bytes;
 use crate::position::log_id;
-use crate::rocks::{Options, RocksStore};
+use crate::rocks::RocksStore;
 
 const MIB: u64 = 1 << 20;
 
@@ -56,7 +56,7 @@ fn the_reserve_lets_a_store_open_on_a_full_disk_without_data_loss() {
         return;
     };
     RocksStore::format(disk.path(), &marker()).unwrap();
-    let open = || RocksStore::open(disk.path(), &expect(), Options::default());
+    let open = || try_open(disk.path());
     let store = open().unwrap();
     let reserved = || disk.path().join("reserve").metadata().map_or(0, |reserve| reserve.len());
     let before = free_bytes(disk.path()).unwrap();
@@ -93,7 +93,7 @@ fn a_log_of_an_earlier_release_is_rewritten_only_if_the_space_suffices() {
         return;
     };
     RocksStore::format(disk.path(), &marker()).unwrap();
-    let open = || RocksStore::open(disk.path(), &expect(), Options::default());
+    let open = || try_open(disk.path());
 
     // The log keeps 30 of its 40 MiB.
     let store = open().unwrap();

@@ -283,7 +283,7 @@ fn a_later_commit_proves_that_a_lost_append_was_synced() {
 fn a_hole_in_an_older_log_that_was_synced_is_refused() {
     let dir = Dir::formatted();
     let small = Options { state_memtable_bytes: 64 << 10, ..Options::default() };
-    let store = RocksStore::open(dir.path(), &expect(), small).unwrap();
+    let store = dir.open_with(&small);
     append(&store, 1, 0..=9);
     for index in 1.. {
         commit(&store, index, &puts(&["a", "b"], &"x".repeat(5_000)));

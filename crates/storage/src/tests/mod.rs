@@ -62,7 +62,21 @@ mod fixture {
     }
 
     pub(super) fn try_open(path: &Path) -> Result<RocksStore> {
-        RocksStore::open(path, &expect(), Options::default())
+        try_open_with(path, &Options::default())
+    }
+
+    /// Retries while the directory is locked: a child that another test has forked holds copies of
+    /// our file descriptors until it calls exec.
+    fn try_open_with(path: &Path, options: &Options) -> Result<RocksStore> {
+        let until = std::time::Instant::now() + std::time::Duration::from_secs(5);
+        loop {
+            match RocksStore::open(path, &expect(), options.clone()) {
+                Err(Error::Locked { .. }) if std::time::Instant::now() < until => {
+                    std::thread::sleep(std::time::Duration::from_millis(5));
+                }
+                opened => return opened,
+            }
+        }
     }
 
     impl Dir {
@@ -76,18 +90,8 @@ mod fixture {
             self.open_with(&Options::default())
         }
 
-        /// Retries while the directory is locked: a child that another test has forked holds copies
-        /// of our file descriptors until it calls exec.
         pub(super) fn open_with(&self, options: &Options) -> RocksStore {
-            let until = std::time::Instant::now() + std::time::Duration::from_secs(5);
-            loop {
-                match RocksStore::open(self.path(), &expect(), options.clone()) {
-                    Err(Error::Locked { .. }) if std::time::Instant::now() < until => {
-                        std::thread::sleep(std::time::Duration::from_millis(5));
-                    }
-                    opened => return opened.unwrap(),
-                }
-            }
+            try_open_with(self.path(), options).unwrap()
         }
 
         pub(super) fn path(&self) -> &Path {

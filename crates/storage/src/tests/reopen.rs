@@ -116,7 +116,7 @@ fn a_large_snapshot_is_split_into_several_files() {
     let (source, target) = (Dir::formatted(), Dir::formatted());
     let sender = source.open();
     let options = Options { snapshot_file_bytes: 10_000, ..Options::default() };
-    let store = RocksStore::open(target.path(), &expect(), options).unwrap();
+    let store = target.open_with(&options);
     let keys: Vec<String> = (0..1_000).map(|key| format!("{key:05}")).collect();
     let keys: Vec<&str> = keys.iter().map(String::as_str).collect();
     commit(&sender, 1, &puts(&keys, &"x".repeat(100)));
@@ -131,11 +131,12 @@ fn a_large_snapshot_is_split_into_several_files() {
 fn the_directory_is_locked_until_the_last_reader_is_dropped() {
     let dir = Dir::formatted();
     let store = dir.open();
-    let message = try_open(dir.path()).err().unwrap();
+    let open_without_waiting = || RocksStore::open(dir.path(), &expect(), Options::default());
+    let message = open_without_waiting().err().unwrap();
     assert!(matches!(&message, Error::Locked { .. }), "{message}");
     let reader = store.reader();
     drop(store);
-    assert!(matches!(try_open(dir.path()), Err(Error::Locked { .. })));
+    assert!(matches!(open_without_waiting(), Err(Error::Locked { .. })));
     assert_eq!(reader.get(b"a").unwrap(), None);
     drop(reader);
     dir.open();
