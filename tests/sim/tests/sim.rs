@@ -15,14 +15,14 @@ const SEEDS: &str = "60";
 /// A change of the product can change what a seed does. The search then continues with the next
 /// seeds. To save that time, record the seed that the test reports.
 const PLANTED: [(&str, &str, u64); 8] = [
-    ("forgets-requests", "TwoAnswers", 1),
+    ("forgets-requests", "TwoAnswers", 3),
     ("appends-unsynced", "Consensus", 1),
-    ("votes-unsynced", "Consensus", 1),
-    ("purges-early", "Ended", 1),
-    ("snapshots-misdated", "Replicas", 1),
+    ("votes-unsynced", "Consensus", 8),
+    ("purges-early", "Ended", 8),
+    ("snapshots-misdated", "Replicas", 3),
     ("forgets-answers", "TwoAnswers", 1),
-    ("hides-stalls", "Liveness", 1),
-    ("hides-stalls", "Honesty", 1),
+    ("hides-stalls", "Liveness", 30),
+    ("hides-stalls", "Honesty", 30),
 ];
 /// The rarest bug shows in every twentieth seed, so this many miss it once in 800 million searches.
 const PLANTED_SEEDS_MAX: &str = "400";
