@@ -298,7 +298,7 @@ async fn docker_build_and_login_use_pi_as_their_store() {
     // `docker login` may write only if a login secret is configured.
     let login = ["docker", "login", "-u", USER, "--password-stdin", registry.address()];
     let refused = machine.run(&login, &secret).await;
-    assert!(refused.code != 0 && refused.err.contains("--login-secret NAME"), "{refused:#?}");
+    assert!(refused.code != 0 && refused.err.contains("Set PI_LOGIN_SECRET"), "{refused:#?}");
     machine.env.push(("PI_LOGIN_SECRET", "login".to_owned()));
     machine.env.push(("PI_PULL_SECRETS", "login".to_owned()));
     machine.ok(&login, &secret).await;
@@ -413,7 +413,7 @@ async fn a_failing_plugin_exits_in_time_and_names_the_remedy() {
         (
             &["docker-credential-pi", "store"],
             r#"{"ServerURL":"r.io","Username":"u","Secret":"x"}"#,
-            "--login-secret NAME",
+            "Set PI_LOGIN_SECRET",
         ),
         (provider, "", "expected a JSON CredentialProviderRequest"),
         (provider, &request("r.example.com/a").replace("/v1\"", "/v1alpha1\""), "Set this apiVersion"),
