@@ -150,7 +150,7 @@ probe 200 "$gateway/livez"
 # As through `kubectl port-forward`: a gateway that is not ready still reports on the region.
 "$PI_BIN_DIR/pi" cluster status -r us-central1 --server "$(docker port "$name-gateway" 7100)" \
     --certificate-authority ca/ca.crt >status.log 2>&1 || true
-grep -q 'region us-central1 is down' status.log || fail "$(cat status.log)"
+grep -q "none of the region's nodes is reachable (the gateway tried $host" status.log || fail "$(cat status.log)"
 
 # An order with another id must not change the disk, and a recursive fsGroup must not stop the node.
 docker rm --force "$name-keys" >/dev/null
