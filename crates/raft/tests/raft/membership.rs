@@ -1,10 +1,13 @@
 //! Tests when a leader may change the membership.
 
 use std::sync::atomic::Ordering;
+use std::time::Duration;
 
-use pi_raft::{Change, ChangeError, Member, Role, Status};
+use openraft::async_runtime::watch::WatchReceiver as _;
+use pi_raft::{Change, ChangeError, Member, Replica, Status};
+use tokio::time::Instant;
 
-use crate::common::{Cluster, options, set_quota, soon};
+use crate::common::{Cluster, TIMEOUT, options, set_quota, soon};
 
 #[tokio::test]
 async fn a_new_leader_changes_no_membership_before_it_has_committed_an_entry() {
@@ -20,11 +23,20 @@ async fn a_new_leader_changes_no_membership_before_it_has_committed_an_entry() {
 
     cluster.router.drops_entries.store(true, Ordering::SeqCst);
     cluster.nodes[&old].transfer_leader(old % 3 + 1).await.unwrap();
-    let new_leader = |cluster: &Cluster| {
-        let leads = |status: &Status| status.role == Role::Leader && status.members.term > term;
-        cluster.statuses().into_iter().find(|(_, status)| leads(status)).map(|(id, _)| id)
+
+    // openraft accepts a change once a majority has answered a heartbeat of the new leader.
+    let deadline = Instant::now() + TIMEOUT;
+    let is_established = |node: &Replica| {
+        let metrics = node.raft().metrics().borrow_watched().clone();
+        metrics.current_term > term && metrics.last_quorum_acked.is_some()
     };
-    cluster.eventually("a new leader is elected", |it| new_leader(it).is_some()).await;
+    while !cluster.nodes.values().any(is_established) {
+        assert!(Instant::now() < deadline, "no new leader: {:?}", cluster.statuses());
+        for node in cluster.nodes.values() {
+            node.raft().trigger().heartbeat().await.unwrap();
+        }
+        tokio::time::sleep(Duration::from_millis(20)).await;
+    }
 
     // On a busy machine that node may already have lost its role. Then it refuses for that reason.
     for node in cluster.nodes.values() {
