@@ -1,4 +1,4 @@
-//! Atomic file replacement for the configuration and for backups: write a temporary file of mode
+//! Atomic file replacement for configurations and for backups: write a temporary file of mode
 //! 0600 in the same directory, sync it, rename it, then sync the directory.
 
 use std::fs::{File, OpenOptions, remove_file, rename};

@@ -440,13 +440,14 @@ Switched to context "tenant"."#,
         "integrate",
         r#"
 $ pi integrate docker
-note: add this configuration to ~/.docker/config.json for each user who runs docker. …
+note: add this configuration to ~/.docker/config.json for each user who runs docker; …
 {
     "credHelpers": {
         "registry.example.com": "pi"
     }
 }
-$ pi integrate podman --per-registry > ~/.config/containers/auth.json
+$ pi integrate docker --write registry.example.com
+$ pi integrate podman --write registry.example.com
 $ pi integrate kubelet -n prod -r us-central1,eu-west1 \
     > /etc/kubernetes/credential-provider.yaml
 $ pi integrate docker --check registry.example.com/team/app:v1"#,

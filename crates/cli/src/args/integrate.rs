@@ -35,6 +35,10 @@ pub struct IntegrateArgs {
     /// Make Podman use Pi only for the selected registries (recommended)
     #[arg(long, conflicts_with = "check")]
     pub per_registry: bool,
+    /// Add the entries to the configuration file of Docker or Podman, and keep its other content.
+    /// For podman, this implies --per-registry
+    #[arg(long, conflicts_with_all = ["check", "pods"])]
+    pub write: bool,
     /// Check this machine's setup, and show which secret is used for each registry or image
     #[arg(long)]
     pub check: bool,

@@ -1,8 +1,10 @@
 //! `pi integrate`: prints the configuration that lets Docker, Podman or Kubernetes pull images with
 //! the credentials in Pi. It reads no payloads, because a secret's metadata lists its registries.
+//! `write.rs` adds it to the program's file instead, and `check.rs` tests it.
 
 mod check;
 mod pods;
+mod write;
 
 use std::collections::BTreeSet;
 
@@ -46,14 +48,18 @@ pub async fn run(args: &IntegrateArgs, global: &GlobalArgs, host: &mut Host) -> 
         }
         return check::run(args, host).await;
     }
+    if args.write {
+        return write::run(args, global, host).await;
+    }
 
     let configuration = match args.puller {
         _ if let Some(file) = &args.pods => pods::configuration(file, args, global, host).await?,
-        Puller::Podman if args.per_registry => podman_per_registry(&Source::of(args, global, host).await?)?,
-        Puller::Podman => podman(),
+        Puller::Podman if !args.per_registry => podman(),
         Puller::Kubelet => kubelet(&Source::of(args, global, host).await?)?,
         Puller::Kubernetes => kubernetes(&Source::of(args, global, host).await?)?,
-        Puller::Docker | Puller::Containerd => docker(&Source::of(args, global, host).await?, args.puller)?,
+        Puller::Docker | Puller::Containerd | Puller::Podman => {
+            per_registry(&Source::of(args, global, host).await?, args.puller)?
+        }
     };
 
     if args.output.is_some() {
@@ -208,57 +214,71 @@ fn docker_server_name(registry: &str) -> &str {
     }
 }
 
-fn docker(source: &Source, puller: Puller) -> Result<Configuration> {
-    let (hosts, patterns) = source.hosts();
-    let helpers: Map<String, Value> =
-        hosts.iter().map(|host| (docker_server_name(host).to_owned(), HELPER.into())).collect();
-    let program = if puller == Puller::Containerd { "nerdctl" } else { "docker" };
-    let mut notes = vec![format!(
-        "add this configuration to ~/.docker/config.json for each user who runs {program}. Make sure that \
-         docker-credential-pi is in the user's PATH. To verify the setup: `pi integrate docker --check`"
-    )];
+/// The entries of `credHelpers` that send a source's registries to Pi.
+struct Entries {
+    /// The registries, as the program spells them.
+    keys: Vec<String>,
+    /// What the entries alone do not achieve.
+    notes: Vec<String>,
+}
 
-    if puller == Puller::Containerd {
-        notes.push(
-            "containerd does not run credential helpers, so this configuration applies only to clients such \
-             as nerdctl. On a Kubernetes node, use `pi integrate kubelet`"
-                .to_owned(),
-        );
+impl Entries {
+    fn of(source: &Source, puller: Puller) -> Entries {
+        let (hosts, patterns) = source.hosts();
+        let (keys, for_all) = match puller {
+            Puller::Podman => (Vec::from_iter(hosts), "`pi integrate podman`".to_owned()),
+            _ => (
+                hosts.iter().map(|host| docker_server_name(host).to_owned()).collect(),
+                format!("{{\"credsStore\": \"{HELPER}\"}}"),
+            ),
+        };
+
+        let mut notes = Vec::new();
+        if puller == Puller::Containerd {
+            notes.push(
+                "containerd does not run credential helpers, so this configuration applies only to clients \
+                 such as nerdctl. On a Kubernetes node, use `pi integrate kubelet`"
+                    .to_owned(),
+            );
+        }
+
+        if !patterns.is_empty() {
+            notes.push(format!(
+                "{}: credHelpers does not support wildcards. Add each registry by name, or use Pi for all \
+                 registries: {for_all}",
+                Vec::from_iter(patterns).join(", ")
+            ));
+        }
+
+        notes.extend(source.regions_note());
+        Entries { keys, notes }
     }
+}
 
-    if !patterns.is_empty() {
-        let patterns: Vec<&str> = patterns.iter().map(String::as_str).collect();
-        notes.push(format!(
-            "{}: credHelpers does not support wildcards. Add each registry by name, or use Pi for all \
-             registries: {{\"credsStore\": \"{HELPER}\"}}",
-            patterns.join(", ")
-        ));
-    }
+/// The configuration of Docker, nerdctl or Podman that names Pi's helper for each registry.
+fn per_registry(source: &Source, puller: Puller) -> Result<Configuration> {
+    let (file, program) = match puller {
+        Puller::Podman => ("~/.config/containers/auth.json", "podman"),
+        Puller::Containerd => ("~/.docker/config.json", "nerdctl"),
+        _ => ("~/.docker/config.json", "docker"),
+    };
+    let Entries { keys, mut notes } = Entries::of(source, puller);
+    let install = format!(
+        "add this configuration to {file} for each user who runs {program}; --write does that for you. Make \
+         sure that docker-credential-pi is in the user's PATH. {}",
+        how_to_verify(puller)
+    );
+    notes.insert(0, install);
 
-    notes.extend(source.regions_note());
+    let helpers: Map<String, Value> = keys.into_iter().map(|key| (key, HELPER.into())).collect();
     Ok(Configuration { text: output::json(&json!({"credHelpers": helpers}))?, notes })
 }
 
-fn podman_per_registry(source: &Source) -> Result<Configuration> {
-    let (hosts, patterns) = source.hosts();
-    let helpers: Map<String, Value> = hosts.into_iter().map(|host| (host, HELPER.into())).collect();
-    let mut notes = vec![
-        "add this configuration to ~/.config/containers/auth.json for each user who runs podman. Make sure \
-         that docker-credential-pi is in the user's PATH. To verify the setup: `pi integrate podman --check`"
-            .to_owned(),
-    ];
-
-    if !patterns.is_empty() {
-        let patterns: Vec<&str> = patterns.iter().map(String::as_str).collect();
-        notes.push(format!(
-            "{}: credHelpers does not support wildcards. Add each registry by name, or use Pi for all \
-             registries: `pi integrate podman`",
-            patterns.join(", ")
-        ));
+fn how_to_verify(puller: Puller) -> &'static str {
+    match puller {
+        Puller::Podman => "To verify the setup: `pi integrate podman --check`",
+        _ => "To verify the setup: `pi integrate docker --check`",
     }
-
-    notes.extend(source.regions_note());
-    Ok(Configuration { text: output::json(&json!({"credHelpers": helpers}))?, notes })
 }
 
 fn podman() -> Configuration {
@@ -273,7 +293,7 @@ fn podman() -> Configuration {
              Credentials from `podman login` take precedence over those in Pi"
                 .to_owned(),
             "with this configuration, Podman contacts Pi for every image pull, so a Pi outage delays all \
-             pulls. Recommended instead: `pi integrate podman --per-registry`"
+             pulls. Recommended instead: `pi integrate podman --write`"
                 .to_owned(),
         ],
     }
@@ -381,7 +401,7 @@ mod tests {
 
     #[test]
     fn docker_config_lists_each_host_once_and_notes_wildcards() {
-        let configuration = docker(&source(), Puller::Docker).unwrap();
+        let configuration = per_registry(&source(), Puller::Docker).unwrap();
         let expected = json!({"credHelpers": {"https://index.docker.io/v1/": "pi", "nas:5000": "pi", "r.example.com": "pi"}});
         assert_eq!(serde_json::from_str::<Value>(&configuration.text).unwrap(), expected);
         assert!(configuration.notes[1].starts_with("*.azurecr.io: "), "{}", configuration.notes[1]);
@@ -389,7 +409,7 @@ mod tests {
 
     #[test]
     fn podman_knows_docker_hub_by_another_key_than_docker() {
-        let configuration = podman_per_registry(&source()).unwrap();
+        let configuration = per_registry(&source(), Puller::Podman).unwrap();
         let expected = json!({"credHelpers": {"docker.io": "pi", "nas:5000": "pi", "r.example.com": "pi"}});
         assert_eq!(serde_json::from_str::<Value>(&configuration.text).unwrap(), expected);
     }

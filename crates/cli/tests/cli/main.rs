@@ -10,6 +10,7 @@ mod habits;
 mod help;
 mod home;
 mod input;
+mod integrate;
 mod later_fields;
 mod members;
 mod offline;

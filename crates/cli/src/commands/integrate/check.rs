@@ -19,6 +19,7 @@ use std::path::{Path, PathBuf};
 use serde::Serialize;
 use serde_json::json;
 
+pub(super) use self::docker::{helper_of, parse, read_text};
 use self::target::Target;
 use crate::args::{IntegrateArgs, Puller};
 use crate::failure::{Failure, Result, Tally};
@@ -95,7 +96,7 @@ fn target(text: &str) -> Result<Target> {
 }
 
 /// Finds the Docker credential helper `name`.
-fn helper_in_path(name: &str, host: &Host) -> Result<PathBuf, String> {
+pub(super) fn helper_in_path(name: &str, host: &Host) -> Result<PathBuf, String> {
     let directories: Vec<PathBuf> = std::env::split_paths(host.var("PATH").unwrap_or_default()).collect();
     plugin::executable(&format!("docker-credential-{name}"), &directories, "PATH")
 }

@@ -89,9 +89,7 @@ async fn no_pull_fails_while_a_gateway_a_leader_and_a_region_fail() {
 
     let regions = format!("{US},{EU}");
     let machine = Machine::in_regions(&cluster, &tenant, "pull", &regions).await;
-    let pi = Pi::of(&cluster, &tenant).await.unwrap();
-    let setup = pi.ok(&["integrate", "podman", "--per-registry", "-r", &regions]).await.out;
-    machine.write(".config/containers/auth.json", &setup);
+    machine.ok(&["pi", "integrate", "podman", "--write", registry.address()], "").await;
     machine.trust(&registry);
 
     let source = format!("docker://{}", registry.reference("team/app", "v1"));

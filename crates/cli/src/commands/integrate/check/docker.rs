@@ -9,7 +9,7 @@ use super::FILE_BYTES_MAX;
 use crate::docker_login::{self, DockerConfig};
 use crate::host::{Host, read_file};
 
-const REMEDY: &str = "To print the required configuration: `pi integrate docker`";
+const REMEDY: &str = "To add it: `pi integrate docker --write REGISTRY`";
 
 /// Docker's configuration for the current user.
 pub struct Docker {

@@ -17,8 +17,7 @@ use crate::host::Host;
 
 /// The entry of `credential-helpers` that stands for the auth files. It is the default.
 const AUTH_FILES: &str = "containers-auth.json";
-const REMEDY: &str =
-    "To print the configuration for ~/.config/containers/auth.json: `pi integrate podman --per-registry`";
+const REMEDY: &str = "To add it: `pi integrate podman --write REGISTRY`";
 
 /// Podman's configuration for the current user.
 pub struct Podman {

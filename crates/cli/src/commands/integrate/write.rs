@@ -1,0 +1,181 @@
+//! `pi integrate docker|podman --write`: adds entries to `credHelpers` in the program's own file.
+//!
+//! **Invariant:** the file is replaced in one step or not at all. It keeps its other content, its
+//! mode and its owner, and symbolic links to it stay links.
+
+use std::fs::{self, DirBuilder, File, Metadata, OpenOptions};
+use std::io::{self, Write as _};
+use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _, fchown};
+use std::path::{Path, PathBuf};
+
+use pi_runtime::files::parent_dir;
+use pi_types::document::Node;
+use serde::Serialize as _;
+use serde_json::json;
+use serde_json::ser::{PrettyFormatter, Serializer};
+use zeroize::Zeroizing;
+
+use super::check::{helper_in_path, helper_of, parse, read_text};
+use super::{Entries, HELPER, Source, how_to_verify};
+use crate::args::{GlobalArgs, IntegrateArgs, Puller};
+use crate::docker_login::{self, DockerConfig};
+use crate::failure::{Failure, Result};
+use crate::host::Host;
+use crate::output;
+use crate::partial::Partial;
+
+const FIELD: &str = "credHelpers";
+/// The longest chain of symbolic links that Linux follows.
+const LINKS_MAX: usize = 40;
+
+/// Adds the entries, and reports the file.
+pub(super) async fn run(args: &IntegrateArgs, global: &GlobalArgs, host: &mut Host) -> Result {
+    let path = file_of(args.puller, host)?;
+    let Entries { keys, mut notes } = Entries::of(&Source::of(args, global, host).await?, args.puller);
+    if keys.is_empty() {
+        return Err(Failure::local(format!("no entry to write. {}", notes.join(". "))));
+    }
+
+    let before = merge(&path, &keys).map_err(|why| Failure::local(format!("{why}. Nothing was changed")))?;
+    let added: Vec<&String> = keys.iter().filter(|key| !uses_pi(&before, key)).collect();
+    for key in &added {
+        if let Some(former) = former_source(&before, key) {
+            host.warn(&format!("{key} gets its credential from Pi instead of {former}"));
+        }
+    }
+    if let Err(why) = helper_in_path(HELPER, host) {
+        host.warn(&why);
+    }
+
+    if args.output.is_some() {
+        let file = path.to_string_lossy();
+        return host.print(output::json(&json!({"file": file, "added": added, "notes": notes}))?);
+    }
+
+    let verb = if added.is_empty() { "unchanged" } else { "updated" };
+    host.line(format!("{} {verb}", path.display()))?;
+    notes.push(format!("Pi provides the credential for {}. {}", keys.join(", "), how_to_verify(args.puller)));
+    notes.iter().for_each(|note| host.note(&format!("note: {note}")));
+    Ok(())
+}
+
+/// The file in which the program looks for `credHelpers`, and which outlasts a reboot.
+fn file_of(puller: Puller, host: &Host) -> Result<PathBuf> {
+    match puller {
+        Puller::Docker | Puller::Containerd => docker_login::config_path(host),
+        Puller::Podman if let Some(file) = host.var("REGISTRY_AUTH_FILE") => Ok(file.into()),
+        Puller::Podman => {
+            let base = host.var("XDG_CONFIG_HOME").map(PathBuf::from);
+            let base = base.or_else(|| Some(host.home()?.join(".config")));
+            let unknown = || Failure::local("cannot locate ~/.config. Set HOME or REGISTRY_AUTH_FILE");
+            Ok(base.ok_or_else(unknown)?.join("containers/auth.json"))
+        }
+        Puller::Kubelet | Puller::Kubernetes => Err(Failure::usage(
+            "--write works only for docker, podman and containerd. Omit it to print the configuration",
+        )),
+    }
+}
+
+fn uses_pi(config: &DockerConfig, key: &str) -> bool {
+    helper_of(config, key) == Some(HELPER)
+}
+
+/// Where the file sent the program for this registry's credential, if anywhere.
+fn former_source(config: &DockerConfig, key: &str) -> Option<String> {
+    match helper_of(config, key) {
+        Some(helper) if !helper.is_empty() => Some(format!("the helper {helper:?}")),
+        _ if config.keys_with_login().any(|other| other == key) => {
+            Some("its login in `auths`, which stays in the file".to_owned())
+        }
+        _ => None,
+    }
+}
+
+/// Assigns the registries `keys` to Pi's helper. Returns what the file contained before.
+fn merge(path: &Path, keys: &[String]) -> Result<DockerConfig, String> {
+    let failed = |cause: io::Error| format!("cannot write {}: {}", path.display(), pi_client::plain(&cause));
+    let target = follow_links(path).map_err(failed)?;
+    let directory = parent_dir(&target);
+    DirBuilder::new().recursive(true).mode(0o700).create(directory).map_err(failed)?;
+
+    // Concurrent runs must not lose each other's entries. Some file systems have no locks.
+    let _lock = File::open(directory).and_then(|directory| directory.lock().map(|()| directory));
+
+    let existing = fs::metadata(&target).ok();
+    if existing.as_ref().is_some_and(|metadata| !metadata.is_file()) {
+        return Err(format!("{} is not a regular file", path.display()));
+    }
+    let text = read_text(&target)?.unwrap_or_default();
+    let before = parse(path, &text)?;
+
+    if !keys.iter().all(|key| uses_pi(&before, key)) {
+        replace(&target, existing.as_ref(), &with_entries(&text, keys)).map_err(failed)?;
+    }
+    Ok(before)
+}
+
+/// The file that `path` leads to. It need not exist.
+fn follow_links(path: &Path) -> io::Result<PathBuf> {
+    let mut path = path.to_owned();
+    for _ in 0..LINKS_MAX {
+        let Ok(target) = fs::read_link(&path) else { return Ok(path) };
+        path = parent_dir(&path).join(target);
+    }
+    Err(io::Error::other("too many levels of symbolic links"))
+}
+
+/// `text` with the entries. It must be blank, or a configuration that Docker accepts.
+fn with_entries(text: &str, keys: &[String]) -> Zeroizing<Vec<u8>> {
+    let mut fields = match serde_json::from_str(text) {
+        Ok(Node::Map(fields)) => fields,
+        _ => Vec::new(),
+    };
+
+    // Go reads every spelling of the field into one map, so each must agree.
+    let is_helpers = |name: &str| name.eq_ignore_ascii_case(FIELD);
+    if !fields.iter().any(|(name, _)| is_helpers(name)) {
+        fields.push((FIELD.to_owned().into(), Node::Null));
+    }
+    for (_, helpers) in fields.iter_mut().filter(|(name, _)| is_helpers(name)) {
+        let mut entries = if let Node::Map(entries) = helpers { std::mem::take(entries) } else { Vec::new() };
+        for key in keys {
+            if !entries.iter().any(|(registry, _)| **registry == *key) {
+                entries.push((key.clone().into(), Node::Null));
+            }
+        }
+        for (_, helper) in entries.iter_mut().filter(|(registry, _)| keys.contains(registry)) {
+            *helper = Node::String(HELPER.to_owned().into());
+        }
+        *helpers = Node::Map(entries);
+    }
+
+    // The file may hold passwords, and a buffer that grows would leave unwiped copies behind.
+    let mut bytes = Zeroizing::new(Vec::with_capacity(2 * text.len() + 16 * 1024));
+    let formatter = PrettyFormatter::with_indent(indentation(text).as_bytes());
+    let written = Node::Map(fields).serialize(&mut Serializer::with_formatter(&mut *bytes, formatter));
+    written.expect("every node is JSON, and a vector takes all bytes");
+    bytes.push(b'\n');
+    bytes
+}
+
+/// The indentation of the file's first field. Docker and Podman use a tab.
+fn indentation(text: &str) -> &str {
+    let line = text.trim_start().lines().nth(1).unwrap_or_default();
+    let width = line.len() - line.trim_start_matches([' ', '\t']).len();
+    if (1..=8).contains(&width) { &line[..width] } else { "\t" }
+}
+
+/// Replaces the file at `path` with one that has the same owner and mode.
+fn replace(path: &Path, existing: Option<&Metadata>, content: &[u8]) -> io::Result<()> {
+    let mut partial = Partial::create(path)?;
+    if let Some(existing) = existing {
+        // A rename would also replace a file that is write-protected.
+        OpenOptions::new().write(true).open(path)?;
+        fchown(&partial.file, Some(existing.uid()), Some(existing.gid())).map_err(|cause| {
+            io::Error::other(format!("its owner and group cannot be kept ({})", pi_client::plain(&cause)))
+        })?;
+        partial.file.set_permissions(existing.permissions())?;
+    }
+    partial.file.write_all(content)?;
+    partial.persist()
+}

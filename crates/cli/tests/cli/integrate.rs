@@ -1,0 +1,143 @@
+//! Tests that `pi integrate --write` adds its entries and keeps everything else.
+
+use std::fs;
+use std::os::unix::fs::{MetadataExt as _, chown, symlink};
+
+use serde_json::{Value, json};
+
+use crate::home::{Home, Ran};
+
+const DOCKER: &str = ".docker/config.json";
+
+fn home() -> Home {
+    Home::new().var("PI_REGION", "eu")
+}
+
+fn write(home: &Home, program: &str, registry: &str) -> Ran {
+    home.pi(&["integrate", program, "--write", registry])
+}
+
+fn content(home: &Home, file: &str) -> Value {
+    serde_json::from_slice(&fs::read(home.path(file)).unwrap()).unwrap()
+}
+
+#[test]
+fn write_keeps_the_other_entries_the_mode_the_owner_and_a_link() {
+    let home = home();
+    let before = r#"{
+  "psFormat": "table {{.ID}} <ü>",
+  "auths": {
+    "r.io": {
+      "auth": "Ym9iOmNhbmFyeQ=="
+    }
+  },
+  "credHelpers": {
+    "gcr.io": "gcr",
+    "ecr.io": "ecr-login"
+  },
+  "retries": 3
+}
+"#;
+    let real = home.file("dotfiles/docker.json", before, 0o640);
+    // Only root can give a file away.
+    _ = chown(&real, Some(1234), Some(5678));
+    let attributes = || fs::metadata(&real).map(|it| (it.mode(), it.uid(), it.gid())).unwrap();
+    let kept = attributes();
+    fs::create_dir(home.path(".docker")).unwrap();
+    symlink("../dotfiles/docker.json", home.path(DOCKER)).unwrap();
+
+    let line = ["integrate", "docker", "--write", "r.io", "ecr.io"];
+    let ran = home.pi(&line);
+    ran.prints(&format!("{} updated\n", home.path(DOCKER).display()));
+    assert!(ran.err.contains(r#"ecr.io gets its credential from Pi instead of the helper "ecr-login""#));
+    assert!(ran.err.contains("r.io gets its credential from Pi instead of its login"), "{}", ran.err);
+
+    let after = before.replace(r#""ecr-login""#, "\"pi\",\n    \"r.io\": \"pi\"");
+    assert_eq!(fs::read_to_string(&real).unwrap(), after);
+    assert!(home.path(DOCKER).is_symlink() && attributes() == kept);
+    assert_eq!(fs::read_dir(home.path("dotfiles")).unwrap().count(), 1);
+
+    let inode = fs::metadata(&real).unwrap().ino();
+    home.pi(&line).prints(&format!("{} unchanged\n", home.path(DOCKER).display()));
+    assert_eq!(fs::metadata(&real).unwrap().ino(), inode);
+}
+
+#[test]
+fn write_creates_the_private_file_that_each_program_reads() {
+    for (program, variable, file, key) in [
+        ("docker", "UNUSED", DOCKER, "https://index.docker.io/v1/"),
+        ("containerd", "DOCKER_CONFIG", "other/config.json", "https://index.docker.io/v1/"),
+        ("podman", "UNUSED", ".config/containers/auth.json", "docker.io"),
+        ("podman", "XDG_CONFIG_HOME", "other/containers/auth.json", "docker.io"),
+        ("podman", "REGISTRY_AUTH_FILE", "other", "docker.io"),
+    ] {
+        let home = home().var(variable, "other");
+        assert_eq!(write(&home, program, "docker.io").code, 0);
+        assert_eq!(content(&home, file), json!({"credHelpers": {key: "pi"}}), "{file}");
+        assert_eq!(fs::metadata(home.path(file)).unwrap().mode() & 0o777, 0o600);
+    }
+
+    let home = home();
+    fs::create_dir(home.path(".docker")).unwrap();
+    symlink("../missing.json", home.path(DOCKER)).unwrap();
+    assert_eq!(write(&home, "docker", "r.io").code, 0);
+    assert_eq!(content(&home, "missing.json"), json!({"credHelpers": {"r.io": "pi"}}));
+}
+
+#[test]
+fn write_accepts_every_form_that_docker_reads() {
+    for (before, after) in [
+        (" \n", json!({"credHelpers": {"r.io": "pi"}})),
+        (r#"{"credHelpers":null}"#, json!({"credHelpers": {"r.io": "pi"}})),
+        (r#"{"credhelpers":{"a.io":"x"}}"#, json!({"credhelpers": {"a.io": "x", "r.io": "pi"}})),
+        (r#"{"credHelpers":{"r.io":"pi","r.io":""}}"#, json!({"credHelpers": {"r.io": "pi"}})),
+        (r#"{"credsStore":"desktop"}"#, json!({"credsStore": "desktop", "credHelpers": {"r.io": "pi"}})),
+    ] {
+        let home = home();
+        home.file(DOCKER, before, 0o600);
+        assert_eq!(write(&home, "docker", "r.io").code, 0, "{before}");
+        assert_eq!(content(&home, DOCKER), after);
+    }
+}
+
+#[test]
+fn write_refuses_a_bad_file_and_leaves_it_unchanged() {
+    let huge = format!("{{\"x\":\"{}\"}}", "a".repeat(1024 * 1024));
+    for (before, cause) in [
+        (r#"{"auths": {"r.io": {"auth": "canary"#, "not valid JSON"),
+        ("{} {}", "not valid JSON"),
+        (r#"["canary"]"#, "must be a JSON object"),
+        (r#"{"credHelpers": ["canary"]}"#, "credHelpers must be a JSON object"),
+        ("\u{feff}{}", "without a byte order mark"),
+        (&huge, "exceeds the limit"),
+    ] {
+        let home = home();
+        let file = home.file(DOCKER, before, 0o600);
+        let ran = write(&home, "docker", "r.io");
+        ran.fails(1, cause).fails(1, "Nothing was changed");
+        assert!(!ran.err.contains("canary") && fs::read_to_string(file).unwrap() == before, "{cause}");
+    }
+
+    let home = home();
+    write(&home, "docker", "*.example.com").fails(1, "credHelpers does not support wildcards");
+    write(&home, "docker", "not a host").fails(2, "invalid registry");
+    write(&home, "kubelet", "r.io").fails(2, "--write works only for");
+    assert!(!home.path(".docker").exists());
+
+    fs::create_dir_all(home.path(DOCKER)).unwrap();
+    write(&home, "docker", "r.io").fails(1, "is not a regular file");
+    fs::remove_dir(home.path(DOCKER)).unwrap();
+    symlink("config.json", home.path(DOCKER)).unwrap();
+    write(&home, "docker", "r.io").fails(1, "too many levels of symbolic links");
+}
+
+#[test]
+fn concurrent_writes_lose_no_entry() {
+    let home = home();
+    let start =
+        |number| home.start(&["integrate", "docker", "--write", &format!("r{number}.io")], &home.path(""));
+    for child in Vec::from_iter((0..12).map(start)) {
+        assert!(child.wait_with_output().unwrap().status.success());
+    }
+    assert_eq!(content(&home, DOCKER)["credHelpers"].as_object().unwrap().len(), 12);
+}
