@@ -7,7 +7,6 @@ mod problems;
 mod shape;
 
 use std::collections::BTreeMap;
-use std::fs;
 use std::path::{Path, PathBuf};
 
 use serde::Serialize;
@@ -84,7 +83,8 @@ pub fn load<T: Settings>(
 ) -> Result<T, Error> {
     // A variable that is not Unicode cannot be one of ours.
     let env = std::env::vars_os().filter_map(|(k, v)| Some((k.into_string().ok()?, v.into_string().ok()?)));
-    let read = |path: &Path| fs::read_to_string(path).map_err(|error| Error::Unreadable(path.into(), error));
+    let read =
+        |path: &Path| crate::files::read_text(path).map_err(|error| Error::Unreadable(path.into(), error));
     let text = path.map(read).transpose()?;
     from_sources(path.zip(text.as_deref()), env_prefix, env, overrides)
 }

@@ -1,12 +1,14 @@
 //! Files that hold keys and certificates. A key is read only if other users cannot read it.
 //!
 //! Every check looks at the open file, so the file cannot be swapped between check and use.
+//! Certificates and keys are text, and may have any encoding of [`pi_types::text`].
 
 use std::fs::{self, File, Metadata, Permissions};
 use std::io::{self, Read as _, Write as _};
 use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
 
+use pi_types::text::{self, NotText};
 use rustix::fs::{Mode, OFlags};
 use rustix::io::Errno;
 use zeroize::Zeroizing;
@@ -31,6 +33,9 @@ pub enum Error {
     /// The path is a directory, pipe or device, or the file is too large.
     #[error("{0}: must be a regular file of at most {FILE_BYTES_MAX} bytes")]
     NotRegular(PathBuf),
+    /// The file's encoding is not supported.
+    #[error("{0}: {1}")]
+    Encoding(PathBuf, NotText),
     /// The file already exists, and may hold the only copy of a key.
     #[error("{0}: already exists and will not be overwritten. Move or delete it first")]
     Exists(PathBuf),
@@ -75,21 +80,38 @@ impl Error {
     }
 }
 
-/// Reads a file that every user may read, such as a certificate.
+/// Reads a file that every user may read, such as a certificate, and converts it to UTF-8.
 pub fn read_public(path: &Path) -> Result<Vec<u8>, Error> {
     let mut bytes = Vec::new();
     open(path, FILE_BYTES_MAX)?.0.read_to_end(&mut bytes).map_err(Error::io(path, "read"))?;
-    Ok(bytes)
+    Ok(decode(path, &bytes)?.to_vec())
 }
 
-/// Reads a file that only its owner can access. The owner must be this process's user, or root.
+/// Reads a file that only its owner can access, and converts it to UTF-8. The owner must be this
+/// process's user, or root.
 pub fn read_private(path: &Path) -> Result<Zeroizing<Vec<u8>>, Error> {
     let (file, metadata) = open(path, FILE_BYTES_MAX)?;
     check_mode(path, &metadata)?;
     if metadata.uid() != 0 {
         check_owner(path, &metadata)?;
     }
-    read_secret(file, metadata.len()).map_err(Error::io(path, "read"))
+    decode(path, &read_secret(file, metadata.len()).map_err(Error::io(path, "read"))?)
+}
+
+/// Converts the content of a file with certificates or keys to UTF-8.
+pub fn decode(path: &Path, bytes: &[u8]) -> Result<Zeroizing<Vec<u8>>, Error> {
+    text::ascii_format(bytes).map_err(|why| Error::Encoding(path.to_owned(), why))
+}
+
+/// Reads a text file without secrets, in any encoding of [`pi_types::text`]. It may be a pipe.
+pub fn read_text(path: &Path) -> io::Result<String> {
+    let text = text::read(&fs::read(path)?).map_err(|why| io::Error::new(io::ErrorKind::InvalidData, why))?;
+    Ok(text.to_string())
+}
+
+/// Whether this is a regular file of this process's user, or of root.
+pub fn is_own(metadata: &Metadata) -> bool {
+    metadata.is_file() && [0, rustix::process::geteuid().as_raw()].contains(&metadata.uid())
 }
 
 /// Reads the first `bytes_max` bytes of a file that this process's user owns and alone can access.
@@ -228,6 +250,30 @@ mod tests {
             assert!(matches!(read_private(&path), Err(Error::Owner(_))));
             assert!(matches!(read_owned(&path, 2), Err(Error::Owner(_))));
         }
+    }
+
+    #[test]
+    fn files_from_windows_are_converted_to_utf8() {
+        let directory = tempfile::tempdir().unwrap();
+        let saved = |name: &str, bytes: &[u8]| {
+            let path = directory.path().join(name);
+            create_private(&path, bytes).unwrap();
+            path
+        };
+
+        for (name, bytes) in
+            [("mark", &b"\xef\xbb\xbfab"[..]), ("little", b"\xff\xfea\0b\0"), ("big", b"\xfe\xff\0a\0b")]
+        {
+            let path = saved(name, bytes);
+            assert_eq!(read_public(&path).unwrap(), b"ab", "{name}");
+            assert_eq!(*read_private(&path).unwrap(), b"ab", "{name}");
+            assert_eq!(read_text(&path).unwrap(), "ab", "{name}");
+        }
+
+        let joined = saved("joined", b"\xef\xbb\xbf# Z\xfcrich\n\xef\xbb\xbfab");
+        assert_eq!(read_public(&joined).unwrap(), b"# Z\xfcrich\nab");
+        let error = read_public(&saved("wide", b"\xff\xfe\0\0a\0\0\0")).unwrap_err().to_string();
+        assert!(error.ends_with("wide: the text is encoded as UTF-32: save it as UTF-8"), "{error}");
     }
 
     #[test]

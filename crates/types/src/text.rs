@@ -52,6 +52,28 @@ pub fn read(bytes: &[u8]) -> Result<Text, NotText> {
     Ok(text)
 }
 
+/// Like [`read`], for a format that ignores the bytes around its content, such as PEM: a comment
+/// may be in any 8-bit encoding. Also removes the byte-order marks of files that were joined.
+pub fn ascii_format(bytes: &[u8]) -> Result<Zeroizing<Vec<u8>>, NotText> {
+    let text = match read(bytes) {
+        Err(NotText::Utf8 { .. } | NotText::Control { .. }) => None,
+        text => Some(text?),
+    };
+
+    let mut rest = text.as_ref().map_or(bytes, |text| text.as_bytes());
+    let mut kept = Zeroizing::new(Vec::with_capacity(rest.len()));
+    loop {
+        rest = match rest {
+            [] => return Ok(kept),
+            [0xef, 0xbb, 0xbf, later @ ..] => later,
+            [byte, later @ ..] => {
+                kept.push(*byte);
+                later
+            }
+        };
+    }
+}
+
 /// Decodes a password with [`read`], and strips one final line break. Inner line breaks and tabs
 /// are allowed, because JSON keys serve as passwords. Other control characters are refused.
 pub fn password(bytes: &[u8]) -> Result<Text, NotText> {

@@ -111,7 +111,9 @@ fn connections(args: &RegistryArgs, timeout: Duration) -> Result<Connections> {
 }
 
 fn certificates(path: &Path) -> Result<Vec<u8>> {
-    let pem = host::read_file(path, CA_BYTES_MAX)?.to_vec();
+    let pem = pi_runtime::files::decode(path, &host::read_file(path, CA_BYTES_MAX)?)
+        .map_err(|error| Failure::local(format!("--registry-ca: {error}")))?
+        .to_vec();
     if !String::from_utf8_lossy(&pem).contains("BEGIN CERTIFICATE") {
         let path = path.display();
         return Err(Failure::local(format!("--registry-ca: {path} contains no PEM certificate")));

@@ -128,7 +128,8 @@ fn own_heads(config: &Checked) -> anyhow::Result<Vec<Anchor>> {
 }
 
 fn read_heads(path: &Path) -> anyhow::Result<Vec<Anchor>> {
-    let text = std::fs::read_to_string(path).with_context(|| format!("cannot read {}", path.display()))?;
+    let text =
+        pi_runtime::files::read_text(path).with_context(|| format!("cannot read {}", path.display()))?;
     let lines = text.lines().enumerate().filter(|(_, line)| !line.trim().is_empty());
     let read = lines.map(|(at, line)| {
         Anchor::read(line).map_err(|error| anyhow::anyhow!("{}: line {}: {error}", path.display(), at + 1))

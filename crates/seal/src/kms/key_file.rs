@@ -60,9 +60,13 @@ pub enum Error {
 }
 
 fn describe(error: &files::Error) -> String {
-    use files::Error::{Exists, Io, Mode, NotRegular, Owner};
-    let (Io(path, ..) | Exists(path) | NotRegular(path) | Mode(path, _) | Owner(WrongOwner { path, .. })) =
-        error;
+    use files::Error::{Encoding, Exists, Io, Mode, NotRegular, Owner};
+    let (Io(path, ..)
+    | Encoding(path, _)
+    | Exists(path)
+    | NotRegular(path)
+    | Mode(path, _)
+    | Owner(WrongOwner { path, .. })) = error;
     let path = path.display();
     let file = format!("the key file {path}");
     match error {
@@ -70,6 +74,7 @@ fn describe(error: &files::Error) -> String {
         Exists(_) => {
             format!("{file} already exists; overwriting it would make existing secrets unreadable")
         }
+        Encoding(_, why) => format!("{file}: {why}"),
         NotRegular(_) => format!("{file} is not a regular file"),
         Mode(_, mode) => {
             format!("{file} is accessible to other users (mode {mode:04o}). Run `chmod 600 {path}`")
@@ -200,6 +205,7 @@ fn read(path: &Path) -> Result<Vec<Arc<Key>>, Error> {
         return invalid(1, "the key file is larger than the limit of 16 KiB");
     }
 
+    let text = files::decode(path, &text).map_err(Error::File)?;
     let lines = text.split(|byte| *byte == b'\n').map(<[u8]>::trim_ascii).zip(1..);
     let mut lines = lines.filter(|(line, _)| !line.is_empty() && !line.starts_with(b"#"));
     match lines.next() {

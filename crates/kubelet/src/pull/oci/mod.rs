@@ -62,9 +62,12 @@ impl Oci {
     pub fn new(dir: PathBuf, settings: &Pull) -> anyhow::Result<Self> {
         std::fs::create_dir_all(&dir).with_context(|| format!("cannot create {}", dir.display()))?;
         let read = |path: &PathBuf| {
-            std::fs::read(path).with_context(|| {
+            let bytes = std::fs::read(path).with_context(|| {
                 format!("configuration key `pull.registry_ca`: cannot read {}", path.display())
-            })
+            })?;
+            let pem =
+                pi_runtime::files::decode(path, &bytes).context("configuration key `pull.registry_ca`")?;
+            anyhow::Ok(pem.to_vec())
         };
         let connections = Connections::new(Settings {
             agent: "pi-kubelet",

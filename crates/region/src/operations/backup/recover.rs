@@ -44,7 +44,7 @@ pub struct Survivor {
 impl Survivor {
     /// Parses another node's summary. `text` is the summary itself or the path of a file with it.
     pub fn read(text: &str) -> Result<Self, String> {
-        let from_file = std::fs::read_to_string(Path::new(text));
+        let from_file = pi_runtime::files::read_text(Path::new(text));
         // The command's complete output is accepted too.
         let output = from_file.as_deref().unwrap_or(text);
         let line = output.lines().find(|line| line.starts_with('{')).unwrap_or(output);
