@@ -1,23 +1,12 @@
 //! Connections to registries, to their token servers, and to the storage that they redirect to.
 //!
-//! This file decides which certificates are trusted and which proxy is used.
+//! [`pi_net::https`] has the rules for certificates and proxies.
 
 use std::time::Duration;
 
+use pi_net::https::{Outbound, Policy, Trust};
 use pi_runtime::proxy::{Chosen, Rules};
-use reqwest::redirect::Policy;
-use reqwest::{Client, ClientBuilder, Proxy, Request, Response, Url};
-
-use crate::{Cause, certificate, failure};
-
-/// TCP keepalive: idle time, interval and number of probes. It detects a dead peer without limiting
-/// a slow one.
-const PROBE_AFTER: Duration = Duration::from_secs(30);
-const PROBE_EVERY: Duration = Duration::from_secs(10);
-const PROBES: u32 = 3;
-
-/// How long a request waits for the proxy of `ALL_PROXY` before it also tries a direct connection.
-const PROXY_HEAD_START: Duration = Duration::from_secs(1);
+use reqwest::{Request, Response, Url};
 
 /// A program's connection and trust settings.
 #[derive(Clone, Debug)]
@@ -61,121 +50,39 @@ pub enum TokenServers {
 
 /// The HTTP clients that all sessions share.
 pub struct Connections {
-    /// They follow [`Self::proxies`].
-    clients: Clients,
-    /// They use no proxy, and exist only if `ALL_PROXY` is in use.
-    direct: Option<Clients>,
-    proxies: Rules,
+    outbound: Outbound,
     pub(crate) settings: Settings,
 }
 
 impl Connections {
     /// Connects to nothing yet. Fails if the certificates cannot be read.
     pub fn new(settings: Settings) -> anyhow::Result<Self> {
-        Self::with_proxies(settings, Rules::with_all_proxy(|name| std::env::var(name).ok()))
+        Self::with_proxies(settings, pi_net::https::proxies())
     }
 
     fn with_proxies(settings: Settings, proxies: Rules) -> anyhow::Result<Self> {
-        for (variable, error) in proxies.ignored() {
-            tracing::warn!("{variable} is ignored: {error}");
-        }
-
-        // This fails harmlessly if the process already has a crypto provider.
-        let _ = rustls::crypto::aws_lc_rs::default_provider().install_default();
-        let clients = Clients::new(&settings, &proxies)?;
-        let direct =
-            proxies.uses_all_proxy().then(|| Clients::new(&settings, &Rules::default())).transpose()?;
-        Ok(Self { clients, direct, proxies, settings })
+        let outbound = Outbound::new(&Policy {
+            agent: settings.agent,
+            connect_timeout: settings.connect_timeout,
+            trust: settings.ca.as_deref().map_or(Trust::System, Trust::SystemAnd),
+            allows_plain_http: !settings.insecure.is_empty(),
+            proxies,
+        })?;
+        Ok(Self { outbound, settings })
     }
 
     /// The proxy that a request to `url` goes through.
     pub(crate) fn proxy(&self, url: &Url) -> Option<&Chosen> {
-        choose(&self.proxies, url)
+        self.outbound.proxy(url)
     }
 
     pub(crate) fn is_insecure(&self, server: &str) -> bool {
         self.settings.insecure.iter().any(|listed| listed == server)
     }
 
-    /// Sends a request. `ALL_PROXY` may be meant for other hosts, and Docker ignores it. If its
-    /// proxy fails or is slow, the server is therefore tried directly too.
     pub(crate) async fn execute(&self, request: Request) -> reqwest::Result<Response> {
-        let is_optional = self.proxy(request.url()).is_some_and(Chosen::is_all_proxy);
-        let (Some(direct), true) = (&self.direct, is_optional) else {
-            return self.clients.execute(request).await;
-        };
-
-        // Every request is a read or asks for a token, so sending it twice is harmless.
-        let directly = async |copy: Option<Request>, delay| {
-            tokio::time::sleep(delay).await;
-            direct.execute(copy?).await.ok()
-        };
-        let (beside, afterwards) = (request.try_clone(), request.try_clone());
-        let is_plain = request.url().scheme() == "http";
-        let proxied = tokio::select! {
-            proxied = self.clients.execute(request) => proxied,
-            Some(response) = directly(beside, PROXY_HEAD_START) => return Ok(response),
-        };
-
-        // For plain HTTP, a proxy reports its failure as the response.
-        let has_failed = match &proxied {
-            Ok(response) => is_plain && matches!(response.status().as_u16(), 403 | 407 | 502..=504),
-            Err(error) => error.is_connect(),
-        };
-        if has_failed && let Some(response) = directly(afterwards, Duration::ZERO).await {
-            return Ok(response);
-        }
-        proxied
+        self.outbound.execute(request).await
     }
-}
-
-/// The clients for one set of proxy rules.
-struct Clients {
-    /// Trusts the system's authorities and those in [`Settings::ca`].
-    client: Client,
-    /// A fallback that trusts only [`Settings::ca`], including listed server certificates.
-    listed: Option<Client>,
-}
-
-impl Clients {
-    fn new(settings: &Settings, proxies: &Rules) -> anyhow::Result<Self> {
-        let ca = settings.ca.as_deref();
-        let extra = ca.map(reqwest::Certificate::from_pem_bundle).transpose()?.unwrap_or_default();
-        let listed = (!extra.is_empty()).then_some(ca).flatten().map(certificate::listed).transpose()?;
-
-        let builder = || client(settings, proxies.clone());
-        let listed = listed.map(|tls| builder().tls_backend_preconfigured(tls).build()).transpose()?;
-        Ok(Self { client: builder().tls_certs_merge(extra).build()?, listed })
-    }
-
-    async fn execute(&self, request: Request) -> reqwest::Result<Response> {
-        let again = self.listed.as_ref().zip(request.try_clone());
-        match (self.client.execute(request).await, again) {
-            // Retrying is safe, because the handshake failed before the request was sent.
-            (Err(error), Some((listed, request))) if failure::cause(&error) == Cause::UnknownAuthority => {
-                listed.execute(request).await
-            }
-            (sent, _) => sent,
-        }
-    }
-}
-
-fn client(settings: &Settings, proxies: Rules) -> ClientBuilder {
-    // This replaces reqwest's own rules, which differ from those of Docker and containerd.
-    let proxy = Proxy::custom(move |url| Url::parse(&choose(&proxies, url)?.proxy.expose_url()).ok());
-    Client::builder()
-        .https_only(settings.insecure.is_empty())
-        .redirect(Policy::none())
-        .connect_timeout(settings.connect_timeout)
-        .tcp_keepalive(PROBE_AFTER)
-        .tcp_keepalive_interval(PROBE_EVERY)
-        .tcp_keepalive_retries(PROBES)
-        .user_agent(format!("{}/{}", settings.agent, env!("CARGO_PKG_VERSION")))
-        .proxy(proxy)
-}
-
-fn choose<'a>(proxies: &'a Rules, url: &Url) -> Option<&'a Chosen> {
-    proxies.choose(url.scheme(), url.host_str()?, url.port())
 }
 
 #[cfg(test)]
@@ -268,57 +175,6 @@ pub(crate) mod tests {
 
     /// `bob:hunter/2` as a request in lower case has it.
     const LOGIN: &str = "proxy-authorization: basic ym9iomh1bnrlci8y";
-
-    #[tokio::test]
-    async fn loopback_bypasses_the_proxy() {
-        let ((proxy, proxied), (registry, direct)) = (server(200), server(200));
-        let client = behind("http_proxy", &format!("bob:hunter%2F2@{proxy}")).clients.client;
-        client.get(format!("http://{registry}/direct")).send().await.unwrap();
-        let direct = direct.join().unwrap();
-        assert!(direct.starts_with("get /direct ") && !direct.contains(LOGIN), "{direct}");
-
-        // Only the proxy would look this name up.
-        client.get("http://registry.test/proxied").send().await.unwrap();
-        let proxied = proxied.join().unwrap();
-        assert!(proxied.starts_with("get http://registry.test/proxied ") && proxied.contains(LOGIN));
-    }
-
-    fn get(url: &str) -> Request {
-        Request::new(reqwest::Method::GET, url.parse().unwrap())
-    }
-
-    #[tokio::test]
-    async fn all_proxy_reaches_a_registry() {
-        let (proxy, proxied) = server(200);
-        let response = behind("ALL_PROXY", &proxy).execute(get("http://registry.test/v2/")).await.unwrap();
-
-        assert_eq!(response.status(), 200);
-        assert!(proxied.join().unwrap().starts_with("get http://registry.test/v2/ "));
-    }
-
-    #[tokio::test]
-    async fn a_registry_that_all_proxy_does_not_reach_is_tried_directly() {
-        // A socket that does not listen refuses connections. One that only listens never answers.
-        let refusing = tokio::net::TcpSocket::new_v4().unwrap();
-        refusing.bind("127.0.0.1:0".parse().unwrap()).unwrap();
-        let silent = TcpListener::bind("127.0.0.1:0").unwrap();
-        let [refusing_at, silent_at] =
-            [refusing.local_addr(), silent.local_addr()].map(|it| it.unwrap().to_string());
-
-        for proxy in [refusing_at, silent_at, server(502).0] {
-            let (registry, direct) = server(200);
-            let mut connections = behind("ALL_PROXY", &proxy);
-            let resolving =
-                client(&settings(), Rules::default()).resolve("registry.test", registry.parse().unwrap());
-            connections.direct.as_mut().unwrap().client = resolving.build().unwrap();
-
-            assert_eq!(connections.execute(get("http://registry.test/v2/")).await.unwrap().status(), 200);
-            assert!(direct.join().unwrap().starts_with("get /v2/ "));
-
-            // A proxy that is named for the scheme is never bypassed.
-            assert!(behind("HTTP_PROXY", &proxy).direct.is_none());
-        }
-    }
 
     #[tokio::test]
     async fn an_error_names_the_proxy_without_its_password() {

@@ -3,16 +3,14 @@
 //! No text of an underlying error is passed on, because it may quote host names and certificates
 //! that the server controls.
 
-use std::error::Error;
-use std::io;
 use std::time::Duration;
 
+use pi_net::https::describe_proxy_failure;
 use pi_runtime::proxy::Chosen;
 use reqwest::header::{HeaderMap, RETRY_AFTER};
 use reqwest::{Response, StatusCode};
-use rustls::CertificateError;
 
-use crate::{Cause, Peer, Session, certificate, time};
+use crate::{Cause, Peer, Session, time};
 
 /// Why one attempt failed.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -92,7 +90,7 @@ impl Session<'_> {
 
     /// Explains a request that got no complete response.
     pub fn failure(&self, error: &reqwest::Error, peer: Peer) -> Failure {
-        let cause = cause(error);
+        let cause = Cause::of(error);
         let options = self.connections.settings.options;
         let retry = match cause {
             Cause::Broken => Retry::Soon,
@@ -101,7 +99,7 @@ impl Session<'_> {
             _ => Retry::Never,
         };
         let proxy = error.url().and_then(|url| self.connections.proxy(url));
-        if let Some((proxy, why)) = proxy.zip(fault_of_proxy(cause)) {
+        if let Some((proxy, why)) = proxy.zip(cause.as_fault_of_proxy()) {
             return Failure { refused: self.proxy_failure(proxy, peer, why), retry };
         }
 
@@ -120,30 +118,8 @@ impl Session<'_> {
     }
 
     /// Explains a request that did not get past its proxy.
-    pub(crate) fn proxy_failure(
-        &self,
-        Chosen { proxy, variable }: &Chosen,
-        peer: Peer,
-        why: &str,
-    ) -> Refused {
-        Refused::Failed(format!(
-            "cannot connect to {} through the proxy {proxy} ({variable}): {why}. To connect directly, add \
-             the host to NO_PROXY",
-            self.name(peer)
-        ))
-    }
-}
-
-/// Words a cause that concerns the proxy, if the request has one.
-fn fault_of_proxy(cause: Cause) -> Option<&'static str> {
-    match cause {
-        Cause::ConnectionRefused => Some("the proxy refused the connection"),
-        Cause::UnknownHost => Some("cannot resolve the proxy's host name"),
-        Cause::NoRoute => Some("no route to the proxy"),
-        Cause::NoAnswer => {
-            Some("the proxy did not open a connection. Check its address, username and password")
-        }
-        _ => None,
+    pub(crate) fn proxy_failure(&self, proxy: &Chosen, peer: Peer, why: &str) -> Refused {
+        Refused::Failed(describe_proxy_failure(&self.name(peer), proxy, why))
     }
 }
 
@@ -154,50 +130,6 @@ fn retry_after(headers: &HeaderMap) -> Option<Duration> {
         return Some(Duration::from_secs(seconds));
     }
     Some(time::between(time::now(headers), time::parse(value)?))
-}
-
-pub fn cause(error: &reqwest::Error) -> Cause {
-    let causes = || std::iter::successors(Some(error as &(dyn Error + 'static)), |error| inner(*error));
-    if let Some(tls) = causes().find_map(|error| error.downcast_ref::<rustls::Error>()) {
-        return of_tls(tls);
-    }
-    let kinds = causes().filter_map(|error| error.downcast_ref::<io::Error>()).map(io::Error::kind);
-    // The innermost IO error is the most precise.
-    match kinds.last() {
-        _ if !error.is_connect() => Cause::Broken,
-        _ if error.is_dns() => Cause::UnknownHost,
-        _ if error.is_timeout() => Cause::NoAnswer,
-        Some(io::ErrorKind::ConnectionRefused) => Cause::ConnectionRefused,
-        Some(io::ErrorKind::HostUnreachable | io::ErrorKind::NetworkUnreachable) => Cause::NoRoute,
-        Some(io::ErrorKind::UnexpectedEof | io::ErrorKind::ConnectionReset | io::ErrorKind::BrokenPipe) => {
-            Cause::HandshakeClosed
-        }
-        _ => Cause::NoAnswer,
-    }
-}
-
-/// The next error in the chain. `io::Error::source` skips the error that it wraps, and hyper-rustls
-/// nests IO errors.
-fn inner<'a>(error: &'a (dyn Error + 'static)) -> Option<&'a (dyn Error + 'static)> {
-    match error.downcast_ref::<io::Error>().and_then(io::Error::get_ref) {
-        Some(inner) => Some(inner),
-        None => error.source(),
-    }
-}
-
-fn of_tls(error: &rustls::Error) -> Cause {
-    use CertificateError as Certificate;
-    match error {
-        rustls::Error::InvalidMessage(_) => Cause::PlainHttp,
-        rustls::Error::InvalidCertificate(error) => match error {
-            error if certificate::is_unknown(error) => Cause::UnknownAuthority,
-            Certificate::Expired | Certificate::ExpiredContext { .. } => Cause::Expired,
-            Certificate::NotValidYet | Certificate::NotValidYetContext { .. } => Cause::NotYetValid,
-            Certificate::NotValidForName | Certificate::NotValidForNameContext { .. } => Cause::WrongName,
-            _ => Cause::InvalidCertificate,
-        },
-        _ => Cause::Handshake,
-    }
 }
 
 #[cfg(test)]

@@ -10,8 +10,6 @@
 //! - No text from a registry is passed on, because it received the credential and may echo it.
 
 mod auth;
-mod cause;
-mod certificate;
 mod challenge;
 mod check;
 mod connections;
@@ -20,8 +18,8 @@ pub mod reference;
 mod session;
 mod time;
 
-pub use cause::Cause;
 pub use check::{Checked, Wanted, check};
 pub use connections::{Connections, Options, Settings, TokenServers};
 pub use failure::{Failure, Refused, Retry, status};
+pub use pi_net::https::Cause;
 pub use session::{MANIFESTS, Peer, Session};

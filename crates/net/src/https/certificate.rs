@@ -1,4 +1,4 @@
-//! Verifies servers whose own certificate is listed in [`Settings::ca`](crate::Settings::ca).
+//! Verifies servers whose own certificate is in the list of trusted ones.
 //!
 //! The Docker registry's guide creates a self-signed certificate with the CA flag
 //! (`openssl req -x509`), which webpki rejects for a server. Go, and so docker and containerd,
@@ -24,16 +24,20 @@ struct Listed {
 }
 
 /// A TLS configuration that trusts only the certificates in `pem`.
-pub(crate) fn listed(pem: &[u8]) -> anyhow::Result<ClientConfig> {
-    let certificates: Vec<_> = CertificateDer::pem_slice_iter(pem).collect::<Result<_, _>>()?;
+pub(super) fn listed(pem: &[u8]) -> anyhow::Result<ClientConfig> {
+    let verifier = verifier(CertificateDer::pem_slice_iter(pem).collect::<Result<_, _>>()?)?;
+    Ok(ClientConfig::builder().dangerous().with_custom_certificate_verifier(verifier).with_no_client_auth())
+}
+
+/// A verifier that trusts only these certificates, of CAs or of servers.
+pub fn verifier(certificates: Vec<CertificateDer<'static>>) -> anyhow::Result<Arc<dyn ServerCertVerifier>> {
     let mut roots = RootCertStore::empty();
     for certificate in &certificates {
         roots.add(certificate.clone())?;
     }
     let authorities =
         WebPkiServerVerifier::builder(Arc::new(roots)).build().context("the file contains no certificate")?;
-    let verifier = Arc::new(Listed { certificates, authorities });
-    Ok(ClientConfig::builder().dangerous().with_custom_certificate_verifier(verifier).with_no_client_auth())
+    Ok(Arc::new(Listed { certificates, authorities }))
 }
 
 impl ServerCertVerifier for Listed {
@@ -84,7 +88,7 @@ impl ServerCertVerifier for Listed {
 
 /// Whether a certificate was rejected for an untrusted issuer, or for having the CA flag.
 /// `BadSignature` occurs when a trusted issuer has the same name but another key.
-pub(crate) fn is_unknown(error: &CertificateError) -> bool {
+pub(super) fn is_unknown(error: &CertificateError) -> bool {
     match error {
         CertificateError::UnknownIssuer | CertificateError::BadSignature => true,
         CertificateError::Other(OtherError(error)) => {

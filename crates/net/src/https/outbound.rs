@@ -1,0 +1,260 @@
+//! The HTTP clients for requests to other parties' servers: which certificates they trust, and
+//! which proxy they use. They follow no redirect.
+
+use std::sync::LazyLock;
+use std::time::Duration;
+
+use pi_runtime::proxy::{Chosen, Rules};
+use reqwest::{Certificate, Client, ClientBuilder, Proxy, Request, Response, Url, redirect};
+
+use super::{Cause, certificate};
+
+/// TCP keepalive: idle time, interval and number of probes. It detects a dead peer without limiting
+/// a slow one.
+const PROBE_AFTER: Duration = Duration::from_secs(30);
+const PROBE_EVERY: Duration = Duration::from_secs(10);
+const PROBES: u32 = 3;
+
+/// How long a request waits for the proxy of `ALL_PROXY` before it also tries a direct connection.
+const PROXY_HEAD_START: Duration = Duration::from_secs(1);
+
+/// The proxy variables of this process. The first call logs those that are invalid.
+pub fn proxies() -> Rules {
+    static RULES: LazyLock<Rules> = LazyLock::new(|| {
+        let rules = Rules::with_all_proxy(|name| std::env::var(name).ok());
+        for (variable, error) in rules.ignored() {
+            tracing::warn!("{variable} is ignored: {error}");
+        }
+        rules
+    });
+    RULES.clone()
+}
+
+/// The certificates that a client trusts. A list is in PEM, and may contain a server's own
+/// certificate.
+#[derive(Clone, Copy, Debug)]
+pub enum Trust<'a> {
+    /// The system's CAs.
+    System,
+    /// The system's CAs and these certificates.
+    SystemAnd(&'a [u8]),
+    /// Only these certificates.
+    Only(&'a [u8]),
+}
+
+/// How an [`Outbound`] connects.
+#[derive(Clone, Debug)]
+pub struct Policy<'a> {
+    /// The program's name in `User-Agent`.
+    pub agent: &'static str,
+    /// The timeout for connecting, including the TLS handshake.
+    pub connect_timeout: Duration,
+    /// The trusted certificates.
+    pub trust: Trust<'a>,
+    /// Whether a URL may start with `http://`.
+    pub allows_plain_http: bool,
+    /// Usually [`proxies`].
+    pub proxies: Rules,
+}
+
+impl Policy<'_> {
+    fn client(&self, proxies: Rules) -> ClientBuilder {
+        // This replaces reqwest's own rules, which differ from those of Docker and containerd.
+        let proxy = Proxy::custom(move |url| Url::parse(&choose(&proxies, url)?.proxy.expose_url()).ok());
+        Client::builder()
+            .https_only(!self.allows_plain_http)
+            .redirect(redirect::Policy::none())
+            .connect_timeout(self.connect_timeout)
+            .tcp_keepalive(PROBE_AFTER)
+            .tcp_keepalive_interval(PROBE_EVERY)
+            .tcp_keepalive_retries(PROBES)
+            .user_agent(format!("{}/{}", self.agent, env!("CARGO_PKG_VERSION")))
+            .proxy(proxy)
+    }
+}
+
+/// Sends requests under one [`Policy`], and reuses their connections.
+pub struct Outbound {
+    /// They follow [`Self::proxies`].
+    clients: Clients,
+    /// They use no proxy, and exist only if `ALL_PROXY` is in use.
+    direct: Option<Clients>,
+    proxies: Rules,
+}
+
+impl Outbound {
+    /// Connects to nothing yet. Blocks to read the system's CAs, and fails if the certificates are
+    /// invalid.
+    pub fn new(policy: &Policy<'_>) -> anyhow::Result<Self> {
+        // This fails harmlessly if the process already has a crypto provider.
+        _ = rustls::crypto::aws_lc_rs::default_provider().install_default();
+
+        let proxies = policy.proxies.clone();
+        let clients = Clients::new(policy, &proxies)?;
+        let direct = proxies.uses_all_proxy().then(|| Clients::new(policy, &Rules::default())).transpose()?;
+        Ok(Self { clients, direct, proxies })
+    }
+
+    /// The proxy that a request to `url` goes through.
+    pub fn proxy(&self, url: &Url) -> Option<&Chosen> {
+        choose(&self.proxies, url)
+    }
+
+    /// Sends a request. `ALL_PROXY` may be meant for other hosts, and Docker ignores it. If its
+    /// proxy fails or is slow, the server is therefore tried directly too.
+    pub async fn execute(&self, request: Request) -> reqwest::Result<Response> {
+        let is_optional = self.proxy(request.url()).is_some_and(Chosen::is_all_proxy);
+        let (Some(direct), true) = (&self.direct, is_optional) else {
+            return self.clients.execute(request).await;
+        };
+
+        // Every request is a read or asks for a token, so sending it twice is harmless.
+        let directly = async |copy: Option<Request>, delay| {
+            tokio::time::sleep(delay).await;
+            direct.execute(copy?).await.ok()
+        };
+        let (beside, afterwards) = (request.try_clone(), request.try_clone());
+        let is_plain = request.url().scheme() == "http";
+        let proxied = tokio::select! {
+            proxied = self.clients.execute(request) => proxied,
+            Some(response) = directly(beside, PROXY_HEAD_START) => return Ok(response),
+        };
+
+        // For plain HTTP, a proxy reports its failure as the response.
+        let has_failed = match &proxied {
+            Ok(response) => is_plain && matches!(response.status().as_u16(), 403 | 407 | 502..=504),
+            Err(error) => error.is_connect(),
+        };
+        if has_failed && let Some(response) = directly(afterwards, Duration::ZERO).await {
+            return Ok(response);
+        }
+        proxied
+    }
+}
+
+/// The clients for one set of proxy rules.
+struct Clients {
+    client: Client,
+    /// For [`Trust::SystemAnd`]: a fallback that also accepts a server's own listed certificate.
+    listed: Option<Client>,
+}
+
+impl Clients {
+    fn new(policy: &Policy<'_>, proxies: &Rules) -> anyhow::Result<Self> {
+        let builder = || policy.client(proxies.clone());
+        let listed =
+            |pem: &[u8]| anyhow::Ok(builder().tls_backend_preconfigured(certificate::listed(pem)?).build()?);
+
+        Ok(match policy.trust {
+            Trust::System => Self { client: builder().build()?, listed: None },
+            Trust::Only(pem) => Self { client: listed(pem)?, listed: None },
+            Trust::SystemAnd(pem) => {
+                let extra = Certificate::from_pem_bundle(pem)?;
+                let listed = (!extra.is_empty()).then(|| listed(pem)).transpose()?;
+                Self { client: builder().tls_certs_merge(extra).build()?, listed }
+            }
+        })
+    }
+
+    async fn execute(&self, request: Request) -> reqwest::Result<Response> {
+        let again = self.listed.as_ref().zip(request.try_clone());
+        match (self.client.execute(request).await, again) {
+            // Retrying is safe, because the handshake failed before the request was sent.
+            (Err(error), Some((listed, request))) if Cause::of(&error) == Cause::UnknownAuthority => {
+                listed.execute(request).await
+            }
+            (sent, _) => sent,
+        }
+    }
+}
+
+pub(super) fn choose<'a>(proxies: &'a Rules, url: &Url) -> Option<&'a Chosen> {
+    proxies.choose(url.scheme(), url.host_str()?, url.port())
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io::{Read as _, Write as _};
+    use std::net::TcpListener;
+
+    use super::*;
+
+    /// Answers one request with this status. The thread returns the request in lower case.
+    fn server(status: u16) -> (String, std::thread::JoinHandle<String>) {
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let address = listener.local_addr().unwrap().to_string();
+        let served = std::thread::spawn(move || {
+            let (mut stream, _) = listener.accept().unwrap();
+            let mut request = [0; 4096];
+            let length = stream.read(&mut request).unwrap();
+            write!(stream, "HTTP/1.1 {status} X\r\ncontent-length: 0\r\nconnection: close\r\n\r\n").unwrap();
+            String::from_utf8_lossy(&request[..length]).to_lowercase()
+        });
+        (address, served)
+    }
+
+    fn policy(proxies: Rules) -> Policy<'static> {
+        let connect_timeout = Duration::from_secs(5);
+        Policy { agent: "test", connect_timeout, trust: Trust::System, allows_plain_http: true, proxies }
+    }
+
+    fn behind(variable: &str, proxy: &str) -> Outbound {
+        let proxies = Rules::with_all_proxy(|name| (name == variable).then(|| proxy.to_owned()));
+        Outbound::new(&policy(proxies)).unwrap()
+    }
+
+    /// `bob:hunter/2` as a request in lower case has it.
+    const LOGIN: &str = "proxy-authorization: basic ym9iomh1bnrlci8y";
+
+    #[tokio::test]
+    async fn loopback_bypasses_the_proxy() {
+        let ((proxy, proxied), (registry, direct)) = (server(200), server(200));
+        let client = behind("http_proxy", &format!("bob:hunter%2F2@{proxy}")).clients.client;
+        client.get(format!("http://{registry}/direct")).send().await.unwrap();
+        let direct = direct.join().unwrap();
+        assert!(direct.starts_with("get /direct ") && !direct.contains(LOGIN), "{direct}");
+
+        // Only the proxy would look this name up.
+        client.get("http://registry.test/proxied").send().await.unwrap();
+        let proxied = proxied.join().unwrap();
+        assert!(proxied.starts_with("get http://registry.test/proxied ") && proxied.contains(LOGIN));
+    }
+
+    fn get(url: &str) -> Request {
+        Request::new(reqwest::Method::GET, url.parse().unwrap())
+    }
+
+    #[tokio::test]
+    async fn all_proxy_reaches_a_registry() {
+        let (proxy, proxied) = server(200);
+        let response = behind("ALL_PROXY", &proxy).execute(get("http://registry.test/v2/")).await.unwrap();
+
+        assert_eq!(response.status(), 200);
+        assert!(proxied.join().unwrap().starts_with("get http://registry.test/v2/ "));
+    }
+
+    #[tokio::test]
+    async fn a_registry_that_all_proxy_does_not_reach_is_tried_directly() {
+        // A socket that does not listen refuses outbound. One that only listens never answers.
+        let refusing = tokio::net::TcpSocket::new_v4().unwrap();
+        refusing.bind("127.0.0.1:0".parse().unwrap()).unwrap();
+        let silent = TcpListener::bind("127.0.0.1:0").unwrap();
+        let [refusing_at, silent_at] =
+            [refusing.local_addr(), silent.local_addr()].map(|it| it.unwrap().to_string());
+
+        for proxy in [refusing_at, silent_at, server(502).0] {
+            let (registry, direct) = server(200);
+            let mut outbound = behind("ALL_PROXY", &proxy);
+            let resolving = policy(Rules::default())
+                .client(Rules::default())
+                .resolve("registry.test", registry.parse().unwrap());
+            outbound.direct.as_mut().unwrap().client = resolving.build().unwrap();
+
+            assert_eq!(outbound.execute(get("http://registry.test/v2/")).await.unwrap().status(), 200);
+            assert!(direct.join().unwrap().starts_with("get /v2/ "));
+
+            // A proxy that is named for the scheme is never bypassed.
+            assert!(behind("HTTP_PROXY", &proxy).direct.is_none());
+        }
+    }
+}
