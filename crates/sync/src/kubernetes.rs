@@ -2,6 +2,7 @@
 
 mod connect;
 mod feed;
+mod listed;
 mod pause;
 
 use std::cell::RefCell;

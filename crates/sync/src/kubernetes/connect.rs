@@ -17,7 +17,7 @@ use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject as _;
 use tower::util::MapResponseLayer;
 
-use super::{Pause, REQUEST_TIMEOUT};
+use super::{Pause, REQUEST_TIMEOUT, listed};
 use crate::Error;
 
 const AGENT: HeaderValue = HeaderValue::from_static(concat!("pi-sync/", env!("CARGO_PKG_VERSION")));
@@ -54,8 +54,8 @@ impl Origin {
         check_security(&config, proxy.as_ref()).map_err(Error::Setup)?;
 
         let mut server = config.cluster_url.to_string().trim_end_matches('/').to_owned();
-        if let Some(proxy) = proxy {
-            config.proxy_url = Some(proxy_url(&proxy).map_err(Error::Setup)?);
+        if let Some(proxy) = &proxy {
+            config.proxy_url = Some(proxy_url(proxy).map_err(Error::Setup)?);
             server = format!("{server} through the proxy {proxy}");
         }
         config.connect_timeout = Some(REQUEST_TIMEOUT);
@@ -63,18 +63,26 @@ impl Origin {
         // The controller retries instead, with the current state.
         config.default_retry = false;
 
-        let pause = self.pause.clone();
-        let layer = MapResponseLayer::new(move |response: Response<Box<DynBody>>| {
-            pause.note(&response);
-            response
-        });
-        match ClientBuilder::try_from(config) {
-            Ok(builder) => Ok(Connection { client: builder.with_layer(&layer).build(), server }),
+        let client = if self.kubeconfig.is_some() && listed::has_own_certificate(&config) {
+            listed::client(&config, proxy.as_ref(), self.pause.clone())
+        } else {
+            usual_client(config, self.pause.clone())
+        };
+        match client {
+            Ok(client) => Ok(Connection { client, server }),
             Err(cause) => {
                 Err(Error::Setup(format!("cannot use the credential for {server}: {}", describe(&cause))))
             }
         }
     }
+}
+
+fn usual_client(config: Config, pause: Pause) -> kube::Result<Client> {
+    let layer = MapResponseLayer::new(move |response: Response<Box<DynBody>>| {
+        pause.note(&response);
+        response
+    });
+    Ok(ClientBuilder::try_from(config)?.with_layer(&layer).build())
 }
 
 fn in_pod() -> Result<Config, Error> {
@@ -140,6 +148,7 @@ fn authority(cluster: &Cluster) -> Result<Option<Vec<Vec<u8>>>, String> {
         (None, None) => return Ok(None),
     };
 
+    let pem = pi_types::text::ascii_format(&pem).map_err(|why| format!("certificate-authority: {why}"))?;
     let certificates = CertificateDer::pem_slice_iter(&pem).map(|parsed| parsed.map(|der| der.to_vec()));
     match certificates.collect::<Result<Vec<_>, _>>() {
         Ok(certificates) if !certificates.is_empty() => Ok(Some(certificates)),
@@ -240,6 +249,62 @@ mod tests {
             _ => None,
         });
         read_kubeconfig(file.path(), &proxies).unwrap().1.map(|proxy| proxy.to_string())
+    }
+
+    #[tokio::test]
+    async fn a_self_signed_certificate_in_the_kubeconfig_is_trusted_for_its_own_server_only() {
+        use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+
+        // Like `openssl req -x509`, this sets the CA flag.
+        let self_signed = || {
+            let key = rcgen::KeyPair::generate().unwrap();
+            let mut params = rcgen::CertificateParams::new(["127.0.0.1".to_owned()]).unwrap();
+            params.is_ca = rcgen::IsCa::Ca(rcgen::BasicConstraints::Unconstrained);
+            (params.self_signed(&key).unwrap(), key.serialize_der())
+        };
+        let (own, key) = self_signed();
+        _ = rustls::crypto::aws_lc_rs::default_provider().install_default();
+        let tls = rustls::ServerConfig::builder().with_no_client_auth();
+        let tls = tls.with_single_cert(vec![own.der().clone()], key.try_into().unwrap()).unwrap();
+        let acceptor = tokio_rustls::TlsAcceptor::from(std::sync::Arc::new(tls));
+
+        // The server answers each request with the request's own text.
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let address = listener.local_addr().unwrap();
+        tokio::spawn(async move {
+            while let Ok((stream, _)) = listener.accept().await {
+                let Ok(mut stream) = acceptor.accept(stream).await else { continue };
+                let mut request = Vec::new();
+                while !request.ends_with(b"the body") {
+                    request.push(stream.read_u8().await.unwrap());
+                }
+                let head = format!("HTTP/1.1 200 OK\r\ncontent-length: {}\r\n\r\n", request.len());
+                stream.write_all(&[head.as_bytes(), &request].concat()).await.unwrap();
+                _ = stream.shutdown().await;
+            }
+        });
+
+        let send = async |trusted: &rcgen::Certificate| {
+            let file = tempfile::NamedTempFile::new().unwrap();
+            let text = format!(
+                "{{current-context: a, contexts: [{{name: a, context: {{cluster: a, user: a}}}}], \
+                 users: [{{name: a, user: {{token: t}}}}], clusters: [{{name: a, cluster: \
+                 {{server: 'https://{address}/base', certificate-authority-data: '{}'}}}}]}}",
+                STANDARD.encode(trusted.pem())
+            );
+            std::fs::write(file.path(), text).unwrap();
+            let kubeconfig = Some(file.path().to_owned());
+            let origin = Origin { kubeconfig, proxies: proxy::Rules::default(), pause: Pause::new() };
+            let request = http::Request::post("/api").body(b"the body".to_vec()).unwrap();
+            origin.connect().await.unwrap().client.request_text(request).await
+        };
+
+        let request = send(&own).await.unwrap();
+        for expected in ["POST /base/api ", "authorization: Bearer t\r\n", "user-agent: pi-sync/"] {
+            assert!(request.contains(expected), "{request}");
+        }
+        let refused = describe(&send(&self_signed().0).await.unwrap_err());
+        assert!(refused.contains("certificate"), "{refused}");
     }
 
     #[test]
