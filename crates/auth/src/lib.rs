@@ -29,7 +29,7 @@ use serde::{Deserialize, Serialize};
 
 pub use credential::SecretKey;
 pub use pi_types::credential::{AccessKeyId, CredentialRecord, Grant, NodeName, PublicKey, Role, Roles};
-pub use token::{Token, TokenFuture, TokenSource, bearer};
+pub use token::{NoToken, TimelyTokenFuture, Token, TokenFuture, TokenSource, bearer};
 
 /// Prefix of an insecure token for a tenant: `insecure:<tenant>`.
 const INSECURE_TENANT: &str = "insecure:";

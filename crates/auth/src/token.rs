@@ -2,6 +2,7 @@
 
 use std::pin::Pin;
 use std::sync::Arc;
+use std::time::Instant;
 
 use http::HeaderValue;
 use pi_types::ClusterName;
@@ -14,13 +15,32 @@ pub(crate) const TOKEN_BYTES_MAX: usize = 8_192;
 
 /// A bearer token. No `Debug`, no `Display`, no `Serialize`; wiped when dropped.
 #[derive(Clone)]
-pub struct Token {
-    text: Zeroizing<String>,
-    source: Option<Arc<dyn TokenSource>>,
+pub struct Token(Kind);
+
+#[derive(Clone)]
+enum Kind {
+    Text(Zeroizing<String>),
+    /// The released enum `pi_client::Credential` cannot gain a variant for a source.
+    Source(Arc<dyn TokenSource>),
 }
 
 /// The result of [`TokenSource::token`]. The error is for users, and quotes no token.
 pub type TokenFuture<'a> = Pin<Box<dyn Future<Output = Result<Token, String>> + Send + 'a>>;
+
+/// The result of [`TokenSource::token_before`].
+pub type TimelyTokenFuture<'a> = Pin<Box<dyn Future<Output = Result<Token, NoToken>> + Send + 'a>>;
+
+/// Why a source has no token. The texts are for users, and quote no token.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum NoToken {
+    /// A setting is wrong, so a retry would fail the same way.
+    #[error("{0}")]
+    Invalid(String),
+    /// The service or command that issues tokens has failed. A retry may succeed.
+    #[error("{0}")]
+    Unavailable(String),
+}
 
 /// Gets an issuer's tokens for a client, and renews them.
 pub trait TokenSource: Send + Sync {
@@ -29,6 +49,12 @@ pub trait TokenSource: Send + Sync {
 
     /// A current token for one region.
     fn token<'a>(&'a self, audience: &'a Audience) -> TokenFuture<'a>;
+
+    /// Like [`TokenSource::token`], for a source that retries until the caller's deadline. Clients
+    /// call this method. By default, every failure is [`NoToken::Invalid`].
+    fn token_before<'a>(&'a self, audience: &'a Audience, _deadline: Instant) -> TimelyTokenFuture<'a> {
+        Box::pin(async move { self.token(audience).await.map_err(NoToken::Invalid) })
+    }
 
     /// Drops cached tokens. Call it when a region has refused one.
     fn forget(&self);
@@ -45,22 +71,28 @@ impl Token {
         let text = Zeroizing::new(text);
         let visible = text.bytes().all(|byte| byte.is_ascii_graphic());
         let fits = (1..=TOKEN_BYTES_MAX).contains(&text.len());
-        if visible && fits { Ok(Self { text, source: None }) } else { Err(InvalidToken) }
+        if visible && fits { Ok(Self(Kind::Text(text))) } else { Err(InvalidToken) }
     }
 
-    /// Stands for the tokens of a source. Its own text is a placeholder, which regions refuse.
+    /// Stands for the tokens of a source. It has no text of its own.
     pub fn from_source(source: Arc<dyn TokenSource>) -> Self {
-        Self { text: Zeroizing::new("not-yet-issued".to_owned()), source: Some(source) }
+        Self(Kind::Source(source))
     }
 
     /// Where a client gets the token to send, unless it is this one.
     pub fn source(&self) -> Option<&dyn TokenSource> {
-        self.source.as_deref()
+        match &self.0 {
+            Kind::Text(_) => None,
+            Kind::Source(source) => Some(source.as_ref()),
+        }
     }
 
-    /// The token's text. Do not log it.
+    /// The token's text, which is empty if it has a [`Token::source`]. Do not log it.
     pub fn expose(&self) -> &str {
-        &self.text
+        match &self.0 {
+            Kind::Text(text) => text,
+            Kind::Source(_) => "",
+        }
     }
 }
 

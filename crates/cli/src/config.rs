@@ -44,6 +44,10 @@ pub(crate) fn settings(global: &GlobalArgs, side: Side, host: &mut Host) -> Resu
 
     let settings =
         file.resolved(&path).settings(&options, &|name| host.var(name).map(str::to_owned), side)?;
+    if !settings.is_editable() && settings.has_login_command() {
+        // The command is refused, with the advice to import this file into another.
+        typed::forget_config();
+    }
     if let Ok(servers) = settings.endpoints() {
         typed::remember_servers(servers);
     }

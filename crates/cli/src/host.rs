@@ -25,6 +25,7 @@ pub struct Host {
     err: Box<dyn Write + Send>,
     /// The texts that [`Host::warn_once`] has written.
     warned: BTreeSet<String>,
+    is_completing: bool,
 }
 
 impl Host {
@@ -40,12 +41,18 @@ impl Host {
             out_is_terminal: std::io::stdout().is_terminal(),
             err: Box::new(std::io::stderr()),
             warned: BTreeSet::new(),
+            is_completing: false,
         }
     }
 
     /// Discards notes and warnings, which would garble the command line during shell completion.
     pub fn without_notes(self) -> Host {
-        Host { err: Box::new(std::io::sink()), ..self }
+        Host { err: Box::new(std::io::sink()), is_completing: true, ..self }
+    }
+
+    /// Whether the shell has started this process to complete a word.
+    pub const fn is_completing(&self) -> bool {
+        self.is_completing
     }
 
     /// A host without variables and without a terminal.
@@ -58,6 +65,7 @@ impl Host {
             out_is_terminal: false,
             err,
             warned: BTreeSet::new(),
+            is_completing: false,
         }
     }
 
@@ -134,7 +142,12 @@ impl Host {
     /// Writes a line to standard error and ignores write errors. Adds this run's connection options
     /// to any `pi` command that the line suggests.
     pub fn note(&mut self, line: &str) {
-        let _ = writeln!(self.err, "{}", escaped_lines(&typed::with_connection(line)));
+        self.show(&typed::with_connection(line));
+    }
+
+    /// Like [`Host::note`], but changes no command in the text.
+    pub fn show(&mut self, text: &str) {
+        let _ = writeln!(self.err, "{}", escaped_lines(text));
     }
 
     /// Writes a warning to standard error.

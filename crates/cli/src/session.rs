@@ -27,6 +27,8 @@ pub use objects::Filter;
 pub const PAGE_SIZE: i32 = pi_types::limits::LIST_PAGE_MAX as i32;
 /// Read timeout in a multi-region command for a region that the gateway reports as down.
 const DOWN_TIMEOUT: Duration = Duration::from_millis(800);
+/// Longer than the client lets a login command run.
+const LOGIN_TIMEOUT: Duration = Duration::from_secs(10 * 60);
 
 /// A client for one command. It connects lazily.
 pub struct Session {
@@ -69,7 +71,24 @@ impl Session {
 
         session.sign_in(&cluster.cluster)?;
         session.targets = Targets::resolve(&session.settings, regions)?;
+        session.log_in(host).await?;
         Ok(session)
+    }
+
+    /// Runs the user's login command, if there is one, before a request's deadline starts.
+    async fn log_in(&self, host: &Host) -> Result {
+        if !self.settings.has_login_command() {
+            return Ok(());
+        }
+        if host.is_completing() {
+            return Err(Failure::local("completion runs no login command, which could open a browser"));
+        }
+
+        // One token serves all regions.
+        let Some(region) = self.targets.regions.first().cloned() else { return Ok(()) };
+        let options = CallOptions { region: Some(region), deadline: Some(LOGIN_TIMEOUT), request_id: None };
+        self.client.token(options).await?;
+        Ok(())
     }
 
     /// A session without credential and regions, for [`Session::describe_cluster`].

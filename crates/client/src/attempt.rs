@@ -160,6 +160,7 @@ impl Attempts {
             reason: reported.reason.clone(),
             mismatch: reported.mismatch,
             is_region_down: reported.is_region_down,
+            lacks_token: false,
             unreached: reported.no_connection.then(|| client.inner.endpoints.join(",")),
             proxy: client.inner.gateways.connector.proxy().map(ToString::to_string),
             permanent: self.is_permanent(client),

@@ -27,14 +27,18 @@ impl Client {
     pub async fn backup(&self, mut request: BackupRequest, options: CallOptions) -> Result<Backup, Error> {
         let region = self.fill_region(&mut request.region, &options)?;
         let audience = self.audience(&region)?;
+        let mut attempts = Attempts::new(OPERATION, region.clone());
+        let deadline = attempts.started + self.deadline(&options);
+        let holder = match self.with_issued_token(audience.as_ref(), deadline).await {
+            Ok(holder) => holder,
+            Err(failure) => return Err(self.without_token(attempts, failure)),
+        };
+
         let send = |channel| {
-            let request = self.prepare(request.clone(), audience.as_ref());
+            let request = holder.prepare(request.clone(), audience.as_ref());
             let mut admin = AdminClient::new(channel).max_decoding_message_size(ANSWER_BYTES_MAX);
             async move { admin.backup(request).await }
         };
-
-        let mut attempts = Attempts::new(OPERATION, region.clone());
-        let deadline = attempts.started + self.deadline(&options);
         match self.attempt(&mut attempts, audience.as_ref(), deadline, send).await {
             Ok((stream, _)) => Ok(Backup { client: self.clone(), region, started: attempts.started, stream }),
             Err(failed) => Err(error(self, attempts, failed)),

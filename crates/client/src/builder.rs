@@ -14,8 +14,8 @@ use tonic::transport::Endpoint;
 
 use crate::clock::Clocks;
 use crate::gateways::Gateways;
+use crate::options::Authority;
 use crate::origin::Origin;
-use crate::settings::Authority;
 use crate::{Client, Credential, Error, Inner};
 
 /// Long enough for an election (0.3 to 0.6 s) and several retries.

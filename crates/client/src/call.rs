@@ -56,11 +56,11 @@ impl Client {
         while Instant::now() < deadline {
             let holder = match self.with_issued_token(audience.as_ref(), deadline).await {
                 Ok(holder) => holder,
-                Err(cause) if may_have_happened => {
-                    attempts.reported = Undecided::because(cause);
+                Err(failure) if may_have_happened => {
+                    attempts.reported = Undecided::because(failure.to_string());
                     break;
                 }
-                Err(cause) => return Err(Error::invalid(cause)),
+                Err(failure) => return Err(self.without_token(attempts, failure)),
             };
             let send = |channel| {
                 let prepared = holder.prepare(request.clone(), audience.as_ref());

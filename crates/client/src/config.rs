@@ -2,28 +2,28 @@
 //! users and contexts like a kubeconfig. A credential file counts as a configuration with one of
 //! each.
 //!
-//! [`crate::settings`] decides which values apply, and `pi config` edits the file. [`ConfigFile`]
-//! adds the fields that this version does not know.
+//! [`crate::settings`] decides which values apply, and `pi config` edits the file.
 //!
-//! Other programs build these structs with literals, so a new field would break them.
+//! Other programs build these structs with literals, so a new field would break them. They are
+//! views with the fields of version 0.2.0. [`crate::ConfigFile`] has the whole configuration.
+
+mod views;
 
 use std::path::{Path, PathBuf};
 
-use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD;
-use pi_auth::AccessKeyId;
-use serde::{Deserialize, Deserializer, Serialize};
+use serde::{Deserialize, Serialize};
 use zeroize::Zeroizing;
 
-use crate::settings::{Authority, Unusable, Var};
-use crate::workload::PREFIX;
-use crate::{ConfigFile, Hidden, KeyFile};
+use self::views::View as _;
+use crate::hidden::Hidden;
+use crate::key_file::KeyFile;
+use crate::model::keyless::access_key_in;
+use crate::model::{Model, entries, null_is_empty, to_yaml};
+use crate::options::{Authority, Unusable, Var};
 
-/// Far larger than any hand-written configuration.
-const CONFIG_BYTES_MAX: u64 = 1024 * 1024;
-
-/// Replaces secret keys and tokens in `pi config view`, as in kubectl.
-pub const REDACTED: &str = "REDACTED";
+pub use crate::key_file::is_key_file;
+pub use crate::model::REDACTED;
+pub use crate::model::keyless::{InteractiveMode, Keyless, LoginCommand, LoginVariable};
 
 /// The known fields of the whole file. Deserializing it with serde refuses every other field.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -89,17 +89,9 @@ pub struct Cluster {
 impl Cluster {
     /// The configured CA certificates for verifying the gateway.
     pub fn authority(&self) -> Result<Option<Authority>, Unusable> {
-        if let Some(file) = &self.certificate_authority {
-            return Ok(Some(Authority::File(file.clone())));
-        }
-        let Some(data) = &self.certificate_authority_data else { return Ok(None) };
-        let compact: String = data.split_whitespace().collect();
-        let pem = STANDARD.decode(compact).map_err(|_| {
-            Unusable::configured(
-                "certificate-authority-data in the configuration must be a base64-encoded PEM file",
-            )
-        })?;
-        Ok(Some(Authority::Pem(pem)))
+        let mut cluster = entries::Cluster::default();
+        self.apply(&mut cluster);
+        cluster.authority()
     }
 }
 
@@ -174,6 +166,13 @@ pub struct User {
 }
 
 impl User {
+    /// Whether the user has no key and no fixed token, so that it can have [`Keyless`] settings.
+    pub fn is_keyless(&self) -> bool {
+        let has_fixed_token = self.token.as_ref().is_some_and(|token| access_key_in(token).is_none());
+        let has_key = self.access_key.is_some() || self.secret_key.is_some();
+        !has_fixed_token && !has_key && self.insecure_tenant.is_none() && self.insecure_operator.is_none()
+    }
+
     /// Replaces the user's credential with these keys.
     pub fn set_keys(&mut self, access_key: &str, secret_key: Hidden) {
         let region = self.region.take();
@@ -183,25 +182,17 @@ impl User {
     }
 }
 
-/// kubectl writes `users: null` for an empty list.
-pub(crate) fn null_is_empty<'de, D: Deserializer<'de>, T: Deserialize<'de>>(
-    list: D,
-) -> Result<Vec<T>, D::Error> {
-    Ok(Option::<Vec<T>>::deserialize(list)?.unwrap_or_default())
+impl KeyFile {
+    /// Makes this the credential of a user of the configuration, which keeps its region. A [`User`]
+    /// cannot hold the file's audience: [`crate::ConfigFile::set_user`] also writes that.
+    pub fn write_user(&self, user: &mut User) {
+        *user = User { region: user.region.take(), ..User::of(&crate::load::user(self)) };
+    }
 }
 
 impl Default for Config {
     fn default() -> Config {
-        Config {
-            api_version: "v1".to_owned(),
-            clusters: Vec::new(),
-            contexts: Vec::new(),
-            current_context: String::new(),
-            kind: "Config".to_owned(),
-            operator_context: String::new(),
-            preferences: serde::de::IgnoredAny,
-            users: Vec::new(),
-        }
+        Config::of(&Model::default())
     }
 }
 
@@ -209,45 +200,11 @@ impl Config {
     /// Reads a configuration from its text. Errors quote no value, because it may be a key.
     ///
     /// Drops harmless unknown fields, and refuses the whole text if any entry has a field that may
-    /// restrict access. [`ConfigFile::parse`] keeps both kinds.
+    /// restrict access, or that this struct lacks. [`crate::ConfigFile::parse`] keeps them all.
     pub fn parse(text: &str) -> Result<Config, String> {
-        let file = ConfigFile::parse(text)?;
-        file.check_all_supported()?;
-        if file.has_proxy() {
-            return Err(
-                "`Config::parse` does not support the field \"proxy-url\". Use `ConfigFile::parse` instead"
-                    .into(),
-            );
-        }
-        Ok(file.config)
-    }
-
-    /// Converts a credential file to a configuration.
-    pub(crate) fn of_key_file(file: &KeyFile) -> Result<Config, String> {
-        let connection = file.connection.as_ref().ok_or(
-            "this credential file does not contain the cluster's address. To add the credential to your \
-             configuration: `pi config set-credentials NAME --from-file FILE`",
-        )?;
-        let name = file.principal.as_str();
-        let cluster = connection.cluster_name.as_str();
-        let mut config = Config { current_context: name.to_owned(), ..Config::default() };
-        let authority = connection.certificate_authority_data.as_ref();
-        *config.cluster_entry(cluster) = Cluster {
-            certificate_authority_data: authority.map(|pem| STANDARD.encode(pem)),
-            cluster_name: Some(cluster.to_owned()),
-            insecure_plaintext: authority.is_none(),
-            server: connection.server.clone(),
-            ..Cluster::default()
-        };
-        *config.context_entry(name) = Context {
-            cluster: cluster.to_owned(),
-            namespace: file.only_namespace(),
-            region: connection.region.clone(),
-            user: name.to_owned(),
-            ..Context::default()
-        };
-        file.write_user(config.user_entry(name));
-        Ok(config)
+        let model = crate::load::text(text)?;
+        views::check_complete(&model)?;
+        Ok(Config::of(&model))
     }
 
     /// Serializes the configuration, including its secrets.
@@ -259,31 +216,17 @@ impl Config {
     /// An invalid one is hidden too, because it may be a misplaced secret key.
     #[must_use]
     pub fn redacted(&self) -> Config {
-        let mut shown = self.clone();
-        let hide = |secret: &mut Option<Hidden>| *secret = secret.as_ref().map(|_| Hidden::new(REDACTED));
-        for NamedUser { user, .. } in &mut shown.users {
-            hide(&mut user.secret_key);
-            let public = |token: &Hidden| token.expose().strip_prefix(PREFIX)?.parse::<AccessKeyId>().ok();
-            if user.token.as_ref().and_then(public).is_none() {
-                hide(&mut user.token);
-            }
-            if user.access_key.as_ref().is_some_and(|key| key.expose().parse::<AccessKeyId>().is_err()) {
-                hide(&mut user.access_key);
-            }
-        }
-        shown
+        let mut model = self.applied_to(&Model::default());
+        model.redact();
+        Config::of(&model)
     }
 
     /// Resolves relative paths against the directory of `file`.
     #[must_use]
-    pub fn resolved(mut self, file: &Path) -> Config {
-        let directory = file.parent().unwrap_or(Path::new(""));
-        for NamedCluster { cluster, .. } in &mut self.clusters {
-            if let Some(path) = &mut cluster.certificate_authority {
-                *path = directory.join(&*path);
-            }
-        }
-        self
+    pub fn resolved(self, file: &Path) -> Config {
+        let mut model = self.applied_to(&Model::default());
+        model.resolve(file);
+        Config::of(&model)
     }
 
     /// Writes the only cluster's name into contexts that omit it. Call it before adding a cluster.
@@ -338,23 +281,6 @@ impl Config {
     }
 }
 
-pub(crate) fn to_yaml(config: &impl Serialize) -> Result<Zeroizing<String>, Unusable> {
-    let options = serde_saphyr::ser_options! { compact_list_indent: true, prefer_block_scalars: false };
-    let text = serde_saphyr::to_string_with_options(config, options);
-    text.map(Zeroizing::new).map_err(|error| Unusable::configured(format!("cannot write YAML: {error}")))
-}
-
-/// Whether `text` is a credential file as `pi credential create` writes it.
-pub fn is_key_file(text: &str) -> bool {
-    #[derive(Deserialize)]
-    struct Kind {
-        kind: String,
-    }
-    // The substring check avoids parsing an ordinary configuration twice on every run.
-    text.contains("Credential")
-        && serde_saphyr::from_str::<Kind>(text).is_ok_and(|document| document.kind == "Credential")
-}
-
 /// The configuration's path: `PI_CONFIG`, or else `~/.pi/config`.
 pub fn path(var: Var<'_>) -> Result<PathBuf, Unusable> {
     if let Some(path) = var("PI_CONFIG") {
@@ -370,21 +296,7 @@ pub fn path(var: Var<'_>) -> Result<PathBuf, Unusable> {
 /// as empty. If parsing fails, `explain` gets the text and may return a better error message.
 /// Treats unknown fields as [`Config::parse`] does.
 pub fn load(path: &Path, explain: impl Fn(&str) -> Option<String>) -> Result<Config, Unusable> {
-    load_with(path, Config::parse, explain)
-}
-
-pub(crate) fn load_with<T: Default>(
-    path: &Path,
-    parse: fn(&str) -> Result<T, String>,
-    explain: impl Fn(&str) -> Option<String>,
-) -> Result<T, Unusable> {
-    let bytes = crate::key_file::read_private(path, CONFIG_BYTES_MAX, "configuration")
-        .map_err(|error| Unusable::configured(error.to_string()))?;
-    let Some(bytes) = bytes else { return Ok(T::default()) };
-    let shown = path.display();
-    let text = pi_types::text::read(&bytes).map_err(|why| Unusable::configured(format!("{shown}: {why}")))?;
-    parse(&text)
-        .map_err(|reason| Unusable::configured(format!("{shown}: {}", explain(&text).unwrap_or(reason))))
+    Ok(Config::of(&crate::load::file(path, views::check_complete, explain)?))
 }
 
 #[cfg(test)]

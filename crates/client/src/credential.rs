@@ -2,6 +2,7 @@
 //! region that is called. [`Signer`] caches and renews signed tokens.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use pi_auth::jwt::{Audience, Signer};
 use pi_auth::{Token, TokenSource};
@@ -9,7 +10,10 @@ use pi_runtime::time::now_ms;
 use pi_types::{ClusterName, RegionName};
 use tonic::codegen::http::HeaderValue;
 
-use crate::Error;
+use crate::error::Error;
+
+/// The longest that [`Credential::header`] waits for a token source.
+const HEADER_WAIT: Duration = Duration::from_secs(10);
 
 /// Authenticates the caller. Has no `Debug` because it holds a key.
 #[derive(Clone)]
@@ -55,13 +59,18 @@ impl Credential {
 
     /// The `authorization` value for a region, marked sensitive. For callers that use gRPC
     /// directly.
+    ///
+    /// For an issuer's tokens this blocks until the source has one, for at most 10 s, and is empty
+    /// if the source fails. [`crate::Client::token`] does not block, and reports the cause.
     pub fn header(&self, region: &RegionName) -> HeaderValue {
+        let audience = |cluster: &ClusterName| Audience { cluster: cluster.clone(), region: region.clone() };
         match self {
-            Self::Token(token) => pi_auth::bearer(token),
-            Self::Signer { signer, cluster } => {
-                let audience = Audience { cluster: cluster.clone(), region: region.clone() };
-                signer.authorization(&audience, now_ms())
-            }
+            Self::Token(token) => match token.source() {
+                None => pi_auth::bearer(token),
+                Some(source) => wait_for_token(source, &audience(source.cluster()))
+                    .map_or(HeaderValue::from_static(""), |token| pi_auth::bearer(&token)),
+            },
+            Self::Signer { signer, cluster } => signer.authorization(&audience(cluster), now_ms()),
         }
     }
 
@@ -72,4 +81,16 @@ impl Credential {
         }
         self.source().into_iter().for_each(TokenSource::forget);
     }
+}
+
+/// Uses a thread of its own, because the caller's may have no runtime, or be a runtime's only one.
+fn wait_for_token(source: &dyn TokenSource, audience: &Audience) -> Option<Token> {
+    let fetch = || {
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().ok()?;
+        let token =
+            runtime.block_on(async { tokio::time::timeout(HEADER_WAIT, source.token(audience)).await });
+        runtime.shutdown_background();
+        token.ok()?.ok()
+    };
+    std::thread::scope(|scope| scope.spawn(fetch).join().ok().flatten())
 }

@@ -63,6 +63,8 @@ pub struct Unavailable {
     pub(crate) mismatch: Option<Mismatch>,
     /// The gateway reaches no node of the region.
     pub(crate) is_region_down: bool,
+    /// The service or command that issues the caller's tokens has failed, not a gateway or region.
+    pub(crate) lacks_token: bool,
     /// The proxy that connections go through, without its login.
     pub(crate) proxy: Option<String>,
     /// Every endpoint disagrees on TLS, so no retry helps.
@@ -118,6 +120,12 @@ impl Error {
     /// credential was not created in this region.
     pub fn is_unknown_credential(&self) -> bool {
         self.details().is_some_and(crate::origin::is_unknown_credential)
+    }
+
+    /// Whether the call is unavailable because the service or command that issues the caller's
+    /// tokens has failed. Such an error shows nothing about the region.
+    pub fn lacks_token(&self) -> bool {
+        matches!(self, Self::Unavailable(unavailable) if unavailable.lacks_token)
     }
 
     /// Whether a retry may succeed. After [`Error::Unknown`] it must use the same request id.

@@ -48,6 +48,7 @@ fn unanswered(unavailable: &Unavailable) -> String {
     let Unavailable { region, cause, unreached, mismatch, proxy, .. } = unavailable;
     let elapsed = format!("{:.1} s", unavailable.elapsed.as_secs_f64());
     match (unreached, unavailable.reason.as_deref()) {
+        _ if unavailable.lacks_token => cause.clone(),
         _ if *mismatch == Some(Mismatch::ExpectsTls) => {
             format!(
                 "{cause}: remove --insecure-plaintext. Plaintext may also be turned on by \
@@ -107,6 +108,7 @@ mod tests {
             mismatch: permanent.then_some(Mismatch::ExpectsTls),
             unreached: unreached.map(str::to_owned),
             is_region_down: reason == Some(reason::REGION_UNAVAILABLE),
+            lacks_token: false,
             proxy: None,
             permanent,
         };

@@ -7,10 +7,12 @@ use pi_auth::jwt::Signer;
 use pi_auth::{AccessKeyId, SecretKey, Token};
 use pi_types::ClusterName;
 
-use crate::config::User;
-use crate::settings::{Options, Unusable, Var, given};
-use crate::workload::{self, Workload};
-use crate::{Credential, Hidden};
+use crate::credential::Credential;
+use crate::hidden::Hidden;
+use crate::model::entries::User;
+use crate::model::keyless::{Keyless, access_key_in};
+use crate::options::{Options, Unusable, Var, given};
+use crate::tokens::{Gateway, Issued};
 
 /// The chosen credential, not yet validated.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -19,7 +21,7 @@ pub enum Identity {
     /// A bearer token, sent unchanged.
     Token(Hidden),
     /// An API credential without a secret key, which an issuer's tokens prove.
-    Workload(Workload),
+    Issued(Issued),
     /// An API credential. One of its keys may be missing.
     Keys {
         access_key: Option<Hidden>,
@@ -32,36 +34,61 @@ pub const HOW_TO_SET: &str = "Set PI_ACCESS_KEY and PI_SECRET_KEY. Or, to save t
                               set-credentials NAME --access-key KEY`, then `pi config set-context NAME \
                               --user NAME`";
 
+/// The configuration's part in the choice.
+pub(crate) struct Configured<'a> {
+    pub user: &'a User,
+    /// Whether an option selects the user, so that credentials in the environment are ignored.
+    pub is_explicit: bool,
+    /// Whether the user's login command may run.
+    pub allows_commands: bool,
+    /// What a login command may learn about the cluster.
+    pub gateway: Gateway,
+}
+
 impl Identity {
-    /// Takes each key from an option, else the environment, else `user`. A key in an option
-    /// overrides tokens. If an option selects the user (`explicit_user`), the environment is
-    /// ignored.
+    /// Takes each key from an option, else the environment, else the configured user. A key in an
+    /// option overrides tokens.
     pub(crate) fn choose(
         options: &Options,
         var: Var<'_>,
-        user: &User,
-        explicit_user: bool,
+        configured: Configured<'_>,
     ) -> Result<Identity, Unusable> {
-        match Self::choose_configured(options, var, user, explicit_user)? {
-            Identity::Token(token) if token.expose().starts_with(workload::PREFIX) => {
-                let access_key = token.expose()[workload::PREFIX.len()..].parse();
-                let access_key = access_key.map_err(|invalid| unusable("access key after oidc:", invalid))?;
-                Ok(Identity::Workload(Workload::find(Some(access_key), var)))
+        let (identity, keyless) = match Self::overriding(options, var, &configured)? {
+            Some(identity) => (identity, Keyless::default()),
+            None => (from_user(configured.user)?, configured.user.keyless()),
+        };
+
+        let access_key = match &identity {
+            Identity::Token(token) if let Some(key) = access_key_in(token) => {
+                Some(key.parse().map_err(|invalid| unusable("access key after oidc:", invalid))?)
             }
-            Identity::Missing if var("PI_TOKEN_FILE").is_some() => {
-                Ok(Identity::Workload(Workload::find(None, var)))
+            Identity::Missing if keyless != Keyless::default() || var("PI_TOKEN_FILE").is_some() => None,
+            _ if let Some(field) = keyless.present_fields().first() => {
+                return Err(Unusable::configured(format!(
+                    "a `users` entry in the configuration file has both `{field}` and a key or a fixed token. \
+                     Keep only one of them. To fix the entry, run `pi config set-credentials`"
+                )));
             }
-            other => Ok(other),
-        }
+            _ => return Ok(identity),
+        };
+
+        keyless.check().map_err(|why| unusable("user in the configuration", why))?;
+        Ok(Identity::Issued(match keyless.command {
+            None => Issued::by_platform(access_key, keyless.audience, var),
+            Some(command) if configured.allows_commands => {
+                Issued::by_command(access_key, keyless.audience, command, configured.gateway)
+            }
+            Some(command) => Issued::by_refused_command(access_key, command),
+        }))
     }
 
-    fn choose_configured(
+    /// The identity from options and environment, if they have one.
+    fn overriding(
         options: &Options,
         var: Var<'_>,
-        user: &User,
-        explicit_user: bool,
-    ) -> Result<Identity, Unusable> {
-        let from_env = |name: &str| if explicit_user { None } else { var(name).map(Hidden::new) };
+        &Configured { user, is_explicit, .. }: &Configured<'_>,
+    ) -> Result<Option<Identity>, Unusable> {
+        let from_env = |name: &str| if is_explicit { None } else { var(name).map(Hidden::new) };
         let option_access = given(&options.access_key).map(Hidden::new);
         let option_secret = options.secret_key.clone().filter(|key| !key.is_empty());
         let env_access = from_env("PI_ACCESS_KEY");
@@ -78,18 +105,14 @@ impl Identity {
                      the keys",
                 ));
             }
-            return Ok(Identity::Token(token));
+            return Ok(Some(Identity::Token(token)));
         }
 
         // The two keys may come from different sources.
-        if by_option || by_env {
-            return Ok(Identity::Keys {
-                access_key: option_access.or(env_access).or_else(|| user.access_key.clone()),
-                secret_key: option_secret.or(env_secret).or_else(|| user.secret_key.clone()),
-            });
-        }
-
-        from_user(user)
+        Ok((by_option || by_env).then(|| Identity::Keys {
+            access_key: option_access.or(env_access).or_else(|| user.access_key.clone()),
+            secret_key: option_secret.or(env_secret).or_else(|| user.secret_key.clone()),
+        }))
     }
 
     /// Validates the identity and builds the credential for `cluster`.
@@ -99,7 +122,7 @@ impl Identity {
             Identity::Token(token) => Token::new(token.expose().to_owned())
                 .map(Credential::Token)
                 .map_err(|invalid| unusable("configured token", invalid)),
-            Identity::Workload(workload) => Ok(workload.clone().credential(cluster_name(cluster)?)),
+            Identity::Issued(issued) => Ok(issued.clone().credential(cluster_name(cluster)?)),
             Identity::Keys { access_key, secret_key } => {
                 let access_key = access_key
                     .as_ref()
@@ -193,7 +216,9 @@ mod tests {
         explicit: bool,
     ) -> Result<Identity, Unusable> {
         let var = |name: &str| vars.iter().find(|it| it.0 == name).map(|it| it.1.to_owned());
-        Identity::choose(options, &var, user, explicit)
+        let configured =
+            Configured { user, is_explicit: explicit, allows_commands: true, gateway: Gateway::default() };
+        Identity::choose(options, &var, configured)
     }
 
     fn keys(access_key: &str, secret_key: &str) -> Identity {

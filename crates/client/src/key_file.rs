@@ -5,28 +5,31 @@
 //! credential with an issuer holds no secret, so it may have any mode.
 
 use std::collections::BTreeMap;
-use std::io::{self, Read as _};
-use std::os::unix::fs::PermissionsExt as _;
+use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
 use pi_auth::jwt::Signer;
 use pi_auth::{AccessKeyId, Grant, PublicKey, SecretKey};
 use pi_types::credential::{RawRestrictions, Scope};
-use pi_types::terminal::{set_off, shell_word};
 use pi_types::{ClusterName, PrincipalName};
 use serde::{Deserialize, Serialize};
 use zeroize::Zeroizing;
 
-use crate::config::User;
 use crate::credential::Credential;
 use crate::hidden::Hidden;
-use crate::unknown::{self, Known, Section, UnknownFields, WithUnknown};
-use crate::workload::{self, Workload};
+use crate::model::keyless::{Keyless, LoginCommand};
+use crate::model::syntax_error;
+use crate::model::unknown::{self, Known, Section, UnknownFields, WithUnknown};
+use crate::private_file::{PrivateFile, plain};
+use crate::tokens::Issued;
 
 /// Larger than any valid credential file.
 const KEY_FILE_BYTES_MAX: u64 = 16 * 1024;
 const KIND: &str = "Credential";
+const OTHER_KIND: &str = "not a credential file from `pi credential create`. Expected `kind: Credential` and \
+                          the fields `access-key`, `secret-key` and `principal`. One of the fields \
+                          `tenant`, `kubelet` and `operator` is also required";
 
 const TOP: Section = Section {
     place: "at the top level",
@@ -42,6 +45,8 @@ const TOP: Section = Section {
         "expires",
         "issuer",
         "claims",
+        "audience",
+        "exec",
         "kubelet",
         "region",
         "operator",
@@ -68,59 +73,6 @@ impl KeyFileError {
     }
 }
 
-/// Reads a file that holds keys, or returns `None` if it does not exist. Refuses one that other
-/// users can access, because its keys may have leaked. `what` names the file in that error.
-pub(crate) fn read_private(
-    path: &Path,
-    bytes_max: u64,
-    what: &str,
-) -> Result<Option<Zeroizing<Vec<u8>>>, KeyFileError> {
-    let failed = |cause| KeyFileError::io("reading", path, &cause);
-    let file = match std::fs::File::open(path) {
-        Err(cause) if cause.kind() == io::ErrorKind::NotFound => return Ok(None),
-        file => file.map_err(failed)?,
-    };
-
-    // Read before checking the mode: a file without secrets may be public.
-    let path = path.display();
-    let mode = file.metadata().map_err(failed)?.permissions().mode() & 0o777;
-    let mut bytes = Zeroizing::new(Vec::new());
-    let read = file.take(bytes_max + 1).read_to_end(&mut bytes);
-    if mode & 0o077 != 0 && !holds_no_secret(&bytes) {
-        let command = set_off(&format!("chmod 600 {}", shell_word(&path.to_string())));
-        return Err(KeyFileError(format!(
-            "the {what} {path} contains keys, but other users can read or change it (mode {mode:04o}, \
-             expected 0600). Run {command}"
-        )));
-    }
-
-    read.map_err(failed)?;
-    if bytes.len() as u64 > bytes_max {
-        return Err(KeyFileError(format!("{path} is larger than {bytes_max} bytes")));
-    }
-    Ok(Some(bytes))
-}
-
-/// Whether this is the file of a credential with an issuer, which is checked out with any mode.
-fn holds_no_secret(bytes: &[u8]) -> bool {
-    let text = pi_types::text::read(bytes).ok();
-    let fields = text.and_then(|text| serde_saphyr::from_str::<WithUnknown<Fields>>(&text).ok());
-    fields.is_some_and(|fields| {
-        fields.known.kind == KIND && fields.known.issuer.is_some() && fields.known.secret_key.is_empty()
-    })
-}
-
-/// The operating system's text for an error, in kubectl's form: lower case, no `(os error 2)`.
-pub fn plain(cause: &io::Error) -> String {
-    let text = cause.to_string();
-    let text = text.split(" (os error").next().unwrap_or(&text);
-    let mut chars = text.chars();
-    match chars.next() {
-        Some(first) => first.to_lowercase().chain(chars).collect(),
-        None => String::new(),
-    }
-}
-
 /// An API credential with its secret key. No `Debug`.
 ///
 /// If the grant names an issuer, the secret key is a random one that no file or region has.
@@ -134,6 +86,7 @@ pub struct KeyFile {
     pub grant: Grant,
     /// Connection settings, which let the holder work without a configuration file.
     pub connection: Option<Connection>,
+    keyless: Keyless,
     /// The names and places of the harmless unknown fields that the parsed text had.
     pub(crate) ignored: Vec<String>,
 }
@@ -185,6 +138,10 @@ struct Fields {
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     claims: BTreeMap<String, String>,
     #[serde(skip_serializing_if = "Option::is_none")]
+    audience: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    exec: Option<LoginCommand>,
+    #[serde(skip_serializing_if = "Option::is_none")]
     kubelet: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     region: Option<String>,
@@ -233,6 +190,21 @@ impl Fields {
         })
     }
 
+    fn set_keyless(&mut self, keyless: Keyless) {
+        self.requires.extend(keyless.present_fields());
+        self.audience = keyless.audience;
+        self.exec = keyless.command;
+    }
+
+    fn keyless(&self) -> Result<Keyless, String> {
+        let keyless = Keyless { audience: self.audience.clone(), command: self.exec.clone() };
+        if let (Some(field), None) = (keyless.present_fields().first(), &self.issuer) {
+            return Err(format!("the field {field:?} is only for a credential that uses an OIDC issuer"));
+        }
+        keyless.check()?;
+        Ok(keyless)
+    }
+
     fn secret_key(&self) -> Result<SecretKey, String> {
         match (&self.issuer, self.secret_key.expose()) {
             (None, text) => SecretKey::parse(text).map_err(|error| format!("secret-key: {error}")),
@@ -266,7 +238,8 @@ impl KeyFile {
     pub fn generate(principal: PrincipalName, grant: Grant) -> Result<Self, KeyFileError> {
         let (access_key, secret_key) = pi_auth::credential::generate().map_err(KeyFileError::cannot_make)?;
         let access_key = grant.tenant().map_or(access_key, |tenant| access_key.marked_for(tenant));
-        Ok(Self { access_key, secret_key, principal, grant, connection: None, ignored: Vec::new() })
+        let keyless = Keyless::default();
+        Ok(Self { access_key, secret_key, principal, grant, connection: None, keyless, ignored: Vec::new() })
     }
 
     /// The warning about harmless unknown fields, which the program prints or logs.
@@ -289,14 +262,16 @@ impl KeyFile {
         (self.access_key.to_string(), Hidden::new(self.secret_key.to_text().as_str()))
     }
 
-    /// Makes this the credential of a user of the configuration, which keeps its region.
-    pub fn write_user(&self, user: &mut User) {
-        let (access_key, secret_key) = self.keys();
-        if self.grant.binding().is_none() {
-            return user.set_keys(&access_key, secret_key);
+    /// The audience and the login command of a credential that uses an issuer.
+    pub const fn keyless(&self) -> &Keyless {
+        &self.keyless
+    }
+
+    /// Sets the audience and the login command. They are ignored unless the grant names an issuer.
+    pub fn set_keyless(&mut self, keyless: Keyless) {
+        if self.grant.binding().is_some() {
+            self.keyless = keyless;
         }
-        let token = Some(Hidden::new(format!("{}{access_key}", workload::PREFIX)));
-        *user = User { token, region: user.region.take(), ..User::default() };
     }
 
     /// The holder's default namespace, if the credential is limited to one.
@@ -305,11 +280,13 @@ impl KeyFile {
         if let [only] = namespaces.as_slice() { Some(only.to_string()) } else { None }
     }
 
-    /// A credential that signs tokens for `cluster`, or finds those of its issuer.
+    /// A credential that signs tokens for `cluster`, or finds those of its issuer. It never runs
+    /// the file's login command.
     pub fn credential(&self, cluster: ClusterName) -> Credential {
         if self.grant.binding().is_some() {
             let var = |name: &str| std::env::var(name).ok().filter(|value| !value.is_empty());
-            return Workload::find(Some(self.access_key), &var).credential(cluster);
+            let audience = self.keyless.audience.clone();
+            return Issued::by_platform(Some(self.access_key), audience, &var).credential(cluster);
         }
         Credential::Signer { signer: Arc::new(Signer::new(self.access_key, &self.secret_key)), cluster }
     }
@@ -341,6 +318,7 @@ impl KeyFile {
         }
         if let Some(restrictions) = self.grant.restrictions() {
             fields.set_restrictions(restrictions.to_raw())?;
+            fields.set_keyless(self.keyless.clone());
         }
         let options = serde_saphyr::ser_options! { prefer_block_scalars: false };
         let text = serde_saphyr::to_string_with_options(&fields, options);
@@ -362,28 +340,38 @@ impl KeyFile {
 
     /// Reads a credential file and checks its mode.
     pub fn read(path: &Path) -> Result<Self, KeyFileError> {
-        let bytes = read_private(path, KEY_FILE_BYTES_MAX, "file")?
+        let file = PrivateFile::read(path, KEY_FILE_BYTES_MAX, "file")
+            .map_err(KeyFileError)?
             .ok_or_else(|| KeyFileError::io("reading", path, &io::Error::from_raw_os_error(2)))?;
-        pi_types::text::read(&bytes)
-            .map_err(|not_text| not_text.to_string())
-            .and_then(|text| Self::parse(&text))
-            .map_err(|reason| KeyFileError(format!("{}: {reason}", path.display())))
+        let parsed = file.parse(Self::parse).map_err(KeyFileError)?;
+        if parsed.has_secret() {
+            file.check_mode().map_err(KeyFileError)?;
+        }
+        Ok(parsed)
+    }
+
+    /// The file of a credential with an issuer has no secret, and is checked out with any mode.
+    pub(crate) fn has_secret(&self) -> bool {
+        self.grant.binding().is_none()
     }
 
     /// Parses a credential file. Errors quote no value, which could be a misplaced secret key.
     pub fn parse(text: &str) -> Result<Self, String> {
-        let parsed = serde_saphyr::from_str::<WithUnknown<Fields>>(text).ok();
-        let parsed = parsed.filter(|parsed| parsed.known.kind == KIND).ok_or(
-            "not a credential file from `pi credential create`. Expected `kind: Credential` and the fields \
-             `access-key`, `secret-key` and `principal`. One of the fields `tenant`, `kubelet` and \
-             `operator` is also required",
-        )?;
+        let parsed = match serde_saphyr::from_str::<WithUnknown<Fields>>(text) {
+            Ok(parsed) if parsed.known.kind == KIND => parsed,
+            Err(error) if has_kind_line(text) => {
+                let what = "invalid credential file: the YAML is malformed, or a field has the wrong type";
+                return Err(syntax_error(&error, text, what));
+            }
+            _ => return Err(OTHER_KIND.to_owned()),
+        };
         let ignored = parsed.check_unknown_fields(text)?;
         let fields = parsed.known;
 
         let access_key = fields.access_key.parse().map_err(|error| format!("access-key: {error}"))?;
         let secret_key = fields.secret_key()?;
         let restrictions = fields.restrictions()?;
+        let keyless = fields.keyless()?;
         let principal = fields
             .principal
             .parse()
@@ -420,8 +408,24 @@ impl KeyFile {
             }
         };
         let connection = fields.connection.map(|connection| connection.known);
-        Ok(Self { access_key, secret_key, principal, grant, connection, ignored })
+        Ok(Self { access_key, secret_key, principal, grant, connection, keyless, ignored })
     }
+}
+
+/// Whether `text` is a credential file as `pi credential create` writes it.
+pub fn is_key_file(text: &str) -> bool {
+    #[derive(Deserialize)]
+    struct Kind {
+        kind: String,
+    }
+    // The substring check avoids parsing an ordinary configuration twice on every run.
+    text.contains(KIND)
+        && serde_saphyr::from_str::<Kind>(text).map_or_else(|_| has_kind_line(text), |file| file.kind == KIND)
+}
+
+/// Recognizes a credential file that is not valid YAML.
+fn has_kind_line(text: &str) -> bool {
+    text.lines().any(|line| line.strip_prefix("kind:").is_some_and(|kind| kind.trim() == KIND))
 }
 
 #[cfg(test)]
@@ -462,7 +466,7 @@ mod tests {
             let text = KeyFile::generate("ci".parse().unwrap(), grant.clone()).unwrap().to_yaml().unwrap();
             let read = KeyFile::parse(&text).unwrap();
             assert_eq!((&read.grant, read.only_namespace().as_deref()), (&grant, Some("no")));
-            assert_eq!((holds_no_secret(text.as_bytes()), !text.contains("pisk_")), (is_public, is_public));
+            assert_eq!((!read.has_secret(), !text.contains("pisk_")), (is_public, is_public));
             assert!(text.contains("requires:"), "{}", *text);
         }
     }

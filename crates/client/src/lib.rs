@@ -39,6 +39,7 @@
 
 mod attempt;
 mod backup;
+mod bearer;
 mod builder;
 mod call;
 mod clock;
@@ -52,11 +53,14 @@ mod gateways;
 mod hidden;
 mod identity;
 mod key_file;
+mod load;
+mod model;
+mod options;
 mod origin;
+mod private_file;
 pub mod settings;
-mod unknown;
+mod tokens;
 mod watch;
-mod workload;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -77,11 +81,12 @@ use pi_types::{RegionName, RequestId};
 pub use backup::Backup;
 pub use builder::Builder;
 pub use clock::new_request_id;
-pub use config_file::{ConfigFile, EntryKind};
+pub use config_file::ConfigFile;
 pub use credential::Credential;
 pub use error::{Error, Unavailable};
 pub use hidden::Hidden;
-pub use key_file::{Connection, KeyFile, KeyFileError, plain};
+pub use key_file::{Connection, KeyFile, KeyFileError};
+pub use model::entries::EntryKind;
 /// A certificate and its key, for [`Builder::certificate`].
 pub use pi_net::Pair;
 /// The wire messages, for crates that do not depend on `pi-proto`.
@@ -91,6 +96,8 @@ pub use pi_proto::{
 };
 /// An HTTP proxy, for [`Builder::proxy`].
 pub use pi_runtime::proxy::Proxy;
+pub use private_file::plain;
+pub use tokens::ExecCredential;
 pub use watch::{Link, Watch, Watched};
 
 use attempt::Operation;

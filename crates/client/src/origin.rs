@@ -3,10 +3,11 @@
 //! result.
 
 use pi_auth::{AccessKeyId, jwt};
-use pi_proto::problem::Kind;
+use pi_proto::problem::{Kind, TokenTime};
 use pi_proto::reason;
 use pi_proto::status::Details;
 
+use crate::clock::kind;
 use crate::error::message;
 
 /// The key in [`Details::metadata`] under which the client keeps its explanation.
@@ -57,6 +58,14 @@ impl Origin {
             );
         }
 
+        // The issuer dates its tokens, so this machine's clock has no part in them.
+        if let Some(Kind::TokenTime(TokenTime { cause, node_clocks_differ_s: None, .. })) = kind(refusal) {
+            return Some(format!(
+                "{cause}. Get a new token from the OIDC issuer: one in PI_TOKEN is never renewed. If a new \
+                 token is refused too, the issuer's clock or the region's is wrong"
+            ));
+        }
+
         let text = message(refusal);
         Some(match self.access_key {
             Some(key) => text.replace("/ACCESS_KEY", &format!("/{key}")),
@@ -68,9 +77,8 @@ impl Origin {
 /// Whether the region has no credential with the caller's keys. All refused logins have one reason,
 /// so this compares the cause with that of the verifier's error.
 pub(crate) fn is_unknown_credential(refusal: &Details) -> bool {
-    let kind = refusal.problem.as_ref().and_then(|problem| problem.kind.as_ref());
     refusal.reason.as_deref() == Some(reason::UNAUTHENTICATED)
-        && matches!(kind, Some(Kind::Unauthenticated(cause)) if *cause == jwt::Error::UnknownKey.to_string())
+        && matches!(kind(refusal), Some(Kind::Unauthenticated(cause)) if *cause == jwt::Error::UnknownKey.to_string())
 }
 
 #[cfg(test)]
@@ -93,6 +101,19 @@ mod tests {
         assert!(blames_region("eu", jwt::Error::UnknownKey));
         assert!(!blames_region("asia", jwt::Error::UnknownKey));
         assert!(!blames_region("eu", jwt::Error::Disabled));
+    }
+
+    #[test]
+    fn an_issuers_expired_token_is_not_blamed_on_this_machines_clock() {
+        let explained = |uses_issuer| {
+            let time = TokenTime { cause: "the token expired".to_owned(), ..TokenTime::default() };
+            let refusal = Problem::in_region("eu", Kind::TokenTime(time)).into_details();
+            let origin = Origin { uses_issuer, ..Origin::default() };
+            explain::text(&Error::Refused(Box::new(origin.explain(refusal))), None)
+        };
+
+        assert!(explained(true).starts_with("the token expired. Get a new token"), "{}", explained(true));
+        assert!(explained(false).contains("this machine's clock"));
     }
 
     /// Released regions send this text, and [`is_unknown_credential`] compares it.

@@ -11,63 +11,18 @@ use pi_auth::oidc::Unverified;
 use pi_types::terminal::{set_off, shell_word};
 use pi_types::{Invalid, Namespace, RegionName, RequestId, SecretName};
 
-use crate::config::{Config, Context, User};
-use crate::identity::{self, Identity};
+use crate::config::Config;
+use crate::credential::Credential;
+use crate::hidden::Hidden;
+use crate::identity::{self, Configured, Identity};
+use crate::model::Model;
+use crate::model::entries::{Context, Entry, User};
 use crate::origin::Origin;
-use crate::workload;
-use crate::{Builder, Client, Credential, EntryKind, Hidden, Proxy};
+use crate::tokens::Gateway;
+use crate::{Builder, Client, Proxy};
 
 pub use crate::identity::parse_keys;
-
-/// Command-line options. Unset ones fall back to the environment, then to the configuration.
-#[derive(Debug, Default, Clone)]
-pub struct Options {
-    /// Access key of an API credential.
-    pub access_key: Option<String>,
-    /// Secret key of an API credential.
-    pub secret_key: Option<Hidden>,
-    /// Regions to act in.
-    pub region: Vec<String>,
-    /// Act in every region.
-    pub all_regions: bool,
-    /// Addresses of gateways, separated by commas.
-    pub server: Option<String>,
-    /// The cluster name to sign tokens for.
-    pub cluster_name: Option<String>,
-    /// File with the CA certificates for verifying gateways.
-    pub certificate_authority: Option<PathBuf>,
-    /// Connect without TLS.
-    pub insecure_plaintext: bool,
-    /// User of the configuration.
-    pub user: Option<String>,
-    /// Namespace to act in.
-    pub namespace: Option<String>,
-    /// Context of the configuration.
-    pub context: Option<String>,
-    /// Secrets in which plugins look for credentials, separated by commas.
-    pub pull_secrets: Option<String>,
-    /// Deadline of a request, retries included.
-    pub request_timeout: Option<Duration>,
-    /// The id of a mutation to retry.
-    pub request_id: Option<RequestId>,
-}
-
-/// A setting is missing or invalid. No text quotes a key or token.
-#[derive(Debug, thiserror::Error)]
-pub enum Unusable {
-    /// A usage error: the region or namespace of this run is invalid or missing.
-    #[error("{0}")]
-    Given(String),
-    /// A configured value is invalid or missing.
-    #[error("{0}")]
-    Configured(String),
-}
-
-impl Unusable {
-    pub(crate) fn configured(text: impl Into<String>) -> Self {
-        Self::Configured(text.into())
-    }
-}
+pub use crate::options::{Authority, Options, Unusable, Var, given};
 
 /// The default deadline of a mutation. It outlasts an election and the retries after it, because
 /// giving up can leave the outcome unknown.
@@ -102,18 +57,18 @@ pub struct Settings {
     endpoints: Vec<String>,
     authority: Option<Authority>,
     /// The proxy's URL, which may contain a password. It is validated when it is used.
-    pub(crate) proxy: Option<Hidden>,
+    proxy: Option<Hidden>,
     /// The cluster name to sign tokens for, if configured.
     cluster_name: Option<String>,
     /// The name of the cluster's entry in the configuration.
-    pub(crate) entry: String,
+    entry: String,
     identity: Identity,
     /// The configuration's user, which options and environment may have overridden.
     user: User,
     /// The regions that the configuration names, which options and environment may have overridden.
     configured_regions: Option<String>,
     /// Whether the configuration is a credential file, which `pi config` cannot edit.
-    pub(crate) is_from_key_file: bool,
+    is_from_key_file: bool,
     regions: Option<Regions>,
     /// The name of the chosen context, or empty.
     context: String,
@@ -123,20 +78,6 @@ pub struct Settings {
     timeout: Option<Duration>,
     request_id: Option<RequestId>,
 }
-
-/// The CA certificates for verifying servers.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Authority {
-    /// Plaintext, without verification.
-    None,
-    /// The path of a PEM file.
-    File(PathBuf),
-    /// PEM data from the configuration.
-    Pem(Vec<u8>),
-}
-
-/// Reads an environment variable; injected for tests.
-pub type Var<'a> = &'a dyn Fn(&str) -> Option<String>;
 
 const HOW_TO_SET_SERVER: &str = "Use --server HOST:PORT or PI_SERVER. Or, to save the address, run `pi \
                                  config set-cluster NAME --server HOST:PORT --certificate-authority FILE`, \
@@ -148,35 +89,30 @@ const HOW_TO_SET_REGION: &str = "Use --region REGION, --all-regions or PI_REGION
 impl Settings {
     /// Merges options, environment and configuration. Fails on invalid or unknown names.
     pub fn merge(options: &Options, var: Var<'_>, config: &Config, side: Side) -> Result<Settings, Unusable> {
-        Self::merge_checked(options, var, config, side, |_, _| Ok(()))
+        Self::of(options, var, &config.applied_to(&Model::default()), side)
     }
 
-    /// Merges, and lets `check` refuse the chosen cluster, context and user by name.
-    pub(crate) fn merge_checked(
+    /// Also fails if a chosen entry has a field that only a later version supports.
+    pub(crate) fn of(
         options: &Options,
         var: Var<'_>,
-        config: &Config,
+        model: &Model,
         side: Side,
-        check: impl Fn(EntryKind, &str) -> Result<(), Unusable>,
     ) -> Result<Settings, Unusable> {
+        let config = &model.fields;
         let option_or_env = |option: &Option<String>, variable: &str| given(option).or_else(|| var(variable));
         let context_name = option_or_env(&options.context, "PI_CONTEXT").unwrap_or_else(|| match side {
             Side::Operator if !config.operator_context.is_empty() => config.operator_context.clone(),
             Side::Operator | Side::Tenant => config.current_context.clone(),
         });
-        let context =
-            find("context", &context_name, &config.contexts, |entry| (&entry.name, &entry.context))?;
+        let context = find("context", &context_name, &config.contexts)?;
         let user_name = option_or_env(&options.user, "PI_USER").unwrap_or_else(|| context.user.clone());
-        let user = find("user", &user_name, &config.users, |entry| (&entry.name, &entry.user))?;
+        let user = find("user", &user_name, &config.users)?;
         let (entry, cluster) = match (&context.cluster, config.clusters.as_slice()) {
             // A context need not name the cluster if there is only one.
-            (name, [only]) if name.is_empty() => (only.name.clone(), only.cluster.clone()),
-            (name, all) => (name.clone(), find("cluster", name, all, |entry| (&entry.name, &entry.cluster))?),
+            (name, [only]) if name.is_empty() => (only.name.clone(), supported(only)?),
+            (name, all) => (name.clone(), find("cluster", name, all)?),
         };
-
-        check(EntryKind::Cluster, &entry)?;
-        check(EntryKind::Context, &context_name)?;
-        check(EntryKind::User, &user_name)?;
 
         let server = option_or_env(&options.server, "PI_SERVER").unwrap_or_else(|| cluster.server.clone());
         let ca_of_env = || var("PI_CERTIFICATE_AUTHORITY").map(PathBuf::from);
@@ -190,22 +126,27 @@ impl Settings {
             None if is_plaintext() => Some(Authority::None),
             None => cluster.authority()?,
         };
-        // `--user` and `--context` override keys from the environment.
-        let explicit_user = given(&options.user).is_some() || given(&options.context).is_some();
+        let endpoints: Vec<String> = comma_separated(&server).map(str::to_owned).collect();
+        let configured = Configured {
+            user: &user,
+            is_explicit: given(&options.user).is_some() || given(&options.context).is_some(),
+            allows_commands: model.allows_commands,
+            gateway: Gateway { server: endpoints.first().cloned(), authority: authority.clone() },
+        };
         let namespace =
             option_or_env(&options.namespace, "PI_NAMESPACE").or_else(|| context.namespace.clone());
         Ok(Settings {
-            endpoints: comma_separated(&server).map(str::to_owned).collect(),
+            endpoints,
             authority,
-            proxy: var("PI_PROXY").map(Hidden::new),
+            proxy: var("PI_PROXY").map(Hidden::new).or(cluster.proxy_url),
             cluster_name: option_or_env(&options.cluster_name, "PI_CLUSTER_NAME").or(cluster.cluster_name),
             entry,
             namespace: namespace.map(|text| parse("namespace", &text)).transpose()?,
-            identity: Identity::choose(options, var, &user, explicit_user)?,
+            identity: Identity::choose(options, var, configured)?,
             regions: chosen_regions(options, var, &context, &user)?,
             configured_regions: context.region.or_else(|| user.region.clone()),
             user,
-            is_from_key_file: false,
+            is_from_key_file: model.is_key_file,
             context: context_name,
             pull_secrets: option_or_env(&options.pull_secrets, "PI_PULL_SECRETS").or(context.pull_secrets),
             login_secret: var("PI_LOGIN_SECRET").or(context.login_secret),
@@ -266,7 +207,7 @@ impl Settings {
 
     /// Whether the cluster must be asked for its name, which tokens are signed for.
     pub fn asks_for_cluster_name(&self) -> bool {
-        self.cluster_name.is_none() && matches!(self.identity, Identity::Keys { .. } | Identity::Workload(_))
+        self.cluster_name.is_none() && matches!(self.identity, Identity::Keys { .. } | Identity::Issued(_))
     }
 
     /// The configured cluster name, else `discovered`, else the name of the configuration entry.
@@ -282,7 +223,12 @@ impl Settings {
 
     /// The access key of a credential that logs in with an issuer's token.
     pub fn workload_access_key(&self) -> Option<AccessKeyId> {
-        if let Identity::Workload(workload) = &self.identity { workload.access_key() } else { None }
+        if let Identity::Issued(issued) = &self.identity { issued.access_key() } else { None }
+    }
+
+    /// Whether the caller's tokens come from a login command, which may wait for a person.
+    pub fn has_login_command(&self) -> bool {
+        matches!(&self.identity, Identity::Issued(issued) if issued.has_command())
     }
 
     /// Acts as the pod whose service account token a kubelet has passed: with that token, and in
@@ -326,15 +272,14 @@ impl Settings {
 
     fn origin(&self) -> Origin {
         let uses_issuer = match &self.identity {
-            Identity::Workload(_) => true,
+            Identity::Issued(_) => true,
             Identity::Token(token) => Unverified::read(token.expose()).is_some(),
             Identity::Keys { .. } | Identity::Missing => false,
         };
 
         // A token in PI_TOKEN replaces the configured user, but is meant for its credential.
-        let configured =
-            self.user.token.as_ref().and_then(|token| token.expose().strip_prefix(workload::PREFIX));
-        let access_key = self.workload_access_key().or_else(|| configured?.parse().ok());
+        let configured = self.user.keyless_access_key();
+        let access_key = self.workload_access_key().or(configured);
 
         // The configured regions are unrelated to keys from an option or the environment.
         let has_configured_keys =
@@ -404,33 +349,34 @@ impl Settings {
     }
 }
 
-/// An option's text; an empty one counts as not given, as in kubectl.
-pub fn given(option: &Option<String>) -> Option<String> {
-    option.clone().filter(|text| !text.is_empty())
-}
-
 fn comma_separated(list: &str) -> impl Iterator<Item = &str> {
     list.split(',').map(str::trim).filter(|item| !item.is_empty())
 }
 
 /// Looks up an entry of the configuration. An empty name stands for an empty entry.
-fn find<Named, T: Clone + Default>(
-    what: &str,
-    name: &str,
-    entries: &[Named],
-    parts: fn(&Named) -> (&String, &T),
-) -> Result<T, Unusable> {
-    match entries.iter().map(parts).find(|(key, _)| *key == name) {
-        _ if name.is_empty() => Ok(T::default()),
-        Some((_, entry)) => Ok(entry.clone()),
+fn find<E: Entry>(what: &str, name: &str, all: &[E]) -> Result<E::Known, Unusable> {
+    match all.iter().find(|entry| entry.name() == name) {
+        _ if name.is_empty() => Ok(E::Known::default()),
+        Some(entry) => supported(entry),
         None => {
-            let known: Vec<&str> = entries.iter().map(|entry| parts(entry).0.as_str()).collect();
+            let known: Vec<&str> = all.iter().map(Entry::name).collect();
             let known = if known.is_empty() { "none".to_owned() } else { known.join(", ") };
             Err(Unusable::configured(format!(
                 "the configuration has no {what} {name:?} (available: {known}). See `pi config view`"
             )))
         }
     }
+}
+
+/// The known fields of an entry, unless it has one that only a later version supports.
+fn supported<E: Entry>(entry: &E) -> Result<E::Known, Unusable> {
+    let fields = entry.fields();
+    fields.unknown.check_supported(E::KIND.section(), &E::KIND.place(entry.name())).map_err(|reason| {
+        Unusable::configured(format!(
+            "configuration: {reason}. You can still use the other contexts in the configuration file"
+        ))
+    })?;
+    Ok(fields.known.clone())
 }
 
 fn chosen_regions(
@@ -478,7 +424,7 @@ fn parse_secret(text: &str, source: &str) -> Result<SecretName, Unusable> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::config::Cluster;
+    use crate::config::{Cluster, Context};
 
     fn config() -> Config {
         let mut config = Config { current_context: "c".to_owned(), ..Config::default() };

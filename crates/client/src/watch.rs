@@ -210,7 +210,7 @@ impl<R: Watched> Watch<R> {
         let deadline = self.attempts.started + self.deadline;
         let holder = match client.with_issued_token(audience, deadline).await {
             Ok(holder) => holder,
-            Err(cause) => return self.back_off(Undecided::because(cause)).await,
+            Err(failure) => return self.back_off(Undecided::because(failure.to_string())).await,
         };
 
         let open = |channel| R::open(channel, holder.prepare(request.clone(), audience));

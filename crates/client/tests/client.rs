@@ -10,6 +10,8 @@ mod files;
 mod gateways;
 #[path = "support/literals.rs"]
 mod literals;
+#[path = "support/logins.rs"]
+mod logins;
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -67,6 +67,8 @@ impl From<Error> for Fault {
     fn from(error: Error) -> Self {
         let text = pi_client::explain::text(&error, Some("Run the same command again"));
         match (&error, error.reason()) {
+            // No region is at fault, so another one would not help.
+            _ if error.lacks_token() => Self::Other(text),
             (Error::Unavailable(_), _) | (_, Some(reason::NOT_BOOTSTRAPPED)) => Self::Unavailable(text),
             (_, Some(reason::NO_CREDENTIAL_FOR_IMAGE | reason::SECRET_NOT_FOUND)) => Self::NoCredential(text),
             // Only regions of 0.2.0 answer this.

@@ -3,6 +3,7 @@
 mod files;
 mod gateway;
 mod log;
+mod login;
 mod oidc;
 mod requests;
 mod token;
@@ -16,6 +17,7 @@ pub fn all() -> Vec<Target> {
     targets.extend(files::TARGETS);
     targets.extend(gateway::TARGETS);
     targets.extend(log::TARGETS);
+    targets.extend(login::TARGETS);
     targets.extend(oidc::TARGETS);
     targets.extend(requests::TARGETS);
     targets.extend(token::TARGETS);

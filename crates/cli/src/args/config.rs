@@ -15,8 +15,9 @@ pub enum ConfigCommand {
     ///
     /// Pass one of --access-key, --from-file, --token, --insecure-tenant or --insecure-operator. It
     /// replaces the entry's previous credentials. With --access-key, pi prompts for the secret key.
-    /// To set the entry's default region, add --region.
-    SetCredentials(SetCredentialsArgs),
+    /// To set the entry's default region, add --region. For single sign-on, --exec-command names a
+    /// credential plugin of kubectl, such as kubelogin.
+    SetCredentials(Box<SetCredentialsArgs>),
     /// Set the address and CA of a cluster
     ///
     /// Specify the settings with --server, --certificate-authority, --insecure-plaintext and
@@ -33,6 +34,9 @@ pub enum ConfigCommand {
         /// File written by `pi credential create`, or a configuration file
         #[arg(value_name = "FILE")]
         file: PathBuf,
+        /// Accept the file's login commands without a prompt. They run with your permissions
+        #[arg(long)]
+        allow_exec: bool,
     },
     /// Set the user, cluster, region or namespace of a context
     ///
@@ -116,4 +120,37 @@ pub struct SetCredentialsArgs {
     /// Act as this operator without authentication (local development clusters only)
     #[arg(long, value_name = "NAME", group = "identity")]
     pub insecure_operator: Option<pi_types::PrincipalName>,
+    #[command(flatten)]
+    pub keyless: KeylessArgs,
+}
+
+/// The options of `pi config set-credentials` for a user without a secret key.
+#[derive(Debug, Args)]
+pub struct KeylessArgs {
+    /// Audience to request OIDC tokens for, if it does not name the access key. Pass "" to remove
+    /// this setting
+    #[arg(long, value_name = "AUDIENCE")]
+    pub audience: Option<String>,
+    /// Login command that prints a token, in the format of kubectl's credential plugins. Pass "" to
+    /// remove the command
+    #[arg(long, value_name = "PROGRAM")]
+    pub exec_command: Option<String>,
+    /// Argument of the login command. Can be repeated
+    #[arg(long, value_name = "ARG", requires = "exec_command", allow_hyphen_values = true)]
+    pub exec_arg: Vec<Hidden>,
+    /// Environment variable of the login command. Can be repeated
+    #[arg(long, value_name = "NAME=VALUE", requires = "exec_command")]
+    pub exec_env: Vec<Hidden>,
+    /// Version of the ExecCredential that the login command prints. Default:
+    /// client.authentication.k8s.io/v1
+    #[arg(long, value_name = "VERSION", requires = "exec_command")]
+    pub exec_api_version: Option<String>,
+    /// Whether the login command gets the terminal's input: Never, IfAvailable (the default) or
+    /// Always
+    #[arg(long, value_name = "MODE", requires = "exec_command", value_parser = ["Never", "IfAvailable", "Always"])]
+    pub exec_interactive_mode: Option<String>,
+    /// Accept the login command in the file of --from-file without a prompt. It runs with your
+    /// permissions
+    #[arg(long, requires = "from_file", conflicts_with = "exec_command")]
+    pub allow_exec: bool,
 }

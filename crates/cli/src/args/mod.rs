@@ -37,7 +37,7 @@ pub use api_credential::{
     RestrictionArgs,
 };
 pub use cluster::{ClusterCommand, SetQuotaArgs, UpgradeCommand};
-pub use config::{ConfigCommand, SetCredentialsArgs};
+pub use config::{ConfigCommand, KeylessArgs, SetCredentialsArgs};
 pub use create::{CreateArgs, CreateKind, CreateSecretKind, GenericArgs};
 pub use format::Format;
 use format::{formats, output_file};

@@ -1,17 +1,19 @@
 //! `pi config …`: shows and edits the configuration file. Global options such as `--region` and
 //! `--access-key` supply the values to write. Environment variables are never written.
 
+mod keyless;
 mod overrides;
 
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use pi_client::config::{Cluster, NamedCluster, NamedContext, NamedUser, User};
+use pi_client::config::{Cluster, Keyless, NamedCluster, NamedContext, NamedUser, User};
 use pi_client::settings::{Authority, given, parse_keys};
 use pi_client::{EntryKind, Hidden};
 use pi_types::terminal::shell_word;
 use zeroize::Zeroizing;
 
+use self::keyless::Consent;
 use super::input;
 use crate::args::{ConfigCommand, Format, GlobalArgs, SetCredentialsArgs};
 use crate::config::{Config, ConfigFile, load, load_current, load_key_file, store};
@@ -33,8 +35,10 @@ pub fn run(command: ConfigCommand, global: &GlobalArgs, host: &mut Host) -> Resu
             return get_contexts(config, output, no_headers, host);
         }
         ConfigCommand::CurrentContext => return host.line(current_context(config)?),
-        ConfigCommand::SetCredentials(args) => set_credentials(config, &args, global, host)?,
-        ConfigCommand::Import { file } => import(&mut loaded, &path, &file, host)?,
+        ConfigCommand::SetCredentials(args) => set_credentials(&mut loaded, &args, global, host)?,
+        ConfigCommand::Import { file, allow_exec } => {
+            import(&mut loaded, &path, &file, Consent::of_flag(allow_exec), host)?
+        }
         ConfigCommand::SetCluster { name } => set_cluster(config, &name, global)?,
         ConfigCommand::SetContext { name, current, cluster, pull_secrets, login_secret } => {
             let name = match (name, current) {
@@ -131,7 +135,13 @@ fn current_context(config: &Config) -> Result<String> {
 /// Merges the clusters, users and contexts of `file` into `target`. Existing entries are kept. An
 /// imported entry whose name is taken by a different one gets a numeric suffix. Only known fields
 /// count in that comparison, and only a new entry gets the unknown fields of the imported one.
-fn import(target: &mut ConfigFile, path: &Path, file: &Path, host: &mut Host) -> Result<String> {
+fn import(
+    target: &mut ConfigFile,
+    path: &Path,
+    file: &Path,
+    consent: Consent,
+    host: &mut Host,
+) -> Result<String> {
     if !file.exists() {
         return Err(Failure::local(format!("{}: no such file", file.display())));
     }
@@ -158,6 +168,13 @@ fn import(target: &mut ConfigFile, path: &Path, file: &Path, host: &mut Host) ->
         ));
     }
 
+    let servers: Vec<&str> = source.config.clusters.iter().map(|entry| &*entry.cluster.server).collect();
+    for NamedUser { name, .. } in &other.users {
+        let keyless = source.keyless(name);
+        keyless.check().map_err(|why| Failure::local(format!("{}: user {name:?}: {why}", file.display())))?;
+        keyless.command.iter().try_for_each(|command| consent.check(command, file, &servers, host))?;
+    }
+
     target.config.name_only_cluster();
     other.name_only_cluster();
     let before = target.config.contexts.clone();
@@ -171,16 +188,8 @@ fn import(target: &mut ConfigFile, path: &Path, file: &Path, host: &mut Host) ->
         clusters.insert(entry.name.clone(), add_cluster(target, path, &entry, &source)?);
     }
 
-    for NamedUser { name: own, user } in other.users {
-        let name = if let Some(present) = target.config.users.iter().find(|present| present.user == user) {
-            present.name.clone()
-        } else {
-            let name = free_name(&own, |name| target.config.user(name).is_some());
-            *target.config.user_entry(&name) = user;
-            target.copy_unknown_fields(EntryKind::User, &name, &source, &own);
-            name
-        };
-        users.insert(own, name);
+    for entry in other.users {
+        users.entry(entry.name.clone()).or_insert_with(|| add_user(target, entry, &source));
     }
 
     for NamedContext { name: own, mut context } in other.contexts {
@@ -240,6 +249,23 @@ fn free_name(name: &str, is_taken: impl Fn(&str) -> bool) -> String {
         .unwrap_or_default()
 }
 
+/// Adds a user of `source` unless `target` has an equal one. Returns its name in `target`.
+fn add_user(target: &mut ConfigFile, new: NamedUser, source: &ConfigFile) -> String {
+    let keyless = source.keyless(&new.name);
+    let is_same = |present: &&NamedUser| present.user == new.user && target.keyless(&present.name) == keyless;
+    if let Some(present) = target.config.users.iter().find(is_same) {
+        return present.name.clone();
+    }
+
+    let name = free_name(&new.name, |name| target.config.user(name).is_some());
+    *target.config.user_entry(&name) = new.user;
+    target.copy_unknown_fields(EntryKind::User, &name, source, &new.name);
+    if keyless.command.is_some() {
+        target.set_keyless(&name, keyless);
+    }
+    name
+}
+
 /// Adds a cluster of `source` unless `target` has an equivalent one. Returns its name in `target`.
 fn add_cluster(
     target: &mut ConfigFile,
@@ -248,7 +274,7 @@ fn add_cluster(
     source: &ConfigFile,
 ) -> Result<String> {
     let pem = |cluster: &Cluster| match cluster.authority()? {
-        Some(Authority::File(file)) => Ok(std::fs::read(file).ok()),
+        Some(Authority::File(file)) => Ok(pi_runtime::files::read_public(&file).ok()),
         Some(Authority::Pem(pem)) => Ok(Some(pem)),
         Some(Authority::None) | None => Ok::<_, Failure>(None),
     };
@@ -275,7 +301,7 @@ fn add_cluster(
 }
 
 fn set_credentials(
-    config: &mut Config,
+    target: &mut ConfigFile,
     args: &SetCredentialsArgs,
     global: &GlobalArgs,
     host: &mut Host,
@@ -297,7 +323,7 @@ fn set_credentials(
         ));
     }
 
-    if identities == 0 && region.is_none() {
+    if identities == 0 && region.is_none() && !args.keyless.is_given() {
         return Err(Failure::usage(format!(
             "nothing to set: specify --access-key KEY or --from-file FILE. To delete the user: \
              `pi config delete-credentials {}`",
@@ -309,9 +335,15 @@ fn set_credentials(
     let keys = read_keys(args, access_key, global, host)?;
 
     // A new identity replaces the old one, but keeps the user's region.
-    let user = config.user_entry(&args.name);
-    if let Some(file) = file {
+    let mut keyless = if identities == 0 { target.keyless(&args.name) } else { Keyless::default() };
+    let user = target.config.user_entry(&args.name);
+    if let Some((file, path)) = file.zip(args.from_file.as_ref()) {
         file.write_user(user);
+        keyless = file.keyless().clone();
+        keyless.command = keyless.command.map(|command| command.resolved(path));
+        if let (Some(command), None) = (&keyless.command, &args.keyless.exec_command) {
+            Consent::of_flag(args.keyless.allow_exec).check(command, path, &[], host)?;
+        }
     } else if let Some((access_key, secret_key)) = keys {
         user.set_keys(&access_key, secret_key);
     } else if identities == 1 {
@@ -325,6 +357,20 @@ fn set_credentials(
     }
 
     set(&mut user.region, region);
+
+    if identities == 1 || args.keyless.is_given() {
+        let keyless = args.keyless.apply(keyless)?;
+        if keyless != Keyless::default() && !user.is_keyless() {
+            if identities == 1 {
+                return Err(Failure::usage(
+                    "--exec-command and --audience are for a credential that uses an OIDC issuer. They cannot \
+                     be combined with a secret key or a fixed token",
+                ));
+            }
+            *user = User { region: user.region.take(), ..User::default() };
+        }
+        target.set_keyless(&args.name, keyless);
+    }
     Ok(format!("User {:?} set.", args.name))
 }
 

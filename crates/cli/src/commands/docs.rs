@@ -50,6 +50,7 @@ As in a kubeconfig file, the context selects one entry of `clusters` and one ent
 | `--context` | `PI_CONTEXT` | `current-context`. The commands `pi cluster`, `pi credential` and `pi machine` prefer `operator-context` if it is set |
 | `--access-key`, `--secret-key` | `PI_ACCESS_KEY`, `PI_SECRET_KEY` | `users[].user.access-key`, `users[].user.secret-key` |
 | (no option) | `PI_TOKEN` | `users[].user.token`. Development clusters also accept `insecure-tenant` or `insecure-operator` instead of a token |
+| (no option) | (no variable) | `users[].user.exec` and `users[].user.audience`, for [single sign-on](../operating/single-sign-on.md) |
 
 If you pass `--access-key` or `--secret-key`, `pi` ignores any configured token. If you pass
 `--user` or `--context`, `pi` ignores `PI_TOKEN`, `PI_ACCESS_KEY` and `PI_SECRET_KEY`.

@@ -16,6 +16,7 @@ mod members;
 mod offline;
 mod operator;
 mod service;
+mod sign_on;
 mod slips;
 mod terminal;
 mod text;

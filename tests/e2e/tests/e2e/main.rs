@@ -42,6 +42,7 @@ mod rotation;
 mod scale;
 mod sealing;
 mod settings;
+mod sign_on;
 mod signals;
 mod size;
 mod snapshots;

@@ -40,6 +40,9 @@ const ONLY_PARSED: &[&str] = &[
     "pi integrate",
     "pi secret get --reveal -o",
     "pi sync",
+    // These need a login command.
+    "pi auth whoami",
+    "pi config import --allow-exec",
     // These need a registry.
     "pi create secret --verify",
     "pi secret describe",

@@ -198,7 +198,11 @@ async fn open_for(
 async fn connection(session: &Session, global: &GlobalArgs) -> Result<Connection> {
     let pem = match session.settings.authority()? {
         Authority::None => None,
-        Authority::File(file) => Some(std::fs::read(file).map_err(unreadable(file.display()))?),
+        Authority::File(file) => {
+            let bytes = std::fs::read(file).map_err(unreadable(file.display()))?;
+            let pem = pi_runtime::files::decode(file, &bytes);
+            Some(pem.map_err(|error| Failure::local(error.to_string()))?.to_vec())
+        }
         Authority::Pem(pem) => Some(pem.clone()),
     };
 
@@ -330,7 +334,7 @@ fn config_for(user: &str, global: &GlobalArgs, host: &mut Host) -> Result<(Confi
 
 fn write_user(user: &str, new: &KeyFile, global: &GlobalArgs, host: &mut Host) -> Result {
     let (mut file, path) = config_for(user, global, host)?;
-    new.write_user(file.config.user_entry(user));
+    file.set_user(user, new);
     config::store(&path, &file, host)?;
     host.note(&format!("note: saved the keys as user {user:?} in {}", path.display()));
     Ok(())

@@ -127,21 +127,17 @@ impl UnknownFields {
         }
     }
 
-    /// The value of a field, if it is a string.
-    pub(crate) fn text(&self, name: &str) -> Option<&str> {
-        self.0.iter().find(|(key, _)| key.as_str() == name).and_then(|(_, value)| as_text(value))
-    }
+    /// Makes [`REQUIRES`] list those of `names` that are `present`, and keeps its other items.
+    pub(crate) fn set_required(&mut self, names: &[&str], present: &[&str]) {
+        let Some(listed) = self.required() else { return };
+        let others = listed.into_iter().filter(|name| !names.contains(name));
+        let items: Vec<Node> =
+            others.chain(present.iter().copied()).map(|name| Node::String(name.to_owned().into())).collect();
 
-    /// A copy without the string field `name`, for a caller that supports that field.
-    pub(crate) fn without_text(&self, name: &str) -> Self {
-        let mut rest = self.clone();
-        if self.text(name).is_some() {
-            rest.0.retain(|(key, _)| key.as_str() != name);
-            if let Some((_, Node::Seq(names))) = rest.0.iter_mut().find(|(key, _)| key.as_str() == REQUIRES) {
-                names.retain(|required| as_text(required) != Some(name));
-            }
+        self.0.retain(|(name, _)| name.as_str() != REQUIRES);
+        if !items.is_empty() {
+            self.0.push((REQUIRES.to_owned().into(), Node::Seq(items)));
         }
-        rest
     }
 
     fn names(&self) -> impl Iterator<Item = &str> {
@@ -244,7 +240,7 @@ pub(crate) trait Known {
 ///
 /// Reading does not use `flatten`, which would parse `namespace: no` as a boolean before it knows
 /// that the field is a string.
-#[derive(Serialize)]
+#[derive(Clone, Debug, Default, Serialize)]
 pub(crate) struct WithUnknown<T> {
     #[serde(flatten)]
     pub(crate) known: T,

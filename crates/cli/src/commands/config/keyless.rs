@@ -1,0 +1,103 @@
+//! Sets a user's audience and login command, and asks for consent before a command from another
+//! file enters the configuration.
+
+use std::path::Path;
+
+use pi_client::Hidden;
+use pi_client::config::{InteractiveMode, Keyless, LoginCommand, LoginVariable};
+use pi_types::terminal::{escaped, shell_word};
+
+use crate::args::KeylessArgs;
+use crate::failure::{Failure, Result};
+use crate::host::Host;
+
+/// Whether the user has accepted a file's commands in advance.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Consent {
+    Given,
+    Needed,
+}
+
+impl Consent {
+    pub const fn of_flag(allow_exec: bool) -> Self {
+        if allow_exec { Self::Given } else { Self::Needed }
+    }
+
+    /// Fails unless the user accepts `command`, which comes from `file`. `servers` are the gateways
+    /// that the same file names.
+    pub fn check(self, command: &LoginCommand, file: &Path, servers: &[&str], host: &mut Host) -> Result {
+        let (file, program) = (file.display(), &command.command);
+        if self == Self::Given {
+            host.note(&format!("note: accepted the login command {program:?} from {file}"));
+            return Ok(());
+        }
+
+        // Arguments may contain a client secret, so only a terminal shows them.
+        if host.interactive() {
+            let receivers = match servers {
+                [] => String::new(),
+                all => format!(", and send its tokens to {}", all.join(", ")),
+            };
+            let intro =
+                format!("{file} names a login command. Pi would run it with your permissions{receivers}");
+            host.show(&format!("{}:\n  {}", escaped(&intro), command_line(command)));
+            if host.confirm("Accept this command?") {
+                return Ok(());
+            }
+        }
+        Err(Failure::local(format!(
+            "{file} names the login command {program:?}, which would run with your permissions. Nothing was \
+             changed. Read the file's `exec` section. If you trust it, repeat this command with --allow-exec"
+        )))
+    }
+}
+
+/// The command as a line for a shell, with its variables and without control characters.
+fn command_line(command: &LoginCommand) -> String {
+    let assign = |variable: &LoginVariable| {
+        format!("{}={}", shell_word(&variable.name), shell_word(variable.value.expose()))
+    };
+    let words = [command.command.as_str()].into_iter().chain(command.args.iter().map(Hidden::expose));
+    let words = command.env.iter().map(assign).chain(words.map(|word| shell_word(word).to_string()));
+    escaped(&words.collect::<Vec<_>>().join(" ")).into_owned()
+}
+
+impl KeylessArgs {
+    /// Whether an option sets or removes something.
+    pub const fn is_given(&self) -> bool {
+        self.audience.is_some() || self.exec_command.is_some()
+    }
+
+    /// Applies the options to a user's present settings.
+    pub fn apply(&self, mut keyless: Keyless) -> Result<Keyless> {
+        if let Some(audience) = &self.audience {
+            keyless.audience = (!audience.is_empty()).then(|| audience.clone());
+        }
+        if let Some(program) = &self.exec_command {
+            keyless.command = (!program.is_empty()).then(|| self.command(program)).transpose()?;
+        }
+        keyless.check().map_err(|why| Failure::usage(format!("invalid {why}")))?;
+        Ok(keyless)
+    }
+
+    fn command(&self, program: &str) -> Result<LoginCommand> {
+        // Store an absolute path, because later commands run in other directories.
+        let mut command = LoginCommand::new(program).resolved(Path::new(""));
+        command.args.clone_from(&self.exec_arg);
+        if let Some(version) = &self.exec_api_version {
+            command.api_version.clone_from(version);
+        }
+        command.interactive_mode = match self.exec_interactive_mode.as_deref() {
+            Some("Never") => InteractiveMode::Never,
+            Some("Always") => InteractiveMode::Always,
+            _ => InteractiveMode::IfAvailable,
+        };
+
+        for variable in &self.exec_env {
+            let parts = variable.expose().split_once('=');
+            let (name, value) = parts.ok_or_else(|| Failure::usage("--exec-env: expected NAME=VALUE"))?;
+            command.env.push(LoginVariable::new(name, Hidden::new(value)));
+        }
+        Ok(command)
+    }
+}

@@ -1,0 +1,64 @@
+//! Gets the token that an attempt sends, if an issuer gives it, and hands it to callers that use
+//! gRPC directly.
+
+use std::time::{Duration, Instant};
+
+use pi_auth::jwt::Audience;
+use pi_auth::{NoToken, Token, TokenSource};
+use pi_runtime::time::now_ms;
+
+use crate::attempt::{Attempts, Operation, Undecided};
+use crate::{CallOptions, Client, Credential, Error, Unavailable};
+
+/// Lets a source report its own cause at the deadline, before the client stops waiting for it.
+const SOURCE_GRACE: Duration = Duration::from_millis(50);
+
+impl Client {
+    /// The bearer token for a call to the region of `options`, or to the default region. It is
+    /// signed, read, requested from an issuer or printed by a login command, as for such a call.
+    /// No region has checked it.
+    pub async fn token(&self, options: CallOptions) -> Result<Token, Error> {
+        let region = self.fill_region(&mut String::new(), &options)?;
+        let audience = self.audience(&region)?;
+        let attempts = Attempts::new(Operation::Read("get token"), region);
+        let deadline = attempts.started + self.deadline(&options);
+
+        let holder = self.with_issued_token(audience.as_ref(), deadline).await;
+        let holder = holder.map_err(|failure| self.without_token(attempts, failure))?;
+        match (holder.credential.as_deref(), &audience) {
+            (Some(Credential::Token(token)), _) => Ok(token.clone()),
+            (Some(Credential::Signer { signer, .. }), Some(audience)) => Ok(signer.sign(audience, now_ms())),
+            _ => Err(Error::invalid("the client has no credential")),
+        }
+    }
+
+    pub(crate) fn token_source(&self) -> Option<&dyn TokenSource> {
+        self.credential.as_deref()?.source()
+    }
+
+    /// The client that prepares one attempt: this one, with a current token if an issuer gives it.
+    /// The source does the retrying.
+    pub(crate) async fn with_issued_token(
+        &self,
+        audience: Option<&Audience>,
+        deadline: Instant,
+    ) -> Result<Self, NoToken> {
+        let Some((source, audience)) = self.token_source().zip(audience) else { return Ok(self.clone()) };
+
+        let issued = source.token_before(audience, deadline);
+        let token =
+            tokio::time::timeout_at((deadline + SOURCE_GRACE).into(), issued).await.map_err(|_| {
+                NoToken::Unavailable("the OIDC issuer did not return a token before the deadline".to_owned())
+            })??;
+        Ok(self.with_credential(Credential::Token(token)))
+    }
+
+    /// The error of a call that got no token, and of which no attempt can have changed anything.
+    pub(crate) fn without_token(&self, mut attempts: Attempts, failure: NoToken) -> Error {
+        let NoToken::Unavailable(cause) = failure else { return Error::invalid(failure.to_string()) };
+
+        attempts.count += 1;
+        attempts.reported = Undecided::because(cause);
+        Unavailable { lacks_token: true, ..attempts.unavailable(self) }.into()
+    }
+}

@@ -1,0 +1,91 @@
+//! Reads a configuration or a credential file, and refuses one with secrets that other users can
+//! access, because its keys may have leaked.
+
+use std::io::{self, Read as _};
+use std::os::unix::fs::PermissionsExt as _;
+use std::path::Path;
+
+use pi_types::terminal::{set_off, shell_word};
+use zeroize::Zeroizing;
+
+/// The field of a secret key, and the start of its value.
+const SIGNS_OF_A_KEY: [&str; 2] = ["secret-key", "pisk_"];
+
+/// A file whose mode has not been checked yet.
+pub(crate) struct PrivateFile<'a> {
+    path: &'a Path,
+    /// Names the file in errors: `configuration`.
+    what: &'static str,
+    mode: u32,
+    pub text: Zeroizing<String>,
+    /// Whether it is a regular file of this process's user, or of root.
+    pub is_own: bool,
+}
+
+impl<'a> PrivateFile<'a> {
+    /// Reads the text, or returns `None` if the file does not exist.
+    pub fn read(path: &'a Path, bytes_max: u64, what: &'static str) -> Result<Option<Self>, String> {
+        let shown = path.display();
+        let failed = |cause| format!("error reading {shown}: {}", plain(&cause));
+        let file = match std::fs::File::open(path) {
+            Err(cause) if cause.kind() == io::ErrorKind::NotFound => return Ok(None),
+            file => file.map_err(failed)?,
+        };
+
+        let metadata = file.metadata().map_err(failed)?;
+        let mut bytes = Zeroizing::new(Vec::new());
+        file.take(bytes_max + 1).read_to_end(&mut bytes).map_err(failed)?;
+        if bytes.len() as u64 > bytes_max {
+            return Err(format!("{shown} is larger than {bytes_max} bytes"));
+        }
+
+        let text = pi_types::text::read(&bytes).map_err(|why| format!("{shown}: {why}"))?;
+        let mode = metadata.permissions().mode() & 0o777;
+        Ok(Some(Self { path, what, mode, text, is_own: pi_runtime::files::is_own(&metadata) }))
+    }
+
+    /// Parses the text. An exposed secret key is reported before a mistake in the file.
+    pub fn parse<T>(&self, parse: impl FnOnce(&str) -> Result<T, String>) -> Result<T, String> {
+        parse(&self.text).or_else(|reason| {
+            if SIGNS_OF_A_KEY.iter().any(|sign| self.text.contains(sign)) {
+                self.check_mode()?;
+            }
+            Err(format!("{}: {reason}", self.path.display()))
+        })
+    }
+
+    /// Fails if other users can access the file.
+    pub fn check_mode(&self) -> Result<(), String> {
+        self.check_mode_because("contains keys", "Run")
+    }
+
+    /// Like [`Self::check_mode`], for a file whose login commands would run once it is private.
+    pub fn check_mode_for_commands(&self) -> Result<(), String> {
+        self.check_mode_because("names a login command", "If you trust every `exec` section in it, run")
+    }
+
+    fn check_mode_because(&self, reason: &str, advice: &str) -> Result<(), String> {
+        let Self { what, mode, .. } = self;
+        if mode & 0o077 == 0 {
+            return Ok(());
+        }
+
+        let path = self.path.display().to_string();
+        let command = set_off(&format!("chmod 600 {}", shell_word(&path)));
+        Err(format!(
+            "the {what} {path} {reason}, but other users can read or change it (mode {mode:04o}, expected \
+             0600). {advice} {command}"
+        ))
+    }
+}
+
+/// The operating system's text for an error, in kubectl's form: lower case, no `(os error 2)`.
+pub fn plain(cause: &io::Error) -> String {
+    let text = cause.to_string();
+    let text = text.split(" (os error").next().unwrap_or(&text);
+    let mut chars = text.chars();
+    match chars.next() {
+        Some(first) => first.to_lowercase().chain(chars).collect(),
+        None => String::new(),
+    }
+}

@@ -1,0 +1,191 @@
+//! Finds and renews the OIDC tokens of a caller without a secret key.
+//!
+//! A person's tokens come from a login command (`command.rs`). A job or a pod uses the first of
+//! these places: the variable `PI_TOKEN`, the file in `PI_TOKEN_FILE`, GitHub Actions' token
+//! service (`github.rs`), and [`DEFAULT_FILE`]. A file is read for each attempt, because a kubelet
+//! replaces it.
+
+mod command;
+mod exec_credential;
+mod github;
+
+use std::io::Read as _;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use pi_auth::jwt::Audience;
+use pi_auth::oidc::{self, TOKEN_BYTES_MAX};
+use pi_auth::{AccessKeyId, NoToken, TimelyTokenFuture, Token, TokenFuture, TokenSource};
+use pi_types::ClusterName;
+use zeroize::Zeroizing;
+
+use self::command::Runner;
+pub use self::exec_credential::ExecCredential;
+pub(crate) use self::exec_credential::Gateway;
+use self::github::Github;
+use crate::credential::Credential;
+use crate::hidden::Hidden;
+use crate::model::keyless::{LoginCommand, access_key_in};
+use crate::options::Var;
+use crate::private_file::plain;
+
+/// Where a pod mounts its projected token, unless `PI_TOKEN_FILE` names another path.
+const DEFAULT_FILE: &str = "/var/run/secrets/pi/token";
+/// The longest token in UTF-16, with as much white space around it.
+const FILE_BYTES_MAX: usize = 4 * TOKEN_BYTES_MAX;
+/// How long [`TokenSource::token`] tries, whose caller gives no deadline.
+const WAIT_DEFAULT: Duration = Duration::from_secs(10);
+
+/// An identity that an issuer's tokens prove, and where they come from.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Issued {
+    /// `None` if only the token's audience names the credential.
+    access_key: Option<AccessKeyId>,
+    /// Replaces the audience that names the access key.
+    audience: Option<String>,
+    place: Place,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+enum Place {
+    Variable(Hidden),
+    File(PathBuf),
+    Github {
+        url: Hidden,
+        request_token: Hidden,
+    },
+    DefaultFile,
+    Command(Box<LoginCommand>, Gateway),
+    /// The program of a login command that the user has not accepted.
+    RefusedCommand(String),
+}
+
+impl Issued {
+    /// Chooses the place from the environment. Does no IO.
+    pub(crate) fn by_platform(
+        access_key: Option<AccessKeyId>,
+        audience: Option<String>,
+        var: Var<'_>,
+    ) -> Self {
+        let variable = var("PI_TOKEN").map(Hidden::new).filter(|token| access_key_in(token).is_none());
+        let github = var("ACTIONS_ID_TOKEN_REQUEST_URL").zip(var("ACTIONS_ID_TOKEN_REQUEST_TOKEN"));
+
+        let place = match (variable, var("PI_TOKEN_FILE"), github) {
+            (Some(token), ..) => Place::Variable(token),
+            (None, Some(file), _) => Place::File(file.into()),
+            (None, None, Some((url, token))) => {
+                Place::Github { url: Hidden::new(url), request_token: Hidden::new(token) }
+            }
+            (None, None, None) => Place::DefaultFile,
+        };
+        Self { access_key, audience, place }
+    }
+
+    /// The caller must have the user's consent to run `command`.
+    pub(crate) fn by_command(
+        access_key: Option<AccessKeyId>,
+        audience: Option<String>,
+        command: LoginCommand,
+        gateway: Gateway,
+    ) -> Self {
+        Self { access_key, audience, place: Place::Command(Box::new(command), gateway) }
+    }
+
+    /// Has no tokens, and explains how to accept `command`.
+    pub(crate) fn by_refused_command(access_key: Option<AccessKeyId>, command: LoginCommand) -> Self {
+        Self { access_key, audience: None, place: Place::RefusedCommand(command.command) }
+    }
+
+    pub(crate) const fn access_key(&self) -> Option<AccessKeyId> {
+        self.access_key
+    }
+
+    pub(crate) const fn has_command(&self) -> bool {
+        matches!(self.place, Place::Command(..) | Place::RefusedCommand(_))
+    }
+
+    pub(crate) fn credential(self, cluster: ClusterName) -> Credential {
+        let source = Source { issued: self, cluster, github: Github::default(), runner: Runner::default() };
+        Credential::Token(Token::from_source(Arc::new(source)))
+    }
+}
+
+struct Source {
+    issued: Issued,
+    cluster: ClusterName,
+    github: Github,
+    runner: Runner,
+}
+
+impl TokenSource for Source {
+    fn cluster(&self) -> &ClusterName {
+        &self.cluster
+    }
+
+    fn token<'a>(&'a self, audience: &'a Audience) -> TokenFuture<'a> {
+        let token = self.token_before(audience, Instant::now() + WAIT_DEFAULT);
+        Box::pin(async { token.await.map_err(|failure| failure.to_string()) })
+    }
+
+    fn token_before<'a>(&'a self, of: &'a Audience, deadline: Instant) -> TimelyTokenFuture<'a> {
+        let regional = move || self.audience(Some(of)).unwrap_or_else(|| format!("{of}/ACCESS_KEY"));
+        Box::pin(async move {
+            match &self.issued.place {
+                Place::Variable(text) => parse(text.expose(), "PI_TOKEN"),
+                Place::File(file) => read(file),
+                Place::Github { url, request_token } => {
+                    self.github.token(url, request_token, regional(), deadline.into()).await
+                }
+                Place::DefaultFile if Path::new(DEFAULT_FILE).exists() => read(Path::new(DEFAULT_FILE)),
+                Place::DefaultFile => Err(NoToken::Invalid(format!(
+                    "no OIDC token was found for this credential. In GitHub Actions, give the job the \
+                     permission `id-token: write`. Elsewhere, set PI_TOKEN to a token for the audience {}. \
+                     To read the token from a file instead, set PI_TOKEN_FILE (default: {DEFAULT_FILE})",
+                    regional()
+                ))),
+                // A person logs in once for all regions.
+                Place::Command(command, gateway) => {
+                    self.runner.token(command, gateway, self.audience(None), deadline.into()).await
+                }
+                Place::RefusedCommand(program) => Err(NoToken::Invalid(format!(
+                    "the login command {program:?} was not run, because it is not in a configuration file of \
+                     your own. If you trust the file that names it, add that file to your configuration: \
+                     `unset PI_CONFIG; pi config import FILE --allow-exec`"
+                ))),
+            }
+        })
+    }
+
+    fn forget(&self) {
+        self.github.forget();
+        self.runner.forget();
+    }
+}
+
+impl Source {
+    /// The audience to request for one region, or for all. `None` if the settings do not reveal it.
+    fn audience(&self, of: Option<&Audience>) -> Option<String> {
+        let derived = |key| oidc::audience(&self.cluster, of.map(|of| &of.region), &key);
+        self.issued.audience.clone().or_else(|| self.issued.access_key.map(derived))
+    }
+}
+
+fn read(file: &Path) -> Result<Token, NoToken> {
+    let shown = file.display().to_string();
+    let failed = |why: String| NoToken::Invalid(format!("error reading the token in {shown}: {why}"));
+
+    let mut bytes = Zeroizing::new(Vec::with_capacity(FILE_BYTES_MAX + 2));
+    std::fs::File::open(file)
+        .and_then(|file| file.take(FILE_BYTES_MAX as u64 + 1).read_to_end(&mut bytes))
+        .map_err(|cause| failed(plain(&cause)))?;
+    if bytes.len() > FILE_BYTES_MAX {
+        return Err(failed(format!("the file is larger than {FILE_BYTES_MAX} bytes")));
+    }
+    parse(&pi_types::text::read(&bytes).map_err(|why| failed(why.to_string()))?, &shown)
+}
+
+fn parse(text: &str, place: &str) -> Result<Token, NoToken> {
+    Token::new(text.trim().to_owned())
+        .map_err(|invalid| NoToken::Invalid(format!("{place} does not contain a valid token: {invalid}")))
+}
