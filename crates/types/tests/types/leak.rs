@@ -13,7 +13,9 @@ fn is_dropped(annotation: &str, username: &str, password: &str) -> bool {
     let mut annotations = BTreeMap::from([("key".to_owned(), annotation.to_owned())]);
     let warnings = drop_revealing(&mut annotations, &write(&credential("r.io", username, password, None)));
     assert_eq!(warnings.len() + annotations.len(), 1, "each dropped annotation gets a warning");
-    assert!(warnings.iter().all(|warning| warning.starts_with("annotation key was dropped")));
+    assert!(
+        warnings.iter().all(|warning| warning.starts_with("annotation key was dropped because it contains"))
+    );
     annotations.is_empty()
 }
 
@@ -61,4 +63,36 @@ fn text_that_only_resembles_a_short_password_is_kept() {
     ] {
         assert!(!is_dropped(annotation, "bob", password), "{annotation}");
     }
+}
+
+/// Text whose layers can be removed in hundreds of orders.
+fn nested(depth: usize) -> String {
+    let escapes = format!("{}%25252525 {} \n", r"\\".repeat(8), r"'\''".repeat(4));
+    let inner = if depth == 0 { String::new() } else { STANDARD.encode(nested(depth - 1)) };
+    format!("{escapes}{inner} \n{escapes}")
+}
+
+#[test]
+fn an_annotation_that_exceeds_the_budget_is_dropped_and_the_others_are_kept() {
+    let script = "#!/bin/sh\necho 'it'\\''s' 100%25 | tee \"$LOG\"\n";
+    let applied = json!({"metadata": {"annotations": {
+        "config": json!({"url": "https://r.io/a%2Fb?next=%252F", "script": script}).to_string(),
+        "ca": STANDARD.encode("-----BEGIN CERTIFICATE-----\nMIIB\n-----END CERTIFICATE-----\n".repeat(8)),
+    }}});
+    let mut annotations = BTreeMap::from([
+        ("a-costly".to_owned(), nested(4).repeat(20)[..4_000].to_owned()),
+        ("plain".to_owned(), "some text ".repeat(400)),
+        ("usual".to_owned(), applied.to_string()),
+    ]);
+    let payload = write(&credential("r.io", "bob", "made-up-password", None));
+
+    let warnings = drop_revealing(&mut annotations, &payload);
+    assert_eq!(annotations.keys().collect::<Vec<_>>(), ["plain", "usual"]);
+    assert!(warnings.len() == 1 && warnings[0].contains("too many nested encodings"), "{warnings:?}");
+}
+
+#[test]
+fn a_short_annotation_with_every_kind_of_escape_is_searched_to_the_end() {
+    assert!(!is_dropped(&nested(0), "bob", "made-up-password"));
+    assert!(is_dropped(&(nested(0) + "made%2525252Dup-password"), "bob", "made-up-password"));
 }
