@@ -88,8 +88,8 @@ impl Worker {
 
     /// Pulls a container's image unless it is present, within the limits on concurrency and time.
     pub async fn pull(&self, pull: Pull) -> Result<Pulled, PullFailure> {
-        let Pull { pod, container, image, policy, secrets: keys } = pull;
-        let image = Image::parse(pod.tenant.clone(), image, policy)?;
+        let Pull { pod, namespace, container, image, policy, secrets: keys } = pull;
+        let image = Image::parse(pod.tenant.clone(), namespace, image, policy)?;
         if let Some(present) = self.puller.present(&image).await? {
             return Ok(present);
         }

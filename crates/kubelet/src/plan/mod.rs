@@ -158,6 +158,8 @@ pub enum Action {
 pub struct Pull {
     /// The pod that needs the image.
     pub pod: PodKey,
+    /// The pod's namespace.
+    pub namespace: Namespace,
     /// The container's index in the pod.
     pub container: usize,
     /// The image name from the pod's manifest.

@@ -161,6 +161,7 @@ impl Pod {
         for (at, (image, container)) in self.images.iter_mut().zip(&self.bound.containers).enumerate() {
             let pull = || Pull {
                 pod: self.bound.key.clone(),
+                namespace: self.bound.namespace.clone(),
                 container: at,
                 image: container.image.clone(),
                 policy: container.pull_policy(),

@@ -14,10 +14,10 @@ use anyhow::Context as _;
 use oci_spec::distribution::Reference;
 use pi_registry::{Refused, reference};
 use pi_runtime::time::millis;
-use pi_types::TenantId;
 use pi_types::docker_config::ImageName;
 use pi_types::docker_config::{Entry, Keyring};
 use pi_types::pod::PullPolicy;
+use pi_types::{Namespace, TenantId};
 use zeroize::Zeroizing;
 
 use crate::config::Config;
@@ -40,6 +40,7 @@ pub struct Secret {
 /// An image that a tenant's pod needs.
 pub struct Image {
     tenant: TenantId,
+    namespace: Namespace,
     /// As written in the pod's manifest.
     pub name: String,
     reference: Reference,
@@ -48,9 +49,14 @@ pub struct Image {
 
 impl Image {
     /// Fails with [`INVALID_IMAGE_NAME`].
-    pub fn parse(tenant: TenantId, name: String, policy: PullPolicy) -> Result<Self, PullFailure> {
+    pub fn parse(
+        tenant: TenantId,
+        namespace: Namespace,
+        name: String,
+        policy: PullPolicy,
+    ) -> Result<Self, PullFailure> {
         match reference::parse(&name) {
-            Some(reference) => Ok(Self { tenant, name, reference, policy }),
+            Some(reference) => Ok(Self { tenant, namespace, name, reference, policy }),
             None => {
                 let message = format!("invalid image name: {}", ImageName::why_invalid(&name));
                 Err(PullFailure { reason: INVALID_IMAGE_NAME, message })
@@ -62,7 +68,7 @@ impl Image {
 /// The two ways to pull.
 #[expect(clippy::large_enum_variant, reason = "a kubelet has one puller")]
 pub enum Puller {
-    /// The kubelet downloads images itself, separately for each tenant.
+    /// The kubelet downloads images itself, separately for each tenant and namespace.
     Oci(oci::Oci),
     /// The container runtime pulls. All tenants share its images.
     Cri(cri::Cri),
@@ -78,7 +84,8 @@ impl Puller {
         oci::Oci::new(dir, &config.pull).map(Self::Oci)
     }
 
-    /// Looks for an image on this machine, by name or digest.
+    /// Looks for an image on this machine, by name or digest. It does not check the namespace, so
+    /// use it only for an image that the pod already has.
     pub async fn find(&self, tenant: &TenantId, image: &str) -> Option<Pulled> {
         match self {
             Self::Oci(oci) => oci.find(tenant, image).await,
@@ -88,16 +95,19 @@ impl Puller {
 
     /// Returns the local image if the pull policy accepts it, and `None` if it must be pulled.
     pub async fn present(&self, image: &Image) -> Result<Option<Pulled>, PullFailure> {
-        let Image { tenant, name, policy, .. } = image;
+        let Image { namespace, name, policy, .. } = image;
         let found = match self {
-            Self::Oci(oci) if *policy != PullPolicy::Always => oci.find(tenant, name).await,
+            Self::Oci(oci) if *policy != PullPolicy::Always => oci.find_usable(image).await,
             _ => None,
         };
         if found.is_some() || *policy != PullPolicy::Never {
             return Ok(found);
         }
         let message = match self {
-            Self::Oci(_) => format!("Container image \"{name}\" is not present with pull policy of Never"),
+            Self::Oci(_) => format!(
+                "Container image \"{name}\" is not present with pull policy of Never. A private image must \
+                 first be pulled by a pod of namespace {namespace}"
+            ),
             Self::Cri(_) => {
                 "`imagePullPolicy: Never` is not supported when pi-kubelet pulls through a container \
                  runtime. The runtime's cache may hold other tenants' images, so the registry must \

@@ -89,7 +89,8 @@ impl Download<'_> {
         if digest::finish(received.hasher) != blob.digest {
             return Err(wrong_digest());
         }
-        received.part.commit().await.map_err(disk_error)
+        received.part.commit().await.map_err(disk_error)?;
+        self.layout.add_receipt(&blob.digest).await.map_err(disk_error)
     }
 
     /// Requests a blob of `size` bytes from offset `from`, and appends the bytes that are new.

@@ -1,13 +1,20 @@
 //! An OCI image layout on disk: `oci-layout`, `index.json`, `blobs/ALGORITHM/HEX`.
 //!
+//! An empty file `receipts/NAMESPACE/ALGORITHM/HEX` notes that a registry sent a blob to a pod of
+//! that namespace. A blob that was sent without a login has its receipt under [`EVERY_NAMESPACE`].
+//!
 //! **Invariant:** a file has its name only when it is complete. It is written under a temporary
 //! name, synced, and renamed.
+//!
+//! **Invariant:** a pod uses only blobs for which its namespace has a receipt. A name or a digest
+//! proves nothing, because the pod's own registry can list any digest.
 
 use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use pi_types::Namespace;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 use tokio::fs;
@@ -24,6 +31,8 @@ const OCI_MANIFEST: &str = "application/vnd.oci.image.manifest.v1+json";
 const REF_NAME: &str = "org.opencontainers.image.ref.name";
 /// The extension of an incomplete file.
 const PART: &str = "part";
+/// The owner of the receipts of public blobs. It is not a valid namespace.
+const EVERY_NAMESPACE: &str = "_public";
 
 /// The part of an image's manifest that a pull needs.
 #[derive(Deserialize)]
@@ -72,6 +81,17 @@ struct IndexEntry {
 /// The images of one tenant.
 pub struct Layout {
     pub dir: PathBuf,
+    pub user: User,
+}
+
+/// Decides which blobs of a layout are visible, and who gets the receipts of new ones.
+pub enum User {
+    /// The kubelet itself, which sees all blobs.
+    Kubelet,
+    /// A pod that sends no login.
+    Anonymous(Namespace),
+    /// A pod that sends a login.
+    LoggedIn(Namespace),
 }
 
 impl Layout {
@@ -95,7 +115,36 @@ impl Layout {
     /// Writes a blob whose digest the caller has checked.
     pub async fn write_blob(&self, digest: &str, bytes: &[u8]) -> io::Result<()> {
         let path = self.path(digest).ok_or_else(|| io::Error::other("invalid digest in the manifest"))?;
-        write(path, bytes).await
+        write(path, bytes).await?;
+        self.add_receipt(digest).await
+    }
+
+    /// Notes that a registry has sent the whole blob with this valid digest. The receipt is not
+    /// synced: without it, the blob is downloaded once more.
+    pub async fn add_receipt(&self, digest: &str) -> io::Result<()> {
+        let path = match &self.user {
+            User::Kubelet => return Ok(()),
+            User::Anonymous(_) => self.receipt(EVERY_NAMESPACE, digest),
+            User::LoggedIn(namespace) => self.receipt(namespace.as_str(), digest),
+        };
+        fs::create_dir_all(path.parent().unwrap_or(&self.dir)).await?;
+        fs::write(path, b"").await
+    }
+
+    fn receipt(&self, owner: &str, digest: &str) -> PathBuf {
+        self.dir.join("receipts").join(owner).join(digest.replace(':', "/"))
+    }
+
+    /// The path of a blob that the user may use.
+    async fn usable_path(&self, digest: &str) -> Option<PathBuf> {
+        let path = self.path(digest)?;
+        let (User::Anonymous(namespace) | User::LoggedIn(namespace)) = &self.user else { return Some(path) };
+        for owner in [namespace.as_str(), EVERY_NAMESPACE] {
+            if fs::try_exists(self.receipt(owner, digest)).await.unwrap_or(false) {
+                return Some(path);
+            }
+        }
+        None
     }
 
     /// A damaged index counts as empty, so its images are pulled again.
@@ -125,7 +174,7 @@ impl Layout {
         write(self.dir.join("index.json"), &serde_json::to_vec(&index)?).await
     }
 
-    /// The image with this name or digest, if it is complete.
+    /// The image with this name or digest, if it is complete and the user may use it.
     pub async fn find(&self, image: &str) -> Option<Pulled> {
         let is_named = |entry: &IndexEntry| entry.annotations.get(REF_NAME).is_some_and(|name| name == image);
         let mut entries = self.index().await.ok()?.manifests.into_iter();
@@ -141,13 +190,13 @@ impl Layout {
 
     /// Reads a manifest or a configuration. `None` if it is missing or too large to be one.
     pub async fn read(&self, digest: &str) -> Option<Vec<u8>> {
-        let path = self.path(digest)?;
+        let path = self.usable_path(digest).await?;
         let is_small = fs::metadata(&path).await.ok()?.len() <= MANIFEST_BYTES_MAX as u64;
         if is_small { fs::read(path).await.ok() } else { None }
     }
 
     pub async fn has(&self, blob: &Blob) -> bool {
-        let Some(path) = self.path(&blob.digest) else { return false };
+        let Some(path) = self.usable_path(&blob.digest).await else { return false };
         fs::metadata(path).await.is_ok_and(|found| found.len() == blob.size)
     }
 }
@@ -197,7 +246,7 @@ pub async fn sweep(dir: &Path) -> io::Result<()> {
         tenants => tenants?,
     };
     while let Some(tenant) = tenants.next_entry().await? {
-        Layout { dir: tenant.path() }.create().await?;
+        Layout { dir: tenant.path(), user: User::Kubelet }.create().await?;
         for dir in ["", "blobs/sha256", "blobs/sha512"] {
             let mut files = fs::read_dir(tenant.path().join(dir)).await?;
             while let Some(file) = files.next_entry().await? {

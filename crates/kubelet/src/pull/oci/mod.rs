@@ -1,5 +1,5 @@
-//! The built-in puller. It downloads into one OCI image layout per tenant, so that no tenant can
-//! use an image that was pulled with another's credential.
+//! The built-in puller. It downloads into one OCI image layout per tenant, and no tenant or
+//! namespace can use an image that was pulled with another's credential.
 //!
 //! `manifest.rs` finds the image for this machine, `download.rs` makes the requests, and
 //! `layout.rs` stores the files. Connections and logins come from `pi-registry`.
@@ -31,8 +31,8 @@ use super::Image;
 use crate::config::Pull;
 use crate::plan::Pulled;
 use download::{Download, disk_error};
-use layout::Layout;
 pub(super) use layout::sweep;
+use layout::{Layout, User};
 use progress::Progress;
 
 /// More layers than any image has (Docker's bound is 127).
@@ -85,14 +85,24 @@ impl Oci {
     }
 
     pub(super) async fn find(&self, tenant: &TenantId, image: &str) -> Option<Pulled> {
-        Layout { dir: self.dir.join(tenant.as_str()) }.find(image).await
+        self.layout(tenant, User::Kubelet).find(image).await
+    }
+
+    /// The local image, if the pod's namespace may use it.
+    pub(super) async fn find_usable(&self, image: &Image) -> Option<Pulled> {
+        self.layout(&image.tenant, User::Anonymous(image.namespace.clone())).find(&image.name).await
+    }
+
+    fn layout(&self, tenant: &TenantId, user: User) -> Layout {
+        Layout { dir: self.dir.join(tenant.as_str()), user }
     }
 
     pub(super) async fn pull(&self, image: &Image, credential: Option<&Entry>) -> Result<Pulled, Refused> {
         let registry = image.reference.registry();
         let repository = image.reference.repository();
         let session = Session::new(&self.connections, registry, Some(repository), credential)?;
-        let layout = Layout { dir: self.dir.join(image.tenant.as_str()) };
+        let user = if credential.is_some() { User::LoggedIn } else { User::Anonymous };
+        let layout = self.layout(&image.tenant, user(image.namespace.clone()));
         let download = Download { session, layout, progress: Progress::new(image) };
         let limit = Duration::from_millis(self.settings.progress_timeout_ms);
         tokio::select! {

@@ -6,6 +6,7 @@ mod hostile;
 mod interrupted;
 mod manifests;
 mod mock;
+mod namespaces;
 mod runtime;
 
 use std::path::PathBuf;
@@ -92,7 +93,19 @@ async fn pull(
     policy: PullPolicy,
     secrets: Vec<Arc<Secret>>,
 ) -> Result<Pulled, PullFailure> {
-    puller.pull(&Image::parse("acme".parse().unwrap(), image.to_owned(), policy)?, &secrets, 0).await
+    pull_in("default", puller, image, policy, secrets).await
+}
+
+/// Pulls for one namespace of the tenant `acme`.
+async fn pull_in(
+    namespace: &str,
+    puller: &Puller,
+    image: &str,
+    policy: PullPolicy,
+    secrets: Vec<Arc<Secret>>,
+) -> Result<Pulled, PullFailure> {
+    let image = Image::parse("acme".parse().unwrap(), namespace.parse().unwrap(), image.to_owned(), policy)?;
+    puller.pull(&image, &secrets, 0).await
 }
 
 /// A secret with the right login for one registry.
