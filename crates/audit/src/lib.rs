@@ -24,7 +24,7 @@ pub mod forward;
 pub mod names;
 pub mod options;
 pub mod record;
-mod throttle;
+mod refusals;
 pub mod verify;
 pub mod writer;
 
@@ -32,5 +32,6 @@ pub use chain::{Hash, Head};
 pub use names::{NameKey, Names};
 pub use options::Options;
 pub use record::{Body, Event, Resource};
+pub use refusals::Refusal;
 pub use verify::{Anchor, Broken, Fault, Report, verify};
-pub use writer::{Audit, Denied, Origin, State, Status, Unavailable};
+pub use writer::{Audit, Origin, State, Status, Unavailable};

@@ -1,11 +1,16 @@
 //! The fields of an audit record, and their JSON form.
 //!
 //! The caller formats the record, so that the single writer thread only adds number and hashes.
+//!
+//! **Invariant:** a record has no raw character that a terminal acts on, or that ends a line.
 
+use std::io;
 use std::net::IpAddr;
 
 use jiff::Timestamp;
+use pi_types::terminal::is_control;
 use serde::{Serialize, Serializer};
+use serde_json::ser::Formatter;
 
 /// A longer record loses its detail, then its principal and resource. Normal ones are far shorter.
 const BODY_BYTES_MAX: usize = 8 * 1024;
@@ -110,9 +115,23 @@ impl Event<'_> {
 
     fn format(&self) -> Vec<u8> {
         let mut bytes = Vec::with_capacity(BODY_BYTES_USUAL);
-        serde_json::to_writer(&mut bytes, self)
+        self.serialize(&mut serde_json::Serializer::with_formatter(&mut bytes, Printable))
             .expect("serializing strings and numbers into a Vec cannot fail");
         bytes
+    }
+}
+
+/// Compact JSON that also escapes the control characters that JSON allows.
+struct Printable;
+
+impl Formatter for Printable {
+    fn write_string_fragment<W: ?Sized + io::Write>(&mut self, writer: &mut W, text: &str) -> io::Result<()> {
+        let mut rest = text;
+        while let Some((at, control)) = rest.char_indices().find(|(_, c)| is_control(*c)) {
+            write!(writer, "{}\\u{:04x}", &rest[..at], u32::from(control))?;
+            rest = &rest[at + control.len_utf8()..];
+        }
+        writer.write_all(rest.as_bytes())
     }
 }
 
@@ -166,6 +185,15 @@ mod tests {
         assert!(!body.as_bytes().contains(&b'\n'));
         let value: serde_json::Value = serde_json::from_slice(body.as_bytes()).unwrap();
         assert_eq!(value["principal"], "a\"}\n{\"b");
+    }
+
+    #[test]
+    fn control_characters_are_escaped_in_names_and_values() {
+        let claim = "é\u{1b}[2J\n\u{7f}\u{9b}2J\u{85}\u{2028}\u{202e}\u{2066}é";
+        let detail = serde_json::json!({ claim: claim });
+        let text = String::from_utf8(Event { detail: Some(&detail), ..EVENT }.body().0).unwrap();
+        assert!(!text.contains(is_control), "{text:?}");
+        assert_eq!(serde_json::from_str::<serde_json::Value>(&text).unwrap()["detail"], detail);
     }
 
     #[test]

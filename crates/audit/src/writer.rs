@@ -29,7 +29,7 @@ use crate::files::{Batch, Files, Opened, Probe, Sink};
 use crate::forward::{Forwarder, Progress};
 use crate::options::Options;
 use crate::record::{Body, Event};
-use crate::throttle::Throttle;
+use crate::refusals::{Refusal, Refusals};
 
 /// Maximum number of records per sync. Bounds the latency of a batch's first record.
 const BATCH_RECORDS_MAX: usize = 4_096;
@@ -41,6 +41,9 @@ const MANY_WAITERS: usize = 4;
 const BACKLOG_RECORDS_MAX: usize = 16_384;
 /// Interval between retention runs. Retention also runs after each rotation.
 const RETENTION_EVERY: Duration = Duration::from_secs(60);
+
+/// The principal of the records about the trail itself.
+const SYSTEM: &str = "system";
 
 /// The node that owns a trail. Every record names it.
 #[derive(Clone, Debug)]
@@ -100,7 +103,7 @@ struct Handle {
     shared: Arc<Shared>,
     wake: Wake,
     forwarder: Option<Forwarder>,
-    denials_per_s: u32,
+    denials_per_s: usize,
 }
 
 /// The state that the writer and the handles share.
@@ -113,21 +116,12 @@ struct Shared {
     lingering: AtomicBool,
     lost: AtomicU64,
     refused: AtomicU64,
-    /// Indexed by [`Denied`], so that unauthenticated clients cannot crowd out other denials.
-    denials: [Mutex<Throttle>; 2],
+    /// Of unauthenticated clients and of authenticated callers. Each kind has its own limit.
+    refusals: [Mutex<Refusals>; 2],
     progress: Arc<Progress>,
     probe: Option<Probe>,
     /// When the writer began to append a batch, until that is synced.
     writing_since: Mutex<Option<Instant>>,
-}
-
-/// The kind of client whose request was denied.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Denied {
-    /// A client that failed authentication.
-    Unauthenticated,
-    /// An authenticated client that lacks a permission.
-    Caller,
 }
 
 /// A record, and where to answer if a caller waits until it is on disk.
@@ -174,7 +168,7 @@ impl Audit {
     ) -> io::Result<(Self, T)> {
         let (queue, items) = sync_channel(options.queue_records_max);
         let shared = Arc::new(Shared { probe: Some(sink.probe()), ..Shared::default() });
-        let denials_per_s = options.denials_per_second_max;
+        let denials_per_s = options.denials_per_second_max as usize;
         let mut writer = Writer {
             sink,
             options,
@@ -203,13 +197,19 @@ impl Audit {
         }
     }
 
-    /// Like [`Audit::record`], but rate limited, because any client can cause denials. Those above
-    /// the limit are counted, and `body` is not called.
-    pub fn record_denial(&self, client: Denied, body: impl FnOnce() -> Body) {
+    /// Like [`Audit::record`], but within the caller's share of a rate limit, because any client
+    /// can cause refusals. Those beyond it are counted. In a burst, a record waits up to a second.
+    pub fn record_refusal(&self, refusal: Refusal, body: impl FnOnce() -> Body) {
         let Some(handle) = &self.handle else { return };
-        if handle.shared.denials[client as usize].lock().pass(Instant::now(), handle.denials_per_s) {
-            self.record(body());
-        }
+        let refusals = handle.shared.refusals_like(&refusal);
+        let due = refusals.lock().add(Instant::now(), handle.denials_per_s, refusal, body);
+        due.into_iter().for_each(|body| self.record(body));
+    }
+
+    /// Counts a refusal under its caller's name, without a record of its own.
+    pub fn count_refusal(&self, refusal: Refusal) {
+        let Some(handle) = &self.handle else { return };
+        handle.shared.refusals_like(&refusal).lock().count(refusal);
     }
 
     /// Queues a record and waits until it is synced. After an error, the caller must not perform
@@ -274,6 +274,10 @@ impl Audit {
 }
 
 impl Shared {
+    fn refusals_like(&self, refusal: &Refusal) -> &Mutex<Refusals> {
+        &self.refusals[usize::from(refusal.principal.is_some())]
+    }
+
     fn refuse(&self) -> Unavailable {
         self.refused.fetch_add(1, Ordering::Relaxed);
         Unavailable {
@@ -308,7 +312,7 @@ impl<S: Sink> Writer<S> {
         let mut batch = Vec::new();
         let mut pace = Pace::new(Instant::now());
         loop {
-            let stopped = match items.recv_timeout(self.options.retry_every) {
+            let stopped = match items.recv_timeout(self.idle_time()) {
                 Ok(item) => {
                     let stopped = self.gather(item, pace.next(), &mut batch, items);
                     pace.sync(Instant::now(), waiting(&batch));
@@ -327,6 +331,13 @@ impl<S: Sink> Writer<S> {
             }
             self.maintain();
         }
+    }
+
+    /// How long the thread may sleep while no record arrives.
+    fn idle_time(&self) -> Duration {
+        let due = self.shared.refusals.iter().filter_map(|refusals| refusals.lock().due_at());
+        due.map(|at| at.saturating_duration_since(Instant::now()))
+            .fold(self.options.retry_every, Duration::min)
     }
 
     /// Collects a batch: until `until` if a caller waits for it, and for [`Options::linger`]
@@ -397,6 +408,10 @@ impl<S: Sink> Writer<S> {
     /// Writes a batch and answers its waiting callers.
     fn write(&mut self, batch: &mut Vec<Pending>) {
         let now = Instant::now();
+        for refusals in &self.shared.refusals {
+            batch.extend(refusals.lock().take_due(now).into_iter().map(|body| (body, None)));
+        }
+
         if self.is_failing() && now >= self.retry_at {
             self.try_open();
         }
@@ -462,12 +477,25 @@ impl<S: Sink> Writer<S> {
     /// Adds the counts of dropped and suppressed records to the backlog.
     fn record_counts(&mut self) {
         let lost = self.shared.lost.swap(0, Ordering::Relaxed);
-        let suppressed = self.shared.denials.iter().map(|denials| denials.lock().take_suppressed()).sum();
-        for (action, count) in [("audit_lost", lost), ("denials_suppressed", suppressed)] {
-            if count > 0 {
-                tracing::warn!(action, count, "audit records were dropped");
-                self.backlog.push(self.system_record(action, &json!({ "records": count })));
-            }
+        if lost > 0 {
+            tracing::warn!(action = "audit_lost", count = lost, "audit records were dropped");
+            self.backlog.push(self.system_record("audit_lost", &json!({ "records": lost })));
+        }
+
+        let mut suppressed = 0;
+        for (principal, outcomes) in self.shared.refusals.iter().flat_map(|it| it.lock().take_counts()) {
+            let records: u64 = outcomes.values().sum();
+            let detail = json!({ "records": records, "outcomes": outcomes });
+            let principal = principal.as_deref().unwrap_or(SYSTEM);
+            self.backlog.push(self.own_record(principal, "denials_suppressed", &detail));
+            suppressed += records;
+        }
+        if suppressed > 0 {
+            tracing::warn!(
+                action = "denials_suppressed",
+                count = suppressed,
+                "refused requests were counted, but have no audit records of their own"
+            );
         }
     }
 
@@ -537,6 +565,7 @@ impl<S: Sink> Writer<S> {
     }
 
     fn end(&mut self) {
+        self.backlog.extend(self.shared.refusals.iter().flat_map(|refusals| refusals.lock().end_second()));
         if self.is_failing() {
             let records = self.backlog.len();
             tracing::error!(
@@ -554,11 +583,15 @@ impl<S: Sink> Writer<S> {
 
     /// A record about the trail itself.
     fn system_record(&self, action: &'static str, detail: &serde_json::Value) -> Body {
+        self.own_record(SYSTEM, action, detail)
+    }
+
+    fn own_record(&self, principal: &str, action: &'static str, detail: &serde_json::Value) -> Body {
         let event = Event {
             time_ms: now_ms(),
             region: &self.origin.region,
             node: self.origin.node,
-            principal: Some("system"),
+            principal: Some(principal),
             action,
             outcome: "OK",
             detail: Some(detail).filter(|detail| !detail.is_null()),

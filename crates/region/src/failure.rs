@@ -176,14 +176,6 @@ impl Failure {
         }
     }
 
-    /// The caller that was authenticated and then denied.
-    pub fn denied_caller(&self) -> Option<&Caller> {
-        match self {
-            Self::Denied { caller, .. } | Self::OutOfScope { caller, .. } => Some(caller),
-            _ => None,
-        }
-    }
-
     /// Whether the failure needs an operator's attention.
     pub fn is_alarming(&self) -> bool {
         matches!(self, Self::Fatal(_) | Self::DoesNotOpen(_) | Self::UnexpectedOutcome)

@@ -49,6 +49,7 @@ fn proposal(failure: &Failure, kind: &Kind, info: &RequestInfo) -> Proposal {
         Kind::NotLeader(leader) => Proposal::NotMade { leader: Some(*leader) },
         // Names the leader, so that a gateway does not mistake overload for a loss of leadership.
         Kind::TooLateToPropose(())
+        | Kind::TooManyRequests(_)
         | Kind::TooManyProposals(())
         | Kind::TooManyReads(())
         | Kind::SecretContended(_)

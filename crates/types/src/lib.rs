@@ -11,6 +11,7 @@
 //! - [`limits`]: every limit with its reason.
 //! - Names such as [`SecretName`] and [`TenantId`], and ids such as [`Uid`] and [`RequestId`].
 //! - [`credential`] and [`authorize`]: API credentials and the permission table.
+//! - [`shares`]: dividing a bounded table between tenants and their callers.
 //! - [`Labels`], [`Annotations`] and [`Selector`].
 //! - [`pod`]: `v1 Pod` manifests, status and events.
 //! - [`Payload`] and [`docker_config`]: a secret's content, and matching it with images.
@@ -28,6 +29,7 @@ pub mod document;
 pub mod duration;
 pub mod limits;
 pub mod pod;
+pub mod shares;
 pub mod terminal;
 pub mod text;
 

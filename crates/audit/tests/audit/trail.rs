@@ -10,7 +10,9 @@ use std::time::Duration;
 
 use crate::harness::*;
 use pi_audit::files::segments;
-use pi_audit::{Audit, Denied, Options, State, verify};
+use pi_audit::{Audit, Options, Refusal, State, verify};
+use pi_types::authorize::Caller;
+use pi_types::shares::Holder;
 
 #[tokio::test]
 async fn a_flushed_record_is_on_disk_and_a_stopped_trail_verifies() {
@@ -181,14 +183,23 @@ async fn queue_overflow_is_counted_and_recorded() {
 async fn denials_above_the_rate_limit_are_only_counted() {
     let dir = tempfile::tempdir().unwrap();
     let audit = start(Options { denials_per_second_max: 10, ..options(dir.path()) });
+    let holder = Holder::of(&Caller::Anonymous);
+    let refusal = Refusal { holder, principal: None, outcome: "UNAUTHENTICATED".to_owned() };
     for at in 0..10_000 {
-        audit.record_denial(Denied::Unauthenticated, || body(at));
+        audit.record_refusal(refusal.clone(), || body(at));
     }
     until("the count is on record", || actions(dir.path()).contains(&"denials_suppressed".to_owned())).await;
     audit.stop().await;
     let kept = lines(dir.path()).iter().filter(|line| number(line).is_some()).count();
     // The loop may straddle a second, on a slow machine a few.
     assert!((10..=200).contains(&kept), "{kept}");
+
+    let counted: u64 = lines(dir.path())
+        .iter()
+        .map(|line| serde_json::from_str::<serde_json::Value>(line).unwrap())
+        .filter_map(|value| value["detail"]["outcomes"]["UNAUTHENTICATED"].as_u64())
+        .sum();
+    assert_eq!(kept as u64 + counted, 10_000);
 }
 
 #[tokio::test]

@@ -2,10 +2,13 @@
 //!
 //! | request | recorded | the response waits for the sync |
 //! |---|---|---|
-//! | accesses a payload or a login | if granted or refused | if granted |
+//! | accesses a payload or a login | if granted or rejected | if granted |
 //! | changes a secret or the region | if applied, rejected or of unknown outcome | no |
 //! | reads metadata | no | no |
-//! | is unauthenticated or denied | always, up to a rate limit | no |
+//! | is unauthenticated, denied or invalid | up to a rate limit, then counted | no |
+//! | is refused for overload or an outage | counted | no |
+//!
+//! **Invariant:** every refusal of an authenticated caller is recorded or counted under its name.
 //!
 //! **Invariant:** if records cannot be written, only `Access` and `AccessImage` are refused.
 //!
@@ -16,14 +19,17 @@ pub mod config;
 use std::sync::Arc;
 use std::time::Instant;
 
-use pi_audit::{Audit, Denied, Event, Head, Names, Resource};
+use pi_audit::{Audit, Event, Head, Names, Refusal, Resource};
 use pi_auth::AccessKeyId;
-use pi_raft::ProposeError;
+use pi_proto::problem::Kind;
+use pi_raft::{ProposeError, ReadError};
 use pi_runtime::time::now_ms;
+use pi_state::Reject;
 use pi_types::authorize::{Action, Caller};
+use pi_types::shares::Holder;
 use pi_types::{TenantId, Uid};
 use tokio::time::timeout_at;
-use tonic::Status;
+use tonic::{Code, Status};
 
 use crate::failure::RequestInfo;
 use crate::{Failure, Result};
@@ -131,6 +137,64 @@ impl Policy {
     }
 }
 
+/// Whether the action changes a secret or the region.
+pub fn is_change(action: Action) -> bool {
+    Policy::of(action) == Policy::Changing
+}
+
+/// How a failed request is audited.
+enum Trace {
+    /// It gets a record.
+    Record,
+    /// It gets a record within its caller's share of a rate limit, and is counted beyond that.
+    LimitedRecord,
+    /// It is counted. Records would add to the load or the outage that caused the refusal.
+    Count,
+}
+
+impl Trace {
+    /// `None` if the failure refuses nothing, or precedes authentication.
+    fn of(context: AuditContext<'_>, failure: &Failure, code: Code) -> Option<Self> {
+        Some(match failure {
+            Failure::Unauthenticated(_) | Failure::Token(_) => Self::LimitedRecord,
+            _ if context.caller.is_none() => return None,
+
+            Failure::Rejected(_)
+            | Failure::NoCredentialForImage { .. }
+            | Failure::DoesNotOpen(_)
+            | Failure::Propose(ProposeError::Unknown(_))
+                if Policy::of(context.action) != Policy::Reading =>
+            {
+                Self::Record
+            }
+            // That is a read's answer. For a kubelet's report, it can hide a denial.
+            Failure::Rejected(Reject::NotFound | Reject::PodNotFound)
+                if context.action != Action::SetPodStatus =>
+            {
+                return None;
+            }
+            // The gateway sends the request to another node.
+            Failure::Propose(ProposeError::NotLeader { .. }) | Failure::Read(ReadError::NotLeader { .. }) => {
+                return None;
+            }
+            Failure::Problem(kind) => match **kind {
+                Kind::NotBootstrapped(()) | Kind::ShuttingDown(()) | Kind::WatchDeadline(()) => return None,
+                Kind::RateLimited(_) => Self::Count,
+                _ => Self::by_code(code),
+            },
+            _ => Self::by_code(code),
+        })
+    }
+
+    fn by_code(code: Code) -> Self {
+        if matches!(code, Code::Unavailable | Code::DeadlineExceeded) {
+            Self::Count
+        } else {
+            Self::LimitedRecord
+        }
+    }
+}
+
 impl Recorder {
     pub fn new(trail: Audit, names: Names, region: &str, node: u64) -> Self {
         Self(Arc::new(Inner { trail, names, region: region.to_owned(), node }))
@@ -174,32 +238,25 @@ impl Recorder {
         self.0.trail.record(self.body(context, outcome, None));
     }
 
-    /// Audits a failure, if the table at the top of this file requires it.
+    /// Audits a failure, as the table at the top of this file requires.
     pub fn refused(&self, context: AuditContext<'_>, failure: &Failure, answer: &Status) {
+        let Some(trace) = Trace::of(context, failure, answer.code()) else { return };
+        let outcome = pi_proto::status::decode(answer).reason.unwrap_or_else(|| "UNKNOWN".to_owned());
+        let refusal = || Refusal {
+            holder: Holder::of(context.caller.unwrap_or(&Caller::Anonymous)),
+            principal: context.caller.and_then(principal_name),
+            outcome: outcome.clone(),
+        };
         let body = || {
-            let reason = pi_proto::status::decode(answer).reason;
             let mut notes = context.notes.clone();
             notes.detail = authentication_detail(failure, notes.shown_key.as_ref()).or(notes.detail);
-            self.body(AuditContext { notes: &notes, ..context }, reason.as_deref().unwrap_or("UNKNOWN"), None)
+            self.body(AuditContext { notes: &notes, ..context }, &outcome, None)
         };
-        match failure {
-            Failure::Unauthenticated(_) | Failure::Token(_) => {
-                self.0.trail.record_denial(Denied::Unauthenticated, body);
-            }
-            Failure::Denied { .. } | Failure::OutOfScope { .. } => {
-                self.0.trail.record_denial(Denied::Caller, body)
-            }
-            Failure::Rejected(_)
-            | Failure::NoCredentialForImage { .. }
-            | Failure::DoesNotOpen(_)
-            | Failure::Propose(ProposeError::Unknown(_))
-                if Policy::of(context.action) != Policy::Reading =>
-            {
-                self.0.trail.record(body());
-            }
-            // No decision to audit: the request was malformed, sent to the wrong node or over a
-            // limit, or the trail itself failed.
-            _ => {}
+
+        match trace {
+            Trace::Record => self.0.trail.record(body()),
+            Trace::LimitedRecord => self.0.trail.record_refusal(refusal(), body),
+            Trace::Count => self.0.trail.count_refusal(refusal()),
         }
     }
 

@@ -122,7 +122,7 @@ async fn hashed_names_do_not_appear_in_cleartext() {
 }
 
 #[tokio::test]
-async fn denials_are_always_audited_and_rejections_only_for_audited_actions() {
+async fn every_refusal_is_recorded_or_counted_under_its_callers_name() {
     let trail = Trail::new(Names::Clear);
     let (principal, secret) = (tenant(), db());
     let refuse = |action, failure: Failure| {
@@ -143,7 +143,8 @@ async fn denials_are_always_audited_and_rejections_only_for_audited_actions() {
     let unknown = AuditContext { caller: None, ..context(Action::AccessSecret, &principal, &info) };
     let failure = Failure::Unauthenticated(pi_auth::Error::Malformed);
     trail.recorder.refused(unknown, &failure, &to_status(&failure, &RequestInfo::default()));
-    let records = trail.records().await;
+    let (counts, records): (Vec<_>, Vec<_>) =
+        trail.records().await.into_iter().partition(|record| record["action"] == "denials_suppressed");
     let outcomes: Vec<_> = records
         .iter()
         .map(|record| (record["action"].as_str().unwrap(), record["outcome"].as_str().unwrap()))
@@ -156,13 +157,17 @@ async fn denials_are_always_audited_and_rejections_only_for_audited_actions() {
             ("access_secret", "SECRET_NOT_FOUND"),
             ("create_secret", "SECRET_EXISTS"),
             ("update_secret", "OUTCOME_UNKNOWN"),
+            ("create_secret", "INVALID_ARGUMENT"),
             ("access_secret", "UNAUTHENTICATED"),
         ]
     );
     assert_eq!(
-        (&records[5]["principal"], &records[5]["peer"]),
+        (&records[6]["principal"], &records[6]["peer"]),
         (&serde_json::Value::Null, &"127.0.0.1".into())
     );
+    let counts: Vec<_> = counts.iter().map(|it| (&it["principal"], &it["detail"])).collect();
+    let detail = serde_json::json!({ "records": 1, "outcomes": { "AUDIT_UNAVAILABLE": 1 } });
+    assert_eq!(counts, [(&"tenant:acme/ci".into(), &detail)]);
 }
 
 #[tokio::test]

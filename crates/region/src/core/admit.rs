@@ -8,12 +8,13 @@ use pi_net::ConnectInfo;
 use pi_proto::problem::Kind;
 use pi_proto::{metadata, timeout};
 use pi_types::RequestId;
-use pi_types::authorize::Action;
+use pi_types::authorize::{Action, Caller};
 use pi_types::docker_config::ImageName;
 use serde_json::json;
 use tonic::metadata::MetadataMap;
 use tonic::{Request, Response, Status};
 
+use super::identity::Identified;
 use super::reach::{Reaching, check_scope};
 use super::{Call, Core, Reply};
 use crate::audit::{AuditContext, Notes};
@@ -30,6 +31,19 @@ const ANSWER_MARGIN_MAX: Duration = Duration::from_millis(50);
 pub enum Named {
     Secret(Target),
     Image(ImageName),
+}
+
+/// A request that admission refused.
+struct NotAdmitted {
+    failure: Failure,
+    /// Set if the caller was authenticated.
+    caller: Option<Box<Caller>>,
+}
+
+impl<T: Into<Failure>> From<T> for NotAdmitted {
+    fn from(failure: T) -> Self {
+        Self { failure: failure.into(), caller: None }
+    }
 }
 
 impl Core {
@@ -55,11 +69,14 @@ impl Core {
         // credential, so only a confirmed leader refuses one. The exception is bootstrap: at that
         // point the configured operator is the only credential.
         let forming = matches!(action, Action::Bootstrap | Action::ReadStatus) && self.is_pristine();
-        if !forming && admitted.as_ref().is_err_and(Failure::is_by_credential) {
+        if !forming && admitted.as_ref().is_err_and(|refused| refused.failure.is_by_credential()) {
             let current = async { self.read(self.deadline(timeout_of(headers)?)).await }.await;
-            admitted = current.and_then(|_| self.check(request, region, action, &mut info));
+            admitted = match current {
+                Ok(_) => self.check(request, region, action, &mut info),
+                Err(failure) => admitted.map_err(|refused| NotAdmitted { failure, ..refused }),
+            };
         }
-        admitted.map_err(|failure| {
+        admitted.map_err(|NotAdmitted { failure, caller }| {
             let status = to_status(&failure, &info);
             let header = |name: &str| headers.get(name).and_then(|value| value.to_str().ok());
             // The header is untrusted text until it parses.
@@ -75,8 +92,7 @@ impl Core {
             if let (Failure::OutOfScope { namespace, .. }, None) = (&failure, &info.secret) {
                 notes.detail.get_or_insert_default()["namespace"] = namespace.as_str().into();
             }
-            let caller = failure.denied_caller();
-            let context = AuditContext { action, caller, info: &info, notes: &notes };
+            let context = AuditContext { action, caller: caller.as_deref(), info: &info, notes: &notes };
             self.audit.refused(context, &failure, &status);
             status
         })
@@ -89,7 +105,7 @@ impl Core {
         region: &str,
         action: Action,
         info: &mut RequestInfo,
-    ) -> Result<Call> {
+    ) -> Result<Call, NotAdmitted> {
         let headers = request.metadata();
         let timeout = timeout_of(headers)?;
         let deadline = self.deadline(timeout);
@@ -101,9 +117,9 @@ impl Core {
         let identified = self.identities.identify(token, info.peer, self.clock.now_ms())?;
         info.tenant = identified.tenant().map(ToString::to_string);
         info.workload = identified.login.as_ref().map(|login| login.workload.clone());
-        self.identities.permit(&identified.caller, action)?;
-        check_scope(&identified.caller, request.get_ref())?;
-        let request_id = request_id_of(headers)?.unwrap_or_else(|| self.clock.new_request_id());
+        let request_id = self
+            .check_caller(&identified, request, action)
+            .map_err(|failure| NotAdmitted { failure, caller: Some(Box::new(identified.caller.clone())) })?;
         info.request_id = Some(request_id.to_string());
         Ok(Call {
             deadline,
@@ -117,6 +133,19 @@ impl Core {
             audit: self.audit.clone(),
             info: std::mem::take(info),
         })
+    }
+
+    /// Runs the checks that follow authentication, and returns the request's id.
+    fn check_caller(
+        &self,
+        identified: &Identified,
+        request: &Request<impl Reaching>,
+        action: Action,
+    ) -> Result<RequestId> {
+        self.identities.limit_rate(identified)?;
+        self.identities.permit(&identified.caller, action)?;
+        check_scope(&identified.caller, request.get_ref())?;
+        Ok(request_id_of(request.metadata())?.unwrap_or_else(|| self.clock.new_request_id()))
     }
 
     /// Refuses a request for another region, which a misconfigured gateway may send.

@@ -82,8 +82,7 @@ impl Identities {
         &self.verifier.credentials().operator
     }
 
-    /// Authenticates a caller by its `authorization` header and source address, and enforces the
-    /// credential's rate limit.
+    /// Authenticates a caller by its `authorization` header and source address.
     pub fn identify(&self, header: Option<&str>, peer: Option<IpAddr>, now_ms: i64) -> Result<Identified> {
         if header.is_some_and(pi_auth::is_insecure_token) {
             let caller = pi_auth::verify(header, peer, &self.policy)?;
@@ -92,7 +91,6 @@ impl Identities {
         // Read before the lookup, so that `is_unchanged` detects any change after it.
         let settled = self.verifier.credentials().credentials.version();
         let (record, login) = self.verify(header, now_ms)?;
-        self.rate.take(&record.access_key_id)?;
         // An operator's credential may come from the configuration and not be in the state yet.
         let since = settled.filter(|_| record.grant != Grant::Operator);
 
@@ -103,6 +101,11 @@ impl Identities {
             *namespaces = Some([namespace].into_iter().collect());
         }
         Ok(Identified { caller, credential: Some(record), login, since })
+    }
+
+    /// Counts a request against its credential's rate limit.
+    pub fn limit_rate(&self, identified: &Identified) -> Result<()> {
+        Ok(identified.credential.iter().try_for_each(|record| self.rate.take(&record.access_key_id))?)
     }
 
     /// Verifies a token that a secret key or an issuer signed. The token is parsed as an issuer's

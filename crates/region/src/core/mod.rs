@@ -1,8 +1,8 @@
 //! The steps that all services share: admission (`admit`), consistent reads (`read`) and proposals
 //! (`propose`).
 //!
-//! `serve!` defines the sequence for every RPC: the core admits the request, a handler validates
-//! and executes it, and the core audits the outcome and builds the reply.
+//! `serve!` defines the sequence for every RPC: the core admits the request and gives it its turn
+//! (`turns`), a handler validates and executes it, and the core audits the outcome and replies.
 
 mod admit;
 mod call;
@@ -11,10 +11,12 @@ mod identity;
 pub mod issuers;
 pub mod operator;
 mod propose;
+mod queue;
 mod reach;
 mod read;
 pub mod readers;
 mod refused;
+mod turns;
 
 use std::sync::Arc;
 
@@ -35,6 +37,7 @@ use self::read::Confirmed;
 pub use self::read::View;
 use self::readers::Readers;
 use self::refused::Refused;
+use self::turns::Turns;
 use crate::audit::Recorder;
 use crate::config::{Checked, Identity, Limits};
 use crate::disk::Disk;
@@ -51,7 +54,11 @@ macro_rules! serve {
     };
     ($self:ident, $request:ident, $action:expr, $handler:ident, $named:expr) => {{
         let mut call = $self.core.admit(&$request, &$request.get_ref().region, $action, $named).await?;
-        let result = $self.$handler(&mut call, $request.into_inner()).await;
+        // This drops the extensions, and with them the permit of `server::bound`.
+        let message = $request.into_inner();
+        let turn = $self.core.wait_for_turn(&call).await;
+        let _turn = turn.map_err(|failure| $self.core.refuse(&call, &failure))?;
+        let result = $self.$handler(&mut call, message).await;
         $self.core.reply(&call, result).await
     }};
 }
@@ -70,6 +77,7 @@ pub struct Core {
     confirmed: Confirmed,
     refused: Refused,
     readers: Readers,
+    turns: Turns,
     /// Stops the node when tripped.
     fatal: FatalSignal,
 }
@@ -97,6 +105,7 @@ impl Core {
         let refused = Refused::default();
         let fatal = FatalSignal::default();
         let readers = Readers::new(clock.now_ms());
+        let turns = Turns::new(limits.requests_max, config.threads);
 
         Self {
             identity,
@@ -110,6 +119,7 @@ impl Core {
             confirmed,
             refused,
             readers,
+            turns,
             fatal,
         }
     }

@@ -2,11 +2,13 @@
 //! lists.
 //!
 //! The table is in memory only, so a read writes nothing to the Raft log. It has one row for each
-//! secret, reader and method. A full table drops its oldest rows.
+//! secret, reader and method. A full table drops the oldest row of the largest tenant's largest
+//! namespace.
 //!
 //! **Invariant:** a list reflects every read that this node served since its `complete_since_ms`.
 
 use std::collections::{BTreeSet, HashMap};
+use std::sync::Arc;
 
 use parking_lot::Mutex;
 use pi_auth::AccessKeyId;
@@ -14,45 +16,42 @@ use pi_proto::secrets::v1::{ListReadersResponse, Reader};
 use pi_raft::NodeId;
 use pi_types::authorize::{Action, Caller};
 use pi_types::credential::NodeName;
+use pi_types::shares::{Bounds, Group, Holder, Reached, Shares, Ticket};
 use pi_types::{Namespace, PrincipalName, SecretName, TenantId, Uid};
-use xxhash_rust::xxh3::xxh3_64;
 
 use super::Call;
 
 /// The most rows of one tenant.
 pub const TENANT_ROWS_MAX: usize = 4_096;
-/// Tenants are spread over shards, so that an eviction or a list holds a lock only briefly.
-const SHARDS: usize = 8;
-const SHARD_ROWS_MAX: usize = 2 * TENANT_ROWS_MAX;
-/// An eviction drops one in this many rows, so that its cost is shared by many reads.
-const EVICTED_PART: usize = 4;
+const BOUNDS: Bounds = Bounds { table: 65_536, group: TENANT_ROWS_MAX };
 
 /// The reads that this node served.
 pub struct Readers {
-    shards: [Mutex<Shard>; SHARDS],
+    table: Mutex<Table>,
     /// The region's nodes at the last [`Self::follow_members`].
     members: Mutex<BTreeSet<NodeId>>,
 }
 
 #[derive(Default)]
-struct Shard {
-    rows: HashMap<Key, LastRead>,
-    /// The tenants that have rows.
-    tenants: HashMap<TenantId, Share>,
-    complete_since_ms: i64,
+struct Table {
+    rows: Shares<(Arc<Key>, LastRead)>,
+    tickets: HashMap<Arc<Key>, Ticket>,
+    complete_since: CompleteSince,
 }
 
-/// A tenant's part of a shard.
+/// The times, in milliseconds, since which no read was dropped. A namespace or tenant that has no
+/// rows has no entry, so its time moves to the next level.
 #[derive(Default)]
-struct Share {
-    rows: usize,
-    complete_since_ms: i64,
+struct CompleteSince {
+    namespaces: HashMap<Holder, i64>,
+    tenants: HashMap<Group, i64>,
+    table: i64,
 }
 
 #[derive(PartialEq, Eq, Hash)]
 struct Key {
-    tenant: TenantId,
-    namespace: Namespace,
+    /// The secret's tenant and namespace.
+    holder: Holder,
     name: SecretName,
     who: Who,
     action: Action,
@@ -74,8 +73,8 @@ struct LastRead {
 
 impl Readers {
     pub fn new(now_ms: i64) -> Self {
-        let shard = |_| Mutex::new(Shard { complete_since_ms: now_ms, ..Shard::default() });
-        Self { shards: std::array::from_fn(shard), members: Mutex::default() }
+        let complete_since = CompleteSince { table: now_ms, ..CompleteSince::default() };
+        Self { table: Mutex::new(Table { complete_since, ..Table::default() }), members: Mutex::default() }
     }
 
     /// Notes a call whose answer contains a payload or a login. Ignores any other call.
@@ -89,27 +88,19 @@ impl Readers {
             _ => return,
         };
 
-        let key = Key { tenant, namespace, name, who, action: call.action };
-        self.insert(key, LastRead { uid: fetch.uid, generation, time_ms: now_ms() });
-    }
-
-    fn insert(&self, key: Key, read: LastRead) {
-        let mut shard = self.shard(&key.tenant).lock();
-        match shard.rows.get_mut(&key) {
-            Some(last) => *last = read,
-            None => shard.add(key, read),
-        }
+        let key = Key { holder: Holder::of_namespace(tenant, namespace), name, who, action: call.action };
+        let read = LastRead { uid: fetch.uid, generation, time_ms: now_ms() };
+        self.table.lock().insert(key, read);
     }
 
     /// This node's readers of one secret, in no order.
     pub fn list(&self, tenant: &TenantId, namespace: &Namespace, name: &SecretName) -> ListReadersResponse {
-        let shard = self.shard(tenant).lock();
-        let is_wanted = |key: &Key| key.name == *name && key.namespace == *namespace && key.tenant == *tenant;
-        let rows = shard.rows.iter().filter(|(key, _)| is_wanted(key));
-        let tenant_since_ms = shard.tenants.get(tenant).map_or(0, |share| share.complete_since_ms);
+        let holder = Holder::of_namespace(tenant.clone(), namespace.clone());
+        let table = self.table.lock();
+        let rows = table.rows.items(&holder).filter(|(key, _)| key.name == *name);
         ListReadersResponse {
             readers: rows.map(|(key, read)| wire(key, read)).collect(),
-            complete_since_ms: shard.complete_since_ms.max(tenant_since_ms),
+            complete_since_ms: table.complete_since.of(&holder),
             ..ListReadersResponse::default()
         }
     }
@@ -118,50 +109,59 @@ impl Readers {
     pub fn follow_members(&self, members: BTreeSet<NodeId>, now_ms: i64) {
         let mut known = self.members.lock();
         if !known.is_subset(&members) {
-            for shard in &self.shards {
-                let mut shard = shard.lock();
-                shard.complete_since_ms = shard.complete_since_ms.max(now_ms);
-            }
+            let since = &mut self.table.lock().complete_since;
+            since.table = since.table.max(now_ms);
         }
         *known = members;
     }
+}
 
-    fn shard(&self, tenant: &TenantId) -> &Mutex<Shard> {
-        &self.shards[xxh3_64(tenant.as_str().as_bytes()) as usize % SHARDS]
+impl Table {
+    fn insert(&mut self, key: Key, read: LastRead) {
+        if let Some((key, old)) = self.tickets.remove_entry(&key) {
+            let renewed = self.rows.renew(&key.holder, old, (Arc::clone(&key), read));
+            self.tickets.extend(renewed.map(|ticket| (key, ticket)));
+            return;
+        }
+
+        // Unlike a watch, a read is never refused. A holder that has its share replaces its own.
+        let largest = self.rows.reached(&key.holder.group, BOUNDS).and_then(|reached| match reached {
+            Reached::Group => self.rows.largest_in(&key.holder.group),
+            Reached::Table => self.rows.largest(),
+        });
+        if let Some(largest) = largest {
+            self.drop_oldest(largest);
+        }
+
+        let key = Arc::new(key);
+        let ticket = self.rows.insert(&key.holder, (Arc::clone(&key), read));
+        self.tickets.insert(key, ticket);
+    }
+
+    fn drop_oldest(&mut self, holder: Holder) {
+        let Some((key, read)) = self.rows.remove_oldest(&holder) else { return };
+        self.tickets.remove(&key);
+
+        let since = &mut self.complete_since;
+        let since_ms = since.of(&holder).max(read.time_ms.saturating_add(1));
+        if self.rows.places_of(&holder) > 0 {
+            since.namespaces.insert(holder, since_ms);
+            return;
+        }
+        since.namespaces.remove(&holder);
+        if self.rows.places_of_group(&holder.group) > 0 {
+            since.tenants.insert(holder.group, since_ms);
+            return;
+        }
+        since.tenants.remove(&holder.group);
+        since.table = since_ms;
     }
 }
 
-impl Shard {
-    fn add(&mut self, key: Key, read: LastRead) {
-        if self.tenants.get(&key.tenant).is_some_and(|share| share.rows >= TENANT_ROWS_MAX) {
-            let since_ms = self.evict(|other| other.tenant == key.tenant);
-            let share = self.tenants.entry(key.tenant.clone()).or_default();
-            share.complete_since_ms = share.complete_since_ms.max(since_ms);
-        }
-        if self.rows.len() >= SHARD_ROWS_MAX {
-            self.complete_since_ms = self.evict(|_| true).max(self.complete_since_ms);
-            // These tenants' own times are earlier than the shard's.
-            self.tenants.retain(|_, share| share.rows > 0);
-        }
-
-        self.tenants.entry(key.tenant.clone()).or_default().rows += 1;
-        self.rows.insert(key, read);
-    }
-
-    /// Drops the oldest of the chosen rows, of which there must be one. Returns the time since
-    /// which no read was dropped.
-    fn evict(&mut self, is_chosen: impl Fn(&Key) -> bool) -> i64 {
-        let chosen = self.rows.iter().filter(|(key, _)| is_chosen(key));
-        let mut times: Vec<i64> = chosen.map(|(_, read)| read.time_ms).collect();
-        let last = times.len() / EVICTED_PART;
-        let until_ms = *times.select_nth_unstable(last).1;
-
-        for (key, _) in self.rows.extract_if(|key, read| read.time_ms <= until_ms && is_chosen(key)) {
-            if let Some(share) = self.tenants.get_mut(&key.tenant) {
-                share.rows -= 1;
-            }
-        }
-        until_ms.saturating_add(1)
+impl CompleteSince {
+    fn of(&self, holder: &Holder) -> i64 {
+        let own = [self.namespaces.get(holder), self.tenants.get(&holder.group)];
+        own.into_iter().flatten().copied().fold(self.table, i64::max)
     }
 }
 
@@ -187,52 +187,69 @@ fn wire(key: &Key, read: &LastRead) -> Reader {
 mod tests {
     use super::*;
 
-    fn read(readers: &Readers, tenant: &str, machine: usize, time_ms: i64) {
+    /// `place` is `TENANT/NAMESPACE`.
+    fn parse(place: &str) -> (TenantId, Namespace) {
+        let (tenant, namespace) = place.split_once('/').unwrap();
+        (tenant.parse().unwrap(), namespace.parse().unwrap())
+    }
+
+    fn read(readers: &Readers, place: &str, machine: usize, time_ms: usize) {
+        let (tenant, namespace) = parse(place);
         let key = Key {
-            tenant: tenant.parse().unwrap(),
-            namespace: Namespace::default(),
+            holder: Holder::of_namespace(tenant, namespace),
             name: "db".parse().unwrap(),
             who: Who::Kubelet(format!("m{machine}").parse().unwrap()),
             action: Action::AccessSecret,
         };
-        let uid = "0190163d-8694-739b-aea5-966c26f8ad91".parse().unwrap();
-        readers.insert(key, LastRead { uid, generation: 1, time_ms });
+        let uid = Uid::from_bytes([1; 16]);
+        readers.table.lock().insert(key, LastRead { uid, generation: 1, time_ms: time_ms as i64 });
     }
 
-    fn list(readers: &Readers, tenant: &str) -> ListReadersResponse {
-        readers.list(&tenant.parse().unwrap(), &Namespace::default(), &"db".parse().unwrap())
+    /// The number of readers, and the time since which they are complete.
+    fn list(readers: &Readers, place: &str) -> (usize, usize) {
+        let (tenant, namespace) = parse(place);
+        let listed = readers.list(&tenant, &namespace, &"db".parse().unwrap());
+        (listed.readers.len(), listed.complete_since_ms as usize)
     }
 
     #[test]
-    fn a_tenant_with_too_many_readers_loses_only_its_own_oldest() {
+    fn a_namespace_with_too_many_readers_loses_only_its_own_oldest() {
         let readers = Readers::new(1);
-        let neighbours: Vec<_> = (0..64).map(|number| format!("t{number}")).collect();
-        neighbours.iter().for_each(|tenant| read(&readers, tenant, 0, 2));
-        let end = 3 * TENANT_ROWS_MAX;
-        (10..end).for_each(|machine| read(&readers, "busy", machine, machine as i64));
+        let end = 2 * TENANT_ROWS_MAX;
+        read(&readers, "zeta/dev", 0, 2);
+        (10..end).for_each(|machine| read(&readers, "acme/dev", machine, machine));
+        assert_eq!(list(&readers, "acme/dev"), (TENANT_ROWS_MAX, TENANT_ROWS_MAX));
 
-        let busy = list(&readers, "busy");
-        assert!((TENANT_ROWS_MAX / 2..=TENANT_ROWS_MAX).contains(&busy.readers.len()));
-        assert_eq!(busy.readers.len() as i64, end as i64 - busy.complete_since_ms);
-        for tenant in &neighbours {
-            let listed = list(&readers, tenant);
-            assert_eq!((listed.readers.len(), listed.complete_since_ms), (1, 1), "{tenant}");
+        // The oldest reader reads again, so the second oldest makes room.
+        read(&readers, "acme/dev", TENANT_ROWS_MAX, end);
+        read(&readers, "acme/prod", 0, end);
+        assert_eq!(list(&readers, "acme/dev"), (TENANT_ROWS_MAX - 1, TENANT_ROWS_MAX + 2));
+
+        (end..2 * end).for_each(|machine| read(&readers, "acme/dev", machine, machine));
+        assert_eq!(["acme/prod", "zeta/dev"].map(|place| list(&readers, place)), [(1, 1); 2]);
+    }
+
+    #[test]
+    fn busy_tenants_that_fill_the_table_take_no_row_from_a_quiet_one() {
+        let readers = Readers::new(1);
+        read(&readers, "quiet/dev", 0, 2);
+        for number in 0..BOUNDS.table * 5 / 4 {
+            read(&readers, &format!("t{}/dev", number % 20), number, 10 + number);
         }
+        assert_eq!(readers.table.lock().rows.places(), BOUNDS.table);
+        assert_eq!(list(&readers, "quiet/dev"), (1, 1));
     }
 
     #[test]
     fn many_tenants_do_not_exceed_the_table_and_each_loss_is_reported() {
         let readers = Readers::new(0);
-        let end = SHARDS * SHARD_ROWS_MAX * 5 / 4;
-        (1..end).for_each(|number| read(&readers, &format!("t{number}"), 0, number as i64));
+        let end = BOUNDS.table * 5 / 4;
+        (1..end).for_each(|number| read(&readers, &format!("t{number}/dev"), 0, number));
 
-        for shard in &readers.shards {
-            let shard = shard.lock();
-            assert!(shard.rows.len() <= SHARD_ROWS_MAX && shard.tenants.len() == shard.rows.len());
-        }
+        assert_eq!(readers.table.lock().tickets.len(), BOUNDS.table);
         for number in (1..end).step_by(997) {
-            let listed = list(&readers, &format!("t{number}"));
-            assert_eq!(listed.readers.is_empty(), (number as i64) < listed.complete_since_ms, "{number}");
+            let (rows, complete_since_ms) = list(&readers, &format!("t{number}/dev"));
+            assert_eq!(rows == 0, number < complete_since_ms, "{number}");
         }
     }
 
@@ -241,10 +258,10 @@ mod tests {
         let readers = Readers::new(1);
         readers.follow_members([1, 2, 3].into(), 10);
         readers.follow_members([1, 2, 3, 4].into(), 20);
-        assert_eq!(list(&readers, "acme").complete_since_ms, 1);
+        assert_eq!(list(&readers, "acme/dev"), (0, 1));
 
         readers.follow_members([1, 2, 4].into(), 30);
         readers.follow_members([1, 2, 4].into(), 40);
-        assert_eq!(list(&readers, "acme").complete_since_ms, 30);
+        assert_eq!(list(&readers, "acme/dev"), (0, 30));
     }
 }

@@ -1,7 +1,7 @@
 //! The channel from a watch's task to its watcher, and the checks that end a watch.
 //!
-//! A watch ends when this node stops leading or its credential is revoked, whether it is busy, idle
-//! or blocked by a watcher that does not read.
+//! A watch ends when this node stops leading, its credential is revoked or it loses its place,
+//! whether it is busy, idle or blocked by a watcher that does not read.
 
 use std::future::pending;
 use std::pin::Pin;
@@ -92,7 +92,8 @@ impl<A> Outlet<A> {
         Instant::now() + self.permit.watches.progress_every
     }
 
-    /// Waits until the next check is due. Fails at shutdown, disconnect and the watch's deadline.
+    /// Waits until the next check is due. Fails at shutdown, disconnect, the watch's deadline and
+    /// the loss of its place.
     pub async fn idle(&self) -> Result<(), End> {
         let own_deadline = async {
             match self.call.watch_until {
@@ -103,6 +104,7 @@ impl<A> Outlet<A> {
         tokio::select! {
             () = sleep_until(self.next_check) => Ok(()),
             () = self.permit.watches.shutdown.requested() => Err(End::Failed(Kind::ShuttingDown(()).into())),
+            failure = self.permit.displaced() => Err(End::Failed(failure)),
             () = self.sender.closed() => Err(End::Disconnected),
             () = own_deadline => Err(End::Failed(Kind::WatchDeadline(()).into())),
         }
@@ -111,6 +113,7 @@ impl<A> Outlet<A> {
     /// Checks leadership and permission, at most every [`CHECK_EVERY`]. Every loop of a watch must
     /// call it, because changes may come so fast that no timer fires.
     pub fn check_if_due(&mut self) -> Result<()> {
+        self.permit.check()?;
         let now = time::Instant::now();
         if now < self.next_check {
             return Ok(());

@@ -103,7 +103,7 @@ impl Watch {
         let resume =
             read_token("resume_token", token, |token| ResumeToken::decode(token, core.region(), arguments))?;
 
-        let permit = watches.enter(&tenant)?;
+        let permit = watches.enter(&call.identified.caller)?;
         // Linearizable also for a resume: a deposed leader must not keep the watcher.
         let view = core.view(&call).await?;
 

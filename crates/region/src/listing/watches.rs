@@ -1,40 +1,40 @@
 //! Limits the number of watches on this node: in total, per tenant and per machine.
+//!
+//! At a limit, a new watch ends the oldest one of a caller or tenant that has more than its share.
 
-use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
 use pi_proto::problem::{self, Kind};
 use pi_runtime::shutdown::Shutdown;
-use pi_types::TenantId;
-use pi_types::credential::NodeName;
+use pi_types::authorize::Caller;
+use pi_types::shares::{Bounds, Group, Holder, Reached, Room, Shares, Ticket};
+use tokio::sync::SetOnce;
 
-use crate::Result;
 use crate::config::Limits;
+use crate::{Failure, Result};
 
 /// A kubelet needs one watch, but its earlier ones may not have ended yet.
 const WATCHES_PER_MACHINE_MAX: usize = 4;
+
+/// Set when a watch loses its place, to the error that ends it.
+type Displaced = Arc<SetOnce<Kind>>;
 
 /// The counters and settings that all watches of a node share.
 pub struct Watches {
     max: usize,
     per_tenant_max: usize,
-    /// A watcher without watches has no entry.
-    counts: Mutex<HashMap<Watcher, usize>>,
+    open: Mutex<Shares<Displaced>>,
     pub(super) progress_every: Duration,
     pub(super) shutdown: Shutdown,
 }
 
-#[derive(Clone, Debug, PartialEq, Eq, Hash)]
-enum Watcher {
-    Tenant(TenantId),
-    Machine(NodeName),
-}
-
-/// Counts as one watch until it is dropped.
+/// Counts as one watch until it is dropped or displaced.
 pub struct WatchPermit {
-    watcher: Watcher,
+    holder: Holder,
+    ticket: Ticket,
+    displaced: Displaced,
     pub(super) watches: Arc<Watches>,
 }
 
@@ -43,44 +43,52 @@ impl Watches {
         let max = limits.watches_max;
         let per_tenant_max = limits.watches_per_tenant_max;
         let progress_every = Duration::from_millis(limits.watch_progress_ms);
-        Arc::new(Self { max, per_tenant_max, counts: Mutex::default(), progress_every, shutdown })
+        Arc::new(Self { max, per_tenant_max, open: Mutex::default(), progress_every, shutdown })
     }
 
-    pub fn enter(self: &Arc<Self>, tenant: &TenantId) -> Result<WatchPermit> {
-        self.enter_as(Watcher::Tenant(tenant.clone()), self.per_tenant_max)
-    }
+    pub fn enter(self: &Arc<Self>, caller: &Caller) -> Result<WatchPermit> {
+        let holder = Holder::of(caller);
+        let (tenant, group_max) = match &holder.group {
+            Group::Tenant(tenant) => (Some(tenant), self.per_tenant_max),
+            Group::Machine(_) | Group::Region => (None, WATCHES_PER_MACHINE_MAX),
+        };
+        let error = |reached| match reached {
+            Reached::Table => Kind::NodeWatchesFull(self.max as u64),
+            Reached::Group => Kind::TenantWatchesFull(problem::Limit {
+                tenant: tenant.map(ToString::to_string),
+                limit: group_max as u64,
+            }),
+        };
 
-    pub fn enter_machine(self: &Arc<Self>, machine: &NodeName) -> Result<WatchPermit> {
-        self.enter_as(Watcher::Machine(machine.clone()), WATCHES_PER_MACHINE_MAX)
-    }
-
-    fn enter_as(self: &Arc<Self>, watcher: Watcher, watches_max: usize) -> Result<WatchPermit> {
-        let mut counts = self.counts.lock();
-        if counts.values().sum::<usize>() >= self.max {
-            return Err(Kind::NodeWatchesFull(self.max as u64).into());
+        let mut open = self.open.lock();
+        match open.make_room(&holder, Bounds { table: self.max, group: group_max }) {
+            Room::Free => {}
+            // `Reached::Group` displaces within the tenant, so the error names no other one.
+            Room::Taken(other, reached) => _ = other.set(error(reached)),
+            Room::Full(reached) => return Err(error(reached).into()),
         }
-        let count = counts.entry(watcher.clone()).or_default();
-        if *count >= watches_max {
-            let tenant = match &watcher {
-                Watcher::Tenant(tenant) => Some(tenant.to_string()),
-                Watcher::Machine(_) => None,
-            };
-            return Err(Kind::TenantWatchesFull(problem::Limit { tenant, limit: watches_max as u64 }).into());
-        }
-        *count += 1;
-        Ok(WatchPermit { watcher, watches: Arc::clone(self) })
+
+        let displaced = Displaced::default();
+        let ticket = open.insert(&holder, Arc::clone(&displaced));
+        Ok(WatchPermit { holder, ticket, displaced, watches: Arc::clone(self) })
+    }
+}
+
+impl WatchPermit {
+    /// Fails if another watch has taken this one's place.
+    pub(super) fn check(&self) -> Result<()> {
+        self.displaced.get().map_or(Ok(()), |error| Err(error.clone().into()))
+    }
+
+    /// Waits until another watch takes this one's place.
+    pub(super) async fn displaced(&self) -> Failure {
+        self.displaced.wait().await.clone().into()
     }
 }
 
 impl Drop for WatchPermit {
     fn drop(&mut self) {
-        let mut counts = self.watches.counts.lock();
-        if let Some(count) = counts.get_mut(&self.watcher) {
-            *count -= 1;
-            if *count == 0 {
-                counts.remove(&self.watcher);
-            }
-        }
+        self.watches.open.lock().remove(&self.holder, self.ticket);
     }
 }
 
@@ -88,22 +96,32 @@ impl Drop for WatchPermit {
 mod tests {
     use super::*;
 
+    fn user(tenant: &str) -> Caller {
+        let (tenant, name) = (tenant.parse().unwrap(), "ci".parse().unwrap());
+        Caller::Tenant { tenant, name, roles: pi_auth::Roles::ALL, namespaces: None }
+    }
+
+    fn kind<T>(result: Result<T>) -> Option<Kind> {
+        if let Err(Failure::Problem(kind)) = result { Some(*kind) } else { None }
+    }
+
     #[test]
     fn watches_are_limited_per_tenant_and_per_node() {
         let limits = Limits { watches_max: 3, watches_per_tenant_max: 2, ..Default::default() };
         let watches = Watches::new(&limits, Shutdown::new());
-        let (a, b): (TenantId, TenantId) = ("a".parse().unwrap(), "b".parse().unwrap());
-        let first = watches.enter(&a).unwrap();
-        let _second = watches.enter(&a).unwrap();
-        let refusal = |tenant| match watches.enter(tenant) {
-            Err(crate::Failure::Problem(kind)) => Some(*kind),
-            _ => None,
-        };
-        let of_tenant = problem::Limit { tenant: Some(a.to_string()), limit: 2 };
-        assert_eq!(refusal(&a), Some(Kind::TenantWatchesFull(of_tenant)));
-        let _third = watches.enter(&b).unwrap();
-        assert_eq!(refusal(&b), Some(Kind::NodeWatchesFull(3)));
+        let enter = |tenant| watches.enter(&user(tenant));
+        let (first, second) = (enter("a").unwrap(), enter("a").unwrap());
+        let of_tenant = problem::Limit { tenant: Some("a".to_owned()), limit: 2 };
+        assert_eq!(kind(enter("a")), Some(Kind::TenantWatchesFull(of_tenant)));
+        let _third = enter("b").unwrap();
+        assert_eq!(kind(enter("b")), Some(Kind::NodeWatchesFull(3)));
+
+        // A tenant without a watch gets the place of the largest tenant's oldest.
+        let _fourth = enter("c").unwrap();
+        assert_eq!((kind(first.check()), kind(second.check())), (Some(Kind::NodeWatchesFull(3)), None));
         drop(first);
-        assert!(watches.enter(&b).is_ok());
+        assert_eq!(kind(enter("d")), Some(Kind::NodeWatchesFull(3)));
+        drop(second);
+        assert!(enter("d").is_ok());
     }
 }

@@ -1,4 +1,4 @@
-//! Middleware for direct and relayed requests: the concurrency limit, metrics, traces, and the
+//! Middleware for direct and relayed requests: a concurrency limit, metrics, traces, and the
 //! translation of tonic's own errors.
 
 use std::convert::Infallible;
@@ -7,7 +7,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
 
-use http::{HeaderMap, Request, Response};
+use http::{Extensions, HeaderMap, Request, Response};
 use pi_net::monitor::count::Running;
 use pi_net::trace::{Traced, Traces};
 use pi_proto::metadata::REQUEST_ID;
@@ -24,8 +24,8 @@ use crate::config::Limits;
 use crate::metrics::Metrics;
 use crate::status;
 
-/// Limits and counts concurrent requests. A watch counts only until its stream starts, because
-/// streams have their own limits.
+/// Counts concurrent requests, and limits those whose caller is not known yet. All others are in
+/// the core's fair queue, which must see a newcomer even while a flood fills it.
 #[derive(Clone)]
 pub struct Bound {
     region: Arc<str>,
@@ -39,12 +39,17 @@ pub struct Bound {
 
 type CurrentLeader = Arc<dyn Fn() -> Option<NodeId> + Send + Sync>;
 
-/// A running request. It holds one permit until it ends.
+/// An extension of a request, so that it is dropped when the core has admitted the request.
+#[derive(Clone)]
+struct Permit {
+    _permit: Arc<OwnedSemaphorePermit>,
+}
+
+/// A running request.
 pub struct Admitted {
     metrics: Arc<Metrics>,
     running: Running,
     traced: Option<Traced>,
-    _permit: Option<OwnedSemaphorePermit>,
 }
 
 impl Bound {
@@ -71,16 +76,25 @@ impl Bound {
     }
 
     /// Admits a request if the node is below its limit. Counts a refusal in the metrics.
-    pub fn begin(&self, path: &str, headers: &mut HeaderMap) -> Result<Admitted, Status> {
+    pub fn begin(
+        &self,
+        path: &str,
+        headers: &mut HeaderMap,
+        extensions: &mut Extensions,
+    ) -> Result<Admitted, Status> {
         let running = self.metrics.begin(path);
         let Ok(permit) = self.permits.clone().map(Semaphore::try_acquire_owned).transpose() else {
             let status = status::overloaded(&self.region, self.requests_max, (self.leader)());
             self.metrics.end(running, Some(&status));
             return Err(status);
         };
+        if let Some(permit) = permit {
+            extensions.insert(Permit { _permit: Arc::new(permit) });
+        }
+
         let begin = |traces: &Traces| traces.begin(path, &self.region, REQUEST_ID, headers);
         let traced = self.traces.as_ref().map(begin);
-        Ok(Admitted { metrics: Arc::clone(&self.metrics), running, traced, _permit: permit })
+        Ok(Admitted { metrics: Arc::clone(&self.metrics), running, traced })
     }
 
     /// The answer to an admitted request that waited too long for its start.
@@ -153,7 +167,7 @@ where
 
     fn call(&mut self, request: Request<Body>) -> Self::Future {
         let (mut head, body) = request.into_parts();
-        let admitted = match self.bound.begin(head.uri.path(), &mut head.headers) {
+        let admitted = match self.bound.begin(head.uri.path(), &mut head.headers, &mut head.extensions) {
             Ok(admitted) => admitted,
             Err(status) => return Box::pin(ready(Ok(status.into_http()))),
         };

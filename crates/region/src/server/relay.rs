@@ -65,10 +65,11 @@ impl Target {
             return Err(RelayAnswer { id, not_relayed: true, ..RelayAnswer::default() });
         };
         let mut headers = pi_proto::relay::from_wire(headers).ok_or_else(|| refused(malformed()))?;
-        let admitted = self.bound.begin(method.path, &mut headers).map_err(refused)?;
+        let mut extensions = extensions.clone();
+        let admitted = self.bound.begin(method.path, &mut headers, &mut extensions).map_err(refused)?;
 
         let arrived = Instant::now();
-        let request = Request::from_parts(MetadataMap::from_headers(headers), extensions.clone(), body);
+        let request = Request::from_parts(MetadataMap::from_headers(headers), extensions, body);
         let method = method.clone();
         let bound = self.bound.clone();
         Ok(Box::pin(async move {

@@ -109,7 +109,6 @@ fn read_access(call: &mut Call, request: &AccessRequest) -> Result<Access> {
                 validated(|fields| fields.take(tenant.parse()).zip(fields.named("pod_uid", uid)))?;
             (tenant, Some(uid))
         }
-        // A denial, not a validation error, so that the attempt is audited.
         _ => return Err(call.denied()),
     };
     call.notes.tenant = Some(tenant.clone());

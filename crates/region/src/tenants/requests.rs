@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use pi_proto::secrets::v1::{AccessImageRequest, CreateRequest, DeleteRequest, UpdateRequest};
-use pi_types::docker_config::{ImageName, drop_revealing};
+use pi_types::docker_config::ImageName;
 use pi_types::limits::{IMAGE_SECRETS_NAMED_MAX, PAYLOAD_BYTES_MAX};
 use pi_types::{Annotations, Labels, Namespace, Payload, SECRET_TYPE, SecretName, Uid};
 use zeroize::Zeroizing;
@@ -36,10 +36,8 @@ impl Create {
         let annotations = fields.take(Annotations::from_map(request.annotations));
         let payload = payload(&mut fields, request.payload);
         fields.finish(|| {
-            let (payload, mut warnings) = payload?;
-            let mut annotations = annotations?;
-            warnings.extend(drop_credentials(&mut annotations, payload.expose()));
-            Some(Self { target: target?, labels: labels?, annotations, payload, warnings })
+            let (payload, warnings) = payload?;
+            Some(Self { target: target?, labels: labels?, annotations: annotations?, payload, warnings })
         })
     }
 }
@@ -77,8 +75,7 @@ impl Update {
         let target = fields.target(&request.namespace, &request.name);
         let (payload, warnings) = request.payload.and_then(|bytes| payload(&mut fields, bytes)).unzip();
         let labels = request.labels.and_then(|map| fields.take(Labels::from_map(map.entries)));
-        let mut annotations =
-            request.annotations.and_then(|map| fields.take(Annotations::from_map(map.entries)));
+        let annotations = request.annotations.and_then(|map| fields.take(Annotations::from_map(map.entries)));
         let expect_uid = fields.expect_uid(&request.expect_uid);
         let expect_revision = Some(request.expect_revision).filter(|revision| *revision != 0);
         if is_empty && !purge {
@@ -87,20 +84,9 @@ impl Update {
         }
         let target = fields.finish(|| target)?;
 
-        let mut warnings = warnings.unwrap_or_default();
-        if let (Some(annotations), Some(payload)) = (&mut annotations, &payload) {
-            warnings.extend(drop_credentials(annotations, payload.expose()));
-        }
+        let warnings = warnings.unwrap_or_default();
         Ok(Self { target, payload, labels, annotations, expect_uid, expect_revision, warnings, purge })
     }
-}
-
-/// Removes the annotations that reveal a credential of `payload`, and returns a warning for each.
-pub(super) fn drop_credentials(annotations: &mut Annotations, payload: &[u8]) -> Vec<String> {
-    let mut map = std::mem::take(annotations).into();
-    let warnings = drop_revealing(&mut map, payload);
-    *annotations = Annotations::from_map(map).expect("a subset of valid annotations is valid");
-    warnings
 }
 
 /// Parses a `DeleteRequest` into the secret, its expected uid and its expected revision.

@@ -17,10 +17,13 @@ use pi_proto::secrets::v1::{
     CreateRequest, CreateResponse, DeleteRequest, DeleteResponse, UpdateRequest, UpdateResponse,
 };
 use pi_state::{CommandKind, Outcome, Reject, SUMMARIES_AND_PULLERS, SealedPayload, SecretMeta, query};
-use pi_types::docker_config::{Age, Summary, same_registry};
-use pi_types::{Payload, SeedId, Uid};
+use pi_types::authorize::Caller;
+use pi_types::credential::Role;
+use pi_types::docker_config::{Age, Summary, drop_revealing, same_registry};
+use pi_types::{Annotations, Payload, SeedId, Uid};
 use serde_json::json;
 use uuid::Uuid;
+use zeroize::Zeroizing;
 
 use super::requests::{Create, Update};
 use super::{Stored, Tenants, requests};
@@ -39,8 +42,11 @@ type Version = (Uid, u64);
 impl Tenants {
     pub async fn create_secret(&self, call: &mut Call, request: CreateRequest) -> Result<CreateResponse> {
         let validate_only = request.validate_only;
-        let create = Create::read(request)?;
-        call.about_secret(&create.target.namespace, &create.target.name);
+        note_target(call, &request.namespace, &request.name);
+        let mut create = Create::read(request)?;
+        let dropped = self.drop_credentials(call, &mut create.annotations, create.payload.expose()).await?;
+        create.warnings.extend(dropped);
+
         if validate_only {
             call.skip_audit = true;
             return self.validate_create(call, create).await;
@@ -117,12 +123,14 @@ impl Tenants {
 
     pub async fn update_secret(&self, call: &mut Call, request: UpdateRequest) -> Result<UpdateResponse> {
         let validate_only = request.validate_only;
+        note_target(call, &request.namespace, &request.name);
         self.run_update(call, Update::read(request)?, validate_only).await
     }
 
     pub async fn purging_update(&self, call: &mut Call, request: UpdateRequest) -> Result<UpdateResponse> {
         call.detail(json!({ "purge": true }));
         let validate_only = request.validate_only;
+        note_target(call, &request.namespace, &request.name);
         self.run_update(call, Update::read_purging(request)?, validate_only).await
     }
 
@@ -132,7 +140,6 @@ impl Tenants {
         mut update: Update,
         validate_only: bool,
     ) -> Result<UpdateResponse> {
-        call.about_secret(&update.target.namespace, &update.target.name);
         if self.check_annotations(call, &mut update).await? && validate_only {
             // Without this record a caller could guess passwords unaudited.
             call.record_comparison();
@@ -191,12 +198,17 @@ impl Tenants {
         }
     }
 
-    /// For an update of annotations without a payload, drops those that reveal the stored one.
-    /// Returns whether it compared them. Metadata stays writable while the payload does not open.
+    /// Drops the annotations that reveal the update's payload, or else the stored one. Returns
+    /// whether it compared them with the stored one. Metadata stays writable while that does not
+    /// open.
     async fn check_annotations(&self, call: &Call, update: &mut Update) -> Result<bool> {
-        let Update { target, payload: None, annotations: Some(annotations), warnings, .. } = update else {
+        let Update { target, payload, annotations: Some(annotations), warnings, .. } = update else {
             return Ok(false);
         };
+        if let Some(payload) = payload {
+            warnings.extend(self.drop_credentials(call, annotations, payload.expose()).await?);
+            return Ok(false);
+        }
         if annotations.is_empty() {
             return Ok(false);
         }
@@ -207,8 +219,27 @@ impl Tenants {
             return Ok(false);
         };
         let Ok(payload) = self.open(call, tenant, &stored).await else { return Ok(false) };
-        warnings.extend(requests::drop_credentials(annotations, &payload));
+        warnings.extend(self.drop_credentials(call, annotations, &payload).await?);
         Ok(true)
+    }
+
+    /// Removes the annotations that reveal a credential of `payload`, and returns a warning for
+    /// each.
+    async fn drop_credentials(
+        &self,
+        call: &Call,
+        annotations: &mut Annotations,
+        payload: &[u8],
+    ) -> Result<Vec<String>> {
+        if annotations.is_empty() {
+            return Ok(Vec::new());
+        }
+
+        let (mut map, payload) = (std::mem::take(annotations).into(), Zeroizing::new(payload.to_vec()));
+        let search = move || (drop_revealing(&mut map, &payload), map);
+        let (warnings, kept) = self.core.compute(call, search).await?;
+        *annotations = Annotations::from_map(kept).expect("a subset of valid annotations is valid");
+        Ok(warnings)
     }
 
     /// Warns of overlaps of the registries that an update adds. A new password gets no warning.
@@ -231,6 +262,9 @@ impl Tenants {
     /// Warns of `registries` that another secret of the namespace also covers. This is only advice,
     /// so it reads the node's own state and never fails the write. `created` is the secret, if
     /// this request has just created it.
+    ///
+    /// Only a caller that may list secrets is warned. Even a warning without names would let
+    /// another caller test which registries they have.
     async fn overlaps(
         &self,
         call: &Call,
@@ -239,7 +273,11 @@ impl Tenants {
         registries: &[String],
         created: Option<&SecretMeta>,
     ) -> Vec<String> {
-        let Some(tenant) = call.tenant().ok().filter(|_| !registries.is_empty()) else { return Vec::new() };
+        let Caller::Tenant { tenant, roles, .. } = &call.identified.caller else { return Vec::new() };
+        if registries.is_empty() || !roles.allow(Role::MetadataReader) {
+            return Vec::new();
+        }
+
         let age = Age { create_time_ms, name: target.name.clone() };
         let view = self.core.replica().read_stale();
         let overlaps = self.catalogs.read(&view, tenant, &target.namespace, created, |catalog| {
@@ -378,6 +416,13 @@ impl Tenants {
             check_retry(equals(&plaintext, payload))?;
         }
         Ok(())
+    }
+}
+
+/// Names the secret in the request's audit record, even if another field is invalid.
+fn note_target(call: &mut Call, namespace: &str, name: &str) {
+    if let Ok(Target { namespace, name }) = Target::read(namespace, name) {
+        call.info.secret = Some((namespace, name));
     }
 }
 

@@ -27,6 +27,7 @@ mod retries;
 mod sealing;
 mod secrets;
 mod self_service;
+mod shares;
 mod tls;
 mod upgrade;
 mod watch;

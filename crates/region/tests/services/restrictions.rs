@@ -49,7 +49,7 @@ pub fn expiring(at_ms: i64) -> Option<Restrictions> {
     Some(Restrictions { expire_time_ms: Some(at_ms), ..Restrictions::default() })
 }
 
-fn limited(namespaces: &[&str]) -> Option<Restrictions> {
+pub fn limited(namespaces: &[&str]) -> Option<Restrictions> {
     Some(Restrictions {
         namespaces: namespaces.iter().map(|it| (*it).to_owned()).collect(),
         ..Default::default()

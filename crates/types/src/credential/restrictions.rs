@@ -22,7 +22,7 @@ const CHECKED_CLAIMS: [&str; 5] = ["iss", "aud", "exp", "iat", "nbf"];
 const EXPIRE_TIME_MS_MAX: i64 = 253_370_764_800_000;
 
 /// A sorted set of namespaces. Cheap to clone. The default is empty.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Namespaces(Arc<[Namespace]>);
 
 impl Namespaces {

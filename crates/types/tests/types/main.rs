@@ -15,6 +15,7 @@ mod pods;
 mod properties;
 mod secrecy;
 mod selector;
+mod shares;
 mod shorten;
 mod terminal;
 mod text;

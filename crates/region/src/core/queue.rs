@@ -1,0 +1,231 @@
+//! A fair queue: limits how many requests of each tenant run, and lets the others wait in turn.
+//!
+//! A request starts while its tenant and its caller together run fewer than there are free slots.
+//! So a caller that is alone runs a third of the slots, and a newcomer does not wait for a flood.
+//! If the queue is full, a newcomer takes the place of a waiting request of the largest holder.
+//!
+//! **Invariant:** only a request that has not started is refused, so a refusal changes nothing.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::time::Instant;
+
+use parking_lot::Mutex;
+use pi_types::shares::{Bounds, Group, Holder, Member, Room, Shares, Ticket};
+use tokio::sync::oneshot;
+
+/// The requests that run or wait.
+pub struct Queue {
+    /// The most requests that run or wait.
+    open_max: usize,
+    state: Arc<Mutex<State>>,
+}
+
+struct State {
+    running: Running,
+    /// A request starts when it gets the message, and is refused if its sender is dropped.
+    waiting: Shares<oneshot::Sender<()>>,
+}
+
+struct Running {
+    slots: usize,
+    requests: usize,
+    /// Only the groups and members that run a request.
+    groups: HashMap<Group, RunningInGroup>,
+}
+
+#[derive(Default)]
+struct RunningInGroup {
+    requests: usize,
+    members: HashMap<Member, usize>,
+}
+
+/// Why a request did not start.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Busy {
+    /// The queue is full, and the caller has at least its share.
+    Full,
+    /// The request waited for half of its time. A later start would probably be wasted.
+    Late,
+}
+
+/// A request's slot, or its place among the waiting ones. Dropping it frees either.
+pub struct Turn {
+    state: Arc<Mutex<State>>,
+    holder: Holder,
+    waiting: Option<(Ticket, oneshot::Receiver<()>)>,
+}
+
+impl Queue {
+    pub fn new(slots: usize, open_max: usize) -> Self {
+        let running = Running { slots, requests: 0, groups: HashMap::new() };
+        Self { open_max, state: Arc::new(Mutex::new(State { running, waiting: Shares::default() })) }
+    }
+
+    /// Waits until the request may run.
+    pub async fn enter(&self, holder: Holder, deadline: Instant) -> Result<Turn, Busy> {
+        let mut turn = self.join(holder)?;
+        if let Some((_, started)) = &mut turn.waiting {
+            let patience = deadline.saturating_duration_since(Instant::now()) / 2;
+            tokio::time::timeout(patience, started).await.map_err(|_| Busy::Late)?.map_err(|_| Busy::Full)?;
+            turn.waiting = None;
+        }
+        Ok(turn)
+    }
+
+    fn join(&self, holder: Holder) -> Result<Turn, Busy> {
+        let State { running, waiting } = &mut *self.state.lock();
+        let may_start = running.allows(&holder.group, &holder.member);
+
+        if running.requests + waiting.places() >= self.open_max {
+            // A request that may start is within its share, which no waiting one is.
+            let displaced = if may_start {
+                waiting.largest().and_then(|largest| waiting.remove_oldest(&largest))
+            } else if let Room::Taken(sender, _) = waiting.make_room(&holder, Bounds::of_table(0)) {
+                Some(sender)
+            } else {
+                None
+            };
+            drop(displaced.ok_or(Busy::Full)?);
+        }
+
+        let place = if may_start {
+            running.add(holder.clone());
+            None
+        } else {
+            let (start, started) = oneshot::channel();
+            Some((waiting.insert(&holder, start), started))
+        };
+        Ok(Turn { state: Arc::clone(&self.state), holder, waiting: place })
+    }
+}
+
+impl Running {
+    fn allows(&self, group: &Group, member: &Member) -> bool {
+        let own = self.groups.get(group).map_or(0, |it| it.requests + it.members.get(member).unwrap_or(&0));
+        own < self.slots - self.requests
+    }
+
+    fn add(&mut self, Holder { group, member }: Holder) {
+        let group = self.groups.entry(group).or_default();
+        *group.members.entry(member).or_default() += 1;
+        group.requests += 1;
+        self.requests += 1;
+    }
+
+    fn remove(&mut self, holder: &Holder) {
+        let group = self.groups.get_mut(&holder.group).expect("a running request is counted");
+        let of_member = group.members.get_mut(&holder.member).expect("a running request is counted");
+        *of_member -= 1;
+        group.requests -= 1;
+        self.requests -= 1;
+
+        if group.requests == 0 {
+            self.groups.remove(&holder.group);
+        } else if *of_member == 0 {
+            group.members.remove(&holder.member);
+        }
+    }
+}
+
+impl Drop for Turn {
+    fn drop(&mut self) {
+        let State { running, waiting } = &mut *self.state.lock();
+        if let Some((ticket, started)) = &mut self.waiting {
+            waiting.remove(&self.holder, *ticket);
+            // The request may have been started just before its caller gave up.
+            if started.try_recv().is_err() {
+                return;
+            }
+        }
+
+        running.remove(&self.holder);
+        while let Some((holder, start)) = waiting.remove_next(|group, member| running.allows(group, member)) {
+            running.add(holder);
+            // The receiver exists: its `Turn` leaves `waiting` before it is gone.
+            _ = start.send(());
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::*;
+
+    /// `caller` is `TENANT/NAMESPACE`.
+    fn holder(caller: &str) -> Holder {
+        let (tenant, namespace) = caller.split_once('/').unwrap();
+        Holder::of_namespace(tenant.parse().unwrap(), namespace.parse().unwrap())
+    }
+
+    /// Sends requests until one is refused.
+    fn fill(queue: &Queue, caller: &str) -> Vec<Turn> {
+        std::iter::from_fn(|| queue.join(holder(caller)).ok()).collect()
+    }
+
+    fn runs(turn: &Turn) -> bool {
+        turn.waiting.as_ref().is_none_or(|(_, started)| !started.is_empty())
+    }
+
+    fn is_idle(queue: &Queue) -> bool {
+        let State { running, waiting } = &*queue.state.lock();
+        running.requests == 0 && running.groups.is_empty() && waiting.places() == 0
+    }
+
+    #[test]
+    fn a_caller_that_fills_the_queue_delays_no_other_tenant_or_namespace() {
+        let queue = Queue::new(90, 90);
+        let mut flood = fill(&queue, "acme/dev");
+        assert_eq!((flood.len(), flood.iter().filter(|it| runs(it)).count()), (90, 30));
+
+        let others = ["zeta/dev", "acme/prod"].map(|caller| queue.join(holder(caller)).unwrap());
+        assert!(others.iter().all(runs));
+        let mut displaced = flood.iter_mut().filter_map(|turn| turn.waiting.as_mut());
+        assert!(displaced.any(|(_, it)| it.try_recv() == Err(oneshot::error::TryRecvError::Closed)));
+        assert_eq!(queue.state.lock().waiting.places(), 58);
+
+        drop((flood, others));
+        assert!(is_idle(&queue));
+    }
+
+    #[test]
+    fn many_callers_give_a_tenant_at_most_half_of_the_slots() {
+        let queue = Queue::new(90, 90);
+        let flood: Vec<_> = (0..200).flat_map(|number| fill(&queue, &format!("acme/n{number}"))).collect();
+        assert_eq!(flood.iter().filter(|it| runs(it)).count(), 45);
+        assert!(runs(&queue.join(holder("zeta/dev")).unwrap()));
+    }
+
+    #[test]
+    fn waiting_tenants_take_turns() {
+        let queue = Queue::new(1, 100);
+        let callers = ["a/x", "a/x", "a/x", "a/x", "b/x", "b/x", "c/x"];
+        let mut open = Vec::from(callers.map(|caller| (caller, queue.join(holder(caller)).unwrap())));
+
+        let mut order = Vec::new();
+        while let Some(at) = open.iter().position(|(_, turn)| runs(turn)) {
+            order.push(open.remove(at).0);
+        }
+        assert_eq!(order, ["a/x", "a/x", "b/x", "c/x", "a/x", "b/x", "a/x"]);
+        assert!(is_idle(&queue));
+    }
+
+    #[tokio::test]
+    async fn a_waiting_request_starts_or_is_refused_and_frees_its_place() {
+        let queue = Queue::new(1, 3);
+        let enter =
+            |caller, seconds| queue.enter(holder(caller), Instant::now() + Duration::from_secs(seconds));
+        let first = enter("a/x", 0).await.unwrap();
+        assert_eq!(enter("a/x", 0).await.err(), Some(Busy::Late));
+
+        let displace = async {
+            let turn = queue.join(holder("b/x")).unwrap();
+            drop((turn, first));
+        };
+        let (older, newer, ()) = futures::join!(enter("a/x", 600), enter("a/x", 600), displace);
+        assert_eq!((older.err(), newer.err()), (Some(Busy::Full), None));
+        assert!(is_idle(&queue));
+    }
+}

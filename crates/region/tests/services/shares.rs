@@ -1,0 +1,177 @@
+//! One caller fills each shared table of a running node. Another tenant, and another namespace of
+//! the same tenant, must still be served.
+//!
+//! The tables that are too large to fill through the API are filled by the tests of
+//! `core/readers.rs` and of `pi-state`.
+
+use std::collections::BTreeMap;
+
+use futures::stream::{FuturesUnordered, StreamExt as _};
+use pi_proto::admin::v1::Role;
+use pi_proto::secrets::v1::{AccessRequest, Consistency, CreateRequest, ListRequest, WatchRequest};
+use pi_region::config::Limits;
+use serde_json::Value;
+use tonic::Code;
+
+use crate::audit::trail;
+use crate::group::take_leader;
+use crate::harness::*;
+use crate::restrictions::{limited, stored};
+
+const MEMBER: &[Role] = &[Role::Writer, Role::MetadataReader];
+
+/// Credentials of tenant acme for the namespaces dev and prod. They have the same name.
+async fn dev_and_prod(node: &Harness) -> (Holder, Holder) {
+    (stored(node, MEMBER, limited(&["dev"])).await, stored(node, MEMBER, limited(&["prod"])).await)
+}
+
+/// Stops the node, which writes all records and counts, and returns them.
+async fn final_records(node: Harness) -> Vec<Value> {
+    let node = node.restart().await;
+    let segments = pi_audit::files::segments(&trail(&node)).unwrap();
+    let text: String = segments.iter().map(|it| std::fs::read_to_string(&it.path).unwrap()).collect();
+    text.lines().map(|line| serde_json::from_str(line).unwrap()).collect()
+}
+
+/// How many of a principal's refusals with this outcome have a record, and how many are counted.
+fn recorded_and_counted(records: &[Value], principal: &str, outcome: &str) -> (u64, u64) {
+    let own = || records.iter().filter(|it| it["principal"] == principal);
+    let recorded = own().filter(|it| it["outcome"] == outcome).count() as u64;
+    (recorded, own().filter_map(|it| it["detail"]["outcomes"][outcome].as_u64()).sum())
+}
+
+#[tokio::test]
+async fn a_caller_with_all_watches_loses_one_to_each_newcomer() {
+    let node = Harness::start_with(Limits { watches_max: 64, ..Limits::default() }).await;
+    let (dev, prod) = dev_and_prod(&node).await;
+    let watch = || WatchRequest { region: REGION.into(), ..Default::default() };
+
+    let mut flood = Vec::new();
+    for _ in 0..64 {
+        flood.push(node.secrets().watch(dev.sign(watch())).await.unwrap().into_inner());
+    }
+    assert_eq!(refusal(node.secrets().watch(dev.sign(watch())).await).code, Code::ResourceExhausted);
+
+    let _of_prod = node.secrets().watch(prod.sign(watch())).await.unwrap();
+    assert_eq!(final_status(&mut flood[0]).await.code(), Code::ResourceExhausted);
+    let _of_zeta = node.secrets().watch(tenant("zeta", watch())).await.unwrap();
+    assert_eq!(final_status(&mut flood[1]).await.code(), Code::Unavailable);
+    assert_eq!(refusal(node.secrets().watch(dev.sign(watch())).await).code, Code::Unavailable);
+}
+
+#[tokio::test]
+async fn a_caller_whose_requests_fill_the_node_does_not_block_other_callers() {
+    const REQUESTS_MAX: usize = 30;
+    let mut nodes = Vec::new();
+    for id in 1..=3 {
+        let limit = |config: &mut pi_region::config::Config, _: &_| {
+            config.limits.requests_max = REQUESTS_MAX;
+            config.limits.deadline_default_ms = 60_000;
+        };
+        nodes.push(Harness::pristine_steady(id).await.restart_after(limit).await);
+    }
+    let mut nodes = formed(nodes).await;
+    let leader = take_leader(&mut nodes).await;
+    leader.create("first").await.unwrap();
+    let (dev, prod) = dev_and_prod(&leader).await;
+
+    // Without a majority, dev's creates stay open. It sends them until one is refused.
+    for node in nodes {
+        node.stop().await.unwrap();
+    }
+    let create = |number: usize| {
+        let request = CreateRequest { namespace: "dev".into(), ..create_request(&format!("s{number}")) };
+        let (mut secrets, request) = (leader.secrets(), dev.sign(request));
+        async move { secrets.create(request).await }
+    };
+    let mut flood: FuturesUnordered<_> = (0..=REQUESTS_MAX).map(create).collect();
+    let refused = refusal(flood.next().await.unwrap());
+    assert_eq!((refused.reason.as_deref(), refused.not_proposed), (Some("OVERLOADED"), true));
+
+    let stale = || ListRequest { consistency: Consistency::Stale.into(), ..list_request() };
+    leader.secrets().list(prod.sign(stale())).await.unwrap();
+    leader.secrets().list(tenant("zeta", stale())).await.unwrap();
+}
+
+#[tokio::test]
+async fn a_flood_of_denials_is_counted_under_its_name_and_hides_no_other_denial() {
+    let node =
+        Harness::start().await.restart_after(|config, _| config.audit.denials_per_second_max = 8).await;
+    let (dev, prod) = dev_and_prod(&node).await;
+    let access =
+        |name: &str| AccessRequest { region: REGION.into(), name: name.into(), ..Default::default() };
+
+    for _ in 0..200 {
+        node.secrets().access(dev.sign(access("flood"))).await.unwrap_err();
+    }
+    let (id_of_prod, id_of_zeta) = (new_id(), new_id());
+    node.secrets().access(with_id(&id_of_prod, prod.sign(access("db")))).await.unwrap_err();
+    node.secrets().access(with_id(&id_of_zeta, tenant("zeta", access("Not a name")))).await.unwrap_err();
+
+    let records = final_records(node).await;
+    for id in [id_of_prod, id_of_zeta] {
+        assert!(records.iter().any(|it| it["request_id"] == id), "{records:?}");
+    }
+    let (recorded, counted) = recorded_and_counted(&records, "tenant:acme/ci", "PERMISSION_DENIED");
+    assert_eq!(recorded + counted, 201);
+}
+
+#[tokio::test]
+async fn invalid_and_rate_limited_requests_are_audited_under_their_callers_name() {
+    let limits =
+        Limits { requests_per_credential_per_s: 1, requests_per_credential_burst: 3, ..Limits::default() };
+    let node = Harness::start_with(limits).await;
+    let user = stored(&node, &[Role::Admin], None).await;
+
+    let too_large = CreateRequest { payload: payload_of(5_000), ..create_request("db") };
+    let of_zeta = AccessRequest {
+        region: REGION.into(),
+        name: "db".into(),
+        tenant: "zeta".into(),
+        ..Default::default()
+    };
+    node.secrets().create(user.sign(too_large)).await.unwrap_err();
+    node.secrets().access(user.sign(of_zeta)).await.unwrap_err();
+    node.secrets().list(with_id("not an id", user.sign(list_request()))).await.unwrap_err();
+    while node.secrets().list(user.sign(list_request())).await.is_ok() {}
+
+    let records = final_records(node).await;
+    let outcomes = ["PAYLOAD_TOO_LARGE", "INVALID_ARGUMENT", "RATE_LIMITED"];
+    let found = outcomes.map(|outcome| recorded_and_counted(&records, "tenant:acme/ci", outcome));
+    assert_eq!(found, [(1, 0), (2, 0), (0, 1)]);
+    let too_large = records.iter().find(|it| it["outcome"] == "PAYLOAD_TOO_LARGE").unwrap();
+    assert!(too_large["resource"]["secret"].is_string(), "{too_large}");
+}
+
+#[tokio::test]
+async fn only_a_caller_that_may_list_secrets_is_warned_of_other_secrets() {
+    let node = Harness::start().await;
+    node.create("partner").await.unwrap();
+
+    for (roles, warnings) in [(MEMBER, 1), (&[Role::Writer, Role::Accessor], 0)] {
+        let caller = stored(&node, roles, None).await;
+        let probe = CreateRequest { validate_only: true, ..create_request("probe") };
+        let answer = node.secrets().create(caller.sign(probe)).await.unwrap().into_inner();
+        assert_eq!(answer.warnings.len(), warnings, "{answer:?}");
+        assert!(answer.warnings.iter().all(|it| it.contains("partner")));
+    }
+}
+
+#[tokio::test]
+async fn concurrent_searches_of_annotations_all_get_their_turn() {
+    let node = Harness::start().await;
+    let (dev, prod) = dev_and_prod(&node).await;
+    let annotated = |namespace: &str| CreateRequest {
+        namespace: namespace.into(),
+        annotations: BTreeMap::from([("note".into(), "bob:pw".into()), ("team".into(), "web".into())]),
+        validate_only: true,
+        ..create_request("db")
+    };
+
+    let flood = (0..32).map(|_| dev.sign(annotated("dev")));
+    let requests = flood.chain([prod.sign(annotated("prod")), tenant("zeta", annotated("dev"))]);
+    let creates = requests.map(async |request| node.secrets().create(request).await);
+    for answer in futures::future::join_all(creates).await {
+        assert_eq!(answer.unwrap().into_inner().secret.unwrap().annotations, map(&[("team", "web")]));
+    }
+}

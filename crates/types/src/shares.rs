@@ -1,0 +1,300 @@
+//! Divides the places of a bounded table between tenants, and between the callers of each tenant.
+//!
+//! A caller that is alone may fill the table. When it is full, a newcomer gets a place of the
+//! largest holder: first the largest tenant is chosen, then its largest caller. Holders that all
+//! want more therefore end with equal parts. `docs/reference/shares.md` lists the tables.
+//!
+//! [`Shares`] only keeps and compares the places. Its user decides what losing one means.
+
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+use std::ops::Bound::{Excluded, Unbounded};
+
+use crate::authorize::Caller;
+use crate::credential::{Namespaces, NodeName};
+use crate::{Namespace, PrincipalName, TenantId};
+
+/// The first level of a division. A group gets no larger share by having more members.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub enum Group {
+    /// The users of one tenant.
+    Tenant(TenantId),
+    /// The kubelets of one machine.
+    Machine(NodeName),
+    /// Operators, and all other callers.
+    Region,
+}
+
+/// The second level of a division: a caller or a namespace within its group.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct Member {
+    name: Option<PrincipalName>,
+    namespaces: Option<Namespaces>,
+}
+
+/// The owner of a share.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct Holder {
+    /// The holder's tenant or machine.
+    pub group: Group,
+    /// The holder within that group.
+    pub member: Member,
+}
+
+impl Holder {
+    /// Callers with the same name and namespaces are one holder, whatever their tokens are. A
+    /// credential that takes its namespace from the token is one holder for each namespace.
+    pub fn of(caller: &Caller) -> Self {
+        let (group, name) = match caller {
+            Caller::Tenant { tenant, name, .. } => (Group::Tenant(tenant.clone()), Some(name)),
+            Caller::Kubelet { node_name, name, .. } => (Group::Machine(node_name.clone()), Some(name)),
+            Caller::Operator { name } | Caller::Gateway { name } => (Group::Region, Some(name)),
+            Caller::Anonymous | Caller::Node { .. } => (Group::Region, None),
+        };
+        Self { group, member: Member { name: name.cloned(), namespaces: caller.namespaces().cloned() } }
+    }
+
+    /// The holder of data that belongs to a namespace, and not to a caller.
+    pub fn of_namespace(tenant: TenantId, namespace: Namespace) -> Self {
+        let namespaces = Some([namespace].into_iter().collect());
+        Self { group: Group::Tenant(tenant), member: Member { name: None, namespaces } }
+    }
+}
+
+/// Identifies one place. A later place has a greater ticket.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Ticket(u64);
+
+/// The limits of a table.
+#[derive(Clone, Copy, Debug)]
+pub struct Bounds {
+    /// The most places in all.
+    pub table: usize,
+    /// The most places of one group.
+    pub group: usize,
+}
+
+impl Bounds {
+    /// The bounds of a table that one group may fill.
+    pub const fn of_table(places: usize) -> Self {
+        Self { table: places, group: usize::MAX }
+    }
+}
+
+/// The one of the [`Bounds`] that is reached.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Reached {
+    /// [`Bounds::table`].
+    Table,
+    /// [`Bounds::group`].
+    Group,
+}
+
+/// The result of [`Shares::make_room`].
+#[derive(Debug, PartialEq, Eq)]
+pub enum Room<T> {
+    /// A place was free.
+    Free,
+    /// A larger holder lost its oldest place, which had this item.
+    Taken(T, Reached),
+    /// No place is free, and the holder already has its share.
+    Full(Reached),
+}
+
+/// The places of a table by their holders, each with an item. A holder without a place uses no
+/// memory.
+#[derive(Debug)]
+pub struct Shares<T> {
+    groups: Parts<Group, Parts<Member, BTreeMap<Ticket, T>>>,
+    last: Ticket,
+}
+
+impl<T> Default for Shares<T> {
+    fn default() -> Self {
+        Self { groups: Parts::default(), last: Ticket::default() }
+    }
+}
+
+impl<T> Shares<T> {
+    /// The number of places in use.
+    pub const fn places(&self) -> usize {
+        self.groups.places
+    }
+
+    /// The number of places of one group.
+    pub fn places_of_group(&self, group: &Group) -> usize {
+        self.groups.get(group).map_or(0, |members| members.places)
+    }
+
+    /// The number of places of one holder.
+    pub fn places_of(&self, holder: &Holder) -> usize {
+        self.items_by_ticket(holder).map_or(0, BTreeMap::len)
+    }
+
+    /// A holder's items, oldest first.
+    pub fn items(&self, holder: &Holder) -> impl Iterator<Item = &T> {
+        self.items_by_ticket(holder).into_iter().flat_map(BTreeMap::values)
+    }
+
+    /// All items, oldest first.
+    pub fn into_items(self) -> impl Iterator<Item = T> {
+        let members = self.groups.parts.into_values().flat_map(|(_, members)| members.parts.into_values());
+        members.flat_map(|(_, items)| items).collect::<BTreeMap<_, _>>().into_values()
+    }
+
+    /// Makes room for one more place of `holder`, unless it already has its share.
+    ///
+    /// The loser keeps at least as many places as the winner then has, so two holders never take
+    /// a place back and forth.
+    pub fn make_room(&mut self, holder: &Holder, bounds: Bounds) -> Room<T> {
+        let Some(reached) = self.reached(&holder.group, bounds) else { return Room::Free };
+
+        let in_larger_group = match reached {
+            Reached::Group => None,
+            Reached::Table => self
+                .largest()
+                .filter(|other| self.places_of_group(&other.group) > self.places_of_group(&holder.group) + 1),
+        };
+        let in_own_group = || {
+            self.largest_in(&holder.group).filter(|other| self.places_of(other) > self.places_of(holder) + 1)
+        };
+
+        match in_larger_group.or_else(in_own_group).and_then(|loser| self.remove_oldest(&loser)) {
+            Some(item) => Room::Taken(item, reached),
+            None => Room::Full(reached),
+        }
+    }
+
+    /// The bound that one more place of `group` would exceed.
+    pub fn reached(&self, group: &Group, bounds: Bounds) -> Option<Reached> {
+        if self.places_of_group(group) >= bounds.group {
+            return Some(Reached::Group);
+        }
+        (self.places() >= bounds.table).then_some(Reached::Table)
+    }
+
+    /// The largest holder of the largest group. Among equals, the one that grew longest ago.
+    pub fn largest(&self) -> Option<Holder> {
+        self.largest_in(self.groups.largest()?)
+    }
+
+    /// The largest holder of one group.
+    pub fn largest_in(&self, group: &Group) -> Option<Holder> {
+        Some(Holder { group: group.clone(), member: self.groups.get(group)?.largest()?.clone() })
+    }
+
+    /// Adds a place. It checks no bound, so make room first.
+    pub fn insert(&mut self, holder: &Holder, item: T) -> Ticket {
+        let ticket = self.next_ticket();
+        self.groups.grow(&holder.group, ticket).grow(&holder.member, ticket).insert(ticket, item);
+        ticket
+    }
+
+    /// Replaces the item of a place, and makes the place its holder's newest.
+    pub fn renew(&mut self, holder: &Holder, old: Ticket, item: T) -> Option<Ticket> {
+        let ticket = self.next_ticket();
+        let items = self.groups.get_mut(&holder.group)?.get_mut(&holder.member)?;
+        items.remove(&old)?;
+        items.insert(ticket, item);
+        Some(ticket)
+    }
+
+    /// Frees a place. Returns `None` if the holder has already lost it.
+    pub fn remove(&mut self, holder: &Holder, ticket: Ticket) -> Option<T> {
+        let members = self.groups.get_mut(&holder.group)?;
+        let item = members.get_mut(&holder.member)?.remove(&ticket)?;
+        members.shrink(&holder.member);
+        self.groups.shrink(&holder.group);
+        Some(item)
+    }
+
+    /// Frees a holder's oldest place.
+    pub fn remove_oldest(&mut self, holder: &Holder) -> Option<T> {
+        let ticket = *self.items_by_ticket(holder)?.keys().next()?;
+        self.remove(holder, ticket)
+    }
+
+    /// Frees the oldest place of the next holder that `is_ready`. Groups take turns, and so do the
+    /// members of each group.
+    pub fn remove_next(&mut self, is_ready: impl Fn(&Group, &Member) -> bool) -> Option<(Holder, T)> {
+        let holder = self.groups.in_turn().find_map(|(group, members)| {
+            let (member, _) = members.in_turn().find(|(member, _)| is_ready(group, member))?;
+            Some(Holder { group: group.clone(), member: member.clone() })
+        })?;
+
+        self.groups.get_mut(&holder.group)?.served = Some(holder.member.clone());
+        self.groups.served = Some(holder.group.clone());
+        let item = self.remove_oldest(&holder)?;
+        Some((holder, item))
+    }
+
+    fn items_by_ticket(&self, holder: &Holder) -> Option<&BTreeMap<Ticket, T>> {
+        self.groups.get(&holder.group)?.get(&holder.member)
+    }
+
+    fn next_ticket(&mut self) -> Ticket {
+        self.last.0 += 1;
+        self.last
+    }
+}
+
+/// A part's number of places, and the ticket with which it last grew. No two parts have the same.
+type Size = (usize, Reverse<Ticket>);
+
+/// One level of a division: the groups of a table, or the members of a group.
+#[derive(Debug)]
+struct Parts<K, V> {
+    parts: BTreeMap<K, (Size, V)>,
+    by_size: BTreeMap<Size, K>,
+    places: usize,
+    /// The part whose turn was last.
+    served: Option<K>,
+}
+
+impl<K, V> Default for Parts<K, V> {
+    fn default() -> Self {
+        Self { parts: BTreeMap::new(), by_size: BTreeMap::new(), places: 0, served: None }
+    }
+}
+
+impl<K: Clone + Ord, V: Default> Parts<K, V> {
+    fn get(&self, key: &K) -> Option<&V> {
+        self.parts.get(key).map(|(_, value)| value)
+    }
+
+    fn get_mut(&mut self, key: &K) -> Option<&mut V> {
+        self.parts.get_mut(key).map(|(_, value)| value)
+    }
+
+    fn largest(&self) -> Option<&K> {
+        self.by_size.values().next_back()
+    }
+
+    /// All parts, beginning after the one that was served last.
+    fn in_turn(&self) -> impl Iterator<Item = (&K, &V)> {
+        let later = self.parts.range((self.served.as_ref().map_or(Unbounded, Excluded), Unbounded));
+        let earlier = self.served.iter().flat_map(|served| self.parts.range(..=served));
+        later.chain(earlier).map(|(key, (_, value))| (key, value))
+    }
+
+    fn grow(&mut self, key: &K, ticket: Ticket) -> &mut V {
+        let (size, value) = self.parts.entry(key.clone()).or_default();
+        let key = self.by_size.remove(size).unwrap_or_else(|| key.clone());
+        *size = (size.0 + 1, Reverse(ticket));
+        self.by_size.insert(*size, key);
+        self.places += 1;
+        value
+    }
+
+    fn shrink(&mut self, key: &K) {
+        let (size, _) = self.parts.get_mut(key).expect("a part exists while it has a place");
+        let key = self.by_size.remove(size).expect("every part is listed by its size");
+        size.0 -= 1;
+        self.places -= 1;
+        if size.0 == 0 {
+            self.parts.remove(&key);
+        } else {
+            self.by_size.insert(*size, key);
+        }
+    }
+}

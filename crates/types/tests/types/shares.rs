@@ -1,0 +1,85 @@
+//! Tests how the places of a table are divided.
+
+use pi_types::shares::{Bounds, Holder, Reached, Room, Shares};
+use proptest::prelude::*;
+
+fn holder(tenant: &str, namespace: &str) -> Holder {
+    Holder::of_namespace(tenant.parse().unwrap(), namespace.parse().unwrap())
+}
+
+/// Takes places until one is refused, and returns their number.
+fn fill(shares: &mut Shares<()>, holder: &Holder, bounds: Bounds) -> usize {
+    while !matches!(shares.make_room(holder, bounds), Room::Full(_)) {
+        shares.insert(holder, ());
+    }
+    shares.places_of(holder)
+}
+
+#[test]
+fn a_caller_that_is_alone_fills_the_table_and_others_get_equal_parts() {
+    let (dev, prod, zeta) = (holder("acme", "dev"), holder("acme", "prod"), holder("zeta", "dev"));
+    let (mut shares, bounds) = (Shares::default(), Bounds::of_table(64));
+    assert_eq!(fill(&mut shares, &dev, bounds), 64);
+    assert_eq!(fill(&mut shares, &prod, bounds), 32);
+    assert_eq!(fill(&mut shares, &zeta, bounds), 32, "two members give a tenant no larger share");
+    assert_eq!([&dev, &prod, &zeta].map(|it| fill(&mut shares, it, bounds)), [16, 16, 32]);
+}
+
+#[test]
+fn a_tenant_at_its_own_bound_takes_nothing_from_another() {
+    let (dev, prod, zeta) = (holder("acme", "dev"), holder("acme", "prod"), holder("zeta", "dev"));
+    let (mut shares, bounds) = (Shares::default(), Bounds { table: 8, group: 4 });
+    assert_eq!([&zeta, &dev].map(|it| fill(&mut shares, it, bounds)), [4, 4]);
+    assert_eq!(shares.make_room(&dev, bounds), Room::Full(Reached::Group));
+    assert_eq!(shares.make_room(&prod, bounds), Room::Taken((), Reached::Group));
+    assert_eq!([&dev, &zeta].map(|it| shares.places_of(it)), [3, 4]);
+}
+
+#[test]
+fn the_place_that_was_renewed_longest_ago_is_taken_first() {
+    let (dev, bounds) = (holder("acme", "dev"), Bounds::of_table(3));
+    let mut shares = Shares::default();
+    let [first, second, _] = ["a", "b", "c"].map(|item| shares.insert(&dev, item));
+    shares.renew(&dev, first, "d").unwrap();
+
+    assert_eq!(shares.make_room(&holder("zeta", "dev"), bounds), Room::Taken("b", Reached::Table));
+    assert_eq!(shares.remove(&dev, second), None);
+    assert_eq!(shares.into_items().collect::<Vec<_>>(), ["c", "d"]);
+}
+
+#[test]
+fn tenants_take_turns_and_so_do_their_members() {
+    let mut shares = Shares::default();
+    for (tenant, namespace) in [("a", "x"), ("a", "y"), ("b", "z"), ("c", "blocked")] {
+        (0..3).for_each(|_| _ = shares.insert(&holder(tenant, namespace), namespace));
+    }
+    let blocked = holder("c", "blocked");
+    let order = std::iter::from_fn(|| shares.remove_next(|group, _| *group != blocked.group));
+    assert_eq!(order.map(|(_, item)| item).collect::<String>(), "xzyzxzyxy");
+}
+
+proptest! {
+    #[test]
+    fn no_bound_is_exceeded_and_a_tenant_without_a_place_gets_one(
+        steps in prop::collection::vec((0..5, 0..3, prop::bool::weighted(0.8)), 0..200),
+    ) {
+        let (mut shares, bounds) = (Shares::default(), Bounds { table: 12, group: 6 });
+        let mut places = 0;
+        for (tenant, namespace, enters) in steps {
+            let holder = holder(&format!("t{tenant}"), &format!("n{namespace}"));
+            if !enters {
+                places -= usize::from(shares.remove_oldest(&holder).is_some());
+                continue;
+            }
+            match shares.make_room(&holder, bounds) {
+                Room::Full(_) => prop_assert!(shares.places_of_group(&holder.group) > 0),
+                room => {
+                    places += usize::from(room == Room::Free);
+                    shares.insert(&holder, ());
+                }
+            }
+            prop_assert_eq!(shares.places(), places);
+            prop_assert!(places <= bounds.table && shares.places_of_group(&holder.group) <= bounds.group);
+        }
+    }
+}
