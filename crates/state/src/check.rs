@@ -51,6 +51,7 @@ pub struct Census {
 /// - Each tenant's counts and feed bounds match its keys.
 /// - No remembered request is below the start of eviction.
 /// - Credentials match their index by tenant and the region's count. None is marked as deleted.
+/// - Every count of reserved requests belongs to a credential.
 /// - Each seed's count equals the number of its payloads. The active seed and every payload's seed
 ///   exist.
 /// - Each pod has a manifest with its uid, and is in either the bound or the unbound index.

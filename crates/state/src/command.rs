@@ -36,6 +36,10 @@ pub const PAYLOAD_HISTORY: u32 = 8;
 /// marked. An older node would evict, and would leave the annotations unchanged.
 pub const LOSSLESS_ROLLBACKS: u32 = 9;
 
+/// The first log format in which a full table of requests still takes some. An older node would
+/// refuse them.
+pub const REQUEST_RESERVES: u32 = 9;
+
 /// One proposal. The proposer supplies every nondeterministic input, such as time and uids.
 #[derive(Clone, Debug)]
 pub struct Command {

@@ -78,6 +78,10 @@ pub const REQUEST_AHEAD_MS_MAX: i64 = 60_000;
 /// that exceeds it is refused, and other tenants are unaffected.
 pub const REQUESTS_PER_TENANT_MAX: u32 = 65_536;
 
+/// The changes that each credential can still make in [`REQUEST_AGE_MS_MAX`] while its tenant's
+/// table is full. So one credential cannot block the others.
+pub const REQUESTS_RESERVED_PER_CREDENTIAL: u32 = 256;
+
 /// Changes kept in a tenant's feed. A watch that falls further behind must relist.
 pub const FEED_EVENTS_PER_TENANT_MAX: u64 = 128;
 

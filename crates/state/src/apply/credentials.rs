@@ -12,7 +12,7 @@ use pi_types::limits::{CREDENTIALS_MAX, CREDENTIALS_PER_TENANT_MAX};
 use super::{Handled, Stop, Txn, require};
 use crate::keys::credential::StoredCredential;
 use crate::keys::records::{Empty, Security};
-use crate::keys::{CREDENTIALS, DELETED_OPERATORS, SECURITY, TENANT_CREDENTIALS};
+use crate::keys::{CREDENTIALS, DELETED_OPERATORS, RESERVES, SECURITY, TENANT_CREDENTIALS};
 use crate::{Fatal, NewCredential, Outcome, Reject};
 
 impl Txn<'_> {
@@ -86,6 +86,7 @@ impl Txn<'_> {
     pub(super) fn delete_credential(&mut self, id: AccessKeyId) -> Handled {
         let credential = self.credential(id)?.ok_or(Reject::CredentialNotFound)?;
         self.overlay.delete(CREDENTIALS, id)?;
+        self.overlay.delete(RESERVES, id)?;
         if let Some(tenant) = credential.grant.tenant() {
             self.overlay.unindex(TENANT_CREDENTIALS, (tenant, id))?;
         }

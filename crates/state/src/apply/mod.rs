@@ -14,6 +14,7 @@ mod audit;
 mod authorize;
 mod credentials;
 mod feed;
+mod full_table;
 mod history;
 mod machines;
 mod nodes;
@@ -40,6 +41,7 @@ use crate::{Command, Fatal, Header, Ops, Outcome, Read, Response, codec};
 use authorize::CachedCaller;
 use history::Earlier;
 use refusal::{Handled, Stop, invalid, require};
+use requests::Admitted;
 use tenants::Tenants;
 
 /// Decoded records that one transaction passes to the next, to save reads. The cache never affects
@@ -130,15 +132,17 @@ impl<'a> Txn<'a> {
                 why: "attempted to apply the same Raft log entry twice".to_owned(),
             });
         }
-        let outcome = match self.authorize(command).and_then(|()| self.admit(command)) {
-            Ok(Some(first_answer)) => return Ok(first_answer),
+        let place = match self.authorize(command).and_then(|()| self.admit(command)) {
+            Ok(Admitted::New(place)) => place,
+            Ok(Admitted::Retry(first_answer)) => return Ok(*first_answer),
             // These refusals are not remembered.
             Err(stop) => return Ok(self.respond(stop.into_outcome()?)),
-            Ok(None) => self.execute(index, command).or_else(Stop::into_outcome)?,
         };
+
+        let outcome = self.execute(index, command).or_else(Stop::into_outcome)?;
         let response = self.respond(outcome);
         if response.outcome.is_final() {
-            self.remember(command, &response)?;
+            self.remember(command, &response, place)?;
         }
         Ok(response)
     }

@@ -22,8 +22,9 @@
 //! An entry adds at most one request and evicts up to [`EVICTED_PER_ENTRY`], oldest first across
 //! all tenants, so idle tenants are cleaned up too. A full table refuses nothing while expired
 //! requests, or those left by fast clocks, await eviction: they may be what fills it, and the total
-//! shrinks with each entry.
+//! shrinks with each entry. `full_table.rs` has the other requests that a full table takes.
 
+use pi_types::credential::AccessKeyId;
 use pi_types::limits::{REQUEST_AGE_MS_MAX, REQUEST_AHEAD_MS_MAX, REQUESTS_PER_TENANT_MAX};
 use pi_types::{RequestId, TenantId};
 
@@ -46,29 +47,48 @@ const NOTHING_REMEMBERED: [u8; 16] = [u8::MAX; 16];
 
 const _: () = assert!(EVICTED_PER_ENTRY > 1, "eviction must remove requests faster than they are added");
 
+/// A request that was not refused.
+pub(super) enum Admitted {
+    New(Place),
+    /// It ran before, with this answer.
+    Retry(Box<Response>),
+}
+
+/// Where the answer to a new request is remembered.
+#[derive(Clone, Copy)]
+pub(super) enum Place {
+    /// Within the table's limit.
+    Table,
+    /// In the reserve of this credential.
+    Reserve(AccessKeyId),
+    /// Beyond all limits, and only if the request changes something.
+    IfChanged,
+}
+
 impl Txn<'_> {
-    /// Decides whether a request may run, and sets the entry's time. Returns the first answer if
-    /// the request ran before, and `None` if it is new.
-    pub(super) fn admit(&mut self, command: &Command) -> Result<Option<Response>, Stop> {
+    /// Decides whether a request may run, and sets the entry's time.
+    pub(super) fn admit(&mut self, command: &Command) -> Result<Admitted, Stop> {
         let target = request::target(command);
         // The command that raises the format already follows the new rules. It is the way out if
         // wrong clocks moved the log's time under the old ones.
         if target.is_none() && (self.clocks_may_go_back() || command.kind.lets_clocks_go_back()) {
             self.now_ms = command.time_ms;
-            return Ok(None);
+            return Ok(Admitted::New(Place::Table));
         }
 
         self.now_ms = match self.next_log_time(command) {
             Ok(time_ms) => time_ms,
-            Err(reject) => return self.answer_outside_window(command, reject).map(Some),
+            Err(reject) => {
+                return self.answer_outside_window(command, reject).map(Box::new).map(Admitted::Retry);
+            }
         };
         self.header.log_time_ms = self.now_ms;
         self.evict_old(EVICTION_SLACK_MS)?;
 
         // A retry gets its first answer. If that may be evicted, the request must not run again.
-        let Some(target) = target else { return Ok(None) };
+        let Some(target) = target else { return Ok(Admitted::New(Place::Table)) };
         if let Some(first) = self.overlay.get(REQUESTS, command.request_key())? {
-            return Ok(Some(replay(first, target).ok_or(Reject::RequestReused)?));
+            return Ok(Admitted::Retry(Box::new(replay(first, target).ok_or(Reject::RequestReused)?)));
         }
         let age_ms = age_ms(self.now_ms, command.request_id.as_bytes());
         require(!self.may_be_forgotten(command), Reject::RequestTooOld { age_ms })?;
@@ -80,14 +100,27 @@ impl Txn<'_> {
             let more_in_future = self.clocks_may_go_back() && self.evict_future()?;
             let is_shrinking = more_in_future || self.is_too_old(&self.header.requests_from);
             let has_room = self.tenant(tenant)?.requests < REQUESTS_PER_TENANT_MAX;
-            require(has_room || is_shrinking, Reject::RequestTableFull)?;
+            if !has_room && !is_shrinking {
+                return self.place_beyond_limit(command).map(Admitted::New);
+            }
         }
-        Ok(None)
+        Ok(Admitted::New(Place::Table))
     }
 
     /// Stores the answer to a new request, if its kind is remembered.
-    pub(super) fn remember(&mut self, command: &Command, response: &Response) -> Result<(), Fatal> {
+    pub(super) fn remember(
+        &mut self,
+        command: &Command,
+        response: &Response,
+        place: Place,
+    ) -> Result<(), Fatal> {
         let Some(target) = request::target(command) else { return Ok(()) };
+        match place {
+            Place::Reserve(id) => self.use_reserve(id)?,
+            Place::IfChanged if self.header.revision != self.entry_revision => return Ok(()),
+            Place::Table | Place::IfChanged => {}
+        }
+
         self.overlay.insert(REQUESTS, command.request_key(), &Request::new(target, response))?;
         self.tenant(command.tenant.as_ref())?.requests += 1;
         self.header.requests_from = self.header.requests_from.min(*command.request_id.as_bytes());

@@ -11,7 +11,8 @@ use pi_types::limits::{
 use super::{Census, ensure};
 use crate::keys::records::{NodeIds, Security, SeedUses};
 use crate::keys::{
-    AUDIT_HEADS, CREDENTIALS, DELETED_OPERATORS, NODE_IDS, SECURITY, SEED_USES, SEEDS, TENANT_CREDENTIALS,
+    AUDIT_HEADS, CREDENTIALS, DELETED_OPERATORS, NODE_IDS, RESERVES, SECURITY, SEED_USES, SEEDS,
+    TENANT_CREDENTIALS,
 };
 use crate::{Fatal, Read};
 
@@ -77,7 +78,11 @@ fn check_credentials(state: &dyn Read, counted: u32, census: &mut Census) -> Res
         "the region's credential count does not match the number of stored credentials",
     )?;
     ensure(counted <= CREDENTIALS_MAX, security, "the number of credentials exceeds the limit")?;
-    Ok(found + indexed)
+
+    let reserves = RESERVES.each(state, |key, id, _| {
+        ensure(CREDENTIALS.contains(state, id)?, key, "a deleted credential still has reserved requests")
+    })?;
+    Ok(found + indexed + reserves)
 }
 
 fn check_seeds(

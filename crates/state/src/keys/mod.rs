@@ -24,8 +24,8 @@ use crate::{MachineMeta, PodMeta, SecretMeta, Version};
 use credential::StoredCredential;
 use header::Header;
 use records::{
-    AuditHead, Binding, Empty, Events, FeedEntry, IndexedVersion, Manifest, NodeIds, Security, SeedUses,
-    Share, StoredSeed,
+    AuditHead, Binding, Empty, Events, FeedEntry, IndexedVersion, Manifest, NodeIds, Reserve, Security,
+    SeedUses, Share, StoredSeed,
 };
 use request::Request;
 use tenant::Tenant;
@@ -125,3 +125,7 @@ pub const VERSIONS_BY_AGE: Table<(TenantId, Namespace, u64), IndexedVersion> =
 /// Counts [`VERSIONS`] by namespace. A namespace without any has no record.
 pub const VERSION_SHARES: Table<(TenantId, Namespace), Share> =
     Table::new(0x25, "cannot decode a namespace's count of old secret versions");
+
+/// A credential has a record from the first use of its reserve until it is deleted.
+pub const RESERVES: Table<AccessKeyId, Reserve> =
+    Table::new(0x26, "cannot decode a credential's count of reserved requests");

@@ -89,6 +89,16 @@ pub struct Share {
     pub last: u64,
 }
 
+/// The requests that a credential made while their table was full.
+#[derive(Clone, Copy, Debug, PartialEq, Encode, Decode)]
+pub struct Reserve {
+    /// The log's time at the first of them.
+    #[n(0)]
+    pub since_ms: i64,
+    #[n(1)]
+    pub used: u32,
+}
+
 /// The number of payloads that are sealed with a seed.
 #[derive(Debug, PartialEq, Encode, Decode)]
 pub struct SeedUses(#[n(0)] pub u64);

@@ -164,6 +164,7 @@ proptest! {
         assert_round_trip(Security { credentials, active_seed });
         assert_round_trip(StoredSeed { wrapped: WrappedSeed(wrapped), created_ms: time_ms });
         assert_round_trip(SeedUses(number));
+        assert_round_trip(Reserve { since_ms: time_ms, used: credentials });
         assert_round_trip(AuditHead { node_id: 0, sequence: number, hash, time_ms });
         assert_round_trip(NodeIds { highest: number, reserved });
     }
@@ -190,6 +191,13 @@ fn a_tenant_without_pods_has_the_bytes_from_before_pods_existed() {
     record.set_bounds(Feed::Secrets, Bounds { events: 3, first: 4, last: 5, compacted: 6 });
     assert_eq!(TENANTS.decode(b"k", &old).unwrap(), record);
     assert_eq!(codec::encode(&record), old);
+}
+
+#[test]
+fn a_reserve_keeps_its_bytes() {
+    let id = AccessKeyId::from_random([1; 20]);
+    assert_eq!(RESERVES.key(id), [&[0x26], &CREDENTIALS.key(id)[1..]].concat());
+    assert_eq!(codec::encode(&Reserve { since_ms: 1, used: 2 }), [0x82, 0x01, 0x02]);
 }
 
 #[test]

@@ -37,6 +37,7 @@ fn values() -> BTreeMap<&'static str, i128> {
         REQUEST_AGE_MS_MAX,
         REQUEST_AHEAD_MS_MAX,
         REQUESTS_PER_TENANT_MAX,
+        REQUESTS_RESERVED_PER_CREDENTIAL,
         FEED_EVENTS_PER_TENANT_MAX,
         LIST_PAGE_DEFAULT,
         LIST_PAGE_MAX,

@@ -6,7 +6,7 @@
 //! - Credentials: `credential KEY` with `tenant=acme roles=admin`, `kubelet=NODE` or
 //!   `operator=true`, and optionally `name=` and `public=N`. Also `disable KEY`, `enable KEY`,
 //!   `roles KEY ROLES` and `forget KEY`. With `keep=true`, `disable` and `forget` keep the last
-//!   operator.
+//!   operator. `for=TENANT` makes the change a tenant's own.
 //! - Seeds: `seed N expect=M bytes=N`, `retire N`, `reseal NAME from=N to=M`.
 //! - Others: `blank`, `head NODE sequence=N hash=N`, and those in `pods.rs` and `nodes.rs`.
 //! - Bulk: `fill N` sends N deletes of a missing secret, and `fill_credentials N` adds N
@@ -21,7 +21,7 @@
 //!   bytes and an update has no payload.
 //! - `registries=a,b [ends=MS]` add a payload summary.
 //! - `labels=a:b,c:d annotations=…` set metadata; `labels=` clears it.
-//! - `expect_uid=N expect_revision=N` are preconditions.
+//! - `expect_uid=N expect_revision=N` are preconditions, and `purge=true` erases earlier payloads.
 //!
 //! `at MS` sets the proposer's clock.
 //!
@@ -175,7 +175,7 @@ impl Script {
                 let place = place(args)?;
                 (Some(place.tenant.clone()), self.rollback(place)?)
             }
-            _ => (None, region_wide_kind(method, args)?),
+            _ => (args.take_key("for").map(parse), region_wide_kind(method, args)?),
         };
         Ok(Command { time_ms, tenant, principal, caller, request_id, kind })
     }
@@ -207,6 +207,7 @@ impl Script {
         let expect_uid = number(args.take_key("expect_uid"))?.map(uid);
         let expect_revision = number(args.take_key("expect_revision"))?;
         let equal_to = number(args.take_key("equal_to"))?;
+        let purge = args.take_key("purge").is_some();
         let seed = seed_of(args, "seed")?;
         let ends = args.take_key("ends").map(str::parse).transpose()?;
         let registries =
@@ -256,10 +257,10 @@ impl Script {
                     annotations,
                     expect_uid,
                     expect_revision,
-                    purge: false,
+                    purge,
                 }
             }
-            _ => CommandKind::DeleteSecret { namespace, name, expect_uid, expect_revision, purge: false },
+            _ => CommandKind::DeleteSecret { namespace, name, expect_uid, expect_revision, purge },
         })
     }
 
@@ -281,6 +282,7 @@ impl Script {
     fn fill(&mut self, args: &mut ArgumentConsumer<'_>) -> Result<String> {
         let count: u64 = args.next_pos().ok_or("fill N")?.parse()?;
         let tenant = args.take_key("tenant").unwrap_or("acme").to_owned();
+        let (_, caller) = parse_caller(args, Caller::Insecure)?;
         let mut answers: BTreeMap<String, u64> = BTreeMap::new();
         let mut left = count;
         while left > 0 {
@@ -296,7 +298,7 @@ impl Script {
                     purge: false,
                 };
                 let id = support::request_id(time_ms, self.requests);
-                entries.push(Some(command(time_ms, &tenant, "alice", id, kind)));
+                entries.push(Some(Command { caller, ..command(time_ms, &tenant, "alice", id, kind) }));
             }
             left -= entries.len() as u64;
             for response in self.transact(&entries)?.0 {

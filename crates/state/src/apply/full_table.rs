@@ -1,0 +1,80 @@
+//! Decides which requests still run while their table of remembered requests is full.
+//!
+//! A remembered request cannot be taken from its caller, because a retry would run again. So from
+//! log format [`REQUEST_RESERVES`], two kinds of requests get places beyond the table's limit:
+//!
+//! - Each credential has a reserve of [`REQUESTS_RESERVED_PER_CREDENTIAL`] requests in ten minutes.
+//! - A request that only revokes or erases always runs. Its answer is remembered if it removed
+//!   something. That bounds the number of such answers, because adding needs a place.
+
+use pi_types::credential::AccessKeyId;
+use pi_types::limits::{
+    CREDENTIALS_PER_TENANT_MAX, REQUEST_AGE_MS_MAX, REQUESTS_PER_TENANT_MAX, REQUESTS_RESERVED_PER_CREDENTIAL,
+};
+
+use super::requests::Place;
+use super::{Stop, Txn, require};
+use crate::CommandKind::{DeleteCredential, DeleteSecret, SetCredentialDisabled, SetHistory, UpdateSecret};
+use crate::keys::records::Reserve;
+use crate::keys::{CREDENTIALS, RESERVES, VERSIONS};
+use crate::{Caller, Command, Fatal, REQUEST_RESERVES, Reject};
+
+/// No reserve is used in a table of this size. Only a tenant that keeps replacing its credentials
+/// reaches it.
+const REQUESTS_WITH_RESERVES_MAX: u32 = 2 * REQUESTS_PER_TENANT_MAX;
+
+// A request is remembered for up to 11 minutes, which overlap three periods of a reserve.
+const _: () = assert!(
+    REQUESTS_PER_TENANT_MAX + CREDENTIALS_PER_TENANT_MAX * 3 * REQUESTS_RESERVED_PER_CREDENTIAL
+        <= REQUESTS_WITH_RESERVES_MAX,
+    "all credentials of a tenant can use their reserves"
+);
+
+impl Txn<'_> {
+    /// Finds a place for a request whose table is full, or refuses it.
+    pub(super) fn place_beyond_limit(&mut self, command: &Command) -> Result<Place, Stop> {
+        require(self.header.log_format >= REQUEST_RESERVES, Reject::RequestTableFull)?;
+
+        if let Caller::Credential(id) = command.caller
+            && self.tenant(command.tenant.as_ref())?.requests < REQUESTS_WITH_RESERVES_MAX
+            && self.reserve(id)?.used < REQUESTS_RESERVED_PER_CREDENTIAL
+        {
+            return Ok(Place::Reserve(id));
+        }
+
+        require(self.only_removes(command)?, Reject::RequestTableFull)?;
+        Ok(Place::IfChanged)
+    }
+
+    /// Counts one request against a credential's reserve.
+    pub(super) fn use_reserve(&mut self, id: AccessKeyId) -> Result<(), Fatal> {
+        // The request may have deleted its own credential.
+        if !self.overlay.contains(CREDENTIALS, id)? {
+            return Ok(());
+        }
+        let reserve = self.reserve(id)?;
+        self.overlay.put(RESERVES, id, &Reserve { used: reserve.used + 1, ..reserve })
+    }
+
+    /// The use of a reserve in the current period. The log's time can also move back.
+    fn reserve(&mut self, id: AccessKeyId) -> Result<Reserve, Fatal> {
+        let now_ms = self.now_ms;
+        let is_current = |it: &Reserve| it.since_ms.abs_diff(now_ms) <= REQUEST_AGE_MS_MAX.unsigned_abs();
+        let current = self.overlay.get(RESERVES, id)?.filter(is_current);
+        Ok(current.unwrap_or(Reserve { since_ms: now_ms, used: 0 }))
+    }
+
+    /// Whether the command can change the state only by removing something. A purge that also
+    /// stores new content counts while there is an earlier payload to erase.
+    fn only_removes(&mut self, command: &Command) -> Result<bool, Fatal> {
+        Ok(match (&command.kind, &command.tenant) {
+            (SetCredentialDisabled { disabled: true, .. } | DeleteCredential { .. }, _)
+            | (SetHistory { enabled: false } | DeleteSecret { purge: true, .. }, _)
+            | (UpdateSecret { purge: true, payload: None, labels: None, annotations: None, .. }, _) => true,
+            (UpdateSecret { purge: true, namespace, name, .. }, Some(tenant)) => {
+                self.overlay.contains(VERSIONS, (tenant, namespace, name))?
+            }
+            _ => false,
+        })
+    }
+}
