@@ -2,18 +2,25 @@
 //!
 //! A credential names an issuer and exact claims instead of a public key. The client sends the
 //! issuer's token with each request, and its [`audience`] selects the credential. There is no
-//! exchange and no session, so disabling the credential works as it does for a key.
+//! exchange and no session, so disabling the credential works as it does for a key. For an issuer
+//! that cannot set that audience, an operator assigns another one to the credential
+//! ([`Trust::audiences`]).
 //!
 //! This module does no IO. A node fetches each issuer's keys and gives them to its [`Issuer`].
 //!
 //! - **Invariant:** keys come only from the issuer that the credential names. A token selects one
 //!   of them, and never supplies a key or a URL.
 //! - **Invariant:** a token is accepted only if the credential binds a claim that names its owner.
+//! - **Invariant:** a token selects one credential, whatever other claims it has.
 
+mod claim;
 mod error;
 mod issuer;
 mod keys;
+#[cfg(test)]
+mod tests;
 mod token;
+mod trusted;
 mod verifier;
 
 use pi_types::{ClusterName, RegionName};
@@ -22,10 +29,12 @@ use crate::AccessKeyId;
 pub use error::Error;
 pub use issuer::{Issuer, Kind, Trust};
 pub use keys::{InvalidDocument, KeySet, keys_url};
-pub use token::Unverified;
+pub use token::{Unverified, credential_named};
+pub use trusted::Trusted;
 pub use verifier::{Login, Verifier};
 
-/// Longer tokens are refused without parsing. Kubernetes' have up to 2,200 bytes.
+/// Longer tokens are refused without parsing. Kubernetes' have up to 2,200 bytes, and GitLab's
+/// with 200 groups about 12,000.
 pub const TOKEN_BYTES_MAX: usize = crate::token::TOKEN_BYTES_MAX;
 
 /// The audience that an issuer's token needs: `CLUSTER/REGION/ACCESS_KEY`, or without a region

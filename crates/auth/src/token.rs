@@ -10,8 +10,9 @@ use zeroize::Zeroizing;
 
 use crate::jwt::Audience;
 
-/// Longer than any token of a known issuer, and well below the header limit of 16 KiB.
-pub(crate) const TOKEN_BYTES_MAX: usize = 8_192;
+/// Enough for GitLab's 200 groups with paths of 110 characters, and well below the servers' header
+/// limit of 48 KiB.
+pub(crate) const TOKEN_BYTES_MAX: usize = 32 * 1024;
 
 /// A bearer token. No `Debug`, no `Display`, no `Serialize`; wiped when dropped.
 #[derive(Clone)]
@@ -62,16 +63,29 @@ pub trait TokenSource: Send + Sync {
 
 /// The text is not a valid token. The error does not quote it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("an auth token must be 1 to {TOKEN_BYTES_MAX} printable ASCII characters without spaces")]
-pub struct InvalidToken;
+pub enum InvalidToken {
+    /// The text is empty, or a header cannot carry it.
+    #[error("an auth token must be 1 to {TOKEN_BYTES_MAX} printable ASCII characters without spaces")]
+    Characters,
+    /// The text has this many bytes.
+    #[error(
+        "the token has {0} bytes, but the limit is {TOKEN_BYTES_MAX}. Have its issuer leave out large claims, \
+         such as a list of groups"
+    )]
+    TooLong(usize),
+}
 
 impl Token {
     /// Checks that the text can be sent in a header.
     pub fn new(text: String) -> Result<Self, InvalidToken> {
         let text = Zeroizing::new(text);
-        let visible = text.bytes().all(|byte| byte.is_ascii_graphic());
-        let fits = (1..=TOKEN_BYTES_MAX).contains(&text.len());
-        if visible && fits { Ok(Self(Kind::Text(text))) } else { Err(InvalidToken) }
+        if text.is_empty() || !text.bytes().all(|byte| byte.is_ascii_graphic()) {
+            return Err(InvalidToken::Characters);
+        }
+        if text.len() > TOKEN_BYTES_MAX {
+            return Err(InvalidToken::TooLong(text.len()));
+        }
+        Ok(Self(Kind::Text(text)))
     }
 
     /// Stands for the tokens of a source. It has no text of its own.
@@ -123,6 +137,7 @@ mod tests {
             let error = Token::new(text.to_owned()).err().expect("must be refused");
             assert!(!error.to_string().contains('\n'));
         }
-        assert!(Token::new("a".repeat(TOKEN_BYTES_MAX + 1)).is_err());
+        let too_long = Token::new("a".repeat(TOKEN_BYTES_MAX + 1)).err();
+        assert_eq!(too_long, Some(InvalidToken::TooLong(TOKEN_BYTES_MAX + 1)));
     }
 }

@@ -116,14 +116,14 @@ pub struct Limits {
     pub public_per_address_burst: u32,
     /// Maximum number of concurrent requests and streams on one client connection.
     pub streams_per_connection_max: u32,
-    /// Maximum total size of one request's headers, in bytes.
+    /// Maximum total size of one request's headers, in bytes. An OIDC token can have up to 32768.
     pub header_bytes_max: u32,
     /// Maximum number of concurrent requests across all connections and regions, including those
     /// still being received; further ones are refused with UNAVAILABLE/OVERLOADED.
     pub requests_max: usize,
-    /// Maximum number of concurrent requests that do not arrive in one HTTP/2 frame (16 KiB);
-    /// further ones are refused with UNAVAILABLE/OVERLOADED. Each uses up to 256 KiB of memory and
-    /// also counts towards `requests_max`.
+    /// Maximum number of concurrent requests whose headers or message exceed one HTTP/2 frame
+    /// (16 KiB); further ones are refused with UNAVAILABLE/OVERLOADED. Each uses up to 304 KiB of
+    /// memory and also counts towards `requests_max`.
     pub large_requests_max: usize,
     /// Maximum number of requests per region that are waiting for their first response; further
     /// ones are refused with UNAVAILABLE/OVERLOADED.
@@ -207,7 +207,7 @@ impl Default for Limits {
             public_per_address_per_s: 1_000,
             public_per_address_burst: 8_192,
             streams_per_connection_max: 1_024,
-            header_bytes_max: 16 * 1024,
+            header_bytes_max: 48 * 1024,
             requests_max: 16_384,
             large_requests_max: 256,
             requests_per_region_max: 4_096,

@@ -9,6 +9,40 @@ pub(crate) const AUTHORIZATION: HeaderName = HeaderName::from_static(metadata::A
 pub(crate) const REQUEST_ID: HeaderName = HeaderName::from_static(metadata::REQUEST_ID);
 pub(crate) const APPLICATION_GRPC: HeaderValue = HeaderValue::from_static("application/grpc");
 
+/// Headers beyond this size make a request a large one.
+const SMALL_BYTES_MAX: usize = 16 * 1024;
+/// The limit for the other headers beside a long token.
+const BESIDE_TOKEN_BYTES_MAX: usize = 4 * 1024;
+
+/// The size of the headers that a request takes to a node.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Size {
+    Small,
+    /// They contain a long token, such as an OIDC issuer's with many groups.
+    Large,
+}
+
+/// Classifies the result of [`for_node`]. The error is the rule that the headers break.
+///
+/// Only a JWT may make them large. HPACK encodes other bytes with up to 30 bits each, and a node
+/// closes the connection of all callers if one request's headers take too many frames.
+pub(crate) fn size(headers: &HeaderMap) -> Result<Size, String> {
+    let bytes: usize = headers.iter().map(|(name, value)| name.as_str().len() + value.len()).sum();
+    if bytes <= SMALL_BYTES_MAX {
+        return Ok(Size::Small);
+    }
+
+    let token = headers.get(AUTHORIZATION).map(HeaderValue::as_bytes).unwrap_or_default();
+    let is_jwt = token.iter().all(|byte| byte.is_ascii_alphanumeric() || b" .-_".contains(byte));
+    if is_jwt && bytes - token.len() <= BESIDE_TOKEN_BYTES_MAX {
+        return Ok(Size::Large);
+    }
+    Err(format!(
+        "has {bytes} bytes, but must have at most {SMALL_BYTES_MAX}, or at most {BESIDE_TOKEN_BYTES_MAX} \
+         beside a JWT"
+    ))
+}
+
 /// The headers of every request to a node, with room for a client's.
 pub(crate) fn grpc() -> HeaderMap {
     let mut headers = HeaderMap::with_capacity(8);
@@ -54,4 +88,27 @@ pub(crate) struct NotProposed {
 pub(crate) fn take_markers(trailers: &mut HeaderMap) -> Option<NotProposed> {
     let leader = trailers.remove(LEADER).and_then(|id| id.to_str().ok()?.parse().ok());
     (trailers.remove(NOT_PROPOSED)? == NOT_PROPOSED_YES).then_some(NotProposed { leader })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_jwt_may_make_headers_large() {
+        let size_with = |token: &[u8], trace_bytes: usize| {
+            let mut client = HeaderMap::new();
+            client.insert(AUTHORIZATION, HeaderValue::from_bytes(token).unwrap());
+            client.insert("tracestate", "x".repeat(trace_bytes).parse().unwrap());
+            client.insert("cookie", "x".repeat(20_000).parse().unwrap());
+            size(&for_node(client)).ok()
+        };
+        let jwt = format!("Bearer {}", "eyJ-_.".repeat(5_000));
+
+        assert_eq!(size_with(&[0xff; 8_000], 8_000), Some(Size::Small));
+        assert_eq!(size_with(jwt.as_bytes(), 512), Some(Size::Large));
+        assert_eq!(size_with(jwt.as_bytes(), 8_000), None);
+        assert_eq!(size_with(&[0xff; 30_000], 0), None);
+        assert_eq!(size_with(b"Bearer x", 30_000), None);
+    }
 }

@@ -132,12 +132,15 @@ impl Gateway {
         let wait = timeout.unwrap_or(Duration::from_millis(limits.deadline_default_ms));
         let now = Instant::now();
         let deadline = now + wait.min(Duration::from_millis(limits.deadline_max_ms));
-        let body = timeout_at(deadline, self.read_body(body)).await;
+        let headers = headers::for_node(headers);
+        let size = headers::size(&headers).map_err(|rule| refusal::invalid("metadata", &rule))?;
+        let large_permit = (size == headers::Size::Large).then(|| self.large_permit()).transpose()?;
+        let body = timeout_at(deadline, self.read_body(body, large_permit)).await;
         let (body, large_permit) = body.map_err(|_| refusal::not_arrived())??;
         let mut call = Call {
             region: self.region(&body)?,
             path: uri.into_parts().path_and_query.ok_or_else(|| unknown_method(""))?,
-            headers: headers::for_node(headers),
+            headers,
             body,
             deadline,
             client_deadline: timeout.and_then(|timeout| now.checked_add(timeout)),
@@ -159,9 +162,20 @@ impl Gateway {
         Ok(answer)
     }
 
-    /// A body of one frame is not copied. A longer one needs a permit of `large_requests`.
-    async fn read_body(&self, mut body: Incoming) -> Result<(Bytes, Option<SemaphorePermit<'_>>), Status> {
-        let (mut first, mut all, mut permit) = (Bytes::new(), BytesMut::new(), None);
+    fn large_permit(&self) -> Result<SemaphorePermit<'_>, Status> {
+        let too_many =
+            |_| refusal::gateway_overloaded("large requests", self.config.limits.large_requests_max);
+        self.large_requests.try_acquire().map_err(too_many)
+    }
+
+    /// A body of one frame is not copied. A longer one needs a permit of `large_requests`, unless
+    /// the request has one already.
+    async fn read_body<'a>(
+        &'a self,
+        mut body: Incoming,
+        mut permit: Option<SemaphorePermit<'a>>,
+    ) -> Result<(Bytes, Option<SemaphorePermit<'a>>), Status> {
+        let (mut first, mut all) = (Bytes::new(), BytesMut::new());
         while let Some(frame) = body.frame().await {
             let frame =
                 frame.map_err(|error| Status::cancelled(format!("the request was interrupted: {error}")))?;
@@ -175,14 +189,12 @@ impl Gateway {
                 continue;
             }
             if permit.is_none() {
-                let limit = self.config.limits.large_requests_max;
-                let too_many = |_| refusal::gateway_overloaded("large requests", limit);
-                permit = Some(self.large_requests.try_acquire().map_err(too_many)?);
-                all.extend_from_slice(&std::mem::take(&mut first));
+                permit = Some(self.large_permit()?);
             }
+            all.extend_from_slice(&std::mem::take(&mut first));
             all.extend_from_slice(&data);
         }
-        Ok((if permit.is_some() { all.freeze() } else { first }, permit))
+        Ok((if all.is_empty() { first } else { all.freeze() }, permit))
     }
 
     /// The region that a request's field 1 names.

@@ -74,6 +74,7 @@ impl Kind {
             MachineTaken(_) | MachineTakenBy(_) => (Code::FailedPrecondition, reason::MACHINE_TAKEN),
             MachineAlive(_) => (Code::FailedPrecondition, reason::MACHINE_ALIVE),
             MachinesFull(_) => (Code::ResourceExhausted, reason::MACHINES_FULL),
+            InvalidFields(it) if it.by_issuers => (Code::InvalidArgument, reason::ISSUER_MISMATCH),
             InvalidFields(_) | InvalidEnvelope(_) | UnreadableMessage(_) => {
                 (Code::InvalidArgument, reason::INVALID_ARGUMENT)
             }

@@ -103,8 +103,10 @@ pub const OTHER_GROUP: &str = "OTHER_GROUP";
 pub const SEAL_UNAVAILABLE: &str = "SEAL_UNAVAILABLE";
 /// The node cannot write its audit trail, so it returns no payloads.
 pub const AUDIT_UNAVAILABLE: &str = "AUDIT_UNAVAILABLE";
-/// The node lacks the keys of the issuer that signed the caller's token.
+/// The node lacks the keys of the issuer that signed the caller's token, or has just reloaded it.
 pub const ISSUER_UNAVAILABLE: &str = "ISSUER_UNAVAILABLE";
+/// A new credential does not match the issuers in the leader's configuration.
+pub const ISSUER_MISMATCH: &str = "ISSUER_MISMATCH";
 
 /// Whether the refusal of a retry also settles an earlier attempt whose answer was lost.
 ///

@@ -21,6 +21,7 @@ use pi_storage::marker::{Expect, Marker};
 use pi_storage::rocks::RocksStore;
 use pi_types::{ClusterName, Namespace, RegionName, SecretName, TenantId, Uid};
 use serde::{Deserialize, Serialize};
+use tokio::sync::watch;
 
 use crate::address;
 pub use crate::audit::config::Config as Audit;
@@ -82,7 +83,7 @@ pub struct Config {
     /// unverified tokens (`insecure_tokens`).
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub operator: Option<OperatorKey>,
-    /// The trusted issuers of OIDC tokens. By default there are none.
+    /// The trusted issuers of OIDC tokens. By default there are none. SIGHUP applies a change.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub issuers: Vec<Issuer>,
     /// How secrets are encrypted at rest: the provider (key file or KMS) that protects the region's
@@ -174,7 +175,7 @@ pub struct Limits {
     pub requests_max: usize,
     /// Maximum number of concurrent streams (requests) on one connection.
     pub streams_per_connection_max: u32,
-    /// Maximum size of one request's metadata, in bytes.
+    /// Maximum size of one request's metadata, in bytes. An OIDC token can have up to 32768.
     pub header_bytes_max: u32,
     /// Deadline for requests that do not set one, in milliseconds.
     pub deadline_default_ms: u64,
@@ -204,7 +205,7 @@ impl Default for Limits {
         Self {
             requests_max: 4_096,
             streams_per_connection_max: 1_024,
-            header_bytes_max: 16 * 1024,
+            header_bytes_max: 48 * 1024,
             deadline_default_ms: 10_000,
             deadline_max_ms: 60_000,
             watches_max: 4_096,
@@ -276,6 +277,8 @@ pub struct Checked {
     pub member: Member,
     /// The first operator's credential.
     pub operator: Option<(AccessKeyId, PublicKey)>,
+    /// The issuers in the latest valid configuration. The node follows changes.
+    pub issuers: watch::Sender<Vec<Issuer>>,
     /// How payloads are sealed.
     pub seal: pi_seal::Config,
     /// The system clock, in milliseconds since the Unix epoch. Tests substitute wrong clocks.
@@ -374,6 +377,7 @@ impl Config {
             mode,
             member,
             operator,
+            issuers: watch::Sender::new(self.issuers.clone()),
             seal,
             clock: now_ms,
             threads: Threads::Real,

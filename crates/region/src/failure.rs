@@ -135,7 +135,7 @@ pub struct Violation {
     pub field: String,
     /// Why the field is invalid. Never quotes a payload.
     pub description: String,
-    /// [`reason::INVALID_ARGUMENT`] or [`reason::PAYLOAD_TOO_LARGE`].
+    /// [`reason::INVALID_ARGUMENT`], [`reason::PAYLOAD_TOO_LARGE`] or [`reason::ISSUER_MISMATCH`].
     pub reason: &'static str,
 }
 

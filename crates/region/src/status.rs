@@ -233,7 +233,14 @@ fn bad_token(error: &jwt::Error, info: &RequestInfo) -> Kind {
         jwt::Error::WrongAudience { token, here } if token.cluster != here.cluster => {
             Kind::WrongCluster(problem::WrongCluster { cause, cluster: here.cluster.to_string() })
         }
-        jwt::Error::Issuer(oidc::Error::KeysUnavailable(_)) => Kind::IssuerUnavailable(cause),
+        jwt::Error::Issuer(error) if error.is_undecided() => Kind::IssuerUnavailable(cause),
+        // Without a difference between the nodes, this kind would blame the caller's clock.
+        jwt::Error::Issuer(oidc::Error::Expired { .. } | oidc::Error::NotYetValid { .. })
+            if info.clocks_differ_by.is_some() =>
+        {
+            let node_clocks_differ_s = info.clocks_differ_by.map(|by| by.as_secs());
+            Kind::TokenTime(problem::TokenTime { cause, node_clocks_differ_s, ..Default::default() })
+        }
         _ => Kind::Unauthenticated(cause),
     }
 }
@@ -263,7 +270,9 @@ fn denied(caller: &Caller, action: Action) -> Kind {
 fn invalid(violations: &[Violation]) -> Kind {
     let is_too_large = violations.iter().any(|violation| violation.reason == reason::PAYLOAD_TOO_LARGE);
     let to_wire = |Violation { field, description, .. }| problem::Violation { field, description };
-    let all = problem::Violations { violations: violations.iter().cloned().map(to_wire).collect() };
+    let by_issuers = violations.iter().any(|violation| violation.reason == reason::ISSUER_MISMATCH);
+    let all =
+        problem::Violations { violations: violations.iter().cloned().map(to_wire).collect(), by_issuers };
     if is_too_large { Kind::PayloadTooLarge(all) } else { Kind::InvalidFields(all) }
 }
 

@@ -18,7 +18,8 @@ pub async fn requested() {
 }
 
 /// At each SIGHUP, calls `load` and passes a valid configuration to `apply`. `live` lists the keys
-/// that `apply` handles. Other keys that differ from `started` are logged as needing a restart.
+/// and sections that `apply` handles. Other keys that differ from `started` are logged as needing a
+/// restart.
 ///
 /// Must be called within a runtime.
 pub fn on_hangup<T: Settings>(
@@ -38,7 +39,11 @@ pub fn on_hangup<T: Settings>(
                     tracing::info!(applied = live.join(", "), "configuration reloaded");
                     let now = values(&config);
                     let changed = started.symmetric_difference(&now).map(|(key, _)| key.as_str());
-                    let keys: BTreeSet<_> = changed.filter(|key| !live.contains(key)).collect();
+                    let is_live = |key: &str| {
+                        let section = key.split('.').next().unwrap_or(key);
+                        live.contains(&key) || live.contains(&section)
+                    };
+                    let keys: BTreeSet<_> = changed.filter(|key| !is_live(key)).collect();
                     if !keys.is_empty() {
                         tracing::warn!(?keys, "these changed settings take effect only after a restart");
                     }

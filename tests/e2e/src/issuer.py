@@ -21,7 +21,7 @@ from cryptography.hazmat.primitives.asymmetric import ec, ed25519, rsa
 
 directory = sys.argv[1]
 keys = {}
-state = {"published": [], "fault": None, "github": {}, "fetches": 0, "issued": 0}
+state = {"published": [], "fault": None, "use": "sig", "github": {}, "fetches": 0, "issued": 0}
 
 
 def key(name):
@@ -31,6 +31,7 @@ def key(name):
             "rsa": lambda: rsa.generate_private_key(65537, 2048),
             "p25": lambda: ec.generate_private_key(ec.SECP256R1()),
             "p38": lambda: ec.generate_private_key(ec.SECP384R1()),
+            "p52": lambda: ec.generate_private_key(ec.SECP521R1()),
             "ed2": ed25519.Ed25519PrivateKey.generate,
         }[name[:3]]()
     return keys[name]
@@ -42,9 +43,11 @@ def jwk(name):
         kind = jwt.algorithms.RSAAlgorithm if name.startswith("rsa") else jwt.algorithms.OKPAlgorithm
         return {**json.loads(kind.to_jwk(public)), "kid": name}
 
+    length = (public.key_size + 7) // 8
+
     # Older versions of PyJWT drop the leading zeros of a coordinate.
     def text(number):
-        return base64.urlsafe_b64encode(number.to_bytes(public.key_size // 8, "big")).rstrip(b"=").decode()
+        return base64.urlsafe_b64encode(number.to_bytes(length, "big")).rstrip(b"=").decode()
 
     point = public.public_numbers()
     return {"kty": "EC", "crv": f"P-{public.key_size}", "x": text(point.x), "y": text(point.y), "kid": name}
@@ -53,6 +56,8 @@ def jwk(name):
 def sign(claims, by="rsa1", alg="RS256", kid=None, age=0, life=300):
     now = int(time.time()) - age
     claims = {"iss": url, "iat": now, "exp": now + life, **claims}
+    if claims["iss"] is None:
+        del claims["iss"]
     secret = {"none": None, "HS256": json.dumps(jwk(by))}.get(alg, key(by))
     return jwt.api_jws.encode(json.dumps(claims).encode(), secret, alg, {"kid": kid or by})
 
@@ -101,7 +106,7 @@ class Handler(http.server.BaseHTTPRequestHandler):
         self.answer(200, {"value": sign(**{**options, "claims": {**options["claims"], "aud": audience}})})
 
     def keys(self, fault):
-        document = {"keys": [jwk(name) for name in state["published"]]}
+        document = {"keys": [{**jwk(name), "use": state["use"]} for name in state["published"]]}
         if fault == "slow":
             time.sleep(60)
         if fault == "huge":

@@ -70,7 +70,8 @@ impl Issuer {
         self.ask(&json!({"sign": options})).as_str().expect("a token").to_owned()
     }
 
-    /// Sets `published` (key ids), `fault` (of the key document) or `github` (options for signing).
+    /// Sets `published` (key ids), their `use`, `fault` (of the key document) or `github` (options
+    /// for signing).
     pub fn set(&self, changes: &Value) {
         self.ask(&json!({"set": changes}));
     }

@@ -3,8 +3,8 @@
 //! Two generations approximate LRU. A hit moves its entry to the young generation. When that is
 //! full, it replaces the old one. Operations are O(1), and the size is at most twice the capacity.
 //!
-//! **Invariant:** only validly signed tokens are inserted, so a client without a credential cannot
-//! evict entries.
+//! **Invariant:** a verifier inserts only validly signed tokens, so a client without a credential
+//! cannot evict its entries.
 
 use std::collections::HashMap;
 

@@ -15,7 +15,8 @@ pub enum Error {
     Missing,
     /// Not `Bearer <token>`, or not a token as [`super`] describes it.
     #[error(
-        "malformed credential: expected `authorization: Bearer <token>` with a token signed for this region"
+        "malformed credential: expected `authorization: Bearer <token>` with a token signed for this region. \
+         A token of an OIDC issuer must be a signed JWT, such as an ID token"
     )]
     Malformed,
     /// The signature is valid, but a claim is missing or malformed.

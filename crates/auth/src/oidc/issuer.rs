@@ -1,6 +1,11 @@
 //! An issuer that a node trusts: what its claims mean, and its current keys.
+//!
+//! **Invariant:** a token's key counts as unpublished only after a fetch has succeeded that began
+//! after the node first saw that token. So neither a failed fetch nor other callers' tokens make
+//! the node refuse a new key for good.
 
-use std::sync::Arc;
+use std::collections::BTreeMap;
+use std::sync::{Arc, OnceLock};
 
 use parking_lot::{Mutex, RwLock};
 use pi_types::Invalid;
@@ -8,10 +13,14 @@ use pi_types::credential::{IssuerName, Restrictions, Scope};
 use serde::{Deserialize, Serialize};
 
 use super::keys::Key;
+use super::token::Parsed;
 use super::{Error, KeySet};
+use crate::AccessKeyId;
+use crate::jwt::cache::{Cache, Hash};
 
-/// Unknown key ids cause at most one fetch in this time, because anybody can send them.
-const REFETCH_MS_MIN: i64 = 60_000;
+/// An issuer remembers between this many and twice as many tokens with an unknown key. Anybody can
+/// send such tokens, but a forgotten one only waits for another fetch.
+const DOUBTED_TOKENS: usize = 1_024;
 
 /// The platform of an issuer, which determines the meaning of its claims.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -75,7 +84,8 @@ impl Kind {
                 ("pod_uid", &["kubernetes.io", "pod", "uid"]),
                 ("node", &["kubernetes.io", "node", "name"]),
             ],
-            Self::Other => &[],
+            // Single sign-on often has a `sub` that only the issuer can relate to a person.
+            Self::Other => &[("email", &["email"]), ("username", &["preferred_username"])],
         }
     }
 }
@@ -93,6 +103,8 @@ pub struct Trust {
     pub owner_claims: Vec<String>,
     /// The longest accepted time from `iat` to `exp`, in seconds.
     pub lifetime_max_s: i64,
+    /// Audiences that an operator has chosen, and the credential that each of them selects.
+    pub audiences: BTreeMap<String, AccessKeyId>,
 }
 
 impl Trust {
@@ -140,8 +152,10 @@ impl Trust {
 pub struct Issuer {
     trust: Trust,
     keys: RwLock<Option<Held>>,
-    refetch: Mutex<Refetch>,
+    fetches: Mutex<Fetches>,
     request_keys: Box<dyn Fn() + Send + Sync>,
+    /// Set once the node trusts this issuer no longer: the error for the tokens that it verified.
+    retired: OnceLock<Error>,
 }
 
 struct Held {
@@ -149,22 +163,29 @@ struct Held {
     end_ms: i64,
 }
 
-/// The last fetch that an unknown key id caused.
-#[derive(Default)]
-struct Refetch {
-    requested_ms: Option<i64>,
-    is_pending: bool,
+/// What the fetches prove about unknown keys. Fetches are numbered from 1.
+struct Fetches {
+    /// The last fetch that began.
+    begun: u64,
+    /// The last fetch that succeeded.
+    succeeded: u64,
+    /// Whether the last fetch that ended has failed.
+    is_failing: bool,
+    /// For each token with an unknown key, the value of `begun` when the node first saw it.
+    doubted: Cache<u64>,
 }
 
 impl Issuer {
-    /// An issuer without keys. `request_keys` must not block. It starts a fetch, whose end must be
-    /// reported with [`Self::fetch_ended`].
+    /// An issuer without keys. `request_keys` asks for a fetch that begins after the call. Any
+    /// caller can cause it, so it must not block, and the fetches must be spaced out.
     pub fn new(trust: Trust, request_keys: impl Fn() + Send + Sync + 'static) -> Self {
+        let doubted = Cache::new(DOUBTED_TOKENS);
         Self {
             trust,
             keys: RwLock::default(),
-            refetch: Mutex::default(),
+            fetches: Mutex::new(Fetches { begun: 0, succeeded: 0, is_failing: false, doubted }),
             request_keys: Box::new(request_keys),
+            retired: OnceLock::new(),
         }
     }
 
@@ -173,14 +194,27 @@ impl Issuer {
         &self.trust
     }
 
-    /// Replaces the keys. They are used until `end_ms`.
+    /// Sets keys from an earlier time, which prove nothing about others. They are used until
+    /// `end_ms`.
     pub fn set_keys(&self, set: KeySet, end_ms: i64) {
         *self.keys.write() = Some(Held { set, end_ms });
     }
 
-    /// Reports that a requested fetch has succeeded or failed.
-    pub fn fetch_ended(&self) {
-        self.refetch.lock().is_pending = false;
+    /// Reports that a fetch begins. Only one may run at a time.
+    pub fn fetch_begins(&self) {
+        self.fetches.lock().begun += 1;
+    }
+
+    /// Replaces the keys with those of the running fetch. They are used until `end_ms`.
+    pub fn fetch_succeeded(&self, set: KeySet, end_ms: i64) {
+        let mut fetches = self.fetches.lock();
+        self.set_keys(set, end_ms);
+        (fetches.succeeded, fetches.is_failing) = (fetches.begun, false);
+    }
+
+    /// Reports that the running fetch has failed. The previous keys stay in use.
+    pub fn fetch_failed(&self) {
+        self.fetches.lock().is_failing = true;
     }
 
     /// Until when the keys are used, in milliseconds since 1970. `None` if there are none.
@@ -188,39 +222,72 @@ impl Issuer {
         self.keys.read().as_ref().map(|held| held.end_ms)
     }
 
-    /// Whether a key that verified a token earlier is still valid.
-    pub(super) fn has(&self, key: &Arc<Key>, now_ms: i64) -> bool {
-        self.keys.read().as_ref().is_some_and(|held| now_ms < held.end_ms && held.set.contains(key))
+    /// Ends the tokens that this issuer has verified, with this error.
+    pub(super) fn retire(&self, error: Error) {
+        _ = self.retired.set(error);
     }
 
-    /// Looks up a key. An unknown id may belong to a new key, so it causes a fetch.
-    pub(super) fn key(&self, id: Option<&str>, now_ms: i64) -> Result<Arc<Key>, Error> {
-        // Locked before the lookup, so that a fetch cannot end between the lookup and the answer.
-        let mut refetch = self.refetch.lock();
-        let keys = self.keys.read();
-        let current = keys.as_ref().filter(|held| now_ms < held.end_ms);
-        if let Some(key) = current.and_then(|held| held.set.find(id)) {
-            return Ok(Arc::clone(key));
+    /// Checks that a key that verified a token earlier is still trusted.
+    pub(super) fn check_key(&self, key: &Arc<Key>, now_ms: i64) -> Result<(), Error> {
+        if let Some(error) = self.retired.get() {
+            return Err(error.clone());
         }
+        match self.keys.read().as_ref().filter(|held| now_ms < held.end_ms) {
+            Some(held) if held.set.contains(key) => Ok(()),
+            Some(_) => Err(Error::KeyWithdrawn(self.trust.name.clone())),
+            None => Err(Error::KeysUnreachable(self.trust.name.clone())),
+        }
+    }
 
-        let is_recent = |at_ms: i64| (0..REFETCH_MS_MIN).contains(&now_ms.saturating_sub(at_ms));
-        if !refetch.requested_ms.is_some_and(is_recent) {
-            *refetch = Refetch { requested_ms: Some(now_ms), is_pending: true };
-            (self.request_keys)();
-        }
-        let name = self.trust.name.clone();
-        Err(if refetch.is_pending || current.is_none() {
-            Error::KeysUnavailable(name)
+    /// Checks a token's signature, and returns its key. A failure causes a fetch, because the
+    /// issuer may have a new key.
+    pub(super) fn signer(&self, token: &Parsed<'_>, hash: &Hash, now_ms: i64) -> Result<Arc<Key>, Error> {
+        let (name, id, algorithm) = (|| self.trust.name.clone(), token.key_id(), token.algorithm()?);
+
+        // Read before the keys, so that the keys are at least as new as this fetch.
+        let succeeded = self.fetches.lock().succeeded;
+        let current = |held: &Held| (now_ms < held.end_ms).then(|| held.set.find(id).cloned());
+        let found = self.keys.read().as_ref().and_then(current);
+
+        let refusal = match &found {
+            None => Error::KeysUnreachable(name()),
+            Some(None) if id.is_none() => Error::NoKeyId(name()),
+            Some(None) => Error::UnknownKey { name: name(), found: token.describe_header("kid") },
+            Some(Some(key)) => match key.signed(algorithm, token.message, &token.signature) {
+                Some(true) => return Ok(Arc::clone(key)),
+                Some(false) => Error::BadSignature(name()),
+                None => Error::WrongAlgorithm(token.describe_header("alg")),
+            },
+        };
+
+        // A new key gets a new id. Without ids, a wrong signature is the only sign of a new key.
+        let is_named = id.is_some() && matches!(found, Some(Some(_)));
+        let refusal = if is_named { refusal } else { self.unless_in_doubt(refusal, hash, succeeded) };
+        (self.request_keys)();
+        Err(refusal)
+    }
+
+    /// Returns `refusal` if the fetch `succeeded` began after the node first saw the token.
+    fn unless_in_doubt(&self, refusal: Error, token: &Hash, succeeded: u64) -> Error {
+        let mut fetches = self.fetches.lock();
+        let begun = fetches.begun;
+        let first_seen = fetches.doubted.get(token).unwrap_or_else(|| {
+            fetches.doubted.insert(*token, begun);
+            begun
+        });
+
+        if succeeded > first_seen {
+            refusal
+        } else if fetches.is_failing {
+            Error::KeysUnreachable(self.trust.name.clone())
         } else {
-            Error::UnknownKey(name)
-        })
+            Error::KeysUnavailable(self.trust.name.clone())
+        }
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use std::sync::atomic::{AtomicU32, Ordering};
-
     use super::*;
 
     #[test]
@@ -239,34 +306,5 @@ mod tests {
         ] {
             assert_eq!(kind.expected_form(claim, value).is_none(), is_possible, "{claim}={value}");
         }
-    }
-
-    #[test]
-    fn unknown_key_ids_cause_one_fetch_a_minute_and_keys_end() {
-        let name: IssuerName = "ci".parse().unwrap();
-        let trust = Trust {
-            name: name.clone(),
-            kind: Kind::Other,
-            url: "https://ci.example".to_owned(),
-            owner_claims: Vec::new(),
-            lifetime_max_s: 1,
-        };
-        let fetches = Arc::new(AtomicU32::new(0));
-        let counter = Arc::clone(&fetches);
-        let issuer = Issuer::new(trust, move || _ = counter.fetch_add(1, Ordering::Relaxed));
-        let keys = br#"{"keys": [{"kty": "OKP", "crv": "Ed25519", "kid": "k", "x": "AAAA"}]}"#;
-        issuer.set_keys(KeySet::parse(keys).unwrap(), 600_000);
-
-        for now_ms in (0..180_000).step_by(100) {
-            let is_first = now_ms % 60_000 == 0;
-            let expected = if is_first { Error::KeysUnavailable } else { Error::UnknownKey };
-            assert_eq!(issuer.key(Some("new"), now_ms), Err(expected(name.clone())));
-            issuer.fetch_ended();
-        }
-        assert_eq!(fetches.load(Ordering::Relaxed), 3);
-
-        let key = issuer.key(Some("k"), 599_999).unwrap();
-        assert!(issuer.has(&key, 599_999) && !issuer.has(&key, 600_000));
-        assert_eq!(issuer.key(Some("k"), 600_000), Err(Error::KeysUnavailable(name)));
     }
 }

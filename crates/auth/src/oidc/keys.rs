@@ -15,6 +15,8 @@ use crate::jwt::codec::decode;
 const KEYS_MAX: usize = 256;
 /// The accepted sizes of an RSA modulus: 2,048 to 8,192 bits.
 const MODULUS_BYTES: std::ops::RangeInclusive<usize> = 256..=1_024;
+/// The values of a key's `use` that allow it to sign tokens. A SPIFFE bundle has the second.
+const PURPOSES: [&str; 2] = ["sig", "jwt-svid"];
 /// Starts an elliptic-curve point that has both coordinates.
 const UNCOMPRESSED: u8 = 4;
 
@@ -34,7 +36,10 @@ pub enum InvalidDocument {
     #[error("the OIDC issuer's key set has too many keys (limit {KEYS_MAX})")]
     TooManyKeys,
     /// Every key was skipped.
-    #[error("the key set has no signing key of type RSA (2,048 to 8,192 bits), P-256, P-384 or Ed25519")]
+    #[error(
+        "the key set has no usable key. A key must be of type RSA (2,048 to 8,192 bits), P-256, P-384, P-521 \
+         or Ed25519, must have no private part, and its `use` must be \"sig\", \"jwt-svid\" or absent"
+    )]
     NoUsableKey,
 }
 
@@ -61,6 +66,7 @@ pub(super) enum Algorithm {
 pub(super) enum Curve {
     P256,
     P384,
+    P521,
     Ed25519,
 }
 
@@ -75,6 +81,7 @@ impl Algorithm {
             "PS512" => Self::Rsa(&signature::RSA_PSS_2048_8192_SHA512),
             "ES256" => Self::Curve(Curve::P256),
             "ES384" => Self::Curve(Curve::P384),
+            "ES512" => Self::Curve(Curve::P521),
             "EdDSA" | "Ed25519" => Self::Curve(Curve::Ed25519),
             _ => return None,
         })
@@ -105,8 +112,9 @@ impl Key {
             |name: &str| Some(bytes(name)?.into_iter().skip_while(|byte| *byte == 0).collect::<Vec<_>>());
         let point = || Some([vec![UNCOMPRESSED], bytes("x")?, bytes("y")?].concat());
 
+        let signs_tokens = jwk.get("use").is_none_or(|purpose| PURPOSES.iter().any(|it| purpose == it));
         // Anybody can sign with a key whose private part is published.
-        if jwk.get("use").is_some_and(|purpose| purpose != "sig") || jwk.get("d").is_some() {
+        if !signs_tokens || jwk.get("d").is_some() {
             return None;
         }
         let material = match (text("kty")?, text("crv")) {
@@ -116,6 +124,7 @@ impl Key {
             },
             ("EC", Some("P-256")) => Material::Point(Curve::P256, point()?),
             ("EC", Some("P-384")) => Material::Point(Curve::P384, point()?),
+            ("EC", Some("P-521")) => Material::Point(Curve::P521, point()?),
             ("OKP", Some("Ed25519")) => Material::Point(Curve::Ed25519, bytes("x")?),
             _ => return None,
         };
@@ -135,6 +144,7 @@ impl Key {
                 let scheme: &'static dyn signature::VerificationAlgorithm = match curve {
                     Curve::P256 => &signature::ECDSA_P256_SHA256_FIXED,
                     Curve::P384 => &signature::ECDSA_P384_SHA384_FIXED,
+                    Curve::P521 => &signature::ECDSA_P521_SHA512_FIXED,
                     Curve::Ed25519 => &signature::ED25519,
                 };
                 UnparsedPublicKey::new(scheme, point).verify(message, signature)
@@ -208,6 +218,17 @@ mod tests {
         }
         assert_eq!(parsed(vec![rsa(258); 257].into()).unwrap_err(), InvalidDocument::TooManyKeys);
         assert_eq!(KeySet::parse(b"<html>").unwrap_err(), InvalidDocument::NoKeySet);
+    }
+
+    #[test]
+    fn of_a_spiffe_bundle_only_the_keys_for_tokens_are_used() {
+        let key = |purpose: &str| {
+            let mut key = rsa(258);
+            (key["use"], key["kid"]) = (purpose.into(), purpose.into());
+            key
+        };
+        let set = parsed(json!([key("x509-svid"), key("jwt-svid")])).unwrap();
+        assert!(set.find(Some("jwt-svid")).is_some() && set.find(Some("x509-svid")).is_none());
     }
 
     #[test]

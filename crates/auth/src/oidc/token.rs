@@ -6,18 +6,18 @@ use pi_types::Namespace;
 use serde_json::Value;
 
 use super::keys::Algorithm;
-use super::{Error, Kind, TOKEN_BYTES_MAX};
+use super::{Error, Kind, TOKEN_BYTES_MAX, claim};
 use crate::AccessKeyId;
-use crate::jwt::{self, Audience, codec};
+use crate::jwt::{Audience, codec};
 
 /// Header members that change how a token must be processed, or that bring a key of their own.
 const REFUSED_HEADERS: [&str; 7] = ["crit", "b64", "enc", "zip", "jwk", "jku", "x5u"];
-/// Accepted values of `typ`, ignoring case and the prefix `application/`.
-const TYPES: [&str; 2] = ["jwt", "at+jwt"];
+/// Accepted values of `typ`, ignoring case and the prefix `application/`. SPIFFE allows the last.
+const TYPES: [&str; 3] = ["jwt", "at+jwt", "jose"];
 /// Longer values are cut in the audit trail, whose records are limited.
 const AUDITED_CHARS_MAX: usize = 340;
-/// Longer values are cut in an error, which must fit into a response's headers.
-const SHOWN_CHARS_MAX: usize = 120;
+/// Starts a SPIFFE ID, whose trust domain follows.
+const SPIFFE: &str = "spiffe://";
 
 /// A well-formed token whose signature has not been checked.
 pub(super) struct Parsed<'a> {
@@ -29,7 +29,8 @@ pub(super) struct Parsed<'a> {
 }
 
 impl<'a> Parsed<'a> {
-    /// `None` unless the token is a JWT that names an issuer, and was not signed by a secret key.
+    /// `None` unless the token is a JWT that names an issuer or selects a credential, and was not
+    /// signed by a secret key.
     pub(super) fn read(token: &'a str) -> Option<Self> {
         if token.len() > TOKEN_BYTES_MAX {
             return None;
@@ -44,20 +45,31 @@ impl<'a> Parsed<'a> {
         };
 
         let names_access_key = parsed.key_id().is_some_and(|id| id.parse::<AccessKeyId>().is_ok());
-        (parsed.claims.contains_key("iss") && !names_access_key).then_some(parsed)
+        let is_issued = parsed.claims.contains_key("iss")
+            || parsed.issuer().is_some()
+            || parsed.access_key(None).is_some();
+        (is_issued && !names_access_key).then_some(parsed)
     }
 
     /// Checks the header, and returns the name of its algorithm.
-    pub(super) fn algorithm(&self) -> Result<&str, jwt::Error> {
+    pub(super) fn algorithm(&self) -> Result<&str, Error> {
         let name = self.header.get("alg").and_then(Value::as_str);
-        let name = name.filter(|name| Algorithm::named(name).is_some()).ok_or(Error::WrongAlgorithm)?;
+        let name = name.filter(|name| Algorithm::named(name).is_some());
+        let name = name.ok_or_else(|| Error::WrongAlgorithm(self.describe_header("alg")))?;
 
         let is_known =
             |typ: &str| TYPES.contains(&typ.to_ascii_lowercase().trim_start_matches("application/"));
         let is_jwt = self.header.get("typ").is_none_or(|typ| typ.as_str().is_some_and(is_known));
         let has_text_id = self.header.get("kid").is_none_or(Value::is_string);
-        let is_plain = !REFUSED_HEADERS.iter().any(|name| self.header.contains_key(*name));
-        if is_jwt && has_text_id && is_plain { Ok(name) } else { Err(jwt::Error::Malformed) }
+        let refused = REFUSED_HEADERS.into_iter().find(|name| self.header.contains_key(*name));
+
+        let (member, expected) = match refused {
+            Some(member) => (member, "absent"),
+            None if !is_jwt => ("typ", "JWT, at+jwt or JOSE"),
+            None if !has_text_id => ("kid", "a string"),
+            None => return Ok(name),
+        };
+        Err(Error::WrongHeader { member, found: self.describe_header(member), expected })
     }
 
     pub(super) fn key_id(&self) -> Option<&str> {
@@ -69,29 +81,39 @@ impl<'a> Parsed<'a> {
         self.claims.get(name)?.as_str()
     }
 
-    /// Describes a claim's value for the token's holder. Call it only after a valid signature.
-    pub(super) fn describe(&self, name: &str) -> String {
-        match self.claims.get(name) {
-            None | Some(Value::Null) => "missing".to_owned(),
-            Some(Value::String(text)) => {
-                let shown: String = text.chars().take(SHOWN_CHARS_MAX).collect();
-                format!("{shown:?}{}", if shown.len() < text.len() { " (shortened)" } else { "" })
-            }
-            Some(value @ (Value::Bool(_) | Value::Number(_))) => format!("{value} (not a string)"),
-            Some(Value::Array(_) | Value::Object(_)) => "not a string".to_owned(),
+    /// The claim `iss`. SPIFFE does not require one, and names the issuer as the subject's trust
+    /// domain: `spiffe://example.org`.
+    pub(super) fn issuer(&self) -> Option<&str> {
+        if self.claims.contains_key("iss") {
+            return self.text("iss");
         }
+        let subject = self.text("sub")?;
+        let (domain, _) = subject.strip_prefix(SPIFFE)?.split_once('/')?;
+        subject.get(..SPIFFE.len() + domain.len())
+    }
+
+    /// Describes a claim's value for the token's holder.
+    pub(super) fn describe(&self, name: &str) -> String {
+        claim::describe(self.claims.get(name))
+    }
+
+    /// Describes a member of the header for the token's holder.
+    pub(super) fn describe_header(&self, name: &str) -> String {
+        claim::describe(self.header.get(name))
+    }
+
+    /// The values of `aud`. Empty unless all of them are strings.
+    pub(super) fn audiences(&self) -> Vec<&str> {
+        let all = self.claims.get("aud").into_iter().flat_map(claim::items);
+        all.map(Value::as_str).collect::<Option<_>>().unwrap_or_default()
     }
 
     /// The credential that the first audience for `here` selects, or without `here` for any region.
     pub(super) fn access_key(&self, here: Option<&Audience>) -> Option<AccessKeyId> {
-        let aud = self.claims.get("aud")?;
-        let all = aud.as_array().map_or(std::slice::from_ref(aud), Vec::as_slice);
-        let texts: Vec<&str> = all.iter().map(Value::as_str).collect::<Option<_>>()?;
-
-        texts.into_iter().find_map(|text| {
-            let (place, access_key) = text.rsplit_once('/')?;
+        self.audiences().into_iter().find_map(|text| {
+            let (place, credential) = text.rsplit_once('/')?;
             let is_for = |here: &Audience| place == here.cluster.as_str() || place == here.to_string();
-            access_key.parse().ok().filter(|_| here.is_none_or(is_for))
+            here.is_none_or(is_for).then(|| credential_named(credential))?
         })
     }
 
@@ -103,15 +125,20 @@ impl<'a> Parsed<'a> {
 
     /// The claims that name the job or the pod.
     pub(super) fn workload(&self, kind: Kind) -> BTreeMap<String, String> {
-        let claim = |path: &[&str]| {
+        let value_at = |path: &[&str]| {
             let (first, rest) = path.split_first()?;
             let value = rest.iter().try_fold(self.claims.get(*first)?, |value, name| value.get(name))?;
-            Some(value.as_str()?.chars().take(AUDITED_CHARS_MAX).collect::<String>())
+            Some(claim::text(value)?.chars().take(AUDITED_CHARS_MAX).collect::<String>())
         };
         let subject: (&str, &[&str]) = ("sub", &["sub"]);
         let audited = kind.audited_claims().iter().copied().chain([subject]);
-        audited.filter_map(|(label, path)| Some((label.to_owned(), claim(path)?))).collect()
+        audited.filter_map(|(label, path)| Some((label.to_owned(), value_at(path)?))).collect()
     }
+}
+
+/// The credential that the last part of an audience names.
+pub fn credential_named(name: &str) -> Option<AccessKeyId> {
+    name.parse().ok()
 }
 
 /// What a token claims, for its holder. Nothing here is verified, so it must grant nothing.

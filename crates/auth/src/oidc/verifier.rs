@@ -4,7 +4,7 @@
 //! signature, times, claims, and whether the credential is disabled or has expired.
 //!
 //! A cached token costs one SHA-256 and two lookups. Every request still checks the times, the
-//! credential's current record, and that the issuer still publishes the key.
+//! credential's current record, and that the issuer is still trusted and publishes the key.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -15,12 +15,12 @@ use pi_types::credential::{IssuerName, Restrictions, Scope};
 
 use super::keys::Key;
 use super::token::Parsed;
-use super::{Error, Issuer, Kind, TOKEN_BYTES_MAX};
-use crate::CredentialRecord;
-use crate::jwt::cache::Cache;
+use super::{Error, Issuer, Kind, TOKEN_BYTES_MAX, Trusted, claim};
+use crate::jwt::cache::{Cache, Hash};
 use crate::jwt::codec::{self, Times};
 use crate::jwt::verifier::{check_current, hash};
 use crate::jwt::{self, Audience, Credentials, check_record};
+use crate::{AccessKeyId, CredentialRecord};
 
 /// The cache keeps between this many and twice as many tokens, of about 1 KiB each.
 const CACHED_TOKENS: usize = 4_096;
@@ -44,13 +44,11 @@ impl Login {
         self.times.expires_s
     }
 
-    /// Fails once the token has expired, or the issuer has withdrawn its key.
+    /// Fails once the token has expired, the issuer has withdrawn its key, or the node's
+    /// configuration no longer has the same issuer.
     pub fn check(&self, now_ms: i64) -> Result<(), jwt::Error> {
-        check_current(self.times, now_ms.div_euclid(1_000))?;
-        if !self.issuer.has(&self.key, now_ms) {
-            return Err(Error::UnknownKey(self.issuer.trust().name.clone()).into());
-        }
-        Ok(())
+        check_times(self.times, now_ms)?;
+        Ok(self.issuer.check_key(&self.key, now_ms)?)
     }
 }
 
@@ -60,13 +58,13 @@ type Proved = (Arc<CredentialRecord>, Arc<Login>);
 /// Verifies issuers' tokens for one region.
 pub struct Verifier {
     here: Audience,
-    issuers: Vec<Arc<Issuer>>,
+    issuers: Arc<Trusted>,
     cache: Mutex<Cache<Arc<Login>>>,
 }
 
 impl Verifier {
     /// Creates a verifier for the region `here`.
-    pub fn new(here: Audience, issuers: Vec<Arc<Issuer>>) -> Self {
+    pub fn new(here: Audience, issuers: Arc<Trusted>) -> Self {
         Self { here, issuers, cache: Mutex::new(Cache::new(CACHED_TOKENS)) }
     }
 
@@ -96,46 +94,51 @@ impl Verifier {
     ) -> Option<Result<Proved, jwt::Error>> {
         let token = crate::strip_bearer(header)?;
         if token.len() > TOKEN_BYTES_MAX {
-            return Some(Err(Error::TooLong.into()));
+            return Some(Err(Error::TooLong(token.len()).into()));
         }
+        let Some(parsed) = Parsed::read(token) else {
+            // A long opaque token is refused for its format, not for its length.
+            let is_opaque = token.len() > jwt::TOKEN_BYTES_MAX && token.split('.').count() != 3;
+            return is_opaque.then_some(Err(jwt::Error::Malformed));
+        };
 
-        let login = self.check(&Parsed::read(token)?, credentials, now_ms).map(Arc::new);
+        let hash = hash(token);
+        let login = self.check(&parsed, &hash, credentials, now_ms).map(Arc::new);
         Some(login.map(|login| {
-            self.cache.lock().insert(hash(token), Arc::clone(&login));
+            self.cache.lock().insert(hash, Arc::clone(&login));
             (Arc::clone(&login.verified), login)
         }))
+    }
+
+    /// The credential that an operator has assigned to the audience of the token in a header. The
+    /// token is not verified, so this is only for auditing a refusal.
+    pub fn assigned_key(&self, header: &str) -> Option<AccessKeyId> {
+        let token = Parsed::read(crate::strip_bearer(header)?)?;
+        self.issuers.assigned(&token).map(|(access_key, _)| access_key)
     }
 
     fn check(
         &self,
         token: &Parsed<'_>,
+        hash: &Hash,
         credentials: &dyn Credentials,
         now_ms: i64,
     ) -> Result<Login, jwt::Error> {
-        let algorithm = token.algorithm()?;
-        let access_key = token.access_key(Some(&self.here));
-        let access_key = access_key.ok_or_else(|| Error::WrongAudience(Box::new(self.here.clone())))?;
-
-        // A credential with a secret key looks absent, so that callers cannot probe for those.
-        let record = credentials.lookup(&access_key).ok_or(jwt::Error::UnknownKey)?;
+        token.algorithm()?;
+        let (record, issuer) = self.select(token, credentials)?;
         let restrictions = record.grant.restrictions().ok_or(jwt::Error::UnknownKey)?;
-        let issuer = self.issuer(restrictions.binding().ok_or(jwt::Error::UnknownKey)?.issuer())?;
         let trust = issuer.trust();
-        if token.text("iss") != Some(&trust.url) {
-            return Err(Error::WrongIssuer(trust.name.clone()).into());
+        if token.issuer() != Some(&trust.url) {
+            return Err(Error::WrongIssuer { name: trust.name.clone(), found: describe_issuer(token) }.into());
         }
-
-        let key = issuer.key(token.key_id(), now_ms)?;
-        if !key.signed(algorithm, token.message, &token.signature).ok_or(Error::WrongAlgorithm)? {
-            return Err(Error::BadSignature(trust.name.clone()).into());
-        }
+        let key = issuer.signer(token, hash, now_ms)?;
 
         let times = codec::times(&token.claims)?;
         let lifetime_s = times.expires_s.saturating_sub(times.issued_s);
         if !(1..=trust.lifetime_max_s).contains(&lifetime_s) {
             return Err(Error::WrongLifetime { lifetime_s, limit_s: trust.lifetime_max_s }.into());
         }
-        check_current(times, now_ms.div_euclid(1_000))?;
+        check_times(times, now_ms)?;
 
         // Also checked when the credential is created, but the issuer's settings can change.
         trust.check(restrictions).map_err(|_| Error::NoOwner(trust.name.clone()))?;
@@ -143,19 +146,53 @@ impl Verifier {
         check_record(&record, now_ms)?;
 
         let workload = Arc::new(workload(token, &trust.name, trust.kind));
-        Ok(Login { issuer: Arc::clone(issuer), verified: record, key, times, namespace, workload })
+        Ok(Login { issuer, verified: record, key, times, namespace, workload })
     }
 
-    fn issuer(&self, name: &IssuerName) -> Result<&Arc<Issuer>, Error> {
-        let issuer = self.issuers.iter().find(|issuer| issuer.trust().name == *name);
-        issuer.ok_or_else(|| Error::UnknownIssuer(name.clone()))
+    /// The credential that a token's audience selects, and its issuer.
+    fn select(
+        &self,
+        token: &Parsed<'_>,
+        credentials: &dyn Credentials,
+    ) -> Result<(Arc<CredentialRecord>, Arc<Issuer>), jwt::Error> {
+        if let Some(access_key) = token.access_key(Some(&self.here)) {
+            // A credential with a secret key looks absent, so that callers cannot probe for those.
+            let record = credentials.lookup(&access_key).ok_or(jwt::Error::UnknownKey)?;
+            let issuer =
+                self.issuers.named(record.grant.binding().ok_or(jwt::Error::UnknownKey)?.issuer())?;
+            return Ok((record, issuer));
+        }
+
+        let Some((access_key, issuer)) = self.issuers.assigned(token) else {
+            let (found, here) = (token.describe("aud"), Box::new(self.here.clone()));
+            return Err(Error::WrongAudience { found, issuer: describe_issuer(token), here }.into());
+        };
+        let name = &issuer.trust().name;
+        let uses_issuer = |record: &Arc<CredentialRecord>| {
+            record.grant.binding().is_some_and(|binding| binding.issuer() == name)
+        };
+        let record = credentials.lookup(&access_key).filter(uses_issuer);
+        Ok((record.ok_or_else(|| Error::AudienceWithoutCredential(name.clone()))?, issuer))
     }
+}
+
+fn describe_issuer(token: &Parsed<'_>) -> String {
+    token.issuer().map_or_else(|| token.describe("iss"), |url| claim::describe(Some(&url.into())))
+}
+
+/// Checks the times like those of any token, but with errors that do not blame the caller's clock.
+fn check_times(times: Times, now_ms: i64) -> Result<(), jwt::Error> {
+    check_current(times, now_ms.div_euclid(1_000)).map_err(|error| match error {
+        jwt::Error::Expired { ago_s } => Error::Expired { ago_s }.into(),
+        jwt::Error::NotYetValid { ahead_s } => Error::NotYetValid { ahead_s }.into(),
+        other => other,
+    })
 }
 
 /// Compares the bound claims. Returns the token's namespace if the credential is limited to it.
 fn check_claims(token: &Parsed<'_>, restrictions: &Restrictions) -> Result<Option<Namespace>, jwt::Error> {
     let mut bound = restrictions.binding().into_iter().flat_map(|binding| binding.claims());
-    if let Some((name, _)) = bound.find(|(name, value)| token.text(name) != Some(value.as_str())) {
+    if let Some((name, _)) = bound.find(|(name, value)| !claim::matches(token.claims.get(*name), value)) {
         return Err(Error::ClaimDiffers { name: name.clone(), found: token.describe(name) }.into());
     }
 

@@ -473,6 +473,9 @@ async fn large_requests_have_a_separate_limit() {
     }
     let error = raw.create(large()).await.unwrap_err();
     assert_refused(&error, Code::Unavailable, reason::OVERLOADED);
+    let mut long_token = Request::new(create("eu", "small"));
+    long_token.metadata_mut().insert("authorization", "x".repeat(32 * 1024).parse().unwrap());
+    assert_refused(&raw.create(long_token).await.unwrap_err(), Code::Unavailable, reason::OVERLOADED);
     raw.create(create("eu", "small")).await.unwrap();
     held.abort();
     drop(held.await);

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
 use std::path::PathBuf;
 
-use pi_proto::problem::{Kind, Problem};
+use pi_proto::problem::{Kind, Problem, Violations};
 use pi_proto::status::{Details, decode};
 use prost::{Message, encoding};
 use prost_types::field_descriptor_proto::Type;
@@ -39,9 +39,20 @@ fn sample(field: &Field) -> Vec<u8> {
 }
 
 fn every_kind() -> impl Iterator<Item = (Field, Problem)> {
-    fields(".pi.errors.v1.Problem").into_iter().filter_map(|field| {
+    let kinds = fields(".pi.errors.v1.Problem").into_iter().filter_map(|field| {
         let kind = Problem::decode(&*sample(&field)).unwrap().kind?;
-        Some((field, Problem { request_id: Some("id".into()), ..Problem::in_region("eu", kind) }))
+        Some((field, kind))
+    });
+    kinds.flat_map(|(field, kind)| {
+        // The only kind whose reason depends on a field.
+        let usual = match &kind {
+            Kind::InvalidFields(it) => {
+                Some(Kind::InvalidFields(Violations { by_issuers: false, ..it.clone() }))
+            }
+            _ => None,
+        };
+        let problem = |kind| Problem { request_id: Some("id".into()), ..Problem::in_region("eu", kind) };
+        usual.into_iter().chain([kind]).map(move |kind| (field.clone(), problem(kind)))
     })
 }
 

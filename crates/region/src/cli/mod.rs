@@ -14,7 +14,7 @@ use pi_runtime::{config, process, reload, server};
 use self::backup::{Recover, Restore};
 use self::cert::Cert;
 use self::seal::Seal;
-use crate::config::{Config, ENV_PREFIX};
+use crate::config::{Config, ENV_PREFIX, Issuer};
 use crate::node;
 
 /// A node of a Pi Secrets region.
@@ -75,8 +75,16 @@ fn run(command: Command) -> anyhow::Result<()> {
     let level = server::prepare("pi-region", &config.plain.log)?;
     let Command::Serve(source) = command else { return node::init(&config) };
     server::run(config.plain.worker_threads, async move |shutdown| {
-        let load = move || source.load(ENV_PREFIX);
-        reload::on_hangup(&config.plain, &["log.level"], load, move |new| level.set(&new.log))?;
+        let (issuers, current) = (config.issuers.clone(), config.issuers.subscribe());
+        let load = move || {
+            let new: Config = source.load(ENV_PREFIX)?;
+            Issuer::check_changed_files(&new.issuers, &current.borrow())?;
+            Ok(new)
+        };
+        reload::on_hangup(&config.plain, &["log.level", "issuers"], load, move |new| {
+            level.set(&new.log);
+            issuers.send_replace(new.issuers.clone());
+        })?;
         node::serve(config, shutdown).await
     })
 }

@@ -177,6 +177,7 @@ fn the_dump_loads_again() {
 fn an_issuer_needs_https_a_unique_name_and_one_source_of_keys() {
     let with = |fields: &str| load(&[("issuers", &format!(r#"[{{name="ci", kind="github", {fields}}}]"#))]);
     with(r#"url="https://a.example""#).unwrap();
+    with(r#"url="https://a.example", audiences={"api://pi.example"="PIAKAAAAAAAAAAAAAAAAAAAA"}"#).unwrap();
     with(r#"url="kubernetes/serviceaccount", keys_file="/keys.json""#).unwrap();
 
     for (fields, key) in [
@@ -185,7 +186,13 @@ fn an_issuer_needs_https_a_unique_name_and_one_source_of_keys() {
         (r#"url="a", keys_url="http://a.example""#, "issuers.keys_url"),
         (r#"url="a", keys_url="https://a.example", keys_file="/keys.json""#, "issuers.keys_file"),
         (r#"url="https://a.example", owner_claims=["repository"]"#, "issuers.owner_claims"),
-        (r#"url="https://a.example", lifetime_max_s=86401"#, "issuers.lifetime_max_s"),
+        (r#"url="https://a.example", lifetime_max_s=90001"#, "issuers.lifetime_max_s"),
+        (r#"url="https://a.example", audiences={client="canary"}"#, "issuers.audiences"),
+        (r#"url="https://a.example", audiences={""="PIAKAAAAAAAAAAAAAAAAAAAA"}"#, "issuers.audiences"),
+        (
+            r#"url="https://a.example", audiences={client="PIAKAAAAAAAAAAAAAAAAAAAA"}}, {name="b", kind="other", url="https://a.example", audiences={client="PIAKBBBBBBBBBBBBBBBBBBBB"}"#,
+            "only one credential",
+        ),
         (r#"url="https://a.example"}, {name="ci", kind="other", url="https://b.example""#, "issuers.name"),
     ] {
         let message = with(fields).unwrap_err();

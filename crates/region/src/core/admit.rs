@@ -82,7 +82,7 @@ impl Core {
             // The header is untrusted text until it parses.
             let request_id = header(metadata::REQUEST_ID).filter(|id| id.parse::<RequestId>().is_ok());
             info.request_id = request_id.map(str::to_owned);
-            let shown_key = header(metadata::AUTHORIZATION).and_then(pi_auth::jwt::unverified_key_id);
+            let shown_key = header(metadata::AUTHORIZATION).and_then(|it| self.identities.shown_key(it));
             let mut notes = Notes { shown_key, ..Notes::default() };
             match named(request.get_ref()) {
                 Some(Named::Secret(target)) => info.secret = Some((target.namespace, target.name)),

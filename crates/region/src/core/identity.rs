@@ -67,7 +67,7 @@ impl Identities {
         audience: Audience,
         credentials: Arc<pi_raft::Credentials>,
         operator: Operator,
-        issuers: Vec<Arc<oidc::Issuer>>,
+        issuers: Arc<oidc::Trusted>,
         policy: InsecurePolicy,
         rate: RateLimit<AccessKeyId>,
     ) -> Self {
@@ -122,6 +122,11 @@ impl Identities {
         };
         let by_issuer = header.and_then(|it| self.oidc.verify(it, credentials, now_ms));
         by_issuer.unwrap_or(Err(by_key)).map(|(record, login)| (record, Some(login)))
+    }
+
+    /// The credential that the token in a header claims, not verified. For auditing a refusal.
+    pub fn shown_key(&self, header: &str) -> Option<AccessKeyId> {
+        jwt::unverified_key_id(header).or_else(|| self.oidc.assigned_key(header))
     }
 
     /// Whether every view taken since authentication certainly has the credential as it was
@@ -299,7 +304,7 @@ mod tests {
             audience,
             Arc::default(),
             Operator::new(None, false),
-            Vec::new(),
+            Arc::default(),
             policy,
             RateLimit::off(),
         )

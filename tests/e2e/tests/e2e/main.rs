@@ -15,6 +15,7 @@ mod fitness;
 mod guides;
 mod hanging_disks;
 mod history;
+mod issuers;
 mod kubelet;
 mod kubelets;
 mod later_fields;

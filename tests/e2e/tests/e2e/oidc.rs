@@ -51,7 +51,7 @@ impl Job {
         Self { file, audience }
     }
 
-    fn access_key(&self) -> &str {
+    pub fn access_key(&self) -> &str {
         self.audience.rsplit('/').next().unwrap()
     }
 
@@ -68,7 +68,7 @@ impl Job {
     }
 
     /// Runs a program with this credential's file and these variables.
-    async fn run(&self, line: &'static str, variables: Vec<(&'static str, String)>) -> Output {
+    pub async fn run(&self, line: &'static str, variables: Vec<(&'static str, String)>) -> Output {
         let mut command = std::process::Command::new("/bin/sh");
         command.args(["-c", line]).env_clear().env("PATH", pi_dev::bin_dir().unwrap());
         let mut command = tokio::process::Command::from(command);
@@ -162,14 +162,19 @@ async fn a_job_finds_and_renews_its_token() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn bad_tokens_and_bindings_are_refused_with_their_cause() {
     let Some(issuer) = Issuer::start_or_skip() else { return };
-    issuer.set(&json!({"published": ["rsa1", "p256", "p384", "ed25519"]}));
+    issuer.set(&json!({"published": ["rsa1", "p256", "p384", "p521", "ed25519"]}));
     let cluster = cluster_with("oidc-bad", &[issuer.setting("github", "github")]).await;
     let (job, operator) = (Job::create(&cluster, "ci", BOUND).await, Pi::configured(cluster.dir()));
     let try_with = async |changes| log_in(&cluster, issuer.sign(&job.options(changes))).await;
 
-    for (by, alg) in
-        [("rsa1", "RS256"), ("rsa1", "PS384"), ("p256", "ES256"), ("p384", "ES384"), ("ed25519", "EdDSA")]
-    {
+    for (by, alg) in [
+        ("rsa1", "RS256"),
+        ("rsa1", "PS384"),
+        ("p256", "ES256"),
+        ("p384", "ES384"),
+        ("p521", "ES512"),
+        ("ed25519", "EdDSA"),
+    ] {
         try_with(json!({"by": by, "alg": alg})).await.unwrap();
     }
     try_with(json!({"aud": ["other", job.audience.replace(&format!("/{US}"), "")]})).await.unwrap();
@@ -189,8 +194,8 @@ async fn bad_tokens_and_bindings_are_refused_with_their_cause() {
         (json!({"by": "ed25519", "alg": "EdDSA", "kid": job.access_key()}), "invalid credential"),
         (json!({"repository_id": "2"}), "`repository_id` is \"2\""),
         (json!({"repository_id": "\u{1b}".repeat(900)}), "\\u{1b}\" (shortened)"),
-        (json!({"repository_id": 1}), "`repository_id` is 1 (not a string)"),
-        (json!({"repository_id": ["1"]}), "`repository_id`"),
+        (json!({"repository_id": 11}), "`repository_id` is 11,"),
+        (json!({"repository_id": ["2", 3]}), "`repository_id` is [\"2\", 3]"),
         (json!({"nbf": "99999999999"}), "`nbf`"),
         (json!({"exp": null}), "`exp`"),
         (json!({"age": 400}), "expired"),
@@ -199,7 +204,9 @@ async fn bad_tokens_and_bindings_are_refused_with_their_cause() {
     ] {
         let error = try_with(changes.clone()).await.unwrap_err();
         assert!(
-            error.reason() == Some(reason::UNAUTHENTICATED) && error.to_string().contains(cause),
+            error.reason() == Some(reason::UNAUTHENTICATED)
+                && error.to_string().contains(cause)
+                && !error.to_string().contains("this machine's clock"),
             "{changes}: {error}"
         );
     }
@@ -217,20 +224,14 @@ async fn bad_tokens_and_bindings_are_refused_with_their_cause() {
     }
 
     // `pi` refuses to send such a token.
-    let oversized = issuer.sign(&job.options(json!({"padding": "x".repeat(6_500)})));
+    let oversized = issuer.sign(&job.options(json!({"padding": "x".repeat(25_000)})));
     let channel =
         pi_e2e::channel(pi_e2e::connector(&cluster).unwrap(), &cluster.gateways()[0]).await.unwrap();
     let mut request = tonic::Request::new(GetCallerRequest { region: US.to_owned() });
     request.metadata_mut().insert("authorization", format!("Bearer {oversized}").parse().unwrap());
     let refused =
         pi_client::admin::credentials_client::CredentialsClient::new(channel).get_caller(request).await;
-    assert!(refused.unwrap_err().message().contains("longer than 8192"));
-
-    let (fetches, started) = (issuer.count("fetches"), std::time::Instant::now());
-    for number in 0..50 {
-        assert!(try_with(json!({"kid": format!("flood-{number}")})).await.is_err());
-    }
-    assert!(issuer.count("fetches") - fetches <= 1 + started.elapsed().as_secs() / 60);
+    assert!(refused.unwrap_err().message().contains("longer than 32768"));
 
     for (options, code, cause) in [
         ("--issuer github", 2, "names the owner"),
@@ -269,12 +270,6 @@ async fn key_rotation_needs_no_action_and_an_outage_raises_only_an_alarm() {
     let old = token("rsa1");
     log_in(&cluster, old.clone()).await.unwrap();
 
-    // An early login may have used up the node's one fetch a minute for unknown keys.
-    restart(&mut cluster).await;
-    eventually("the keys are fetched", || async { (issuer.count("fetches") >= 2).then_some(()) })
-        .await
-        .unwrap();
-    log_in(&cluster, old.clone()).await.unwrap();
     issuer.set(&json!({"published": ["rsa2"]}));
     log_in(&cluster, token("rsa2")).await.unwrap();
     assert!(log_in(&cluster, old).await.unwrap_err().to_string().contains("does not publish"));

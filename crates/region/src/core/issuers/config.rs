@@ -2,10 +2,10 @@
 //!
 //! Issuers are settings of a node, so no caller can make a node fetch a URL.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
-use pi_auth::oidc::{Kind as IssuerKind, Trust};
+use pi_auth::oidc::{Kind as IssuerKind, Trust, credential_named};
 use pi_net::https::Url;
 use pi_runtime::config::{Problem, Problems};
 use pi_types::credential::IssuerName;
@@ -13,12 +13,16 @@ use serde::{Deserialize, Serialize};
 
 /// Each issuer has a task and a row in the node's status.
 const ISSUERS_MAX: usize = 64;
-/// A token cannot be revoked at its issuer, so even an operator cannot allow more than a day.
-const LIFETIME_S_MAX: u32 = 86_400;
+/// A token cannot be revoked at its issuer, so even an operator cannot allow much more than a day.
+/// Entra's tokens for managed identities last a day and a few minutes.
+const LIFETIME_S_MAX: u32 = 90_000;
+/// The node's status lists the audiences of all its issuers.
+const AUDIENCES_MAX: usize = 256;
+const AUDIENCE_BYTES_MAX: usize = 256;
 
 /// An issuer of OIDC tokens, which let jobs and pods log in without a stored key. All nodes of a
 /// region need the same issuers.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Issuer {
     /// The issuer's name, as used in `pi credential create --issuer`.
@@ -27,13 +31,14 @@ pub struct Issuer {
     /// claims identify a token's owner.
     pub kind: IssuerKind,
     /// The exact value of the claim `iss`. The node finds the keys through
-    /// `<url>/.well-known/openid-configuration`, unless `keys_url` or `keys_file` is set.
+    /// `<url>/.well-known/openid-configuration`, unless `keys_url` or `keys_file` is set. For
+    /// SPIFFE tokens without `iss`, it is the trust domain: `spiffe://example.org`.
     pub url: String,
     /// The HTTPS address of the issuer's keys, for an issuer that nodes cannot reach at `url`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub keys_url: Option<String>,
-    /// A file with the issuer's keys (JWKS), used instead of fetching them. It is reloaded when a
-    /// token is signed with an unknown key.
+    /// A file with the issuer's keys (JWKS or a SPIFFE bundle), used instead of fetching them. It
+    /// is reloaded at SIGHUP, and when a token is signed with an unknown key.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub keys_file: Option<PathBuf>,
     /// CA certificates (PEM) that verify the issuer's server. Default: the system's CA
@@ -48,9 +53,13 @@ pub struct Issuer {
     /// require a value for one of them. Empty means `sub`.
     #[serde(default)]
     pub owner_claims: Vec<String>,
-    /// The longest accepted lifetime of a token, in seconds: 60 to 86400. Default: 3600.
+    /// The longest accepted lifetime of a token, in seconds: 60 to 90000. Default: 3600.
     #[serde(default = "one_hour")]
     pub lifetime_max_s: u32,
+    /// For an issuer that cannot put a credential into a token's audience: each key is an audience
+    /// of its tokens, such as a client id, and its value is the one credential that it selects.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub audiences: BTreeMap<String, String>,
 }
 
 fn one_hour() -> u32 {
@@ -69,6 +78,53 @@ impl Issuer {
                 problems.push(Problem::found("issuers.name", &issuer.name, "a unique issuer name"));
             }
             issuer.check(problems);
+        }
+        Self::check_audiences(issuers, problems);
+    }
+
+    /// Checks that a reload can use the files of each new or changed issuer. A misspelt path would
+    /// otherwise replace an issuer that works. At a start, it only raises an alarm.
+    pub(crate) fn check_changed_files(new: &[Self], current: &[Self]) -> Result<(), Problems> {
+        let mut problems = Problems::default();
+        for issuer in new.iter().filter(|issuer| !current.contains(issuer)) {
+            if let Err(error) = super::fetch::check_files(issuer) {
+                problems.push(Problem::new("issuers", format!("issuer {}: {error:#}", issuer.name)));
+            }
+        }
+        problems.finish()
+    }
+
+    fn check_audiences(issuers: &[Self], problems: &mut Problems) {
+        const KEY: &str = "issuers.audiences";
+        let all = || issuers.iter().flat_map(|issuer| issuer.audiences.iter().map(move |it| (issuer, it)));
+        if all().count() > AUDIENCES_MAX {
+            let expected = format!("at most {AUDIENCES_MAX} audiences of all issuers together");
+            return problems.push(Problem::found(KEY, all().count(), expected));
+        }
+
+        let mut assigned = BTreeSet::new();
+        for (Self { name, url, .. }, (audience, credential)) in all() {
+            let is_text = audience.bytes().all(|byte| byte.is_ascii_graphic());
+            // The value is not quoted: it could be a client secret or a secret key.
+            let reason = if !is_text || !(1..=AUDIENCE_BYTES_MAX).contains(&audience.len()) {
+                format!(
+                    "an audience of issuer {name} is invalid: it must be 1 to {AUDIENCE_BYTES_MAX} printable \
+                     ASCII characters without spaces"
+                )
+            } else if credential_named(credential).is_none() {
+                format!(
+                    "the audience {audience} of issuer {name} needs a credential's access key as its value: \
+                     audiences = {{ \"{audience}\" = \"PIAK…\" }}"
+                )
+            } else if !assigned.insert((url, audience)) {
+                format!(
+                    "issuer {name} and another one with the same url both have the audience {audience}, but \
+                     it can select only one credential. Remove it from one of them"
+                )
+            } else {
+                continue;
+            };
+            problems.push(Problem::new(KEY, reason));
         }
     }
 
@@ -114,12 +170,15 @@ impl Issuer {
             [] => self.kind.owner_claims().iter().map(|claim| (*claim).to_owned()).collect(),
             configured => configured.to_vec(),
         };
+        let assigned =
+            |(audience, name): (&String, &String)| Some((audience.clone(), credential_named(name)?));
         Trust {
             name: self.name.clone(),
             kind: self.kind,
             url: self.url.clone(),
             owner_claims,
             lifetime_max_s: self.lifetime_max_s.into(),
+            audiences: self.audiences.iter().filter_map(assigned).collect(),
         }
     }
 
@@ -137,6 +196,8 @@ impl Issuer {
         let Trust { kind, owner_claims, lifetime_max_s, .. } = self.trust();
         let origin = self.origin();
         let owners = owner_claims.join(" or ");
-        format!("{origin} ({kind:?}, owner {owners}, tokens up to {lifetime_max_s} s)")
+        let assigned = |(audience, credential)| format!(", audience {audience} for {credential}");
+        let audiences: String = self.audiences.iter().map(assigned).collect();
+        format!("{origin} ({kind:?}, owner {owners}, tokens up to {lifetime_max_s} s{audiences})")
     }
 }

@@ -1,5 +1,6 @@
 //! Gets an issuer's keys once: from a file, from a configured URL, or through discovery.
 
+use std::io::Read as _;
 use std::path::Path;
 use std::time::Duration;
 
@@ -7,7 +8,7 @@ use anyhow::{Context as _, Result, ensure};
 use pi_auth::Token;
 use pi_auth::oidc::{KeySet, keys_url};
 use pi_net::https::{Get, Url};
-use tokio::io::AsyncReadExt as _;
+use zeroize::Zeroizing;
 
 use super::config::Issuer;
 
@@ -17,19 +18,49 @@ const TIMEOUT: Duration = Duration::from_secs(5);
 const DOCUMENT_BYTES_MAX: usize = 256 * 1024;
 /// Enough for a system's whole bundle of CA certificates.
 const CA_BYTES_MAX: usize = 4 * 1024 * 1024;
+/// The longest host name, with a scheme and a port.
+const SERVER_CHARS_MAX: usize = 270;
 
 /// Returns the keys, and the document that lists them.
 pub async fn keys(issuer: &Issuer) -> Result<(KeySet, String)> {
-    let document = match (&issuer.keys_file, &issuer.keys_url) {
-        (Some(file), _) => read(file, DOCUMENT_BYTES_MAX).await?,
-        (None, Some(url)) => get(issuer, url).await.context("cannot fetch the signing keys")?,
+    match (&issuer.keys_file, &issuer.keys_url) {
+        (Some(file), _) => off_runtime(file, read_keys).await,
+        (None, Some(url)) => get_keys(issuer, url).await.context("cannot fetch the signing keys at keys_url"),
         (None, None) => {
-            get(issuer, &discover(issuer).await?).await.context("cannot fetch the signing keys")?
+            let url = discover(issuer).await?;
+            get_keys(issuer, &url).await.with_context(|| {
+                format!(
+                    "cannot fetch the signing keys at {}, the jwks_uri of the discovery document (keys_url \
+                     overrides it)",
+                    server_of(&url)
+                )
+            })
         }
-    };
+    }
+}
 
-    let set = KeySet::parse(&document).context("invalid key set")?;
-    Ok((set, String::from_utf8(document).context("invalid key set")?))
+/// Checks that the issuer's files can be read, without a request. Blocks.
+pub fn check_files(issuer: &Issuer) -> Result<()> {
+    issuer.keys_file.as_deref().map(read_keys).transpose()?;
+    issuer.ca.as_deref().map(read_ca).transpose()?;
+    issuer.token_file.as_deref().map(read_token).transpose()?;
+    Ok(())
+}
+
+/// The scheme, host and port of a URL from an issuer. Its other parts could contain a secret.
+fn server_of(url: &str) -> String {
+    let server = Url::parse(url).map(|url| url.origin().ascii_serialization());
+    server.map_or_else(|_| "an invalid URL".to_owned(), |it| it.chars().take(SERVER_CHARS_MAX).collect())
+}
+
+async fn get_keys(issuer: &Issuer, url: &str) -> Result<(KeySet, String)> {
+    parse_keys(&get(issuer, url).await?)
+}
+
+fn parse_keys(document: &[u8]) -> Result<(KeySet, String)> {
+    let text = pi_types::text::read(document).context("invalid key set")?;
+    let set = KeySet::parse(text.as_bytes()).context("invalid key set")?;
+    Ok((set, text.to_string()))
 }
 
 async fn discover(issuer: &Issuer) -> Result<String> {
@@ -42,31 +73,52 @@ async fn discover(issuer: &Issuer) -> Result<String> {
 async fn get(issuer: &Issuer, url: &str) -> Result<Vec<u8>> {
     let url = Url::parse(url)?;
     let ca = match &issuer.ca {
-        Some(file) => Some(read(file, CA_BYTES_MAX).await?),
+        Some(file) => Some(off_runtime(file, read_ca).await?),
         None => None,
     };
 
     // A discovery document must not send the token to another server.
     let configured = Url::parse(issuer.keys_url.as_ref().unwrap_or(&issuer.url))?;
     let token = match issuer.token_file.as_ref().filter(|_| url.origin() == configured.origin()) {
-        Some(file) => Some(read_token(file).await?),
+        Some(file) => Some(off_runtime(file, read_token).await?),
         None => None,
     };
     Ok(Get { url, token, ca, timeout: TIMEOUT, bytes_max: DOCUMENT_BYTES_MAX }.send().await?)
 }
 
-async fn read_token(file: &Path) -> Result<Token> {
-    let bytes = zeroize::Zeroizing::new(read(file, DOCUMENT_BYTES_MAX).await?);
-    let text = String::from_utf8_lossy(bytes.trim_ascii()).into_owned();
-    Token::new(text).with_context(|| format!("cannot read {}", file.display()))
+async fn off_runtime<T: Send + 'static>(file: &Path, read: fn(&Path) -> Result<T>) -> Result<T> {
+    let file = file.to_owned();
+    tokio::task::spawn_blocking(move || read(&file)).await?
 }
 
-async fn read(file: &Path, bytes_max: usize) -> Result<Vec<u8>> {
-    let mut bytes = Vec::new();
-    let read =
-        async { tokio::fs::File::open(file).await?.take(bytes_max as u64 + 1).read_to_end(&mut bytes).await };
-    read.await.with_context(|| format!("cannot read {}", file.display()))?;
+fn read_keys(file: &Path) -> Result<(KeySet, String)> {
+    parse_keys(&read(file, DOCUMENT_BYTES_MAX)?).with_context(|| format!("cannot use {}", file.display()))
+}
 
+fn read_ca(file: &Path) -> Result<Vec<u8>> {
+    let bytes = read(file, CA_BYTES_MAX)?;
+    // The comments of a bundle may be in any encoding.
+    let pem = pi_types::text::read(&bytes).map_or(bytes, |text| text.as_bytes().to_vec());
+    let has_certificate = String::from_utf8_lossy(&pem).contains("-----BEGIN CERTIFICATE-----");
+    ensure!(has_certificate, "{} contains no certificate in PEM format", file.display());
+    Ok(pem)
+}
+
+fn read_token(file: &Path) -> Result<Token> {
+    let bytes = Zeroizing::new(read(file, DOCUMENT_BYTES_MAX)?);
+    let unreadable = || format!("cannot read {}", file.display());
+    let text = pi_types::text::read(&bytes).with_context(unreadable)?;
+    Token::new(text.trim().to_owned()).with_context(unreadable)
+}
+
+fn read(file: &Path, bytes_max: usize) -> Result<Vec<u8>> {
+    let unreadable = || format!("cannot read {}", file.display());
+    // Opening a pipe would block until another process writes to it.
+    ensure!(file.metadata().with_context(unreadable)?.is_file(), "{} is not a regular file", file.display());
+
+    let mut bytes = Vec::new();
+    let opened = std::fs::File::open(file).with_context(unreadable)?;
+    opened.take(bytes_max as u64 + 1).read_to_end(&mut bytes).with_context(unreadable)?;
     ensure!(bytes.len() <= bytes_max, "{} exceeds the limit of {bytes_max} bytes", file.display());
     Ok(bytes)
 }

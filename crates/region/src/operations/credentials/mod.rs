@@ -104,7 +104,7 @@ impl Credentials {
         if let Some(restrictions) = new.grant.restrictions() {
             // A follower's issuers may differ, and only the leader's count.
             self.core.check_leads()?;
-            validated(|fields| fields.take(self.core.issuers().check(restrictions)))?;
+            self.core.issuers().check(restrictions)?;
         }
 
         let matches_request = |record: &CredentialRecord| {

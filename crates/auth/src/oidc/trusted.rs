@@ -1,0 +1,55 @@
+//! The issuers that a node trusts, which a reload of its configuration replaces.
+//!
+//! **Invariant:** once [`Trusted::replace`] has returned, nothing that a removed or replaced issuer
+//! verified is accepted: neither a cached token nor a running request.
+
+use std::sync::Arc;
+
+use arc_swap::ArcSwap;
+use pi_types::credential::IssuerName;
+
+use super::token::Parsed;
+use super::{Error, Issuer};
+use crate::AccessKeyId;
+
+/// The trusted issuers. The default has none.
+#[derive(Default)]
+pub struct Trusted(ArcSwap<Vec<Arc<Issuer>>>);
+
+impl Trusted {
+    /// Trusts exactly these issuers. To keep an issuer's tokens valid, pass the same `Arc` again.
+    pub fn replace(&self, issuers: Vec<Arc<Issuer>>) {
+        let issuers = Arc::new(issuers);
+        for old in self.0.swap(Arc::clone(&issuers)).iter() {
+            let name = &old.trust().name;
+            match issuers.iter().find(|new| new.trust().name == *name) {
+                Some(new) if Arc::ptr_eq(new, old) => {}
+                Some(_) => old.retire(Error::IssuerChanged(name.clone())),
+                None => old.retire(Error::UnknownIssuer(name.clone())),
+            }
+        }
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.0.load().is_empty()
+    }
+
+    pub(super) fn named(&self, name: &IssuerName) -> Result<Arc<Issuer>, Error> {
+        let issuer = self.0.load().iter().find(|issuer| issuer.trust().name == *name).cloned();
+        issuer.ok_or_else(|| Error::UnknownIssuer(name.clone()))
+    }
+
+    /// The credential that an operator has assigned to the first such audience of a token, and the
+    /// issuer that has this setting. The token is not verified.
+    pub(super) fn assigned(&self, token: &Parsed<'_>) -> Option<(AccessKeyId, Arc<Issuer>)> {
+        let url = token.issuer()?;
+        let all = self.0.load();
+        let possible: Vec<_> = all.iter().filter(|issuer| issuer.trust().url == url).collect();
+
+        token.audiences().into_iter().find_map(|audience| {
+            let assigned =
+                |issuer: &&Arc<Issuer>| Some((*issuer.trust().audiences.get(audience)?, Arc::clone(issuer)));
+            possible.iter().find_map(assigned)
+        })
+    }
+}
