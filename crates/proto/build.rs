@@ -16,6 +16,7 @@ const FILES: &[&str] = &[
     "pi/admin/v1/credentials.proto",
     "pi/admin/v1/keys.proto",
     "pi/admin/v1/members.proto",
+    "pi/admin/v1/tenants.proto",
     "pi/raft/v1/log.proto",
     "pi/raft/v1/raft.proto",
 ];

@@ -15,6 +15,7 @@
 //!   wiped when dropped. No error of this crate quotes one.
 
 pub mod credential;
+pub mod declared;
 pub mod jwt;
 pub mod oidc;
 #[cfg(feature = "pki")]
@@ -28,6 +29,7 @@ use pi_types::authorize::Caller;
 use serde::{Deserialize, Serialize};
 
 pub use credential::SecretKey;
+pub use declared::DeclaredName;
 pub use pi_types::credential::{AccessKeyId, CredentialRecord, Grant, NodeName, PublicKey, Role, Roles};
 pub use token::{NoToken, TimelyTokenFuture, Token, TokenFuture, TokenSource, bearer};
 

@@ -19,6 +19,8 @@ pub const EXIT_ALARMED: u8 = 4;
 pub const EXIT_UNKNOWN: u8 = 5;
 /// Regions have alarms, but only warnings.
 pub const EXIT_WARNED: u8 = 6;
+/// `pi diff` found differences. kubectl uses 1 for that, which means an error here.
+pub const EXIT_DIFFERS: u8 = 7;
 
 /// The result of a command, or of a part of it.
 pub type Result<T = (), E = Failure> = std::result::Result<T, E>;
@@ -54,6 +56,9 @@ pub enum Failure {
     /// `pi cluster status` printed warnings only.
     #[error("a region has a warning")]
     Warned,
+    /// `pi diff` printed differences.
+    #[error("a region differs from the manifests")]
+    Differs,
 }
 
 /// The client's explanation, unless that would call a region down whose gateway has wrong seeds.
@@ -133,13 +138,14 @@ impl Failure {
             Failure::Counted(_) => EXIT_PARTIAL,
             Failure::Alarmed => EXIT_ALARMED,
             Failure::Warned => EXIT_WARNED,
+            Failure::Differs => EXIT_DIFFERS,
         }
     }
 
     /// Whether to exit without a message, because it was already printed or stdout was closed.
     pub fn is_silent(&self) -> bool {
         match self {
-            Failure::Counted(_) | Failure::Alarmed | Failure::Warned => true,
+            Failure::Counted(_) | Failure::Alarmed | Failure::Warned | Failure::Differs => true,
             Failure::Output(cause) => cause.kind() == std::io::ErrorKind::BrokenPipe,
             Failure::Usage(_) | Failure::Local(_) | Failure::Service { .. } | Failure::At { .. } => false,
         }
@@ -162,6 +168,11 @@ pub struct Tally {
 }
 
 impl Tally {
+    /// Adds the failures of an earlier phase of the command, whose successes changed nothing.
+    pub fn with_failures_of(self, earlier: Tally) -> Tally {
+        Tally { failed: self.failed + earlier.failed, unknown: self.unknown + earlier.unknown, ..self }
+    }
+
     /// The overall result. Its exit code is 5 if any outcome is unknown, 1 if all parts failed, and
     /// 3 if only some failed.
     pub fn outcome(self) -> Result {

@@ -1,6 +1,8 @@
-//! Reads secrets and pods from YAML or JSON manifests. All documents are validated before any
-//! request is sent. Errors name the file, document and field, but never quote a credential.
+//! Reads secrets, pods, credentials and quotas from YAML or JSON manifests. All documents are
+//! validated before any request is sent. Errors name the file, document and field, but never quote
+//! a password or a key.
 
+pub mod access;
 mod scalar;
 mod secret;
 mod source;
@@ -12,6 +14,7 @@ use pi_types::document::Node;
 use pi_types::pod::Manifest;
 use pi_types::{Annotations, Invalid, Labels, Namespace, Payload};
 
+use self::access::Declaration;
 use crate::credential::refusal;
 use crate::failure::{Failure, Result};
 use crate::host::Host;
@@ -25,6 +28,21 @@ const LAST_APPLIED: &str = "kubectl.kubernetes.io/last-applied-configuration";
 
 /// How many errors, and how many warnings about YAML, are reported.
 const MESSAGES_MAX: usize = 100;
+
+/// The content of a command's files. Secrets and pods belong to the caller's tenant, credentials
+/// and quotas to an operator. So one command takes only one of the two groups.
+pub enum Manifests<T = Document> {
+    /// Secrets and pods.
+    Objects(Vec<T>),
+    /// Credentials and quotas.
+    Access(Vec<Declaration>),
+}
+
+/// One object of a file.
+enum Item<T> {
+    Object(T),
+    Access(Box<Declaration>),
+}
 
 /// A validated secret or pod from a manifest. Has no `Debug`, because it may hold a payload.
 pub struct Document {
@@ -82,7 +100,7 @@ pub(crate) fn syntax_error(text: &str) -> Option<String> {
 
 /// Parses and validates every object in `source`. The error has a line for each problem. Documents
 /// and `List` items are numbered from 1, including empty documents.
-pub fn parse(source: &Source) -> Result<Vec<Document>, String> {
+pub fn parse(source: &Source) -> Result<Manifests, String> {
     objects(std::slice::from_ref(source), &read_object, &mut Vec::new())
 }
 
@@ -94,7 +112,7 @@ fn read_object(document: &Node, kind: Kind, place: &str) -> Result<Document, Str
 }
 
 /// Reads and checks every object of the files, and prints their warnings.
-pub(crate) fn read(paths: &[PathBuf], host: &mut Host) -> Result<Vec<Document>> {
+pub(crate) fn read(paths: &[PathBuf], host: &mut Host) -> Result<Manifests> {
     let sources = source::collect(paths, host)?;
     let mut yaml_warnings = Vec::new();
     let documents = objects(&sources, &read_object, &mut yaml_warnings);
@@ -107,14 +125,18 @@ pub(crate) fn read(paths: &[PathBuf], host: &mut Host) -> Result<Vec<Document>> 
 
     let documents =
         documents.map_err(|refusals| Failure::local(format!("{refusals}\nNothing was changed")))?;
-    for Document { header, warnings, .. } in &documents {
-        warnings.iter().for_each(|warning| host.warn(&format!("{}: {warning}", header.place)));
+    let mut warn = |place: &str, warnings: &[String]| {
+        warnings.iter().for_each(|warning| host.warn(&format!("{place}: {warning}")));
+    };
+    match &documents {
+        Manifests::Objects(all) => all.iter().for_each(|it| warn(&it.header.place, &it.warnings)),
+        Manifests::Access(all) => all.iter().for_each(|it| warn(&it.place, &it.warnings)),
     }
     Ok(documents)
 }
 
-/// Reads only the identity of each object, without validating its content.
-pub(crate) fn read_headers(paths: &[PathBuf], host: &mut Host) -> Result<Vec<Header>> {
+/// Reads only the identity of each secret and pod, without validating its content.
+pub(crate) fn read_headers(paths: &[PathBuf], host: &mut Host) -> Result<Manifests<Header>> {
     let read: Read<'_, _> =
         &|node, kind, place| read_header(node, kind, place).map_err(|invalid| refusal(place, &invalid));
     objects(&source::collect(paths, host)?, read, &mut Vec::new()).map_err(Failure::Local)
@@ -147,22 +169,39 @@ fn objects<T>(
     sources: &[Source],
     read: Read<'_, T>,
     yaml_warnings: &mut Vec<String>,
-) -> Result<Vec<T>, String> {
-    let objects = all(sources.iter().map(|source| {
+) -> Result<Manifests<T>, String> {
+    let items = all(sources.iter().map(|source| {
         let documents = source.documents(yaml_warnings)?;
         all(documents.iter().enumerate().map(|(index, document)| {
             read_document(document, &format!("{}: document {}", source.name, index + 1), read)
         }))
     }))?;
-    if objects.is_empty() {
+    if items.is_empty() {
         let names: Vec<&str> = sources.iter().map(|source| source.name.as_str()).collect();
         return Err(format!("{}: no objects found", names.join(", ")));
     }
-    Ok(objects)
+
+    let (mut objects, mut declarations) = (Vec::new(), Vec::new());
+    for item in items {
+        match item {
+            Item::Object(object) => objects.push(object),
+            Item::Access(declaration) => declarations.push(*declaration),
+        }
+    }
+
+    match declarations.first() {
+        None => Ok(Manifests::Objects(objects)),
+        Some(first) if !objects.is_empty() => Err(format!(
+            "{}: credentials and quotas cannot be in one command with secrets or pods, because they use the \
+             operator's context. Put them into a file of their own, and run one command for each file",
+            first.place
+        )),
+        Some(_) => access::check_unique(&declarations).map(|()| Manifests::Access(declarations)),
+    }
 }
 
 /// Reads a document's object, or the items of a `List`.
-fn read_document<T>(document: &Node, place: &str, read: Read<'_, T>) -> Result<Vec<T>, String> {
+fn read_document<T>(document: &Node, place: &str, read: Read<'_, T>) -> Result<Vec<Item<T>>, String> {
     let refused = |invalid: Invalid| refusal(place, &invalid);
     match document {
         Node::Null => return Ok(Vec::new()),
@@ -173,6 +212,10 @@ fn read_document<T>(document: &Node, place: &str, read: Read<'_, T>) -> Result<V
     let kind = match required_string(document, "kind", "kind").map_err(refused)? {
         "Secret" => Kind::Secret,
         "Pod" => Kind::Pod,
+        kind @ (access::CREDENTIAL | access::QUOTA) => {
+            let declaration = access::read(document, kind, place).map_err(refused)?;
+            return Ok(vec![Item::Access(Box::new(declaration))]);
+        }
         list @ ("List" | "SecretList" | "PodList") => {
             let items = match document.get("items") {
                 Some(Node::Seq(items)) => items.as_slice(),
@@ -191,12 +234,12 @@ fn read_document<T>(document: &Node, place: &str, read: Read<'_, T>) -> Result<V
             }));
         }
         other => {
-            let reason = format!("{other:?} is not supported; pi accepts Secret and Pod");
+            let reason = format!("{other:?} is not supported; pi accepts Secret, Pod, Credential and Quota");
             return Err(refused(Invalid::new("kind", reason)));
         }
     };
 
-    read(document, kind, place).map(|object| vec![object])
+    read(document, kind, place).map(|object| vec![Item::Object(object)])
 }
 
 /// Kubernetes' API leaves `kind` and `apiVersion` out of the items of a `SecretList` or `PodList`.

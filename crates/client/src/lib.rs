@@ -69,6 +69,7 @@ use pi_proto::admin::v1::admin_client::AdminClient;
 use pi_proto::admin::v1::credentials_client::CredentialsClient;
 use pi_proto::admin::v1::keys_client::KeysClient;
 use pi_proto::admin::v1::members_client::MembersClient;
+use pi_proto::admin::v1::tenants_client::TenantsClient;
 use pi_proto::nodes::v1::nodes_client::NodesClient;
 use pi_proto::pods::v1::pods_client::PodsClient;
 use pi_proto::regions::v1::regions_client::RegionsClient;
@@ -321,6 +322,12 @@ calls! {
     /// Operators: deletes an API credential.
     Mutation delete_credential = "delete credential", CredentialsClient.delete_credential(
         admin::DeleteCredentialRequest) -> admin::DeleteCredentialResponse;
+    /// Operators: creates or updates a declared API credential, which has no secret key.
+    Mutation apply_credential = "apply credential", TenantsClient.apply_credential(
+        admin::ApplyCredentialRequest) -> admin::ApplyCredentialResponse;
+    /// Operators, and a tenant's admin: lists one page of tenants, with their quotas.
+    Lookup list_tenants = "list tenants", TenantsClient.list_tenants(
+        admin::ListTenantsRequest) -> admin::ListTenantsResponse;
     /// Reads the caller's own API credential.
     Read get_caller = "get caller", CredentialsClient.get_caller(
         admin::GetCallerRequest) -> admin::GetCallerResponse;

@@ -40,6 +40,10 @@ pub const LOSSLESS_ROLLBACKS: u32 = 9;
 /// refuse them.
 pub const REQUEST_RESERVES: u32 = 9;
 
+/// The first log format with [`CommandKind::ApplyCredential`]. An older node could not decode it,
+/// and would refuse the audience of a declared credential.
+pub const DECLARED_CREDENTIALS: u32 = 9;
+
 /// One proposal. The proposer supplies every nondeterministic input, such as time and uids.
 #[derive(Clone, Debug)]
 pub struct Command {
@@ -155,6 +159,14 @@ pub enum CommandKind {
     },
     /// Adds an enabled credential. An existing one with equal content stays unchanged.
     PutCredential(NewCredential),
+    /// Adds a tenant's credential, or changes the grant of one that has the same tenant, principal
+    /// and public key. A disabled credential stays disabled.
+    ApplyCredential {
+        /// The credential as it should be.
+        credential: NewCredential,
+        /// Whether the restrictions of an enabled credential may change too, and not only its roles.
+        replace: bool,
+    },
     /// Disables a credential, or enables it again.
     SetCredentialDisabled {
         /// The credential's id.

@@ -25,7 +25,7 @@ mod version;
 
 pub use apply::{Applied, Cache, Txn};
 pub use command::{
-    CLOCKS_MAY_GO_BACK, Caller, Command, CommandKind, KEEPS_AN_OPERATOR, LOSSLESS_ROLLBACKS, NewCredential,
+    CLOCKS_MAY_GO_BACK, Caller, Command, CommandKind, DECLARED_CREDENTIALS, KEEPS_AN_OPERATOR, LOSSLESS_ROLLBACKS, NewCredential,
     PAYLOAD_HISTORY, REQUEST_RESERVES, RESEALS_ADD_SUMMARIES, RESTRICTED_CREDENTIALS, Rollback,
     SUMMARIES_AND_PULLERS, SealedPayload, WrappedSeed,
 };

@@ -4,8 +4,8 @@
 use pi_types::credential::{Grant, Role, Roles};
 
 use crate::{
-    CommandKind, KEEPS_AN_OPERATOR, LOSSLESS_ROLLBACKS, PAYLOAD_HISTORY, Placement, RESTRICTED_CREDENTIALS,
-    SUMMARIES_AND_PULLERS, SealedPayload,
+    CommandKind, DECLARED_CREDENTIALS, KEEPS_AN_OPERATOR, LOSSLESS_ROLLBACKS, PAYLOAD_HISTORY, Placement,
+    RESTRICTED_CREDENTIALS, SUMMARIES_AND_PULLERS, SealedPayload,
 };
 
 /// The latest log format that this build writes and reads.
@@ -87,6 +87,7 @@ impl CommandKind {
                 Grant::Restricted { .. } => row(RESTRICTED_CREDENTIALS, Region, Users, Refused),
                 Grant::Kubelet { .. } => row(2, Region, Users, Refused),
             },
+            Self::ApplyCredential { .. } => row(DECLARED_CREDENTIALS, Region, Users, Refused),
             Self::SetCredentialRoles { roles, .. } => row(format_of_roles(*roles), Region, Users, Allowed),
             Self::SetCredentialDisabled { keep_an_operator, .. }
             | Self::DeleteCredential { keep_an_operator, .. } => {

@@ -11,6 +11,7 @@ mod inventory;
 mod pods;
 mod region;
 mod secrets;
+mod tenants;
 
 use pi_types::{Namespace, PrincipalName, RequestId, SecretName, Selector, TenantId};
 
@@ -26,6 +27,7 @@ pub use inventory::*;
 pub use pods::*;
 pub use region::*;
 pub use secrets::*;
+pub use tenants::*;
 
 /// The full name of a secret or a pod.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]

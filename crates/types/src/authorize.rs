@@ -173,6 +173,8 @@ actions! {
     Bootstrap "bootstrap" => "bootstrap the region",
     /// Sets a tenant's quota.
     SetQuota "set_quota" => "set quotas",
+    /// Lists tenants with their quotas.
+    ListTenants "list_tenants" => "list tenants",
     /// Decides whether the region keeps earlier payloads.
     SetHistory "set_history" => "turn secret history on or off",
     /// Reads a node's status.
@@ -259,7 +261,7 @@ impl Action {
             CreateCredential | ChangeCredential | DeleteCredential => {
                 (On::TenantOrRegion, &[User(Manager), Operator])
             }
-            ListCredentials => (On::TenantOrRegion, &[User(Admin), User(Manager), Operator]),
+            ListCredentials | ListTenants => (On::TenantOrRegion, &[User(Admin), User(Manager), Operator]),
             GetCaller => (On::Region, &[AnyUser, Kubelet, Operator]),
             Raft => (On::Region, &[Node]),
             GetMembers | Forward => (On::Region, &[Gateway]),

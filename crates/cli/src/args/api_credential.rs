@@ -1,9 +1,11 @@
 //! Options of `pi credential …`.
 
+use std::fmt;
 use std::path::PathBuf;
+use std::str::FromStr;
 
 use clap::{Args, Subcommand};
-use pi_auth::{AccessKeyId, NodeName, Roles};
+use pi_auth::{AccessKeyId, DeclaredName, NodeName, Roles};
 use pi_types::credential::IssuerName;
 use pi_types::{Namespace, PrincipalName, TenantId};
 
@@ -27,11 +29,11 @@ pub enum ApiCredentialCommand {
     /// Disable API credentials immediately
     Disable(RevokeArgs),
     /// Enable disabled API credentials
-    Enable(AccessKeys),
+    Enable(CredentialNames),
     /// Replace the roles of a tenant's API credential
     SetRoles {
         #[command(flatten)]
-        keys: AccessKeys,
+        names: CredentialNames,
         /// New roles, separated by commas: "read" (list, describe), "write" (create, update,
         /// delete), "access" (reveal passwords), "pull" (get pull credentials), "admin" (these
         /// four), "manage" (manage the tenant's API credentials)
@@ -41,6 +43,15 @@ pub enum ApiCredentialCommand {
     /// Delete API credentials
     #[command(visible_alias = "rm")]
     Delete(RevokeArgs),
+    /// Print the credential file of an API credential that logs in with OIDC
+    ///
+    /// The file has the cluster's address and no secret. Use it as PI_CONFIG, or with `pi integrate
+    /// kubelet --pods`.
+    Export {
+        /// NAME, TENANT:NAME or an access key
+        #[arg(value_name = "CREDENTIAL")]
+        name: CredentialName,
+    },
 }
 
 /// `pi credential create`.
@@ -130,19 +141,56 @@ pub struct ApiCredentialListArgs {
     pub no_headers: bool,
 }
 
-/// The access keys of the API credentials that a command changes.
+/// The API credentials that a command changes.
 #[derive(Debug, Args)]
-pub struct AccessKeys {
-    /// One or more access keys, as shown by `pi credential list`
-    #[arg(value_name = "ACCESS_KEY", required = true, value_parser = access_key)]
-    pub access_keys: Vec<AccessKeyId>,
+pub struct CredentialNames {
+    /// One or more credentials: NAME, TENANT:NAME or an access key. A name must be unique
+    #[arg(value_name = "CREDENTIAL", required = true)]
+    pub names: Vec<CredentialName>,
+}
+
+/// How a command line names an API credential.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum CredentialName {
+    AccessKey(AccessKeyId),
+    /// `TENANT:NAME`. The credential need not be a declared one.
+    InTenant(DeclaredName),
+    /// A name in any tenant, or of an operator or a kubelet.
+    Anywhere(PrincipalName),
+}
+
+impl FromStr for CredentialName {
+    type Err = String;
+
+    /// The error does not quote the text, which could be a secret key.
+    fn from_str(text: &str) -> Result<Self, String> {
+        const LOOK_UP: &str = "To look it up: `pi credential list`";
+        if text.starts_with("PIAK") {
+            return text.parse().map(Self::AccessKey).map_err(|invalid| format!("{invalid}. {LOOK_UP}"));
+        }
+
+        // The name of a stored credential is a DNS label, like a namespace.
+        let anywhere = || text.parse::<Namespace>().and(text.parse()).map(Self::Anywhere);
+        (text.parse().map(Self::InTenant).or_else(|_| anywhere()))
+            .map_err(|_| format!("expected a credential's NAME, TENANT:NAME or access key. {LOOK_UP}"))
+    }
+}
+
+impl fmt::Display for CredentialName {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::AccessKey(key) => key.fmt(f),
+            Self::InTenant(name) => name.fmt(f),
+            Self::Anywhere(name) => name.fmt(f),
+        }
+    }
 }
 
 /// `pi credential disable` and `pi credential delete`.
 #[derive(Debug, Args)]
 pub struct RevokeArgs {
     #[command(flatten)]
-    pub keys: AccessKeys,
+    pub names: CredentialNames,
     /// Allow revoking the last enabled operator credential. Replacing it then requires restarting
     /// the nodes
     #[arg(long)]
@@ -152,8 +200,4 @@ pub struct RevokeArgs {
 fn claim(text: &str) -> Result<(String, String), &'static str> {
     let (name, value) = text.split_once('=').ok_or("expected NAME=VALUE, such as repository_id=123456")?;
     Ok((name.to_owned(), value.to_owned()))
-}
-
-fn access_key(text: &str) -> Result<AccessKeyId, String> {
-    text.parse().map_err(|invalid| format!("{invalid}. To look up an access key: `pi credential list`"))
 }

@@ -164,13 +164,19 @@ $ pi create secret generic regcred --type=kubernetes.io/dockerconfigjson \
         "apply",
         r"
 $ pi apply -f secrets/
-secret/my-secret unchanged",
+secret/my-secret unchanged
+$ pi apply -f access.yaml -r us-central1
+credential/acme:ci created
+quota/acme configured",
     ),
+    ("diff", "$ pi diff -f access.yaml --all-regions"),
     (
         "get",
         r"
 $ pi get pods -A
-$ pi get secrets/my-secret -o yaml",
+$ pi get secrets/my-secret -o yaml
+$ pi get tenants
+$ pi get credentials -o yaml > access.yaml",
     ),
     ("describe", "$ pi describe secrets my-secret"),
     (
@@ -228,9 +234,11 @@ eu-west1: credential/PIAK… deleted",
     (
         "credential disable",
         r"
-$ pi credential disable PIAK…
-us-central1: credential/PIAK… disabled
-eu-west1: credential/PIAK… disabled",
+$ pi credential disable acme:ci
+us-central1: credential/acme:ci disabled
+eu-west1: credential/acme:ci disabled
+$ pi credential disable PIAK… -r eu-west1
+credential/PIAK… disabled",
     ),
     (
         "credential enable",
@@ -238,6 +246,7 @@ eu-west1: credential/PIAK… disabled",
 $ pi credential enable PIAK… -r eu-west1
 credential/PIAK… enabled",
     ),
+    ("credential export", "$ pi credential export acme:ci > pi.yaml"),
     (
         "credential list",
         r"

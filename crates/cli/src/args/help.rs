@@ -15,7 +15,7 @@ const GROUPS: [(&str, &[&str]); 4] = [
         &["secret", "pod", "get", "describe", "create", "apply", "delete", "label", "info", "region", "auth"],
     ),
     ("Commands for administrators of Docker hosts and Kubernetes", &["integrate", "sync"]),
-    ("Commands for operators of Pi", &["cluster", "machine", "credential"]),
+    ("Commands for operators of Pi", &["cluster", "machine", "credential", "diff"]),
     ("Commands for everyone", &["config", "completion", "options", "version"]),
 ];
 

@@ -33,7 +33,7 @@ use pi_client::Hidden;
 use pi_types::duration::{self, NotADuration};
 
 pub use api_credential::{
-    AccessKeys, ApiCredentialCommand, ApiCredentialCreateArgs, ApiCredentialListArgs, AuthCommand,
+    ApiCredentialCommand, ApiCredentialCreateArgs, ApiCredentialListArgs, AuthCommand, CredentialName,
     RestrictionArgs,
 };
 pub use cluster::{ClusterCommand, SetQuotaArgs, UpgradeCommand};
@@ -68,7 +68,8 @@ Exit codes:
   3  partial success: the command failed for some regions or objects
   4  `pi cluster status` found a failure alarm
   5  outcome unknown; the error message shows how to complete the change
-  6  `pi cluster status` found only warnings";
+  6  `pi cluster status` found only warnings
+  7  `pi diff` found differences";
 
 /// Manage registry pull secrets and pods in the regions of a Pi cluster
 #[derive(Debug, Parser)]
@@ -151,7 +152,10 @@ pub enum Command {
     Pod(PodCommand),
     /// Create secrets and pods from manifests or command-line options
     Create(CreateArgs),
-    /// Create or update secrets and pods from manifests
+    /// Create or update the objects in manifests
+    ///
+    /// Credentials and quotas need files of their own, and use the operator's context by default. A
+    /// disabled credential stays disabled.
     Apply {
         /// YAML or JSON file, directory, or "-" for standard input. To pass several, repeat -f or
         /// use commas
@@ -159,14 +163,30 @@ pub enum Command {
         files: Vec<PathBuf>,
         #[command(flatten)]
         change: ChangeOptions,
+        /// Allow changing the issuer, claims, namespaces or expiry of a credential
+        #[arg(long)]
+        force: bool,
         #[command(flatten)]
         ignored: IgnoredInChanges,
         #[command(flatten)]
         verify: VerifyArgs,
     },
-    /// Show secrets or pods
+    /// Show what `pi apply` would change in credentials and quotas
+    ///
+    /// The exit code is 0 without differences, and 7 with differences.
+    Diff {
+        /// YAML or JSON file, directory, or "-" for standard input. To pass several, repeat -f or
+        /// use commas
+        #[arg(short = 'f', long = "filename", value_name = "FILE", required = true)]
+        files: Vec<PathBuf>,
+    },
+    /// Show secrets, pods, credentials, quotas, tenants or issuers
+    ///
+    /// The last four use the operator's context by default. For credentials and quotas, -o yaml
+    /// prints manifests for `pi apply`.
     Get {
-        /// "secrets" or "pods", optionally followed by names. TYPE/NAME also works
+        /// "secrets", "pods", "credentials", "quotas", "tenants" or "issuers", optionally followed
+        /// by names. TYPE/NAME also works
         #[arg(value_name = "TYPE [NAME]")]
         resources: Vec<String>,
         #[command(flatten)]

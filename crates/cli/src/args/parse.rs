@@ -86,8 +86,8 @@ pub fn better_message(error: &clap::Error) -> Option<String> {
     // clap quotes invalid values, and a misplaced secret key must never be printed.
     if error.to_string().contains("pisk_") {
         return Some(
-            "unexpected secret key (not shown) in the arguments. Commands name a credential by its access key \
-             (PIAK…), which is next to the secret key in the credential file. To list the access keys: `pi \
+            "unexpected secret key (not shown) in the arguments. Commands take a credential's name or its \
+             access key (PIAK…), which is next to the secret key in the credential file. To list both: `pi \
              credential list`. To log in with a secret key, set PI_ACCESS_KEY and PI_SECRET_KEY"
                 .to_owned(),
         );

@@ -3,25 +3,29 @@
 //! repeated until the regions agree.
 
 mod create;
-mod list;
-mod restrictions;
+mod export;
+pub mod list;
+pub mod names;
+pub mod restrictions;
 pub mod tenants;
 mod whoami;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use futures::future::join_all;
-use pi_auth::{AccessKeyId, Role, Roles};
+use pi_auth::{AccessKeyId, DeclaredName, Grant, Role, Roles};
 use pi_client::admin::{self, Credential};
 use pi_client::settings::Side;
 use pi_client::{Client, reason};
 use pi_types::RegionName;
 
+use self::names::{Found, Unanswered};
 pub use self::whoami::run as whoami;
-use crate::args::{AccessKeys, ApiCredentialCommand, GlobalArgs};
+use crate::args::{ApiCredentialCommand, GlobalArgs};
 use crate::failure::{Failure, Result, Tally};
 use crate::fanout::labelled;
 use crate::host::Host;
+use crate::manifest::access;
 use crate::session::{Completion, Session, required};
 
 /// A change of existing credentials.
@@ -34,15 +38,16 @@ enum Change {
 
 /// Runs `pi credential …`.
 pub async fn run(command: ApiCredentialCommand, global: &GlobalArgs, host: &mut Host) -> Result {
-    let (keys, change) = match command {
+    let (named, change) = match command {
         ApiCredentialCommand::Create(args) => return create::run(&args, global, host).await,
         ApiCredentialCommand::List(args) => return list::run(&args, global, host).await,
+        ApiCredentialCommand::Export { name } => return export::run(&name, global, host).await,
         ApiCredentialCommand::Disable(args) => {
-            (args.keys, Change::SetDisabled { disabled: true, force: args.force })
+            (args.names, Change::SetDisabled { disabled: true, force: args.force })
         }
-        ApiCredentialCommand::Enable(keys) => (keys, Change::SetDisabled { disabled: false, force: false }),
-        ApiCredentialCommand::SetRoles { keys, role } => (keys, Change::SetRoles(role)),
-        ApiCredentialCommand::Delete(args) => (args.keys, Change::Delete { force: args.force }),
+        ApiCredentialCommand::Enable(names) => (names, Change::SetDisabled { disabled: false, force: false }),
+        ApiCredentialCommand::SetRoles { names, role } => (names, Change::SetRoles(role)),
+        ApiCredentialCommand::Delete(args) => (args.names, Change::Delete { force: args.force }),
     };
 
     // A change that takes rights away must report every region in which it was not made.
@@ -50,7 +55,14 @@ pub async fn run(command: ApiCredentialCommand, global: &GlobalArgs, host: &mut 
     if matches!(change, Change::SetDisabled { disabled: false, .. }) {
         keep_own_regions(&mut session, global, host).await;
     }
-    change.apply(&keys, &session, host).await
+
+    // After a leak, a region that is down must not delay the revocation in the others.
+    let unanswered = match change {
+        Change::SetDisabled { disabled: true, .. } => Unanswered::Skip,
+        _ => Unanswered::Refuse,
+    };
+    let (credentials, lookups) = names::resolve(&named.names, unanswered, &mut session, host).await?;
+    change.apply(&credentials, &session, host).await?.with_failures_of(lookups).outcome()
 }
 
 /// Opens an operator session for `region`, or for all regions if that is empty. Ignores the default
@@ -88,7 +100,7 @@ impl Change {
     ///
     /// "Not found" counts as success if another region had the credential, because a credential
     /// need not exist everywhere. A misspelt access key still fails in every region.
-    async fn apply(self, keys: &AccessKeys, session: &Session, host: &mut Host) -> Result {
+    async fn apply(self, credentials: &[Found], session: &Session, host: &mut Host) -> Result<Tally> {
         let done = match self {
             Change::SetDisabled { disabled: true, .. } => "disabled",
             Change::SetDisabled { disabled: false, .. } => "enabled",
@@ -103,9 +115,9 @@ impl Change {
                 _ => Vec::new(),
             };
             let mut outcomes = Vec::new();
-            for key in &keys.access_keys {
+            for credential @ Found { key, .. } in credentials {
                 let old = before.iter().find(|it| it.access_key_id == key.as_str()).map(roles_of);
-                outcomes.push((key, old, self.send(session, region, key).await));
+                outcomes.push((credential, old, self.send(session, region, key).await));
             }
             outcomes
         };
@@ -116,16 +128,18 @@ impl Change {
         let mut missing = Vec::new();
         let mut found = Vec::new();
         let mut replaced = BTreeMap::<_, Vec<String>>::new();
+        let mut in_manifests = BTreeSet::new();
         let sent = targets.for_each_region(host, work, |host, region, outcomes| {
-            for (key, old, outcome) in outcomes {
+            for (Found { key, label }, old, outcome) in outcomes {
                 if outcome.as_ref().is_err_and(|failure| failure.is(reason::CREDENTIAL_NOT_FOUND)) {
-                    missing.push((region.clone(), key, outcome.map(drop)));
-                } else if tally.record(host, targets.label(region), outcome).is_some() {
+                    missing.push((region.clone(), key, label, outcome.map(drop)));
+                } else if let Some(stored) = tally.record(host, targets.label(region), outcome) {
+                    in_manifests.extend(declared(&stored).map(|it| it.name));
                     found.push(key);
                     if let Some(old) = old {
                         replaced.entry((key, old.bits())).or_default().push(region.to_string());
                     }
-                    host.line(labelled(targets.label(region), &format!("credential/{key} {done}")))?;
+                    host.line(labelled(targets.label(region), &format!("credential/{label} {done}")))?;
                 }
             }
             Ok(())
@@ -140,13 +154,29 @@ impl Change {
             }
         }
 
-        for (region, key, not_found) in missing {
+        for name in in_manifests {
+            self.note_manifest(&name, host);
+        }
+
+        for (region, key, label, not_found) in missing {
             let outcome = if found.contains(&key) { Ok(()) } else { not_found };
             if tally.record(host, targets.label(&region), outcome).is_some() {
-                host.line(labelled(targets.label(&region), &format!("credential/{key} was not there")))?;
+                host.line(labelled(targets.label(&region), &format!("credential/{label} was not there")))?;
             }
         }
-        tally.outcome()
+        Ok(tally)
+    }
+
+    /// Points out a change that the credential's manifest would undo.
+    fn note_manifest(self, name: &DeclaredName, host: &mut Host) {
+        let effect = match self {
+            Change::SetDisabled { .. } => return,
+            Change::SetRoles(_) => "restores its roles. Change them there too",
+            Change::Delete { .. } => "creates it again, enabled. Remove it there too",
+        };
+        host.note(&format!(
+            "note: credential {name} comes from a manifest. The next apply of that file {effect}"
+        ));
     }
 
     async fn send(self, session: &Session, target: &RegionName, key: &AccessKeyId) -> Result<Credential> {
@@ -191,12 +221,32 @@ fn note_removed_roles(key: &AccessKeyId, roles: Roles, new: Roles, regions: &str
     }
 }
 
+/// The grant of a tenant's credential. `None` if it has a role that this version does not know.
+fn grant_of(credential: &Credential) -> Option<Grant> {
+    let user = list::user(credential)?;
+    let roles = Some(roles_of(credential)).filter(|roles| wire_roles(*roles).len() == user.roles.len())?;
+    let tenant = user.tenant.parse().ok()?;
+    Some(match restrictions::of(credential) {
+        None => Grant::Tenant { tenant, roles },
+        Some(limits) => {
+            Grant::Restricted { tenant, roles, restrictions: Box::new(limits.clone().try_into().ok()?) }
+        }
+    })
+}
+
+/// The manifest of a stored credential, if it is a declared one.
+pub fn declared(credential: &Credential) -> Option<access::Credential> {
+    let grant = grant_of(credential)?;
+    let name = DeclaredName::of(&credential.access_key_id.parse().ok()?, &credential.principal, &grant)?;
+    Some(access::Credential { name, grant })
+}
+
 fn roles_of(credential: &Credential) -> Roles {
     let has = |role: &Role| list::user(credential).is_some_and(|user| user.roles.contains(&wire_role(*role)));
     Role::ALL.into_iter().filter(has).collect()
 }
 
-fn wire_roles(roles: Roles) -> Vec<i32> {
+pub fn wire_roles(roles: Roles) -> Vec<i32> {
     Role::ALL.into_iter().filter(|role| roles.contains(*role)).map(wire_role).collect()
 }
 

@@ -1,5 +1,6 @@
 //! `pi create -f` and `pi apply -f`: creates or updates the secrets and pods of manifests.
-//! Every manifest is read and checked before anything is sent.
+//! Every manifest is read and checked before anything is sent. `access` handles credentials and
+//! quotas.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -14,12 +15,12 @@ use super::batch::{Batch, Usage};
 use super::precheck::{NewPayload, Precheck};
 use super::print::{self, Done};
 use super::update::{removed_keys, replacement};
-use super::{create, history, input, pod, slips};
+use super::{access, create, history, input, pod, slips};
 use crate::args::{ChangeOptions, DryRun, GlobalArgs, VerifyArgs};
 use crate::credential;
 use crate::failure::{Failure, Result};
 use crate::host::Host;
-use crate::manifest::{self, Content, Document, Header, NewSecret};
+use crate::manifest::{self, Content, Document, Header, Manifests, NewSecret};
 use crate::object::{self, Id, Kind};
 use crate::session::{Session, Source};
 
@@ -32,6 +33,8 @@ pub enum Verb {
     Create,
     /// Updates an existing secret. Pods are immutable.
     Apply,
+    /// Like `Apply`, and may also change the restrictions of a credential.
+    Replace,
 }
 
 /// Creates or applies every object of the files in each region.
@@ -46,13 +49,26 @@ pub async fn run(
     let ChangeOptions { dry_run, output } = options;
     let one_change = "--request-id can only be used with a single create, update or delete. `pi apply` is safe to rerun \
          without it";
-    if global.request_id.is_some() && verb == Verb::Apply {
+    if global.request_id.is_some() && verb != Verb::Create {
         return Err(Failure::usage(one_change));
     }
 
     // Validate every document first, so that a mistake in one of them changes nothing.
     let precheck = Precheck::new(verify, global)?;
-    let documents = manifest::read(files, host)?;
+    let documents = match manifest::read(files, host)? {
+        Manifests::Access(_) if verify.is_wanted() => {
+            return Err(Failure::usage(
+                "--verify tests registry passwords, so it can only be used with secrets",
+            ));
+        }
+        Manifests::Access(all) => return access::apply(verb, &all, &options, global, host).await,
+        Manifests::Objects(_) if verb == Verb::Replace => {
+            return Err(Failure::usage(
+                "--force can only be used with credentials. Run the command without it",
+            ));
+        }
+        Manifests::Objects(documents) => documents,
+    };
     if global.request_id.is_some() && documents.len() != 1 {
         return Err(Failure::usage(one_change));
     }
@@ -74,7 +90,7 @@ pub async fn run(
     // The source decides which command is suggested after an unknown outcome.
     let mut session = Session::open(global, host).await?;
     session.source = match verb {
-        Verb::Apply => Source::Applied,
+        Verb::Apply | Verb::Replace => Source::Applied,
         Verb::Create if documents.len() == 1 => Source::CommandLine,
         Verb::Create => Source::Created,
     };
@@ -102,7 +118,7 @@ pub async fn run(
                 })
             }
             (Content::Pod(manifest), Verb::Create) => pod::send(&session, region, id, manifest, &batch).await,
-            (Content::Pod(manifest), Verb::Apply) => pod::apply(&session, region, id, manifest, &batch).await,
+            (Content::Pod(manifest), _) => pod::apply(&session, region, id, manifest, &batch).await,
         };
         let in_document = |failure| Failure::At { place: header.place.clone(), failure: Box::new(failure) };
         if documents.len() > 1 { outcome.map_err(in_document) } else { outcome }

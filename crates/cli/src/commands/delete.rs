@@ -8,11 +8,11 @@ use pi_types::RegionName;
 
 use super::input::{self, Names};
 use super::print::{self, Done};
-use super::{apply, history, slips};
+use super::{access, apply, history, slips};
 use crate::args::{DeleteOptions, DryRun, GlobalArgs};
 use crate::failure::{Failure, Result};
 use crate::host::Host;
-use crate::manifest::{self, Header};
+use crate::manifest::{self, Header, Manifests};
 use crate::object::{Id, Kind, Resource};
 use crate::session::{Completion, Session, required};
 
@@ -61,7 +61,10 @@ pub async fn files(
     if options.all || options.select.selector.is_some() || options.select.all_namespaces {
         return Err(Failure::usage("--all, --selector and --all-namespaces cannot be used with -f"));
     }
-    let headers = manifest::read_headers(files, host)?;
+    let headers = match manifest::read_headers(files, host)? {
+        Manifests::Objects(headers) => headers,
+        Manifests::Access(all) => return access::delete(&all, options, global, host).await,
+    };
     let session = Session::open(global, host).await?;
     slips::check_empty_options(global, &session, options.purge, host)?;
     let targets = session.targets.join(",");

@@ -25,6 +25,7 @@ shows the help of a command, and `pi options` shows the global options.
 | 4 | `pi cluster status` found a failure alarm |
 | 5 | outcome unknown: the request timed out or was interrupted. The error message shows how to complete the change |
 | 6 | `pi cluster status` found only warnings. With `--ignore-warnings`, it exits with 0 instead |
+| 7 | `pi diff` found differences |
 
 Secrets are regional. `--region a,b` and `--all-regions` run a command in each region independently
 and in parallel. Each output line then starts with its region:

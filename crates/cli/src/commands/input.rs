@@ -74,7 +74,8 @@ fn kind(word: &str) -> Result<Kind> {
             "node" | "nodes" | "machine" | "machines" => ". For worker machines, use `pi machine list`",
             "region" | "regions" => ". For regions, use `pi region list`",
             "credential" | "credentials" => ". For credentials, use `pi credential list`",
-            "tenant" | "tenants" => ". For tenants and their credentials, use `pi credential list`",
+            "tenant" | "tenants" => ". For tenants, use `pi get tenants`",
+            "issuer" | "issuers" => ". For issuers, use `pi get issuers`",
             "quota" | "quotas" => ". For your quota, use `pi info`",
             "context" | "contexts" => ". For contexts, use `pi config get-contexts`",
             "ns" | "namespace" | "namespaces" => {

@@ -1,6 +1,7 @@
 //! Dispatches a parsed command line. Each group of commands has its own module. They share `input`,
 //! which validates names and labels, and `print`, which prints results.
 
+mod access;
 mod api_credential;
 mod apply;
 mod batch;
@@ -54,12 +55,15 @@ pub async fn run(cli: Cli, host: &mut Host) -> Result {
         Command::Secret(command) => secret(command, global, host).await,
         Command::Pod(command) => pod(command, global, host).await,
         Command::Create(args) => create(args, global, host).await,
-        Command::Apply { files, change, verify, .. } => {
-            apply::run(Verb::Apply, &files, change, &verify, global, host).await
+        Command::Apply { files, change, force, verify, .. } => {
+            let verb = if force { Verb::Replace } else { Verb::Apply };
+            apply::run(verb, &files, change, &verify, global, host).await
         }
-        Command::Get { resources, read } => {
-            read::get(input::one_kind(&resources)?, read, Style::Kubectl, global, host).await
-        }
+        Command::Diff { files } => access::diff(&files, global, host).await,
+        Command::Get { resources, read } => match access::Listing::of_words(&resources)? {
+            Some(listing) => listing.print(&read, global, host).await,
+            None => read::get(input::one_kind(&resources)?, read, Style::Kubectl, global, host).await,
+        },
         Command::Describe { resources, select } => {
             read::describe(input::one_kind(&resources)?, &select, global, host).await
         }

@@ -5,7 +5,7 @@ use pi_types::RegionName;
 use serde_json::Value;
 
 use crate::args::{DryRun, Format};
-use crate::failure::Result;
+use crate::failure::{Result, Tally};
 use crate::fanout::labelled;
 use crate::host::Host;
 use crate::object::{self, Object};
@@ -78,6 +78,17 @@ pub async fn series<I>(
     host: &mut Host,
     change: impl AsyncFn(&RegionName, &I) -> Result<Done>,
 ) -> Result {
+    counted_series(session, items, format, host, change).await?.outcome()
+}
+
+/// Like [`series`], for a command that has other outcomes to count.
+pub async fn counted_series<I>(
+    session: &Session,
+    items: &[I],
+    format: Option<Format>,
+    host: &mut Host,
+    change: impl AsyncFn(&RegionName, &I) -> Result<Done>,
+) -> Result<Tally> {
     let change = &change;
     let mut changed = Vec::new();
     let work = |region| session.outcomes(items, move |item| change(region, item));
@@ -86,7 +97,7 @@ pub async fn series<I>(
     });
     let tally = tally.await?;
     objects(&changed, format, host)?;
-    tally.outcome()
+    Ok(tally)
 }
 
 /// Prints the objects of `--dry-run=client`.

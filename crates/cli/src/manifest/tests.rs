@@ -8,7 +8,10 @@ const PAYLOAD: &str = r#"{"auths":{"quay.io":{"auth":"Ym9iOnB3"}}}"#;
 const BASE64: &str = "eyJhdXRocyI6eyJxdWF5LmlvIjp7ImF1dGgiOiJZbTlpT25CMyJ9fX0=";
 
 fn documents(text: &str) -> Result<Vec<Document>, String> {
-    parse(&Source { name: "f.yaml".to_owned(), text: Zeroizing::new(text.to_owned()) })
+    match parse(&Source { name: "f.yaml".to_owned(), text: Zeroizing::new(text.to_owned()) })? {
+        Manifests::Objects(documents) => Ok(documents),
+        Manifests::Access(_) => panic!("expected secrets or pods"),
+    }
 }
 
 fn read(text: &str) -> Result<Vec<NewSecret>, String> {

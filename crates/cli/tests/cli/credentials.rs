@@ -8,7 +8,10 @@ use crate::home::Home;
 /// Starts `eu-west1` and `us-central1` and configures an operator context. The current context
 /// belongs to a tenant without permission to manage credentials.
 fn operator(down: &[&str]) -> (Home, Fake) {
-    let fake = Fake::start(&["eu-west1", "us-central1"], down);
+    operator_of(Fake::start(&["eu-west1", "us-central1"], down))
+}
+
+fn operator_of(fake: Fake) -> (Home, Fake) {
     let home = Home::new();
     let config = format!(
         "kind: Config\nclusters:\n- name: dev\n  cluster:\n    server: {}\n    insecure-plaintext: true\ncontexts:\n- name: tenant\n  context:\n    \
@@ -51,7 +54,7 @@ fn create_registers_in_all_regions_and_writes_a_private_key_file() {
         (
             0,
             "note: the credential file has no default region, so commands that use it need -r REGION\n\
-             note: tenant \"acme\" is new in eu-west1, us-central1. To see all tenants: `pi credential list`\n"
+             note: tenant \"acme\" is new in eu-west1, us-central1. To see all tenants: `pi get tenants`\n"
         )
     );
     let secret_key = pi_auth::SecretKey::parse(field(&yaml, "secret-key")).unwrap();
@@ -283,4 +286,73 @@ fn lost_roles_and_a_short_life_are_pointed_out() {
     assert!(lost.contains("lost the role(s) write,") && lost.lines().count() == 1, "{lost}");
     assert!(lost.contains("--role write,read -r eu-west1,us-central1`"), "{lost}");
     assert_eq!(set("admin"), "");
+}
+
+/// Creates a credential with a secret key, and returns its access key.
+fn create(home: &Home, name: &str, options: &[&str]) -> String {
+    let ran = home.pi(&[&["credential", "create", name, "--role=read"], options].concat());
+    field(&ran.out, "access-key").to_owned()
+}
+
+/// The access keys that are disabled in any region.
+fn disabled(fake: &Fake) -> Vec<String> {
+    let regions = fake.credentials.lock().unwrap();
+    let all = regions.values().flat_map(|stored| stored.values());
+    let keys = all.filter(|it| it.disabled).map(|it| it.access_key_id.clone());
+    std::collections::BTreeSet::from_iter(keys).into_iter().collect()
+}
+
+#[test]
+fn a_name_selects_a_credential_only_if_it_is_unique() {
+    let (home, fake) = operator(&[]);
+    let acme = create(&home, "ci", &["--tenant=acme", "-r", "us-central1"]);
+    let zeta = create(&home, "ci", &["--tenant=zeta", "-r", "eu-west1"]);
+    create(&home, "alice", &["--tenant=acme"]);
+
+    // Each region has one credential of the name, but not the same one.
+    let ambiguous = home.pi(&["credential", "disable", "alice", "ci"]);
+    ambiguous.fails(1, "2 credentials are named \"ci\", so nothing was changed");
+    assert!(ambiguous.err.contains(&format!("{acme}   tenant/acme")) && ambiguous.err.contains(&zeta));
+    home.pi(&["credential", "disable", "alice", "zeta:alice"]).fails(1, "\"zeta:alice\" not found");
+    home.pi(&["credential", "disable", "a/b"]).fails(2, "expected a credential's NAME");
+    assert_eq!(disabled(&fake), [""; 0]);
+
+    let ran = home.pi(&["credential", "disable", "acme:ci"]);
+    assert_eq!(
+        (ran.code, sorted(&ran.out)),
+        (0, vec!["eu-west1: credential/acme:ci was not there", "us-central1: credential/acme:ci disabled"])
+    );
+    assert_eq!(disabled(&fake), [acme]);
+
+    home.pi(&["credential", "delete", "ci", "-r", "eu-west1"]).prints("credential/zeta:ci deleted\n");
+    assert_eq!(home.pi(&["credential", "enable", "ci"]).code, 0);
+    assert_eq!(disabled(&fake), [""; 0]);
+}
+
+#[test]
+fn while_a_region_is_down_a_name_can_only_be_disabled() {
+    let (home, fake) = operator(&["eu-west1"]);
+    let key = create(&home, "ci", &["--tenant=acme", "-r", "us-central1"]);
+
+    for change in [&["delete", "ci"][..], &["set-roles", "ci", "--role=admin"]] {
+        home.pi(&[&["credential"], change, &["--request-timeout=60s"]].concat()).fails(1, "-r us-central1");
+    }
+    let ran = home.pi(&["credential", "disable", "ci", "--request-timeout=60s"]);
+    assert!(ran.code == 3 && ran.err.contains("error: eu-west1: "), "{ran:?}");
+    assert_eq!(disabled(&fake), [key]);
+}
+
+#[test]
+fn a_region_that_is_older_or_down_does_not_stop_a_manifest_in_the_others() {
+    let (home, _) = operator_of(Fake::start(&["down", "older", "us-central1"], &["down"]));
+    let quota = "apiVersion: secrets.pi/v1\nkind: Quota\nmetadata: {name: acme}\nspec: {secrets: 50}\n";
+    home.file("quota.yaml", quota, 0o644);
+
+    for command in ["apply", "diff"] {
+        let ran = home.pi(&[command, "-f", "quota.yaml", "--all-regions", "--request-timeout=60s"]);
+        assert!(ran.code == 3 && ran.out.contains("us-central1") && !ran.out.contains("older"), "{ran:?}");
+        assert!(ran.err.contains("error: down: ") && ran.err.contains("older runs a release before 0.4.0"));
+    }
+    home.pi(&["apply", "-f", "quota.yaml", "-r", "older"]).fails(1, "Upgrade the region");
+    home.pi(&["diff", "-f", "quota.yaml", "-r", "older"]).fails(1, "Upgrade the region");
 }

@@ -86,6 +86,7 @@ impl Fake {
                 let server = tonic::transport::Server::builder()
                     .add_service(SecretsServer::new(served.clone()))
                     .add_service(CredentialsServer::new(served.clone()))
+                    .add_service(pi_proto::admin::v1::tenants_server::TenantsServer::new(served.clone()))
                     .add_service(AdminServer::new(served.clone()))
                     .add_service(MembersServer::new(served.clone()))
                     .add_service(RegionsServer::new(served));

@@ -1,9 +1,10 @@
-//! The fake gateway's `Credentials` service. Only the operator `ops` may call it.
+//! The fake gateway's services `Credentials` and `Tenants`. Only the operator `ops` may call them.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use pi_proto::admin::v1::credentials_server::Credentials;
+use pi_proto::admin::v1::tenants_server::Tenants;
 use pi_proto::admin::v1::*;
 use pi_proto::reason;
 use pi_proto::status::status;
@@ -143,5 +144,41 @@ impl Credentials for Fake {
                 stored.remove(&message.access_key_id).ok_or_else(|| not_found(&message.access_key_id))?;
             Ok(DeleteCredentialResponse { credential: Some(gone) })
         })
+    }
+}
+
+/// The region `older` does not know this service, like one of 0.3.0.
+#[tonic::async_trait]
+impl Tenants for Fake {
+    async fn list_tenants(
+        &self,
+        request: Request<ListTenantsRequest>,
+    ) -> Result<Response<ListTenantsResponse>, Status> {
+        let region = &request.get_ref().region;
+        if region == "older" {
+            return Err(pi_proto::status::unknown_method("pi.admin.v1.Tenants"));
+        }
+
+        self.admin(&request, region, |stored| {
+            let mut counts = BTreeMap::<String, u32>::new();
+            for credential in stored.values() {
+                if let Some(credential::Grant::Tenant(user)) = &credential.grant {
+                    *counts.entry(user.tenant.clone()).or_default() += 1;
+                }
+            }
+            let tenants = counts.into_iter().map(|(name, credentials)| Tenant {
+                name,
+                credentials,
+                ..Tenant::default()
+            });
+            Ok(ListTenantsResponse { tenants: tenants.collect(), next_page_token: String::new() })
+        })
+    }
+
+    async fn apply_credential(
+        &self,
+        _: Request<ApplyCredentialRequest>,
+    ) -> Result<Response<ApplyCredentialResponse>, Status> {
+        Err(Status::unimplemented("the tests with real regions cover this method"))
     }
 }

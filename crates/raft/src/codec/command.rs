@@ -16,6 +16,7 @@
 //! | 8 | restricted credentials and the role `manage` ([`pi_state::RESTRICTED_CREDENTIALS`]) |
 //! | 8 | earlier payloads and rollbacks ([`pi_state::PAYLOAD_HISTORY`]) |
 //! | 9 | rollbacks evict nothing and keep logins personal ([`pi_state::LOSSLESS_ROLLBACKS`]) |
+//! | 9 | credentials from manifests ([`pi_state::DECLARED_CREDENTIALS`]) |
 
 pub(super) mod decode;
 pub(super) mod encode;

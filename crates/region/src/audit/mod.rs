@@ -129,6 +129,7 @@ impl Policy {
             | Action::GetRegion
             | Action::ReadStatus
             | Action::ListCredentials
+            | Action::ListTenants
             | Action::GetCaller
             | Action::Raft
             | Action::GetMembers

@@ -274,6 +274,7 @@ fn any_resource(caller: &Caller, action: Action) -> Resource<'_> {
         }
         Action::SetPodStatus => Resource::Pod { tenant: own, uid: None },
         Action::ListCredentials
+        | Action::ListTenants
         | Action::CreateCredential
         | Action::ChangeCredential
         | Action::DeleteCredential => tenant.map_or(Resource::Region, Resource::Tenant),

@@ -70,7 +70,7 @@ reaching!(|_| Ok(None) =>
     admin::RotateKeyRequest, admin::GetRotationRequest, admin::GetHistoryRequest, admin::SetHistoryRequest,
     admin::InspectRegionRequest, admin::ReserveNodeRequest, admin::AddNodeRequest, admin::RemoveNodeRequest,
     admin::TransferLeaderRequest, admin::DrainNodeRequest, admin::UndrainNodeRequest, admin::MoveNodeRequest,
-    admin::FinalizeUpgradeRequest);
+    admin::FinalizeUpgradeRequest, admin::ListTenantsRequest, admin::ApplyCredentialRequest);
 
 /// The manifest may name the namespace. The handler refuses a request that names another one.
 impl Reaching for pods::CreateRequest {

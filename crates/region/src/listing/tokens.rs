@@ -8,7 +8,6 @@ use std::str::FromStr;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use pi_auth::AccessKeyId;
 use pi_raft::GroupId;
 use pi_types::{Namespace, RegionName};
 use xxhash_rust::xxh3::Xxh3;
@@ -75,18 +74,18 @@ impl<N: AsRef<str> + FromStr> PageToken<N> {
     }
 }
 
-/// The last credential of the previous page.
+/// The last credential or tenant of the previous page.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct CredentialsToken(pub AccessKeyId);
+pub(crate) struct KeyToken<K>(pub K);
 
-impl CredentialsToken {
+impl<K: ToString + FromStr> KeyToken<K> {
     pub fn encode(&self, arguments: Fingerprint) -> String {
-        encode(arguments, &[&short(self.0.as_str())])
+        encode(arguments, &[&short(&self.0.to_string())])
     }
 
     pub fn decode(token: &str, arguments: Fingerprint) -> Result<Self, Error> {
-        let (id, made_for) = decode(token, |reader| reader.short())?;
-        if made_for == arguments { Ok(Self(id)) } else { Err(Error::OtherArguments) }
+        let (key, made_for) = decode(token, |reader| reader.short())?;
+        if made_for == arguments { Ok(Self(key)) } else { Err(Error::OtherArguments) }
     }
 }
 
@@ -169,6 +168,7 @@ impl Reader<'_> {
 
 #[cfg(test)]
 mod tests {
+    use pi_auth::AccessKeyId;
     use pi_types::SecretName;
 
     use super::*;
@@ -186,14 +186,14 @@ mod tests {
 
     #[test]
     fn a_credentials_token_is_valid_only_for_the_same_arguments() {
-        let token = CredentialsToken(AccessKeyId::from_random([9; 20]));
+        let token = KeyToken(AccessKeyId::from_random([9; 20]));
         let arguments = Fingerprint::of(&[b"credentials", b"acme"]);
         let text = token.encode(arguments);
-        assert_eq!(CredentialsToken::decode(&text, arguments), Ok(token));
+        assert_eq!(KeyToken::<AccessKeyId>::decode(&text, arguments), Ok(token));
         let others = Fingerprint::of(&[b"credentials", b"zeta"]);
-        assert_eq!(CredentialsToken::decode(&text, others), Err(Error::OtherArguments));
+        assert_eq!(KeyToken::<AccessKeyId>::decode(&text, others), Err(Error::OtherArguments));
         for length in 0..text.len() {
-            assert_eq!(CredentialsToken::decode(&text[..length], arguments), Err(Error::Malformed));
+            assert_eq!(KeyToken::<AccessKeyId>::decode(&text[..length], arguments), Err(Error::Malformed));
         }
     }
 

@@ -15,6 +15,7 @@ use pi_proto::admin::v1::admin_server::AdminServer;
 use pi_proto::admin::v1::credentials_server::CredentialsServer;
 use pi_proto::admin::v1::keys_server::KeysServer;
 use pi_proto::admin::v1::members_server::MembersServer;
+use pi_proto::admin::v1::tenants_server::TenantsServer;
 use pi_proto::nodes::v1::nodes_server::NodesServer;
 use pi_proto::pods::v1::pods_server::PodsServer;
 use pi_proto::raft::v1::routing_server::RoutingServer;
@@ -100,6 +101,7 @@ pub(crate) fn routes(
     add!(AdminServer, unary::admin, operations);
     add!(MembersServer, unary::members, operations);
     add!(CredentialsServer, unary::credentials, credentials);
+    add!(TenantsServer, unary::tenants, credentials);
     add!(KeysServer, unary::keys, keys);
     add!(ReadersServer, unary::readers, operations);
 

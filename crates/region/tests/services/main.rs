@@ -7,6 +7,7 @@ mod backup;
 mod binary;
 mod clock;
 mod credentials;
+mod declared;
 mod disk;
 mod group;
 mod harness;

@@ -51,7 +51,7 @@ impl As<'_> {
 }
 
 #[track_caller]
-fn assert_denied(result: Result<(), Status>, cause: &str) {
+pub fn assert_denied(result: Result<(), Status>, cause: &str) {
     let refused = refusal(result);
     assert!(refused.code == Code::PermissionDenied && refused.message.contains(cause), "{refused:?}");
 }

@@ -126,6 +126,7 @@ fn namespace(kind: &CommandKind) -> Option<&Namespace> {
         SetQuota { .. }
         | SetHistory { .. }
         | PutCredential(_)
+        | ApplyCredential { .. }
         | SetCredentialDisabled { .. }
         | SetCredentialRoles { .. }
         | DeleteCredential { .. }
@@ -153,7 +154,7 @@ fn permission(command: &Command) -> Option<(Action, Resource<'_>)> {
         RollbackSecret(it) => (Action::RollbackSecret, secret(&it.namespace, &it.name)?),
         SetHistory { .. } => (Action::SetHistory, region),
         SetQuota { .. } => (Action::SetQuota, Resource::Tenant(tenant?)),
-        PutCredential(_) => (Action::CreateCredential, credentials),
+        PutCredential(_) | ApplyCredential { .. } => (Action::CreateCredential, credentials),
         SetCredentialDisabled { .. } | SetCredentialRoles { .. } => (Action::ChangeCredential, credentials),
         DeleteCredential { .. } => (Action::DeleteCredential, credentials),
         PutSeed { .. } | RetireSeed { .. } => (Action::RotateKey, region),

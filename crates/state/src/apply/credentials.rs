@@ -53,6 +53,33 @@ impl Txn<'_> {
         self.set_credential(credential, true)
     }
 
+    /// Adds a credential, or gives a stored one the grant of `new`. It is one command, because a
+    /// delete and a create would undo a concurrent disable.
+    pub(super) fn apply_credential(&mut self, new: &NewCredential, replace: bool) -> Handled {
+        let stored = self.credential(new.access_key_id)?;
+        let Some(old) = stored.filter(|old| old.grant.tenant().is_some()) else {
+            return self.put_credential(new);
+        };
+
+        // A declared access key is predictable, so another caller may have registered it.
+        let is_same_holder = old.public_key == new.public_key
+            && old.principal == new.principal
+            && old.grant.tenant() == new.grant.tenant();
+        let keeps_restrictions = old.grant.restrictions() == new.grant.restrictions();
+        require(
+            is_same_holder && (keeps_restrictions || (replace && !old.disabled)),
+            Reject::CredentialExists,
+        )?;
+        if let Some(restrictions) = new.grant.restrictions() {
+            restrictions.check_roles(new.grant.roles()).map_err(refused)?;
+        }
+
+        // The alert about an expiry measures the lifetime from the creation.
+        let created_ms = if keeps_restrictions { old.created_ms } else { self.now_ms };
+        let changed = old.grant != new.grant;
+        self.set_credential(CredentialRecord { grant: new.grant.clone(), created_ms, ..old }, changed)
+    }
+
     /// Refuses if `revoked` is the only enabled operator. Operators are revoked rarely, so a scan
     /// of the credentials is cheaper than an index.
     pub(super) fn require_another_operator(&mut self, revoked: AccessKeyId) -> Result<(), Stop> {

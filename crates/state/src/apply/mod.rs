@@ -256,6 +256,7 @@ impl<'a> Txn<'a> {
                 self.place_pod((tenant()?, namespace, name), *uid, placement)
             }
             PutCredential(new) => self.put_credential(new),
+            ApplyCredential { credential, replace } => self.apply_credential(credential, *replace),
             SetCredentialDisabled { access_key_id, disabled, keep_an_operator } => {
                 if *disabled && *keep_an_operator {
                     self.require_another_operator(*access_key_id)?;

@@ -12,14 +12,20 @@ use pi_types::TenantId;
 use pi_types::credential::{AccessKeyId, Grant, Role, Roles};
 
 use super::{Stop, Txn, require};
-use crate::CommandKind::{DeleteCredential, PutCredential, SetCredentialDisabled, SetCredentialRoles};
+use crate::CommandKind::{
+    ApplyCredential, DeleteCredential, PutCredential, SetCredentialDisabled, SetCredentialRoles,
+};
 use crate::{Caller, Command, Reject};
 
 /// Whether the command changes a credential on behalf of a tenant.
 pub(super) fn is_self_service(command: &Command) -> bool {
     let changes_credential = matches!(
         command.kind,
-        PutCredential(_) | SetCredentialDisabled { .. } | SetCredentialRoles { .. } | DeleteCredential { .. }
+        PutCredential(_)
+            | ApplyCredential { .. }
+            | SetCredentialDisabled { .. }
+            | SetCredentialRoles { .. }
+            | DeleteCredential { .. }
     );
     changes_credential && command.tenant.is_some() && matches!(command.caller, Caller::Credential(_))
 }
@@ -37,7 +43,7 @@ impl Txn<'_> {
         require(own.tenant() == Some(tenant), Reject::NotPermitted)?;
 
         match &command.kind {
-            PutCredential(new) => {
+            PutCredential(new) | ApplyCredential { credential: new, .. } => {
                 if new.grant.tenant() != Some(tenant) {
                     return beyond(format!("you can create credentials only for tenant {tenant}"));
                 }

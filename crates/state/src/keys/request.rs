@@ -70,6 +70,8 @@ pub enum Method {
     RollbackSecret,
     #[n(27)]
     SetHistory,
+    #[n(28)]
+    ApplyCredential,
 }
 
 /// The command's target, or `None` if its answer is not remembered.
@@ -89,6 +91,9 @@ pub fn target(command: &Command) -> Option<Target<'_>> {
         SetHistory { enabled } => (Method::SetHistory, if *enabled { "on" } else { "off" }, ""),
         SetQuota { .. } => (Method::SetQuota, "", ""),
         PutCredential(new) => (Method::PutCredential, "", new.access_key_id.as_str()),
+        ApplyCredential { credential, .. } => {
+            (Method::ApplyCredential, "", credential.access_key_id.as_str())
+        }
         SetCredentialDisabled { access_key_id, disabled, .. } => {
             let direction = if *disabled { "disabled" } else { "enabled" };
             (Method::SetCredentialDisabled, direction, access_key_id.as_str())

@@ -80,7 +80,7 @@ impl Binding {
     }
 }
 
-/// At least one restriction. A credential's restrictions never change.
+/// At least one restriction. Only the manifest of a declared credential can replace them.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Restrictions {
     scope: Scope,

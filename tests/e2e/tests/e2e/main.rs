@@ -1,5 +1,6 @@
 //! End-to-end tests with real processes. They form one binary, to link once and share a cluster.
 
+mod access;
 mod addresses;
 mod audit;
 mod backup;

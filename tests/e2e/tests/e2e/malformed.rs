@@ -107,7 +107,10 @@ async fn malformed_messages_at_every_method_are_refused_with_a_reason() {
             // These methods need only a region, and ignore unknown fields.
             let enough = message.starts_with(&in_us(&[]))
                 && !matches!(answer, Answer::Status(ref s) if s.code() != Code::Ok);
-            if enough && ["GetRegion", "GetCaller", "List", "Watch"].iter().any(|name| method.ends_with(name))
+            if enough
+                && ["GetRegion", "GetCaller", "ListTenants", "List", "Watch"]
+                    .iter()
+                    .any(|name| method.ends_with(name))
             {
                 continue;
             }

@@ -30,10 +30,13 @@ const ONLY_PARSED: &[&str] = &[
     "pi cluster undrain",
     "pi cluster upgrade",
     // These need a kubelet, an issuer, a region's last operator or an older region.
+    "pi apply --force -f",
     "pi credential create --issuer",
     "pi credential create --kubelet",
     "pi credential create --operator",
     "pi credential disable",
+    "pi credential enable",
+    "pi diff",
     "pi version",
     // These are steps of setting up Docker, Podman or Kubernetes.
     "pi credential create --output --role --tenant",

@@ -4,6 +4,8 @@ use std::path::Path;
 
 use pi_audit::chain::Link;
 use pi_audit::{Anchor, Event, Head, Resource};
+use pi_cli::manifest::Manifests;
+use pi_cli::manifest::access::Declared;
 use pi_raft::GroupId;
 use pi_raft::store::Store as _;
 use pi_region::config::Identity;
@@ -15,9 +17,10 @@ use pi_types::docker_config::{Keyring, Summary, check};
 use super::gist;
 use crate::driver::Target;
 
-pub(super) const TARGETS: [Target; 8] = [
+pub(super) const TARGETS: [Target; 9] = [
     Target { name: "docker_config", run: docker_config, words: JSON, seeds: docker_configs },
     Target { name: "manifest", run: manifest, words: YAML, seeds: Vec::new },
+    Target { name: "access_manifest", run: manifest, words: ACCESS, seeds: access_manifests },
     Target { name: "region_config", run: region_config, words: TOML, seeds: || vec![REGION_CONFIG.to_vec()] },
     Target {
         name: "gateway_config",
@@ -68,6 +71,23 @@ const YAML: &[&[u8]] = &[
     b"\xef\xbb\xbf",
     b"clusters:\n- name: a\n  cluster:\n    server: ",
     b"users:\n- name: a\n  user:\n    ",
+];
+const ACCESS: &[&[u8]] = &[
+    b"---\n",
+    b"status: {disabled: true}\n",
+    b"admin, ",
+    b"null",
+    b"[]",
+    b"<<",
+    b"on",
+    b"007",
+    b"0x1f",
+    b"1e3",
+    b"1_000",
+    b" #",
+    b": ",
+    b"\\u2028",
+    b"\\ufeff",
 ];
 const TOML: &[&[u8]] = &[
     b"[limits]\n",
@@ -145,9 +165,38 @@ fn manifest(input: &[u8]) -> String {
     };
     let source = pi_cli::manifest::Source { name: "f".to_owned(), text };
     match pi_cli::manifest::parse(&source) {
-        Ok(secrets) => format!("{} secrets", secrets.len().min(9)),
+        Ok(Manifests::Objects(secrets)) => format!("{} secrets", secrets.len().min(9)),
+        Ok(Manifests::Access(all)) => {
+            all.iter().for_each(|it| assert_reads_back(&it.declared));
+            format!("{} credentials and quotas", all.len().min(9))
+        }
         Err(error) => gist(&error),
     }
+}
+
+/// An export that meant something else than its source would change who may log in.
+fn assert_reads_back(declared: &Declared) {
+    let text = declared.to_yaml().expect("every object can be written");
+    let source = pi_cli::manifest::Source { name: "f".to_owned(), text: text.clone().into() };
+    match pi_cli::manifest::parse(&source) {
+        Ok(Manifests::Access(all)) => assert_eq!(&all[0].declared, declared, "{text}"),
+        Ok(Manifests::Objects(_)) => panic!("the kind has changed: {text}"),
+        Err(error) => panic!("{error}: {text}"),
+    }
+}
+
+fn access_manifests() -> Vec<Vec<u8>> {
+    let start = "apiVersion: secrets.pi/v1\nkind:";
+    let credential =
+        format!("{start} Credential\nmetadata: {{name: ci, tenant: acme}}\nspec:\n  roles: [pull]\n");
+    let seeds = [
+        format!(
+            "{credential}  issuer: a\n  namespaces: [dev]\n  claims:\n    repository_id: '1'\n    'b': \"c\"\n"
+        ),
+        format!("{credential}  issuer: a\n  namespaceFromToken: true\n  expires: 2030-01-01T00:00:00.5Z\n"),
+        format!("{start} Quota\nmetadata: {{name: acme}}\nspec: {{secrets: 50, pods: 0}}\n"),
+    ];
+    seeds.map(String::into_bytes).into()
 }
 
 fn toml<T: pi_runtime::config::Settings>(input: &[u8], prefix: &str) -> Result<T, String> {

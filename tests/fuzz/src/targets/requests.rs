@@ -258,13 +258,19 @@ fn some_credentials() -> Vec<Vec<u8>> {
             claims: [("repository_id".into(), "1".into())].into(),
         }),
     };
+    let apply = admin::ApplyCredentialRequest {
+        region: "us-central1".into(),
+        name: "ci".into(),
+        grant: Some(restricted.clone()),
+        ..Default::default()
+    };
     let restricted = admin::CreateCredentialRequest {
         access_key_id: "PIAKAAAAAAAAAAAAAAAAAAAA".into(),
         public_key: Vec::new(),
         grant: Some(admin::create_credential_request::Grant::Restricted(restricted)),
         ..create.clone()
     };
-    vec![seed(&create), seed(&restricted), seed(&list)]
+    vec![seed(&create), seed(&restricted), seed(&list), seed(&apply)]
 }
 
 /// Decodes the input as several requests of `pi.admin.v1.Credentials`.
@@ -279,7 +285,14 @@ fn credentials(input: &[u8]) -> String {
     let roles = decoded(input, |request: admin::SetCredentialRolesRequest| {
         outcome(validate::set_roles(&request), |_| "valid".to_owned())
     });
-    format!("{create}, {list}, {roles}")
+    let apply = decoded(input, |request: admin::ApplyCredentialRequest| {
+        outcome(validate::apply(request), |new| {
+            let name = pi_auth::DeclaredName::of(&new.access_key_id, new.principal.as_str(), &new.grant);
+            assert!(name.is_some(), "only a declared credential can be applied");
+            "valid".to_owned()
+        })
+    });
+    format!("{create}, {list}, {roles}, {apply}")
 }
 
 fn some_kubelets() -> Vec<Vec<u8>> {

@@ -195,7 +195,7 @@ async fn open_for(
 }
 
 /// Returns this session's connection settings, to be stored in the key file for its holder.
-async fn connection(session: &Session, global: &GlobalArgs) -> Result<Connection> {
+pub(super) async fn connection(session: &Session, global: &GlobalArgs) -> Result<Connection> {
     let pem = match session.settings.authority()? {
         Authority::None => None,
         Authority::File(file) => {

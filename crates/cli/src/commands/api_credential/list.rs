@@ -1,5 +1,7 @@
 //! `pi credential list`: one row for each credential, or several if regions disagree about it.
 
+use std::collections::BTreeMap;
+
 use pi_auth::Role;
 use pi_client::Client;
 use pi_client::admin::credential::Grant;
@@ -58,7 +60,7 @@ pub async fn run(args: &ApiCredentialListArgs, global: &GlobalArgs, host: &mut H
 }
 
 /// Reads a region's credentials: those of `tenant`, or else all that the caller may see.
-pub(super) async fn stored(
+pub async fn stored(
     session: &Session,
     region: &RegionName,
     tenant: Option<&TenantId>,
@@ -73,10 +75,19 @@ pub(super) async fn stored(
     .await
 }
 
+/// The tenant whose credentials a command needs, if there is only one. [`stored`] then reads less.
+pub fn only_tenant<'a>(mut tenants: impl Iterator<Item = Option<&'a TenantId>>) -> Option<&'a TenantId> {
+    let first = tenants.next()??;
+    tenants.all(|other| other == Some(first)).then_some(first)
+}
+
+/// The rows, ordered by access key and regions.
 fn merged(answers: Vec<(RegionName, Vec<Credential>)>) -> Vec<Row> {
-    let mut rows: Vec<Row> = Vec::new();
+    let mut by_key = BTreeMap::<String, Vec<Row>>::new();
     for (region, credentials) in answers {
         for new in credentials {
+            let rows = by_key.entry(new.access_key_id.clone()).or_default();
+
             // Each region has its own creation time.
             let is_same = |known: &Credential| {
                 *known == Credential { create_time_ms: known.create_time_ms, ..new.clone() }
@@ -91,10 +102,8 @@ fn merged(answers: Vec<(RegionName, Vec<Credential>)>) -> Vec<Row> {
         }
     }
 
-    rows.sort_by(|a, b| {
-        (&a.credential.access_key_id, &a.regions).cmp(&(&b.credential.access_key_id, &b.regions))
-    });
-    rows
+    by_key.values_mut().for_each(|rows| rows.sort_by(|a, b| a.regions.cmp(&b.regions)));
+    by_key.into_values().flatten().collect()
 }
 
 /// `all` is the number of regions in the cluster, or `None` unless all of them responded.
@@ -117,7 +126,7 @@ fn table(rows: &[Row], all: Option<usize>, now_ms: i64) -> Table<&Row> {
         .column_if(is_restricted, "LOGIN", |row| restrictions::login(&row.credential))
 }
 
-fn status(credential: &Credential, now_ms: i64) -> &'static str {
+pub fn status(credential: &Credential, now_ms: i64) -> &'static str {
     match restrictions::of(credential).and_then(|limits| limits.expire_time_ms) {
         _ if credential.disabled => "disabled",
         Some(expire_time_ms) if expire_time_ms <= now_ms => "expired",
@@ -147,7 +156,7 @@ fn is_for_kubelet(credential: &Credential) -> bool {
 }
 
 /// The tenant and roles of a tenant's user.
-pub(super) fn user(credential: &Credential) -> Option<&TenantGrant> {
+pub fn user(credential: &Credential) -> Option<&TenantGrant> {
     match credential.grant.as_ref()? {
         Grant::Tenant(user) => Some(user),
         Grant::Restricted(grant) => grant.tenant.as_ref(),
@@ -155,7 +164,7 @@ pub(super) fn user(credential: &Credential) -> Option<&TenantGrant> {
     }
 }
 
-pub(super) fn grant(credential: &Credential) -> String {
+pub fn grant(credential: &Credential) -> String {
     match (user(credential), &credential.grant) {
         (Some(user), _) => format!("tenant/{}", user.tenant),
         (None, Some(Grant::Kubelet(kubelet))) => format!("kubelet/{}", kubelet.node_name),
@@ -166,7 +175,7 @@ pub(super) fn grant(credential: &Credential) -> String {
 }
 
 /// Returns the role names. A role that this version does not know is shown as its number.
-pub(super) fn roles(credential: &Credential) -> Vec<String> {
+pub fn roles(credential: &Credential) -> Vec<String> {
     let Some(grant) = user(credential) else { return Vec::new() };
     let known = |number| Role::ALL.into_iter().find(|role| wire_role(*role) == number);
     grant

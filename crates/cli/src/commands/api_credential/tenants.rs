@@ -1,15 +1,18 @@
-//! Notices a mistyped tenant. A tenant exists as soon as a credential names it, so no region can
-//! refuse a new name. These checks only advise: a region that fails them is ignored.
+//! Lists tenants, and notices a mistyped one. A tenant exists as soon as a credential names it, so
+//! no region can refuse a new name. These checks only advise: a region that fails them is ignored.
 
 use std::collections::BTreeSet;
 
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
-use pi_types::TenantId;
+use pi_client::admin::{ListTenantsRequest, Tenant};
+use pi_client::{Client, reason};
+use pi_types::{RegionName, TenantId};
 
-use super::list::{stored, user};
+use super::list::stored;
+use crate::failure::{Failure, Result};
 use crate::host::Host;
-use crate::session::Session;
+use crate::session::{PAGE_SIZE, Session, all_pages};
 
 /// Maximum edit distance between a new tenant and one that the user may have meant.
 const EDIT_DISTANCE_MAX: usize = 2;
@@ -43,29 +46,61 @@ impl NewTenant {
         Some(Self { name: tenant.clone(), regions, similar: similar(session, tenant).await })
     }
 
+    /// Like [`Self::find`], for a command that has already listed the tenants of `regions`.
+    pub fn among<'a>(
+        known: impl Iterator<Item = &'a Tenant> + Clone,
+        tenant: &TenantId,
+        regions: String,
+    ) -> Option<Self> {
+        let is_new = with_credentials(known.clone()).all(|name| name != tenant.as_str());
+        let similar = || closest(tenant.as_str(), with_credentials(known)).map(str::to_owned);
+        is_new.then(|| Self { name: tenant.clone(), regions, similar: similar() })
+    }
+
     /// Reports the tenant. `remedy` is the sentence for the case that the name is a mistake.
     pub fn report(&self, remedy: &str, host: &mut Host) {
         let Self { name, regions, similar } = self;
         let new = format!("tenant \"{name}\" is new in {regions}");
         match similar {
             Some(similar) => host.warn(&format!("{new}. Did you mean {similar:?}? {remedy}")),
-            None => host.note(&format!("note: {new}. To see all tenants: `pi credential list`")),
+            None => host.note(&format!("note: {new}. To see all tenants: `pi get tenants`")),
         }
     }
+}
+
+/// Reads a region's tenants, ordered by name. A tenant's user gets only its own.
+pub async fn list(session: &Session, region: &RegionName) -> Result<Vec<Tenant>> {
+    let pages = all_pages(async |page_token| {
+        let request = ListTenantsRequest { region: region.to_string(), page_size: PAGE_SIZE, page_token };
+        let page = session.read(region, Client::list_tenants, request).await?;
+        Ok((page.tenants, page.next_page_token))
+    });
+
+    pages.await.map_err(|failure| match failure {
+        _ if failure.is(reason::UNKNOWN_METHOD) => Failure::local(format!(
+            "region {region} runs a release before 0.4.0, which has no list of tenants and no manifests of \
+             credentials or quotas. Upgrade the region. Until then, use `pi credential list -r {region}`"
+        )),
+        other => other,
+    })
 }
 
 /// The existing tenant whose name is most similar, according to the first region that responds.
 pub async fn similar(session: &Session, tenant: &TenantId) -> Option<String> {
     let mut answers: FuturesUnordered<_> =
-        session.targets.regions.iter().map(|region| stored(session, region, None)).collect();
+        session.targets.regions.iter().map(|region| list(session, region)).collect();
 
     while let Some(answer) = answers.next().await {
-        if let Ok(credentials) = answer {
-            let names = credentials.iter().filter_map(user).map(|grant| grant.tenant.as_str());
-            return closest(tenant.as_str(), names).map(str::to_owned);
+        if let Ok(known) = answer {
+            return closest(tenant.as_str(), with_credentials(known.iter())).map(str::to_owned);
         }
     }
     None
+}
+
+/// A tenant with only a quota may itself be a mistyped one.
+fn with_credentials<'a>(known: impl Iterator<Item = &'a Tenant>) -> impl Iterator<Item = &'a str> {
+    known.filter(|tenant| tenant.credentials > 0).map(|tenant| tenant.name.as_str())
 }
 
 /// Short names must be closer, or all of them would be similar.

@@ -110,12 +110,11 @@ fn kind(kind: Kind) -> Result<CommandKind> {
         }
         Kind::SetQuota(pb::SetQuota { secrets_max, pods_max, .. }) => SetQuota { secrets_max, pods_max },
 
-        Kind::PutCredential(put) => PutCredential(NewCredential {
-            grant: grant(put.grant.ok_or(Error::Missing(CREDENTIAL, "grant"))?)?,
-            access_key_id: access_key(&put.access_key_id)?,
-            public_key: PublicKey::from_bytes(exactly("public key", &put.public_key)?),
-            principal: valid(CREDENTIAL, put.principal)?,
-        }),
+        Kind::PutCredential(put) => PutCredential(credential(put)?),
+        Kind::ApplyCredential(apply) => ApplyCredential {
+            credential: credential(apply.credential.ok_or(Error::Missing(CREDENTIAL, "credential"))?)?,
+            replace: apply.replace,
+        },
         Kind::SetCredentialDisabled(set) => SetCredentialDisabled {
             access_key_id: access_key(&set.access_key_id)?,
             disabled: set.disabled,
@@ -197,6 +196,15 @@ fn sealed(payload: pb::SealedPayload) -> Result<SealedPayload> {
         sealed: payload.sealed.into(),
         plaintext_bytes: payload.plaintext_bytes,
         generation: payload.generation,
+    })
+}
+
+fn credential(put: pb::PutCredential) -> Result<NewCredential> {
+    Ok(NewCredential {
+        grant: grant(put.grant.ok_or(Error::Missing(CREDENTIAL, "grant"))?)?,
+        access_key_id: access_key(&put.access_key_id)?,
+        public_key: PublicKey::from_bytes(exactly("public key", &put.public_key)?),
+        principal: valid(CREDENTIAL, put.principal)?,
     })
 }
 

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use pi_proto::raft::v1::command::Kind;
 use pi_proto::raft::v1::{self as pb, place_pod, put_credential};
-use pi_state::{Caller, Command, CommandKind, Placement, Rollback, SealedPayload};
+use pi_state::{Caller, Command, CommandKind, NewCredential, Placement, Rollback, SealedPayload};
 use pi_types::credential::Grant;
 use pi_types::pod::{Event, EventKind, Status};
 use pi_types::{SeedId, Uid};
@@ -104,12 +104,10 @@ fn kind(kind: CommandKind) -> Kind {
             Kind::SetQuota(pb::SetQuota { tenant: String::new(), secrets_max, pods_max })
         }
 
-        PutCredential(new) => Kind::PutCredential(pb::PutCredential {
-            access_key_id: new.access_key_id.as_str().into(),
-            public_key: Bytes::copy_from_slice(new.public_key.as_bytes()),
-            principal: new.principal.into(),
-            grant: Some(grant(new.grant)),
-        }),
+        PutCredential(new) => Kind::PutCredential(credential(new)),
+        ApplyCredential { credential: new, replace } => {
+            Kind::ApplyCredential(pb::ApplyCredential { credential: Some(credential(new)), replace })
+        }
         SetCredentialDisabled { access_key_id, disabled, keep_an_operator } => {
             let access_key_id = access_key_id.as_str().into();
             Kind::SetCredentialDisabled(pb::SetCredentialDisabled {
@@ -201,6 +199,15 @@ fn sealed(payload: SealedPayload) -> pb::SealedPayload {
             registries: summary.registries().to_vec(),
             expire_time_ms: summary.expire_time_ms().unwrap_or_default(),
         }),
+    }
+}
+
+fn credential(new: NewCredential) -> pb::PutCredential {
+    pb::PutCredential {
+        access_key_id: new.access_key_id.as_str().into(),
+        public_key: Bytes::copy_from_slice(new.public_key.as_bytes()),
+        principal: new.principal.into(),
+        grant: Some(grant(new.grant)),
     }
 }
 

@@ -171,9 +171,19 @@ fn history() -> Vec<CommandKind> {
     kinds
 }
 
+fn declared() -> Vec<CommandKind> {
+    let credential = NewCredential {
+        access_key_id: AccessKeyId::from_random([1; 20]),
+        public_key: PublicKey::NONE,
+        principal: parse("ci"),
+        grant: Grant::Tenant { tenant: parse("other"), roles: Roles::NONE.with(Role::Puller) },
+    };
+    vec![CommandKind::ApplyCredential { credential, replace: true }]
+}
+
 fn commands() -> impl Iterator<Item = Command> {
     let callers = [Caller::Insecure, Caller::Node, Caller::Credential(AccessKeyId::from_random([0; 20]))];
-    let kinds = [secrets(false), secrets(true), security(), pods(), history()].concat();
+    let kinds = [secrets(false), secrets(true), security(), pods(), history(), declared()].concat();
     kinds
         .into_iter()
         .zip(callers.into_iter().cycle())

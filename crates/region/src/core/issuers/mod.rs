@@ -117,6 +117,9 @@ impl Issuers {
             settings: followed.config.summary(),
             failure: followed.failure.lock().clone(),
             keys_end_ms: followed.issuer.keys_end_ms().unwrap_or_default(),
+            kind: format!("{:?}", followed.config.kind).to_lowercase(),
+            url: followed.config.url.clone(),
+            owner_claims: followed.config.trust().owner_claims,
         };
         self.followed.lock().iter().map(status).collect()
     }

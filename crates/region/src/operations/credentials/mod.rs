@@ -1,8 +1,9 @@
 //! `pi.admin.v1.Credentials`: operators manage the region's API credentials. A tenant's admin may
 //! list those of its tenant, and with the role `manage` change them. The state machine keeps such
-//! changes within the caller's own rights.
+//! changes within the caller's own rights. `tenants.rs` serves the credentials of manifests.
 
 pub mod requests;
+mod tenants;
 
 use std::sync::Arc;
 
@@ -13,7 +14,7 @@ use pi_proto::admin::v1::{
     ListCredentialsResponse, SetCredentialDisabledRequest, SetCredentialDisabledResponse,
     SetCredentialRolesRequest, SetCredentialRolesResponse, credentials_server,
 };
-use pi_state::{CommandKind, KEEPS_AN_OPERATOR, Outcome, Reject, query};
+use pi_state::{CommandKind, KEEPS_AN_OPERATOR, NewCredential, Outcome, Reject, query};
 use pi_types::authorize::{Action, Caller, Decision, Resource};
 use pi_types::{PrincipalName, TenantId};
 use serde_json::json;
@@ -22,7 +23,7 @@ use tonic::Request;
 
 use self::requests::to_wire;
 use crate::core::{Call, Core, Reply, check_retry, serve};
-use crate::listing::tokens::{CredentialsToken, Fingerprint, read_token};
+use crate::listing::tokens::{Fingerprint, KeyToken, read_token};
 use crate::validate::validated;
 use crate::{Failure, Result};
 
@@ -98,23 +99,24 @@ impl Credentials {
         request: CreateCredentialRequest,
     ) -> Result<CreateCredentialResponse> {
         let new = requests::create(request, self.core.region())?;
+        self.check_new(call, "created", &new)?;
+
+        let kind = CommandKind::PutCredential(new.clone());
+        let credential = self.change(call, "created", kind, |record| is_record_of(&new, record)).await?;
+        Ok(CreateCredentialResponse { credential: Some(credential) })
+    }
+
+    /// Notes a requested credential for the audit record, and checks it against the issuers.
+    fn check_new(&self, call: &mut Call, change: &str, new: &NewCredential) -> Result<()> {
         call.notes.credential = Some(new.access_key_id);
-        note_change(call, "created", &new.principal, &new.grant);
+        note_change(call, change, &new.principal, &new.grant);
 
         if let Some(restrictions) = new.grant.restrictions() {
             // A follower's issuers may differ, and only the leader's count.
             self.core.check_leads()?;
             self.core.issuers().check(restrictions)?;
         }
-
-        let matches_request = |record: &CredentialRecord| {
-            (&record.public_key, &record.principal, &record.grant)
-                == (&new.public_key, &new.principal, &new.grant)
-        };
-        let kind = CommandKind::PutCredential(new.clone());
-        Ok(CreateCredentialResponse {
-            credential: Some(self.change(call, "created", kind, matches_request).await?),
-        })
+        Ok(())
     }
 
     async fn set_disabled(
@@ -251,9 +253,8 @@ impl Credentials {
             request.region.as_bytes(),
             &request.page_size.to_be_bytes(),
         ]);
-        let after = read_token("page_token", &request.page_token, |token| {
-            CredentialsToken::decode(token, arguments)
-        })?;
+        let after =
+            read_token("page_token", &request.page_token, |token| KeyToken::decode(token, arguments))?;
 
         let view = self.core.view(call).await?;
         match self.core.decide(call, &tenant.map_or(Resource::Region, Resource::Tenant)) {
@@ -268,10 +269,14 @@ impl Credentials {
 
         let after = after.as_ref().map(|token| &token.0);
         let (records, more) = query::credentials(&*view, &query::CredentialsQuery { tenant, after, limit })?;
-        let last = records.last().filter(|_| more).map(|record| CredentialsToken(record.access_key_id));
+        let last = records.last().filter(|_| more).map(|record| KeyToken(record.access_key_id));
         let next_page_token = last.map(|token| token.encode(arguments)).unwrap_or_default();
         Ok(ListCredentialsResponse { credentials: records.iter().map(to_wire).collect(), next_page_token })
     }
+}
+
+fn is_record_of(new: &NewCredential, record: &CredentialRecord) -> bool {
+    (&record.public_key, &record.principal, &record.grant) == (&new.public_key, &new.principal, &new.grant)
 }
 
 /// Adds the change, the credential's holder and its grant to the audit record.

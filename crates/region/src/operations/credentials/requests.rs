@@ -1,6 +1,6 @@
 //! Parses the requests of `pi.admin.v1.Credentials`, and converts credentials for its answers.
 
-use pi_auth::{AccessKeyId, CredentialRecord, Grant, PublicKey, Role, Roles};
+use pi_auth::{AccessKeyId, CredentialRecord, DeclaredName, Grant, PublicKey, Role, Roles};
 use pi_proto::admin::v1 as wire;
 use pi_proto::admin::v1::create_credential_request::Grant as WireGrant;
 use pi_state::NewCredential;
@@ -47,6 +47,31 @@ pub fn create(request: wire::CreateCredentialRequest, here: &RegionName) -> Resu
     let (access_key_id, public_key, principal, grant) =
         fields.finish(|| Some((id?, public_key?, principal?, grant?)))?;
     Ok(NewCredential { access_key_id, public_key, principal, grant })
+}
+
+/// Parses a declared credential, and derives its access key.
+pub fn apply(request: wire::ApplyCredentialRequest) -> Result<NewCredential> {
+    let mut fields = Fields::default();
+    let label = fields.named::<Namespace>("name", &request.name);
+    let grant = take_restricted(&mut fields, request.grant.unwrap_or_default());
+    if grant.as_ref().is_some_and(|grant| grant.binding().is_none()) {
+        fields.refuse(
+            "issuer",
+            "Required value: a declared credential has no secret key, so it needs an issuer",
+        );
+    }
+
+    fields.finish(|| {
+        let grant = grant?;
+        let name = DeclaredName::new(grant.tenant()?.clone(), label?.as_str()).ok()?;
+        let principal = name.principal().clone();
+        Some(NewCredential {
+            access_key_id: name.access_key(),
+            public_key: PublicKey::NONE,
+            principal,
+            grant,
+        })
+    })
 }
 
 fn take_public_key(fields: &mut Fields, request: &wire::CreateCredentialRequest) -> Option<PublicKey> {

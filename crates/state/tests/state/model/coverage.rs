@@ -37,6 +37,7 @@ commands! {
     SetHistory: [],
     SetQuota: [Invalid],
     PutCredential: [CredentialExists, CredentialWasDeleted, BeyondOwnRights],
+    ApplyCredential: [CredentialExists],
     SetCredentialDisabled: [CredentialNotFound, LastOperator, BeyondOwnRights],
     SetCredentialRoles: [CredentialNotFound, Invalid, BeyondOwnRights],
     DeleteCredential: [CredentialNotFound, LastOperator],
@@ -207,8 +208,11 @@ pub enum Case {
 fn required() -> Vec<Case> {
     let mut cases = Vec::new();
     for &(command, refusals) in COMMANDS {
-        let needs_history = matches!(command, "RollbackSecret" | "DropVersion" | "SetHistory");
-        let oldest = if needs_history { PAYLOAD_HISTORY } else { OLDEST_RULES };
+        let oldest = match command {
+            "RollbackSecret" | "DropVersion" | "SetHistory" => PAYLOAD_HISTORY,
+            "ApplyCredential" => pi_state::DECLARED_CREDENTIALS,
+            _ => OLDEST_RULES,
+        };
         cases.extend((oldest..=NEWEST_FORMAT).map(|format| Case::Ran { command, format }));
         let reasons = refusals.iter().chain(&["NotPermitted"]);
         cases.extend(reasons.map(|reason| Case::Refused { command, reason: (*reason).to_owned() }));

@@ -207,6 +207,9 @@ fn credential_step() -> BoxedStrategy<Step> {
     let put =
         (new_holder, public_key).prop_map(|(holder, public_key)| Step::PutCredential { holder, public_key });
 
+    let apply = (holder(), holder(), any::<bool>())
+        .prop_map(|(holder, like, replace)| Step::ApplyCredential { holder, like, replace });
+
     let disable = (holder(), prop::bool::weighted(0.35), prop::bool::weighted(0.2))
         .prop_map(|(holder, disabled, force)| Step::SetCredentialDisabled { holder, disabled, force });
 
@@ -216,7 +219,7 @@ fn credential_step() -> BoxedStrategy<Step> {
     let delete = (holder(), prop::bool::weighted(0.2))
         .prop_map(|(holder, force)| Step::DeleteCredential { holder, force });
 
-    prop_oneof![6 => put, 2 => disable, 1 => set_roles, 1 => delete].boxed()
+    prop_oneof![6 => put, 2 => apply, 2 => disable, 1 => set_roles, 1 => delete].boxed()
 }
 
 fn seed_step() -> BoxedStrategy<Step> {

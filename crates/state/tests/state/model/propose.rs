@@ -2,9 +2,9 @@
 //! from the model, and never sends what the current log format cannot express.
 
 use pi_state::{
-    Caller, Command, CommandKind, KEEPS_AN_OPERATOR, NewCredential, NewKubelet, NewPod, PAYLOAD_HISTORY,
-    Placement, PodMeta, PodReport, RESTRICTED_CREDENTIALS, Rollback, SUMMARIES_AND_PULLERS, SealedPayload,
-    SecretMeta, WrappedSeed,
+    Caller, Command, CommandKind, DECLARED_CREDENTIALS, KEEPS_AN_OPERATOR, NewCredential, NewKubelet, NewPod,
+    PAYLOAD_HISTORY, Placement, PodMeta, PodReport, RESTRICTED_CREDENTIALS, Rollback, SUMMARIES_AND_PULLERS,
+    SealedPayload, SecretMeta, WrappedSeed,
 };
 use pi_types::credential::{AccessKeyId, Grant, PublicKey, RawRestrictions, Role, Roles};
 use pi_types::docker_config::Summary;
@@ -232,6 +232,18 @@ impl View<'_> {
                 principal: parse(principal_of(holder)),
                 grant: self.grant_of(holder),
             }),
+            Step::ApplyCredential { holder, .. } if self.model.log_format < DECLARED_CREDENTIALS => {
+                self.kind(&Step::PutCredential { holder, public_key: 0 })
+            }
+            Step::ApplyCredential { holder, like, replace } => {
+                let credential = NewCredential {
+                    access_key_id: access_key_of(holder),
+                    public_key: PublicKey::from_bytes([0; 32]),
+                    principal: parse(principal_of(holder)),
+                    grant: self.grant_of(like),
+                };
+                CommandKind::ApplyCredential { credential, replace }
+            }
             Step::SetCredentialDisabled { holder, disabled, force } => CommandKind::SetCredentialDisabled {
                 access_key_id: access_key_of(holder),
                 disabled,
@@ -475,6 +487,7 @@ fn tenant_of(step: &Step) -> Option<Name> {
         | Step::PlacePod { pod, .. } => Some(pod.tenant),
         Step::SetQuota { tenant, .. } => Some(tenant),
         Step::PutCredential { .. }
+        | Step::ApplyCredential { .. }
         | Step::SetCredentialDisabled { .. }
         | Step::SetCredentialRoles { .. }
         | Step::DeleteCredential { .. }
@@ -494,10 +507,11 @@ fn needs_history(step: &Step) -> bool {
 }
 
 fn changes_credential(step: &Step) -> bool {
-    use Step::{DeleteCredential, PutCredential, SetCredentialDisabled, SetCredentialRoles};
+    use Step::{ApplyCredential, DeleteCredential, PutCredential, SetCredentialDisabled, SetCredentialRoles};
     matches!(
         step,
         PutCredential { .. }
+            | ApplyCredential { .. }
             | SetCredentialDisabled { .. }
             | SetCredentialRoles { .. }
             | DeleteCredential { .. }

@@ -87,6 +87,12 @@ pub enum Step {
         holder: Holder,
         public_key: u8,
     },
+    /// Gives `holder` the grant of `like`.
+    ApplyCredential {
+        holder: Holder,
+        like: Holder,
+        replace: bool,
+    },
     SetCredentialDisabled {
         holder: Holder,
         disabled: bool,

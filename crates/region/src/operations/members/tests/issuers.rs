@@ -7,7 +7,7 @@ use super::*;
 /// Three nodes with the same healthy issuer, and `change` applied to the issuers of node 2.
 pub fn changed(change: impl FnOnce(&mut Vec<IssuerStatus>)) -> Inspection {
     let (name, settings) = ("github".to_owned(), "https://a.example".to_owned());
-    let healthy = IssuerStatus { name, settings, failure: String::new(), keys_end_ms: NOW_MS + DAY_MS };
+    let healthy = IssuerStatus { name, settings, keys_end_ms: NOW_MS + DAY_MS, ..Default::default() };
 
     let mut seen = three();
     seen.nodes.iter_mut().for_each(|node| node.status.as_mut().unwrap().issuers.push(healthy.clone()));

@@ -25,6 +25,7 @@ fn audience(kind: &CommandKind) -> Audience {
         SetQuota { .. }
         | SetHistory { .. }
         | PutCredential(_)
+        | ApplyCredential { .. }
         | SetCredentialDisabled { .. }
         | SetCredentialRoles { .. }
         | DeleteCredential { .. }
@@ -114,8 +115,11 @@ fn is_in_scope(scope: &Scope, kind: &CommandKind) -> bool {
 }
 
 fn authorize_user(tenant: &TenantId, roles: Roles, command: &Command) -> Result<(), Reject> {
-    use CommandKind::{DeleteCredential, PutCredential, SetCredentialDisabled, SetCredentialRoles};
+    use CommandKind::{
+        ApplyCredential, DeleteCredential, PutCredential, SetCredentialDisabled, SetCredentialRoles,
+    };
     if let PutCredential(_)
+    | ApplyCredential { .. }
     | SetCredentialDisabled { .. }
     | SetCredentialRoles { .. }
     | DeleteCredential { .. } = command.kind

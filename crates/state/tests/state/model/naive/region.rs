@@ -28,6 +28,25 @@ impl Model {
         Ok(self.store_credential(credential))
     }
 
+    pub(super) fn apply_credential(&mut self, new: &NewCredential, replace: bool) -> Decided {
+        let Some(present) = self.credentials.get(&new.access_key_id).cloned() else {
+            return self.put_credential(new);
+        };
+        let is_users = new.grant.tenant().is_some() && present.grant.tenant() == new.grant.tenant();
+        if !is_users || (&present.principal, present.public_key) != (&new.principal, new.public_key) {
+            return self.put_credential(new);
+        }
+
+        if present.grant.restrictions() == new.grant.restrictions() {
+            return self.set_roles(&new.access_key_id, new.grant.roles());
+        }
+        if present.disabled || !replace {
+            return Err(Reject::CredentialExists);
+        }
+        self.credentials.remove(&new.access_key_id);
+        self.put_credential(new)
+    }
+
     pub(super) fn enabled_operators(&self) -> Vec<AccessKeyId> {
         let operators = self.credentials.values().filter(|it| it.grant == Grant::Operator && !it.disabled);
         operators.map(|it| it.access_key_id).collect()

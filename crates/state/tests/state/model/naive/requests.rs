@@ -206,6 +206,7 @@ fn target(command: &Command) -> Option<String> {
         DropVersion { .. } => return None,
         SetQuota { .. } => "quota".to_owned(),
         PutCredential(new) => format!("put credential {}", new.access_key_id),
+        ApplyCredential { credential, .. } => format!("apply credential {}", credential.access_key_id),
         SetCredentialDisabled { access_key_id, disabled, .. } => {
             format!("disabled {disabled} {access_key_id}")
         }

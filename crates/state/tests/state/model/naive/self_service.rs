@@ -15,15 +15,21 @@ impl Model {
         };
 
         match &command.kind {
-            CommandKind::PutCredential(new) if new.grant.tenant() != Some(tenant) => {
+            CommandKind::PutCredential(new) | CommandKind::ApplyCredential { credential: new, .. }
+                if new.grant.tenant() != Some(tenant) =>
+            {
                 beyond(&format!("you can create credentials only for tenant {tenant}"))
             }
-            CommandKind::PutCredential(new) if new.access_key_id.marked_for(tenant) != new.access_key_id => {
+            CommandKind::PutCredential(new) | CommandKind::ApplyCredential { credential: new, .. }
+                if new.access_key_id.marked_for(tenant) != new.access_key_id =>
+            {
                 beyond(&format!(
                     "the access key was not generated for tenant {tenant}. Use pi 0.3.0 or later"
                 ))
             }
-            CommandKind::PutCredential(new) => within(own, new.grant.roles(), &new.grant),
+            CommandKind::PutCredential(new) | CommandKind::ApplyCredential { credential: new, .. } => {
+                within(own, new.grant.roles(), &new.grant)
+            }
             CommandKind::SetCredentialRoles { access_key_id, roles } => {
                 within(own, *roles, stored(access_key_id)?)
             }

@@ -1,0 +1,70 @@
+//! Credentials and quotas as manifests. `plan` compares manifests with what the regions store.
+//! `apply`, `diff` and `delete` act on that comparison, and `get` prints what exists.
+//!
+//! These commands use the operator's context. They choose regions like the commands for secrets.
+
+mod apply;
+mod delete;
+mod diff;
+mod get;
+mod plan;
+
+use pi_client::settings::Side;
+
+pub use self::apply::run as apply;
+pub use self::delete::run as delete;
+pub use self::diff::run as diff;
+pub use self::get::Listing;
+use super::slips;
+use crate::args::GlobalArgs;
+use crate::failure::{Failure, Result};
+use crate::host::Host;
+use crate::manifest::access::{Declaration, Declared};
+use crate::object::Object;
+use crate::session::{Completion, Session};
+
+/// Opens the session of a command that reads manifests.
+async fn open(global: &GlobalArgs, host: &mut Host) -> Result<Session> {
+    if global.request_id.is_some() {
+        return Err(Failure::usage(
+            "--request-id cannot be used with credentials and quotas. The command is safe to rerun without it",
+        ));
+    }
+
+    let session = Session::open_as(Side::Operator, global, host).await?;
+    slips::check_empty_options(global, &session, false, host)?;
+    if global.namespace.is_some() {
+        host.warn("-n is ignored here. To limit a credential to namespaces, list them in spec.namespaces");
+    }
+    if global.region.is_empty() && !global.all_regions && host.var("PI_REGION").is_none() {
+        note_other_regions(&session, host).await;
+    }
+    Ok(session)
+}
+
+/// `pi credential` acts in all regions, so a user may expect that a manifest takes rights away in
+/// all of them too.
+async fn note_other_regions(session: &Session, host: &mut Host) {
+    let Ok(cluster) = session.describe_cluster().await else { return };
+    if cluster.regions.len() > session.targets.regions.len() {
+        let regions = session.targets.join(",");
+        host.note(&format!(
+            "note: this command covers only {regions}, from the context. For the whole cluster, add \
+             --all-regions. To hide this note, add -r {regions}"
+        ));
+    }
+}
+
+/// Every change here is safe to repeat.
+fn completion(global: &GlobalArgs) -> Completion {
+    global.typed.clone().map_or(Completion::Typed, Completion::Repeat)
+}
+
+fn object(declared: &Declared) -> Object {
+    Object { reference: declared.reference(), value: declared.value() }
+}
+
+/// Names the document that a failure belongs to.
+fn in_document(declaration: &Declaration) -> impl Fn(Failure) -> Failure {
+    |failure| Failure::At { place: declaration.place.clone(), failure: Box::new(failure) }
+}

@@ -1,0 +1,120 @@
+//! `pi apply -f` and `pi create -f` for credentials and quotas. An object that is already as its
+//! manifest says causes no request, so a job can apply the same files every minute.
+
+use std::cell::RefCell;
+use std::collections::BTreeSet;
+
+use pi_client::Client;
+use pi_client::admin::SetQuotaRequest;
+use pi_types::RegionName;
+
+use super::plan::{self, Plan, Step, Survey};
+use super::{completion, in_document, object, open};
+use crate::args::{ChangeOptions, DryRun, GlobalArgs};
+use crate::commands::apply::Verb;
+use crate::commands::print::{self, Done};
+use crate::failure::Result;
+use crate::host::Host;
+use crate::manifest::access::{Declaration, Declared, Quota};
+use crate::output::timestamp;
+use crate::session::Session;
+
+pub async fn run(
+    verb: Verb,
+    declarations: &[Declaration],
+    &ChangeOptions { dry_run, output }: &ChangeOptions,
+    global: &GlobalArgs,
+    host: &mut Host,
+) -> Result {
+    warn_of_expired(declarations, host);
+    if dry_run == DryRun::Client {
+        return print::unsent(declarations.iter().map(|it| Ok(object(&it.declared))), "valid", output, host);
+    }
+
+    let mut session = open(global, host).await?;
+    let (survey, lookups) = Survey::take(declarations, &mut session, host).await?;
+
+    // The notes at the end name each credential and tenant once, however many regions changed.
+    let created = RefCell::new(BTreeSet::new());
+    let changed_tenants = RefCell::new(BTreeSet::new());
+    let apply = async |region: &RegionName, declaration: &Declaration| -> Result<Done> {
+        let declared = &declaration.declared;
+        let Plan { step, warnings, .. } = survey.plan(verb, region, declaration)?;
+        match (dry_run, step) {
+            (_, Step::Keep) => {}
+            (DryRun::None, _) => send(&session, region, declared, step, global).await?,
+            _ => plan::validate(&session, region, declared, step).await?,
+        }
+
+        if step != Step::Keep {
+            changed_tenants.borrow_mut().insert(declared.tenant().clone());
+        }
+        if let (Step::Create, Declared::Credential(new)) = (step, declared) {
+            created.borrow_mut().insert(new.name.clone());
+        }
+        Ok(Done { warnings, ..Done::new(object(declared), outcome(step), dry_run) })
+    };
+
+    let change = async |region: &RegionName, declaration: &Declaration| {
+        apply(region, declaration).await.map_err(in_document(declaration))
+    };
+    let tally = print::counted_series(&session, declarations, output, host, change).await?;
+
+    if let Ok(cluster) = session.cluster_name.parse() {
+        for name in created.take() {
+            host.note(&format!(
+                "note: the audience of credential {name} is {}",
+                name.audience(&cluster, None)
+            ));
+        }
+    }
+    for tenant in changed_tenants.take().iter().filter_map(|tenant| survey.new_tenant(tenant)) {
+        tenant.report("If so, correct the manifest, and delete the credentials that it has created", host);
+    }
+    tally.with_failures_of(lookups).outcome()
+}
+
+async fn send(
+    session: &Session,
+    region: &RegionName,
+    declared: &Declared,
+    step: Step,
+    global: &GlobalArgs,
+) -> Result {
+    match declared {
+        Declared::Credential(wanted) => {
+            let request = plan::request(region, wanted, step);
+            session.change(region, completion(global), Client::apply_credential, request).await.map(drop)
+        }
+        Declared::Quota(Quota { tenant, secrets, pods }) => {
+            let request = SetQuotaRequest {
+                region: region.to_string(),
+                tenant: tenant.to_string(),
+                secrets_max: *secrets,
+                pods_max: *pods,
+            };
+            session.change(region, completion(global), Client::set_quota, request).await.map(drop)
+        }
+    }
+}
+
+/// kubectl's words for the steps.
+fn outcome(step: Step) -> &'static str {
+    match step {
+        Step::Keep => "unchanged",
+        Step::Create => "created",
+        Step::Update => "configured",
+        Step::Replace => "replaced",
+    }
+}
+
+/// An expired credential is no error, because it would fail every later apply of the same files.
+fn warn_of_expired(declarations: &[Declaration], host: &mut Host) {
+    for Declaration { place, declared, .. } in declarations {
+        if let Declared::Credential(credential) = declared
+            && let Some(time_ms) = credential.grant.expire_time_ms().filter(|it| *it <= host.now_ms())
+        {
+            host.warn(&format!("{place}: credential {} expired at {}", credential.name, timestamp(time_ms)));
+        }
+    }
+}

@@ -1,0 +1,51 @@
+//! `pi delete -f` for credentials. A tenant always has quotas, so those of the files stay.
+
+use pi_client::Client;
+use pi_client::admin::DeleteCredentialRequest;
+use pi_types::RegionName;
+
+use super::plan::Survey;
+use super::{completion, in_document, object, open};
+use crate::args::{DeleteOptions, DryRun, GlobalArgs};
+use crate::commands::print::{self, Done};
+use crate::failure::{Failure, Result};
+use crate::host::Host;
+use crate::manifest::access::{Declaration, Declared};
+
+pub async fn run(
+    declarations: &[Declaration],
+    options: &DeleteOptions,
+    global: &GlobalArgs,
+    host: &mut Host,
+) -> Result {
+    if options.purge {
+        return Err(Failure::usage(
+            "--purge erases the history of a secret, so it can only be used with secrets",
+        ));
+    }
+    let mut session = open(global, host).await?;
+    let (survey, lookups) = Survey::take(declarations, &mut session, host).await?;
+
+    let delete = async |region: &RegionName, declared: &Declared| -> Result<&'static str> {
+        let Declared::Credential(wanted) = declared else { return Ok("kept: a quota cannot be deleted") };
+        match (survey.credential(region, wanted)?, options.dry_run) {
+            (None, _) if options.ignore_not_found => Ok("was not there"),
+            (None, _) => Err(Failure::local(format!("credential {} not found in {region}", wanted.name))),
+            (Some(_), DryRun::Client | DryRun::Server) => Ok("deleted"),
+            (Some(_), DryRun::None) => {
+                let access_key_id = wanted.name.access_key().to_string();
+                let request =
+                    DeleteCredentialRequest { region: region.to_string(), access_key_id, force: false };
+                session.change(region, completion(global), Client::delete_credential, request).await?;
+                Ok("deleted")
+            }
+        }
+    };
+
+    let change = async |region: &RegionName, declaration: &Declaration| {
+        let outcome = delete(region, &declaration.declared).await.map_err(in_document(declaration))?;
+        Ok(Done::new(object(&declaration.declared), outcome, options.dry_run))
+    };
+    let tally = print::counted_series(&session, declarations, options.output, host, change).await?;
+    tally.with_failures_of(lookups).outcome()
+}

@@ -1,0 +1,100 @@
+//! `pi diff`: prints what `pi apply --force` would change, as a unified diff for each object and
+//! region. A change that a region would refuse is an error.
+
+use std::path::PathBuf;
+
+use pi_client::reason;
+use pi_types::RegionName;
+
+use super::plan::{self, Plan, Step, Survey};
+use super::{in_document, open};
+use crate::args::GlobalArgs;
+use crate::commands::apply::Verb;
+use crate::failure::{Failure, Result};
+use crate::fanout::labelled;
+use crate::host::Host;
+use crate::manifest::access::{Declaration, Declared};
+use crate::manifest::{self, Manifests};
+
+pub async fn run(files: &[PathBuf], global: &GlobalArgs, host: &mut Host) -> Result {
+    let Manifests::Access(declarations) = manifest::read(files, host)? else {
+        return Err(Failure::usage(
+            "only credentials and quotas can be compared, because a diff of secrets would show passwords. To \
+             see which secrets and pods would change: `pi apply -f FILE --dry-run=server`",
+        ));
+    };
+    let mut session = open(global, host).await?;
+    let (survey, lookups) = Survey::take(&declarations, &mut session, host).await?;
+
+    let check = async |region: &RegionName, declaration: &Declaration| -> Result<Plan> {
+        let plan = survey.plan(Verb::Replace, region, declaration)?;
+        match plan::validate(&session, region, &declaration.declared, plan.step).await {
+            // A caller that can only list credentials still gets the diff.
+            Err(failure) if !failure.is(reason::PERMISSION_DENIED) => Err(failure),
+            _ => Ok(plan),
+        }
+    };
+    let check_all = async |region: &RegionName| {
+        let mut plans = Vec::new();
+        for declaration in &declarations {
+            let plan = check(region, declaration).await.map_err(in_document(declaration));
+            plans.push(plan.map(|plan| (region.clone(), declaration, plan)));
+        }
+        Ok(plans)
+    };
+    let (plans, tally) = session.targets.find_objects(host, check_all, None).await?;
+
+    for (region, declaration, plan) in &plans {
+        let label = session.targets.label(region);
+        plan.warnings.iter().for_each(|warning| host.warn(&labelled(label, warning)));
+        if plan.step != Step::Keep {
+            host.text(&difference(region, declaration, plan.current.as_ref())?)?;
+        }
+        if plan.step == Step::Replace {
+            let needs_force = format!("this change of {} needs --force", declaration.declared.reference());
+            host.note(&format!("note: {}", labelled(label, &needs_force)));
+        }
+    }
+
+    tally.with_failures_of(lookups).outcome()?;
+    if plans.iter().all(|(.., plan)| plan.step == Step::Keep) { Ok(()) } else { Err(Failure::Differs) }
+}
+
+fn difference(region: &RegionName, declaration: &Declaration, current: Option<&Declared>) -> Result<String> {
+    let Declaration { place, declared, .. } = declaration;
+    let old = current.map(Declared::to_yaml).transpose().map_err(Failure::Local)?.unwrap_or_default();
+    let new = declared.to_yaml().map_err(Failure::Local)?;
+    Ok(format!("--- {region}/{}\n+++ {place}\n{}", declared.reference(), hunk(&old, &new)))
+}
+
+/// One hunk with all lines. Both texts are short and have sorted keys, so no search for the shortest
+/// diff is needed.
+fn hunk(old: &str, new: &str) -> String {
+    let (old, new) = (Vec::from_iter(old.lines()), Vec::from_iter(new.lines()));
+    let mut text = format!("@@ -{},{} +1,{} @@\n", old.len().min(1), old.len(), new.len());
+
+    let mut rest = new.as_slice();
+    for line in old {
+        let Some(at) = rest.iter().position(|other| *other == line) else {
+            text += &format!("-{line}\n");
+            continue;
+        };
+        text.extend(rest[..at].iter().map(|added| format!("+{added}\n")));
+        text += &format!(" {line}\n");
+        rest = &rest[at + 1..];
+    }
+    text.extend(rest.iter().map(|added| format!("+{added}\n")));
+    text
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_hunk_has_every_line_of_both_texts_in_order() {
+        assert_eq!(hunk("", "a\nb\n"), "@@ -0,0 +1,2 @@\n+a\n+b\n");
+        assert_eq!(hunk("a\nb\nc\n", "a\nx\nc\nd\n"), "@@ -1,3 +1,4 @@\n a\n-b\n+x\n c\n+d\n");
+        assert_eq!(hunk("a\nb\n", "b\na\n"), "@@ -1,2 +1,2 @@\n+b\n a\n-b\n");
+    }
+}

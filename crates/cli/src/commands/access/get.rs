@@ -1,0 +1,160 @@
+//! `pi get credentials`, `quotas`, `tenants` and `issuers`. An object that is equal in several
+//! regions is shown once, so that `-o yaml` prints manifests that `pi apply` accepts.
+
+mod rows;
+
+use std::collections::BTreeMap;
+
+use pi_client::settings::Side;
+use pi_types::RegionName;
+use serde_json::Value;
+
+use self::rows::{Row, Type};
+use crate::args::{Format, GlobalArgs, ReadOptions};
+use crate::commands::print;
+use crate::failure::{Failure, Result, error_line};
+use crate::host::Host;
+use crate::jsonpath;
+use crate::object::{self, Object};
+use crate::output::Table;
+use crate::session::Session;
+
+/// The objects that a command line asks for.
+pub struct Listing {
+    of: Type,
+    /// Empty means all.
+    names: Vec<String>,
+}
+
+/// A row, and the regions in which it is equal.
+type Merged = (Row, Vec<String>);
+
+impl Listing {
+    /// Parses `TYPE [NAME…]` or `TYPE/NAME…`. `None` if the type is not one of this file's.
+    pub fn of_words(words: &[String]) -> Result<Option<Self>> {
+        let first = words.first().and_then(|word| word.split(['/', ',']).next());
+        let Some(of) = first.and_then(Type::of_word) else { return Ok(None) };
+
+        let name = |word: &String| match word.split_once('/') {
+            Some((kind, name)) if Type::of_word(kind) == Some(of) => Some(name.to_owned()),
+            _ => None,
+        };
+        let names = match words.split_first() {
+            Some((kind, names)) if Type::of_word(kind).is_some() => Some(names.to_vec()),
+            _ => words.iter().map(name).collect(),
+        };
+        let names = names
+            .ok_or_else(|| Failure::usage("different types cannot be shown together. Specify one type"))?;
+
+        names.iter().try_for_each(|name| of.check_name(name))?;
+        Ok(Some(Self { of, names }))
+    }
+
+    /// Prints the objects as a table or in the format of `-o`.
+    pub async fn print(&self, read: &ReadOptions, global: &GlobalArgs, host: &mut Host) -> Result {
+        check_options(read)?;
+        let session = Session::open_as(Side::Operator, global, host).await?;
+        let now_ms = host.now_ms();
+        let list = async |region: &RegionName| self.of.rows(&session, region, now_ms).await;
+        let (answers, mut tally) = session.targets.read_all(host, list).await?;
+        if answers.is_empty() {
+            return tally.outcome();
+        }
+
+        let mut rows = self.merged(answers);
+        if let Some(path) = &read.table.sort_by {
+            let key = |row: &Row| {
+                row.value.as_ref().and_then(|value| path.first(value)).cloned().unwrap_or_default()
+            };
+            rows.sort_by(|(a, _), (b, _)| jsonpath::compare(&key(a), &key(b)));
+        }
+
+        for name in self.names.iter().filter(|name| !rows.iter().any(|(row, _)| row.names.contains(name))) {
+            if !read.ignore_not_found {
+                let missing =
+                    format!("{} {name:?} not found in {}", self.of.as_str(), session.targets.join(", "));
+                host.note(&error_line(None, &missing));
+                tally.failed += 1;
+                tally.done = rows.len();
+            }
+        }
+
+        match read.output {
+            None | Some(Format::Wide) if rows.is_empty() => {
+                if tally.failed == 0 && self.names.is_empty() {
+                    host.note("No resources found");
+                }
+            }
+            None | Some(Format::Wide) => {
+                host.print(self.table(&rows, &session).render_part(&mut Vec::new(), read.table.no_headers))?
+            }
+            Some(Format::Name) => {
+                rows.dedup_by(|(a, _), (b, _)| a.id == b.id);
+                host.lines(rows.iter().map(|(row, _)| format!("{}/{}", self.of.as_str(), row.id)))?;
+            }
+            Some(format) => self.print_manifests(rows, format, host)?,
+        }
+        tally.outcome()
+    }
+
+    /// The rows that the command line names, ordered by name.
+    fn merged(&self, answers: Vec<(RegionName, Vec<Row>)>) -> Vec<Merged> {
+        let is_wanted =
+            |row: &Row| self.names.is_empty() || self.names.iter().any(|name| row.names.contains(name));
+
+        let mut by_content = BTreeMap::<_, Merged>::new();
+        for (region, rows) in answers {
+            for row in rows.into_iter().filter(is_wanted) {
+                let content = (row.cells.clone(), row.value.as_ref().map(Value::to_string));
+                by_content.entry(content).or_insert((row, Vec::new())).1.push(region.to_string());
+            }
+        }
+        by_content.into_values().collect()
+    }
+
+    fn table<'a>(&self, rows: &'a [Merged], session: &Session) -> Table<&'a Merged> {
+        let titles = self.of.titles().iter().enumerate();
+        let table = titles
+            .fold(Table::new(rows), |table, (at, title)| table.column(title, |(row, _)| &row.cells[at]));
+        table.column_if(session.targets.named, "REGIONS", |(_, regions)| regions.join(","))
+    }
+
+    fn print_manifests(&self, rows: Vec<Merged>, format: Format, host: &mut Host) -> Result {
+        let without_manifest = rows.iter().filter(|(row, _)| row.value.is_none()).count();
+        if without_manifest > 0 {
+            host.note(&format!(
+                "note: {without_manifest} credential(s) are left out, because no manifest created them. To see \
+                 all: `pi credential list -o yaml`"
+            ));
+        }
+
+        let object = |(row, regions): Merged| {
+            let mut value = row.value?;
+            value["status"]["regions"] = regions.into();
+            Some(Object { reference: row.id, value })
+        };
+        let objects = Vec::from_iter(rows.into_iter().filter_map(object));
+        match (objects.as_slice(), self.names.len()) {
+            ([], 1) => Ok(()),
+            ([only], 1) => print::value(only.value.clone(), format, host),
+            (all, _) => print::value(object::list(all), format, host),
+        }
+    }
+}
+
+/// Refuses the options that only secrets and pods support.
+fn check_options(read: &ReadOptions) -> Result {
+    let options = [
+        ("--selector", read.select.selector.is_some()),
+        ("--all-namespaces", read.select.all_namespaces),
+        ("--reveal", read.reveal),
+        ("--stale", read.stale),
+        ("--watch", read.watch),
+        ("--show-labels", read.table.show_labels),
+        ("-o kubernetes", read.output == Some(Format::Kubernetes)),
+    ];
+    match options.iter().find(|(_, is_set)| *is_set) {
+        Some((option, _)) => Err(Failure::usage(format!("{option} can only be used with secrets or pods"))),
+        None => Ok(()),
+    }
+}

@@ -1,0 +1,38 @@
+//! `pi credential export`: prints the credential file of a credential that has no secret key. All
+//! of its content is public, so the regions can supply it at any time.
+
+use pi_client::KeyFile;
+
+use super::names::{self, Unanswered};
+use super::{create, grant_of, keep_own_regions, open};
+use crate::args::{CredentialName, GlobalArgs};
+use crate::failure::{Failure, Result};
+use crate::host::Host;
+
+pub async fn run(name: &CredentialName, global: &GlobalArgs, host: &mut Host) -> Result {
+    let mut session = open(global.region.clone(), global, host).await?;
+    keep_own_regions(&mut session, global, host).await;
+    let (answers, _) =
+        names::look_up(std::slice::from_ref(name), Unanswered::Refuse, &mut session, host).await?;
+    let stored = names::only(name, &answers, &session)?;
+
+    let grant = grant_of(stored).filter(|grant| grant.binding().is_some());
+    let (Some(grant), Ok(principal), Ok(access_key)) =
+        (grant, stored.principal.parse(), stored.access_key_id.parse())
+    else {
+        return Err(Failure::local(format!(
+            "credential \"{name}\" has a secret key, which no region stores. If its file is lost, create \
+             another credential and delete this one"
+        )));
+    };
+
+    // If only one region has the credential, that region becomes the file's default.
+    let with_it =
+        answers.iter().filter(|(_, all)| all.iter().any(|it| it.access_key_id == stored.access_key_id));
+    session.targets.regions = with_it.map(|(region, _)| region.clone()).collect();
+
+    let mut file = KeyFile::generate(principal, grant)?;
+    file.access_key = access_key;
+    file.connection = Some(create::connection(&session, global).await?);
+    host.print(file.to_yaml()?.as_bytes())
+}

@@ -1,0 +1,133 @@
+//! Finds the credentials that a command line names. Names need not be unique, so a name is accepted
+//! only if exactly one access key has it in the command's regions.
+
+use std::collections::BTreeMap;
+
+use pi_auth::AccessKeyId;
+use pi_client::admin::Credential;
+use pi_types::{RegionName, TenantId};
+
+use super::list::{grant, only_tenant, stored, user};
+use crate::args::CredentialName;
+use crate::failure::{Failure, Result, Tally};
+use crate::host::Host;
+use crate::session::Session;
+
+/// The error for an ambiguous name lists at most this many credentials.
+const CANDIDATES_MAX: usize = 10;
+
+/// A credential of the command line.
+pub struct Found {
+    pub key: AccessKeyId,
+    /// What the output calls it: the access key if the user gave one, or else its full name.
+    pub label: String,
+}
+
+/// What to do if a region does not answer, and may have another credential of the name.
+#[derive(Clone, Copy, PartialEq)]
+pub enum Unanswered {
+    Refuse,
+    /// Continue without the region, and count it as failed.
+    Skip,
+}
+
+/// The credentials of each region that answered.
+pub type Answers = Vec<(RegionName, Vec<Credential>)>;
+
+/// Finds the access keys of `names`. Sends no request if all of them are access keys.
+pub async fn resolve(
+    names: &[CredentialName],
+    unanswered: Unanswered,
+    session: &mut Session,
+    host: &mut Host,
+) -> Result<(Vec<Found>, Tally)> {
+    let needs_lookup = names.iter().any(|name| !matches!(name, CredentialName::AccessKey(_)));
+    let (answers, tally) =
+        if needs_lookup { look_up(names, unanswered, session, host).await? } else { Default::default() };
+
+    let find = |name: &CredentialName| match name {
+        CredentialName::AccessKey(key) => Ok(Found { key: *key, label: key.to_string() }),
+        _ => {
+            let credential = only(name, &answers, session)?;
+            let invalid = |why| Failure::local(format!("the region returned an invalid access key: {why}"));
+            Ok(Found {
+                key: credential.access_key_id.parse().map_err(invalid)?,
+                label: full_name(credential),
+            })
+        }
+    };
+    Ok((names.iter().map(find).collect::<Result<_>>()?, tally))
+}
+
+/// Reads the credentials that `names` could mean. Drops the regions that fail from the session.
+pub async fn look_up(
+    names: &[CredentialName],
+    unanswered: Unanswered,
+    session: &mut Session,
+    host: &mut Host,
+) -> Result<(Answers, Tally)> {
+    let tenant = only_tenant(names.iter().map(tenant));
+    let list = async |region: &RegionName| stored(session, region, tenant).await;
+    let (answers, tally) = session.targets.read_all(host, list).await?;
+    if answers.is_empty() {
+        return Err(Failure::Counted(tally));
+    }
+
+    session.targets.regions.retain(|region| answers.iter().any(|(answered, _)| answered == region));
+    if tally.failed > 0 && unanswered == Unanswered::Refuse {
+        return Err(Failure::local(format!(
+            "nothing was changed, because the name could mean another credential in a region that failed. \
+             Use the access key, or select the other regions: -r {}",
+            session.targets.join(",")
+        )));
+    }
+    Ok((answers, tally))
+}
+
+/// The one credential that `name` means, as the first region that has it stores it.
+pub fn only<'a>(name: &CredentialName, answers: &'a Answers, session: &Session) -> Result<&'a Credential> {
+    let all = answers.iter().rev().flat_map(|(_, credentials)| credentials);
+    let by_key: BTreeMap<&str, &Credential> =
+        all.filter(|it| is_named(it, name)).map(|it| (it.access_key_id.as_str(), it)).collect();
+
+    match Vec::from_iter(by_key.into_values()).as_slice() {
+        [only] => Ok(only),
+        [] => Err(Failure::local(format!(
+            "credential \"{name}\" not found in {}. To list all credentials: `pi credential list`",
+            session.targets.join(", ")
+        ))),
+        several => {
+            let line = |it: &&Credential| format!("\n  {}   {}", it.access_key_id, grant(it));
+            let lines: String = several.iter().take(CANDIDATES_MAX).map(line).collect();
+            Err(Failure::local(format!(
+                "{} credentials are named \"{name}\", so nothing was changed. Use an access key, or \
+                 TENANT:NAME if the tenants differ. To compare them: `pi credential list`{lines}",
+                several.len()
+            )))
+        }
+    }
+}
+
+pub fn is_named(credential: &Credential, name: &CredentialName) -> bool {
+    match name {
+        CredentialName::AccessKey(key) => credential.access_key_id == key.as_str(),
+        CredentialName::Anywhere(name) => credential.principal == name.as_str(),
+        CredentialName::InTenant(name) => {
+            credential.principal == name.principal().as_str()
+                && user(credential).is_some_and(|user| user.tenant == name.tenant().as_str())
+        }
+    }
+}
+
+/// `TENANT:NAME`, or the name of an operator or a kubelet.
+pub fn full_name(credential: &Credential) -> String {
+    match user(credential) {
+        Some(user) => format!("{}:{}", user.tenant, credential.principal),
+        None => credential.principal.clone(),
+    }
+}
+
+/// The tenant that a name includes.
+pub fn tenant(name: &CredentialName) -> Option<&TenantId> {
+    if let CredentialName::InTenant(name) = name { Some(name.tenant()) } else { None }
+}

@@ -1,0 +1,247 @@
+//! Credentials and quotas as manifests, with two regions and the tokens of a local issuer.
+
+use std::path::PathBuf;
+
+use pi_auth::Token;
+use pi_client::admin::GetCallerRequest;
+use pi_client::secrets::WatchRequest;
+use pi_client::{CallOptions, Client, Credential};
+use pi_e2e::{EU, Issuer, PATIENCE, Pi, TestCluster, US};
+use serde_json::{Value, json};
+
+use super::restricted::run;
+
+const ACCESS: &str = "\
+apiVersion: secrets.pi/v1
+kind: Credential
+metadata: {name: ci, tenant: zeta}
+spec:
+  roles: [pull, read]
+  issuer: github
+  claims: {repository_id: '1'}
+---
+apiVersion: secrets.pi/v1
+kind: Quota
+metadata: {name: zeta}
+spec: {secrets: 50}
+";
+const AUDIENCE: &str = "pi-dev/zeta:ci";
+
+struct Site {
+    issuer: Issuer,
+    cluster: TestCluster,
+    operator: Pi,
+}
+
+impl Site {
+    async fn start(name: &str) -> Option<Self> {
+        let issuer = Issuer::start_or_skip()?;
+        let cluster = TestCluster::start(name, |spec| {
+            spec.nodes = 1;
+            spec.region_settings
+                .push(("issuers".to_owned(), format!("[{}]", issuer.setting("github", "github"))));
+        });
+        let cluster = cluster.await.unwrap();
+        Some(Self { issuer, operator: Pi::configured(cluster.dir()), cluster })
+    }
+
+    fn file(&self, name: &str, text: &str) -> PathBuf {
+        let file = self.cluster.dir().join(name);
+        std::fs::write(&file, text).unwrap();
+        file
+    }
+
+    async fn run(&self, line: &str, code: i32) -> String {
+        run(&self.operator, line, code).await
+    }
+
+    /// Runs a command with `-f` and a file that has `text`.
+    async fn with(&self, line: &str, text: &str, code: i32) -> String {
+        self.run(&format!("{line} -f {}", self.file("access.yaml", text).display()), code).await
+    }
+
+    async fn stdout(&self, line: &str) -> String {
+        self.operator.ok(&Vec::from_iter(line.split(' '))).await.out
+    }
+
+    fn token(&self, audience: &str, repository: &str) -> String {
+        self.issuer.sign(&json!({"claims": {"aud": audience, "sub": "job", "repository_id": repository}}))
+    }
+
+    fn job(&self, region: &str, audience: &str, repository: &str) -> Client {
+        let token = Token::new(self.token(audience, repository)).unwrap();
+        self.cluster.operator(region).unwrap().with_credential(Credential::Token(token))
+    }
+
+    /// The name under which a job logs in, or the refusal.
+    async fn log_in(&self, region: &str, audience: &str, repository: &str) -> String {
+        let job = self.job(region, audience, repository);
+        match job.get_caller(GetCallerRequest::default(), CallOptions::default()).await {
+            Ok(caller) => caller.credential.unwrap().principal,
+            Err(error) => error.to_string(),
+        }
+    }
+}
+
+#[track_caller]
+fn assert_has(text: &str, parts: &[&str]) {
+    for part in parts {
+        assert!(text.contains(part), "no {part:?} in:\n{text}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_manifest_is_compared_applied_exported_and_deleted() {
+    let Some(site) = Site::start("access-cycle").await else { return };
+
+    // Neither a diff nor a dry run stores anything.
+    assert_has(
+        &site.with("diff --all-regions", ACCESS, 7).await,
+        &["--- eu-west1/credential/zeta:ci", "+  secrets: 50"],
+    );
+    assert_has(
+        &site.with("apply --dry-run=server", ACCESS, 0).await,
+        &["created (server dry run)", "only us-central1"],
+    );
+    site.run("get tenants zeta --all-regions", 1).await;
+
+    let applied = site.with("apply --all-regions", ACCESS, 0).await;
+    assert_has(
+        &applied,
+        &["eu-west1: credential/zeta:ci created", "us-central1: quota/zeta configured", AUDIENCE, "is new"],
+    );
+    assert_eq!(site.with("diff --all-regions", ACCESS, 0).await, "");
+    assert_eq!(site.with("apply --all-regions", ACCESS, 0).await.matches("unchanged").count(), 4);
+    assert_has(&site.with("create", ACCESS, 3).await, &["zeta:ci already exists"]);
+
+    // One audience serves all regions, and one with a region only that region.
+    let regional = format!("pi-dev/{US}/zeta:ci");
+    for (region, audience) in [(US, AUDIENCE), (EU, AUDIENCE), (US, &regional)] {
+        assert_eq!(site.log_in(region, audience, "1").await, "ci");
+    }
+    for (audience, repository) in
+        [(&*regional, "1"), ("other/zeta:ci", "1"), ("pi-dev/acme:ci", "1"), (AUDIENCE, "2")]
+    {
+        assert_ne!(site.log_in(EU, audience, repository).await, "ci");
+    }
+
+    let tenant: Value =
+        serde_json::from_str(&site.stdout("get tenant/zeta -o json --all-regions").await).unwrap();
+    assert_eq!(
+        tenant["status"],
+        json!({"secrets": {"used": 0, "quota": 50}, "pods": {"used": 0, "quota": 20}, "credentials": 1, "regions": [EU, US]})
+    );
+    assert_has(&site.run("get issuers", 0).await, &["github", site.issuer.url(), "1/1", "current"]);
+    assert_has(&site.run("get credentials", 0).await, &[AUDIENCE, "repository_id=1", "operator"]);
+
+    // An export has only what a manifest can describe, and restores it under the same audience.
+    let credentials = site.stdout("get credentials -o yaml --all-regions").await;
+    let exported = format!("{credentials}---\n{}", site.stdout("get quota zeta -o yaml").await);
+    assert_eq!(site.with("diff --all-regions", &exported, 0).await, "");
+    assert_has(&site.with("delete --all-regions", ACCESS, 0).await, &["zeta:ci deleted", "quota/zeta kept"]);
+    assert_ne!(site.log_in(US, AUDIENCE, "1").await, "ci");
+    site.with("apply --all-regions", &exported, 0).await;
+    assert_eq!(site.log_in(US, AUDIENCE, "1").await, "ci");
+
+    // The exported credential file is a complete configuration.
+    let job =
+        Pi::with_config(site.file("pi.yaml", &site.stdout(&format!("credential export ci -r {US}")).await));
+    let whoami = job
+        .command(&["auth", "whoami"])
+        .unwrap()
+        .env("PI_TOKEN", site.token(AUDIENCE, "1"))
+        .output()
+        .unwrap();
+    assert_has(&String::from_utf8_lossy(&whoami.stdout), &["tenant/zeta"]);
+    assert_has(&site.run("credential export operator", 1).await, &["has a secret key"]);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn new_claims_need_force_and_end_the_watches_of_the_old_ones() {
+    let Some(site) = Site::start("access-force").await else { return };
+    site.with("apply", ACCESS, 0).await;
+    let mut watch =
+        site.job(US, AUDIENCE, "1").watch(WatchRequest::default(), CallOptions::default()).unwrap();
+    watch.next().await.unwrap().unwrap();
+
+    let more_roles = ACCESS.replace("[pull, read]", "[read, access]");
+    assert_has(&site.with("diff", &more_roles, 7).await, &["\n   - read\n-  - pull\n+  - access\n"]);
+    assert_has(&site.with("apply", &more_roles, 0).await, &["zeta:ci configured"]);
+
+    let moved = ACCESS.replace("'1'", "'2'");
+    assert_has(&site.with("diff", &moved, 7).await, &["needs --force"]);
+    assert_has(&site.with("apply", &moved, 3).await, &["--force"]);
+    assert_eq!(site.log_in(US, AUDIENCE, "1").await, "ci");
+
+    // A refused replacement leaves the credential as it is.
+    let unknown = moved.replace("issuer: github", "issuer: gitlab");
+    for command in ["diff", "apply --force", "apply --force --dry-run=server"] {
+        assert_has(&site.with(command, &unknown, 3).await, &["document 1", "no token issuer gitlab"]);
+    }
+    assert_eq!(site.log_in(US, AUDIENCE, "1").await, "ci");
+
+    assert_has(&site.with("apply --force", &moved, 0).await, &["zeta:ci replaced"]);
+    assert_eq!(site.log_in(US, AUDIENCE, "2").await, "ci");
+    assert_has(&site.log_in(US, AUDIENCE, "1").await, &["repository_id"]);
+    let ends = async { while watch.next().await.unwrap().is_ok() {} };
+    tokio::time::timeout(PATIENCE, ends).await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn apply_never_enables_what_an_operator_disabled() {
+    let Some(site) = Site::start("access-disabled").await else { return };
+    site.with(&format!("apply -r {US}"), ACCESS, 0).await;
+    site.run("credential disable zeta:ci", 0).await;
+
+    let (more_roles, moved) = (ACCESS.replace("pull", "access"), ACCESS.replace("'1'", "'2'"));
+    let exported = site.stdout("get credential ci -o yaml").await;
+    for (command, text, code, printed) in [
+        ("apply", ACCESS, 0, "stays disabled"),
+        ("apply --force", &more_roles, 0, "stays disabled"),
+        ("apply", &moved, 3, "is disabled"),
+        ("apply --force", &moved, 3, "is disabled"),
+        ("apply --force --all-regions", ACCESS, 3, "not created, because it is disabled in us-central1"),
+        ("apply -r eu-west1", &exported, 1, "disabled when the manifest was exported"),
+    ] {
+        assert_has(&site.with(command, text, code).await, &[printed]);
+        for (region, repository) in [(US, "1"), (US, "2"), (EU, "1")] {
+            assert_ne!(site.log_in(region, AUDIENCE, repository).await, "ci", "{command}");
+        }
+    }
+
+    site.run("credential enable ci", 0).await;
+    assert_eq!(site.log_in(US, AUDIENCE, "1").await, "ci");
+    assert_has(&site.run("credential delete ci", 0).await, &["creates it again, enabled"]);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_manager_applies_manifests_but_cannot_plant_a_key_under_a_declared_name() {
+    let Some(site) = Site::start("access-planted").await else { return };
+    let path = |name: &str| site.cluster.dir().join(name).display().to_string();
+    let create = |name, options| {
+        format!("credential create {name} --tenant zeta -r {US} --output {} {options}", path(name))
+    };
+    site.run(&create("boss", "--role admin,manage"), 0).await;
+    site.run(&create("viewer", "--role admin"), 0).await;
+    let (manager, viewer) = (Pi::with_config(path("boss")), Pi::with_config(path("viewer")));
+
+    let own = site.file("own.yaml", &ACCESS.replace("name: ci", "name: web"));
+    run(&viewer, &format!("diff -f {}", own.display()), 7).await;
+    assert_has(
+        &run(&manager, &format!("apply -f {}", own.display()), 3).await,
+        &["zeta:web created", "cannot set quotas"],
+    );
+    assert_eq!(run(&manager, "get tenants -o name", 0).await, "tenant/zeta\n");
+
+    run(&manager, &create("ci", "--role pull --offline"), 0).await;
+    let mut planted = pi_client::KeyFile::read(path("ci").as_ref()).unwrap();
+    planted.access_key = pi_auth::declared::access_key("zeta:ci").unwrap();
+    planted.write(path("planted").as_ref()).unwrap();
+    run(&manager, &format!("credential create --resume {} -r {US}", path("planted")), 0).await;
+
+    let before = site.stdout("credential list -o json").await;
+    for command in ["apply", "apply --force", "diff", "delete"] {
+        assert_has(&site.with(command, ACCESS, 3).await, &["belongs to another credential"]);
+    }
+    assert_eq!(site.stdout("credential list -o json").await, before);
+}
