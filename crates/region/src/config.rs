@@ -289,6 +289,11 @@ pub struct Checked {
     pub open_kms: OpenKms,
     /// Starts the audit trail. The simulation substitutes one on a simulated disk.
     pub start_audit: StartAudit,
+    /// Whether a leader may hand over to a fitter node. The simulation compares both cases.
+    pub hands_over: fn() -> bool,
+    /// How much longer the node with this id waits for a processor. Only the simulation needs it,
+    /// because it cannot delay a node's timers.
+    pub cpu_wait: fn(u64) -> std::time::Duration,
     /// The configuration as loaded, for the settings that need no parsing.
     pub plain: Config,
 }
@@ -383,6 +388,8 @@ impl Config {
             threads: Threads::Real,
             open_kms: pi_seal::Config::open,
             start_audit: pi_audit::Audit::start,
+            hands_over: || true,
+            cpu_wait: |_| std::time::Duration::ZERO,
             plain: self,
         })
     }

@@ -53,6 +53,10 @@ pub enum Rule {
     Liveness,
     /// No alarm named the cause of an outage, or an alarm blamed a healthy part.
     Honesty,
+    /// A region served without automatic hand-overs, and stopped serving with them.
+    Harm,
+    /// A region stopped serving after failures or a drain that it had promised to survive.
+    BrokenPromise,
     /// A checker gave up or lacked input.
     Undecided,
 }

@@ -8,7 +8,7 @@ use rand::Rng;
 use rand::rngs::SmallRng;
 
 use crate::blocking::HANGS;
-use crate::damage::{GATEWAY_ROUND_TRIP_MAX, ROUND_TRIP_MAX, SYNC_MAX};
+use crate::damage::{GATEWAY_ROUND_TRIP_MAX, ROUND_TRIP_MAX, STARVED_PERIOD_MAX, SYNC_MAX};
 use crate::hosts::DiskPart;
 
 /// Pause between two faults of a region.
@@ -18,14 +18,14 @@ const HOLD_MS: std::ops::Range<u64> = 50..2_500;
 /// Duration multiplier for faults that the region must detect before it moves leadership.
 const DETECTION_FACTOR: u32 = 4;
 /// The end of a lasting fault. The world ends it earlier, when its checks are done.
-const LASTS: Duration = Duration::from_secs(120);
+const LASTS: Duration = Duration::from_secs(180);
 
 /// The kind of a world. The seed selects it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum Theme {
     /// Two regions under full load, each with one short fault after another.
     Brief,
-    /// One region with several faults that stay, for the checks of liveness and honesty.
+    /// One region with several faults that stay, for the checks of `service` and `promises`.
     Lasting,
     /// One region that is restored or recovered, while nodes are down and wiped.
     Restored,
@@ -46,12 +46,24 @@ impl Theme {
         if self == Self::Brief { 2 } else { 1 }
     }
 
+    /// The number of nodes in each region.
+    #[must_use]
+    pub fn nodes(seed: u64) -> usize {
+        if Self::of(seed) == Self::Lasting && seed / 8 % 4 == 3 { 5 } else { 3 }
+    }
+
+    /// Whether leaders hand over only after the faults' effect without hand-overs is known.
+    #[must_use]
+    pub fn delays_hand_overs(seed: u64) -> bool {
+        seed % 8 == 2
+    }
+
     /// Generates the faults, sorted by start. Brief ones start within `time`.
     #[must_use]
-    pub fn draw(self, rng: &mut SmallRng, time: Duration) -> Vec<Fault> {
+    pub fn draw(self, rng: &mut SmallRng, time: Duration, nodes: usize) -> Vec<Fault> {
         let mut all = match self {
             Self::Brief => (0..self.regions()).flat_map(|region| draw_brief(rng, region, time)).collect(),
-            Self::Lasting => draw_lasting(rng),
+            Self::Lasting => draw_lasting(rng, nodes),
             Self::Restored => draw_restored(rng),
         };
         all.sort_by_key(|fault| fault.from);
@@ -110,8 +122,12 @@ pub enum FaultKind {
     Deafen(Pick),
     /// All of a node's peer traffic is held back until the fault ends.
     Hold(Pick),
-    /// A node is partitioned from one of its peers.
-    CutLink(Pick),
+    /// A node is partitioned from the member that is this many positions further.
+    CutLink(Pick, usize),
+    /// A node's links to its peers lose large packets in both directions.
+    LoseLarge(Pick),
+    /// Only a node's large packets to the member that is this many positions further are lost.
+    LoseLargeTo(Pick, usize),
     /// Most messages within the region are fast, and some take up to this long.
     Slow(Duration),
     /// All links between the nodes have this round trip, with jitter.
@@ -120,6 +136,12 @@ pub enum FaultKind {
     FarNode(Pick, Duration),
     /// The gateway's links to the region have this round trip, with jitter.
     FarGateway(Duration),
+    /// The gateway's link to one node has this round trip, with jitter.
+    FarFromGateway(Pick, Duration),
+    /// A node runs for a fifth of each such period.
+    Starve(Pick, Duration),
+    /// All nodes run for a fifth of each such period.
+    StarveAll(Duration),
     /// Each sync of a node takes this long, or hangs.
     SlowDisk(Pick, DiskPart, Duration),
     /// Each sync of all nodes takes this long, or hangs.
@@ -128,6 +150,8 @@ pub enum FaultKind {
     FailDisk(Pick),
     /// All disks are full.
     FillDisks,
+    /// A node's disk has only this many MiB free.
+    FillDisk(Pick, u64),
     /// A node's clock is skewed by this many milliseconds.
     SetClock(Pick, i64),
     /// The clocks of all nodes but this one have the same skew, in milliseconds.
@@ -186,7 +210,12 @@ impl FaultKind {
             Self::Transfer => "transfer",
             Self::RotateKey => "rotate key",
             Self::Replace(_) => "replace node",
-            Self::CutLink(_) => "cut link",
+            Self::CutLink(..) => "cut link",
+            Self::LoseLarge(_) | Self::LoseLargeTo(..) => "lose large packets",
+            Self::FarFromGateway(..) => "far from gateway",
+            Self::Starve(..) => "starve node",
+            Self::StarveAll(_) => "starve all",
+            Self::FillDisk(..) => "fill disk",
             Self::FarNodes(_) => "far nodes",
             Self::FarNode(..) => "far node",
             Self::FarGateway(_) => "far gateway",
@@ -247,19 +276,27 @@ impl FaultKind {
     }
 
     /// A fault of one node, which is the leader in most cases.
-    fn draw_lasting(rng: &mut SmallRng) -> Self {
-        let node = if rng.random_bool(0.4) { Pick::Leader } else { Pick::Member(rng.random_range(0..3)) };
-        match rng.random_range(0..17) {
-            0..3 => Self::Kill(node),
-            3 => Self::CutOff(node),
-            4 => Self::Mute(node),
-            5 => Self::Deafen(node),
-            6 => Self::Hold(node),
-            7 => Self::CutLink(node),
-            8 => Self::Hide(node),
-            9 => Self::LoseKms(node),
-            10 => Self::Wipe(node),
-            11 => Self::FarNode(node, millis(rng, 400..4_000)),
+    fn draw_lasting(rng: &mut SmallRng, nodes: usize) -> Self {
+        let node = if rng.random_bool(0.4) { Pick::Leader } else { Pick::Member(rng.random_range(0..nodes)) };
+        match rng.random_range(0..28) {
+            0..4 => Self::Kill(node),
+            4 => Self::CutOff(node),
+            5 => Self::Mute(node),
+            6 => Self::Deafen(node),
+            7 => Self::Hold(node),
+            8..11 => Self::CutLink(node, rng.random_range(1..nodes)),
+            11 => Self::LoseLarge(node),
+            12 => Self::LoseLargeTo(node, rng.random_range(1..nodes)),
+            13 => Self::Hide(node),
+            14 => Self::FarFromGateway(node, millis(rng, 400..4_000)),
+            15 => Self::LoseKms(node),
+            16 => Self::Wipe(node),
+            17 => Self::FarNode(node, millis(rng, 400..4_000)),
+            // With 1 MiB a node stores nothing. With 100 MiB it is only below its floor.
+            18..20 => Self::FillDisk(node, if rng.random() { 1 } else { 100 }),
+            20 => Self::Starve(node, millis(rng, 100..1_500)),
+            // Requests are still served with such syncs, but elections fail.
+            21..24 => Self::SlowDisk(node, DiskPart::Both, millis(rng, 1_000..2_000)),
             _ => Self::draw_slow_disk(rng, node),
         }
     }
@@ -294,15 +331,17 @@ fn draw_brief(rng: &mut SmallRng, region: usize, time: Duration) -> Vec<Fault> {
     all
 }
 
-/// Slowness within the bounds, and then faults of single nodes. In about one world of four, no
-/// healthy majority is left.
-fn draw_lasting(rng: &mut SmallRng) -> Vec<Fault> {
+/// Slowness within the bounds, and then up to one more fault of single nodes than the region
+/// tolerates.
+fn draw_lasting(rng: &mut SmallRng, nodes: usize) -> Vec<Fault> {
     let candidates = [
-        (0.3, FaultKind::SlowDisks(up_to(rng, SYNC_MAX))),
-        (0.3, FaultKind::FarNodes(up_to(rng, ROUND_TRIP_MAX))),
-        (0.2, FaultKind::FarGateway(up_to(rng, GATEWAY_ROUND_TRIP_MAX))),
-        (0.9, FaultKind::draw_lasting(rng)),
-        (0.25, FaultKind::draw_lasting(rng)),
+        (0.2, FaultKind::SlowDisks(up_to(rng, SYNC_MAX))),
+        (0.2, FaultKind::FarNodes(up_to(rng, ROUND_TRIP_MAX))),
+        (0.15, FaultKind::FarGateway(up_to(rng, GATEWAY_ROUND_TRIP_MAX))),
+        (0.1, FaultKind::StarveAll(STARVED_PERIOD_MAX)),
+        (0.9, FaultKind::draw_lasting(rng, nodes)),
+        (0.6, FaultKind::draw_lasting(rng, nodes)),
+        (if nodes > 3 { 0.4 } else { 0.0 }, FaultKind::draw_lasting(rng, nodes)),
         (0.04, FaultKind::SlowDisks(HANGS)),
         (0.03, FaultKind::FarNodes(millis(rng, 1_000..8_000))),
         (0.02, FaultKind::FillDisks),

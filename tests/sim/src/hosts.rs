@@ -23,7 +23,7 @@ use pi_types::RegionName;
 
 use crate::disk::Disk;
 use crate::network::Simulated;
-use crate::{audit, blocking, seeded};
+use crate::{audit, blocking, seeded, streams};
 
 pub const CLUSTER: &str = "sim";
 /// All nodes use the same ports, because each machine has its own address.
@@ -36,6 +36,18 @@ pub fn simulate(seed: u64) {
     seeded::begin(seed);
     pi_net::socket::simulate(Box::new(Simulated));
     Threads::simulate(blocking::execute);
+}
+
+static HANDS_OVER: AtomicBool = AtomicBool::new(true);
+
+/// Sets whether leaders may hand over to fitter nodes.
+pub fn set_hands_over(is_allowed: bool) {
+    HANDS_OVER.store(is_allowed, Ordering::Relaxed);
+}
+
+#[must_use]
+pub fn hands_over() -> bool {
+    HANDS_OVER.load(Ordering::Relaxed)
 }
 
 /// The disks of a machine that a fault affects.
@@ -168,6 +180,8 @@ impl Machine {
             threads: Threads::Inline,
             open_kms,
             start_audit: audit::start,
+            hands_over,
+            cpu_wait: streams::cpu_wait,
             ..checked
         })
     }

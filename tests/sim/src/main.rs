@@ -16,9 +16,11 @@ mod invariants;
 mod network;
 mod operator;
 mod planted;
+mod promises;
 mod scenarios;
 mod seeded;
 mod service;
+mod streams;
 mod world;
 
 use std::collections::BTreeMap;

@@ -16,6 +16,8 @@ use tokio::time::{Instant, sleep};
 use turmoil::Sim;
 use turmoil::net::{TcpListener, TcpStream};
 
+use crate::streams::Stream;
+
 /// The step of a simulation with slow parts. A longer step makes a simulated second cheaper.
 pub const COARSE_TICK: Duration = Duration::from_millis(4);
 /// The one-way delays of a link that is slow, and neither healthy nor held.
@@ -34,7 +36,8 @@ impl Network for Simulated {
             if SLOW_LINK.contains(&began.elapsed()) {
                 sleep(began.elapsed()).await;
             }
-            Ok(Socket::simulated(Box::new(stream), address))
+            let (own, peer) = (stream.local_addr()?.ip(), stream.peer_addr()?.ip());
+            Ok(Socket::simulated(Box::new(Stream::new(stream, own, peer)), address))
         }
         .boxed()
     }
@@ -57,6 +60,7 @@ impl Accept for Arrivals {
     fn accept(&self) -> BoxFuture<'_, io::Result<(Socket, SocketAddr)>> {
         async {
             let (stream, remote) = self.listener.accept().await?;
+            let stream = Stream::new(stream, with_first(10, self.address).ip(), remote.ip());
             let remote = with_first(127, remote);
             Ok((Socket::simulated(Box::new(stream), remote), remote))
         }

@@ -28,6 +28,12 @@ pub fn set_elapsed(elapsed: Duration) {
     ELAPSED_NS.store(u64::try_from(elapsed.as_nanos()).unwrap_or(u64::MAX), Relaxed);
 }
 
+/// The simulated time since the start.
+#[must_use]
+pub fn elapsed() -> Duration {
+    Duration::from_nanos(ELAPSED_NS.load(Relaxed))
+}
+
 /// The maximum number of nodes with their own clock.
 pub const CLOCKS: usize = 16;
 
@@ -71,9 +77,8 @@ pub unsafe extern "C" fn clock_gettime(clock: libc::clockid_t, time: *mut libc::
         return unsafe { libc::syscall(libc::SYS_clock_gettime, clock, time) as libc::c_int };
     }
     let wall = matches!(clock, libc::CLOCK_REALTIME | libc::CLOCK_REALTIME_COARSE);
-    let since = Duration::from_nanos(ELAPSED_NS.load(Relaxed));
     let begin = if wall { BEGIN_S.saturating_add_signed(ALL_MS.load(Relaxed) / 1_000) } else { UPTIME_S };
-    let now = since + Duration::from_secs(begin);
+    let now = elapsed() + Duration::from_secs(begin);
     let now = libc::timespec { tv_sec: now.as_secs() as libc::time_t, tv_nsec: now.subsec_nanos().into() };
     // SAFETY: the caller guarantees that `time` is valid for writes.
     unsafe { time.write(now) };

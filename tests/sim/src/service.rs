@@ -4,6 +4,9 @@
 //!   starts [`RECOVERS_WITHIN`] or more after the last fault began.
 //! - **Honesty:** if writes or pulls have failed for [`OUTAGE`], an alarm names a part that is at
 //!   fault. No alarm blames a healthy part.
+//! - **No harm:** what a region serves without automatic hand-overs, it also serves with them.
+//!   Only writes may be given up for pulls.
+//! - **The status is true:** see [`crate::promises`].
 
 use std::time::Duration;
 
@@ -13,6 +16,7 @@ use pi_client::{CallOptions, Client, admin, secrets};
 use tokio::time::{Instant, sleep};
 
 use crate::damage::Damage;
+use crate::{hosts, promises, streams};
 
 /// The tenant of the checks' requests.
 pub const TOKEN: &str = "insecure:probe";
@@ -29,6 +33,11 @@ const OUTAGE: Duration = Duration::from_secs(30);
 const STEADY: Duration = Duration::from_secs(6);
 /// A region that serves only some requests is watched for this long.
 const WATCH_MAX: Duration = Duration::from_secs(35);
+/// The time for the elections that the faults themselves cause.
+const SETTLES_WITHIN: Duration = Duration::from_secs(8);
+/// Without hand-overs, a region serves if this many requests succeed, each with time to spare.
+const CONTROL_REQUESTS: usize = 5;
+const CONTROL_DEADLINE: Duration = Duration::from_secs(4);
 /// The pause between two requests of a kind.
 const PAUSE: Duration = Duration::from_millis(400);
 
@@ -75,9 +84,10 @@ pub async fn prepare(tenant: &Client) -> Result<()> {
     Ok(())
 }
 
-/// A payload with a new password, so that each write changes the secret.
+/// A payload with a new password, so that each write changes the secret. It needs a large packet.
 fn payload() -> Vec<u8> {
-    let login = serde_json::json!({ "username": "bob", "password": rand::random::<u64>().to_string() });
+    let password = format!("{:01$}", rand::random::<u64>(), streams::PACKET_BYTES_MAX);
+    let login = serde_json::json!({ "username": "bob", "password": password });
     serde_json::json!({ "auths": { REGISTRY: login } }).to_string().into_bytes()
 }
 
@@ -88,22 +98,69 @@ struct Service {
     late_failure: Option<String>,
     /// Set if no request has succeeded for [`OUTAGE`].
     outage: Option<String>,
+    /// Whether the last [`STEADY`] had no failure.
+    has_recovered: bool,
 }
 
-/// Runs both checks. Call it when the last fault has begun.
-pub async fn check(tenant: &Client, operator: &Client, damage: &Damage) -> Vec<(Rule, String)> {
-    let (writes, pulls) = tokio::join!(watch(Request::Write, tenant), watch(Request::Pull, tenant));
+/// Runs all checks. Call it when the last fault has begun. `stop` kills the nodes with these ids.
+pub async fn check(
+    tenant: &Client,
+    operator: &Client,
+    damage: &Damage,
+    stop: impl Fn(&[u64]),
+) -> Vec<(Rule, String)> {
+    let began = Instant::now();
     let mut found = Vec::new();
 
-    if let Some(failure) = pulls.late_failure.or(writes.late_failure)
+    let mut wrote_before = false;
+    let mut pulled_before = false;
+    if !hosts::hands_over() {
+        sleep(SETTLES_WITHIN).await;
+        (wrote_before, pulled_before) =
+            tokio::join!(serves(Request::Write, tenant), serves(Request::Pull, tenant));
+        hosts::set_hands_over(true);
+    }
+
+    let (writes, pulls) = tokio::join!(watch(Request::Write, tenant), watch(Request::Pull, tenant));
+    let any_failure = pulls.late_failure.as_ref().or(writes.late_failure.as_ref());
+    if let Some(failure) = any_failure
         && damage.is_tolerable()
     {
         found.push((Rule::Liveness, format!("a majority is healthy and connected, but {failure}")));
     }
 
+    let loss = if wrote_before { any_failure } else { pulls.late_failure.as_ref() };
+    if let Some(failure) = loss
+        && pulled_before
+    {
+        found.push((Rule::Harm, format!("the region served without hand-overs, but with them {failure}")));
+    }
+
     let lies = check_alarms(operator, damage, pulls.outage.or(writes.outage)).await;
     found.extend(lies.into_iter().map(|lie| (Rule::Honesty, lie)));
+
+    if writes.has_recovered && pulls.has_recovered {
+        found
+            .extend(promises::check(tenant, operator, began, stop).await.map(|it| (Rule::BrokenPromise, it)));
+    }
     found
+}
+
+/// Whether the region serves a request without failures.
+async fn serves(request: Request, tenant: &Client) -> bool {
+    for _ in 0..CONTROL_REQUESTS {
+        if request.send(tenant, CONTROL_DEADLINE).await.is_err() {
+            return false;
+        }
+        sleep(PAUSE).await;
+    }
+    true
+}
+
+/// Whether the region serves writes and pulls steadily, now or soon.
+pub async fn recovers(tenant: &Client) -> bool {
+    let (writes, pulls) = tokio::join!(watch(Request::Write, tenant), watch(Request::Pull, tenant));
+    writes.has_recovered && pulls.has_recovered
 }
 
 /// Repeats a request until the region has recovered, or clearly does not.
@@ -129,11 +186,11 @@ async fn watch(request: Request, tenant: &Client) -> Service {
             service.outage = Some(format!("no {request:?} has succeeded for {OUTAGE:?}"));
         }
         if service.outage.is_some() || began.elapsed() >= WATCH_MAX {
-            break;
+            return service;
         }
         sleep(PAUSE).await;
     }
-    service
+    Service { has_recovered: true, ..service }
 }
 
 /// Reads the status as `pi cluster status` does. Returns what is wrong with its alarms.

@@ -106,14 +106,18 @@ impl Operations {
 }
 
 /// Never returns.
-pub async fn run(node: Arc<Operations>, threads: Threads) -> anyhow::Result<()> {
+pub async fn run(
+    node: Arc<Operations>,
+    threads: Threads,
+    cpu_wait: fn(NodeId) -> Duration,
+) -> anyhow::Result<()> {
     let store = Arc::clone(node.core.replica().store());
     let trail = node.local.audit.trail().clone();
     tokio::join!(
         time_disk(&node.meters.log_disk, threads, move || store.probe()),
         time_disk(&node.meters.audit_disk, threads, move || trail.probe()),
         time_links(&node),
-        time_processor(&node.meters.processor),
+        time_processor(&node.meters.processor, || cpu_wait(node.core.node_id())),
     );
     Ok(())
 }
@@ -167,7 +171,7 @@ async fn time_links(node: &Operations) {
 }
 
 /// Measures how late a timer fires. Requests and heartbeats wait for the same threads.
-async fn time_processor(meter: &Mutex<ProcessorMeter>) {
+async fn time_processor(meter: &Mutex<ProcessorMeter>, cpu_wait: impl Fn() -> Duration) {
     loop {
         let started = Instant::now();
         let mut overdue = Duration::ZERO;
@@ -175,6 +179,10 @@ async fn time_processor(meter: &Mutex<ProcessorMeter>) {
         while started.elapsed() < WINDOW {
             let due = Instant::now() + TICK;
             sleep_until(due).await;
+            if !cpu_wait().is_zero() {
+                sleep(cpu_wait()).await;
+            }
+
             let delay = due.elapsed();
             overdue += delay;
             longest = longest.max(delay);

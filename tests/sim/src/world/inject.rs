@@ -8,14 +8,14 @@ use pi_storage::memory::MemoryStore;
 use rand::Rng as _;
 use turmoil::Sim;
 
-use super::{GATEWAY, NODES, State, World};
+use super::{GATEWAY, State, World};
 use crate::damage::{CUT, Condition, Damage};
 use crate::disk::Trap;
 use crate::faults::{Fault, FaultKind, Pick};
 use crate::hosts::{self, DiskPart};
 use crate::network::{self, machine};
 use crate::operator::Order;
-use crate::seeded;
+use crate::{seeded, streams};
 
 /// Added to the last byte of a machine's address when it moves.
 const MOVED_BY: u8 = 100;
@@ -29,6 +29,10 @@ impl World<'_> {
         let which = |pick| match pick {
             Pick::Member(position) => members[position % members.len()],
             Pick::Leader => leader.unwrap_or(members[0]),
+        };
+        let after = |pick, distance: usize| {
+            let position = members.iter().position(|at| *at == which(pick)).unwrap_or_default();
+            members[(position + distance) % members.len()]
         };
         let name = self.sites[region][0].machine.region.clone();
 
@@ -55,10 +59,18 @@ impl World<'_> {
             FaultKind::Mute(node) => self.cut(region, which(node), |sim, a, b| sim.partition_oneway(a, b)),
             FaultKind::Deafen(node) => self.cut(region, which(node), |sim, a, b| sim.partition_oneway(b, a)),
             FaultKind::Hold(node) => self.cut(region, which(node), |sim, a, b| sim.hold(a, b)),
-            FaultKind::CutLink(node) => {
-                let own = self.ip(region, which(node));
-                let Some(other) = self.peers(region, own).pop() else { return false };
+            FaultKind::CutLink(node, distance) => {
+                let (own, other) = (self.ip(region, which(node)), self.ip(region, after(node, distance)));
                 self.sim.partition(own, other);
+                self.note_round_trip(own, other, CUT);
+            }
+            FaultKind::LoseLarge(node) => self.cut(region, which(node), |_, a, b| {
+                streams::lose_large_packets(a, b);
+                streams::lose_large_packets(b, a);
+            }),
+            FaultKind::LoseLargeTo(node, distance) => {
+                let (own, other) = (self.ip(region, which(node)), self.ip(region, after(node, distance)));
+                streams::lose_large_packets(own, other);
                 self.note_round_trip(own, other, CUT);
             }
             FaultKind::Hide(node) => {
@@ -76,6 +88,11 @@ impl World<'_> {
                 self.slow_down(self.links_of(region, self.ip(region, which(node))), time);
             }
             FaultKind::FarGateway(time) => self.slow_down(self.links_of(region, machine(GATEWAY)), time),
+            FaultKind::FarFromGateway(node, time) => {
+                self.slow_down(vec![(machine(GATEWAY), self.ip(region, which(node)))], time);
+            }
+            FaultKind::Starve(node, period) => self.starve(region, which(node), period),
+            FaultKind::StarveAll(period) => members.iter().for_each(|at| self.starve(region, *at, period)),
             FaultKind::SlowDisk(node, part, time) => {
                 self.sites[region][which(node)].machine.slow_down(part, time);
             }
@@ -85,6 +102,9 @@ impl World<'_> {
             FaultKind::FailDisk(node) => self.sites[region][which(node)].machine.disk.fail(),
             FaultKind::FillDisks => {
                 members.iter().for_each(|at| self.sites[region][*at].machine.disk.set_free(1024 * 1024));
+            }
+            FaultKind::FillDisk(node, mib) => {
+                self.sites[region][which(node)].machine.disk.set_free(mib << 20)
             }
             FaultKind::SetClock(node, ms) => {
                 seeded::set_clock(self.sites[region][which(node)].machine.clock, ms)
@@ -128,15 +148,18 @@ impl World<'_> {
                 (0..sites.len()).for_each(|at| self.start(region, at));
             }
             FaultKind::CutOff(_)
-            | FaultKind::CutLink(_)
+            | FaultKind::CutLink(..)
             | FaultKind::Depose
             | FaultKind::Mute(_)
             | FaultKind::Deafen(_) => self.links(region).into_iter().for_each(|(a, b)| self.sim.repair(a, b)),
             FaultKind::Hold(_) => self.links(region).into_iter().for_each(|(a, b)| self.sim.release(a, b)),
+            FaultKind::LoseLarge(_) | FaultKind::LoseLargeTo(..) => streams::deliver_large_packets(),
+            FaultKind::Starve(..) | FaultKind::StarveAll(_) => streams::end_starvation(),
             FaultKind::Hide(_) => gateway_links.into_iter().for_each(|(a, b)| self.sim.repair(a, b)),
             FaultKind::Slow(_)
             | FaultKind::FarNodes(_)
             | FaultKind::FarNode(..)
+            | FaultKind::FarFromGateway(..)
             | FaultKind::FarGateway(_) => {
                 for (a, b) in self.links(region).into_iter().chain(gateway_links) {
                     self.sim.set_link_latency(a, b, Duration::ZERO);
@@ -146,7 +169,9 @@ impl World<'_> {
             FaultKind::SlowDisk(..) | FaultKind::SlowDisks(_) => {
                 sites.iter().for_each(|site| site.machine.heal_disks());
             }
-            FaultKind::FillDisks => sites.iter().for_each(|site| site.machine.disk.set_free(u64::MAX)),
+            FaultKind::FillDisks | FaultKind::FillDisk(..) => {
+                sites.iter().for_each(|site| site.machine.disk.set_free(u64::MAX))
+            }
             FaultKind::SetAllClocks(_) => seeded::set_all_clocks(0),
             FaultKind::SetClock(..) | FaultKind::SetClocks(..) => {
                 sites.iter().for_each(|site| seeded::set_clock(site.machine.clock, 0));
@@ -184,6 +209,7 @@ impl World<'_> {
                 lacks_kms: !hosts::has_kms(site.machine.clock),
                 is_full: site.machine.disk.free() < u64::MAX,
                 sync_time: site.machine.sync_time(),
+                starved_period: streams::starved_period(own),
                 gateway_round_trip: round_trip(machine(GATEWAY), own),
                 round_trips: others.map(|to| (id(*to), round_trip(own, self.ip(region, *to)))).collect(),
             }
@@ -220,6 +246,10 @@ impl World<'_> {
         }
     }
 
+    fn starve(&self, region: usize, at: usize, period: Duration) {
+        streams::starve(self.ip(region, at), self.sites[region][at].machine.id(), period);
+    }
+
     fn slow_down(&mut self, links: Vec<(IpAddr, IpAddr)>, round_trip: Duration) {
         for (a, b) in links {
             network::set_round_trip(&self.sim, a, b, round_trip);
@@ -243,11 +273,11 @@ impl World<'_> {
     }
 
     /// Restarts a node with an empty disk. Returns false if the region need not survive that,
-    /// because it has fewer than three voters or has already lost a disk.
+    /// because it lacks a voter or has already lost a disk.
     fn wipe(&mut self, region: usize, at: usize) -> bool {
         let sites = &self.sites[region];
         let members = self.members(region);
-        let knows_all = |other: &usize| *other != at && sites[*other].machine.disk.voters() == NODES;
+        let knows_all = |other: &usize| *other != at && sites[*other].machine.disk.voters() == self.nodes;
         let is_redundant = members.iter().any(knows_all) && members.iter().all(|it| !sites[*it].is_wiped);
         if !is_redundant || sites.iter().all(|site| site.state != State::Spare) {
             return false;

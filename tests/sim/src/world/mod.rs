@@ -1,4 +1,4 @@
-//! One simulation run: regions of three nodes, a gateway, and clients.
+//! One simulation run: regions of three or five nodes, a gateway, and clients.
 //!
 //! The run injects the seed's faults under load. After the last fault, the clients must finish and
 //! the replicas must converge. Faults that last are ended when [`crate::service`] is done.
@@ -34,7 +34,7 @@ use xxhash_rust::xxh3::Xxh3;
 
 use crate::damage::Damage;
 use crate::disk::{Disk, End, Trap};
-use crate::faults::{Fault, Theme};
+use crate::faults::{Fault, FaultKind, Pick, Theme};
 use crate::hosts::{self, Machine};
 use crate::invariants::{Invariants, Node, check_states, converged, sealed};
 use crate::network::{COARSE_TICK, machine};
@@ -42,8 +42,7 @@ use crate::operator::{self, Operator};
 use crate::{seeded, service};
 
 const REGIONS: [&str; 2] = ["us-central1", "eu-west1"];
-/// Nodes per region, and spare machines for replacements.
-const NODES: usize = 3;
+/// Machines per region for replacements.
 const SPARES: usize = 3;
 const GATEWAY: Ipv4Addr = Ipv4Addr::new(127, 0, 9, 1);
 const CLIENTS: Ipv4Addr = Ipv4Addr::new(127, 0, 8, 1);
@@ -118,6 +117,8 @@ struct World<'s> {
     sim: Sim<'s>,
     rng: SmallRng,
     theme: Theme,
+    /// The number of nodes with which each region is formed.
+    nodes: usize,
     sites: Vec<Vec<Site>>,
     invariants: Vec<Invariants>,
     latency: Duration,
@@ -138,6 +139,8 @@ struct Progress {
     is_ready: AtomicBool,
     /// The condition of the first region when its last lasting fault has begun.
     damage: OnceLock<Damage>,
+    /// The ids of nodes that a check wants stopped until the lasting faults end.
+    to_stop: Mutex<Vec<u64>>,
     /// Whether lasting faults may end.
     is_checked: AtomicBool,
     /// Whether all faults have ended.
@@ -162,7 +165,9 @@ pub fn run(plan: &Plan) -> Result<Summary> {
     hosts::make_keys(keys.path())?;
     let mut rng = SmallRng::seed_from_u64(plan.seed);
     let theme = Theme::of(plan.seed);
-    let mut faults = theme.draw(&mut rng, plan.time);
+    let nodes = Theme::nodes(plan.seed);
+    hosts::set_hands_over(!Theme::delays_hand_overs(plan.seed));
+    let mut faults = theme.draw(&mut rng, plan.time, nodes);
     faults.truncate(plan.faults_max);
 
     let regions = region_names(theme);
@@ -175,7 +180,7 @@ pub fn run(plan: &Plan) -> Result<Summary> {
     };
     let recorder = Arc::new(Recorder::begin(&history, plan.seed, &regions)?);
     let progress = Arc::new(Progress::default());
-    let mut world = World::build(rng, theme)?;
+    let mut world = World::build(rng, theme, nodes)?;
     world.add_clients(plan, Arc::clone(&recorder), Arc::clone(&progress));
     world.live(&faults, &recorder, &progress);
     let simulated_ms = u64::try_from(world.sim.elapsed().as_millis())?;
@@ -259,11 +264,12 @@ impl Progress {
         self.found.lock().extend(found.into_iter().map(|(rule, text)| Violation::of_region(rule, 0, text)));
     }
 
-    /// Checks liveness and honesty once all lasting faults have begun, and then lets them end.
+    /// Checks the region's service once all lasting faults have begun, and then lets them end.
     async fn check_service(&self, tenant: &Client, operator: &Client) {
         until(|| self.damage.get().is_some()).await;
         if let Some(damage) = self.damage.get() {
-            self.report(service::check(tenant, operator, damage).await);
+            let stop = |nodes: &[u64]| self.to_stop.lock().extend(nodes);
+            self.report(service::check(tenant, operator, damage, stop).await);
         }
         self.is_checked.store(true, Ordering::Relaxed);
     }
@@ -271,7 +277,7 @@ impl Progress {
 
 impl World<'_> {
     /// Creates the machines, with random latency and snapshot settings.
-    fn build(mut rng: SmallRng, theme: Theme) -> Result<Self> {
+    fn build(mut rng: SmallRng, theme: Theme, nodes: usize) -> Result<Self> {
         let latency = Duration::from_millis(rng.random_range(1..12));
         let raft = Raft {
             snapshot_every: rng.random_range(20..300),
@@ -292,13 +298,13 @@ impl World<'_> {
         let mut sites = Vec::new();
         for (region, name) in REGIONS.iter().enumerate().take(theme.regions()) {
             let mut machines = Vec::new();
-            for number in 0..NODES + SPARES {
+            for number in 0..nodes + SPARES {
                 let (group, own) = (u8::try_from(region + 1)?, u8::try_from(number + 1)?);
-                let (id, state) = if number < NODES { (own.into(), State::Down) } else { (0, State::Spare) };
+                let (id, state) = if number < nodes { (own.into(), State::Down) } else { (0, State::Spare) };
                 let machine = Machine {
                     region: name.parse()?,
                     address: Ipv4Addr::new(127, 0, group, own),
-                    clock: region * (NODES + SPARES) + number,
+                    clock: region * (nodes + SPARES) + number,
                     id: Arc::new(AtomicU64::new(id)),
                     disk: Arc::new(Disk::new(StoreId::from_bytes(rng.random()))),
                     raft: raft.clone(),
@@ -314,6 +320,7 @@ impl World<'_> {
             sim,
             rng,
             theme,
+            nodes,
             invariants: sites.iter().map(|_| Invariants::default()).collect(),
             sites,
             latency,
@@ -324,7 +331,7 @@ impl World<'_> {
             restarts: Vec::new(),
         };
         for region in 0..theme.regions() {
-            (0..NODES).for_each(|at| world.start(region, at));
+            (0..nodes).for_each(|at| world.start(region, at));
         }
         let seeds = Arc::clone(&world.seeds);
         let gateway = move || hosts::gateway(hosts::gateway_config(GATEWAY, seeds.lock().clone()));
@@ -334,7 +341,7 @@ impl World<'_> {
     }
 
     /// Adds the host that forms the regions and runs the load, the operator and the checks of
-    /// liveness and honesty.
+    /// [`service`].
     fn add_clients(&mut self, plan: &Plan, recorder: Arc<Recorder>, progress: Arc<Progress>) {
         let (seed, time, theme) = (plan.seed, plan.time, self.theme);
         let pause = Duration::from_millis(self.rng.random_range(20..120));
@@ -348,7 +355,7 @@ impl World<'_> {
         let first: Vec<Vec<Machine>> = self
             .sites
             .iter()
-            .map(|sites| sites.iter().take(NODES).map(|site| site.machine.clone()).collect())
+            .map(|sites| sites.iter().take(self.nodes).map(|site| site.machine.clone()).collect())
             .collect();
 
         self.sim.client(machine(CLIENTS), async move {
@@ -402,11 +409,21 @@ impl World<'_> {
             }
         }
 
+        for id in progress.to_stop.lock().drain(..) {
+            let position = self.members(0).iter().position(|at| self.sites[0][*at].machine.id() == id);
+            let what = FaultKind::Kill(Pick::Member(position.unwrap_or_default()));
+            let fault = Fault { from: now - ready, to: now + PATIENCE, region: 0, what };
+            self.begin(fault);
+            schedule.present.push(fault);
+        }
+
         if schedule.waiting.is_empty() {
             if self.theme == Theme::Lasting {
                 progress.damage.get_or_init(|| self.damage(0));
             }
-            progress.is_healed.store(schedule.present.is_empty(), Ordering::Relaxed);
+            // The checks of a world without faults also take their time.
+            let is_checking = self.theme == Theme::Lasting && !is_checked;
+            progress.is_healed.store(schedule.present.is_empty() && !is_checking, Ordering::Relaxed);
         }
     }
 

@@ -10,7 +10,7 @@ use pi_raft::{GroupId, Member, StoreId, found};
 use pi_storage::memory::MemoryStore;
 use rand::Rng as _;
 
-use super::{NODES, State, World};
+use super::{State, World};
 use crate::faults::Refounding;
 use crate::hosts::Machine;
 use crate::invariants::Invariants;
@@ -20,7 +20,7 @@ impl World<'_> {
     /// Begins a new group on the region's first machine, with the data of the leader.
     pub(super) fn refound(&mut self, region: usize, how: Refounding) {
         let source = self.leader(region).and_then(|at| self.sites[region][at].machine.disk.live());
-        (0..NODES).for_each(|at| self.stop(region, at, false));
+        (0..self.nodes).for_each(|at| self.stop(region, at, false));
         self.invariants[region] = Invariants::default();
 
         let first = self.sites[region][0].machine.clone();
@@ -30,7 +30,7 @@ impl World<'_> {
             Err(error) => self.found.push(Violation::of_region(Rule::Fault, region, format!("{error:#}"))),
         }
 
-        for at in 1..NODES {
+        for at in 1..self.nodes {
             if how == Refounding::Restore {
                 let empty = MemoryStore::with_id(StoreId::from_bytes(self.rng.random()));
                 self.sites[region][at].machine.disk.exchange(empty);
@@ -40,7 +40,7 @@ impl World<'_> {
             }
         }
         self.sites[region].iter().for_each(|site| site.machine.disk.forget_former());
-        (0..NODES).for_each(|at| self.start(region, at));
+        (0..self.nodes).for_each(|at| self.start(region, at));
     }
 }
 

@@ -28,13 +28,13 @@ const SETTLE_AFTER: Duration = Duration::from_secs(5);
 const SETTLE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Never returns. Failures are logged and retried.
-pub async fn run(node: Arc<Operations>) -> anyhow::Result<()> {
-    tokio::join!(inspect(&node), maintain(&node));
+pub async fn run(node: Arc<Operations>, hands_over: fn() -> bool) -> anyhow::Result<()> {
+    tokio::join!(inspect(&node, hands_over), maintain(&node));
     Ok(())
 }
 
 /// While this node leads, checks all nodes' disk space and whether another node should lead.
-async fn inspect(node: &Operations) {
+async fn inspect(node: &Operations, hands_over: fn() -> bool) {
     let mut disks = Disks::default();
     let mut was_hindered = false;
     let mut yielded_at: Option<Instant> = None;
@@ -53,7 +53,7 @@ async fn inspect(node: &Operations) {
                 // the region's seed.
                 was_hindered && rested(YIELD_EVERY)
             };
-            if let Some(to) = fitter(&seen).filter(|_| is_due) {
+            if let Some(to) = fitter(&seen).filter(|_| is_due && hands_over()) {
                 yielded_at = Some(Instant::now());
                 log_once(node.yield_to(to, &seen).await.map_err(|failure| failure.to_string()), &mut logged);
             }
