@@ -1,6 +1,7 @@
 //! One node's part in its region's Raft group, built on openraft. See `OVERVIEW.md`.
 //!
 //! - [`Replica`] is the handle for services: proposals, reads, watches, bootstrap and status.
+//! - [`election`] decides when a node sends heartbeats, campaigns and supports others.
 //! - [`types`] chooses openraft's types.
 //! - [`store`] is the storage contract. [`log`] and [`machine`] adapt it to openraft's traits.
 //! - [`found`] starts a new group on an existing store, offline.
@@ -11,6 +12,7 @@
 
 pub mod codec;
 mod credentials;
+pub mod election;
 mod fatal;
 pub mod found;
 mod hub;
@@ -19,7 +21,6 @@ pub mod machine;
 mod membership;
 mod metrics;
 mod options;
-mod pace;
 mod proposal;
 mod reads;
 mod replica;
@@ -29,12 +30,12 @@ mod threads;
 pub mod types;
 
 pub use credentials::{Credentials, CredentialsVersion};
+pub use election::{Elections, Timing};
 pub use fatal::FatalSignal;
 pub use machine::{SnapshotSource, Touched};
 pub use membership::{Change, ChangeError, has_left};
 pub use metrics::ReplicaMetrics;
-pub use options::{Options, Timing};
-pub use pace::{NewestVote, Pace, has_lost_majority};
+pub use options::Options;
 pub use reads::{ReadAhead, ReadError};
 pub use replica::{BootstrapError, ProposeError, Replica};
 pub use status::{Members, Role, Status};

@@ -24,14 +24,13 @@ use openraft::storage::{IOFlushed, LogState, RaftLogReader, RaftLogStorage};
 use parking_lot::Mutex;
 use pi_types::limits::APPEND_BYTES_MAX;
 use tokio::sync::{mpsc, oneshot, watch};
-use tokio::time::Instant;
 
 use self::tail::{Segment, Tail};
 use self::writer::Op;
 use crate::codec;
+use crate::election::{Event, SharedElection};
 use crate::fatal::FatalSignal;
 use crate::metrics::ReplicaMetrics;
-use crate::pace::Votes;
 use crate::store::{LogRecord, Store};
 use crate::threads::Threads;
 use crate::types::{Entry, LogId, TypeConfig, Vote};
@@ -47,7 +46,8 @@ const READ_ATTEMPTS_MAX: usize = 8;
 /// openraft's handle for writing the log and the vote.
 pub struct LogStore {
     pub(crate) reader: Arc<LogReader>,
-    pub(crate) votes: Arc<Mutex<Votes>>,
+    /// Learns of each vote before it is saved. `None` without a replica.
+    pub(crate) election: Option<Arc<SharedElection>>,
     ops: mpsc::Sender<Op>,
 }
 
@@ -79,11 +79,16 @@ impl LogStore {
         threads: Threads,
     ) -> io::Result<(Self, WriterEnded)> {
         let vote = store.read_vote()?;
-        let votes = Arc::new(Mutex::new(Votes::new(vote)));
         let tail = Mutex::new(Tail::new(store.log_bounds()?, vote));
         let reader = Arc::new(LogReader { store, tail, metrics: ReplicaMetrics::default() });
         let (ops, ended) = writer::start(Arc::clone(&reader), fatal, threads)?;
-        Ok((Self { reader, votes, ops }, ended))
+        Ok((Self { reader, election: None, ops }, ended))
+    }
+
+    fn report(&self, event: Event) {
+        if let Some(election) = &self.election {
+            election.step(event);
+        }
     }
 
     async fn send(&self, op: Op) -> io::Result<()> {
@@ -114,10 +119,9 @@ impl RaftLogStorage<TypeConfig> for LogStore {
     }
 
     async fn save_vote(&mut self, vote: &Vote) -> io::Result<()> {
-        let began = Instant::now();
-        self.votes.lock().begin_saving(*vote);
+        self.report(Event::SavingVote(*vote));
         self.send_and_wait(|done| Op::Vote { vote: *vote, done }).await?;
-        self.votes.lock().saved(began.elapsed());
+        self.report(Event::SavedVote);
         Ok(())
     }
 

@@ -7,6 +7,7 @@ use openraft::{Config, SnapshotPolicy};
 use pi_types::limits::{APPEND_BYTES_MAX, CLIENT_MESSAGE_BYTES_MAX, PEER_MESSAGE_BYTES_MAX};
 
 use crate::codec::ENTRY_OVERHEAD_BYTES_MAX;
+use crate::election::{self, Timing};
 use crate::replica::StartError;
 use crate::threads::Threads;
 
@@ -26,35 +27,6 @@ const _: () = {
     );
     assert!(COMMAND_BYTES_MAX <= PROPOSAL_BYTES_MAX, "the proposal limit must allow the largest command");
 };
-
-/// Heartbeat and election timing, in milliseconds.
-///
-/// The election timeouts are lower bounds, which [`crate::Pace`] lengthens while the group is slow.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Timing {
-    /// The interval between heartbeats.
-    pub heartbeat_ms: u64,
-    /// More than two heartbeats. The election timeout is midway between this and `election_max_ms`.
-    pub election_min_ms: u64,
-    /// The length of the leader's lease.
-    pub election_max_ms: u64,
-    /// How long a late answer still counts, and the limit up to which timeouts grow.
-    pub patience_ms: u64,
-    /// The deadline for sending and installing a snapshot.
-    pub snapshot_ms: u64,
-}
-
-impl Default for Timing {
-    fn default() -> Self {
-        Self {
-            heartbeat_ms: 100,
-            election_min_ms: 300,
-            election_max_ms: 600,
-            patience_ms: 3_000,
-            snapshot_ms: 600_000,
-        }
-    }
-}
 
 /// A replica's settings.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -90,7 +62,7 @@ impl Default for Options {
 impl Options {
     /// Validates the options and converts them to openraft's configuration.
     pub(crate) fn config(&self, group: &str) -> Result<Config, StartError> {
-        let Timing { heartbeat_ms, election_min_ms, election_max_ms, patience_ms, snapshot_ms } = self.timing;
+        let Timing { heartbeat_ms, election_min_ms, election_max_ms, snapshot_ms, .. } = self.timing;
         let bounds = [
             (heartbeat_ms > 0, "heartbeat_ms must be at least 1"),
             (election_min_ms > 2 * heartbeat_ms, "election_min_ms must be greater than twice heartbeat_ms"),
@@ -104,18 +76,8 @@ impl Options {
             return Err(StartError::Bound(why));
         }
 
-        // openraft cuts an append off after its heartbeat interval, and a vote after its minimum
-        // election timeout, of which the transport uses three quarters. So both must be long.
-        let append_deadline_ms = heartbeat_ms.max(patience_ms);
-        let vote_deadline_ms = election_min_ms.max(append_deadline_ms * 4 / 3 + 1);
-        let lease_ms = vote_deadline_ms + (election_max_ms - election_min_ms);
         let config = Config {
             cluster_name: group.to_owned(),
-            // `pace.rs` triggers the heartbeats.
-            enable_heartbeat: false,
-            heartbeat_interval: append_deadline_ms,
-            election_timeout_min: vote_deadline_ms,
-            election_timeout_max: lease_ms,
             install_snapshot_timeout: snapshot_ms,
             // An append request is also limited to `APPEND_BYTES_MAX`.
             max_payload_entries: 1_024,
@@ -125,16 +87,9 @@ impl Options {
             replication_lag_threshold: self.snapshot_every.saturating_add(self.keep_logs).saturating_mul(2),
             // Each purge is a separate write, so purge in batches.
             purge_batch_size: 1_024.min(self.snapshot_every),
-            // A partitioned node must not force an election when it reconnects.
-            enable_pre_vote: Some(true),
-            // A leader that can send but not receive must pause its heartbeats, so that the others
-            // can elect a new one. This is the minimum that openraft allows.
-            quorum_loss_probe_interval: Some(2 * lease_ms),
-            // A restarted leader must win an election again.
-            enable_leader_restore: Some(false),
             // A follower whose log shrank has lost acknowledged data and must not count again.
             allow_log_reversion: Some(false),
-            ..Config::default()
+            ..election::configure(&self.timing)
         };
         config.validate().map_err(StartError::Openraft)
     }

@@ -21,7 +21,7 @@ use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::Instant;
 
 use crate::Group;
-use crate::pace::Pace;
+use crate::election::Elections;
 use crate::types::NodeId;
 
 /// Maximum concurrent rounds. More rounds shorten the wait but cost more messages.
@@ -61,10 +61,15 @@ pub(crate) struct Reads {
 
 impl Reads {
     /// Serves up to `limit` waiting readers, until the result is dropped.
-    pub(crate) fn start(group: Group, pace: Pace, applied_end: watch::Receiver<u64>, limit: usize) -> Self {
+    pub(crate) fn start(
+        group: Group,
+        elections: Elections,
+        applied_end: watch::Receiver<u64>,
+        limit: usize,
+    ) -> Self {
         let (waiting, arrivals) = mpsc::channel(limit);
         let rounds = Arc::default();
-        tokio::spawn(serve(group, pace, arrivals, Arc::clone(&rounds)));
+        tokio::spawn(serve(group, elections, arrivals, Arc::clone(&rounds)));
         Self { waiting, applied_end, rounds }
     }
 
@@ -120,7 +125,12 @@ impl ReadAhead {
     }
 }
 
-async fn serve(group: Group, pace: Pace, mut arrivals: mpsc::Receiver<Reader>, started: Arc<AtomicU64>) {
+async fn serve(
+    group: Group,
+    elections: Elections,
+    mut arrivals: mpsc::Receiver<Reader>,
+    started: Arc<AtomicU64>,
+) {
     let mut rounds = FuturesUnordered::new();
     loop {
         tokio::select! {
@@ -130,7 +140,7 @@ async fn serve(group: Group, pace: Pace, mut arrivals: mpsc::Receiver<Reader>, s
                 readers.extend(std::iter::from_fn(|| arrivals.try_recv().ok()));
                 // The round must start after its last reader arrived.
                 started.fetch_add(1, Ordering::Relaxed);
-                rounds.push(round(&group, &pace, readers));
+                rounds.push(round(&group, &elections, readers));
             }
             Some(()) = rounds.next(), if !rounds.is_empty() => {}
         }
@@ -138,22 +148,22 @@ async fn serve(group: Group, pace: Pace, mut arrivals: mpsc::Receiver<Reader>, s
     while rounds.next().await.is_some() {}
 }
 
-async fn round(group: &Group, pace: &Pace, readers: Vec<Reader>) {
-    let answer = read_index(group, pace).await;
+async fn round(group: &Group, elections: &Elections, readers: Vec<Reader>) {
+    let answer = read_index(group, elections).await;
     for reader in readers {
         // Fails if the reader has already timed out.
         let _ = reader.send(answer.clone());
     }
 }
 
-async fn read_index(group: &Group, pace: &Pace) -> Answer {
+async fn read_index(group: &Group, elections: &Elections) -> Answer {
     // This node may be cut off while another leads, so the reader should try elsewhere.
     let unconfirmed = ReadError::NotLeader { leader: None };
-    if pace.yielding().is_some() {
-        return Err(ReadError::NotLeader { leader: pace.leader(&group.metrics().borrow_watched()) });
+    if elections.yielding().is_some() {
+        return Err(ReadError::NotLeader { leader: elections.leader(&group.metrics().borrow_watched()) });
     }
 
-    let confirmed = tokio::time::timeout(pace.lease(), group.get_read_linearizer(ReadPolicy::ReadIndex));
+    let confirmed = tokio::time::timeout(elections.lease(), group.get_read_linearizer(ReadPolicy::ReadIndex));
     match confirmed.await {
         Ok(Ok(linearizer)) => Ok(linearizer.read_log_id().index() + 1),
         Ok(Err(RaftError::APIError(ForwardToLeader(to)))) => {

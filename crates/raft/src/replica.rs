@@ -19,12 +19,12 @@ use tokio::time::{Duration, Instant};
 
 use crate::Group;
 use crate::credentials::Credentials;
+use crate::election::{Elections, SharedElection};
 use crate::fatal::{FatalSignal, chain};
 use crate::log::{LogStore, WriterEnded};
 use crate::machine::{Machine, Progress, SnapshotSource};
 use crate::metrics::ReplicaMetrics;
 use crate::options::{Options, PROPOSAL_BYTES_MAX};
-use crate::pace::{Pace, has_lost_majority, send_heartbeats};
 use crate::proposal::{Permits, Responder};
 use crate::reads::{ReadAhead, ReadError, Reads};
 use crate::status::{self, Members, Status};
@@ -108,9 +108,9 @@ struct Inner {
     node_id: NodeId,
     store: Arc<dyn Store>,
     group: Group,
-    pace: Pace,
+    elections: Elections,
     /// Ends with the last handle.
-    _heartbeats: JoinSet<()>,
+    _timers: JoinSet<()>,
     reads: Reads,
     progress: Arc<Progress>,
     writer_ended: WriterEnded,
@@ -141,27 +141,31 @@ impl Replica {
         let config = Arc::new(options.config(&format!("{cluster}/{region}"))?);
         let fatal = FatalSignal::default();
 
-        let (log, writer_ended) = LogStore::open(Arc::clone(&store), fatal.clone(), options.threads)?;
+        let (mut log, writer_ended) = LogStore::open(Arc::clone(&store), fatal.clone(), options.threads)?;
         let progress = Progress::new(fatal.clone(), log.reader.metrics.clone());
         let machine = Machine::with_progress(Arc::clone(&store), progress, options.threads)?;
         let progress = Arc::clone(&machine.progress);
 
-        let pace = Pace::new(node_id, options.timing, Arc::clone(&log.votes));
+        let election = SharedElection::new(node_id, options.timing, store.read_vote()?);
+        log.election = Some(Arc::clone(&election));
         let group = Group::new(node_id, config, network, log, machine).await;
         let group = group.map_err(|error| StartError::Group(chain(&error)))?;
         tokio::spawn(watch_openraft(group.clone(), fatal));
 
-        let mut heartbeats = JoinSet::new();
-        heartbeats.spawn(send_heartbeats(group.clone(), pace.clone()));
+        // The timers fail only when openraft has stopped, which `watch_openraft` reports.
+        let elections = Elections::new(group.clone(), election);
+        let mut timers = JoinSet::new();
+        timers.spawn(elections.clone().run().map(drop));
+
         let applied_end = progress.applied_end.subscribe();
-        let reads = Reads::start(group.clone(), pace.clone(), applied_end, options.reads_max);
+        let reads = Reads::start(group.clone(), elections.clone(), applied_end, options.reads_max);
 
         let inner = Inner {
             node_id,
             store,
             group,
-            pace,
-            _heartbeats: heartbeats,
+            elections,
+            _timers: timers,
             reads,
             progress,
             writer_ended,
@@ -309,7 +313,7 @@ impl Replica {
 
     /// Members and leader as this node knows them. Never blocks.
     pub fn members(&self) -> Members {
-        status::members(&self.inner.group.metrics().borrow_watched(), &self.inner.pace)
+        status::members(&self.inner.group.metrics().borrow_watched(), &self.inner.elections)
     }
 
     /// The same as [`Members::awaits_voters`], but cheap enough for every write.
@@ -318,19 +322,19 @@ impl Replica {
         let metrics = metrics.borrow_watched();
         let voter_sets = metrics.membership_config.membership().get_joint_config();
         voter_sets.iter().all(|voters| voters.len() == 1)
-            && status::members(&metrics, &self.inner.pace).awaits_voters()
+            && status::members(&metrics, &self.inner.elections).awaits_voters()
     }
 
     /// The leader as far as this node knows. Cheaper than [`Replica::members`]. Never blocks.
     pub fn leader(&self) -> Option<NodeId> {
-        self.inner.pace.leader(&self.inner.group.metrics().borrow_watched())
+        self.inner.elections.leader(&self.inner.group.metrics().borrow_watched())
     }
 
     /// This node's status. Fails if the store cannot be read, or changed during every attempt.
     pub fn status(&self) -> std::io::Result<Status> {
         // Cloned, because holding the guard while the store is read would block openraft.
         let metrics = self.inner.group.metrics().borrow_watched().clone();
-        status::status(&metrics, &self.inner.pace, &*self.inner.store)
+        status::status(&metrics, &self.inner.elections, &*self.inner.store)
     }
 
     /// openraft's handle, for the transport. Services do not use it.
@@ -338,9 +342,9 @@ impl Replica {
         &self.inner.group
     }
 
-    /// This node's timeouts, for the transport.
-    pub fn pace(&self) -> &Pace {
-        &self.inner.pace
+    /// This node's elections, for the transport and the status.
+    pub fn elections(&self) -> &Elections {
+        &self.inner.elections
     }
 
     /// The store, for the transport's snapshot streams.
@@ -351,7 +355,7 @@ impl Replica {
     /// Starts transferring leadership from this node to `to`, and returns without waiting.
     /// [`Replica::leader`] shows the result.
     pub async fn transfer_leader(&self, to: NodeId) -> Result<(), ReadError> {
-        self.inner.group.trigger().transfer_leader(to).await.map_err(|_| ReadError::Stopped)
+        self.inner.elections.hand_over(to).await.map_err(|_| ReadError::Stopped)
     }
 
     /// This replica's metrics.
@@ -388,11 +392,11 @@ impl Replica {
 
     /// Refuses a write that would probably hang, so that the client knows that nothing was done.
     fn check_lease(&self) -> Result<(), ProposeError> {
-        let pace = &self.inner.pace;
-        if pace.yielding().is_some() {
+        let elections = &self.inner.elections;
+        if elections.yielding().is_some() {
             return Err(ProposeError::NotLeader { leader: self.leader() });
         }
-        if has_lost_majority(&self.inner.group.metrics().borrow_watched(), pace.lease()) {
+        if elections.has_lost_majority(&self.inner.group.metrics().borrow_watched()) {
             return Err(ProposeError::NotLeader { leader: None });
         }
         Ok(())

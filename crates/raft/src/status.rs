@@ -6,7 +6,7 @@ use std::io;
 use openraft::{RaftMetrics, ServerState};
 use pi_state::Header;
 
-use crate::pace::Pace;
+use crate::election::Elections;
 use crate::store::Store;
 use crate::types::{Member, NodeId, StoreId, TypeConfig};
 
@@ -97,33 +97,33 @@ pub struct Status {
     pub state_digest: [u8; 16],
 }
 
-pub(crate) fn members(metrics: &RaftMetrics<TypeConfig>, pace: &Pace) -> Members {
+pub(crate) fn members(metrics: &RaftMetrics<TypeConfig>, elections: &Elections) -> Members {
     let membership = &metrics.membership_config;
     Members {
         nodes: membership.nodes().map(|(id, member)| (*id, member.clone())).collect(),
         voters: membership.voter_ids().collect(),
         voter_sets: membership.membership().get_joint_config().clone(),
-        leader: pace.leader(metrics),
-        term: pace.yielding().map_or(metrics.current_term, |vote| vote.leader_id.term),
+        leader: elections.leader(metrics),
+        term: elections.yielding().map_or(metrics.current_term, |vote| vote.leader_id.term),
         membership_index: membership.log_id().map_or(0, |log_id| log_id.index),
     }
 }
 
 pub(crate) fn status(
     metrics: &RaftMetrics<TypeConfig>,
-    pace: &Pace,
+    elections: &Elections,
     store: &dyn Store,
 ) -> io::Result<Status> {
     let (applied_index, header) = applied_index_and_header(store)?;
     Ok(Status {
         role: match metrics.state {
-            ServerState::Leader if pace.leads(metrics) => Role::Leader,
+            ServerState::Leader if elections.leads(metrics) => Role::Leader,
             ServerState::Leader | ServerState::Follower => Role::Follower,
             ServerState::Candidate => Role::Candidate,
             ServerState::Learner => Role::Learner,
             ServerState::Shutdown => Role::Shutdown,
         },
-        members: members(metrics, pace),
+        members: members(metrics, elections),
         last_log_index: metrics.last_log_index.unwrap_or(0),
         committed_index: metrics.local_committed.map_or(0, |log_id| log_id.index),
         applied_index,

@@ -120,8 +120,8 @@ pub async fn run(config: Checked, store: Arc<dyn Store>, shutdown: Shutdown) -> 
     let fatal = core.fatal().clone();
     let (heads, reports) = mpsc::channel(anchor::REPORTS_MAX);
     let raft = replica.raft().clone();
-    let pace = replica.pace().clone();
-    let raft_node = LocalNode { identity: peer, raft, pace, store, fatal, threads: config.threads };
+    let elections = replica.elections().clone();
+    let raft_node = LocalNode { identity: peer, raft, elections, store, fatal, threads: config.threads };
     let for_peers = pi_transport::Operations { handler, audit_heads: heads };
     let served =
         pi_transport::serve(raft_listener, security.clone(), raft_node, for_peers, close.requested());

@@ -5,12 +5,12 @@
 //! HTTP/2 keepalive detects an unresponsive peer within three seconds.
 
 use std::collections::{BTreeSet, HashMap};
-use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use parking_lot::Mutex;
 use pi_net::{Expected, Security, ServerAuth};
 use pi_proto::raft::v1::raft_client::RaftClient;
+use pi_raft::election::PendingVotes;
 use pi_raft::types::NodeId;
 use pi_types::limits::PEER_MESSAGE_BYTES_MAX;
 use tonic::transport::{Channel, Endpoint};
@@ -50,6 +50,7 @@ pub(crate) enum Purpose {
 pub(crate) struct Channels {
     pub(crate) identity: Identity,
     pub(crate) recorded: Recorded,
+    pub(crate) votes: PendingVotes,
     security: Security,
     state: Mutex<State>,
 }
@@ -63,12 +64,7 @@ struct State {
     moved: HashMap<NodeId, String>,
     /// The failing connections and their logged causes, so that retries do not repeat a log line.
     failing: HashMap<(NodeId, Purpose), BTreeSet<String>>,
-    /// The latest request for each peer's vote. It is pending while its [`VoteCall`] lives.
-    votes: HashMap<NodeId, Weak<()>>,
 }
-
-/// Marks a request for a vote as pending until it is dropped.
-pub(crate) type VoteCall = Arc<()>;
 
 #[derive(Debug)]
 struct Open {
@@ -95,7 +91,13 @@ impl Lease {
 
 impl Channels {
     pub(crate) fn new(identity: Identity, security: Security) -> Self {
-        Self { identity, recorded: Recorded::default(), security, state: Mutex::default() }
+        Self {
+            identity,
+            recorded: Recorded::default(),
+            votes: PendingVotes::default(),
+            security,
+            state: Mutex::default(),
+        }
     }
 
     /// Creates a lazy connection. The handshake fails unless the server has `peer`'s certificate,
@@ -137,16 +139,6 @@ impl Channels {
         let open = Open { lease: lease.clone(), address: address.to_owned(), consecutive_timeouts: 0 };
         state.open.insert(key, open);
         Ok(lease)
-    }
-
-    pub(crate) fn begin_vote(&self, peer: NodeId) -> VoteCall {
-        let call = VoteCall::default();
-        self.state.lock().votes.insert(peer, Arc::downgrade(&call));
-        call
-    }
-
-    pub(crate) fn awaits_vote(&self, peer: NodeId) -> bool {
-        self.state.lock().votes.get(&peer).is_some_and(|call| call.strong_count() > 0)
     }
 
     /// Records that the peer answered.

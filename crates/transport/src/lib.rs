@@ -3,12 +3,11 @@
 //! [`Network`] calls peers and [`serve`] answers them. Two services share these connections: Raft
 //! itself, and [`Operations`] for status, drain, clocks and audit heads.
 //!
-//! Not here: consensus logic (openraft), the bytes of entries and votes (`pi_raft::codec`), storage
-//! (`pi_raft::store`), handshakes and certificates (`pi_net`).
+//! Not here: consensus, elections, storage and the bytes of entries and votes (`pi_raft`),
+//! handshakes and certificates (`pi_net`).
 
 mod append;
 mod channel;
-mod contact;
 mod convert;
 mod error;
 pub mod frames;
@@ -17,6 +16,7 @@ mod local;
 mod network;
 mod operations;
 mod peer;
+mod process;
 mod receive;
 mod recorded;
 mod routes;
@@ -24,7 +24,6 @@ mod send;
 mod server;
 mod service;
 mod standby;
-mod succession;
 
 pub use identity::Identity;
 pub use local::{IncomingData, LocalNode};

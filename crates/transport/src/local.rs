@@ -8,7 +8,7 @@ use pi_net::ConnectInfo;
 use pi_proto::raft::v1 as pb;
 use pi_raft::store::Store;
 use pi_raft::types::{NodeId, StoreId, TypeConfig};
-use pi_raft::{FatalSignal, Group, Pace, Threads};
+use pi_raft::{Elections, FatalSignal, Group, Threads};
 use tonic::{Code, Extensions, Status};
 
 use crate::error::Error;
@@ -20,8 +20,8 @@ pub struct LocalNode {
     pub identity: Identity,
     /// openraft's handle.
     pub raft: Group,
-    /// The replica's timeouts.
-    pub pace: Pace,
+    /// Answers heartbeats and candidates.
+    pub elections: Elections,
     /// Receives snapshots, and knows the group and its former members.
     pub store: Arc<dyn Store>,
     /// Tripped when the store fails during a request.

@@ -194,7 +194,7 @@ impl RaftNetworkV2<TypeConfig> for PeerClient {
         self.peer.check_vote()?;
         let request = convert::vote_request_to_proto(&rpc, self.peer.header());
         let method = async |mut client: Client, request| client.vote(request).await;
-        let _pending = self.peer.channels.begin_vote(self.peer.id);
+        let _pending = self.peer.channels.votes.begin(self.peer.id);
         let answer = self.call(RPCTypes::Vote, request, option, method).await?;
         convert::vote_response_from_proto(&answer)
             .ok_or_else(|| self.peer.bad_answer("the vote field is missing"))
@@ -209,9 +209,7 @@ impl RaftNetworkV2<TypeConfig> for PeerClient {
         let request = convert::vote_request_to_proto(&rpc, self.peer.header());
         let method = async |mut client: Client, request| client.pre_vote(request).await;
         let mut answer = self.call(RPCTypes::Vote, request, option, method).await?;
-        // A pre-vote needs no sync, so it can overtake the vote for the previous term. openraft
-        // would then abandon an election that it is about to win.
-        answer.granted &= !self.peer.channels.awaits_vote(self.peer.id);
+        answer.granted &= self.peer.channels.votes.allow_pre_vote(self.peer.id);
         convert::vote_response_from_proto(&answer)
             .ok_or_else(|| self.peer.bad_answer("the vote field is missing"))
     }

@@ -6,6 +6,7 @@ use std::time::Duration;
 use anyhow::Context;
 use pi_net::{ClientAuth, Expected, Listener, Security};
 use pi_proto::raft::v1::raft_server::RaftServer;
+use pi_raft::Member;
 use pi_types::limits::{APPEND_BYTES_MAX, PEER_MESSAGE_BYTES_MAX};
 use tonic::transport::Server;
 
@@ -13,10 +14,10 @@ use crate::channel::{KEEPALIVE_INTERVAL, KEEPALIVE_TIMEOUT};
 use crate::error::Error;
 use crate::local::LocalNode;
 use crate::operations::service::Operations;
+use crate::process::is_process_dead;
 use crate::routes::Routes;
 use crate::service::RaftService;
 use crate::standby;
-use crate::succession::replace_lost_leaders;
 
 /// Maximum streams that a peer resets before they are accepted. More close the connection.
 const PENDING_RESETS_MAX: usize = 64;
@@ -79,9 +80,10 @@ pub async fn serve(
         tokio::time::sleep(DRAIN).await;
     };
 
+    let is_dead = |leader: Member| async move { is_process_dead(&leader.raft_address).await };
     tokio::select! {
         ended = server => ended.context("the server for Raft peer connections failed"),
-        never = replace_lost_leaders(&node, &raft.contact) => match never {},
+        never = node.elections.listen(is_dead) => match never {},
         () = drained => {
             tracing::debug!("some peer connections were still open after the shutdown timeout");
             Ok(())

@@ -11,60 +11,36 @@ use futures::stream::{self, BoxStream};
 use futures::{Stream, StreamExt};
 use openraft::errors::Fatal;
 use openraft::raft::{AppendEntriesRequest, StreamAppendResult};
-use parking_lot::Mutex;
 use pi_proto::raft::v1 as pb;
 use pi_raft::codec::vote_to_proto;
-use pi_raft::types::{LogId, NodeId, TypeConfig, Vote};
+use pi_raft::election::OpenStream;
+use pi_raft::types::{NodeId, TypeConfig};
 use pi_runtime::shutdown::Shutdown;
 use tokio::sync::{Semaphore, oneshot};
-use tokio::time::Instant;
 use tonic::{Extensions, Request, Status, Streaming};
 
-use crate::contact::{LeaderContact, OpenStream};
 use crate::error::Error;
 use crate::local::{CheckRoom, IncomingData, LocalNode};
-use crate::{convert, receive, succession};
+use crate::{convert, receive};
 
 /// Longest wait for openraft on behalf of one unary request, whatever deadline the peer set.
 const UNARY_MAX: Duration = Duration::from_secs(5);
-/// Maximum heartbeats that are answered, but still wait in openraft for the disk.
-const PASSED_ON_MAX: usize = 8;
-/// Minimum interval between equal heartbeats that are passed on. Every read causes a heartbeat, and
-/// openraft would only renew its lease, which no read relies on.
-const REPEAT_AFTER: Duration = Duration::from_millis(50);
 
 type Append = AppendEntriesRequest<TypeConfig>;
 type Appended = Result<StreamAppendResult<TypeConfig>, Fatal<TypeConfig>>;
-
-/// What openraft learns from a heartbeat.
-#[derive(PartialEq, Eq)]
-struct News {
-    vote: Vote,
-    position: Option<LogId>,
-    committed: Option<LogId>,
-}
 
 pub(crate) struct RaftService {
     node: Arc<LocalNode>,
     check_room: Box<CheckRoom>,
     /// One snapshot is received at a time, because each takes the disk space of a whole state.
     receiving: Semaphore,
-    /// Limits the heartbeats that are passed on to openraft after their answer.
-    passed_on: Arc<Semaphore>,
-    /// The last heartbeat that was passed on, and when.
-    last_passed_on: Mutex<Option<(News, Instant)>>,
     /// Ends the streams, which otherwise live as long as their peers.
     pub(crate) closing: Shutdown,
-    pub(crate) contact: Arc<LeaderContact>,
 }
 
 impl RaftService {
     pub(crate) fn new(node: Arc<LocalNode>, check_room: Box<CheckRoom>) -> Self {
-        let receiving = Semaphore::new(1);
-        let passed_on = Arc::new(Semaphore::new(PASSED_ON_MAX));
-        let contact = Arc::new(LeaderContact::new(node.pace.clone()));
-        let last_passed_on = Mutex::default();
-        Self { node, check_room, receiving, passed_on, last_passed_on, closing: Shutdown::new(), contact }
+        Self { node, check_room, receiving: Semaphore::new(1), closing: Shutdown::new() }
     }
 
     /// Answers requests in order. A refusal ends the stream, after the answers to earlier requests.
@@ -114,55 +90,11 @@ impl RaftService {
                 let pipelined = service.node.raft.stream_append(stream::iter([request]).chain(requests));
                 return Some((pipelined.boxed().left_stream(), None));
             }
-            let result = service.heartbeat(request).await;
+            let result = service.node.elections.heartbeat(request).await;
             let next = matches!(result, Ok(Ok(_))).then_some((service, requests));
             Some((stream::iter([result]).right_stream(), next))
         });
         parts.flatten()
-    }
-
-    /// Answers a request without entries. openraft would first wait until all earlier entries are
-    /// durable, so reads would wait for this node's disk.
-    async fn heartbeat(&self, request: Append) -> Appended {
-        let position = request.prev_log_id;
-        if !self.has_acknowledged(&request) {
-            let _unanswered = self.contact.unanswered();
-            let mut results = self.node.raft.stream_append(stream::iter([request])).boxed();
-            return results.next().await.unwrap_or(Err(Fatal::Stopped));
-        }
-
-        self.pass_on(request);
-        Ok(Ok(position))
-    }
-
-    /// Gives an answered heartbeat to openraft, which still needs its commit index. If it is
-    /// skipped, a later heartbeat carries that index.
-    fn pass_on(&self, request: Append) {
-        let news =
-            News { vote: request.vote, position: request.prev_log_id, committed: request.leader_commit };
-        let mut last = self.last_passed_on.lock();
-        if last.as_ref().is_some_and(|(known, at)| *known == news && at.elapsed() < REPEAT_AFTER) {
-            return;
-        }
-
-        let Ok(permit) = Arc::clone(&self.passed_on).try_acquire_owned() else { return };
-        *last = Some((news, Instant::now()));
-
-        let raft = self.node.raft.clone();
-        tokio::spawn(async move {
-            _ = raft.append_entries(request).await;
-            drop(permit);
-        });
-    }
-
-    /// Whether all that a successful answer promises is already true: this node has voted for no
-    /// later leader, and holds the sender's log durably up to the request's position.
-    fn has_acknowledged(&self, request: &Append) -> bool {
-        let durable = self.node.raft.watch_log_progress().get();
-        self.node.pace.newest_vote().vote == request.vote
-            && durable.is_some_and(|durable| {
-                durable.vote == request.vote && durable.last_log_id >= request.prev_log_id
-            })
     }
 
     pub(crate) async fn append(
@@ -173,7 +105,9 @@ impl RaftService {
         self.node.join_group_of(from, request.peer.as_ref())?;
         let request = self.accept_append(from, request)?;
         if request.entries.is_empty() {
-            return Ok(convert::stream_result_to_proto(&with_timeout(self.heartbeat(request)).await?));
+            return Ok(convert::stream_result_to_proto(
+                &with_timeout(self.node.elections.heartbeat(request)).await?,
+            ));
         }
         let last = convert::last_log_id(&request);
         Ok(convert::append_response_to_proto(
@@ -187,7 +121,7 @@ impl RaftService {
             (self.check_room)(IncomingData::Entries)?;
         }
         let request = convert::append_from_proto(request, from)?;
-        self.contact.record_request(request.vote);
+        self.node.elections.note_request(request.vote);
         Ok(request)
     }
 
@@ -197,10 +131,8 @@ impl RaftService {
         request: &pb::VoteRequest,
     ) -> Result<pb::VoteResponse, Error> {
         self.node.join_group_of(from, request.peer.as_ref())?;
-        let mut request = convert::vote_request_from_proto(request, from)?;
-        // The flag's only effect is that openraft ignores its lease.
-        request.leadership_transfer |= succession::is_open_to_election(&self.node, &self.contact);
-        Ok(convert::vote_response_to_proto(&with_timeout(self.node.raft.vote(request)).await?))
+        let request = convert::vote_request_from_proto(request, from)?;
+        Ok(convert::vote_response_to_proto(&with_timeout(self.node.elections.vote(request)).await?))
     }
 
     pub(crate) fn pre_vote(
@@ -209,8 +141,7 @@ impl RaftService {
         request: &pb::VoteRequest,
     ) -> Result<pb::VoteResponse, Error> {
         let request = convert::vote_request_from_proto(request, from)?;
-        let answer = succession::answer_pre_vote(&self.node, &self.contact, &request);
-        Ok(convert::vote_response_to_proto(&answer))
+        Ok(convert::vote_response_to_proto(&self.node.elections.pre_vote(&request)))
     }
 
     pub(crate) async fn transfer_leader(
@@ -220,7 +151,7 @@ impl RaftService {
     ) -> Result<pb::TransferLeaderResponse, Error> {
         let request = convert::transfer_from_proto(request, from)?;
         Ok(convert::transfer_response_to_proto(
-            with_timeout(self.node.raft.handle_transfer_leader(request)).await?,
+            with_timeout(self.node.elections.accept_hand_over(request)).await?,
         ))
     }
 
@@ -256,7 +187,7 @@ impl Appends {
             (_, peer) => {
                 let from = self.service.node.sender(&self.connection, peer)?;
                 self.service.node.join_group_of(from, peer)?;
-                self.open = Some(self.service.contact.stream(from));
+                self.open = Some(self.service.node.elections.open_stream(from));
                 from
             }
         };

@@ -3,6 +3,7 @@
 //! Raft shares the node's runtime, because wakeups between threads cost a fifth of a write's CPU
 //! time. A burst of expensive requests could therefore silence a healthy leader. These heartbeats
 //! only keep the followers from campaigning: their answers are dropped, and confirm no read.
+//! `pi_raft::election` decides whether to send them.
 
 use std::io;
 use std::time::Duration;
@@ -13,8 +14,8 @@ use openraft::type_config::alias::WatchReceiverOf;
 use pi_net::Security;
 use pi_proto::raft::v1 as pb;
 use pi_raft::codec::vote_to_proto;
-use pi_raft::types::TypeConfig;
-use pi_raft::{Pace, Threads};
+use pi_raft::types::{TypeConfig, Vote};
+use pi_raft::{Elections, Threads};
 use tokio::runtime::{Builder, Handle};
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep, timeout};
@@ -42,7 +43,7 @@ pub(crate) fn start(node: &LocalNode, security: Security) -> io::Result<Running>
     let standby = Standby {
         watched: Handle::current(),
         metrics: node.raft.metrics(),
-        pace: node.pace.clone(),
+        elections: node.elections.clone(),
         // Connections of its own, because the node's runtime drives the shared ones.
         network: Network::new(node.identity.clone(), security, node.threads),
     };
@@ -59,14 +60,14 @@ struct Standby {
     /// The node's runtime.
     watched: Handle,
     metrics: WatchReceiverOf<TypeConfig, RaftMetrics<TypeConfig>>,
-    pace: Pace,
+    elections: Elections,
     network: Network,
 }
 
 impl Standby {
     async fn run_until(&self, mut stopped: oneshot::Receiver<()>) {
-        while timeout(self.pace.heartbeat(), &mut stopped).await.is_err() {
-            if self.pace.leads(&self.metrics.borrow_watched()) {
+        while timeout(self.elections.timing().heartbeat(), &mut stopped).await.is_err() {
+            if self.elections.leads(&self.metrics.borrow_watched()) {
                 self.cover_delay().await;
             }
         }
@@ -80,25 +81,21 @@ impl Standby {
             }
         });
 
-        // A leader that is stuck for longer must be replaced.
-        let until = Instant::now() + self.pace.patience();
-        let pause = self.pace.heartbeat() / 2;
+        let began = Instant::now();
+        let pause = self.elections.timing().heartbeat() / 2;
         while timeout(pause, &mut probe).await.is_err() {
-            if Instant::now() < until {
-                self.send();
+            if let Some(vote) = self.elections.standby_vote(began.elapsed()) {
+                self.send(vote);
             }
             sleep(pause).await;
         }
     }
 
-    fn send(&self) {
+    fn send(&self, vote: Vote) {
         let now = self.metrics.borrow_watched().clone();
-        if !self.pace.leads(&now) || !now.vote.committed {
-            return;
-        }
         for (id, member) in now.membership_config.nodes().filter(|(id, _)| **id != now.id) {
             let peer = self.network.peer(*id, member, Purpose::Heartbeat);
-            tokio::spawn(heartbeat(peer, vote_to_proto(&now.vote), self.pace.patience()));
+            tokio::spawn(heartbeat(peer, vote_to_proto(&vote), self.elections.timing().delay_max()));
         }
     }
 }

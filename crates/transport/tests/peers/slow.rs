@@ -177,7 +177,7 @@ async fn a_follower_that_is_saving_a_newer_vote_confirms_no_read() {
     let raft = serving.group.nodes[&voter].replica.raft().clone();
     tokio::spawn(async move { raft.vote(request).await });
 
-    eventually("the vote", || serving.group.nodes[&voter].replica.pace().newest_vote().vote == vote).await;
+    eventually("the vote", || serving.group.nodes[&voter].replica.elections().newest_vote() == vote).await;
     assert!(matches!(serving.read(serving.leader).await, Err(ReadError::NotLeader { .. })));
     serving.stop().await;
 }

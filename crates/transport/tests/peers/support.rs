@@ -241,9 +241,10 @@ impl Node {
         let replica =
             Replica::start(cluster, region, node_id, store.clone(), network, options).await.unwrap();
         let fatal = FatalSignal::default();
-        let (raft, pace, disk) = (replica.raft().clone(), replica.pace().clone(), Arc::clone(&store));
+        let (raft, elections, disk) =
+            (replica.raft().clone(), replica.elections().clone(), Arc::clone(&store));
         let node =
-            LocalNode { identity: id, raft, pace, store, fatal: fatal.clone(), threads: Threads::Real };
+            LocalNode { identity: id, raft, elections, store, fatal: fatal.clone(), threads: Threads::Real };
         let handler = Arc::new(FakeHandler::default());
         let (audit_heads, reported_heads) = mpsc::channel(1);
         let operations = Operations { handler: handler.clone(), audit_heads };

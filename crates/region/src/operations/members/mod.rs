@@ -141,7 +141,7 @@ impl Operations {
         if seen.strength().missing == 0 {
             return seen;
         }
-        self.inspect_within(self.core.replica().pace().patience()).await
+        self.inspect_within(self.core.replica().elections().timing().delay_max()).await
     }
 
     async fn inspect_within(&self, limit: Duration) -> Inspection {

@@ -1,0 +1,421 @@
+//! Connects the election state machine to openraft, the clock and the transport.
+//!
+//! Every workaround for openraft's elections is here. The numbers refer to
+//! `docs/internals/raft-pitfalls.md`.
+//!
+//! | openraft | workaround |
+//! |---|---|
+//! | uses its timers as deadlines too (P15) | `configure` makes them long, and `run` has ours |
+//! | cannot cancel a lease (P22) | `campaign`, `pre_vote` and `vote` |
+//! | reports its old role while it saves a vote (P23) | `leader` and `leads` |
+//! | answers a heartbeat only after all pending syncs | `heartbeat` |
+//! | abandons an election for a later pre-vote | `PendingVotes` |
+
+use std::collections::HashMap;
+use std::convert::Infallible;
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use futures::{StreamExt as _, stream};
+use openraft::async_runtime::watch::WatchReceiver;
+use openraft::errors::{Fatal, RaftError};
+use openraft::raft::{
+    AppendEntriesRequest, StreamAppendResult, TransferLeaderRequest, TransferLeaderResponse, VoteRequest,
+    VoteResponse,
+};
+use openraft::{Config, Instant as _, RaftMetrics, ServerState, TokioInstant};
+use parking_lot::Mutex;
+use tokio::sync::{Notify, Semaphore, watch};
+use tokio::time::{Instant, timeout_at};
+
+use super::event::{Action, Event, Observation};
+use super::machine::Election;
+use super::timeouts::Timing;
+use crate::Group;
+use crate::types::{LogId, Member, NodeId, TypeConfig, Vote};
+
+/// Maximum heartbeats that are answered, but still wait in openraft for the disk.
+const PASSED_ON_MAX: usize = 8;
+/// Minimum interval between equal heartbeats that are passed on. Every read causes a heartbeat, and
+/// openraft would only renew its lease, which no read relies on.
+const REPEAT_AFTER: Duration = Duration::from_millis(50);
+
+type Append = AppendEntriesRequest<TypeConfig>;
+type Metrics = RaftMetrics<TypeConfig>;
+type Answer<T> = Result<T, Fatal<TypeConfig>>;
+
+/// openraft's settings for elections. Its timers serve only as deadlines and as a last resort.
+pub(crate) fn configure(timing: &Timing) -> Config {
+    // openraft cuts an append off after its heartbeat interval, and a vote after its minimum
+    // election timeout, of which the transport uses three quarters.
+    let append_deadline_ms = timing.heartbeat_ms.max(timing.patience_ms);
+    let vote_deadline_ms = timing.election_min_ms.max(append_deadline_ms * 4 / 3 + 1);
+    let lease_ms = vote_deadline_ms + (timing.election_max_ms - timing.election_min_ms);
+
+    Config {
+        enable_heartbeat: false,
+        heartbeat_interval: append_deadline_ms,
+        election_timeout_min: vote_deadline_ms,
+        election_timeout_max: lease_ms,
+        // A partitioned node must not force an election when it reconnects.
+        enable_pre_vote: Some(true),
+        // A leader that can send but not receive must pause its heartbeats, so that the others can
+        // elect a new one. This is the minimum that openraft allows.
+        quorum_loss_probe_interval: Some(2 * lease_ms),
+        // A restarted leader must win an election again.
+        enable_leader_restore: Some(false),
+        ..Config::default()
+    }
+}
+
+/// The state machine behind a lock. The log store needs it before openraft has started.
+#[derive(Debug)]
+pub(crate) struct SharedElection {
+    machine: Mutex<Election>,
+    timing: Timing,
+    /// The same moment in openraft's type and in ours.
+    started: (TokioInstant, Instant),
+    /// Wakes [`Elections::run`] when an event has brought the deadline forward.
+    is_due_sooner: Notify,
+    /// The vote of the leader that was last to be probed.
+    suspect: watch::Sender<Option<Vote>>,
+}
+
+impl SharedElection {
+    pub(crate) fn new(node_id: NodeId, timing: Timing, stored: Option<Vote>) -> Arc<Self> {
+        let machine = Mutex::new(Election::new(node_id, timing.clone(), stored, Instant::now()));
+        Arc::new(Self {
+            machine,
+            timing,
+            started: (TokioInstant::now(), Instant::now()),
+            is_due_sooner: Notify::new(),
+            suspect: watch::Sender::new(None),
+        })
+    }
+
+    pub(crate) fn step(&self, event: Event) -> Vec<Action> {
+        let mut machine = self.machine.lock();
+        let now = Instant::now();
+        let deadline = machine.deadline(now);
+        let actions = machine.step(event, now);
+
+        if machine.deadline(now) < deadline {
+            self.is_due_sooner.notify_one();
+        }
+        for action in &actions {
+            if let Action::ProbeLeader(vote) = action {
+                self.suspect.send_replace(Some(*vote));
+            }
+        }
+        actions
+    }
+
+    /// Steps with `begin` now, and with `end` when the result is dropped.
+    fn during(self: &Arc<Self>, begin: Event, end: Event) -> EndsWith {
+        self.step(begin);
+        EndsWith(Arc::clone(self), end)
+    }
+}
+
+#[derive(Debug)]
+struct EndsWith(Arc<SharedElection>, Event);
+
+impl Drop for EndsWith {
+    fn drop(&mut self) {
+        self.0.step(self.1.clone());
+    }
+}
+
+/// Counts as an open append stream until it is dropped.
+#[derive(Debug)]
+pub struct OpenStream {
+    /// The sender.
+    pub from: NodeId,
+    _open: EndsWith,
+}
+
+/// What openraft learns from a heartbeat.
+#[derive(PartialEq, Eq)]
+struct HeartbeatContent {
+    vote: Vote,
+    position: Option<LogId>,
+    committed: Option<LogId>,
+}
+
+/// A replica's elections; cheap to clone. The transport passes peers' requests through it.
+#[derive(Clone)]
+pub struct Elections {
+    group: Group,
+    shared: Arc<SharedElection>,
+    /// Limits the heartbeats that are passed on to openraft after their answer.
+    passed_on: Arc<Semaphore>,
+    /// The last heartbeat that was passed on, and when.
+    last_passed_on: Arc<Mutex<Option<(HeartbeatContent, Instant)>>>,
+}
+
+/// Timers and leadership.
+impl Elections {
+    pub(crate) fn new(group: Group, shared: Arc<SharedElection>) -> Self {
+        Self {
+            group,
+            shared,
+            passed_on: Arc::new(Semaphore::new(PASSED_ON_MAX)),
+            last_passed_on: Arc::default(),
+        }
+    }
+
+    /// Sends the state machine its ticks, and carries out their actions. Ends when openraft does.
+    pub(crate) async fn run(self) -> Answer<()> {
+        let mut logged = None;
+        loop {
+            self.group.metrics().borrow_watched().running_state.clone()?;
+
+            for action in self.observe_and_step(Event::Tick) {
+                match action {
+                    Action::SendHeartbeats => self.group.trigger().heartbeat().await?,
+                    Action::ElectSelf => self.group.trigger().elect(false).await?,
+                    Action::Campaign { lost_leader } => {
+                        // Log once per lost leader, not for every attempt.
+                        if let Some(lost) = lost_leader
+                            && logged.replace(lost) != Some(lost)
+                        {
+                            let leader = lost.leader_id.voted_for;
+                            tracing::info!(leader, "lost contact with the leader; starting an election");
+                        }
+                        self.campaign(lost_leader).await?;
+                    }
+                    // These answer other events.
+                    Action::SendStandbyHeartbeats(_)
+                    | Action::ProbeLeader(_)
+                    | Action::GrantPreVote
+                    | Action::IgnoreLease => {}
+                }
+            }
+
+            let deadline = self.shared.machine.lock().deadline(Instant::now());
+            _ = timeout_at(deadline, self.shared.is_due_sooner.notified()).await;
+        }
+    }
+
+    async fn campaign(&self, lost_leader: Option<Vote>) -> Answer<()> {
+        // openraft has no call to end the lease. But that is the only effect of a leader transfer
+        // on a node that is not its target, so this fakes one. Only a target refuses.
+        if let Some(vote) = lost_leader {
+            let transfer = TransferLeaderRequest::new(vote, vote.leader_id.voted_for, None);
+            _ = self.group.handle_transfer_leader(transfer).await?;
+        }
+        self.group.trigger().elect(true).await
+    }
+
+    fn observe_and_step(&self, event: Event) -> Vec<Action> {
+        self.shared.step(Event::Observed(self.observe()));
+        self.shared.step(event)
+    }
+
+    fn observe(&self) -> Observation {
+        let last_log = self.group.data_metrics().borrow_watched().last_log;
+        let metrics = self.group.metrics();
+        let metrics = metrics.borrow_watched();
+
+        Observation {
+            role: metrics.state,
+            vote: metrics.vote,
+            voters: metrics.membership_config.voter_ids().collect(),
+            last_log,
+            committed: metrics.local_committed,
+            majority_heard_at: metrics.last_quorum_acked.map(|at| self.to_tokio(*at)),
+        }
+    }
+
+    /// openraft's instants cannot be unwrapped. This reads no clock, so equal ones stay equal.
+    fn to_tokio(&self, at: TokioInstant) -> Instant {
+        let (theirs, ours) = self.shared.started;
+        ours + (at - theirs)
+    }
+
+    /// Starts to hand over to `to`. It cannot be cancelled: this node serves no further request in
+    /// its term, even if `to` is never elected.
+    pub(crate) async fn hand_over(&self, to: NodeId) -> Answer<()> {
+        self.group.trigger().transfer_leader(to).await?;
+        self.observe_and_step(Event::HandOver);
+        Ok(())
+    }
+
+    /// The settings.
+    pub fn timing(&self) -> &Timing {
+        &self.shared.timing
+    }
+
+    /// This node's newest vote, even if it is not durable yet.
+    pub fn newest_vote(&self) -> Vote {
+        self.shared.machine.lock().vote()
+    }
+
+    /// See [`Election::commit_wait`].
+    pub fn commit_wait(&self) -> Duration {
+        self.shared.machine.lock().commit_wait(Instant::now())
+    }
+
+    pub(crate) fn lease(&self) -> Duration {
+        self.shared.machine.lock().lease(Instant::now())
+    }
+
+    pub(crate) fn yielding(&self) -> Option<Vote> {
+        self.shared.machine.lock().yielding()
+    }
+
+    /// The leader as far as this node knows.
+    pub(crate) fn leader(&self, metrics: &Metrics) -> Option<NodeId> {
+        match self.yielding() {
+            Some(vote) => vote.committed.then_some(vote.leader_id.voted_for),
+            None => metrics.current_leader,
+        }
+    }
+
+    /// Whether this node leads and has not voted for a successor.
+    pub fn leads(&self, metrics: &Metrics) -> bool {
+        metrics.state == ServerState::Leader && self.yielding().is_none()
+    }
+
+    /// Whether this leader had answers from a majority, but none within its lease.
+    pub(crate) fn has_lost_majority(&self, metrics: &Metrics) -> bool {
+        metrics.last_quorum_acked.is_some_and(|acked| acked.elapsed() > self.lease())
+            && !metrics.membership_config.voter_ids().eq([metrics.id])
+    }
+
+    /// The vote for heartbeats from the standby thread, if it should send some after this `delay`.
+    pub fn standby_vote(&self, delay: Duration) -> Option<Vote> {
+        match self.observe_and_step(Event::RuntimeLate(delay))[..] {
+            [Action::SendStandbyHeartbeats(vote)] => Some(vote),
+            _ => None,
+        }
+    }
+}
+
+/// The requests of peers.
+impl Elections {
+    /// Lets this node campaign until the future is dropped. The transport runs it while it serves
+    /// peers. `is_dead` probes a member's process.
+    pub async fn listen<F: Future<Output = bool>>(&self, is_dead: impl Fn(Member) -> F) -> Infallible {
+        let mut suspects = self.shared.suspect.subscribe();
+        let _listening = self.shared.during(Event::ListenerOpened, Event::ListenerClosed);
+
+        loop {
+            // The sender lives as long as `self`.
+            _ = suspects.changed().await;
+            let Some(vote) = *suspects.borrow_and_update() else { continue };
+
+            let membership = Arc::clone(&self.group.metrics().borrow_watched().membership_config);
+            if let Some(leader) = membership.membership().get_node(&vote.leader_id.voted_for)
+                && is_dead(leader.clone()).await
+            {
+                self.observe_and_step(Event::LeaderDead(vote));
+            }
+        }
+    }
+
+    /// Notes an append stream of `from`.
+    pub fn open_stream(&self, from: NodeId) -> OpenStream {
+        OpenStream { from, _open: self.shared.during(Event::StreamOpened(from), Event::StreamClosed(from)) }
+    }
+
+    /// Notes an append request, with or without entries.
+    pub fn note_request(&self, leader: Vote) {
+        self.shared.step(Event::LeaderRequest(leader));
+    }
+
+    /// Answers a request without entries. openraft would first wait until all earlier entries are
+    /// durable, so reads would wait for this node's disk.
+    pub async fn heartbeat(&self, request: Append) -> Answer<StreamAppendResult<TypeConfig>> {
+        let position = request.prev_log_id;
+        let stored = self.group.watch_log_progress().get().map(|it| (it.vote, it.last_log_id));
+        if stored.is_some_and(|stored| self.shared.machine.lock().confirms(request.vote, position, stored)) {
+            self.pass_on(request);
+            return Ok(Ok(position));
+        }
+
+        let _waiting = self.shared.during(Event::HeartbeatWaits, Event::HeartbeatEnded);
+        let mut results = self.group.stream_append(stream::iter([request])).boxed();
+        results.next().await.unwrap_or(Err(Fatal::Stopped))
+    }
+
+    /// Gives an answered heartbeat to openraft, which still needs its commit index. If it is
+    /// skipped, a later heartbeat carries that index.
+    fn pass_on(&self, request: Append) {
+        let content = HeartbeatContent {
+            vote: request.vote,
+            position: request.prev_log_id,
+            committed: request.leader_commit,
+        };
+        let mut last = self.last_passed_on.lock();
+        if last.as_ref().is_some_and(|(known, at)| *known == content && at.elapsed() < REPEAT_AFTER) {
+            return;
+        }
+
+        let Ok(permit) = Arc::clone(&self.passed_on).try_acquire_owned() else { return };
+        *last = Some((content, Instant::now()));
+
+        let group = self.group.clone();
+        tokio::spawn(async move {
+            _ = group.append_entries(request).await;
+            drop(permit);
+        });
+    }
+
+    /// Answers a pre-vote without openraft, which would refuse it for the length of its long lease.
+    pub fn pre_vote(&self, request: &VoteRequest<TypeConfig>) -> VoteResponse<TypeConfig> {
+        let observed = self.observe();
+        let (vote, last_log) = (observed.vote, observed.last_log);
+        self.shared.step(Event::Observed(observed));
+
+        let event = Event::PreVoteRequested { vote: request.vote, last_log: request.last_log_id };
+        VoteResponse::new(vote, last_log, self.shared.step(event).contains(&Action::GrantPreVote))
+    }
+
+    /// Lets openraft decide on a vote.
+    pub async fn vote(
+        &self,
+        mut request: VoteRequest<TypeConfig>,
+    ) -> Result<VoteResponse<TypeConfig>, RaftError<TypeConfig>> {
+        // The flag's only effect is that openraft ignores its lease.
+        request.leadership_transfer |=
+            self.observe_and_step(Event::VoteRequested).contains(&Action::IgnoreLease);
+        self.group.vote(request).await
+    }
+
+    /// Handles the leader's announcement of a hand-over.
+    pub async fn accept_hand_over(
+        &self,
+        request: TransferLeaderRequest<TypeConfig>,
+    ) -> Answer<TransferLeaderResponse<TypeConfig>> {
+        self.shared.step(Event::LeaderResigned(*request.from_leader()));
+        self.group.handle_transfer_leader(request).await
+    }
+}
+
+/// A candidate's requests for votes that have no answer yet.
+///
+/// A pre-vote needs no sync, so it can overtake the vote for the previous term. openraft would then
+/// abandon an election that it is about to win.
+#[derive(Debug, Default)]
+pub struct PendingVotes(Mutex<HashMap<NodeId, Weak<()>>>);
+
+/// Marks a request for a vote as pending until it is dropped.
+#[derive(Debug)]
+pub struct PendingVote {
+    _alive: Arc<()>,
+}
+
+impl PendingVotes {
+    /// Notes a request for the vote of `peer`.
+    pub fn begin(&self, peer: NodeId) -> PendingVote {
+        let alive = Arc::default();
+        self.0.lock().insert(peer, Arc::downgrade(&alive));
+        PendingVote { _alive: alive }
+    }
+
+    /// Whether a pre-vote that `peer` has granted may count.
+    pub fn allow_pre_vote(&self, peer: NodeId) -> bool {
+        self.0.lock().get(&peer).is_none_or(|request| request.strong_count() == 0)
+    }
+}

@@ -1,0 +1,471 @@
+//! The election state machine of one node.
+//!
+//! ```text
+//!                     timeout, or the leader is dead
+//!       Following ─────────────────────────────────────► Campaigning
+//!        │  ▲  ▲                                           │     ▲
+//!        │  │  │                 time is up, or the node   │     │ timeout
+//!   has  │  │  │                 supports a rival          ▼     │
+//!   won  │  │  └─── a leader's request, also in a campaign ─ GivenUp
+//!        │  └─ saved ── Voting ◄── a new vote, in any state
+//!        ▼
+//!     Leading ────► HandingOver
+//! ```
+//!
+//! A node grants pre-votes only after it has given up on its own leader or candidate. So a majority
+//! must have given up before an election starts: one mistaken follower cannot depose a leader, and
+//! a slow election is not overtaken by the next one.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use openraft::ServerState;
+use tokio::time::Instant;
+
+use super::event::{Action, Event, Observation};
+use super::timeouts::{Timeouts, Timing};
+use crate::types::{LogId, NodeId, Vote};
+
+/// The delay between the campaigns of two followers. Rank alone settles a race between two
+/// candidates only if they need each other's votes.
+const STAGGER: Duration = Duration::from_millis(20);
+/// The first delay between a campaign's attempts; it doubles each time. Retries are needed because
+/// the other followers refuse until they notice the loss too.
+const RETRY_AFTER: Duration = Duration::from_millis(25);
+/// How long a campaign makes attempts.
+const CAMPAIGN: Duration = Duration::from_millis(750);
+
+/// One node's part in elections.
+#[derive(Debug)]
+pub struct Election {
+    node_id: NodeId,
+    state: State,
+    timeouts: Timeouts,
+    /// The newest vote, even if it is not durable yet. No other node knows of a newer one.
+    vote: Vote,
+    raft: Observation,
+    inbox: Inbox,
+}
+
+#[derive(Clone, Copy, Debug)]
+enum State {
+    /// Waits for the leader or candidate of the newest vote. That candidate may be this node.
+    Following(Silence),
+    /// Saves a new vote. No timeout runs, so that others are not blamed for this node's disk.
+    Voting { since: Instant },
+    /// Waits for no leader, and supports candidates.
+    GivenUp(Silence, Vacancy),
+    /// Asks for pre-votes.
+    Campaigning(Campaign, Vacancy),
+    /// Sends heartbeats.
+    Leading(Leadership),
+    /// Still leads by Raft's rules, but sends no heartbeats and waits for a successor.
+    HandingOver,
+}
+
+/// The election timer.
+#[derive(Clone, Copy, Debug)]
+struct Silence {
+    length: Duration,
+    counted_until: Instant,
+}
+
+/// What a node has done since it gave up.
+#[derive(Clone, Copy, Debug, Default)]
+struct Vacancy {
+    campaigns: u32,
+    /// The highest term for which it has granted a pre-vote.
+    supported_term: u64,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct Campaign {
+    next_attempt: Instant,
+    pause: Duration,
+    ends: Instant,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct Leadership {
+    next_heartbeat: Instant,
+    /// When an entry was last committed, or none was pending.
+    progressed_at: Instant,
+}
+
+/// What arrives from the peers.
+#[derive(Debug, Default)]
+struct Inbox {
+    is_open: bool,
+    /// How many append streams each peer has open to this node.
+    streams: BTreeMap<NodeId, usize>,
+    /// The vote and the time of the leader's last request.
+    last_request: Option<(Vote, Instant)>,
+    /// The vote of the last leader that has resigned.
+    resigned: Option<Vote>,
+    /// The number of heartbeats that wait for this node's disk.
+    waiting_heartbeats: usize,
+}
+
+impl Silence {
+    fn begin(now: Instant) -> Self {
+        Self { length: Duration::ZERO, counted_until: now }
+    }
+}
+
+impl Election {
+    /// A node that has just started with the `stored` vote.
+    pub fn new(node_id: NodeId, timing: Timing, stored: Option<Vote>, now: Instant) -> Self {
+        let vote = stored.unwrap_or_else(|| Vote::new(0, 0));
+        let raft = Observation {
+            role: ServerState::Learner,
+            vote,
+            voters: Vec::new(),
+            last_log: None,
+            committed: None,
+            majority_heard_at: None,
+        };
+        let state = State::Following(Silence::begin(now));
+        Self { node_id, state, timeouts: Timeouts::new(timing, now), vote, raft, inbox: Inbox::default() }
+    }
+
+    /// Handles one event, and returns what to do.
+    pub fn step(&mut self, event: Event, now: Instant) -> Vec<Action> {
+        let mut actions = Vec::new();
+        match event {
+            Event::Tick => actions.extend(self.tick(now)),
+            Event::Observed(raft) => self.observe(raft, now),
+
+            Event::SavingVote(vote) => (self.vote, self.state) = (vote, State::Voting { since: now }),
+            Event::SavedVote => self.finish_voting(now),
+
+            Event::ListenerOpened => self.open_inbox(now),
+            Event::ListenerClosed => self.close_inbox(now),
+            Event::StreamOpened(from) => *self.inbox.streams.entry(from).or_default() += 1,
+            Event::StreamClosed(from) => actions.extend(self.close_stream(from)),
+
+            Event::LeaderRequest(vote) => self.hear_leader(vote, now),
+            Event::LeaderResigned(vote) => self.note_resignation(vote),
+            Event::LeaderDead(vote) => self.lose_leader(vote, now),
+            Event::HeartbeatWaits => self.inbox.waiting_heartbeats += 1,
+            Event::HeartbeatEnded => self.end_heartbeat(now),
+
+            Event::PreVoteRequested { vote, last_log } => actions.extend(self.pre_vote(vote, last_log, now)),
+            Event::VoteRequested => actions.extend(self.wants_successor(now).then_some(Action::IgnoreLease)),
+
+            Event::HandOver => self.hand_over(),
+            Event::RuntimeLate(delay) => actions.extend(self.cover_delay(delay)),
+        }
+        actions
+    }
+
+    /// When the next [`Event::Tick`] is due.
+    pub fn deadline(&self, now: Instant) -> Instant {
+        match self.state {
+            State::Following(silence) | State::GivenUp(silence, _) => {
+                let remaining = self.timeouts.election(now).saturating_sub(silence.length);
+                silence.counted_until + remaining.min(self.tick_interval())
+            }
+            State::Campaigning(campaign, _) => campaign.next_attempt.min(campaign.ends),
+            State::Leading(leadership) => leadership.next_heartbeat,
+            State::Voting { .. } | State::HandingOver => now + self.tick_interval(),
+        }
+    }
+
+    /// Whether this node may answer a heartbeat of `leader` with success. `stored` is the vote and
+    /// the end of the log on its disk, and `position` is the entry that the heartbeat names.
+    ///
+    /// A leader serves a read once a majority has answered so. That is linearizable only if none of
+    /// them has voted for a successor. So the newest vote decides: the stored one can be older than
+    /// a vote that was already granted.
+    pub fn confirms(&self, leader: Vote, position: Option<LogId>, stored: (Vote, Option<LogId>)) -> bool {
+        let (stored_vote, stored_log) = stored;
+        self.vote == leader && stored_vote == leader && stored_log >= position
+    }
+
+    /// The newest vote, even if it is not durable yet.
+    pub fn vote(&self) -> Vote {
+        self.vote
+    }
+
+    /// The vote for another node that this node is saving. openraft reports its former role until
+    /// that vote is durable, which on a hanging disk is never.
+    pub fn yielding(&self) -> Option<Vote> {
+        let is_saving = matches!(self.state, State::Voting { .. });
+        (is_saving && self.vote.leader_id.voted_for != self.node_id).then_some(self.vote)
+    }
+
+    /// How long a leader accepts writes and holds reads without an answer from a majority.
+    pub fn lease(&self, now: Instant) -> Duration {
+        self.timeouts.lease(now)
+    }
+
+    /// How long this leader has had pending entries without committing one. Zero for other nodes.
+    pub fn commit_wait(&self, now: Instant) -> Duration {
+        match self.state {
+            State::Leading(leadership) if self.has_pending_entries() => now - leadership.progressed_at,
+            _ => Duration::ZERO,
+        }
+    }
+
+    /// The name of the current state.
+    pub fn state(&self) -> &'static str {
+        match self.state {
+            State::Following(_) => "following",
+            State::Voting { .. } => "voting",
+            State::GivenUp(..) => "given up",
+            State::Campaigning(..) => "campaigning",
+            State::Leading(_) => "leading",
+            State::HandingOver => "handing over",
+        }
+    }
+
+    fn tick_interval(&self) -> Duration {
+        (self.timeouts.timing.heartbeat() / 2).max(Duration::from_millis(1))
+    }
+
+    fn tick(&mut self, now: Instant) -> Option<Action> {
+        let is_waiting = matches!(self.state, State::Following(_) | State::GivenUp(..));
+        if is_waiting && self.raft.role == ServerState::Follower && self.is_only_voter() {
+            self.state = State::Following(Silence::begin(now));
+            return Some(Action::ElectSelf);
+        }
+
+        if self.count_silence(now) >= self.timeouts.election(now) {
+            self.give_up(now);
+        }
+
+        let lost_leader = self.other_leader().map(|_| self.vote);
+        match &mut self.state {
+            State::Campaigning(campaign, vacancy) if now >= campaign.ends => {
+                self.state = State::GivenUp(Silence::begin(now), *vacancy);
+                None
+            }
+            State::Campaigning(campaign, _) if now >= campaign.next_attempt => {
+                campaign.next_attempt = now + campaign.pause;
+                campaign.pause = CAMPAIGN.min(2 * campaign.pause);
+                Some(Action::Campaign { lost_leader })
+            }
+            State::Leading(leadership) if now >= leadership.next_heartbeat => {
+                leadership.next_heartbeat = now + self.timeouts.timing.heartbeat();
+                Some(Action::SendHeartbeats)
+            }
+            _ => None,
+        }
+    }
+
+    /// Advances the election timer, and returns its value. Zero if it does not run.
+    fn count_silence(&mut self, now: Instant) -> Duration {
+        let interval = self.tick_interval();
+        let (State::Following(silence) | State::GivenUp(silence, _)) = &mut self.state else {
+            return Duration::ZERO;
+        };
+
+        // The leader is not to blame for this node's listener or disk, nor for a tick that is late.
+        if self.inbox.is_open && self.inbox.waiting_heartbeats == 0 {
+            silence.length += (now - silence.counted_until).min(interval);
+            silence.counted_until = now;
+        } else {
+            *silence = Silence::begin(now);
+        }
+        silence.length
+    }
+
+    fn restart_timer(&mut self, now: Instant) {
+        if let State::Following(silence) | State::GivenUp(silence, _) = &mut self.state {
+            *silence = Silence::begin(now);
+        }
+    }
+
+    /// Stops waiting for the leader or candidate, and campaigns if this node is a voter.
+    fn give_up(&mut self, now: Instant) {
+        let vacancy = match self.state {
+            State::GivenUp(_, vacancy) => vacancy,
+            State::Following(_) if self.vote.committed => Vacancy::default(),
+            State::Following(_) => {
+                // An election has failed, perhaps for lack of time. The next one gets more.
+                self.timeouts.delays.record(self.timeouts.election(now), now);
+                Vacancy::default()
+            }
+            _ => return,
+        };
+
+        let lost = self.other_leader();
+        let mut survivors = self.raft.voters.iter().filter(|id| Some(**id) != lost);
+        self.state = match survivors.position(|id| *id == self.node_id) {
+            Some(place) => {
+                let start = now + STAGGER * place as u32;
+                let campaign = Campaign { next_attempt: start, pause: RETRY_AFTER, ends: start + CAMPAIGN };
+                State::Campaigning(campaign, Vacancy { campaigns: vacancy.campaigns + 1, ..vacancy })
+            }
+            None => State::GivenUp(Silence::begin(now), vacancy),
+        };
+    }
+
+    fn observe(&mut self, raft: Observation, now: Instant) {
+        let before = std::mem::replace(&mut self.raft, raft);
+        let leads = self.raft.role == ServerState::Leader && self.raft.vote.leader_id == self.vote.leader_id;
+        let has_progressed = before.committed != self.raft.committed || before.last_log <= before.committed;
+
+        match &mut self.state {
+            State::Voting { .. } => {}
+            State::Leading(_) | State::HandingOver if !leads => {
+                self.state = State::Following(Silence::begin(now));
+            }
+            State::Leading(leadership) => {
+                if has_progressed {
+                    leadership.progressed_at = now;
+                }
+                if let (Some(earlier), Some(later)) = (before.majority_heard_at, self.raft.majority_heard_at)
+                    && earlier != later
+                {
+                    self.timeouts.answer_ages.record(now - earlier, now);
+                }
+            }
+            State::Following(_) | State::GivenUp(..) | State::Campaigning(..) if leads => {
+                self.state = State::Leading(Leadership { next_heartbeat: now, progressed_at: now });
+            }
+            _ => {}
+        }
+    }
+
+    fn finish_voting(&mut self, now: Instant) {
+        let State::Voting { since } = self.state else { return };
+
+        // The other nodes save a vote next, and probably need as long.
+        self.timeouts.delays.record(now - since, now);
+        self.state = State::Following(Silence::begin(now));
+    }
+
+    /// A node that has just started waits for no leader, so it supports a running election.
+    fn open_inbox(&mut self, now: Instant) {
+        self.inbox.is_open = true;
+        if let State::Following(_) = self.state {
+            self.state = State::GivenUp(Silence::begin(now), Vacancy::default());
+        }
+    }
+
+    fn close_inbox(&mut self, now: Instant) {
+        self.inbox.is_open = false;
+        if let State::Campaigning(_, vacancy) = self.state {
+            self.state = State::GivenUp(Silence::begin(now), vacancy);
+        }
+    }
+
+    /// A dead process closes its streams, so there is no need to wait for the timeout.
+    fn close_stream(&mut self, from: NodeId) -> Option<Action> {
+        let open = self.inbox.streams.get_mut(&from)?;
+        *open -= 1;
+        if *open > 0 {
+            return None;
+        }
+
+        self.inbox.streams.remove(&from);
+        (self.other_leader() == Some(from)).then_some(Action::ProbeLeader(self.vote))
+    }
+
+    fn lose_leader(&mut self, vote: Vote, now: Instant) {
+        // A leader that has opened a new stream is alive, even if its listener is closed.
+        let has_stream = self.inbox.streams.contains_key(&vote.leader_id.voted_for);
+        if vote == self.vote && !has_stream && self.inbox.is_open {
+            self.give_up(now);
+        }
+    }
+
+    fn hear_leader(&mut self, vote: Vote, now: Instant) {
+        // A leader that has resigned may still retry its entries, which must not delay an election.
+        let is_current = vote >= self.vote && self.inbox.resigned != Some(vote);
+        if !is_current {
+            return;
+        }
+
+        if let Some((previous, at)) = self.inbox.last_request.replace((vote, now))
+            && previous == vote
+            && now - at < self.timeouts.timing.delay_max()
+        {
+            self.timeouts.delays.record(now - at, now);
+        }
+        if let State::Following(_) | State::GivenUp(..) | State::Campaigning(..) = self.state {
+            self.state = State::Following(Silence::begin(now));
+        }
+    }
+
+    fn note_resignation(&mut self, vote: Vote) {
+        if vote >= self.vote {
+            self.inbox.resigned = Some(vote);
+        }
+    }
+
+    fn end_heartbeat(&mut self, now: Instant) {
+        self.inbox.waiting_heartbeats = self.inbox.waiting_heartbeats.saturating_sub(1);
+        self.restart_timer(now);
+    }
+
+    /// Of two rivals only one grants the other's pre-vote, so they do not split the vote.
+    fn pre_vote(&mut self, vote: Vote, last_log: Option<LogId>, now: Instant) -> Option<Action> {
+        let could_win = vote >= self.raft.vote && last_log >= self.raft.last_log;
+        if !could_win || !self.wants_successor(now) {
+            return None;
+        }
+
+        // Only the first campaign refuses a rival. Otherwise a node that cannot win, for example
+        // behind a firewall, could refuse all others forever.
+        let ranks_higher = last_log > self.raft.last_log || vote.leader_id.voted_for < self.node_id;
+        if let State::Campaigning(campaign, vacancy) = &mut self.state
+            && vacancy.campaigns == 1
+            && !ranks_higher
+        {
+            // The rival has given up too, so it would grant this node's pre-vote.
+            campaign.next_attempt = now;
+            return None;
+        }
+
+        // Give the candidate time to win, but only once per term: it may be unable to.
+        let term = vote.leader_id.term;
+        if let State::GivenUp(_, vacancy) | State::Campaigning(_, vacancy) = self.state
+            && term > vacancy.supported_term
+        {
+            self.state = State::GivenUp(Silence::begin(now), Vacancy { supported_term: term, ..vacancy });
+        }
+        Some(Action::GrantPreVote)
+    }
+
+    /// Whether this node would vote for a successor of its leader, whatever openraft's lease says.
+    fn wants_successor(&self, now: Instant) -> bool {
+        match self.state {
+            State::Following(_) | State::Voting { .. } => false,
+            State::GivenUp(..) | State::Campaigning(..) => true,
+            // Two leases, because the target of a hand-over may need that long to ask for votes.
+            State::Leading(_) | State::HandingOver => {
+                let is_overdue = |heard_at| now - heard_at > 2 * self.lease(now);
+                self.raft.majority_heard_at.is_some_and(is_overdue) && !self.is_only_voter()
+            }
+        }
+    }
+
+    fn hand_over(&mut self) {
+        if let State::Leading(_) = self.state {
+            self.state = State::HandingOver;
+        }
+    }
+
+    /// A busy leader is kept, but one that is stuck must be replaced.
+    fn cover_delay(&self, delay: Duration) -> Option<Action> {
+        let leads = matches!(self.state, State::Leading(_)) && self.vote.committed;
+        (leads && delay < self.timeouts.timing.delay_max())
+            .then_some(Action::SendStandbyHeartbeats(self.vote))
+    }
+
+    /// The leader that the newest vote names, unless that is this node.
+    fn other_leader(&self) -> Option<NodeId> {
+        let leader = self.vote.leader_id.voted_for;
+        (self.vote.committed && leader != self.node_id).then_some(leader)
+    }
+
+    fn is_only_voter(&self) -> bool {
+        self.raft.voters == [self.node_id]
+    }
+
+    fn has_pending_entries(&self) -> bool {
+        self.raft.last_log > self.raft.committed
+    }
+}

@@ -1,0 +1,25 @@
+//! Decides when a node sends heartbeats, gives up on its leader, campaigns and supports others.
+//!
+//! openraft counts the votes and keeps them safe. Its timers are too slow for us, so the timing of
+//! elections is decided here (ADR 0017):
+//!
+//! - [`Election`] makes every decision. It has no I/O and reads no clock.
+//! - [`Elections`] feeds it with events and carries out its actions. It holds every workaround for
+//!   openraft's elections, so an upgrade of openraft concerns only `adapter.rs`.
+//!
+//! **Invariant (confirmation):** a node confirms a leader only while its newest vote, saved or not,
+//! is for that leader. Linearizable reads depend on this; see [`Election::confirms`].
+//!
+//! **Invariant (timeouts):** no other safety property depends on this module. A wrong timeout or
+//! pre-vote can only cause or delay an election.
+
+mod adapter;
+mod event;
+mod machine;
+mod timeouts;
+
+pub use adapter::{Elections, OpenStream, PendingVote, PendingVotes};
+pub(crate) use adapter::{SharedElection, configure};
+pub use event::{Action, Event, Observation};
+pub use machine::Election;
+pub use timeouts::Timing;
