@@ -452,7 +452,9 @@ tests:
       - { series: 'pi_region_peer_round_trip_seconds{region="us",node="1",peer="2"}', values: "0.06x20" }
       - { series: 'pi_region_peer_round_trip_seconds{region="us",node="1",peer="3"}', values: "0.21x20" }
       - { series: 'pi_region_starved_percent{region="us",node="1"}', values: "4x20" }
-      - { series: 'pi_region_starved_percent{region="us",node="3"}', values: "75x20" }
+      - { series: 'pi_region_peer_round_trip_seconds{region="eu",node="1",peer="3"}', values: "0.21x20" }
+      - { series: 'pi_region_starved_percent{region="eu",node="3"}', values: "75x20" }
+      - { series: 'pi_region_alarms{region="us",node="1",alarm="LINK_DOWN"}', values: "2x20" }
       - { series: 'pi_region_alarms{region="us",node="1",alarm="SLOW_DISK"}', values: "1x20" }
     alert_rule_test:
       - eval_time: 3m
@@ -482,10 +484,17 @@ tests:
       - eval_time: 3m
         alertname: PiRegionNodeStarved
         exp_alerts:
-          - exp_labels: { node: "3", region: "us", severity: "ticket" }
+          - exp_labels: { node: "3", region: "eu", severity: "ticket" }
             exp_annotations:
-              summary: "node 3 of us is CPU-starved: its tasks are delayed 75% of the time"
+              summary: "node 3 of eu is CPU-starved: its tasks are delayed 75% of the time"
               action: "raise the node's CPU limit, or reduce its machine's load"
+      - eval_time: 6m
+        alertname: PiRegionLinkDown
+        exp_alerts:
+          - exp_labels: { region: "us", severity: "ticket" }
+            exp_annotations:
+              summary: "two nodes of us cannot reach each other: another failure may stop the region"
+              action: "pi cluster status -r us"
       - eval_time: 18m
         alertname: PiRegionAlarm
         exp_alerts: []

@@ -29,6 +29,13 @@ groups:
         annotations:
           summary: "a node of {{ $labels.region }} is down or rejected by its peers: another failure may stop the region"
           action: "pi cluster status -r {{ $labels.region }}"
+      - alert: PiRegionLinkDown
+        expr: max by (region) (pi_region_alarms{alarm="LINK_DOWN"}) > 0
+        for: 5m
+        labels: { severity: ticket }
+        annotations:
+          summary: "two nodes of {{ $labels.region }} cannot reach each other: another failure may stop the region"
+          action: "pi cluster status -r {{ $labels.region }}"
       - alert: PiRegionChangesRefused
         expr: max by (region) (pi_region_alarms{alarm="CHANGES_REFUSED"}) > 0
         for: 1m
@@ -50,7 +57,7 @@ groups:
           alarm!~"NO_QUORUM|NO_LEADER|NODE_SILENT|DATA_LOST|NODE_BEHIND|CHANGES_REFUSED|DRAINED",
           alarm!~"STATES_DIFFER|DISK_FULL|DISK_LOW|AUDIT_FAILS|SEAL_FAILS|PAYLOADS_REFUSED",
           alarm!~"CLOCKS_DIFFER|BACKUP_FAILS|CERTIFICATE_ENDS|CERTIFICATE_UNREADABLE|SEEDS_OUTDATED",
-          alarm!~"SLOW_DISK|SLOW_LINK|SLOW_NODE"
+          alarm!~"SLOW_DISK|SLOW_LINK|SLOW_NODE|LINK_DOWN"
           }) > 0
         for: 15m
         labels: { severity: ticket }
@@ -102,7 +109,10 @@ groups:
           summary: "the {{ $labels.disk }} disk of node {{ $labels.node }} of {{ $labels.region }} takes {{ $value | humanizeDuration }} or more to sync: another failure may stop the region"
           action: "run `pi cluster status -r {{ $labels.region }}`; see /usr/share/doc/pi-secrets/operating/bad-days.md"
       - alert: PiRegionLinkSlow
-        expr: pi_region_peer_round_trip_seconds >= 0.1
+        # A starved node delays the round trips at both ends.
+        expr: >-
+          pi_region_peer_round_trip_seconds >= 0.1
+          unless on (region) pi_region_starved_percent >= 50
         for: 2m
         labels: { severity: ticket }
         annotations:

@@ -12,6 +12,7 @@ use http::uri::PathAndQuery;
 use pi_proto::frame;
 use pi_proto::raft::v1::{GetMembersRequest, GetMembersResponse};
 use pi_runtime::shutdown::Shutdown;
+use pi_runtime::time::millis;
 use prost::Message;
 use tokio::time::Instant;
 
@@ -109,6 +110,7 @@ pub(crate) async fn poll_node(region: &Region, node: Arc<Node>) -> (Arc<Node>, O
         region: region.name().to_owned(),
         out_of_reach: region.out_of_reach(),
         outdated_seeds: if is_urgent { seeds.outdated } else { Vec::new() },
+        round_trip_ms: region.round_trips.lock().iter().map(|(id, time)| (*id, millis(*time))).collect(),
     };
     let sent = Instant::now();
     let mut answer = tokio::time::timeout(POLL_TIMEOUT, get_members(&node, request)).await.ok().flatten();

@@ -60,6 +60,8 @@ pub(crate) struct Region {
     ignores_nodes: AtomicBool,
     /// The members that do not answer, and since when.
     silent: Mutex<BTreeMap<u64, Instant>>,
+    /// The usual round trip to each member that answers.
+    pub(crate) round_trips: Mutex<BTreeMap<u64, Duration>>,
     /// The addresses at which a server runs that is no node of this region, with the evidence.
     strangers: Mutex<BTreeMap<String, String>>,
     turn: AtomicUsize,
@@ -95,6 +97,7 @@ impl Region {
             leaderless: AtomicBool::new(false),
             ignores_nodes: AtomicBool::new(false),
             silent: Mutex::default(),
+            round_trips: Mutex::default(),
             strangers: Mutex::default(),
             turn: AtomicUsize::new(0),
             requests: Semaphore::new(limits.requests_per_region_max),

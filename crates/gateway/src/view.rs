@@ -69,9 +69,13 @@ impl Report {
         }
     }
 
+    fn usual_round_trip(&self) -> Option<Duration> {
+        self.round_trips.into_iter().flatten().min()
+    }
+
     /// How long a poll may take before the node counts as silent.
     fn patience(&self, region: &Region) -> Duration {
-        match self.round_trips.into_iter().flatten().min() {
+        match self.usual_round_trip() {
             Some(usual) => (usual * ROUND_TRIPS).clamp(PATIENCE_MIN, POLL_TIMEOUT),
             None => Duration::from_millis(region.config.nodes.connect_timeout_ms),
         }
@@ -154,8 +158,12 @@ impl View {
         // A member's address may lead to a node of another group, which must get no request.
         let counts = |answer: &GetMembersResponse| self.groups.follows(answer) || is_pristine(answer);
         let members = self.reports.values().filter(|report| report.node.id != 0 && !report.is_new);
-        let silent = members.filter(|report| !report.answer.as_ref().is_some_and(counts));
+        let silent = members.clone().filter(|report| !report.answer.as_ref().is_some_and(counts));
         region.set_silent(silent.map(|report| report.node.id));
+
+        let answering = members.filter(|report| report.answer.is_some());
+        *region.round_trips.lock() =
+            answering.filter_map(|report| Some((report.node.id, report.usual_round_trip()?))).collect();
 
         let followed = answers.clone().filter(|(_, answer)| self.groups.follows(answer));
         let summary = Summary::of(followed.map(|(node, answer)| (node.id, answer)));

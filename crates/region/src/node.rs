@@ -122,7 +122,7 @@ pub async fn run(config: Checked, store: Arc<dyn Store>, shutdown: Shutdown) -> 
     let raft = replica.raft().clone();
     let elections = replica.elections().clone();
     let raft_node = LocalNode { identity: peer, raft, elections, store, fatal, threads: config.threads };
-    let for_peers = pi_transport::Operations { handler, audit_heads: heads };
+    let for_peers = pi_transport::Operations { handler, network: network.clone(), audit_heads: heads };
     let served =
         pi_transport::serve(raft_listener, security.clone(), raft_node, for_peers, close.requested());
     tasks.spawn("raft listener", served);

@@ -37,10 +37,13 @@ const CAUSES_LOGGED_MAX: usize = 4;
 /// The kind of traffic that a connection carries.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum Purpose {
-    /// Appends, votes, leader transfer and operational requests.
+    /// Appends, votes and operational requests.
     Append,
+    /// Heartbeats, leader transfer and brief statuses: small messages that decide who leads.
     Heartbeat,
     Snapshot,
+    /// Measures a link. If that loses large packets, only this connection gets stuck.
+    Link,
     /// Checks whether a peer is at an unconfirmed address. Ignores [`Channels::redirect`].
     Probe,
 }

@@ -50,6 +50,8 @@ pub(crate) enum Error {
     Broken(String),
     #[error("timed out: no data received from the sender for {0:?}")]
     Stalled(Duration),
+    #[error("this node cannot reach node {0} either")]
+    Unreached(NodeId),
     #[error("this node is stopping: {0}")]
     Stopped(String),
 }
@@ -84,6 +86,7 @@ impl Error {
                 (Code::InvalidArgument, reason::INVALID_ARGUMENT)
             }
             Self::Broken(_) => (Code::Aborted, reason::OUTCOME_UNKNOWN),
+            Self::Unreached(_) => (Code::Unavailable, reason::NODE_NOT_READY),
             Self::Busy => (Code::ResourceExhausted, reason::OVERLOADED),
             Self::Full(_) => (Code::ResourceExhausted, reason::STORAGE_FULL),
             Self::Stalled(_) => (Code::DeadlineExceeded, reason::OVERLOADED),

@@ -221,7 +221,10 @@ impl RaftNetworkV2<TypeConfig> for PeerClient {
     ) -> Result<TransferLeaderResponse<TypeConfig>, CallError> {
         let request = convert::transfer_to_proto(&rpc, self.peer.header());
         let method = async |mut client: Client, request| client.transfer_leader(request).await;
-        let answer = self.call(RPCTypes::TransferLeader, request, option, method).await?;
+        // The leader may be handing over because its appends are stuck.
+        let peer = Peer { purpose: Purpose::Heartbeat, ..self.peer.clone() };
+        let client = Self { peer, threads: self.threads, heartbeats: None };
+        let answer = client.call(RPCTypes::TransferLeader, request, option, method).await?;
         convert::transfer_response_from_proto(&answer).ok_or_else(|| {
             self.peer.bad_answer("missing vote field in the peer's rejection of the leadership transfer")
         })

@@ -14,7 +14,7 @@ use crate::channel::{Channels, Client, Lease, Purpose};
 use crate::error::{CallError, Error};
 
 /// A peer, and the purpose that selects the connection to it.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct Peer {
     pub(crate) channels: Arc<Channels>,
     pub(crate) id: NodeId,

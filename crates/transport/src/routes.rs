@@ -86,7 +86,12 @@ impl pb::raft_server::Raft for Routes {
 
     async fn get_status(&self, request: Request<pb::GetStatusRequest>) -> Answer<StatusResponse> {
         self.sender(&request, &request.get_ref().peer)?;
-        self.answer(self.operations.status())
+        self.answer(self.operations.status(request.get_ref()))
+    }
+
+    async fn forward_status(&self, request: Request<pb::ForwardStatusRequest>) -> Answer<StatusResponse> {
+        self.sender(&request, &request.get_ref().peer)?;
+        self.answer(self.operations.forward_status(&self.node, request.get_ref()).await)
     }
 
     async fn drain(&self, request: Request<pb::DrainRequest>) -> Answer<pb::DrainResponse> {

@@ -129,9 +129,11 @@ pub async fn check(
         found.push((Rule::Liveness, format!("a majority is healthy and connected, but {failure}")));
     }
 
-    let loss = if wrote_before { any_failure } else { pulls.late_failure.as_ref() };
-    if let Some(failure) = loss
-        && pulled_before
+    let lost_pulls = pulled_before && pulls.late_failure.is_some();
+    let gained_pulls = !pulled_before && pulls.late_failure.is_none();
+    let lost_writes = wrote_before && writes.late_failure.is_some() && !gained_pulls;
+    if let Some(failure) = any_failure
+        && (lost_pulls || lost_writes)
     {
         found.push((Rule::Harm, format!("the region served without hand-overs, but with them {failure}")));
     }

@@ -565,15 +565,15 @@ fn quorum_at_risk(Quorum { voters, fit, needed, unfit_nodes }: &Quorum, region: 
     let remedy = match unfit_nodes.first() {
         None => format!("Add another node first: `pi cluster add-node -r {region}`"),
         Some(first) => format!(
-            "Restart node {} first, or replace it: `pi cluster replace-node {first} -r {region}`. If the \
-             node was drained for maintenance, return it to service: `pi cluster undrain {first} -r \
-             {region}`",
+            "See what is wrong with node {}: `pi cluster status -r {region}`. Repair or restart it first, or \
+             replace it: `pi cluster replace-node {first} -r {region}`. If the node was drained for \
+             maintenance, return it to service: `pi cluster undrain {first} -r {region}`",
             join(unfit_nodes, " and ")
         ),
     };
     format!(
         "this change could make region {region} lose its quorum: only {fit} of {voters} voters would be \
-         reachable and up to date, and {needed} are required. Nothing was changed. {remedy}"
+         healthy, connected and up to date, and {needed} are required. Nothing was changed. {remedy}"
     )
 }
 

@@ -22,11 +22,13 @@ use std::sync::Arc;
 
 use pi_net::Security;
 use pi_proto::admin::v1::StatusResponse;
+use pi_proto::raft::v1::GetMembersRequest;
 use pi_proto::secrets::v1::ListReadersResponse;
 use pi_raft::{Member, NodeId};
 use pi_runtime::shutdown::Shutdown;
-use pi_transport::{IncomingData, Network, OperationsHandler, SecretKey};
+use pi_transport::{IncomingData, Network, OperationsHandler, SecretKey, StatusDetail};
 use tokio::sync::watch;
+use tokio::time::Instant;
 
 use self::backup::Backups;
 use self::members::reach::{Gateways, Reports};
@@ -47,6 +49,7 @@ pub struct Operations {
     drained: watch::Sender<bool>,
     gateways: Gateways,
     meters: Meters,
+    started: Instant,
     /// One message for each gateway that has too few working seed addresses.
     outdated_seeds: Reports<String>,
     backups: Arc<Backups>,
@@ -75,6 +78,7 @@ impl Operations {
             drained,
             gateways: Gateways::default(),
             meters: Meters::default(),
+            started: Instant::now(),
             outdated_seeds: Reports::default(),
             backups,
         }
@@ -84,10 +88,10 @@ impl Operations {
     pub fn note_gateway_report(
         &self,
         gateway: Option<SocketAddr>,
-        out_of_reach: &[NodeId],
+        poll: &GetMembersRequest,
         outdated_seeds: Option<String>,
     ) {
-        self.gateways.note(gateway, out_of_reach);
+        self.gateways.note(gateway, poll);
         self.outdated_seeds.note(outdated_seeds.as_slice());
     }
 
@@ -98,8 +102,16 @@ impl Operations {
 
 /// Handles the operational requests of other nodes.
 impl OperationsHandler for Operations {
-    fn status(&self) -> Result<StatusResponse, String> {
-        self.node_status().map_err(|failure| failure.to_string())
+    fn status(&self, detail: StatusDetail) -> Result<StatusResponse, String> {
+        let status = self.node_status().map_err(|failure| failure.to_string())?;
+        Ok(match detail {
+            StatusDetail::Brief => members::health::brief(status),
+            StatusDetail::Full => status,
+        })
+    }
+
+    fn is_link_down(&self, peer: NodeId) -> bool {
+        self.meters.is_link_down(peer)
     }
 
     fn client_address(&self) -> String {

@@ -1,5 +1,5 @@
 //! Measures how fast this node's parts are: its two disks, its links to the other members, and its
-//! share of the processor. `members::slow` judges the values.
+//! share of the processor. `members::health` judges the values.
 //!
 //! Each part is probed, also while the region is idle. The values of different nodes are therefore
 //! comparable, whatever their load. Reading them never waits for a disk.
@@ -9,23 +9,30 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::future::join_all;
+use futures::StreamExt as _;
+use futures::stream::FuturesUnordered;
 use parking_lot::Mutex;
 use pi_proto::admin::v1::{DiskSpeed, Speed};
-use pi_raft::{NodeId, Threads};
+use pi_raft::{Member, NodeId, Threads};
 use pi_runtime::time::millis;
-use tokio::time::{Instant, sleep, sleep_until};
+use pi_transport::PeerError;
+use tokio::time::{Instant, MissedTickBehavior, interval, sleep, sleep_until};
 
 use super::Operations;
 
-/// All nodes notice a common stall at most this far apart. `members::slow` relies on that.
+/// All nodes notice a common stall at most this far apart. The leader's rules rely on that.
 pub const PROBE_DISK_EVERY: Duration = Duration::from_millis(500);
 /// A pending write counts from this age on. It may consist of two syncs, so a younger one says
 /// less than a probe does.
 const WRITE_OVERDUE: Duration = Duration::from_secs(2);
 const PROBE_LINK_EVERY: Duration = Duration::from_secs(1);
-/// The pause after a failed probe of a link. A peer logs each request that it refuses.
-const RETRY_LINK_AFTER: Duration = Duration::from_secs(10);
+/// The pause after a probe without an answer. It is short, because a link that is down lowers the
+/// region's tolerance.
+const RETRY_LINK_AFTER: Duration = Duration::from_millis(250);
+/// The pause after a probe that was refused. A peer logs each request that it refuses.
+const RETRY_REFUSED_AFTER: Duration = Duration::from_secs(10);
+/// How long its peers may take to notice that a node has started.
+pub const NOTICED_WITHIN: Duration = Duration::from_secs(1);
 /// The timer whose delays show starvation. It must be well below a CPU quota's period of 100 ms.
 const TICK: Duration = Duration::from_millis(25);
 /// The delays of this period make one sample.
@@ -68,8 +75,45 @@ impl DiskMeter {
 
 #[derive(Debug, Default)]
 struct LinkMeter {
-    round_trips_ms: Samples,
-    failed_at: Option<Instant>,
+    /// `None` unless the last probe has succeeded.
+    round_trips_ms: Option<Samples>,
+    /// Why the last probe got no answer.
+    failure: Option<String>,
+    is_probing: bool,
+    /// `None` if the next probe is due.
+    next_probe: Option<Instant>,
+}
+
+impl LinkMeter {
+    /// Returns whether a probe is due, and counts it as begun.
+    fn begin_probe(&mut self) -> bool {
+        let is_due = !self.is_probing && self.next_probe.is_none_or(|at| at <= Instant::now());
+        self.is_probing |= is_due;
+        is_due
+    }
+
+    fn end_probe(&mut self, began: Instant, answer: Result<(), PeerError>) {
+        let mut samples = std::mem::take(self).round_trips_ms.unwrap_or_default();
+        match answer {
+            Ok(()) => {
+                samples.push(millis(began.elapsed()));
+                self.round_trips_ms = Some(samples);
+                self.next_probe = Some(began + PROBE_LINK_EVERY);
+            }
+            // A refusal has crossed the link too.
+            Err(PeerError { reason: Some(_), .. }) => self.next_probe = Some(began + RETRY_REFUSED_AFTER),
+            Err(PeerError { reason: None, text }) => self.failure = Some(text),
+        }
+    }
+
+    fn is_down(&self) -> bool {
+        self.failure.is_some()
+    }
+
+    /// One fast answer shows that the link is not slow, whatever delayed the others.
+    fn round_trip_ms(&self) -> Option<u64> {
+        self.round_trips_ms.map(|samples| samples.usual().min(samples.last()))
+    }
 }
 
 #[derive(Debug, Default)]
@@ -87,18 +131,29 @@ pub struct Meters {
     processor: Mutex<ProcessorMeter>,
 }
 
+impl Meters {
+    pub fn is_link_down(&self, peer: NodeId) -> bool {
+        self.links.lock().get(&peer).is_some_and(LinkMeter::is_down)
+    }
+
+    /// The error of each link that is down.
+    pub fn link_failures(&self) -> BTreeMap<NodeId, String> {
+        self.links.lock().iter().filter_map(|(id, link)| Some((*id, link.failure.clone()?))).collect()
+    }
+}
+
 impl Operations {
     pub(super) fn speed(&self) -> Speed {
         let meters = &self.meters;
         let log_write = self.core.replica().metrics().pending_write();
         let audit_write = self.local.audit.trail().pending_write();
         let links = meters.links.lock();
-        let answering = links.iter().filter(|(_, link)| link.failed_at.is_none());
         let processor = meters.processor.lock();
         Speed {
             log_disk: Some(meters.log_disk.lock().read(log_write)),
             audit_disk: Some(meters.audit_disk.lock().read(audit_write)),
-            round_trip_ms: answering.map(|(id, link)| (*id, link.round_trips_ms.usual())).collect(),
+            round_trip_ms: links.iter().filter_map(|(id, link)| Some((*id, link.round_trip_ms()?))).collect(),
+            unreachable: links.iter().filter(|(_, link)| link.is_down()).map(|(id, _)| *id).collect(),
             starved_percent: processor.starved_percent.usual(),
             delay_ms: processor.delays_ms.usual(),
         }
@@ -142,32 +197,40 @@ async fn time_disk(
     }
 }
 
-/// Times a request that a peer answers from memory.
+/// Probes each link by itself, so that one that hangs delays no other.
 async fn time_links(node: &Operations) {
-    let links = &node.meters.links;
+    let limit = node.core.replica().elections().timing().delay_max();
+    let mut probes = FuturesUnordered::new();
+    let mut clock = interval(RETRY_LINK_AFTER);
+    clock.set_missed_tick_behavior(MissedTickBehavior::Delay);
+
     loop {
-        let mut peers = node.core.replica().members().nodes;
-        peers.remove(&node.core.node_id());
-        links.lock().retain(|id, _| peers.contains_key(id));
-
-        let failed_at = |id: &NodeId| links.lock().get(id)?.failed_at;
-        peers.retain(|id, _| failed_at(id).is_none_or(|at| at.elapsed() >= RETRY_LINK_AFTER));
-
-        let probes = peers.iter().map(|(id, member)| async move {
-            let started = Instant::now();
-            let answered = node.network.identify(*id, member).await.is_ok();
-            let mut links = links.lock();
-            let link = links.entry(*id).or_default();
-            if answered {
-                link.round_trips_ms.push(millis(started.elapsed()));
-                link.failed_at = None;
-            } else {
-                *link = LinkMeter { failed_at: Some(Instant::now()), ..LinkMeter::default() };
+        tokio::select! {
+            biased;
+            Some((id, began, answer)) = probes.next() => {
+                if let Some(link) = node.meters.links.lock().get_mut(&id) {
+                    link.end_probe(began, answer);
+                }
             }
-        });
-        join_all(probes).await;
-        sleep(PROBE_LINK_EVERY).await;
+            _ = clock.tick() => {
+                let began = Instant::now();
+                probes.extend(begin_probes(node).into_iter().map(|(id, member)| async move {
+                    (id, began, node.network.probe_link(id, &member, limit).await)
+                }));
+            }
+        }
     }
+}
+
+/// The peers whose links are due for a probe.
+fn begin_probes(node: &Operations) -> BTreeMap<NodeId, Member> {
+    let mut peers = node.core.replica().members().nodes;
+    peers.remove(&node.core.node_id());
+
+    let mut links = node.meters.links.lock();
+    links.retain(|id, _| peers.contains_key(id));
+    peers.retain(|id, _| links.entry(*id).or_default().begin_probe());
+    peers
 }
 
 /// Measures how late a timer fires. Requests and heartbeats wait for the same threads.
@@ -206,6 +269,31 @@ mod tests {
             samples.usual()
         });
         assert_eq!(usual, [0, 0, 1, 300, 300, 1, 1]);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_link_is_slow_after_three_slow_probes_and_fast_after_one_fast_probe() {
+        let mut link = LinkMeter::default();
+        let mut measured = Vec::new();
+        for ms in [300, 300, 300, 300, 2] {
+            let began = Instant::now();
+            tokio::time::advance(Duration::from_millis(ms)).await;
+            link.end_probe(began, Ok(()));
+            measured.extend(link.round_trip_ms());
+        }
+        assert_eq!(measured, [0, 0, 300, 300, 2]);
+    }
+
+    #[test]
+    fn a_link_is_down_only_if_no_answer_arrives() {
+        let mut link = LinkMeter::default();
+        let failure =
+            |reason: Option<&str>| Err(PeerError { reason: reason.map(Into::into), text: String::new() });
+
+        link.end_probe(Instant::now(), failure(None));
+        assert!(link.is_down() && link.begin_probe() && !link.begin_probe());
+        link.end_probe(Instant::now(), failure(Some("OTHER_STORE")));
+        assert!(!link.is_down() && link.round_trip_ms().is_none());
     }
 
     #[test]

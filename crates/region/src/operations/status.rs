@@ -4,10 +4,12 @@ use pi_audit::{Anchor, State};
 use pi_proto::admin::v1::{AuditHead, AuditStatus, Member as WireMember, Speed, StatusResponse};
 use pi_raft::codec::command_format;
 use pi_raft::{GroupId, Member, NodeId};
+use pi_runtime::time::millis;
 
 use super::Operations;
 use super::anchor::anchors;
-use super::members::slow::is_stalled;
+use super::members::health::{Limits, is_stalled};
+use super::speed::NOTICED_WITHIN;
 use crate::{Failure, Result};
 
 impl Operations {
@@ -20,7 +22,7 @@ impl Operations {
         let (voters, learners) = nodes.partition(|member| members.voters.contains(&member.id));
         let speed = self.speed();
         let reach = self.gateways.reach(self.core.node_id());
-        Ok(StatusResponse {
+        let status = StatusResponse {
             cluster: self.core.identity().cluster.to_string(),
             region: self.core.region().to_string(),
             node_id: self.core.node_id(),
@@ -55,8 +57,20 @@ impl Operations {
             outdated_seeds: self.outdated_seeds.current(),
             speed: Some(speed),
             gateway_reach: Some(reach),
+            abilities: None,
+            commit_wait_ms: millis(self.core.replica().elections().commit_wait()),
+            just_started: self.started.elapsed() < NOTICED_WITHIN,
+            link_failures: self.meters.link_failures().into_iter().collect(),
             issuers: self.core.issuers().status(),
-        })
+        };
+
+        let abilities = self.limits().abilities(&status, self.core.clock().now_ms());
+        Ok(StatusResponse { abilities: Some(abilities), ..status })
+    }
+
+    pub(super) fn limits(&self) -> Limits {
+        let vote_deadline = self.core.replica().elections().timing().vote_deadline();
+        Limits { room: self.local.disk.levels(), vote_deadline }
     }
 }
 

@@ -36,11 +36,7 @@ impl Routing for RoutingService {
         self.core.check_region(&request.get_ref().region).map_err(|failure| to_status(&failure, &info))?;
         // Only gateways get here: the listener requires their certificate.
         let gateway = request.extensions().get::<ConnectInfo>().and_then(|info| info.remote);
-        self.operations.note_gateway_report(
-            gateway,
-            &request.get_ref().out_of_reach,
-            outdated_seeds(&request),
-        );
+        self.operations.note_gateway_report(gateway, request.get_ref(), outdated_seeds(&request));
         let members = self.core.replica().members();
         // While a node is replaced on its own machine, the address belongs to the newer one.
         let rank = |id: &u64| (members.leader == Some(*id), *id);

@@ -89,7 +89,7 @@ async fn identify_as(from: u64, node: &Harness) -> Option<String> {
     let peer =
         Peer { cluster: "pi".into(), region: REGION.into(), from, to: node.member.id, ..Peer::default() };
     let mut raft = RaftClient::connect(format!("http://{}", node.member.raft_address)).await.unwrap();
-    let answer = raft.identify(IdentifyRequest { peer: Some(peer) }).await;
+    let answer = raft.identify(IdentifyRequest { peer: Some(peer), ..Default::default() }).await;
     answer.err().and_then(|status| refusal::<()>(Err(status)).reason)
 }
 

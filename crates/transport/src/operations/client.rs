@@ -1,4 +1,4 @@
-//! Sends operational requests to peers, over the connections that Raft uses for appends.
+//! Sends operational requests to peers, mostly over the connections that Raft uses for appends.
 
 use std::time::Duration;
 
@@ -8,12 +8,14 @@ use pi_proto::raft::v1 as pb;
 use pi_proto::secrets::v1::ListReadersResponse;
 use pi_raft::types::{Member, NodeId, StoreId};
 
-use super::service::{ReportedHead, SecretKey};
+use super::service::{ReportedHead, SecretKey, StatusDetail};
 use crate::channel::Purpose;
 use crate::network::Network;
 use crate::peer::{Failure, Peer, with_causes};
 
 const IDENTIFY_TIMEOUT: Duration = Duration::from_secs(2);
+/// Fills the largest packet of a network with jumbo frames.
+static PADDING: [u8; 9_216] = [0; 9_216];
 
 /// A node's description of itself, which it gives even before it is a member.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -74,7 +76,7 @@ impl Network {
     /// port also counts with TLS, so the caller must have connected to the address before.
     pub async fn is_turned_away(&self, target: NodeId, member: &Member) -> bool {
         let peer = self.peer(target, member, Purpose::Probe);
-        let request = pb::IdentifyRequest { peer: Some(peer.header()) };
+        let request = pb::IdentifyRequest { peer: Some(peer.header()), ..Default::default() };
         let answer = peer.call(IDENTIFY_TIMEOUT, async |mut client| client.identify(request).await).await;
         let Err(Failure::Status(status)) = answer else { return false };
 
@@ -89,16 +91,45 @@ impl Network {
         Ok(Some(answer.time_ms).filter(|time_ms| *time_ms != 0))
     }
 
+    /// Sends a peer a large request that it answers from memory.
+    pub async fn probe_link(
+        &self,
+        target: NodeId,
+        member: &Member,
+        limit: Duration,
+    ) -> Result<(), PeerError> {
+        let peer = self.peer(target, member, Purpose::Link);
+        let request = pb::IdentifyRequest { peer: Some(peer.header()), padding: PADDING[..].into() };
+        peer.call(limit, async |mut client| client.identify(request).await).await?;
+        Ok(())
+    }
+
     /// Asks a peer for its status.
     pub async fn status(
         &self,
         target: NodeId,
         member: &Member,
+        detail: StatusDetail,
         limit: Duration,
     ) -> Result<StatusResponse, PeerError> {
-        let peer = self.peer(target, member, Purpose::Append);
-        let request = pb::GetStatusRequest { peer: Some(peer.header()) };
+        let peer = self.peer(target, member, purpose_of(detail));
+        let request =
+            pb::GetStatusRequest { peer: Some(peer.header()), brief: detail == StatusDetail::Brief };
         Ok(peer.call(limit, async |mut client| client.get_status(request).await).await?)
+    }
+
+    /// Asks `messenger` for the status of node `node_id`. Older versions refuse.
+    pub async fn forwarded_status(
+        &self,
+        (messenger, member): (NodeId, &Member),
+        node_id: NodeId,
+        detail: StatusDetail,
+        limit: Duration,
+    ) -> Result<StatusResponse, PeerError> {
+        let peer = self.peer(messenger, member, purpose_of(detail));
+        let brief = detail == StatusDetail::Brief;
+        let request = pb::ForwardStatusRequest { peer: Some(peer.header()), node_id, brief };
+        Ok(peer.call(limit, async |mut client| client.forward_status(request).await).await?)
     }
 
     /// Prepares a peer for being stopped.
@@ -151,8 +182,15 @@ impl Network {
     }
 }
 
+fn purpose_of(detail: StatusDetail) -> Purpose {
+    match detail {
+        StatusDetail::Brief => Purpose::Heartbeat,
+        StatusDetail::Full => Purpose::Append,
+    }
+}
+
 async fn call_identify(peer: Peer) -> Result<pb::IdentifyResponse, String> {
-    let request = pb::IdentifyRequest { peer: Some(peer.header()) };
+    let request = pb::IdentifyRequest { peer: Some(peer.header()), ..Default::default() };
     let answer = peer.call(IDENTIFY_TIMEOUT, async |mut client| client.identify(request).await).await;
     answer.map_err(|failure| peer.error(RPCTypes::Vote, failure).to_string())
 }

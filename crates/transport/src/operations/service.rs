@@ -1,6 +1,7 @@
 //! Answers the operational requests of peers. `routes.rs` has already checked the sender.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use pi_proto::admin::v1::StatusResponse;
 use pi_proto::raft::v1 as pb;
@@ -11,11 +12,17 @@ use tokio::sync::mpsc;
 
 use crate::error::Error;
 use crate::local::{IncomingData, LocalNode};
+use crate::network::Network;
+
+/// How long this node waits for a status that it is to forward.
+const FORWARD_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The service for requests outside consensus.
 pub struct Operations {
     /// Executes the requests.
     pub handler: Arc<dyn OperationsHandler>,
+    /// Fetches the statuses that this node forwards.
+    pub network: Network,
     /// Receives the followers' audit heads. If it is full a head is dropped; followers repeat it.
     pub audit_heads: mpsc::Sender<ReportedHead>,
 }
@@ -24,7 +31,10 @@ pub struct Operations {
 /// block.
 pub trait OperationsHandler: Send + Sync + 'static {
     /// The node's status, or why it cannot be read.
-    fn status(&self) -> Result<StatusResponse, String>;
+    fn status(&self, detail: StatusDetail) -> Result<StatusResponse, String>;
+
+    /// Whether the last probe of the link to `peer` has failed.
+    fn is_link_down(&self, peer: NodeId) -> bool;
 
     /// `host:port` of the node's client listener.
     fn client_address(&self) -> String;
@@ -43,6 +53,19 @@ pub trait OperationsHandler: Send + Sync + 'static {
 
     /// Checks that the disk has room for a peer's data. The error describes the free space.
     fn has_room(&self, data: IncomingData) -> Result<(), String>;
+}
+
+/// How much of a node's status is wanted.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum StatusDetail {
+    /// Only the node's health. It travels with the heartbeats, and so arrives whenever they do.
+    Brief,
+    /// Everything.
+    Full,
+}
+
+fn detail_of(is_brief: bool) -> StatusDetail {
+    if is_brief { StatusDetail::Brief } else { StatusDetail::Full }
 }
 
 /// The full name of a secret in a region.
@@ -79,8 +102,25 @@ impl Operations {
     }
 
     /// Any peer may ask, because a node that is joining knows no members yet.
-    pub(crate) fn status(&self) -> Result<StatusResponse, Error> {
-        self.handler.status().map_err(Error::Stopped)
+    pub(crate) fn status(&self, request: &pb::GetStatusRequest) -> Result<StatusResponse, Error> {
+        self.handler.status(detail_of(request.brief)).map_err(Error::Stopped)
+    }
+
+    /// Calls only members, at the addresses in this node's own membership.
+    pub(crate) async fn forward_status(
+        &self,
+        node: &LocalNode,
+        request: &pb::ForwardStatusRequest,
+    ) -> Result<StatusResponse, Error> {
+        let id = request.node_id;
+        let member = node.metrics(|now| now.membership_config.membership().get_node(&id).cloned());
+        let Some(member) = member else { return Err(Error::Unreached(id)) };
+        if self.handler.is_link_down(id) {
+            return Err(Error::Unreached(id));
+        }
+
+        let status = self.network.status(id, &member, detail_of(request.brief), FORWARD_TIMEOUT).await;
+        status.map_err(|_| Error::Unreached(id))
     }
 
     /// Drains or undrains this node. Only members may ask, not a node that waits to join.

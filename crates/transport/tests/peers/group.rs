@@ -149,7 +149,7 @@ async fn a_follower_that_the_leader_cannot_reach_does_not_depose_it() {
     group.stop().await;
 }
 
-/// Pins a side effect that `succession.rs` relies on: a leader transfer ends a follower's lease.
+/// Pins a side effect that campaigns rely on: a leader transfer ends a follower's lease.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_dead_leader_is_replaced_before_its_lease_expires() {
     let timing = Timing { election_min_ms: 60_000, election_max_ms: 90_000, ..Timing::default() };

@@ -10,7 +10,7 @@ use pi_proto::raft::v1 as pb;
 use pi_proto::secrets::v1::ListReadersResponse;
 use pi_proto::{reason, status};
 use pi_raft::{Options, Threads};
-use pi_transport::{IncomingData, Network, OperationsHandler, ReportedHead, SecretKey};
+use pi_transport::{IncomingData, Network, OperationsHandler, ReportedHead, SecretKey, StatusDetail};
 use prost::Message;
 use tonic::Status;
 use tonic::service::Routes;
@@ -33,8 +33,13 @@ pub struct FakeHandler {
 }
 
 impl OperationsHandler for FakeHandler {
-    fn status(&self) -> Result<StatusResponse, String> {
-        Ok(StatusResponse { node_id: 42, ..StatusResponse::default() })
+    fn status(&self, detail: StatusDetail) -> Result<StatusResponse, String> {
+        let (version, drained) = (format!("{detail:?}"), self.drained.load(Relaxed));
+        Ok(StatusResponse { node_id: 42, version, drained, ..StatusResponse::default() })
+    }
+
+    fn is_link_down(&self, _: u64) -> bool {
+        false
     }
 
     fn client_address(&self) -> String {
@@ -67,7 +72,7 @@ impl OperationsHandler for FakeHandler {
 async fn a_node_serves_the_released_paths_and_checks_the_sender() {
     let node = Node::alone(2).await;
     // Field 1 of every request is the peer. The connection has the certificate of node 1.
-    let request = pb::IdentifyRequest { peer: Some(peer(3, 2)) }.encode_to_vec();
+    let request = pb::IdentifyRequest { peer: Some(peer(3, 2)), ..Default::default() }.encode_to_vec();
     for method in RELEASED {
         let refused = raw(&channel(&node.address), method, request.clone().into()).await.unwrap_err();
         assert!(refused.message().contains("the client certificate belongs to"), "{method}: {refused}");
@@ -87,7 +92,7 @@ async fn a_node_calls_the_paths_that_released_nodes_serve() {
     let network = Network::new(identity(1), Security::Plaintext, Threads::Real);
     let errors = [
         network.identify(2, &released).await.unwrap_err(),
-        network.status(2, &released, LIMIT).await.unwrap_err().text,
+        network.status(2, &released, StatusDetail::Full, LIMIT).await.unwrap_err().text,
         network.drain(2, &released, LIMIT).await.unwrap_err().text,
         network.undrain(2, &released, LIMIT).await.unwrap_err().text,
         network.report_audit_head(2, &released, &HEAD, LIMIT).await.unwrap_err().text,
@@ -104,7 +109,7 @@ async fn a_node_without_a_group_answers_any_peer_of_its_region() {
     let peer_info = network.identify(2, &member).await.unwrap();
     assert_eq!((peer_info.formed, peer_info.client_address.as_str()), (false, "127.0.0.1:1"));
     assert_eq!(network.time_ms(2, &member).await, Ok(Some(1_234)));
-    assert_eq!(network.status(2, &member, LIMIT).await.unwrap().node_id, 42);
+    assert_eq!(network.status(2, &member, StatusDetail::Full, LIMIT).await.unwrap().node_id, 42);
     network.report_audit_head(2, &member, &HEAD, LIMIT).await.unwrap();
     assert_eq!(node.reported_heads.try_recv(), Ok(HEAD));
     node.stop().await;
@@ -123,6 +128,20 @@ async fn only_members_drain_and_undrain_a_node() {
     assert!(drained());
     network(2).undrain(1, &member, LIMIT).await.unwrap();
     assert!(!drained());
+    group.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_node_forwards_the_status_of_members_only() {
+    let group = Group::start(Options::default()).await;
+    group.write(0, None).await;
+    group.nodes[&3].handler.drain();
+    let (network, messenger) = (network(2), member(&group.nodes[&1].address));
+    let forwarded = |id| network.forwarded_status((1, &messenger), id, StatusDetail::Brief, LIMIT);
+
+    let status = forwarded(3).await.unwrap();
+    assert_eq!((status.drained, status.version.as_str()), (true, "Brief"));
+    assert_eq!(forwarded(9).await.unwrap_err().reason.as_deref(), Some(reason::NODE_NOT_READY));
     group.stop().await;
 }
 

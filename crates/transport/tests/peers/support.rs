@@ -235,8 +235,8 @@ impl Node {
         let store = Arc::new(SlowStore::default());
         let id = Identity { group: store.group(), ..identity(node_id) };
         let address = listener.local_addr().unwrap().to_string();
-        let network =
-            ProxiedNetwork { network: Network::new(id.clone(), security.clone(), Threads::Real), addresses };
+        let direct = Network::new(id.clone(), security.clone(), Threads::Real);
+        let network = ProxiedNetwork { network: direct.clone(), addresses };
         let (cluster, region) = (id.cluster.clone(), id.region.clone());
         let replica =
             Replica::start(cluster, region, node_id, store.clone(), network, options).await.unwrap();
@@ -247,7 +247,7 @@ impl Node {
             LocalNode { identity: id, raft, elections, store, fatal: fatal.clone(), threads: Threads::Real };
         let handler = Arc::new(FakeHandler::default());
         let (audit_heads, reported_heads) = mpsc::channel(1);
-        let operations = Operations { handler: handler.clone(), audit_heads };
+        let operations = Operations { handler: handler.clone(), network: direct, audit_heads };
         let shutdown = Shutdown::new();
         let served = serve(listener, security, node, operations, shutdown.requested());
         let server = tokio::spawn(async { served.await.unwrap() });

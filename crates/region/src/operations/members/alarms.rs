@@ -4,12 +4,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use pi_proto::admin::v1::{Alarm, AuditStatus, StatusResponse};
+use pi_proto::admin::v1::{Alarm, StatusResponse};
 use pi_proto::reason;
 use pi_raft::NodeId;
 use pi_transport::PeerError;
 
-use super::fitness::Hindrance;
+use super::health::{Health, NodeHealth};
+use super::leadership::Defect;
 use super::{Inspection, PEER_TIMEOUT, slow};
 use crate::core::clock::TOLERATED_MS;
 use crate::disk::{Levels, full_disks};
@@ -47,8 +48,10 @@ names! {
     StatesDiffer = "STATES_DIFFER",
     /// All voters are up, but one failure would stop the region.
     NoRedundancy = "NO_REDUNDANCY",
-    /// A node does not answer.
+    /// Neither the inspecting node nor its peers reach a node.
     NodeSilent = "NODE_SILENT",
+    /// Two nodes run, but one cannot reach the other.
+    LinkDown = "LINK_DOWN",
     /// A node restarted with a different data directory than it joined with.
     DataLost = "DATA_LOST",
     /// A node does not keep up with the log.
@@ -119,39 +122,40 @@ impl Name {
 
 /// All alarms of a region: first those of the region as a whole, then each node's.
 pub fn alarms(seen: &Inspection, region: &str) -> Vec<Alarm> {
-    let mut all = of_region(seen, region);
-    all.extend(of_changes(seen));
+    let health = &seen.health();
+    let mut all = of_region(seen, health, region);
+    all.extend(of_changes(seen, health));
     all.extend(of_seeds(seen, region));
     all.extend(super::issuers::alarms(seen));
 
-    let has_majority = seen.strength().missing == 0;
-    let voters = all_voters(seen);
+    let has_majority = health.voters_missing() == 0;
+    let voters = all_voters(health);
     for node in &seen.nodes {
         let id = node.id;
-        match &node.status {
-            Err(silence) => {
-                // If this node's own store has changed, every peer refuses it with the same text.
-                let id = silence.node_with_other_store().unwrap_or(id);
-                let alarm = of_unreachable(silence, id, region, has_majority);
-                if !all.iter().any(|other| other.name == alarm.name && other.node_id == id) {
-                    all.push(alarm);
-                }
+        if let (Err(silence), None) = (&node.status, &node.brief) {
+            // If this node's own store has changed, every peer refuses it with the same text.
+            let id = silence.node_with_other_store().unwrap_or(id);
+            let alarm = of_unreachable(silence, id, region, has_majority);
+            if !all.iter().any(|other| other.name == alarm.name && other.node_id == id) {
+                all.push(alarm);
             }
-            Ok(status) => {
-                if !voters.contains(&id) {
-                    let text = format!("node {id} receives the Raft log, but is not a voter");
-                    let remedy = format!(
-                        "to make node {id} a voter: `pi cluster add-node {id} -r {region}`. To remove it: \
-                         `pi cluster remove-node {id} -r {region}`"
-                    );
-                    all.push(alarm(Name::NoVote, id, text, remedy));
-                }
-                all.extend(of_disk(status.disk_free_bytes, seen.room, id, region));
-                all.extend(of_status(status, id, seen.behind(id).unwrap_or_default(), region, seen.now_ms));
-                all.extend(slow::alarms(seen, id, region));
-                all.extend(of_fitness(seen, id, region));
-            }
+            continue;
         }
+
+        if !voters.contains(&id) {
+            let text = format!("node {id} receives the Raft log, but is not a voter");
+            let remedy = format!(
+                "to make node {id} a voter: `pi cluster add-node {id} -r {region}`. To remove it: \
+                 `pi cluster remove-node {id} -r {region}`"
+            );
+            all.push(alarm(Name::NoVote, id, text, remedy));
+        }
+        if let Ok(status) = &node.status {
+            all.extend(of_disk(status.disk_free_bytes, seen.limits.room, id, region));
+            all.extend(of_status(status, id, &health.nodes[&id], region, seen.now_ms));
+        }
+        all.extend(slow::alarms(health, id, region));
+        all.extend(of_fitness(health, id, region));
     }
     all
 }
@@ -160,16 +164,17 @@ pub(super) fn alarm(name: Name, node_id: NodeId, text: String, remedy: impl Into
     Alarm { name: name.as_str().to_owned(), node_id, text, remedy: remedy.into(), warning: name.is_warning() }
 }
 
-fn all_voters(seen: &Inspection) -> BTreeSet<NodeId> {
-    seen.voter_sets().into_iter().flatten().collect()
+fn all_voters(health: &Health) -> BTreeSet<NodeId> {
+    health.voter_sets().into_iter().flatten().collect()
 }
 
 /// The alarm of a region that has too few voters, or no leader.
-fn of_majority(seen: &Inspection, region: &str) -> Option<Alarm> {
-    let voters = all_voters(seen);
+fn of_majority(health: &Health, region: &str) -> Option<Alarm> {
+    let voters = all_voters(health);
     let count = voters.len();
-    let down: Vec<_> = voters.iter().filter(|id| seen.status(**id).is_none()).map(u64::to_string).collect();
-    let missing = seen.strength().missing;
+    let is_up = |id: &NodeId| health.nodes.contains_key(id);
+    let down: Vec<_> = voters.iter().filter(|id| !is_up(id)).map(u64::to_string).collect();
+    let missing = health.voters_missing();
 
     if missing > 0 {
         let text = format!(
@@ -180,8 +185,8 @@ fn of_majority(seen: &Inspection, region: &str) -> Option<Alarm> {
             majority(count)
         );
         // The restored node has the only copy. If it is down, it must keep its data directory.
-        let restored_answers = seen.members.voters.iter().all(|id| seen.status(*id).is_some());
-        let remedy = if seen.members.awaits_voters() && restored_answers {
+        let restored_answers = health.members.voters.iter().all(is_up);
+        let remedy = if health.members.awaits_voters() && restored_answers {
             format!(
                 "the region was just restored from a backup and needs a majority of its nodes. Start \
                  {missing} of the missing nodes with empty data directories \
@@ -198,9 +203,9 @@ fn of_majority(seen: &Inspection, region: &str) -> Option<Alarm> {
         return Some(alarm(Name::NoQuorum, 0, text, remedy));
     }
 
-    if seen.leader().is_none() && count > 0 {
+    if health.leader.is_none() && count > 0 {
         let text = "a majority of voters is up, but there is no leader".to_owned();
-        let unrecorded = seen.members.unrecorded().into_iter().find(|id| seen.status(*id).is_some());
+        let unrecorded = health.members.unrecorded().into_iter().find(is_up);
         let remedy = match unrecorded {
             Some(id) if !down.is_empty() => format!(
                 "start node {} so that a leader can be elected. The region was just restored from a \
@@ -220,14 +225,14 @@ fn of_majority(seen: &Inspection, region: &str) -> Option<Alarm> {
     (down.is_empty() && (1..3).contains(&count)).then(|| alarm(Name::NoRedundancy, 0, text, remedy))
 }
 
-fn of_region(seen: &Inspection, region: &str) -> Vec<Alarm> {
-    let mut all = Vec::from_iter(of_majority(seen, region));
+fn of_region(seen: &Inspection, health: &Health, region: &str) -> Vec<Alarm> {
+    let mut all = Vec::from_iter(of_majority(health, region));
     let mut raise = |name, text: String, remedy: &str| all.push(alarm(name, 0, text, remedy));
 
     let free = seen.answering().map(|(id, status)| (id, status.disk_free_bytes)).collect();
     // Without a majority, `NO_QUORUM` already explains why writes fail.
-    if seen.strength().missing == 0
-        && let Some(full) = full_disks(&seen.members.voter_sets, &free, seen.room, None)
+    if health.voters_missing() == 0
+        && let Some(full) = full_disks(&seen.members.voter_sets, &free, seen.limits.room, None)
     {
         let why = format!("{} of {} nodes are out of disk space", full.nodes.len(), full.voters);
         let remedy = "free up disk space on the full nodes; writes then resume automatically \
@@ -273,8 +278,8 @@ fn of_region(seen: &Inspection, region: &str) -> Vec<Alarm> {
     all
 }
 
-fn of_changes(seen: &Inspection) -> Option<Alarm> {
-    let cause = &seen.status(seen.leader()?.0)?.changes_refused;
+fn of_changes(seen: &Inspection, health: &Health) -> Option<Alarm> {
+    let cause = &seen.status(health.leader?.0)?.changes_refused;
     let remedy = "fix the cause of the failed writes (/usr/share/doc/pi-secrets/reference/alarms.md); the \
          alarm clears after the next successful write";
     (!cause.is_empty())
@@ -389,15 +394,18 @@ fn of_disk(free: u64, room: Levels, id: NodeId, region: &str) -> Option<Alarm> {
     Some(alarm(name, id, text, remedy))
 }
 
-/// Raises `UNFIT_TO_LEAD`. A drain alone does not count: it is intended and has its own alarm.
-fn of_fitness(seen: &Inspection, id: NodeId, region: &str) -> Option<Alarm> {
-    if seen.hindrances(id).iter().all(|hindrance| *hindrance == Hindrance::Drained) {
+/// Raises `UNFIT_TO_LEAD`. A drain is intended, and an issuer is rarely the node's fault. They have
+/// their own alarms.
+fn of_fitness(health: &Health, id: NodeId, region: &str) -> Option<Alarm> {
+    let has_own_alarm = |defect: Defect| defect == Defect::Drained || defect.is_about_keys();
+    if health.defects(id).into_iter().all(has_own_alarm) {
         return None;
     }
-    let why = seen.describe_hindrances(id)?;
-    let leads = seen.leader().is_some_and(|(leader, _)| leader == id);
+
+    let why = health.describe_defects(id);
+    let leads = health.leader.is_some_and(|(leader, _)| leader == id);
     let text = if leads {
-        format!("node {id} is unhealthy: {why}. It stays leader because no other node is healthier")
+        format!("node {id} is unhealthy: {why}. It stays leader until a healthier node can be elected")
     } else {
         format!("node {id} is unhealthy: {why}. Other nodes are preferred as leader")
     };
@@ -406,10 +414,17 @@ fn of_fitness(seen: &Inspection, id: NodeId, region: &str) -> Option<Alarm> {
     Some(alarm(Name::UnfitToLead, id, text, remedy))
 }
 
-fn of_status(status: &StatusResponse, id: NodeId, behind: u64, region: &str, now_ms: i64) -> Vec<Alarm> {
+fn of_status(
+    status: &StatusResponse,
+    id: NodeId,
+    health: &NodeHealth,
+    region: &str,
+    now_ms: i64,
+) -> Vec<Alarm> {
     let mut all = Vec::new();
     let mut raise = |name, text: String, remedy: &str| all.push(alarm(name, id, text, remedy));
 
+    let behind = health.behind;
     if behind > BEHIND_MAX {
         let remedy = "a node normally catches up after downtime. If the lag does not shrink, check its \
              disk and network";
@@ -445,7 +460,8 @@ fn of_status(status: &StatusResponse, id: NodeId, behind: u64, region: &str, now
         raise(Name::CertificateEnds, text, &remedy);
     }
 
-    if let Some(AuditStatus { cause, .. }) = status.audit.as_ref().filter(|audit| audit.state == "failing") {
+    if !health.can.audits {
+        let cause = &health.audit_cause;
         let text =
             format!("node {id} cannot write its audit trail, so it refuses to return secret data: {cause}");
         let remedy = "free up disk space on the node, or repair its disk \

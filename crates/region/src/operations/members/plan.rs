@@ -3,15 +3,16 @@
 //! Each step follows from the current membership and the nodes' statuses, so any operator can
 //! repeat a request after any interruption.
 //!
-//! **Invariant:** after every step, a majority of the voters is up and has caught up. Raft would
-//! accept a step that breaks this, and the region would stop.
+//! **Invariant:** after every step, a majority of the voters can commit ([`super::tolerance`]). Raft
+//! would accept a step that breaks this, and the region would stop.
 
 use std::collections::BTreeSet;
 
 use pi_raft::NodeId;
 
-use super::{CAUGHT_UP, Inspection};
-use crate::quorum::{Strength, majority};
+use super::Inspection;
+use super::health::{CAUGHT_UP, Link};
+pub use super::refusal::Refusal;
 
 /// The next step of a membership change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -28,7 +29,7 @@ pub enum Next {
     AwaitAnswer,
     /// Retry later: the learner has the log, but has not unwrapped the region's seeds yet.
     AwaitSeeds,
-    /// Retry after a repair: the learner is less fit than the leader ([`super::fitness`]).
+    /// Retry after a repair: the learner is less fit than the leader ([`super::leadership`]).
     Unfit,
     /// Make the learner a voter.
     Promote {
@@ -42,24 +43,6 @@ pub enum Next {
     /// Remove this learner.
     Leave(NodeId),
     Done,
-}
-
-/// Why the next step is refused. Nothing has changed.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Refusal {
-    /// The voters that are up and have caught up would not be a majority.
-    #[error("too few healthy voters would remain for a quorum")]
-    Quorum {
-        /// The number of voters after the step.
-        voters: usize,
-        /// The number of those voters that are up and have caught up.
-        fit: usize,
-        /// The remaining voters, except the node that is being removed or drained.
-        unfit: Vec<NodeId>,
-    },
-    /// A node is not ready. The text has the cause and the remedy.
-    #[error("{0}")]
-    NotReady(String),
 }
 
 /// The next step to make `node` a voter and to remove `replaces`.
@@ -92,7 +75,10 @@ pub fn add(seen: &Inspection, node: NodeId, replaces: Option<NodeId>) -> Result<
     if !members.nodes.contains_key(&node) {
         return Ok(Next::Join);
     }
-    let Some(behind) = seen.behind(node) else { return Ok(Next::AwaitAnswer) };
+    let health = seen.health();
+    if health.link(seen.me, node) == Link::Down {
+        return Ok(Next::AwaitAnswer);
+    }
     if members.unrecorded().contains(&node) {
         return Err(Refusal::NotReady(format!(
             "node {node} cannot become a voter yet. After a restore from backup, a majority of the \
@@ -100,10 +86,11 @@ pub fn add(seen: &Inspection, node: NodeId, replaces: Option<NodeId>) -> Result<
              remove-node`)"
         )));
     }
+    let behind = health.nodes[&node].behind;
     if behind > CAUGHT_UP {
         return Ok(Next::Wait { behind });
     }
-    if seen.penalty(node) > seen.penalty(seen.me) {
+    if !health.may_promote(node) {
         let seal = seen.status(node).and_then(|status| status.seal.as_ref());
         return Ok(if seal.is_some_and(|seal| seal.loading) { Next::AwaitSeeds } else { Next::Unfit });
     }
@@ -114,7 +101,7 @@ pub fn add(seen: &Inspection, node: NodeId, replaces: Option<NodeId>) -> Result<
         return Ok(Next::HandOver);
     }
     let voters = members.voters.iter().copied().chain([node]);
-    check_majority(seen, voters.filter(|voter| Some(*voter) != instead_of).collect())?;
+    health.check_voters(voters.filter(|voter| Some(*voter) != instead_of).collect())?;
     Ok(Next::Promote { instead_of })
 }
 
@@ -165,29 +152,6 @@ pub fn remove(seen: &Inspection, node: NodeId) -> Result<Next, Refusal> {
              first (`pi cluster add-node`)"
         )));
     }
-    check_majority(seen, voters)?;
+    seen.health().check_voters(voters)?;
     Ok(if node == seen.me { Next::HandOver } else { Next::Demote(node) })
-}
-
-/// Checks that the region keeps its majority while `node` is down. Drained nodes also count as
-/// down, because they are about to be restarted.
-pub fn stop(seen: &Inspection, node: NodeId) -> Result<(), Refusal> {
-    let mut fit = seen.fit();
-    fit.retain(|id| *id != node && seen.status(*id).is_some_and(|status| !status.drained));
-    if Strength::of(&seen.members.voter_sets, &fit).missing == 0 {
-        return Ok(());
-    }
-    let voters = &seen.members.voters;
-    let unfit = voters.difference(&fit).copied().filter(|voter| *voter != node).collect();
-    Err(Refusal::Quorum { voters: voters.len(), fit: voters.intersection(&fit).count(), unfit })
-}
-
-/// Checks that a majority of `voters` is up and has caught up.
-fn check_majority(seen: &Inspection, voters: BTreeSet<NodeId>) -> Result<(), Refusal> {
-    let unfit: Vec<_> = voters.difference(&seen.fit()).copied().collect();
-    let fit = voters.len() - unfit.len();
-    if fit >= majority(voters.len()) {
-        return Ok(());
-    }
-    Err(Refusal::Quorum { voters: voters.len(), fit, unfit })
 }

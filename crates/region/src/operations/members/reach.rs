@@ -1,8 +1,8 @@
 //! Checks whether clients can reach the region's nodes.
 //!
 //! A leader that its peers reach but gateways do not makes the region unavailable. Each new client
-//! address is therefore probed ([`Operations::reaches`]), and gateways report unreachable nodes to
-//! all other nodes ([`Gateways`]).
+//! address is therefore probed ([`Operations::reaches`]), and gateways report to all nodes how they
+//! reach each ([`Gateways`]).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -11,9 +11,9 @@ use std::time::{Duration, Instant};
 use parking_lot::Mutex;
 use pi_net::{Expected, Security, ServerAuth};
 use pi_proto::admin::v1::GatewayReach;
+use pi_proto::raft::v1::GetMembersRequest;
 use pi_raft::{Member, NodeId};
 
-use super::Inspection;
 use crate::operations::Operations;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
@@ -33,56 +33,42 @@ pub struct Gateways(Mutex<BTreeMap<Option<SocketAddr>, Poll>>);
 struct Poll {
     at: Instant,
     out_of_reach: BTreeSet<NodeId>,
+    round_trip_ms: BTreeMap<NodeId, u64>,
 }
 
 impl Gateways {
-    pub fn note(&self, gateway: Option<SocketAddr>, out_of_reach: &[NodeId]) {
+    pub fn note(&self, gateway: Option<SocketAddr>, request: &GetMembersRequest) {
         let mut polls = self.0.lock();
         polls.retain(|from, poll| *from != gateway && poll.at.elapsed() < REPORT_TTL);
         if polls.len() < GATEWAYS_MAX {
-            let out_of_reach = out_of_reach.iter().copied().take(REPORTS_MAX).collect();
-            polls.insert(gateway, Poll { at: Instant::now(), out_of_reach });
+            let out_of_reach = request.out_of_reach.iter().copied().take(REPORTS_MAX).collect();
+            let round_trips = request.round_trip_ms.iter().take(REPORTS_MAX);
+            let round_trip_ms = round_trips.map(|(id, ms)| (*id, *ms)).collect();
+            polls.insert(gateway, Poll { at: Instant::now(), out_of_reach, round_trip_ms });
         }
     }
 
     /// Counts the polls that have not expired. `me` is this node.
     pub fn reach(&self, me: NodeId) -> GatewayReach {
         let mut reach = GatewayReach::default();
+        let mut round_trips_ms = BTreeMap::<NodeId, Vec<u64>>::new();
         for poll in self.0.lock().values().filter(|poll| poll.at.elapsed() < REPORT_TTL) {
             // A gateway's polls may arrive although it gets no answers.
             reach.reaching += u32::from(!poll.out_of_reach.contains(&me));
             for id in &poll.out_of_reach {
                 *reach.missing.entry(*id).or_default() += 1;
             }
+            for (id, ms) in &poll.round_trip_ms {
+                round_trips_ms.entry(*id).or_default().push(*ms);
+            }
+        }
+
+        // The lower median, so that a node counts as far only if most gateways say so.
+        for (id, mut all_ms) in round_trips_ms {
+            all_ms.sort_unstable();
+            reach.round_trip_ms.insert(id, all_ms[(all_ms.len() - 1) / 2]);
         }
         reach
-    }
-}
-
-/// How many gateways reach a node, and how many do not.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Reach {
-    pub reaching: u32,
-    pub missing: u32,
-}
-
-impl Inspection {
-    /// Combines the nodes' reports about one of them.
-    pub fn reach(&self, id: NodeId) -> Reach {
-        let reports = self.answering().filter(|(_, status)| status.out_of_reach.contains(&id));
-        let reports = reports.map(|(_, status)| match &status.gateway_reach {
-            Some(counts) => {
-                let missing = counts.missing.get(&id).copied().unwrap_or(1);
-                Reach { reaching: counts.reaching.saturating_sub(missing), missing }
-            }
-            // Older versions do not count gateways.
-            None => Reach { reaching: 0, missing: 1 },
-        });
-        let reported = reports.max_by_key(|reach| (reach.missing, reach.reaching)).unwrap_or_default();
-
-        // Only the node itself knows the gateways that reach no other node.
-        let own = self.status(id).and_then(|status| status.gateway_reach.as_ref());
-        Reach { reaching: own.map_or(reported.reaching, |own| own.reaching), ..reported }
     }
 }
 
@@ -155,9 +141,14 @@ mod tests {
         let gateways = Gateways::default();
         let polls: [(u16, &[NodeId]); 5] = [(1, &[3]), (1, &[]), (2, &[2, 2]), (2, &[2, 2]), (3, &[1, 2])];
         for (port, out_of_reach) in polls {
-            gateways.note(Some(([127, 0, 0, 1], port).into()), out_of_reach);
+            let round_trip_ms = [(3, u64::from(port) * 100)].into();
+            let request =
+                GetMembersRequest { out_of_reach: out_of_reach.into(), round_trip_ms, ..Default::default() };
+            gateways.note(Some(([127, 0, 0, 1], port).into()), &request);
         }
-        assert_eq!(gateways.reach(1), GatewayReach { reaching: 2, missing: [(1, 1), (2, 2)].into() });
+
+        let (missing, round_trip_ms) = ([(1, 1), (2, 2)].into(), [(3, 200)].into());
+        assert_eq!(gateways.reach(1), GatewayReach { reaching: 2, missing, round_trip_ms });
     }
 
     #[test]

@@ -1,7 +1,7 @@
 //! `pi.admin.v1.Members`: operators inspect the nodes, move leadership and change the membership.
 //!
 //! For each change the leader inspects all nodes, decides the next step ([`plan`],
-//! [`super::lead`]), and takes it only if the membership is still the same. No state is kept
+//! [`super::leadership`]), and takes it only if the membership is still the same. No state is kept
 //! between requests.
 
 use std::collections::BTreeSet;
@@ -24,7 +24,6 @@ use serde_json::json;
 use tonic::Request;
 
 use super::alarms::alarms;
-use super::lead::successor;
 use super::newcomer::Newcomer;
 use super::plan::{Next, Refusal};
 use super::{Inspected, Inspection, PEER_TIMEOUT, plan};
@@ -90,16 +89,16 @@ impl Operations {
         }
         let seen = self.inspect().await;
         let region = self.core.region().as_str();
-        let strength = seen.strength();
-        let (leader_id, term) = seen.leader().unwrap_or((0, seen.members.term));
+        let health = seen.health();
+        let (leader_id, term) = health.leader.unwrap_or((0, seen.members.term));
         Ok(InspectRegionResponse {
             cluster: self.core.identity().cluster.to_string(),
             region: region.to_owned(),
             answered_by: seen.me,
             leader_id,
             term,
-            failure_tolerance: strength.tolerance as u32,
-            voters_missing: strength.missing as u32,
+            failure_tolerance: health.tolerance() as u32,
+            voters_missing: health.voters_missing() as u32,
             alarms: alarms(&seen, region),
             nodes: seen.nodes.into_iter().map(|node| report(node, &seen.members.voters, term)).collect(),
         })
@@ -228,7 +227,7 @@ impl Operations {
                         result => result?,
                     }
                 } else if next == Next::HandOver {
-                    call.carry_out(self.hand_over(successor(&seen, None)?)).await?;
+                    call.carry_out(self.hand_over(seen.health().best_successor()?)).await?;
                 }
                 seen.members = self.core.replica().members();
             }
@@ -268,8 +267,12 @@ impl Operations {
         if request.node_id == me {
             return Ok(TransferLeaderResponse { leader_id: me });
         }
-        let wanted = (request.node_id != 0).then_some(request.node_id);
-        let to = successor(&self.inspect().await, wanted)?;
+
+        let seen = self.inspect().await;
+        let to = match request.node_id {
+            0 => seen.health().best_successor()?,
+            wanted => seen.health().check_successor(wanted, seen.silence(wanted)).map(|()| wanted)?,
+        };
         call.detail(json!({ "leader": to }));
         let leader_id = if request.validate_only { to } else { call.carry_out(self.hand_over(to)).await? };
         Ok(TransferLeaderResponse { leader_id })
@@ -285,8 +288,9 @@ impl Operations {
         // The region must keep its majority without the node, and a leader needs a successor.
         let seen = self.inspect().await;
         let member = self.member(&seen.members, id)?;
-        plan::stop(&seen, id)?;
-        let next = if id == me { Some(successor(&seen, None)?) } else { None };
+        let health = seen.health();
+        health.check_stop(id)?;
+        let next = if id == me { Some(health.best_successor()?) } else { None };
         if request.validate_only {
             return Ok(DrainNodeResponse { leader_id: next.unwrap_or(me) });
         }
@@ -416,7 +420,7 @@ fn describe_step(next: Next, new: NodeId, done: bool, seen: &Inspection) -> Memb
         Next::AwaitSeeds => format!("node {new} is loading the region's encryption keys"),
         Next::Unfit => format!(
             "node {new} has caught up, but cannot become a voter until this is fixed: {}",
-            seen.describe_hindrances(new).unwrap_or_default()
+            seen.health().describe_defects(new)
         ),
         Next::Promote { instead_of: None } => format!("node {new} becomes a voter"),
         Next::Promote { instead_of: Some(old) } => format!("node {new} replaces node {old} as a voter"),
@@ -435,5 +439,5 @@ fn describe_step(next: Next, new: NodeId, done: bool, seen: &Inspection) -> Memb
         _ => 0,
     };
     let voters = seen.members.voters.iter().copied().collect();
-    MemberChange { done, step, behind, voters, failure_tolerance: seen.strength().tolerance as u32 }
+    MemberChange { done, step, behind, voters, failure_tolerance: seen.health().tolerance() as u32 }
 }

@@ -1,18 +1,19 @@
 //! Table tests of alarms, membership steps and the choice of the next leader.
 
 mod issuers;
+mod rules;
 mod slow;
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use pi_proto::admin::v1::{AuditStatus, SealStatus, StatusResponse};
 use pi_proto::reason;
-use pi_raft::{Member, Members, NodeId, StoreId};
+use pi_raft::{Member, Members, NodeId, StoreId, Timing};
 use pi_transport::PeerError;
 
 use super::alarms::{Name, alarms};
-use super::fitness::Hindrance;
-use super::lead::successor;
+use super::health::Limits;
+use super::leadership::Defect;
 use super::plan::{self, Next, Refusal};
 use super::{Inspected, Inspection};
 use crate::disk::Levels;
@@ -28,6 +29,7 @@ fn healthy(id: NodeId, last_log_index: u64) -> StatusResponse {
         role: if id == 1 { "leader" } else { "follower" }.into(),
         term: 3,
         last_log_index,
+        committed_index: last_log_index,
         applied_index: last_log_index,
         state_digest: format!("state at {last_log_index}"),
         disk_free_bytes: 1 << 40,
@@ -50,10 +52,11 @@ fn seen(sets: &[&[NodeId]], last: &[(NodeId, Option<u64>)]) -> Inspection {
         status: last
             .map(|last| Box::new(healthy(*id, last)))
             .ok_or_else(|| PeerError { reason: None, text: "connection refused".into() }),
+        brief: None,
     };
     let members = Members { nodes, voters, voter_sets, leader: Some(1), term: 3, membership_index: 9 };
-    let room = Levels::new(1 << 29, 0);
-    Inspection { me: 1, members, nodes: last.iter().map(inspected).collect(), room, now_ms: NOW_MS }
+    let limits = Limits { room: Levels::new(1 << 29, 0), vote_deadline: Timing::default().vote_deadline() };
+    Inspection { me: 1, members, nodes: last.iter().map(inspected).collect(), limits, now_ms: NOW_MS }
 }
 
 fn three() -> Inspection {
@@ -65,6 +68,18 @@ fn with(change: impl FnOnce(&mut StatusResponse)) -> Inspection {
     let mut seen = three();
     change(seen.nodes[1].status.as_mut().unwrap());
     seen
+}
+
+/// The node that `pi cluster transfer-leader` would choose, or whether it would accept `wanted`.
+fn successor(seen: &Inspection, wanted: Option<NodeId>) -> Result<NodeId, Refusal> {
+    match wanted {
+        Some(id) => seen.health().check_successor(id, seen.silence(id)).map(|()| id),
+        None => seen.health().best_successor(),
+    }
+}
+
+fn stop(seen: &Inspection, id: NodeId) -> Result<(), Refusal> {
+    seen.health().check_stop(id)
 }
 
 fn names(seen: &Inspection) -> Vec<String> {
@@ -100,12 +115,13 @@ fn each_fault_raises_its_alarm_and_a_healthy_region_has_none() {
     });
     let clock =
         |ahead_ms: i64| all(&|id, status| status.clock_ms = NOW_MS + if id == 2 { ahead_ms } else { 0 });
-    let table: [(Inspection, &[&str]); 38] = [
+    let table: [(Inspection, &[&str]); 39] = [
         (issuers::changed(|_| {}), &[]),
         (issuers::failing(NOW_MS + 1), &["ISSUER_UNREACHABLE 2"]),
         (issuers::failing(NOW_MS), &["ISSUER_KEYS_MISSING 2"]),
         (issuers::changed(Vec::clear), &["ISSUERS_DIFFER 0"]),
         (issuers::changed(|it| it[0].settings.push('x')), &["ISSUERS_DIFFER 0"]),
+        (slow::cut(three(), &[(2, 3)]), &["LINK_DOWN 2", "LINK_DOWN 3"]),
         (slow::syncs([1, 300, 1]), &["SLOW_DISK 2"]),
         (slow::links(&[(1, 2, 150), (2, 3, 150)]), &["SLOW_LINK 2"]),
         (with(|status| slow::starve(status, 80)), &["SLOW_NODE 2"]),
@@ -261,16 +277,16 @@ fn a_node_is_removed_in_steps_unless_the_majority_would_be_lost() {
 #[test]
 fn a_node_may_stop_only_if_the_others_keep_a_majority() {
     let (up, down) = (Some(9), None);
-    assert_eq!(plan::stop(&three(), 2), Ok(()));
-    assert_eq!(plan::stop(&three(), 1), Ok(()));
+    assert_eq!(stop(&three(), 2), Ok(()));
+    assert_eq!(stop(&three(), 1), Ok(()));
     let two = seen(&[&[1, 2, 3]], &[(1, up), (2, up), (3, down)]);
-    assert_eq!(plan::stop(&two, 3), Ok(()), "node 3 is already down");
-    assert_eq!(plan::stop(&two, 2), Err(Refusal::Quorum { voters: 3, fit: 1, unfit: vec![3] }));
+    assert_eq!(stop(&two, 3), Ok(()), "node 3 is already down");
+    assert_eq!(stop(&two, 2), Err(Refusal::Quorum { voters: 3, fit: 1, unfit: vec![3] }));
     let drained = with(|status| status.drained = true);
-    assert_eq!(plan::stop(&drained, 2), Ok(()), "a drain is idempotent");
-    assert_eq!(plan::stop(&drained, 3), Err(Refusal::Quorum { voters: 3, fit: 1, unfit: vec![2] }));
+    assert_eq!(stop(&drained, 2), Ok(()), "a drain is idempotent");
+    assert_eq!(stop(&drained, 3), Err(Refusal::Quorum { voters: 3, fit: 1, unfit: vec![2] }));
     let alone = seen(&[&[1]], &[(1, up)]);
-    assert_eq!(plan::stop(&alone, 1), Err(Refusal::Quorum { voters: 1, fit: 0, unfit: vec![] }));
+    assert_eq!(stop(&alone, 1), Err(Refusal::Quorum { voters: 1, fit: 0, unfit: vec![] }));
 }
 
 #[test]
@@ -301,7 +317,7 @@ fn the_successor_is_the_fit_voter_with_the_longest_log() {
 }
 
 #[test]
-fn the_worst_hindrance_decides_the_successor() {
+fn the_worst_defect_decides_the_successor() {
     // A gateway cannot reach node 2. Node 3 has a full disk and cannot write its audit trail.
     let mut seen = three();
     seen.nodes[0].status.as_mut().unwrap().out_of_reach = vec![2];
@@ -309,12 +325,12 @@ fn the_worst_hindrance_decides_the_successor() {
     third.disk_free_bytes = 1;
     third.audit =
         Some(AuditStatus { state: "failing".into(), cause: "no room".into(), ..AuditStatus::default() });
-    assert_eq!(seen.hindrances(1), []);
-    assert_eq!(seen.hindrances(2), [Hindrance::OutOfReach]);
-    assert_eq!(seen.hindrances(3), [Hindrance::DiskFull, Hindrance::DoesNotRecord]);
-    assert!(seen.penalty(2) > seen.penalty(3) && seen.penalty(3) > seen.penalty(1));
+    let health = seen.health();
+    assert_eq!(health.defects(1), []);
+    assert_eq!(health.defects(2), [Defect::OutOfReach]);
+    assert_eq!(health.defects(3), [Defect::DoesNotRecord, Defect::DiskFull]);
     assert_eq!(successor(&seen, None), Ok(3));
-    let text = seen.describe_hindrances(3).unwrap();
+    let text = health.describe_defects(3);
     assert!(text.starts_with("the node cannot write its audit trail") && text.contains("no room"), "{text}");
 }
 
@@ -339,8 +355,8 @@ fn a_node_whose_store_is_not_recorded_is_no_redundancy() {
         seen
     };
     let late = recorded(three(), &[1, 3]);
-    assert_eq!(late.strength().tolerance, 0);
-    assert_eq!(plan::stop(&late, 3), Err(Refusal::Quorum { voters: 3, fit: 1, unfit: vec![2] }));
+    assert_eq!(late.health().tolerance(), 0);
+    assert_eq!(stop(&late, 3), Err(Refusal::Quorum { voters: 3, fit: 1, unfit: vec![2] }));
     assert_eq!(successor(&late, None), Ok(3));
 
     let restored = recorded(seen(&[&[1]], &[(1, Some(9)), (2, None), (3, None)]), &[1]);

@@ -1,26 +1,20 @@
 //! The leader's background work on the membership. It finishes interrupted changes, records the
 //! members' store ids after a restore, and checks their disk space. It transfers leadership when it
-//! is drained or another node is fitter.
+//! is drained or another node would serve better.
 
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use pi_raft::Change;
-use tokio::time::timeout;
+use pi_transport::StatusDetail;
+use tokio::time::{Instant, sleep, timeout};
 
-use super::lead::fitter;
-use super::slow::has_stalled_disk;
+use super::PEER_TIMEOUT;
+use super::leadership::HandOvers;
 use crate::operations::Operations;
 use crate::operations::disk::Disks;
 
 const CHECK_EVERY: Duration = Duration::from_millis(500);
-const INSPECT_EVERY: Duration = Duration::from_secs(1);
-/// The minimum interval between this node's transfers to a fitter node. It keeps nodes with
-/// intermittent faults from passing leadership around.
-const YIELD_EVERY: Duration = Duration::from_secs(10);
-/// Replaces [`YIELD_EVERY`] while this node's disk stalls, because all pulls wait meanwhile.
-const YIELD_STALLED_EVERY: Duration = Duration::from_secs(1);
-const CHECK_DISKS_EVERY: Duration = Duration::from_millis(200);
 /// A joint consensus that lasts this long was abandoned. Until it ends, every commit needs a
 /// majority of both voter sets.
 const SETTLE_AFTER: Duration = Duration::from_secs(5);
@@ -36,44 +30,39 @@ pub async fn run(node: Arc<Operations>, hands_over: fn() -> bool) -> anyhow::Res
 /// While this node leads, checks all nodes' disk space and whether another node should lead.
 async fn inspect(node: &Operations, hands_over: fn() -> bool) {
     let mut disks = Disks::default();
-    let mut was_hindered = false;
-    let mut yielded_at: Option<Instant> = None;
-    let mut logged = String::new();
+    let mut hand_overs = HandOvers::default();
+    let limit = node.core.replica().elections().timing().delay_max();
     loop {
-        let mut is_hindered = false;
-        if node.core.leads() {
-            let seen = node.inspect_patiently().await;
-            disks.update(&seen, &node.local.disk);
-            is_hindered = seen.penalty(seen.me) > 0;
-            let rested = |pause| yielded_at.is_none_or(|at| at.elapsed() >= pause);
-            let is_due = if seen.stalls_alone(seen.me) {
-                rested(YIELD_STALLED_EVERY)
-            } else {
-                // Require two consecutive findings: a node that just started may still be opening
-                // the region's seed.
-                was_hindered && rested(YIELD_EVERY)
-            };
-            if let Some(to) = fitter(&seen).filter(|_| is_due && hands_over()) {
-                yielded_at = Some(Instant::now());
-                log_once(node.yield_to(to, &seen).await.map_err(|failure| failure.to_string()), &mut logged);
-            }
-        } else {
+        sleep(CHECK_EVERY).await;
+        if !node.core.leads() {
             disks.forget(&node.local.disk);
             node.core.refused().clear();
+            hand_overs.follow();
+            continue;
         }
-        was_hindered = is_hindered;
-        _ = timeout(INSPECT_EVERY, disk_stalls(node)).await;
+
+        let seen = node.collect(StatusDetail::Brief, limit).await;
+        disks.update(&seen, &node.local.disk);
+
+        let health = seen.health();
+        if hands_over()
+            && let Some(to) = hand_overs.decide(&health, Instant::now())
+        {
+            let why = health.describe_defects(health.me);
+            tracing::warn!(to, why, "transferring leadership to a healthier node");
+            let has_new_leader = node.hand_over(to).await.is_ok() || peers_have_leader(node).await;
+            if !has_new_leader {
+                tracing::warn!(to, "no other node has taken over the leadership in time");
+            }
+            hand_overs.ended(&health, has_new_leader, Instant::now());
+        }
     }
 }
 
-/// Resolves when one of this node's disks stalls, after a short pause at the earliest.
-async fn disk_stalls(node: &Operations) {
-    loop {
-        tokio::time::sleep(CHECK_DISKS_EVERY).await;
-        if has_stalled_disk(&node.speed()) {
-            return;
-        }
-    }
+/// Whether another node leads. A node whose disk hangs does not learn that from Raft.
+async fn peers_have_leader(node: &Operations) -> bool {
+    let health = node.collect(StatusDetail::Brief, PEER_TIMEOUT).await.health();
+    health.leader.is_some_and(|(leader, _)| leader != health.me)
 }
 
 /// While this node leads, acts on a drain, finishes abandoned changes and records store ids.
@@ -117,8 +106,8 @@ async fn settle(node: &Operations, seen: &mut Option<(u64, Instant)>) -> Result<
     if since.elapsed() < SETTLE_AFTER {
         return Ok(());
     }
-    let settled =
-        node.core.replica().change_members(Change::Settle, at, Instant::now() + SETTLE_TIMEOUT).await;
+    let deadline = (Instant::now() + SETTLE_TIMEOUT).into_std();
+    let settled = node.core.replica().change_members(Change::Settle, at, deadline).await;
     settled.map_err(|error| format!("cannot finish an interrupted membership change: {error}"))?;
     tracing::info!("finished an interrupted membership change");
     Ok(())

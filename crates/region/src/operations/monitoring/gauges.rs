@@ -19,7 +19,7 @@ use super::totals::Expiry;
 use super::{CONFIRMED_WITHIN, Monitoring};
 use crate::disk::Disk;
 use crate::operations::members::alarms::Name;
-use crate::operations::members::slow;
+use crate::operations::members::health;
 
 pub fn measure(monitoring: &Monitoring) -> Result<Registry, String> {
     let node = &monitoring.node;
@@ -174,7 +174,7 @@ fn peers(now: &mut Registry, status: &StatusResponse, ahead_ms: &BTreeMap<NodeId
 
 fn speed(now: &mut Registry, status: &StatusResponse) {
     let Some(speed) = &status.speed else { return };
-    let syncs = slow::disks(speed).map(|(name, disk)| (name, slow::sync_ms(disk)));
+    let syncs = health::disks(speed).map(|(name, disk)| (name, health::sync_ms(disk)));
     let help = "Median duration of recent fsync calls, by disk (Raft log or audit trail). During a stall \
          (1 s or more), shows the latest call's duration";
     now.register_with_unit("disk_sync", help, Unit::Seconds, durations("disk", syncs));

@@ -5,15 +5,18 @@ use pi_raft::NodeId;
 
 use super::super::Inspection;
 use super::super::alarms::alarms;
-use super::super::lead::{fitter, successor};
 use super::super::plan::{self, Next, Refusal};
-use super::{names, three};
+use super::{names, stop, successor, three};
 
-fn status(seen: &mut Inspection, id: NodeId) -> &mut StatusResponse {
+pub fn fitter(seen: &Inspection) -> Option<NodeId> {
+    seen.health().better_leader()
+}
+
+pub fn status(seen: &mut Inspection, id: NodeId) -> &mut StatusResponse {
     seen.nodes.iter_mut().find(|node| node.id == id).unwrap().status.as_mut().unwrap()
 }
 
-fn speed(seen: &mut Inspection, id: NodeId) -> &mut Speed {
+pub fn speed(seen: &mut Inspection, id: NodeId) -> &mut Speed {
     status(seen, id).speed.get_or_insert_default()
 }
 
@@ -32,6 +35,12 @@ pub fn links(round_trips: &[(NodeId, NodeId, u64)]) -> Inspection {
     for (from, to, ms) in round_trips {
         speed(&mut seen, *from).round_trip_ms.insert(*to, *ms);
     }
+    seen
+}
+
+/// Lets the first node of each pair report that it does not reach the second.
+pub fn cut(mut seen: Inspection, pairs: &[(NodeId, NodeId)]) -> Inspection {
+    pairs.iter().for_each(|(from, to)| speed(&mut seen, *from).unreachable.push(*to));
     seen
 }
 
@@ -62,8 +71,12 @@ fn a_leader_yields_only_to_much_faster_disks() {
     let table = [
         ([1_000, 2, 2], Some(2)),
         ([3_000, 500, 500], Some(2)),
-        ([3_000, 60_000, 2], Some(3)),
-        ([900, 2, 2], None),
+        ([3_000, 700, 2], Some(3)),
+        ([500, 2, 2], None),
+        // A successor would need the vote of a node that cannot save it in time.
+        ([1_600, 1_600, 2], None),
+        // The election would take longer than the faster disks are worth.
+        ([1_600, 800, 800], None),
         // All disks are slow, or began to stall together.
         ([1_100, 500, 500], None),
         ([3_000, 2_000, 2_500], None),
@@ -93,16 +106,17 @@ fn a_leader_yields_only_to_much_faster_disks() {
 fn a_node_whose_disk_stalls_is_no_redundancy() {
     let seen = syncs([2, 1_500, 2]);
     assert_eq!(names(&seen), ["SLOW_DISK 2", "UNFIT_TO_LEAD 2"]);
-    assert_eq!((seen.strength().tolerance, seen.strength().missing), (0, 0));
-    assert_eq!(plan::stop(&seen, 3), Err(Refusal::Quorum { voters: 3, fit: 1, unfit: vec![2] }));
+    assert_eq!((seen.health().tolerance(), seen.health().voters_missing()), (0, 0));
+    assert_eq!(stop(&seen, 3), Err(Refusal::Quorum { voters: 3, fit: 1, unfit: vec![2] }));
     assert_eq!(plan::remove(&seen, 3), Err(Refusal::Quorum { voters: 2, fit: 1, unfit: vec![2] }));
     assert!(successor(&seen, Some(2)).unwrap_err().to_string().contains("its disk is stalled"));
-    assert_eq!(plan::stop(&seen, 2), Ok(()));
+    assert_eq!(stop(&seen, 2), Ok(()));
     assert_eq!(plan::remove(&seen, 2), Ok(Next::Demote(2)));
 
-    // An operator can still move a region whose disks are all slow, but not one whose disks hang.
-    assert_eq!(plan::stop(&syncs([1_500; 3]), 3), Ok(()));
-    assert_eq!(syncs([9_000; 3]).strength().tolerance, 0);
+    // With three such disks, no leader could be elected.
+    assert_eq!(syncs([1_500; 3]).health().tolerance(), 0);
+    assert_eq!(stop(&syncs([1_500; 3]), 1), Err(Refusal::Quorum { voters: 3, fit: 0, unfit: vec![2, 3] }));
+    assert_eq!(syncs([500; 3]).health().tolerance(), 1);
     assert!(alarms(&syncs([500; 3]), "eu").iter().all(|alarm| alarm.warning));
 }
 
@@ -119,11 +133,32 @@ fn a_slow_link_is_blamed_on_the_end_with_more_of_them() {
 }
 
 #[test]
+fn only_a_node_that_is_farther_than_the_others_should_be_replaced() {
+    let advises_replacing = |round_trips: &[_]| -> Vec<_> {
+        alarms(&links(round_trips), "eu").iter().map(|alarm| alarm.remedy.contains("replace-node")).collect()
+    };
+    assert_eq!(advises_replacing(&[(1, 2, 100), (1, 3, 100), (2, 3, 100)]), [false; 3]);
+    assert_eq!(advises_replacing(&[(1, 3, 100), (2, 3, 100)]), [true]);
+}
+
+#[test]
 fn the_delays_of_a_starved_node_are_not_blamed_on_its_disks_or_links() {
     let mut seen = links(&[(1, 2, 390), (3, 2, 350)]);
     speed(&mut seen, 2).log_disk = Some(DiskSpeed { usual_ms: 380, latest_ms: 380 });
     starve(status(&mut seen, 2), 400);
-    assert_eq!(names(&seen), ["SLOW_NODE 2"]);
+    assert_eq!(names(&seen), ["SLOW_NODE 2", "UNFIT_TO_LEAD 2"]);
+    assert_eq!(seen.health().describe_defects(2), "the node is CPU-starved, which would delay requests");
+
+    // All nodes are starved, and a round trip waits twice for each end.
+    let mut seen = links(&[(1, 2, 900), (1, 3, 300), (2, 3, 1_000)]);
+    (1..=3).for_each(|id| starve(status(&mut seen, id), 250));
+    assert_eq!(names(&seen), ["SLOW_NODE 1", "SLOW_NODE 2", "SLOW_NODE 3"]);
+    assert_eq!((seen.health().tolerance(), fitter(&seen)), (1, None));
+
+    // A busy machine, on which no node counts as starved yet.
+    let mut seen = links(&[(1, 2, 150)]);
+    (1..=3).for_each(|id| speed(&mut seen, id).delay_ms = 40);
+    assert!(names(&seen).is_empty());
 }
 
 #[test]
@@ -148,4 +183,20 @@ fn a_leader_that_some_gateway_reaches_does_not_yield_to_a_node_that_cannot_serve
     let mut seen = gateways(&[&[], &[1, 3], &[1, 3]]);
     status(&mut seen, 2).seal.as_mut().unwrap().opens = false;
     assert_eq!(fitter(&seen), None);
+}
+
+#[test]
+fn a_leader_that_is_far_from_the_gateways_yields() {
+    let with_round_trips = |all_ms: &[(NodeId, u64)]| {
+        let mut seen = gateways(&[&[]]);
+        status(&mut seen, 2).gateway_reach.as_mut().unwrap().round_trip_ms = all_ms.iter().copied().collect();
+        seen
+    };
+
+    let far = with_round_trips(&[(1, 3_300), (2, 1), (3, 1)]);
+    assert_eq!((fitter(&far), names(&far)), (Some(2), vec!["UNFIT_TO_LEAD 1".to_owned()]));
+    assert!(far.health().describe_defects(1).starts_with("a round trip from the gateways takes 3.3 s"));
+
+    // The gateway is far from the whole region, and has not measured node 3 yet.
+    assert!(names(&with_round_trips(&[(1, 1_000), (2, 900)])).is_empty());
 }

@@ -1,0 +1,286 @@
+//! One picture of a region's health: what each node can do, and how fast its parts and links are.
+//!
+//! The rules for tolerance, leadership and slow parts read only this picture. It hides which
+//! version reported a value, and takes the delays that a lack of CPU explains out of all others.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use pi_proto::admin::v1::{Abilities, DiskSpeed, IssuerKeys, IssuerStatus, Speed, StatusResponse};
+use pi_raft::{Members, NodeId, Role};
+
+use crate::disk::Levels;
+
+// `deploy/prometheus/alerts.yml` repeats the next two thresholds.
+/// A disk stalls while one sync takes this long.
+pub const STALLED_MS: u64 = 1_000;
+/// A node is starved if its timers are overdue for this share of the time.
+const STARVED_PERCENT: u64 = 50;
+/// A disk hangs while one sync takes this long, which no request waits for.
+const HANGING_MS: u64 = 5_000;
+/// A node that lags by at most this many entries has caught up: it needs only moments for the rest.
+pub const CAUGHT_UP: u64 = 1_024;
+/// How often one measurement may have to wait for a node's processor.
+const WAITS_PER_PROBE: u64 = 2;
+
+type Statuses<'a> = BTreeMap<NodeId, &'a StatusResponse>;
+
+/// The health of a region, as one node sees it.
+#[derive(Clone, Debug)]
+pub struct Health {
+    /// The inspecting node.
+    pub me: NodeId,
+    pub members: Members,
+    /// The members that were heard, directly or through a peer.
+    pub nodes: BTreeMap<NodeId, NodeHealth>,
+    /// The node that reports itself as leader in the highest term, and that term.
+    pub leader: Option<(NodeId, u64)>,
+    /// How long a candidate waits for a vote.
+    pub vote_deadline: Duration,
+}
+
+#[derive(Clone, Debug)]
+pub struct NodeHealth {
+    pub can: Abilities,
+    pub is_drained: bool,
+    pub has_expired_certificate: bool,
+    pub last_log_index: u64,
+    /// How many committed entries the node lacks.
+    pub behind: u64,
+    /// How long this leader has had pending entries without committing one.
+    pub commit_wait_ms: u64,
+    pub speed: Speed,
+    pub gateways: Gateways,
+    /// Why the node cannot seal or open, cannot audit, and does not reach a peer. Only for messages.
+    pub seal_cause: String,
+    pub audit_cause: String,
+    pub link_causes: BTreeMap<NodeId, String>,
+    just_started: bool,
+}
+
+/// How the gateways reach a node.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Gateways {
+    pub reaching: u32,
+    pub missing: u32,
+    /// `None` if no gateway has reported one.
+    pub round_trip_ms: Option<u64>,
+}
+
+/// The link between two nodes. The worse of its directions counts.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Link {
+    /// A link that was not measured counts as fast.
+    Up {
+        round_trip_ms: u64,
+        /// The part of the round trip that a lack of CPU at both ends does not explain.
+        network_ms: u64,
+    },
+    Down,
+}
+
+/// The limits by which a node's abilities are judged.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Limits {
+    pub room: Levels,
+    pub vote_deadline: Duration,
+}
+
+impl Limits {
+    /// What the node with this status can do. Each node judges itself, except older versions.
+    pub fn abilities(self, status: &StatusResponse, now_ms: i64) -> Abilities {
+        let speed = status.speed.clone().unwrap_or_default();
+        let log = speed.log_disk.unwrap_or_default();
+        // Leave the time of another sync for the network, and for a disk that gets slower.
+        let vote = Duration::from_millis(vote_ms(&speed)).saturating_mul(3) / 2;
+        // A successor needs more space than the leader, to keep leadership from flapping.
+        let room = if status.role == Role::Leader.as_str() { self.room.floor } else { self.room.recovered() };
+
+        let keys = |issuer: &IssuerStatus| match (issuer.keys_end_ms > now_ms, issuer.failure.is_empty()) {
+            (true, true) => IssuerKeys::Current,
+            (true, false) => IssuerKeys::Old,
+            (false, false) => IssuerKeys::Missing,
+            (false, true) => IssuerKeys::Unspecified,
+        };
+
+        Abilities {
+            stores: status.disk_free_bytes >= self.room.critical() && log.latest_ms < HANGING_MS,
+            has_room: status.disk_free_bytes >= room,
+            votes_in_time: vote < self.vote_deadline,
+            seals: status.seal.as_ref().is_none_or(|seal| seal.seals),
+            opens: status.seal.as_ref().is_none_or(|seal| seal.opens),
+            audits: status.audit.as_ref().is_none_or(|audit| audit.state != "failing"),
+            issuer_keys: status.issuers.iter().map(|it| (it.name.clone(), keys(it).into())).collect(),
+        }
+    }
+}
+
+/// Reduces a node's own status to what [`Health`] and `operations::disk` read.
+pub fn brief(status: StatusResponse) -> StatusResponse {
+    StatusResponse {
+        node_id: status.node_id,
+        role: status.role,
+        term: status.term,
+        last_log_index: status.last_log_index,
+        committed_index: status.committed_index,
+        disk_free_bytes: status.disk_free_bytes,
+        certificate_end_ms: status.certificate_end_ms,
+        drained: status.drained,
+        out_of_reach: status.out_of_reach,
+        speed: status.speed,
+        gateway_reach: status.gateway_reach,
+        abilities: status.abilities,
+        commit_wait_ms: status.commit_wait_ms,
+        just_started: status.just_started,
+        ..StatusResponse::default()
+    }
+}
+
+impl Health {
+    pub fn new(me: NodeId, members: Members, heard: &Statuses<'_>, limits: Limits, now_ms: i64) -> Self {
+        let leaders = heard.iter().filter(|(_, status)| status.role == Role::Leader.as_str());
+        let leader = leaders.map(|(id, status)| (*id, status.term)).max_by_key(|(_, term)| *term);
+        let committed = match leader {
+            // The leader read its own index first. Entries committed since then must not count as
+            // lag for the nodes that answered early.
+            Some((leader, _)) if leader == me => heard[&me].committed_index,
+            _ => heard.values().map(|status| status.committed_index).max().unwrap_or_default(),
+        };
+
+        let node = |id: NodeId, status: &StatusResponse| NodeHealth {
+            can: status.abilities.clone().unwrap_or_else(|| limits.abilities(status, now_ms)),
+            is_drained: status.drained,
+            has_expired_certificate: (1..=now_ms).contains(&status.certificate_end_ms),
+            last_log_index: status.last_log_index,
+            behind: committed.saturating_sub(status.last_log_index),
+            commit_wait_ms: status.commit_wait_ms,
+            speed: status.speed.clone().unwrap_or_default(),
+            gateways: gateways(heard, id),
+            seal_cause: status.seal.as_ref().map(|seal| seal.detail.clone()).unwrap_or_default(),
+            audit_cause: status.audit.as_ref().map(|audit| audit.cause.clone()).unwrap_or_default(),
+            link_causes: status.link_failures.clone().into_iter().collect(),
+            just_started: status.just_started,
+        };
+        let nodes = heard.iter().map(|(id, status)| (*id, node(*id, status))).collect();
+        Self { me, members, nodes, leader, vote_deadline: limits.vote_deadline }
+    }
+
+    /// The sets of nodes of which a change needs a majority. In a region that was just restored,
+    /// these are the former voters.
+    pub fn voter_sets(&self) -> Vec<BTreeSet<NodeId>> {
+        if self.members.awaits_voters() {
+            return vec![&self.members.voters | &self.members.unrecorded()];
+        }
+        self.members.voter_sets.clone()
+    }
+
+    /// Whether a member is in every voter set, and so still votes after joint consensus ends.
+    pub fn votes(&self, id: NodeId) -> bool {
+        let sets = &self.members.voter_sets;
+        !sets.is_empty() && sets.iter().all(|set| set.contains(&id))
+    }
+
+    /// The nodes that were heard and meet a condition.
+    pub fn select(&self, holds: impl Fn(NodeId, &NodeHealth) -> bool) -> BTreeSet<NodeId> {
+        self.nodes.iter().filter(|(id, node)| holds(**id, node)).map(|(id, _)| *id).collect()
+    }
+
+    /// A link to a node that was not heard is down.
+    pub fn link(&self, a: NodeId, b: NodeId) -> Link {
+        let (Some(one), Some(other)) = (self.nodes.get(&a), self.nodes.get(&b)) else { return Link::Down };
+        let has_failed = |from: &NodeHealth, to: &NodeHealth, id| {
+            // The probe may be from the time when the node was down.
+            from.speed.unreachable.contains(&id) && !to.just_started
+        };
+        if has_failed(one, other, b) || has_failed(other, one, a) {
+            return Link::Down;
+        }
+
+        let measured = one.speed.round_trip_ms.get(&b).max(other.speed.round_trip_ms.get(&a));
+        let round_trip_ms = measured.copied().unwrap_or_default();
+        Link::Up { round_trip_ms, network_ms: one.without_cpu(other.without_cpu(round_trip_ms)) }
+    }
+}
+
+impl Link {
+    /// `None` if the link is down.
+    pub fn network_ms(self) -> Option<u64> {
+        match self {
+            Self::Up { network_ms, .. } => Some(network_ms),
+            Self::Down => None,
+        }
+    }
+}
+
+impl NodeHealth {
+    pub fn is_starved(&self) -> bool {
+        self.speed.starved_percent >= STARVED_PERCENT
+    }
+
+    /// A duration in which this node took part, without the time that it may have waited for a CPU.
+    pub fn without_cpu(&self, measured_ms: u64) -> u64 {
+        without_cpu(&self.speed, measured_ms)
+    }
+
+    /// The latest sync of the slower disk; 0 from older versions.
+    pub fn slowest_sync_ms(&self) -> u64 {
+        disks(&self.speed).into_iter().map(|(_, disk)| disk.latest_ms).max().unwrap_or_default()
+    }
+}
+
+fn without_cpu(speed: &Speed, measured_ms: u64) -> u64 {
+    measured_ms.saturating_sub(speed.delay_ms.saturating_mul(WAITS_PER_PROBE))
+}
+
+/// How long a node needs to save a vote, which takes two syncs of its log disk.
+pub fn vote_ms(speed: &Speed) -> u64 {
+    let log = speed.log_disk.unwrap_or_default();
+    without_cpu(speed, log.latest_ms.max(log.usual_ms)).saturating_mul(2)
+}
+
+/// Combines what the gateways have told the nodes about node `id`.
+fn gateways(heard: &Statuses<'_>, id: NodeId) -> Gateways {
+    let complaints = heard.values().filter(|status| status.out_of_reach.contains(&id));
+    let counts = complaints.map(|status| match &status.gateway_reach {
+        Some(reach) => {
+            let missing = reach.missing.get(&id).copied().unwrap_or(1);
+            (missing, reach.reaching.saturating_sub(missing))
+        }
+        // Older versions do not count gateways.
+        None => (1, 0),
+    });
+    let (missing, reaching) = counts.max().unwrap_or_default();
+
+    // Only the node itself knows the gateways that reach no other node.
+    let own = heard.get(&id).and_then(|status| status.gateway_reach.as_ref());
+    let reaching = own.map_or(reaching, |own| own.reaching);
+
+    // The node that hears most gateways has the best median.
+    let reports = heard.values().filter_map(|status| status.gateway_reach.as_ref());
+    let measured = reports.filter_map(|reach| Some((reach.reaching, *reach.round_trip_ms.get(&id)?)));
+    Gateways { reaching, missing, round_trip_ms: measured.max().map(|(_, ms)| ms) }
+}
+
+/// A node's disks by name.
+pub fn disks(speed: &Speed) -> [(&'static str, DiskSpeed); 2] {
+    [("log", speed.log_disk.unwrap_or_default()), ("audit", speed.audit_disk.unwrap_or_default())]
+}
+
+pub fn is_stalled(disk: DiskSpeed) -> bool {
+    disk.latest_ms >= STALLED_MS
+}
+
+/// Whether one of a node's disks stalls.
+pub fn has_stalled_disk(speed: &Speed) -> bool {
+    disks(speed).into_iter().any(|(_, disk)| is_stalled(disk))
+}
+
+/// The duration by which a disk is judged: the latest while it stalls, and else the usual one.
+pub fn sync_ms(disk: DiskSpeed) -> u64 {
+    if is_stalled(disk) { disk.latest_ms } else { disk.usual_ms }
+}
+
+/// Formats a measured duration.
+pub fn duration(ms: u64) -> String {
+    if ms < 1_000 { format!("{ms} ms") } else { format!("{}.{} s", ms / 1_000, ms % 1_000 / 100) }
+}

@@ -1,0 +1,409 @@
+//! The rule for leadership: a leader hands over if another node would serve clearly better, and a
+//! majority can elect that node in time.
+//!
+//! Raft cannot see that a voter would be a poor leader, for example because it cannot open payloads
+//! or no gateway reaches it. Hand-overs, promotions and drains therefore compare [`Defect`]s. A
+//! hand-over cannot be cancelled, so one that no election can finish would stop the region.
+
+use std::cmp::Reverse;
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use pi_proto::admin::v1::{IssuerKeys, Speed};
+use pi_raft::NodeId;
+use tokio::time::Instant;
+
+use super::health::{CAUGHT_UP, Health, Link, NodeHealth, STALLED_MS, duration};
+use super::refusal::Refusal;
+use super::tolerance::Margin;
+use crate::operations::speed::PROBE_DISK_EVERY;
+use crate::quorum::majority;
+
+/// A node is clearly faster than another if it saves each request this much time.
+const CLEAR_GAIN_MS: u64 = 600;
+/// Requests begin to miss their deadlines with this delay.
+const TOO_SLOW_MS: u64 = 2_500;
+/// How often a request waits for the processor of a leader that hardly runs.
+const WAITS_PER_REQUEST: u64 = 4;
+/// A leader gets no results if it commits nothing for this long, plus [`SYNCS_PER_COMMIT`].
+const COMMIT_WAIT_MAX_MS: u64 = 3_000;
+/// A new leader's first commit waits for two votes, which take two syncs each.
+const SYNCS_PER_COMMIT: u64 = 4;
+
+/// How long a successor must have been better. A node that has just started may still be opening
+/// the region's seed.
+const CONFIRM_FOR: Duration = Duration::from_secs(1);
+/// The pause after a hand-over. It keeps nodes with intermittent faults from passing leadership
+/// around.
+const REST: Duration = Duration::from_secs(10);
+/// The pause after a hand-over that was in vain. It doubles with each further one.
+const BACK_OFF_MIN: Duration = Duration::from_secs(5);
+const BACK_OFF_MAX: Duration = Duration::from_secs(300);
+/// After this time without a hand-over, earlier ones no longer count.
+const FORGET_AFTER: Duration = Duration::from_secs(600);
+
+// Disks that stall together are probed at different times. The last one must not seem clearly
+// faster, and must be known to stall before the leader acts on its own.
+const _: () = {
+    let apart_ms = PROBE_DISK_EVERY.as_millis() as u64;
+    assert!(CLEAR_GAIN_MS > apart_ms);
+    assert!(CLEAR_GAIN_MS + CONFIRM_FOR.as_millis() as u64 - apart_ms > STALLED_MS);
+};
+
+/// What users would lose with a node as leader, mildest first. Each outweighs all earlier ones
+/// together, so a node that serves pulls is preferred to one that serves only writes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Defect {
+    /// It would refuse tokens with new keys of this many issuers, and another node would not.
+    OldKeys(usize),
+    /// Another voter would be clearly faster.
+    Slow,
+    /// Most gateways cannot reach the node. It still serves the users of the others.
+    MostlyOutOfReach,
+    /// It would refuse all tokens of this many issuers, and another node would not.
+    NoKeys(usize),
+    DiskFull,
+    DoesNotSeal,
+    /// It leads, and its entries reach no majority, although the other nodes could form one.
+    DoesNotCommit,
+    /// Another voter would be clearly faster, and requests to this one would time out.
+    TooSlow,
+    DoesNotRecord,
+    DoesNotOpen,
+    CertificateExpired,
+    /// No gateway reaches the node, and some have tried.
+    OutOfReach,
+    Drained,
+}
+
+impl Defect {
+    /// Whether the cause is probably an issuer, and not the node.
+    pub fn is_about_keys(self) -> bool {
+        matches!(self, Self::OldKeys(_) | Self::NoKeys(_))
+    }
+}
+
+/// What each part would add to a request if a node led.
+#[derive(Clone, Copy, Debug)]
+struct Delay {
+    disk_ms: u64,
+    /// `None` if the node reaches no majority.
+    majority_ms: Option<u64>,
+    gateways_ms: u64,
+    cpu_ms: u64,
+}
+
+impl Delay {
+    fn parts_ms(self) -> [u64; 4] {
+        [self.disk_ms, self.majority_ms.unwrap_or_default(), self.gateways_ms, self.cpu_ms]
+    }
+
+    fn total_ms(self) -> u64 {
+        self.parts_ms().into_iter().fold(0, u64::saturating_add)
+    }
+
+    /// Slow disks make an election long, so a hand-over to them must gain more.
+    fn is_clearly_above(self, other: Self) -> bool {
+        self.total_ms().saturating_sub(other.total_ms()) >= CLEAR_GAIN_MS.saturating_add(other.disk_ms)
+    }
+}
+
+impl Health {
+    /// A node's defects, worst first, so that the lesser list belongs to the better leader. Empty
+    /// if the node was not heard.
+    pub fn defects(&self, id: NodeId) -> Vec<Defect> {
+        let Some(node) = self.nodes.get(&id) else { return Vec::new() };
+        let NodeHealth { can, gateways, .. } = node;
+        let old_keys = self.issuers_with(node, IssuerKeys::Old).len();
+        let no_keys = self.issuers_with(node, IssuerKeys::Missing).len();
+        let delay = self.delay(id, node);
+        let is_slow = self.least_delay().is_some_and(|least| delay.is_clearly_above(least));
+
+        let checks = [
+            (Defect::Drained, node.is_drained),
+            (Defect::OutOfReach, gateways.reaching == 0 && gateways.missing > 0),
+            (Defect::CertificateExpired, node.has_expired_certificate),
+            (Defect::DoesNotOpen, !can.opens),
+            (Defect::DoesNotRecord, !can.audits),
+            (Defect::TooSlow, is_slow && delay.total_ms() >= TOO_SLOW_MS),
+            (Defect::DoesNotCommit, self.fails_to_commit(id)),
+            (Defect::DoesNotSeal, !can.seals),
+            (Defect::DiskFull, !can.has_room),
+            (Defect::NoKeys(no_keys), no_keys > 0),
+            (Defect::MostlyOutOfReach, gateways.reaching > 0 && gateways.missing > gateways.reaching),
+            (Defect::Slow, is_slow && delay.total_ms() < TOO_SLOW_MS),
+            (Defect::OldKeys(old_keys), old_keys > 0),
+        ];
+        checks.into_iter().filter(|(_, holds)| *holds).map(|(defect, _)| defect).collect()
+    }
+
+    /// The issuers of which `node` has only such `keys`, while another voter has better ones.
+    fn issuers_with<'a>(&self, node: &'a NodeHealth, keys: IssuerKeys) -> Vec<&'a str> {
+        let keys = i32::from(keys);
+        let voters = || self.nodes.iter().filter(|(id, _)| self.members.voters.contains(id));
+        let has_better = |name| voters().any(|(_, other)| other.can.issuer_keys.get(name) > Some(&keys));
+
+        let lacking = node.can.issuer_keys.iter().filter(|(name, own)| **own == keys && has_better(*name));
+        lacking.map(|(name, _)| name.as_str()).collect()
+    }
+
+    /// Whether the inspecting leader serves no pulls, or too few.
+    fn fails_pulls(&self) -> bool {
+        self.defects(self.me).iter().any(|defect| (Defect::TooSlow..Defect::Drained).contains(defect))
+    }
+
+    fn delay(&self, id: NodeId, node: &NodeHealth) -> Delay {
+        let voters = &self.members.voters;
+        let mut links_ms: Vec<_> =
+            voters.iter().filter_map(|voter| self.link(id, *voter).network_ms()).collect();
+        links_ms.sort_unstable();
+
+        // A node must not seem close to the gateways only because none has measured it.
+        let farthest_ms = || self.nodes.values().filter_map(|node| node.gateways.round_trip_ms).max();
+        let gateways_ms = node.gateways.round_trip_ms.or_else(farthest_ms).unwrap_or_default();
+
+        let Speed { delay_ms, starved_percent, .. } = node.speed;
+        Delay {
+            disk_ms: node.without_cpu(node.slowest_sync_ms()),
+            majority_ms: links_ms.get(majority(voters.len()) - 1).copied(),
+            gateways_ms: node.without_cpu(gateways_ms),
+            cpu_ms: delay_ms.saturating_mul(WAITS_PER_REQUEST).saturating_mul(starved_percent) / 100,
+        }
+    }
+
+    /// The delay of the fastest voter that reaches a majority.
+    fn least_delay(&self) -> Option<Delay> {
+        let voters = self.nodes.iter().filter(|(id, _)| self.members.voters.contains(id));
+        let delays = voters.map(|(id, node)| self.delay(*id, node));
+        delays.filter(|delay| delay.majority_ms.is_some()).min_by_key(|delay| delay.total_ms())
+    }
+
+    fn fails_to_commit(&self, id: NodeId) -> bool {
+        let mut others = self.electors(Margin::Wide);
+        others.remove(&id);
+
+        let sync_ms =
+            others.iter().filter_map(|other| self.nodes[other].speed.log_disk).map(|it| it.latest_ms);
+        let limit_ms = COMMIT_WAIT_MAX_MS + SYNCS_PER_COMMIT * sync_ms.max().unwrap_or_default();
+        self.nodes[&id].commit_wait_ms >= limit_ms
+            && others.iter().any(|other| self.can_elect(*other, &others, Margin::Wide))
+    }
+
+    /// The members that would serve as well as any voter. A drain ends with a restart, and old keys
+    /// may only mean that the other nodes have not tried to fetch new ones, so both do not count.
+    pub fn best_leaders(&self) -> BTreeSet<NodeId> {
+        let lasting_defects = |id: NodeId| {
+            let mut defects = self.defects(id);
+            defects.retain(|defect| !matches!(defect, Defect::Drained | Defect::OldKeys(_)));
+            defects
+        };
+
+        let voters = self.select(|id, _| self.members.voters.contains(&id));
+        let least = voters.into_iter().map(lasting_defects).min().unwrap_or_default();
+        self.select(|id, _| lasting_defects(id) <= least)
+    }
+
+    /// Whether a learner is as healthy as the inspecting leader. An issuer that is down must not
+    /// prevent the replacement of a node.
+    pub fn may_promote(&self, id: NodeId) -> bool {
+        let own_defects = |id| self.defects(id).into_iter().filter(|defect| !defect.is_about_keys());
+        own_defects(id).le(own_defects(self.me))
+    }
+
+    /// The other voters that could take over from the inspecting node.
+    fn candidates(&self) -> BTreeSet<NodeId> {
+        let margin = if self.fails_pulls() { Margin::Narrow } else { Margin::Wide };
+
+        // A leader that fails to commit has entries that the others lack, and so votes for none.
+        let mut electors = self.electors(margin);
+        if self.nodes.contains_key(&self.me) && self.fails_to_commit(self.me) {
+            electors.remove(&self.me);
+        }
+
+        self.select(|id, node| {
+            let is_ready = id != self.me && self.votes(id) && !node.is_drained && node.behind <= CAUGHT_UP;
+            is_ready && self.can_elect(id, &electors, margin)
+        })
+    }
+
+    /// The best voter that could take over. Among equals, the one that can do so fastest.
+    pub fn best_successor(&self) -> Result<NodeId, Refusal> {
+        let rank = |id: &NodeId| {
+            let is_cut_off = self.link(self.me, *id) == Link::Down;
+            (self.defects(*id), is_cut_off, Reverse(self.nodes[id].last_log_index), *id)
+        };
+        let why = "no other voter can become leader: each is unreachable, lagging or drained, or no majority \
+             could elect it because of failing disks or links. See `pi cluster status`";
+        self.candidates().into_iter().min_by_key(rank).ok_or_else(|| Refusal::NotReady(why.to_owned()))
+    }
+
+    /// Checks that `id` can take over. `silence` says why it did not answer, if it did not.
+    pub fn check_successor(&self, id: NodeId, silence: &str) -> Result<(), Refusal> {
+        let why = match self.nodes.get(&id) {
+            _ if !self.votes(id) => {
+                format!("node {id} is not a voter in this region; see `pi cluster status`")
+            }
+            Some(node) if self.link(self.me, id) != Link::Down => match self.objection(id, node) {
+                Some(why) => why,
+                None => return Ok(()),
+            },
+            _ => format!("node {id} does not answer: {silence}"),
+        };
+        Err(Refusal::NotReady(why))
+    }
+
+    fn objection(&self, id: NodeId, node: &NodeHealth) -> Option<String> {
+        Some(if node.is_drained {
+            format!("node {id} is drained; restart or undrain it, or choose another node")
+        } else if node.behind > CAUGHT_UP {
+            format!("node {id} lags by {} Raft log entries; retry when it has caught up", node.behind)
+        } else if !self.candidates().contains(&id) && !self.electors(Margin::Wide).contains(&id) {
+            format!(
+                "node {id} cannot become leader now: either its disk is stalled or full, or it is still \
+                 rejoining the region after a restore from backup. See `pi cluster status`"
+            )
+        } else if !self.candidates().contains(&id) {
+            format!(
+                "no majority could elect node {id} in time, because of failing disks or links. See `pi \
+                 cluster status`"
+            )
+        } else if self.defects(id) > self.defects(self.me) {
+            format!(
+                "node {id} is less healthy than the current leader (node {}). The problem on node {id}: {}. \
+                 See `pi cluster status`",
+                self.me,
+                self.describe_defects(id)
+            )
+        } else {
+            return None;
+        })
+    }
+
+    /// The successor, if the inspecting node leads and that one would serve better.
+    pub fn better_leader(&self) -> Option<NodeId> {
+        // A node whose disk hangs cannot save the next term, and so still takes itself for the leader.
+        let leads = self.leader.is_some_and(|(leader, _)| leader == self.me);
+        self.best_successor().ok().filter(|to| leads && self.defects(*to) < self.defects(self.me))
+    }
+
+    /// Describes a node's defects for operators, with the causes that it reported.
+    pub fn describe_defects(&self, id: NodeId) -> String {
+        let texts: Vec<_> = self.defects(id).into_iter().map(|defect| self.describe(id, defect)).collect();
+        texts.join("; ")
+    }
+
+    fn describe(&self, id: NodeId, defect: Defect) -> String {
+        let node = &self.nodes[&id];
+        let NodeHealth { seal_cause, audit_cause, commit_wait_ms, .. } = node;
+        let address = self.members.nodes.get(&id).map_or("", |member| &member.client_address);
+        match defect {
+            Defect::OldKeys(_) => {
+                format!(
+                    "the node cannot update the keys of token issuer {}",
+                    self.issuers_with(node, IssuerKeys::Old).join(", ")
+                )
+            }
+            Defect::NoKeys(_) => {
+                format!(
+                    "the node has no keys of token issuer {}",
+                    self.issuers_with(node, IssuerKeys::Missing).join(", ")
+                )
+            }
+            Defect::Slow | Defect::TooSlow => {
+                format!("{}, which would delay requests", self.slowest_part(id))
+            }
+            Defect::MostlyOutOfReach => {
+                format!("most gateways cannot reach the node's client address {address}")
+            }
+            Defect::DiskFull => "the node's disk is full, so it refuses creates and updates".to_owned(),
+            Defect::DoesNotSeal => {
+                format!(
+                    "the node cannot encrypt secret data, so it refuses creates and updates ({seal_cause})"
+                )
+            }
+            Defect::DoesNotCommit => {
+                format!("the node's writes have not reached a majority for {}", duration(*commit_wait_ms))
+            }
+            Defect::DoesNotRecord => {
+                format!(
+                    "the node cannot write its audit trail, so it refuses to return secret data ({audit_cause})"
+                )
+            }
+            Defect::DoesNotOpen => {
+                format!("the node cannot decrypt secret data, so it cannot serve image pulls ({seal_cause})")
+            }
+            Defect::CertificateExpired => {
+                "the node's certificate has expired, so new connections fail".to_owned()
+            }
+            Defect::OutOfReach => format!("no gateway can reach the node's client address {address}"),
+            Defect::Drained => "the node is drained".to_owned(),
+        }
+    }
+
+    /// Describes the part in which a node loses most time against the fastest voter.
+    fn slowest_part(&self, id: NodeId) -> String {
+        let node = &self.nodes[&id];
+        let own_ms = self.delay(id, node).parts_ms();
+        let least_ms = self.least_delay().map(Delay::parts_ms).unwrap_or_default();
+
+        // In the order of `Delay::parts_ms`.
+        let texts = [
+            format!("the node's disk takes {} or more to sync", duration(node.slowest_sync_ms())),
+            "the node's network links to the other nodes are slow".to_owned(),
+            format!(
+                "a round trip from the gateways takes {}",
+                duration(node.gateways.round_trip_ms.unwrap_or(0))
+            ),
+            "the node is CPU-starved".to_owned(),
+        ];
+        let losses =
+            texts.into_iter().enumerate().map(|(at, text)| (own_ms[at].saturating_sub(least_ms[at]), text));
+        losses.max().map(|(_, text)| text).unwrap_or_default()
+    }
+}
+
+/// Decides when a leader acts on [`Health::better_leader`].
+#[derive(Debug, Default)]
+pub struct HandOvers {
+    /// Since when there has been a better leader without interruption.
+    better_since: Option<Instant>,
+    /// When this node's last hand-over ended.
+    last: Option<Instant>,
+    /// The pause after it, if it was in vain.
+    back_off: Option<Duration>,
+}
+
+impl HandOvers {
+    /// The node to hand over to now.
+    pub fn decide(&mut self, health: &Health, now: Instant) -> Option<NodeId> {
+        let Some(successor) = health.better_leader() else {
+            self.better_since = None;
+            return None;
+        };
+        let is_confirmed = now - *self.better_since.get_or_insert(now) >= CONFIRM_FOR;
+
+        let pause = self.back_off.unwrap_or(if health.fails_pulls() { Duration::ZERO } else { REST });
+        let has_rested = self.last.is_none_or(|last| now - last >= pause);
+
+        (is_confirmed && has_rested).then_some(successor)
+    }
+
+    /// Called while this node does not lead.
+    pub fn follow(&mut self) {
+        self.better_since = None;
+    }
+
+    /// Notes the end of a hand-over that was decided on `health`.
+    pub fn ended(&mut self, health: &Health, has_new_leader: bool, now: Instant) {
+        // A starved leader may only be overloaded, and then its successor will be too.
+        let is_starved = health.nodes.get(&health.me).is_some_and(NodeHealth::is_starved);
+        let is_in_vain = !has_new_leader || is_starved;
+
+        let is_recent = self.last.is_some_and(|last| now - last < FORGET_AFTER);
+        let longer = match self.back_off {
+            Some(before) if is_recent => BACK_OFF_MAX.min(2 * before),
+            _ => BACK_OFF_MIN,
+        };
+        *self = Self { better_since: None, last: Some(now), back_off: is_in_vain.then_some(longer) };
+    }
+}

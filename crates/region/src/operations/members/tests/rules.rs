@@ -1,0 +1,259 @@
+//! Tests of tolerance and leadership with several faults at once.
+
+use std::time::Duration;
+
+use pi_proto::admin::v1::{DiskSpeed, IssuerStatus};
+use proptest::prelude::*;
+use prost::Message as _;
+use tokio::time::Instant;
+
+use super::super::health::brief;
+use super::super::leadership::HandOvers;
+use super::slow::{cut, fitter, speed, starve, status, syncs};
+use super::*;
+
+fn healthy_region(voters: u64) -> Inspection {
+    let ids: Vec<_> = (1..=voters).collect();
+    seen(&[&ids], &ids.iter().map(|id| (*id, Some(100))).collect::<Vec<_>>())
+}
+
+fn kill(mut seen: Inspection, id: NodeId) -> Inspection {
+    let node = seen.nodes.iter_mut().find(|node| node.id == id).unwrap();
+    node.status = Err(PeerError { reason: None, text: "connection refused".into() });
+    seen
+}
+
+#[test]
+fn tolerance_needs_a_majority_whose_nodes_reach_each_other() {
+    let star = [(2, 3), (2, 4), (2, 5), (3, 4), (3, 5), (4, 5)];
+    for (voters, dead_links, tolerance) in [
+        (3, &[][..], 1),
+        (3, &[(2, 3)], 0),
+        (5, &[], 2),
+        (5, &[(4, 5)], 1),
+        (5, &[(3, 5), (4, 5)], 1),
+        (5, &[(2, 3), (4, 5)], 0),
+        (5, &star, 0),
+    ] {
+        let health = cut(healthy_region(voters), dead_links).health();
+        assert_eq!((health.tolerance(), health.voters_missing()), (tolerance, 0), "{dead_links:?}");
+    }
+
+    let apart = cut(three(), &[(2, 3)]);
+    assert!(matches!(stop(&apart, 1), Err(Refusal::Quorum { voters: 3, fit: 1, .. })));
+    assert!(matches!(plan::remove(&apart, 1), Err(Refusal::Quorum { voters: 2, fit: 1, .. })));
+    assert_eq!((stop(&apart, 2), plan::remove(&apart, 3)), (Ok(()), Ok(Next::Demote(3))));
+}
+
+#[test]
+fn a_failed_probe_of_a_node_that_has_just_started_is_no_dead_link() {
+    let mut seen = cut(three(), &[(1, 3), (2, 3)]);
+    status(&mut seen, 1).link_failures.insert(3, "connection refused".into());
+    assert_eq!(names(&seen), ["LINK_DOWN 3"]);
+    assert!(alarms(&seen, "eu")[0].text.ends_with(": connection refused"));
+
+    status(&mut seen, 3).just_started = true;
+    assert!(names(&seen).is_empty());
+}
+
+#[test]
+fn a_full_disk_is_no_redundancy() {
+    let seen = with(|status| status.disk_free_bytes = 0);
+    assert_eq!(seen.health().tolerance(), 0);
+    assert_eq!(stop(&seen, 1), Err(Refusal::Quorum { voters: 3, fit: 1, unfit: vec![2] }));
+}
+
+#[test]
+fn the_only_node_that_can_serve_may_not_stop() {
+    let mut seen = three();
+    (2..=3).for_each(|id| status(&mut seen, id).seal.as_mut().unwrap().opens = false);
+    assert_eq!((seen.health().tolerance(), stop(&seen, 2)), (0, Ok(())));
+    assert!(plan::remove(&seen, 1).is_err());
+    let refusal = stop(&seen, 1).unwrap_err().to_string();
+    assert!(refusal.contains("Node 2: the node cannot decrypt"), "{refusal}");
+
+    // If no node can, restarting them one by one may be the repair.
+    status(&mut seen, 1).seal.as_mut().unwrap().opens = false;
+    assert_eq!(stop(&seen, 1), Ok(()));
+}
+
+#[test]
+fn a_drained_node_votes_but_is_no_spare_leader() {
+    let mut seen = with(|status| status.drained = true);
+    assert_eq!(seen.health().tolerance(), 1);
+
+    status(&mut seen, 3).seal.as_mut().unwrap().opens = false;
+    assert_eq!(seen.health().tolerance(), 0);
+}
+
+#[test]
+fn a_region_that_could_elect_no_leader_can_still_be_repaired() {
+    let up: Vec<_> = (1..=4).map(|id| (id, Some(100))).collect();
+    let with_all = |fault: &dyn Fn(&mut Inspection, NodeId)| {
+        let mut seen = seen(&[&[1, 2, 3]], &up);
+        (1..=3).for_each(|id| fault(&mut seen, id));
+        plan::add(&seen, 4, Some(3))
+    };
+    let sync = |ms| {
+        move |seen: &mut Inspection, id| {
+            speed(seen, id).log_disk = Some(DiskSpeed { usual_ms: ms, latest_ms: ms })
+        }
+    };
+
+    let promote = Ok(Next::Promote { instead_of: Some(3) });
+    assert_eq!(with_all(&sync(1_600)), promote);
+    assert_eq!(with_all(&|seen, id| status(seen, id).disk_free_bytes = 1 << 28), promote);
+    assert!(with_all(&sync(60_000)).is_err(), "the change could not be committed");
+}
+
+#[test]
+fn a_leader_stays_if_its_successor_needs_a_vote_that_comes_too_late() {
+    assert_eq!(fitter(&kill(syncs([1_600, 2, 2]), 3)), None);
+
+    // The leader can vote, because only its audit disk is slow.
+    let mut seen = kill(three(), 3);
+    speed(&mut seen, 1).audit_disk = Some(DiskSpeed { usual_ms: 1_600, latest_ms: 1_600 });
+    assert_eq!(fitter(&seen), Some(2));
+
+    assert_eq!(fitter(&cut(syncs([1_600, 2, 2]), &[(2, 3)])), None);
+    assert_eq!(fitter(&cut(syncs([1_600, 2, 2]), &[(1, 2)])), Some(3));
+}
+
+#[test]
+fn a_leader_that_serves_no_pulls_risks_a_slow_election_but_no_hopeless_one() {
+    assert_eq!(fitter(&syncs([1_600, 1_200, 2])), None);
+    assert_eq!(fitter(&syncs([60_000, 1_200, 2])), Some(3));
+    assert_eq!(fitter(&syncs([60_000, 1_600, 2])), None);
+}
+
+#[test]
+fn a_leader_that_commits_nothing_yields_only_to_a_majority_of_others() {
+    let waiting = |mut seen: Inspection, ms| {
+        let leader = status(&mut seen, 1);
+        (leader.commit_wait_ms, leader.last_log_index) = (ms, 5_000);
+        seen
+    };
+
+    assert_eq!(fitter(&waiting(three(), 2_900)), None);
+    assert_eq!(fitter(&waiting(three(), 3_000)), Some(2));
+    assert_eq!(fitter(&waiting(syncs([500; 3]), 3_000)), None, "slow disks explain the wait");
+
+    // Then the leader is not to blame either.
+    for stuck in [kill(three(), 3), cut(three(), &[(2, 3)]), syncs([2, 9_000, 9_000])] {
+        let stuck = waiting(stuck, 60_000);
+        assert_eq!((fitter(&stuck), stuck.health().defects(1)), (None, vec![]));
+    }
+}
+
+#[test]
+fn a_node_that_only_small_packets_reach_is_not_silent() {
+    let mut seen = cut(three(), &[(1, 2), (1, 3)]);
+    let limits = seen.limits;
+    for node in &mut seen.nodes[1..] {
+        let timeout = Err(PeerError { reason: None, text: "no response".into() });
+        let mut full = *std::mem::replace(&mut node.status, timeout).unwrap();
+        full.abilities = Some(limits.abilities(&full, NOW_MS));
+
+        let brief = brief(full);
+        assert!(brief.encoded_len() < 200, "{brief:?}");
+        node.brief = Some(Box::new(brief));
+    }
+    assert_eq!(names(&seen), ["LINK_DOWN 1"]);
+}
+
+#[test]
+fn a_leader_yields_to_a_node_that_can_verify_more_issuers() {
+    // All nodes have the issuers a and b, and fail to fetch the keys of those that are named.
+    let failing = |nodes: [&[&str]; 3], keys_end_ms| {
+        let mut seen = three();
+        for (id, names) in (1..).zip(nodes) {
+            let issuer = |name: &str| {
+                let (failure, keys_end_ms) =
+                    if names.contains(&name) { ("timeout", keys_end_ms) } else { ("", i64::MAX) };
+                IssuerStatus {
+                    name: name.into(),
+                    failure: failure.into(),
+                    keys_end_ms,
+                    ..IssuerStatus::default()
+                }
+            };
+            status(&mut seen, id).issuers = ["a", "b"].map(issuer).into();
+        }
+        seen
+    };
+
+    for keys_end_ms in [0, NOW_MS + DAY_MS] {
+        assert_eq!(fitter(&failing([&["a"], &["a"], &[]], keys_end_ms)), Some(3));
+        assert_eq!(fitter(&failing([&["a", "b"], &["a"], &["a"]], keys_end_ms)), Some(2));
+        assert_eq!(fitter(&failing([&["b"], &["a"], &["a"]], keys_end_ms)), None);
+        assert!(successor(&failing([&[], &["a"], &[]], keys_end_ms), Some(2)).is_err());
+    }
+    assert_eq!(failing([&[], &["a"], &["a"]], NOW_MS + DAY_MS).health().tolerance(), 1);
+    assert_eq!(failing([&[], &["a"], &["a"]], 0).health().tolerance(), 0);
+
+    // Node 3 does not know yet of an issuer that no node reaches.
+    let mut new_issuer = failing([&["a"], &["a"], &[]], 0);
+    status(&mut new_issuer, 3).issuers.remove(0);
+    assert_eq!((fitter(&new_issuer), stop(&new_issuer, 3)), (None, Ok(())));
+
+    // A learner cannot fetch the keys while the issuer is down.
+    let mut learner = failing([&[], &[], &["a"]], 0);
+    learner.members.voters.remove(&3);
+    learner.members.voter_sets[0].remove(&3);
+    assert_eq!(plan::add(&learner, 3, None), Ok(Next::Promote { instead_of: None }));
+}
+
+/// The seconds at which a leader with this picture tries to hand over, in ten minutes.
+fn attempts(seen: &Inspection, has_new_leader: bool) -> Vec<u64> {
+    let (start, health, mut hand_overs) = (Instant::now(), seen.health(), HandOvers::default());
+    let mut attempts = Vec::new();
+    for second in 0..600 {
+        let now = start + Duration::from_secs(second);
+        if hand_overs.decide(&health, now).is_some() {
+            attempts.push(second);
+            hand_overs.ended(&health, has_new_leader, now);
+        }
+    }
+    attempts
+}
+
+#[test]
+fn a_leader_backs_off_after_failed_hand_overs() {
+    let (slow, hanging) = (syncs([1_600, 2, 2]), syncs([60_000, 2, 2]));
+    assert_eq!(attempts(&hanging, false), [1, 6, 16, 36, 76, 156, 316]);
+
+    // It rests after a success too, unless pulls fail meanwhile.
+    assert_eq!(attempts(&slow, true)[..3], [1, 11, 21]);
+    assert_eq!(attempts(&hanging, true)[..3], [1, 3, 5]);
+
+    // The load that starves a leader follows the leadership.
+    let mut overloaded = three();
+    starve(status(&mut overloaded, 1), 1_000);
+    assert_eq!(attempts(&overloaded, true), attempts(&hanging, false));
+}
+
+proptest! {
+    /// Compares the rule with trying every set of failures.
+    #[test]
+    fn tolerance_is_the_most_failures_that_always_leave_a_connected_majority(
+        voters in 1..=5_u64,
+        dead_links in prop::collection::vec((1..=5_u64, 1..=5_u64), 0..5),
+    ) {
+        let dead_links: Vec<_> = dead_links.into_iter().filter(|(a, b)| a != b && *a.max(b) <= voters).collect();
+        let seen = cut(healthy_region(voters), &dead_links);
+
+        // Sets of nodes as bits.
+        let sets = || 0..1_u32 << voters;
+        let has = |set: u32, id: u64| set & 1 << (id - 1) != 0;
+        let is_connected = |set| !dead_links.iter().any(|(a, b)| has(set, *a) && has(set, *b));
+        let survives = |failed: u32| {
+            sets().any(|set| set & failed == 0 && u64::from(set.count_ones()) > voters / 2 && is_connected(set))
+        };
+
+        let fatal = sets().filter(|failed| !survives(*failed)).map(u32::count_ones).min().unwrap();
+        prop_assert_eq!(seen.health().tolerance(), fatal.saturating_sub(1) as usize);
+        for id in 1..=voters {
+            prop_assert_eq!(stop(&seen, id).is_ok(), survives(1 << (id - 1)));
+        }
+    }
+}
