@@ -19,7 +19,7 @@ use pi_net::{PeerIdentity, Security, monitor};
 use pi_raft::store::Store;
 use pi_raft::{Options, Replica, Timing};
 use pi_runtime::process::User;
-use pi_runtime::shutdown::Shutdown;
+use pi_runtime::shutdown::{CLOSING_MAX, Shutdown};
 use pi_runtime::tasks::Supervisor;
 use pi_seal::kms::monitor::Monitor;
 use pi_storage::rocks::{self, RocksStore};
@@ -41,6 +41,8 @@ use crate::tenants::Tenants;
 
 /// How much longer than its own drain time a task may take before it counts as stuck.
 const STUCK_AFTER: Duration = Duration::from_secs(5);
+/// The time in which a healthy audit disk stores its last records, even if the other disk hangs.
+const CLOSING_MIN: Duration = Duration::from_millis(500);
 
 /// Formats the data directory for this node. Refuses one that is not empty.
 pub fn init(config: &Checked) -> anyhow::Result<()> {
@@ -151,6 +153,11 @@ pub async fn run(config: Checked, store: Arc<dyn Store>, shutdown: Shutdown) -> 
     // records every outcome.
     let drain = Duration::from_millis(config.plain.limits.drain_ms);
     let ended = tasks.run(health::STOPPING_MAX + drain + STUCK_AFTER).await;
+
+    // Nothing that was acknowledged depends on the remaining steps, so a write that has already
+    // hung gets no more time.
+    let hung = replica.metrics().pending_write().max(audit.trail().pending_write());
+    shutdown.exit_within(CLOSING_MAX.saturating_sub(hung).max(CLOSING_MIN));
     replica.shutdown().await;
     audit.trail().stop().await;
     if let Some(traces) = traces {

@@ -5,11 +5,11 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 
-use crate::shutdown::{self, Shutdown};
+use crate::shutdown::{self, CLOSING_MAX, Shutdown};
 use crate::{process, telemetry};
 
-/// How long the exit waits for blocking threads. A hanging disk must not keep the process alive.
-const BLOCKED_MAX: Duration = Duration::from_secs(5);
+/// How long the exit waits for blocking threads. It is part of [`CLOSING_MAX`].
+const BLOCKED_MAX: Duration = Duration::from_secs(2);
 
 /// Hardens the process and starts logging. Call it once, before starting any thread.
 pub fn prepare(program: &'static str, log: &telemetry::Log) -> anyhow::Result<telemetry::Level> {
@@ -21,13 +21,20 @@ pub fn prepare(program: &'static str, log: &telemetry::Log) -> anyhow::Result<te
 }
 
 /// Runs `serve` on a [new runtime](crate::build), with a token that SIGTERM and SIGINT trigger.
+///
+/// The process then ends within [`CLOSING_MAX`], unless a [supervisor](crate::tasks::Supervisor)
+/// takes more time to drain its tasks.
 pub fn run(
     worker_threads: Option<usize>,
     serve: impl AsyncFnOnce(Shutdown) -> anyhow::Result<()>,
 ) -> anyhow::Result<()> {
     let runtime = crate::build(worker_threads).context("cannot start the async runtime")?;
-    let result = runtime
-        .block_on(async { serve(shutdown::on_signals().context("cannot install signal handlers")?).await });
+    let shutdown = shutdown::on_signals().context("cannot install signal handlers")?;
+    shutdown.exit_within(CLOSING_MAX);
+    let result = runtime.block_on(serve(shutdown.clone()));
+
+    // After a failed start, the exit needs its time limit too.
+    shutdown.trigger();
     runtime.shutdown_timeout(BLOCKED_MAX);
     result
 }

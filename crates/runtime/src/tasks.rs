@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use tokio::task::{Id, JoinError, JoinSet};
 
-use crate::shutdown::Shutdown;
+use crate::shutdown::{CLOSING_MAX, Shutdown};
 
 /// Why the supervised tasks did not stop cleanly. Each variant names the task.
 #[derive(Debug, thiserror::Error)]
@@ -53,13 +53,15 @@ impl Supervisor {
     }
 
     /// Waits for all tasks to end, but at most `drain` after shutdown is requested. Returns the
-    /// first failure, after which the process should exit with a non-zero code.
+    /// first failure, after which the process should exit with a non-zero code. The process
+    /// then has [`CLOSING_MAX`] to exit.
     pub async fn run(mut self, drain: Duration) -> Result<(), Error> {
         let mut first_error = None;
         if let Some(Some(ended)) = self.shutdown.run(self.tasks.join_next_with_id()).await {
             first_error = self.failure_of(ended);
             self.shutdown.trigger();
         }
+        self.shutdown.exit_within(drain + CLOSING_MAX);
         let drained = tokio::time::timeout(drain, async {
             while let Some(ended) = self.tasks.join_next_with_id().await {
                 let error = self.failure_of(ended);
@@ -71,6 +73,7 @@ impl Supervisor {
             tasks.sort_unstable();
             first_error = Some(Error::Stuck(tasks.join(", "), drain));
         }
+        self.shutdown.exit_within(CLOSING_MAX);
         first_error.map_or(Ok(()), Err)
     }
 
@@ -84,7 +87,9 @@ impl Supervisor {
             Ok(_) if self.shutdown.is_requested() => return None,
             Ok(_) => Error::EndedEarly(task),
         };
-        tracing::error!(task, error = %error, "shutting down because a task failed");
+        // The cause is logged here too, because a hanging disk may prevent the last log line.
+        let cause = if let Error::Failed(_, source) = &error { Some(format!("{source:#}")) } else { None };
+        tracing::error!(task, error = %error, cause, "shutting down because a task failed");
         Some(error)
     }
 }

@@ -21,6 +21,8 @@ pub async fn run(args: &SyncArgs, global: &GlobalArgs, host: &mut Host) -> Resul
     // Install the handlers first: PID 1 of a container ignores signals that it does not handle.
     let shutdown = shutdown::on_signals()
         .map_err(|cause| Failure::local(format!("cannot start: {}", pi_client::plain(&cause))))?;
+    // A write to a full pipe blocks the thread that would notice the signal.
+    shutdown.exit_within(shutdown::CLOSING_MAX);
 
     let proxies = proxy::Rules::new(|name| host.var(name).map(str::to_owned));
     for (variable, cause) in proxies.ignored() {

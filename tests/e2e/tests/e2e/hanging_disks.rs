@@ -1,4 +1,5 @@
-//! A node whose disk hangs must not lead, must not count as redundancy, and must be reported.
+//! A node whose disk hangs must not lead, must not count as redundancy, and must be reported. It
+//! must also exit when it is asked to.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -8,6 +9,7 @@ use std::time::Instant;
 use pi_client::{CallOptions, secrets};
 use pi_dev::{Role, Spec, bin_dir};
 use pi_e2e::{Pi, TestCluster, US, eventually, one_region, payload, tenant};
+use rustix::process::Signal;
 
 use super::monitoring::answers;
 use super::readiness::alarm;
@@ -104,4 +106,48 @@ async fn an_idle_follower_whose_disk_hangs_is_no_redundancy() {
 
     fs::remove_file(hanging).unwrap();
     healthy(&pi, &[1, 2, 3]).await;
+}
+
+/// Sends SIGTERM, and waits for the exit.
+async fn terminate(cluster: &TestCluster, node: u64, when: &str) {
+    let process = cluster.process(Role::Region, US, node);
+    let began = Instant::now();
+    process.signal(Signal::TERM).unwrap();
+    let has_exited = || async { (!process.alive()).then_some(()) };
+    eventually(&format!("the node exits {when}"), has_exited).await.unwrap();
+    println!("exited after {:.1?} {when}", began.elapsed());
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_node_whose_disk_hangs_exits_after_sigterm_and_loses_nothing() {
+    let mut cluster = start("hanging-exit").await;
+    let pi = Pi::configured(cluster.dir());
+    let client = cluster.client(&tenant("hang"), US).await.unwrap();
+    for disk in ["audit", "log"] {
+        healthy(&pi, &[1, 2, 3]).await;
+        write_and_pull(&client, &format!("before-{disk}")).await;
+        let node = cluster.await_leader(US).await.unwrap();
+        let hanging = hang(&cluster, node, disk);
+        write_and_pull(&client, &format!("during-{disk}")).await;
+        terminate(&cluster, node, &format!("while its {disk} disk hangs")).await;
+
+        // The signal must not arrive before its handler is installed, or it would kill the node.
+        cluster.start(Role::Region, US, node).unwrap();
+        let pid = cluster.process(Role::Region, US, node).pid.unwrap();
+        let handles_signals = || async {
+            let status = fs::read_to_string(format!("/proc/{pid}/status")).ok()?;
+            let caught = status.lines().find_map(|line| line.strip_prefix("SigCgt:"))?;
+            let sigterm = 1 << (Signal::TERM.as_raw() - 1);
+            (u64::from_str_radix(caught.trim(), 16).ok()? & sigterm != 0).then_some(())
+        };
+        eventually("the node handles SIGTERM", handles_signals).await.unwrap();
+        terminate(&cluster, node, &format!("while it starts on a hanging {disk} disk")).await;
+
+        fs::remove_file(hanging).unwrap();
+        cluster.start(Role::Region, US, node).unwrap();
+    }
+
+    healthy(&pi, &[1, 2, 3]).await;
+    let listed = client.list(secrets::ListRequest::default(), CallOptions::default()).await.unwrap();
+    assert_eq!(listed.secrets.len(), 4);
 }

@@ -23,6 +23,8 @@ use crate::operations::Operations;
 
 /// The longest interval between checks whether a backup is due.
 const CHECK_EVERY: Duration = Duration::from_secs(10);
+/// How long a shutdown waits for a backup to notice it. A hanging disk takes longer.
+const STOP_TIMEOUT: Duration = Duration::from_secs(1);
 const EXTENSION: &str = "pibackup";
 
 /// The section `[backup]` of a node's configuration.
@@ -68,7 +70,14 @@ pub async fn run(node: Arc<Operations>, threads: Threads) -> anyhow::Result<()> 
     while !shutdown.is_requested() {
         let shared = Arc::clone(backups);
         let dir = dir.clone();
-        let done = threads.blocking(move || Ok(take_if_due(&shared, &dir))).await?;
+        let done = tokio::select! {
+            biased;
+            done = threads.blocking(move || Ok(take_if_due(&shared, &dir))) => done?,
+            () = async {
+                shutdown.requested().await;
+                tokio::time::sleep(STOP_TIMEOUT).await;
+            } => break,
+        };
         let cause = done.err().map(|error| format!("{error:#}")).unwrap_or_default();
         // A failure repeats at every check, so log it only when its cause changes.
         if !cause.is_empty() && cause != backups.failure() && !shutdown.is_requested() {
