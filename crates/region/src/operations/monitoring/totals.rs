@@ -16,10 +16,10 @@ use super::Monitoring;
 
 /// The minimum pause between two counts.
 const EVERY: Duration = Duration::from_secs(5);
-/// A pause is also at least this many times as long as the last count, which limits CPU usage.
+/// A pause is also this many times as long as a count, which limits CPU usage.
 const PAUSE_FACTOR: u32 = 500;
-/// The longest pause between two counts of expiry. Some credentials last only an hour.
-const EVERY_MAX: Duration = Duration::from_secs(300);
+/// The longest pause between two counts. Some credentials last only an hour.
+const EVERY_MAX: Duration = Duration::from_secs(60);
 /// A credential counts as expiring in the last tenth of its lifetime: 72 minutes of twelve hours,
 /// or five weeks of a year. A timely renewal happens before that.
 const LAST_PART: i64 = 10;
@@ -29,6 +29,21 @@ const LAST_PART: i64 = 10;
 pub struct Expiry {
     pub expiring: u64,
     pub expired: u64,
+}
+
+/// The durations of the last counts, which decide the pause before the next one.
+#[derive(Default)]
+struct Durations([Duration; 5]);
+
+impl Durations {
+    /// Records a count, and returns the pause after it. The fastest recent count shows what a count
+    /// costs. A slower one may only have waited for a stalled disk or for the CPU.
+    fn pause_after(&mut self, took: Duration) -> Duration {
+        self.0.rotate_right(1);
+        self.0[0] = took;
+        let cost = self.0.into_iter().fold(took, Duration::min);
+        cost.saturating_mul(PAUSE_FACTOR).clamp(EVERY, EVERY_MAX)
+    }
 }
 
 /// The cached expiry times of all tenants.
@@ -65,19 +80,21 @@ impl ExpiryCache {
 
 pub async fn count_totals(monitoring: Arc<Monitoring>, threads: Threads) -> anyhow::Result<()> {
     let core = &monitoring.node.core;
+    let mut durations = Durations::default();
     loop {
         let started = Instant::now();
         let state = core.replica().read_stale();
         if let Ok(totals) = core.stop_if_fatal(threads.blocking(move || Ok(query::totals(&*state))).await?) {
             *monitoring.totals.lock() = totals;
         }
-        sleep(EVERY.max(started.elapsed() * PAUSE_FACTOR)).await;
+        sleep(durations.pause_after(started.elapsed())).await;
     }
 }
 
 pub async fn count_expiry(monitoring: Arc<Monitoring>, threads: Threads) -> anyhow::Result<()> {
     let core = &monitoring.node.core;
     let mut cache = ExpiryCache::default();
+    let mut durations = Durations::default();
     loop {
         let started = Instant::now();
         let state = core.replica().read_stale();
@@ -87,7 +104,7 @@ pub async fn count_expiry(monitoring: Arc<Monitoring>, threads: Threads) -> anyh
             cache.update(changed);
             *monitoring.expiry.lock() = cache.count(core.clock().now_ms());
         }
-        sleep((started.elapsed() * PAUSE_FACTOR).clamp(EVERY, EVERY_MAX)).await;
+        sleep(durations.pause_after(started.elapsed())).await;
     }
 }
 
@@ -103,6 +120,16 @@ mod tests {
             .map(|(since, end)| SecretExpiry { since_ms: since * HOUR, expire_time_ms: end * HOUR })
             .collect();
         TenantExpiries { tenant: tenant.parse().unwrap(), revision, expiries }
+    }
+
+    #[test]
+    fn only_counts_that_stay_slow_are_repeated_less_often() {
+        let mut durations = Durations::default();
+        let mut pause_s = |took_ms| durations.pause_after(Duration::from_millis(took_ms)).as_secs();
+        assert_eq!([10_000, 1, 10_000, 1].map(&mut pause_s), [5; 4], "a stall delays no later count");
+        assert_eq!([40; 6].map(&mut pause_s), [5, 5, 5, 5, 20, 20]);
+        assert_eq!([10_000; 6].map(&mut pause_s), [20, 20, 20, 20, 60, 60]);
+        assert_eq!(pause_s(1), 5);
     }
 
     #[test]
