@@ -23,6 +23,8 @@ use crate::{Client, Credential, Unavailable};
 /// How often one attempt sends its request again without a pause: over a new connection after an
 /// idle one was closed, or with a token that makes up for a wrong clock.
 const RESENDS_MAX: u32 = 3;
+/// How long a caller with another region to ask waits for a connection to the next gateway.
+const NEXT_GATEWAY_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// The kind of a call, with its title for error messages.
 #[derive(Clone, Copy, Debug)]
@@ -85,6 +87,8 @@ pub(crate) struct Attempts {
     pub reported: Undecided,
     /// The gateways that have failed since the last full pause.
     tried: Vec<Target>,
+    /// Whether the last gateway that answered reaches no node of the region.
+    is_reported_down: bool,
 }
 
 impl Attempts {
@@ -97,6 +101,7 @@ impl Attempts {
             tls_refused: BTreeSet::new(),
             reported: Undecided::because("timed out before the request could be sent"),
             tried: Vec::new(),
+            is_reported_down: false,
         }
     }
 
@@ -108,6 +113,9 @@ impl Attempts {
     /// Records a failure. It becomes the reported one, unless an earlier answer explains more.
     pub fn record(&mut self, failure: Undecided) {
         self.tried.extend(failure.target);
+        if failure.reason.is_some() {
+            self.is_reported_down = failure.is_region_down;
+        }
 
         let earlier = &self.reported;
         let other_reaches_nodes =
@@ -122,29 +130,25 @@ impl Attempts {
 
     /// Waits for `delay`, or until a gateway that has not failed yet is connected. Returns `false`
     /// as soon as it is clear that no further attempt can begin before the deadline.
+    ///
+    /// A client that does not wait for a region that is down waits only for another gateway,
+    /// because one gateway alone may be cut off from the region.
     pub async fn pause(&mut self, client: &Client, delay: Duration, deadline: Instant) -> bool {
-        let retry_at = Instant::now() + delay;
+        let gives_up = self.is_reported_down && !client.waits_for_regions;
+        let retry_at = Instant::now() + if gives_up { NEXT_GATEWAY_TIMEOUT } else { delay };
         if !self.tried.is_empty() && Instant::now() < deadline {
             let moving = client.inner.gateways.move_on(&self.tried);
             if timeout_at(retry_at.min(deadline).into(), moving).await == Ok(true) {
                 return true;
             }
         }
-        if retry_at >= deadline {
+        if gives_up || retry_at >= deadline {
             return false;
         }
 
         sleep_until(retry_at.into()).await;
         self.tried.clear();
         true
-    }
-
-    /// Whether a call ends before its deadline. One gateway alone may be cut off from the region,
-    /// so the others get their turn first.
-    pub fn should_end(&self, client: &Client) -> bool {
-        let has_tried_all = self.count as usize > client.inner.endpoints.len();
-        let is_down = self.reported.is_region_down && has_tried_all;
-        self.is_permanent(client) || (is_down && !client.waits_for_regions)
     }
 
     pub fn is_permanent(&self, client: &Client) -> bool {

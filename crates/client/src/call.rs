@@ -91,7 +91,7 @@ impl Client {
             let delay = delays.next_delay().max(failure.retry_after);
             tracing::debug!(operation = operation.title(), cause = %failure.cause, ?delay, "request attempt failed");
             attempts.record(failure);
-            if attempts.should_end(self) || !attempts.pause(self, delay, deadline).await {
+            if attempts.is_permanent(self) || !attempts.pause(self, delay, deadline).await {
                 break;
             }
         }

@@ -12,8 +12,12 @@ use crate::Fault;
 
 /// The largest page that a region returns.
 const PAGE_SIZE: i32 = 500;
+/// The interval at which a gateway is asked about a region that does not answer. A gateway that has
+/// paused or restarted finds the leader of a healthy region within this time.
+const POLL_EVERY: Duration = Duration::from_millis(500);
 
 /// A client for one region and namespace. All of its calls share one deadline.
+#[derive(Clone)]
 pub(crate) struct Region {
     pub(crate) client: Client,
     pub(crate) name: String,
@@ -51,6 +55,31 @@ impl Region {
     pub(crate) fn call_options(&self) -> CallOptions {
         let left = self.deadline.saturating_duration_since(Instant::now());
         CallOptions { deadline: Some(left.max(Duration::from_millis(1))), ..CallOptions::default() }
+    }
+
+    /// Returns when a gateway reports that it knows no leader of this region. A request would wait
+    /// for an election instead.
+    pub(crate) async fn reported_unavailable(&self) -> Fault {
+        let is_listed_unavailable = async || {
+            let listed = self.client.list_regions(self.call_options()).await.unwrap_or_default();
+            listed.iter().any(|region| region.name == self.name && !region.available)
+        };
+
+        // A single report may be from a gateway that has just paused.
+        let mut was_unavailable = is_listed_unavailable().await;
+        loop {
+            tokio::time::sleep(POLL_EVERY).await;
+            let is_unavailable = is_listed_unavailable().await;
+            if was_unavailable && is_unavailable {
+                break;
+            }
+            was_unavailable = is_unavailable;
+        }
+
+        Fault::Unavailable(format!(
+            "region {} has no reachable leader. To see which regions are available: `pi region list`",
+            self.name
+        ))
     }
 
     /// Finds the credential for an image or a whole registry. The user's own login comes first.

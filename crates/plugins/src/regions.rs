@@ -1,15 +1,20 @@
 //! Asks the configured regions in order, and moves on only from one that is unavailable.
 //!
-//! A region is unavailable if the gateways report it as down, or if it has not answered within its
-//! share of the time. Its call then keeps running, so a second region never makes a lookup fail
-//! that the first alone would have served. Every answer of a region is final, "not found" and
-//! "denied" included.
+//! The next region is asked if the gateways report a region as down, or if it has not answered
+//! within its share of the time. Every answer of a region is final, "not found" and "denied"
+//! included.
+//!
+//! **Invariant:** a later region's answer counts only if each earlier region also fails a request
+//! that was sent after that answer. Until then, the fault may have been in a part that all regions
+//! share: this process, the token service, the network or the gateways.
 
-use std::pin::pin;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
+use futures::StreamExt as _;
+use futures::stream::FuturesUnordered;
 use pi_client::settings::{self, Settings};
 use pi_types::docker_config::ImageName;
+use tokio::time::{Instant, sleep_until};
 
 use crate::region::{Found, Region};
 use crate::{Fault, IO_TIMEOUT, warn};
@@ -17,6 +22,10 @@ use crate::{Fault, IO_TIMEOUT, warn};
 /// The time that a brief lookup gives each region. It suffices for a healthy one, even behind two
 /// silent gateways.
 const BRIEF_WAIT: Duration = Duration::from_secs(1);
+
+/// The least time for a region that is asked again, even if that passes the deadline. It fits
+/// between `IO_TIMEOUT` and `RUN_TIMEOUT`.
+const AGAIN_MIN: Duration = Duration::from_millis(400);
 
 /// How long to wait for Pi.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -45,7 +54,7 @@ impl Regions {
 
         let time = match wait {
             Wait::Full => IO_TIMEOUT,
-            Wait::Brief => IO_TIMEOUT.min(BRIEF_WAIT * count(names)),
+            Wait::Brief => IO_TIMEOUT.min(BRIEF_WAIT * count(names.len())),
         };
 
         let deadline = Instant::now() + time;
@@ -64,7 +73,7 @@ impl Regions {
                 namespace: settings.namespace().to_string(),
                 secrets: settings.pull_secrets()?,
                 login_secret: settings.login_secret()?,
-                deadline,
+                deadline: deadline.into_std(),
             });
         }
         Ok(Self(regions))
@@ -93,48 +102,118 @@ impl Regions {
         &self,
         question: impl AsyncFn(&Region) -> Result<T, Fault>,
     ) -> Result<T, Fault> {
-        in_order(&self.0, self.first().deadline.into(), &question).await
+        let deadline = self.first().deadline.into();
+        let request = async |index: usize, round: Round| match round {
+            Round::First => question(&self.0[index]).await,
+            Round::Again => {
+                let region = Region { deadline: extended(deadline).into_std(), ..self.0[index].clone() };
+                tokio::select! {
+                    biased;
+                    outcome = question(&region) => outcome,
+                    fault = region.reported_unavailable() => Err(fault),
+                }
+            }
+        };
+        in_order(self.0.len(), deadline, request).await
     }
 }
 
-fn count<T>(regions: &[T]) -> u32 {
-    u32::try_from(regions.len()).unwrap_or(u32::MAX)
+fn count(regions: usize) -> u32 {
+    u32::try_from(regions).unwrap_or(u32::MAX)
 }
 
-/// `question` must return by `deadline`.
-async fn in_order<R, T>(
-    regions: &[R],
-    deadline: tokio::time::Instant,
-    question: &impl AsyncFn(&R) -> Result<T, Fault>,
+/// The deadline of a request in [`Round::Again`].
+fn extended(deadline: Instant) -> Instant {
+    deadline.max(Instant::now() + AGAIN_MIN)
+}
+
+/// Which of its two requests a region gets.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Round {
+    First,
+    /// A later region has answered.
+    Again,
+}
+
+/// What is known about a region that was asked.
+enum State<T> {
+    /// The request of this round is open. One of the first round may be open beside it.
+    Waiting(Round),
+    Unavailable(Fault),
+    Answered(Result<T, Fault>),
+}
+
+impl<T> State<T> {
+    fn is_unavailable(&self) -> bool {
+        matches!(self, Self::Unavailable(_))
+    }
+
+    fn is_answered(&self) -> bool {
+        matches!(self, Self::Answered(_))
+    }
+}
+
+/// Returns the answer of the first available region. `request` takes a region's index, and must
+/// return by `deadline`, or in the second round by the [`extended`] one.
+async fn in_order<T>(
+    regions: usize,
+    deadline: Instant,
+    request: impl AsyncFn(usize, Round) -> Result<T, Fault>,
 ) -> Result<T, Fault> {
-    let (first, later) = regions.split_first().expect("at least one region is configured");
-    let mut first = pin!(question(first));
-    if later.is_empty() {
-        return first.await;
-    }
+    let send = async |index: usize, round: Round| (index, round, request(index, round).await);
+    let mut open = FuturesUnordered::new();
+    let mut states: Vec<State<T>> = Vec::new();
+    let mut share_ends = Instant::now();
 
-    // The first region gets its share of the time alone, and then races the later ones.
-    let mut later = Box::pin(in_order(later, deadline, question));
+    loop {
+        let has_answer = states.iter().any(State::is_answered);
+        let has_next = !has_answer && states.len() < regions;
+        let now = Instant::now();
+        if has_next && (now >= share_ends || states.last().is_none_or(State::is_unavailable)) {
+            share_ends = now + deadline.saturating_duration_since(now) / count(regions - states.len());
+            open.push(send(states.len(), Round::First));
+            states.push(State::Waiting(Round::First));
+            continue;
+        }
 
-    let share = deadline.saturating_duration_since(tokio::time::Instant::now()) / count(regions);
-    let first_outcome = match tokio::time::timeout(share, &mut first).await {
-        Ok(outcome) => outcome,
-        Err(_) => tokio::select! {
+        // The first region that is not unavailable decides.
+        if states.iter().find(|state| !state.is_unavailable()).is_none_or(State::is_answered) {
+            return conclude(states);
+        }
+
+        let (index, round, outcome) = tokio::select! {
             biased;
-            outcome = &mut first => outcome,
-            outcome = &mut later => return match outcome {
-                Ok(answer) => Ok(answer),
-                // The first region may still answer, and may have the secret.
-                Err(fault) => first.await.map_err(|own| own.or_later(fault)),
-            },
-        },
-    };
-
-    // Any response of the first region is final, unless the region is unavailable.
-    match first_outcome {
-        Err(own @ Fault::Unavailable(_)) => later.await.map_err(|fault| own.or_later(fault)),
-        outcome => outcome,
+            Some(ended) = open.next() => ended,
+            () = sleep_until(share_ends), if has_next => continue,
+        };
+        match (outcome, &states[index]) {
+            (Err(fault @ Fault::Unavailable(_)), State::Waiting(awaited)) if *awaited == round => {
+                states[index] = State::Unavailable(fault);
+            }
+            (Err(Fault::Unavailable(_)), _) | (_, State::Answered(_)) => {}
+            (answer, _) => {
+                states[index] = State::Answered(answer);
+                if !has_answer {
+                    open.extend((0..index).map(|earlier| send(earlier, Round::Again)));
+                    states[..index].fill_with(|| State::Waiting(Round::Again));
+                }
+            }
+        }
     }
+}
+
+/// The first answer. A fault also has the causes for which the regions before it are unavailable.
+fn conclude<T>(states: Vec<State<T>>) -> Result<T, Fault> {
+    let outcomes = states.into_iter().filter_map(|state| match state {
+        State::Waiting(_) => None,
+        State::Unavailable(fault) => Some(Err(fault)),
+        State::Answered(answer) => Some(answer),
+    });
+    let outcome = outcomes.reduce(|earlier, later| match earlier {
+        Err(own @ Fault::Unavailable(_)) => later.map_err(|fault| own.or_later(fault)),
+        answer => answer,
+    });
+    outcome.expect("at least one region is configured")
 }
 
 impl Fault {
@@ -152,23 +231,37 @@ impl Fault {
 #[cfg(test)]
 mod tests {
     use std::cell::RefCell;
+    use std::ops::Range;
 
     use super::*;
 
-    /// Each region is written as `NAME OUTCOME MILLISECONDS`. Returns the result, the regions that
-    /// were asked, and the milliseconds that passed.
-    async fn ask(regions: &[&str]) -> (String, String, u128) {
-        let started = tokio::time::Instant::now();
-        let deadline = started + IO_TIMEOUT;
+    /// Each region is written as `NAME OUTCOME MILLISECONDS`, and optionally `, OUTCOME
+    /// MILLISECONDS` for its second request. No request proceeds during `pause_ms`. Returns the
+    /// result, the regions that were asked, and the milliseconds that passed.
+    async fn ask(regions: &[&str], pause_ms: Range<u64>) -> (String, String, u128) {
+        let started = Instant::now();
+        let at = |ms| started + Duration::from_millis(ms);
         let asked = RefCell::new(String::new());
-        let question = async |region: &&str| {
-            let words: Vec<&str> = region.split(' ').collect();
-            asked.borrow_mut().push_str(words[0]);
-            let delay = Duration::from_millis(words[2].parse().unwrap());
-            tokio::time::sleep_until(deadline.min(tokio::time::Instant::now() + delay)).await;
+        let request = async |index: usize, round: Round| {
+            let (name, script) = regions[index].split_once(' ').unwrap();
+            asked.borrow_mut().push_str(name);
+            let (first, again) = script.split_once(", ").unwrap_or((script, script));
+            let (step, deadline) = match round {
+                Round::First => (first, started + IO_TIMEOUT),
+                Round::Again => (again, extended(started + IO_TIMEOUT)),
+            };
 
-            let text = format!("{} {}", words[0], words[1]);
-            match words[1] {
+            let (outcome, delay) = step.split_once(' ').unwrap();
+            let delay = Duration::from_millis(delay.parse().unwrap());
+            let mut ends = Instant::now() + delay;
+            if (at(pause_ms.start)..at(pause_ms.end)).contains(&ends) {
+                ends = at(pause_ms.end) + delay;
+            }
+            sleep_until(ends.min(deadline)).await;
+
+            let outcome = if ends > deadline { "down" } else { outcome };
+            let text = format!("{name} {outcome}");
+            match outcome {
                 "found" => Ok(text),
                 "missing" => Err(Fault::NoCredential(text)),
                 "down" => Err(Fault::Unavailable(text)),
@@ -176,7 +269,7 @@ mod tests {
             }
         };
 
-        let outcome = in_order(regions, deadline, &question).await;
+        let outcome = in_order(regions.len(), started + IO_TIMEOUT, request).await;
         let text = outcome.unwrap_or_else(|fault| fault.text().to_owned());
         (text, asked.take(), started.elapsed().as_millis())
     }
@@ -184,21 +277,44 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn only_an_unavailable_region_is_passed_over() {
         let cases: &[(&[&str], &str, &str, u128)] = &[
+            (&["a down 10"], "a down", "a", 10),
             (&["a found 10", "b found 0"], "a found", "a", 10),
             (&["a missing 10", "b found 0"], "a missing", "a", 10),
             (&["a denied 1900", "b found 0"], "a denied", "a", 1_900),
-            (&["a down 10", "b found 10"], "b found", "ab", 20),
-            (&["a down 9000", "b found 10"], "b found", "ab", 2_010),
-            (&["a down 10", "b denied 10", "c found 0"], "a down\nb denied", "ab", 20),
-            (&["a down 10", "b down 10", "c found 10"], "c found", "abc", 30),
+            (&["a down 10", "b found 10"], "b found", "aba", 30),
+            (&["a down 9000, down 500", "b found 10"], "b found", "aba", 2_510),
+            (&["a down 9000", "b found 10"], "b found", "aba", 4_000),
+            (&["a down 10", "b denied 10", "c found 0"], "a down\nb denied", "aba", 30),
+            (&["a down 10", "b down 10", "c found 10"], "c found", "abcab", 40),
+            (&["a down 9000", "b down 9000", "c found 10"], "c found", "abcab", 4_000),
             (&["a down 9000", "b down 9000"], "a down\nb down", "ab", 4_000),
-            // A slow first region still counts.
-            (&["a found 3000", "b missing 10"], "a found", "ab", 3_000),
+            // A slow region still counts.
+            (&["a found 3000", "b missing 10"], "a found", "aba", 3_000),
+            (&["a found 3000", "b found 10"], "a found", "aba", 3_000),
             (&["a found 3000", "b found 3000"], "a found", "ab", 3_000),
             (&["a denied 2500", "b found 1000"], "a denied", "ab", 2_500),
+            (&["a down 10", "b found 3000", "c found 10"], "b found", "abcab", 3_010),
+            // The first request was lost, or gave up before the gateway was back.
+            (&["a down 9000, found 10", "b found 10"], "a found", "aba", 2_020),
+            (&["a down 3000, found 200", "b found 1900"], "a found", "aba", 4_100),
+            (&["a down 10, missing 10", "b found 10"], "a missing", "aba", 30),
         ];
         for &(regions, outcome, asked, elapsed_ms) in cases {
-            assert_eq!(ask(regions).await, (outcome.to_owned(), asked.to_owned(), elapsed_ms), "{regions:?}");
+            let expected = (outcome.to_owned(), asked.to_owned(), elapsed_ms);
+            assert_eq!(ask(regions, 0..0).await, expected, "{regions:?}");
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn no_pause_of_a_shared_part_lets_a_later_region_win() {
+        for regions in [&["a found 300", "b found 1"][..], &["a found 300", "b found 20", "c found 1"]] {
+            for start_ms in (0..400).step_by(100) {
+                for end_ms in (start_ms..4_500).step_by(10) {
+                    let (outcome, ..) = ask(regions, start_ms..end_ms).await;
+                    let is_right = outcome == "a found" || (end_ms > 3_700 && !outcome.contains("found"));
+                    assert!(is_right, "{regions:?}, paused {start_ms}..{end_ms} ms: {outcome}");
+                }
+            }
         }
     }
 }

@@ -74,6 +74,20 @@ async fn a_gateway_that_reaches_no_node_is_left_without_its_retry_delay() {
 }
 
 #[tokio::test]
+async fn a_client_with_another_region_gives_up_after_it_has_asked_each_gateway_once() {
+    let (near, far) = (Fake::start(1, "eu").await, Fake::start(2, "eu").await);
+    near.script(vec![down(); 10]);
+    let client = client_of(&[near.address, far.address]).without_waiting_for_regions();
+    client.create(named("a"), CallOptions::default()).await.unwrap();
+    assert_eq!([near.seen().len(), far.seen().len()], [1, 1]);
+
+    // A frozen gateway does not keep the client from giving up.
+    far.freeze(true);
+    let error = client.create(named("b"), within(600_000)).await.unwrap_err();
+    assert!(!matches!(error, Error::Refused(_)) && near.seen().len() == 2, "{error}");
+}
+
+#[tokio::test]
 async fn an_error_blames_the_region_if_any_gateway_answers() {
     let unconfirmed = Problem::in_region("eu", Kind::LeadershipUnconfirmed(())).into_details().build();
     for (first, second, expected) in [

@@ -75,6 +75,56 @@ async fn a_later_region_is_not_asked_after_not_found_or_denied() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn only_a_fault_of_the_first_region_leads_to_the_second_regions_password() {
+    let mut cluster =
+        TestCluster::start("paused", |spec| (spec.nodes, spec.gateways) = (3, 1)).await.unwrap();
+    let tenant = tenant("paused");
+    for (region, password) in [(US, "new"), (EU, "old")] {
+        let client = cluster.client(&tenant, region).await.unwrap();
+        create(&client, "regcred", payload(&[("r.example.com", password)])).await;
+    }
+    let mut machine = Machine::in_regions(&cluster, &tenant, "pull", &format!("{US},{EU}")).await;
+    machine.env.push(("PI_CLUSTER_NAME", "pi-dev".to_owned()));
+    // The provider has no hints, which would shorten its wait after a failure.
+    let pull = async || machine.run(&["pi-credential-provider"], &request("r.example.com/app")).await;
+
+    // A pull may fail on a busy machine, but it must not return the older password.
+    let gateway = cluster.process(Role::Gateway, "", 1).clone();
+    let mut served = 0;
+    for _ in 0..4 {
+        gateway.signal(Signal::STOP).unwrap();
+        let resume = async {
+            tokio::time::sleep(Duration::from_millis(2_600)).await;
+            gateway.signal(Signal::CONT).unwrap();
+        };
+        let (pulls, ()) = tokio::join!(futures::future::join_all((0..4).map(|_| pull())), resume);
+        assert!(!pulls.iter().any(|ran| ran.out.contains(r#""old""#)), "{pulls:#?}");
+        served += pulls.iter().filter(|ran| ran.out.contains(r#""new""#)).count();
+    }
+    assert!(served > 0);
+
+    // First the majority is frozen, then all nodes are, and then all are dead.
+    let falls_over = async |fault: &str| {
+        let started = Instant::now();
+        let ran = pull().await;
+        assert!(ran.out.contains(r#""old""#) && ran.err.contains("us-central1 is unavailable"), "{ran:#?}");
+        println!("{fault}: served after {:.1?}", started.elapsed());
+    };
+    let leader = cluster.await_leader(US).await.unwrap();
+    for node in [leader, leader % 3 + 1] {
+        cluster.process(Role::Region, US, node).signal(Signal::STOP).unwrap();
+    }
+    falls_over("no majority").await;
+    falls_over("still no majority").await;
+    cluster.process(Role::Region, US, (leader + 1) % 3 + 1).signal(Signal::STOP).unwrap();
+    falls_over("frozen").await;
+    for node in cluster.nodes(US) {
+        cluster.kill(Role::Region, US, node).await.unwrap();
+    }
+    falls_over("dead").await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn no_pull_fails_while_a_gateway_a_leader_and_a_region_fail() {
     let secret = password("always");
     let registry = Registry::start(&[(USER, &secret)]).await.unwrap();
