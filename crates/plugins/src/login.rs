@@ -35,7 +35,7 @@ struct Content {
 }
 
 /// What a change does with the earlier payloads of the login secret.
-#[derive(Clone, Copy, PartialEq)]
+#[derive(Clone, Copy)]
 enum Earlier {
     Keep,
     Purge,
@@ -47,6 +47,7 @@ struct Changed {
     warnings: Vec<String>,
     /// Whether the last login is gone, and with it the secret.
     is_deleted: bool,
+    earlier: Earlier,
 }
 
 /// Adds a login, replacing any for the same registry.
@@ -59,12 +60,12 @@ pub(crate) async fn store(
     let is_personal = is_served_by_another(region, secret, registry).await?;
     let new = Logins::parse(&write(login)).map_err(Fault::other)?;
 
-    let changed = change(region, secret, Earlier::Keep, |content| {
+    let changed = change(region, secret, |_, content| {
         content.logins.merge(&new);
         if is_personal && !content.personal.iter().any(|registry| same_registry(registry, &login.server)) {
             content.personal.push(login.server.clone());
         }
-        true
+        Some(Earlier::Keep)
     });
     // The region would warn of an overlap that a personal login has on purpose.
     changed.await?.into_iter().flat_map(|it| it.warnings).filter(|_| !is_personal).for_each(warn);
@@ -96,19 +97,19 @@ async fn is_served_by_another(
 /// error, because `docker logout` tries several spellings of the registry.
 pub(crate) async fn erase(region: &Region, secret: &SecretName, server: &str) -> Result<(), Fault> {
     let history = history(region, secret).await?;
-    let (current, _) = read(region, secret).await?;
     let versions = || history.iter().flat_map(|it| &it.versions).filter_map(|it| it.secret.as_ref());
-    let is_own = versions().chain(&current).all(|it| it.annotations.contains_key(CREATED_BY_LOGIN));
 
     // After a rollback, a delete or an older helper's logout, only the history has the login.
     let is_in_history = versions().flat_map(|it| &it.registries).any(|it| same_registry(it, server));
-    let earlier = if is_own { Earlier::Purge } else { Earlier::Keep };
-    let removed = change(region, secret, earlier, |content| {
+    let removed = change(region, secret, |current, content| {
+        let is_marked = |secret: &Secret| secret.annotations.contains_key(CREATED_BY_LOGIN);
+        let is_own = versions().all(is_marked) && current.is_none_or(is_marked);
         content.personal.retain(|registry| !same_registry(registry, server));
-        content.logins.remove(server) || (is_own && is_in_history)
+        let is_changed = content.logins.remove(server) || (is_own && is_in_history);
+        is_changed.then_some(if is_own { Earlier::Purge } else { Earlier::Keep })
     });
 
-    let Some(Changed { is_deleted, .. }) = removed.await?.filter(|_| !is_own) else { return Ok(()) };
+    let Some(Changed { is_deleted, earlier: Earlier::Keep, .. }) = removed.await? else { return Ok(()) };
     let Region { name, namespace, .. } = region;
     let purge = if is_deleted {
         format!("`pi secret delete {secret} --purge -n {namespace} -r {name}`")
@@ -144,21 +145,18 @@ async fn history(region: &Region, secret: &SecretName) -> Result<Option<ListVers
     }
 }
 
-/// Reads, edits and writes back the login secret. `edit` returns whether it changed anything.
-/// Returns `None` if it did not.
+/// Reads, edits and writes back the login secret. `edit` also gets the secret's metadata, and
+/// decides about the earlier payloads. Both return `None` if there is nothing to change.
 async fn change(
     region: &Region,
     secret: &SecretName,
-    earlier: Earlier,
-    edit: impl Fn(&mut Content) -> bool,
+    edit: impl Fn(Option<&Secret>, &mut Content) -> Option<Earlier>,
 ) -> Result<Option<Changed>, Fault> {
     let mut attempts = 0;
     loop {
         attempts += 1;
         let (old, mut content) = read(region, secret).await?;
-        if !edit(&mut content) {
-            return Ok(None);
-        }
+        let Some(earlier) = edit(old.as_ref(), &mut content) else { return Ok(None) };
 
         // No payload means that the last login is gone, which deletes the secret.
         let payload = (!content.logins.is_empty()).then(|| content.logins.to_payload()).transpose();
@@ -179,7 +177,7 @@ async fn change(
         };
         match saved {
             Err(error) if is_conflict(&error) && attempts < ATTEMPTS_MAX => {}
-            saved => return Ok(Some(Changed { warnings: saved?, is_deleted: payload.is_none() })),
+            saved => return Ok(Some(Changed { warnings: saved?, is_deleted: payload.is_none(), earlier })),
         }
     }
 }

@@ -128,3 +128,22 @@ async fn long_passwords_and_identity_tokens_come_back_unchanged() {
         "{refused}"
     );
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_logout_reads_the_login_secret_once() {
+    let cluster = crate::oidc::cluster_with("logout-reads", &[]).await;
+    let mut alice = Machine::with(&cluster, &tenant("reads"), "write,access").await;
+    alice.env.push(("PI_LOGIN_SECRET", "logins".to_owned()));
+    alice.login("r.example.com", "alice", "own").await;
+
+    // A payload leaves only after its record is on disk.
+    let reads = || {
+        let trail = crate::oidc::trail(&cluster);
+        trail
+            .lines()
+            .filter(|line| line.contains(r#""access_secret""#) && line.contains(r#""outcome":"OK""#))
+            .count()
+    };
+    alice.ok(&["docker-credential-pi", "erase"], "r.example.com").await;
+    assert_eq!(reads(), 1, "{}", crate::oidc::trail(&cluster));
+}
