@@ -1,10 +1,14 @@
 //! Tells `pi integrate --check` which secret was chosen and why. The protocols of Docker and the
 //! kubelet have no field for that, so it is a line of JSON on standard error, if `PI_EXPLAIN=json`.
+//! With `PI_EXPLAIN=setup`, the kubelet's provider describes its setup instead of a lookup.
 
+use pi_client::CallOptions;
+use pi_client::settings::Settings;
 use serde_json::json;
 
 use crate::region::Found;
-use crate::regions::Regions;
+use crate::regions::{self, Regions};
+use crate::{Fault, IO_TIMEOUT};
 
 fn is_wanted() -> bool {
     std::env::var_os("PI_EXPLAIN").is_some_and(|value| value == "json")
@@ -32,4 +36,33 @@ pub(crate) async fn missing(reason: &str, regions: &Regions) {
         let registries = regions.ask(async |region| region.registries().await).await.ok();
         eprintln!("{}", json!({"reason": reason, "registries": registries}));
     }
+}
+
+pub(crate) fn is_setup_wanted() -> bool {
+    std::env::var_os("PI_EXPLAIN").is_some_and(|value| value == "setup")
+}
+
+/// Describes the configuration. Fails unless a gateway answers, knows all configured regions, and
+/// can reach one of them. Needs no token.
+pub(crate) async fn setup(settings: &Settings) -> Result<(), Fault> {
+    let names: Vec<&str> = regions::names(settings)?.iter().map(|name| name.as_str()).collect();
+    let options = CallOptions { deadline: Some(IO_TIMEOUT), ..CallOptions::default() };
+    let cluster = settings.client()?.connect_lazy()?.describe_cluster(options).await?;
+
+    let listed = |name: &str| cluster.regions.iter().find(|region| region.name == name);
+    let failed = |problem: String| Fault::Other(format!("{problem}. To list the regions: `pi region list`"));
+    if let Some(unknown) = names.iter().find(|name| listed(name).is_none()) {
+        return Err(failed(format!("the gateway has no region {unknown}")));
+    }
+    if !names.iter().filter_map(|name| listed(name)).any(|region| region.available) {
+        return Err(failed(format!("no configured region is available: {}", names.join(", "))));
+    }
+
+    let setup = json!({
+        "cluster": settings.cluster_name(&cluster.cluster),
+        "regions": names,
+        "keylessAccessKey": settings.workload_access_key().map(|key| key.to_string()),
+    });
+    eprintln!("{}", json!({"setup": setup}));
+    Ok(())
 }

@@ -86,6 +86,10 @@ async fn answer(args: impl Iterator<Item = String>) -> Result<Zeroizing<Vec<u8>>
     let seconds = arguments.cache.as_deref().map(str::parse).transpose().map_err(invalid)?;
     let cache_max = seconds.map_or(CACHE_DEFAULT, Duration::from_secs);
 
+    if explain::is_setup_wanted() {
+        return explain::setup(&arguments.settings()?).await.map(|()| Zeroizing::default());
+    }
+
     let request = request(&input("`pi integrate kubelet --check`").await?)?;
     let image: ImageName = request.image.parse().map_err(Fault::other)?;
 

@@ -13,6 +13,7 @@ use std::time::Duration;
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
 use pi_client::settings::{self, Settings};
+use pi_types::RegionName;
 use pi_types::docker_config::ImageName;
 use tokio::time::{Instant, sleep_until};
 
@@ -42,16 +43,7 @@ pub(crate) struct Regions(Vec<Region>);
 impl Regions {
     /// Builds the clients. Connects only if the cluster's name has to be discovered.
     pub(crate) async fn of(settings: &Settings, wait: Wait) -> Result<Self, Fault> {
-        let names = match settings.regions()? {
-            settings::Regions::One(name) => std::slice::from_ref(name),
-            settings::Regions::Several(names) => names.as_slice(),
-            settings::Regions::All => {
-                return Err(Fault::other(
-                    "the plugins cannot search all regions: list specific ones, such as PI_REGION=A,B",
-                ));
-            }
-        };
-
+        let names = names(settings)?;
         let time = match wait {
             Wait::Full => IO_TIMEOUT,
             Wait::Brief => IO_TIMEOUT.min(BRIEF_WAIT * count(names.len())),
@@ -115,6 +107,17 @@ impl Regions {
             }
         };
         in_order(self.0.len(), deadline, request).await
+    }
+}
+
+/// The configured regions, in order.
+pub(crate) fn names(settings: &Settings) -> Result<&[RegionName], Fault> {
+    match settings.regions()? {
+        settings::Regions::One(name) => Ok(std::slice::from_ref(name)),
+        settings::Regions::Several(names) => Ok(names),
+        settings::Regions::All => Err(Fault::other(
+            "the plugins cannot search all regions: list specific ones, such as PI_REGION=A,B",
+        )),
     }
 }
 

@@ -11,6 +11,7 @@ mod kubelet;
 mod login;
 mod plugin;
 mod podman;
+mod pods;
 mod providers;
 mod target;
 

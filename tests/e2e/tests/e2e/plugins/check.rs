@@ -196,3 +196,47 @@ async fn the_check_runs_every_provider_as_a_kubelet_would() {
         assert!(checked.code == code && checked.out.contains(expected), "{config}: {checked:#?}");
     }
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_check_of_a_setup_for_pods_needs_no_token() {
+    // Nothing listens there, and no token is verified.
+    let issuer = r#"{name="k8s", kind="kubernetes", url="https://127.0.0.1:1"}"#;
+    let cluster = crate::oidc::cluster_with("check-pods", &[issuer.to_owned()]).await;
+    let pods =
+        crate::oidc::Job::create(&cluster, "pods", "--role pull --issuer k8s --namespace-from-token").await;
+    let file = pods.file.to_str().unwrap();
+
+    let machine = Machine::with(&cluster, "acme", "pull").await;
+    create(&cluster.client("acme", US).await.unwrap(), "regcred", payload(&[("r.example.com", "x")])).await;
+    let print = ["pi", "integrate", "kubelet", "--pods", file, "r.example.com", "*.example.org"];
+    let printed = machine.ok(&print, "").await.replace("/etc/pi/config", file);
+
+    let bin = bin_dir().unwrap();
+    let check = async |config: &str, images: &[&str], code: i32, expected: &str| {
+        machine.write("provider.yaml", config);
+        let line = ["pi", "integrate", "kubelet", "--check", "--file=provider.yaml", "--bin-dir"];
+        let checked = machine.run(&[&line[..], &[bin.to_str().unwrap()], images].concat(), "").await;
+        let is_as_expected = checked.code == code && checked.out.contains(expected);
+        assert!(is_as_expected && !checked.out.contains("GitHub"), "{config}: {checked:#?}");
+    };
+    check(&printed, &[], 0, "each pod logs in to us-central1").await;
+    check(&printed, &["r.example.com/app:v1"], 0, "start a pod").await;
+    check(&printed, &["other.example.com/app:v1"], 1, "Add other.example.com to matchImages").await;
+
+    let other_region = pods.audience.replace(US, "mars");
+    for (from, to, expected) in [
+        (pods.audience.as_str(), "sts.example.com", "does not name a credential of cluster"),
+        (&pods.audience, &other_region, "is valid only in region mars"),
+        ("value: us-central1", "value: mars", "the gateway has no region mars"),
+        (file, "/nowhere", "/nowhere"),
+        ("r.example.com", "https://r.example.com", "no image can match it"),
+    ] {
+        assert!(printed.contains(from), "{printed}");
+        check(&printed.replace(from, to), &[], 1, expected).await;
+    }
+
+    // A provider with a key ignores tokens for another service, so its lookups can be tested.
+    let with_key = printed.replace(file, machine.at("credential.yaml").to_str().unwrap());
+    check(&with_key.replace(&pods.audience, "sts.example.com"), &["r.example.com"], 0, "from secret regcred")
+        .await;
+}

@@ -12,7 +12,7 @@ use super::super::PROVIDER;
 use super::login::Login;
 use super::plugin::{Environment, Explanation, Plugin, executable};
 use super::providers::{self, Provider};
-use super::{Check, Target};
+use super::{Check, Target, pods};
 use crate::args::IntegrateArgs;
 use crate::host::Host;
 
@@ -24,6 +24,8 @@ const ANY_LABEL: &str = "any";
 struct Installed {
     provider: Provider,
     plugin: Plugin,
+    /// The check of the setup, if each pod logs in with its own token.
+    pods: Option<Result<String, String>>,
 }
 
 /// What a provider that did not fail answered.
@@ -58,7 +60,9 @@ pub async fn run(args: &IntegrateArgs, targets: Vec<Target>, host: &Host) -> Vec
     for provider in all {
         let path = program(&provider.name);
         checks.push(Check::new("plugin", path.as_ref().map(|path| path.display())));
-        installed.extend(path.ok().filter(|_| is_pi(&provider)).map(|path| Installed::new(provider, path)));
+        if let Some(path) = path.ok().filter(|_| is_pi(&provider)) {
+            installed.push(Installed::new(provider, path).await);
+        }
     }
 
     checks.push(Check::passed("configuration", file));
@@ -100,12 +104,18 @@ async fn check_named(installed: &[Installed], target: &Target, host: &Host) -> C
 }
 
 impl Installed {
-    fn new(mut provider: Provider, path: PathBuf) -> Self {
+    async fn new(mut provider: Provider, path: PathBuf) -> Self {
         let variables = provider.env.take().into_iter().flatten();
         let variables =
             variables.map(|variable| (variable.name, variable.value.unwrap_or_default())).collect();
         let args = provider.args.take().unwrap_or_default();
-        Self { provider, plugin: Plugin { path, args, environment: Environment::Service(variables) } }
+        let plugin = Plugin { path, args, environment: Environment::Service(variables) };
+
+        let pods = match provider.token_audience() {
+            Some(audience) => pods::check(&plugin, audience).await,
+            None => None,
+        };
+        Self { provider, plugin, pods }
     }
 
     fn matches(&self, target: &Target) -> bool {
@@ -115,6 +125,12 @@ impl Installed {
     /// One row for each entry of `matchImages`.
     async fn check_all(&self, host: &Host) -> Vec<Check> {
         let mut checks = Vec::new();
+        match &self.pods {
+            Some(Ok(finding)) => checks.push(Check::passed("pods", finding)),
+            Some(Err(why)) => return vec![Check::failed("pods", why)],
+            None => {}
+        }
+
         let mut unknown = Vec::new();
         for pattern in &self.provider.match_images {
             match self.check_pattern(pattern, host).await {
@@ -142,7 +158,7 @@ impl Installed {
             return Some(Check::failed(pattern, why));
         };
 
-        if !pattern.contains('*') {
+        if !pattern.contains('*') || self.pods.is_some() {
             return Some(self.check(&sample, host).await);
         }
 
@@ -165,6 +181,10 @@ impl Installed {
     }
 
     async fn check(&self, target: &Target, host: &Host) -> Check {
+        if let Some(setup) = &self.pods {
+            return Check::new(&target.text, setup.as_ref().map(|_| pods::UNTESTED));
+        }
+
         match self.ask(target).await {
             Ok(Response::Login(login)) => login.check(target, host).await,
             Ok(Response::NoLogin(Explanation { reason, .. })) if !reason.is_empty() => {

@@ -56,6 +56,18 @@ pub struct Explanation {
     pub expire_time_ms: Option<i64>,
     /// If the plugin found no credential and may list secrets: the registries that have one.
     pub registries: Option<Vec<String>>,
+    /// The answer to [`Plugin::setup`].
+    pub setup: Option<Setup>,
+}
+
+/// What a plugin is configured for, and has found at its gateway.
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Setup {
+    pub cluster: String,
+    pub regions: Vec<String>,
+    /// The configured credential's access key, if that credential has no secret key.
+    pub keyless_access_key: Option<String>,
 }
 
 /// Searches `directories` for an executable. `place` describes them in the error message.
@@ -83,8 +95,18 @@ impl Plugin {
 
     /// Runs the plugin with `input` on stdin. Returns its output or its error message.
     pub async fn run(&self, input: &str) -> Result<Answer, String> {
+        self.run_explaining("json", input).await
+    }
+
+    /// Lets a kubelet's provider check its configuration and its gateway, without a lookup.
+    pub async fn setup(&self) -> Result<Setup, String> {
+        let answer = self.run_explaining("setup", "").await?;
+        answer.explanation.setup.ok_or_else(|| format!("{} did not describe its setup", self.path.display()))
+    }
+
+    async fn run_explaining(&self, subject: &str, input: &str) -> Result<Answer, String> {
         let exchange = async {
-            let mut child = self.command()?.spawn()?;
+            let mut child = self.command()?.env(EXPLAIN, subject).spawn()?;
             if let Some(mut stdin) = child.stdin.take() {
                 // The plugin may exit without reading stdin. Only its result matters.
                 _ = stdin.write_all(input.as_bytes()).await;
@@ -121,7 +143,6 @@ impl Plugin {
             }
             command.envs(variables.iter().cloned()).current_dir("/");
         }
-        command.env(EXPLAIN, "json");
         Ok(command)
     }
 }

@@ -101,6 +101,11 @@ fn parse(bytes: &[u8]) -> Result<Vec<Provider>, String> {
 }
 
 impl Provider {
+    /// The audience of the pods' tokens, if the kubelet passes them to this provider.
+    pub fn token_audience(&self) -> Option<&str> {
+        self.token_attributes.as_ref().map(|token| token.service_account_token_audience.as_str())
+    }
+
     fn validate(&self) -> Result<(), String> {
         if matches!(self.name.as_str(), "" | "." | "..") || self.name.contains(['/', ' ']) {
             return Err("`name` must be a file name without spaces or slashes".to_owned());

@@ -1,0 +1,49 @@
+//! Checks a provider to which the kubelet passes each pod's token. Only Kubernetes can issue such a
+//! token, so the check covers everything up to the lookup.
+
+use pi_types::credential::AccessKeyId;
+
+use super::plugin::{Plugin, Setup};
+
+/// The remark for an image that the provider would be asked for.
+pub const UNTESTED: &str = "the kubelet asks Pi with the pod's token. To test the credential, start a pod";
+const REMEDY: &str = "To print the configuration: `pi integrate kubelet --pods FILE`";
+
+/// The finding or the problem. `None` if the provider ignores the tokens and uses the node's key.
+pub async fn check(plugin: &Plugin, audience: &str) -> Option<Result<String, String>> {
+    match plugin.setup().await {
+        Ok(setup) => judge(&setup, audience),
+        Err(why) => Some(Err(why)),
+    }
+}
+
+fn judge(
+    Setup { cluster, regions, keyless_access_key }: &Setup,
+    audience: &str,
+) -> Option<Result<String, String>> {
+    let parts: Vec<&str> = audience.split('/').collect();
+    let access_key = parts.last().copied().filter(|last| last.parse::<AccessKeyId>().is_ok());
+    let names_cluster = parts.len() > 1 && parts[0] == cluster;
+    if keyless_access_key.is_none() && access_key.is_none() && !names_cluster {
+        return None;
+    }
+
+    let wrong = |why: String| Some(Err(format!("serviceAccountTokenAudience {audience:?} {why}. {REMEDY}")));
+    if !names_cluster {
+        return wrong(format!("does not name a credential of cluster {cluster}"));
+    }
+    if let [_, only, _] = parts[..]
+        && let Some(other) = regions.iter().find(|region| *region != only)
+    {
+        return wrong(format!("is valid only in region {only}, but the plugin asks region {other}"));
+    }
+
+    // The token alone decides, so several providers can share one file.
+    let remark = match (access_key, keyless_access_key) {
+        (Some(named), Some(own)) if named != own => {
+            format!("; the audience names another credential than the plugin's file ({own})")
+        }
+        _ => String::new(),
+    };
+    Some(Ok(format!("each pod logs in to {} with a token for {audience}{remark}", regions.join(", "))))
+}
