@@ -32,19 +32,22 @@ metadata:
   name: pi-renew
   namespace: pi-renew
 spec:
-  # A pod has no cached token, so each run writes a new generation. For ECR, "0 * * * *" is enough.
-  schedule: "*/5 * * * *"
+  # Google's metadata server returns one token until it has 5 minutes left, or less. For ECR and
+  # ACR, "*/10 * * * *" is enough.
+  schedule: "* * * * *"
   # A slow run must not overwrite the newer token of the next one.
   concurrencyPolicy: Forbid
-  startingDeadlineSeconds: 240
+  startingDeadlineSeconds: 60
   successfulJobsHistoryLimit: 1
   failedJobsHistoryLimit: 3
   jobTemplate:
     spec:
-      backoffLimit: 3
-      activeDeadlineSeconds: 240
+      # The next run is the retry, and a run that hangs must not delay it for long.
+      backoffLimit: 0
+      activeDeadlineSeconds: 110
       template:
         metadata:
+          # On AKS, add azure.workload.identity/use: "true", or the helper uses the node's identity.
           labels: {app: pi-renew}
         spec:
           restartPolicy: Never
@@ -78,7 +81,7 @@ spec:
               image: pi-renew:dev
               command: [/usr/bin/pi]
               # If the secret is not in all regions, name them instead: --region=us-central1
-              args: [secret, update, $(SECRET), --from-docker-config, --verify, --all-regions]
+              args: [secret, update, $(SECRET), --from-docker-config, --verify, --renew, --all-regions]
               env:
                 - {name: SECRET, value: regcred}
                 - {name: PI_NAMESPACE, value: default}

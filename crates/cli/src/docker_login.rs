@@ -2,6 +2,7 @@
 //! is Docker's: `DOCKER_AUTH_CONFIG`, the credential helpers named in `~/.docker/config.json`, then
 //! that file's `auths`.
 
+mod cause;
 mod config;
 mod helper;
 
@@ -70,7 +71,7 @@ pub async fn read(host: &mut Host, server: Option<&str>) -> Result<(Vec<Credenti
         )));
     }
 
-    let helpers = Helpers { path: host.var("PATH").map(str::to_owned) };
+    let helpers = Helpers::new(host);
     let left_out = LeftOut::default();
     let mut sources = Sources { variable: variable.unwrap_or_default(), config, helpers, notes, left_out };
     let lookups = match server {
@@ -351,7 +352,11 @@ impl Sources {
         let known = Vec::from_iter(self.keys().collect::<BTreeSet<_>>());
         let known = if known.is_empty() { "none" } else { &known.join(", ") };
         text.push_str(&format!("\n  registries in Docker's configuration: {known}"));
-        text.push_str("\n  run `docker login SERVER`, or use --docker-username and --docker-password-stdin");
+        text.push_str(if self.helpers.has_cloud_failed {
+            "\n  check the helper's cloud identity, and its permission to pull from the registry"
+        } else {
+            "\n  run `docker login SERVER`, or use --docker-username and --docker-password-stdin"
+        });
         Failure::local(text)
     }
 }
@@ -415,7 +420,7 @@ mod tests {
 
     fn sources(text: &str) -> Sources {
         let config = DockerConfig::parse(text).unwrap_or_else(|why| panic!("{why}"));
-        let helpers = Helpers { path: None };
+        let helpers = Helpers::default();
         Sources { variable: Vec::new(), config, helpers, notes: Vec::new(), left_out: LeftOut::default() }
     }
 

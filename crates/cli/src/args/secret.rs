@@ -162,6 +162,10 @@ pub struct SecretUpdateArgs {
     /// Keep any credentials, labels and annotations you do not specify
     #[arg(long, conflicts_with_all = ["clear_labels", "clear_annotations"])]
     pub merge: bool,
+    /// Keep the stored token while it has at least half as much time left as the new one. This has
+    /// no effect if a token does not contain its expiry time, or with other changes or --output
+    #[arg(long, requires = "from_docker_config")]
+    pub renew: bool,
     /// Remove all labels
     #[arg(long, conflicts_with = "labels")]
     pub clear_labels: bool,

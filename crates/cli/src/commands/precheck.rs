@@ -58,6 +58,14 @@ impl Precheck {
         self.all(&[NewPayload { label: None, payload }], host).await
     }
 
+    /// Whether the registries accept every login of a stored payload. True without `--verify`.
+    pub async fn accepts(&self, payload: &[u8], now_ms: i64) -> bool {
+        let Some(verifier) = &self.verifier else { return true };
+        let Ok(keyring) = Keyring::parse([payload]) else { return false };
+        let tried = keyring.entries().map(|login| verifier.verify_one(login, None, Subject::New, now_ms));
+        futures::future::join_all(tried).await.iter().all(Result::is_ok)
+    }
+
     /// Fails unless the registries accept every login of every payload.
     pub async fn all(&self, payloads: &[NewPayload<'_>], host: &mut Host) -> Result {
         // The warning about expired tokens needs no network, so it does not depend on `--verify`.

@@ -2,11 +2,13 @@
 //!
 //! By default, a new payload replaces all logins and `--labels` replaces all labels, with a warning
 //! for each removed entry. `--merge` keeps those entries. A password without a username changes
-//! only the password of an existing login. `defaults` decides which login that is.
+//! only the password of an existing login. `defaults` decides which login that is. `renew`
+//! decides whether a stored token is still good.
 //!
 //! Regions audit every payload access, so the command reuses its first read where that is safe.
 
 mod defaults;
+mod renew;
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -36,6 +38,7 @@ type Map = BTreeMap<String, String>;
 struct Update<'a> {
     args: &'a SecretUpdateArgs,
     session: &'a Session,
+    precheck: &'a Precheck,
     id: Id,
     payload: Option<(Payload, Logins)>,
     /// The registries for which `--from-docker-config` got no credential.
@@ -86,7 +89,7 @@ pub async fn run(args: &SecretUpdateArgs, global: &GlobalArgs, host: &mut Host) 
     }
 
     credential::check_one_server(&args.credential)?;
-    let precheck = Precheck::new(&args.verify, global)?;
+    let precheck = &Precheck::new(&args.verify, global)?;
     let session = &Session::open(global, host).await?;
     slips::check_empty_options(global, session, args.purge, host)?;
     let id = session.id(Kind::Secret, name.as_str());
@@ -98,6 +101,7 @@ pub async fn run(args: &SecretUpdateArgs, global: &GlobalArgs, host: &mut Host) 
     let mut update = Update {
         args,
         session,
+        precheck,
         id,
         payload: None,
         left_out: LeftOut::default(),
@@ -141,6 +145,10 @@ impl Update<'_> {
     async fn attempt(&self, region: &RegionName) -> Result<Done> {
         let old = self.read_stored(region).await?;
         self.check_left_out(region, &old).await?;
+        if let Some(kept) = self.keep_good_token(region, &old).await? {
+            return Ok(kept);
+        }
+
         let mut warnings = self.removal_warnings(&old);
         let untested = self.untested(&old);
         let is_doubtful = self.payload.as_ref().is_some_and(|(payload, new)| {

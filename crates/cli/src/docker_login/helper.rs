@@ -2,6 +2,7 @@
 //! `config.json`. Data passes through stdin and stdout, so no secret appears on a command line.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::path::PathBuf;
 use std::process::Stdio;
 use std::time::Duration;
 
@@ -11,7 +12,8 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use zeroize::Zeroizing;
 
 use self::HelperFailure::{Broken, NotFound};
-use crate::host::SECRET_INPUT_BYTES_MAX;
+use super::cause::{self, EcrLog};
+use crate::host::{Host, SECRET_INPUT_BYTES_MAX};
 
 /// Long enough for the user to unlock a keychain.
 const HELPER_TIMEOUT: Duration = Duration::from_secs(60);
@@ -32,21 +34,34 @@ pub enum HelperFailure {
 }
 
 /// The credential helpers of this machine.
+#[derive(Default)]
 pub struct Helpers {
     /// The `PATH` to search for helpers.
-    pub path: Option<String>,
+    path: Option<String>,
+    /// The log file of the helper `ecr-login`.
+    ecr_log: Option<PathBuf>,
+    /// Whether a cloud's helper has failed. `docker login` does not fix that.
+    pub has_cloud_failed: bool,
 }
 
 impl Helpers {
+    pub fn new(host: &Host) -> Self {
+        Self {
+            path: host.var("PATH").map(str::to_owned),
+            ecr_log: EcrLog::path(host),
+            has_cloud_failed: false,
+        }
+    }
+
     /// Fetches the credential for `server` from the helper `name`.
-    pub async fn get(&self, name: &str, server: &str) -> Result<HelperAnswer, HelperFailure> {
+    pub async fn get(&mut self, name: &str, server: &str) -> Result<HelperAnswer, HelperFailure> {
         let answer = self.run(name, "get", server).await?;
         serde_json::from_slice(&answer)
             .map_err(|_| Broken(format!("`docker-credential-{name} get` returned an invalid credential")))
     }
 
     /// Lists the servers for which the helper `name` has credentials.
-    pub async fn list(&self, name: &str) -> Result<BTreeSet<String>, String> {
+    pub async fn list(&mut self, name: &str) -> Result<BTreeSet<String>, String> {
         let answer =
             self.run(name, "list", "unused").await.map_err(|(NotFound(text) | Broken(text))| text)?;
         let servers: BTreeMap<String, String> = serde_json::from_slice(&answer)
@@ -54,7 +69,12 @@ impl Helpers {
         Ok(servers.into_keys().collect())
     }
 
-    async fn run(&self, name: &str, verb: &str, input: &str) -> Result<Zeroizing<Vec<u8>>, HelperFailure> {
+    async fn run(
+        &mut self,
+        name: &str,
+        verb: &str,
+        input: &str,
+    ) -> Result<Zeroizing<Vec<u8>>, HelperFailure> {
         // The name comes from a file, and must not select a program outside PATH.
         let plain =
             name.bytes().all(|byte| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_' | b'.'));
@@ -63,6 +83,7 @@ impl Helpers {
         }
 
         let program = format!("docker-credential-{name}");
+        let log = self.ecr_log.clone().filter(|_| name == cause::ECR_HELPER).map(EcrLog::mark_end);
         let mut command = tokio::process::Command::new(&program);
         command.arg(verb).envs(self.path.iter().map(|path| ("PATH", path))).kill_on_drop(true);
         command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::inherit());
@@ -95,13 +116,19 @@ impl Helpers {
             return Ok(output);
         }
 
-        // Helpers print errors to stdout. Quote only known messages, as others may contain secrets.
+        // Helpers print errors to stdout. An unknown helper's text may contain a secret.
+        let is_cloud = cause::CLOUD_HELPERS.contains(&name);
+        self.has_cloud_failed |= is_cloud;
         match String::from_utf8_lossy(&output).trim() {
             known @ "credentials not found in native keychain" => {
-                Err(NotFound(format!("{program} reported: {known}")))
+                let logged = log.map(|log| format!(". {}", log.describe())).unwrap_or_default();
+                Err(NotFound(format!("{program} reported: {known}{logged}")))
             }
             known @ ("no credentials server URL" | "no credentials username") => {
                 Err(Broken(format!("{program} reported: {known}")))
+            }
+            text if is_cloud && !text.is_empty() => {
+                Err(Broken(format!("{program} {verb} failed ({status}): {}", cause::quote(text))))
             }
             _ => Err(Broken(format!(
                 "{program} {verb} failed ({status}). To see why, run `echo SERVER | {program} {verb}`"

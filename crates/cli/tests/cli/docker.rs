@@ -210,3 +210,36 @@ fn an_identity_token_of_azure_becomes_a_password() {
         assert_eq!(logins(&create(&home, Some(server))), [expected]);
     }
 }
+
+#[test]
+fn the_error_of_a_clouds_helper_is_shown_without_tokens() {
+    let fails = |helper: &str, script: &str| {
+        let home = home(&format!(r#"{{"credHelpers":{{"r.io":"{helper}"}}}}"#));
+        home.file(".ecr/log/ecr-login.log", "level=error msg=yesterday\n", 0o600);
+        home.file(
+            &format!("bin/docker-credential-{helper}"),
+            &format!("#!/bin/sh\n{script}\nexit 1\n"),
+            0o755,
+        );
+        let ran = create(&home, None);
+        assert_eq!(ran.code, 1);
+        assert!(
+            ["canary", "yesterday", "docker login"].iter().all(|it| !ran.err.contains(it)),
+            "{}",
+            ran.err
+        );
+        ran
+    };
+
+    let token = "ya29.canaryCANARY0123456789canaryCANARY";
+    fails("gcr", &format!("echo 'no access token: 403 Forbidden for {token}'")).fails(
+        1,
+        "docker-credential-gcr get failed (exit status: 1): no access token: 403 Forbidden for [redacted]",
+    );
+
+    let not_found = "echo credentials not found in native keychain";
+    let log = format!("level=error msg=AccessDeniedException {token}\\nlevel=debug msg=done\\n");
+    fails("ecr-login", &format!("printf '{log}' >>~/.ecr/log/ecr-login.log; {not_found}"))
+        .fails(1, "/.ecr/log/ecr-login.log has the cause: level=error msg=AccessDeniedException [redacted]");
+    fails("ecr-login", not_found).fails(1, "It writes the cause of an error to /");
+}

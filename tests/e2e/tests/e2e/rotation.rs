@@ -13,13 +13,13 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use http::StatusCode;
 use pi_client::{CallOptions, pods};
-use pi_e2e::{Registry, canary};
+use pi_e2e::{Pi, Registry, US, canary, shared, tenant};
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
 
 use super::kubelet::Fixture;
 
-const TOKEN_LIFE: Duration = Duration::from_secs(10);
+const TOKEN_LIFE: Duration = Duration::from_secs(20);
 const RENEWED_FOR: Duration = Duration::from_secs(60);
 /// The pause between two runs of the job, and between two pulls.
 const PAUSE: Duration = Duration::from_secs(1);
@@ -39,7 +39,10 @@ fn job_arguments(secret: &str, options: &str) -> Vec<String> {
 #[test]
 fn the_cron_job_runs_the_same_command_as_the_unit() {
     let args = format!("args: [{}]\n", job_arguments("$(SECRET)", "--all-regions").join(", "));
-    assert!(deployed("kubernetes/renew.yaml").contains(&args), "{args}");
+    let manifest = deployed("kubernetes/renew.yaml");
+    assert!(manifest.contains(&args), "{args}");
+    // Google's token may be replaced only in its last minutes.
+    assert!(manifest.contains(r#"schedule: "* * * * *""#));
 }
 
 #[derive(Clone)]
@@ -69,8 +72,8 @@ impl<'a> Cloud<'a> {
     }
 
     /// Issues a token in ECR's form, which contains its expiry time.
-    fn issue(&mut self) -> Token {
-        let expires = SystemTime::now() + TOKEN_LIFE;
+    fn issue(&mut self, life: Duration) -> Token {
+        let expires = SystemTime::now() + life;
         let expires_ms = expires.duration_since(UNIX_EPOCH).unwrap().as_millis();
         let password = STANDARD.encode(json!({ "expiration": expires_ms as f64 / 1_000.0 }).to_string());
         let token = Token { user: format!("token-{expires_ms}"), password, expires };
@@ -93,9 +96,9 @@ impl<'a> Cloud<'a> {
     }
 
     /// Runs the job once, and revokes tokens on time meanwhile.
-    async fn run_job(&mut self, fixture: &Fixture) -> std::process::Output {
+    async fn run_job(&mut self, pi: &Pi) -> std::process::Output {
         let args = job_arguments("cloud", &format!("--registry-ca={}", self.registry.ca().display()));
-        let mut command = fixture.pi.command(&args.iter().map(String::as_str).collect::<Vec<_>>()).unwrap();
+        let mut command = pi.command(&args.iter().map(String::as_str).collect::<Vec<_>>()).unwrap();
         let path = format!("{}:{}", self.dir.path().display(), std::env::var("PATH").unwrap());
         command.env("DOCKER_CONFIG", self.dir.path()).env("PATH", path);
         self.during(tokio::process::Command::from(command).output()).await.unwrap()
@@ -158,31 +161,31 @@ async fn readers(fixture: &Fixture, secret: &str) -> Value {
 
 async fn renew_tokens(fixture: &Fixture) {
     let mut cloud = Cloud::new(&fixture.registry);
-    let first = cloud.issue();
+    let first = cloud.issue(TOKEN_LIFE);
     fixture.create_secret("cloud", fixture.registry.payload(&first.user, &first.password)).await;
 
     let mut runs = 0;
     let renewals = async {
         let end = Instant::now() + RENEWED_FOR;
         while Instant::now() < end {
-            cloud.issue();
-            let ran = cloud.run_job(fixture).await;
-            assert_eq!(String::from_utf8_lossy(&ran.stdout), "secret/cloud updated\n", "{ran:?}");
-            runs += 1;
+            cloud.issue(TOKEN_LIFE);
+            let ran = cloud.run_job(&fixture.pi).await;
+            assert!(ran.status.success(), "{ran:?}");
+            runs += usize::from(ran.stdout == b"secret/cloud updated\n");
             cloud.during(sleep(PAUSE)).await;
         }
     };
     let pulls = pull_during(fixture, "cloud", renewals).await;
     println!("{runs} renewals, {pulls} pulls");
-    assert!(runs >= 6 && pulls >= 6, "{runs} renewals, {pulls} pulls");
+    assert!((3..=7).contains(&runs) && pulls >= 6, "{runs} renewals, {pulls} pulls");
     let expired = fixture.registry.get("/v2/", Some((&first.user, &first.password))).await.unwrap();
     assert_eq!(expired.status, StatusCode::UNAUTHORIZED);
 
     // Neither a stale token nor a broken helper replaces the stored token.
     cloud.answer(&first);
-    assert_eq!(cloud.run_job(fixture).await.status.code(), Some(1));
+    assert_eq!(cloud.run_job(&fixture.pi).await.status.code(), Some(1));
     fs::remove_file(cloud.dir.path().join("answer")).unwrap();
-    assert_eq!(cloud.run_job(fixture).await.status.code(), Some(1));
+    assert_eq!(cloud.run_job(&fixture.pi).await.status.code(), Some(1));
     assert_eq!(readers(fixture, "cloud").await["generation"], runs + 1);
 }
 
@@ -217,4 +220,48 @@ async fn pulls_continue_while_tokens_are_renewed_and_recover_from_a_wrong_passwo
         fixture.registry.push(repository, "v1", 1_000).await.unwrap();
     }
     tokio::join!(renew_tokens(&fixture), mistype_a_password(&fixture));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_renewal_keeps_a_token_that_is_still_good() {
+    let registry = Registry::start(&[("bob", "opaque")]).await.unwrap();
+    let cluster = shared().await.unwrap();
+    let tenant = tenant("renew");
+    let admin = Pi::of(&cluster, &tenant).await.unwrap();
+    let server = format!("--docker-server={}", registry.address());
+    let login = ["--docker-username=bob", "--docker-password=opaque", "--labels=team=a"];
+    admin.ok(&[&["secret", "create", "cloud", &server][..], &login].concat()).await;
+
+    // The guide's credential cannot read the secret.
+    let dir = tempfile::tempdir().unwrap();
+    let file = dir.path().join("config").display().to_string();
+    let create =
+        ["credential", "create", "renew", "--tenant", &tenant, "--role=write", "-r", US, "--output", &file];
+    Pi::configured(cluster.dir()).ok(&create).await;
+    let writer = Pi::with_config(&file);
+
+    let mut cloud = Cloud::new(&registry);
+    let mut renew = async |pi: &Pi, hours: u64, verb: &str| {
+        let token = cloud.issue(Duration::from_secs(hours * 3_600));
+        let ran = cloud.run_job(pi).await;
+        assert_eq!(
+            String::from_utf8_lossy(&ran.stdout),
+            format!("secret/cloud {verb}\n"),
+            "{hours} h: {ran:?}"
+        );
+        token
+    };
+    renew(&writer, 5, "updated").await;
+    for hours in [5, 1, 9] {
+        renew(&writer, hours, "unchanged").await;
+    }
+    let stored = renew(&writer, 12, "updated").await;
+    renew(&admin, 12, "unchanged").await;
+    registry.remove_user(&stored.user).unwrap();
+    renew(&admin, 12, "updated").await;
+
+    // A token without an expiry time is always stored.
+    cloud.answer(&Token { user: "bob".to_owned(), password: "opaque".to_owned(), ..stored });
+    assert_eq!(cloud.run_job(&writer).await.stdout, b"secret/cloud updated\n");
+    assert_eq!(admin.ok(&["secret", "list", "-l", "team=a", "-o", "name"]).await.out, "secret/cloud\n");
 }

@@ -1,0 +1,72 @@
+//! `pi secret update --renew`: keeps a stored token that is still good.
+//!
+//! Some credential helpers issue a new token at each call. A job that runs every minute would store
+//! as many generations, and `pi sync` would copy each one into every namespace.
+
+use pi_client::secrets::{Secret, StringMap, UpdateRequest};
+use pi_types::docker_config::Keyring;
+use pi_types::{Payload, RegionName};
+
+use super::{Done, Stored, Update};
+use crate::failure::Result;
+use crate::output;
+
+impl Update<'_> {
+    /// The result for a region whose secret needs no update, or `None` if it does.
+    pub(super) async fn keep_good_token(&self, region: &RegionName, old: &Stored) -> Result<Option<Done>> {
+        let Some((payload, _)) = self.payload.as_ref().filter(|_| self.only_renews()) else {
+            return Ok(None);
+        };
+        let Some(new_end_ms) = end_of_all(payload) else { return Ok(None) };
+
+        let stored = if old.logins.is_empty() { self.metadata(region).await? } else { old.secret.clone() };
+        let now_ms = pi_runtime::time::now_ms();
+        let has_same_registries = stored.registries == payload.summary().registries();
+        if !has_same_registries || !lasts(stored.expire_time_ms, new_end_ms, now_ms) {
+            return Ok(None);
+        }
+
+        // A caller that may read the stored token also finds out if it was revoked.
+        if !old.logins.is_empty() {
+            let Ok(stored) = old.logins.to_payload() else { return Ok(None) };
+            if !self.precheck.accepts(&stored, now_ms).await {
+                return Ok(None);
+            }
+        }
+
+        let note =
+            format!("kept the stored token, which expires {}", output::end(stored.expire_time_ms, now_ms));
+        Ok(Some(Done { note: Some(note), ..Done::of_secret(Some(stored), "unchanged", self.args.dry_run)? }))
+    }
+
+    fn only_renews(&self) -> bool {
+        let args = self.args;
+        let has_other_change = self.labels.is_some() || self.annotations.is_some() || args.purge;
+        let has_precondition = args.expect_uid.is_some() || args.expect_revision.is_some();
+        args.renew && !has_other_change && !has_precondition && args.output.is_none()
+    }
+
+    /// The secret without its labels. The role "write" cannot get a secret, but the answer to a dry
+    /// run contains it. A region refuses a dry run that sets nothing.
+    async fn metadata(&self, region: &RegionName) -> Result<Secret> {
+        let request = UpdateRequest {
+            labels: Some(StringMap::default()),
+            validate_only: true,
+            ..UpdateRequest::default()
+        };
+        Ok(self.session.update(region, &self.id, request).await?.secret.unwrap_or_default())
+    }
+}
+
+/// When the payload's first token expires. `None` unless each of them contains its expiry time.
+fn end_of_all(payload: &Payload) -> Option<i64> {
+    let keyring = Keyring::parse([payload.expose()]).ok()?;
+    // `None` is less than every time.
+    keyring.entries().map(|login| login.expire_time_ms()).min()?
+}
+
+/// Whether the stored token has at least half as much time left as the new one. Its expiry time is
+/// 0 if it is unknown.
+fn lasts(stored_end_ms: i64, new_end_ms: i64, now_ms: i64) -> bool {
+    stored_end_ms > now_ms && stored_end_ms - now_ms >= (new_end_ms - now_ms) / 2
+}
