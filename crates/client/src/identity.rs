@@ -60,7 +60,8 @@ impl Identity {
 
         let access_key = match &identity {
             Identity::Token(token) if let Some(key) = access_key_in(token) => {
-                Some(key.parse().map_err(|invalid| unusable("access key after oidc:", invalid))?)
+                let parsed = pi_auth::declared::access_key(key).map_or_else(|| key.parse(), Ok);
+                Some(parsed.map_err(|invalid| unusable("access key after oidc:", invalid))?)
             }
             Identity::Missing if keyless != Keyless::default() || var("PI_TOKEN_FILE").is_some() => None,
             _ if let Some(field) = keyless.present_fields().first() => {

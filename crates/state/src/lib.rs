@@ -25,9 +25,9 @@ mod version;
 
 pub use apply::{Applied, Cache, Txn};
 pub use command::{
-    CLOCKS_MAY_GO_BACK, Caller, Command, CommandKind, DECLARED_CREDENTIALS, KEEPS_AN_OPERATOR, LOSSLESS_ROLLBACKS, NewCredential,
-    PAYLOAD_HISTORY, REQUEST_RESERVES, RESEALS_ADD_SUMMARIES, RESTRICTED_CREDENTIALS, Rollback,
-    SUMMARIES_AND_PULLERS, SealedPayload, WrappedSeed,
+    CLOCKS_MAY_GO_BACK, Caller, Command, CommandKind, DECLARED_CREDENTIALS, KEEPS_AN_OPERATOR,
+    LOSSLESS_ROLLBACKS, NewCredential, PAYLOAD_HISTORY, REQUEST_RESERVES, RESEALS_ADD_SUMMARIES,
+    RESTRICTED_CREDENTIALS, Rollback, SUMMARIES_AND_PULLERS, SealedPayload, WrappedSeed,
 };
 pub use digest::DigestCheck;
 pub use keys::header::Header;

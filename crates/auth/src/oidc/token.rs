@@ -138,7 +138,7 @@ impl<'a> Parsed<'a> {
 
 /// The credential that the last part of an audience names.
 pub fn credential_named(name: &str) -> Option<AccessKeyId> {
-    name.parse().ok()
+    crate::declared::access_key(name)
 }
 
 /// What a token claims, for its holder. Nothing here is verified, so it must grant nothing.

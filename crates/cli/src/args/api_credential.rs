@@ -124,6 +124,11 @@ pub enum AuthCommand {
         #[arg(short = 'o', long, value_name = "FORMAT", value_parser = formats([Format::Json, Format::Yaml]))]
         output: Option<Format>,
     },
+    /// Print a bearer token for grpcurl and other gRPC clients
+    ///
+    /// The token has all rights of your credential. With a secret key, it is valid in one region for
+    /// 5 minutes. With OIDC, it is the issuer's token.
+    Token,
 }
 
 /// `pi credential list`.

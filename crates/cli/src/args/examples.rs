@@ -262,6 +262,7 @@ us-central1: credential/PIAK… has roles read,access
 eu-west1: credential/PIAK… has roles read,access",
     ),
     ("auth", "$ pi auth whoami"),
+    ("auth token", "$ export TOKEN=$(pi auth token -r us-central1)"),
     ("auth whoami", "$ pi auth whoami"),
     ("machine", "$ pi machine list -r us-central1"),
     (

@@ -231,7 +231,7 @@ pub enum Command {
     /// use-context --operator`, they use that context by default.
     #[command(visible_alias = "credentials", subcommand)]
     Credential(ApiCredentialCommand),
-    /// Show your own API credential
+    /// Show your own API credential, or print a token for it
     #[command(subcommand)]
     Auth(AuthCommand),
     /// List and delete the machines that run pods

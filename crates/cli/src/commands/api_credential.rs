@@ -8,6 +8,7 @@ pub mod list;
 pub mod names;
 pub mod restrictions;
 pub mod tenants;
+mod token;
 mod whoami;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -20,6 +21,7 @@ use pi_client::{Client, reason};
 use pi_types::RegionName;
 
 use self::names::{Found, Unanswered};
+pub use self::token::run as token;
 pub use self::whoami::run as whoami;
 use crate::args::{ApiCredentialCommand, GlobalArgs};
 use crate::failure::{Failure, Result, Tally};

@@ -81,6 +81,7 @@ pub async fn run(cli: Cli, host: &mut Host) -> Result {
         Command::Info { output, stale } => region::info(output, stale, global, host).await,
         Command::Credential(command) => api_credential::run(command, global, host).await,
         Command::Auth(AuthCommand::Whoami { output }) => api_credential::whoami(output, global, host).await,
+        Command::Auth(AuthCommand::Token) => api_credential::token(global, host).await,
         Command::Machine(command) => machine::run(command, global, host).await,
         Command::Cluster(command) => cluster::run(command, global, host).await,
         Command::Config(command) => config::run(command, global, host),

@@ -157,7 +157,7 @@ impl User {
 
     /// The valid access key in `token: oidc:ACCESS_KEY`.
     pub fn keyless_access_key(&self) -> Option<AccessKeyId> {
-        access_key_in(self.token.as_ref()?)?.parse().ok()
+        pi_auth::declared::access_key(access_key_in(self.token.as_ref()?)?)
     }
 
     /// A valid access key is public. An invalid one may be a misplaced secret key.

@@ -245,3 +245,19 @@ async fn a_manager_applies_manifests_but_cannot_plant_a_key_under_a_declared_nam
     }
     assert_eq!(site.stdout("credential list -o json").await, before);
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_printed_token_logs_in_to_its_region_only() {
+    let (cluster, of) = (pi_e2e::shared().await.unwrap(), pi_e2e::tenant("token"));
+    let pi = Pi::of(&cluster, &of).await.unwrap();
+    let printed = pi.ok(&["auth", "token", "-r", US]).await;
+    assert!(printed.err.is_empty() && printed.out.lines().count() == 1);
+
+    for (region, is_accepted) in [(US, true), (EU, false)] {
+        let token = Token::new(printed.out.trim_end().to_owned()).unwrap();
+        let client = cluster.operator(region).unwrap().with_credential(Credential::Token(token));
+        let info = client.get_region(Default::default(), CallOptions::default()).await;
+        assert_eq!(info.ok().map(|info| info.tenant), is_accepted.then(|| of.clone()));
+    }
+    assert_has(&run(&pi, "auth token --all-regions", 2).await, &["one region"]);
+}

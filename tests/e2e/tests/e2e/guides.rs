@@ -1,4 +1,4 @@
-//! Runs the command blocks of the README and the tutorial in `bash`, and compares their output.
+//! Runs the command blocks of the README and of guides in `bash`, and compares their output.
 //!
 //! - Blocks that build, test or install the project are not run.
 //! - Every command must succeed, unless its line ends with the comment `# exits with N`.
@@ -9,6 +9,7 @@
 //!
 //! `UPDATE_GOLDENFILES=1` corrects the output that the pages show.
 
+mod keyless;
 mod output;
 mod page;
 mod shell;

@@ -106,9 +106,10 @@ impl Operations {
             return direct(limit).await.map(Box::new);
         }
 
-        let is_messenger = |peer: NodeId| peer != self.core.node_id() && !self.is_link_down(peer);
-        let messengers = members.nodes.iter().filter(|(peer, _)| is_messenger(**peer));
+        // A link that loses only large packets still carries a brief status.
+        let messengers = members.nodes.iter().filter(|(peer, _)| ![id, self.core.node_id()].contains(peer));
         let forwarded = messengers.map(|(peer, member)| {
+            let limit = if self.is_link_down(*peer) { PEER_TIMEOUT } else { limit };
             let answer = self.network.forwarded_status((*peer, member), id, detail, limit);
             answer.boxed()
         });
