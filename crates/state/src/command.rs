@@ -164,7 +164,8 @@ pub enum CommandKind {
     ApplyCredential {
         /// The credential as it should be.
         credential: NewCredential,
-        /// Whether the restrictions of an enabled credential may change too, and not only its roles.
+        /// Whether the restrictions of an enabled credential may change too, and not only its
+        /// roles.
         replace: bool,
     },
     /// Disables a credential, or enables it again.

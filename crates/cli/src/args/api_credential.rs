@@ -126,8 +126,8 @@ pub enum AuthCommand {
     },
     /// Print a bearer token for grpcurl and other gRPC clients
     ///
-    /// The token has all rights of your credential. With a secret key, it is valid in one region for
-    /// 5 minutes. With OIDC, it is the issuer's token.
+    /// The token has all rights of your credential. With a secret key, it is valid in one region
+    /// for 5 minutes. With OIDC, it is the issuer's token.
     Token,
 }
 

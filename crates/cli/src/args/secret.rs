@@ -162,8 +162,7 @@ pub struct SecretUpdateArgs {
     /// Keep any credentials, labels and annotations you do not specify
     #[arg(long, conflicts_with_all = ["clear_labels", "clear_annotations"])]
     pub merge: bool,
-    /// Keep the stored token while it has at least half as much time left as the new one. This has
-    /// no effect if a token does not contain its expiry time, or with other changes or --output
+    /// Keep a stored token with at least half the new one's time left
     #[arg(long, requires = "from_docker_config")]
     pub renew: bool,
     /// Remove all labels
@@ -172,8 +171,7 @@ pub struct SecretUpdateArgs {
     /// Remove all annotations
     #[arg(long, conflicts_with = "annotations")]
     pub clear_annotations: bool,
-    /// Permanently erase the secret's previous revisions. This option does not affect the current
-    /// data
+    /// Permanently erase previous revisions; the current data stays
     #[arg(long)]
     pub purge: bool,
     /// Fail unless the secret currently has this uid

@@ -291,12 +291,12 @@ fn a_credential_is_created_for_exactly_one_purpose() {
     create(&["m1", "--kubelet=m1"]).fails(2, "--kubelet requires exactly one region");
     create(&["--operator"]).fails(2, "<NAME>");
     create(&["--resume=missing"]).fails(1, "error: error reading missing: no such file");
-    home.file("shown.yaml", "kind: Credential\n", 0o644);
-    create(&["--resume=shown.yaml"]).fails(1, "Run `chmod 600 shown.yaml`");
     // The first operator is created before any region runs. `pi` prints the nodes' configuration.
     create(&["root", "--operator", "--offline"]).fails(2, "--offline requires --output FILE");
     let root = create(&["root", "--operator", "--offline", "--output=root.yaml"]);
     let yaml = std::fs::read_to_string(home.path("root.yaml")).unwrap();
+    home.file("shown.yaml", &yaml, 0o644);
+    create(&["--resume=shown.yaml"]).fails(1, "Run `chmod 600 shown.yaml`");
     let field = |key: &str| yaml.lines().find_map(|it| it.strip_prefix(key)).unwrap().to_owned();
     let public_key = pi_auth::SecretKey::parse(&field("secret-key: ")).unwrap().public_key();
     root.prints(&format!(

@@ -254,7 +254,7 @@ async fn access_image_is_audited_with_the_image_and_no_password() {
         let text: String = segments.iter().map(|it| std::fs::read_to_string(&it.path).unwrap()).collect();
         let records = text.lines().map(|line| serde_json::from_str::<serde_json::Value>(line).unwrap());
         let records: Vec<_> = records.filter(|record| record["action"] == "access_image").collect();
-        if records.len() == 4 { Ok(records) } else { Err(text) }
+        if records.len() == 5 { Ok(records) } else { Err(text) }
     })
     .await;
     let record =
@@ -263,6 +263,7 @@ async fn access_image_is_audited_with_the_image_and_no_password() {
     assert_eq!(record(1), ("NO_CREDENTIAL_FOR_IMAGE", Some("127.0.0.1:5001/app")));
     assert_eq!(record(2), ("SECRET_NOT_FOUND", Some(image.as_str())));
     assert_eq!(record(3), ("PERMISSION_DENIED", Some(image.as_str())));
+    assert_eq!(record(4).0, "INVALID_ARGUMENT");
     let secret = |at: usize| records[at]["resource"]["secret"].as_str();
     assert!(secret(0).is_some_and(|name| name.starts_with("h:")) && secret(2).is_some());
     assert_eq!((secret(1), secret(3)), (None, None));

@@ -48,8 +48,9 @@ fn create(name: &str) -> secrets::CreateRequest {
 async fn refused(client: &Client) -> String {
     let attempt = || async {
         match client.create(create("one-more"), CallOptions::default()).await {
+            // Until the leader has noticed the released reserve, it refuses deletes too.
             Err(Error::Refused(why)) if why.reason.as_deref() == Some(reason::STORAGE_FULL) => {
-                Some(why.message)
+                (!why.message.contains("refuses all changes")).then_some(why.message)
             }
             _ => {
                 let request = secrets::DeleteRequest { name: "one-more".to_owned(), ..Default::default() };

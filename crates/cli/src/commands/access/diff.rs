@@ -67,8 +67,8 @@ fn difference(region: &RegionName, declaration: &Declaration, current: Option<&D
     Ok(format!("--- {region}/{}\n+++ {place}\n{}", declared.reference(), hunk(&old, &new)))
 }
 
-/// One hunk with all lines. Both texts are short and have sorted keys, so no search for the shortest
-/// diff is needed.
+/// One hunk with all lines. Both texts are short and have sorted keys, so no search for the
+/// shortest diff is needed.
 fn hunk(old: &str, new: &str) -> String {
     let (old, new) = (Vec::from_iter(old.lines()), Vec::from_iter(new.lines()));
     let mut text = format!("@@ -{},{} +1,{} @@\n", old.len().min(1), old.len(), new.len());

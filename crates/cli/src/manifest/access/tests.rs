@@ -44,7 +44,7 @@ fn a_manifest_is_written_in_one_form_and_reads_back() {
 fn no_mistake_widens_a_credential() {
     for (written, mistake, error) in [
         ("namespaces:", "namespace:", "spec.namespace: unknown field: did you mean \"namespaces\"?"),
-        ("  namespaces:", "namespaces:", "namespaces: unknown field. The fields here are apiVersion"),
+        ("  claims:", "claims:", "claims: unknown field. The fields here are apiVersion"),
         ("[test, dev]", "[]", "spec.namespaces: is an empty list"),
         ("[test, dev]", "", "spec.namespaces: has no value"),
         ("[test, dev]", "dev", "spec.namespaces: expected a list"),

@@ -51,7 +51,8 @@ pub struct NodeHealth {
     pub commit_wait_ms: u64,
     pub speed: Speed,
     pub gateways: Gateways,
-    /// Why the node cannot seal or open, cannot audit, and does not reach a peer. Only for messages.
+    /// Why the node cannot seal or open, cannot audit, and does not reach a peer. Only for
+    /// messages.
     pub seal_cause: String,
     pub audit_cause: String,
     pub link_causes: BTreeMap<NodeId, String>,

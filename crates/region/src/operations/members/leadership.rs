@@ -281,7 +281,8 @@ impl Health {
 
     /// The successor, if the inspecting node leads and that one would serve better.
     pub fn better_leader(&self) -> Option<NodeId> {
-        // A node whose disk hangs cannot save the next term, and so still takes itself for the leader.
+        // A node whose disk hangs cannot save the next term, and so still takes itself for the
+        // leader.
         let leads = self.leader.is_some_and(|(leader, _)| leader == self.me);
         self.best_successor().ok().filter(|to| leads && self.defects(*to) < self.defects(self.me))
     }

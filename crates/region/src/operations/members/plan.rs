@@ -3,8 +3,8 @@
 //! Each step follows from the current membership and the nodes' statuses, so any operator can
 //! repeat a request after any interruption.
 //!
-//! **Invariant:** after every step, a majority of the voters can commit ([`super::tolerance`]). Raft
-//! would accept a step that breaks this, and the region would stop.
+//! **Invariant:** after every step, a majority of the voters can commit ([`super::tolerance`]).
+//! Raft would accept a step that breaks this, and the region would stop.
 
 use std::collections::BTreeSet;
 

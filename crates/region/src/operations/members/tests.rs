@@ -322,7 +322,7 @@ fn the_worst_defect_decides_the_successor() {
     let mut seen = three();
     seen.nodes[0].status.as_mut().unwrap().out_of_reach = vec![2];
     let third = seen.nodes[2].status.as_mut().unwrap();
-    third.disk_free_bytes = 1;
+    third.disk_free_bytes = 1 << 28;
     third.audit =
         Some(AuditStatus { state: "failing".into(), cause: "no room".into(), ..AuditStatus::default() });
     let health = seen.health();

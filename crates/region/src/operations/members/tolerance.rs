@@ -79,7 +79,7 @@ impl Health {
         Strength::of(&sets, &group).tolerance.min(spare_leaders)
     }
 
-    /// Checks that the region goes on serving while `node` is down. Drained nodes also count as
+    /// Checks that the region keeps serving while `node` is down. Drained nodes also count as
     /// down, because they are about to be restarted.
     pub fn check_stop(&self, node: NodeId) -> Result<(), Refusal> {
         let sets = self.voter_sets();
@@ -119,10 +119,10 @@ impl Health {
         groups.into_iter().max_by_key(rank).unwrap_or_default()
     }
 
-    /// Checks that the region goes on serving if `voters` become its voters.
+    /// Checks that the region keeps serving if `voters` become its voters.
     ///
     /// A region that could elect no leader even now must remain repairable. There it is enough that
-    /// the change makes nothing worse, and that the present leader can go on committing.
+    /// the change makes nothing worse, and that the present leader can still commit.
     pub fn check_voters(&self, voters: Nodes) -> Result<(), Refusal> {
         let (before, after) = (self.voter_sets(), [voters]);
         let group = self.strongest_group(&after, self.reliable(), Margin::Wide);
