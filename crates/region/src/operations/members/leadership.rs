@@ -24,7 +24,7 @@ const CLEAR_GAIN_MS: u64 = 600;
 /// Requests begin to miss their deadlines with this delay.
 const TOO_SLOW_MS: u64 = 2_500;
 /// How often a request waits for the processor of a leader that hardly runs.
-const WAITS_PER_REQUEST: u64 = 4;
+const WAITS_PER_REQUEST: u64 = 2;
 /// A leader gets no results if it commits nothing for this long, plus [`SYNCS_PER_COMMIT`].
 const COMMIT_WAIT_MAX_MS: u64 = 3_000;
 /// A new leader's first commit waits for two votes, which take two syncs each.
