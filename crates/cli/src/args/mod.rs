@@ -171,7 +171,7 @@ pub enum Command {
         #[command(flatten)]
         verify: VerifyArgs,
     },
-    /// Show what applying a manifest of credentials and quotas would change
+    /// Show what a manifest of credentials and quotas would change
     ///
     /// The exit code is 0 without differences, and 7 with differences.
     Diff {
