@@ -379,6 +379,15 @@ fn links_in_documents_lead_somewhere() {
     report("links", wrong);
 }
 
+/// The decision records have an index of their own.
+#[test]
+fn the_index_lists_every_page_of_the_manual() {
+    let index = read("docs/README.md");
+    let pages = documents().into_iter().filter_map(|(path, _)| Some(path.strip_prefix("docs/")?.to_owned()));
+    let pages = pages.filter(|page| page != "README.md" && !page.starts_with("adr/"));
+    report("docs/README.md", pages.filter(|page| !index.contains(&format!("]({page})"))).collect());
+}
+
 #[test]
 fn paths_in_documents_exist() {
     let tops = ["crates/", "docs/", "proto/", "tests/", "xtask/", ".ci/", ".cargo/"];

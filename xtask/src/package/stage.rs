@@ -45,10 +45,8 @@ pub fn client(programs: &Path, usr: &Path) -> Result<()> {
         copy(&format!("deploy/systemd/{unit}"), &usr.join(UNITS).join(unit))?;
     }
     copy("LICENSE", &usr.join("share/doc/pi/copyright"))?;
-    documents(
-        usr,
-        &["README.md", "CHANGELOG.md", "CONTRIBUTING.md", "SECURITY.md", "LICENSE", "docs", "proto/pi"],
-    )?;
+    // The manual's index, `docs/README.md`, is installed as the README.
+    documents(usr, &["CHANGELOG.md", "CONTRIBUTING.md", "SECURITY.md", "LICENSE", "docs", "proto/pi"])?;
     documents(usr, &["deploy/README.md", "deploy/kubernetes"])
 }
 
@@ -120,7 +118,7 @@ fn documents(usr: &Path, paths: &[&str]) -> Result<()> {
     Ok(())
 }
 
-/// Corrects links into and out of `docs/`, whose contents are installed beside the README.
+/// Corrects links into and out of `docs/`, whose contents are installed beside the changelog.
 fn relinked(file: &str, page: &str) -> String {
     let up = |levels: usize| format!("]({}", "../".repeat(levels));
     let depth = file.matches('/').count();
