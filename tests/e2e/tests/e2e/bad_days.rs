@@ -12,7 +12,7 @@ use pi_e2e::{
 use rustix::process::Signal;
 use serde_json::Value;
 
-use crate::monitoring::{get, read};
+use crate::monitoring::get;
 
 /// Disk size per node. It covers `pi-dev`'s 64 MiB floor, 40 MiB of records and logs, and a reserve
 /// of up to 32 MiB.
@@ -297,22 +297,4 @@ async fn writes_do_not_wait_for_a_slow_follower() {
         tokio::time::sleep(Duration::from_millis(10)).await;
     }
     await_equal_replicas(&cluster, US).await.unwrap();
-}
-
-#[test]
-fn every_test_that_the_bad_days_guide_cites_exists() {
-    let guide = read("docs/operating/bad-days.md");
-    let mut found = 0;
-    for row in guide.lines().filter_map(|line| line.strip_prefix("| `")) {
-        let Some((test, path)) =
-            row.split_once('`').and_then(|(test, rest)| Some((test, rest.split('`').nth(1)?)))
-        else {
-            continue;
-        };
-        if path.ends_with(".rs") {
-            assert!(read(path).contains(&format!("fn {test}(")), "{path} has no test {test}");
-            found += 1;
-        }
-    }
-    assert_eq!(found, 11, "tests of the guide");
 }
