@@ -1,15 +1,17 @@
 //! Runs the command blocks of the README and of guides in `bash`, and compares their output.
 //!
-//! - Blocks that build, test or install the project are not run.
+//! - Blocks that build, test or install the project are not run, nor those marked `sh skip`.
 //! - Every command must succeed, unless its line ends with the comment `# exits with N`.
 //! - A `text` block directly after a `sh` block shows its standard output and standard error. `…`
 //!   stands for any text, or alone for any lines. Ages, ids and ports are ignored.
-//! - A block that is marked `sh retry` changes nothing, and is repeated until its output matches.
+//! - A `console` block has commands after `$`, each with its output.
+//! - A block that is marked `sh retry` is safe to repeat, and is repeated until its output matches.
 //! - The tutorial's directory and ports are replaced by those of the test.
 //!
 //! `UPDATE_GOLDENFILES=1` corrects the output that the pages show.
 
 mod keyless;
+mod manual;
 mod output;
 mod page;
 mod shell;
@@ -19,12 +21,11 @@ use std::net::TcpStream;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-use pi_dev::bin_dir;
-use pi_e2e::{PATIENCE, Reservation, eventually};
+use pi_dev::{Cluster, bin_dir};
+use pi_e2e::{PATIENCE, Registry, Reservation, eventually};
 
 use self::page::Step;
 use self::shell::{Ran, Shell};
-use crate::command_lines::with_cluster;
 
 #[tokio::test]
 async fn the_commands_of_the_readme_work() {
@@ -41,57 +42,58 @@ async fn the_commands_of_the_readme_work() {
 }
 
 #[tokio::test]
-async fn the_commands_of_the_tutorial_work() {
+async fn the_commands_of_the_tutorial_and_the_guides_work_on_one_cluster() {
     let home = tempfile::tempdir().unwrap();
     let dir = home.path().join("tour");
-    let cluster = Reservation::new(&dir).await.unwrap();
+    let ports = Reservation::new(&dir).await.unwrap();
+    let registry = Registry::start(&[("bob", manual::PASSWORD)]).await.unwrap();
+    registry.push("team/app", "v1", 1_000).await.unwrap();
 
-    let mut shell = Shell::start(home.path());
-    shell.must_run(&format!("PATH='{}':$PATH", bin_dir().unwrap().display()));
+    let mut shell = shell_in(home.path());
     shell.substitute("/tmp/tour", dir.to_str().unwrap());
-    shell.substitute("--port 0", &format!("--port {}", cluster.base_port()));
+    shell.substitute("--port 0", &format!("--port {}", ports.base_port()));
+    shell.substitute("registry.example.com", registry.address());
 
-    follow("docs/tutorial.md", &mut shell);
+    let cleans_up = |step: &Step| step.commands.starts_with("pi-dev down");
+    follow_some("docs/tutorial.md", &mut shell, |step| !cleans_up(step));
+    manual::follow_guides(&mut shell, home.path(), &Cluster::open(&dir).unwrap(), &registry);
+    follow_some("docs/tutorial.md", &mut shell, cleans_up);
 
     // The last step leaves nothing behind.
     assert!(!dir.exists());
-    let registry = shell.must_run("printf %s \"$REGISTRY\"");
-    assert!(registry.starts_with("127.0.0.1:"), "{registry}");
-    let has_stopped = || async { TcpStream::connect(&registry).is_err().then_some(()) };
-    eventually("the registry stops with the cluster", has_stopped).await.unwrap();
+    let address = shell.must_run("printf %s \"$REGISTRY\"");
+    assert!(address.starts_with("127.0.0.1:"), "{address}");
+    let has_stopped = || async { TcpStream::connect(&address).is_err().then_some(()) };
+    eventually("the tutorial's registry stops with the cluster", has_stopped).await.unwrap();
 }
 
-/// Begins after the first operator, who needs a region that is not formed yet.
-#[tokio::test]
-async fn the_commands_of_the_guide_to_api_credentials_show_no_error() {
-    let page = fs::read_to_string(root().join("docs/operating/api-credentials.md")).unwrap();
-    let (_, page) = page.split_once("## Users, machines, operators").unwrap();
-    let blocks = page.split("```").skip(1).step_by(2).collect::<String>().replace("\\\n", "");
-
-    with_cluster(move |shell| {
-        let lines = blocks.lines().map(|line| line.trim_start_matches("$ "));
-        let lines: Vec<&str> = lines.filter(|line| line.starts_with("pi ")).collect();
-        assert!(lines.len() > 10, "{lines:?}");
-
-        for line in lines {
-            let alices_key = "$(sed -n 's/^access-key: //p' alice.yaml)";
-            let ran = shell.execute(&line.replace("acme", &shell.tenant).replace("ACCESS_KEY", alices_key));
-            assert!(ran.code == 0 && !ran.err.contains("error"), "{line}: {ran:#?}");
-        }
-    })
-    .await;
+/// A shell that has the programs.
+fn shell_in(home: &Path) -> Shell {
+    let mut shell = Shell::start(home);
+    shell.must_run(&format!("PATH='{}':$PATH", bin_dir().unwrap().display()));
+    shell
 }
 
 /// Runs the steps of a page in order, and panics at the first one whose result differs.
 fn follow(name: &str, shell: &mut Shell) {
+    follow_some(name, shell, |_| true);
+}
+
+/// Like [`follow`], with only the chosen steps.
+fn follow_some(name: &str, shell: &mut Shell, is_chosen: impl Fn(&Step) -> bool) {
     let path = root().join(name);
     let text = fs::read_to_string(&path).unwrap();
-    let steps = page::steps(&text);
-    assert!(steps.iter().any(|step| step.shown.is_some()), "{name} shows no output");
+    let steps: Vec<_> = page::steps(&text).into_iter().filter(is_chosen).collect();
+    let started = Instant::now();
 
     let may_update = std::env::var_os("UPDATE_GOLDENFILES").is_some_and(|value| value == "1");
     let mut corrections = Vec::new();
     for step in &steps {
+        assert!(
+            !shell.names_system_files(&step.commands),
+            "{name}:{}: this block would use the machine's own files; mark it `sh skip`",
+            step.line
+        );
         let ran = run(step, shell);
         let report = format!("{name}:{}:\n{}\nprinted:\n{}", step.line, step.commands, ran.output);
         assert_eq!(ran.failures, step.expected_failures(), "unexpected exit codes at {report}");
@@ -107,6 +109,7 @@ fn follow(name: &str, shell: &mut Shell) {
             corrections.push((shown.range.clone(), output::corrected(&shown.text, &ran.output)));
         }
     }
+    println!("{name}: {} steps in {:.1?}", steps.len(), started.elapsed());
 
     if !corrections.is_empty() {
         // Later ranges first, so that the earlier ones stay valid.

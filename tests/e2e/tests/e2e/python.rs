@@ -2,6 +2,7 @@
 
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output, Stdio};
+use std::sync::{Mutex, PoisonError};
 
 use anyhow::{Context, Result, bail};
 use pi_dev::bin_dir;
@@ -11,8 +12,12 @@ use serde_json::{Value, json};
 /// The client's PyPI dependencies.
 const PACKAGES: [&str; 4] = ["grpcio", "grpcio-tools", "PyJWT", "cryptography"];
 
-/// Creates a virtual environment with [`PACKAGES`] in the target directory, once.
-fn environment() -> Result<PathBuf> {
+/// Creates a virtual environment with [`PACKAGES`] in the target directory, once. Returns its
+/// `python`.
+pub fn environment() -> Result<PathBuf> {
+    static INSTALLING: Mutex<()> = Mutex::new(());
+    let _alone = INSTALLING.lock().unwrap_or_else(PoisonError::into_inner);
+
     let target = bin_dir()?;
     let target = target.parent().context("the binaries lie in a target directory")?;
     let dir = target.join("e2e-python");

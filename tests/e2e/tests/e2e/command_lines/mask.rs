@@ -73,7 +73,7 @@ impl Mask {
 }
 
 /// The region that labels a line.
-fn region_of(line: &str) -> Option<&str> {
+pub fn region_of(line: &str) -> Option<&str> {
     line.split_once(": ").map(|(label, _)| label).filter(|label| [US, EU].contains(label))
 }
 

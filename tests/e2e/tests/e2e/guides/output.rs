@@ -1,12 +1,12 @@
 //! Compares the output that a page shows with the real one, and corrects it.
 
-use crate::command_lines::mask::{Mask, replace_pattern};
+use crate::command_lines::mask::{Mask, region_of, replace_pattern};
 
 /// Stands for any text within a line, or alone for any number of lines.
 const ELLIPSIS: &str = "…";
 
 /// The values that vary between runs, besides those of [`Mask`]. `#` matches digits.
-const VARYING: [&str; 3] = ["node #", "process #", "#m#.#s"];
+const VARYING: [&str; 4] = ["node #", "node/#", "process #", "#m#.#s"];
 
 /// Whether `shown` describes `printed`.
 pub fn matches(shown: &str, printed: &str) -> bool {
@@ -37,7 +37,14 @@ fn normalized(text: &str) -> Vec<String> {
     for pattern in VARYING {
         text = replace_pattern(&text, pattern, pattern);
     }
-    text.lines().map(|line| line.split_whitespace().collect::<Vec<_>>().join(" ")).collect()
+    let mut lines: Vec<_> =
+        text.lines().map(|line| line.split_whitespace().collect::<Vec<_>>().join(" ")).collect();
+
+    // Regions answer in any order.
+    for answers in lines.split_mut(|line| region_of(line).is_none()) {
+        answers.sort();
+    }
+    lines
 }
 
 fn lines_match(shown: &[String], printed: &[String]) -> bool {
@@ -61,6 +68,7 @@ fn only_omissions_ages_ids_and_ports_may_differ() {
     assert!(matches("NAME   AGE\napp    1s\n", "NAME   AGE\napp    12s\n"));
     assert!(matches("node 1 at 127.0.0.1:19000\n", "node 3 at 127.0.0.1:19876\n"));
     assert!(matches("first\n…\nkey: ab…\n", "first\nsecond\nthird\nkey: abcd\n"));
+    assert!(matches("note\nus-central1: a\neu-west1: b\n", "note\neu-west1: b\nus-central1: a\n"));
 
     assert!(!matches("NAME   AGE\napp    1s\n", "NAME   AGE\nweb    1s\n"));
     assert!(!matches("8 of 8 secrets\n", "9 of 8 secrets\n"));

@@ -10,10 +10,17 @@ pub struct Step {
     /// The line of the page on which the block starts.
     pub line: usize,
     pub commands: String,
-    /// Whether the block is marked `sh retry`.
+    /// Whether the block is marked `retry`.
     pub may_retry: bool,
-    /// The `text` block that directly follows it.
-    pub shown: Option<Block>,
+    /// The `text` block that directly follows it, or its output in a `console` block.
+    pub shown: Option<Shown>,
+}
+
+/// The output that a page shows.
+pub struct Shown {
+    pub text: String,
+    /// The position of `text` in the page.
+    pub range: Range<usize>,
 }
 
 impl Step {
@@ -25,13 +32,12 @@ impl Step {
 }
 
 /// A fenced block.
-#[derive(Clone)]
-pub struct Block {
+struct Block {
     /// The words after the opening fence.
     kind: String,
-    pub text: String,
+    text: String,
     /// The position of `text` in the page.
-    pub range: Range<usize>,
+    range: Range<usize>,
     /// Whether only blank lines separate it from the previous block.
     is_adjacent: bool,
 }
@@ -42,12 +48,17 @@ pub fn steps(page: &str) -> Vec<Step> {
     let mut steps = Vec::new();
     for (index, block) in blocks.iter().enumerate() {
         let line = page[..block.range.start].lines().count();
-        let may_retry = match block.kind.as_str() {
-            "sh" => false,
-            "sh retry" => true,
-            "text" => continue,
-            other => panic!("line {line}: unknown kind of block {other:?}; use sh, sh retry or text"),
-        };
+        let (language, mark) = block.kind.split_once(' ').unwrap_or((&block.kind, ""));
+        let may_retry = mark == "retry";
+        match (language, mark) {
+            ("sh", "" | "retry") => {}
+            ("console", "" | "retry") => {
+                steps.extend(console_steps(block, line, may_retry));
+                continue;
+            }
+            ("sh" | "console", "skip") | ("text" | "json" | "toml" | "yaml", "") => continue,
+            _ => panic!("line {line}: unknown kind of block {:?}; see guides.rs", block.kind),
+        }
 
         let builds = |command: &str| BUILD_COMMANDS.iter().any(|start| command.starts_with(start));
         if block.text.lines().all(builds) {
@@ -56,7 +67,32 @@ pub fn steps(page: &str) -> Vec<Step> {
         assert!(!block.text.lines().any(builds), "line {line}: build commands need a block of their own");
 
         let shown = blocks.get(index + 1).filter(|next| next.kind == "text" && next.is_adjacent);
-        steps.push(Step { line, commands: block.text.clone(), may_retry, shown: shown.cloned() });
+        let shown = shown.map(|next| Shown { text: next.text.clone(), range: next.range.clone() });
+        steps.push(Step { line, commands: block.text.clone(), may_retry, shown });
+    }
+    steps
+}
+
+/// A step for each command of a `console` block that starts on `line`.
+fn console_steps(block: &Block, line: usize, may_retry: bool) -> Vec<Step> {
+    let mut steps: Vec<Step> = Vec::new();
+    let mut start = block.range.start;
+
+    // The indentation of the closing fence is not a line of output.
+    for text in block.text.trim_end_matches(' ').split_inclusive('\n') {
+        match (text.trim_start().strip_prefix("$ "), steps.last_mut()) {
+            (Some(command), _) => {
+                steps.push(Step { line, commands: command.to_owned(), may_retry, shown: None })
+            }
+            (None, Some(step)) if step.commands.ends_with("\\\n") => step.commands.push_str(text),
+            (None, Some(step)) => {
+                let shown = step.shown.get_or_insert(Shown { text: String::new(), range: start..start });
+                shown.text.push_str(text);
+                shown.range.end += text.len();
+            }
+            (None, None) => panic!("line {line}: a console block starts with `$ `"),
+        }
+        start += text.len();
     }
     steps
 }
@@ -90,4 +126,15 @@ fn build_blocks_are_skipped_and_only_adjacent_text_is_output() {
     assert_eq!((first.line, first.may_retry, first.expected_failures()), (4, true, vec![1]));
     assert_eq!(&page[first.shown.as_ref().unwrap().range.clone()], "shown\n");
     assert!(!second.may_retry && second.shown.is_none() && second.expected_failures().is_empty());
+}
+
+#[test]
+fn a_console_block_has_a_step_for_each_command() {
+    let page = "```sh skip\nreboot\n```\n\
+                1. ```console\n   $ echo \\\n   a\n   a\n   $ true\n   ```\n";
+    let [first, second] = &steps(page)[..] else { panic!("expected two steps") };
+
+    assert_eq!(first.commands, "echo \\\n   a\n");
+    assert_eq!(&page[first.shown.as_ref().unwrap().range.clone()], "   a\n");
+    assert!(second.commands == "true\n" && second.shown.is_none());
 }

@@ -54,6 +54,13 @@ impl Shell {
         self.substitutions.push((written.to_owned(), used.to_owned()));
     }
 
+    /// Whether the commands name a path of the system that has no substitute.
+    pub fn names_system_files(&self, commands: &str) -> bool {
+        let written = self.substitutions.iter().map(|(written, _)| written);
+        let rest = written.fold(commands.to_owned(), |rest, written| rest.replace(written, ""));
+        ["/etc/", "/mnt/", "/run/", "/usr/", "/var/"].iter().any(|dir| rest.contains(dir))
+    }
+
     /// Runs a block to its end, also after a command has failed.
     pub fn run(&mut self, commands: &str) -> Ran {
         // Without the final `true`, `source` would report the last failure a second time.
@@ -98,4 +105,14 @@ fn variables_last_and_each_failure_is_reported_once() {
 
     let ran = shell.run("for code in 3 0 4; do sh -c \"exit $code\"; done\necho $NAME >&2\nfalse");
     assert_eq!((ran.output.as_str(), ran.failures), ("app\n", vec![3, 4, 1]));
+}
+
+#[test]
+fn a_system_path_needs_a_substitute() {
+    let home = tempfile::tempdir().unwrap();
+    let mut shell = Shell::start(home.path());
+    shell.substitute("/etc/pi-region.toml", "node.toml");
+
+    assert!(!shell.names_system_files("cat /etc/pi-region.toml"));
+    assert!(shell.names_system_files("cp /etc/pi-region.toml /etc/pi-gateway.toml"));
 }

@@ -1,0 +1,114 @@
+//! Follows the guides in the order of `docs/README.md`, on the cluster of the tutorial.
+//!
+//! The reader has one shell and one directory, and is also root on node 1 of `us-central1`. A local
+//! registry takes the place of `registry.example.com`.
+
+use std::fs;
+use std::path::Path;
+
+use pi_dev::{Cluster, Role};
+use pi_e2e::{Registry, US};
+
+use super::shell::Shell;
+use super::{follow, root, shell_in};
+
+/// The guides that are not followed here, and what each needs.
+const LEFT_OUT: [(&str, &str); 9] = [
+    ("operating/kubernetes-sync.md", "Kubernetes"),
+    ("operating/kubernetes-backups.md", "Kubernetes"),
+    ("../deploy/README.md", "Docker or Kubernetes"),
+    ("renewing.md", "a cloud's credential helper"),
+    ("operating/oidc.md", "an issuer: see `keyless.rs`"),
+    ("operating/access-manifests.md", "an issuer: see `keyless.rs`"),
+    ("operating/single-sign-on.md", "an identity provider"),
+    ("operating/production.md", "six machines: see `deploy/systemd/check.sh`"),
+    ("operating/scaling.md", "further machines"),
+];
+
+/// The password that the tutorial leaves in `regcred`.
+pub const PASSWORD: &str = "new";
+
+/// Follows every guide, in the shell that has followed the tutorial.
+pub fn follow_guides(reader: &mut Shell, home: &Path, cluster: &Cluster, registry: &Registry) {
+    reader.must_run(&format!("export SSL_CERT_FILE={:?}", registry.ca()));
+    act_as_node(reader, home, cluster);
+
+    for guide in guides() {
+        let page = format!("docs/{guide}");
+        reader.must_run("cd");
+        match guide.as_str() {
+            "pulling/docker.md" | "pulling/podman.md" => {
+                on_another_machine(&page, registry, &format!("pi config import {home:?}/builds.yaml"));
+            }
+            "pulling/ci.md" => {
+                on_another_machine(&page, registry, &format!("PI_CREDENTIAL=$(<{home:?}/builds.yaml)"));
+            }
+            "rotating.md" => {
+                registry.set_password("bob", "rotated").unwrap();
+                reader.must_run("echo rotated >new-password");
+                follow(&page, reader);
+            }
+            "api.md" => match crate::python::environment() {
+                Ok(python) => follow_with_python(&page, reader, home, &python),
+                Err(error) => pi_test_report::skip(&format!("{page} needs python3 and PyPI: {error:#}")),
+            },
+            _ => follow(&page, reader),
+        }
+    }
+}
+
+/// The pages in the index's tables of guides, without those that are [`LEFT_OUT`].
+fn guides() -> Vec<String> {
+    let index = fs::read_to_string(root().join("docs/README.md")).unwrap();
+    let section = index.split("\n## ").find(|section| section.starts_with("Guides")).unwrap();
+    let rows = section.lines().filter(|line| line.starts_with("| ["));
+    let mut pages: Vec<_> = rows.filter_map(|row| Some(row.split_once("](")?.1.split_once(')')?.0)).collect();
+
+    for (left_out, _) in LEFT_OUT {
+        let position = pages.iter().position(|page| *page == left_out);
+        pages.remove(position.unwrap_or_else(|| panic!("the index has no guide {left_out}")));
+    }
+    pages.into_iter().map(str::to_owned).collect()
+}
+
+/// Gives the reader the files, the monitoring port and the service of node 1.
+fn act_as_node(reader: &mut Shell, home: &Path, cluster: &Cluster) {
+    let node = cluster.process(Role::Region, US, 1);
+    reader.substitute("/etc/pi-region.toml", node.config().to_str().unwrap());
+    reader.substitute("/mnt/copy", node.dir.join("data/audit").to_str().unwrap());
+    reader.substitute("localhost:7103", &node.monitor().unwrap());
+    reader.substitute("/etc/pi-region/", &format!("{}/etc/", home.display()));
+    reader.substitute("/var/tmp/us.pibackup", &format!("{}/tmp/us.pibackup", home.display()));
+    reader.substitute("-o pi-region", "-o $UID");
+
+    // After 20 minutes `sleep` ends the shell, so that an `until` loop cannot hang the test.
+    let (dir, pid) = (&cluster.spec().dir, node.pid.unwrap());
+    reader.must_run(&format!(
+        r#"mkdir ~/etc ~/tmp
+        cp {dir:?}/keys/seal-{US} ~/seal.keys
+        sleep() {{ ((SECONDS < 1200)) || exit; command sleep "$@"; }}
+        runuser() {{ [ "$1 $2 $3" = '-u pi-region --' ] && "${{@:4}}"; }}
+        systemctl() {{
+            [ "$*" = 'restart pi-region' ] && kill {pid} || return 1
+            while pi-dev status --dir {dir:?} | awk '{{print $4}}' | grep -qx {pid}; do sleep 0.1; done
+            pi-dev up --dir {dir:?} --detach
+        }}"#
+    ));
+}
+
+/// Follows a page as a user who has only the pull credential.
+fn on_another_machine(page: &str, registry: &Registry, setup: &str) {
+    let home = tempfile::tempdir().unwrap();
+    let mut shell = shell_in(home.path());
+    shell.must_run(&format!("export SSL_CERT_FILE={:?} XDG_RUNTIME_DIR=$HOME\n{setup}", registry.ca()));
+    shell.substitute("registry.example.com", registry.address());
+    follow(page, &mut shell);
+}
+
+/// Follows a page that starts in a checkout, with a Python that already has its packages.
+fn follow_with_python(page: &str, reader: &mut Shell, home: &Path, python: &Path) {
+    std::os::unix::fs::symlink(root().join("proto"), home.join("proto")).unwrap();
+    reader.substitute("venv/bin/python", python.to_str().unwrap());
+    reader.must_run("export TMPDIR=~/tmp");
+    follow(page, reader);
+}
