@@ -4,24 +4,30 @@
 //! command line into one under names of their own, so only the content can tell. It may be escaped
 //! or encoded several times: a password in `auth`, in `data`, in JSON.
 //!
-//! Nested encodings can be removed in hundreds of orders, so the search has a budget of bytes. An
-//! annotation that exceeds it is dropped too, because it may hide a password.
+//! Nested encodings can be removed in hundreds of orders, and a payload can have 200 passwords. So
+//! the search has a budget of steps: for decoded bytes, words and lines, and for comparisons with a
+//! password. An annotation that exceeds it is dropped too, because it may hide a password.
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use base64::Engine as _;
 use base64::alphabet::STANDARD;
 use base64::engine::{DecodePaddingMode, GeneralPurpose};
 use zeroize::Zeroizing;
 
-use super::read::{self, RawEntry, decode_base64, decoder};
+use super::read::{self, RawEntry, decoder};
 use crate::document::Text;
 
 /// How many layers of encoding are removed.
 const LAYERS_MAX: usize = 4;
-/// For each of its bytes, an annotation and its decodings may have this many that are searched.
-const BUDGET_PER_BYTE: usize = 16;
+/// An annotation's own budget, for each of its bytes.
+const STEPS_PER_BYTE: usize = 16;
 /// A further budget that all annotations of a secret share. Short ones with many escapes need it.
-const SHARED_BUDGET_BYTES: usize = 32 * 1024;
+const SHARED_STEPS: usize = 32 * 1024;
+/// A comparison takes a further step for this many bytes of a password.
+const COMPARED_BYTES_PER_STEP: usize = 32;
+/// The steps for decoding a word, joining a line, or noting a word that was found.
+const STEPS_PER_WORD: usize = 4;
 /// Kubernetes' limit for all annotations. A larger value is refused for its size in any case.
 const SEARCHED_BYTES_MAX: usize = 256 * 1024;
 /// A password of this length does not occur in other text by chance.
@@ -31,6 +37,7 @@ const DISTINCT_WORD_BYTES_MIN: usize = 6;
 
 const BASE64: GeneralPurpose = decoder(&STANDARD, DecodePaddingMode::Indifferent);
 
+/// A decoder returns no text if it has nothing to decode.
 const DECODERS: [fn(&str) -> Text; 5] =
     [unescaped, shell_unquoted, percent_decoded, base64_decoded, wrapped_base64_decoded];
 
@@ -41,14 +48,18 @@ pub fn drop_revealing(annotations: &mut BTreeMap<String, String>, payload: &[u8]
         return Vec::new();
     }
     let entries = read::read(payload).ok().and_then(|document| document.entries).unwrap_or_default();
-    let mut search = Search { wanted: Wanted::of(&entries), shared_budget: SHARED_BUDGET_BYTES };
+    let wanted = Wanted::of(&entries);
+    let mut budget = Budget { own: 0, shared: SHARED_STEPS };
 
     let mut warnings = Vec::new();
     annotations.retain(|key, value| {
-        let cause = match search.run(value) {
-            Verdict::Harmless => return true,
-            Verdict::Revealing => "it contains a password or other secret data",
-            Verdict::OverBudget => "it has too many nested encodings to be checked for passwords",
+        budget.own = STEPS_PER_BYTE * value.len();
+        let cause = match reveals(value, &wanted, &mut budget) {
+            Ok(false) => return true,
+            Ok(true) => "it contains a password or other secret data",
+            Err(OverBudget) => {
+                "it has too many nested encodings, or too much text like a password, to be checked"
+            }
         };
         warnings.push(format!("annotation {key} was dropped because {cause}. Annotations are not encrypted"));
         false
@@ -56,60 +67,53 @@ pub fn drop_revealing(annotations: &mut BTreeMap<String, String>, payload: &[u8]
     warnings
 }
 
-enum Verdict {
-    Harmless,
-    Revealing,
-    OverBudget,
+/// The steps that are left.
+struct Budget {
+    /// Of the current annotation. They are spent first, so that a costly one drops no other.
+    own: usize,
+    shared: usize,
 }
 
-/// The search in all annotations of one secret.
-struct Search<'a> {
-    wanted: Wanted<'a>,
-    /// What is left of [`SHARED_BUDGET_BYTES`].
-    shared_budget: usize,
+struct OverBudget;
+
+impl Budget {
+    fn spend(&mut self, steps: usize) -> Result<(), OverBudget> {
+        self.shared = self.shared.checked_sub(steps.saturating_sub(self.own)).ok_or(OverBudget)?;
+        self.own = self.own.saturating_sub(steps);
+        Ok(())
+    }
 }
 
-impl Search<'_> {
-    /// Searches each distinct decoding once, those with the fewest layers first.
-    fn run(&mut self, annotation: &str) -> Verdict {
-        if annotation.len() > SEARCHED_BYTES_MAX {
-            return Verdict::Harmless;
+/// Searches each distinct decoding once, those with the fewest layers first.
+fn reveals(annotation: &str, wanted: &Wanted<'_>, budget: &mut Budget) -> Result<bool, OverBudget> {
+    if annotation.len() > SEARCHED_BYTES_MAX {
+        return Ok(false);
+    }
+    let mut texts = vec![(Zeroizing::new(annotation.to_owned()), 0)];
+
+    let mut next = 0;
+    while let Some((text, layers)) = texts.get(next) {
+        next += 1;
+        if has_payload(text) || wanted.is_in(text, budget)? {
+            return Ok(true);
         }
-        let mut own_budget = BUDGET_PER_BYTE * annotation.len();
-        let mut texts = vec![(Zeroizing::new(annotation.to_owned()), 0)];
+        if *layers == LAYERS_MAX {
+            continue;
+        }
 
-        let mut next = 0;
-        while let Some((text, layers)) = texts.get(next) {
-            next += 1;
-            if has_payload(text) || self.wanted.is_in(text) {
-                return Verdict::Revealing;
-            }
-            if *layers == LAYERS_MAX {
-                continue;
-            }
+        // The decoders of base64 take longer for each word and each line, even without a result.
+        let lines = text.bytes().filter(|byte| *byte == b'\n').count();
+        budget.spend(STEPS_PER_WORD * (base64_words(text).count() + lines))?;
 
-            let layers = layers + 1;
-            for decoded in DECODERS.map(|decode| decode(text)) {
-                if decoded.is_empty() || texts.iter().any(|(known, _)| *known == decoded) {
-                    continue;
-                }
-                if !self.spend(&mut own_budget, decoded.len()) {
-                    return Verdict::OverBudget;
-                }
+        let layers = layers + 1;
+        for decoded in DECODERS.map(|decode| decode(text)) {
+            if !decoded.is_empty() && texts.iter().all(|(known, _)| *known != decoded) {
+                budget.spend(decoded.len())?;
                 texts.push((decoded, layers));
             }
         }
-        Verdict::Harmless
     }
-
-    /// Spends an annotation's own budget first, so that a costly one does not drop the others.
-    fn spend(&mut self, own_budget: &mut usize, bytes: usize) -> bool {
-        let beyond_own = bytes.saturating_sub(*own_budget);
-        *own_budget = own_budget.saturating_sub(bytes);
-        let Some(left) = self.shared_budget.checked_sub(beyond_own) else { return false };
-        self.shared_budget = left;
-        true
-    }
+    Ok(false)
 }
 
 /// Also finds the copy of an earlier payload, whose password may still be valid.
@@ -118,111 +122,157 @@ fn has_payload(text: &str) -> bool {
     has_field("\"auths\"") && ["\"auth\"", "\"password\"", "\"identitytoken\""].into_iter().any(has_field)
 }
 
-/// The distinct passwords and tokens of a payload, each with the users that have it.
-///
-/// Distinct words of one length cannot match at the same place. So the matches in a text do not
-/// grow with the number of logins.
-struct Wanted<'a>(BTreeMap<&'a str, BTreeSet<&'a str>>);
+/// The passwords and tokens of a payload.
+struct Wanted<'a> {
+    /// The passwords that count only in a text about a login, each with the users that have it.
+    short: BTreeMap<&'a str, BTreeSet<&'a str>>,
+    /// All passwords and those users, by their first byte. One pass over a text finds them all.
+    by_first_byte: Vec<Candidates<'a>>,
+}
+
+/// The words with the same first byte.
+#[derive(Clone, Default)]
+struct Candidates<'a> {
+    /// The [`bit`] of each byte that can follow the first. It saves most comparisons.
+    second_bytes: u64,
+    /// Each word, and whether it is a password.
+    words: Vec<(&'a str, bool)>,
+}
+
+fn bit(byte: u8) -> u64 {
+    1 << (byte % 64)
+}
 
 impl<'a> Wanted<'a> {
     fn of(entries: &'a [RawEntry]) -> Self {
-        let mut secrets: BTreeMap<_, BTreeSet<_>> = BTreeMap::new();
+        let mut short: BTreeMap<_, BTreeSet<_>> = BTreeMap::new();
+        let mut words = BTreeMap::new();
         for entry in entries {
             // Some registries take a token as the username, without a password.
             let is_token_in_username = entry.password.is_empty() && !entry.has_token();
             let password = if is_token_in_username { &entry.username } else { &entry.password };
 
-            for secret in [password, &entry.identity_token, &entry.registry_token] {
-                secrets.entry(secret.trim()).or_default().insert(entry.username.as_str());
+            for secret in [password, &entry.identity_token, &entry.registry_token].map(|it| it.trim()) {
+                words.insert(secret, true);
+                if (1..DISTINCT_WORD_BYTES_MIN).contains(&secret.len()) {
+                    short.entry(secret).or_default().insert(entry.username.as_str());
+                    words.entry(entry.username.as_str()).or_insert(false);
+                }
             }
         }
-        secrets.remove("");
-        Self(secrets)
+
+        let mut by_first_byte = vec![Candidates::default(); 256];
+        for (word, is_password) in words {
+            let [first, rest @ ..] = word.as_bytes() else { continue };
+            let candidates = &mut by_first_byte[usize::from(*first)];
+            candidates.second_bytes |= rest.first().map_or(u64::MAX, |second| bit(*second));
+            candidates.words.push((word, is_password));
+        }
+        Self { short, by_first_byte }
     }
 
-    fn is_in(&self, text: &str) -> bool {
-        let mut has_short_password = false;
-        let mut their_users = BTreeSet::new();
-        for (secret, users) in self.0.iter().filter(|(secret, _)| text.contains(**secret)) {
-            if secret.len() >= DISTINCT_BYTES_MIN {
-                return true;
-            }
-            if !has_word(text, secret) {
+    fn is_in(&self, text: &str, budget: &mut Budget) -> Result<bool, OverBudget> {
+        let bytes = text.as_bytes();
+        let mut whole_words = BTreeSet::new();
+        for (at, first) in bytes.iter().enumerate() {
+            let candidates = &self.by_first_byte[usize::from(*first)];
+            if candidates.second_bytes & bit(bytes.get(at + 1).copied().unwrap_or_default()) == 0 {
                 continue;
             }
-            if secret.len() >= DISTINCT_WORD_BYTES_MIN {
-                return true;
+            for &(word, is_password) in &candidates.words {
+                budget.spend(1 + word.len() / COMPARED_BYTES_PER_STEP)?;
+                if !bytes[at..].starts_with(word.as_bytes()) {
+                    continue;
+                }
+                let is_whole = !text[..at].ends_with(char::is_alphanumeric)
+                    && !text[at + word.len()..].starts_with(char::is_alphanumeric);
+                let distinct_bytes = if is_whole { DISTINCT_WORD_BYTES_MIN } else { DISTINCT_BYTES_MIN };
+                if is_password && word.len() >= distinct_bytes {
+                    return Ok(true);
+                }
+                if is_whole {
+                    budget.spend(STEPS_PER_WORD)?;
+                    whole_words.insert(word);
+                }
             }
-            has_short_password = true;
-            their_users.extend(users.iter().copied().filter(|user| user != secret));
         }
 
         // `test` is a password only where the text is about a login.
-        has_short_password
+        let mut found = whole_words.iter().filter_map(|word| self.short.get_key_value(word)).peekable();
+        Ok(found.peek().is_some()
             && (["passw", "Passw", "PASSW"].into_iter().any(|word| text.contains(word))
-                || their_users.into_iter().any(|user| has_word(text, user)))
+                || found.any(|(secret, users)| users.intersection(&whole_words).any(|user| user != secret))))
     }
 }
 
-fn has_word(text: &str, word: &str) -> bool {
-    let is_inside_word = |at: usize| {
-        text[..at].ends_with(char::is_alphanumeric)
-            || text[at + word.len()..].starts_with(char::is_alphanumeric)
-    };
-    !word.is_empty() && text.match_indices(word).any(|(at, _)| !is_inside_word(at))
+/// Replaces the escapes that begin with `mark`. For the text after a mark, `decode` returns the
+/// character that it stands for and the length of the escape.
+fn replaced(text: &str, mark: u8, decode: impl Fn(&[u8]) -> Option<(char, usize)>) -> Text {
+    let mut plain = Text::default();
+    let (bytes, mut at, mut copied) = (text.as_bytes(), 0, 0);
+    while let Some(byte) = bytes.get(at) {
+        at += 1;
+        let Some((c, length)) = (*byte == mark).then(|| decode(&bytes[at..])).flatten() else { continue };
+        if copied == 0 {
+            // Allocated at full size, because growing would leave an unwiped copy behind.
+            plain.reserve(text.len());
+        }
+        plain.push_str(&text[copied..at - 1]);
+        plain.push(c);
+        at += length;
+        copied = at;
+    }
+    if copied > 0 {
+        plain.push_str(&text[copied..]);
+    }
+    plain
+}
+
+/// The character whose number is in the first `digits` hexadecimal digits of `text`.
+fn hex_char(text: &[u8], digits: usize) -> Option<char> {
+    let add = |code: u32, digit: &u8| Some(16 * code + char::from(*digit).to_digit(16)?);
+    char::from_u32(text.get(..digits)?.iter().try_fold(0, add)?)
 }
 
 /// A shell writes a quote inside quotes as `'\''`.
 fn shell_unquoted(text: &str) -> Text {
-    Zeroizing::new(text.replace(r"'\''", "'"))
+    replaced(text, b'\'', |rest| rest.starts_with(br"\''").then_some(('\'', 3)))
 }
 
 /// Removes one layer of backslash escapes, as JSON writes them.
 fn unescaped(text: &str) -> Text {
-    let mut plain = Zeroizing::new(String::with_capacity(text.len()));
-    let mut rest = text;
-    while let Some((before, escape)) = rest.split_once('\\') {
-        plain.push_str(before);
-        let code = escape.strip_prefix('u').and_then(|hex| u32::from_str_radix(hex.get(..4)?, 16).ok());
-        let (c, bytes) = match (code.and_then(char::from_u32), escape.chars().next()) {
-            (Some(c), _) => (c, "u0000".len()),
-            (None, Some('n')) => ('\n', 1),
-            (None, Some('r')) => ('\r', 1),
-            (None, Some('t')) => ('\t', 1),
-            (None, Some(c)) => (c, c.len_utf8()),
-            (None, None) => ('\\', 0),
-        };
-        plain.push(c);
-        rest = &escape[bytes..];
-    }
-    plain.push_str(rest);
-    plain
+    replaced(text, b'\\', |rest| match rest {
+        [b'u', hex @ ..] => Some(hex_char(hex, 4).map_or(('u', 1), |c| (c, "u0000".len()))),
+        [b'n', ..] => Some(('\n', 1)),
+        [b'r', ..] => Some(('\r', 1)),
+        [b't', ..] => Some(('\t', 1)),
+        _ => {
+            let c = rest[..rest.len().min(4)].utf8_chunks().next()?.valid().chars().next()?;
+            Some((c, c.len_utf8()))
+        }
+    })
 }
 
 /// Decodes a URL's escapes of ASCII characters.
 fn percent_decoded(text: &str) -> Text {
-    let mut plain = Zeroizing::new(String::with_capacity(text.len()));
-    let mut rest = text;
-    while let Some((before, escape)) = rest.split_once('%') {
-        let byte = escape.get(..2).and_then(|hex| u8::from_str_radix(hex, 16).ok()).filter(u8::is_ascii);
-        plain.push_str(before);
-        plain.push(byte.map_or('%', char::from));
-        rest = if byte.is_some() { &escape[2..] } else { escape };
-    }
-    plain.push_str(rest);
-    plain
+    replaced(text, b'%', |rest| Some((hex_char(rest, 2).filter(char::is_ascii)?, 2)))
+}
+
+/// The words that could be base64. Four characters encode three bytes, and fewer are no text.
+fn base64_words(text: &str) -> impl Iterator<Item = &[u8]> {
+    let words = text.as_bytes().split(|byte| !byte.is_ascii_alphanumeric() && !matches!(byte, b'+' | b'/'));
+    words.filter(|word| word.len() >= 4)
 }
 
 /// The words of `text` that are the base64 of other text, decoded, one on each line.
 fn base64_decoded(text: &str) -> Text {
     let mut plain = Zeroizing::new(String::with_capacity(text.len() + 1));
-    let words = text.split(|c: char| !c.is_ascii_alphanumeric() && c != '+' && c != '/');
-    // Four characters encode three bytes, and fewer are not taken for text.
-    for word in words.filter(|word| word.len() >= 4) {
-        let Some(bytes) = decode_base64(&BASE64, word.as_bytes()) else { continue };
+    let mut buffer = Zeroizing::new(vec![0; base64::decoded_len_estimate(text.len())]);
+    for word in base64_words(text) {
+        let Ok(length) = BASE64.decode_slice(word, &mut buffer) else { continue };
         // Ordinary words are often valid base64, but rarely of printable text.
         let is_text = |text: &&str| !text.contains(|c: char| c.is_control() && !c.is_whitespace());
-        if let Some(decoded) = str::from_utf8(&bytes).ok().filter(is_text) {
+        if let Some(decoded) = str::from_utf8(&buffer[..length]).ok().filter(is_text) {
             plain.extend([decoded, "\n"]);
         }
     }
@@ -231,9 +281,10 @@ fn base64_decoded(text: &str) -> Text {
 
 /// Like [`base64_decoded`], for base64 that is wrapped into lines.
 fn wrapped_base64_decoded(text: &str) -> Text {
-    let mut joined = Zeroizing::new(String::with_capacity(text.len()));
-    if text.trim_end().contains('\n') {
-        joined.extend(text.lines().map(str::trim));
+    if !text.trim_end().contains('\n') {
+        return Text::default();
     }
+    let mut joined = Zeroizing::new(String::with_capacity(text.len()));
+    joined.extend(text.lines().map(str::trim));
     base64_decoded(&joined)
 }

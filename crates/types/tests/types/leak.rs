@@ -92,7 +92,28 @@ fn an_annotation_that_exceeds_the_budget_is_dropped_and_the_others_are_kept() {
 }
 
 #[test]
+fn a_copy_of_an_object_with_a_script_and_an_address_is_searched_up_to_the_size_limit() {
+    let script = "#!/bin/sh\necho \"The team web pulls its images with this login\"\n".repeat(50);
+    let config = json!({"url": "https://r.io/a%2Fb", "script": script}).to_string();
+    let applied = json!({"metadata": {"annotations": {"config": config}}}).to_string();
+    assert!((3_500..4_000).contains(&applied.len()), "{}", applied.len());
+    assert!(!is_dropped(&applied, "bob", "made-up-password"));
+}
+
+#[test]
 fn a_short_annotation_with_every_kind_of_escape_is_searched_to_the_end() {
     assert!(!is_dropped(&nested(0), "bob", "made-up-password"));
     assert!(is_dropped(&(nested(0) + "made%2525252Dup-password"), "bob", "made-up-password"));
+}
+
+#[test]
+fn comparisons_with_many_passwords_count_against_the_budget() {
+    let logins =
+        (0..100).map(|number| (format!("r{number}"), json!({"password": format!("aa-made-up-{number}")})));
+    let payload = json!({"auths": logins.collect::<BTreeMap<_, _>>()}).to_string();
+    let warnings = |text: String| drop_revealing(&mut [("key".to_owned(), text)].into(), payload.as_bytes());
+
+    assert_eq!(warnings("a bazaar and a banana ".repeat(180)), [""; 0]);
+    assert!(warnings("text ".repeat(700) + "aa-made-up-99")[0].contains("it contains a password"));
+    assert!(warnings("a".repeat(4_000))[0].contains("too much text like a password"));
 }
