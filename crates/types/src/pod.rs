@@ -8,6 +8,7 @@
 //! exist.
 
 mod fields;
+mod json;
 mod read;
 mod status;
 

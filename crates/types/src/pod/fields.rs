@@ -106,34 +106,57 @@ const CONTAINER: &[&str] = &[
 const PLACES: [(&str, &[&str]); 4] =
     [("spec", SPEC), ("spec.containers[]", CONTAINER), ("metadata", METADATA), ("", TOP)];
 
-/// A warning for each unknown field, which names the field that was probably meant.
+/// The most unknown fields that are named. The advice for one takes up to 130 edit distances.
+const NAMED_MAX: usize = 10;
+
+/// The unknown fields of a manifest.
+#[derive(Default)]
+struct Unknown {
+    warnings: Vec<String>,
+    count: usize,
+}
+
+/// Warnings for the first unknown fields, which name the field that was probably meant.
 pub(super) fn warnings(manifest: &Map<String, Value>) -> Vec<String> {
-    let mut warnings = Vec::new();
-    check(manifest, "", TOP, &mut warnings);
-    if let Some(Value::Object(metadata)) = manifest.get("metadata") {
-        check(metadata, "metadata", METADATA, &mut warnings);
-    }
-    let Some(Value::Object(spec)) = manifest.get("spec") else { return warnings };
-    check(spec, "spec", SPEC, &mut warnings);
-    for list in ["initContainers", "containers"] {
-        let Some(Value::Array(containers)) = spec.get(list) else { continue };
-        for (number, container) in containers.iter().enumerate() {
-            if let Value::Object(container) = container {
-                check(container, &format!("spec.{list}[{number}]"), CONTAINER, &mut warnings);
-            }
-        }
+    let Unknown { mut warnings, count } = unknown_fields(manifest);
+    if count > NAMED_MAX {
+        warnings
+            .push(format!("the manifest has {count} unknown fields; only the first {NAMED_MAX} are named"));
     }
     warnings
 }
 
-fn check(object: &Map<String, Value>, path: &str, known: &[&str], warnings: &mut Vec<String>) {
+fn unknown_fields(manifest: &Map<String, Value>) -> Unknown {
+    let mut unknown = Unknown::default();
+    check(manifest, "", TOP, &mut unknown);
+    if let Some(Value::Object(metadata)) = manifest.get("metadata") {
+        check(metadata, "metadata", METADATA, &mut unknown);
+    }
+    let Some(Value::Object(spec)) = manifest.get("spec") else { return unknown };
+    check(spec, "spec", SPEC, &mut unknown);
+    for list in ["initContainers", "containers"] {
+        let Some(Value::Array(containers)) = spec.get(list) else { continue };
+        for (number, container) in containers.iter().enumerate() {
+            if let Value::Object(container) = container {
+                check(container, &format!("spec.{list}[{number}]"), CONTAINER, &mut unknown);
+            }
+        }
+    }
+    unknown
+}
+
+fn check(object: &Map<String, Value>, path: &str, known: &[&str], unknown: &mut Unknown) {
     for key in object.keys().filter(|key| !known.contains(&key.as_str())) {
+        unknown.count += 1;
+        if unknown.count > NAMED_MAX {
+            continue;
+        }
         let advice = match (likely(key, known), place_of(key)) {
             (Some(meant), _) => format!("did you mean {meant}?"),
             (None, Some((place, field))) => format!("{field} belongs in {place}"),
             (None, None) => "it is ignored".to_owned(),
         };
-        warnings.push(format!("unknown field {:?}: {advice}", join(path, &shown(key))));
+        unknown.warnings.push(format!("unknown field {:?}: {advice}", join(path, &shown(key))));
     }
 }
 
@@ -143,16 +166,17 @@ fn join(path: &str, key: &str) -> String {
 
 /// The known field that a key is a misspelling of: at most two letters differ, whatever their case.
 fn likely<'a>(key: &str, known: &[&'a str]) -> Option<&'a str> {
-    // No known field is longer, and the edit distance takes quadratic time.
-    if key.len() > 40 {
-        return None;
-    }
-    let key = key.to_ascii_lowercase();
-    let differs_by = |field: &&str| strsim::osa_distance(&key, &field.to_ascii_lowercase());
-    known.iter().copied().min_by_key(differs_by).filter(|field| {
+    let edits = |field: &'a str| {
         // Short names allow fewer edits, because two edits would give a different word.
-        differs_by(field) <= (field.len() / 4).min(2)
-    })
+        let allowed = (field.len() / 4).min(2);
+        // The edit distance takes quadratic time, and is at least the difference of the lengths.
+        if key.len().abs_diff(field.len()) > allowed {
+            return None;
+        }
+        let edits = strsim::osa_distance(&key.to_ascii_lowercase(), &field.to_ascii_lowercase());
+        (edits <= allowed).then_some((edits, field))
+    };
+    known.iter().copied().filter_map(edits).min().map(|(_, field)| field)
 }
 
 /// Where a field of another object belongs, with its right spelling.

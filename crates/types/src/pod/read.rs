@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::{Map, Value};
 
+use super::json::Compact;
 use super::{Container, Manifest, PullPolicy, fields};
 use crate::invalid::quoted;
 use crate::limits::{POD_CONTAINERS_MAX, POD_MANIFEST_BYTES_MAX, POD_PULL_SECRETS_MAX};
@@ -28,7 +29,7 @@ const SERVER_METADATA: [&str; 11] = [
 pub(super) fn manifest(json: &[u8]) -> Result<Manifest, Vec<Invalid>> {
     let refuse = |reason: String| vec![Invalid::new("manifest", reason)];
     check_size(json.len()).map_err(refuse)?;
-    let mut value: Value =
+    let Compact(mut value) =
         serde_json::from_slice(json).map_err(|error| refuse(format!("is not valid JSON: {error}")))?;
     let object = value.as_object_mut().ok_or_else(|| refuse("must be a JSON object".to_owned()))?;
     let mut warnings = fields::warnings(object);
@@ -128,14 +129,15 @@ fn annotations(field: &Field<'_>) -> BTreeMap<String, String> {
 }
 
 fn containers(spec: &Field<'_>) -> Vec<Container> {
+    let (init, list) = (spec.get("initContainers"), spec.get("containers"));
+    let count: usize = [&init, &list].iter().filter_map(|it| it.value.as_array()).map(Vec::len).sum();
+
+    // Each container is compared with the earlier ones, so those beyond the limit are not read.
+    let items = init.items().map(|item| (item, true)).chain(list.items().map(|item| (item, false)));
     let mut all = Vec::new();
-    for (key, init) in [("initContainers", true), ("containers", false)] {
-        for item in spec.get(key).items() {
-            all.extend(container(&item, init, &all));
-        }
+    for (item, init) in items.take(POD_CONTAINERS_MAX) {
+        all.extend(container(&item, init, &all));
     }
-    let list = spec.get("containers");
-    let count = all.len();
     if list.items().next().is_none() {
         list.refuse("Required value");
     }

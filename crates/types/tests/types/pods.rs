@@ -184,6 +184,13 @@ fn a_manifest_of_exactly_the_limit_fits_and_one_byte_more_does_not() {
 }
 
 #[test]
+fn a_manifest_keeps_every_kind_of_json_value() {
+    let manifest =
+        with("/spec/volumes", json!([null, true, -1, u64::MAX, 0.5, "é\n", [], {}, {"b": [1], "a": 2}]));
+    assert_eq!(parse(&manifest).unwrap().json(), manifest.to_string());
+}
+
+#[test]
 fn a_manifest_must_be_a_json_object() {
     for text in ["", "{", "[]", "7", "null", "\"Pod\"", "{\"metadata\":[]}", "\u{1F980}"] {
         assert!(Manifest::parse(text.as_bytes()).is_err(), "{text}");
@@ -264,6 +271,18 @@ fn unknown_fields_are_named_with_the_field_that_was_meant() {
         assert!(found.contains(expected), "{path}: {found}");
     }
     assert_eq!(warned(&example()), "");
+}
+
+#[test]
+fn only_the_first_unknown_fields_and_containers_are_examined() {
+    let mut manifest = example();
+    (0..5_000).for_each(|number| manifest["spec"][format!("field{number}")] = json!(0));
+    let pod = parse(&manifest).unwrap();
+    assert_eq!(pod.warnings()[10..], ["the manifest has 5000 unknown fields; only the first 10 are named"]);
+
+    let errors = parse(&with("/spec/containers", json!(vec![0; 5_000]))).unwrap_err();
+    assert_eq!(errors.len(), POD_CONTAINERS_MAX + 1);
+    assert!(errors[POD_CONTAINERS_MAX].reason.starts_with("Too many: 5000"), "{errors:?}");
 }
 
 #[test]
