@@ -3,8 +3,8 @@
 use std::time::Instant;
 
 use pi_raft::ProposeError;
-use pi_types::authorize::Action;
-use pi_types::credential::NodeName;
+use pi_types::authorize::{Action, Caller};
+use pi_types::credential::{NodeName, Role};
 use pi_types::{Namespace, PodName, RequestId, SecretName, TenantId, Uid};
 use serde_json::json;
 use tonic::Status;
@@ -38,6 +38,11 @@ impl Call {
     /// The caller's tenant. Admission already denies a tenant's actions to all other callers.
     pub fn tenant(&self) -> Result<&TenantId> {
         self.identified.tenant().ok_or_else(|| self.denied())
+    }
+
+    /// Whether an answer may name other secrets than the request's own.
+    pub fn may_list_secrets(&self) -> bool {
+        matches!(&self.identified.caller, Caller::Tenant { roles, .. } if roles.allow(Role::MetadataReader))
     }
 
     pub fn denied(&self) -> Failure {
@@ -162,7 +167,7 @@ mod tests {
             pi_audit::Options { segment_bytes: 256 * 1024, ..pi_audit::Options::new(dir.path().to_owned()) };
         let origin = pi_audit::Origin { region: "us-central1".into(), node: 1 };
         let trail = pi_audit::Audit::start(options, origin).unwrap();
-        let caller = pi_types::authorize::Caller::Anonymous;
+        let caller = Caller::Anonymous;
         let call = Call {
             deadline: Instant::now() + Duration::from_secs(20),
             watch_until: None,

@@ -82,8 +82,15 @@ impl Tenants {
         if let Some((offer, meta)) = search.best.take() {
             call.about_secret(namespace, &meta.name);
             call.fetches(meta.uid, meta.generation);
+            let describe = |name: &SecretName| {
+                if call.may_list_secrets() || secrets.contains(name) {
+                    format!("secret \"{name}\"")
+                } else {
+                    "another secret".to_owned()
+                }
+            };
             return Ok(AccessImageResponse {
-                reason: search.reason_for(&offer.rank),
+                reason: search.reason_for(&offer.rank, describe),
                 // The entry's own key is not returned if it could contain another password.
                 registry: offer.registry.unwrap_or_else(|| image.host().to_owned()),
                 username: offer.username.to_string(),
@@ -177,10 +184,12 @@ impl Search {
         }
     }
 
-    fn reason_for(&self, chosen: &Rank) -> String {
-        let unreadable = self.unreadable.iter().map(|(name, _)| format!("secret \"{name}\" is unreadable"));
-        let outranked = self.outranked.iter().map(|other| chosen.advantage_over(other));
+    /// `describe` names another secret, if the caller may know its name.
+    fn reason_for(&self, chosen: &Rank, describe: impl Fn(&SecretName) -> String) -> String {
+        let unreadable = self.unreadable.iter().map(|(name, _)| format!("{} is unreadable", describe(name)));
+        let outranked = self.outranked.iter().map(|it| chosen.advantage_over(it, &describe(it.secret())));
         let mut reasons: Vec<String> = unreadable.chain(outranked).take(REASONS_MAX).collect();
+        reasons.dedup();
         if reasons.is_empty() {
             reasons.push("it is the only matching credential".to_owned());
         }

@@ -17,9 +17,7 @@ use pi_proto::secrets::v1::{
     CreateRequest, CreateResponse, DeleteRequest, DeleteResponse, UpdateRequest, UpdateResponse,
 };
 use pi_state::{CommandKind, Outcome, Reject, SUMMARIES_AND_PULLERS, SealedPayload, SecretMeta, query};
-use pi_types::authorize::Caller;
-use pi_types::credential::Role;
-use pi_types::docker_config::{Age, Summary, drop_revealing, same_registry};
+use pi_types::docker_config::{Age, Summary, drop_revealing};
 use pi_types::{Annotations, Payload, SeedId, Uid};
 use serde_json::json;
 use uuid::Uuid;
@@ -252,10 +250,7 @@ impl Tenants {
             return Vec::new();
         };
 
-        // Keep only the registries that the old payload did not cover, in any spelling.
-        let mut added = payload.summary().registries().to_vec();
-        added.retain(|new| !old.registries().contains(new));
-        added.retain(|new| !old.registries().iter().any(|old| same_registry(old, new)));
+        let added = payload.summary().registries_not_in(&old);
         self.overlaps(call, target, create_time_ms, &added, None).await
     }
 
@@ -273,8 +268,8 @@ impl Tenants {
         registries: &[String],
         created: Option<&SecretMeta>,
     ) -> Vec<String> {
-        let Caller::Tenant { tenant, roles, .. } = &call.identified.caller else { return Vec::new() };
-        if registries.is_empty() || !roles.allow(Role::MetadataReader) {
+        let Ok(tenant) = call.tenant() else { return Vec::new() };
+        if registries.is_empty() || !call.may_list_secrets() {
             return Vec::new();
         }
 

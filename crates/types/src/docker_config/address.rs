@@ -107,6 +107,16 @@ impl Address {
         self.covers_host(&other.host) && self.covers_path(&other.path)
     }
 
+    /// Estimates the work of [`Self::contains`] in both directions. A pattern takes quadratic time.
+    pub(super) fn steps_to_compare(&self, other: &Self) -> usize {
+        const FIXED: usize = 8;
+        if self.is_pattern || other.is_pattern {
+            (FIXED + self.host.len()) * (FIXED + other.host.len())
+        } else {
+            FIXED * FIXED
+        }
+    }
+
     /// The address of the whole registry.
     pub(super) fn without_path(&self) -> Self {
         Self { is_pattern: self.is_pattern, host: self.host.clone(), path: String::new() }

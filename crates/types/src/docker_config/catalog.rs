@@ -12,6 +12,10 @@ use super::summary::{self, Summary};
 use crate::SecretName;
 use crate::limits::SECRET_REGISTRIES_MAX;
 
+/// The work that the search for one payload's overlaps may take. It is enough to compare a usual
+/// host with 4,096 paths in it, or with 300 patterns.
+const OVERLAP_STEPS_MAX: usize = 256 * 1024;
+
 /// The secrets of one namespace, by their addresses.
 #[derive(Default)]
 pub struct Catalog {
@@ -88,19 +92,21 @@ impl Catalog {
 
     /// Describes, for each of `registries` that shares images with another secret, which secret is
     /// chosen for them. `age` is that of the secret with these registries.
+    ///
+    /// It finds all equal addresses, but compares only a bounded number of different ones.
     pub fn overlaps<'a>(
         &'a self,
         age: &'a Age,
         registries: &'a [String],
     ) -> impl Iterator<Item = String> + 'a {
-        let mut seen = BTreeSet::new();
+        let (mut seen, mut steps_left) = (BTreeSet::new(), OVERLAP_STEPS_MAX);
         registries.iter().filter_map(move |key| {
             let address = Address::parse(key).filter(|address| seen.insert(address.clone()))?;
-            self.overlap(age, key, &address)
+            self.overlap(age, key, &address, &mut steps_left)
         })
     }
 
-    fn overlap(&self, age: &Age, key: &str, own: &Address) -> Option<String> {
+    fn overlap(&self, age: &Age, key: &str, own: &Address, steps_left: &mut usize) -> Option<String> {
         let name = &age.name;
         let oldest_other =
             |secrets: &BTreeSet<Age>| secrets.iter().find(|other| other.name != *name).cloned();
@@ -114,7 +120,11 @@ impl Catalog {
             ));
         }
 
-        self.near(own).find_map(|(address, secrets)| {
+        let mut affordable = self.near(own).take_while(|(address, _)| {
+            *steps_left = steps_left.saturating_sub(own.steps_to_compare(address));
+            *steps_left > 0
+        });
+        affordable.find_map(|(address, secrets)| {
             let is_ours_narrower = address.contains(own);
             if !is_ours_narrower && !own.contains(address) {
                 return None;

@@ -14,12 +14,16 @@
 
 use std::cmp::Reverse;
 
-use super::address::{Address, Closeness, Target, same_registry};
+use super::address::{Address, Closeness, Target};
 use super::image::ImageName;
 use super::read::{self, RawEntry};
 use super::{IDENTITY_TOKEN_USER, expiry, go_url, summary};
 use crate::SecretName;
 use crate::document::Text;
+use crate::limits::PAYLOAD_BYTES_MAX;
+
+/// No payload has more entries with a login.
+const ENTRIES_MAX: usize = PAYLOAD_BYTES_MAX / r#""a":{"auth":"YTo"}"#.len();
 
 /// A secret's place among the secrets of its namespace. Older secrets sort first.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -58,9 +62,8 @@ impl Rank {
         self.closeness != Closeness::MAX
     }
 
-    /// Explains why this rank was chosen instead of a lower one.
-    pub fn advantage_over(&self, lower: &Self) -> String {
-        let other = format!("secret \"{}\"", lower.secret());
+    /// Explains why this rank was chosen instead of a lower one, whose secret is called `other`.
+    pub fn advantage_over(&self, lower: &Self, other: &str) -> String {
         let ours = self.closeness;
         let theirs = lower.closeness;
         if self.is_usable != lower.is_usable {
@@ -143,8 +146,9 @@ impl Offer {
     /// lists its registry. One user's login then never replaces the credential of all others.
     #[must_use]
     pub fn deferring(mut self, personal: &str) -> Self {
-        let is_listed = |registry: &str| personal.split(',').any(|listed| same_registry(listed, registry));
-        self.rank.is_shared = !self.registry.as_deref().is_some_and(is_listed);
+        let listed = personal.split(',').filter(|key| !key.is_empty()).take(ENTRIES_MAX);
+        let is_listed = |own: Address| listed.filter_map(Address::parse).any(|address| address == own);
+        self.rank.is_shared = !self.registry.as_deref().and_then(Address::parse).is_some_and(is_listed);
         self
     }
 }

@@ -6,6 +6,9 @@
 
 use zeroize::{Zeroize as _, Zeroizing};
 
+/// The DNS limit. It excludes JWTs, whose dot-separated parts are longer.
+pub(super) const HOST_LABEL_BYTES_MAX: usize = 63;
+
 pub(super) struct GoUrl {
     /// With the port, without a user.
     pub(super) host: String,
@@ -50,15 +53,18 @@ pub(super) fn parse(address: &str) -> Option<GoUrl> {
 pub(super) fn host_matches(pattern: &str, host: &str) -> bool {
     let (patterns, pattern_port) = split_host(pattern);
     let (labels, port) = split_host(host);
+    // A glob takes quadratic time, and a longer label names no host.
+    let matches = |(pattern, label): (&str, &str)| {
+        if label.len() > HOST_LABEL_BYTES_MAX { pattern == label } else { glob(pattern, label) }
+    };
     pattern_port == port
-        && patterns.len() == labels.len()
-        && patterns.iter().zip(labels).all(|(pattern, label)| glob(pattern, label))
+        && patterns.split('.').count() == labels.split('.').count()
+        && patterns.split('.').zip(labels.split('.')).all(matches)
 }
 
-/// Splits a host into labels and port. The port is empty if `net.SplitHostPort` would fail.
-fn split_host(host: &str) -> (Vec<&str>, &str) {
-    let (name, port) = split_port(host).unwrap_or((host, ""));
-    (name.split('.').collect(), port)
+/// Splits a host into name and port. The port is empty if `net.SplitHostPort` would fail.
+fn split_host(host: &str) -> (&str, &str) {
+    split_port(host).unwrap_or((host, ""))
 }
 
 fn split_port(host: &str) -> Option<(&str, &str)> {

@@ -9,7 +9,7 @@ use base64::alphabet::{Alphabet, STANDARD};
 use base64::engine::{DecodePaddingMode, GeneralPurpose, GeneralPurposeConfig};
 use zeroize::Zeroizing;
 
-use super::go_url::without_scheme;
+use super::go_url::{HOST_LABEL_BYTES_MAX, without_scheme};
 use super::{FIELD, IDENTITY_TOKEN_USER};
 use crate::document::{self, Node, Text};
 use crate::{Invalid, limits};
@@ -260,6 +260,3 @@ pub(super) fn is_address(key: &str) -> bool {
         && name.split('.').all(|label| (1..=HOST_LABEL_BYTES_MAX).contains(&label.len()))
         && port.is_none_or(|port| port.len() <= 5 && port.bytes().all(|byte| byte.is_ascii_digit()))
 }
-
-/// The DNS limit. It excludes JWTs, whose dot-separated parts are longer.
-const HOST_LABEL_BYTES_MAX: usize = 63;

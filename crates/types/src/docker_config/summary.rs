@@ -3,9 +3,11 @@
 //! Users who may not read the payload can read the summary. So it must never contain a credential,
 //! even one that was written into a registry's address.
 
+use std::collections::BTreeSet;
+
 use minicbor::{Decode, Decoder, Encode, decode};
 
-use super::address::registry;
+use super::address::{Address, registry};
 use super::expiry;
 use super::go_url::without_scheme;
 use super::image::ImageName;
@@ -69,6 +71,18 @@ impl Summary {
     /// look like addresses are omitted.
     pub fn registries(&self) -> &[String] {
         &self.registries
+    }
+
+    /// The registries that `old` does not have in any spelling.
+    pub fn registries_not_in(&self, old: &Self) -> Vec<String> {
+        let mut added = self.registries.clone();
+        // A new password, the usual case, parses no address.
+        added.retain(|key| !old.registries.contains(key));
+        if !added.is_empty() {
+            let known: BTreeSet<_> = old.registries.iter().filter_map(|key| Address::parse(key)).collect();
+            added.retain(|key| Address::parse(key).is_none_or(|address| !known.contains(&address)));
+        }
+        added
     }
 
     /// The earliest known expiry of a credential, in milliseconds since the Unix epoch.

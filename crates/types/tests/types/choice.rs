@@ -69,7 +69,8 @@ fn each_step_of_the_rule_decides_before_the_next_and_is_explained() {
         let offers = offers(&[older, newer], &image.parse().unwrap());
         let [second, best] = offers.as_slice() else { panic!("{older:?} and {newer:?} match {image}") };
         assert_eq!(best.username.as_str(), user, "{older:?} {newer:?} {image}");
-        let explained = best.rank.advantage_over(&second.rank);
+        let explained =
+            best.rank.advantage_over(&second.rank, &format!("secret \"{}\"", second.rank.secret()));
         assert!(explained.contains(reason), "{explained}");
     }
 }
@@ -153,6 +154,35 @@ fn an_overlap_names_the_secret_that_is_chosen() {
         assert!(warning.contains(expected) && warning.is_empty() == expected.is_empty(), "{key}: {warning}");
     }
     assert_eq!(catalog.overlaps(&age(0), &["r.io".to_owned()]).count(), 0, "its own registry");
+}
+
+#[test]
+fn the_search_for_overlaps_compares_a_bounded_number_of_addresses() {
+    let overlaps = |patterns: usize, key: &str| {
+        let mut catalog = catalog(&[("*z.example.com", "a")]);
+        for number in 0..patterns {
+            let age = Age { create_time_ms: 1, name: format!("p{number}").parse().unwrap() };
+            catalog.insert(age, Some(&Summary::new(vec![format!("*.{number}.example.com")], None).unwrap()));
+        }
+        catalog.overlaps(&age(5), &[key.to_owned()]).count()
+    };
+    assert_eq!([overlaps(300, "xyz.example.com"), overlaps(1_000, "xyz.example.com")], [1, 0]);
+    assert_eq!(overlaps(1_000, "*z.example.com"), 1, "an equal address needs no comparison");
+}
+
+#[test]
+fn a_pattern_is_not_tried_on_a_label_that_no_host_can_have() {
+    let image = |bytes| format!("{}.io/app", "a".repeat(bytes));
+    assert_eq!([63, 64].map(|bytes| chosen(&[("*.io", "u")], &image(bytes))), ["u", "-"]);
+}
+
+#[test]
+fn a_list_of_personal_logins_is_read_only_as_far_as_a_payload_can_have_entries() {
+    let is_deferred = |others: usize| {
+        let offer = || offers(&[("r.io", "u")], &"r.io".parse().unwrap()).remove(0);
+        offer().deferring(&format!("{}https://R.io", "q.io,".repeat(others))).rank < offer().rank
+    };
+    assert_eq!([0, 200, 800].map(is_deferred), [true, true, false]);
 }
 
 proptest! {

@@ -123,7 +123,7 @@ async fn the_check_agrees_with_docker_and_skopeo_on_every_configuration() {
     let machine = machine_with(&env(&[], BOTH));
     let checked = machine.ok(&["pi", "integrate", "docker", "--check", &image], "").await;
     assert!(
-        checked.contains("user bob from secret regcred in us-central1: it is older than secret"),
+        checked.contains("user bob from secret regcred in us-central1: it is older than another secret"),
         "{checked}"
     );
 
