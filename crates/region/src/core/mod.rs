@@ -33,6 +33,7 @@ use self::identity::Identities;
 use self::issuers::Issuers;
 use self::operator::Operator;
 pub use self::propose::check_retry;
+pub use self::reach::check_scope;
 use self::read::Confirmed;
 pub use self::read::View;
 use self::readers::Readers;

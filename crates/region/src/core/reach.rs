@@ -10,7 +10,7 @@ use pi_proto::regions::v1 as regions;
 use pi_proto::secrets::v1 as secrets;
 use pi_types::Namespace;
 use pi_types::authorize::Caller;
-use pi_types::pod::Manifest;
+use serde::Deserialize;
 
 use crate::validate::validated;
 use crate::{Failure, Result};
@@ -72,11 +72,29 @@ reaching!(|_| Ok(None) =>
     admin::TransferLeaderRequest, admin::DrainNodeRequest, admin::UndrainNodeRequest, admin::MoveNodeRequest,
     admin::FinalizeUpgradeRequest, admin::ListTenantsRequest, admin::ApplyCredentialRequest);
 
-/// The manifest may name the namespace. The handler refuses a request that names another one.
+/// The manifest may name the namespace. Validating it takes too long for admission, so this reads
+/// only that field. The handler checks the namespace again, also if this could not read it.
 impl Reaching for pods::CreateRequest {
     fn namespace(&self) -> Result<Option<Namespace>> {
-        let manifest = Manifest::parse(self.manifest.as_bytes())
-            .map_err(|all| Failure::Invalid(all.into_iter().map(Into::into).collect()))?;
-        Ok(Some(manifest.namespace().cloned().or(named(&self.namespace)?).unwrap_or_default()))
+        #[derive(Deserialize)]
+        struct Manifest {
+            metadata: Metadata,
+        }
+        #[derive(Deserialize)]
+        struct Metadata {
+            namespace: Option<String>,
+        }
+
+        let Ok(Manifest { metadata }) = serde_json::from_str(&self.manifest) else { return Ok(None) };
+        match metadata.namespace.filter(|own| !own.is_empty()) {
+            Some(own) => Ok(own.parse().ok()),
+            None => Ok(Some(named(&self.namespace)?.unwrap_or_default())),
+        }
+    }
+}
+
+impl Reaching for Namespace {
+    fn namespace(&self) -> Result<Option<Namespace>> {
+        Ok(Some(self.clone()))
     }
 }

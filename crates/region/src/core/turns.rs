@@ -1,5 +1,5 @@
-//! Gives each request its turn in the node's fair queues (`queue`): one for all requests, and one
-//! for the threads that do long computations.
+//! Gives each request its turn in the node's fair queues (`queue`): one for all requests, one for
+//! large changes, and one for the threads that do long computations.
 
 use pi_proto::problem::Kind;
 use pi_raft::Threads;
@@ -11,9 +11,13 @@ use crate::{Result, audit};
 
 /// The most threads that compute for requests. A tenant gets one of them.
 const COMPUTING_MAX: usize = 2;
+/// The most large changes that run. A tenant gets half of them, so that its changes cannot fill the
+/// 64 MiB that may wait for the log.
+const LARGE_CHANGES_MAX: usize = 128;
 
 pub struct Turns {
     requests: Queue,
+    large_changes: Queue,
     computations: Queue,
     threads: Threads,
 }
@@ -22,6 +26,7 @@ impl Turns {
     pub fn new(requests_max: usize, threads: Threads) -> Self {
         Self {
             requests: Queue::new(requests_max, requests_max),
+            large_changes: Queue::new(LARGE_CHANGES_MAX, requests_max),
             computations: Queue::new(COMPUTING_MAX, requests_max),
             threads,
         }
@@ -32,6 +37,11 @@ impl Core {
     /// Waits until an admitted request may run. Keep the turn until the reply is built.
     pub async fn wait_for_turn(&self, call: &Call) -> Result<Turn> {
         self.enter(&self.turns.requests, call).await
+    }
+
+    /// Waits until a large change may run. Keep the turn until it is applied.
+    pub async fn wait_for_large_turn(&self, call: &Call) -> Result<Turn> {
+        self.enter(&self.turns.large_changes, call).await
     }
 
     /// Runs a computation that can take milliseconds on another thread, so that it delays neither

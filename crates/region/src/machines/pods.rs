@@ -13,10 +13,13 @@ use tonic::Request;
 use uuid::Uuid;
 
 use super::{Machines, requests};
-use crate::core::{Call, Reply, View, check_retry, serve};
+use crate::core::{Call, Reply, View, check_retry, check_scope, serve};
 use crate::listing::{List, Listed, Messages, Object as _, Watch};
 use crate::validate::{Fields, Freshness, Target};
 use crate::{Failure, Result};
+
+/// A larger manifest can take a millisecond to parse, and much of the space of pending changes.
+const SMALL_MANIFEST_BYTES_MAX: usize = 8 * 1024;
 
 #[tonic::async_trait]
 impl Pods for Machines {
@@ -45,9 +48,17 @@ impl Pods for Machines {
 
 impl Machines {
     async fn create_pod(&self, call: &mut Call, request: CreateRequest) -> Result<CreateResponse> {
-        let (namespace, manifest) = requests::create_pod(&request)?;
+        let (validate_only, bytes) = (request.validate_only, request.manifest.len());
+        let parse = move || requests::create_pod(&request);
+        let (_turn, parsed) = if bytes > SMALL_MANIFEST_BYTES_MAX {
+            (Some(self.core.wait_for_large_turn(call).await?), self.core.compute(call, parse).await?)
+        } else {
+            (None, parse())
+        };
+        let (namespace, manifest) = parsed?;
         call.about_pod(&namespace, manifest.name());
-        call.skip_audit = request.validate_only;
+        check_scope(&call.identified.caller, &namespace)?;
+        call.skip_audit = validate_only;
 
         let containers = manifest.containers().iter().filter(|container| !container.init).count();
         let new = NewPod {
@@ -61,7 +72,7 @@ impl Machines {
             manifest: manifest.json().to_owned(),
         };
 
-        let (pod, Usage { used, quota }) = match request.validate_only {
+        let (pod, Usage { used, quota }) = match validate_only {
             true => self.validate_pod(call, new).await?,
             false => self.store_pod(call, new, manifest.json()).await?,
         };

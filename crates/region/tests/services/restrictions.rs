@@ -186,6 +186,14 @@ async fn a_pods_manifest_and_a_dry_run_cannot_leave_the_scope() {
         assert!(is_out_of_scope(create("dev", "prod", validate_only).await));
         assert!(create("prod", "dev", validate_only).await.is_err());
         create("", "dev", validate_only).await.unwrap();
+
+        // Of two keys, the last one counts.
+        let manifest = manifest("web", "prod").replacen('{', r#"{"metadata":{"namespace":"dev"},"#, 1);
+        let request =
+            pods::CreateRequest { region: REGION.into(), manifest, validate_only, ..Default::default() };
+        assert!(is_out_of_scope(
+            PodsClient::new(node.channel.clone()).create(holder.sign(request)).await.map(drop)
+        ));
     }
 }
 

@@ -5,12 +5,17 @@
 //! `core/readers.rs` and of `pi-state`.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use futures::stream::{FuturesUnordered, StreamExt as _};
 use pi_proto::admin::v1::Role;
-use pi_proto::secrets::v1::{AccessRequest, Consistency, CreateRequest, ListRequest, WatchRequest};
+use pi_proto::pods::v1::{self as pods, pods_client::PodsClient};
+use pi_proto::secrets::v1::{
+    AccessImageRequest, AccessRequest, Consistency, CreateRequest, ListRequest, WatchRequest,
+};
 use pi_region::config::Limits;
-use serde_json::Value;
+use serde_json::{Value, json};
+use tokio::task::JoinSet;
 use tonic::Code;
 
 use crate::audit::trail;
@@ -59,14 +64,15 @@ async fn a_caller_with_all_watches_loses_one_to_each_newcomer() {
     assert_eq!(refusal(node.secrets().watch(dev.sign(watch())).await).code, Code::Unavailable);
 }
 
-#[tokio::test]
-async fn a_caller_whose_requests_fill_the_node_does_not_block_other_callers() {
-    const REQUESTS_MAX: usize = 30;
+/// A leader without a majority, so that changes stay open, and credentials for dev and prod.
+async fn stalled_leader(requests_max: usize) -> (Harness, Holder, Holder) {
     let mut nodes = Vec::new();
     for id in 1..=3 {
         let limit = |config: &mut pi_region::config::Config, _: &_| {
-            config.limits.requests_max = REQUESTS_MAX;
+            config.limits.requests_max = requests_max;
             config.limits.deadline_default_ms = 60_000;
+            // The leader accepts changes for this long after it has lost its majority.
+            (config.raft.election_min_ms, config.raft.election_max_ms) = (30_000, 60_000);
         };
         nodes.push(Harness::pristine_steady(id).await.restart_after(limit).await);
     }
@@ -75,10 +81,18 @@ async fn a_caller_whose_requests_fill_the_node_does_not_block_other_callers() {
     leader.create("first").await.unwrap();
     let (dev, prod) = dev_and_prod(&leader).await;
 
-    // Without a majority, dev's creates stay open. It sends them until one is refused.
     for node in nodes {
         node.stop().await.unwrap();
     }
+    (leader, dev, prod)
+}
+
+#[tokio::test]
+async fn a_caller_whose_requests_fill_the_node_does_not_block_other_callers() {
+    const REQUESTS_MAX: usize = 30;
+    let (leader, dev, prod) = stalled_leader(REQUESTS_MAX).await;
+
+    // dev sends creates until one is refused.
     let create = |number: usize| {
         let request = CreateRequest { namespace: "dev".into(), ..create_request(&format!("s{number}")) };
         let (mut secrets, request) = (leader.secrets(), dev.sign(request));
@@ -91,6 +105,34 @@ async fn a_caller_whose_requests_fill_the_node_does_not_block_other_callers() {
     let stale = || ListRequest { consistency: Consistency::Stale.into(), ..list_request() };
     leader.secrets().list(prod.sign(stale())).await.unwrap();
     leader.secrets().list(tenant("zeta", stale())).await.unwrap();
+}
+
+#[tokio::test]
+async fn a_caller_with_many_large_changes_leaves_space_for_those_of_others() {
+    let (leader, dev, prod) = stalled_leader(Limits::default().requests_max).await;
+    let large = |kind: &str, namespace: &str| {
+        let spec = json!({"containers": [{"name": "c", "image": "a", "args": ["x".repeat(9_000)]}]});
+        let manifest = json!({"apiVersion": "v1", "kind": kind, "metadata": {"name": "p"}, "spec": spec});
+        let (namespace, manifest) = (namespace.into(), manifest.to_string());
+        pods::CreateRequest { region: REGION.into(), namespace, manifest, ..Default::default() }
+    };
+    let create = |request| {
+        let mut pods = PodsClient::new(leader.channel.clone());
+        async move { pods.create(request).await }
+    };
+    let _flood: JoinSet<_> = (0..64).map(|_| create(dev.sign(large("Pod", "dev")))).collect();
+
+    // An invalid manifest needs no majority, so its refusal shows that it got a turn.
+    retry("refuse a large change of dev", || async {
+        let mut probe = dev.sign(large("Invalid", "dev"));
+        probe.set_timeout(Duration::from_secs(1));
+        let reason = refusal(create(probe).await).reason;
+        if reason.as_deref() == Some("OVERLOADED") { Ok(()) } else { Err(reason) }
+    })
+    .await;
+    for probe in [prod.sign(large("Invalid", "prod")), tenant("zeta", large("Invalid", "dev"))] {
+        assert_eq!(refusal(create(probe).await).code, Code::InvalidArgument);
+    }
 }
 
 #[tokio::test]
@@ -154,6 +196,29 @@ async fn only_a_caller_that_may_list_secrets_is_warned_of_other_secrets() {
         let answer = node.secrets().create(caller.sign(probe)).await.unwrap().into_inner();
         assert_eq!(answer.warnings.len(), warnings, "{answer:?}");
         assert!(answer.warnings.iter().all(|it| it.contains("partner")));
+    }
+}
+
+#[tokio::test]
+async fn the_reason_for_a_login_names_only_secrets_that_the_caller_may_list_or_has_named() {
+    let node = Harness::start().await;
+    node.create("chosen").await.unwrap();
+    node.create("partner").await.unwrap();
+
+    for (roles, secrets, other) in [
+        (&[Role::Puller, Role::MetadataReader][..], &[][..], "secret \"partner\""),
+        (&[Role::Accessor], &["chosen", "partner"], "secret \"partner\""),
+        (&[Role::Accessor], &[], "another secret"),
+    ] {
+        let request = AccessImageRequest {
+            region: REGION.into(),
+            image: "alpine".into(),
+            secrets: secrets.iter().map(|name| (*name).to_owned()).collect(),
+            ..Default::default()
+        };
+        let caller = stored(&node, roles, None).await;
+        let answer = node.secrets().access_image(caller.sign(request)).await.unwrap().into_inner();
+        assert_eq!(answer.reason, format!("it is older than {other}"));
     }
 }
 
