@@ -24,6 +24,8 @@ const SIGNATURE_BYTES: usize = 64;
 const REFUSED_HEADERS: [&str; 8] = ["crit", "b64", "enc", "zip", "jwk", "jku", "x5c", "x5u"];
 /// Accepted values of `typ`, ignoring case. Others mark a token that was made for another purpose.
 const TYPES: [&str; 2] = ["JWT", "application/jwt"];
+/// The most lists and objects in a part. Each allocates memory before the caller is authenticated.
+const BRACKETS_MAX: usize = 2_048;
 
 /// A token's times, in seconds since 1970.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -134,6 +136,9 @@ fn seconds(date: &Value) -> Option<i64> {
 /// Decodes a part that is one JSON object.
 pub(crate) fn object(part: &str) -> Result<BTreeMap<String, Value>, Error> {
     let bytes = decode(part)?;
+    if bytes.iter().filter(|byte| matches!(byte, b'[' | b'{')).count() > BRACKETS_MAX {
+        return Err(Error::Malformed);
+    }
     let mut json = serde_json::Deserializer::from_slice(&bytes);
     let members = (&mut json).deserialize_map(UniqueMembers).map_err(|_| Error::Malformed)?;
     json.end().map_err(|_| Error::Malformed)?;
@@ -164,4 +169,16 @@ impl<'de> Visitor<'de> for UniqueMembers {
 /// Strict: no padding, no whitespace, no stray bits in the last character.
 pub(crate) fn decode(part: &str) -> Result<Vec<u8>, Error> {
     URL_SAFE_NO_PAD.decode(part).map_err(|_| Error::Malformed)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_part_has_a_bounded_number_of_lists_and_objects() {
+        let part = |lists| URL_SAFE_NO_PAD.encode(json!({ "a": vec![[0]; lists] }).to_string());
+        assert!(object(&part(BRACKETS_MAX - 2)).is_ok());
+        assert!(matches!(object(&part(BRACKETS_MAX - 1)), Err(Error::Malformed)));
+    }
 }
