@@ -111,8 +111,8 @@ pub struct Pull {
     pub retry_initial_ms: u64,
     /// Maximum delay before a failed pull is retried, in milliseconds.
     pub retry_max_ms: u64,
-    /// Maximum number of concurrent pulls; one tenant gets at most half. A pull that takes over 30
-    /// s no longer counts towards this limit, so that a slow registry delays only its own tenant.
+    /// Maximum number of concurrent pulls; one tenant gets at most half. A pull that takes over
+    /// 30 s counts only for its namespace, so that a slow registry delays no other.
     pub concurrent: usize,
     /// A pull fails if the registry sends no data for this many milliseconds. A slow pull
     /// continues. Does not apply to pulls by a container runtime.

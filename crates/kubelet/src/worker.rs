@@ -7,8 +7,8 @@ use std::time::Duration;
 use pi_client::secrets::AccessRequest;
 use pi_client::{CallOptions, reason};
 use pi_types::docker_config::Keyring;
-use pi_types::{TenantId, Uid};
-use tokio::sync::{Semaphore, SemaphorePermit, mpsc};
+use pi_types::{Namespace, TenantId, Uid};
+use tokio::sync::{Semaphore, mpsc};
 use tokio::time::timeout;
 use zeroize::Zeroizing;
 
@@ -19,8 +19,8 @@ use crate::wire;
 
 /// Maximum number of concurrent reports.
 const REPORTS_MAX: usize = 16;
-/// How long a pull counts against `pull.concurrent`. A tenant can choose a registry that is slow on
-/// purpose; after this time such a pull only counts against the tenant's own limit.
+/// How long a pull counts against `pull.concurrent`. A pod can name a registry that is slow on
+/// purpose; after this time such a pull only counts against the limit of its own namespace.
 const PERMIT_TIME: Duration = Duration::from_secs(30);
 
 pub struct Worker {
@@ -31,18 +31,16 @@ pub struct Worker {
     begins: mpsc::Sender<Input>,
     fetches: Semaphore,
     reports: Semaphore,
-    pulls: Semaphore,
-    tenant_pulls: Mutex<BTreeMap<TenantId, Arc<Semaphore>>>,
+    pulls: Pulls,
 }
 
 impl Worker {
     pub fn new(context: Arc<Context>, puller: Puller, begins: mpsc::Sender<Input>) -> Self {
         let fetches = Semaphore::new(context.config.secrets.concurrent);
-        let pulls = Semaphore::new(context.config.pull.concurrent);
+        let pulls = Pulls::new(context.config.pull.concurrent, PERMIT_TIME);
         let reports = Semaphore::new(REPORTS_MAX);
         let secrets = Mutex::default();
-        let tenant_pulls = Mutex::default();
-        Self { context, puller, secrets, begins, fetches, reports, pulls, tenant_pulls }
+        Self { context, puller, secrets, begins, fetches, reports, pulls }
     }
 
     /// The payloads that pods need. A running pull keeps those that it began with.
@@ -89,7 +87,7 @@ impl Worker {
     /// Pulls a container's image unless it is present, within the limits on concurrency and time.
     pub async fn pull(&self, pull: Pull) -> Result<Pulled, PullFailure> {
         let Pull { pod, namespace, container, image, policy, secrets: keys } = pull;
-        let image = Image::parse(pod.tenant.clone(), namespace, image, policy)?;
+        let image = Image::parse(pod.tenant.clone(), namespace.clone(), image, policy)?;
         if let Some(present) = self.puller.present(&image).await? {
             return Ok(present);
         }
@@ -97,18 +95,16 @@ impl Worker {
         // This fails only while the kubelet stops.
         let _ = self.begins.send(Input::Began(pod.clone(), container)).await;
 
-        // The tenant's permit comes first, so that its waiting pulls do not delay other tenants.
-        let _tenant_permit = self.pulls_of(&pod.tenant).acquire_owned().await;
-        let permit = self.pulls.acquire().await.ok();
-
-        // Read only now, because the secrets may have changed during the wait.
-        let secrets: Vec<_> = keys.iter().filter_map(|key| self.secrets().get(key).cloned()).collect();
-        let missing_secrets = keys.len() - secrets.len();
-
-        tracing::info!(tenant = %pod.tenant, pod = %pod.uid, image = image.name, "pulling");
-        let pull = self.puller.pull(&image, &secrets, missing_secrets);
         let limit = Duration::from_millis(self.context.config.pull_timeout_ms());
-        let result = timeout(limit, hold(permit, PERMIT_TIME, pull)).await.unwrap_or_else(|_| {
+        let pull = async {
+            // Read only now, because the secrets may have changed during the wait.
+            let secrets: Vec<_> = keys.iter().filter_map(|key| self.secrets().get(key).cloned()).collect();
+            let missing_secrets = keys.len() - secrets.len();
+
+            tracing::info!(tenant = %pod.tenant, pod = %pod.uid, image = image.name, "pulling");
+            timeout(limit, self.puller.pull(&image, &secrets, missing_secrets)).await
+        };
+        let result = self.pulls.run(&pod.tenant, namespace, pull).await.unwrap_or_else(|_| {
             Err(PullFailure::new(format!(
                 "the pull took longer than {} s (pull.timeout_ms)",
                 limit.as_secs()
@@ -120,16 +116,6 @@ impl Worker {
             Err(failure) => tracing::info!(image = image.name, why = failure.message, "cannot pull image"),
         }
         result
-    }
-
-    /// A tenant's share of the concurrent pulls. Drops the shares that no pull uses.
-    fn pulls_of(&self, tenant: &TenantId) -> Arc<Semaphore> {
-        let mut tenants = self.tenant_pulls.lock().unwrap_or_else(PoisonError::into_inner);
-        if !tenants.contains_key(tenant) {
-            tenants.retain(|_, permits| Arc::strong_count(permits) > 1);
-        }
-        let share = (self.context.config.pull.concurrent / 2).max(1);
-        Arc::clone(tenants.entry(tenant.clone()).or_insert_with(|| Arc::new(Semaphore::new(share))))
     }
 
     /// Sends a pod's status to the region, and classifies a failure for the planner.
@@ -156,31 +142,75 @@ impl Worker {
     }
 }
 
-/// Runs `work` to its end, and holds `permit` for at most `time` of it.
-async fn hold<T>(permit: Option<SemaphorePermit<'_>>, time: Duration, work: impl Future<Output = T>) -> T {
-    tokio::pin!(work);
-    if let Ok(done) = timeout(time, &mut work).await {
-        return done;
+/// A tenant, or one of its namespaces.
+type Owner = (TenantId, Option<Namespace>);
+
+/// Divides the concurrent pulls. A tenant gets half of them, and one namespace may use that half.
+struct Pulls {
+    machine: Semaphore,
+    share: usize,
+    shares: Mutex<BTreeMap<Owner, Arc<Semaphore>>>,
+    permit_time: Duration,
+}
+
+impl Pulls {
+    fn new(concurrent: usize, permit_time: Duration) -> Self {
+        let share = (concurrent / 2).max(1);
+        Self { machine: Semaphore::new(concurrent), share, shares: Mutex::default(), permit_time }
     }
-    drop(permit);
-    work.await
+
+    /// Waits for the permits of the namespace, the tenant and the machine, and runs `pull`.
+    async fn run<T>(&self, tenant: &TenantId, namespace: Namespace, pull: impl Future<Output = T>) -> T {
+        // In this order, the waiting pulls of a namespace or tenant do not delay the others.
+        let _of_namespace = self.share_of((tenant.clone(), Some(namespace))).acquire_owned().await;
+        let of_tenant = self.share_of((tenant.clone(), None)).acquire_owned().await;
+        let of_machine = self.machine.acquire().await;
+
+        tokio::pin!(pull);
+        if let Ok(done) = timeout(self.permit_time, &mut pull).await {
+            return done;
+        }
+        drop((of_tenant, of_machine));
+        pull.await
+    }
+
+    /// Also drops the shares that no pull uses.
+    fn share_of(&self, owner: Owner) -> Arc<Semaphore> {
+        let mut shares = self.shares.lock().unwrap_or_else(PoisonError::into_inner);
+        if !shares.contains_key(&owner) {
+            shares.retain(|_, permits| Arc::strong_count(permits) > 1);
+        }
+        Arc::clone(shares.entry(owner).or_insert_with(|| Arc::new(Semaphore::new(self.share))))
+    }
 }
 
 #[cfg(test)]
 mod tests {
+    use std::cell::Cell;
+
     use super::*;
 
-    #[tokio::test]
-    async fn a_slow_pull_releases_its_permit_and_continues() {
-        let permits = Semaphore::new(1);
-        let (release, released) = tokio::sync::oneshot::channel::<()>();
-        let slow = hold(permits.acquire().await.ok(), Duration::from_millis(20), released);
-        let other = async {
-            // This would deadlock if the slow pull kept its permit.
-            let _permit = permits.acquire().await;
-            release.send(()).unwrap();
+    /// Runs one pull after ten endless ones of acme's namespace dev. Returns how many of those ran.
+    async fn pull_beside_endless_ones(permit_time: Duration, tenant: &str, namespace: &str) -> usize {
+        let (pulls, begun) = (Pulls::new(4, permit_time), Cell::new(0));
+        let (acme, tenant) = ("acme".parse().unwrap(), tenant.parse().unwrap());
+        let endless = || async {
+            begun.set(begun.get() + 1);
+            std::future::pending::<()>().await;
         };
-        let (done, ()) = timeout(Duration::from_secs(60), futures::future::join(slow, other)).await.unwrap();
-        done.unwrap();
+        let flood = (0..10).map(|_| pulls.run(&acme, "dev".parse().unwrap(), endless()));
+
+        tokio::select! {
+            biased;
+            _ = futures::future::join_all(flood) => unreachable!("the pulls do not end"),
+            () = pulls.run(&tenant, namespace.parse().unwrap(), async {}) => begun.get(),
+            () = tokio::time::sleep(Duration::from_secs(60)) => panic!("the pull did not start"),
+        }
+    }
+
+    #[tokio::test]
+    async fn slow_pulls_block_neither_another_tenant_nor_another_namespace() {
+        assert_eq!(pull_beside_endless_ones(Duration::from_secs(3_600), "zeta", "dev").await, 2);
+        assert_eq!(pull_beside_endless_ones(Duration::from_millis(20), "acme", "prod").await, 2);
     }
 }
