@@ -36,8 +36,9 @@ Tasks:
   package [--out DIR] [--bin-dir DIR]
                       release build, then Debian packages and a tarball (docs/install.md)
   bench [-- ARGS…]    release build, then the benchmark beside other systems (docs/benchmarks.md)
-  fuzz [TARGET] [--seconds N] [--seed N]
-                      feed decoders with mutated input; findings go to tests/fuzz/corpus
+  fuzz [TARGET] [--cost] [--seconds N] [--seed N]
+                      feed decoders with mutated input; findings go to tests/fuzz/corpus.
+                      --cost searches for the costliest valid requests instead
   chaos [--minutes N] [--seed N] [--fault NAME]
                       a cluster under load and faults, every answer checked (docs/testing.md)
   sim [--seeds N] [--first-seed S] [--planted BUG]

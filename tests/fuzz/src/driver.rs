@@ -39,6 +39,15 @@ pub enum Limit {
     Time(Duration),
 }
 
+impl Limit {
+    pub(crate) fn is_reached(self, mutated: u64, begun: Instant) -> bool {
+        match self {
+            Self::Inputs(inputs) => mutated >= inputs,
+            Self::Time(time) => begun.elapsed() >= time,
+        }
+    }
+}
+
 /// Statistics of a run without findings.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Done {
@@ -76,13 +85,7 @@ pub fn run(target: &Target, corpus: &Path, seed: u64, limit: Limit) -> Result<Do
 
     let mut rng = StdRng::seed_from_u64(seed);
     let begun = Instant::now();
-    for mutated in 0.. {
-        match limit {
-            Limit::Inputs(inputs) if mutated >= inputs => break,
-            Limit::Time(time) if begun.elapsed() >= time => break,
-            _ => {}
-        }
-
+    for _ in (0..).take_while(|mutated| !limit.is_reached(*mutated, begun)) {
         // Half of the time, mutate a recent discovery.
         let from = if rng.random() { population.len().saturating_sub(64) } else { 0 };
         let mut input = population[rng.random_range(from..population.len())].clone();

@@ -8,7 +8,10 @@
 //!
 //! `corpus/TARGET/` holds seed inputs and a `regression-…` file for each finding, and is replayed
 //! first. A failure prints the seed that reproduces it.
+//!
+//! [`cost`] is a second search, for valid inputs that take long.
 
+pub mod cost;
 pub mod driver;
 pub mod mutate;
 pub mod targets;

@@ -4,7 +4,7 @@ mod files;
 mod gateway;
 mod log;
 mod login;
-mod oidc;
+pub(crate) mod oidc;
 mod requests;
 mod token;
 

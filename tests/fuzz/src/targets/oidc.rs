@@ -127,18 +127,24 @@ fn signed_seeds() -> Vec<Vec<u8>> {
     [r#"["dev",true,7]"#, "7.0", r#""7""#].map(|groups| seed(groups).into_bytes()).into()
 }
 
-/// Signs the input as a token's claims, which reaches the checks behind the signature.
-fn signed(claims: &[u8]) -> String {
+/// Signs a token with these claims. Returns its verification by a node that has not seen it.
+pub(crate) fn signed_token(claims: &[u8]) -> impl Fn() -> Result<(), String> + use<> {
     static PAIR: LazyLock<Ed25519KeyPair> =
         LazyLock::new(|| Ed25519KeyPair::from_seed_unchecked(&[1; 32]).expect("a seed"));
     let public = URL_SAFE_NO_PAD.encode(PAIR.public_key());
     let keys = format!(r#"{{"keys":[{{"kty":"OKP","crv":"Ed25519","use":"jwt-svid","x":"{public}"}}]}}"#);
-    let keys = KeySet::parse(keys.as_bytes()).expect("valid keys");
 
     let message = [br#"{"alg":"EdDSA"}"#, claims].map(|part| URL_SAFE_NO_PAD.encode(part)).join(".");
     let token = format!("{message}.{}", URL_SAFE_NO_PAD.encode(PAIR.sign(message.as_bytes())));
-    let outcome = verify_for(&GROUP, "spiffe://example.org", &token, keys);
+    move || {
+        let keys = KeySet::parse(keys.as_bytes()).expect("valid keys");
+        verify_for(&GROUP, "spiffe://example.org", &token, keys)
+    }
+}
 
+/// Signs the input as a token's claims, which reaches the checks behind the signature.
+fn signed(claims: &[u8]) -> String {
+    let outcome = signed_token(claims)();
     if outcome.is_ok() {
         let claims: Value = serde_json::from_slice(claims).expect("accepted claims are JSON");
         let is_member = |group: &Value| group == "7" || group.as_f64() == Some(7.0);
