@@ -7,8 +7,7 @@ use std::time::{Duration, Instant};
 
 use pi_auth::jwt::Audience;
 use pi_proto::metadata;
-use pi_proto::reason::{REQUEST_FROM_FUTURE, settles_earlier_attempts};
-use pi_proto::status::Details;
+use pi_proto::reason::settles_earlier_attempts;
 use pi_runtime::backoff::Backoff;
 use pi_types::RequestId;
 use pi_types::limits::CLIENT_MESSAGE_BYTES_MAX;
@@ -73,7 +72,7 @@ impl Client {
                     let clocks = &self.inner.clocks;
                     let is_corrected = request_id
                         .is_some_and(|id| clocks.learn_from_request(&attempts.region, id, &refusal));
-                    if may_have_happened && !settles(&refusal) {
+                    if may_have_happened && !settles_earlier_attempts(refusal.reason.as_deref()) {
                         let neutral_cause = neutral_cause(&refusal);
                         attempts.reported =
                             Undecided { neutral_cause, ..Undecided::because(message(&refusal)) };
@@ -143,13 +142,6 @@ fn with_call_metadata<T>(mut request: Request<T>, id: Option<RequestId>, deadlin
     }
     request.set_timeout(deadline.saturating_duration_since(Instant::now()));
     request
-}
-
-/// Whether a refusal also settles a lost attempt. An id from the future becomes valid later, and a
-/// frozen gateway may deliver its attempt then.
-fn settles(refusal: &Details) -> bool {
-    let reason = refusal.reason.as_deref();
-    settles_earlier_attempts(reason) && reason != Some(REQUEST_FROM_FUTURE)
 }
 
 fn check_size(request: &impl Message) -> Result<(), Error> {

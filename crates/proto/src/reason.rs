@@ -111,7 +111,8 @@ pub const ISSUER_MISMATCH: &str = "ISSUER_MISMATCH";
 /// Whether the refusal of a retry also settles an earlier attempt whose answer was lost.
 ///
 /// After any other refusal, the outcome of a mutation stays unknown. That includes a refusal
-/// without a reason, and the reasons of later versions.
+/// without a reason, and the reasons of later versions. It also includes [`REQUEST_FROM_FUTURE`]:
+/// the id becomes valid later, and a frozen process may deliver the lost attempt then.
 pub fn settles_earlier_attempts(reason: Option<&str>) -> bool {
     // The state machine looked up the request id first, and would have repeated an earlier answer.
     let after_lookup = [
@@ -127,7 +128,6 @@ pub fn settles_earlier_attempts(reason: Option<&str>) -> bool {
         MACHINES_FULL,
         QUOTA_EXCEEDED,
         PRECONDITION_FAILED,
-        REQUEST_FROM_FUTURE,
         REQUEST_REUSED,
         REQUEST_TABLE_FULL,
         CREDENTIAL_EXISTS,

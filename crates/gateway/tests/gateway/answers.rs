@@ -321,6 +321,7 @@ async fn an_admission_error_after_an_unanswered_write_is_an_unknown_outcome() {
         (Code::ResourceExhausted, reason::RATE_LIMITED),
         (Code::FailedPrecondition, reason::UPGRADE_NOT_FINAL),
         (Code::FailedPrecondition, reason::REQUEST_TOO_OLD),
+        (Code::InvalidArgument, reason::REQUEST_FROM_FUTURE),
         (Code::InvalidArgument, reason::WRONG_REGION),
         (Code::Unimplemented, reason::UNKNOWN_METHOD),
         (Code::FailedPrecondition, reason::LAST_OPERATOR),
