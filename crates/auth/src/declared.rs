@@ -9,7 +9,7 @@ use std::fmt;
 use std::str::FromStr;
 
 use aws_lc_rs::digest::{SHA256, digest};
-use pi_types::{ClusterName, Invalid, Namespace, PrincipalName, RegionName, TenantId};
+use pi_types::{Invalid, Namespace, PrincipalName, TenantId};
 
 use crate::{AccessKeyId, Grant};
 
@@ -49,14 +49,6 @@ impl DeclaredName {
         let hash = digest(&SHA256, self.to_string().as_bytes());
         let start = hash.as_ref().first_chunk().expect("SHA-256 has 32 bytes");
         AccessKeyId::from_random(*start).marked_for(&self.tenant)
-    }
-
-    /// The audience that selects the credential in one region, or without `region` in all.
-    pub fn audience(&self, cluster: &ClusterName, region: Option<&RegionName>) -> String {
-        match region {
-            Some(region) => format!("{cluster}/{region}/{self}"),
-            None => format!("{cluster}/{self}"),
-        }
     }
 }
 

@@ -23,13 +23,14 @@ mod token;
 mod trusted;
 mod verifier;
 
+use std::fmt::Display;
+
 use pi_types::{ClusterName, RegionName};
 
-use crate::AccessKeyId;
 pub use error::Error;
 pub use issuer::{Issuer, Kind, Trust};
 pub use keys::{InvalidDocument, KeySet, keys_url};
-pub use token::{Unverified, credential_named};
+pub use token::Unverified;
 pub use trusted::Trusted;
 pub use verifier::{Login, Verifier};
 
@@ -37,11 +38,12 @@ pub use verifier::{Login, Verifier};
 /// with 200 groups about 12,000.
 pub const TOKEN_BYTES_MAX: usize = crate::token::TOKEN_BYTES_MAX;
 
-/// The audience that an issuer's token needs: `CLUSTER/REGION/ACCESS_KEY`, or without a region
-/// `CLUSTER/ACCESS_KEY`, which all regions accept.
-pub fn audience(cluster: &ClusterName, region: Option<&RegionName>, access_key: &AccessKeyId) -> String {
+/// The audience that an issuer's token needs: `CLUSTER/REGION/CREDENTIAL`, or without a region
+/// `CLUSTER/CREDENTIAL`, which all regions accept. `credential` is an access key or a
+/// [`crate::DeclaredName`].
+pub fn audience(cluster: &ClusterName, region: Option<&RegionName>, credential: &impl Display) -> String {
     match region {
-        Some(region) => format!("{cluster}/{region}/{access_key}"),
-        None => format!("{cluster}/{access_key}"),
+        Some(region) => format!("{cluster}/{region}/{credential}"),
+        None => format!("{cluster}/{credential}"),
     }
 }

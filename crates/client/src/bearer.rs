@@ -5,10 +5,11 @@ use std::time::{Duration, Instant};
 
 use pi_auth::jwt::Audience;
 use pi_auth::{NoToken, Token, TokenSource};
+use pi_proto::status::Details;
 use pi_runtime::time::now_ms;
 
 use crate::attempt::{Attempts, Operation, Undecided};
-use crate::{CallOptions, Client, Credential, Error, Unavailable};
+use crate::{CallOptions, Client, Credential, Error, Unavailable, origin};
 
 /// Lets a source report its own cause at the deadline, before the client stops waiting for it.
 const SOURCE_GRACE: Duration = Duration::from_millis(50);
@@ -51,6 +52,14 @@ impl Client {
                 NoToken::Unavailable("the OIDC issuer did not return a token before the deadline".to_owned())
             })??;
         Ok(self.with_credential(Credential::Token(token)))
+    }
+
+    /// The error for a refusal of an attempt that this client has prepared.
+    pub(crate) fn refused(&self, mut refusal: Box<Details>) -> Error {
+        if let Some(Credential::Token(sent)) = self.credential.as_deref() {
+            origin::add_audience(&mut refusal, sent);
+        }
+        Error::Refused(refusal)
     }
 
     /// The error of a call that got no token, and of which no attempt can have changed anything.

@@ -79,7 +79,7 @@ impl Client {
                         break;
                     }
                     if !(is_corrected && std::mem::take(&mut may_replace_id)) {
-                        return Err(Error::Refused(refusal));
+                        return Err(holder.refused(refusal));
                     }
                     request_id = Some(self.new_request_id(&attempts.region));
                     continue;

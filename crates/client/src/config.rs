@@ -17,7 +17,7 @@ use zeroize::Zeroizing;
 use self::views::View as _;
 use crate::hidden::Hidden;
 use crate::key_file::KeyFile;
-use crate::model::keyless::access_key_in;
+use crate::model::keyless::credential_in;
 use crate::model::{Model, entries, null_is_empty, to_yaml};
 use crate::options::{Authority, Unusable, Var};
 
@@ -168,7 +168,7 @@ pub struct User {
 impl User {
     /// Whether the user has no key and no fixed token, so that it can have [`Keyless`] settings.
     pub fn is_keyless(&self) -> bool {
-        let has_fixed_token = self.token.as_ref().is_some_and(|token| access_key_in(token).is_none());
+        let has_fixed_token = self.token.as_ref().is_some_and(|token| credential_in(token).is_none());
         let has_key = self.access_key.is_some() || self.secret_key.is_some();
         !has_fixed_token && !has_key && self.insecure_tenant.is_none() && self.insecure_operator.is_none()
     }

@@ -10,9 +10,9 @@ use pi_types::ClusterName;
 use crate::credential::Credential;
 use crate::hidden::Hidden;
 use crate::model::entries::User;
-use crate::model::keyless::{Keyless, access_key_in};
+use crate::model::keyless::{Keyless, credential_in};
 use crate::options::{Options, Unusable, Var, given};
-use crate::tokens::{Gateway, Issued};
+use crate::tokens::{Gateway, Issued, variable};
 
 /// The chosen credential, not yet validated.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -58,10 +58,13 @@ impl Identity {
             None => (from_user(configured.user)?, configured.user.keyless()),
         };
 
-        let access_key = match &identity {
-            Identity::Token(token) if let Some(key) = access_key_in(token) => {
-                let parsed = pi_auth::declared::access_key(key).map_or_else(|| key.parse(), Ok);
-                Some(parsed.map_err(|invalid| unusable("access key after oidc:", invalid))?)
+        let name = match &identity {
+            Identity::Token(token) if let Some(name) = credential_in(token) => {
+                // The text is not quoted, because it could be a token.
+                let expected = "expected an access key, or TENANT:NAME for a credential from a manifest";
+                pi_auth::declared::access_key(name)
+                    .ok_or_else(|| unusable("credential after `oidc:`", expected))?;
+                Some(name.to_owned())
             }
             Identity::Missing if keyless != Keyless::default() || var("PI_TOKEN_FILE").is_some() => None,
             _ if let Some(field) = keyless.present_fields().first() => {
@@ -75,11 +78,11 @@ impl Identity {
 
         keyless.check().map_err(|why| unusable("user in the configuration", why))?;
         Ok(Identity::Issued(match keyless.command {
-            None => Issued::by_platform(access_key, keyless.audience, var),
+            None => Issued::by_platform(name, keyless.audience, var),
             Some(command) if configured.allows_commands => {
-                Issued::by_command(access_key, keyless.audience, command, configured.gateway)
+                Issued::by_command(name, keyless.audience, command, configured.gateway)
             }
-            Some(command) => Issued::by_refused_command(access_key, command),
+            Some(command) => Issued::by_refused_command(name, command),
         }))
     }
 
@@ -99,7 +102,7 @@ impl Identity {
         let by_env = env_access.is_some() || env_secret.is_some();
 
         // A token in the environment counts unless an option names keys.
-        if let (false, Some(token)) = (by_option, from_env("PI_TOKEN")) {
+        if let (false, Some(token)) = (by_option || is_explicit, variable(var)) {
             if by_env {
                 return Err(Unusable::configured(
                     "PI_TOKEN cannot be combined with PI_ACCESS_KEY or PI_SECRET_KEY. Unset the token or \
@@ -257,6 +260,16 @@ mod tests {
                 .to_string()
                 .contains("Unset the token or the keys")
         );
+    }
+
+    #[test]
+    fn pi_token_may_have_what_a_file_has_around_its_text() {
+        let read = |text| chosen(&Options::default(), &[("PI_TOKEN", text)], &user(), false);
+        assert_eq!(read("\u{feff}env-token\r\n").unwrap(), token("env-token"));
+        assert!(matches!(read("oidc:acme:ci\n"), Ok(Identity::Issued(it)) if it.name() == Some("acme:ci")));
+
+        let invalid = read("oidc:canary").unwrap_err().to_string();
+        assert!(invalid.contains("TENANT:NAME") && !invalid.contains("canary"), "{invalid}");
     }
 
     #[test]

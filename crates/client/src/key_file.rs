@@ -10,7 +10,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use pi_auth::jwt::Signer;
-use pi_auth::{AccessKeyId, Grant, PublicKey, SecretKey};
+use pi_auth::{AccessKeyId, DeclaredName, Grant, PublicKey, SecretKey};
 use pi_types::credential::{RawRestrictions, Scope};
 use pi_types::{ClusterName, PrincipalName};
 use serde::{Deserialize, Serialize};
@@ -274,6 +274,12 @@ impl KeyFile {
         }
     }
 
+    /// What an audience calls the credential: the name from its manifest, or else its access key.
+    pub(crate) fn audience_name(&self) -> String {
+        let declared = DeclaredName::of(&self.access_key, self.principal.as_str(), &self.grant);
+        declared.map_or_else(|| self.access_key.to_string(), |name| name.to_string())
+    }
+
     /// The holder's default namespace, if the credential is limited to one.
     pub(crate) fn only_namespace(&self) -> Option<String> {
         let Scope::Only(namespaces) = self.grant.restrictions()?.scope() else { return None };
@@ -286,7 +292,7 @@ impl KeyFile {
         if self.grant.binding().is_some() {
             let var = |name: &str| std::env::var(name).ok().filter(|value| !value.is_empty());
             let audience = self.keyless.audience.clone();
-            return Issued::by_platform(Some(self.access_key), audience, &var).credential(cluster);
+            return Issued::by_platform(Some(self.audience_name()), audience, &var).credential(cluster);
         }
         Credential::Signer { signer: Arc::new(Signer::new(self.access_key, &self.secret_key)), cluster }
     }

@@ -61,7 +61,7 @@ pub(crate) fn text(text: &str) -> Result<Model, String> {
 /// The user that logs in with this credential, without the file's audience and command.
 pub(crate) fn user(file: &KeyFile) -> User {
     if !file.has_secret() {
-        return User { token: Some(token_naming(file.access_key)), ..User::default() };
+        return User { token: Some(token_naming(&file.audience_name())), ..User::default() };
     }
     let (access_key, secret_key) = file.keys();
     User { access_key: Some(Hidden::new(access_key)), secret_key: Some(secret_key), ..User::default() }

@@ -1,8 +1,9 @@
 //! Explains a refused login with facts that only the caller's settings have: the regions in its
-//! configuration, and the access key that an issuer's token must name. [`crate::explain`] shows the
+//! configuration, and the credential that an issuer's token must name. [`crate::explain`] shows the
 //! result.
 
-use pi_auth::{AccessKeyId, jwt};
+use pi_auth::oidc::Unverified;
+use pi_auth::{Token, jwt};
 use pi_proto::problem::{Kind, TokenTime};
 use pi_proto::reason;
 use pi_proto::status::Details;
@@ -21,7 +22,7 @@ pub(crate) struct Origin {
     /// Whether the caller logs in with an issuer's token.
     pub uses_issuer: bool,
     /// The credential that an issuer's token is meant for.
-    pub access_key: Option<AccessKeyId>,
+    pub name: Option<String>,
 }
 
 impl Origin {
@@ -52,8 +53,8 @@ impl Origin {
         }
         if is_unknown_credential(refusal) {
             return Some(
-                "invalid credential: the region has no credential for the access key in the OIDC token's \
-                 audience. Check the audience, or ask an operator to look it up: `pi credential list`"
+                "invalid credential: the region has no credential for the OIDC token's audience. Check the \
+                 audience, or ask an operator to look it up: `pi credential list`"
                     .to_owned(),
             );
         }
@@ -67,10 +68,20 @@ impl Origin {
         }
 
         let text = message(refusal);
-        Some(match self.access_key {
-            Some(key) => text.replace("/ACCESS_KEY", &format!("/{key}")),
+        Some(match &self.name {
+            Some(name) => text.replace("/ACCESS_KEY", &format!("/{name}")),
             None => text,
         })
+    }
+}
+
+/// Adds the audience of an issuer's token to the explanation that it selects no credential.
+pub(crate) fn add_audience(refusal: &mut Details, sent: &Token) {
+    if is_unknown_credential(refusal)
+        && let Some(audience) = Unverified::describe_audience(sent.expose())
+        && let Some(explanation) = refusal.metadata.get_mut(EXPLANATION)
+    {
+        *explanation += &format!(". The token's audience is {audience}");
     }
 }
 

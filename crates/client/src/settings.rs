@@ -223,7 +223,11 @@ impl Settings {
 
     /// The access key of a credential that logs in with an issuer's token.
     pub fn workload_access_key(&self) -> Option<AccessKeyId> {
-        if let Identity::Issued(issued) = &self.identity { issued.access_key() } else { None }
+        pi_auth::declared::access_key(self.workload_name()?)
+    }
+
+    fn workload_name(&self) -> Option<&str> {
+        if let Identity::Issued(issued) = &self.identity { issued.name() } else { None }
     }
 
     /// Whether the caller's tokens come from a login command, which may wait for a person.
@@ -278,14 +282,14 @@ impl Settings {
         };
 
         // A token in PI_TOKEN replaces the configured user, but is meant for its credential.
-        let configured = self.user.keyless_access_key();
-        let access_key = self.workload_access_key().or(configured);
+        let configured = self.user.keyless_name();
+        let name = self.workload_name().or(configured).map(str::to_owned);
 
         // The configured regions are unrelated to keys from an option or the environment.
         let has_configured_keys =
             self.user.access_key.as_ref().is_some_and(|key| self.acts_with(key.expose()));
         let is_configured = has_configured_keys || (uses_issuer && configured.is_some());
-        Origin { regions: self.configured_regions.clone().filter(|_| is_configured), uses_issuer, access_key }
+        Origin { regions: self.configured_regions.clone().filter(|_| is_configured), uses_issuer, name }
     }
 
     /// Whether `key` is the caller's own access key.

@@ -16,7 +16,7 @@ use std::time::{Duration, Instant};
 
 use pi_auth::jwt::Audience;
 use pi_auth::oidc::{self, TOKEN_BYTES_MAX};
-use pi_auth::{AccessKeyId, NoToken, TimelyTokenFuture, Token, TokenFuture, TokenSource};
+use pi_auth::{NoToken, TimelyTokenFuture, Token, TokenFuture, TokenSource};
 use pi_types::ClusterName;
 use zeroize::Zeroizing;
 
@@ -26,7 +26,7 @@ pub(crate) use self::exec_credential::Gateway;
 use self::github::Github;
 use crate::credential::Credential;
 use crate::hidden::Hidden;
-use crate::model::keyless::{LoginCommand, access_key_in};
+use crate::model::keyless::{LoginCommand, credential_in};
 use crate::options::Var;
 use crate::private_file::plain;
 
@@ -40,9 +40,9 @@ const WAIT_DEFAULT: Duration = Duration::from_secs(10);
 /// An identity that an issuer's tokens prove, and where they come from.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Issued {
-    /// `None` if only the token's audience names the credential.
-    access_key: Option<AccessKeyId>,
-    /// Replaces the audience that names the access key.
+    /// A valid access key or `TENANT:NAME`. `None` if only a token's audience names the credential.
+    name: Option<String>,
+    /// Replaces the audience that ends with `name`.
     audience: Option<String>,
     place: Place,
 }
@@ -63,12 +63,8 @@ enum Place {
 
 impl Issued {
     /// Chooses the place from the environment. Does no IO.
-    pub(crate) fn by_platform(
-        access_key: Option<AccessKeyId>,
-        audience: Option<String>,
-        var: Var<'_>,
-    ) -> Self {
-        let variable = var("PI_TOKEN").map(Hidden::new).filter(|token| access_key_in(token).is_none());
+    pub(crate) fn by_platform(name: Option<String>, audience: Option<String>, var: Var<'_>) -> Self {
+        let variable = variable(var).filter(|token| credential_in(token).is_none());
         let github = var("ACTIONS_ID_TOKEN_REQUEST_URL").zip(var("ACTIONS_ID_TOKEN_REQUEST_TOKEN"));
 
         let place = match (variable, var("PI_TOKEN_FILE"), github) {
@@ -79,26 +75,26 @@ impl Issued {
             }
             (None, None, None) => Place::DefaultFile,
         };
-        Self { access_key, audience, place }
+        Self { name, audience, place }
     }
 
     /// The caller must have the user's consent to run `command`.
     pub(crate) fn by_command(
-        access_key: Option<AccessKeyId>,
+        name: Option<String>,
         audience: Option<String>,
         command: LoginCommand,
         gateway: Gateway,
     ) -> Self {
-        Self { access_key, audience, place: Place::Command(Box::new(command), gateway) }
+        Self { name, audience, place: Place::Command(Box::new(command), gateway) }
     }
 
     /// Has no tokens, and explains how to accept `command`.
-    pub(crate) fn by_refused_command(access_key: Option<AccessKeyId>, command: LoginCommand) -> Self {
-        Self { access_key, audience: None, place: Place::RefusedCommand(command.command) }
+    pub(crate) fn by_refused_command(name: Option<String>, command: LoginCommand) -> Self {
+        Self { name, audience: None, place: Place::RefusedCommand(command.command) }
     }
 
-    pub(crate) const fn access_key(&self) -> Option<AccessKeyId> {
-        self.access_key
+    pub(crate) fn name(&self) -> Option<&str> {
+        self.name.as_deref()
     }
 
     pub(crate) const fn has_command(&self) -> bool {
@@ -166,9 +162,15 @@ impl TokenSource for Source {
 impl Source {
     /// The audience to request for one region, or for all. `None` if the settings do not reveal it.
     fn audience(&self, of: Option<&Audience>) -> Option<String> {
-        let derived = |key| oidc::audience(&self.cluster, of.map(|of| &of.region), &key);
-        self.issued.audience.clone().or_else(|| self.issued.access_key.map(derived))
+        let derived = |name| oidc::audience(&self.cluster, of.map(|of| &of.region), &name);
+        self.issued.audience.clone().or_else(|| self.issued.name().map(derived))
     }
+}
+
+/// The value of `PI_TOKEN`. It is often a file's content, with a byte-order mark or a line break.
+pub(crate) fn variable(var: Var<'_>) -> Option<Hidden> {
+    let value = Zeroizing::new(var("PI_TOKEN")?);
+    Some(Hidden::new(value.trim_start_matches('\u{feff}').trim()))
 }
 
 fn read(file: &Path) -> Result<Token, NoToken> {

@@ -220,7 +220,7 @@ impl<R: Watched> Watch<R> {
                 self.link.send_replace(Link::Up);
                 Ok(())
             }
-            Err(Failed::Refused(refusal)) => Err(Error::Refused(refusal)),
+            Err(Failed::Refused(refusal)) => Err(holder.refused(refusal)),
             Err(Failed::Undecided(failed)) => self.back_off(failed).await,
         }
     }

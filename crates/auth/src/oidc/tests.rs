@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 
 use super::*;
 use crate::jwt::{self, Credentials};
-use crate::{CredentialRecord, Grant, PublicKey};
+use crate::{AccessKeyId, CredentialRecord, Grant, PublicKey};
 
 const URL: &str = "https://ci.example";
 const NOW_S: i64 = 1_800_000_000;

@@ -7,8 +7,8 @@ use serde_json::Value;
 
 use super::keys::Algorithm;
 use super::{Error, Kind, TOKEN_BYTES_MAX, claim};
-use crate::AccessKeyId;
 use crate::jwt::{Audience, codec};
+use crate::{AccessKeyId, declared};
 
 /// Header members that change how a token must be processed, or that bring a key of their own.
 const REFUSED_HEADERS: [&str; 7] = ["crit", "b64", "enc", "zip", "jwk", "jku", "x5u"];
@@ -113,7 +113,7 @@ impl<'a> Parsed<'a> {
         self.audiences().into_iter().find_map(|text| {
             let (place, credential) = text.rsplit_once('/')?;
             let is_for = |here: &Audience| place == here.cluster.as_str() || place == here.to_string();
-            here.is_none_or(is_for).then(|| credential_named(credential))?
+            here.is_none_or(is_for).then(|| declared::access_key(credential))?
         })
     }
 
@@ -136,11 +136,6 @@ impl<'a> Parsed<'a> {
     }
 }
 
-/// The credential that the last part of an audience names.
-pub fn credential_named(name: &str) -> Option<AccessKeyId> {
-    crate::declared::access_key(name)
-}
-
 /// What a token claims, for its holder. Nothing here is verified, so it must grant nothing.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Unverified {
@@ -158,5 +153,10 @@ impl Unverified {
         let parsed = Parsed::read(token)?;
         let lifetime_s = codec::times(&parsed.claims).ok().map(|it| it.expires_s.saturating_sub(it.issued_s));
         Some(Self { access_key: parsed.access_key(None), namespace: parsed.namespace(), lifetime_s })
+    }
+
+    /// Describes the audience of an issuer's token: short, and without control characters.
+    pub fn describe_audience(token: &str) -> Option<String> {
+        Some(Parsed::read(token)?.describe("aud"))
     }
 }

@@ -9,7 +9,7 @@ use pi_auth::AccessKeyId;
 use serde::{Deserialize, Serialize};
 
 use super::REDACTED;
-use super::keyless::{Keyless, LoginCommand, access_key_in};
+use super::keyless::{Keyless, LoginCommand, credential_in};
 use super::unknown::{Known, Section, WithUnknown};
 use crate::hidden::Hidden;
 use crate::options::{Authority, Unusable};
@@ -155,15 +155,15 @@ impl User {
         Keyless { audience: self.audience.clone(), command: self.exec.clone() }
     }
 
-    /// The valid access key in `token: oidc:ACCESS_KEY`.
-    pub fn keyless_access_key(&self) -> Option<AccessKeyId> {
-        pi_auth::declared::access_key(access_key_in(self.token.as_ref()?)?)
+    /// The valid name in `token: oidc:CREDENTIAL`.
+    pub fn keyless_name(&self) -> Option<&str> {
+        credential_in(self.token.as_ref()?).filter(|name| pi_auth::declared::access_key(name).is_some())
     }
 
     /// A valid access key is public. An invalid one may be a misplaced secret key.
     pub(super) fn redact(&mut self) {
         hide(&mut self.secret_key);
-        if self.keyless_access_key().is_none() {
+        if self.keyless_name().is_none() {
             hide(&mut self.token);
         }
         if self.access_key.as_ref().is_some_and(|key| key.expose().parse::<AccessKeyId>().is_err()) {

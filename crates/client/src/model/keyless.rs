@@ -2,31 +2,30 @@
 
 use std::path::Path;
 
-use pi_auth::AccessKeyId;
 use serde::{Deserialize, Serialize};
 
 use super::{REDACTED, null_is_empty};
 use crate::hidden::Hidden;
 
-/// Starts the `token` of a user that logs in with an issuer's token. Its access key follows.
+/// Starts the `token` of a user that logs in with an issuer's token. Its credential follows.
 const TOKEN_PREFIX: &str = "oidc:";
 /// Longer than an application ID URI of Entra, and than any audience that Pi derives.
 const AUDIENCE_BYTES_MAX: usize = 512;
 /// The versions of the protocol that kubectl supports. Pi uses nothing in which they differ.
 const API_VERSIONS: [&str; 2] = ["client.authentication.k8s.io/v1", "client.authentication.k8s.io/v1beta1"];
 
-/// The value of `token` that names this credential.
-pub(crate) fn token_naming(access_key: AccessKeyId) -> Hidden {
-    Hidden::new(format!("{TOKEN_PREFIX}{access_key}"))
+/// The value of `token` that names a credential by its access key or as `TENANT:NAME`.
+pub(crate) fn token_naming(credential: &str) -> Hidden {
+    Hidden::new(format!("{TOKEN_PREFIX}{credential}"))
 }
 
-/// The unvalidated access key, if the value of `token` names a credential instead of being a token.
-pub(crate) fn access_key_in(token: &Hidden) -> Option<&str> {
+/// The unvalidated name, if the value of `token` names a credential instead of being a token.
+pub(crate) fn credential_in(token: &Hidden) -> Option<&str> {
     token.expose().strip_prefix(TOKEN_PREFIX)
 }
 
 /// How a user without a secret key gets its tokens. The default takes them from the platform, for
-/// the audience that names the credential's access key.
+/// the audience that names the credential.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Keyless {

@@ -118,6 +118,21 @@ async fn a_login_command_runs_once_until_its_token_is_refused() {
 }
 
 #[tokio::test]
+async fn a_declared_credential_is_requested_by_its_name() {
+    let (node, site) = (Fake::start(1, "eu").await, Site::new());
+    let mut file = keyless_file(&node, None, None);
+    let name = format!("{}:{}", file.grant.tenant().unwrap(), file.principal);
+    file.access_key = pi_auth::declared::access_key(&name).unwrap();
+
+    let mut config = ConfigFile::parse(&file.to_yaml().unwrap()).unwrap().allowing_commands();
+    let mut keyless = Keyless::default();
+    keyless.command = Some(site.command(&format!("echo $PI_AUDIENCE > seen; {PRINT}")));
+    config.set_keyless(file.principal.as_str(), keyless);
+    token(&client(&config, &[])).await.unwrap();
+    assert_eq!(fs::read_to_string(site.path("seen")).unwrap(), format!("pi/{name}\n"));
+}
+
+#[tokio::test]
 async fn an_expired_token_is_renewed() {
     let (node, site) = (Fake::start(1, "eu").await, Site::new());
     let mut command = serde_json::to_value(site.command(PRINT)).unwrap();

@@ -153,6 +153,15 @@ async fn a_manifest_is_compared_applied_exported_and_deleted() {
         .output()
         .unwrap();
     assert_has(&String::from_utf8_lossy(&whoami.stdout), &["tenant/zeta"]);
+
+    // A refusal names the readable audience, and shows that of the token.
+    let failure = |token: &str| {
+        let ran = job.command(&["auth", "whoami"]).unwrap().env("PI_TOKEN", token).output().unwrap();
+        String::from_utf8(ran.stderr).unwrap()
+    };
+    assert_has(&failure(&site.token("other", "1")), &[&format!("expected {regional}.")]);
+    assert_has(&failure(&site.token("pi-dev/zeta:cj", "1")), &["no credential", "is \"pi-dev/zeta:cj\""]);
+
     assert_has(&site.run("credential export operator", 1).await, &["has a secret key"]);
 }
 

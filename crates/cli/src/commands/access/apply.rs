@@ -4,6 +4,7 @@
 use std::cell::RefCell;
 use std::collections::BTreeSet;
 
+use pi_auth::oidc;
 use pi_client::Client;
 use pi_client::admin::SetQuotaRequest;
 use pi_types::RegionName;
@@ -64,7 +65,7 @@ pub async fn run(
         for name in created.take() {
             host.note(&format!(
                 "note: the audience of credential {name} is {}",
-                name.audience(&cluster, None)
+                oidc::audience(&cluster, None, &name)
             ));
         }
     }

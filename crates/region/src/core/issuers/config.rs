@@ -5,7 +5,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
-use pi_auth::oidc::{Kind as IssuerKind, Trust, credential_named};
+use pi_auth::declared;
+use pi_auth::oidc::{Kind as IssuerKind, Trust};
 use pi_net::https::Url;
 use pi_runtime::config::{Problem, Problems};
 use pi_types::credential::IssuerName;
@@ -111,10 +112,10 @@ impl Issuer {
                     "an audience of issuer {name} is invalid: it must be 1 to {AUDIENCE_BYTES_MAX} printable \
                      ASCII characters without spaces"
                 )
-            } else if credential_named(credential).is_none() {
+            } else if declared::access_key(credential).is_none() {
                 format!(
-                    "the audience {audience} of issuer {name} needs a credential's access key as its value: \
-                     audiences = {{ \"{audience}\" = \"PIAK…\" }}"
+                    "the audience {audience} of issuer {name} needs a credential's access key as its value, or the \
+                     name from its manifest: audiences = {{ \"{audience}\" = \"TENANT:NAME\" }}"
                 )
             } else if !assigned.insert((url, audience)) {
                 format!(
@@ -171,7 +172,7 @@ impl Issuer {
             configured => configured.to_vec(),
         };
         let assigned =
-            |(audience, name): (&String, &String)| Some((audience.clone(), credential_named(name)?));
+            |(audience, name): (&String, &String)| Some((audience.clone(), declared::access_key(name)?));
         Trust {
             name: self.name.clone(),
             kind: self.kind,

@@ -1,8 +1,6 @@
 //! Checks a provider to which the kubelet passes each pod's token. Only Kubernetes can issue such a
 //! token, so the check covers everything up to the lookup.
 
-use pi_types::credential::AccessKeyId;
-
 use super::plugin::{Plugin, Setup};
 
 /// The remark for an image that the provider would be asked for.
@@ -22,14 +20,14 @@ fn judge(
     audience: &str,
 ) -> Option<Result<String, String>> {
     let parts: Vec<&str> = audience.split('/').collect();
-    let access_key = parts.last().copied().filter(|last| last.parse::<AccessKeyId>().is_ok());
+    let access_key = parts.last().and_then(|last| pi_auth::declared::access_key(last));
     let names_cluster = parts.len() > 1 && parts[0] == cluster;
     if keyless_access_key.is_none() && access_key.is_none() && !names_cluster {
         return None;
     }
 
     let wrong = |why: String| Some(Err(format!("serviceAccountTokenAudience {audience:?} {why}. {REMEDY}")));
-    if !names_cluster {
+    if !names_cluster || access_key.is_none() || parts.len() > 3 {
         return wrong(format!("does not name a credential of cluster {cluster}"));
     }
     if let [_, only, _] = parts[..]
@@ -40,10 +38,29 @@ fn judge(
 
     // The token alone decides, so several providers can share one file.
     let remark = match (access_key, keyless_access_key) {
-        (Some(named), Some(own)) if named != own => {
+        (Some(named), Some(own)) if named.as_str() != own => {
             format!("; the audience names another credential than the plugin's file ({own})")
         }
         _ => String::new(),
     };
     Some(Ok(format!("each pod logs in to {} with a token for {audience}{remark}", regions.join(", "))))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_audience_must_name_a_credential_by_its_access_key_or_its_declared_name() {
+        let key = pi_auth::declared::access_key("acme:pods").unwrap().to_string();
+        let setup =
+            Setup { cluster: "pi".to_owned(), regions: vec!["eu".to_owned()], keyless_access_key: Some(key) };
+        let judged = |audience| judge(&setup, audience).unwrap();
+
+        assert!(judged("pi/eu/acme:pods").unwrap().ends_with("for pi/eu/acme:pods"));
+        assert!(judged("pi/acme:other").unwrap().contains("names another credential"));
+        for audience in ["pi/pods", "pi/eu", "pi/eu/x/acme:pods", "pi/us/acme:pods"] {
+            assert!(judged(audience).is_err(), "{audience}");
+        }
+    }
 }
