@@ -9,6 +9,7 @@ use aws_lc_rs::signature::{self, RsaParameters, RsaPublicKeyComponents, Unparsed
 use serde::Deserialize;
 use serde_json::Value;
 
+use super::claim;
 use crate::jwt::codec::decode;
 
 /// More keys than an issuer needs, even while it rotates them.
@@ -20,15 +21,18 @@ const PURPOSES: [&str; 2] = ["sig", "jwt-svid"];
 /// Starts an elliptic-curve point that has both coordinates.
 const UNCOMPRESSED: u8 = 4;
 
-/// An issuer's document is unusable. The text quotes nothing from it.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+/// An issuer's document is unusable. The text quotes only the issuer's URL from it.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum InvalidDocument {
     /// Not a discovery document.
     #[error("invalid OIDC discovery document: expected a JSON object with `issuer` and `jwks_uri`")]
     NoDiscovery,
-    /// The document describes another issuer.
-    #[error("the `issuer` in the OIDC discovery document does not exactly match the configured issuer url")]
-    OtherIssuer,
+    /// The document describes the issuer with this URL, which is shortened and escaped.
+    #[error(
+        "the `issuer` in the OIDC discovery document is {0}, which does not exactly match the configured \
+         issuer url. Set `url` to the claim `iss` of the issuer's tokens"
+    )]
+    OtherIssuer(String),
     /// Not a key set.
     #[error("invalid OIDC key set: expected a JSON object with the array `keys`")]
     NoKeySet,
@@ -51,8 +55,13 @@ pub fn keys_url(document: &[u8], issuer_url: &str) -> Result<String, InvalidDocu
         jwks_uri: String,
     }
 
-    let discovery: Discovery = serde_json::from_slice(document).map_err(|_| InvalidDocument::NoDiscovery)?;
-    if discovery.issuer == issuer_url { Ok(discovery.jwks_uri) } else { Err(InvalidDocument::OtherIssuer) }
+    let text = pi_types::text::read(document).map_err(|_| InvalidDocument::NoDiscovery)?;
+    let Discovery { issuer, jwks_uri } =
+        serde_json::from_str(&text).map_err(|_| InvalidDocument::NoDiscovery)?;
+    if issuer != issuer_url {
+        return Err(InvalidDocument::OtherIssuer(claim::describe(Some(&issuer.into()))));
+    }
+    Ok(jwks_uri)
 }
 
 /// An accepted value of a token's `alg`.
@@ -235,7 +244,9 @@ mod tests {
     fn a_discovery_document_must_name_the_issuer() {
         let document = br#"{"issuer": "https://a.example", "jwks_uri": "https://a.example/keys"}"#;
         assert_eq!(keys_url(document, "https://a.example").unwrap(), "https://a.example/keys");
-        assert_eq!(keys_url(document, "https://b.example"), Err(InvalidDocument::OtherIssuer));
+        assert!(keys_url(&[b"\xef\xbb\xbf", &document[..]].concat(), "https://a.example").is_ok());
+        let other = keys_url(document, "https://a.example/").unwrap_err().to_string();
+        assert!(other.contains(r#"is "https://a.example", which"#), "{other}");
         assert_eq!(keys_url(b"{}", "https://a.example"), Err(InvalidDocument::NoDiscovery));
     }
 }
