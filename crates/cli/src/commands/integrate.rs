@@ -75,7 +75,7 @@ pub async fn run(args: &IntegrateArgs, global: &GlobalArgs, host: &mut Host) -> 
 
 /// The inputs from which a configuration is generated.
 struct Source {
-    /// In the order in which a plugin asks them. At least one.
+    /// In the order in which a plugin asks them. Empty only for `credHelpers` of named registries.
     regions: Vec<RegionName>,
     namespace: Namespace,
     /// Those of the first region.
@@ -87,10 +87,14 @@ struct Source {
 impl Source {
     async fn of(args: &IntegrateArgs, global: &GlobalArgs, host: &mut Host) -> Result<Source> {
         let merged = config::settings(global, Side::Tenant, host)?;
-        let regions = match merged.regions()?.clone() {
-            Regions::One(region) => vec![region],
-            Regions::Several(regions) => regions,
-            Regions::All => {
+        let needs_region =
+            args.registries.is_empty() || matches!(args.puller, Puller::Kubelet | Puller::Kubernetes);
+        let regions = match merged.regions().cloned() {
+            Err(missing) if needs_region => return Err(missing.into()),
+            Err(_) => Vec::new(),
+            Ok(Regions::One(region)) => vec![region],
+            Ok(Regions::Several(regions)) => regions,
+            Ok(Regions::All) => {
                 return Err(Failure::usage(
                     "--all-regions is not supported, because the credential plugin needs an ordered list of \
                      regions to try. Use -r REGION or -r FIRST,SECOND",

@@ -9,10 +9,6 @@ use crate::home::{Home, Ran};
 
 const DOCKER: &str = ".docker/config.json";
 
-fn home() -> Home {
-    Home::new().var("PI_REGION", "eu")
-}
-
 fn write(home: &Home, program: &str, registry: &str) -> Ran {
     home.pi(&["integrate", program, "--write", registry])
 }
@@ -23,7 +19,7 @@ fn content(home: &Home, file: &str) -> Value {
 
 #[test]
 fn write_keeps_the_other_entries_the_mode_the_owner_and_a_link() {
-    let home = home();
+    let home = Home::new();
     let before = r#"{
   "psFormat": "table {{.ID}} <ü>",
   "auths": {
@@ -71,13 +67,13 @@ fn write_creates_the_private_file_that_each_program_reads() {
         ("podman", "XDG_CONFIG_HOME", "other/containers/auth.json", "docker.io"),
         ("podman", "REGISTRY_AUTH_FILE", "other", "docker.io"),
     ] {
-        let home = home().var(variable, "other");
+        let home = Home::new().var(variable, "other");
         assert_eq!(write(&home, program, "docker.io").code, 0);
         assert_eq!(content(&home, file), json!({"credHelpers": {key: "pi"}}), "{file}");
         assert_eq!(fs::metadata(home.path(file)).unwrap().mode() & 0o777, 0o600);
     }
 
-    let home = home();
+    let home = Home::new();
     fs::create_dir(home.path(".docker")).unwrap();
     symlink("../missing.json", home.path(DOCKER)).unwrap();
     assert_eq!(write(&home, "docker", "r.io").code, 0);
@@ -93,7 +89,7 @@ fn write_accepts_every_form_that_docker_reads() {
         (r#"{"credHelpers":{"r.io":"pi","r.io":""}}"#, json!({"credHelpers": {"r.io": "pi"}})),
         (r#"{"credsStore":"desktop"}"#, json!({"credsStore": "desktop", "credHelpers": {"r.io": "pi"}})),
     ] {
-        let home = home();
+        let home = Home::new();
         home.file(DOCKER, before, 0o600);
         assert_eq!(write(&home, "docker", "r.io").code, 0, "{before}");
         assert_eq!(content(&home, DOCKER), after);
@@ -111,17 +107,18 @@ fn write_refuses_a_bad_file_and_leaves_it_unchanged() {
         ("\u{feff}{}", "without a byte order mark"),
         (&huge, "exceeds the limit"),
     ] {
-        let home = home();
+        let home = Home::new();
         let file = home.file(DOCKER, before, 0o600);
         let ran = write(&home, "docker", "r.io");
         ran.fails(1, cause).fails(1, "Nothing was changed");
         assert!(!ran.err.contains("canary") && fs::read_to_string(file).unwrap() == before, "{cause}");
     }
 
-    let home = home();
+    let home = Home::new();
     write(&home, "docker", "*.example.com").fails(1, "credHelpers does not support wildcards");
     write(&home, "docker", "not a host").fails(2, "invalid registry");
     write(&home, "kubelet", "r.io").fails(2, "--write works only for");
+    home.pi(&["integrate", "docker", "--write"]).fails(2, "no region specified");
     assert!(!home.path(".docker").exists());
 
     fs::create_dir_all(home.path(DOCKER)).unwrap();
@@ -133,7 +130,7 @@ fn write_refuses_a_bad_file_and_leaves_it_unchanged() {
 
 #[test]
 fn concurrent_writes_lose_no_entry() {
-    let home = home();
+    let home = Home::new();
     let start =
         |number| home.start(&["integrate", "docker", "--write", &format!("r{number}.io")], &home.path(""));
     for child in Vec::from_iter((0..12).map(start)) {
