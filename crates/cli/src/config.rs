@@ -139,6 +139,7 @@ pub(crate) fn store(path: &Path, file: &ConfigFile, host: &mut Host) -> Result {
     };
     let text = file.to_yaml()?;
     let before = ConfigFile::load(path, |_| None).unwrap_or_default();
+    check_not_adopted(path, &before)?;
 
     // Replace the target of a symlink, not the symlink.
     let path = &path.canonicalize().unwrap_or_else(|_| path.to_owned());
@@ -162,6 +163,19 @@ pub(crate) fn store(path: &Path, file: &ConfigFile, host: &mut Host) -> Result {
 
     let mut partial = Partial::create(path).map_err(failed)?;
     partial.file.write_all(text.as_bytes()).and_then(|()| partial.persist()).map_err(failed)
+}
+
+/// Refuses to replace another user's file that has a login command, which would then run.
+fn check_not_adopted(path: &Path, before: &ConfigFile) -> Result {
+    let has_command = before.config.users.iter().any(|user| before.keyless(&user.name).command.is_some());
+    if has_command && path.metadata().is_ok_and(|metadata| !files::is_own(&metadata)) {
+        return Err(Failure::local(format!(
+            "cannot save settings: {} belongs to another user, and its login command would then run with your \
+             permissions. Run this command as the file's owner",
+            path.display()
+        )));
+    }
+    Ok(())
 }
 
 /// The secret keys in the configuration, each with its access key and the name of its user.

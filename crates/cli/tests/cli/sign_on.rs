@@ -95,6 +95,21 @@ fn a_command_from_another_file_runs_only_after_consent() {
 }
 
 #[test]
+fn editing_another_users_configuration_does_not_accept_its_command() {
+    let fake = Fake::start(&["eu"], &[]);
+    let [_, text] = shared_files(&fake);
+    let home = home();
+    // Only root can give a file away, or read another user's private file.
+    if std::os::unix::fs::chown(home.file("shared", &text, 0o600), Some(1234), None).is_err() {
+        return;
+    }
+
+    home.pi(&words("--config shared config use-context c")).fails(1, "belongs to another user");
+    home.pi(&words("--config shared get secrets")).fails(1, "was not run");
+    assert!(!home.path("ran").exists());
+}
+
+#[test]
 fn a_terminal_shows_the_whole_command_before_it_is_accepted() {
     let fake = Fake::start(&["eu"], &[]);
     let [text, _] = shared_files(&fake);
