@@ -21,6 +21,9 @@ use crate::jwt::cache::{Cache, Hash};
 /// An issuer remembers between this many and twice as many tokens with an unknown key. Anybody can
 /// send such tokens, but a forgotten one only waits for another fetch.
 const DOUBTED_TOKENS: usize = 1_024;
+/// Claims that consist of Git references and names, for which other systems accept patterns.
+const CLAIMS_WITHOUT_STAR: [&str; 7] =
+    ["sub", "ref", "ref_path", "repository", "project_path", "workflow_ref", "job_workflow_ref"];
 
 /// The platform of an issuer, which determines the meaning of its claims.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -63,6 +66,11 @@ impl Kind {
                 Some("a number, not a name. GitLab shows it in the settings of the project, group or user")
             }
             (Self::Kubernetes, "sub") if !is_account => Some("system:serviceaccount:NAMESPACE:NAME"),
+            (Self::Github | Self::Gitlab | Self::Kubernetes, _)
+                if value.contains('*') && CLAIMS_WITHOUT_STAR.contains(&claim) =>
+            {
+                Some("exact, because `*` is no wildcard here. To accept every value, leave the claim out")
+            }
             _ => None,
         }
     }
@@ -302,6 +310,10 @@ mod tests {
             (Kind::Kubernetes, "sub", "system:serviceaccount:prod:sync", true),
             (Kind::Kubernetes, "sub", "system:serviceaccount:prod", false),
             (Kind::Kubernetes, "sub", "prod/sync", false),
+            (Kind::Kubernetes, "sub", "system:serviceaccount:prod:*", false),
+            (Kind::Github, "ref", "refs/tags/*", false),
+            (Kind::Github, "workflow", "Build *", true),
+            (Kind::Other, "sub", "a*", true),
             (Kind::Other, "project_id", "my-project", true),
         ] {
             assert_eq!(kind.expected_form(claim, value).is_none(), is_possible, "{claim}={value}");

@@ -229,7 +229,11 @@ fn an_operators_audience_selects_one_credential_of_the_same_issuer() {
     for (changes, cause) in [
         (json!({ "aud": "api://web", "team": "db" }), r#"`team` is "db""#),
         (json!({ "aud": "api://web/" }), r#"audience is not accepted: it is "api://web/""#),
-        (json!({ "aud": "api://web", "iss": "https://b.example" }), r#"`url` is "https://b.example""#),
+        (
+            json!({ "aud": "api://web", "iss": "https://b.example" }),
+            r#"issuer ci: it is "https://b.example""#,
+        ),
+        (json!({ "aud": "api://db", "iss": "https://b.example" }), r#"`url` is "https://b.example""#),
         (json!({ "aud": "api://other" }), "does not use this issuer"),
         (json!({ "aud": ["api://absent", "api://web"] }), "does not exist in this region"),
     ] {
@@ -238,6 +242,23 @@ fn an_operators_audience_selects_one_credential_of_the_same_issuer() {
     }
     let forged = signed(9, json!({ "aud": "api://web", "kid": "k1" }));
     assert!(matches!(node.refusal(&forged), Error::BadSignature(_)));
+}
+
+#[test]
+fn two_issuers_may_assign_the_same_audience() {
+    let assign = |trust: &mut Trust, it| trust.audiences = [("api://web".to_owned(), access_key(it))].into();
+    let node = Node::new(|trust| assign(trust, 1));
+    let other = Node::new(|trust| {
+        (trust.name, trust.url) = ("other".parse().unwrap(), "https://b.example".to_owned());
+        assign(trust, 2);
+    });
+    node.trusted.replace(vec![other.issuer, Arc::clone(&node.issuer)]);
+
+    for (iss, credential) in [(URL, 1), ("https://b.example", 2)] {
+        let token = signed(1, json!({ "aud": "api://web", "iss": iss }));
+        let (record, _) = node.verifier.verify(&token, &Records, NOW_MS).unwrap().unwrap();
+        assert_eq!(record.access_key_id, access_key(credential));
+    }
 }
 
 #[test]

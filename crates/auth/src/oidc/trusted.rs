@@ -41,15 +41,17 @@ impl Trusted {
 
     /// The credential that an operator has assigned to the first such audience of a token, and the
     /// issuer that has this setting. The token is not verified.
+    ///
+    /// An issuer with another URL is the last choice, so that the refusal names the claim `iss`.
     pub(super) fn assigned(&self, token: &Parsed<'_>) -> Option<(AccessKeyId, Arc<Issuer>)> {
-        let url = token.issuer()?;
-        let all = self.0.load();
-        let possible: Vec<_> = all.iter().filter(|issuer| issuer.trust().url == url).collect();
+        let (all, url, audiences) = (self.0.load(), token.issuer(), token.audiences());
+        let (own, others): (Vec<_>, _) = all.iter().partition(|issuer| Some(&*issuer.trust().url) == url);
 
-        token.audiences().into_iter().find_map(|audience| {
-            let assigned =
-                |issuer: &&Arc<Issuer>| Some((*issuer.trust().audiences.get(audience)?, Arc::clone(issuer)));
-            possible.iter().find_map(assigned)
-        })
+        let among = |issuers: &[&Arc<Issuer>]| {
+            audiences.iter().find_map(|audience| {
+                issuers.iter().find_map(|it| Some((*it.trust().audiences.get(*audience)?, Arc::clone(it))))
+            })
+        };
+        among(&own).or_else(|| among(&others))
     }
 }
