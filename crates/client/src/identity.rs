@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use pi_auth::jwt::Signer;
-use pi_auth::{AccessKeyId, SecretKey, Token};
+use pi_auth::{AccessKeyId, SecretKey};
 use pi_types::ClusterName;
 
 use crate::credential::Credential;
@@ -12,7 +12,7 @@ use crate::hidden::Hidden;
 use crate::model::entries::User;
 use crate::model::keyless::{Keyless, credential_in};
 use crate::options::{Options, Unusable, Var, given};
-use crate::tokens::{Gateway, Issued, variable};
+use crate::tokens::{Gateway, Issued, checked, variable};
 
 /// The chosen credential, not yet validated.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -123,7 +123,7 @@ impl Identity {
     pub fn credential(&self, cluster: &str) -> Result<Credential, Unusable> {
         match self {
             Identity::Missing => Err(missing()),
-            Identity::Token(token) => Token::new(token.expose().to_owned())
+            Identity::Token(token) => checked(token.expose())
                 .map(Credential::Token)
                 .map_err(|invalid| unusable("configured token", invalid)),
             Identity::Issued(issued) => Ok(issued.clone().credential(cluster_name(cluster)?)),

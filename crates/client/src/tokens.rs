@@ -32,6 +32,8 @@ use crate::private_file::plain;
 
 /// Where a pod mounts its projected token, unless `PI_TOKEN_FILE` names another path.
 const DEFAULT_FILE: &str = "/var/run/secrets/pi/token";
+/// The encoding of `{"`, with which every JWT starts.
+const JWT_START: &str = "eyJ";
 /// The longest token in UTF-16, with as much white space around it.
 const FILE_BYTES_MAX: usize = 4 * TOKEN_BYTES_MAX;
 /// How long [`TokenSource::token`] tries, whose caller gives no deadline.
@@ -175,6 +177,10 @@ pub(crate) fn variable(var: Var<'_>) -> Option<Hidden> {
 
 fn read(file: &Path) -> Result<Token, NoToken> {
     let shown = file.display().to_string();
+    if shown.trim_start().starts_with(JWT_START) && !file.exists() {
+        let cause = "PI_TOKEN_FILE must be the path of a file, but contains a token. Set PI_TOKEN instead";
+        return Err(NoToken::Invalid(cause.to_owned()));
+    }
     let failed = |why: String| NoToken::Invalid(format!("error reading the token in {shown}: {why}"));
 
     let mut bytes = Zeroizing::new(Vec::with_capacity(FILE_BYTES_MAX + 2));
@@ -188,6 +194,43 @@ fn read(file: &Path) -> Result<Token, NoToken> {
 }
 
 fn parse(text: &str, place: &str) -> Result<Token, NoToken> {
-    Token::new(text.trim().to_owned())
-        .map_err(|invalid| NoToken::Invalid(format!("{place} does not contain a valid token: {invalid}")))
+    checked(text).map_err(|why| NoToken::Invalid(format!("{place} does not contain a valid token: {why}")))
+}
+
+/// Refuses the usual slips, which a region could only call malformed. The error quotes nothing.
+pub(crate) fn checked(text: &str) -> Result<Token, String> {
+    let text = text.trim();
+    let slip = match text.as_bytes() {
+        [] => "it is empty",
+        [b'"' | b'\'', ..] => "it is in quotes. Remove them, for example with `jq -r`",
+        [b'{', ..] => "it is a JSON object. Use only the field with the token, for example `jq -r .value`",
+        [b'$', ..] => "it is the name of a variable, which was not expanded",
+        [b'/', ..] => "it is a path. To read the token from a file, set PI_TOKEN_FILE",
+        _ if text.starts_with("Bearer ") => "remove the word \"Bearer\" before it",
+        _ => return Token::new(text.to_owned()).map_err(|invalid| invalid.to_string()),
+    };
+    Err(slip.to_owned())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_slip_with_a_token_is_explained_without_the_token() {
+        let misplaced = read(Path::new("eyJcanary.e30.c2ln")).err().expect("no such file").to_string();
+        assert!(misplaced.contains("Set PI_TOKEN") && !misplaced.contains("canary"), "{misplaced}");
+
+        for (text, cause) in [
+            ("\n", "empty"),
+            ("\"canary\"", "in quotes"),
+            (r#"{"value": "canary"}"#, "JSON object"),
+            ("$canary", "not expanded"),
+            ("/run/canary", "PI_TOKEN_FILE"),
+            ("Bearer canary", "remove the word"),
+        ] {
+            let error = checked(text).err().expect(cause);
+            assert!(error.contains(cause) && !error.contains("canary"), "{error}");
+        }
+    }
 }

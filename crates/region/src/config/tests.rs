@@ -186,6 +186,7 @@ fn an_issuer_needs_https_a_unique_name_and_one_source_of_keys() {
         (r#"url="a", keys_url="http://a.example""#, "issuers.keys_url"),
         (r#"url="a", keys_url="https://a.example", keys_file="/keys.json""#, "issuers.keys_file"),
         (r#"url="https://a.example", owner_claims=["repository"]"#, "issuers.owner_claims"),
+        (r#"url="https://a.example", token_file="canary""#, "issuers.token_file"),
         (r#"url="https://a.example", lifetime_max_s=90001"#, "issuers.lifetime_max_s"),
         (r#"url="https://a.example", audiences={client="canary"}"#, "issuers.audiences"),
         (r#"url="https://a.example", audiences={""="PIAKAAAAAAAAAAAAAAAAAAAA"}"#, "issuers.audiences"),

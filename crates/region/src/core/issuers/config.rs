@@ -146,13 +146,13 @@ impl Issuer {
             problems.push(Problem::new("issuers.keys_file", reason));
         }
 
-        let files = [
-            ("issuers.keys_file", &self.keys_file),
-            ("issuers.ca", &self.ca),
-            ("issuers.token_file", &self.token_file),
-        ];
-        for (key, file) in files {
+        for (key, file) in [("issuers.keys_file", &self.keys_file), ("issuers.ca", &self.ca)] {
             file.iter().for_each(|file| problems.absolute(key, file));
+        }
+        // The value is not quoted, because it could be the token itself.
+        if self.token_file.as_ref().is_some_and(|file| !file.is_absolute()) {
+            let reason = format!("issuer {} needs the absolute path of a file with the token", self.name);
+            problems.push(Problem::new("issuers.token_file", reason));
         }
 
         if self.kind != IssuerKind::Other && !self.owner_claims.is_empty() {
