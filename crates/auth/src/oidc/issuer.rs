@@ -65,7 +65,10 @@ impl Kind {
             (Self::Gitlab, "project_id" | "namespace_id" | "user_id") if !is_number => {
                 Some("a number, not a name. GitLab shows it in the settings of the project, group or user")
             }
-            (Self::Kubernetes, "sub") if !is_account => Some("system:serviceaccount:NAMESPACE:NAME"),
+            // Only a misspelt service account. A plain name works in 0.3.0, so it must stay valid.
+            (Self::Kubernetes, "sub") if !is_account && value.contains([':', '/']) => {
+                Some("system:serviceaccount:NAMESPACE:NAME")
+            }
             (Self::Github | Self::Gitlab | Self::Kubernetes, _)
                 if value.contains('*') && CLAIMS_WITHOUT_STAR.contains(&claim) =>
             {
@@ -310,6 +313,7 @@ mod tests {
             (Kind::Kubernetes, "sub", "system:serviceaccount:prod:sync", true),
             (Kind::Kubernetes, "sub", "system:serviceaccount:prod", false),
             (Kind::Kubernetes, "sub", "prod/sync", false),
+            (Kind::Kubernetes, "sub", "job", true),
             (Kind::Kubernetes, "sub", "system:serviceaccount:prod:*", false),
             (Kind::Github, "ref", "refs/tags/*", false),
             (Kind::Github, "workflow", "Build *", true),
