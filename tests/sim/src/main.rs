@@ -33,6 +33,8 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, anyhow};
 use clap::Parser;
 use parking_lot::Mutex;
+use rand::SeedableRng as _;
+use rand::rngs::SmallRng;
 
 use faults::Theme;
 use planted::Bug;
@@ -72,7 +74,7 @@ struct Arguments {
     #[arg(long)]
     jobs: Option<usize>,
     /// Plants a bug in the simulated disks, and exits with 0 if it is caught.
-    #[arg(long, value_name = "BUG")]
+    #[arg(long, value_name = "BUG", conflicts_with = "theme")]
     planted: Option<Bug>,
     /// Exits with 0 only if this rule, such as `StaleRead`, catches a bug: the one of `--planted`,
     /// or one that was patched into the product.
@@ -233,7 +235,12 @@ fn all(arguments: &Arguments) -> Result<bool> {
     let regressions = if skips_regressions { "" } else { REGRESSIONS };
     let known = regressions.lines().filter_map(|line| line.split_whitespace().next()?.parse().ok());
     let theme = arguments.theme.or(arguments.planted.map(Bug::theme));
-    let is_wanted = |seed: &u64| theme.is_none_or(|theme| theme == Theme::of(*seed));
+    let is_wanted = |&seed: &u64| {
+        let time = Duration::from_secs_f64(arguments.time);
+        let faults = || Theme::of(seed).draw(&mut SmallRng::seed_from_u64(seed), time, Theme::nodes(seed));
+        theme.is_none_or(|theme| theme == Theme::of(seed))
+            && arguments.planted.is_none_or(|bug| bug.can_show(&faults()))
+    };
     let new = (0..).map(|at| first.wrapping_add(at)).filter(is_wanted).take(arguments.seeds.try_into()?);
     let seeds: Vec<u64> = known.filter(is_wanted).chain(new).collect();
     println!("sim: {} seed(s) from {first}, {jobs} at a time", seeds.len());

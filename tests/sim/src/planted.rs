@@ -12,7 +12,8 @@ use pi_raft::store::StateView;
 use pi_raft::types::SnapshotMeta;
 use pi_state::{Fatal, Read, Visit};
 
-use crate::faults::Theme;
+use crate::faults::{Fault, FaultKind, Theme};
+use crate::hosts::DiskPart;
 
 /// The first byte of a remembered request's key (`crates/state/src/keys/request.rs`).
 const REQUEST_KEYS: u8 = 0x05;
@@ -41,6 +42,12 @@ impl Bug {
     /// The kind of world in which the bug shows.
     pub fn theme(self) -> Theme {
         if self == Self::HidesStalls { Theme::Lasting } else { Theme::Brief }
+    }
+
+    /// Whether the bug can show with these faults. A search skips all other worlds.
+    pub fn can_show(self, faults: &[Fault]) -> bool {
+        let slows_audit = |fault: &Fault| matches!(fault.what, FaultKind::SlowDisk(_, DiskPart::Audit, _));
+        self != Self::HidesStalls || faults.iter().any(slows_audit)
     }
 
     pub fn is_planted(self) -> bool {
