@@ -28,6 +28,9 @@ const BRIEF_WAIT: Duration = Duration::from_secs(1);
 /// between `IO_TIMEOUT` and `RUN_TIMEOUT`.
 const AGAIN_MIN: Duration = Duration::from_millis(400);
 
+/// A region that had less time than this is not known to be unavailable: it may only be far away.
+const FAIR_TIME: Duration = Duration::from_millis(750);
+
 /// How long to wait for Pi.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Wait {
@@ -167,6 +170,7 @@ async fn in_order<T>(
     let mut open = FuturesUnordered::new();
     let mut states: Vec<State<T>> = Vec::new();
     let mut share_ends = Instant::now();
+    let mut has_fair_time = true;
 
     loop {
         let has_answer = states.iter().any(State::is_answered);
@@ -189,7 +193,9 @@ async fn in_order<T>(
             Some(ended) = open.next() => ended,
             () = sleep_until(share_ends), if has_next => continue,
         };
+        let is_cut_short = round == Round::Again && !has_fair_time && Instant::now() >= deadline;
         match (outcome, &states[index]) {
+            (Err(fault @ Fault::Unavailable(_)), State::Waiting(_)) if is_cut_short => return Err(fault),
             (Err(fault @ Fault::Unavailable(_)), State::Waiting(awaited)) if *awaited == round => {
                 states[index] = State::Unavailable(fault);
             }
@@ -197,6 +203,7 @@ async fn in_order<T>(
             (answer, _) => {
                 states[index] = State::Answered(answer);
                 if !has_answer {
+                    has_fair_time = Instant::now() + FAIR_TIME <= deadline;
                     open.extend((0..index).map(|earlier| send(earlier, Round::Again)));
                     states[..index].fill_with(|| State::Waiting(Round::Again));
                 }
@@ -301,6 +308,9 @@ mod tests {
             (&["a down 9000, found 10", "b found 10"], "a found", "aba", 2_020),
             (&["a down 3000, found 200", "b found 1900"], "a found", "aba", 4_100),
             (&["a down 10, missing 10", "b found 10"], "a missing", "aba", 30),
+            // The answer came too late to give the first region a fair time.
+            (&["a down 9000, found 600", "b found 1900"], "a down", "aba", 4_300),
+            (&["a down 9000, down 10", "b found 1900"], "b found", "aba", 3_910),
         ];
         for &(regions, outcome, asked, elapsed_ms) in cases {
             let expected = (outcome.to_owned(), asked.to_owned(), elapsed_ms);
@@ -310,11 +320,11 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn no_pause_of_a_shared_part_lets_a_later_region_win() {
-        for regions in [&["a found 300", "b found 1"][..], &["a found 300", "b found 20", "c found 1"]] {
-            for start_ms in (0..400).step_by(100) {
+        for regions in [&["a found 600", "b found 1"][..], &["a found 600", "b found 20", "c found 1"]] {
+            for start_ms in (0..700).step_by(100) {
                 for end_ms in (start_ms..4_500).step_by(10) {
                     let (outcome, ..) = ask(regions, start_ms..end_ms).await;
-                    let is_right = outcome == "a found" || (end_ms > 3_700 && !outcome.contains("found"));
+                    let is_right = outcome == "a found" || (end_ms > 3_300 && !outcome.contains("found"));
                     assert!(is_right, "{regions:?}, paused {start_ms}..{end_ms} ms: {outcome}");
                 }
             }
