@@ -46,7 +46,7 @@ names! {
     NoLeader = "NO_LEADER",
     /// Two nodes have different states at the same log index.
     StatesDiffer = "STATES_DIFFER",
-    /// All voters are up, but one failure would stop the region.
+    /// All voters are up, but they are fewer than three.
     NoRedundancy = "NO_REDUNDANCY",
     /// Neither the inspecting node nor its peers reach a node.
     NodeSilent = "NODE_SILENT",

@@ -18,6 +18,8 @@ pub const STALLED_MS: u64 = 1_000;
 const STARVED_PERCENT: u64 = 50;
 /// A disk hangs while one sync takes this long, which no request waits for.
 const HANGING_MS: u64 = 5_000;
+/// Requests begin to miss their deadlines with this delay.
+pub const TOO_SLOW_MS: u64 = 2_500;
 /// A node that lags by at most this many entries has caught up: it needs only moments for the rest.
 pub const CAUGHT_UP: u64 = 1_024;
 /// How often one measurement may have to wait for a node's processor.
@@ -213,14 +215,26 @@ impl Link {
     }
 }
 
+impl Gateways {
+    /// Whether no gateway reaches the node, and some have tried.
+    pub fn all_miss(self) -> bool {
+        self.reaching == 0 && self.missing > 0
+    }
+}
+
 impl NodeHealth {
+    /// Whether the node would serve pulls as leader, however slowly.
+    pub fn serves_pulls(&self) -> bool {
+        self.can.opens && self.can.audits && !self.has_expired_certificate && !self.gateways.all_miss()
+    }
+
     pub fn is_starved(&self) -> bool {
         self.speed.starved_percent >= STARVED_PERCENT
     }
 
     /// A duration in which this node took part, without the time that it may have waited for a CPU.
     pub fn without_cpu(&self, measured_ms: u64) -> u64 {
-        without_cpu(&self.speed, measured_ms)
+        measured_ms.saturating_sub(self.speed.delay_ms.saturating_mul(WAITS_PER_PROBE))
     }
 
     /// The latest sync of the slower disk; 0 from older versions.
@@ -229,14 +243,11 @@ impl NodeHealth {
     }
 }
 
-fn without_cpu(speed: &Speed, measured_ms: u64) -> u64 {
-    measured_ms.saturating_sub(speed.delay_ms.saturating_mul(WAITS_PER_PROBE))
-}
-
-/// How long a node needs to save a vote, which takes two syncs of its log disk.
+/// How long a node needs to save a vote, which takes two syncs of its log disk. Waiting for a CPU
+/// counts too, because the candidate's deadline passes meanwhile.
 pub fn vote_ms(speed: &Speed) -> u64 {
     let log = speed.log_disk.unwrap_or_default();
-    without_cpu(speed, log.latest_ms.max(log.usual_ms)).saturating_mul(2)
+    log.latest_ms.max(log.usual_ms).saturating_mul(2)
 }
 
 /// Combines what the gateways have told the nodes about node `id`.

@@ -13,7 +13,7 @@ use pi_proto::admin::v1::{IssuerKeys, Speed};
 use pi_raft::NodeId;
 use tokio::time::Instant;
 
-use super::health::{CAUGHT_UP, Health, Link, NodeHealth, STALLED_MS, duration};
+use super::health::{CAUGHT_UP, Health, Link, NodeHealth, STALLED_MS, TOO_SLOW_MS, duration};
 use super::refusal::Refusal;
 use super::tolerance::Margin;
 use crate::operations::speed::PROBE_DISK_EVERY;
@@ -21,8 +21,6 @@ use crate::quorum::majority;
 
 /// A node is clearly faster than another if it saves each request this much time.
 const CLEAR_GAIN_MS: u64 = 600;
-/// Requests begin to miss their deadlines with this delay.
-const TOO_SLOW_MS: u64 = 2_500;
 /// How often a request waits for the processor of a leader that hardly runs.
 const WAITS_PER_REQUEST: u64 = 2;
 /// A leader gets no results if it commits nothing for this long, plus [`SYNCS_PER_COMMIT`].
@@ -121,7 +119,7 @@ impl Health {
 
         let checks = [
             (Defect::Drained, node.is_drained),
-            (Defect::OutOfReach, gateways.reaching == 0 && gateways.missing > 0),
+            (Defect::OutOfReach, gateways.all_miss()),
             (Defect::CertificateExpired, node.has_expired_certificate),
             (Defect::DoesNotOpen, !can.opens),
             (Defect::DoesNotRecord, !can.audits),
@@ -152,6 +150,14 @@ impl Health {
         self.defects(self.me).iter().any(|defect| (Defect::TooSlow..Defect::Drained).contains(defect))
     }
 
+    /// Whether the inspecting leader is starved, and has no fault that load could not explain. Its
+    /// successor may then be starved too.
+    fn may_be_overloaded(&self) -> bool {
+        let is_slowness = |defect: &Defect| matches!(defect, Defect::Slow | Defect::TooSlow);
+        self.nodes.get(&self.me).is_some_and(|node| node.is_starved() && node.can.stores)
+            && self.defects(self.me).iter().all(is_slowness)
+    }
+
     fn delay(&self, id: NodeId, node: &NodeHealth) -> Delay {
         let voters = &self.members.voters;
         let mut links_ms: Vec<_> =
@@ -171,11 +177,13 @@ impl Health {
         }
     }
 
-    /// The delay of the fastest voter that reaches a majority.
+    /// The delay of the fastest voter that reaches a majority. One that would serve no pulls is the
+    /// measure only if all are like that, because its speed is of no use.
     fn least_delay(&self) -> Option<Delay> {
         let voters = self.nodes.iter().filter(|(id, _)| self.members.voters.contains(id));
-        let delays = voters.map(|(id, node)| self.delay(*id, node));
-        delays.filter(|delay| delay.majority_ms.is_some()).min_by_key(|delay| delay.total_ms())
+        let delays = voters.map(|(id, node)| (!node.serves_pulls(), self.delay(*id, node)));
+        let connected = delays.filter(|(_, delay)| delay.majority_ms.is_some());
+        connected.min_by_key(|(is_useless, delay)| (*is_useless, delay.total_ms())).map(|(_, delay)| delay)
     }
 
     fn fails_to_commit(&self, id: NodeId) -> bool {
@@ -226,11 +234,13 @@ impl Health {
         })
     }
 
-    /// The best voter that could take over. Among equals, the one that can do so fastest.
+    /// The best voter that could take over. Among equals, the one that is configured with most
+    /// issuers, and then the one that can take over fastest.
     pub fn best_successor(&self) -> Result<NodeId, Refusal> {
         let rank = |id: &NodeId| {
+            let NodeHealth { can, last_log_index, .. } = &self.nodes[id];
             let is_cut_off = self.link(self.me, *id) == Link::Down;
-            (self.defects(*id), is_cut_off, Reverse(self.nodes[id].last_log_index), *id)
+            (self.defects(*id), Reverse(can.issuer_keys.len()), is_cut_off, Reverse(*last_log_index), *id)
         };
         let why = "no other voter can become leader: each is unreachable, lagging or drained, or no majority \
              could elect it because of failing disks or links. See `pi cluster status`";
@@ -372,6 +382,8 @@ pub struct HandOvers {
     last: Option<Instant>,
     /// The pause after it, if it was in vain.
     back_off: Option<Duration>,
+    /// Whether another node took over then.
+    had_new_leader: bool,
 }
 
 impl HandOvers {
@@ -383,7 +395,12 @@ impl HandOvers {
         };
         let is_confirmed = now - *self.better_since.get_or_insert(now) >= CONFIRM_FOR;
 
-        let pause = self.back_off.unwrap_or(if health.fails_pulls() { Duration::ZERO } else { REST });
+        // A hand-over that was in vain only because of overload must not delay one for a new fault.
+        let pause = match self.back_off {
+            Some(back_off) if !self.had_new_leader || health.may_be_overloaded() => back_off,
+            _ if health.fails_pulls() => Duration::ZERO,
+            _ => REST,
+        };
         let has_rested = self.last.is_none_or(|last| now - last >= pause);
 
         (is_confirmed && has_rested).then_some(successor)
@@ -396,15 +413,14 @@ impl HandOvers {
 
     /// Notes the end of a hand-over that was decided on `health`.
     pub fn ended(&mut self, health: &Health, has_new_leader: bool, now: Instant) {
-        // A starved leader may only be overloaded, and then its successor will be too.
-        let is_starved = health.nodes.get(&health.me).is_some_and(NodeHealth::is_starved);
-        let is_in_vain = !has_new_leader || is_starved;
+        let is_in_vain = !has_new_leader || health.may_be_overloaded();
 
         let is_recent = self.last.is_some_and(|last| now - last < FORGET_AFTER);
         let longer = match self.back_off {
             Some(before) if is_recent => BACK_OFF_MAX.min(2 * before),
             _ => BACK_OFF_MIN,
         };
-        *self = Self { better_since: None, last: Some(now), back_off: is_in_vain.then_some(longer) };
+        let back_off = is_in_vain.then_some(longer);
+        *self = Self { better_since: None, last: Some(now), back_off, had_new_leader: has_new_leader };
     }
 }

@@ -14,6 +14,7 @@ use pi_proto::admin::v1::GatewayReach;
 use pi_proto::raft::v1::GetMembersRequest;
 use pi_raft::{Member, NodeId};
 
+use super::health::TOO_SLOW_MS;
 use crate::operations::Operations;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
@@ -58,7 +59,7 @@ impl Gateways {
             for id in &poll.out_of_reach {
                 *reach.missing.entry(*id).or_default() += 1;
             }
-            for (id, ms) in &poll.round_trip_ms {
+            for (id, ms) in poll.round_trip_ms.iter().filter(|(id, _)| !poll.out_of_reach.contains(id)) {
                 round_trips_ms.entry(*id).or_default().push(*ms);
             }
         }
@@ -66,7 +67,15 @@ impl Gateways {
         // The lower median, so that a node counts as far only if most gateways say so.
         for (id, mut all_ms) in round_trips_ms {
             all_ms.sort_unstable();
-            reach.round_trip_ms.insert(id, all_ms[(all_ms.len() - 1) / 2]);
+            let median_ms = all_ms[(all_ms.len() - 1) / 2];
+            reach.round_trip_ms.insert(id, median_ms);
+
+            // The median hides the others, whose requests time out as if they missed the node.
+            let hidden = all_ms.iter().filter(|ms| **ms >= median_ms.saturating_add(TOO_SLOW_MS));
+            for _ in hidden {
+                *reach.missing.entry(id).or_default() += 1;
+                reach.reaching = reach.reaching.saturating_sub(u32::from(id == me));
+            }
         }
         reach
     }
@@ -149,6 +158,20 @@ mod tests {
 
         let (missing, round_trip_ms) = ([(1, 1), (2, 2)].into(), [(3, 200)].into());
         assert_eq!(gateways.reach(1), GatewayReach { reaching: 2, missing, round_trip_ms });
+    }
+
+    #[test]
+    fn a_gateway_that_is_much_farther_than_most_counts_as_missing_the_node() {
+        let gateways = Gateways::default();
+        for (port, ms) in [(1, 2), (2, 3_300)] {
+            let round_trip_ms = [(1, ms), (2, 3_300)].into();
+            let request = GetMembersRequest { round_trip_ms, ..Default::default() };
+            gateways.note(Some(([127, 0, 0, 1], port).into()), &request);
+        }
+
+        let (missing, round_trip_ms) = ([(1, 1)].into(), [(1, 2), (2, 3_300)].into());
+        assert_eq!(gateways.reach(1), GatewayReach { reaching: 1, missing, round_trip_ms });
+        assert_eq!(gateways.reach(2).reaching, 2);
     }
 
     #[test]

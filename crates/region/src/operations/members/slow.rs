@@ -133,7 +133,7 @@ fn of_gateways(node: &NodeHealth, id: NodeId) -> Option<Alarm> {
     let text = format!("{missing} of {all} gateways get timeouts when calling node {id}");
     let remedy = format!(
         "check the network of the affected gateways. On those gateways, the metric \
-         pi_gateway_region_nodes_out_of_reach is above 0 ({GUIDE})"
+         pi_gateway_region_nodes_out_of_reach is above 0, or requests take seconds ({GUIDE})"
     );
     Some(alarm(Name::SlowLink, id, text, remedy))
 }

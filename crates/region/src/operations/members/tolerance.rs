@@ -4,7 +4,7 @@
 //! That needs a majority in which every node reaches every other. A node that alone reaches a
 //! majority is not enough: it cannot be elected if one of its voters has a longer log.
 
-use std::cmp::Reverse;
+use std::cmp::{Reverse, max_by_key};
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -20,6 +20,12 @@ const ROUND_TRIP_MAX_MS: u64 = 600;
 const RESERVE_MIN_MS: u64 = 100;
 
 type Nodes = BTreeSet<NodeId>;
+
+/// Nodes that can all vote for each other.
+struct Group {
+    nodes: Nodes,
+    strength: Strength,
+}
 
 /// How sure it must be that an election succeeds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -58,10 +64,9 @@ impl Health {
 
     /// Whether `candidate` is part of a majority of `nodes` that can all vote for each other.
     pub fn can_elect(&self, candidate: NodeId, nodes: &Nodes, margin: Margin) -> bool {
-        let sets = self.voter_sets();
         let close = nodes.iter().copied().filter(|id| self.can_vote(candidate, *id, margin)).collect();
         nodes.contains(&candidate)
-            && Strength::of(&sets, &self.strongest_group(&sets, close, margin)).missing == 0
+            && self.strongest_group(&self.voter_sets(), close, margin).strength.missing == 0
     }
 
     /// How many voters do not answer, but would have to for a majority.
@@ -71,26 +76,29 @@ impl Health {
 
     /// How many more voters, in any combination, may fail.
     pub fn tolerance(&self) -> usize {
-        let sets = self.voter_sets();
-        let group = self.strongest_group(&sets, self.reliable(), Margin::Wide);
+        let group = self.strongest_group(&self.voter_sets(), self.reliable(), Margin::Wide);
 
-        let leaders = &group & &self.best_leaders();
+        let leaders = &group.nodes & &self.good_voters();
         let spare_leaders = leaders.iter().filter(|id| !self.nodes[id].is_drained).count().saturating_sub(1);
-        Strength::of(&sets, &group).tolerance.min(spare_leaders)
+        group.strength.tolerance.min(spare_leaders)
+    }
+
+    /// The voters that would serve as well as any. A learner cannot become leader by itself.
+    fn good_voters(&self) -> Nodes {
+        &self.best_leaders() & &self.members.voters
     }
 
     /// Checks that the region keeps serving while `node` is down. Drained nodes also count as
     /// down, because they are about to be restarted.
     pub fn check_stop(&self, node: NodeId) -> Result<(), Refusal> {
-        let sets = self.voter_sets();
         let rest = &self.reliable() & &self.select(|id, health| id != node && !health.is_drained);
-        let group = self.strongest_group(&sets, rest.clone(), Margin::Wide);
-        if Strength::of(&sets, &group).missing > 0 {
-            return Err(too_few(&self.members.voters, &group, Some(node)));
+        let group = self.strongest_group(&self.voter_sets(), rest.clone(), Margin::Wide);
+        if group.strength.missing > 0 {
+            return Err(too_few(&self.members.voters, &group.nodes, Some(node)));
         }
 
-        if !self.best_leaders().into_iter().any(|leader| self.can_elect(leader, &rest, Margin::Wide)) {
-            return Err(self.no_good_leader(&(&group & &self.members.voters)));
+        if !self.good_voters().into_iter().any(|leader| self.can_elect(leader, &rest, Margin::Wide)) {
+            return Err(self.no_good_leader(&(&group.nodes & &self.members.voters)));
         }
         Ok(())
     }
@@ -106,17 +114,15 @@ impl Health {
     }
 
     /// The part of `nodes` whose members all reach each other, and that has most votes to spare.
-    fn strongest_group(&self, sets: &[Nodes], nodes: Nodes, margin: Margin) -> Nodes {
+    fn strongest_group(&self, sets: &[Nodes], nodes: Nodes, margin: Margin) -> Group {
         let mut pairs = nodes.iter().flat_map(|a| nodes.range(a + 1..).map(move |b| [*a, *b]));
-        let Some(apart) = pairs.find(|[a, b]| !self.can_vote(*a, *b, margin)) else { return nodes };
+        let Some(apart) = pairs.find(|[a, b]| !self.can_vote(*a, *b, margin)) else {
+            return Group { strength: Strength::of(sets, &nodes), nodes };
+        };
 
         // At most one of the two can stay.
-        let groups = apart.map(|id| self.strongest_group(sets, &nodes - &Nodes::from([id]), margin));
-        let rank = |group: &Nodes| {
-            let Strength { tolerance, missing } = Strength::of(sets, group);
-            (Reverse(missing), tolerance)
-        };
-        groups.into_iter().max_by_key(rank).unwrap_or_default()
+        let [one, other] = apart.map(|id| self.strongest_group(sets, &nodes - &Nodes::from([id]), margin));
+        max_by_key(one, other, |group| (Reverse(group.strength.missing), group.strength.tolerance))
     }
 
     /// Checks that the region keeps serving if `voters` become its voters.
@@ -126,9 +132,8 @@ impl Health {
     pub fn check_voters(&self, voters: Nodes) -> Result<(), Refusal> {
         let (before, after) = (self.voter_sets(), [voters]);
         let group = self.strongest_group(&after, self.reliable(), Margin::Wide);
-        let missing = Strength::of(&after, &group).missing;
-        let missing_before =
-            Strength::of(&before, &self.strongest_group(&before, self.reliable(), Margin::Wide)).missing;
+        let missing = group.strength.missing;
+        let missing_before = self.strongest_group(&before, self.reliable(), Margin::Wide).strength.missing;
 
         let unrecorded = self.members.unrecorded();
         let storing = self.select(|id, node| {
@@ -139,7 +144,7 @@ impl Health {
 
         let is_safe = missing == 0 || (missing <= missing_before && can_commit);
         if !is_safe {
-            return Err(too_few(&after[0], &group, None));
+            return Err(too_few(&after[0], &group.nodes, None));
         }
         if self.best_leaders().is_disjoint(&after[0]) {
             return Err(self.no_good_leader(&after[0]));

@@ -87,6 +87,30 @@ fn a_drained_node_votes_but_is_no_spare_leader() {
 }
 
 #[test]
+fn a_learner_is_no_spare_leader() {
+    let up: Vec<_> = (1..=4).map(|id| (id, Some(100))).collect();
+    let mut seen = seen(&[&[1, 2, 3]], &up);
+    (2..=3).for_each(|id| status(&mut seen, id).seal.as_mut().unwrap().opens = false);
+
+    assert_eq!(seen.health().tolerance(), 0);
+    assert!(stop(&seen, 1).is_err());
+}
+
+#[test]
+fn a_vote_that_waits_for_a_cpu_is_late_too() {
+    let mut seen = syncs([2, 1_600, 2]);
+    starve(status(&mut seen, 2), 800);
+    assert_eq!(seen.health().tolerance(), 0);
+}
+
+#[test]
+fn a_fast_node_that_serves_no_pulls_is_no_measure_for_the_others() {
+    let mut seen = syncs([620, 590, 2]);
+    status(&mut seen, 3).seal.as_mut().unwrap().opens = false;
+    assert_eq!((fitter(&seen), seen.health().defects(1)), (None, vec![]));
+}
+
+#[test]
 fn a_region_that_could_elect_no_leader_can_still_be_repaired() {
     let up: Vec<_> = (1..=4).map(|id| (id, Some(100))).collect();
     let with_all = |fault: &dyn Fn(&mut Inspection, NodeId)| {
@@ -196,6 +220,11 @@ fn a_leader_yields_to_a_node_that_can_verify_more_issuers() {
     status(&mut new_issuer, 3).issuers.remove(0);
     assert_eq!((fitter(&new_issuer), stop(&new_issuer, 3)), (None, Ok(())));
 
+    // Node 2 is not configured with an issuer yet, and would refuse its tokens.
+    let mut half_configured = failing([&[], &[], &[]], 0);
+    status(&mut half_configured, 2).issuers.remove(0);
+    assert_eq!(half_configured.health().best_successor(), Ok(3));
+
     // A learner cannot fetch the keys while the issuer is down.
     let mut learner = failing([&[], &[], &["a"]], 0);
     learner.members.voters.remove(&3);
@@ -230,6 +259,19 @@ fn a_leader_backs_off_after_failed_hand_overs() {
     let mut overloaded = three();
     starve(status(&mut overloaded, 1), 1_000);
     assert_eq!(attempts(&overloaded, true), attempts(&hanging, false));
+}
+
+#[test]
+fn hand_overs_under_overload_do_not_delay_one_for_a_new_fault() {
+    let mut seen = three();
+    starve(status(&mut seen, 1), 1_000);
+    let (start, mut hand_overs) = (Instant::now(), HandOvers::default());
+    (0..10).for_each(|_| hand_overs.ended(&seen.health(), true, start));
+
+    status(&mut seen, 1).seal.as_mut().unwrap().opens = false;
+    let decisions =
+        [1, 2].map(|second| hand_overs.decide(&seen.health(), start + Duration::from_secs(second)));
+    assert_eq!(decisions, [None, Some(2)]);
 }
 
 proptest! {
