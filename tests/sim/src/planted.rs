@@ -12,6 +12,7 @@ use pi_raft::store::StateView;
 use pi_raft::types::SnapshotMeta;
 use pi_state::{Fatal, Read, Visit};
 
+use crate::blocking::HANGS;
 use crate::faults::{Fault, FaultKind, Theme};
 use crate::hosts::DiskPart;
 
@@ -46,8 +47,8 @@ impl Bug {
 
     /// Whether the bug can show with these faults. A search skips all other worlds.
     pub fn can_show(self, faults: &[Fault]) -> bool {
-        let slows_audit = |fault: &Fault| matches!(fault.what, FaultKind::SlowDisk(_, DiskPart::Audit, _));
-        self != Self::HidesStalls || faults.iter().any(slows_audit)
+        let hangs = |fault: &Fault| matches!(fault.what, FaultKind::SlowDisk(_, DiskPart::Audit, HANGS));
+        self != Self::HidesStalls || faults.iter().any(hangs)
     }
 
     pub fn is_planted(self) -> bool {

@@ -21,10 +21,10 @@ const PLANTED: [(&str, &str, u64); 8] = [
     ("purges-early", "Ended", 8),
     ("snapshots-misdated", "Replicas", 3),
     ("forgets-answers", "TwoAnswers", 1),
-    ("hides-stalls", "Liveness", 30),
-    ("hides-stalls", "Honesty", 30),
+    ("hides-stalls", "Liveness", 3522),
+    ("hides-stalls", "Honesty", 3522),
 ];
-/// The rarest bug shows in every twentieth seed, so this many miss it once in 800 million searches.
+/// The rarest bug shows in about one of 40 worlds, so this many miss it once in 25,000 searches.
 const PLANTED_SEEDS_MAX: &str = "400";
 
 fn run(program: &Path, arguments: &[&str]) -> String {
