@@ -140,6 +140,12 @@ impl Details {
     }
 }
 
+/// The [`Details::reason`] alone, which is much cheaper than [`decode`]. A flood needs it often.
+pub fn reason_of(status: &Status) -> Option<String> {
+    let info = status.get_details_error_info()?;
+    (info.domain == reason::DOMAIN).then_some(info.reason)
+}
+
 /// Reads a status of any origin. Details that cannot be decoded count as absent.
 pub fn decode(status: &Status) -> Details {
     let all = tonic_types::Status::decode(status.details()).unwrap_or_default();

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use pi_net::monitor::count::{Labels, Requests, Running};
 use pi_proto::reason;
-use pi_proto::status::decode;
+use pi_proto::status::reason_of;
 use pi_raft::ReplicaMetrics;
 use pi_seal::kms::Kms;
 use prometheus_client::metrics::counter::Counter;
@@ -55,7 +55,7 @@ impl Metrics {
 
     /// Counts a finished request. `refused` is its error status, if it failed.
     pub fn end(&self, running: Running, refused: Option<&Status>) -> Code {
-        if let Some(reason) = refused.and_then(|status| decode(status).reason) {
+        if let Some(reason) = refused.and_then(reason_of) {
             self.refusals.get_or_create(&[("reason", reason)]).inc();
         }
         let code = refused.map_or(Code::Ok, Status::code);

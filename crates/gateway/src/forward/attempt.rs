@@ -6,7 +6,7 @@ use std::time::Duration;
 use http::{HeaderMap, HeaderValue, Response, StatusCode};
 use http_body::Frame;
 use pi_proto::reason;
-use pi_proto::status::decode;
+use pi_proto::status::reason_of;
 use tokio::time::{Instant, timeout_at};
 use tonic::{Code, Status};
 
@@ -114,7 +114,7 @@ impl Ending {
     }
 
     fn classify(self, answer: Response<Body>) -> Attempt {
-        let reason = || decode(self.status.as_ref()?).reason;
+        let reason = || self.status.as_ref().and_then(reason_of);
         if let Some(NotProposed { leader }) = self.not_proposed {
             let overloaded = reason().as_deref() == Some(reason::OVERLOADED);
             return Attempt::NotProposed { leader, overloaded, answer };

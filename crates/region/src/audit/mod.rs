@@ -242,7 +242,7 @@ impl Recorder {
     /// Audits a failure, as the table at the top of this file requires.
     pub fn refused(&self, context: AuditContext<'_>, failure: &Failure, answer: &Status) {
         let Some(trace) = Trace::of(context, failure, answer.code()) else { return };
-        let outcome = pi_proto::status::decode(answer).reason.unwrap_or_else(|| "UNKNOWN".to_owned());
+        let outcome = pi_proto::status::reason_of(answer).unwrap_or_else(|| "UNKNOWN".to_owned());
         let refusal = || Refusal {
             holder: Holder::of(context.caller.unwrap_or(&Caller::Anonymous)),
             principal: context.caller.and_then(principal_name),
