@@ -126,6 +126,11 @@ struct Printable;
 
 impl Formatter for Printable {
     fn write_string_fragment<W: ?Sized + io::Write>(&mut self, writer: &mut W, text: &str) -> io::Result<()> {
+        // JSON itself escapes the bytes below the space. The fold has no branch, so it is fast.
+        if text.bytes().fold(0, u8::max) <= b'~' {
+            return writer.write_all(text.as_bytes());
+        }
+
         let mut rest = text;
         while let Some((at, control)) = rest.char_indices().find(|(_, c)| is_control(*c)) {
             write!(writer, "{}\\u{:04x}", &rest[..at], u32::from(control))?;
