@@ -173,7 +173,8 @@ impl Default for Raft {
 pub struct Limits {
     /// Maximum number of concurrent requests; further ones are refused with UNAVAILABLE/OVERLOADED.
     pub requests_max: usize,
-    /// Maximum number of concurrent streams (requests) on one connection.
+    /// Maximum number of concurrent streams (requests and watches) on one connection. Keep it above
+    /// `watches_max`, so that watches cannot fill a gateway's connections.
     pub streams_per_connection_max: u32,
     /// Maximum size of one request's metadata, in bytes. An OIDC token can have up to 32768.
     pub header_bytes_max: u32,
@@ -204,7 +205,7 @@ impl Default for Limits {
     fn default() -> Self {
         Self {
             requests_max: 4_096,
-            streams_per_connection_max: 1_024,
+            streams_per_connection_max: 8_192,
             header_bytes_max: 48 * 1024,
             deadline_default_ms: 10_000,
             deadline_max_ms: 60_000,
