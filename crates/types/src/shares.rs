@@ -30,6 +30,7 @@ pub enum Group {
 pub struct Member {
     name: Option<PrincipalName>,
     namespaces: Option<Namespaces>,
+    is_for_changes: bool,
 }
 
 /// The owner of a share.
@@ -51,13 +52,24 @@ impl Holder {
             Caller::Operator { name } | Caller::Gateway { name } => (Group::Region, Some(name)),
             Caller::Anonymous | Caller::Node { .. } => (Group::Region, None),
         };
-        Self { group, member: Member { name: name.cloned(), namespaces: caller.namespaces().cloned() } }
+        let namespaces = caller.namespaces().cloned();
+        Self { group, member: Member { name: name.cloned(), namespaces, is_for_changes: false } }
+    }
+
+    /// A separate member for this holder's changes, so that its reads do not wait for slow disks.
+    #[must_use]
+    pub fn for_changes(mut self) -> Self {
+        self.member.is_for_changes = true;
+        self
     }
 
     /// The holder of data that belongs to a namespace, and not to a caller.
     pub fn of_namespace(tenant: TenantId, namespace: Namespace) -> Self {
         let namespaces = Some([namespace].into_iter().collect());
-        Self { group: Group::Tenant(tenant), member: Member { name: None, namespaces } }
+        Self {
+            group: Group::Tenant(tenant),
+            member: Member { name: None, namespaces, is_for_changes: false },
+        }
     }
 }
 

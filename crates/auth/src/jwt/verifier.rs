@@ -39,8 +39,8 @@ pub struct Verifier<C> {
 }
 
 impl<C: Credentials> Verifier<C> {
-    /// Default cache capacity. An entry takes about 100 bytes.
-    pub const CACHED_TOKENS_DEFAULT: usize = 8_192;
+    /// Default cache capacity: a token for each credential. A full cache takes about 30 MB.
+    pub const CACHED_TOKENS_DEFAULT: usize = pi_types::limits::CREDENTIALS_MAX as usize;
 
     /// Creates a verifier for the region `here`. It caches between `cached_tokens` and twice as
     /// many tokens; 0 disables the cache.
@@ -51,6 +51,12 @@ impl<C: Credentials> Verifier<C> {
     /// The source of credential records.
     pub const fn credentials(&self) -> &C {
         &self.credentials
+    }
+
+    /// Whether the signature of the token in a header was checked before. It may have expired.
+    pub fn is_cached(&self, header: &str) -> bool {
+        let token = crate::strip_bearer(header).filter(|token| token.len() <= TOKEN_BYTES_MAX);
+        token.map(hash).is_some_and(|hash| self.cache.lock().get(&hash).is_some())
     }
 
     /// Verifies the value of the `authorization` metadata.

@@ -55,7 +55,8 @@ impl Core {
         action: Action,
         named: impl FnOnce(&T) -> Option<Named>,
     ) -> Result<Call, Status> {
-        let headers = request.metadata();
+        let (headers, arrived) = (request.metadata(), Instant::now());
+        let header = |name: &str| headers.get(name).and_then(|value| value.to_str().ok());
         let mut info = RequestInfo {
             region: self.region().to_string(),
             leader: self.replica.leader(),
@@ -64,21 +65,32 @@ impl Core {
             time_ms: Some(self.clock.now_ms()),
             ..RequestInfo::default()
         };
-        let mut admitted = self.check(request, region, action, &mut info);
+        let turn = async {
+            let token = header(metadata::AUTHORIZATION);
+            match token.and_then(|token| self.identities.named_by_new(token, self.clock.now_ms())) {
+                Some(named) => {
+                    self.wait_to_verify(named, action, self.deadline(arrived, timeout_of(headers)?)).await
+                }
+                None => Ok(()),
+            }
+        };
+        let mut admitted = match turn.await {
+            Ok(()) => self.check(request, region, action, arrived, &mut info),
+            Err(failure) => Err(failure.into()),
+        };
         // A node that lags, was just elected or has not joined yet may lack the caller's
         // credential, so only a confirmed leader refuses one. The exception is bootstrap: at that
         // point the configured operator is the only credential.
         let forming = matches!(action, Action::Bootstrap | Action::ReadStatus) && self.is_pristine();
         if !forming && admitted.as_ref().is_err_and(|refused| refused.failure.is_by_credential()) {
-            let current = async { self.read(self.deadline(timeout_of(headers)?)).await }.await;
+            let current = async { self.read(self.deadline(arrived, timeout_of(headers)?)).await }.await;
             admitted = match current {
-                Ok(_) => self.check(request, region, action, &mut info),
+                Ok(_) => self.check(request, region, action, arrived, &mut info),
                 Err(failure) => admitted.map_err(|refused| NotAdmitted { failure, ..refused }),
             };
         }
         admitted.map_err(|NotAdmitted { failure, caller }| {
             let status = to_status(&failure, &info);
-            let header = |name: &str| headers.get(name).and_then(|value| value.to_str().ok());
             // The header is untrusted text until it parses.
             let request_id = header(metadata::REQUEST_ID).filter(|id| id.parse::<RequestId>().is_ok());
             info.request_id = request_id.map(str::to_owned);
@@ -104,13 +116,14 @@ impl Core {
         request: &Request<impl Reaching>,
         region: &str,
         action: Action,
+        arrived: Instant,
         info: &mut RequestInfo,
     ) -> Result<Call, NotAdmitted> {
         let headers = request.metadata();
         let timeout = timeout_of(headers)?;
-        let deadline = self.deadline(timeout);
+        let deadline = self.deadline(arrived, timeout);
         // A timeout that overflows the clock means no deadline.
-        let watch_until = timeout.and_then(|timeout| Instant::now().checked_add(without_margin(timeout)));
+        let watch_until = timeout.and_then(|timeout| arrived.checked_add(without_margin(timeout)));
         self.check_region(region)?;
         let token = headers.get(metadata::AUTHORIZATION).map(|value| value.to_str());
         let token = token.transpose().map_err(|_| pi_auth::Error::Malformed)?;
@@ -158,9 +171,9 @@ impl Core {
         Err(kind.into())
     }
 
-    fn deadline(&self, timeout: Option<Duration>) -> Instant {
+    fn deadline(&self, arrived: Instant, timeout: Option<Duration>) -> Instant {
         let timeout = timeout.unwrap_or(Duration::from_millis(self.limits.deadline_default_ms));
-        Instant::now() + without_margin(timeout.min(Duration::from_millis(self.limits.deadline_max_ms)))
+        arrived + without_margin(timeout.min(Duration::from_millis(self.limits.deadline_max_ms)))
     }
 
     /// Audits a handler's result and builds the reply. A payload waits for its audit record.

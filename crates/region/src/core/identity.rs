@@ -21,6 +21,7 @@ use pi_runtime::rate::RateLimit;
 use pi_state::Reject;
 use pi_types::authorize::{Action, Caller, Decision, NoPods, Resource, decide};
 use pi_types::credential::NodeName;
+use pi_types::shares::Holder;
 use pi_types::{Namespace, PrincipalName, RegionName, SecretName, TenantId};
 
 use super::operator::Operator;
@@ -103,6 +104,21 @@ impl Identities {
         Ok(Identified { caller, credential: Some(record), login, since })
     }
 
+    /// The caller that a token names, if its signature has not been checked yet. All new tokens
+    /// that name no known credential count as one caller.
+    pub fn named_by_new(&self, header: &str, now_ms: i64) -> Option<Holder> {
+        let credentials = self.verifier.credentials();
+        let is_known = pi_auth::is_insecure_token(header)
+            || self.verifier.is_cached(header)
+            || self.oidc.cached(header, credentials, now_ms).is_some();
+        if is_known {
+            return None;
+        }
+
+        let record = self.shown_key(header).and_then(|key| credentials.lookup(&key));
+        Some(Holder::of(&record.map_or(Caller::Anonymous, |record| Caller::from(&*record))))
+    }
+
     /// Counts a request against its credential's rate limit.
     pub fn limit_rate(&self, identified: &Identified) -> Result<()> {
         Ok(identified.credential.iter().try_for_each(|record| self.rate.take(&record.access_key_id))?)
@@ -124,7 +140,7 @@ impl Identities {
         by_issuer.unwrap_or(Err(by_key)).map(|(record, login)| (record, Some(login)))
     }
 
-    /// The credential that the token in a header claims, not verified. For auditing a refusal.
+    /// The credential that the token in a header claims, not verified. It proves nothing.
     pub fn shown_key(&self, header: &str) -> Option<AccessKeyId> {
         jwt::unverified_key_id(header).or_else(|| self.oidc.assigned_key(header))
     }
@@ -331,6 +347,24 @@ mod tests {
         assert!(matches!(refused, Err(Failure::Unauthenticated(pi_auth::Error::InsecureRefused))));
         let unknown = identities(InsecurePolicy::LoopbackOnly).identify(Some("Bearer x.y.z"), local, 0);
         assert!(matches!(unknown, Err(Failure::Token(jwt::Error::Malformed))));
+    }
+
+    #[test]
+    fn only_a_token_whose_signature_is_unchecked_names_a_caller_for_the_queue() {
+        let (access_key, secret_key) = pi_auth::credential::generate().unwrap();
+        let operator = Operator::new(Some((access_key, secret_key.public_key())), true);
+        let audience: Audience = "pi/us-central1".parse().unwrap();
+        let token = jwt::Signer::new(access_key, &secret_key).authorization(&audience, 0);
+        let (token, policy) = (token.to_str().unwrap(), InsecurePolicy::LoopbackOnly);
+        let identities =
+            Identities::new(audience, Arc::default(), operator, Arc::default(), policy, RateLimit::off());
+
+        let named = identities.named_by_new(token, 0);
+        let caller = identities.identify(Some(token), None, 0).unwrap().caller;
+        assert_eq!(named, Some(Holder::of(&caller)));
+        assert_eq!(identities.named_by_new(token, 0), None);
+        assert_eq!(identities.named_by_new("Bearer insecure:acme", 0), None);
+        assert_eq!(identities.named_by_new("Bearer x.y.z", 0), Some(Holder::of(&Caller::Anonymous)));
     }
 
     #[test]

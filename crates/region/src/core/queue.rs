@@ -1,7 +1,7 @@
 //! A fair queue: limits how many requests of each tenant run, and lets the others wait in turn.
 //!
-//! A request starts while its tenant and its caller together run fewer than there are free slots.
-//! So a caller that is alone runs a third of the slots, and a newcomer does not wait for a flood.
+//! A request starts while its tenant and its caller together run fewer than there are free slots,
+//! and fewer than [`OWN_MAX`]. So a newcomer neither waits for a flood nor runs beside much of it.
 //! If the queue is full, a newcomer takes the place of a waiting request of the largest holder.
 //!
 //! **Invariant:** only a request that has not started is refused, so a refusal changes nothing.
@@ -13,6 +13,9 @@ use std::time::Instant;
 use parking_lot::Mutex;
 use pi_types::shares::{Bounds, Group, Holder, Member, Room, Shares, Ticket};
 use tokio::sync::oneshot;
+
+/// A caller that is alone runs half as many requests: enough for its rate if each takes 32 ms.
+const OWN_MAX: usize = 128;
 
 /// The requests that run or wait.
 pub struct Queue {
@@ -103,7 +106,7 @@ impl Queue {
 impl Running {
     fn allows(&self, group: &Group, member: &Member) -> bool {
         let own = self.groups.get(group).map_or(0, |it| it.requests + it.members.get(member).unwrap_or(&0));
-        own < self.slots - self.requests
+        own < OWN_MAX.min(self.slots - self.requests)
     }
 
     fn add(&mut self, Holder { group, member }: Holder) {
@@ -188,6 +191,15 @@ mod tests {
 
         drop((flood, others));
         assert!(is_idle(&queue));
+    }
+
+    #[test]
+    fn a_caller_runs_few_requests_of_a_large_queue_and_its_reads_pass_its_changes() {
+        let queue = Queue::new(4_096, 4_096);
+        let changes: Vec<_> =
+            (0..1_000).map(|_| queue.join(holder("acme/dev").for_changes()).unwrap()).collect();
+        assert_eq!(changes.iter().filter(|it| runs(it)).count(), 64);
+        assert!(runs(&queue.join(holder("acme/dev")).unwrap()));
     }
 
     #[test]

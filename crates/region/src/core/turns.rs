@@ -1,8 +1,11 @@
-//! Gives each request its turn in the node's fair queues (`queue`): one for all requests, one for
-//! large changes, and one for the threads that do long computations.
+//! Gives each request its turn in the node's fair queues (`queue`): for the signature of a new
+//! token, for running, for a large change, and for the threads that do long computations.
+
+use std::time::Instant;
 
 use pi_proto::problem::Kind;
 use pi_raft::Threads;
+use pi_types::authorize::Action;
 use pi_types::shares::Holder;
 
 use super::queue::{Busy, Queue, Turn};
@@ -14,9 +17,12 @@ const COMPUTING_MAX: usize = 2;
 /// The most large changes that run. A tenant gets half of them, so that its changes cannot fill the
 /// 64 MiB that may wait for the log.
 const LARGE_CHANGES_MAX: usize = 128;
+/// The most signatures that are checked before the runtime polls its sockets and timers again.
+const SIGNATURES_MAX: usize = 16;
 
 pub struct Turns {
     requests: Queue,
+    signatures: Queue,
     large_changes: Queue,
     computations: Queue,
     threads: Threads,
@@ -26,6 +32,8 @@ impl Turns {
     pub fn new(requests_max: usize, threads: Threads) -> Self {
         Self {
             requests: Queue::new(requests_max, requests_max),
+            // These requests keep their permits of `server::bound`, and newcomers need some too.
+            signatures: Queue::new(SIGNATURES_MAX, requests_max - requests_max / 16),
             large_changes: Queue::new(LARGE_CHANGES_MAX, requests_max),
             computations: Queue::new(COMPUTING_MAX, requests_max),
             threads,
@@ -34,14 +42,32 @@ impl Turns {
 }
 
 impl Core {
+    /// Waits until the signature of a new token may be checked, which costs as much as a read.
+    ///
+    /// `named` is the credential that the token names. A forged name delays only the new tokens of
+    /// that credential's tenant, and only while the forger keeps the node busy.
+    pub(super) async fn wait_to_verify(
+        &self,
+        named: Holder,
+        action: Action,
+        deadline: Instant,
+    ) -> Result<()> {
+        let _turn = self.enter(&self.turns.signatures, named, action, deadline).await?;
+        tokio::task::yield_now().await;
+        Ok(())
+    }
+
     /// Waits until an admitted request may run. Keep the turn until the reply is built.
     pub async fn wait_for_turn(&self, call: &Call) -> Result<Turn> {
-        self.enter(&self.turns.requests, call).await
+        let holder = Holder::of(&call.identified.caller);
+        let holder = if audit::is_change(call.action) { holder.for_changes() } else { holder };
+        self.enter(&self.turns.requests, holder, call.action, call.deadline).await
     }
 
     /// Waits until a large change may run. Keep the turn until it is applied.
     pub async fn wait_for_large_turn(&self, call: &Call) -> Result<Turn> {
-        self.enter(&self.turns.large_changes, call).await
+        let holder = Holder::of(&call.identified.caller);
+        self.enter(&self.turns.large_changes, holder, call.action, call.deadline).await
     }
 
     /// Runs a computation that can take milliseconds on another thread, so that it delays neither
@@ -51,7 +77,8 @@ impl Core {
         call: &Call,
         work: impl FnOnce() -> T + Send + 'static,
     ) -> Result<T> {
-        let turn = self.enter(&self.turns.computations, call).await?;
+        let holder = Holder::of(&call.identified.caller);
+        let turn = self.enter(&self.turns.computations, holder, call.action, call.deadline).await?;
         let computed = self.turns.threads.blocking(move || {
             // The thread keeps the turn, because it continues if the caller disconnects.
             let _turn = turn;
@@ -60,12 +87,11 @@ impl Core {
         computed.await.map_err(|_| Kind::ShuttingDown(()).into())
     }
 
-    async fn enter(&self, queue: &Queue, call: &Call) -> Result<Turn> {
-        let entered = queue.enter(Holder::of(&call.identified.caller), call.deadline).await;
-        entered.map_err(|busy| {
+    async fn enter(&self, queue: &Queue, holder: Holder, action: Action, deadline: Instant) -> Result<Turn> {
+        queue.enter(holder, deadline).await.map_err(|busy| {
             let kind = match busy {
                 Busy::Full => Kind::TooManyRequests(self.limits.requests_max as u64),
-                Busy::Late if audit::is_change(call.action) => Kind::TooManyProposals(()),
+                Busy::Late if audit::is_change(action) => Kind::TooManyProposals(()),
                 Busy::Late => Kind::TooManyReads(()),
             };
             kind.into()
