@@ -1,8 +1,8 @@
-//! Keeps one caller's flood from delaying or displacing the other callers of a region.
+//! Keeps a flood at the gateway, where a refusal costs much less than at a node.
 //!
-//! A node serves requests in their order of arrival, so a flood must wait here. Each caller has a
-//! *window*: the number of its requests that may be at the nodes. Its other requests queue, and are
-//! refused if the queue is too long or too slow.
+//! A node divides its time between tenants, but must answer every request that reaches it. So each
+//! caller has a *window*: the number of its requests that may be at the nodes. Its other requests
+//! queue, and are refused if the queue is too long or too slow. `docs/adr/0021` has the figures.
 //!
 //! A caller is a token. The gateway cannot verify the access key or the tenant that a token names,
 //! so a forged name would let an attacker fill another caller's queue. A token's reads and its
@@ -84,6 +84,14 @@ impl Callers {
         };
         turn.place = Some((place, Instant::now()));
         Some(turn)
+    }
+
+    /// Counts a request of a caller that has no window, such as a connection. As in [`Self::turn`],
+    /// it is refused if the caller has more requests than the region has `room` for.
+    pub(crate) fn count(&self, caller: impl Hash, room: usize) -> Option<Turn<'_>> {
+        let key = self.hasher.hash_one(caller);
+        self.enter(key, room)?;
+        Some(Turn { callers: self, key, place: None })
     }
 
     fn enter(&self, key: u64, room: usize) -> Option<Arc<Semaphore>> {

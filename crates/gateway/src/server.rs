@@ -23,7 +23,6 @@ use tonic::Status;
 
 use crate::body::status_response;
 use crate::config::Limits;
-use crate::portion::Portion;
 use crate::refusal;
 use crate::service::Gateway;
 use crate::source::{Admission, Source};
@@ -151,7 +150,8 @@ async fn refuse(socket: Socket, users: Acceptor, gateway: Arc<Gateway>, status: 
 
 async fn connection(socket: Socket, users: Acceptor, gateway: Arc<Gateway>, _held: Admission) {
     let Some(Some(stream)) = gateway.draining.run(handshake(socket, users)).await else { return };
-    let remote = stream.info().remote.map(|remote| remote.ip().to_canonical());
+    let peer = stream.info().remote;
+    let remote = peer.map(|remote| remote.ip().to_canonical());
     let (outside, source) = (outside_address(remote), Source::of(remote));
     let (builder, draining) = (builder(&gateway.config.limits), gateway.draining.clone());
     let service = service_fn(move |mut request: Request<Incoming>| {
@@ -160,20 +160,18 @@ async fn connection(socket: Socket, users: Acceptor, gateway: Arc<Gateway>, _hel
         }
         let (gateway, request) = (Arc::clone(&gateway), Box::new(request));
         async move {
-            let answer = gateway.answer(request, source).await;
+            let answer = gateway.answer(request, source, peer).await;
             Ok::<_, Infallible>(answer.unwrap_or_else(|status| status_response(&status)))
         }
     });
 
-    let portion = Portion::default();
-    let stream = TokioIo::new(portion.limit(stream));
-    let mut connection = std::pin::pin!(builder.serve_connection(stream, service));
-    let result = match draining.run(portion.serve(connection.as_mut())).await {
+    let mut connection = std::pin::pin!(builder.serve_connection(TokioIo::new(stream), service));
+    let result = match draining.run(connection.as_mut()).await {
         Some(result) => result,
         None => {
             // Sends GOAWAY and lets the open requests finish.
             connection.as_mut().graceful_shutdown();
-            portion.serve(connection).await
+            connection.await
         }
     };
     if let Err(error) = result {

@@ -5,6 +5,7 @@
 //! **Invariant:** only field 1 of a forwarded request is decoded, so a new RPC needs no change.
 
 use std::collections::BTreeMap;
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -44,6 +45,8 @@ const DEADLINE_LEAD: Duration = Duration::from_millis(100);
 
 /// Boxed, because it passes through several futures, and each would reserve room for it twice.
 type Request = Box<http::Request<Incoming>>;
+/// The client's address and port, which identify its connection.
+type Connection = Option<SocketAddr>;
 type Answer = Result<Response<Body>, Status>;
 
 /// The state that all requests share.
@@ -65,7 +68,7 @@ pub(crate) struct Gateway {
 }
 
 impl Gateway {
-    pub(crate) async fn answer(&self, request: Request, source: Source) -> Answer {
+    pub(crate) async fn answer(&self, request: Request, source: Source, connection: Connection) -> Answer {
         if !is_grpc(&request) || !is_forwarded(request.uri().path()) {
             self.limit_public(source)?;
             // Boxed, because it is rare and would enlarge every request's future.
@@ -75,7 +78,7 @@ impl Gateway {
         if !has_credential {
             self.limit_public(source)?;
         }
-        let answer = self.forward(request).await;
+        let answer = self.forward(request, connection).await;
         // No node has checked the credential of a request that the gateway refuses as invalid.
         if let Err(refused) = &answer
             && matches!(refused.code(), Code::InvalidArgument | Code::Unimplemented)
@@ -121,7 +124,7 @@ impl Gateway {
             .map(|body| Body { rest: tonic::body::Body::new(body.map_frame(hold)), ..Body::default() }))
     }
 
-    async fn forward(&self, request: Request) -> Answer {
+    async fn forward(&self, request: Request, connection: Connection) -> Answer {
         let Config { limits, nodes, .. } = &*self.config;
         let too_many = |_| refusal::gateway_overloaded("requests", limits.requests_max);
         let _permit = self.requests.try_acquire().map_err(too_many)?;
@@ -152,8 +155,8 @@ impl Gateway {
         // A queued request keeps its permit, so a flood must leave large ones to others too.
         let large_room =
             large_permit.as_ref().map_or(usize::MAX, |_| self.large_requests.available_permits());
-        let answer =
-            forward_in_turn(&call, large_room, Duration::from_millis(nodes.unavailable_after_ms)).await;
+        let retry_for = Duration::from_millis(nodes.unavailable_after_ms);
+        let answer = forward_in_turn(&call, connection, large_room, retry_for).await;
         let code = code_of(&answer);
         running.end(code);
         if let Some(traced) = traced {
@@ -223,9 +226,14 @@ impl Gateway {
     }
 }
 
-/// Forwards a request within the limits of its region and of its caller. The caller cannot queue
-/// more than `room_max` requests.
-async fn forward_in_turn(call: &Call<'_>, room_max: usize, retry_for: Duration) -> Response<Body> {
+/// Forwards a request within the limits of its region, its token and its connection. The token
+/// cannot queue more than `room_max` requests.
+async fn forward_in_turn(
+    call: &Call<'_>,
+    connection: Connection,
+    room_max: usize,
+    retry_for: Duration,
+) -> Response<Body> {
     let region = call.region;
     let Ok(_permit) = region.requests.try_acquire() else { return region.region_full.response() };
 
@@ -239,7 +247,13 @@ async fn forward_in_turn(call: &Call<'_>, room_max: usize, retry_for: Duration) 
         return region.caller_full.response();
     };
 
+    // A flood with a new token for each request passes the windows, and would fill the region.
+    let Some(sent) = region.callers.count(connection, region.requests.available_permits()) else {
+        return region.region_full.response();
+    };
+
     let answer = forward(call, retry_for).await;
+    drop(sent);
     turn.end(code_of(&answer)).await;
     answer
 }

@@ -66,11 +66,15 @@ pub(crate) async fn forward(call: &Call<'_>, retry_for: Duration) -> Response<Bo
             Ok(Attempt::NotProposed { leader, overloaded, answer }) => {
                 failures.not_proposed = Some(Box::new(answer));
                 failures.is_redirect = leader.is_some() && !overloaded;
+                // A retry would keep a permit of the region, which other tenants need.
+                if overloaded && leader.is_none_or(|leader| leader == node.id) {
+                    return failures.answer(call);
+                }
+
                 // If this node seems to lead, the others would only send us back to it.
-                pause = leader.map_or(overloaded, |leader| leader == node.id);
+                pause = leader == Some(node.id);
                 match leader {
                     Some(leader) => region.leader.take_hint(node.id, leader),
-                    None if overloaded => {}
                     None => region.leader.doubt(node.id),
                 }
             }

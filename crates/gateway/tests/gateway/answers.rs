@@ -288,25 +288,21 @@ async fn the_gateways_deadline_applies_only_to_the_first_message() {
 }
 
 #[tokio::test]
-async fn an_overloaded_leader_stays_the_leader_and_gets_a_pause() {
+async fn an_overloaded_leader_stays_the_leader_and_its_refusal_is_not_retried() {
     let all: [Node; 3] = nodes().await;
     let mut raw = gateway(&all, &[]).await;
     // The leader names itself or no leader. Neither suggests that another node leads.
     for leader in [Some(1), None] {
         let before = all[0].seen().len();
-        all[0].script(std::iter::repeat_n(not_proposed(reason::OVERLOADED, leader), 3));
-        let started = Instant::now();
+        all[0].script([not_proposed(reason::OVERLOADED, leader)]);
+        let error = raw.create(create()).await.unwrap_err();
+        assert_eq!(kind(&error), is(Code::Unavailable, reason::OVERLOADED));
+        assert!(!decode(&error).not_proposed && decode(&error).leader.is_none());
+
         raw.create(create()).await.unwrap();
-        assert_eq!(all[0].seen().len() - before, 4);
-        assert!(started.elapsed() > Duration::from_millis(60), "{:?}", started.elapsed());
+        assert_eq!(all[0].seen().len() - before, 2);
     }
     assert_eq!((all[1].seen().len(), all[2].seen().len()), (0, 0), "no follower got a request");
-
-    // If the overload lasts, the client gets the node's own error.
-    all[0].script(std::iter::repeat_n(not_proposed(reason::OVERLOADED, Some(1)), 100));
-    let error = raw.create(create()).await.unwrap_err();
-    assert_eq!(kind(&error), is(Code::Unavailable, reason::OVERLOADED));
-    assert!(!decode(&error).not_proposed && decode(&error).leader.is_none());
 }
 
 #[tokio::test]

@@ -460,6 +460,31 @@ async fn a_flood_with_one_token_waits_at_the_gateway_and_other_tokens_are_served
 }
 
 #[tokio::test]
+async fn a_flood_with_new_tokens_leaves_room_for_other_connections() {
+    let node = Fake::start(1, "eu").await;
+    let limits = [("limits.requests_per_region_max", "12"), ("limits.requests_per_token", "2")];
+    let gateway = Gateway::with(&[&node], &[limits[0], limits[1], LONG_DEADLINE]).await;
+    node.script(std::iter::repeat_n(Act::Hang, 6));
+    let raw = gateway.raw().await;
+    let send = |number: usize| {
+        let mut raw = raw.clone();
+        let mut request = Request::new(create("eu", "flood"));
+        request.metadata_mut().insert("authorization", number.into());
+        async move { raw.create(request).await }
+    };
+
+    let mut flood: tokio::task::JoinSet<_> = (0..20).map(send).collect();
+    for _ in 0..14 {
+        let answer = timeout(HANG_GUARD, flood.join_next()).await.unwrap().unwrap().unwrap();
+        assert_refused(&answer.unwrap_err(), Code::Unavailable, reason::OVERLOADED);
+    }
+    while node.seen().len() < 6 {
+        tokio::time::sleep(Duration::from_millis(5)).await;
+    }
+    gateway.raw().await.create(create("eu", "quiet")).await.unwrap();
+}
+
+#[tokio::test]
 async fn large_requests_have_a_separate_limit() {
     let node = Fake::start(1, "eu").await;
     let gateway = Gateway::with(&[&node], &[("limits.large_requests_max", "1")]).await;
