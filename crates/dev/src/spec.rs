@@ -15,7 +15,7 @@ const NODES_MAX: u64 = 7;
 pub(crate) const NODE_PORTS_MAX: u64 = 8;
 /// A cluster's port range has room for this many gateways and regions.
 const GATEWAYS_MAX: usize = 10;
-const REGIONS_MAX: usize = 16;
+const REGIONS_MAX: usize = 32;
 /// Maximum number of kubelets per region. They need no ports.
 const KUBELETS_MAX: u64 = 10;
 
@@ -137,7 +137,7 @@ impl Spec {
         // Concurrent tests in one process must not try the same block.
         static NEXT: AtomicU32 = AtomicU32::new(0);
         for _ in 0..200 {
-            // Blocks of 300 ports: 10 gateways, 16 regions of up to 7 nodes with two ports each.
+            // A block of 300 ports fits 10 gateways and 18 regions. More regions take two blocks.
             let block = (std::process::id() * 7 + NEXT.fetch_add(1, Ordering::Relaxed)) % 40;
             self.base_port = 20_000 + u16::try_from(block).unwrap_or(0) * 300;
             let known = Self { behind: 0, ..self.clone() };

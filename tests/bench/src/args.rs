@@ -200,6 +200,14 @@ pub enum Case {
     Flood,
     /// Run a steady load for `--minutes`, and see whether memory, disk and latency level off.
     Soak,
+    /// Compare the CPU time of a request with `--tenants` tenants and with a hundredth of them.
+    Tenants,
+    /// Compare the CPU time of a request through a gateway with `--regions` regions and with one.
+    Regions,
+    /// Compare the updates per second with `--watches` open watches and without any.
+    Watches,
+    /// Compare the CPU time of each `list` command for `--items` items and for a tenth of them.
+    Lists,
 }
 
 impl Case {
@@ -211,6 +219,7 @@ impl Case {
             Self::Mixed => Some(Operation::Mixed),
             Self::List | Self::Failover => None,
             Self::Pull | Self::Lookup | Self::Overload | Self::Flood | Self::Soak => None,
+            Self::Tenants | Self::Regions | Self::Watches | Self::Lists => None,
         }
     }
 }

@@ -12,7 +12,7 @@ use crate::report::Timed;
 use crate::target::{self, REGION};
 
 /// The tenant of the configuration that `pi-dev` writes for `pi`.
-const TENANT: &str = "acme";
+pub const TENANT: &str = "acme";
 /// Number of listed secrets: a new tenant's quota.
 const SECRETS: usize = 8;
 /// Number of runs. `/proc` counts CPU time in steps of 10 ms, so the mean is exact to 0.2 ms.

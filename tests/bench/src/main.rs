@@ -5,7 +5,7 @@
 //! - `servers`, `peers`: start the systems under test.
 //! - `rounds`, `load`, `target`, `connect`: generate load in a child process, `pi-bench load`.
 //! - `failover`, `commands`: measurements without load.
-//! - `scenarios`: pulls, lookups, overload, floods and long runs.
+//! - `scenarios`: pulls, lookups, overload, floods, long runs and large sizes.
 //! - `proc`, `machine`, `report`, `chart`: resource usage, hardware and the results.
 
 mod args;

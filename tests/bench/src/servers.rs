@@ -53,10 +53,12 @@ pub enum Variant {
     Build,
     /// An idle cluster for timing failovers and single commands.
     Idle,
+    /// A baseline with fewer tenants, regions or items.
+    Small,
 }
 
 impl Variant {
-    const ALL: [Self; 4] = [Self::Measured, Self::Insecure, Self::Build, Self::Idle];
+    const ALL: [Self; 5] = [Self::Measured, Self::Insecure, Self::Build, Self::Idle, Self::Small];
 
     /// The cluster's name in the table, and the name of its directory.
     const fn name(self) -> &'static str {
@@ -65,6 +67,7 @@ impl Variant {
             Self::Insecure => "insecure",
             Self::Build => "build",
             Self::Idle => "alone",
+            Self::Small => "small",
         }
     }
 }
@@ -117,9 +120,19 @@ pub struct Pi {
 
 impl Pi {
     pub async fn start(dir: &Path, run: &Run, variant: Variant) -> Result<Self> {
+        Self::start_with(dir, run, variant, |_| {}).await
+    }
+
+    /// Starts a cluster whose size or settings `adjust` changes.
+    pub async fn start_with(
+        dir: &Path,
+        run: &Run,
+        variant: Variant,
+        adjust: impl FnOnce(&mut Spec),
+    ) -> Result<Self> {
         let insecure = run.insecure || variant == Variant::Insecure;
         let other_build = run.build.as_ref().filter(|_| variant == Variant::Build);
-        let spec = Spec {
+        let mut spec = Spec {
             region_program: other_build.map(|dir| dir.join("pi-region")),
             gateway_program: other_build.map(|dir| dir.join("pi-gateway")),
             regions: vec![REGION.parse()?],
@@ -131,6 +144,7 @@ impl Pi {
             gateway_settings: run.gateway_settings.clone(),
             ..Spec::new(dir.join(variant.name()))
         };
+        adjust(&mut spec);
         let cluster =
             Cluster::up(spec, &mut |what| eprintln!("  {what}")).await.context("starting Pi Secrets")?;
         Ok(Self { variant, cluster })

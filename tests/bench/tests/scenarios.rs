@@ -59,11 +59,23 @@ fn every_case_runs_and_checks_its_answers() {
     assert!(figure(&pull, "pulls/s") > 0.0);
     assert!(figure(&lookup, "p50 relative to alone") > 0.0);
 
-    let loaded = tables("--cases overload,flood --clients 4 --factor 2 --deadline-ms 30000");
-    assert_eq!(loaded.len(), 4, "each case has a table for creates and one for accesses");
+    let floods = "--floods creates,accesses,expensive,new-tokens";
+    let loaded =
+        tables(&format!("--cases overload,flood {floods} --clients 4 --factor 2 --deadline-ms 30000"));
+    assert_eq!(loaded.len(), 2 + 4, "each kind of request has a table");
     for table in &loaded {
         assert!(figure(table, "capacity, answers/s") > 0.0);
     }
+
+    let scaled = tables("--cases tenants,regions --tenants 100 --regions 2 --clients 1");
+    let tenants: Vec<_> = scaled.iter().map(|table| figure(table, "tenants")).collect();
+    assert_eq!(tenants, [100.0, 100.0, 100.0, 64.0, 128.0]);
+
+    let [watches] = tables("--cases watches --watches 10 --clients 2").try_into().unwrap();
+    assert!(figure(&watches, "updates that watches received") > 0.0);
+
+    let lists = tables("--cases lists --items 10");
+    assert_eq!(lists.iter().map(|table| figure(table, "items")).collect::<Vec<_>>(), [10.0; 6]);
 
     let [soak] = tables("--cases soak --minutes 0.1 --rate 20").try_into().unwrap();
     assert!(figure(&soak, "changes that watches received") > 0.0);

@@ -1,4 +1,4 @@
-//! Unary calls to a gateway, without retries.
+//! Calls to a gateway, without retries.
 //!
 //! This uses h2 directly, because the load program shares its cores with the servers and has to
 //! send several times as many requests as they can serve.
@@ -7,8 +7,9 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, ensure};
 use bytes::Bytes;
+use h2::RecvStream;
 use h2::client::SendRequest;
 use pi_client::Credential;
 use pi_dev::Cluster;
@@ -18,7 +19,7 @@ use pi_types::RegionName;
 use prost::Message;
 use tonic::Status;
 use tonic::codegen::http::uri::{Authority, Scheme};
-use tonic::codegen::http::{HeaderMap, HeaderValue, Request, Uri, header};
+use tonic::codegen::http::{HeaderMap, HeaderValue, Request, Response, Uri, header};
 
 use super::generate::{Failure, Outcome};
 use crate::connect;
@@ -82,26 +83,34 @@ pub struct Caller<'a> {
     client: &'a Client,
     sender: &'a SendRequest<Bytes>,
     credential: &'a Credential,
+    region: &'a RegionName,
 }
 
 impl Client {
     /// Consecutive numbers use the connections in turn.
     pub fn caller<'a>(&'a self, number: u64, credential: &'a Credential) -> Caller<'a> {
-        Caller { client: self, sender: &self.senders[number as usize % self.senders.len()], credential }
+        let sender = &self.senders[number as usize % self.senders.len()];
+        Caller { client: self, sender, credential, region: &self.region }
     }
 }
 
-impl Caller<'_> {
+impl<'a> Caller<'a> {
+    /// Calls another region than the one under test.
+    pub fn in_region(self, region: &'a RegionName) -> Self {
+        Self { region, ..self }
+    }
+
     /// Creates a secret, and returns its revision.
     pub async fn create(self, name: String, payload: Vec<u8>) -> Result<u64, Failure> {
-        let request = CreateRequest { region: REGION.to_owned(), name, payload, ..CreateRequest::default() };
+        let request =
+            CreateRequest { region: self.region.to_string(), name, payload, ..CreateRequest::default() };
         let answer: CreateResponse = self.call("/pi.secrets.v1.Secrets/Create", &request).await?;
         Ok(answer.secret.unwrap_or_default().revision)
     }
 
     /// Reads a payload. It is a failure if it differs from `expected`.
     pub async fn access(self, name: String, expected: &[u8]) -> Outcome {
-        let request = AccessRequest { region: REGION.to_owned(), name, ..AccessRequest::default() };
+        let request = AccessRequest { region: self.region.to_string(), name, ..AccessRequest::default() };
         let answer: AccessResponse = self.call("/pi.secrets.v1.Secrets/Access", &request).await?;
         expect(answer.payload == expected, "the payload differs from the one that was written")
     }
@@ -123,21 +132,40 @@ impl Caller<'_> {
         A::decode(message).map_err(|error| Failure::new(WRONG_ANSWER, error))
     }
 
-    /// Returns the answer's body, and the headers that contain its status.
-    async fn exchange(self, path: &'static str, body: Bytes) -> Result<(Vec<u8>, HeaderMap)> {
-        let Client { authority, region, deadline_header, .. } = self.client;
-        let uri = Uri::builder().scheme(Scheme::HTTPS).authority(authority.clone()).path_and_query(path);
+    /// Opens a stream of answers, without a deadline.
+    pub async fn stream(self, path: &'static str, message: &impl Message) -> Result<RecvStream> {
+        let (head, incoming) = self.send(path, frame::encode(message), None).await?.into_parts();
+        ensure!(!head.headers.contains_key(Status::GRPC_STATUS), "{}", refusal(&head.headers).message);
+        Ok(incoming)
+    }
+
+    async fn send(
+        self,
+        path: &'static str,
+        body: Bytes,
+        deadline: Option<&HeaderValue>,
+    ) -> Result<Response<RecvStream>> {
+        let authority = self.client.authority.clone();
+        let uri = Uri::builder().scheme(Scheme::HTTPS).authority(authority).path_and_query(path);
         // The gateway generates the request id.
-        let request = Request::post(uri.build()?)
+        let mut request = Request::post(uri.build()?)
             .header(header::CONTENT_TYPE, HeaderValue::from_static("application/grpc"))
             .header(header::TE, HeaderValue::from_static("trailers"))
-            .header(timeout::HEADER, deadline_header.clone())
-            .header(metadata::AUTHORIZATION, self.credential.header(region))
+            .header(metadata::AUTHORIZATION, self.credential.header(self.region))
             .body(())?;
+        if let Some(deadline) = deadline {
+            request.headers_mut().insert(timeout::HEADER, deadline.clone());
+        }
+
         let (answer, mut outgoing) = self.sender.clone().ready().await?.send_request(request, false)?;
         outgoing.send_data(body, true)?;
+        Ok(answer.await?)
+    }
 
-        let (head, mut incoming) = answer.await?.into_parts();
+    /// Returns the answer's body, and the headers that contain its status.
+    async fn exchange(self, path: &'static str, body: Bytes) -> Result<(Vec<u8>, HeaderMap)> {
+        let deadline = Some(&self.client.deadline_header);
+        let (head, mut incoming) = self.send(path, body, deadline).await?.into_parts();
         let mut body = Vec::new();
         if head.headers.contains_key(Status::GRPC_STATUS) {
             return Ok((body, head.headers));

@@ -1,5 +1,6 @@
 //! The case `flood`: the latency of a quiet tenant while another one sends a multiple of the
-//! capacity, relative to its latency at half the capacity.
+//! capacity, relative to its latency at half the capacity. The quiet tenant and the usual load send
+//! creates in a flood of creates, and otherwise accesses.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -22,7 +23,8 @@ const QUIET_SHARE_MAX: f64 = 0.05;
 pub(super) async fn measure(subjects: &[Subject], run: &Run) -> Result<Vec<Table>> {
     let workloads = Workload::prepare_all(subjects, run).await?;
     let mut tables = Vec::new();
-    for (name, operation) in Operation::ALL {
+    for &operation in &run.scenarios.floods {
+        let name = operation.name();
         let round = async |index: usize, number: usize| {
             // A new tenant floods in each round, because a region limits the requests that it
             // remembers for one tenant.
@@ -42,23 +44,31 @@ async fn round(
     run: &Run,
 ) -> Result<Round> {
     let mut round = Round::default();
-    let (capacity, _) = workload.capacity(subject, operation, run, &mut round).await?;
+    let ordinary = if operation == Operation::Creates { operation } else { Operation::Accesses };
+    let (capacity, _) = workload.capacity(subject, ordinary, run, &mut round).await?;
+    let flood_capacity = match operation {
+        Operation::Expensive => workload.expensive_capacity(run, &mut round).await?,
+        _ => capacity,
+    };
+    let flood_rate = flood_capacity * f64::from(run.scenarios.factor);
+    if operation == Operation::NewTokens {
+        workload.sign_tokens(flooder, (flood_rate * (run.warmup + run.seconds)) as usize + 2)?;
+    }
     let quiet_rate = QUIET_RATE.min(capacity * QUIET_SHARE_MAX);
 
     // The quiet tenant has this thread and one connection to itself.
     let client = workload.gateway.connect(1).await?;
-    let beside = async |tenants: Range<usize>, rate: f64| -> Result<(Tally, Tally)> {
+    let beside = async |operation, tenants: Range<usize>, rate: f64| -> Result<(Tally, Tally)> {
         let window = window(run);
         let quiet =
-            open_loop(window, quiet_rate, |number| workload.request(&client, operation, &QUIET, number));
+            open_loop(window, quiet_rate, |number| workload.request(&client, ordinary, &QUIET, number));
         tokio::try_join!(quiet, workload.offer(operation, tenants, rate, window))
     };
 
     let usual_rate = capacity / 2.0 - quiet_rate;
-    let (usual, others) = beside(OTHERS, usual_rate).await?;
+    let (usual, others) = beside(ordinary, OTHERS, usual_rate).await?;
     let term_before = meter::term(&subject.cluster).await?;
-    let flood_rate = capacity * f64::from(run.scenarios.factor);
-    let (flooded, flood) = beside(flooder..flooder + 1, flood_rate).await?;
+    let (flooded, flood) = beside(operation, flooder..flooder + 1, flood_rate).await?;
     let term_after = meter::term(&subject.cluster).await?;
 
     round.add("quiet tenant's requests/s", quiet_rate);
@@ -68,7 +78,7 @@ async fn round(
         round.add(format!("quiet failures {load}"), tally.failed() as f64);
     }
     round.add("quiet p99 in the flood, relative", flooded.latency_ms(0.99) / usual.latency_ms(0.99));
-    round.add("flood requests sent, relative to the capacity", flood.sent_per_second() / capacity);
+    round.add("flood requests sent, relative to the capacity", flood.sent_per_second() / flood_capacity);
     round.add("flood successes/s", flood.per_second());
     round.add("elections (increase of the term)", (term_after - term_before) as f64);
     add_failures(&mut round, "requests at half the capacity", &others, usual_rate);

@@ -96,7 +96,7 @@ async fn round(subject: &Subject, namespaces: &Namespaces, run: &Run) -> Result<
     Ok(round)
 }
 
-async fn look_up(caller: Caller<'_>) -> Outcome {
+pub(super) async fn look_up(caller: Caller<'_>) -> Outcome {
     let image = format!("{REGISTRY}/team/app:1");
     let request = AccessImageRequest { region: REGION.to_owned(), image, ..AccessImageRequest::default() };
     let answer: AccessImageResponse = caller.call("/pi.secrets.v1.Secrets/AccessImage", &request).await?;

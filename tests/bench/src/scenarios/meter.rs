@@ -28,7 +28,8 @@ pub struct Cpu {
 }
 
 impl Cpu {
-    fn read(cluster: &Cluster) -> Result<Self> {
+    /// The time that was used since each process started.
+    pub fn read(cluster: &Cluster) -> Result<Self> {
         let load = proc::cpu_seconds(std::process::id())?;
         let mut cpu = Self { load, children: proc::children_cpu_seconds()?, ..Self::default() };
         for process in cluster.processes() {

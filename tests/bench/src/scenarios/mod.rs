@@ -1,31 +1,37 @@
 //! The cases beyond throughput. They measure only Pi Secrets, and each starts its own clusters.
 //!
 //! - `pull`, `lookup`, `overload`, `flood`, `soak`: one case each.
-//! - `tenants`, `client`, `plugin`: credentials, and the two ways of calling with them.
+//! - `scale`, `watches`, `lists`: the cases that compare a large size with a small one.
+//! - `tenants`, `crowd`, `client`, `plugin`: credentials, and the two ways of calling with them.
 //! - `generate`: closed-loop and open-loop load.
 //! - `meter`, `table`: the servers' resources, and the results.
 
 mod client;
+mod crowd;
 mod flood;
 mod generate;
+mod lists;
 mod lookup;
 mod meter;
 mod overload;
 mod plugin;
 mod pull;
+mod scale;
 mod soak;
 mod table;
 mod tenants;
+mod watches;
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use clap::Args;
-use pi_dev::{Cluster, bin_dir};
+use pi_dev::{Cluster, Spec, bin_dir};
 use pi_runtime::config::key_value;
 
 use self::generate::Window;
+use self::overload::Operation;
 use self::table::Round;
 pub use self::table::Table;
 use crate::args::{Case, Run};
@@ -52,6 +58,21 @@ pub struct Options {
     /// Operations per second of `soak`.
     #[arg(long, default_value_t = 100, value_parser = clap::value_parser!(u32).range(20..=2_000))]
     pub rate: u32,
+    /// The requests that `flood` floods with.
+    #[arg(long, value_enum, value_delimiter = ',', default_values_t = [Operation::Creates, Operation::Accesses])]
+    pub floods: Vec<Operation>,
+    /// The tenants of `tenants`.
+    #[arg(long, default_value_t = 100_000, value_parser = clap::value_parser!(u32).range(100..=100_000))]
+    pub tenants: u32,
+    /// The regions of `regions`.
+    #[arg(long, default_value_t = 30, value_parser = clap::value_parser!(u8).range(2..=32))]
+    pub regions: u8,
+    /// The open watches of `watches`.
+    #[arg(long, default_value_t = 5_000, value_parser = clap::value_parser!(u16).range(1..=10_000))]
+    pub watches: u16,
+    /// The items of each kind that `lists` lists.
+    #[arg(long, default_value_t = 5_000, value_parser = clap::value_parser!(u16).range(10..=5_000))]
+    pub items: u16,
 }
 
 /// A running cluster, and the directory of its build's programs.
@@ -81,6 +102,10 @@ pub async fn measure(run: &Run, dir: &Path) -> Result<Vec<Table>> {
             Case::Overload => on_new_clusters(run, dir, overload::measure).await,
             Case::Flood => on_new_clusters(run, dir, flood::measure).await,
             Case::Soak => on_new_clusters(&soak::with_snapshots(run)?, dir, soak::measure).await,
+            Case::Tenants => large_and_small(run, dir, |_, _| {}, scale::tenants).await,
+            Case::Regions => large_and_small(run, dir, scale::with_regions(run), scale::regions).await,
+            Case::Watches => on_new_clusters(&watches::with_room(run), dir, watches::measure).await,
+            Case::Lists => lists::measure(run, dir).await,
             _ => continue,
         };
         tables.extend(measured?);
@@ -93,13 +118,34 @@ async fn on_new_clusters(
     dir: &Path,
     case: impl AsyncFnOnce(&[Subject], &Run) -> Result<Vec<Table>>,
 ) -> Result<Vec<Table>> {
-    ensure!(!run.insecure, "--insecure does not apply to pull, lookup, overload, flood and soak");
     let mut builds = vec![("pi", Variant::Measured, bin_dir()?)];
     builds.extend(run.build.clone().map(|programs| ("build", Variant::Build, programs)));
+    on_clusters(run, dir, builds, |_, _| {}, case).await
+}
 
+/// Runs a case on two clusters of this build, the large one first. `adjust` sets their sizes.
+async fn large_and_small(
+    run: &Run,
+    dir: &Path,
+    adjust: impl Fn(Variant, &mut Spec),
+    case: impl AsyncFnOnce(&[Subject], &Run) -> Result<Vec<Table>>,
+) -> Result<Vec<Table>> {
+    let sizes = vec![("large", Variant::Measured, bin_dir()?), ("small", Variant::Small, bin_dir()?)];
+    on_clusters(&crowd::with_high_rate(run), dir, sizes, adjust, case).await
+}
+
+async fn on_clusters(
+    run: &Run,
+    dir: &Path,
+    clusters: Vec<(&'static str, Variant, PathBuf)>,
+    adjust: impl Fn(Variant, &mut Spec),
+    case: impl AsyncFnOnce(&[Subject], &Run) -> Result<Vec<Table>>,
+) -> Result<Vec<Table>> {
+    ensure!(!run.insecure, "--insecure applies only to create, access, mixed, list and failover");
     let mut subjects = Vec::new();
-    for (name, variant, programs) in builds {
-        subjects.push(Subject { name, cluster: Pi::start(dir, run, variant).await?.cluster, programs });
+    for (name, variant, programs) in clusters {
+        let cluster = Pi::start_with(dir, run, variant, |spec| adjust(variant, spec)).await?.cluster;
+        subjects.push(Subject { name, cluster, programs });
     }
     let tables = case(&subjects, run).await?;
     Pi::stop(dir).await?;
@@ -132,6 +178,11 @@ async fn in_rounds(
         }
     }
     Ok(table)
+}
+
+/// The clients of a closed loop.
+fn clients(run: &Run) -> usize {
+    run.clients.iter().copied().max().unwrap_or(1)
 }
 
 /// The warmup and the measured time of one load, starting immediately.

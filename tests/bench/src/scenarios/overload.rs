@@ -1,19 +1,22 @@
 //! The case `overload`: measures the capacity, and then offers a multiple of it.
 
 use std::ops::Range;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use anyhow::{Result, ensure};
+use anyhow::{Result, bail, ensure};
+use clap::ValueEnum;
+use pi_auth::jwt::{Audience, Correction};
 use pi_client::Credential;
+use pi_proto::pods::v1::{CreateRequest, CreateResponse};
 
 use super::client::{Client, Gateway};
 use super::generate::{OUTSTANDING_MAX, Outcome, Tally, closed_loop, on_own_thread, open_loop};
 use super::meter::{self, Cpu, Memory};
 use super::table::{Round, Table};
 use super::tenants::{Tenant, concurrently};
-use super::{Subject, in_rounds, window};
+use super::{Subject, clients, in_rounds, window};
 use crate::args::Run;
 use crate::target;
 
@@ -25,14 +28,25 @@ pub const CONNECTIONS: usize = OUTSTANDING_MAX / 1_024;
 const PREPARED: usize = 4;
 
 /// The request that a load repeats.
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum Operation {
-    Create,
-    Access,
+    Creates,
+    Accesses,
+    /// Dry runs of a pod whose manifest is as costly to parse as possible.
+    Expensive,
+    /// Accesses, each with a token that no node has seen.
+    NewTokens,
 }
 
 impl Operation {
-    pub const ALL: [(&str, Self); 2] = [("creates", Self::Create), ("accesses", Self::Access)];
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Creates => "creates",
+            Self::Accesses => "accesses",
+            Self::Expensive => "expensive requests",
+            Self::NewTokens => "new tokens",
+        }
+    }
 }
 
 /// The tenants of one cluster, and their requests.
@@ -40,7 +54,10 @@ pub struct Workload {
     pub gateway: Gateway,
     credentials: Vec<Credential>,
     payload: Vec<u8>,
-    /// Makes the names of new secrets unique.
+    expensive: CreateRequest,
+    /// The unused tokens for [`Operation::NewTokens`].
+    new_tokens: Mutex<Vec<Credential>>,
+    /// Makes the names of new secrets unique, and the new tokens.
     created: AtomicU64,
 }
 
@@ -60,10 +77,33 @@ impl Workload {
                 gateway: Gateway::of(cluster, Duration::from_millis(run.scenarios.deadline_ms))?,
                 credentials: tenants.into_iter().map(|tenant| tenant.credential).collect(),
                 payload,
+                expensive: expensive_request(),
+                new_tokens: Mutex::default(),
                 created: AtomicU64::new(0),
             }));
         }
         Ok(workloads)
+    }
+
+    /// Signs the tokens for `count` requests ahead, because signing would slow the load program.
+    pub fn sign_tokens(&self, tenant: usize, count: usize) -> Result<()> {
+        let Credential::Signer { signer, cluster } = &self.credentials[tenant] else {
+            bail!("the tenant has no secret key");
+        };
+        let audience = Audience { cluster: cluster.clone(), region: target::REGION.parse()? };
+        let sign = |_| {
+            // Nodes ignore an invalid stamp. Without it, the tokens of one second would be equal.
+            let stamp = self.created.fetch_add(1, Ordering::Relaxed).to_string();
+            signer.correct(&audience, Some(Correction::Stamp(stamp)));
+            Credential::Token(signer.sign(&audience, pi_runtime::time::now_ms()))
+        };
+        *self.new_tokens() = (0..count).map(sign).collect();
+        signer.forget();
+        Ok(())
+    }
+
+    fn new_tokens(&self) -> MutexGuard<'_, Vec<Credential>> {
+        self.new_tokens.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// One request. Consecutive numbers belong to the `tenants` in turn.
@@ -81,8 +121,16 @@ impl Workload {
         async move {
             let caller = client.caller(number, &workload.credentials[tenant]);
             match operation {
-                Operation::Access => caller.access(prepared(secret), &workload.payload).await,
-                Operation::Create => {
+                Operation::Accesses => caller.access(prepared(secret), &workload.payload).await,
+                Operation::NewTokens => {
+                    let token = workload.new_tokens().pop().expect("each scheduled request has a token");
+                    client.caller(number, &token).access(prepared(secret), &workload.payload).await
+                }
+                Operation::Expensive => caller
+                    .call::<CreateResponse>("/pi.pods.v1.Pods/Create", &workload.expensive)
+                    .await
+                    .map(drop),
+                Operation::Creates => {
                     let name = format!("created-{:012}", workload.created.fetch_add(1, Ordering::Relaxed));
                     caller.create(name, workload.payload.clone()).await.map(drop)
                 }
@@ -101,7 +149,7 @@ impl Workload {
         let client = self.gateway.connect(CONNECTIONS).await?;
         let window = window(run);
         let request = |number| self.request(&client, operation, &(0..TENANTS), number);
-        let requests = closed_loop(window, run.clients.iter().copied().max().unwrap_or(1), request);
+        let requests = closed_loop(window, clients(run), request);
         let (tally, cpu) = tokio::try_join!(requests, Cpu::during(&subject.cluster, window))?;
 
         let cause = tally.first_failure().unwrap_or_else(|| "--seconds is too short".to_owned());
@@ -109,6 +157,22 @@ impl Workload {
         round.require_success("capacity", &tally);
         round.add("capacity, answers/s", tally.per_second());
         Ok((tally.per_second(), cpu))
+    }
+
+    /// The capacity for [`Operation::Expensive`]. It counts the time until the last answer, because
+    /// a slow machine may give none within the window.
+    pub(super) async fn expensive_capacity(self: &Arc<Self>, run: &Run, round: &mut Round) -> Result<f64> {
+        let client = self.gateway.connect(CONNECTIONS).await?;
+        let window = window(run);
+        let request = |number| self.request(&client, Operation::Expensive, &(0..TENANTS), number);
+        let tally = closed_loop(window, clients(run), request).await?;
+        if let Some(failure) = tally.first_failure() {
+            bail!("an expensive request failed: {failure}");
+        }
+
+        let per_second = tally.operations as f64 / window.start.elapsed().as_secs_f64();
+        round.add("capacity, expensive requests/s", per_second);
+        Ok(per_second)
     }
 
     /// Offers `rate` requests per second from a thread and connections of their own.
@@ -127,6 +191,18 @@ impl Workload {
     }
 }
 
+/// The most costly valid request that is known: almost 128 KiB of nested empty lists.
+fn expensive_request() -> CreateRequest {
+    let lists = format!("{}{},", "[".repeat(16), "]".repeat(16)).repeat(3_950);
+    let spec = format!(r#"{{"containers":[{{"name":"c","image":"a","args":[{lists}0]}}]}}"#);
+    CreateRequest {
+        region: target::REGION.to_owned(),
+        manifest: format!(r#"{{"apiVersion":"v1","kind":"Pod","metadata":{{"name":"p"}},"spec":{spec}}}"#),
+        validate_only: true,
+        ..CreateRequest::default()
+    }
+}
+
 fn prepared(number: usize) -> String {
     format!("prepared-{number}")
 }
@@ -134,7 +210,8 @@ fn prepared(number: usize) -> String {
 pub(super) async fn measure(subjects: &[Subject], run: &Run) -> Result<Vec<Table>> {
     let workloads = Workload::prepare_all(subjects, run).await?;
     let mut tables = Vec::new();
-    for (name, operation) in Operation::ALL {
+    for operation in [Operation::Creates, Operation::Accesses] {
+        let name = operation.name();
         let round = async |index: usize, _| round(&subjects[index], &workloads[index], operation, run).await;
         tables.push(in_rounds(&format!("overload with {name}"), subjects, run, round).await?);
     }

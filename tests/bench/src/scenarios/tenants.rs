@@ -17,7 +17,7 @@ pub const REGISTRY: &str = "registry.example.com";
 pub const USERNAME: &str = "benchmark";
 pub const PASSWORD: &str = "correct-horse-battery-staple";
 /// Number of concurrent requests during the setup.
-const CONCURRENT: usize = 32;
+const CONCURRENT: usize = 64;
 
 /// A tenant with the largest quota.
 pub struct Tenant {
@@ -63,15 +63,21 @@ impl Tenant {
 }
 
 async fn register(operator: &Client, tenant: &str, role: Role) -> Result<Keys> {
+    let grant = Grant::Tenant(TenantGrant { tenant: tenant.to_owned(), roles: vec![role.into()] });
+    register_grant(operator, grant, CallOptions::default()).await
+}
+
+/// Creates a credential in the region of the `operator`'s client.
+pub async fn register_grant(operator: &Client, grant: Grant, options: CallOptions) -> Result<Keys> {
     let keys = Keys::generate()?;
     let request = CreateCredentialRequest {
-        region: REGION.to_owned(),
+        region: String::new(),
         access_key_id: keys.access_key_id.to_string(),
         public_key: keys.secret_key.public_key().as_bytes().to_vec(),
         principal: "pi-bench".to_owned(),
-        grant: Some(Grant::Tenant(TenantGrant { tenant: tenant.to_owned(), roles: vec![role.into()] })),
+        grant: Some(grant),
     };
-    operator.create_credential(request, CallOptions::default()).await?;
+    operator.create_credential(request, options).await?;
     Ok(keys)
 }
 
