@@ -33,8 +33,9 @@ const OUTAGE: Duration = Duration::from_secs(30);
 const STEADY: Duration = Duration::from_secs(6);
 /// A region that serves only some requests is watched for this long.
 const WATCH_MAX: Duration = Duration::from_secs(35);
-/// The time for the elections that the faults themselves cause.
-const SETTLES_WITHIN: Duration = Duration::from_secs(8);
+/// The time until the faults have their whole effect: elections, and then the end of the 10 s in
+/// which a leader assumes that a silent node has disk space.
+const SETTLES_WITHIN: Duration = Duration::from_secs(20);
 /// Without hand-overs, a region serves if this many requests succeed, each with time to spare.
 const CONTROL_REQUESTS: usize = 5;
 const CONTROL_DEADLINE: Duration = Duration::from_secs(4);
