@@ -104,7 +104,7 @@ impl Load {
     /// Waits until `writes` more writes are acknowledged.
     ///
     /// # Errors
-    /// No write is acknowledged for [`crate::PATIENCE`]. A slow machine is no error.
+    /// No write is acknowledged for [`crate::PATIENCE`].
     pub async fn progress(&self, writes: u64) -> Result<()> {
         let acknowledged = || self.acknowledged.load(Ordering::Relaxed);
         let goal = acknowledged() + writes;
@@ -116,6 +116,20 @@ impl Load {
             let next = || async { (acknowledged() > before).then_some(()) };
             eventually(&format!("another write after {before} of {goal}"), next).await?;
         }
+    }
+
+    /// Waits for something that enough writes cause, however long they take.
+    ///
+    /// # Errors
+    /// The writes stop, or `check` finds nothing within 20,000 of them.
+    pub async fn until<T>(&self, what: &str, check: impl AsyncFn() -> Option<T>) -> Result<T> {
+        for _ in 0..1_000 {
+            if let Some(found) = check().await {
+                return Ok(found);
+            }
+            self.progress(20).await?;
+        }
+        anyhow::bail!("not within 20,000 writes: {what}")
     }
 
     /// Stops the load after each writer has resolved its current write.

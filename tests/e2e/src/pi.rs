@@ -5,7 +5,9 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
 use anyhow::{Context, Result};
-use pi_dev::{Cluster, Keys, Process, bin_dir};
+use pi_dev::{Cluster, Keys, Process, bin_dir, eventually};
+
+use crate::US;
 
 /// Runs `pi` for one tenant against one cluster; requests are signed.
 pub struct Pi {
@@ -111,6 +113,21 @@ impl Pi {
     /// The exit code is not 0.
     pub async fn ok(&self, args: &[&str]) -> CommandOutput {
         self.ends(args, 0).await
+    }
+
+    /// Makes a node of [`US`] the leader. A node that has just started is refused until the
+    /// gateways reach it again, so this repeats the command.
+    ///
+    /// # Panics
+    /// The command keeps failing.
+    pub async fn transfer_leader(&self, to: u64) {
+        let to = to.to_string();
+        let accepted = || async {
+            let ran = self.run(&["cluster", "transfer-leader", "--to", &to, "-r", US]).await.ok()?;
+            eprint!("{}", ran.err);
+            (ran.code == 0).then_some(())
+        };
+        eventually(&format!("node {to} takes over"), accepted).await.expect("the node can lead");
     }
 
     /// Runs `pi` and expects an exit code.

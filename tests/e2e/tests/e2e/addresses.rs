@@ -96,7 +96,7 @@ async fn a_node_does_not_move_to_a_copy_of_itself_while_it_runs() {
     let _copy = copy.stderr(std::process::Stdio::null()).kill_on_drop(true).spawn().unwrap();
     let address = elsewhere(&node.raft_address);
     let refused = || async {
-        pi.ok(&["cluster", "transfer-leader", "--to", "1", "-r", US]).await;
+        pi.transfer_leader(1).await;
         pi.ends(&["cluster", "move-node", "2", "--address", &address, "-r", US], 1)
             .await
             .err
@@ -170,7 +170,7 @@ async fn a_node_is_replaced_by_one_with_a_new_disk_at_the_same_addresses() {
     assert!(beside.err.contains(&replace.join(" ")), "{beside:?}");
     assert_eq!(pi.ok(&replace).await.out, "node/2 replaced by node/4\n");
     healthy(&pi, &[1, 3, 4]).await;
-    pi.ok(&["cluster", "transfer-leader", "--to", "4", "-r", US]).await;
+    pi.transfer_leader(4).await;
     load.progress(100).await.unwrap();
     finish("replace a disk", load).await;
 }

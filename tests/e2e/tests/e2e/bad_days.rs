@@ -225,7 +225,7 @@ async fn a_node_with_a_failed_disk_exits_and_the_others_continue() {
     let Some((disks, mut cluster)) = on_small_disks("failing", &[1]).await else { return };
     cluster.await_leader(US).await.unwrap();
     let pi = Pi::configured(cluster.dir());
-    pi.ok(&["cluster", "transfer-leader", "--to", "1", "-r", US]).await;
+    pi.transfer_leader(1).await;
     let load = Load::start(&cluster, US, 4).await.unwrap();
     load.progress(100).await.unwrap();
 

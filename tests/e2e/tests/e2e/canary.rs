@@ -390,7 +390,7 @@ async fn catch_up_by_snapshot(cluster: &mut TestCluster, load: &Load) {
         let now = cluster.node_status(US, leader).await.ok()?;
         (now.purged_index > before).then_some(now.purged_index)
     };
-    let gone = eventually("the log is purged behind the follower", purged).await.unwrap();
+    let gone = load.until("the log is purged behind the follower", purged).await.unwrap();
     cluster.start(Role::Region, US, follower).unwrap();
     let caught_up = || async {
         let now = cluster.node_status(US, follower).await.ok()?;

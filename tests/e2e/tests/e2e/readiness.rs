@@ -31,7 +31,7 @@ async fn drained_removed_and_isolated_nodes_are_not_ready() {
     pi.ends(&["cluster", "undrain", "9", "-r", US], 1).await;
     assert_eq!(pi.ok(&["cluster", "undrain", "1", "-r", US]).await.out, "node/1 undrained\n");
     answers(&one, "/readyz", 200, "ready").await;
-    pi.ok(&["cluster", "transfer-leader", "--to", "1", "-r", US]).await;
+    pi.transfer_leader(1).await;
     finish("drain and undrain", load).await;
 
     pi.ok(&["cluster", "remove-node", "3", "-r", US]).await;

@@ -26,7 +26,7 @@ async fn a_lagging_follower_catches_up_by_snapshot_under_load() {
         let now = cluster.node_status(US, leader).await.ok()?;
         (now.purged_index > before.last_log_index + 100).then_some(now)
     };
-    let gone = eventually("the log is purged behind the follower", purged).await.unwrap();
+    let gone = load.until("the log is purged behind the follower", purged).await.unwrap();
     println!(
         "follower {follower} stopped at {}; the leader purged up to {}",
         before.last_log_index, gone.purged_index

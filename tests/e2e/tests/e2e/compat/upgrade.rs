@@ -123,7 +123,7 @@ impl Upgrade {
     /// Lets a node lead for some writes. A busy machine can cause an election, so this repeats.
     async fn lead(&self, node: u64) {
         let leads = || async {
-            self.operator.ok(&["cluster", "transfer-leader", "--to", &node.to_string(), "-r", US]).await;
+            self.operator.transfer_leader(node).await;
             self.load.progress(WRITES).await.unwrap();
             (self.site.cluster.leader(US).await == Some(node)).then_some(())
         };
@@ -150,7 +150,7 @@ impl Upgrade {
         let last = self.status(leader).await.last_log_index;
         for node in NODES.into_iter().filter(|node| *node != follower) {
             let purged = || async { (self.status(node).await.purged_index > last).then_some(()) };
-            eventually(&format!("node {node} purges entry {last}"), purged).await.unwrap();
+            self.load.until(&format!("node {node} purges entry {last}"), purged).await.unwrap();
         }
 
         self.site.cluster.start(Role::Region, US, follower).unwrap();
