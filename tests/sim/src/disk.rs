@@ -87,13 +87,16 @@ impl Disk {
         self.state.lock().former = None;
     }
 
-    /// The number of voters in the applied membership; 0 while it changes.
+    /// The number of voters besides `lost` whose stores the applied membership records, so that
+    /// they can be asked for votes; 0 while it changes.
     #[must_use]
-    pub fn voters(&self) -> usize {
+    pub fn electors_without(&self, lost: u64) -> usize {
         let state = self.state.lock();
         let (_, applied) = state.live.as_deref().unwrap_or(&state.synced).applied().unwrap_or_default();
-        match &applied.membership().get_joint_config()[..] {
-            [voters] => voters.len(),
+        let membership = applied.membership();
+        let is_recorded = |id| membership.get_node(id).is_some_and(|it| it.store != StoreId::UNKNOWN);
+        match &membership.get_joint_config()[..] {
+            [voters] => voters.iter().filter(|id| **id != lost && is_recorded(*id)).count(),
             _ => 0,
         }
     }

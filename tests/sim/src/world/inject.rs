@@ -277,7 +277,10 @@ impl World<'_> {
     fn wipe(&mut self, region: usize, at: usize) -> bool {
         let sites = &self.sites[region];
         let members = self.members(region);
-        let knows_all = |other: &usize| *other != at && sites[*other].machine.disk.voters() == self.nodes;
+        let lost = sites[at].machine.id();
+        let knows_all = |other: &usize| {
+            *other != at && sites[*other].machine.disk.electors_without(lost) == self.nodes - 1
+        };
         let is_redundant = members.iter().any(knows_all) && members.iter().all(|it| !sites[*it].is_wiped);
         if !is_redundant || sites.iter().all(|site| site.state != State::Spare) {
             return false;
