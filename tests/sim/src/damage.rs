@@ -92,7 +92,7 @@ impl Damage {
         let has_slow_disk = !node.sync_time.is_zero();
         let is_starved = !node.starved_period.is_zero();
         Some(match alarm.name.as_str() {
-            "NODE_SILENT" => node.is_down || !self.reaches(reporter, alarm.node_id),
+            "NODE_SILENT" => node.is_down || node.is_wiped || !self.reaches(reporter, alarm.node_id),
             "DATA_LOST" => node.is_wiped,
             "SLOW_DISK" | "AUDIT_FAILS" => has_slow_disk,
             "SLOW_LINK" | "LINK_DOWN" => node.has_bad_link(),
