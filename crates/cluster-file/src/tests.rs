@@ -1,0 +1,54 @@
+//! Tests of the cluster file's defaults and errors.
+
+use super::*;
+
+const START: &str = "name = 'pi'\ngateways = ['pi.example.com']\n[regions.eu]\n";
+
+fn parse(text: &str) -> Result<Cluster, String> {
+    Cluster::parse(Path::new("cluster.toml"), text).map_err(|error| error.to_string())
+}
+
+#[test]
+fn ports_have_defaults_and_each_can_be_changed() {
+    let nodes = "nodes = { 1 = '10.0.0.1', 2 = 'fd00::2', 10 = { host = 'c', raft_port = 9 } }";
+    let cluster = parse(&format!("{START}{nodes}\nremoved = [3]")).unwrap();
+    let region = cluster.regions.values().next().unwrap();
+
+    assert_eq!(cluster.gateways[0].address(), "pi.example.com:7100");
+    assert_eq!(region.seeds(), ["10.0.0.1:7101", "[fd00::2]:7101", "c:7101"]);
+    assert_eq!(region.nodes[&1].raft_address(), "10.0.0.1:7102");
+    assert_eq!(region.nodes[&10].raft_address(), "c:9");
+    assert_eq!(region.removed, BTreeSet::from([3]));
+}
+
+#[test]
+fn each_mistake_gets_one_error_with_its_key() {
+    for (region, expected) in [
+        ("", "key `regions.eu.nodes`: missing"),
+        ("nodes = {}", "key `regions.eu.nodes`: found 0, expected 1 to 9 nodes"),
+        ("nodes = { 01 = 'a' }", "found the id \"01\", expected a number from 1"),
+        ("nodes = { 0 = 'a' }", "found the id \"0\", expected a number from 1"),
+        ("nodes = { 1 = 'a:7101' }", "key `regions.eu.nodes.1`: found \"a:7101\", expected a DNS name or"),
+        ("nodes = { 1 = '../a' }", "expected a DNS name in lower case"),
+        ("nodes = { 1 = '-oa' }", "expected a DNS name in lower case"),
+        ("nodes = { 1 = '10.0.0.256' }", "expected a DNS name in lower case"),
+        ("nodes = { 1 = '0.0.0.0' }", "an address that other machines can connect to"),
+        ("nodes = { 1 = 5 }", "expected \"HOST\" or { host = "),
+        ("nodes = { 1 = { host = 'a', port = 1 } }", "key `regions.eu.nodes.1.port`: unknown field"),
+        ("nodes = { 1 = { host = 'a', raft_port = 0 } }", "key `regions.eu.nodes.1.raft_port`: "),
+        ("nodes = { 1 = 'a', 2 = 'a' }", "nodes.2`: a:7101 is already used by `regions.eu.nodes.1`"),
+        ("nodes = { 1 = 'a' }\nremoved = [1]", "key `regions.eu.removed`: node 1 is also in `nodes`"),
+        ("nodes = { 1 = 'a' }\n[regions.eu.issuers]", "Write `[[regions.eu.issuers]]`"),
+    ] {
+        let error = parse(&format!("{START}{region}")).unwrap_err();
+        let is_one = error.starts_with("cluster.toml: ") && error.lines().count() == 1;
+        assert!(is_one && error.contains(expected), "{region}: {error}");
+    }
+}
+
+#[test]
+fn all_problems_are_reported_together() {
+    let error = parse("certificate_days = 0\ngateways = []\n[regions]").unwrap_err();
+    assert!(error.starts_with("4 settings are missing or invalid:"), "{error}");
+    assert!(error.contains("key `name`: missing; for example: name = \"pi\""), "{error}");
+}
