@@ -34,7 +34,7 @@ Tasks:
   verify              read-only checks: format, repository rules, lints, dependencies
   fix                 format and apply the lints' suggestions
   package [--out DIR] [--bin-dir DIR]
-                      release build, then Debian packages and a tarball (docs/install.md)
+                      release build, then Debian packages, tarball, image and charts (docs/install.md)
   bench [-- ARGS…]    release build, then the benchmark beside other systems (docs/benchmarks.md)
   fuzz [TARGET] [--cost] [--seconds N] [--seed N]
                       feed decoders with mutated input; findings go to tests/fuzz/corpus.

@@ -1,8 +1,8 @@
 //! `cargo xtask package`: the Debian packages `pi` and `pi-secrets`, a tarball with the files of
-//! both, and their checksums, for this machine's architecture.
+//! both, the container image, the Helm charts and their checksums, for this machine's architecture.
 //!
 //! `stage` decides which file goes where. Descriptions and maintainer scripts are in
-//! `deploy/debian`.
+//! `deploy/debian`. `deploy/image/pack.sh` defines the image, because users without Rust run it too.
 
 mod stage;
 
@@ -50,9 +50,12 @@ pub fn run(args: &[String]) -> Result<()> {
     if is_debian {
         files.extend([work.deb("pi")?, work.deb("pi-secrets")?]);
     } else {
-        eprintln!("dpkg-deb is not installed: making only the tarball");
+        eprintln!("dpkg-deb is not installed: making no Debian packages");
     }
-    files.push(work.tarball()?);
+    files.extend([work.tarball()?, work.image(&programs)?]);
+    for chart in stage::charts(&work.dir.join("charts"))? {
+        files.push(work.chart(&chart)?);
+    }
     write(&work.dir.join("SHA256SUMS"), step::output(work.command("sha256sum").args(&files))?)?;
     files.push("SHA256SUMS".to_owned());
 
@@ -173,13 +176,34 @@ impl Work {
         fs::rename(self.dir.join("pi-secrets/usr"), self.dir.join(&name))?;
         step::output(self.command("cp").args(["-r", "--link", "pi/usr/.", &name]))?;
         stage::adapt_to_usr_local(&self.dir.join(&name))?;
-        self.set_modes(&name)?;
         let file = format!("{name}.tar.gz");
+        self.compress(".", &name, &file)?;
+        Ok(file)
+    }
+
+    /// Makes the image's OCI archive, and returns its file name.
+    fn image(&self, programs: &Path) -> Result<String> {
+        let file = format!("pi-secrets-{VERSION}-linux-{}.oci.tar", std::env::consts::ARCH);
+        let mut pack = self.command("sh");
+        pack.arg(step::root().join("deploy/image/pack.sh")).arg(programs);
+        step::run(&format!("pack {file}"), pack.args(["pi-secrets", VERSION, &file]))?;
+        Ok(file)
+    }
+
+    /// Packs a chart in the format of `helm package`, and returns its file name.
+    fn chart(&self, name: &str) -> Result<String> {
+        let file = format!("{name}-{VERSION}.tgz");
+        self.compress("charts", name, &file)?;
+        Ok(file)
+    }
+
+    /// Packs the directory `parent/tree` into `file`, without this machine's users, times or umask.
+    fn compress(&self, parent: &str, tree: &str, file: &str) -> Result<()> {
+        self.set_modes(&format!("{parent}/{tree}"))?;
         let mut tar = self.command("tar");
         tar.args(["--sort=name", "--owner=0", "--group=0", "--numeric-owner"]);
-        tar.args([&format!("--mtime=@{}", self.time), "-czf", &file, &name]);
-        step::run(&format!("compress {file}"), &mut tar)?;
-        Ok(file)
+        tar.args([&format!("--mtime=@{}", self.time), "-czf", file, "-C", parent, tree]);
+        step::run(&format!("compress {file}"), &mut tar)
     }
 }
 

@@ -47,8 +47,10 @@ fn the_packages_are_complete_and_work_in_an_empty_debian() {
     }
     // xz would take a minute. The umask must not show in the packages.
     dir.ok(r#"umask 077; DPKG_DEB_COMPRESSOR_TYPE=none "$XTASK" package --bin-dir "$PI_BIN_DIR" --out=out"#);
-    assert_eq!(dir.ok("cd out; sha256sum --check SHA256SUMS").lines().count(), 3);
-    assert_eq!(dir.ok("ls -A out").lines().count(), 4);
+    let charts = dir.ok(r#"git -C "$CARGO_MANIFEST_DIR/.." ls-files 'deploy/helm/*/Chart.yaml'"#).lines().count();
+    assert_eq!(dir.ok("cd out; sha256sum --check SHA256SUMS").lines().count(), 4 + charts);
+    assert_eq!(dir.ok("ls -A out").lines().count(), 5 + charts);
+    the_image_is_reproducible_and_runs(&dir);
     for entry in dir.ok("for deb in out/*.deb; do dpkg-deb --contents $deb; done").lines() {
         let fields: Vec<&str> = entry.split_whitespace().collect();
         assert!(["drwxr-xr-x", "-rwxr-xr-x", "-rw-r--r--"].contains(&fields[0]), "{entry}");
@@ -76,6 +78,28 @@ fn the_packages_are_complete_and_work_in_an_empty_debian() {
     let installation = dir.ok(r#""$CARGO_MANIFEST_DIR/../deploy/debian/check.sh" out"#);
     println!("{installation}");
     pi_test_report::forward_skips(&installation);
+}
+
+fn the_image_is_reproducible_and_runs(dir: &Scratch) {
+    let version = env!("CARGO_PKG_VERSION");
+    dir.ok(&format!(
+        r#"export SOURCE_DATE_EPOCH=$(git -C "$CARGO_MANIFEST_DIR" log -1 --no-show-signature --format=%ct)
+        "$CARGO_MANIFEST_DIR/../deploy/image/pack.sh" "$PI_BIN_DIR" pi-secrets {version} again.tar
+        cmp again.tar out/*.oci.tar"#
+    ));
+    if !dir.run("command -v skopeo && [ $(id -u) = 0 ]").status.success() {
+        pi_test_report::skip("running the image needs skopeo and root");
+        return;
+    }
+
+    // skopeo verifies every digest and size.
+    dir.ok("skopeo copy --quiet oci-archive:again.tar dir:image && mkdir root");
+    dir.ok("tar -xf image/$(ls -S image | head -1) -C root");
+    dir.ok("grep -q 'BEGIN CERTIFICATE' root/etc/ssl/certs/ca-certificates.crt");
+    for program in ["pi", "pi-region", "pi-gateway", "pi-kubelet"] {
+        let printed = dir.ok(&format!("chroot --userspec=65532:65532 root /usr/bin/{program} --version"));
+        assert!(printed.contains(version), "{printed}");
+    }
 }
 
 /// Every document that the extracted programs and units name has been extracted, too.

@@ -185,7 +185,19 @@ impl ControlPlane {
     /// # Errors
     /// It cannot be started.
     pub async fn kubectl(&self, args: &[&str]) -> Result<CommandOutput> {
-        let mut command = Command::new(program("kubectl"));
+        self.run_client("kubectl", args).await
+    }
+
+    /// Runs helm as an administrator.
+    ///
+    /// # Errors
+    /// It cannot be started.
+    pub async fn helm(&self, args: &[&str]) -> Result<CommandOutput> {
+        self.run_client("helm", args).await
+    }
+
+    async fn run_client(&self, name: &str, args: &[&str]) -> Result<CommandOutput> {
+        let mut command = Command::new(program(name));
         command.arg("--kubeconfig").arg(self.kubeconfig()).args(args);
         command.env_clear().env("HOME", self.dir()).stdin(Stdio::null());
         output_of(command).await

@@ -1,4 +1,4 @@
-//! The files of each package, laid out as below `/usr`.
+//! The files of each package, laid out as below `/usr`, and the files of the Helm charts.
 
 use std::fs;
 use std::path::Path;
@@ -9,6 +9,7 @@ use anyhow::{Context, Result, ensure};
 use super::{VERSION, git, text, write};
 use crate::step;
 
+const CHARTS: &str = "deploy/helm/";
 const DOCUMENTS: &str = "share/doc/pi-secrets";
 const UNITS: &str = "lib/systemd/system";
 const RENEWAL_SERVICE: &str = "pi-renew@.service";
@@ -47,7 +48,7 @@ pub fn client(programs: &Path, usr: &Path) -> Result<()> {
     copy("LICENSE", &usr.join("share/doc/pi/copyright"))?;
     // The manual's index, `docs/README.md`, is installed as the README.
     documents(usr, &["CHANGELOG.md", "CONTRIBUTING.md", "SECURITY.md", "LICENSE", "docs", "proto/pi"])?;
-    documents(usr, &["deploy/README.md", "deploy/kubernetes"])
+    documents(usr, &["deploy/README.md", "deploy/kubernetes", CHARTS])
 }
 
 /// The package `pi-secrets`. It has no file in `/etc` or `/var`, so dpkg never changes one there.
@@ -63,6 +64,22 @@ pub fn servers(programs: &Path, usr: &Path) -> Result<()> {
     copy("deploy/systemd/pi-secrets.sysusers.conf", &usr.join("lib/sysusers.d/pi-secrets.conf"))?;
     copy("LICENSE", &usr.join(DOCUMENTS).join("copyright"))?;
     documents(usr, &["deploy/config", "deploy/prometheus", "deploy/compose", "deploy/image"])
+}
+
+/// Copies each chart to a directory of its name in `dir`, and returns the names.
+pub fn charts(dir: &Path) -> Result<Vec<String>> {
+    let mut names = Vec::new();
+    for file in tracked(&[CHARTS])? {
+        let below = file.trim_start_matches(CHARTS);
+        copy(&file, &dir.join(below))?;
+        let Some((name, "Chart.yaml")) = below.split_once('/') else { continue };
+
+        let version = format!("version: {VERSION}");
+        let has_version = fs::read_to_string(dir.join(below))?.lines().any(|line| line == version);
+        ensure!(has_version, "{file} must have the line `{version}`, which is the version in Cargo.toml");
+        names.push(name.to_owned());
+    }
+    Ok(names)
 }
 
 /// Changes what differs between `/usr` and `/usr/local`.
@@ -103,12 +120,17 @@ fn compress_man_pages(usr: &Path) -> Result<()> {
     step::output(Command::new("gzip").args(["-9", "--no-name", "-r"]).arg(usr.join("share/man"))).map(drop)
 }
 
-/// Copies only files that git tracks: a Compose stack that was started leaves keys in `deploy/`.
+/// The files below `paths` that git tracks. Others are never packed: a Compose stack that was
+/// started leaves keys in `deploy/`.
+fn tracked(paths: &[&str]) -> Result<Vec<String>> {
+    let files = git(&[&["ls-files", "-z", "--"], paths].concat())?;
+    Ok(files.split_terminator('\0').map(str::to_owned).collect())
+}
+
 fn documents(usr: &Path, paths: &[&str]) -> Result<()> {
     let is_test =
         |file: &str| ["/check.sh", "/validate.py", ".test.yml"].iter().any(|end| file.ends_with(end));
-    let tracked = git(&[&["ls-files", "-z", "--"], paths].concat())?;
-    for file in tracked.split_terminator('\0').filter(|file| !is_test(file)) {
+    for file in tracked(paths)?.iter().filter(|file| !is_test(file)) {
         let installed = usr.join(DOCUMENTS).join(file.strip_prefix("docs/").unwrap_or(file));
         copy(file, &installed)?;
         if file.ends_with(".md") {

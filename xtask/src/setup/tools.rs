@@ -9,14 +9,15 @@ use crate::step;
 
 /// `tests/e2e/src/control_plane.rs` looks for this version in the same place.
 const KUBERNETES: &str = "1.34";
+const HELM: &str = "4.2";
 /// One program of each package.
-const KUBERNETES_PROGRAMS: [&str; 4] = ["kube-apiserver", "kubelet", "kubectl", "etcd"];
+const KUBERNETES_PROGRAMS: [&str; 5] = ["kube-apiserver", "kubelet", "kubectl", "etcd", "helm"];
 const BUF: &str = "1.66";
 /// It must support the JSON format of this toolchain's rustdoc.
 const SEMVER_CHECKS: &str = "0.51.0";
 
-/// Installs Kubernetes and etcd if they are missing. Without micromamba it prints what to do, and
-/// the tests that need them are skipped.
+/// Installs Kubernetes, etcd and Helm if they are missing. Without micromamba it prints what to do,
+/// and the tests that need them are skipped.
 ///
 /// # Errors
 /// micromamba fails.
@@ -27,12 +28,12 @@ pub fn kubernetes() -> Result<()> {
 
     let mut packages =
         ["server", "node", "client"].map(|part| format!("kubernetes-{part}={KUBERNETES}")).to_vec();
-    packages.push("etcd".to_owned());
+    packages.extend(["etcd".to_owned(), format!("kubernetes-helm={HELM}")]);
     if from_conda_forge(&format!("kubernetes-{KUBERNETES}"), &packages, &KUBERNETES_PROGRAMS)?.is_none() {
         eprintln!(
             "warning: the tests with Kubernetes will be skipped, because micromamba is not on PATH. It installs \
-             Kubernetes {KUBERNETES} and etcd from conda-forge.\nInstall micromamba and run `cargo xtask setup`, or \
-             set PI_KUBERNETES_BIN to a directory with {} and kube-controller-manager.",
+             Kubernetes {KUBERNETES}, etcd and Helm from conda-forge.\nInstall micromamba and run \
+             `cargo xtask setup`, or set PI_KUBERNETES_BIN to a directory with {} and kube-controller-manager.",
             KUBERNETES_PROGRAMS.join(", ")
         );
     }
