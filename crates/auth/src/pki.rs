@@ -1,4 +1,4 @@
-//! A small certificate authority (CA) for `pi-dev` and `pi-region cert`.
+//! A small certificate authority (CA) for `pi-dev`, `pi-region generate` and `pi-region cert`.
 //!
 //! It issues certificates with the identities that [`crate::tls`] expects. Keys are ECDSA P-256.
 //! Files have mode 0600 and are never overwritten. Any other CA works too, if its leaf certificates
@@ -7,6 +7,9 @@
 //! The CA's key can impersonate every node and gateway. Remove `ca.key` from the nodes' machines
 //! once their certificates are issued.
 
+mod description;
+
+use std::collections::BTreeSet;
 use std::fs::DirBuilder;
 use std::net::IpAddr;
 use std::os::unix::fs::DirBuilderExt;
@@ -22,6 +25,7 @@ use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use webpki::KeyUsage;
 use zeroize::Zeroizing;
 
+pub use self::description::Description;
 use crate::tls::{Pair, PeerIdentity, dates, parse_name};
 
 /// The CA's certificate, to be given to every process.
@@ -71,6 +75,9 @@ pub enum Error {
          a new CA"
     )]
     Outlives(PathBuf),
+    /// The key of a certificate that is being renewed cannot be parsed.
+    #[error("invalid private key: expected PKCS#8 in PEM")]
+    Key,
     /// Key generation or signing failed.
     #[error("cannot create the certificate")]
     Crypto(#[from] rcgen::Error),
@@ -130,12 +137,15 @@ pub fn create_ca(dir: &Path, cluster: &ClusterName, now: SystemTime) -> Result<C
 impl Ca {
     /// Opens the CA in `dir`.
     pub fn open(dir: &Path) -> Result<Self, Error> {
-        let path = dir.join(CA_CERTIFICATE_FILE);
+        Self::open_files(dir.join(CA_CERTIFICATE_FILE), dir.join(CA_KEY_FILE))
+    }
+
+    /// Opens the CA whose certificate is the first one in `path`.
+    pub fn open_files(path: PathBuf, key_path: PathBuf) -> Result<Self, Error> {
         let not_ours = || Error::NotOurs(path.clone());
         let pem = files::read_public(&path)?;
         let certificate = CertificateDer::from_pem_slice(&pem).map_err(|_| not_ours())?;
         let cluster = cluster_of(&certificate).ok_or_else(not_ours)?;
-        let key_path = dir.join(CA_KEY_FILE);
         let key_pem = files::read_private(&key_path)?;
         let key = str::from_utf8(&key_pem).ok().and_then(|pem| KeyPair::from_pem(pem).ok());
         Ok(Self { cluster, certificate, path, key: Zeroizing::new(key.ok_or(Error::NotOurs(key_path))?) })
@@ -152,30 +162,73 @@ impl Ca {
     }
 }
 
+/// The owner of a certificate.
+#[derive(Clone, Copy, Debug)]
+pub enum Subject<'a> {
+    /// A node or gateway, with the names of [`issue`].
+    Peer(&'a PeerIdentity, &'a [String]),
+    /// The scraper with this name.
+    Scraper(&'a str),
+}
+
+impl Subject<'_> {
+    /// Issues a certificate for the key in `key_pem`, or else for a new key.
+    pub fn issue(self, ca: &Ca, key_pem: Option<&str>, validity: Validity) -> Result<Issued, Error> {
+        let key = match key_pem {
+            Some(pem) => Zeroizing::new(KeyPair::from_pem(pem).map_err(|_| Error::Key)?),
+            None => generate_key()?,
+        };
+        let uri = SanType::URI(self.uri(&ca.cluster).try_into()?);
+        match self {
+            Self::Peer(peer, _) if peer.cluster() != &ca.cluster => {
+                Err(Error::OtherCluster { ca: ca.cluster.clone(), wanted: peer.cluster().clone() })
+            }
+            Self::Peer(peer, names) => {
+                let common_name = match peer {
+                    PeerIdentity::Node { region, id, .. } => format!("node {id} of {region}"),
+                    PeerIdentity::Gateway { name, .. } => format!("gateway {name}"),
+                };
+                sign(ca, &key, &common_name, uri, names, &[ServerAuth, ClientAuth], validity)
+            }
+            Self::Scraper(name) => {
+                sign(ca, &key, &format!("scraper {}", holder(name)?), uri, &[], &[ClientAuth], validity)
+            }
+        }
+    }
+
+    /// The subject alternative names of its certificate, as in [`Description::names`].
+    pub fn names(self, cluster: &ClusterName) -> BTreeSet<String> {
+        let hosts = match self {
+            Self::Peer(_, names) => names,
+            Self::Scraper(_) => &[],
+        };
+        hosts.iter().cloned().chain([self.uri(cluster)]).collect()
+    }
+
+    fn uri(self, cluster: &ClusterName) -> String {
+        match self {
+            Self::Peer(peer, _) => peer.to_string(),
+            Self::Scraper(name) => format!("pi://{cluster}/scraper/{name}"),
+        }
+    }
+}
+
 /// Issues a server and client certificate for a node or gateway. `names` are DNS names (wildcards
 /// allowed) and IP addresses. Only a gateway's users check them; peers check the identity.
 pub fn issue(ca: &Ca, peer: &PeerIdentity, names: &[String], validity: Validity) -> Result<Issued, Error> {
-    if peer.cluster() != &ca.cluster {
-        return Err(Error::OtherCluster { ca: ca.cluster.clone(), wanted: peer.cluster().clone() });
-    }
-    let common_name = match peer {
-        PeerIdentity::Node { region, id, .. } => format!("node {id} of {region}"),
-        PeerIdentity::Gateway { name, .. } => format!("gateway {name}"),
-    };
-    let uri = SanType::URI(peer.to_string().try_into()?);
-    sign(ca, &common_name, uri, names, &[ServerAuth, ClientAuth], validity)
+    Subject::Peer(peer, names).issue(ca, None, validity)
 }
 
 /// Issues a client certificate that monitoring listeners accept, and no other listener.
 pub fn issue_scraper(ca: &Ca, name: &str, validity: Validity) -> Result<Issued, Error> {
-    let uri = SanType::URI(format!("pi://{}/scraper/{}", ca.cluster, holder(name)?).try_into()?);
-    sign(ca, &format!("scraper {name}"), uri, &[], &[ClientAuth], validity)
+    Subject::Scraper(holder(name)?.as_str()).issue(ca, None, validity)
 }
 
 /// Issues a server certificate for [`MONITOR_NAME`] and `names`, without a peer's identity.
 pub fn issue_monitor(ca: &Ca, name: &str, names: &[String], validity: Validity) -> Result<Issued, Error> {
     let common_name = format!("monitor {}", holder(name)?);
-    sign(ca, &common_name, subject_alt_name(MONITOR_NAME)?, names, &[ServerAuth], validity)
+    let key = generate_key()?;
+    sign(ca, &key, &common_name, subject_alt_name(MONITOR_NAME)?, names, &[ServerAuth], validity)
 }
 
 fn holder(name: &str) -> Result<PrincipalName, Error> {
@@ -184,6 +237,7 @@ fn holder(name: &str) -> Result<PrincipalName, Error> {
 
 fn sign(
     ca: &Ca,
+    key: &KeyPair,
     common_name: &str,
     subject: SanType,
     names: &[String],
@@ -204,15 +258,14 @@ fn sign(
     params.use_authority_key_identifier_extension = true;
     validity.apply(&mut params)?;
 
-    let key = generate_key()?;
     let issuer = Issuer::new(ca_params(&ca.cluster, &ca.key)?, &*ca.key);
-    let certificate = params.signed_by(&*key, &issuer)?;
+    let certificate = params.signed_by(key, &issuer)?;
 
     // Verify the result as a peer would, so that an unusable certificate is never written.
     let usage =
         if purposes.contains(&ServerAuth) { KeyUsage::server_auth() } else { KeyUsage::client_auth() };
     check(ca, certificate.der(), usage, validity)?;
-    Ok(Issued::new(&certificate, &key))
+    Ok(Issued::new(&certificate, key))
 }
 
 impl Issued {

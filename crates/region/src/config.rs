@@ -31,6 +31,9 @@ pub use crate::operations::backup::schedule::Config as Backup;
 /// Prefix of environment variables that override the file: `PI_REGION_RAFT__HEARTBEAT_MS=200`.
 pub const ENV_PREFIX: &str = "PI_REGION";
 
+/// The keys and sections that SIGHUP applies.
+pub(crate) const RELOADED: &[&str] = &["log.level", "issuers"];
+
 /// The settings of a region's node. Settings without a default are required.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]

@@ -26,6 +26,7 @@ mod operations;
 mod quorum;
 mod sealing;
 pub mod server;
+mod setup;
 pub mod status;
 mod tenants;
 mod validate;

@@ -4,6 +4,7 @@ mod audit;
 mod backup;
 mod cert;
 mod seal;
+mod setup;
 
 use std::process::ExitCode;
 
@@ -14,7 +15,8 @@ use pi_runtime::{config, process, reload, server};
 use self::backup::{Recover, Restore};
 use self::cert::Cert;
 use self::seal::Seal;
-use crate::config::{Config, ENV_PREFIX, Issuer};
+use self::setup::{Generate, Install};
+use crate::config::{Config, ENV_PREFIX, Issuer, RELOADED};
 use crate::node;
 
 /// A node of a Pi Secrets region.
@@ -27,6 +29,18 @@ struct Cli {
 
 #[derive(Debug, Subcommand)]
 enum Command {
+    /// Writes the keys, certificates and configurations of the cluster in a cluster file.
+    ///
+    /// Next to the file, it writes `keys/`, one file for each machine in `hosts/`, the configuration
+    /// `config` for `pi`, and `prometheus/`. Run it again after each change of the file: it adds
+    /// what is missing, renews certificates after half of their lifetime, and never overwrites a
+    /// key.
+    Generate(Generate),
+    /// Installs this machine's file from `pi-region generate`, and starts or reloads its servers.
+    ///
+    /// It formats only the empty data directory of a new node. It never restarts a node that has
+    /// data, and reports the settings that need a restart.
+    Install(Install),
     /// Formats the data directory of a new node. Refuses a directory that is not empty.
     Init(Source),
     /// Runs the node.
@@ -59,6 +73,8 @@ pub fn main() -> ExitCode {
 fn run(command: Command) -> anyhow::Result<()> {
     let source = match &command {
         Command::Init(source) | Command::Serve(source) => source,
+        Command::Generate(command) => return print_output(|| command.run()),
+        Command::Install(command) => return print_output(|| command.run()),
         Command::Audit(command) => return print_output(|| command.run()),
         Command::Backup(command) => return print_output(|| command.run()),
         Command::Restore(command) => return print_output(|| command.run()),
@@ -81,7 +97,7 @@ fn run(command: Command) -> anyhow::Result<()> {
             Issuer::check_changed_files(&new.issuers, &current.borrow())?;
             Ok(new)
         };
-        reload::on_hangup(&config.plain, &["log.level", "issuers"], load, move |new| {
+        reload::on_hangup(&config.plain, RELOADED, load, move |new| {
             level.set(&new.log);
             issuers.send_replace(new.issuers.clone());
         })?;

@@ -198,14 +198,23 @@ fn wrap_data(key_id: &str, seed_id: SeedId) -> Vec<u8> {
     associated_data(&[DOMAIN, key_id.as_bytes(), seed_id.as_bytes()])
 }
 
+/// The ids of the keys in a key file's text: at least one, and the wrapping key first. Errors name
+/// `path`.
+pub fn key_ids(path: &Path, text: &[u8]) -> Result<Vec<String>, Error> {
+    Ok(parse(path, text)?.iter().map(|key| key.id.clone()).collect())
+}
+
 fn read(path: &Path) -> Result<Vec<Arc<Key>>, Error> {
+    parse(path, &files::read_owned(path, FILE_BYTES_MAX as u64 + 1).map_err(Error::File)?)
+}
+
+fn parse(path: &Path, text: &[u8]) -> Result<Vec<Arc<Key>>, Error> {
     let invalid = |line, why| Err(Error::Content(path.to_owned(), line, why));
-    let text = files::read_owned(path, FILE_BYTES_MAX as u64 + 1).map_err(Error::File)?;
     if text.len() > FILE_BYTES_MAX {
         return invalid(1, "the key file is larger than the limit of 16 KiB");
     }
 
-    let text = files::decode(path, &text).map_err(Error::File)?;
+    let text = files::decode(path, text).map_err(Error::File)?;
     let lines = text.split(|byte| *byte == b'\n').map(<[u8]>::trim_ascii).zip(1..);
     let mut lines = lines.filter(|(line, _)| !line.is_empty() && !line.starts_with(b"#"));
     match lines.next() {

@@ -1,0 +1,99 @@
+//! `pi-region generate` and `pi-region install`: their arguments. [`crate::setup`] does the work.
+
+use std::io::Read as _;
+use std::path::{Path, PathBuf};
+
+use anyhow::Context as _;
+use clap::Args;
+use pi_runtime::files;
+
+use crate::setup::bundle::Bundle;
+use crate::setup::generate::{self, NodeChoice};
+use crate::setup::{install, machine};
+
+/// Larger than any machine's file. Keeps a wrong input from exhausting memory.
+const BUNDLE_BYTES_MAX: u64 = 64 * 1024 * 1024;
+
+#[derive(Debug, Args)]
+pub(crate) struct Generate {
+    /// The cluster file.
+    #[arg(value_name = "FILE")]
+    file: PathBuf,
+    /// Create the keys of a new cluster or a new region. Without it, a missing CA or seal key is an
+    /// error.
+    #[arg(long)]
+    new: bool,
+    /// Copy the keys of a running cluster that was set up with `pi-region cert` from this
+    /// directory. None of the file's nodes is then formatted.
+    #[arg(long, value_name = "DIR", conflicts_with = "new")]
+    import: Option<PathBuf>,
+    /// The CA's key, if it is not `keys/ca/ca.key`. It is read only to issue a certificate.
+    #[arg(long, value_name = "FILE")]
+    ca_key: Option<PathBuf>,
+    /// Renew all certificates, even those that are not due.
+    #[arg(long)]
+    renew: bool,
+    /// Let `pi-region install` format this node's empty data directory for another 24 hours. Only
+    /// for a node that has never joined its region, or after a restore. Can be repeated.
+    #[arg(long, value_name = "[REGION/]ID")]
+    format: Vec<NodeChoice>,
+}
+
+impl Generate {
+    /// Returns the command's output.
+    pub(crate) fn run(&self) -> anyhow::Result<String> {
+        let options = generate::Options {
+            creates_keys: self.new,
+            import: self.import.as_deref(),
+            ca_key: self.ca_key.as_deref(),
+            renews_all: self.renew,
+            format: &self.format,
+        };
+        generate::run(&self.file, &options)
+    }
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct Install {
+    /// This machine's file from the directory `hosts`, or `-` for standard input.
+    #[arg(value_name = "FILE")]
+    file: PathBuf,
+    /// Install below this directory instead of `/`, for the current user, and start no server.
+    #[arg(long, value_name = "DIR")]
+    root: Option<PathBuf>,
+    /// Replace a configuration that was written or changed by hand. A copy of it is kept.
+    #[arg(long)]
+    take_over: bool,
+    /// Replace the node's `seal.keys`, as a step of a key rotation. The new file must contain the
+    /// key that the node encrypts with.
+    #[arg(long)]
+    replace_seal_keys: bool,
+}
+
+impl Install {
+    /// Prints each step when it is done, because a later one can fail.
+    pub(crate) fn run(&self) -> anyhow::Result<String> {
+        let bundle = self.read().with_context(|| format!("cannot install {}", self.file.display()))?;
+        let root = std::path::absolute(self.root.as_deref().unwrap_or(Path::new("/")))?;
+        let options = install::Options {
+            root: &root,
+            takes_over: self.take_over,
+            replaces_seal_keys: self.replace_seal_keys,
+        };
+        match self.root {
+            Some(_) => install::run(&bundle, &options, &machine::Directory)?,
+            None => install::run(&bundle, &options, &machine::Systemd::find(&bundle)?)?,
+        }
+        Ok(String::new())
+    }
+
+    fn read(&self) -> anyhow::Result<Bundle> {
+        let mut bytes = zeroize::Zeroizing::new(Vec::new());
+        if self.file == Path::new("-") {
+            std::io::stdin().take(BUNDLE_BYTES_MAX).read_to_end(&mut bytes)?;
+        } else {
+            std::fs::File::open(&self.file)?.take(BUNDLE_BYTES_MAX).read_to_end(&mut bytes)?;
+        }
+        Bundle::parse(str::from_utf8(&files::decode(&self.file, &bytes)?).unwrap_or_default())
+    }
+}

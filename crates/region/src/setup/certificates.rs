@@ -1,0 +1,161 @@
+//! Decides when a certificate is issued or renewed. The CA's key is opened only to sign.
+
+use std::path::PathBuf;
+use std::time::SystemTime;
+
+use anyhow::{Context as _, Result, bail, ensure};
+use jiff::Timestamp;
+use pi_auth::pki::{Ca, Description, Subject, Validity};
+use pi_cluster_file::Cluster;
+use pi_runtime::files;
+use pi_types::ClusterName;
+
+use super::disk;
+use super::generate::Options;
+use super::keys::{Keys, Pair};
+
+/// Keeps the certificates in the directory `keys` valid.
+pub struct Certificates {
+    /// The trusted CA certificates, in PEM. The first one signs.
+    pub trusted: String,
+    /// One line for each certificate that was written.
+    pub issued: Vec<String>,
+    cluster: ClusterName,
+    ca: Description,
+    ca_files: Pair,
+    /// The validity of a certificate that is issued now. It never extends beyond the CA's.
+    validity: Validity,
+    renews_all: bool,
+    /// When the first of the certificates expires that are due, but were kept for lack of the key.
+    first_unrenewed: Option<SystemTime>,
+}
+
+/// A certificate and its key, in PEM.
+pub struct Pem {
+    pub certificate: String,
+    pub key: String,
+}
+
+impl Certificates {
+    pub fn open(cluster: &Cluster, keys: &Keys, options: &Options<'_>) -> Result<Self> {
+        let Pair { certificate, key } = keys.ca();
+        let path = certificate.display();
+        let trusted = disk::read(&certificate)?;
+        let ca = Description::first(&trusted).with_context(|| format!("{path}: expected a certificate"))?;
+        ensure!(
+            ca.names.contains(&format!("pi://{}/ca", cluster.name)),
+            "{path} is not a CA that `pi-region` created for the cluster {}. A cluster's name cannot change: \
+             check `name` in the cluster file",
+            cluster.name
+        );
+
+        let now = SystemTime::now();
+        let ca_expiry = ca.validity.not_after;
+        ensure!(now < ca_expiry, "the CA in {path} expired on {}. {REPLACE_CA}", date(ca_expiry));
+        let wanted = Validity::days(now, cluster.certificate_days);
+        Ok(Self {
+            trusted,
+            issued: Vec::new(),
+            cluster: cluster.name.clone(),
+            ca,
+            ca_files: Pair { key: options.ca_key.map_or(key, PathBuf::from), certificate },
+            validity: Validity { not_after: wanted.not_after.min(ca_expiry), ..wanted },
+            renews_all: options.renews_all,
+            first_unrenewed: None,
+        })
+    }
+
+    /// Returns the certificate of `subject`, after issuing it if it is missing, outdated or due. An
+    /// existing key is kept. `holder` names the subject in messages.
+    pub fn ensure(&mut self, pair: &Pair, subject: Subject<'_>, holder: &str) -> Result<Pem> {
+        let key = pair.key.exists().then(|| disk::read_key(&pair.key)).transpose()?;
+        let certificate = disk::read_if_exists(&pair.certificate)?;
+        let has_ca_key = self.ca_files.key.exists();
+
+        if let (Some(certificate), Some(key)) = (certificate, key.clone())
+            && let Some(found) = Description::first(&certificate)
+            && self.is_usable(&found, &key, subject)
+            && !self.renews_all
+        {
+            let is_due = self.is_due(found.validity);
+            if is_due && !has_ca_key {
+                let expiry = found.validity.not_after;
+                self.first_unrenewed = Some(self.first_unrenewed.map_or(expiry, |first| first.min(expiry)));
+            }
+            if !is_due || !has_ca_key {
+                return Ok(Pem { certificate, key });
+            }
+        }
+
+        if !has_ca_key {
+            bail!(
+                "{holder} needs a new certificate, but the CA's key {} does not exist. Repeat the command with \
+                 `--ca-key FILE`",
+                self.ca_files.key.display()
+            );
+        }
+        self.issue(pair, subject, key, holder)
+            .with_context(|| format!("cannot issue the certificate of {holder}"))
+    }
+
+    fn is_usable(&self, found: &Description, key: &str, subject: Subject<'_>) -> bool {
+        found.names == subject.names(&self.cluster)
+            && found.is_from(&self.ca)
+            && found.is_for_key(key)
+            && SystemTime::now() < found.validity.not_after
+    }
+
+    /// Whether half of the lifetime has passed, and a new certificate would last longer.
+    fn is_due(&self, found: Validity) -> bool {
+        has_passed(found, 1, 2) && found.not_after < self.validity.not_after
+    }
+
+    fn issue(&mut self, pair: &Pair, subject: Subject<'_>, key: Option<String>, holder: &str) -> Result<Pem> {
+        let ca = Ca::open_files(self.ca_files.certificate.clone(), self.ca_files.key.clone())?;
+        let issued = subject.issue(&ca, key.as_deref(), self.validity)?;
+
+        disk::create_dir(files::parent_dir(&pair.key))?;
+        if key.is_none() {
+            files::create_key(&pair.key, issued.key_pem.as_bytes())?;
+        }
+        disk::write(&pair.certificate, &issued.certificate_pem)?;
+        self.issued
+            .push(format!("Issued the certificate of {holder}, until {}", date(self.validity.not_after)));
+        Ok(Pem {
+            key: key.unwrap_or_else(|| issued.key_pem.to_string()),
+            certificate: issued.certificate_pem,
+        })
+    }
+
+    /// What the operator must do before certificates expire.
+    pub fn warnings(&self) -> Vec<String> {
+        let unrenewed = self.first_unrenewed.map(|expiry| {
+            format!(
+                "certificates are due for renewal, and the first expires on {}. The CA's key {} does not exist: \
+                 repeat the command with `--ca-key FILE`",
+                date(expiry),
+                self.ca_files.key.display()
+            )
+        });
+        let ca = has_passed(self.ca.validity, 4, 5).then(|| {
+            format!(
+                "the CA expires on {}, and every certificate with it. {REPLACE_CA}",
+                date(self.ca.validity.not_after)
+            )
+        });
+        unrenewed.into_iter().chain(ca).collect()
+    }
+}
+
+const REPLACE_CA: &str = "Replace the CA: /usr/share/doc/pi-secrets/operating/keys-and-certificates.md";
+
+/// Whether `part` of `whole` equal parts of a validity period have passed.
+fn has_passed(validity: Validity, part: u32, whole: u32) -> bool {
+    let lifetime = validity.not_after.duration_since(validity.not_before).unwrap_or_default();
+    SystemTime::now() >= validity.not_before + lifetime * part / whole
+}
+
+/// The day of a time, in UTC.
+pub fn date(time: SystemTime) -> String {
+    Timestamp::try_from(time).unwrap_or(Timestamp::MAX).strftime("%F").to_string()
+}

@@ -1,0 +1,88 @@
+//! The generated files of a cluster's clients: `config` for `pi`, and the directory `prometheus`.
+//!
+//! Operators add to `config` and `prometheus.yml`, so a later run keeps their changes.
+
+use std::path::Path;
+
+use anyhow::{Context as _, Result, anyhow};
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD as BASE64;
+use pi_client::KeyFile;
+use pi_client::config::Config;
+use pi_cluster_file::{Cluster, Gateway, Node};
+use serde_json::json;
+
+use super::certificates::Pem;
+use super::disk;
+use super::generate::Output;
+use super::keys::{Keys, OPERATOR};
+
+const CONTEXT: &str = "operator";
+/// The name in the certificate of Prometheus.
+pub const SCRAPER: &str = "prometheus";
+
+/// Creates the configuration of `pi`, or updates the gateways and the CA in an existing one.
+pub fn write_pi_config(output: &mut Output, cluster: &Cluster, keys: &Keys, trusted: &str) -> Result<()> {
+    let path = output.dir.join("config");
+    let existing = disk::read_if_exists(&path)?;
+    let mut config = match &existing {
+        Some(text) => Config::parse(text)
+            .map_err(|why| anyhow!(why))
+            .with_context(|| format!("cannot update {}. Move it away to get a new one", path.display()))?,
+        None if keys.credential().exists() => operator_config(cluster, &keys.credential())?,
+        None => return Ok(()),
+    };
+
+    let entry = config.cluster_entry(cluster.name.as_str());
+    let before = entry.clone();
+    entry.server = cluster.gateways.iter().map(Gateway::address).collect::<Vec<_>>().join(",");
+    entry.certificate_authority_data = Some(BASE64.encode(trusted));
+    if existing.is_none() || *entry != before {
+        output.write("config", &config.to_yaml()?)?;
+    }
+    Ok(())
+}
+
+fn operator_config(cluster: &Cluster, credential: &Path) -> Result<Config> {
+    let mut config = Config {
+        current_context: CONTEXT.to_owned(),
+        operator_context: CONTEXT.to_owned(),
+        ..Config::default()
+    };
+    KeyFile::read(credential)?.write_user(config.user_entry(OPERATOR));
+
+    let context = config.context_entry(CONTEXT);
+    context.cluster = cluster.name.to_string();
+    context.user = OPERATOR.to_owned();
+    if cluster.regions.len() == 1 {
+        context.region = cluster.regions.keys().next().map(ToString::to_string);
+    }
+    Ok(config)
+}
+
+/// Writes the files for `/etc/prometheus`.
+pub fn write_prometheus(output: &mut Output, cluster: &Cluster, trusted: &str, scraper: &Pem) -> Result<()> {
+    let targets = |addresses: Vec<String>| format!("{:#}\n", json!([{ "targets": addresses }]));
+    let nodes = cluster.regions.values().flat_map(|region| region.nodes.values());
+    for (name, text) in [
+        ("ca.crt", trusted),
+        ("scraper-prometheus.crt", &scraper.certificate),
+        ("scraper-prometheus.key", &scraper.key),
+        ("alerts.yml", include_str!("../../../../deploy/prometheus/alerts.yml")),
+        ("alerts-central.yml", include_str!("../../../../deploy/prometheus/alerts-central.yml")),
+        ("pi-region.json", &targets(nodes.map(Node::monitor_address).collect())),
+        ("pi-gateway.json", &targets(cluster.gateways.iter().map(Gateway::monitor_address).collect())),
+    ] {
+        output.write(&format!("prometheus/{name}"), text)?;
+    }
+
+    let config = include_str!("prometheus.yml").replace("CLUSTER", cluster.name.as_str());
+    for (name, text) in
+        [("prometheus/prometheus.yml", config), ("prometheus/pi-kubelet.json", targets(Vec::new()))]
+    {
+        if !output.dir.join(name).exists() {
+            output.write(name, &text)?;
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,140 @@
+//! `generate --import`: copies the keys of a cluster that was set up with the single commands.
+//!
+//! The source has `ca/`, `root.yaml` and `seal.keys`, and may have a directory for each machine
+//! with the files for its `/etc`, such as `node-1/pi-region/` and `gateway/pi-gateway/`. The
+//! certificates in these are kept, so that no server needs a restart.
+
+use std::collections::BTreeSet;
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context as _, Result, bail, ensure};
+use jiff::Timestamp;
+use pi_auth::pki::{Description, MONITOR_NAME};
+use pi_cluster_file::{Cluster, Gateway, Host, Region};
+use pi_runtime::files;
+
+use super::bundle::{NAMES_KEY_FILE, SEAL_FILE};
+use super::keys::{Keys, Pair};
+use super::{disk, servers};
+
+/// Pairs of a source and its place in the directory `keys`.
+type Copies = Vec<(PathBuf, PathBuf)>;
+
+/// Copies the keys that exist in `from`. Changes nothing if one differs from a key in `keys`.
+pub fn run(from: &Path, cluster: &Cluster, keys: &Keys) -> Result<()> {
+    let ca = Pair::new(&from.join("ca"), "ca");
+    ensure!(
+        ca.certificate.exists(),
+        "cannot import {}: {} does not exist",
+        from.display(),
+        ca.certificate.display()
+    );
+    let machines = entries(from);
+
+    let mut copies = pair_copies(ca, keys.ca());
+    copies
+        .extend([(from.join("root.yaml"), keys.credential()), (from.join("operator.toml"), keys.operator())]);
+    for region in cluster.regions.values() {
+        copies.extend(region_copies(from, &machines, cluster, region, keys));
+    }
+    for gateway in &cluster.gateways {
+        copies.extend(gateway_copies(&machines, cluster, gateway, keys)?);
+    }
+
+    let mut missing = Vec::new();
+    for (source, target) in copies {
+        let Some(text) = disk::read_if_exists(&source)? else { continue };
+        match disk::read_if_exists(&target)? {
+            None => missing.push((target, text)),
+            // `generate` may have renewed a server's certificate.
+            Some(old) if old == text || is_server_certificate(&target, keys) => {}
+            Some(_) => bail!(
+                "cannot import {}: {} exists with another content, and a key is never overwritten. Move the \
+                 cluster file to an empty directory",
+                source.display(),
+                target.display()
+            ),
+        }
+    }
+
+    // Every node of the file may have run. This comes first, so that it holds after an interruption.
+    disk::create_dir(&keys.dir)?;
+    for region in cluster.regions.values() {
+        for id in region.nodes.keys() {
+            if keys.format_until(&region.name, *id)?.is_none() {
+                keys.set_format_until(&region.name, *id, Timestamp::UNIX_EPOCH)?;
+            }
+        }
+    }
+    for (target, text) in missing {
+        disk::create_dir(files::parent_dir(&target))?;
+        files::create_key(&target, text.as_bytes())?;
+    }
+    Ok(())
+}
+
+fn is_server_certificate(path: &Path, keys: &Keys) -> bool {
+    path.extension().is_some_and(|it| it == "crt") && path != keys.ca().certificate
+}
+
+fn region_copies(
+    from: &Path,
+    machines: &[PathBuf],
+    cluster: &Cluster,
+    region: &Region,
+    keys: &Keys,
+) -> Copies {
+    let mut copies = Copies::new();
+    // With several regions, only a node's directory shows which region a seal key belongs to.
+    let mut shared = (cluster.regions.len() == 1).then(|| from.to_owned());
+    for id in region.nodes.keys() {
+        let stem = servers::node_stem(region, *id);
+        let mut dirs = machines.iter().map(|machine| machine.join("pi-region"));
+        if let Some(dir) = dirs.find(|dir| Pair::new(dir, &stem).certificate.exists()) {
+            copies.extend(pair_copies(Pair::new(&dir, &stem), keys.node(&region.name, *id)));
+            shared.get_or_insert(dir);
+        }
+    }
+    if let Some(dir) = shared {
+        copies.push((dir.join(SEAL_FILE), keys.seal(&region.name)));
+        copies.push((dir.join(NAMES_KEY_FILE), keys.names_key(&region.name)));
+    }
+    copies
+}
+
+/// Finds the certificate that names the gateway's host, and checks that a renewal keeps its names.
+fn gateway_copies(machines: &[PathBuf], cluster: &Cluster, gateway: &Gateway, keys: &Keys) -> Result<Copies> {
+    let wanted: BTreeSet<_> = cluster.gateway_names.iter().chain([&gateway.host]).map(Host::as_str).collect();
+    let paths = machines.iter().flat_map(|machine| entries(&machine.join("pi-gateway")));
+    for certificate in paths.filter(|path| path.extension().is_some_and(|it| it == "crt")) {
+        let found = Description::first(&disk::read(&certificate)?)
+            .with_context(|| format!("{}: expected a certificate", certificate.display()))?;
+        if !found.names.contains(gateway.host.as_str()) {
+            continue;
+        }
+
+        let mut hosts = found.names.iter().filter(|name| !name.starts_with("pi://") && *name != MONITOR_NAME);
+        if let Some(name) = hosts.find(|name| !wanted.contains(name.as_str())) {
+            bail!(
+                "{} is also valid for {name}, which users may connect to. Add it to the cluster file: \
+                 gateway_names = [\"{name}\"]",
+                certificate.display()
+            );
+        }
+        let source = Pair { key: certificate.with_extension("key"), certificate };
+        return Ok(pair_copies(source, keys.gateway(&gateway.host)));
+    }
+    Ok(Copies::new())
+}
+
+fn pair_copies(source: Pair, target: Pair) -> Copies {
+    vec![(source.key, target.key), (source.certificate, target.certificate)]
+}
+
+/// The sorted entries of a directory, or nothing if it cannot be listed.
+fn entries(dir: &Path) -> Vec<PathBuf> {
+    let mut paths: Vec<_> =
+        dir.read_dir().into_iter().flatten().flatten().map(|entry| entry.path()).collect();
+    paths.sort();
+    paths
+}

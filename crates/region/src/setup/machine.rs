@@ -1,0 +1,117 @@
+//! What `install` needs from the machine: the owners of files, and starting servers.
+
+use std::io;
+use std::os::unix::fs::lchown;
+use std::path::Path;
+use std::process::{Command, Stdio};
+
+use anyhow::{Context as _, Result, ensure};
+use pi_runtime::process::User;
+
+use super::bundle::{Bundle, Program};
+use super::disk;
+
+/// The place that servers are installed in.
+pub trait Machine {
+    /// Gives a file or directory to the user that runs `program`. Follows no link.
+    fn hand_over(&self, program: Program, path: &Path) -> io::Result<()>;
+
+    /// Makes the server use the installed files. Returns what was done.
+    fn activate(&self, program: Program, process: Process) -> Result<Activated>;
+}
+
+/// What a running process of the server is.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Process {
+    /// The installed server, which must keep running.
+    Current,
+    /// A node whose data directory now belongs to a new node.
+    Obsolete,
+}
+
+/// How a server was made to use its files.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Activated {
+    Started,
+    Reloaded,
+    /// The caller starts or reloads the server.
+    No,
+}
+
+/// A directory of the current user. Something else runs the servers.
+pub struct Directory;
+
+impl Machine for Directory {
+    fn hand_over(&self, _: Program, _: &Path) -> io::Result<()> {
+        Ok(())
+    }
+
+    fn activate(&self, _: Program, _: Process) -> Result<Activated> {
+        Ok(Activated::No)
+    }
+}
+
+/// A machine with the users and units of the package.
+pub struct Systemd {
+    /// The uid and gid of each program's user.
+    users: Vec<(Program, u32, u32)>,
+}
+
+impl Systemd {
+    /// Checks that this process can install the bundle's servers.
+    pub fn find(bundle: &Bundle) -> Result<Self> {
+        const ALTERNATIVE: &str = "To only write the files, use `--root DIR`";
+        ensure!(User::current() == User(0), "this command must run as root. {ALTERNATIVE}");
+        ensure!(
+            Path::new("/run/systemd/system").exists(),
+            "this machine does not run systemd. {ALTERNATIVE}"
+        );
+
+        let passwd = disk::read(Path::new("/etc/passwd"))?;
+        let user = |program: Program| {
+            let name = program.name();
+            let (uid, gid) = passwd.lines().find_map(|line| ids_of(name, line)).with_context(|| {
+                format!("the user {name} does not exist. Install the package pi-secrets, which creates it")
+            })?;
+            Ok((program, uid, gid))
+        };
+        Ok(Self { users: bundle.servers.iter().map(|server| user(server.program)).collect::<Result<_>>()? })
+    }
+}
+
+/// The uid and gid in a line of `/etc/passwd`, if it is the user's.
+fn ids_of(user: &str, line: &str) -> Option<(u32, u32)> {
+    match line.split(':').collect::<Vec<_>>()[..] {
+        [name, _, uid, gid, ..] if name == user => uid.parse().ok().zip(gid.parse().ok()),
+        _ => None,
+    }
+}
+
+impl Machine for Systemd {
+    fn hand_over(&self, program: Program, path: &Path) -> io::Result<()> {
+        let mut users = self.users.iter().filter(|(of, ..)| *of == program);
+        users.try_for_each(|(_, uid, gid)| lchown(path, Some(*uid), Some(*gid)))
+    }
+
+    fn activate(&self, program: Program, process: Process) -> Result<Activated> {
+        let unit = program.name();
+        let (verb, done) = match process {
+            Process::Obsolete => ("restart", Activated::Started),
+            Process::Current if systemctl("is-active", unit)? => ("reload", Activated::Reloaded),
+            Process::Current => ("start", Activated::Started),
+        };
+        for verb in ["enable", verb] {
+            ensure!(
+                systemctl(verb, unit)?,
+                "`systemctl {verb} {unit}` failed. For the cause: `journalctl -u {unit}`"
+            );
+        }
+        Ok(done)
+    }
+}
+
+/// Returns whether the command succeeded.
+fn systemctl(verb: &str, unit: &str) -> Result<bool> {
+    let status = Command::new("systemctl").args(["--quiet", verb, unit]).stdin(Stdio::null()).status();
+    Ok(status.context("cannot run systemctl")?.success())
+}

@@ -1,0 +1,21 @@
+//! From a cluster file to running servers.
+//!
+//! On the operator's machine, [`generate`] keeps the cluster's keys (`keys.rs`, `certificates.rs`,
+//! `import.rs`), works out what each server needs (`servers.rs`), and writes a [`bundle`] for each
+//! machine and the files of `pi` and Prometheus (`clients.rs`). On each machine, [`install`] puts
+//! the bundle in place, and [`machine`] handles owners and systemd.
+//!
+//! - **Invariant:** `generate` never overwrites or deletes a key.
+//! - **Invariant:** `install` formats only an empty directory, and only until `format_until`.
+//! - **Invariant:** `install` never removes the key that a node encrypts with.
+
+pub(crate) mod bundle;
+mod certificates;
+mod clients;
+mod disk;
+pub(crate) mod generate;
+mod import;
+pub(crate) mod install;
+mod keys;
+pub(crate) mod machine;
+mod servers;

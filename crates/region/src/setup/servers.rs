@@ -1,0 +1,222 @@
+//! The configuration of each node and gateway of a cluster file, with the files that its settings
+//! name. Keys and certificates are added by `generate.rs`.
+
+use std::collections::BTreeMap;
+use std::io::Write as _;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::path::Path;
+use std::process::{Command, Stdio};
+
+use anyhow::{Context as _, Result, bail, ensure};
+use pi_cluster_file::{Cluster, Gateway, Node, Region};
+use pi_runtime::{config, files};
+use toml::{Table, Value, toml};
+
+use super::bundle::{CA_FILE, NAMES_KEY_FILE, Program, ROOT, SEAL_FILE, Server, setting};
+use super::disk;
+use crate::config::Config;
+
+/// The settings that follow from the cluster file and the keys.
+const GENERATED: [&str; 14] = [
+    "audit.names_key",
+    "client_address",
+    "cluster",
+    "insecure_plaintext",
+    "issuers",
+    "node_id",
+    "operator",
+    "raft_address",
+    "region",
+    "regions",
+    "seal.path",
+    "tls.ca",
+    "tls.certificate",
+    "tls.key",
+];
+/// The settings that name a file of the operator, by section. See [`ship`].
+const SHIPPED: [(&str, &[&str]); 2] =
+    [("tls", &["user_certificate", "user_key"]), ("monitor", &["token_file"])];
+/// The settings of an issuer that name a file.
+const SHIPPED_OF_ISSUER: &[&str] = &["ca", "keys_file", "token_file"];
+
+/// The name of a node's certificate and key, without the extension.
+pub fn node_stem(region: &Region, id: u64) -> String {
+    format!("{}-{id}", region.name)
+}
+
+/// The configuration of a node, without `[operator]`. `file` is the path of the cluster file.
+pub fn node(file: &Path, cluster: &Cluster, region: &Region, id: u64, node: &Node) -> Result<Server> {
+    let origin = format!("{}, node {id} of {}", file.display(), region.name);
+    let listen =
+        |port| SocketAddr::new(node.host.ip().unwrap_or(Ipv4Addr::UNSPECIFIED.into()), port).to_string();
+    let tls = tls(Program::Node, &node_stem(region, id));
+    let mut config = toml! {
+        cluster = (cluster.name.as_str())
+        region = (region.name.as_str())
+        node_id = (id.cast_signed())
+        data_dir = (format!("{ROOT}/var/lib/pi-region"))
+        client_listen = (listen(node.client_port))
+        raft_listen = (listen(node.raft_port))
+        monitor_listen = (listen(node.monitor_port))
+        tls = (tls.clone())
+        monitor = (tls)
+        [seal]
+        provider = "key-file"
+        [audit]
+        names_key = (Program::Node.path_of(NAMES_KEY_FILE))
+        [backup]
+        dir = (format!("{ROOT}/var/backups/pi-region"))
+    };
+    add_settings(&mut config, [&region.settings, &node.settings]).context(origin.clone())?;
+
+    // These depend on the operator's settings.
+    for (key, listen, address) in [
+        ("client_address", "client_listen", node.client_address()),
+        ("raft_address", "raft_listen", node.raft_address()),
+    ] {
+        if config[listen].as_str() != Some(&address) {
+            config.insert(key.to_owned(), address.into());
+        }
+    }
+    if setting(&config, "seal.provider").and_then(Value::as_str) == Some("key-file") {
+        merge(&mut config, &toml! { seal.path = (Program::Node.path_of(SEAL_FILE)) });
+    }
+    if let Some(Value::Table(backup)) = config.get_mut("backup") {
+        backup.retain(|key, value| key != "dir" || value.as_str() != Some(""));
+    }
+    if !region.issuers.is_empty() {
+        config.insert("issuers".to_owned(), region.issuers.clone().into());
+    }
+
+    let server = with_shipped_files(Program::Node, config, file).context(origin.clone())?;
+    load_node_config(&origin, &server.config_below(Path::new("/")))?;
+    Ok(server)
+}
+
+/// Validates a node's configuration as the node would. Errors name `origin`.
+pub fn load_node_config(origin: &str, table: &Table) -> Result<Config> {
+    let text = toml::to_string(table)?;
+    Ok(config::from_sources(Some((Path::new(origin), &text)), "", std::iter::empty(), &[])?)
+}
+
+/// The configuration of a gateway whose certificate and key are named `stem`.
+pub fn gateway(file: &Path, cluster: &Cluster, gateway: &Gateway, stem: &str) -> Result<Server> {
+    let origin = format!("{}, gateway {}", file.display(), gateway.host);
+    // Users often reach a gateway through an address that is not its machine's own.
+    let ip = match gateway.host.ip() {
+        Some(ip) if ip.is_loopback() => ip,
+        Some(IpAddr::V6(_)) => Ipv6Addr::UNSPECIFIED.into(),
+        _ => Ipv4Addr::UNSPECIFIED.into(),
+    };
+    let regions = cluster.regions.values().map(|region| {
+        toml! {
+            name = (region.name.as_str())
+            seeds = (region.seeds())
+        }
+    });
+    let tls = tls(Program::Gateway, stem);
+    let mut config = toml! {
+        listen = (SocketAddr::new(ip, gateway.port).to_string())
+        monitor_listen = (SocketAddr::new(ip, gateway.monitor_port).to_string())
+        regions = (regions.collect::<Vec<_>>())
+        tls = (tls.clone())
+        monitor = (tls)
+    };
+    add_settings(&mut config, [&cluster.gateway_settings, &gateway.settings]).context(origin.clone())?;
+
+    let server = with_shipped_files(Program::Gateway, config, file).context(origin.clone())?;
+    if !cluster.gateway_settings.is_empty() || !gateway.settings.is_empty() {
+        check_gateway_config(&origin, &server.config_below(Path::new("/")))?;
+    }
+    Ok(server)
+}
+
+/// Lets `pi-gateway`, which is in the same package, validate a configuration.
+fn check_gateway_config(origin: &str, table: &Table) -> Result<()> {
+    const INPUT: &str = "/dev/stdin";
+    let program = std::env::current_exe()?.with_file_name(Program::Gateway.name());
+    let mut child = Command::new(&program)
+        .args(["--config", INPUT, "--dump-config"])
+        .env_clear()
+        .stdin(Stdio::piped())
+        .stdout(Stdio::null())
+        .stderr(Stdio::piped())
+        .spawn()
+        .with_context(|| format!("cannot run {}, which checks the gateways' settings", program.display()))?;
+    child.stdin.take().expect("it is piped").write_all(toml::to_string(table)?.as_bytes())?;
+
+    let output = child.wait_with_output()?;
+    let error = String::from_utf8_lossy(&output.stderr).replace(INPUT, origin);
+    ensure!(output.status.success(), "{}", error.trim_start_matches("pi-gateway: ").trim_end());
+    Ok(())
+}
+
+fn tls(program: Program, stem: &str) -> Table {
+    toml! {
+        ca = (program.path_of(CA_FILE))
+        certificate = (program.path_of(&format!("{stem}.crt")))
+        key = (program.path_of(&format!("{stem}.key")))
+    }
+}
+
+/// Adds the operator's settings. Later ones win.
+fn add_settings(config: &mut Table, layers: [&Table; 2]) -> Result<()> {
+    for settings in layers {
+        if let Some(key) = GENERATED.iter().find(|key| setting(settings, key).is_some()) {
+            let hint = if *key == "issuers" { ", and write `[[regions.NAME.issuers]]`" } else { "" };
+            bail!("key `{key}`: this setting is generated. Remove it from the settings{hint}");
+        }
+        merge(config, settings);
+    }
+    Ok(())
+}
+
+fn merge(table: &mut Table, changes: &Table) {
+    for (key, change) in changes {
+        match (table.get_mut(key), change) {
+            (Some(Value::Table(section)), Value::Table(changes)) => merge(section, changes),
+            _ => _ = table.insert(key.clone(), change.clone()),
+        }
+    }
+}
+
+fn with_shipped_files(program: Program, mut config: Table, file: &Path) -> Result<Server> {
+    let dir = files::parent_dir(file);
+    let mut files = BTreeMap::new();
+    for (section, keys) in SHIPPED {
+        if let Some(Value::Table(table)) = config.get_mut(section) {
+            files.extend(ship(program, table, keys, section, dir)?);
+        }
+    }
+
+    let issuers = config.get_mut("issuers").and_then(Value::as_array_mut);
+    for issuer in issuers.into_iter().flatten().filter_map(Value::as_table_mut) {
+        // An invalid name is reported when the configuration is validated.
+        let prefix = format!("issuer-{}", issuer.get("name").and_then(Value::as_str).unwrap_or_default());
+        files.extend(ship(program, issuer, SHIPPED_OF_ISSUER, &prefix, dir)?);
+    }
+    Ok(Server { program, format_until: None, config, files })
+}
+
+/// Reads the files that `keys` name relative to `dir`, and points the keys to the server's copies.
+/// An absolute path names a file on the server's machine, and stays as it is.
+fn ship(
+    program: Program,
+    section: &mut Table,
+    keys: &[&str],
+    prefix: &str,
+    dir: &Path,
+) -> Result<Vec<(String, String)>> {
+    let mut shipped = Vec::new();
+    for key in keys {
+        if let Some(Value::String(path)) = section.get_mut(*key)
+            && Path::new(path).is_relative()
+        {
+            let text = disk::read(&dir.join(&path)).with_context(|| format!("key `{key}` of {prefix}"))?;
+            let name = format!("{prefix}.{key}");
+            *path = program.path_of(&name);
+            shipped.push((name, text));
+        }
+    }
+    Ok(shipped)
+}
