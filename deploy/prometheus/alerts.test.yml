@@ -223,7 +223,46 @@ tests:
           - exp_labels: { instance: "1", job: "pi-region", node: "1", region: "us", severity: "ticket" }
             exp_annotations:
               summary: "the certificate or CA certificate of pi-region on 1 expires in 9d 23h 59m 0s"
-              action: "see /usr/share/doc/pi-secrets/operating/keys-and-certificates.md"
+              action: &renew "renew it with `pi-region generate` and `pi-region install`; see /usr/share/doc/pi-secrets/operating/keys-and-certificates.md"
+      - eval_time: 1m
+        alertname: PiCertificateEndsThisWeek
+  - name: long-lived certificates get a ticket when their servers warn
+    interval: 1m
+    input_series:
+      - { series: 'pi_region_certificate_end_timestamp_seconds{instance="1",job="pi-region"}', values: "8640300x10" }
+      - { series: 'pi_region_certificate_warning_timestamp_seconds{instance="1",job="pi-region"}', values: "300x10" }
+      - { series: 'pi_gateway_certificate_end_timestamp_seconds{instance="gw",job="pi-gateway"}', values: "8640300x10" }
+      - { series: 'pi_gateway_certificate_warning_timestamp_seconds{instance="gw",job="pi-gateway"}', values: "300x10" }
+      - { series: 'pi_gateway_certificate_end_timestamp_seconds{instance="plaintext",job="pi-gateway"}', values: "0x10" }
+      - { series: 'pi_gateway_certificate_warning_timestamp_seconds{instance="plaintext",job="pi-gateway"}', values: "0x10" }
+    alert_rule_test:
+      - eval_time: 4m
+        alertname: PiCertificateEnds
+      - eval_time: 5m
+        alertname: PiCertificateEnds
+        exp_alerts:
+          - exp_labels: { instance: "1", job: "pi-region", severity: "ticket" }
+            exp_annotations:
+              summary: "the certificate or CA certificate of pi-region on 1 expires in 100d 0h 0m 0s"
+              action: *renew
+          - exp_labels: { instance: "gw", job: "pi-gateway", severity: "ticket" }
+            exp_annotations:
+              summary: "the certificate or CA certificate of pi-gateway on gw expires in 100d 0h 0m 0s"
+              action: *renew
+  - name: a certificate pages in its last 7 days
+    interval: 1m
+    input_series:
+      - { series: 'pi_gateway_certificate_end_timestamp_seconds{instance="gw",job="pi-gateway"}', values: "605040x10" }
+    alert_rule_test:
+      - eval_time: 4m
+        alertname: PiCertificateEndsThisWeek
+      - eval_time: 5m
+        alertname: PiCertificateEndsThisWeek
+        exp_alerts:
+          - exp_labels: { instance: "gw", job: "pi-gateway", severity: "page" }
+            exp_annotations:
+              summary: "the certificate or CA certificate of pi-gateway on gw expires in 6d 23h 59m 0s; new connections then fail"
+              action: *renew
   - name: a healthy follower, seen alone
     interval: 1m
     input_series:
@@ -401,14 +440,14 @@ tests:
           - exp_labels: { region: "us", instance: "b", severity: "ticket" }
             exp_annotations:
               summary: "1 seed address(es) of the gateway on b belong to no member of us"
-              action: "set the gateway's seeds to the client addresses in `pi cluster status -r us`"
+              action: "run `pi-region generate` and `pi-region install` with the current cluster file, or set the gateway's seeds to the client addresses in `pi cluster status -r us`"
       - eval_time: 16m
         alertname: PiGatewaySeedsAllOutdated
         exp_alerts:
           - exp_labels: { region: "us", instance: "c", severity: "page" }
             exp_annotations:
               summary: "no seed address of the gateway on c leads to us: after a restart, the gateway cannot find the region"
-              action: "set the gateway's seeds to the client addresses in `pi cluster status -r us`"
+              action: "run `pi-region generate` and `pi-region install` with the current cluster file, or set the gateway's seeds to the client addresses in `pi cluster status -r us`"
   - name: one sync has lost its region, one cannot write, and one is healthy
     interval: 1m
     input_series:

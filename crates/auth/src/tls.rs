@@ -11,6 +11,7 @@
 //! There are deliberately no revocation lists. To revoke a leaked key, replace the CA: trust both
 //! CAs, reissue the certificates, then drop the old CA. A node can also be removed from its group.
 
+mod expiry;
 mod identity;
 mod material;
 #[cfg(test)]
@@ -26,6 +27,7 @@ use rustls::pki_types::ServerName;
 use rustls::server::NoServerSessionStorage;
 use rustls::{ClientConfig, ServerConfig};
 
+pub use expiry::Expiry;
 pub use identity::{Expected, IdentityError, PeerIdentity};
 pub use material::{Material, Pair, Paths, Reload};
 pub use pi_runtime::files;

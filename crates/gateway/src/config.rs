@@ -40,7 +40,8 @@ pub struct Config {
     /// This gateway's certificates. Required unless `insecure_plaintext` is on.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub tls: Option<Tls>,
-    /// The regions that this gateway serves.
+    /// The regions that this gateway serves. SIGHUP adds new ones. One that is deleted here is
+    /// served until the next restart.
     pub regions: Vec<Region>,
     /// Limits on client connections and requests.
     #[serde(default)]

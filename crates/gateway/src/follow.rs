@@ -12,7 +12,7 @@ use http::uri::PathAndQuery;
 use pi_proto::frame;
 use pi_proto::raft::v1::{GetMembersRequest, GetMembersResponse};
 use pi_runtime::shutdown::Shutdown;
-use pi_runtime::time::millis;
+use pi_runtime::time::{millis, now_ms};
 use prost::Message;
 use tokio::time::Instant;
 
@@ -106,11 +106,13 @@ pub(crate) async fn poll_node(region: &Region, node: Arc<Node>) -> (Arc<Node>, O
     // Report outdated seeds (those that lead to no member) only if fewer than two valid ones
     // remain. With two, a restarted gateway finds the region even while a node is down.
     let is_urgent = seeds.configured.len() < seeds.outdated.len() + 2;
+    let expiring = region.certificates.expiry().filter(|expiry| expiry.is_near(now_ms()));
     let request = GetMembersRequest {
         region: region.name().to_owned(),
         out_of_reach: region.out_of_reach(),
         outdated_seeds: if is_urgent { seeds.outdated } else { Vec::new() },
         round_trip_ms: region.round_trips.lock().iter().map(|(id, time)| (*id, millis(*time))).collect(),
+        certificate_end_ms: expiring.map_or(0, |expiry| expiry.end_ms),
     };
     let sent = Instant::now();
     let mut answer = tokio::time::timeout(POLL_TIMEOUT, get_members(&node, request)).await.ok().flatten();

@@ -27,6 +27,7 @@ mod metrics;
 mod node;
 mod refusal;
 mod region;
+mod regions;
 mod relay;
 mod secure;
 mod seeds;
@@ -47,7 +48,7 @@ use tokio::sync::Semaphore;
 
 use config::Config;
 use metrics::Page;
-use region::Region;
+use regions::Regions;
 use secure::Certificates;
 use service::Gateway;
 use source::Sources;
@@ -62,7 +63,7 @@ const DRAIN_MARGIN: Duration = Duration::from_secs(1);
 pub struct Server {
     listener: Listener,
     monitor_listener: Option<monitor::Listener>,
-    regions: Vec<Arc<Region>>,
+    regions: Arc<Regions>,
     address: SocketAddr,
     config: Arc<Config>,
     certificates: Certificates,
@@ -80,23 +81,15 @@ impl Server {
         let monitor_listener =
             monitor::bind(monitor::address(&config.monitor_listen, &config.monitor)?).await?;
         let config = Arc::new(config);
-        let regions = config.regions.iter().map(|region| Region::new(region, &config, &certificates));
-        let regions = regions.collect::<Result<_, _>>()?;
+        let regions = Regions::new(Arc::clone(&config), certificates.clone())?;
         Ok(Self { listener, monitor_listener, regions, address, config, certificates })
     }
 
-    /// Returns a function that gives the running gateway the seeds of a reloaded configuration.
-    pub fn seed_setter(&self) -> impl Fn(&Config) + Send + use<> {
-        let regions = self.regions.clone();
-        move |config| {
-            for new in &config.regions {
-                if let Some(region) = regions.iter().find(|region| region.name() == new.name.as_str()) {
-                    let mut seeds = region.seeds.lock();
-                    seeds.configured.clone_from(&new.seeds);
-                    seeds.outdated.retain(|seed| new.seeds.contains(seed));
-                }
-            }
-        }
+    /// Returns a function that gives the running gateway the regions and seeds of a reloaded
+    /// configuration.
+    pub fn region_setter(&self) -> impl Fn(&Config) + Send + use<> {
+        let regions = Arc::clone(&self.regions);
+        move |config| regions.reload(&config.regions)
     }
 
     /// The client address, with the actual port if port 0 was configured.
@@ -118,7 +111,7 @@ impl Server {
         let traces = config.traces.start("pi-gateway", &[]).context("[traces]")?;
         let gateway = Arc::new(Gateway {
             config: Arc::clone(&config),
-            regions: regions.iter().map(|region| (region.name().to_owned(), Arc::clone(region))).collect(),
+            regions: Arc::clone(&regions),
             cluster: certificates.cluster.as_ref().map(ToString::to_string).unwrap_or_default(),
             requests: Semaphore::new(config.limits.requests_max),
             large_requests: Semaphore::new(config.limits.large_requests_max),
@@ -131,10 +124,7 @@ impl Server {
         });
 
         let mut supervisor = Supervisor::new(shutdown.clone());
-        for region in regions {
-            supervisor.spawn("seeds", seeds::check(Arc::clone(&region), draining.clone()));
-            supervisor.spawn("region", follow::follow(region, draining.clone()));
-        }
+        supervisor.spawn("regions", regions::follow_all(regions, draining.clone()));
         supervisor.spawn("server", server::serve(listener, users, gateway));
         supervisor.spawn("monitoring", monitor::serve(monitor_listener, page, draining.clone()));
         for security in certificates.all() {

@@ -35,10 +35,10 @@ fn run(arguments: Arguments) -> anyhow::Result<()> {
     server::run(Some(config.worker_threads), async |shutdown| {
         let server = Server::bind(config.clone()).await?;
         let load = move || arguments.source.load(ENV_PREFIX);
-        let set_seeds = server.seed_setter();
-        reload::on_hangup(&config, &["log.level", "regions.seeds"], load, move |new| {
+        let set_regions = server.region_setter();
+        reload::on_hangup(&config, &["log.level", "regions"], load, move |new| {
             level.set(&new.log);
-            set_seeds(new);
+            set_regions(new);
         })?;
         server.run(shutdown).await
     })

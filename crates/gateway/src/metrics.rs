@@ -4,9 +4,9 @@
 
 use std::sync::Arc;
 
-use pi_net::Security;
 use pi_net::monitor::count::{Labels, Requests};
 use pi_net::monitor::{Check, CheckResult, Monitored};
+use pi_net::{Expiry, Security};
 use pi_runtime::shutdown::Shutdown;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
@@ -16,6 +16,7 @@ use prometheus_client::registry::{Registry, Unit};
 
 use crate::config::ReadyNeeds;
 use crate::region::{IGNORED, Region, UNREACHABLE};
+use crate::regions::Regions;
 use crate::secure::Certificates;
 use crate::source::Sources;
 
@@ -25,21 +26,20 @@ const PREFIX: &str = "pi_gateway";
 pub(crate) struct Page {
     counted: Registry,
     pub(crate) requests: Arc<Requests>,
-    regions: Vec<Arc<Region>>,
+    regions: Arc<Regions>,
     certificates: Certificates,
     shutdown: Shutdown,
 }
 
 impl Page {
     pub(crate) fn new(
-        regions: Vec<Arc<Region>>,
+        regions: Arc<Regions>,
         sources: &Sources,
         certificates: Certificates,
         shutdown: Shutdown,
     ) -> Self {
         let mut counted = Registry::with_prefix(PREFIX);
-        let names = regions.iter().map(|region| region.name().to_owned());
-        let requests = Requests::new(&mut counted, "region", names);
+        let requests = Requests::new(&mut counted, "region", []);
         let version = Info::new([("version", env!("CARGO_PKG_VERSION"))]);
         counted.register("build", "The gateway's version", version);
         let help = "Number of connections and unauthenticated requests refused for exceeding a gateway limit";
@@ -59,10 +59,11 @@ impl Monitored for Page {
 
     fn measure(&self) -> Result<Registry, String> {
         let mut now = Registry::with_prefix(PREFIX);
+        let regions = self.regions.load();
         let labels = |region: &Region| [("region", region.name().to_owned())];
         let mut gauge = |name: &str, help: &str, read: fn(&Region) -> usize| {
             let family = Family::<Labels<1>, Gauge>::default();
-            for region in &self.regions {
+            for region in regions.values() {
                 family.get_or_create(&labels(region)).set(i64::try_from(read(region)).unwrap_or(i64::MAX));
             }
             now.register(name, help, family);
@@ -94,16 +95,24 @@ impl Monitored for Page {
         });
 
         let changes = Family::<Labels<1>, Counter>::default();
-        for region in &self.regions {
+        for region in regions.values() {
             changes.get_or_create(&labels(region)).inc_by(region.leader.history.changes());
         }
         let help = "Number of leader changes seen by the gateway";
         now.register("region_leader_changes", help, changes);
 
-        let end_s = self.certificates.all().filter_map(Security::end_ms).min().unwrap_or_default() / 1_000;
+        let Expiry { end_ms, warn_ms } = self.certificates.expiry().unwrap_or_default();
         let help =
             "Earliest expiry of the gateway's certificates and CAs, as a Unix timestamp; 0 without TLS";
-        now.register_with_unit("certificate_end_timestamp", help, Unit::Seconds, ConstGauge::new(end_s));
+        now.register_with_unit(
+            "certificate_end_timestamp",
+            help,
+            Unit::Seconds,
+            ConstGauge::new(end_ms / 1_000),
+        );
+        let help = "Unix time from which the gateway warns that a certificate or CA expires; 0 without TLS";
+        let warn_s = ConstGauge::new(warn_ms / 1_000);
+        now.register_with_unit("certificate_warning_timestamp", help, Unit::Seconds, warn_s);
         let help = "1 if the certificate files on disk are invalid, which would prevent a restart";
         now.register("certificate_files_failing", help, ConstGauge::new(i64::from(self.files_fail())));
         Ok(now)
@@ -112,7 +121,8 @@ impl Monitored for Page {
     fn checks(&self) -> Vec<Check> {
         let expired = self.certificates.all().any(Security::has_expired);
         let files_work = !self.files_fail();
-        let any_answers = self.regions.iter().any(|region| region.was_found() && region.reachable());
+        let regions = self.regions.load();
+        let any_answers = regions.values().any(|region| region.was_found() && region.reachable());
         let own = [
             Check::new(
                 "running",
@@ -131,13 +141,16 @@ impl Monitored for Page {
             ),
             Check::new("regions", any_answers, CheckResult::Unready("no region is reachable")),
         ];
-        let regions = self.regions.iter().map(|region| {
+        let regions = regions.values().map(|region| {
             const NOT_FOUND: &str = "no seed address has responded since startup; check `seeds`";
             // A failed region does not make this gateway unready: it has failed for every gateway,
             // and the other regions are still served.
             let has_outdated_seeds = !region.seeds.lock().outdated.is_empty();
             let found = match region.config.nodes.ready_needs {
-                ReadyNeeds::EveryRegion if !region.was_found() => CheckResult::Unready(NOT_FOUND),
+                // A reload reaches all gateways together, so it must not make them unready.
+                ReadyNeeds::EveryRegion if !region.was_found() && region.is_initial() => {
+                    CheckResult::Unready(NOT_FOUND)
+                }
                 _ if !region.was_found() => CheckResult::Warning(NOT_FOUND),
                 _ if region.ignores_nodes() => CheckResult::Warning(IGNORED),
                 _ if !region.reachable() => CheckResult::Warning(UNREACHABLE),

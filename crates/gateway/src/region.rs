@@ -3,14 +3,15 @@
 //! **Invariant:** each region has its own connections, limits and tasks, so none can slow another.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicUsize};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use parking_lot::Mutex;
 use pi_net::Connector;
+use pi_net::monitor::count::Requests;
 use pi_proto::raft::v1::Node as Member;
 use pi_types::RegionName;
 use tokio::sync::Semaphore;
@@ -47,7 +48,7 @@ pub(crate) struct Seeds {
 pub(crate) struct Region {
     name: RegionName,
     pub(crate) config: Arc<Config>,
-    certificates: Certificates,
+    pub(crate) certificates: Certificates,
     /// For seeds, whose ids are not known.
     any_node: Connector,
     pub(crate) seeds: Mutex<Seeds>,
@@ -74,6 +75,8 @@ pub(crate) struct Region {
     pub(crate) caller_full: Refusal,
     /// A permit for each open stream.
     pub(crate) streams: Arc<Semaphore>,
+    /// The metrics of the region's requests. The first request creates them.
+    pub(crate) counts: OnceLock<Arc<Requests>>,
 }
 
 impl Region {
@@ -105,6 +108,7 @@ impl Region {
             region_full: full("requests", limits.requests_per_region_max),
             caller_full: full("requests with the same auth token", limits.requests_per_token),
             streams: Arc::new(Semaphore::new(limits.streams_per_region_max)),
+            counts: OnceLock::new(),
         };
         region.nodes.store(Arc::new(region.other_seeds(&[])));
         Ok(Arc::new(region))
@@ -112,6 +116,11 @@ impl Region {
 
     pub(crate) fn name(&self) -> &str {
         self.name.as_str()
+    }
+
+    /// Whether the gateway started with this region, and did not add it at a reload.
+    pub(crate) fn is_initial(&self) -> bool {
+        self.config.regions.iter().any(|region| region.name == self.name)
     }
 
     /// The leader, or else the next node in turn. Never one whose address is in `avoid`, nor a

@@ -4,7 +4,9 @@ use std::path::Path;
 
 use anyhow::{Context, bail};
 use pi_net::config::Mode;
-use pi_net::{Acceptor, ClientAuth, Connector, Expected, Pair, Paths, PeerIdentity, Security, ServerAuth};
+use pi_net::{
+    Acceptor, ClientAuth, Connector, Expected, Expiry, Pair, Paths, PeerIdentity, Security, ServerAuth,
+};
 use pi_types::{ClusterName, RegionName};
 
 use crate::config::{Config, Tls};
@@ -54,6 +56,11 @@ impl Certificates {
             // Ignored in plaintext.
             (None, _) => ServerAuth::Name,
         })?)
+    }
+
+    /// The earliest expiry and warning of the gateway's certificates and CAs.
+    pub(crate) fn expiry(&self) -> Option<Expiry> {
+        self.all().filter_map(Security::expiry).reduce(Expiry::earliest)
     }
 
     pub(crate) fn all(&self) -> impl Iterator<Item = &Security> {

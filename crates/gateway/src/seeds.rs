@@ -11,7 +11,9 @@ use futures::future::join_all;
 use pi_runtime::shutdown::Shutdown;
 
 use crate::follow::poll_node;
+use crate::groups::is_pristine;
 use crate::region::Region;
+use crate::view::Answer;
 
 const CHECK_EVERY: Duration = Duration::from_secs(2);
 /// Consecutive failed checks before a seed is outdated. They must take longer than detecting that a
@@ -42,7 +44,8 @@ fn set_outdated(region: &Region, outdated: &[String]) {
     let before = std::mem::replace(&mut region.seeds.lock().outdated, outdated.to_vec());
     if !outdated.is_empty() && before != outdated {
         let members: Vec<_> = region.nodes.load().iter().map(|node| node.address.clone()).collect();
-        let advice = "set `seeds` to the current members' addresses and reload the gateway";
+        let advice = "run `pi-region generate` and `pi-region install` with the current cluster file. \
+             Without one, set `seeds` to the members' addresses and reload the gateway";
         tracing::warn!(
             region = region.name(),
             ?outdated,
@@ -58,10 +61,18 @@ async fn without_member(region: &Region) -> Vec<String> {
     let members = region.nodes.load_full();
     // Nodes of an earlier version answer with id 0.
     let is_member = |id| id == 0 || members.iter().any(|member| member.id == id);
-    let answers =
-        join_all(region.other_seeds(&members).into_iter().map(|seed| poll_node(region, seed))).await;
-    let outdated = answers
-        .iter()
-        .filter(|(_, answer)| !answer.as_ref().is_some_and(|answer| is_member(answer.members.node_id)));
-    outdated.map(|(seed, _)| seed.address.clone()).collect()
+    let others = region.other_seeds(&members);
+    let names_a_member = others.len() < region.seeds.lock().configured.len();
+    let mut answers = join_all(others.into_iter().map(|seed| poll_node(region, seed))).await;
+
+    let before = answers.len();
+    answers.retain(|(_, answer)| !answer.as_ref().is_some_and(|answer| is_member(answer.members.node_id)));
+
+    // A cluster file names a new node before it joins. Such a seed is not outdated, unless the
+    // gateway would find no member at all after a restart.
+    if names_a_member || answers.len() < before {
+        let waits_to_join = |answer: &Answer| is_pristine(&answer.members);
+        answers.retain(|(_, answer)| !answer.as_ref().is_some_and(waits_to_join));
+    }
+    answers.iter().map(|(seed, _)| seed.address.clone()).collect()
 }

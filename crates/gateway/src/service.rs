@@ -4,7 +4,6 @@
 //!
 //! **Invariant:** only field 1 of a forwarded request is decoded, so a new RPC needs no change.
 
-use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -35,6 +34,7 @@ use crate::config::Config;
 use crate::forward::{Call, forward};
 use crate::headers::{self, AUTHORIZATION, GRPC_TIMEOUT};
 use crate::region::Region;
+use crate::regions::Regions;
 use crate::source::{Source, Sources};
 use crate::{local, refusal};
 
@@ -52,7 +52,7 @@ type Answer = Result<Response<Body>, Status>;
 /// The state that all requests share.
 pub(crate) struct Gateway {
     pub(crate) config: Arc<Config>,
-    pub(crate) regions: BTreeMap<String, Arc<Region>>,
+    pub(crate) regions: Arc<Regions>,
     /// Empty in plaintext.
     pub(crate) cluster: String,
     pub(crate) requests: Semaphore,
@@ -140,8 +140,9 @@ impl Gateway {
         let large_permit = (size == headers::Size::Large).then(|| self.large_permit()).transpose()?;
         let body = timeout_at(deadline, self.read_body(body, large_permit)).await;
         let (body, large_permit) = body.map_err(|_| refusal::not_arrived())??;
+        let region = self.region(&body)?;
         let mut call = Call {
-            region: self.region(&body)?,
+            region: &region,
             path: uri.into_parts().path_and_query.ok_or_else(|| unknown_method(""))?,
             headers,
             body,
@@ -151,7 +152,8 @@ impl Gateway {
         };
         let name = call.region.name();
         let begin = |traces: &Traces| traces.begin(call.path.path(), name, REQUEST_ID, &mut call.headers);
-        let (traced, running) = (self.traces.as_ref().map(begin), self.counts.begin(name));
+        let traced = self.traces.as_ref().map(begin);
+        let running = region.counts.get_or_init(|| self.counts.with_value(name)).begin(name);
         // A queued request keeps its permit, so a flood must leave large ones to others too.
         let large_room =
             large_permit.as_ref().map_or(usize::MAX, |_| self.large_requests.available_permits());
@@ -201,19 +203,23 @@ impl Gateway {
     }
 
     /// The region that a request's field 1 names.
-    fn region(&self, body: &[u8]) -> Result<&Arc<Region>, Status> {
+    fn region(&self, body: &[u8]) -> Result<Arc<Region>, Status> {
         let message = frame::message_of(body).map_err(|error| match error {
             frame::Error::Compressed => refusal::compressed(&error),
             frame::Error::NotOneMessage => refusal::invalid("request", &error.to_string()),
         })?;
         let named = region_of(message).map_err(|error| refusal::invalid("request", &error.to_string()))?;
         let named = named.filter(|name| !name.is_empty());
-        let known = || self.regions.keys().map(String::as_str).collect::<Vec<_>>().join(", ");
-        named.and_then(|name| self.regions.get(name)).ok_or_else(|| refusal::unknown_region(named, &known()))
+        let regions = self.regions.load();
+        let known = || regions.keys().map(String::as_str).collect::<Vec<_>>().join(", ");
+        named
+            .and_then(|name| regions.get(name).cloned())
+            .ok_or_else(|| refusal::unknown_region(named, &known()))
     }
 
     fn list_regions(&self) -> Response<Body> {
-        let regions = self.regions.iter().map(|(name, region)| regions::Region {
+        let served = self.regions.load();
+        let regions = served.iter().map(|(name, region)| regions::Region {
             name: name.clone(),
             available: region.leader.is_available(),
         });

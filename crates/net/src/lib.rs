@@ -33,7 +33,7 @@ use tokio_rustls::TlsAcceptor;
 
 pub use connect::{Connector, Mismatch, Refused, Route};
 pub use listen::{Acceptor, incoming};
-pub use pi_auth::tls::{ClientAuth, Error, Expected, Pair, Paths, PeerIdentity, ServerAuth};
+pub use pi_auth::tls::{ClientAuth, Error, Expected, Expiry, Pair, Paths, PeerIdentity, ServerAuth};
 pub use socket::{Listener, Socket};
 pub use stream::{ConnectInfo, Stream};
 
@@ -68,10 +68,10 @@ impl Security {
         Connector::new(self.material(), servers)
     }
 
-    /// The earliest expiry of this process's certificate and its CAs, in milliseconds since 1970.
-    pub fn end_ms(&self) -> Option<i64> {
+    /// The earliest expiry of this process's certificate and its CAs.
+    pub fn expiry(&self) -> Option<Expiry> {
         let material = self.material()?;
-        material.not_after_ms().into_iter().chain(material.ca_not_after_ms()).min()
+        material.expiry().into_iter().chain(material.ca_expiry()).reduce(Expiry::earliest)
     }
 
     /// Why the last reload failed. The previous certificates stay in use.

@@ -15,8 +15,6 @@ use crate::Security;
 
 const POLL_EVERY: Duration = Duration::from_secs(3);
 const DAY_MS: i64 = 86_400_000;
-/// A certificate with fewer days left causes one warning a day.
-const WARN_DAYS: i64 = 21;
 
 /// A supervised task that reloads the files of `security` until `stop`. In plaintext it only waits.
 /// Files that cannot be used are logged, and the loaded ones stay in use.
@@ -66,18 +64,18 @@ pub(crate) async fn next_poll() {
 
 /// Logs each certificate that has expired or soon will. Returns whether there was one.
 fn warn_of_expiry(material: &Material) -> bool {
-    let ends =
-        [("this process's certificate", material.not_after_ms()), ("a CA", material.ca_not_after_ms())];
+    let now_ms = now_ms();
     let mut warned = false;
-    for (what, end_ms) in ends {
-        let Some(left_ms) = end_ms.map(|end_ms| end_ms - now_ms()) else { continue };
-        let days_left = left_ms / DAY_MS;
-        if left_ms <= 0 {
+    for (what, expiry) in [("this process's certificate", material.expiry()), ("a CA", material.ca_expiry())]
+    {
+        let Some(expiry) = expiry.filter(|expiry| expiry.is_near(now_ms)) else { continue };
+        let days_left = (expiry.end_ms - now_ms) / DAY_MS;
+        if expiry.end_ms <= now_ms {
             tracing::error!(what, "certificate has expired: new connections fail until it is replaced");
-        } else if days_left < WARN_DAYS {
+        } else {
             tracing::warn!(what, %days_left, "certificate expires soon: issue a new one and replace the files");
         }
-        warned |= days_left < WARN_DAYS;
+        warned = true;
     }
     warned
 }

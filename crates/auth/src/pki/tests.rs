@@ -32,7 +32,7 @@ fn issued_files_are_private_and_can_be_loaded() {
     let paths = Paths::peer(ca.certificate_path(), &pair.certificate, &pair.key);
     let material = Material::load(paths).unwrap();
     assert_eq!(material.identity(), Some(node_1()));
-    assert!(material.ca_not_after_ms() > material.not_after_ms());
+    assert!(material.ca_expiry().map(|expiry| expiry.end_ms) > material.not_after_ms());
 }
 
 #[test]

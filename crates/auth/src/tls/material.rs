@@ -21,7 +21,7 @@ use rustls::{CertificateError, RootCertStore};
 use x509_cert::der::Decode;
 use zeroize::Zeroize;
 
-use super::{Error, IdentityError, PROVIDER, PeerIdentity};
+use super::{Error, Expiry, IdentityError, PROVIDER, PeerIdentity};
 
 /// The paths of the PEM files.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -97,14 +97,14 @@ pub(super) struct Trust {
     pub(super) roots: Arc<RootCertStore>,
     pub(super) clients: Arc<dyn ClientCertVerifier>,
     pub(super) servers: Arc<WebPkiServerVerifier>,
-    not_after_ms: i64,
+    expiry: Expiry,
 }
 
 /// This process's certificate.
 struct Local {
     key: Arc<CertifiedKey>,
     identity: Option<PeerIdentity>,
-    not_after_ms: i64,
+    expiry: Expiry,
 }
 
 /// A file's device, inode and size, then its mtime and ctime. Changes when the file is written or
@@ -167,12 +167,17 @@ impl Material {
 
     /// When this process's certificate expires, in milliseconds since 1970.
     pub fn not_after_ms(&self) -> Option<i64> {
-        self.current.load().local.as_ref().map(|local| local.not_after_ms)
+        self.expiry().map(|expiry| expiry.end_ms)
     }
 
-    /// When the first of the authorities expires, in milliseconds since 1970.
-    pub fn ca_not_after_ms(&self) -> Option<i64> {
-        self.current.load().trust.as_ref().map(|trust| trust.not_after_ms)
+    /// The expiry of this process's certificate.
+    pub fn expiry(&self) -> Option<Expiry> {
+        self.current.load().local.as_ref().map(|local| local.expiry)
+    }
+
+    /// The earliest expiry of the CAs.
+    pub fn ca_expiry(&self) -> Option<Expiry> {
+        self.current.load().trust.as_ref().map(|trust| trust.expiry)
     }
 
     pub(super) fn trust(&self) -> Option<Arc<Trust>> {
@@ -194,12 +199,13 @@ impl fmt::Debug for Material {
 impl Trust {
     /// Skips the expired authorities of a bundle, because webpki does not check their dates.
     fn new(path: &Path, pem: &[u8]) -> Result<Arc<Self>, Error> {
-        let (mut roots, mut not_after_ms, mut skipped) = (RootCertStore::empty(), i64::MAX, None);
+        let (mut roots, mut skipped) = (RootCertStore::empty(), None);
+        let mut expiry = Expiry { end_ms: i64::MAX, warn_ms: i64::MAX };
         for certificate in certificates(path, pem)? {
             match check_dates(path, &certificate) {
                 Err(error @ (Error::Expired(..) | Error::NotYetValid(..))) => skipped = Some(error),
-                end_ms => {
-                    not_after_ms = not_after_ms.min(end_ms?);
+                checked => {
+                    expiry = expiry.earliest(checked?);
                     roots.add(certificate).map_err(|error| Error::Unusable(path.into(), error))?;
                 }
             }
@@ -212,7 +218,7 @@ impl Trust {
         let servers = WebPkiServerVerifier::builder_with_provider(roots.clone(), PROVIDER.clone()).build();
         let unusable = |error| Error::Unusable(path.into(), rustls::Error::General(format!("{error}")));
         let (clients, servers) = (clients.map_err(unusable)?, servers.map_err(unusable)?);
-        Ok(Arc::new(Self { roots, clients, servers, not_after_ms }))
+        Ok(Arc::new(Self { roots, clients, servers, expiry }))
     }
 
     /// Verifies issuer, dates and purpose of a server's certificate, but none of its names.
@@ -233,7 +239,7 @@ impl Local {
         let path = &pair.certificate;
         let chain = certificates(path, &files::read_public(path)?)?;
         let (leaf, intermediates) = chain.split_first().expect("`certificates` returns at least one");
-        let not_after_ms = check_dates(path, leaf)?;
+        let expiry = check_dates(path, leaf)?;
         let identity = match PeerIdentity::of_certificate(leaf) {
             Err(IdentityError::None) => None,
             identity => Some(identity.map_err(|error| Error::Identity(path.clone(), error))?),
@@ -252,18 +258,18 @@ impl Local {
         {
             return Err(Error::NotOfCa(path.clone(), error));
         }
-        Ok(Self { key: Arc::new(key), identity, not_after_ms })
+        Ok(Self { key: Arc::new(key), identity, expiry })
     }
 }
 
 /// Checks that a certificate is valid now, and returns when it expires.
-fn check_dates(path: &Path, certificate: &CertificateDer<'_>) -> Result<i64, Error> {
+fn check_dates(path: &Path, certificate: &CertificateDer<'_>) -> Result<Expiry, Error> {
     let (path, now_ms) = (path.to_owned(), time::now_ms());
     match dates(certificate) {
         None => Err(Error::Unusable(path, CertificateError::BadEncoding.into())),
         Some((_, end_ms)) if now_ms > end_ms => Err(Error::Expired(path, (now_ms - end_ms) / 1_000)),
         Some((from_ms, _)) if now_ms < from_ms => Err(Error::NotYetValid(path, (from_ms - now_ms) / 1_000)),
-        Some((_, end_ms)) => Ok(end_ms),
+        Some((from_ms, end_ms)) => Ok(Expiry::of(from_ms, end_ms)),
     }
 }
 

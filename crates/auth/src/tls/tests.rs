@@ -453,7 +453,7 @@ fn a_configuration_without_a_required_file_is_refused() {
     ));
     assert!(matches!(client_config(&without_ca, ServerAuth::Name), Err(Error::NotConfigured { .. })));
     let gateway: PeerIdentity = GATEWAY.parse().unwrap();
-    assert_eq!((without_ca.identity(), without_ca.ca_not_after_ms()), (Some(gateway), None));
+    assert_eq!((without_ca.identity(), without_ca.ca_expiry()), (Some(gateway), None));
 }
 
 #[test]

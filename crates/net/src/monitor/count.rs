@@ -77,6 +77,20 @@ impl Requests {
         registry.register("requests", help, Family::clone(&counts));
         let help = format!("Request latency by {label}; for streams, the time to the first message");
         registry.register_with_unit("request_duration", help, Unit::Seconds, Family::clone(&durations));
+        Self::of_values(label, counts, durations, values)
+    }
+
+    /// Counts in the same metrics, for a label value that was not known when they were registered.
+    pub fn with_value(&self, value: &str) -> Arc<Self> {
+        Self::of_values(self.label, self.counts.clone(), self.durations.clone(), [value.to_owned()])
+    }
+
+    fn of_values(
+        label: &'static str,
+        counts: Family<Labels<2>, Counter>,
+        durations: Family<Labels<1>, Histogram>,
+        values: impl IntoIterator<Item = String>,
+    ) -> Arc<Self> {
         let values = values.into_iter().chain([OTHER.to_owned()]);
         let kinds: Vec<_> = values.map(|value| Series { value, ..Series::default() }).collect();
         let indexes = kinds.iter().enumerate().map(|(at, kind)| (kind.value.clone(), at)).collect();

@@ -52,6 +52,8 @@ pub struct Operations {
     started: Instant,
     /// One message for each gateway that has too few working seed addresses.
     outdated_seeds: Reports<String>,
+    /// The name of each gateway whose certificate expires soon, and that time.
+    expiring_gateways: Reports<(String, i64)>,
     backups: Arc<Backups>,
 }
 
@@ -80,6 +82,7 @@ impl Operations {
             meters: Meters::default(),
             started: Instant::now(),
             outdated_seeds: Reports::default(),
+            expiring_gateways: Reports::default(),
             backups,
         }
     }
@@ -93,6 +96,11 @@ impl Operations {
     ) {
         self.gateways.note(gateway, poll);
         self.outdated_seeds.note(outdated_seeds.as_slice());
+    }
+
+    /// Records that a certificate of the gateway `name` expires soon, at `end_ms`.
+    pub fn note_expiring_gateway(&self, name: String, end_ms: i64) {
+        self.expiring_gateways.note(&[(name, end_ms)]);
     }
 
     fn is_drained(&self) -> bool {

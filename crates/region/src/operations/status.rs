@@ -22,6 +22,9 @@ impl Operations {
         let (voters, learners) = nodes.partition(|member| members.voters.contains(&member.id));
         let speed = self.speed();
         let reach = self.gateways.reach(self.core.node_id());
+        let expiry = self.local.security.expiry().unwrap_or_default();
+        // Gateways can share a name. In this order, the earliest expiry is the one that stays.
+        let expiring_gateways = self.expiring_gateways.current().into_iter().rev().collect();
         let status = StatusResponse {
             cluster: self.core.identity().cluster.to_string(),
             region: self.core.region().to_string(),
@@ -43,7 +46,9 @@ impl Operations {
             audit_heads: heads.into_iter().map(wire_head).collect(),
             seal: Some(self.local.sealing.status()),
             disk_free_bytes: self.core.replica().store().free_bytes().map_err(Failure::Status)?,
-            certificate_end_ms: self.local.security.end_ms().unwrap_or_default(),
+            certificate_end_ms: expiry.end_ms,
+            certificate_warn_ms: expiry.warn_ms,
+            gateway_certificate_end_ms: expiring_gateways,
             drained: self.is_drained(),
             group_id: if group == GroupId::UNKNOWN { String::new() } else { group.to_string() },
             last_backup_ms: self.backups.last_ms(),

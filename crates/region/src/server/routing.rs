@@ -37,6 +37,11 @@ impl Routing for RoutingService {
         // Only gateways get here: the listener requires their certificate.
         let gateway = request.extensions().get::<ConnectInfo>().and_then(|info| info.remote);
         self.operations.note_gateway_report(gateway, request.get_ref(), outdated_seeds(&request));
+        let end_ms = request.get_ref().certificate_end_ms;
+        if let Some(name) = gateway_name(&request).filter(|_| end_ms != 0) {
+            self.operations.note_expiring_gateway(name.to_string(), end_ms);
+        }
+
         let members = self.core.replica().members();
         // While a node is replaced on its own machine, the address belongs to the newer one.
         let rank = |id: &u64| (members.leader == Some(*id), *id);
@@ -73,10 +78,15 @@ impl Routing for RoutingService {
 /// Formats a gateway's report of outdated seed addresses for operators.
 fn outdated_seeds(request: &Request<GetMembersRequest>) -> Option<String> {
     let seeds = Some(request.get_ref().outdated_seeds.join(", ")).filter(|seeds| !seeds.is_empty())?;
-    let gateway = match request.extensions().get::<ConnectInfo>().and_then(|info| info.peer.as_deref()) {
-        Some(PeerIdentity::Gateway { name, .. }) => format!("gateway {name}"),
-        _ => "a gateway".to_owned(),
-    };
+    let gateway = gateway_name(request).map_or("a gateway".to_owned(), |name| format!("gateway {name}"));
     // Truncated, because the text is kept in memory and sent with every status.
     Some(format!("{gateway} has outdated node addresses in its configuration: {seeds:.1000}"))
+}
+
+/// The name in the gateway's certificate. `None` in plaintext.
+fn gateway_name(request: &Request<GetMembersRequest>) -> Option<&impl std::fmt::Display> {
+    match request.extensions().get::<ConnectInfo>()?.peer.as_deref()? {
+        PeerIdentity::Gateway { name, .. } => Some(name),
+        PeerIdentity::Node { .. } => None,
+    }
 }

@@ -25,7 +25,7 @@ A server does not start if a key is unknown or a value is invalid. It reports al
 
 A required setting in an optional section is required only if that section is present. Changes need
 a restart, with these exceptions: certificate files are reloaded when they change, and SIGHUP
-applies `log.level`, a node's `issuers` and a gateway's `seeds`.
+applies `log.level`, a node's `issuers` and a gateway's `regions`.
 ";
 /// Types that are strings in TOML.
 const TEXTS: [&str; 13] = [

@@ -11,14 +11,11 @@ use pi_transport::PeerError;
 
 use super::health::{Health, NodeHealth};
 use super::leadership::Defect;
-use super::{Inspection, PEER_TIMEOUT, slow};
+use super::{Inspection, PEER_TIMEOUT, certificates, slow};
 use crate::core::clock::TOLERATED_MS;
 use crate::disk::{Levels, full_disks};
 use crate::quorum::majority;
-use crate::status::span;
 
-/// Three weeks, the same threshold as for the expiry warning in the node's log.
-const CERTIFICATE_LEFT_MS_MIN: i64 = 21 * 86_400_000;
 /// About ten seconds of a busy region's log. A node that lags more is not keeping up.
 const BEHIND_MAX: u64 = 10_000;
 
@@ -64,7 +61,7 @@ names! {
     DiskFull = "DISK_FULL",
     /// A node's disk is almost full.
     DiskLow = "DISK_LOW",
-    /// A node's certificate or a CA certificate expires soon or has expired.
+    /// The certificate of a node, a gateway or a CA expires soon or has expired.
     CertificateEnds = "CERTIFICATE_ENDS",
     /// A node refuses accesses because it cannot write its audit trail.
     AuditFails = "AUDIT_FAILS",
@@ -126,6 +123,7 @@ pub fn alarms(seen: &Inspection, region: &str) -> Vec<Alarm> {
     let mut all = of_region(seen, health, region);
     all.extend(of_changes(seen, health));
     all.extend(of_seeds(seen, region));
+    all.extend(certificates::of_gateways(seen));
     all.extend(super::issuers::alarms(seen));
 
     let has_majority = health.voters_missing() == 0;
@@ -152,7 +150,8 @@ pub fn alarms(seen: &Inspection, region: &str) -> Vec<Alarm> {
         }
         if let Ok(status) = &node.status {
             all.extend(of_disk(status.disk_free_bytes, seen.limits.room, id, region));
-            all.extend(of_status(status, id, &health.nodes[&id], region, seen.now_ms));
+            all.extend(of_status(status, id, &health.nodes[&id], region));
+            all.extend(certificates::of_node(status, id, region, seen.now_ms));
         }
         all.extend(slow::alarms(health, id, region));
         all.extend(of_fitness(health, id, region));
@@ -196,7 +195,7 @@ fn of_majority(health: &Health, region: &str) -> Option<Alarm> {
             format!(
                 "start {missing} of the missing nodes with their existing data directories. Never run \
                  `pi-region init` on them: that loses acknowledged writes. If their addresses changed, set \
-                 `raft.moved` (/usr/share/doc/pi-secrets/operating/scaling.md). If most disks are \
+                 `raft.moved` (/usr/share/doc/pi-secrets/reference/members.md). If most disks are \
                  permanently lost, use `pi-region recover` (/usr/share/doc/pi-secrets/operating/backups.md)"
             )
         };
@@ -292,8 +291,9 @@ fn of_seeds(seen: &Inspection, region: &str) -> Vec<Alarm> {
     let of_gateway = |report| {
         let text = format!("{report}. If the gateway restarts, it may be unable to reach the region");
         let remedy = format!(
-            "update the node addresses of region {region} in the gateway's configuration: \
-             `seeds = {members:?}`. Then run `systemctl reload pi-gateway`"
+            "check that the cluster file lists the nodes of region {region}, then run `pi-region generate` \
+             and `pi-region install` for the gateway. Without a cluster file, set `seeds = {members:?}` in \
+             the gateway's configuration, and run `systemctl reload pi-gateway`"
         );
         alarm(Name::SeedsOutdated, 0, text, remedy)
     };
@@ -414,13 +414,7 @@ fn of_fitness(health: &Health, id: NodeId, region: &str) -> Option<Alarm> {
     Some(alarm(Name::UnfitToLead, id, text, remedy))
 }
 
-fn of_status(
-    status: &StatusResponse,
-    id: NodeId,
-    health: &NodeHealth,
-    region: &str,
-    now_ms: i64,
-) -> Vec<Alarm> {
+fn of_status(status: &StatusResponse, id: NodeId, health: &NodeHealth, region: &str) -> Vec<Alarm> {
     let mut all = Vec::new();
     let mut raise = |name, text: String, remedy: &str| all.push(alarm(name, id, text, remedy));
 
@@ -435,29 +429,6 @@ fn of_status(
         let undrain = format!("`pi cluster undrain {id} -r {region}`");
         let remedy = format!("restart the node (`systemctl restart pi-region`), or run {undrain}");
         raise(Name::Drained, format!("node {id} is drained and cannot become leader"), &remedy);
-    }
-
-    // Without TLS, the expiry time is 0.
-    let left_ms = status.certificate_end_ms.saturating_sub(now_ms);
-    if status.certificate_end_ms != 0 && left_ms < CERTIFICATE_LEFT_MS_MIN {
-        let text = if left_ms > 0 {
-            format!(
-                "a TLS certificate on node {id} expires in {}. Check both the node certificate and the CA \
-                 certificate",
-                span(left_ms)
-            )
-        } else {
-            format!(
-                "a TLS certificate on node {id} expired {} ago. New connections fail, and the node would \
-                 fail to restart. Check both the node certificate and the CA certificate",
-                span(-left_ms)
-            )
-        };
-        let remedy = format!(
-            "issue a new certificate with `pi-region cert node --region {region} --node-id {id} …` and \
-             replace the old files (/usr/share/doc/pi-secrets/operating/keys-and-certificates.md)"
-        );
-        raise(Name::CertificateEnds, text, &remedy);
     }
 
     if !health.can.audits {

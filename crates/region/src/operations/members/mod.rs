@@ -11,6 +11,7 @@
 //! [`service`] and [`watch`] act on the results.
 
 pub mod alarms;
+mod certificates;
 pub mod health;
 mod inspect;
 mod issuers;

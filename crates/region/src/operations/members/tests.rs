@@ -150,6 +150,12 @@ fn each_fault_raises_its_alarm_and_a_healthy_region_has_none() {
         (full(&[2, 3]), &["DISK_FULL 0", "DISK_FULL 2", "UNFIT_TO_LEAD 2", "DISK_FULL 3", "UNFIT_TO_LEAD 3"]),
         (with(|status| status.certificate_end_ms = NOW_MS + 20 * DAY_MS), &["CERTIFICATE_ENDS 2"]),
         (with(|status| status.certificate_end_ms = 0), &[]),
+        (with(|status| status.certificate_warn_ms = NOW_MS + 1), &[]),
+        (with(|status| status.certificate_warn_ms = NOW_MS), &["CERTIFICATE_ENDS 2"]),
+        (
+            with(|status| status.gateway_certificate_end_ms = [("a".into(), 1)].into()),
+            &["CERTIFICATE_ENDS 0"],
+        ),
         (
             with(|status| status.audit.as_mut().unwrap().state = "failing".into()),
             &["AUDIT_FAILS 2", "UNFIT_TO_LEAD 2"],

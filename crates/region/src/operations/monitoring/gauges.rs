@@ -156,6 +156,9 @@ fn security(now: &mut Registry, status: &StatusResponse) {
     let help = "Earliest expiry (Unix time) of the node's TLS certificate and its CA certificates; 0 \
          without TLS";
     now.register_with_unit("certificate_end_timestamp", help, Unit::Seconds, gauge(end_s));
+    let warn_s = u64::try_from(status.certificate_warn_ms / 1_000).unwrap_or_default();
+    let help = "Unix time from which the node warns that its certificate or a CA expires; 0 without TLS";
+    now.register_with_unit("certificate_warning_timestamp", help, Unit::Seconds, gauge(warn_s));
 
     let last_s = u64::try_from(status.last_backup_ms / 1_000).unwrap_or_default();
     let help = "Unix time of the node's last successful scheduled backup; 0 if there is none";

@@ -1,0 +1,56 @@
+//! The alarm `CERTIFICATE_ENDS`, for nodes and for the gateways that poll them.
+
+use std::collections::BTreeMap;
+
+use pi_net::Expiry;
+use pi_proto::admin::v1::{Alarm, StatusResponse};
+use pi_raft::NodeId;
+
+use super::Inspection;
+use super::alarms::{Name, alarm};
+use crate::status::span;
+
+pub fn of_node(status: &StatusResponse, id: NodeId, region: &str, now_ms: i64) -> Option<Alarm> {
+    // Without TLS, the expiry is 0. An older version reports no time for the warning.
+    let end_ms = Some(status.certificate_end_ms).filter(|end_ms| *end_ms != 0)?;
+    let expiry = match status.certificate_warn_ms {
+        0 => Expiry::of(end_ms, end_ms),
+        warn_ms => Expiry { end_ms, warn_ms },
+    };
+
+    expiry.is_near(now_ms).then(|| {
+        let text = text("node", &id.to_string(), end_ms.saturating_sub(now_ms));
+        let command = format!("`pi-region cert node --region {region} --node-id {id} …`");
+        alarm(Name::CertificateEnds, id, text, remedy(&command))
+    })
+}
+
+/// One alarm for each gateway that has warned any node.
+pub fn of_gateways(seen: &Inspection) -> Vec<Alarm> {
+    let reports = seen.answering().flat_map(|(_, status)| &status.gateway_certificate_end_ms);
+    let of_gateway = |(name, end_ms): (&String, &i64)| {
+        let text = text("gateway", name, end_ms.saturating_sub(seen.now_ms));
+        alarm(Name::CertificateEnds, 0, text, remedy(&format!("`pi-region cert gateway --name {name} …`")))
+    };
+    reports.collect::<BTreeMap<_, _>>().into_iter().map(of_gateway).collect()
+}
+
+fn text(kind: &str, name: &str, left_ms: i64) -> String {
+    let when = if left_ms > 0 {
+        format!("expires in {}", span(left_ms))
+    } else {
+        let ago = span(left_ms.saturating_neg());
+        format!("expired {ago} ago. New connections fail, and the {kind} would fail to restart")
+    };
+    format!(
+        "a TLS certificate on {kind} {name} {when}. Check both the {kind} certificate and the CA certificate"
+    )
+}
+
+fn remedy(single_command: &str) -> String {
+    format!(
+        "renew it with `pi-region generate` and `pi-region install`; no restart is needed. Without a cluster \
+         file, use {single_command}. An expiring CA must be replaced \
+         (/usr/share/doc/pi-secrets/operating/keys-and-certificates.md)"
+    )
+}
