@@ -12,6 +12,7 @@
 //! the syntax and its validation.
 
 mod host;
+pub mod plan;
 #[cfg(test)]
 mod tests;
 mod written;

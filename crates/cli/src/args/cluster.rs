@@ -1,6 +1,7 @@
 //! Options of `pi cluster …`.
 
 use std::path::PathBuf;
+use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use pi_client::admin::Member;
@@ -23,15 +24,45 @@ pub enum ClusterCommand {
         #[arg(long)]
         ignore_warnings: bool,
     },
-    /// Form a new region from its initial nodes
+    /// Form the new regions of a cluster file
     ///
-    /// Before this command, run `pi-region init` on every node and start the nodes. An existing
-    /// region is not changed; use `pi cluster add-node` to extend it.
+    /// Run this command once, after `pi-region install`. It waits for the gateway and the nodes,
+    /// and does not change a region that is already formed. It records each region in the directory
+    /// `formed` beside the file, and refuses to form a recorded region again.
+    ///
+    /// Without a cluster file, run `pi-region init` on every node, start the nodes, and list them
+    /// with --node.
     Form {
+        /// The cluster file. All its regions are formed, unless -r names some
+        #[arg(short = 'f', long = "filename", value_name = "FILE", required_unless_present = "nodes")]
+        file: Option<PathBuf>,
+        /// Form a region that has lost all its disks, without its secrets. Needs -r
+        #[arg(long, conflicts_with = "nodes")]
+        again: bool,
+        /// How long to wait for the gateway and the nodes
+        #[arg(long, value_name = "TIME", default_value = "60s", value_parser = super::timeout)]
+        #[arg(conflicts_with = "nodes")]
+        wait: Duration,
         /// A node's id, raft_address and client_address. Repeat for each node of the new region
         /// (usually 3)
-        #[arg(long = "node", value_name = "ID=RAFT,CLIENT", required = true, value_parser = first_node)]
+        #[arg(long = "node", value_name = "ID=RAFT,CLIENT", conflicts_with = "file", value_parser = first_node)]
         nodes: Vec<Member>,
+    },
+    /// Add, replace and remove nodes to match a cluster file
+    ///
+    /// Run this command after `pi-region generate` and `pi-region install`. It adds nodes before it
+    /// removes any, removes only the ids in `removed`, and never forms a region. It refuses an
+    /// outdated file before the first step. If it is interrupted, run it again.
+    Apply {
+        /// The cluster file. All its regions are changed, unless -r names some
+        #[arg(short = 'f', long = "filename", value_name = "FILE")]
+        file: PathBuf,
+        /// Only check the file and print the plan; change nothing
+        #[arg(long)]
+        dry_run: bool,
+        /// How long to wait without progress, for example for a new node to start
+        #[arg(long, value_name = "TIME", default_value = "60s", value_parser = super::timeout)]
+        wait: Duration,
     },
     /// Add a node to a region
     ///
@@ -79,7 +110,7 @@ pub enum ClusterCommand {
     ///
     /// Before you run this command, restart the node with its new addresses. Change one node at a
     /// time. If all nodes already have new addresses, see
-    /// /usr/share/doc/pi-secrets/operating/scaling.md.
+    /// /usr/share/doc/pi-secrets/reference/members.md.
     MoveNode {
         /// Id of the node whose addresses have changed
         #[arg(value_name = "ID")]

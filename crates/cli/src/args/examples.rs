@@ -292,6 +292,12 @@ $ pi cluster add-node 4 --address node4.example.com:7102 -r us-central1
 …
 node/4 added",
     ),
+    (
+        "cluster apply",
+        r"
+$ pi cluster apply -f cluster.toml --dry-run
+node/4 would replace node/2 (dry run)",
+    ),
     ("cluster backup", "$ pi cluster backup -r us-central1 --output us.pibackup"),
     (
         "cluster drain",
@@ -302,6 +308,8 @@ node/1 drained; node/3 leads",
     (
         "cluster form",
         r"
+$ pi cluster form -f cluster.toml
+region/us-central1 formed
 $ pi cluster form -r us-central1 \
     --node 1=n1.example.com:7102,n1.example.com:7101 \
     --node 2=n2.example.com:7102,n2.example.com:7101 \

@@ -2,6 +2,7 @@
 //! `set-quota`.
 
 mod backup;
+mod file;
 mod history;
 mod keys;
 mod members;
@@ -14,6 +15,9 @@ use pi_client::admin::{SetQuotaRequest, SetQuotaResponse};
 use pi_client::settings::Side;
 use pi_types::RegionName;
 
+use self::file::ClusterFile;
+use self::file::apply::Mode;
+use self::file::form::Forming;
 use self::members::Members;
 use super::api_credential::tenants::NewTenant;
 use crate::args::{ClusterCommand, GlobalArgs, SetQuotaArgs, UpgradeCommand};
@@ -29,6 +33,21 @@ const STUCK_AFTER: Duration = Duration::from_secs(60);
 
 /// Runs `pi cluster …`.
 pub async fn run(command: ClusterCommand, global: &GlobalArgs, host: &mut Host) -> Result {
+    match command {
+        ClusterCommand::Form { file: Some(path), again, wait, .. } => {
+            let forming = if again { Forming::Again } else { Forming::New };
+            file::form::run(&ClusterFile::load(&path, wait, global)?, forming, host).await
+        }
+        ClusterCommand::Apply { file: path, dry_run, wait } => {
+            let mode = if dry_run { Mode::DryRun } else { Mode::Change };
+            file::apply::run(&ClusterFile::load(&path, wait, global)?, mode, host).await
+        }
+        command => run_in_session(command, global, host).await,
+    }
+}
+
+/// Runs a command that takes its regions from the settings, and not from a cluster file.
+async fn run_in_session(command: ClusterCommand, global: &GlobalArgs, host: &mut Host) -> Result {
     let session = &Session::open_as(Side::Operator, global, host).await?;
     let region = || {
         session.targets.only("this command works on one region at a time. Specify one region with -r REGION")
@@ -39,7 +58,8 @@ pub async fn run(command: ClusterCommand, global: &GlobalArgs, host: &mut Host) 
         ClusterCommand::Status { output, ignore_warnings } => {
             status::run(output, ignore_warnings, session, host).await
         }
-        ClusterCommand::Form { nodes } => members(false)?.form(nodes, host).await,
+        ClusterCommand::Form { nodes, .. } => members(false)?.form(nodes, host).await,
+        ClusterCommand::Apply { .. } => unreachable!("`run` handles the commands with a cluster file"),
         ClusterCommand::AddNode { node, address, dry_run } => {
             members(dry_run)?.add(node, address, None, host).await
         }

@@ -15,7 +15,7 @@ use crate::host::Host;
 use crate::session::{Completion, Session};
 
 /// The note after a node has left its region.
-const REMOVED: &str = "note: stop the removed node permanently. Its id cannot be reused. Before you delete \
+pub const REMOVED: &str = "note: stop the removed node permanently. Its id cannot be reused. Before you delete \
      its data directory, save its audit trail (`audit/`): no other node has these records";
 
 /// Membership commands for one region. Node ids are only meaningful within their region.
@@ -181,7 +181,7 @@ impl Members<'_> {
              4. Add the node to the region (ADDRESS is its raft_address, usually with port 7102):\n   \
              pi cluster {command} {id} --address ADDRESS -r {region}\n\
              5. Add the node's client address to `seeds` of every gateway, and reload the gateways.\n\
-             For details, see /usr/share/doc/pi-secrets/operating/scaling.md"
+             With a cluster file, this is shorter: /usr/share/doc/pi-secrets/operating/scaling.md"
         ));
         Ok(())
     }

@@ -22,7 +22,7 @@ const LEFT_OUT: [(&str, &str); 9] = [
     ("operating/access-manifests.md", "an issuer: see `keyless.rs`"),
     ("operating/single-sign-on.md", "an identity provider"),
     ("operating/production.md", "six machines: see `deploy/systemd/check.sh`"),
-    ("operating/scaling.md", "further machines"),
+    ("operating/scaling.md", "further machines: see `deploy/systemd/check.sh`"),
 ];
 
 /// The password that the tutorial leaves in `regcred`.

@@ -1,0 +1,145 @@
+//! What `pi cluster form -f` and `pi cluster apply -f` share: the regions of a cluster file, a
+//! session for each, and waiting for servers that have just been installed.
+
+pub mod apply;
+pub mod form;
+
+use std::path::Path;
+use std::time::{Duration, Instant};
+
+use pi_client::reason;
+use pi_client::settings::Side;
+use pi_cluster_file::{Cluster, Region};
+use pi_types::terminal::shell_word;
+
+use super::POLL_EVERY;
+use crate::args::GlobalArgs;
+use crate::failure::{Failure, Result};
+use crate::host::Host;
+use crate::session::Session;
+
+/// A cluster file, and the options of the command that reads it.
+pub struct ClusterFile<'a> {
+    path: &'a Path,
+    /// Has only the regions that the command acts in.
+    cluster: Cluster,
+    has_several_regions: bool,
+    global: &'a GlobalArgs,
+    /// How long the command waits without progress.
+    wait: Duration,
+}
+
+impl<'a> ClusterFile<'a> {
+    /// Reads the file. Only `-r` narrows its regions: a context's default region would silently
+    /// leave the others out.
+    pub fn load(path: &'a Path, wait: Duration, global: &'a GlobalArgs) -> Result<Self> {
+        let unusable = |error| Failure::local(pi_runtime::causes::text(&error));
+        let mut cluster = Cluster::load(path).map_err(unusable)?;
+
+        let names: Vec<_> = cluster.regions.keys().map(ToString::to_string).collect();
+        let chosen: Vec<_> = global.region.iter().map(|name| name.trim()).collect();
+        if let Some(unknown) = chosen.iter().find(|chosen| !names.iter().any(|name| name == *chosen)) {
+            return Err(Failure::usage(format!(
+                "{} has no region {unknown:?}. Its regions are: {}",
+                path.display(),
+                names.join(", ")
+            )));
+        }
+
+        cluster.regions.retain(|name, _| chosen.is_empty() || chosen.contains(&name.as_str()));
+        let has_several_regions = cluster.regions.len() > 1;
+        Ok(Self { path, cluster, has_several_regions, global, wait })
+    }
+
+    /// The prefix for this region's output lines, if any.
+    fn label<'r>(&self, region: &'r Region) -> Option<&'r str> {
+        self.has_several_regions.then(|| region.name.as_str())
+    }
+
+    /// The file's path as a word of a suggested command.
+    fn word(&self) -> String {
+        shell_word(&self.path.display().to_string()).to_string()
+    }
+
+    /// Opens an operator's session for one region, and checks that it is for the file's cluster.
+    async fn open(&self, region: &Region, host: &mut Host) -> Result<Session> {
+        let global =
+            GlobalArgs { region: vec![region.name.to_string()], all_regions: false, ..self.global.clone() };
+        let mut patience = Patience::new(self.wait);
+        let session = loop {
+            match Session::open_as(Side::Operator, &global, host).await {
+                Ok(session) => break session,
+                Err(failure) => patience.wait_after(failure, host).await?,
+            }
+        };
+
+        // The name is empty only in plaintext.
+        let (name, configured) = (self.cluster.name.as_str(), &session.cluster_name);
+        if !configured.is_empty() && configured != name {
+            return Err(Failure::local(format!(
+                "{} describes the cluster {name:?}, but `pi` is configured for the cluster {configured:?}. \
+                 Set PI_CONFIG to the file `config` that `pi-region generate` wrote",
+                self.path.display()
+            )));
+        }
+        Ok(session)
+    }
+}
+
+/// Limits the time without progress, and reports what the command waits for.
+struct Patience {
+    limit: Duration,
+    since: Instant,
+    /// The last cause that was printed.
+    noted: String,
+}
+
+impl Patience {
+    fn new(limit: Duration) -> Self {
+        Self { limit, since: Instant::now(), noted: String::new() }
+    }
+
+    fn restart(&mut self) {
+        self.since = Instant::now();
+    }
+
+    /// Pauses before the next attempt. Fails with `cause` once the time is up.
+    async fn pause(&self, cause: &str) -> Result {
+        if self.since.elapsed() >= self.limit {
+            return Err(Failure::local(format!(
+                "no progress for {} s: {cause}\nTo continue, run the same command again. To wait longer, add \
+                 --wait",
+                self.since.elapsed().as_secs()
+            )));
+        }
+        tokio::time::sleep(POLL_EVERY).await;
+        Ok(())
+    }
+
+    /// Pauses after a failure that ends when a server has started, reloaded or caught up. Returns
+    /// any other failure.
+    async fn wait_after(&mut self, failure: Failure, host: &mut Host) -> Result {
+        let temporary = [reason::NODE_NOT_READY, reason::QUORUM_AT_RISK, reason::UNKNOWN_REGION];
+        if !failure.retryable() && !temporary.iter().any(|reason| failure.is(reason)) {
+            return Err(failure);
+        }
+
+        // The advice for an unknown outcome does not apply, because every request can be repeated.
+        let cause = match &failure {
+            Failure::Service { source, .. } if let pi_client::Error::Unknown { cause, .. } = &**source => {
+                cause.clone()
+            }
+            _ => failure.to_string(),
+        };
+        self.pause(&cause).await?;
+        if cause != self.noted {
+            host.note(&format!("waiting: {cause}"));
+            self.noted = cause;
+        }
+        Ok(())
+    }
+}
+
+/// The advice for a region that has had data, although its nodes have none.
+const RESTORE: &str = "If other nodes still have their disks, start them. If all disks are lost, restore a backup \
+     with `pi-region restore` (/usr/share/doc/pi-secrets/operating/backups.md)";

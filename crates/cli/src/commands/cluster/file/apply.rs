@@ -1,0 +1,249 @@
+//! `pi cluster apply -f`: adds, replaces and removes nodes until the regions match a cluster file.
+//!
+//! The command observes a region, lets [`plan`] choose one request, sends it, and repeats. It keeps
+//! no state, so a second run continues an interrupted one.
+//!
+//! **Invariant:** it never forms a region, and changes none if the file conflicts with any.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use pi_client::admin::{
+    AddNodeRequest, InspectRegionRequest, MemberChange, NodeReport, RemoveNodeRequest, ReserveNodeRequest,
+};
+use pi_client::{CallOptions, Client, reason};
+use pi_cluster_file::Region;
+use pi_cluster_file::plan::{self, Change, Member, Observed, Refusal};
+
+use super::{ClusterFile, Patience, RESTORE};
+use crate::commands::cluster::members::REMOVED;
+use crate::failure::{Failure, Result, Tally};
+use crate::fanout::labelled;
+use crate::host::Host;
+use crate::session::Session;
+
+/// Whether the command changes anything.
+#[derive(Clone, Copy)]
+pub enum Mode {
+    Change,
+    DryRun,
+}
+
+/// Checks the file against all regions, then changes one after the other. A region that is down
+/// does not stop the others.
+pub async fn run(file: &ClusterFile<'_>, mode: Mode, host: &mut Host) -> Result {
+    let mut tally = Tally::default();
+    let mut checked = Vec::new();
+    for region in file.cluster.regions.values() {
+        let target = Target { file, region, session: file.open(region, host).await? };
+        match target.observe(&mut Patience::new(file.wait), host).await {
+            Ok(seen) => {
+                let refused = |refusal| Failure::local(target.refused(&refusal) + "\nNothing was changed");
+                let changes = plan::all(region, &seen).map_err(refused)?;
+                checked.push((target, seen, changes));
+            }
+            failed => _ = tally.record(host, file.label(region), failed),
+        }
+    }
+
+    for (target, seen, changes) in checked {
+        let outcome = match mode {
+            Mode::DryRun => target.print_plan(&changes, host),
+            Mode::Change if changes.is_empty() => target.print_match(&seen, host),
+            Mode::Change => target.converge(host).await,
+        };
+        tally.record(host, file.label(target.region), outcome);
+    }
+    tally.outcome()
+}
+
+/// One region of the file.
+struct Target<'a> {
+    file: &'a ClusterFile<'a>,
+    region: &'a Region,
+    session: Session,
+}
+
+impl Target<'_> {
+    /// Takes steps until the region matches the file.
+    async fn converge(&self, host: &mut Host) -> Result {
+        let mut patience = Patience::new(self.file.wait);
+        let mut seen = self.observe(&mut patience, host).await?;
+        let mut last_step = String::new();
+        let first = seen.clone();
+
+        while let Some(change) = self.next(&seen)? {
+            let answer = self.send(change).await;
+            if let Ok(MemberChange { step, behind, .. }) = &answer {
+                let is_new = *step != last_step;
+                if is_new {
+                    host.note(&self.labelled(step));
+                    last_step.clone_from(step);
+                    patience.restart();
+                }
+                if *behind > 0 || !is_new {
+                    patience.pause(step).await?;
+                }
+            }
+
+            let before = std::mem::replace(&mut seen, self.observe(&mut patience, host).await?);
+            self.print_difference(&before, &seen, host)?;
+            // If the members have changed, a refusal may only mean that another run was faster.
+            if roles(&before) != roles(&seen) {
+                patience.restart();
+            } else if let Err(failure) = answer {
+                patience.wait_after(failure, host).await?;
+            }
+        }
+
+        if first.members.keys().any(|id| !seen.members.contains_key(id)) {
+            host.note(REMOVED);
+        }
+        self.print_match(&seen, host)
+    }
+
+    fn next(&self, seen: &Observed) -> Result<Option<Change>> {
+        plan::next(self.region, seen).map_err(|refusal| Failure::local(self.refused(&refusal)))
+    }
+
+    fn refused(&self, refusal: &Refusal) -> String {
+        format!(
+            "{} conflicts with region {}. Check that it is the latest version of the file:\n{refusal}",
+            self.file.path.display(),
+            self.region.name
+        )
+    }
+
+    /// Asks the leader for one step.
+    async fn send(&self, change: Change) -> Result<MemberChange> {
+        let (client, region) = (&self.session.client, self.region.name.to_string());
+        let options = CallOptions::default();
+        let step = match change {
+            Change::Reserve => {
+                let request = ReserveNodeRequest { region, validate_only: false };
+                let id = client.reserve_node(request, options).await?.node_id;
+                Some(MemberChange { step: format!("node id {id} is reserved"), ..MemberChange::default() })
+            }
+            Change::Add { id, replaces } => {
+                let request = AddNodeRequest { replaces: replaces.unwrap_or_default(), ..self.addition(id) };
+                client.add_node(request, options).await?.change
+            }
+            Change::Remove(node_id) => {
+                let request = RemoveNodeRequest { region, node_id, validate_only: false };
+                client.remove_node(request, options).await?.change
+            }
+        };
+        Ok(step.unwrap_or_default())
+    }
+
+    fn addition(&self, node_id: u64) -> AddNodeRequest {
+        let raft_address = self.region.nodes[&node_id].raft_address();
+        AddNodeRequest { region: self.region.name.to_string(), node_id, raft_address, ..Default::default() }
+    }
+
+    /// Reads the region's members, and waits for a leader if necessary.
+    async fn observe(&self, patience: &mut Patience, host: &mut Host) -> Result<Observed> {
+        loop {
+            match self.ask_leader().await {
+                Ok(Some(seen)) => return Ok(seen),
+                Ok(None) => patience.pause("the gateway does not reach the region's leader").await?,
+                Err(failure) if failure.is(reason::NOT_BOOTSTRAPPED) => return Err(self.without_data()),
+                Err(failure) => patience.wait_after(failure, host).await?,
+            }
+        }
+    }
+
+    fn without_data(&self) -> Failure {
+        Failure::local(format!(
+            "the nodes of region {name} that answer have no data, and this command never forms a region. \
+             {RESTORE}. If the region is new: `pi cluster form -f {} -r {name}`",
+            self.file.word(),
+            name = self.region.name
+        ))
+    }
+
+    /// `None` if a follower answered, whose list of members may be outdated.
+    async fn ask_leader(&self) -> Result<Option<Observed>> {
+        let request = ReserveNodeRequest { region: self.region.name.to_string(), validate_only: true };
+        let next_id = self.session.read(&self.region.name, Client::reserve_node, request).await?.node_id;
+        let Some(seen) = self.inspect(next_id).await? else { return Ok(None) };
+
+        let mut used = BTreeSet::new();
+        for &id in self.region.nodes.keys().filter(|id| **id < next_id && !seen.members.contains_key(id)) {
+            if self.is_used(id).await? {
+                used.insert(id);
+            }
+        }
+        if used.is_empty() {
+            return Ok(Some(seen));
+        }
+
+        // An id also counts as used if another run has just added its node.
+        Ok(self.inspect(next_id).await?.map(|seen| Observed { used, ..seen }))
+    }
+
+    async fn inspect(&self, next_id: u64) -> Result<Option<Observed>> {
+        let request = InspectRegionRequest { region: self.region.name.to_string() };
+        let status = self.session.client.inspect_region(request, CallOptions::default()).await?;
+        let members = status.nodes.into_iter().map(member).collect();
+        let seen = Observed { members, leader: status.leader_id, next_id, used: BTreeSet::new() };
+        Ok((status.answered_by == status.leader_id).then_some(seen))
+    }
+
+    /// Whether an id that was given out can no longer join. Only a dry run of adding it shows that.
+    async fn is_used(&self, id: u64) -> Result<bool> {
+        let request = AddNodeRequest { validate_only: true, ..self.addition(id) };
+        match self.session.client.add_node(request, CallOptions::default()).await.map_err(Failure::from) {
+            Err(failure) if failure.is(reason::INVALID_ARGUMENT) => Ok(true),
+            Err(failure) if failure.retryable() => Err(failure),
+            // Any other refusal is reported when the node is added.
+            Ok(_) | Err(_) => Ok(false),
+        }
+    }
+
+    fn labelled(&self, text: &str) -> String {
+        labelled(self.file.label(self.region), text)
+    }
+
+    fn print_difference(&self, before: &Observed, after: &Observed, host: &mut Host) -> Result {
+        let added = (&after.voters() - &before.voters()).into_iter().map(|id| format!("node/{id} added"));
+        let removed = before.members.keys().filter(|id| !after.members.contains_key(id));
+        let lines = added.chain(removed.map(|id| format!("node/{id} removed")));
+        host.lines(lines.map(|line| self.labelled(&line)))
+    }
+
+    fn print_match(&self, seen: &Observed, host: &mut Host) -> Result {
+        let name = &self.region.name;
+        let ids: Vec<_> = seen.members.keys().map(u64::to_string).collect();
+        host.line(format!("region/{name} matches {}: nodes {}", self.file.path.display(), ids.join(", ")))?;
+
+        for (id, _) in seen.members.iter().filter(|(_, member)| !member.is_up) {
+            host.warn(&format!("node {id} does not answer. For the cause: `pi cluster status -r {name}`"));
+        }
+        Ok(())
+    }
+
+    fn print_plan(&self, changes: &[Change], host: &mut Host) -> Result {
+        if changes.is_empty() {
+            let path = self.file.path.display();
+            return host.line(format!("region/{} matches {path} (dry run)", self.region.name));
+        }
+
+        let lines = changes.iter().filter_map(|change| match change {
+            Change::Reserve => None,
+            Change::Add { id, replaces: None } => Some(format!("node/{id} would be added")),
+            Change::Add { id, replaces: Some(old) } => Some(format!("node/{id} would replace node/{old}")),
+            Change::Remove(id) => Some(format!("node/{id} would be removed")),
+        });
+        host.lines(lines.map(|line| self.labelled(&format!("{line} (dry run)"))))
+    }
+}
+
+fn member(node: NodeReport) -> (u64, Member) {
+    let pi_client::admin::Member { id, raft_address, client_address } = node.member.unwrap_or_default();
+    (id, Member { raft_address, client_address, is_voter: node.voter, is_up: node.status.is_some() })
+}
+
+/// Whether each member votes.
+fn roles(seen: &Observed) -> BTreeMap<u64, bool> {
+    seen.members.iter().map(|(id, member)| (*id, member.is_voter)).collect()
+}

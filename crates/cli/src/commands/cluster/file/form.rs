@@ -1,0 +1,162 @@
+//! `pi cluster form -f`: forms the regions of a cluster file that are new.
+//!
+//! A region that has lost all its disks looks like a new one. Forming it again would make clients
+//! see an empty region, so this command keeps its own record: one file for each region in
+//! `formed/`, beside the cluster file.
+//!
+//! **Invariant:** a region with such a record, or with `removed` nodes, is formed only with
+//! `--again`.
+
+use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
+
+use pi_client::admin::{BootstrapRequest, InspectRegionRequest, InspectRegionResponse, Member};
+use pi_client::{CallOptions, Client, reason};
+use pi_cluster_file::Region;
+
+use super::{ClusterFile, POLL_EVERY, Patience, RESTORE};
+use crate::failure::{Failure, Result, Tally};
+use crate::fanout::wait_for;
+use crate::host::Host;
+use crate::session::Session;
+
+const RECORDS: &str = "formed";
+/// How long a new region may take until its status shows no failure.
+const SETTLES_WITHIN: Duration = Duration::from_secs(10);
+
+/// Which regions without data are formed.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Forming {
+    /// Those that are not known to have existed.
+    New,
+    /// Set by `--again`.
+    Again,
+}
+
+#[derive(Clone, Copy)]
+enum Outcome {
+    Formed,
+    AlreadyFormed,
+}
+
+/// Forms each region that is new. A region that fails does not stop the others.
+pub async fn run(file: &ClusterFile<'_>, forming: Forming, host: &mut Host) -> Result {
+    if forming == Forming::Again && file.global.region.len() != 1 {
+        return Err(Failure::usage("--again works on one region at a time. Specify it with -r REGION"));
+    }
+
+    let mut tally = Tally::default();
+    for region in file.cluster.regions.values() {
+        let session = file.open(region, host).await?;
+        let outcome = match earlier_life(file, region).filter(|_| forming == Forming::New) {
+            Some(evidence) => confirm(file, region, &evidence, &session).await,
+            None => form(file, region, &session, host).await,
+        };
+        let Some(outcome) = tally.record(host, file.label(region), outcome) else { continue };
+
+        record(file, region, host);
+        host.line(match outcome {
+            Outcome::Formed => format!("region/{} formed", region.name),
+            Outcome::AlreadyFormed => format!("region/{} is already formed", region.name),
+        })?;
+    }
+    tally.outcome()
+}
+
+fn record_path(file: &ClusterFile<'_>, region: &Region) -> PathBuf {
+    file.path.parent().unwrap_or(Path::new("")).join(RECORDS).join(region.name.as_str())
+}
+
+/// Describes the evidence that the region was formed before, if there is any.
+fn earlier_life(file: &ClusterFile<'_>, region: &Region) -> Option<String> {
+    // A record that cannot be checked may exist.
+    let path = record_path(file, region);
+    if path.try_exists().unwrap_or(true) {
+        return Some(format!("{} records that it was formed", path.display()));
+    }
+    (!region.removed.is_empty()).then(|| format!("{} lists removed nodes", file.path.display()))
+}
+
+fn record(file: &ClusterFile<'_>, region: &Region, host: &mut Host) {
+    let path = record_path(file, region);
+    if path.exists() {
+        return;
+    }
+
+    let text = "This region was formed. While this file exists, `pi cluster form` does not form it again.\n";
+    let directory = path.parent().map_or(Ok(()), std::fs::create_dir_all);
+    if let Err(cause) = directory.and_then(|()| std::fs::write(&path, text)) {
+        host.warn(&format!(
+            "cannot write {}: {}. Without this record, this command would form region {} again if it lost \
+             all its disks",
+            path.display(),
+            pi_client::plain(&cause),
+            region.name
+        ));
+    }
+}
+
+/// Checks that a region that existed still has its data.
+async fn confirm(
+    file: &ClusterFile<'_>,
+    region: &Region,
+    evidence: &str,
+    session: &Session,
+) -> Result<Outcome> {
+    match inspect(region, session).await {
+        Err(failure) if failure.is(reason::NOT_BOOTSTRAPPED) => Err(Failure::local(format!(
+            "region {name} is not new ({evidence}), but the nodes that answer have no data. It was not \
+             formed again. {RESTORE}. To give up all its secrets and start empty: `pi cluster form -f {} \
+             --again -r {name}`",
+            file.word(),
+            name = region.name
+        ))),
+        answer => answer.map(|_| Outcome::AlreadyFormed),
+    }
+}
+
+/// Forms the region as soon as the gateway and all nodes answer. The nodes refuse if one has data.
+async fn form(
+    file: &ClusterFile<'_>,
+    region: &Region,
+    session: &Session,
+    host: &mut Host,
+) -> Result<Outcome> {
+    let members = region.nodes.iter().map(|(id, node)| Member {
+        id: *id,
+        raft_address: node.raft_address(),
+        client_address: node.client_address(),
+    });
+    let request = BootstrapRequest { region: region.name.to_string(), members: members.collect() };
+
+    let servers = format!("the nodes of {}", region.name);
+    let mut patience = Patience::new(file.wait);
+    let mut may_have_formed = false;
+    loop {
+        let sent = session.client.bootstrap(request.clone(), CallOptions::default());
+        let Err(failure) = wait_for(host, &servers, sent).await.map_err(Failure::from) else { break };
+        match failure.is(reason::ALREADY_BOOTSTRAPPED) {
+            true if may_have_formed => break,
+            true => return Ok(Outcome::AlreadyFormed),
+            false => may_have_formed |= failure.may_have_happened(),
+        }
+        patience.wait_after(failure, host).await?;
+    }
+
+    settle(region, session).await;
+    Ok(Outcome::Formed)
+}
+
+/// Waits a short time for a healthy status, so that the operator's next command works.
+async fn settle(region: &Region, session: &Session) {
+    let until = Instant::now() + SETTLES_WITHIN;
+    let is_healthy = |status: InspectRegionResponse| status.alarms.iter().all(|alarm| alarm.warning);
+    while Instant::now() < until && !inspect(region, session).await.is_ok_and(is_healthy) {
+        tokio::time::sleep(POLL_EVERY).await;
+    }
+}
+
+async fn inspect(region: &Region, session: &Session) -> Result<InspectRegionResponse> {
+    let request = InspectRegionRequest { region: region.name.to_string() };
+    session.read(&region.name, Client::inspect_region, request).await
+}
