@@ -1,6 +1,6 @@
 //! Fixtures for tests with real binaries, sockets and RocksDB. The tests are in `tests/e2e`.
 //!
-//! - Clusters: [`TestCluster`], [`shared`].
+//! - Clusters: [`TestCluster`], [`shared`], and [`Generated`] from a cluster file.
 //! - Clients: [`Load`], [`Pi`], and [`raw`] for malformed requests.
 //! - Environment: [`SmallDisk`], [`Registry`], [`Containerd`], [`ControlPlane`], [`Prometheus`].
 //! - Leak detection: [`canary`], [`Wiretap`]. Every cluster's files are scanned when it stops.
@@ -14,6 +14,7 @@ mod cluster;
 mod containerd;
 mod control_plane;
 mod disk;
+pub mod generated;
 mod issuer;
 mod load;
 mod pi;
@@ -33,6 +34,7 @@ pub use cluster::{EU, Reservation, Shared, TestCluster, US, one_region, shared, 
 pub use containerd::Containerd;
 pub use control_plane::{ApiRequest, ControlPlane, CredentialProvider, KubeNode, Sandbox, in_sandbox};
 pub use disk::SmallDisk;
+pub use generated::Generated;
 pub use issuer::Issuer;
 pub use load::{History, Load};
 pub use pi::{CommandOutput, Pi, pi_region};
