@@ -122,7 +122,11 @@ pub fn next(file: &Region, seen: &Observed) -> Result<Option<Change>, Refusal> {
     if id >= seen.next_id && !seen.members.contains_key(&id) {
         return Ok(Some(Change::Reserve));
     }
-    Ok(Some(Change::Add { id, replaces: predecessor(node).or(first_leaving) }))
+
+    // A region grows to the file's size before it exchanges voters. Otherwise runs with different
+    // files could take turns at reducing it.
+    let spare = first_leaving.filter(|_| seen.voters().len() >= file.nodes.len());
+    Ok(Some(Change::Add { id, replaces: predecessor(node).or(spare) }))
 }
 
 /// All additions and removals that [`next`] would choose, if each succeeded.

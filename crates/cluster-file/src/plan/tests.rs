@@ -145,8 +145,8 @@ proptest! {
         finish(&mut region, &file);
 
         // The earlier file is now refused, unless nothing changed.
-        let earlier = next(&first(count), &region);
-        prop_assert!(if file == first(count) { earlier == Ok(None) } else { earlier.is_err() });
+        let earlier = next(&first(count), &region).ok();
+        prop_assert_eq!(earlier, (file == first(count)).then_some(None));
     }
 
     #[test]
@@ -167,6 +167,13 @@ fn a_new_node_replaces_the_member_at_its_address_then_one_that_is_down_and_the_l
 
     let replace = |id, old| Change::Add { id, replaces: Some(old) };
     assert_eq!(all(&file, &region), Ok(vec![replace(7, 3), replace(6, 4), replace(8, 2), Change::Remove(1)]));
+}
+
+#[test]
+fn a_region_grows_before_it_exchanges_voters() {
+    let file = file(&[(1, 1), (2, 2), (4, 4), (5, 5)], &[3]);
+    let changes = vec![Change::Add { id: 4, replaces: None }, Change::Add { id: 5, replaces: Some(3) }];
+    assert_eq!(all(&file, &formed(&first(3))), Ok(changes));
 }
 
 #[test]

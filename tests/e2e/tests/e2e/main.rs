@@ -6,6 +6,7 @@ mod audit;
 mod backup;
 mod bad_days;
 mod canary;
+mod cluster_apply;
 mod command_lines;
 mod compat;
 mod credentials;

@@ -49,16 +49,19 @@ pub async fn run(file: &ClusterFile<'_>, forming: Forming, host: &mut Host) -> R
     for region in file.cluster.regions.values() {
         let session = file.open(region, host).await?;
         let outcome = match earlier_life(file, region).filter(|_| forming == Forming::New) {
-            Some(evidence) => confirm(file, region, &evidence, &session).await,
+            Some(evidence) => confirm(file, region, &evidence, &session, host).await,
             None => form(file, region, &session, host).await,
         };
         let Some(outcome) = tally.record(host, file.label(region), outcome) else { continue };
 
         record(file, region, host);
-        host.line(match outcome {
-            Outcome::Formed => format!("region/{} formed", region.name),
-            Outcome::AlreadyFormed => format!("region/{} is already formed", region.name),
-        })?;
+        match outcome {
+            Outcome::Formed => {
+                settle(region, &session).await;
+                host.line(format!("region/{} formed", region.name))?;
+            }
+            Outcome::AlreadyFormed => host.line(format!("region/{} is already formed", region.name))?,
+        }
     }
     tally.outcome()
 }
@@ -102,17 +105,24 @@ async fn confirm(
     region: &Region,
     evidence: &str,
     session: &Session,
+    host: &mut Host,
 ) -> Result<Outcome> {
-    match inspect(region, session).await {
-        Err(failure) if failure.is(reason::NOT_BOOTSTRAPPED) => Err(Failure::local(format!(
-            "region {name} is not new ({evidence}), but the nodes that answer have no data. It was not \
-             formed again. {RESTORE}. To give up all its secrets and start empty: `pi cluster form -f {} \
-             --again -r {name}`",
-            file.word(),
-            name = region.name
-        ))),
-        answer => answer.map(|_| Outcome::AlreadyFormed),
+    let mut patience = Patience::new(file.wait);
+    loop {
+        match inspect(region, session).await {
+            Ok(_) => return Ok(Outcome::AlreadyFormed),
+            Err(failure) if failure.is(reason::NOT_BOOTSTRAPPED) => break,
+            Err(failure) => patience.wait_after(failure, host).await?,
+        }
     }
+
+    Err(Failure::local(format!(
+        "region {name} is not new ({evidence}), but the nodes that answer have no data. It was not formed \
+         again. {RESTORE}. To give up all its secrets and start empty: `pi cluster form -f {} --again -r \
+         {name}`",
+        file.word(),
+        name = region.name
+    )))
 }
 
 /// Forms the region as soon as the gateway and all nodes answer. The nodes refuse if one has data.
@@ -143,7 +153,6 @@ async fn form(
         patience.wait_after(failure, host).await?;
     }
 
-    settle(region, session).await;
     Ok(Outcome::Formed)
 }
 

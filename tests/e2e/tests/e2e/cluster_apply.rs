@@ -1,0 +1,294 @@
+//! `pi cluster form -f` and `pi cluster apply -f` on generated clusters: growing and shrinking,
+//! outdated files, interruptions, lost disks, a second region, and expiring certificates.
+
+use std::collections::BTreeSet;
+use std::process::Stdio;
+use std::time::Duration;
+
+use pi_client::{CallOptions, Client, KeyFile, secrets};
+use pi_e2e::generated::{GATEWAY, THREE_NODES};
+use pi_e2e::{CommandOutput, EU, Generated, PATIENCE, Pi, US, eventually, payload};
+use tokio::io::{AsyncBufReadExt as _, BufReader};
+use tokio::sync::oneshot;
+use tokio::task::JoinHandle;
+
+use crate::scale::{healthy, status};
+
+const FIVE_NODES: &str = r#"nodes = { 1 = "@1", 2 = "@2", 3 = "@3", 4 = "@4", 5 = "@5" }"#;
+const SECOND_REGION: &str = "[regions.eu-west1]\nnodes = { 1 = \"@11\" }";
+
+/// Runs `pi cluster VERB -f FILE`, and expects an exit code.
+async fn run(cluster: &Generated, verb: &str, options: &[&str], code: i32) -> CommandOutput {
+    cluster.operator().ends(&[&["cluster", verb, "-f", &cluster.file()], options].concat(), code).await
+}
+
+async fn formed(region: &str) -> Generated {
+    let cluster = Generated::started(region).await.unwrap();
+    assert_eq!(run(&cluster, "form", &[], 0).await.out, format!("region/{US} formed\n"));
+    cluster
+}
+
+/// Edits the file, generates and installs.
+async fn edit(cluster: &mut Generated, region: &str) {
+    cluster.write_file(region).unwrap();
+    cluster.roll_out(&[]).await.unwrap();
+}
+
+fn assert_has(text: &str, parts: &[&str]) {
+    for part in parts {
+        assert!(text.contains(part), "{part}: {text}");
+    }
+}
+
+/// Checks that the file `region` is refused, and that the members stay.
+async fn assert_refused(cluster: &Generated, region: &str, conflicts: &[&str], members: &[u64]) {
+    cluster.write_file(region).unwrap();
+    let refused = run(cluster, "apply", &[], 1).await;
+    assert_has(&refused.err, &[conflicts, &["Nothing was changed"]].concat());
+    healthy(&cluster.operator(), members).await;
+}
+
+async fn voters(pi: &Pi) -> usize {
+    let count = || async {
+        let (region, _) = status(pi).await;
+        Some(region["nodes"].as_array()?.iter().filter(|node| node["voter"] == true).count())
+    };
+    eventually("the region reports its voters", count).await.unwrap()
+}
+
+/// A tenant that creates and fetches secrets. It repeats no failed call.
+struct Writes {
+    client: Client,
+    stop: oneshot::Sender<()>,
+    task: JoinHandle<BTreeSet<String>>,
+}
+
+impl Writes {
+    async fn start(cluster: &Generated) -> Self {
+        let (pi, file) = (cluster.operator(), cluster.path("acme.yaml").display().to_string());
+        let create = ["credential", "create", "ci", "--tenant", "acme", "--role", "admin", "-r", US];
+        pi.ok(&[&create[..], &["--output", &file]].concat()).await;
+        pi.ok(&["cluster", "set-quota", "acme", "--secrets", "100000", "-r", US]).await;
+        let client = Client::builder()
+            .endpoints(vec![format!("{}:7100", cluster.host(GATEWAY))])
+            .ca(cluster.root(GATEWAY).join("etc/pi-gateway/ca.crt"))
+            .credential(KeyFile::read(file.as_ref()).unwrap().credential("pi".parse().unwrap()))
+            .region(US.parse().unwrap())
+            .connect_lazy()
+            .unwrap();
+
+        let (stop, mut stopped) = oneshot::channel();
+        let writer = client.clone();
+        let task = tokio::spawn(async move {
+            let mut names = BTreeSet::new();
+            loop {
+                let name = format!("s-{}", names.len());
+                let create = secrets::CreateRequest {
+                    name: name.clone(),
+                    payload: payload(&name),
+                    ..Default::default()
+                };
+                writer.create(create, patient()).await.unwrap();
+                fetch(&writer, &name).await;
+                names.insert(name);
+                if tokio::time::timeout(Duration::from_millis(200), &mut stopped).await.is_ok() {
+                    return names;
+                }
+            }
+        });
+        Self { client, stop, task }
+    }
+
+    /// Checks that no call failed and that no secret is lost.
+    async fn finish(self) {
+        _ = self.stop.send(());
+        let names = self.task.await.unwrap();
+        for name in &names {
+            fetch(&self.client, name).await;
+        }
+        println!("{} secrets were created and fetched without a failure", names.len());
+    }
+}
+
+fn patient() -> CallOptions {
+    CallOptions { deadline: Some(PATIENCE), ..CallOptions::default() }
+}
+
+async fn fetch(client: &Client, name: &str) {
+    let request = secrets::AccessRequest { name: name.to_owned(), ..Default::default() };
+    assert_eq!(client.access(request, patient()).await.unwrap().payload, payload(name));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn apply_grows_and_shrinks_a_region_under_writes_and_refuses_outdated_files() {
+    let mut cluster = formed(THREE_NODES).await;
+    let pi = cluster.operator();
+    let writes = Writes::start(&cluster).await;
+
+    edit(&mut cluster, FIVE_NODES).await;
+    let plan = run(&cluster, "apply", &["--dry-run"], 0).await.out;
+    assert_eq!(plan, "node/4 would be added (dry run)\nnode/5 would be added (dry run)\n");
+    healthy(&pi, &[1, 2, 3]).await;
+
+    let grown = run(&cluster, "apply", &[], 0).await;
+    assert_has(&grown.out, &["node/4 added\nnode/5 added\n", ": nodes 1, 2, 3, 4, 5\n"]);
+    assert_has(&grown.err, &["node 4 joins as a learner", "node 5 becomes a voter"]);
+    assert_refused(&cluster, THREE_NODES, &["node 4 is a member", "node 5 is a member"], &[1, 2, 3, 4, 5])
+        .await;
+
+    // The leader is among the removed nodes, and two runs work together.
+    pi.transfer_leader(1).await;
+    edit(&mut cluster, "nodes = { 3 = '@3', 4 = '@4', 5 = '@5' }\nremoved = [1, 2]").await;
+    for ran in <[_; 2]>::from(tokio::join!(run(&cluster, "apply", &[], 0), run(&cluster, "apply", &[], 0))) {
+        assert!(ran.out.ends_with(": nodes 3, 4, 5\n"), "{ran:?}");
+    }
+    assert_refused(&cluster, FIVE_NODES, &["Move 1 to `removed`", "Move 2 to `removed`"], &[3, 4, 5]).await;
+    writes.finish().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn apply_replaces_two_nodes_although_it_is_killed_after_each_step() {
+    let mut cluster = formed(THREE_NODES).await;
+    let pi = cluster.operator();
+    let writes = Writes::start(&cluster).await;
+    edit(&mut cluster, "nodes = { 3 = '@3', 4 = '@4', 6 = '@6' }\nremoved = [1, 2]").await;
+
+    // Two of the gateway's three seeds wait to join. It checks them every 2 s, three times.
+    tokio::time::sleep(Duration::from_secs(9)).await;
+    assert!(!cluster.log(GATEWAY).contains("seed addresses do not match"), "{}", cluster.log(GATEWAY));
+    healthy(&pi, &[1, 2, 3]).await;
+
+    let mut steps = Vec::new();
+    loop {
+        let mut command =
+            tokio::process::Command::from(pi.command(&["cluster", "apply", "-f", &cluster.file()]).unwrap());
+        let mut apply = command.stdout(Stdio::null()).stderr(Stdio::piped()).spawn().unwrap();
+        let mut lines = BufReader::new(apply.stderr.take().unwrap()).lines();
+        let mut step = lines.next_line().await.unwrap();
+        while step.as_ref().is_some_and(|line| !line.starts_with("node ")) {
+            step = lines.next_line().await.unwrap();
+        }
+
+        let Some(step) = step else { break assert!(apply.wait().await.unwrap().success(), "{steps:#?}") };
+        apply.kill().await.unwrap();
+        steps.push(step);
+        assert!(voters(&pi).await >= 3 && steps.len() < 100, "{steps:#?}");
+    }
+    println!("killed after: {steps:#?}");
+
+    let conflicts = ["node 4 is a member", "node 6 is a member", "Move 1 to `removed`"];
+    assert_refused(&cluster, THREE_NODES, &conflicts, &[3, 4, 6]).await;
+    writes.finish().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn two_runs_of_apply_replace_a_lost_disk_at_the_same_address() {
+    let mut cluster = formed(THREE_NODES).await;
+    let writes = Writes::start(&cluster).await;
+    cluster.wipe(2).unwrap();
+
+    // Until the new node runs, the command reports what it waits for, and removes nothing.
+    let replaced = "nodes = { 1 = '@1', 3 = '@3', 4 = '@2' }\nremoved = [2]";
+    cluster.write_file(replaced).unwrap();
+    assert_eq!(
+        run(&cluster, "apply", &["--dry-run"], 0).await.out,
+        "node/4 would replace node/2 (dry run)\n"
+    );
+    assert_has(
+        &run(&cluster, "apply", &["--wait=1s"], 1).await.err,
+        &["no progress", "node 4 does not answer"],
+    );
+    assert_eq!(voters(&cluster.operator()).await, 3);
+
+    edit(&mut cluster, replaced).await;
+    tokio::join!(run(&cluster, "apply", &[], 0), run(&cluster, "apply", &[], 0));
+    assert_refused(&cluster, THREE_NODES, &["node 4 is a member", "Move 2 to `removed`"], &[1, 3, 4]).await;
+    writes.finish().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_region_that_lost_all_disks_is_formed_again_only_on_request() {
+    let mut cluster = formed(THREE_NODES).await;
+    for machine in [1, 2, 3, GATEWAY] {
+        cluster.wipe(machine).unwrap();
+    }
+
+    // The nodes are still allowed to format, and the gateway has forgotten the region.
+    cluster.write_file(&format!("{THREE_NODES}\n{SECOND_REGION}")).unwrap();
+    cluster.roll_out(&["--new"]).await.unwrap();
+    let formed = run(&cluster, "form", &[], 3).await;
+    assert_eq!(formed.out, format!("region/{EU} formed\n"));
+    assert_has(&formed.err, &["records that it was formed", "`pi-region restore`", "--again -r us-central1"]);
+    assert_has(&run(&cluster, "apply", &[], 3).await.err, &["never forms a region", "`pi-region restore`"]);
+
+    // Without the record, removed nodes show that the region is not new.
+    std::fs::remove_file(cluster.path("formed").join(US)).unwrap();
+    cluster.write_file(&format!("{THREE_NODES}\nremoved = [4]")).unwrap();
+    assert_has(&run(&cluster, "form", &[], 1).await.err, &["lists removed nodes"]);
+
+    run(&cluster, "form", &["--again"], 2).await;
+    assert_eq!(run(&cluster, "form", &["--again", "-r", US], 0).await.out, format!("region/{US} formed\n"));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_gateway_takes_a_second_region_at_a_reload_and_keeps_its_watches() {
+    let first = "nodes = { 1 = '@1' }\n[gateway_settings.nodes]\nready_needs = 'every-region'";
+    let mut cluster = formed(first).await;
+    let writes = Writes::start(&cluster).await;
+    let mut watch = writes.client.watch(secrets::WatchRequest::default(), CallOptions::default()).unwrap();
+    watch.next().await.unwrap().unwrap();
+    let link = watch.link();
+
+    // The command starts before the gateway knows the region, and before its node runs.
+    cluster.write_file(&format!("{first}\n{SECOND_REGION}")).unwrap();
+    let (pi, file) = (cluster.operator(), cluster.file());
+    let form = ["cluster", "form", "-f", &file, "--wait=5m"];
+    let (formed, rolled_out) = tokio::join!(pi.ok(&form), cluster.roll_out(&["--new"]));
+    rolled_out.unwrap();
+    assert_eq!(formed.out, format!("region/{EU} formed\nregion/{US} is already formed\n"));
+    pi.ok(&["cluster", "set-quota", "acme", "--secrets", "5", "-r", EU]).await;
+
+    // A conflict in the last region also stops the changes of the first.
+    cluster.write_file("nodes = { 2 = '@2' }\n[regions.eu-west1]\nnodes = { 1 = '@11', 2 = '@12' }").unwrap();
+    assert_has(&run(&cluster, "apply", &[], 1).await.err, &["node 1 is a member", "Nothing was changed"]);
+    let next_id = pi.ok(&["cluster", "add-node", "--dry-run", "-r", EU]).await.out;
+    assert_eq!(next_id, "node/2 would be reserved (dry run)\n");
+    run(&cluster, "apply", &["-r", "mars"], 2).await;
+
+    // A region that leaves the file is served until the gateway restarts.
+    edit(&mut cluster, first).await;
+    let warned = || async { cluster.log(GATEWAY).contains("no longer configured").then_some(()) };
+    eventually("the gateway warns of the removed region", warned).await.unwrap();
+    pi.ok(&["cluster", "status", "-r", EU, "--ignore-warnings"]).await;
+
+    // The watch delivers a secret that is created now, over its first connection.
+    let last = secrets::CreateRequest { name: "last".into(), payload: payload("last"), ..Default::default() };
+    writes.client.create(last, patient()).await.unwrap();
+    while watch.next().await.unwrap().unwrap().secret.is_none_or(|secret| secret.name != "last") {}
+    assert!(!link.has_changed().unwrap());
+    writes.finish().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_status_warns_of_a_gateways_certificate_until_it_is_renewed() {
+    let mut cluster = Generated::empty().unwrap();
+    cluster.write_file("nodes = { 1 = '@1' }").unwrap();
+    let lasting = std::fs::read_to_string(cluster.file()).unwrap();
+    std::fs::write(cluster.file(), format!("certificate_days = 10\n{lasting}")).unwrap();
+    cluster.roll_out(&["--new"]).await.unwrap();
+    run(&cluster, "form", &[], 0).await;
+
+    let pi = cluster.operator();
+    let warnings = async |count: usize| {
+        let (region, _) = status(&pi).await;
+        let ends = region["alarms"].as_array()?.iter().filter(|alarm| alarm["name"] == "CERTIFICATE_ENDS");
+        Some(Vec::from_iter(ends.map(ToString::to_string))).filter(|ends| ends.len() == count)
+    };
+    let raised = eventually("gateway and node warn", || warnings(2)).await.unwrap();
+    let gateway = format!("on gateway {} expires in", cluster.host(GATEWAY));
+    assert_has(&raised.concat(), &[&gateway, "on node 1 expires in", "`pi-region generate`"]);
+
+    std::fs::write(cluster.file(), lasting).unwrap();
+    cluster.roll_out(&["--renew"]).await.unwrap();
+    eventually("the warnings end", || warnings(0)).await.unwrap();
+}
