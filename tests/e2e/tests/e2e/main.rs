@@ -14,6 +14,7 @@ mod deploy;
 mod durable_files;
 mod faults;
 mod fitness;
+mod generate;
 mod guides;
 mod hanging_disks;
 mod history;

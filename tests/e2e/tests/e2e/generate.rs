@@ -1,0 +1,274 @@
+//! `pi-region generate` and `install` with running servers: lost disks, old files, renewal, and a
+//! region that was set up by hand. `generate/files.rs` has the tests that need no server.
+
+mod files;
+
+use std::fs;
+use std::io::Write as _;
+
+use pi_e2e::generated::{GATEWAY, THREE_NODES};
+use pi_e2e::{CommandOutput, Generated, Pi, US, eventually};
+
+const NODES: [u8; 3] = [1, 2, 3];
+
+#[track_caller]
+fn assert_ends(ran: &CommandOutput, code: i32, text: &str) {
+    assert!(ran.code == code && (ran.out.contains(text) || ran.err.contains(text)), "{text}: {ran:#?}");
+}
+
+/// Installs a machine's current file.
+async fn install(cluster: &Generated, machine: u8, options: &[&str]) -> CommandOutput {
+    cluster.install(machine, &cluster.bundle(machine), options).await.unwrap()
+}
+
+async fn try_create(pi: &Pi, name: &str, timeout: &str) -> CommandOutput {
+    let login = ["--docker-server=r.example.com", "--docker-username=bob", "--docker-password=pw-of-test"];
+    pi.run(&[&["secret", "create", name, "--request-timeout", timeout], &login[..]].concat()).await.unwrap()
+}
+
+async fn create(pi: &Pi, name: &str) {
+    assert_ends(&try_create(pi, name, "60s").await, 0, name);
+}
+
+async fn await_readable(pi: &Pi, name: &str) {
+    let reads = || async {
+        let ran = pi.run(&["secret", "get", name, "--reveal"]).await.unwrap();
+        ran.out.contains("pw-of-test").then_some(())
+    };
+    eventually(&format!("{name} can be read"), reads).await.unwrap();
+}
+
+async fn await_logged(cluster: &Generated, machine: u8, text: &str) {
+    let is_logged = || async { cluster.log(machine).contains(text).then_some(()) };
+    eventually(&format!("machine {machine} logs {text}"), is_logged).await.unwrap();
+}
+
+fn marker(cluster: &Generated, machine: u8) -> Option<String> {
+    fs::read_to_string(cluster.root(machine).join("var/lib/pi-region/marker.json")).ok()
+}
+
+/// Has the effect of waiting a day.
+async fn end_format_window(cluster: &Generated) {
+    for id in NODES {
+        fs::write(cluster.path(&format!("keys/regions/{US}/{id}.format-until")), "2020-01-01T00:00:00Z")
+            .unwrap();
+    }
+    assert_ends(&cluster.generate(&[]).await.unwrap(), 0, "Wrote hosts/");
+}
+
+#[tokio::test]
+async fn a_reinstall_keeps_the_data_and_empty_disks_are_not_formatted_after_a_day() {
+    let mut cluster = Generated::formed().await.unwrap();
+    let alice = cluster.tenant("alice").await;
+    create(&alice, "first").await;
+
+    // Only the data directories survive, and the nodes could still be formatted.
+    for machine in NODES {
+        cluster.stop(machine);
+        fs::remove_dir_all(cluster.root(machine).join("etc")).unwrap();
+    }
+    let markers = NODES.map(|machine| marker(&cluster, machine).unwrap());
+    cluster.roll_out(&[]).await.unwrap();
+    await_readable(&alice, "first").await;
+    assert_eq!(NODES.map(|machine| marker(&cluster, machine).unwrap()), markers);
+
+    let backup = cluster.path("us.pibackup").display().to_string();
+    cluster.operator().ok(&["cluster", "backup", "--output", &backup]).await;
+    end_format_window(&cluster).await;
+    for machine in NODES {
+        cluster.wipe(machine).unwrap();
+        assert_ends(&install(&cluster, machine, &[]).await, 1, "`pi-region restore`");
+        assert_eq!(marker(&cluster, machine), None);
+    }
+
+    // The refused installation left what a restore needs.
+    let config = cluster.root(1).join("etc/pi-region.toml").display().to_string();
+    assert_ends(&cluster.pi_region(&["restore", "--config", &config, &backup]).await.unwrap(), 0, "restored");
+    cluster.roll_out(&["--format", "2", "--format", "us-central1/3"]).await.unwrap();
+    await_readable(&alice, "first").await;
+}
+
+#[tokio::test]
+async fn a_node_that_is_formatted_again_on_its_first_day_never_counts_towards_a_majority() {
+    let mut cluster = Generated::formed().await.unwrap();
+    let alice = cluster.tenant("alice").await;
+
+    // Only the nodes 1 and 2 have this write.
+    cluster.stop(3);
+    create(&alice, "acknowledged").await;
+
+    // A machine that remembers its installation does not format twice.
+    cluster.stop(2);
+    fs::remove_dir_all(cluster.root(2).join("var/lib/pi-region")).unwrap();
+    assert_ends(&install(&cluster, 2, &[]).await, 1, "add 2 to `removed`");
+
+    cluster.wipe(2).unwrap();
+    assert_ends(&install(&cluster, 2, &[]).await, 0, "formatted");
+    cluster.stop(1);
+    cluster.start(2).await.unwrap();
+    cluster.start(3).await.unwrap();
+    let reports_the_loss = || async {
+        let status = cluster.operator().run(&["cluster", "status"]).await.unwrap();
+        (status.out + &status.err).contains("DATA_LOST").then_some(())
+    };
+    eventually("the status reports the lost data", reports_the_loss).await.unwrap();
+    assert_ne!(try_create(&alice, "without-majority", "5s").await.code, 0);
+
+    cluster.start(1).await.unwrap();
+    await_readable(&alice, "acknowledged").await;
+}
+
+#[tokio::test]
+async fn an_old_file_does_not_undo_the_rotation_of_a_seal_key() {
+    const NEW_KEY: &str = "BwcHBwcHBwcHBwcHBwcHBwcHBwcHBwcHBwcHBwcHBwc=";
+    /// The start of the key's SHA-256.
+    const NEW_ID: &str = "4bb06f8e4e3a7715";
+    let polls = format!("{THREE_NODES}\nsettings.seal = {{ poll_ms = 200, poll_failing_ms = 200 }}");
+    let mut cluster = Generated::started(&polls).await.unwrap();
+    cluster.form().await.unwrap();
+    let alice = cluster.tenant("alice").await;
+    create(&alice, "first").await;
+    let old_bundles = NODES.map(|machine| cluster.path(&format!("old-{machine}")));
+    for (machine, copy) in NODES.iter().zip(&old_bundles) {
+        fs::copy(cluster.bundle(*machine), copy).unwrap();
+    }
+
+    // The three steps of a rotation.
+    let path = cluster.path(&format!("keys/regions/{US}/seal.keys"));
+    let old_key = fs::read_to_string(&path).unwrap().lines().last().unwrap().to_owned();
+    for keys in [format!("{old_key}\n{NEW_KEY}"), format!("{NEW_KEY}\n{old_key}"), NEW_KEY.to_owned()] {
+        if keys == NEW_KEY {
+            let is_rewrapped = || async {
+                let shown = cluster.operator().run(&["cluster", "keys"]).await.unwrap().out;
+                shown.contains(NEW_ID).then_some(())
+            };
+            eventually("the seed is wrapped under the new key", is_rewrapped).await.unwrap();
+        }
+        fs::write(&path, format!("pi-secrets-keys-v1\n{keys}\n")).unwrap();
+        assert_ends(&cluster.generate(&[]).await.unwrap(), 0, "Wrote hosts/");
+        for machine in NODES {
+            assert_ends(&install(&cluster, machine, &["--replace-seal-keys"]).await, 0, "installed");
+        }
+    }
+
+    for (machine, old) in NODES.into_iter().zip(&old_bundles) {
+        assert_ends(&cluster.install(machine, old, &[]).await.unwrap(), 0, "which has other keys");
+        assert_ends(&cluster.install(machine, old, &["--replace-seal-keys"]).await.unwrap(), 1, NEW_ID);
+        cluster.stop(machine);
+    }
+    for machine in NODES {
+        cluster.start(machine).await.unwrap();
+    }
+    await_readable(&alice, "first").await;
+}
+
+/// The commands of a production guide without a cluster file. `$1` is the network.
+const BY_HAND: &str = r#"
+mkdir pi-keys && cd pi-keys
+pi-region cert ca --cluster pi --dir ca
+pi-region seal key-file seal.keys
+pi-region audit names-key audit-names.key
+pi credential create root --operator --offline --output root.yaml >operator.toml
+tls() { printf '[%s]\nca = "%s/ca.crt"\ncertificate = "%s.crt"\nkey = "%s.key"\n' tls $1 $1/$2 $1/$2 monitor $1 $1/$2 $1/$2; }
+
+for id in 1 2 3; do
+    root=$2/machine-$id
+    mkdir -p node-$id/pi-region $root/etc $root/var/backups/pi-region
+    pi-region cert node --region us-central1 --node-id $id --ca ca --out node-$id/pi-region
+    cp ca/ca.crt seal.keys audit-names.key node-$id/pi-region/
+    cat - operator.toml >node-$id/pi-region.toml <<END
+cluster = "pi"
+region = "us-central1"
+node_id = $id
+data_dir = "$root/var/lib/pi-region"
+client_listen = "$1.$id:7101"
+raft_listen = "$1.$id:7102"
+monitor_listen = "$1.$id:7103"
+seal = { provider = "key-file", path = "$root/etc/pi-region/seal.keys" }
+audit.names_key = "$root/etc/pi-region/audit-names.key"
+backup.dir = "$root/var/backups/pi-region"
+limits.watches_max = 99
+$(tls $root/etc/pi-region us-central1-$id)
+END
+    cp -a node-$id/* $root/etc/
+    pi-region init --config $root/etc/pi-region.toml
+done
+
+root=$2/machine-100
+mkdir -p gateway/pi-gateway $root/etc
+pi-region cert gateway --name gw-1 --san $1.100 --san pi.example.com --ca ca --out gateway/pi-gateway
+cp ca/ca.crt gateway/pi-gateway/
+cat >gateway/pi-gateway.toml <<END
+listen = "$1.100:7100"
+monitor_listen = "$1.100:7104"
+regions = [{ name = "us-central1", seeds = ["$1.1:7101", "$1.2:7101", "$1.3:7101"] }]
+$(tls $root/etc/pi-gateway gateway-gw-1)
+END
+cp -a gateway/* $root/etc/
+
+export PI_CONFIG=$PWD/../config
+pi config set-cluster pi --server $1.100:7100 --certificate-authority ca/ca.crt
+pi config set-credentials root --from-file root.yaml
+pi config set-context operator --cluster pi --user root --region us-central1
+pi config use-context operator --operator
+"#;
+
+async fn set_up_by_hand() -> Generated {
+    let mut cluster = Generated::empty().unwrap();
+    let path = format!("{}:{}", pi_dev::bin_dir().unwrap().display(), std::env::var("PATH").unwrap());
+    let ran = std::process::Command::new("sh")
+        .args(["-ec", BY_HAND, "sh", cluster.host(1).strip_suffix(".1").unwrap()])
+        .arg(cluster.root(1).parent().unwrap())
+        .current_dir(cluster.path(""))
+        .env("PATH", path)
+        .output()
+        .unwrap();
+    assert!(ran.status.success(), "{}", String::from_utf8_lossy(&ran.stderr));
+
+    for machine in [1, 2, 3, GATEWAY] {
+        cluster.start(machine).await.unwrap();
+    }
+    cluster.form().await.unwrap();
+    fs::remove_file(cluster.path("config")).unwrap();
+    cluster
+}
+
+#[tokio::test]
+async fn a_region_that_was_set_up_by_hand_moves_to_the_file_and_is_renewed_without_a_restart() {
+    let mut cluster = set_up_by_hand().await;
+    let import = ["--import", "pi-keys"];
+    cluster.write_file(THREE_NODES).unwrap();
+    assert_ends(&cluster.generate(&import).await.unwrap(), 1, "gateway_names = [\"pi.example.com\"]");
+    let text = format!("gateway_names = ['pi.example.com']\n{}", fs::read_to_string(cluster.file()).unwrap());
+    fs::write(cluster.file(), text).unwrap();
+    assert_ends(&cluster.generate(&import).await.unwrap(), 0, "Wrote config");
+    let alice = cluster.tenant("alice").await;
+    create(&alice, "before").await;
+
+    // The refusal names the setting that the cluster file lacks.
+    assert_ends(&install(&cluster, 1, &[]).await, 1, "differs in limits.watches_max.");
+    let mut file = fs::File::options().append(true).open(cluster.file()).unwrap();
+    writeln!(file, "settings.limits.watches_max = 99").unwrap();
+    assert_ends(&cluster.generate(&import).await.unwrap(), 0, "Wrote hosts/");
+    for machine in [1, 2, 3, GATEWAY] {
+        assert_ends(&install(&cluster, machine, &[]).await, 1, "The new one has the same settings");
+        let taken = install(&cluster, machine, &["--take-over"]).await;
+        assert!(taken.out.ends_with(": installed\n") && taken.err.is_empty(), "{taken:#?}");
+    }
+    assert!(cluster.root(1).join("etc/pi-region.toml.by-hand").exists());
+
+    let key = fs::read(cluster.root(1).join("etc/pi-region/us-central1-1.key")).unwrap();
+    cluster.roll_out(&["--renew"]).await.unwrap();
+    for machine in [1, 2, 3, GATEWAY] {
+        await_logged(&cluster, machine, "reloaded the TLS certificates").await;
+        await_logged(&cluster, machine, "configuration reloaded").await;
+        assert!(!cluster.log(machine).contains("only after a restart"), "{}", cluster.log(machine));
+    }
+    assert_eq!(fs::read(cluster.root(1).join("etc/pi-region/us-central1-1.key")).unwrap(), key);
+    create(&alice, "after").await;
+
+    // An imported node has run before.
+    cluster.wipe(3).unwrap();
+    assert_ends(&install(&cluster, 3, &[]).await, 1, "may have run before");
+    await_readable(&alice, "before").await;
+}

@@ -1,0 +1,223 @@
+//! What `pi-region generate` and `install` write, keep and refuse.
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::os::unix::fs::PermissionsExt as _;
+use std::path::{Path, PathBuf};
+use std::time::{Duration, SystemTime};
+
+use pi_auth::pki::{self, Ca, Description, MONITOR_NAME, Subject, Validity};
+use pi_e2e::Generated;
+use pi_e2e::generated::{GATEWAY, THREE_NODES};
+
+use super::{assert_ends, install, marker};
+
+const YEAR: Duration = Duration::from_secs(365 * 86_400);
+const NODE_1: &str = "keys/regions/us-central1/1";
+
+/// The content of every file below a directory.
+fn snapshot(dir: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
+    let of = |path: PathBuf| {
+        if path.is_dir() {
+            snapshot(&path)
+        } else {
+            BTreeMap::from([(path.clone(), fs::read(path).unwrap())])
+        }
+    };
+    fs::read_dir(dir).unwrap().flat_map(|entry| of(entry.unwrap().path())).collect()
+}
+
+async fn generated(region: &str) -> Generated {
+    let cluster = Generated::empty().unwrap();
+    cluster.write_file(region).unwrap();
+    assert_ends(&cluster.generate(&["--new"]).await.unwrap(), 0, "Keep a copy of keys");
+    cluster
+}
+
+/// Expects a refusal that changes no file of the operator.
+async fn assert_refused(cluster: &Generated, options: &[&str], text: &str) {
+    let before = snapshot(&cluster.path(""));
+    assert_ends(&cluster.generate(options).await.unwrap(), 1, text);
+    assert!(snapshot(&cluster.path("")) == before, "files changed: {text}");
+}
+
+fn validity(path: &Path) -> Validity {
+    Description::first(&fs::read_to_string(path).unwrap()).unwrap().validity
+}
+
+#[tokio::test]
+async fn a_second_run_changes_no_byte_and_needs_no_ca_key() {
+    let cluster = generated(THREE_NODES).await;
+    cluster.operator().ok(&["config", "set-context", "mine", "--user", "root"]).await;
+    fs::rename(cluster.path("keys/ca/ca.key"), cluster.path("offline.key")).unwrap();
+
+    let before = snapshot(&cluster.path(""));
+    for options in [&[][..], &["--new"]] {
+        assert_eq!(cluster.generate(options).await.unwrap().out, "Nothing changed.\n");
+        assert!(snapshot(&cluster.path("")) == before);
+    }
+    for path in before.keys().filter(|path| !path.ends_with("cluster.toml")) {
+        assert_eq!(fs::metadata(path).unwrap().permissions().mode() & 0o077, 0, "{}", path.display());
+    }
+
+    // A replacement needs the key. It changes no other node's file, and deletes no key.
+    cluster.write_file("nodes = { 1 = '@1', 2 = '@2', 4 = '@4' }\nremoved = [3]").unwrap();
+    fs::write(cluster.path("hosts/notes"), "not generated").unwrap();
+    assert_refused(&cluster, &[], "node 4 of us-central1 needs a new certificate").await;
+    assert_ends(&cluster.generate(&["--ca-key", "offline.key"]).await.unwrap(), 0, "Deleted hosts/");
+    let after = snapshot(&cluster.path(""));
+    let changed: Vec<_> =
+        before.keys().filter(|path| after.get(*path) != before.get(*path)).cloned().collect();
+    let targets = cluster.path("prometheus/pi-region.json");
+    assert_eq!(changed, [cluster.path("cluster.toml"), cluster.bundle(GATEWAY), cluster.bundle(3), targets]);
+    assert!(cluster.path("hosts/notes").exists());
+}
+
+#[tokio::test]
+async fn a_missing_key_is_created_only_for_a_new_cluster_or_region() {
+    let cluster = Generated::empty().unwrap();
+    cluster.write_file(THREE_NODES).unwrap();
+    assert_refused(&cluster, &[], "run `pi-region generate cluster.toml --new`").await;
+
+    let cluster = generated(THREE_NODES).await;
+    cluster.write_file(&format!("{THREE_NODES}\n[regions.eu]\nnodes.1 = '@4'")).unwrap();
+    assert_refused(&cluster, &[], "region eu has no seal key").await;
+    assert_refused(&cluster, &["--new", "--format", "1"], "`--format eu/1`").await;
+    assert_ends(&cluster.generate(&["--new"]).await.unwrap(), 0, "node 1 of eu");
+    let seal = |region: &str| cluster.path(&format!("keys/regions/{region}/seal.keys"));
+    assert_ne!(fs::read(seal("eu")).unwrap(), fs::read(seal("us-central1")).unwrap());
+
+    fs::remove_file(seal("eu")).unwrap();
+    assert_refused(&cluster, &["--new"], "a new key could not decrypt its secrets").await;
+    fs::remove_dir_all(cluster.path("keys/ca")).unwrap();
+    assert_refused(&cluster, &["--new"], "the cluster's servers trust that CA").await;
+}
+
+#[tokio::test]
+async fn a_mistake_in_the_settings_is_found_before_anything_is_written() {
+    let cluster = Generated::empty().unwrap();
+    let issuer = "[[regions.us-central1.issuers]]\nname = 'ci'\nkind = 'other'";
+    for (mistake, expected) in [
+        ("settings.limits.watches = 1", "cluster.toml, node 1 of us-central1: key `limits.watches`: unknown"),
+        ("settings.raft.heartbeat_ms = 1", "key `raft.heartbeat_ms`: found 1, expected 10 to 10000"),
+        ("settings.node_id = 7", "key `node_id`: this setting is generated"),
+        ("settings.seal = 7", "key `seal`: found a single value, expected a section"),
+        ("[gateway_settings]\nlimits.connection_max = 1", "key `limits.connection_max`: unknown"),
+        (&format!("{issuer}\nurl = 'http://a'"), "needs a URL that starts with https://"),
+        (&format!("{issuer}\nurl = 'https://a'\nca = 'typo.crt'"), "key `ca` of issuer-ci: cannot read"),
+        (
+            "[regions.eu]\nnodes.1 = { host = '@1', client_port = 1, raft_port = 2, monitor_port = 3 }",
+            "two nodes",
+        ),
+    ] {
+        cluster.write_file(&format!("{THREE_NODES}\n{mistake}")).unwrap();
+        assert_refused(&cluster, &["--new"], expected).await;
+    }
+}
+
+#[tokio::test]
+async fn issuers_and_settings_reach_the_node_with_their_files() {
+    let cluster = generated(THREE_NODES).await;
+    assert_ends(&install(&cluster, 1, &[]).await, 0, "formatted, installed");
+    assert_ends(&install(&cluster, 1, &[]).await, 0, ": unchanged");
+
+    fs::write(cluster.path("token"), "a-token").unwrap();
+    let region = "nodes.1 = { host = '@1', settings.limits.watches_max = 7 }\n\
+         settings = { limits = { watches_max = 5, drain_ms = 9 }, log.level = 'debug', backup.dir = '' }\n\
+         issuers = [{ name = 'k', kind = 'kubernetes', url = 'https://k', token_file = 'token', ca = '/k.crt' }]";
+    cluster.write_file(region).unwrap();
+    assert_ends(&cluster.generate(&[]).await.unwrap(), 0, "Wrote hosts/");
+    let restart = "needs a restart for backup.dir, limits.drain_ms, limits.watches_max.";
+    assert_ends(&install(&cluster, 1, &[]).await, 0, restart);
+
+    let path = cluster.root(1).join("etc/pi-region.toml").display().to_string();
+    let dumped = cluster.pi_region(&["serve", "--config", &path, "--dump-config"]).await.unwrap();
+    let config: toml::Table = dumped.out.parse().unwrap();
+    let issuer = &config["issuers"][0];
+    assert_eq!(fs::read_to_string(issuer["token_file"].as_str().unwrap()).unwrap(), "a-token");
+    assert_eq!(issuer["ca"].as_str(), Some("/k.crt"));
+    assert_eq!(config["limits"]["watches_max"].as_integer(), Some(7));
+    assert_eq!(config["limits"]["drain_ms"].as_integer(), Some(9));
+}
+
+#[tokio::test]
+async fn in_the_ninth_year_a_renewal_ends_with_the_ca_and_keeps_the_key() {
+    let cluster = Generated::empty().unwrap();
+    cluster.write_file(THREE_NODES).unwrap();
+    let now = SystemTime::now();
+    let ca: Ca = pki::create_ca(&cluster.path("keys/ca"), &"pi".parse().unwrap(), now - 9 * YEAR).unwrap();
+    assert_ends(&cluster.generate(&["--new"]).await.unwrap(), 0, "warning: the CA expires on");
+
+    // Node 1 gets a certificate of which more than half has passed.
+    let (certificate, key) = (cluster.path(&format!("{NODE_1}.crt")), cluster.path(&format!("{NODE_1}.key")));
+    let key_pem = fs::read_to_string(&key).unwrap();
+    let node = "pi://pi/region/us-central1/node/1".parse().unwrap();
+    let aged = Validity { not_before: now - 4 * YEAR, not_after: now + YEAR / 2 };
+    let issued = Subject::Peer(&node, &[MONITOR_NAME.to_owned()]).issue(&ca, Some(&key_pem), aged).unwrap();
+    fs::write(&certificate, &issued.certificate_pem).unwrap();
+
+    fs::rename(cluster.path("keys/ca/ca.key"), cluster.path("offline.key")).unwrap();
+    assert_ends(&cluster.generate(&[]).await.unwrap(), 0, "warning: certificates are due for renewal");
+    fs::copy(cluster.bundle(1), cluster.path("old")).unwrap();
+    let renewed = cluster.generate(&["--ca-key", "offline.key"]).await.unwrap();
+    assert_eq!(renewed.out.matches("Issued").count(), 1, "{renewed:#?}");
+    assert_eq!(validity(&certificate).not_after, validity(&cluster.path("keys/ca/ca.crt")).not_after);
+    assert_eq!(fs::read_to_string(&key).unwrap(), key_pem);
+    assert_ends(&cluster.generate(&["--ca-key", "offline.key"]).await.unwrap(), 0, "Nothing changed");
+
+    assert_ends(&install(&cluster, 1, &[]).await, 0, "installed");
+    assert_ends(&cluster.install(1, &cluster.path("old"), &[]).await.unwrap(), 1, "certificate is older");
+}
+
+#[tokio::test]
+async fn a_new_ca_replaces_the_old_one_in_three_steps() {
+    let cluster = generated(THREE_NODES).await;
+    pki::create_ca(&cluster.path("new"), &"pi".parse().unwrap(), SystemTime::now()).unwrap();
+    let [old, new] =
+        ["keys/ca/ca.crt", "new/ca.crt"].map(|name| fs::read_to_string(cluster.path(name)).unwrap());
+    assert_ends(&install(&cluster, 1, &[]).await, 0, "formatted");
+
+    for (trusted, issued) in [(format!("{old}{new}"), 0), (format!("{new}{old}"), 5), (new.clone(), 0)] {
+        fs::write(cluster.path("keys/ca/ca.crt"), trusted).unwrap();
+        let ran = cluster.generate(&["--ca-key", "new/ca.key"]).await.unwrap();
+        assert_eq!(ran.out.matches("Issued").count(), issued, "{ran:#?}");
+        assert_ends(&install(&cluster, 1, &[]).await, 0, "installed");
+    }
+    let [ca, certificate, key] = ["ca.crt", "us-central1-1.crt", "us-central1-1.key"]
+        .map(|name| cluster.root(1).join("etc/pi-region").join(name));
+    pi_net::Security::load(pi_net::Paths::peer(&ca, &certificate, &key)).unwrap();
+    assert_eq!(fs::read_to_string(ca).unwrap(), new);
+}
+
+#[tokio::test]
+async fn install_refuses_a_wrong_or_damaged_file_and_changes_nothing() {
+    let cluster = generated(&format!("{THREE_NODES}\n[regions.eu]\nnodes.1 = '@4'")).await;
+    let other = generated(THREE_NODES).await;
+    assert_ends(&install(&cluster, 1, &[]).await, 0, "formatted");
+    let text = fs::read_to_string(cluster.bundle(1)).unwrap();
+    fs::write(cluster.path("cut"), &text[..text.len() - 1]).unwrap();
+
+    let before = snapshot(&cluster.root(1));
+    for (file, expected) in [
+        (cluster.bundle(2), "the file is for node 2, which cannot use the data"),
+        (cluster.bundle(4), "but the file is for region \"eu\""),
+        (other.bundle(1), "this machine trusts another CA"),
+        (cluster.path("cut"), "expected a complete, unchanged file"),
+        (cluster.path("keys/root.yaml"), "expected a complete, unchanged file"),
+    ] {
+        let ran = cluster.install(1, &file, &["--take-over", "--replace-seal-keys"]).await.unwrap();
+        assert_ends(&ran, 1, expected);
+        assert!(!ran.err.contains("PRIVATE") && !ran.err.contains("pisk_"), "{ran:#?}");
+        assert!(snapshot(&cluster.root(1)) == before, "files changed: {expected}");
+    }
+
+    let config = cluster.root(1).join("etc/pi-region.toml");
+    fs::write(&config, fs::read_to_string(&config).unwrap() + "[log]\nlevel = 'debug'\n").unwrap();
+    assert_ends(&install(&cluster, 1, &[]).await, 1, "changed by hand. The new one differs in log.level.");
+
+    let foreign = cluster.root(2).join("var/lib/pi-region");
+    fs::create_dir_all(&foreign).unwrap();
+    fs::write(foreign.join("thesis"), "").unwrap();
+    assert_ends(&install(&cluster, 2, &[]).await, 1, "is not empty (it contains thesis)");
+    assert_eq!(marker(&cluster, 2), None);
+}
