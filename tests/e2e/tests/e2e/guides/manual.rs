@@ -21,7 +21,7 @@ const LEFT_OUT: [(&str, &str); 9] = [
     ("operating/oidc.md", "an issuer: see `keyless.rs`"),
     ("operating/access-manifests.md", "an issuer: see `keyless.rs`"),
     ("operating/single-sign-on.md", "an identity provider"),
-    ("operating/production.md", "six machines: see `deploy/systemd/check.sh`"),
+    ("operating/production.md", "several machines: see `deploy/systemd/check.sh`"),
     ("operating/scaling.md", "further machines: see `deploy/systemd/check.sh`"),
 ];
 
@@ -42,6 +42,13 @@ pub fn follow_guides(reader: &mut Shell, home: &Path, cluster: &Cluster, registr
             }
             "pulling/ci.md" => {
                 on_another_machine(&page, registry, &format!("PI_CREDENTIAL=$(<{home:?}/builds.yaml)"));
+            }
+            "operating/keys-and-certificates.md" => {
+                follow(&page, reader);
+                // The reference has the single commands, whose CA a later guide uses.
+                reader.must_run("mkdir single && cd single");
+                follow("docs/reference/servers.md", reader);
+                reader.must_run("mkdir -p ~/keys && cp -a ca ~/keys/");
             }
             "rotating.md" => {
                 registry.set_password("bob", "rotated").unwrap();
