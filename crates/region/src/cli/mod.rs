@@ -31,10 +31,10 @@ struct Cli {
 enum Command {
     /// Writes the keys, certificates and configurations of the cluster in a cluster file.
     ///
-    /// Next to the file, it writes `keys/`, one file for each machine in `hosts/`, the configuration
-    /// `config` for `pi`, and `prometheus/`. Run it again after each change of the file: it adds
-    /// what is missing, renews certificates after half of their lifetime, and never overwrites a
-    /// key.
+    /// Next to the file, it writes `keys/`, one file for each machine in `hosts/`, the
+    /// configuration `config` for `pi`, and `prometheus/`. Run it again after each change of the
+    /// file: it adds what is missing, renews certificates after half of their lifetime, and never
+    /// overwrites a key.
     Generate(Generate),
     /// Installs this machine's file from `pi-region generate`, and starts or reloads its servers.
     ///

@@ -57,7 +57,7 @@ pub fn run(from: &Path, cluster: &Cluster, keys: &Keys) -> Result<()> {
         }
     }
 
-    // Every node of the file may have run. This comes first, so that it holds after an interruption.
+    // Every node of the file may have run. Recording that first makes an interruption safe.
     disk::create_dir(&keys.dir)?;
     for region in cluster.regions.values() {
         for id in region.nodes.keys() {
