@@ -80,16 +80,7 @@ find_gateway() {
         --certificate-authority "$PWD/cluster/operator/ca.crt" >/dev/null
 }
 find_gateway
-"$pi" config set-credentials root --from-file cluster/operator/root.yaml >/dev/null
-"$pi" config set-context operator --cluster pi-compose --user root >/dev/null
-"$pi" config use-context operator --operator >/dev/null
-form() {
-    # If an attempt formed the region but its response was lost, the next attempt is refused.
-    "$pi" cluster form -r "$1" --node "1=$1-1:7102,$1-1:7101" --node "2=$1-2:7102,$1-2:7101" --node "3=$1-3:7102,$1-3:7101" ||
-        "$pi" cluster status -r "$1"
-}
-eventually form us-central1
-eventually form eu-west1
+"$pi" cluster form -f cluster/cluster.toml >last.log 2>&1 || fail "the regions were not formed"
 eventually "$pi" cluster status --all-regions
 say "two regions of three nodes are serving"
 
@@ -149,11 +140,14 @@ refuses_its_disk() { docker-compose logs --no-color us-central1-2 | grep -q 'rep
 eventually refuses_its_disk
 eventually write without-disk
 docker-compose rm --stop --force us-central1-2 >/dev/null 2>&1
-given=$("$pi" cluster replace-node 2 -r us-central1 2>/dev/null | head -1)
-[ "$given" = "node/4 given out" ] || { echo "expected id 4, got: $given" >&2; exit 1; }
-docker-compose run --rm setup /setup.sh node us-central1 4 >/dev/null 2>&1
+# Gives `cluster` the layout of a stack without a cluster file, from which `setup.sh` must import.
+docker-compose run --rm setup -ec 'cd /cluster; mkdir seal; mv keys/ca .; mv keys/operator.toml operator/
+    for region in us-central1 eu-west1; do mv keys/regions/$region/seal.keys seal/$region.keys; done
+    rm -r cluster.toml config hosts keys prometheus' >last.log 2>&1 || fail "cannot change the layout"
+docker-compose run --rm setup /setup.sh node us-central1 4 >last.log 2>&1 || fail "setup.sh node failed"
 docker-compose up -d us-central1-4 >/dev/null 2>&1
-eventually "$pi" cluster replace-node 2 --with 4 --address us-central1-4:7102 -r us-central1
+sed -i 's/^regions.us-central1.nodes.2 = .*/regions.us-central1.removed = [2]/' cluster/cluster.toml
+"$pi" cluster apply -f cluster/cluster.toml >last.log 2>&1 || fail "node 2 was not replaced"
 eventually "$pi" cluster status -r us-central1
 for name in first without-network without-disk; do
     reads_back "$name"
