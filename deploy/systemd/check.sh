@@ -1,7 +1,8 @@
 #!/bin/bash
-# Runs every command of docs/operating/production.md on six machines: Debian containers with
-# systemd, in an isolated network. Then it reloads, stops, upgrades and removes the servers. It
-# takes five minutes, and removes its containers afterwards.
+# Runs the commands of the guides on eleven machines: Debian containers with systemd, in an isolated
+# network. It follows production.md, and then scaling.md and the renewal of certificates while a
+# client pulls and writes. Last, it reloads, stops, upgrades and removes the servers. It takes about
+# ten minutes, and removes its containers afterwards.
 #
 # Usage: check.sh DIRECTORY_OF_PACKAGES     (as root; needs Docker and mmdebstrap)
 set -euo pipefail
@@ -10,12 +11,17 @@ here=$(cd "$(dirname "$0")" && pwd)
 packages=$(cd "${1:?usage: check.sh DIRECTORY_OF_PACKAGES, as made by cargo xtask package}" && pwd)
 name="pi-guide-$$"
 work=$(mktemp -d)
+guides=$here/../../docs/operating
+# Eight machines for nodes, and those of the gateway, the kubelet and Prometheus.
+addresses=(10.0.0.{1..8} 10.0.0.{10..12})
 
 clean() {
     code=$?
     trap - EXIT
+    touch "$work/stop"
+    wait
     if [ "$code" != 0 ]; then
-        for address in 10.0.0.{1..6}; do
+        for address in "${addresses[@]}"; do
             docker exec "$name-$address" journalctl --unit 'pi-*' --lines 5 --no-pager >&2 || true
         done
     fi
@@ -35,7 +41,7 @@ docker network create --internal --subnet 10.0.0.0/24 --gateway 10.0.0.254 "$nam
 machine() { # ADDRESS
     docker run --detach --name "$name-$1" --network "$name" --ip "$1" --cap-add SYS_ADMIN --security-opt seccomp=unconfined \
         --security-opt apparmor=unconfined --cgroupns private --env container=docker --stop-signal SIGRTMIN+3 \
-        --add-host pi.example.com:10.0.0.4 --add-host m1.example.com:10.0.0.5 \
+        --add-host m1.example.com:10.0.0.11 \
         --tmpfs /run:exec --tmpfs /tmp:exec --volume /var/lib "$name" /usr/bin/sh -c '
             systemd-machine-id-setup
             systemctl disable prometheus
@@ -44,11 +50,11 @@ machine() { # ADDRESS
             for unit in binfmt logind modules-load networkd pstore remount-fs sysctl; do systemctl mask systemd-$unit; done
             exec /lib/systemd/systemd --unit=multi-user.target' >/dev/null
 }
-for address in 10.0.0.{1..6}; do machine "$address"; done
+for address in "${addresses[@]}"; do machine "$address"; done
 
 # What the page's commands call: ssh and scp reach the containers.
 container() { # root@HOST
-    case $1 in *@m1.example.com) echo "$name-10.0.0.5" ;; *@monitor.example.com) echo "$name-10.0.0.6" ;; *) echo "$name-${1#*@}" ;; esac
+    case $1 in *@m1.example.com) echo "$name-10.0.0.11" ;; *@monitor.example.com) echo "$name-10.0.0.12" ;; *) echo "$name-${1#*@}" ;; esac
 }
 ssh() {
     if [ "$1" = -n ]; then
@@ -77,34 +83,120 @@ sudo() { # apt-get install --yes PACKAGE…
 export PATH=$work/usr/bin:$PATH
 unset "${!PI_@}"
 
-mkdir "$work/home"
-# The gateway's name, which this machine does not know, is replaced by an address.
-awk '/^```sh$/ {on = 1; next} /^```$/ {on = 0} on' "$here/../../docs/operating/production.md" |
-    sed "s/pi\.example\.com/10.0.0.4/g; s# /usr/share/doc/# $work/usr/share/doc/#g" >"$work/commands"
+export HOME=$work/home
+mkdir -p "$HOME/cluster"
 
-follow() {
-    set +e
-    trap 'echo "$BASH_COMMAND" >>"$work/failed"' ERR
-    export HOME=$work/home
-    cd "$packages" || exit
-    # shellcheck disable=SC1091
-    source "$work/commands"
-}
-sleep 3
-(follow) 2>&1 | tee "$work/log"
-if [ -s "$work/failed" ]; then
-    echo "these commands of the guide failed:" >&2
-    cat "$work/failed" >&2
+fail() {
+    echo "$*" >&2
     exit 1
-fi
-for expected in 'survives the failure of 1 node' 'm1.example.com *Ready' '^regcred ' 'pibackup: good' \
-    '"pi-region"} => 3 ' '"pi-gateway"} => 1 ' '"pi-kubelet"} => 1 '; do
-    grep -q "$expected" "$work/log" || { echo "the guide never showed: $expected" >&2; exit 1; }
+}
+
+# commands PAGE HEADING: prints the blocks of a section as a script. A `toml` block is the reader's
+# new cluster.toml. The gateway's name, which this machine does not know, is replaced by an address.
+commands() {
+    awk -v heading="## $2" '
+        /^## / { chosen = index($0, heading) == 1 }
+        /^```/ && block { if (block == "toml") print "END_OF_FILE"; block = ""; next }
+        chosen && /^```toml$/ { block = "toml"; print "cat >cluster.toml <<\047END_OF_FILE\047"; next }
+        chosen && /^```sh/ { block = "sh"; next }
+        block' "$guides/$1" | sed 's/pi\.example\.com/10.0.0.10/g'
+}
+
+# follow PAGE HEADING: runs a section in this shell, so that its variables stay set.
+follow() {
+    echo "== $1: $2"
+    commands "$@" >"$work/commands"
+    [ -s "$work/commands" ] || fail "$1 has no commands under the heading $2"
+    local code=0
+    set +e
+    trap 'code=1; echo "this command of the guide failed: $BASH_COMMAND" >&2' ERR
+    # shellcheck disable=SC1091
+    source "$work/commands" >"$work/log"
+    trap - ERR
+    set -e
+    cat "$work/log"
+    [ "$code" = 0 ]
+}
+
+shows() { # PATTERN…
+    for pattern; do grep -q "$pattern" "$work/log" || fail "the guide did not show: $pattern"; done
+}
+
+# at_most COUNT PAGE HEADING…: counts the commands of the sections, without their edit.
+at_most() {
+    local count
+    count=$(for heading in "${@:3}"; do commands "$2" "$heading"; done | sed '/^cat >/,/^END_OF_FILE/d' | grep -c '^[a-z]')
+    [ "$count" -le "$1" ] || fail "$2 needs $count commands for ${*:3}, expected at most $1"
+}
+
+# Writes a password and pulls it as Docker does, until the file `stop` exists. Never retries.
+use_continuously() {
+    export PI_CONFIG=$HOME/alice.yaml
+    local round=0
+    until [ -e "$work/stop" ]; do
+        round=$((round + 1))
+        echo "password-number-$round" | pi secret update regcred --docker-server=registry.example.com \
+            --docker-username=bob --docker-password-stdin >/dev/null 2>>"$work/errors" || echo "write $round" >>"$work/failures"
+        [[ $(echo registry.example.com | docker-credential-pi get 2>&1 | tee -a "$work/pulled") == *"password-number-$round\""* ]] ||
+            echo "pull $round: $(tail -1 "$work/pulled")" >>"$work/failures"
+        echo "$round" >"$work/rounds"
+        sleep 0.2
+    done
+}
+
+sleep 3
+cd "$packages"
+follow production.md '1. '
+# The guides ask for the packages on each further machine.
+for address in 10.0.0.{4..8} 10.0.0.11; do
+    scp pi_*.deb pi-secrets_*.deb "root@$address:/root/" &&
+        ssh -n "root@$address" 'dpkg --install /root/*.deb' >/dev/null &
 done
-! grep 'alertstate="firing"' "$work/log" || { echo "an alert fires on a healthy region" >&2; exit 1; }
+wait
+
+cd "$HOME/cluster"
+at_most 5 production.md '3. ' '4. '
+for step in 2 3 4; do follow production.md "$step. "; done
+shows 'secret/regcred created'
+echo "ok: one file and five commands lead to the first secret"
+
+follow production.md '5. '
+shows 'survives the failure of 1 node' 'pibackup: good' 'the key opens the backup'
+follow production.md 'Optional: add'
+shows 'm1.example.com *Ready'
+follow production.md 'Optional: monitor'
+shows '"pi-region"} => 3 ' '"pi-gateway"} => 1 ' '"pi-kubelet"} => 1 '
+! grep 'alertstate="firing"' "$work/log" || fail "an alert fires on a healthy region"
 echo "ok: the guide produces a working region with monitoring and backups"
 
-for server in 10.0.0.1:pi-region 10.0.0.4:pi-gateway 10.0.0.5:pi-kubelet; do
+change() { # PAGE HEADING PATTERN…
+    at_most 3 "$1" "$2"
+    follow "$1" "$2"
+    shows "${@:3}"
+}
+pids() { for host in 10.0.0.1 10.0.0.3 10.0.0.10; do ssh -n "root@$host" 'systemctl show --property MainPID pi-region pi-gateway'; done; }
+pids_before=$(pids)
+use_continuously &
+
+change scaling.md 'Add a node' 'nodes 1, 2, 3, 4, 5$'
+change scaling.md 'Remove a node' 'nodes 1, 2, 3$'
+for address in 10.0.0.4 10.0.0.5; do ssh -n "root@$address" 'systemctl disable --now pi-region'; done
+ssh -n root@10.0.0.2 'systemctl kill --signal KILL pi-region; rm -r /var/lib/pi-region/*'
+change scaling.md 'Replace a node' 'node 6 of us-central1: formatted' 'nodes 1, 3, 6$'
+change scaling.md 'Add a region' 'node 3 of eu-west1: formatted'
+change keys-and-certificates.md 'Replacing a certificate' 'gateway: installed, reloaded'
+for host in hosts/*; do
+    ssh -n "root@${host#*/}" "timeout 60 sh -c 'until journalctl | grep -q \"reloaded the TLS\"; do sleep 1; done'"
+done
+pi cluster status --all-regions --ignore-warnings
+
+touch "$work/stop"
+wait
+[ "$(pids)" = "$pids_before" ] || fail "a server was restarted"
+[ ! -e "$work/failures" ] || fail "$(cat "$work/errors" "$work/failures")"
+echo "ok: 3, 5 and 3 nodes, a lost disk, a second region and a renewal; none of $(<"$work/rounds") writes and pulls failed"
+
+for server in 10.0.0.1:pi-region 10.0.0.10:pi-gateway 10.0.0.11:pi-kubelet; do
     ssh "root@${server%:*}" "unit=${server#*:} timeout 300 bash -eu" <<'END'
 trap 'echo "FAILED for $unit: $BASH_COMMAND" >&2' ERR
 pid() { systemctl show --property MainPID --value $unit; }
@@ -131,5 +223,5 @@ dpkg --install /root/pi-secrets_*.deb >/dev/null
 systemctl start $unit
 END
 done
-pi --config "$work/home/pi-keys/alice.yaml" secret get regcred --reveal | grep not-a-real-password >/dev/null
+pi --config "$HOME/alice.yaml" secret get regcred --reveal | grep password-number >/dev/null
 echo "ok: servers reload, restart, survive an upgrade, and keep their data after removal"
