@@ -17,7 +17,7 @@ use self::events::Events;
 use self::queue::{Key, Kind, Queue};
 use crate::Options;
 use crate::kubernetes::Cluster;
-use crate::region::{Region, Source};
+use crate::region::{ALL_NAMESPACES, Changes, Region, Source};
 use crate::report::Report;
 
 pub struct Controller<'a> {
@@ -46,7 +46,7 @@ impl<'a> Controller<'a> {
         let (cache, events) = Default::default();
         let this = Controller { options, selector, region, cluster, report, cache, queue, events };
 
-        let on_change = |source: &str, names: Option<&BTreeSet<String>>| this.source_changed(source, names);
+        let on_change = |changes: &Changes<'_>| this.sources_changed(changes);
         let work = async |key: Key| this.work_on(&key).await;
         tokio::join!(
             region.follow(&on_change),
@@ -67,20 +67,23 @@ impl<'a> Controller<'a> {
         if self.is_cluster_wide() { "" } else { namespace }
     }
 
-    fn source_of(&self, namespace: &str) -> Option<&'a Source> {
-        Some(self.region.source(self.options.rules.source_of(namespace)?))
+    fn source_of<'n>(&'n self, namespace: &'n str) -> Option<Source<'n>> {
+        self.region.source(self.options.rules.source_of(namespace)?)
     }
 
-    /// Queues the objects that a change in Pi affects. `None` stands for all secrets.
-    fn source_changed(&self, source: &str, names: Option<&BTreeSet<String>>) {
+    /// Queues the objects that a change in Pi affects.
+    fn sources_changed(&self, changes: &Changes<'_>) {
         self.queue.forget_writes();
         for namespace in self.known_namespaces() {
-            if self.options.rules.source_of(&namespace) != Some(source) {
-                continue;
-            }
-            match names {
-                Some(names) => self.enqueue_secrets(&namespace, names),
-                None => self.enqueue_namespace(&namespace),
+            let Some(source) = self.options.rules.source_of(&namespace) else { continue };
+            match changes {
+                Changes::Unknown(scope) if [source, ALL_NAMESPACES].contains(scope) => {
+                    self.enqueue_namespace(&namespace);
+                }
+                Changes::Secrets(names) if names.contains_key(source) => {
+                    self.enqueue_secrets(&namespace, &names[source]);
+                }
+                Changes::Unknown(_) | Changes::Secrets(_) => {}
             }
         }
     }

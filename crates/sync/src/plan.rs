@@ -29,7 +29,8 @@ pub const MANAGER: &str = "pi-sync";
 const CLUSTER: &str = "secrets.pi/cluster";
 const REGION: &str = "secrets.pi/region";
 const TENANT: &str = "secrets.pi/tenant";
-const NAMESPACE: &str = "secrets.pi/namespace";
+/// The label that names a copy's namespace in Pi.
+pub const NAMESPACE: &str = "secrets.pi/namespace";
 
 // Annotations. Releases up to 0.3.0 set neither the group nor the place.
 const UID: &str = "secrets.pi/uid";
@@ -47,9 +48,9 @@ const SELECTORS_MAX: usize = 8;
 /// Where kubectl keeps a whole object, including its payload.
 const LAST_APPLIED: &str = "kubectl.kubernetes.io/last-applied-configuration";
 
-/// The labels and annotations by which kubectl, Helm, Argo CD and Flux claim an object. A secret
-/// that was imported into Pi may have them. No copy gets them, or that tool could prune it.
-const CLAIMS: [&str; 10] = [
+/// The labels and annotations by which kubectl, Helm, Argo CD, Flux and External Secrets Operator
+/// claim an object. A secret in Pi may have them. No copy gets them, or that tool could prune it.
+const CLAIMS: [&str; 15] = [
     LAST_APPLIED,
     "applyset.kubernetes.io/part-of",
     "app.kubernetes.io/instance",
@@ -60,12 +61,22 @@ const CLAIMS: [&str; 10] = [
     "argocd.argoproj.io/tracking-id",
     "kustomize.toolkit.fluxcd.io/name",
     "kustomize.toolkit.fluxcd.io/namespace",
+    "helm.toolkit.fluxcd.io/name",
+    "helm.toolkit.fluxcd.io/namespace",
+    "reconcile.external-secrets.io/created-by",
+    "reconcile.external-secrets.io/data-hash",
+    "reconcile.external-secrets.io/managed",
 ];
 
 /// A resource version that no Secret has. A write with it creates a Secret or fails.
 const NO_VERSION: &str = "1";
 
 type Map = BTreeMap<String, String>;
+
+/// Whether a label or an annotation belongs to the tool that manages a Secret, which may be a sync.
+pub fn is_ownership_key(key: &str) -> bool {
+    CLAIMS.contains(&key) || ["secrets.pi/", "helm.sh/"].iter().any(|prefix| key.starts_with(prefix))
+}
 
 /// Whose secrets a sync copies.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -78,6 +89,17 @@ pub struct Owner {
 impl fmt::Display for Owner {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "tenant {} in region {} of cluster {}", self.tenant, self.region, self.cluster)
+    }
+}
+
+impl Owner {
+    /// The warning for a tenant that has no secret in any namespace.
+    pub fn nothing_to_copy(&self) -> String {
+        format!(
+            "Warning: {self} has no secrets to copy. Check the region and the credential. To list the \
+             tenant's secrets: `pi secret list -A -r {}`",
+            self.region
+        )
     }
 }
 

@@ -1,9 +1,10 @@
 //! The sync's connection to its region: who it is there, the watch, and replaced credentials.
 //!
-//! The watch only signals that something changed. `source` then reads the secrets, so nothing
+//! The watch only signals that something changed. `reader` then reads the secrets, so nothing
 //! depends on resuming a watch, or on the order of revisions across a restore.
 
 mod group;
+mod reader;
 mod source;
 
 use std::cell::RefCell;
@@ -13,17 +14,22 @@ use std::time::Duration;
 use futures::future::join_all;
 use pi_client::regions::GetRegionRequest;
 use pi_client::secrets::watch_response::Kind;
-use pi_client::secrets::{AccessRequest, ListRequest, WatchRequest, WatchResponse};
+use pi_client::secrets::{AccessRequest, ListRequest, Secret, WatchRequest, WatchResponse};
 use pi_client::{CallOptions, Client, Watch, explain, reason};
 use pi_types::RegionName;
 use tokio::sync::{Mutex, Notify, watch};
 use tokio::time::{Instant, sleep, timeout};
 
+pub use self::reader::Changes;
+use self::reader::Reader;
 pub use self::source::{Source, View};
 use crate::Error;
 use crate::fault::delays;
 use crate::plan::Owner;
 use crate::report::Report;
+
+/// Stands for every namespace that the credential can use, as in the API.
+pub const ALL_NAMESPACES: &str = "";
 
 /// A watch that is silent for this long is broken: a region reports progress every 10 s.
 const SILENCE_MAX: Duration = Duration::from_secs(30);
@@ -35,11 +41,12 @@ const REFUSED_MAX: Duration = Duration::from_secs(10);
 pub struct Region<'a> {
     /// The cluster, region and tenant of the credential at the start.
     pub owner: Owner,
-    sources: BTreeMap<String, Source>,
+    /// By scope.
+    readers: BTreeMap<String, Reader>,
     client: watch::Sender<Client>,
     /// Asks for the configuration to be read again.
     reload: Notify,
-    /// What does not work: the watch (`None`), or the reading of a source.
+    /// What does not work: the watch (`None`), or the reading of a scope.
     broken: RefCell<BTreeSet<Option<String>>>,
     /// Held while a watch for the group id of an older region is open.
     extra_watch: Mutex<()>,
@@ -69,12 +76,11 @@ impl<'a> Region<'a> {
         };
 
         report.metrics.region_connected.set(1);
-        let sources =
-            namespaces.into_iter().map(|namespace| (namespace.to_owned(), Source::new(namespace))).collect();
+        let readers = namespaces.into_iter().map(|scope| (scope.to_owned(), Reader::new(scope))).collect();
         let client = watch::Sender::new(client);
         Ok(Region {
             owner,
-            sources,
+            readers,
             client,
             reload: Notify::new(),
             broken: RefCell::default(),
@@ -83,16 +89,23 @@ impl<'a> Region<'a> {
         })
     }
 
-    /// Panics unless the namespace was passed to [`Region::connect`].
-    pub fn source(&self, namespace: &str) -> &Source {
-        &self.sources[namespace]
+    /// `None` unless the namespace, or [`ALL_NAMESPACES`], was passed to [`Region::connect`].
+    pub fn source<'s>(&'s self, namespace: &'s str) -> Option<Source<'s>> {
+        let reader = self.readers.get(namespace).or_else(|| self.readers.get(ALL_NAMESPACES))?;
+        Some(Source { namespace, reader })
     }
 
-    /// Keeps the sources current, and calls `changed` with a namespace in Pi and the names of its
-    /// secrets that changed. `None` stands for all of them. Never returns.
-    pub async fn follow(&self, changed: &dyn Fn(&str, Option<&BTreeSet<String>>)) {
-        let sources = join_all(self.sources.values().map(|source| source.follow(self, changed)));
-        tokio::join!(sources, self.follow_watch());
+    /// Keeps the sources current, and calls `changed` when they change. Never returns.
+    pub async fn follow(&self, changed: &dyn Fn(&Changes<'_>)) {
+        let readers = join_all(self.readers.values().map(|reader| reader.follow(self, changed)));
+        tokio::join!(readers, self.follow_watch());
+    }
+
+    /// Has a namespace read again before the next write.
+    fn invalidate(&self, namespace: &str) {
+        if let Some(source) = self.source(namespace) {
+            source.reader.invalidate();
+        }
     }
 
     fn client(&self) -> Client {
@@ -114,7 +127,7 @@ impl<'a> Region<'a> {
             }
 
             // Until the watch is back, each attempt also polls for changes.
-            self.sources.values().for_each(Source::invalidate);
+            self.readers.values().for_each(Reader::invalidate);
             let _ = timeout(delays.next_delay(), client.changed()).await;
         }
     }
@@ -122,7 +135,7 @@ impl<'a> Region<'a> {
     /// Watches until that fails, and returns the cause.
     async fn watch(&self, mut on_success: impl FnMut()) -> String {
         // Several namespaces share one watch, because a tenant has only 64 on a node.
-        let only = self.sources.keys().next().filter(|_| self.sources.len() == 1);
+        let only = self.readers.keys().next().filter(|_| self.readers.len() == 1);
         let request = WatchRequest {
             region: self.owner.region.clone(),
             namespace: only.cloned().unwrap_or_default(),
@@ -141,9 +154,9 @@ impl<'a> Region<'a> {
             if event.kind() == Kind::Synced {
                 on_success();
                 self.recovered(None);
-                self.sources.values().for_each(Source::invalidate);
-            } else if let Some(source) = event.secret.and_then(|secret| self.sources.get(&secret.namespace)) {
-                source.invalidate();
+                self.readers.values().for_each(Reader::invalidate);
+            } else if let Some(secret) = event.secret {
+                self.invalidate(&secret.namespace);
             }
         }
     }
@@ -151,7 +164,7 @@ impl<'a> Region<'a> {
     /// Reads the configuration again after a failure, which a replaced credential may solve.
     /// Returns only if `may_give_up`, when Pi keeps refusing the configured credential.
     pub async fn follow_configuration(&self, may_give_up: bool) -> pi_client::Error {
-        let namespaces = self.sources.keys().map(String::as_str).collect();
+        let namespaces = self.readers.keys().map(String::as_str).collect();
         let mut reported = None;
         let mut refused_since: Option<Instant> = None;
         loop {
@@ -198,19 +211,19 @@ impl<'a> Region<'a> {
         !self.broken.borrow().is_empty()
     }
 
-    fn failed(&self, source: Option<&str>, cause: &str) {
+    fn failed(&self, scope: Option<&str>, cause: &str) {
         let mut broken = self.broken.borrow_mut();
         if broken.is_empty() {
             self.report.metrics.region_connected.set(0);
             self.report.note(&self.owner.region, &no_connection(cause));
         }
-        broken.insert(source.map(str::to_owned));
+        broken.insert(scope.map(str::to_owned));
         self.reload.notify_one();
     }
 
-    fn recovered(&self, source: Option<&str>) {
+    fn recovered(&self, scope: Option<&str>) {
         let mut broken = self.broken.borrow_mut();
-        if broken.remove(&source.map(str::to_owned)) && broken.is_empty() {
+        if broken.remove(&scope.map(str::to_owned)) && broken.is_empty() {
             self.report.metrics.region_connected.set(1);
             self.report.note(&self.owner.region, "reconnected");
         }
@@ -240,18 +253,16 @@ async fn sign_in(
     let request = GetRegionRequest { region: region.to_owned(), ..GetRegionRequest::default() };
     let answer = client.get_region(request, CallOptions::default()).await?;
     for namespace in namespaces {
-        let request = ListRequest {
-            region: region.to_owned(),
-            namespace: (*namespace).to_owned(),
-            page_size: 1,
-            ..ListRequest::default()
+        let namespace = match first_secret(&client, region, namespace).await? {
+            Some(secret) => secret.namespace,
+            None if *namespace == ALL_NAMESPACES => continue,
+            None => (*namespace).to_owned(),
         };
-        client.list(request, CallOptions::default()).await?;
 
         // Listing needs only the role `read`. A region checks the role before the name.
         let request = AccessRequest {
             region: region.to_owned(),
-            namespace: (*namespace).to_owned(),
+            namespace,
             name: "pi-sync-checks-its-role".to_owned(),
             ..AccessRequest::default()
         };
@@ -262,6 +273,21 @@ async fn sign_in(
         }
     }
     Ok((client, Owner { cluster: answer.cluster, region: region.to_owned(), tenant: answer.tenant }))
+}
+
+/// Fails if the credential may not list the namespace.
+async fn first_secret(
+    client: &Client,
+    region: &str,
+    namespace: &str,
+) -> Result<Option<Secret>, pi_client::Error> {
+    let request = ListRequest {
+        region: region.to_owned(),
+        namespace: namespace.to_owned(),
+        page_size: 1,
+        ..ListRequest::default()
+    };
+    Ok(client.list(request, CallOptions::default()).await?.secrets.pop())
 }
 
 fn is_temporary(error: &pi_client::Error) -> bool {

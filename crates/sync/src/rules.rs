@@ -6,11 +6,13 @@ use std::str::FromStr;
 use pi_types::Namespace;
 
 use crate::Error;
+use crate::region::ALL_NAMESPACES;
 
-/// `NAME` or `FROM:TO`. In `TO`, a `*` stands for any characters.
+/// `NAME` or `FROM:TO`. In `NAME` and `TO`, a `*` stands for any characters.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Rule {
-    from: Namespace,
+    /// `None` if each namespace that the pattern matches gets the one of its own name.
+    from: Option<Namespace>,
     to: String,
 }
 
@@ -20,10 +22,10 @@ pub enum InvalidRule {
     /// A part is not the name of a namespace.
     #[error(transparent)]
     Name(#[from] pi_types::Invalid),
-    /// Pi's namespace is missing or is a pattern.
+    /// Pi's namespace is another pattern than Kubernetes'.
     #[error(
         "the Pi namespace cannot contain the wildcard '*'. Use PI_NAMESPACE:KUBERNETES_PATTERN, such \
-         as 'shared:team-*'"
+         as 'shared:team-*'. Or use a pattern alone, such as 'team-*', for namespaces with the same names"
     )]
     PatternInSource,
     /// No namespace can match the pattern.
@@ -36,11 +38,13 @@ impl FromStr for Rule {
 
     fn from_str(text: &str) -> Result<Rule, InvalidRule> {
         let (from, to) = text.split_once(':').unwrap_or((text, text));
-        if from.contains('*') {
-            return Err(InvalidRule::PatternInSource);
-        }
+        let from = match from.contains('*') {
+            true if from == to => None,
+            true => return Err(InvalidRule::PatternInSource),
+            false => Some(from.parse()?),
+        };
 
-        let rule = Rule { from: from.parse()?, to: to.to_owned() };
+        let rule = Rule { from, to: to.to_owned() };
         match to.replace('*', "x").parse::<Namespace>() {
             Ok(_) => Ok(rule),
             Err(_) if rule.is_pattern() => Err(InvalidRule::Pattern),
@@ -50,6 +54,11 @@ impl FromStr for Rule {
 }
 
 impl Rule {
+    /// The namespace in Pi, or the pattern of those.
+    fn source(&self) -> &str {
+        self.from.as_ref().map_or(&self.to, Namespace::as_str)
+    }
+
     fn is_pattern(&self) -> bool {
         self.to.contains('*')
     }
@@ -76,7 +85,9 @@ impl Rules {
                 return Err(Error::Usage(format!(
                     "--namespaces: the Kubernetes namespace {} is listed twice, for the Pi namespaces {} and \
                      {}. List it only once",
-                    rule.to, other.from, rule.from
+                    rule.to,
+                    other.source(),
+                    rule.source()
                 )));
             }
         }
@@ -85,13 +96,14 @@ impl Rules {
     }
 
     /// The namespace in Pi whose secrets a Kubernetes namespace gets.
-    pub(crate) fn source_of(&self, namespace: &str) -> Option<&str> {
-        self.0.iter().find(|rule| rule.matches(namespace)).map(|rule| rule.from.as_str())
+    pub(crate) fn source_of<'a>(&'a self, namespace: &'a str) -> Option<&'a str> {
+        let rule = self.0.iter().find(|rule| rule.matches(namespace))?;
+        Some(rule.from.as_ref().map_or(namespace, Namespace::as_str))
     }
 
-    /// The namespaces in Pi.
+    /// The namespaces to read in Pi. One may be [`ALL_NAMESPACES`].
     pub(crate) fn sources(&self) -> BTreeSet<&str> {
-        self.0.iter().map(|rule| rule.from.as_str()).collect()
+        self.0.iter().map(|rule| rule.from.as_ref().map_or(ALL_NAMESPACES, Namespace::as_str)).collect()
     }
 
     /// The Kubernetes namespaces that are given by name.
@@ -123,6 +135,17 @@ mod tests {
     }
 
     #[test]
+    fn a_pattern_alone_maps_each_namespace_to_the_one_of_its_name() {
+        let rules = rules("team-*,shared:team-b,*-prod:*-prod").unwrap();
+        for (namespace, source) in
+            [("team-a", Some("team-a")), ("team-b", Some("shared")), ("a-prod", Some("a-prod")), ("a", None)]
+        {
+            assert_eq!(rules.source_of(namespace), source);
+        }
+        assert_eq!(rules.sources(), [ALL_NAMESPACES, "shared"].into());
+    }
+
+    #[test]
     fn a_star_stands_for_any_characters() {
         for (pattern, namespace, expected) in [
             ("team-*", "team-a", true),
@@ -143,10 +166,11 @@ mod tests {
 
     #[test]
     fn invalid_and_repeated_rules_are_refused() {
-        for wrong in ["", "a:", ":a", "a:b:c", "A", "*", "a-*:b", "a:B*", "a:b?", "a:b.*"] {
+        for wrong in ["", "a:", ":a", "a:b:c", "A", "A*", "*:a*", "a-*:b", "a:B*", "a:b?", "a:b.*"] {
             assert!(wrong.parse::<Rule>().is_err(), "{wrong}");
         }
         assert!(rules("a:c,b:c").is_err());
         assert!(rules("a:*,b:*").is_err());
+        assert!(rules("*,b:*").is_err());
     }
 }

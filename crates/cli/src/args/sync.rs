@@ -14,7 +14,8 @@ pub struct SyncArgs {
     #[arg(long, value_name = "FILE")]
     pub kubeconfig: Option<PathBuf>,
     /// Namespaces to sync, separated by commas. FROM:TO copies Pi namespace FROM to Kubernetes
-    /// namespace TO, which may contain "*". A single NAME is used for both
+    /// namespace TO, which may contain "*". A single NAME is used for both: "*" gives each
+    /// namespace the secrets of the Pi namespace with the same name
     #[arg(long, value_name = "NAME|FROM:TO", value_delimiter = ',', required = true)]
     pub namespaces: Vec<Rule>,
     /// Sync only to Kubernetes namespaces with these labels, such as team=web. If a namespace stops

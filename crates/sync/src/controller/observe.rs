@@ -292,9 +292,9 @@ impl Observer<'_> {
                 namespace => format!("rolebinding pi-sync -n {namespace}"),
             };
             *message += &format!(
-                ". Check that the ClusterRole from sync.yaml allows this request. To bind the role to the \
-                 service account: `kubectl create {binding} --clusterrole=pi-sync \
-                 --serviceaccount=pi-sync:pi-sync`"
+                ". If Helm installed the sync, upgrade the release to create its roles again. Otherwise check \
+                 that the ClusterRole from sync.yaml allows this request. To bind that role to the service \
+                 account: `kubectl create {binding} --clusterrole=pi-sync --serviceaccount=pi-sync:pi-sync`"
             );
         }
         self.controller.report.failed(subject, &fault);

@@ -39,7 +39,7 @@ struct Job<'a> {
     controller: &'a Controller<'a>,
     key: &'a Key,
     trigger: Trigger,
-    source: &'a Source,
+    source: Source<'a>,
     /// False in a namespace that the label selector no longer matches.
     is_selected: bool,
 }
@@ -112,6 +112,10 @@ impl<'a> Controller<'a> {
         }
         let Some(source) = self.source_of(namespace) else { return };
         let Some(view) = source.latest() else { return };
+        // Most namespaces of a cluster have no counterpart in Pi, and that is no mistake.
+        if source.is_one_of_all() && view.secrets.is_empty() {
+            return;
+        }
 
         let plan = self.plan(namespace, source, &view);
         let copies = cache.secrets_in(namespace).filter(|found| plan.is_live_copy(found)).count();
@@ -120,10 +124,10 @@ impl<'a> Controller<'a> {
     }
 
     /// The plan for a selected namespace.
-    fn plan<'p>(&'p self, namespace: &'p str, source: &'p Source, view: &'p View) -> Plan<'p> {
+    fn plan<'p>(&'p self, namespace: &'p str, source: Source<'p>, view: &'p View) -> Plan<'p> {
         Plan {
             owner: &self.region.owner,
-            source: &source.namespace,
+            source: source.namespace,
             listing: &view.listing,
             namespace,
             selector: self.selector.as_deref(),
@@ -219,8 +223,9 @@ impl Job<'_> {
     }
 
     async fn delete(&self, found: &Found) -> Result<(), Fault> {
-        let Controller { cache, cluster, options, queue, report, .. } = self.controller;
+        let Controller { cache, cluster, options, queue, region, report, .. } = self.controller;
         let Key { namespace, name, .. } = self.key;
+        self.source.check_visible(region).await?;
         queue.count_write(self.key)?;
 
         // Before the request, because the watch may report the deletion before the answer arrives.

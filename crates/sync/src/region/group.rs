@@ -2,7 +2,7 @@
 //!
 //! The resume tokens of these releases end with the id. Later tokens are opaque, and are not read.
 
-use std::collections::BTreeMap;
+use std::collections::BTreeSet;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
@@ -19,7 +19,7 @@ impl Region<'_> {
         &self,
         client: &Client,
         namespace: &str,
-        uids: &BTreeMap<String, String>,
+        uids: &BTreeSet<String>,
     ) -> Result<String, String> {
         // A tenant has only 64 watches on a node.
         let _turn = self.extra_watch.lock().await;
@@ -39,7 +39,7 @@ impl Region<'_> {
             }
             if let Some(secret) = event.secret {
                 is_empty = false;
-                shares_uid |= uids.get(&secret.name) == Some(&secret.uid);
+                shares_uid |= uids.contains(&secret.uid);
             }
         };
 

@@ -142,7 +142,12 @@ impl Site {
     }
 
     pub async fn create(&self, name: &str, password: &str) -> secrets::Secret {
+        self.create_in("default", name, password).await
+    }
+
+    pub async fn create_in(&self, namespace: &str, name: &str, password: &str) -> secrets::Secret {
         let request = secrets::CreateRequest {
+            namespace: namespace.to_owned(),
             name: name.to_owned(),
             payload: payload(password),
             labels: [("team".to_owned(), "web".to_owned())].into(),

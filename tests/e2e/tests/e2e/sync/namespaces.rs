@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use futures::StreamExt as _;
-use pi_e2e::Supervised;
+use pi_e2e::{Pi, Supervised, US};
 use serde_json::json;
 
 use super::fixture::{Site, await_logged, await_logged_times, data, end, secret_path};
@@ -51,6 +51,41 @@ async fn a_namespace_has_copies_while_its_name_and_its_labels_match() {
     let sync = site.sync(&[&pattern], &options);
     site.await_gone(&new, "regcred").await;
     end(sync).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_pattern_alone_copies_namespaces_of_the_same_name_and_keeps_those_it_cannot_see() {
+    let Some((cluster, site)) = Site::shared().await else { return };
+    site.grant("pi-sync", None).await;
+    let (shop, web) = (site.plain_namespace("shop", &[]).await, site.plain_namespace("web", &[]).await);
+    let rule = format!("--namespaces={}-*", site.name);
+    let sync = site.sync(&[], &[&rule]);
+    await_logged(&sync, "has no secrets to copy").await;
+
+    let admin = Pi::of(&cluster, &site.name).await.unwrap();
+    let late = format!("{}-late", site.name);
+    for (namespace, password) in [(&shop, "first"), (&web, "second"), (&late, "third")] {
+        site.create_in(namespace, "regcred", password).await;
+    }
+    site.plain_namespace("late", &[]).await;
+    for (namespace, password) in [(&shop, "first"), (&web, "second"), (&late, "third")] {
+        site.await_copy(namespace, "regcred", password).await;
+    }
+
+    admin.ok(&["secret", "delete", "regcred", "-n", &late, "-r", US]).await;
+    site.await_gone(&late, "regcred").await;
+    end(sync).await;
+
+    // To this credential, the namespace `web` looks empty.
+    let output = format!("--output={}", site.file("narrow").display());
+    let create = ["credential", "create", "narrow", "--tenant", &site.name, "--role=read,access", "-r", US];
+    site.operator.ok(&[&create[..], &["--namespaces", &shop, &output]].concat()).await;
+    let sync = site.sync_with("narrow", &[], &[&rule]);
+    await_logged(&sync, "this copy was kept, because its namespace in Pi cannot be read").await;
+    admin.ok(&["secret", "delete", "regcred", "-n", &shop, "-r", US]).await;
+    site.await_gone(&shop, "regcred").await;
+    end(sync).await;
+    assert!(site.secret(&web, "regcred").await.is_some());
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
