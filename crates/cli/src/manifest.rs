@@ -3,6 +3,7 @@
 //! a password or a key.
 
 pub mod access;
+pub mod import;
 mod scalar;
 mod secret;
 mod source;

@@ -65,6 +65,12 @@ NAME        TYPE                             DATA   AGE   REGISTRIES            
 my-secret   kubernetes.io/dockerconfigjson   1      5s    registry.example.com   <unknown>",
     ),
     (
+        "secret import",
+        r"
+$ kubectl get secrets -n prod -o json | pi secret import -f -
+prod: secret/my-secret created",
+    ),
+    (
         "secret readers",
         r"
 $ pi secret readers my-secret
@@ -478,6 +484,7 @@ $ pi sync --kubeconfig ~/.kube/config --namespaces prod \
 prod: secret/my-secret created
 prod: serviceaccount/default updated
 …
+$ pi sync --kubeconfig ~/.kube/config --namespaces '*'
 $ pi sync --kubeconfig ~/.kube/config --namespaces shared:team-a,shared:team-b
 $ pi sync --kubeconfig ~/.kube/config --namespaces 'shared:*' \
     --namespace-selector registry=private",

@@ -50,7 +50,9 @@ pub use options::{ChangeOptions, DeleteOptions, DryRun, InvalidDryRun, ReadOptio
 pub use parse::{better_message, parse, rewrite_legacy_server};
 pub use pod::{PodCommand, PodCreateArgs};
 pub use readers::SecretReadersArgs;
-pub use secret::{CredentialArgs, LabelArgs, SecretCommand, SecretCreateArgs, SecretUpdateArgs};
+pub use secret::{
+    CredentialArgs, LabelArgs, SecretCommand, SecretCreateArgs, SecretImportArgs, SecretUpdateArgs,
+};
 pub use sync::SyncArgs;
 pub use verify::{RegistryArgs, SecretVerifyArgs, VerifyArgs};
 
@@ -257,8 +259,8 @@ pub enum Command {
     /// Keep a Kubernetes cluster's pull secrets in sync with Pi
     ///
     /// Runs until stopped, and copies each change to Kubernetes within a second. Unrelated
-    /// Kubernetes secrets are not modified. To run it as a Deployment, see
-    /// /usr/share/doc/pi-secrets/deploy/kubernetes/sync.yaml.
+    /// Kubernetes secrets are not modified. To run it in the cluster, use the Helm chart
+    /// /usr/share/doc/pi-secrets/deploy/helm/pi-sync.
     Sync(SyncArgs),
     /// Print a shell completion script
     ///

@@ -17,6 +17,12 @@ use super::verify::{SecretVerifyArgs, VerifyArgs};
 pub enum SecretCommand {
     /// Create a Docker registry secret
     Create(SecretCreateArgs),
+    /// Store the pull secrets of a Kubernetes cluster, as kubectl prints them
+    ///
+    /// Each secret keeps its namespace, without the labels and annotations of the tool that managed
+    /// it. Secrets that Pi cannot store are named and skipped. No secret in Pi is overwritten, and
+    /// nothing is stored unless the quota is large enough for all.
+    Import(SecretImportArgs),
     /// Show secrets; add --reveal to print a secret's data
     Get(SecretGetArgs),
     /// List secrets
@@ -91,6 +97,19 @@ pub struct SecretCreateArgs {
     pub ignored: IgnoredInChanges,
     #[command(flatten)]
     pub verify: VerifyArgs,
+}
+
+/// `pi secret import`.
+#[derive(Debug, Args)]
+pub struct SecretImportArgs {
+    /// YAML or JSON file, directory, or "-" for standard input. To pass several, repeat -f or use
+    /// commas
+    #[arg(short = 'f', long = "filename", value_name = "FILE", required = true)]
+    pub files: Vec<PathBuf>,
+    /// With "server", only validate the change. "none" is a real run
+    #[arg(long, value_name = "MODE", num_args = 0..=1, require_equals = true, default_value = "none",
+          default_missing_value = "server", value_parser = server_dry_run)]
+    pub dry_run: DryRun,
 }
 
 /// Where a payload comes from: options, a file, or Docker's own configuration.

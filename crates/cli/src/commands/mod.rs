@@ -11,6 +11,7 @@ mod create;
 mod delete;
 mod docs;
 mod history;
+mod import;
 mod input;
 mod integrate;
 mod label;
@@ -99,6 +100,7 @@ async fn secret(command: SecretCommand, global: &GlobalArgs, host: &mut Host) ->
     let secrets = |names| Names::new(Kind::Secret, names);
     match command {
         SecretCommand::Create(args) => create::run(&args, "pi secret create", global, host).await,
+        SecretCommand::Import(args) => import::run(&args, global, host).await,
         SecretCommand::Get(args) | SecretCommand::List(args) => {
             read::get(secrets(args.names)?, args.read, Style::Pi, global, host).await
         }

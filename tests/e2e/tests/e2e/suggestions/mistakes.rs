@@ -106,6 +106,7 @@ pub const MISTAKES: &[Mistake] = &[
         .after("export DOCKER_CONFIG=login PI_REGION=eu-west1"),
     // Quotas.
     mistake("pi apply -f secrets.yaml --dry-run=server -r eu-west1", 3, "would have 14 of 8 secrets").repaired(),
+    mistake("pi secret import -f secrets.yaml --dry-run", 1, "needs a quota of").repaired(),
     mistake("pi create -f pods.yaml --dry-run=server", 3, "would have 22 of 20 pods").repaired(),
     mistake("pi --config alice.yaml secret create third --from-file=login.json", 1, "2 of 2 secrets")
         .after("[ -e full ] || pi cluster set-quota $TENANT --secrets 2 >full")

@@ -1,0 +1,149 @@
+//! `pi secret import`: stores the pull secrets of a Kubernetes cluster. `manifest::import` decides
+//! which of them Pi can store.
+//!
+//! It overwrites nothing, so it is safe to repeat. A repetition also shows whether a sync would
+//! change a password when it adopts the Secrets.
+
+use std::collections::BTreeMap;
+
+use pi_client::reason;
+use pi_client::secrets::UpdateRequest;
+use pi_types::RegionName;
+
+use super::print::{self, Done};
+use super::{apply, create, slips};
+use crate::args::{DryRun, GlobalArgs, SecretImportArgs};
+use crate::failure::{Failure, Result};
+use crate::host::Host;
+use crate::manifest::NewSecret;
+use crate::manifest::import::{self, Candidate};
+use crate::object::{self, Id};
+use crate::session::{Session, Source};
+
+/// What a region has under the name of a secret.
+#[derive(PartialEq)]
+enum Stored {
+    Nothing,
+    SamePayload,
+    OtherPayload,
+}
+
+/// Imports the Secrets of the files into each region.
+pub async fn run(args: &SecretImportArgs, global: &GlobalArgs, host: &mut Host) -> Result {
+    if global.request_id.is_some() {
+        return Err(Failure::usage("an import needs no --request-id, because it is safe to rerun"));
+    }
+    let candidates = import::read(&args.files, host)?;
+    let mut session = Session::open(global, host).await?;
+    session.source = Source::Applied;
+    slips::check_empty_options(global, &session, false, host)?;
+
+    let total = candidates.len();
+    let secrets = choose(candidates, &session, global, host)?;
+    if secrets.is_empty() {
+        return Err(Failure::local("the input has no secret that Pi can store. Nothing was changed"));
+    }
+
+    let check = async |region: &RegionName| check_quota(&session, region, &secrets).await;
+    let (_, checked) = session.targets.read_all(host, check).await?;
+    if checked.failed > 0 {
+        // Also if only one region of several failed, which would otherwise be a partial success.
+        return Err(Failure::local("nothing was imported"));
+    }
+
+    let store = async |region: &RegionName, (id, secret): &(Id, NewSecret)| {
+        let stored = store(&session, region, id, secret, args.dry_run).await;
+        stored.map_err(|failure| Failure::At { place: id.namespace.clone(), failure: Box::new(failure) })
+    };
+    let outcome = print::series(&session, &secrets, None, host, store).await;
+    if secrets.len() < total {
+        host.note(&format!(
+            "note: skipped {} of {total} objects. The warnings name them",
+            total - secrets.len()
+        ));
+    }
+    outcome
+}
+
+/// The secrets to store, in the order of their namespaces and names. Warns of all others.
+fn choose(
+    candidates: Vec<Candidate>,
+    session: &Session,
+    global: &GlobalArgs,
+    host: &mut Host,
+) -> Result<Vec<(Id, NewSecret)>> {
+    let mut chosen = BTreeMap::new();
+    for Candidate { header, secret, warnings } in candidates {
+        let id = apply::locate(&header, session, global)?;
+        let subject = format!("{}: {}/{}", id.namespace, id.kind, id.name);
+        match secret {
+            Err(reason) => host.warn(&format!("{subject} is skipped: {reason}")),
+            Ok(_) if chosen.contains_key(&id) => {
+                host.warn(&format!("{subject} is skipped in {}: it appears twice", header.place));
+            }
+            Ok(secret) => {
+                warnings.iter().for_each(|warning| host.warn(&format!("{subject}: {warning}")));
+                chosen.insert(id, secret);
+            }
+        }
+    }
+    Ok(chosen.into_iter().collect())
+}
+
+/// Fails unless the tenant's quota has space for all secrets that the region lacks.
+async fn check_quota(session: &Session, region: &RegionName, secrets: &[(Id, NewSecret)]) -> Result {
+    let mut new = 0;
+    for (id, secret) in secrets {
+        new += u64::from(compare(session, region, id, secret).await? == Stored::Nothing);
+    }
+
+    let info = session.describe_region(region, false).await?;
+    let (tenant, used, quota) = (info.tenant, info.secrets_used, info.secrets_quota);
+    let needed = u64::from(used) + new;
+    if new == 0 || needed <= u64::from(quota) {
+        return Ok(());
+    }
+    Err(Failure::local(format!(
+        "the import needs a quota of {needed} secrets ({used} stored, {new} new), but tenant {tenant} has \
+         {quota} in region {region}. Ask an operator to raise it: \
+         `pi cluster set-quota {tenant} --secrets {needed} -r {region}`"
+    )))
+}
+
+/// Uses a dry run, so that the role `write` is enough and no stored payload is read.
+async fn compare(session: &Session, region: &RegionName, id: &Id, secret: &NewSecret) -> Result<Stored> {
+    let payload = Some(secret.payload.expose().to_vec());
+    let request = UpdateRequest { payload, validate_only: true, ..UpdateRequest::default() };
+    match session.update(region, id, request).await {
+        Ok(updated) if updated.changed => Ok(Stored::OtherPayload),
+        Ok(_) => Ok(Stored::SamePayload),
+        Err(failure) if failure.is(reason::SECRET_NOT_FOUND) => Ok(Stored::Nothing),
+        Err(failure) => Err(failure),
+    }
+}
+
+async fn store(
+    session: &Session,
+    region: &RegionName,
+    id: &Id,
+    secret: &NewSecret,
+    dry_run: DryRun,
+) -> Result<Done> {
+    let Id { namespace, name, .. } = id;
+    let verb = match compare(session, region, id, secret).await? {
+        Stored::Nothing => create::send(session, region, id, secret, dry_run).await.map(|_| "created")?,
+        Stored::SamePayload => "unchanged",
+        Stored::OtherPayload => {
+            return Err(Failure::local(format!(
+                "secret \"{name}\" already exists in {region} with other data, which was kept. A sync that \
+                 adopts the Kubernetes Secret overwrites it with that data. To store the data from \
+                 Kubernetes instead: `kubectl get secret {name} -n {namespace} -o \
+                 jsonpath='{{.data.\\.dockerconfigjson}}' | base64 -d | pi secret update {name} --from-file - \
+                 -n {namespace} -r {region}`"
+            )));
+        }
+    };
+
+    let done = Done::new(object::secret::object(name, serde_json::Value::Null, None), verb, dry_run);
+    Ok(Done { line: format!("{namespace}: {}", done.line), ..done })
+}

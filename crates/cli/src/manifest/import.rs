@@ -1,0 +1,113 @@
+//! Reads the Secrets that kubectl printed, for `pi secret import`. Unlike a manifest that a person
+//! wrote, a Secret that Pi cannot store is no mistake: it is skipped, and the others are imported.
+
+use std::path::PathBuf;
+
+use pi_sync::{SOURCE_LABEL, is_ownership_key};
+use pi_types::document::Node;
+use pi_types::{PAYLOAD_KEY, SECRET_TYPE};
+
+use super::{Content, Document, Header, Manifests, NewSecret, objects, read_header, secret, source};
+use crate::credential::refusal;
+use crate::failure::{Failure, Result};
+use crate::host::Host;
+use crate::object::Kind;
+
+/// The type of pull secrets in the format of `~/.dockercfg`.
+const LEGACY_TYPE: &str = "kubernetes.io/dockercfg";
+
+/// An object of the files.
+pub(crate) struct Candidate {
+    pub header: Header,
+    /// The secret, or why it is skipped.
+    pub secret: Result<NewSecret, String>,
+    pub warnings: Vec<String>,
+}
+
+/// Reads every object of the files. Fails only if they do not consist of Secrets and pods.
+pub(crate) fn read(paths: &[PathBuf], host: &mut Host) -> Result<Vec<Candidate>> {
+    let failed = |cause: &str| Failure::local(format!("{cause}\nNothing was changed"));
+    match objects(&source::collect(paths, host)?, &candidate, &mut Vec::new()) {
+        Ok(Manifests::Objects(candidates)) => Ok(candidates),
+        Ok(Manifests::Access(_)) => Err(failed("only secrets can be imported, not credentials or quotas")),
+        Err(refusals) => Err(failed(&refusals)),
+    }
+}
+
+fn candidate(object: &Node, kind: Kind, place: &str) -> Result<Candidate, String> {
+    let header = read_header(object, kind, place).map_err(|invalid| refusal(place, &invalid))?;
+    let read = check(object, &header).and_then(|()| {
+        secret::read(&storable(object), place)
+            .map_err(|invalid| format!("{}: {}", invalid.field, invalid.reason))
+    });
+
+    Ok(match read {
+        Ok(Document { content: Content::Secret(secret), mut warnings, .. }) => {
+            warnings.extend(left_behind(object));
+            Candidate { header, secret: Ok(secret), warnings }
+        }
+        Ok(_) => unreachable!("`secret::read` returns a secret"),
+        Err(reason) => Candidate { header, secret: Err(reason), warnings: Vec::new() },
+    })
+}
+
+/// Fails with the reason if the object is not an original pull secret.
+fn check(object: &Node, header: &Header) -> Result<(), String> {
+    match text(object, &["type"]) {
+        _ if header.kind != Kind::Secret => return Err("it is not a Secret".to_owned()),
+        Some(SECRET_TYPE) => {}
+        Some(LEGACY_TYPE) => {
+            return Err(format!(
+                "it has the old type {LEGACY_TYPE}, which Kubernetes cannot change. Create a secret with \
+                 another name, and use that in the pods"
+            ));
+        }
+        other => return Err(format!("its type is {}, not {SECRET_TYPE}", other.unwrap_or("Opaque"))),
+    }
+
+    match (text(object, &["metadata", "labels", SOURCE_LABEL]), &header.namespace) {
+        (Some(source), Some(own)) if source != own.as_str() => {
+            Err(format!("it is a copy of a secret in Pi's namespace {source}"))
+        }
+        _ => Ok(()),
+    }
+}
+
+/// The Secret without what stays in Kubernetes.
+fn storable(secret: &Node) -> Node {
+    let mut secret = secret.clone();
+    retain(&mut secret, &[], |key| key != "immutable");
+    retain(&mut secret, &["data"], |key| key == PAYLOAD_KEY);
+    for section in ["labels", "annotations"] {
+        retain(&mut secret, &["metadata", section], |key| !is_ownership_key(key));
+    }
+    secret
+}
+
+/// Warnings about the parts of a Secret that Pi does not store, and that a user may miss.
+fn left_behind(secret: &Node) -> Vec<String> {
+    let keys = secret.get("data").into_iter().flat_map(Node::keys).filter(|key| *key != PAYLOAD_KEY);
+    let mut warnings: Vec<String> = keys
+        .map(|key| format!("the key {key} stays in Kubernetes, because Pi stores only {PAYLOAD_KEY}"))
+        .collect();
+    if matches!(secret.get("immutable"), Some(Node::Bool(true))) {
+        warnings.push("it is immutable, so a sync must delete and create it for a new password".to_owned());
+    }
+    warnings
+}
+
+fn text<'a>(node: &'a Node, path: &[&str]) -> Option<&'a str> {
+    match path.iter().try_fold(node, |node, key| node.get(key))? {
+        Node::String(text) => Some(text),
+        _ => None,
+    }
+}
+
+/// Removes keys from the object at `path`, if there is one.
+fn retain(node: &mut Node, path: &[&str], is_kept: fn(&str) -> bool) {
+    let Node::Map(entries) = node else { return };
+    let Some((first, rest)) = path.split_first() else { return entries.retain(|(key, _)| is_kept(key)) };
+    if let Some((_, child)) = entries.iter_mut().find(|(key, _)| key.as_str() == *first) {
+        retain(child, rest, is_kept);
+    }
+}
