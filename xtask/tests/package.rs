@@ -47,7 +47,8 @@ fn the_packages_are_complete_and_work_in_an_empty_debian() {
     }
     // xz would take a minute. The umask must not show in the packages.
     dir.ok(r#"umask 077; DPKG_DEB_COMPRESSOR_TYPE=none "$XTASK" package --bin-dir "$PI_BIN_DIR" --out=out"#);
-    let charts = dir.ok(r#"git -C "$CARGO_MANIFEST_DIR/.." ls-files 'deploy/helm/*/Chart.yaml'"#).lines().count();
+    let charts =
+        dir.ok(r#"git -C "$CARGO_MANIFEST_DIR/.." ls-files 'deploy/helm/*/Chart.yaml'"#).lines().count();
     assert_eq!(dir.ok("cd out; sha256sum --check SHA256SUMS").lines().count(), 4 + charts);
     assert_eq!(dir.ok("ls -A out").lines().count(), 5 + charts);
     the_image_is_reproducible_and_runs(&dir);

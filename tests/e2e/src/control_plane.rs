@@ -162,6 +162,12 @@ impl ControlPlane {
         self.dir().join(pki::CA_CERTIFICATE_FILE)
     }
 
+    /// The directory of kubectl and helm.
+    #[must_use]
+    pub fn bin_dir() -> PathBuf {
+        program("")
+    }
+
     /// The kubeconfig of an administrator.
     #[must_use]
     pub fn kubeconfig(&self) -> PathBuf {

@@ -12,6 +12,7 @@
 
 mod keyless;
 mod manual;
+mod moving;
 mod output;
 mod page;
 mod shell;

@@ -1,9 +1,12 @@
 //! Copying secrets into a real Kubernetes with `pi sync` and `pi secret get -o kubernetes`.
 
+mod chart;
 mod copies;
 mod failures;
 mod fixture;
+mod import;
 mod namespaces;
+pub mod pod;
 mod token;
 
 use std::path::Path;
@@ -126,7 +129,7 @@ async fn sync_refuses_invalid_options_and_kubeconfigs_at_startup() {
         ),
         (&["--namespaces", "prod", "--kubeconfig", &plugin], 1, "the credential plugin sh failed"),
         (&["--namespaces", "prod", "--kubeconfig", &socks], 1, "SOCKS proxy socks5://127.0.0.1:1"),
-        (&["--namespaces", "team-*", "--kubeconfig", &good], 2, "'shared:team-*'"),
+        (&["--namespaces", "team-*:web", "--kubeconfig", &good], 2, "'shared:team-*'"),
         (
             &["--namespaces", "a:*", "--namespace-selector", "a in", "--kubeconfig", &good],
             2,

@@ -13,8 +13,9 @@ use super::shell::Shell;
 use super::{follow, root, shell_in};
 
 /// The guides that are not followed here, and what each needs.
-const LEFT_OUT: [(&str, &str); 9] = [
+const LEFT_OUT: &[(&str, &str)] = &[
     ("operating/kubernetes-sync.md", "Kubernetes"),
+    ("operating/kubernetes-moving.md", "Kubernetes: see `moving.rs`"),
     ("operating/kubernetes-backups.md", "Kubernetes"),
     ("../deploy/README.md", "Docker or Kubernetes"),
     ("renewing.md", "a cloud's credential helper"),
@@ -71,7 +72,7 @@ fn guides() -> Vec<String> {
     let rows = section.lines().filter(|line| line.starts_with("| ["));
     let mut pages: Vec<_> = rows.filter_map(|row| Some(row.split_once("](")?.1.split_once(')')?.0)).collect();
 
-    for (left_out, _) in LEFT_OUT {
+    for &(left_out, _) in LEFT_OUT {
         let position = pages.iter().position(|page| *page == left_out);
         pages.remove(position.unwrap_or_else(|| panic!("the index has no guide {left_out}")));
     }

@@ -1,0 +1,116 @@
+{{/* The labels that select a component's pods. Takes `root` and `app`. */}}
+{{- define "pi-sync.selector" -}}
+app: {{ .app }}
+app.kubernetes.io/instance: {{ .root.Release.Name | quote }}
+{{- end }}
+
+{{- define "pi-sync.labels" -}}
+app.kubernetes.io/name: {{ .Chart.Name }}
+app.kubernetes.io/instance: {{ .Release.Name | quote }}
+app.kubernetes.io/version: {{ .Chart.AppVersion | quote }}
+app.kubernetes.io/managed-by: {{ .Release.Service }}
+{{- end }}
+
+{{/* The name of objects outside the release's namespace. No two releases have the same. */}}
+{{- define "pi-sync.globalName" -}}
+pi-sync.{{ .Release.Namespace }}.{{ .Release.Name }}
+{{- end }}
+
+{{/* The Kubernetes side of each rule, separated by spaces. */}}
+{{- define "pi-sync.targets" -}}
+{{- $targets := list }}
+{{- range .Values.namespaces }}
+{{- $targets = append $targets (splitList ":" . | last) }}
+{{- end }}
+{{- if ne (len $targets) (len (uniq $targets)) }}
+{{- fail (printf "namespaces: a Kubernetes namespace is listed twice in %v. List it only once" .Values.namespaces) }}
+{{- end }}
+{{- join " " $targets }}
+{{- end }}
+
+{{/* namespaceSelector in the syntax of kubectl's --selector. */}}
+{{- define "pi-sync.namespaceSelector" -}}
+{{- $terms := list }}
+{{- range $key, $value := .Values.namespaceSelector.matchLabels }}
+{{- $terms = append $terms (printf "%s=%s" $key $value) }}
+{{- end }}
+{{- range .Values.namespaceSelector.matchExpressions }}
+{{- if has .operator (list "In" "NotIn") }}
+{{- $terms = append $terms (printf "%s %s (%s)" .key (lower .operator) (join "," .values)) }}
+{{- else }}
+{{- $terms = append $terms (printf "%s%s" (eq .operator "Exists" | ternary "" "!") .key) }}
+{{- end }}
+{{- end }}
+{{- join "," $terms }}
+{{- end }}
+
+{{/* The fields that the pods of the sync and of the jobs share. */}}
+{{- define "pi-sync.pod" -}}
+enableServiceLinks: false
+securityContext: {{ toJson .Values.podSecurityContext }}
+{{- range $field := list "imagePullSecrets" "priorityClassName" "nodeSelector" "tolerations" }}
+{{- with get $.Values $field }}
+{{ $field }}: {{ toJson . }}
+{{- end }}
+{{- end }}
+{{- end }}
+
+{{/* The fields that their containers share. */}}
+{{- define "pi-sync.container" -}}
+command: [/usr/bin/pi]
+imagePullPolicy: {{ .Values.imagePullPolicy }}
+terminationMessagePolicy: FallbackToLogsOnError
+securityContext:
+  allowPrivilegeEscalation: false
+  readOnlyRootFilesystem: true
+  capabilities: {drop: [ALL]}
+{{- end }}
+
+{{/* The variables with which `pi` reaches the gateway and logs in. Takes `root` and `credential`. */}}
+{{- define "pi-sync.env" -}}
+{{- $connection := .root.Values.connection }}
+{{- if not .credential.audience -}}
+- {name: PI_CONFIG, value: /etc/pi/credential.yaml}
+{{- else if and $connection.server $connection.ca -}}
+- {name: PI_TOKEN_FILE, value: /etc/pi/token}
+{{- else }}
+{{- fail "a credential with an audience needs the gateway's address and CA. Add --set connection.server=HOST:PORT --set-file connection.ca=ca.crt" }}
+{{- end }}
+- {name: HOME, value: /tmp}
+{{- with $connection.server }}
+- {name: PI_SERVER, value: {{ quote . }}}
+{{- end }}
+{{- if $connection.ca }}
+- {name: PI_CERTIFICATE_AUTHORITY, value: /etc/pi/ca.crt}
+{{- end }}
+{{- range .root.Values.env }}
+- {{ toJson . }}
+{{- end }}
+{{- end }}
+
+{{/* The volume for /etc/pi. Takes `root` and `credential`. */}}
+{{- define "pi-sync.volume" -}}
+- name: pi
+  projected:
+    # `pi` refuses a key that other users can read.
+    defaultMode: 288 # 0440
+    sources:
+      {{- if .credential.audience }}
+      - serviceAccountToken: {path: token, audience: {{ quote .credential.audience }}, expirationSeconds: 3600}
+      {{- else }}
+      - secret:
+          name: {{ quote .credential.secret }}
+          items: [{key: credential.yaml, path: credential.yaml}]
+      {{- end }}
+      {{- if .root.Values.connection.ca }}
+      - configMap: {name: {{ .root.Release.Name }}-ca}
+      {{- end }}
+{{- end }}
+
+{{/* A PEM text, quoted. Takes `name` and `pem`. A schema's error would print a key that is given by mistake. */}}
+{{- define "pi-sync.certificates" -}}
+{{- if or (not (contains "-----BEGIN CERTIFICATE-----" .pem)) (contains "PRIVATE KEY" .pem) }}
+{{- fail (printf "%s must have PEM certificates and no key. Use --set-file %s=ca.crt" .name .name) }}
+{{- end }}
+{{- quote .pem }}
+{{- end }}

@@ -1,0 +1,90 @@
+# No value is a secret. The guides: docs/operating/kubernetes-sync.md and docs/renewing.md.
+
+# Required. The image pi-secrets in your registry, with a tag or a digest.
+image: ""
+imagePullPolicy: IfNotPresent
+# Such as [{name: SECRET}]. Create that Secret with kubectl: the sync cannot wait for its own copy.
+imagePullSecrets: []
+
+# The rules of `pi sync --namespaces`, such as [prod, "shared:team-*"]. With a pattern or a selector,
+# the sync can read every Secret of the cluster. Without a rule, only the renewal jobs are installed.
+namespaces: []
+# With matchLabels, matchExpressions or both. A namespace that stops matching loses its copies.
+namespaceSelector: {}
+# The accounts whose imagePullSecrets name the copies.
+serviceAccounts: [default]
+# Never delete a copy.
+keep: false
+# Take over the pull secrets that have the name of a secret in Pi.
+adopt: false
+
+# It needs the roles read and access.
+credential:
+  # An existing Secret with the file credential.yaml.
+  secret: pi-sync
+  # If set, such as to pi/acme:sync, the pod logs in with its own token, and needs no Secret.
+  audience: ""
+
+# Required with an audience. Otherwise these replace the settings of the credential's file.
+connection:
+  # The gateways, as HOST:PORT, separated by commas.
+  server: ""
+  # The cluster's CA certificate, as PEM.
+  ca: ""
+  # The region that the sync copies from.
+  region: ""
+
+admission:
+  # Names to add to the imagePullSecrets of every new pod in the sync's namespaces. This needs
+  # MutatingAdmissionPolicy, which is on by default from Kubernetes 1.36.
+  pullSecrets: []
+
+renew:
+  # One CronJob for each entry. `namespace` is in Pi. The last three keys are optional.
+  # - name: regcred
+  #   registry: 123456789012.dkr.ecr.eu-west-1.amazonaws.com
+  #   helper: ecr-login
+  #   namespace: default
+  #   regions: [us-central1]      # default: all regions
+  #   schedule: "*/10 * * * *"    # default: every minute, which Google's tokens need
+  secrets: []
+  # Required for the jobs. The image pi-secrets with the cloud's credential helper added.
+  image: ""
+  # As above, with the role write.
+  credential:
+    secret: pi-renew
+    audience: ""
+  # The CA certificate of a private registry, as PEM.
+  registryCa: ""
+  # These bind the jobs to a cloud identity that may pull from the registry.
+  serviceAccountAnnotations: {}
+  podLabels: {}
+  # For the helper.
+  env: []
+  resources:
+    requests: {cpu: 10m, memory: 32Mi}
+    limits: {memory: 128Mi}
+
+# For the sync's pod.
+resources:
+  requests: {cpu: 10m, memory: 32Mi}
+  limits: {memory: 128Mi}
+podLabels: {}
+
+# For all pods. On OpenShift, set the three ids to null.
+podSecurityContext:
+  runAsNonRoot: true
+  runAsUser: 65532
+  runAsGroup: 65532
+  fsGroup: 65532
+  seccompProfile: {type: RuntimeDefault}
+podAnnotations: {}
+priorityClassName: ""
+nodeSelector: {}
+tolerations: []
+# Such as HTTPS_PROXY.
+env: []
+
+networkPolicy:
+  # Admits only Prometheus, from namespaces with the label pi-monitoring=true.
+  enabled: true

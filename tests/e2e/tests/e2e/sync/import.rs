@@ -1,0 +1,51 @@
+//! The cases of `pi secret import` that its guide does not show (`guides/moving.rs`).
+
+use pi_e2e::{Pi, US, shared, tenant};
+use serde_json::{Value, json};
+
+use super::fixture::data;
+
+fn secret(name: &str, password: &str) -> Value {
+    let metadata = json!({"name": name, "namespace": "prod"});
+    let kind = "kubernetes.io/dockerconfigjson";
+    json!({"apiVersion": "v1", "kind": "Secret", "metadata": metadata, "type": kind, "data": data(password)})
+}
+
+#[tokio::test]
+async fn an_import_overwrites_nothing_and_names_what_it_skips() {
+    let cluster = shared().await.unwrap();
+    let pi = Pi::of(&cluster, &tenant("import")).await.unwrap();
+    let file = tempfile::NamedTempFile::new().unwrap();
+    let import = async |items: &[Value], options: &[&str], code| {
+        std::fs::write(file.path(), json!({"kind": "List", "items": items}).to_string()).unwrap();
+        let import = ["secret", "import", "-r", US, "-f", file.path().to_str().unwrap()];
+        pi.ends(&[&import, options].concat(), code).await
+    };
+
+    let ran = import(&[secret("a", "first")], &["--dry-run"], 0).await;
+    assert_eq!(ran.out, "prod: secret/a created (server dry run)\n");
+    let ran = import(&[secret("a", "first"), secret("a", "second")], &[], 0).await;
+    assert!(ran.out == "prod: secret/a created\n" && ran.err.contains("it appears twice"), "{ran:?}");
+
+    let (mut opaque, mut copy, mut own_copy) = (secret("b", "x"), secret("c", "x"), secret("d", "x"));
+    opaque["type"] = json!("Opaque");
+    copy["metadata"]["labels"] = json!({"secrets.pi/namespace": "shared"});
+    own_copy["metadata"]["labels"] = json!({"secrets.pi/namespace": "prod"});
+    let ran = import(&[secret("a", "second"), opaque.clone(), copy, own_copy], &[], 3).await;
+    assert_eq!(ran.out, "prod: secret/d created\n");
+    for expected in [
+        "prod: secret \"a\" already exists in us-central1 with other data",
+        "prod: secret/b is skipped: its type is Opaque",
+        "prod: secret/c is skipped: it is a copy of a secret in Pi's namespace shared",
+        "skipped 2 of 4 objects",
+    ] {
+        assert!(ran.err.contains(expected), "{expected}: {ran:?}");
+    }
+    assert_eq!(import(&[secret("a", "first")], &[], 0).await.out, "prod: secret/a unchanged\n");
+    assert!(import(&[opaque], &[], 1).await.err.contains("no secret that Pi can store"));
+
+    // Six would fit.
+    let seven: Vec<Value> = (0..7).map(|number| secret(&format!("new-{number}"), "x")).collect();
+    assert!(import(&seven, &[], 1).await.err.contains("needs a quota of 9 secrets (2 stored, 7 new)"));
+    assert_eq!(pi.ok(&["secret", "list", "-A", "-r", US, "-o", "name"]).await.out, "secret/a\nsecret/d\n");
+}
