@@ -2,7 +2,7 @@
 //! both, the container image, the Helm charts and their checksums, for this machine's architecture.
 //!
 //! `stage` decides which file goes where. Descriptions and maintainer scripts are in
-//! `deploy/debian`. `deploy/image/pack.sh` defines the image, because users without Rust run it too.
+//! `deploy/debian`. `deploy/image/pack.sh` defines the image, because it also runs without Rust.
 
 mod stage;
 
