@@ -54,6 +54,9 @@ eventually() {
     done
 }
 
+# A busy machine causes warnings, such as SLOW_NODE.
+healthy() { "$pi" cluster status --ignore-warnings "$@"; }
+
 # Writes the secret $1 to us-central1 and reads it back. Safe to retry after an unknown outcome.
 write() {
     echo "password-of-$1" | "$pi" secret create "$1" --docker-server=registry.example.com --docker-username=bob \
@@ -81,7 +84,7 @@ find_gateway() {
 }
 find_gateway
 "$pi" cluster form -f cluster/cluster.toml >last.log 2>&1 || fail "the regions were not formed"
-eventually "$pi" cluster status --all-regions
+eventually healthy --all-regions
 say "two regions of three nodes are serving"
 
 "$pi" credential create alice --tenant acme --role admin --set-credentials alice >/dev/null 2>&1
@@ -112,7 +115,7 @@ images=$(docker ps --filter "label=com.docker.compose.project=$project" --format
 [ "$images" = "8 pi-secrets:$PI_TAG" ] || fail "expected 8 servers with the new image, found: $images"
 find_gateway
 eventually reads_back first
-eventually "$pi" cluster status --all-regions
+eventually healthy --all-regions
 say "upgrade.sh found the volumes, and all servers run the new image"
 
 # With data in both projects, the operator must choose.
@@ -129,7 +132,7 @@ container=$(docker-compose ps -q "us-central1-$leader")
 docker network disconnect "$network" "$container"
 eventually write without-network
 docker network connect --alias "us-central1-$leader" "$network" "$container"
-eventually "$pi" cluster status -r us-central1
+eventually healthy -r us-central1
 say "the leader was disconnected: writes continued, and the node rejoined"
 
 # The container `setup`, although stopped, also holds the volumes.
@@ -148,7 +151,7 @@ docker-compose run --rm setup /setup.sh node us-central1 4 >last.log 2>&1 || fai
 docker-compose up -d us-central1-4 >/dev/null 2>&1
 sed -i 's/^regions.us-central1.nodes.2 = .*/regions.us-central1.removed = [2]/' cluster/cluster.toml
 "$pi" cluster apply -f cluster/cluster.toml >last.log 2>&1 || fail "node 2 was not replaced"
-eventually "$pi" cluster status -r us-central1
+eventually healthy -r us-central1
 for name in first without-network without-disk; do
     reads_back "$name"
 done

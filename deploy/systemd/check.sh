@@ -109,7 +109,8 @@ follow() {
     [ -s "$work/commands" ] || fail "$1 has no commands under the heading $2"
     local code=0
     set +e
-    trap 'code=1; echo "this command of the guide failed: $BASH_COMMAND" >&2' ERR
+    # Exit code 6 of `pi` reports only warnings, which a busy machine causes.
+    trap '[[ $?:$BASH_COMMAND = "6:pi cluster status" ]] || { code=1; echo "this command of the guide failed: $BASH_COMMAND" >&2; }' ERR
     # shellcheck disable=SC1091
     source "$work/commands" >"$work/log"
     trap - ERR
@@ -181,14 +182,15 @@ use_continuously &
 change scaling.md 'Add a node' 'nodes 1, 2, 3, 4, 5$'
 change scaling.md 'Remove a node' 'nodes 1, 2, 3$'
 for address in 10.0.0.4 10.0.0.5; do ssh -n "root@$address" 'systemctl disable --now pi-region'; done
-ssh -n root@10.0.0.2 'systemctl kill --signal KILL pi-region; rm -r /var/lib/pi-region/*'
+ssh -n root@10.0.0.2 'kill -KILL $(systemctl show --property MainPID --value pi-region) &&
+    systemctl stop pi-region && find /var/lib/pi-region -mindepth 1 -delete'
 change scaling.md 'Replace a node' 'node 6 of us-central1: formatted' 'nodes 1, 3, 6$'
 change scaling.md 'Add a region' 'node 3 of eu-west1: formatted'
 change keys-and-certificates.md 'Replacing a certificate' 'gateway: installed, reloaded'
 for host in hosts/*; do
     ssh -n "root@${host#*/}" "timeout 60 sh -c 'until journalctl | grep -q \"reloaded the TLS\"; do sleep 1; done'"
 done
-pi cluster status --all-regions --ignore-warnings
+timeout 120 sh -c 'until pi cluster status --all-regions --ignore-warnings; do sleep 5; done'
 
 touch "$work/stop"
 wait
