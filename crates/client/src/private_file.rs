@@ -5,6 +5,7 @@ use std::io::{self, Read as _};
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 
+use pi_runtime::files;
 use pi_types::terminal::{set_off, shell_word};
 use zeroize::Zeroizing;
 
@@ -17,6 +18,7 @@ pub(crate) struct PrivateFile<'a> {
     /// Names the file in errors: `configuration`.
     what: &'static str,
     mode: u32,
+    is_mounted_secret: bool,
     pub text: Zeroizing<String>,
     /// Whether it is a regular file of this process's user, or of root.
     pub is_own: bool,
@@ -33,6 +35,7 @@ impl<'a> PrivateFile<'a> {
         };
 
         let metadata = file.metadata().map_err(failed)?;
+        let is_mounted_secret = files::is_mounted_secret(&file);
         let mut bytes = Zeroizing::new(Vec::new());
         file.take(bytes_max + 1).read_to_end(&mut bytes).map_err(failed)?;
         if bytes.len() as u64 > bytes_max {
@@ -41,7 +44,7 @@ impl<'a> PrivateFile<'a> {
 
         let text = pi_types::text::read(&bytes).map_err(|why| format!("{shown}: {why}"))?;
         let mode = metadata.permissions().mode() & 0o777;
-        Ok(Some(Self { path, what, mode, text, is_own: pi_runtime::files::is_own(&metadata) }))
+        Ok(Some(Self { path, what, mode, is_mounted_secret, text, is_own: files::is_own(&metadata) }))
     }
 
     /// Parses the text. An exposed secret key is reported before a mistake in the file.
@@ -66,7 +69,7 @@ impl<'a> PrivateFile<'a> {
 
     fn check_mode_because(&self, reason: &str, advice: &str) -> Result<(), String> {
         let Self { what, mode, .. } = self;
-        if mode & 0o077 == 0 {
+        if mode & 0o077 == 0 || self.is_mounted_secret {
             return Ok(());
         }
 

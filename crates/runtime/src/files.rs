@@ -1,4 +1,5 @@
-//! Files that hold keys and certificates. A key is read only if other users cannot read it.
+//! Files that hold keys and certificates. A key is read only if other users cannot read it, or
+//! if it is [a mounted Secret](is_mounted_secret).
 //!
 //! Every check looks at the open file, so the file cannot be swapped between check and use.
 //! Certificates and keys are text, and may have any encoding of [`pi_types::text`].
@@ -9,7 +10,7 @@ use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _, PermissionsExt as
 use std::path::{Path, PathBuf};
 
 use pi_types::text::{self, NotText};
-use rustix::fs::{Mode, OFlags};
+use rustix::fs::{Mode, OFlags, StatVfsMountFlags};
 use rustix::io::Errno;
 use zeroize::Zeroizing;
 
@@ -91,7 +92,9 @@ pub fn read_public(path: &Path) -> Result<Vec<u8>, Error> {
 /// process's user, or root.
 pub fn read_private(path: &Path) -> Result<Zeroizing<Vec<u8>>, Error> {
     let (file, metadata) = open(path, FILE_BYTES_MAX)?;
-    check_mode(path, &metadata)?;
+    if !is_mounted_secret(&file) {
+        check_mode(path, &metadata)?;
+    }
     if metadata.uid() != 0 {
         check_owner(path, &metadata)?;
     }
@@ -114,11 +117,20 @@ pub fn is_own(metadata: &Metadata) -> bool {
     metadata.is_file() && [0, rustix::process::geteuid().as_raw()].contains(&metadata.uid())
 }
 
+/// Whether the file belongs to root, has mode 0440 and is on a read-only mount. Kubernetes mounts a
+/// Secret like this for a pod that does not run as root, and the pod cannot change that.
+pub fn is_mounted_secret(file: &File) -> bool {
+    file.metadata().is_ok_and(|metadata| metadata.uid() == 0 && metadata.mode() & 0o7777 == 0o440)
+        && rustix::fs::fstatvfs(file).is_ok_and(|mount| mount.f_flag.contains(StatVfsMountFlags::RDONLY))
+}
+
 /// Reads the first `bytes_max` bytes of a file that this process's user owns and alone can access.
 pub fn read_owned(path: &Path, bytes_max: u64) -> Result<Zeroizing<Vec<u8>>, Error> {
     let (file, metadata) = open(path, u64::MAX)?;
-    check_owner(path, &metadata)?;
-    check_mode(path, &metadata)?;
+    if !is_mounted_secret(&file) {
+        check_owner(path, &metadata)?;
+        check_mode(path, &metadata)?;
+    }
     read_secret(file.take(bytes_max), bytes_max).map_err(Error::io(path, "read"))
 }
 
@@ -219,7 +231,7 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("key");
         create_private(&path, b"one").unwrap();
-        for mode in [0o640, 0o604, 0o660, 0o610, 0o644, 0o666] {
+        for mode in [0o440, 0o640, 0o604, 0o660, 0o610, 0o644, 0o666] {
             std::fs::set_permissions(&path, Permissions::from_mode(mode)).unwrap();
             let Err(error) = read_private(&path) else { panic!("mode {mode:o} was accepted") };
             let error = error.to_string();
