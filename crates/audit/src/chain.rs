@@ -163,7 +163,10 @@ impl Link {
         let rest = rest.strip_suffix(PREV)?.strip_prefix(b"{\"seq\":")?;
         let digits = str::from_utf8(&rest[..rest.iter().position(|byte| *byte == b',')?]).ok()?;
         // Each number has one spelling: `parse` would accept a plus sign and leading zeros.
-        let sequence = digits.parse().ok().filter(|_| !digits.starts_with(['+', '0']))?;
+        if digits.starts_with(['+', '0']) {
+            return None;
+        }
+        let sequence = digits.parse().ok()?;
         Some((Self { sequence, prev: Hash::from_hex(prev)?, hash: Hash::from_hex(hash)? }, hashed))
     }
 }

@@ -110,8 +110,10 @@ fn add(connection: &Connection, text: &str) -> String {
             _ => &connection.all,
         };
         // A command in single quotes cannot contain a quoted option, so it gets backticks.
-        let requoted = after.split_once('\'').filter(|_| options.contains('\'') && whole.ends_with('\''));
-        if let Some((command, later)) = requoted {
+        if options.contains('\'')
+            && whole.ends_with('\'')
+            && let Some((command, later)) = after.split_once('\'')
+        {
             whole.pop();
             whole.push_str(&format!("`pi {options} {command}`"));
             rest = later;

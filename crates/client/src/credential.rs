@@ -38,7 +38,11 @@ impl Credential {
             Self::Signer { cluster, .. } => Some(cluster),
             Self::Token(token) => token.source().map(TokenSource::cluster),
         };
-        let Some(cluster) = cluster.filter(|_| !region.is_empty()) else { return Ok(None) };
+        let Some(cluster) = cluster else { return Ok(None) };
+        if region.is_empty() {
+            return Ok(None);
+        }
+
         let region =
             region.parse().map_err(|invalid| Error::invalid(format!("region {region:?}: {invalid}")))?;
         Ok(Some(Audience { cluster: cluster.clone(), region }))

@@ -35,7 +35,11 @@ impl Origin {
     }
 
     fn other_region(&self, refusal: &Details) -> Option<String> {
-        let own = self.regions.as_ref().filter(|_| is_unknown_credential(refusal))?;
+        if !is_unknown_credential(refusal) {
+            return None;
+        }
+
+        let own = self.regions.as_ref()?;
         let region = refusal.metadata.get("region")?;
         own.split(',').all(|name| name.trim() != region).then(|| {
             format!(

@@ -289,7 +289,8 @@ impl Settings {
         let has_configured_keys =
             self.user.access_key.as_ref().is_some_and(|key| self.acts_with(key.expose()));
         let is_configured = has_configured_keys || (uses_issuer && configured.is_some());
-        Origin { regions: self.configured_regions.clone().filter(|_| is_configured), uses_issuer, name }
+        let regions = if is_configured { self.configured_regions.clone() } else { None };
+        Origin { regions, uses_issuer, name }
     }
 
     /// Whether `key` is the caller's own access key.

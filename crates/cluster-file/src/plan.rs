@@ -125,7 +125,7 @@ pub fn next(file: &Region, seen: &Observed) -> Result<Option<Change>, Refusal> {
 
     // A region grows to the file's size before it exchanges voters. Otherwise runs with different
     // files could take turns at reducing it.
-    let spare = first_leaving.filter(|_| seen.voters().len() >= file.nodes.len());
+    let spare = if seen.voters().len() >= file.nodes.len() { first_leaving } else { None };
     Ok(Some(Change::Add { id, replaces: predecessor(node).or(spare) }))
 }
 

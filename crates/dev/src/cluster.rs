@@ -290,7 +290,7 @@ impl Cluster {
         let mut all = Vec::new();
         for process in &self.state.processes {
             let Process { role, region, node, address, .. } = process.clone();
-            let pid = process.pid.filter(|_| process.alive());
+            let pid = if process.alive() { process.pid } else { None };
             let is_node = pid.is_some() && role == Role::Region;
             let leader =
                 is_node && self.node_status(&region, node).await.is_ok_and(|status| status.role == "leader");

@@ -161,7 +161,10 @@ impl Process {
 
     /// Sends a signal, if the process is running.
     pub fn signal(&self, signal: Signal) -> Result<()> {
-        let pid = self.pid.filter(|_| self.alive()).and_then(|pid| Pid::from_raw(pid.try_into().ok()?));
+        if !self.alive() {
+            return Ok(());
+        }
+        let pid = self.pid.and_then(|pid| Pid::from_raw(pid.try_into().ok()?));
         let Some(pid) = pid else { return Ok(()) };
         kill_process(pid, signal).with_context(|| format!("cannot send {signal:?} to {}", self.name()))
     }

@@ -128,7 +128,8 @@ impl Sources {
 
     /// Admits a refused connection for long enough to report the limit.
     pub(crate) fn explanation(&self) -> Option<Permit<()>> {
-        self.explaining.take(()).filter(|_| self.explanations.take(&()).is_ok())
+        let permit = self.explaining.take(())?;
+        self.explanations.take(&()).is_ok().then_some(permit)
     }
 
     /// Admits an answer that needs no credential.

@@ -53,7 +53,8 @@ impl Connector {
     /// Connects through an HTTP proxy. Plaintext ignores it, because it must stay on this machine.
     #[must_use]
     pub fn through(self, proxy: Option<Proxy>) -> Self {
-        Self { proxy: proxy.filter(|_| self.is_tls()).map(Arc::new), ..self }
+        let proxy = if self.is_tls() { proxy.map(Arc::new) } else { None };
+        Self { proxy, ..self }
     }
 
     /// The proxy that its connections go through.

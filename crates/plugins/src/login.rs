@@ -67,8 +67,12 @@ pub(crate) async fn store(
         }
         Some(Earlier::Keep)
     });
+    let changed = changed.await?;
+
     // The region would warn of an overlap that a personal login has on purpose.
-    changed.await?.into_iter().flat_map(|it| it.warnings).filter(|_| !is_personal).for_each(warn);
+    if !is_personal {
+        changed.into_iter().flat_map(|it| it.warnings).for_each(warn);
+    }
     Ok(())
 }
 

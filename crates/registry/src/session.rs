@@ -174,7 +174,11 @@ impl<'a> Session<'a> {
             request.headers_mut().clone_from(&headers);
             let response =
                 self.connections.execute(request).await.map_err(|error| self.failure(&error, peer))?;
-            let location = response.headers().get(LOCATION).filter(|_| response.status().is_redirection());
+            if !response.status().is_redirection() {
+                return Ok(response);
+            }
+
+            let location = response.headers().get(LOCATION);
             let Some(next) = location.and_then(|value| url.join(value.to_str().ok()?).ok()) else {
                 return Ok(response);
             };

@@ -25,7 +25,8 @@ pub fn append(record: &impl Encode<()>, value: &mut Vec<u8>) {
 /// Returns `None` if the record is invalid or followed by more bytes.
 pub fn decode<'b, T: Decode<'b, ()>>(value: &'b [u8]) -> Option<T> {
     let mut decoder = Decoder::new(value);
-    decoder.decode().ok().filter(|_| decoder.position() == value.len())
+    let decoded = decoder.decode().ok()?;
+    (decoder.position() == value.len()).then_some(decoded)
 }
 
 /// Stores a field as an `Option`, with `None` for its default value. A record that does not use

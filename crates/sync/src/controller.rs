@@ -91,8 +91,11 @@ impl<'a> Controller<'a> {
     /// The selected namespaces, and those that may have copies from an earlier selection.
     fn known_namespaces(&self) -> BTreeSet<String> {
         let cache = self.cache.borrow();
-        let with_secrets = cache.secrets.namespaces().filter(|_| self.selector.is_some());
-        cache.selected.iter().chain(with_secrets).cloned().collect()
+        let mut known: BTreeSet<String> = cache.selected.iter().cloned().collect();
+        if self.selector.is_some() {
+            known.extend(cache.secrets.namespaces().cloned());
+        }
+        known
     }
 
     /// Queues every object of a namespace.

@@ -92,7 +92,9 @@ impl Cluster {
                 )),
             };
 
-            if let Some(text) = problem.as_ref().filter(|_| problem != reported) {
+            if problem != reported
+                && let Some(text) = &problem
+            {
                 report.frontend.note(&format!("error: {text}; retrying"));
             }
             reported = problem;

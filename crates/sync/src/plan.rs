@@ -264,7 +264,7 @@ impl Plan<'_> {
     /// and the former owner of an adopted Secret, which could otherwise delete it.
     pub fn cleanup_patch(&self, original: &Original, found: &Found) -> Option<Value> {
         let is_adopted = self.ownership(found) == Ownership::User;
-        let claims = CLAIMS.into_iter().filter(|_| is_adopted);
+        let claims = is_adopted.then_some(CLAIMS).into_iter().flatten();
         let revealing = found.revealing.iter().map(String::as_str);
 
         // The apply would add the annotations of the secret in Pi again.

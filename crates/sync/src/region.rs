@@ -135,7 +135,7 @@ impl<'a> Region<'a> {
     /// Watches until that fails, and returns the cause.
     async fn watch(&self, mut on_success: impl FnMut()) -> String {
         // Several namespaces share one watch, because a tenant has only 64 on a node.
-        let only = self.readers.keys().next().filter(|_| self.readers.len() == 1);
+        let only = if self.readers.len() == 1 { self.readers.keys().next() } else { None };
         let request = WatchRequest {
             region: self.owner.region.clone(),
             namespace: only.cloned().unwrap_or_default(),
@@ -198,7 +198,9 @@ impl<'a> Region<'a> {
                 Err(error) => Some(error.to_string()),
             };
 
-            if let Some(text) = problem.as_ref().filter(|_| problem != reported) {
+            if problem != reported
+                && let Some(text) = &problem
+            {
                 let line = format!("error: {}: {text}; waiting for a valid credential", self.owner.region);
                 self.report.frontend.note(&line);
             }

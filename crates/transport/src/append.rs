@@ -261,7 +261,7 @@ impl<S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Unpin> Pipeline<'_, S>
                     return Ok(None);
                 }
             }
-            let input = self.input.as_mut().filter(|_| self.ready.is_empty()).map(StreamExt::next);
+            let input = if self.ready.is_empty() { self.input.as_mut().map(StreamExt::next) } else { None };
             // `select!` also creates the futures of disabled branches, so this needs a fallback.
             let release_at = self.held.as_ref().map_or(self.deadline, |(_, until)| *until);
             tokio::select! {

@@ -132,7 +132,7 @@ impl Channels {
     pub(crate) fn lease(&self, peer: NodeId, purpose: Purpose, address: &str) -> Result<Lease, Error> {
         let key = (peer, purpose);
         let state = &mut *self.state.lock();
-        let moved = state.moved.get(&peer).filter(|_| purpose != Purpose::Probe);
+        let moved = if purpose == Purpose::Probe { None } else { state.moved.get(&peer) };
         let address = moved.map_or(address, String::as_str);
         if let Some(open) = state.open.get(&key).filter(|open| open.address == address) {
             return Ok(open.lease.clone());

@@ -134,7 +134,8 @@ impl FromStr for SeedId {
     type Err = Invalid;
 
     fn from_str(value: &str) -> Result<Self, Invalid> {
-        let bytes = parse_hex(value.bytes()).filter(|_| !value.bytes().any(|byte| byte.is_ascii_uppercase()));
+        let has_upper_case = value.bytes().any(|byte| byte.is_ascii_uppercase());
+        let bytes = if has_upper_case { None } else { parse_hex(value.bytes()) };
         let reason = "must be the 32 lower-case hexadecimal digits of a seed's id";
         bytes.map(Self).ok_or_else(|| Invalid::new("seed", format!("{reason}, got {}", quoted(value))))
     }

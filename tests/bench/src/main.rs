@@ -115,7 +115,9 @@ async fn benchmark(run: &Run) -> Result<ExitCode> {
         std::fs::write(path, serde_json::to_string_pretty(&report)?)
             .with_context(|| format!("cannot write {}", path.display()))?;
     }
-    if let Some(path) = run.chart.as_ref().filter(|_| report.valid()) {
+    if report.valid()
+        && let Some(path) = &run.chart
+    {
         std::fs::write(path, chart::draw(&report))
             .with_context(|| format!("cannot write {}", path.display()))?;
     }

@@ -131,7 +131,7 @@ impl Pi {
         adjust: impl FnOnce(&mut Spec),
     ) -> Result<Self> {
         let insecure = run.insecure || variant == Variant::Insecure;
-        let other_build = run.build.as_ref().filter(|_| variant == Variant::Build);
+        let other_build = if variant == Variant::Build { run.build.as_ref() } else { None };
         let mut spec = Spec {
             region_program: other_build.map(|dir| dir.join("pi-region")),
             gateway_program: other_build.map(|dir| dir.join("pi-gateway")),

@@ -281,7 +281,7 @@ fn precondition_failed(ask: &Request, state: &State, refusal: Refusal) -> bool {
     else {
         return true;
     };
-    let Some((uid, revision)) = state.marks.get(name).filter(|_| refusal == Refusal::Precondition) else {
+    let (Some((uid, revision)), Refusal::Precondition) = (state.marks.get(name), refusal) else {
         return true;
     };
     match expect {

@@ -292,8 +292,10 @@ fn check_exits(
     for last_line in &ended {
         progress(&format!("           exited unexpectedly and was restarted: {last_line}"));
     }
-    let broken = ended.into_iter().filter(|_| !excused);
-    Ok(broken.map(|last_line| Violation::of_region(Rule::Ended, region, last_line)).collect())
+    if excused {
+        return Ok(Vec::new());
+    }
+    Ok(ended.into_iter().map(|last_line| Violation::of_region(Rule::Ended, region, last_line)).collect())
 }
 
 /// Waits until a region acknowledges a change requested after `since_us`. Returns the time waited

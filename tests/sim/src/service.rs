@@ -202,7 +202,7 @@ async fn check_alarms(operator: &Client, damage: &Damage, outage: Option<String>
     let status = match operator.inspect_region(request, CallOptions::default()).await {
         Ok(status) => status,
         Err(error) => {
-            let outage = outage.filter(|_| damage.allows_status());
+            let outage = if damage.allows_status() { outage } else { None };
             return outage.map(|it| format!("{it}, and the status fails: {error}")).into_iter().collect();
         }
     };

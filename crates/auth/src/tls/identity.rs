@@ -157,7 +157,7 @@ fn parse_id(text: &str) -> Option<u64> {
 /// A subset of principal names that needs no escapes in a URI.
 pub(crate) fn parse_name(text: &str) -> Option<PrincipalName> {
     let plain = text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"._-".contains(&byte));
-    text.parse().ok().filter(|_| plain)
+    if plain { text.parse().ok() } else { None }
 }
 
 impl fmt::Display for PeerIdentity {

@@ -210,7 +210,9 @@ impl Trust {
                 }
             }
         }
-        if let Some(error) = skipped.filter(|_| roots.is_empty()) {
+        if roots.is_empty()
+            && let Some(error) = skipped
+        {
             return Err(error);
         }
         let roots = Arc::new(roots);

@@ -193,7 +193,8 @@ fn wrapped(text: &str) -> String {
 fn options<'a>(arguments: impl Iterator<Item = &'a Arg>) -> String {
     let mut table = String::from("| Option | Meaning |\n|---|---|\n");
     for argument in arguments {
-        let value = argument.get_value_names().map(|names| names.join(" ")).filter(|_| takes_value(argument));
+        let value_names = if takes_value(argument) { argument.get_value_names() } else { None };
+        let value = value_names.map(|names| names.join(" "));
         let mut spelled: Vec<String> = Vec::new();
         spelled.extend(argument.get_short().map(|letter| format!("-{letter}")));
         spelled.extend(argument.get_long().map(|name| format!("--{name}")));

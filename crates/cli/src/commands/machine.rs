@@ -61,7 +61,7 @@ async fn machines(session: &Session, region: &RegionName) -> Result<Vec<Node>> {
     all_pages(async |after| {
         let request = ListRequest { region: region.to_string(), page_size: PAGE_SIZE, after };
         let page = session.read(region, Client::list_machines, request).await?;
-        let next = page.nodes.last().filter(|_| page.more).map(|last| last.name.clone());
+        let next = if page.more { page.nodes.last().map(|last| last.name.clone()) } else { None };
         Ok((page.nodes, next.unwrap_or_default()))
     })
     .await

@@ -108,7 +108,7 @@ impl Precheck {
 async fn try_all(verifier: &Verifier, trials: &[Trial<'_>], host: &mut Host) -> Result {
     let now_ms = host.now_ms();
     let tried = trials.iter().map(|trial| {
-        let image = verifier.image().filter(|_| trial.covers_image);
+        let image = if trial.covers_image { verifier.image() } else { None };
         verifier.verify_one(trial.login, image, Subject::New, now_ms)
     });
 

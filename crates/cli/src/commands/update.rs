@@ -227,7 +227,11 @@ impl Update<'_> {
 
     /// Names the logins that a merge keeps, because `--verify` tests only the new ones.
     fn untested(&self, old: &Stored) -> Option<String> {
-        let (_, new) = self.payload.as_ref().filter(|_| self.merges() && self.args.verify.is_wanted())?;
+        if !self.merges() || !self.args.verify.is_wanted() {
+            return None;
+        }
+
+        let (_, new) = self.payload.as_ref()?;
         let is_replaced = |login: &Login<'_>| {
             if self.is_password_only { has_user(new, login) } else { new.find(login.address).is_some() }
         };
@@ -239,10 +243,10 @@ impl Update<'_> {
 
     /// Refuses to remove a login only because Docker's credential helper failed to return it.
     async fn check_left_out(&self, region: &RegionName, old: &Stored) -> Result {
-        let Some((_, new)) = self.payload.as_ref().filter(|_| !self.merges() && !self.left_out.is_empty())
-        else {
+        let Some((_, new)) = &self.payload else { return Ok(()) };
+        if self.merges() || self.left_out.is_empty() {
             return Ok(());
-        };
+        }
 
         // Without the role "access", the metadata names the registries.
         let mut stored: Vec<String> = old.logins.iter().map(|login| login.shown()).collect();
@@ -372,7 +376,9 @@ impl Update<'_> {
         const KEEP: &str = "To keep the entries that you do not specify, add --merge";
         const EDIT: &str = "To change individual labels, use `pi label` or add --merge";
         let mut warnings = Vec::new();
-        if let Some((_, new)) = self.payload.as_ref().filter(|_| !self.merges()) {
+        if !self.merges()
+            && let Some((_, new)) = &self.payload
+        {
             let warning = |registry| {
                 format!(
                     "the credential for {registry} was removed, because an update replaces the credentials \
@@ -382,7 +388,10 @@ impl Update<'_> {
             warnings.extend(old.logins.dropped_by(new).map(|login| warning(login.shown())));
         }
 
-        if let Some((_, new)) = self.payload.as_ref().filter(|_| self.args.merge && !self.is_password_only) {
+        if self.args.merge
+            && !self.is_password_only
+            && let Some((_, new)) = &self.payload
+        {
             // The user named one spelling of the registry, and may not expect a change of another.
             let replaced = old.logins.dropped_by(new).filter_map(|old| {
                 let new = new.find(old.address).filter(|new| new.username != old.username)?;

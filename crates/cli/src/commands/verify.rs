@@ -130,7 +130,7 @@ fn parse_image(text: &str, option: &str) -> Result<Image> {
     })?;
     // The parser defaults to the tag "latest", which may not exist in the repository.
     let has_version = text.rsplit('/').next().is_some_and(|last| last.contains([':', '@']));
-    let version = parsed.digest().or(parsed.tag()).filter(|_| has_version).map(str::to_owned);
+    let version = if has_version { parsed.digest().or(parsed.tag()).map(str::to_owned) } else { None };
     Ok(Image { registry: parsed.registry().to_owned(), repository: parsed.repository().to_owned(), version })
 }
 

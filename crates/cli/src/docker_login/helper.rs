@@ -83,7 +83,7 @@ impl Helpers {
         }
 
         let program = format!("docker-credential-{name}");
-        let log = self.ecr_log.clone().filter(|_| name == cause::ECR_HELPER).map(EcrLog::mark_end);
+        let log = if name == cause::ECR_HELPER { self.ecr_log.clone().map(EcrLog::mark_end) } else { None };
         let mut command = tokio::process::Command::new(&program);
         command.arg(verb).envs(self.path.iter().map(|path| ("PATH", path))).kill_on_drop(true);
         command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::inherit());

@@ -215,7 +215,8 @@ fn line_of(name: &str, text: &str) -> Option<usize> {
     };
 
     let mut numbers = (1..).zip(text.lines()).filter(|(_, line)| sets_field(line)).map(|(number, _)| number);
-    numbers.next().filter(|_| numbers.next().is_none())
+    let first = numbers.next()?;
+    numbers.next().is_none().then_some(first)
 }
 
 impl fmt::Debug for UnknownFields {

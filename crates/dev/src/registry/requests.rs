@@ -44,7 +44,11 @@ pub(super) fn read(log: &str, ignored_agent: &str) -> Vec<Request> {
         let id = text("http.request.id");
         let agent = text("http.request.useragent");
         let time = text("time").parse::<Timestamp>().ok().and_then(|time| SystemTime::try_from(time).ok());
-        let Some(time) = time.filter(|_| !id.is_empty() && agent != ignored_agent) else { continue };
+        let Some(time) = time else { continue };
+        if id.is_empty() || agent == ignored_agent {
+            continue;
+        }
+
         let at = *by_id.entry(id).or_insert_with(|| {
             let method = text("http.request.method");
             let path = text("http.request.uri");

@@ -59,7 +59,10 @@ pub(crate) async fn forward(call: &Call<'_>, retry_for: Duration) -> Response<Bo
                 return call.lost(Code::DeadlineExceeded, "timed out waiting for a response");
             }
             Ok(Attempt::NotAdmitted(code, answer)) => {
-                let Some(cause) = failures.broken.filter(|_| !call.only_reads()) else { return answer };
+                if call.only_reads() {
+                    return answer;
+                }
+                let Some(cause) = failures.broken else { return answer };
                 let cause = format!("{cause}. The retry was refused with gRPC status {code:?}");
                 return call.lost(Code::Unavailable, &cause);
             }
@@ -128,7 +131,8 @@ struct Failures {
 impl Failures {
     fn answer(self, call: &Call<'_>) -> Response<Body> {
         // For a read, a node's answer explains more than a lost attempt.
-        if let Some(cause) = self.broken.filter(|_| !call.only_reads() || self.not_proposed.is_none()) {
+        let is_answered_read = call.only_reads() && self.not_proposed.is_some();
+        if !is_answered_read && let Some(cause) = self.broken {
             return call.lost(Code::Unavailable, &cause);
         }
         let region = call.region;

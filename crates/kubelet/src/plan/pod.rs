@@ -332,7 +332,11 @@ impl Planner {
 
     /// Starts a pod's pending checks and pulls, and reports its status if that has changed.
     pub(super) fn reconcile(&mut self, key: &PodKey) {
-        let Some(pod) = self.pods.get_mut(key).filter(|_| self.acting) else { return };
+        if !self.acting {
+            return;
+        }
+
+        let Some(pod) = self.pods.get_mut(key) else { return };
         let missing = pod.missing(&self.secrets);
         let is_fetching = missing.iter().any(|(_, cause)| *cause == Cause::Pending);
         pod.start(missing.is_empty() || pod.bound.without_secrets && !is_fetching, &mut self.actions);

@@ -104,7 +104,8 @@ fn read_tokens(path: &Path) -> Result<Vec<Token>, Error> {
     let bytes = files::read_private(path)?;
     let lines =
         str::from_utf8(&bytes).unwrap_or_default().lines().map(str::trim).filter(|line| !line.is_empty());
-    let token = |line: &str| Token::new(line.to_owned()).ok().filter(|_| line.len() >= TOKEN_BYTES_MIN);
+    let token =
+        |line: &str| if line.len() >= TOKEN_BYTES_MIN { Token::new(line.to_owned()).ok() } else { None };
     let tokens: Option<Vec<_>> = lines.map(token).collect();
     tokens.filter(|tokens| !tokens.is_empty()).ok_or_else(|| Error::Tokens { path: path.to_owned() })
 }

@@ -286,7 +286,7 @@ impl Recorder {
         let hash = |namespace, name| self.0.names.hashed(tenant.unwrap_or_default(), namespace, name);
         let secret = info.secret.as_ref().map(|(namespace, name)| (namespace.as_str(), name.as_str()));
         let hashed = secret.and_then(|(namespace, name)| hash(namespace, name));
-        let (namespace, name) = secret.filter(|_| hashed.is_none()).unzip();
+        let (namespace, name) = if hashed.is_none() { secret.unzip() } else { (None, None) };
         // Pod names are hashed whenever secret names are.
         let pod = info.pod.as_ref().map(|(namespace, name)| {
             hash(namespace.as_str(), name.as_str()).unwrap_or_else(|| format!("{namespace}/{name}"))
@@ -307,7 +307,7 @@ impl Recorder {
             request_id: info.request_id.as_deref(),
             revision,
             // Usually the gateway's address, so it is recorded only if the caller is unknown.
-            peer: info.peer.filter(|_| caller.is_none()),
+            peer: if caller.is_none() { info.peer } else { None },
             detail: with_workload.as_ref().or(notes.detail.as_ref()),
             ..self.event(action.record_name(), resource)
         };

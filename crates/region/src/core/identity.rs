@@ -93,7 +93,7 @@ impl Identities {
         let settled = self.verifier.credentials().credentials.version();
         let (record, login) = self.verify(header, now_ms)?;
         // An operator's credential may come from the configuration and not be in the state yet.
-        let since = settled.filter(|_| record.grant != Grant::Operator);
+        let since = if record.grant == Grant::Operator { None } else { settled };
 
         let mut caller = Caller::from(&*record);
         if let Some(namespace) = login.as_ref().and_then(|login| login.namespace.clone())

@@ -110,7 +110,10 @@ impl<'a> List<'a> {
             last = Some(PageToken { namespace, name });
         }
 
-        let next_page_token = last.filter(|_| more).map(|token| token.encode(arguments)).unwrap_or_default();
+        let next_page_token = match last {
+            Some(token) if more => token.encode(arguments),
+            _ => String::new(),
+        };
         Ok(Listed { objects: page, next_page_token, revision })
     }
 }

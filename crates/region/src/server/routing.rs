@@ -38,7 +38,9 @@ impl Routing for RoutingService {
         let gateway = request.extensions().get::<ConnectInfo>().and_then(|info| info.remote);
         self.operations.note_gateway_report(gateway, request.get_ref(), outdated_seeds(&request));
         let end_ms = request.get_ref().certificate_end_ms;
-        if let Some(name) = gateway_name(&request).filter(|_| end_ms != 0) {
+        if end_ms != 0
+            && let Some(name) = gateway_name(&request)
+        {
             self.operations.note_expiring_gateway(name.to_string(), end_ms);
         }
 

@@ -105,7 +105,9 @@ impl Tenants {
             call.about_secret(namespace, &name);
             return Err(Failure::DoesNotOpen(error));
         }
-        if let Some(name) = search.missing.first().filter(|_| search.missing.len() == secrets.len()) {
+        if search.missing.len() == secrets.len()
+            && let Some(name) = search.missing.first()
+        {
             call.about_secret(namespace, name);
             return Err(Failure::Rejected(Reject::NotFound));
         }
@@ -144,7 +146,7 @@ impl Tenants {
                 Ok(payload) => {
                     if let Some(offer) = Offer::of(&payload, &age_of(&stored.0), image, now_ms) {
                         let personal =
-                            stored.0.annotations.get(PERSONAL_LOGINS).filter(|_| secrets.is_empty());
+                            if secrets.is_empty() { stored.0.annotations.get(PERSONAL_LOGINS) } else { None };
                         search.add(offer.deferring(personal.unwrap_or_default()), stored.0);
                     }
                 }

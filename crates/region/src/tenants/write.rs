@@ -72,7 +72,7 @@ impl Tenants {
                     }
 
                     let registries = secret.summary.as_ref().map(Summary::registries).unwrap_or_default();
-                    let created = Some(&secret).filter(|_| !response.replayed);
+                    let created = (!response.replayed).then_some(&secret);
                     let time_ms = secret.create_time_ms;
                     warnings.extend(self.overlaps(call, &target, time_ms, registries, created).await);
                     call.revision = Some(secret.revision);

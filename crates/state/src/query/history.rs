@@ -105,7 +105,7 @@ pub fn versions_to_reseal(
         let (tenant, namespace, name) = VERSIONS.decode_key(key)?;
         Ok(Some((Place { tenant, namespace, name }, VERSIONS.decode(key, value)?)))
     })?;
-    let next = scanned.last().filter(|_| more).map(|(place, _)| place.clone());
+    let next = if more { scanned.last().map(|(place, _)| place.clone()) } else { None };
 
     let mut found = Vec::new();
     for (place, versions) in scanned {
@@ -128,7 +128,7 @@ pub fn versions_to_drop(
     let (scanned, more) = VERSIONS_BY_AGE.after(after).page(state, scan_max, |key, value| {
         Ok(Some((VERSIONS_BY_AGE.decode_key(key)?, VERSIONS_BY_AGE.decode(key, value)?)))
     })?;
-    let next = scanned.last().filter(|_| more).map(|(key, _)| key.clone());
+    let next = if more { scanned.last().map(|(key, _)| key.clone()) } else { None };
 
     let mut found = Vec::new();
     for ((tenant, namespace, end_revision), IndexedVersion { name, uid, generation, end_ms }) in scanned {

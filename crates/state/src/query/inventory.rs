@@ -61,7 +61,7 @@ impl InventoryBuilder {
 
         let mut holdings = Vec::new();
         TENANTS.each(&state, |_, tenant, record| {
-            let owner = tenant.filter(|_| record.secrets > 0 || record.versions > 0);
+            let owner = if record.secrets > 0 || record.versions > 0 { tenant } else { None };
             holdings.extend(owner.map(|tenant| Holding {
                 tenant,
                 secrets: record.secrets,

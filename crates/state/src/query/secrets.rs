@@ -88,7 +88,7 @@ fn scan_payloads(
         let payload = is_wanted(&secret, payload.seed_id).then(|| payload.to_sealed(&secret));
         Ok(Some((Place { tenant, namespace, name }, payload)))
     })?;
-    let next = scanned.last().filter(|_| more).map(|(place, _)| place.clone());
+    let next = if more { scanned.last().map(|(place, _)| place.clone()) } else { None };
     let found = scanned.into_iter().filter_map(|(place, payload)| Some((place, payload?))).collect();
     Ok(ResealBatch { found, next })
 }

@@ -74,6 +74,7 @@ fn with_objects_or_quota(
         let record = TENANTS.decode(key, value)?;
         let exists =
             record.secrets > 0 || record.pods > 0 || record.secrets_max.or(record.pods_max).is_some();
-        Ok(TENANTS.decode_key(key)?.filter(|_| exists))
+        let tenant = TENANTS.decode_key(key)?;
+        Ok(if exists { tenant } else { None })
     })
 }

@@ -125,7 +125,7 @@ fn populated_with_pods() -> MemoryState {
     ];
     for ((caller, kind), index) in commands.into_iter().zip(1..) {
         let command = command(EPOCH_MS, "acme", "alice", request_id(EPOCH_MS, index), kind);
-        let tenant = command.tenant.clone().filter(|_| !command.kind.is_region_wide());
+        let tenant = if command.kind.is_region_wide() { None } else { command.tenant.clone() };
         let response = apply(&mut state, index, &Command { tenant, caller, ..command }).expect("applied");
         assert!(!matches!(response.outcome, Outcome::Rejected(_)), "{response:?}");
     }

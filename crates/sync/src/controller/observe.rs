@@ -31,8 +31,8 @@ struct Observer<'a> {
 impl<'a> Controller<'a> {
     /// Never returns.
     pub(super) async fn observe(&'a self) {
-        let named = self.options.rules.names().filter(|_| !self.is_cluster_wide());
-        let exists = named.map(|name| (name, watch::Sender::new(false))).collect();
+        let named = self.options.rules.names().map(|name| (name, watch::Sender::new(false)));
+        let exists = if self.is_cluster_wide() { BTreeMap::new() } else { named.collect() };
         let observer = Observer { controller: self, exists, has_noted_polling: Cell::new(false) };
 
         let scopes = async {

@@ -86,7 +86,11 @@ impl<'a> Controller<'a> {
         let cache = self.cache.borrow();
         let is_selected = cache.selected.contains(&key.namespace);
         let is_deselected = self.selector.is_some() && cache.is_selection_current;
-        let source = self.source_of(&key.namespace).filter(|_| is_selected || is_deselected)?;
+        if !is_selected && !is_deselected {
+            return None;
+        }
+
+        let source = self.source_of(&key.namespace)?;
         Some(Job { controller: self, key, trigger, source, is_selected })
     }
 
@@ -142,7 +146,10 @@ impl Job<'_> {
     async fn run(&self) -> Result<Outcome, Fault> {
         let Key { namespace, kind, .. } = self.key;
         let is_listed = self.controller.cache.borrow().secrets.is_listed(self.controller.scope_of(namespace));
-        let Some(latest) = self.source.latest().filter(|_| is_listed) else { return Ok(Outcome::Waiting) };
+        if !is_listed {
+            return Ok(Outcome::Waiting);
+        }
+        let Some(latest) = self.source.latest() else { return Ok(Outcome::Waiting) };
 
         let outcome = match kind {
             Kind::Secret => self.reconcile_secret(&latest).await,
@@ -193,12 +200,12 @@ impl Job<'_> {
     async fn change(&self, view: &View, found: Option<&Rc<Found>>) -> Result<Change, Fault> {
         let Key { namespace, name, .. } = self.key;
         let plan = self.plan(view);
-        let original = match view.secrets.get(name).filter(|_| plan.wants(name)) {
-            Some(listed) => match listed.original(self.controller.region).await? {
+        let original = match view.secrets.get(name) {
+            Some(listed) if plan.wants(name) => match listed.original(self.controller.region).await? {
                 None => return Ok(Change::None(Outcome::Waiting)),
                 original => original,
             },
-            None => None,
+            _ => None,
         };
 
         let step = self.controller.cache.borrow_mut().with_memory(namespace, |cache, memory| {

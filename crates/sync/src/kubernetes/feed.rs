@@ -141,7 +141,11 @@ where
     /// Reads the only object if the listing was forbidden.
     async fn get_instead(&self, cluster: &Cluster, end: End, handle: &impl Fn(Update<T>)) -> End {
         let is_forbidden = matches!(&end, End::Failed(fault) if fault.code() == Some(403));
-        let Some(name) = self.only.filter(|_| is_forbidden) else { return end };
+        if !is_forbidden {
+            return end;
+        }
+
+        let Some(name) = self.only else { return end };
         match cluster.send((self.api)().get(name)).await {
             Ok(object) => {
                 handle(Update::Listed(vec![self.item(object)]));

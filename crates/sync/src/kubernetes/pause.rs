@@ -42,7 +42,11 @@ impl Pause {
 
 /// The header has a number of seconds or a date.
 fn requested<B>(response: &Response<B>, now: Timestamp) -> Option<Duration> {
-    let value = response.headers().get(RETRY_AFTER).filter(|_| !response.status().is_success())?;
+    if response.status().is_success() {
+        return None;
+    }
+
+    let value = response.headers().get(RETRY_AFTER)?;
     let text = value.to_str().ok()?;
     let delay = match text.parse() {
         Ok(seconds) => Duration::from_secs(seconds),

@@ -45,7 +45,7 @@ impl PeerError {
     /// either the peer or this node.
     pub fn node_with_other_store(&self) -> Option<NodeId> {
         let is_other_store = self.reason.as_deref() == Some(pi_proto::reason::OTHER_STORE);
-        crate::identity::node_with_other_store(&self.text).filter(|_| is_other_store)
+        if is_other_store { crate::identity::node_with_other_store(&self.text) } else { None }
     }
 }
 

@@ -67,7 +67,11 @@ pub(super) fn manifest(json: &[u8]) -> Result<Manifest, Vec<Invalid>> {
     let json = value.to_string();
     let mut errors = errors.take();
     errors.extend(check_size(json.len()).err().into_iter().flat_map(refuse));
-    let name = name.filter(|_| errors.is_empty()).ok_or(errors)?;
+    if !errors.is_empty() {
+        return Err(errors);
+    }
+
+    let name = name.ok_or(errors)?;
     Ok(Manifest {
         name,
         namespace,

@@ -89,7 +89,9 @@ impl Region {
 
     /// Executes a request. A retry gets the first response.
     pub fn serve(&mut self, id: OpId, ask: &Request) -> Response {
-        if let Some(response) = self.answered.get(&id).filter(|_| self.bug != Some(Bug::ForgetsRequests)) {
+        if self.bug != Some(Bug::ForgetsRequests)
+            && let Some(response) = self.answered.get(&id)
+        {
             return response.clone();
         }
         let response = if ask.mutates() {
@@ -103,7 +105,7 @@ impl Region {
 
     fn read(&self, ask: &Request) -> Response {
         let present = (self.revision, self.secrets.clone());
-        let stale = self.past.len().checked_sub(6).filter(|_| self.bug == Some(Bug::StaleReads));
+        let stale = if self.bug == Some(Bug::StaleReads) { self.past.len().checked_sub(6) } else { None };
         let (revision, secrets) = stale.map_or(present, |at| self.past[at].clone());
         let missing = Response::Refused(Refusal::NotFound);
         match ask {

@@ -89,10 +89,12 @@ pub fn run(scenario: Scenario, seed: u64) -> Result<Times> {
 
     let mut sim = simulation(scenario, seed);
     let hosts: Vec<_> = machines.into_iter().map(|machine| Host::add(&mut sim, machine)).collect();
-    for address in OTHER_GATEWAYS.into_iter().filter(|_| scenario == Scenario::BadGateway) {
-        let mut other = gateway.clone();
-        other.listen.set_ip(address.into());
-        sim.host(machine(address), move || hosts::gateway(other.clone()));
+    if scenario == Scenario::BadGateway {
+        for address in OTHER_GATEWAYS {
+            let mut other = gateway.clone();
+            other.listen.set_ip(address.into());
+            sim.host(machine(address), move || hosts::gateway(other.clone()));
+        }
     }
     sim.host(machine(GATEWAY), move || hosts::gateway(gateway.clone()));
 

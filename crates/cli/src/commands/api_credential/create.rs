@@ -40,7 +40,9 @@ pub async fn run(args: &ApiCredentialCreateArgs, global: &GlobalArgs, host: &mut
         );
     }
 
-    if let Some(time_ms) = new.grant.expire_time_ms().filter(|_| args.resume.is_none()) {
+    if args.resume.is_none()
+        && let Some(time_ms) = new.grant.expire_time_ms()
+    {
         restrictions::note_short_life(time_ms, host);
     }
 

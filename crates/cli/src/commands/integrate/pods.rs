@@ -69,8 +69,9 @@ impl Pods {
             ))
         };
 
-        let connection =
-            file.connection.as_ref().filter(|_| file.grant.binding().is_some()).ok_or_else(unfit)?;
+        let (Some(connection), Some(_)) = (&file.connection, file.grant.binding()) else {
+            return Err(unfit());
+        };
         let cluster: ClusterName = connection.cluster_name.parse().map_err(|_| unfit())?;
 
         let region = connection.region.as_deref().and_then(|region| region.parse().ok());

@@ -14,9 +14,10 @@ use crate::output;
 impl Update<'_> {
     /// The result for a region whose secret needs no update, or `None` if it does.
     pub(super) async fn keep_good_token(&self, region: &RegionName, old: &Stored) -> Result<Option<Done>> {
-        let Some((payload, _)) = self.payload.as_ref().filter(|_| self.only_renews()) else {
+        if !self.only_renews() {
             return Ok(None);
-        };
+        }
+        let Some((payload, _)) = &self.payload else { return Ok(None) };
         let Some(new_end_ms) = end_of_all(payload) else { return Ok(None) };
 
         let stored = if old.logins.is_empty() { self.metadata(region).await? } else { old.secret.clone() };

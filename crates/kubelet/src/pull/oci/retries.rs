@@ -37,7 +37,11 @@ impl Retries {
             Retry::IfReached | Retry::Soon => Some(self.delays.next_delay()),
             Retry::After(requested) => (requested <= PAUSE_MAX).then(|| requested.max(PAUSE / 2)),
         };
-        let Some(pause) = pause.filter(|_| self.failed < TRIES_MAX) else { return Err(failure.refused) };
+        let Some(pause) = pause else { return Err(failure.refused) };
+        if self.failed >= TRIES_MAX {
+            return Err(failure.refused);
+        }
+
         tracing::debug!(why = ?failure.refused, ?pause, "retrying a registry request");
         tokio::time::sleep(pause).await;
         Ok(())

@@ -79,9 +79,9 @@ async fn get(issuer: &Issuer, url: &str) -> Result<Vec<u8>> {
 
     // A discovery document must not send the token to another server.
     let configured = Url::parse(issuer.keys_url.as_ref().unwrap_or(&issuer.url))?;
-    let token = match issuer.token_file.as_ref().filter(|_| url.origin() == configured.origin()) {
-        Some(file) => Some(off_runtime(file, read_token).await?),
-        None => None,
+    let token = match &issuer.token_file {
+        Some(file) if url.origin() == configured.origin() => Some(off_runtime(file, read_token).await?),
+        _ => None,
     };
     Ok(Get { url, token, ca, timeout: TIMEOUT, bytes_max: DOCUMENT_BYTES_MAX }.send().await?)
 }

@@ -269,8 +269,10 @@ impl Credentials {
 
         let after = after.as_ref().map(|token| &token.0);
         let (records, more) = query::credentials(&*view, &query::CredentialsQuery { tenant, after, limit })?;
-        let last = records.last().filter(|_| more).map(|record| KeyToken(record.access_key_id));
-        let next_page_token = last.map(|token| token.encode(arguments)).unwrap_or_default();
+        let next_page_token = match records.last() {
+            Some(last) if more => KeyToken(last.access_key_id).encode(arguments),
+            _ => String::new(),
+        };
         Ok(ListCredentialsResponse { credentials: records.iter().map(to_wire).collect(), next_page_token })
     }
 }

@@ -48,8 +48,10 @@ impl Credentials {
             None => query::tenants(&*view, after.as_ref().map(|token| &token.0), limit)?,
         };
 
-        let last = page.last().filter(|_| more).map(|tenant| KeyToken(tenant.name.clone()));
-        let next_page_token = last.map(|token| token.encode(arguments)).unwrap_or_default();
+        let next_page_token = match page.last() {
+            Some(last) if more => KeyToken(last.name.clone()).encode(arguments),
+            _ => String::new(),
+        };
         Ok(ListTenantsResponse { tenants: page.into_iter().map(to_wire).collect(), next_page_token })
     }
 

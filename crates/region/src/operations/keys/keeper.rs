@@ -187,7 +187,11 @@ async fn lead(node: &Keys, pause: &mut Option<Pause>) -> Result<Duration, Error>
 
     // Rewrap each seed that is not under the KMS's current key.
     let polled = monitor.key_ids().borrow().clone();
-    let Some(polled) = polled.filter(|_| leads && monitor.may_write().is_ok()) else { return Ok(IDLE) };
+    let Some(polled) = polled else { return Ok(IDLE) };
+    if !leads || monitor.may_write().is_err() {
+        return Ok(IDLE);
+    }
+
     let mut trouble = None;
     for seed in &stored.seeds {
         if decode(seed)?.key_id == polled {

@@ -84,7 +84,11 @@ pub async fn add_summaries(node: Arc<Keys>) -> anyhow::Result<()> {
     while complete_passes < 2 {
         tokio::time::sleep(CHECK_EVERY).await;
         let may_write = node.core.leads() && node.adds_summaries() && node.disk.full().is_none();
-        let Some(active) = node.sealing.keyring().active().filter(|_| may_write) else { continue };
+        if !may_write {
+            continue;
+        }
+
+        let Some(active) = node.sealing.keyring().active() else { continue };
 
         let scan = |state: &dyn Read, after: Option<&SecretPlace>| {
             query::payloads_without_summary(state, after, BATCH)

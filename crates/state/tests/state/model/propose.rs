@@ -208,7 +208,7 @@ impl View<'_> {
                 let generation = generation.pick(current.generation + 1, current.generation + 2);
                 let payload = Payload { bytes: version.bytes, seed, summary: None };
                 // A rollback to a current payload that is a copy repeats the one that copied it.
-                let repeated = self.copied_revision(secret).filter(|_| back == Some(0));
+                let repeated = if back == Some(0) { self.copied_revision(secret) } else { None };
                 CommandKind::RollbackSecret(Box::new(Rollback {
                     namespace: parse(secret.namespace),
                     name: parse(secret.name),
@@ -369,7 +369,7 @@ impl View<'_> {
             Seed::Active => self.model.active_seed_or_none(),
             Seed::Number(number) => seed_id(number),
         };
-        let summary = payload.summary.filter(|_| self.model.log_format >= SUMMARIES_AND_PULLERS);
+        let summary = if self.model.log_format >= SUMMARIES_AND_PULLERS { payload.summary } else { None };
         let summary = summary.map(|contents| self.summary(contents));
         let sealed_bytes = payload.bytes as usize + SEAL_BYTES;
         SealedPayload { seed_id, summary, ..support::payload(uid, generation, payload.bytes, sealed_bytes) }

@@ -154,7 +154,9 @@ impl Log {
         let prints_entries = std::env::var_os("PRINT_ENTRIES").is_some();
         let mut txn = Txn::begin(&self.state).unwrap();
         for mut command in commands {
-            command.tenant = command.tenant.filter(|_| !command.kind.is_region_wide());
+            if command.kind.is_region_wide() {
+                command.tenant = None;
+            }
             self.index += 1;
             let response = txn.apply(self.index, &command).unwrap();
             self.hash.update(&minicbor::to_vec((&response, response.replayed)).unwrap());

@@ -157,7 +157,8 @@ fn logs(db: &Path) -> Result<Vec<Wal>> {
     let mut logs = Vec::new();
     for path in list(db)? {
         let number = path.file_stem().and_then(|stem| stem.to_str()?.parse().ok());
-        if let Some(number) = number.filter(|_| path.extension().is_some_and(|extension| extension == "log"))
+        if path.extension().is_some_and(|extension| extension == "log")
+            && let Some(number) = number
         {
             logs.push(Wal { number, path });
         }

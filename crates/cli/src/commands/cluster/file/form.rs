@@ -48,9 +48,11 @@ pub async fn run(file: &ClusterFile<'_>, forming: Forming, host: &mut Host) -> R
     let mut tally = Tally::default();
     for region in file.cluster.regions.values() {
         let session = file.open(region, host).await?;
-        let outcome = match earlier_life(file, region).filter(|_| forming == Forming::New) {
-            Some(evidence) => confirm(file, region, &evidence, &session, host).await,
-            None => form(file, region, &session, host).await,
+        let outcome = match earlier_life(file, region) {
+            Some(evidence) if forming == Forming::New => {
+                confirm(file, region, &evidence, &session, host).await
+            }
+            _ => form(file, region, &session, host).await,
         };
         let Some(outcome) = tally.record(host, file.label(region), outcome) else { continue };
 

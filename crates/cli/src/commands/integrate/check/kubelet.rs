@@ -60,7 +60,9 @@ pub async fn run(args: &IntegrateArgs, targets: Vec<Target>, host: &Host) -> Vec
     for provider in all {
         let path = program(&provider.name);
         checks.push(Check::new("plugin", path.as_ref().map(|path| path.display())));
-        if let Some(path) = path.ok().filter(|_| is_pi(&provider)) {
+        if is_pi(&provider)
+            && let Ok(path) = path
+        {
             installed.push(Installed::new(provider, path).await);
         }
     }

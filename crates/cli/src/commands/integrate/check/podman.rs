@@ -103,7 +103,7 @@ impl Podman {
     pub fn files(&self) -> Vec<&Path> {
         let names_pi = |file: &&AuthFile| assigned_to_pi(&file.config).next().is_some();
         let per_registry = self.used_auth_files().iter().filter(names_pi).map(|file| file.path.as_path());
-        let global = self.sources_file.as_deref().filter(|_| self.asks_for_every_registry());
+        let global = if self.asks_for_every_registry() { self.sources_file.as_deref() } else { None };
         per_registry.chain(global).collect()
     }
 

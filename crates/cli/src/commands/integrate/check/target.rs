@@ -27,7 +27,7 @@ impl Target {
     /// Parses an argument. A single word and a URL are registries; other texts are images.
     pub fn parse(text: &str) -> Option<Self> {
         let is_registry = text.contains("://") || text.ends_with('/') || !text.contains('/');
-        if let Some(registry) = Self::under(text).filter(|_| is_registry) {
+        if is_registry && let Some(registry) = Self::under(text) {
             return Some(registry);
         }
 
@@ -40,7 +40,7 @@ impl Target {
             host: spelled_host(parsed.registry()),
             path: parsed.repository().to_owned(),
             repository: Some(parsed.repository().to_owned()),
-            version: parsed.digest().or(parsed.tag()).filter(|_| has_version).map(str::to_owned),
+            version: if has_version { parsed.digest().or(parsed.tag()).map(str::to_owned) } else { None },
         })
     }
 

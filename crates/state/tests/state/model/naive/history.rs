@@ -120,7 +120,7 @@ impl Model {
         self.history(tenant).origins.remove(&place);
         if self.keeps_history {
             self.history(tenant).origins.insert(place, origin);
-            if let Some(before) = before.filter(|_| !purge) {
+            if !purge && let Some(before) = before {
                 let is_rollback = matches!(outcome, Outcome::RolledBack { .. });
                 let spares_others = is_rollback && self.log_format >= LOSSLESS_ROLLBACKS;
                 let evicted_max = if spares_others { 0 } else { EVICTED_PER_ENTRY };
@@ -206,7 +206,7 @@ impl Model {
             return Ok(Outcome::Reseal { uid: last.uid, generation: last.generation });
         };
 
-        let marked = current.as_ref().filter(|_| self.log_format >= LOSSLESS_ROLLBACKS);
+        let marked = if self.log_format >= LOSSLESS_ROLLBACKS { current.as_ref() } else { None };
         let marked = marked.and_then(|secret| marked_again(secret, &version.secret));
         let outcome = self.with_history(path, false, |model| {
             let outcome = match current {
