@@ -2,7 +2,7 @@
 //! secrets, and waits for secrets that do not exist yet. It does not run containers.
 //!
 //! `stream` and `heartbeat` observe, [`plan`] decides, `agent` and `worker` execute, and [`pull`]
-//! gets an image. Read `plan/mod.rs` first, then `tests/scripts`.
+//! gets an image. Read `plan.rs` first, then `tests/scripts`.
 //!
 //! After a crash, the kubelet rebuilds its state from the pods' status in the region and from the
 //! images on disk.

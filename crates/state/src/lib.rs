@@ -5,7 +5,7 @@
 //! - A [`Command`] gets a [`Response`], even if it is refused. A [`Fatal`] error stops the node.
 //! - [`Txn`] applies committed entries to a [`Read`] view and yields [`Ops`] for the storage.
 //! - [`query`] reads a view, and [`check`] verifies its invariants.
-//! - The schema is in `keys/mod.rs`.
+//! - The schema is in `keys.rs`.
 
 mod apply;
 pub mod check;

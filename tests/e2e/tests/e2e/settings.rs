@@ -79,7 +79,7 @@ const PROGRAMS: [Program; 3] = [
             ("seal", "crates/seal/src/config.rs", "Config"),
             ("raft", "crates/region/src/config.rs", "Raft"),
             ("limits", "crates/region/src/config.rs", "Limits"),
-            ("disk", "crates/region/src/disk/mod.rs", "Config"),
+            ("disk", "crates/region/src/disk.rs", "Config"),
             ("audit", "crates/region/src/audit/config.rs", "Config"),
             ("backup", "crates/region/src/operations/backup/schedule.rs", "Config"),
             ("traces", "crates/net/src/trace.rs", "Config"),
