@@ -6,10 +6,9 @@
 //!   numbers.
 //! - **Invariant:** the cursor moves after a delivery, so a failure repeats records and skips none.
 //!
-//! [`Target`] defines what a delivery is.
+//! [`Destination`] defines what a delivery is.
 
 mod reader;
-mod target;
 
 use std::io;
 use std::os::unix::fs::FileExt as _;
@@ -22,9 +21,9 @@ use std::time::{Duration, Instant};
 use tokio::sync::oneshot;
 
 use crate::chain::{Hash, Head};
+use crate::destination::Destination;
 use crate::options::Options;
 use reader::Position;
-pub use target::{InvalidTarget, Target};
 
 /// The file with number and hash of the last delivered record.
 const CURSOR: &str = "forwarded";
@@ -32,15 +31,6 @@ const CURSOR: &str = "forwarded";
 const IDLE: Duration = Duration::from_millis(200);
 /// How long a stop waits for the receiver. The rest is sent after the next start.
 const STOP_TIMEOUT: Duration = Duration::from_secs(2);
-
-/// Where records are forwarded to.
-#[derive(Clone, Debug)]
-pub struct Forward {
-    /// The receiver.
-    pub target: Target,
-    /// Whether retention keeps a segment until all its records are delivered.
-    pub holds_retention: bool,
-}
 
 /// The record numbers that writer and forwarder share.
 #[derive(Debug, Default)]
@@ -65,7 +55,7 @@ impl Forwarder {
         let Some(forward) = &options.forward else { return Ok(None) };
         let worker = Worker {
             dir: options.dir.clone(),
-            target: forward.target.clone(),
+            destination: forward.destination.clone(),
             retry_every: options.retry_every,
             progress: Arc::clone(progress),
             position: None,
@@ -87,7 +77,7 @@ impl Forwarder {
 
 struct Worker {
     dir: PathBuf,
-    target: Target,
+    destination: Destination,
     retry_every: Duration,
     progress: Arc<Progress>,
     /// `None` until the cursor was read and checked.
@@ -111,7 +101,7 @@ impl Worker {
                     if failing_since.is_none() {
                         failing_since = Some(Instant::now());
                         tracing::warn!(
-                            %error, receiver = ?self.target,
+                            %error, receiver = ?self.destination,
                             "cannot forward audit records; retrying. Check the log receiver configured in \
                              audit.forward_to"
                         );
@@ -154,7 +144,7 @@ impl Worker {
         self.advance(records.start);
 
         // The position moves only after the delivery, so a failure repeats records but loses none.
-        self.target.deliver(&records.lines)?;
+        self.destination.deliver(&records.lines)?;
         self.advance(records.end);
         Ok(())
     }

@@ -6,7 +6,7 @@
 //! | [`chain`] | the hash chain |
 //! | [`files`] | segments, preallocation and retention |
 //! | [`writer`] | group commit and disk failures |
-//! | [`forward`] | forwarding to stdout, syslog or a socket |
+//! | `forward` | forwarding to stdout, syslog or a socket |
 //! | [`verify()`] | detecting tampering |
 //!
 //! - **Invariant:** a node's records are numbered from 1 without gaps, across restarts, rotations
@@ -19,8 +19,9 @@
 //! `pi-region` decides what to record, commits heads to the Raft log, and supplies the name key.
 
 pub mod chain;
+mod destination;
 pub mod files;
-pub mod forward;
+mod forward;
 pub mod names;
 pub mod options;
 pub mod record;
@@ -29,8 +30,9 @@ pub mod verify;
 pub mod writer;
 
 pub use chain::{Hash, Head};
+pub use destination::{Destination, InvalidDestination};
 pub use names::{NameKey, Names};
-pub use options::Options;
+pub use options::{Forward, Options};
 pub use record::{Body, Event, Resource};
 pub use refusals::Refusal;
 pub use verify::{Anchor, Broken, Fault, Report, verify};

@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use crate::forward::Forward;
+use crate::destination::Destination;
 
 /// Allowed values of [`Options::segment_bytes`]: from a few hundred records up to what the scan at
 /// startup reads in a second.
@@ -38,6 +38,15 @@ pub struct Options {
     pub leave_free_bytes: u64,
     /// Where records are also sent.
     pub forward: Option<Forward>,
+}
+
+/// Where records are forwarded to.
+#[derive(Clone, Debug)]
+pub struct Forward {
+    /// The receiver.
+    pub destination: Destination,
+    /// Whether retention keeps a segment until all its records are delivered.
+    pub holds_retention: bool,
 }
 
 impl Options {

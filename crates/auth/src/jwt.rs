@@ -24,7 +24,6 @@ use std::str::FromStr;
 
 use pi_types::{ClusterName, RegionName};
 
-use crate::AccessKeyId;
 pub use error::Error;
 pub use signer::{Correction, Signer};
 pub use stamp::stamp;
@@ -39,13 +38,6 @@ pub const SKEW_S_MAX: i64 = 30;
 pub const CORRECTION_S_MAX: i64 = 660;
 /// Longer tokens are refused without parsing. Ours have about 350 bytes, and at most 650.
 pub const TOKEN_BYTES_MAX: usize = 2_048;
-
-/// The access key id in an `authorization` header, not verified. For auditing a refusal.
-pub fn unverified_key_id(header: &str) -> Option<AccessKeyId> {
-    let token = crate::strip_bearer(header)?;
-    let own = codec::parse(token).ok().map(|token| token.access_key_id);
-    own.or_else(|| crate::oidc::Unverified::read(token)?.access_key)
-}
 
 /// Where a token is valid: one region of one cluster. Text: `<cluster>/<region>`.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]

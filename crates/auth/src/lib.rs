@@ -120,6 +120,13 @@ pub fn is_insecure_token(header: &str) -> bool {
         .is_some_and(|token| token.starts_with(INSECURE_TENANT) || token.starts_with(INSECURE_OPERATOR))
 }
 
+/// The access key id in an `authorization` header, not verified. For auditing a refusal.
+pub fn unverified_key_id(header: &str) -> Option<AccessKeyId> {
+    let token = strip_bearer(header)?;
+    let own = jwt::codec::parse(token).ok().map(|token| token.access_key_id);
+    own.or_else(|| oidc::Unverified::read(token)?.access_key)
+}
+
 /// The scheme is case-insensitive (RFC 9110, section 11.1).
 fn strip_bearer(header: &str) -> Option<&str> {
     let (scheme, token) = header.split_once(' ')?;

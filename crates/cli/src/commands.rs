@@ -26,13 +26,14 @@ mod region;
 mod slips;
 pub mod sync;
 mod update;
+mod verb;
 mod verify;
 mod version;
 mod watch;
 
-use self::apply::Verb;
 use self::input::Names;
 use self::read::Style;
+use self::verb::Verb;
 use crate::args::{
     AuthCommand, Cli, Command, CreateArgs, CreateKind, GlobalArgs, PodCommand, RegionCommand, SecretCommand,
     help,

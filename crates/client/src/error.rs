@@ -2,13 +2,16 @@
 
 use std::time::Duration;
 
+use pi_auth::jwt;
 use pi_net::Mismatch;
+use pi_proto::problem::Kind;
 use pi_proto::reason;
 use pi_proto::status::Details;
 use pi_types::RequestId;
 use tonic::Code;
 
 use crate::attempt::Operation;
+use crate::clock::kind;
 
 /// Why a call failed.
 #[derive(Debug, thiserror::Error)]
@@ -119,7 +122,7 @@ impl Error {
     /// Whether the region has no credential with the caller's keys: they are wrong, or the
     /// credential was not created in this region.
     pub fn is_unknown_credential(&self) -> bool {
-        self.details().is_some_and(crate::origin::is_unknown_credential)
+        self.details().is_some_and(is_unknown_credential)
     }
 
     /// Whether the call is unavailable because the service or command that issues the caller's
@@ -140,6 +143,13 @@ impl Error {
 
 pub(crate) fn in_region(region: &str) -> String {
     if region.is_empty() { String::new() } else { format!(" in region {region}") }
+}
+
+/// Whether the region has no credential with the caller's keys. All refused logins have one reason,
+/// so this compares the cause with that of the verifier's error.
+pub(crate) fn is_unknown_credential(refusal: &Details) -> bool {
+    refusal.reason.as_deref() == Some(reason::UNAUTHENTICATED)
+        && matches!(kind(refusal), Some(Kind::Unauthenticated(cause)) if *cause == jwt::Error::UnknownKey.to_string())
 }
 
 /// Composes the text from the typed problem. Uses the server's text if there is none.

@@ -2,14 +2,13 @@
 //! configuration, and the credential that an issuer's token must name. [`crate::explain`] shows the
 //! result.
 
+use pi_auth::Token;
 use pi_auth::oidc::Unverified;
-use pi_auth::{Token, jwt};
 use pi_proto::problem::{Kind, TokenTime};
-use pi_proto::reason;
 use pi_proto::status::Details;
 
 use crate::clock::kind;
-use crate::error::message;
+use crate::error::{is_unknown_credential, message};
 
 /// The key in [`Details::metadata`] under which the client keeps its explanation.
 pub(crate) const EXPLANATION: &str = "pi-client/explanation";
@@ -89,15 +88,9 @@ pub(crate) fn add_audience(refusal: &mut Details, sent: &Token) {
     }
 }
 
-/// Whether the region has no credential with the caller's keys. All refused logins have one reason,
-/// so this compares the cause with that of the verifier's error.
-pub(crate) fn is_unknown_credential(refusal: &Details) -> bool {
-    refusal.reason.as_deref() == Some(reason::UNAUTHENTICATED)
-        && matches!(kind(refusal), Some(Kind::Unauthenticated(cause)) if *cause == jwt::Error::UnknownKey.to_string())
-}
-
 #[cfg(test)]
 mod tests {
+    use pi_auth::jwt;
     use pi_proto::problem::Problem;
 
     use super::*;

@@ -15,7 +15,7 @@ use pi_auth::{AccessKeyId, Grant, SecretKey};
 use pi_client::{Credential, KeyFile};
 use zeroize::Zeroizing;
 
-use crate::files::CLUSTER;
+use crate::spec::CLUSTER;
 
 /// The principal of every credential that `pi-dev` creates.
 pub(crate) const PRINCIPAL: &str = "pi-dev";

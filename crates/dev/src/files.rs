@@ -9,11 +9,9 @@ use serde::{Deserialize, Serialize};
 use zeroize::Zeroizing;
 
 use crate::process::{Process, Role, run_offline};
-use crate::spec::{NODE_PORTS_MAX, Spec, is_free};
-use crate::{credentials, pki, registry};
+use crate::spec::{CLUSTER, NODE_PORTS_MAX, Spec, is_free};
+use crate::{credentials, pki};
 
-/// The cluster's name in every configuration.
-pub(crate) const CLUSTER: &str = "pi-dev";
 /// The tenant of the context that `pi` uses.
 pub(crate) const TENANT: &str = "acme";
 
@@ -226,10 +224,10 @@ impl State {
             None => "insecure_plaintext = true".to_owned(),
         };
 
-        let pki = registry_pki(&self.spec.dir);
+        let pki = pki::registry_dir(&self.spec.dir);
         let registry_ca = pki.join(pi_auth::pki::CA_CERTIFICATE_FILE);
         if !registry_ca.exists() {
-            registry::authority(&pki)?;
+            pki::issue_for_registry(&pki)?;
         }
 
         Ok(format!(
@@ -275,11 +273,6 @@ impl State {
         pi_runtime::files::create_private(&path, text.as_bytes())
             .with_context(|| format!("cannot write {}", path.display()))
     }
-}
-
-/// The CA directory of the demo's registry. It exists before kubelets start, so that they trust it.
-pub(crate) fn registry_pki(dir: &Path) -> PathBuf {
-    dir.join("registry-pki")
 }
 
 fn node(spec: &Spec, region: &str, id: u64, (client, raft): (u16, u16)) -> Process {

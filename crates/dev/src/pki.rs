@@ -1,4 +1,5 @@
 //! A cluster's certificate authority in `DIR/pki`, and the certificates of nodes and gateways.
+//! A local registry has an authority of its own.
 //!
 //! `pi-dev` gets a gateway certificate to call nodes directly. Kubelets need no certificate,
 //! because they authenticate with API credentials.
@@ -11,8 +12,8 @@ use anyhow::{Context, Result};
 use pi_auth::pki::{CA_CERTIFICATE_FILE, Ca, Validity, create_ca, issue};
 use pi_auth::tls::{Material, Pair, Paths};
 
-use crate::files::CLUSTER;
 use crate::process::{Process, Role};
+use crate::spec::CLUSTER;
 
 /// How long certificates are valid.
 const DAYS: u32 = 365;
@@ -59,7 +60,27 @@ pub fn ensure(dir: &Path, processes: &[Process]) -> Result<()> {
 }
 
 /// Opens the authority in the directory `pki`, or creates it.
-pub fn authority(pki: &Path, name: &str) -> Result<Ca> {
+fn authority(pki: &Path, name: &str) -> Result<Ca> {
     let exists = pki.join(CA_CERTIFICATE_FILE).exists();
     Ok(if exists { Ca::open(pki)? } else { create_ca(pki, &name.parse()?, SystemTime::now())? })
+}
+
+/// The CA directory of the demo's registry. It exists before kubelets start, so that they trust it.
+pub fn registry_dir(dir: &Path) -> PathBuf {
+    dir.join("registry-pki")
+}
+
+/// Opens or creates a CA in `pki`, issues a new registry certificate, and returns the CA's file.
+///
+/// The certificate's `pi://` identity grants nothing: registry clients ignore it, and no node or
+/// gateway trusts this CA.
+pub fn issue_for_registry(pki: &Path) -> Result<PathBuf> {
+    let authority = authority(pki, "registry")?;
+    let names = ["127.0.0.1", "localhost"].map(str::to_owned);
+    let identity = "pi://registry/gateway/registry".parse()?;
+    for file in ["registry.crt", "registry.key"] {
+        _ = fs::remove_file(pki.join(file));
+    }
+    issue(&authority, &identity, &names, Validity::days(SystemTime::now(), 1))?.write(pki, "registry")?;
+    Ok(authority.certificate_path().to_path_buf())
 }

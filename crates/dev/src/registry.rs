@@ -22,13 +22,13 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::{Bytes, BytesMut};
 use http::{HeaderMap, HeaderValue, Method, StatusCode, Uri, header};
-use pi_auth::pki::{CA_CERTIFICATE_FILE, Validity, issue};
+use pi_auth::pki::CA_CERTIFICATE_FILE;
 use pi_net::{Connector, Paths, Security, ServerAuth};
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::json;
 
 use crate::cluster::Cluster;
-use crate::files::registry_pki;
+use crate::pki;
 use crate::wait::{PATIENCE, eventually, pause};
 use image::{Image, digest};
 pub use requests::Request;
@@ -109,7 +109,7 @@ impl Registry {
 
     /// Like [`Self::start`], but with a CA that the cluster's kubelets already trust.
     pub async fn start_for(cluster: &Cluster, users: &[(&str, &str)]) -> Result<Self> {
-        Self::start_with(Some(registry_pki(&cluster.spec().dir)), users).await
+        Self::start_with(Some(pki::registry_dir(&cluster.spec().dir)), users).await
     }
 
     /// Uses the CA in `pki`, or creates a new one.
@@ -117,7 +117,7 @@ impl Registry {
         let dir = tempfile::Builder::new().prefix("pi-dev-registry-").tempdir()?.keep();
         let address = format!("127.0.0.1:{}", free_port()?);
         let pki = pki.unwrap_or_else(|| dir.join("pki"));
-        let ca = authority(&pki)?;
+        let ca = pki::issue_for_registry(&pki)?;
         let connector = Security::load(Paths { ca: Some(ca), pair: None })?.connector(ServerAuth::Name)?;
         let hashes = Mutex::default();
         let password = uuid::Uuid::new_v4().to_string();
@@ -421,21 +421,6 @@ fn free_port() -> Result<u16> {
     let next = |_| 19_000 + ((std::process::id() * 7 + NEXT.fetch_add(1, Ordering::Relaxed)) % 1_000) as u16;
     let free = (0..1_000).map(next).find(|port| crate::spec::is_free(*port));
     free.context("no free port between 19000 and 20000")
-}
-
-/// Opens or creates a CA in `pki`, issues a new registry certificate, and returns the CA's file.
-///
-/// The certificate's `pi://` identity grants nothing: registry clients ignore it, and no node or
-/// gateway trusts this CA.
-pub(crate) fn authority(pki: &Path) -> Result<PathBuf> {
-    let authority = crate::pki::authority(pki, "registry")?;
-    let names = ["127.0.0.1", "localhost"].map(str::to_owned);
-    let identity = "pi://registry/gateway/registry".parse()?;
-    for file in ["registry.crt", "registry.key"] {
-        _ = fs::remove_file(pki.join(file));
-    }
-    issue(&authority, &identity, &names, Validity::days(SystemTime::now(), 1))?.write(pki, "registry")?;
-    Ok(authority.certificate_path().to_path_buf())
 }
 
 #[cfg(test)]

@@ -9,6 +9,9 @@ use anyhow::{Result, bail, ensure};
 use pi_types::RegionName;
 use serde::{Deserialize, Serialize};
 
+/// The cluster's name in every configuration.
+pub(crate) const CLUSTER: &str = "pi-dev";
+
 /// Maximum initial number of nodes per region. Odd, as is usual for Raft.
 const NODES_MAX: u64 = 7;
 /// Number of port pairs per region, including those for nodes that join later.

@@ -20,11 +20,8 @@ use crate::config::Nodes;
 use crate::headers;
 use crate::node::Node;
 use crate::region::Region;
-use crate::view::{Answer, View};
+use crate::view::{Answer, POLL_TIMEOUT, View};
 
-/// The longest wait for a poll's answer over an open connection. The node counts as silent much
-/// earlier, but its late answer still counts.
-pub(crate) const POLL_TIMEOUT: Duration = Duration::from_secs(5);
 /// Maximum size of a `GetMembers` response.
 const MEMBERS_BYTES_MAX: usize = 64 * 1024;
 /// After the leader is lost, the polling interval is `Schedule::fast / SPEEDUP` for a period of

@@ -137,11 +137,11 @@ impl Failures {
         }
         let region = call.region;
         status_response(&match self.not_proposed {
-            _ if !region.reachable() => refusal::unavailable(region, &region.unreachable_cause()),
+            _ if !region.reachable() => call.unavailable(&region.unreachable_cause()),
             Some(_) if self.is_redirect => refusal::no_leader(region.name()),
             Some(answer) => return *answer,
-            None if Instant::now() >= call.deadline => refusal::deadline(region, &self.not_sent),
-            None => refusal::unavailable(region, &self.not_sent),
+            None if Instant::now() >= call.deadline => call.timed_out(&self.not_sent),
+            None => call.unavailable(&self.not_sent),
         })
     }
 }

@@ -8,7 +8,6 @@ use pi_runtime::rate::Exceeded;
 use tonic::metadata::MetadataValue;
 use tonic::{Code, Status};
 
-use crate::region::Region;
 use crate::source::{Source, TooMany};
 
 pub(crate) fn compressed(error: &frame::Error) -> Status {
@@ -67,26 +66,6 @@ pub(crate) fn no_leader(region: &str) -> Status {
     in_region(region, Kind::LeaderUnreachable(()))
 }
 
-/// No node served the request, and it cannot have reached the log.
-pub(crate) fn unavailable(region: &Region, cause: &str) -> Status {
-    let kind = if region.ignores_nodes() {
-        Kind::GroupIgnored(())
-    } else if region.is_leaderless() {
-        Kind::LeaderUnreachable(())
-    } else {
-        Kind::RegionUnreachable(cause.to_owned())
-    };
-    in_region(region.name(), kind)
-}
-
-/// The client's deadline passed, and the request cannot have reached the log.
-pub(crate) fn deadline(region: &Region, cause: &str) -> Status {
-    if region.is_leaderless() {
-        return no_leader(region.name());
-    }
-    in_region(region.name(), Kind::RegionTimedOut(cause.to_owned()))
-}
-
 /// The deadline passed before the whole request arrived. No region has seen any of it.
 pub(crate) fn not_arrived() -> Status {
     Kind::RequestIncomplete(()).into()
@@ -105,6 +84,6 @@ pub(crate) fn broken_off(cause: &str, only_reads: bool) -> Status {
     kind(cause.to_owned()).into()
 }
 
-fn in_region(region: &str, kind: Kind) -> Status {
+pub(crate) fn in_region(region: &str, kind: Kind) -> Status {
     Problem::in_region(region, kind).into_details().build()
 }

@@ -11,11 +11,13 @@ use std::time::Duration;
 use pi_proto::raft::v1::GetMembersResponse;
 use tokio::time::Instant;
 
-use crate::follow::POLL_TIMEOUT;
 use crate::groups::{Groups, is_pristine};
 use crate::node::Node;
 use crate::region::Region;
 
+/// The longest wait for a poll's answer over an open connection. The node counts as silent much
+/// earlier, but its late answer still counts.
+pub(crate) const POLL_TIMEOUT: Duration = Duration::from_secs(5);
 /// A node counts as silent if a poll takes this long, and [`ROUND_TRIPS`] times as long as usual.
 const PATIENCE_MIN: Duration = Duration::from_millis(500);
 /// A poll that has to connect first takes three round trips.

@@ -27,7 +27,6 @@ use rand::rngs::SmallRng;
 
 pub use pod::Bound;
 pub use secret::{Cause, Version};
-pub(crate) use status::clip;
 
 use pod::Pod;
 use secret::Secret;
@@ -101,6 +100,9 @@ pub struct Pulled {
     /// The duration of the pull; `None` if the image was already present.
     pub took_ms: Option<u64>,
 }
+
+/// The reason of a container whose image is being pulled.
+const PULLING: &str = "Pulling";
 
 /// The reason of a failure that is retried.
 pub const ERR_IMAGE_PULL: &str = "ErrImagePull";
@@ -325,4 +327,12 @@ impl Planner {
             _ => {}
         }
     }
+}
+
+/// Shortens a text to `bytes_max` bytes, including the ellipsis.
+pub(crate) fn clip(text: &str, bytes_max: usize) -> String {
+    if text.len() <= bytes_max {
+        return text.to_owned();
+    }
+    format!("{}…", &text[..text.floor_char_boundary(bytes_max.saturating_sub('…'.len_utf8()))])
 }

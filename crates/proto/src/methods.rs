@@ -1,5 +1,9 @@
 //! Which services are public and which methods are read-only. `build.rs` generates the lists.
 
+use tonic::Status;
+
+use crate::problem::Kind;
+
 /// Sorted paths of the methods with `idempotency_level = NO_SIDE_EFFECTS`.
 const READS: &[&str] = include!(concat!(env!("OUT_DIR"), "/reads.rs"));
 
@@ -17,6 +21,13 @@ pub fn is_public(package: &str) -> bool {
 /// a method that this build does not know.
 pub fn only_reads(path: &str) -> bool {
     READS.binary_search(&path).is_ok()
+}
+
+/// Refuses a method or service that this server lacks. Without a reason of ours, callers would
+/// assume a broken connection and retry.
+pub fn unknown_method(name: &str) -> Status {
+    // The name comes from the caller, so only a bounded part is echoed.
+    Kind::UnknownMethod(name.chars().take(100).collect()).into()
 }
 
 #[cfg(test)]

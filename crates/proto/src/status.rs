@@ -14,7 +14,7 @@ use tonic::metadata::MetadataValue;
 use tonic::{Code, Status};
 use tonic_types::{ErrorDetails, QuotaViolation, RpcStatusExt, StatusExt};
 
-use crate::problem::{Kind, Problem, Violation};
+use crate::errors::{Problem, Violation};
 use crate::{metadata, reason};
 
 const PROBLEM_TYPE_URL: &str = "type.googleapis.com/pi.errors.v1.Problem";
@@ -73,13 +73,6 @@ pub fn status(code: Code, reason: &str, message: impl Into<String>, metadata: &[
         not_proposed: false,
         leader: None,
     }
-}
-
-/// Refuses a method or service that this server lacks. Without a reason of ours, callers would
-/// assume a broken connection and retry.
-pub fn unknown_method(name: &str) -> Status {
-    // The name comes from the caller, so only a bounded part is echoed.
-    Kind::UnknownMethod(name.chars().take(100).collect()).into()
 }
 
 impl Details {

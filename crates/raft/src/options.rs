@@ -8,7 +8,6 @@ use pi_types::limits::{APPEND_BYTES_MAX, CLIENT_MESSAGE_BYTES_MAX, PEER_MESSAGE_
 
 use crate::codec::ENTRY_OVERHEAD_BYTES_MAX;
 use crate::election::{self, Timing};
-use crate::replica::StartError;
 use crate::threads::Threads;
 
 /// Maximum size of an encoded command. Every valid request yields a smaller one.
@@ -57,6 +56,20 @@ impl Default for Options {
             threads: Threads::Real,
         }
     }
+}
+
+/// Why a replica did not start.
+#[derive(Debug, thiserror::Error)]
+pub enum StartError {
+    #[error("invalid Raft options: {0}")]
+    Bound(&'static str),
+    #[error("invalid Raft options")]
+    Openraft(#[source] openraft::ConfigError),
+    /// The store is unreadable or inconsistent.
+    #[error("cannot read this node's Raft data")]
+    Store(#[from] std::io::Error),
+    #[error("cannot start Raft from the stored data: {0}")]
+    Group(String),
 }
 
 impl Options {

@@ -24,7 +24,7 @@ use crate::fatal::{FatalSignal, chain};
 use crate::log::{LogStore, WriterEnded};
 use crate::machine::{Machine, Progress, SnapshotSource};
 use crate::metrics::ReplicaMetrics;
-use crate::options::{Options, PROPOSAL_BYTES_MAX};
+use crate::options::{Options, PROPOSAL_BYTES_MAX, StartError};
 use crate::proposal::{Permits, Responder};
 use crate::reads::{ReadAhead, ReadError, Reads};
 use crate::status::{self, Members, Status};
@@ -65,20 +65,6 @@ pub enum ProposeError {
     /// Not proposed: the group had already stopped on this node.
     #[error("write refused: Raft has stopped on this node")]
     Stopped,
-}
-
-/// Why a replica did not start.
-#[derive(Debug, thiserror::Error)]
-pub enum StartError {
-    #[error("invalid Raft options: {0}")]
-    Bound(&'static str),
-    #[error("invalid Raft options")]
-    Openraft(#[source] openraft::ConfigError),
-    /// The store is unreadable or inconsistent.
-    #[error("cannot read this node's Raft data")]
-    Store(#[from] std::io::Error),
-    #[error("cannot start Raft from the stored data: {0}")]
-    Group(String),
 }
 
 /// Why the group was not formed.

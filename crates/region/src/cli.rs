@@ -16,7 +16,8 @@ use self::backup::{Recover, Restore};
 use self::cert::Cert;
 use self::seal::Seal;
 use self::setup::{Generate, Install};
-use crate::config::{Config, ENV_PREFIX, Issuer, RELOADED};
+use crate::config::{Config, ENV_PREFIX, RELOADED};
+use crate::core::issuers::check_changed_files;
 use crate::node;
 
 /// A node of a Pi Secrets region.
@@ -94,7 +95,7 @@ fn run(command: Command) -> anyhow::Result<()> {
         let (issuers, current) = (config.issuers.clone(), config.issuers.subscribe());
         let load = move || {
             let new: Config = source.load(ENV_PREFIX)?;
-            Issuer::check_changed_files(&new.issuers, &current.borrow())?;
+            check_changed_files(&new.issuers, &current.borrow())?;
             Ok(new)
         };
         reload::on_hangup(&config.plain, RELOADED, load, move |new| {

@@ -9,7 +9,6 @@
 //!   redirect takes it elsewhere.
 //! - No text from a registry is passed on, because it received the credential and may echo it.
 
-mod auth;
 mod challenge;
 mod check;
 mod connections;

@@ -1,7 +1,9 @@
 //! Requests to one registry, with one login or none.
 //!
 //! This file decides which servers may be contacted, and follows redirects so that a login stays
-//! with its registry. `auth.rs` answers challenges, and `failure.rs` explains failures.
+//! with its registry. `session/auth.rs` answers challenges, and `failure.rs` explains failures.
+
+mod auth;
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -11,7 +13,7 @@ use reqwest::header::{ACCEPT, AUTHORIZATION, HeaderMap, HeaderValue, LOCATION, R
 use reqwest::{Method, Request, Response, StatusCode, Url};
 use tokio::sync::Mutex;
 
-use crate::{Connections, Failure, Refused, auth, challenge};
+use crate::{Connections, Failure, Refused, challenge};
 
 /// The `Accept` header for manifests: of an image, or an index of several.
 pub const MANIFESTS: &str = "application/vnd.oci.image.index.v1+json, application/vnd.docker.distribution.manifest.list.v2+json, \

@@ -17,12 +17,13 @@ use zeroize::Zeroizing;
 
 use crate::context::SealContext;
 use crate::random::{NoRandomness, Random};
-use crate::seed::{Seed, SeedId};
+use crate::seed::{ID_INFO, Seed, SeedId};
 
 /// The first byte of every sealed payload. Differs from the `p` of the unreleased `plain-v0`.
 pub const VERSION: u8 = 1;
 
-pub(crate) const INFO_BYTES: usize = 32;
+const INFO_BYTES: usize = 32;
+const _: () = assert!(INFO_BYTES != ID_INFO.len());
 const SEED_ID_BYTES: usize = 16;
 pub(crate) const TAG_BYTES: usize = 16;
 pub(crate) const KEY_BYTES: usize = 32;

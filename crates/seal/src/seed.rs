@@ -14,8 +14,7 @@ use crate::random::{NoRandomness, Random};
 pub const SEED_BYTES: usize = 32;
 
 /// The HKDF info for a seed's id. Its length differs from a payload's info, so they cannot collide.
-const ID_INFO: &[u8] = b"pi-secrets/seed-id/v1";
-const _: () = assert!(ID_INFO.len() != crate::envelope::INFO_BYTES);
+pub(crate) const ID_INFO: &[u8] = b"pi-secrets/seed-id/v1";
 
 /// An unwrapped seed: 32 random bytes that can decrypt every payload sealed with them.
 ///

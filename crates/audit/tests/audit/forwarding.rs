@@ -6,8 +6,8 @@ use std::sync::atomic::Ordering;
 
 use parking_lot::Mutex;
 use pi_audit::files::segments;
-use pi_audit::forward::{Forward, InvalidTarget, Target};
 use pi_audit::{Audit, Options, verify};
+use pi_audit::{Destination, Forward, InvalidDestination};
 use tokio::io::AsyncReadExt as _;
 use tokio::net::{TcpListener, UnixDatagram, UnixListener};
 
@@ -17,12 +17,12 @@ fn socket(dir: &Path) -> PathBuf {
     dir.join("receiver.sock")
 }
 
-fn to(target: Target, dir: &Path) -> Options {
-    Options { forward: Some(Forward { target, holds_retention: false }), ..options(dir) }
+fn to(destination: Destination, dir: &Path) -> Options {
+    Options { forward: Some(Forward { destination, holds_retention: false }), ..options(dir) }
 }
 
 fn to_socket(dir: &Path) -> Options {
-    to(Target::Unix(socket(dir)), dir)
+    to(Destination::Unix(socket(dir)), dir)
 }
 
 /// Collects the lines that arrive at [`socket`].
@@ -98,7 +98,7 @@ async fn records_that_a_unix_receiver_left_unread_are_sent_again() {
 async fn records_that_a_tcp_receiver_left_unread_are_sent_again() {
     let dir = tempfile::tempdir().unwrap();
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let audit = start(to(Target::Tcp(listener.local_addr().unwrap()), dir.path()));
+    let audit = start(to(Destination::Tcp(listener.local_addr().unwrap()), dir.path()));
     let accept = async || {
         let next = tokio::time::timeout(std::time::Duration::from_secs(60), listener.accept());
         next.await.expect("the record is sent again").unwrap().0
@@ -115,7 +115,7 @@ async fn records_that_a_tcp_receiver_left_unread_are_sent_again() {
 async fn syslog_gets_one_message_per_record() {
     let dir = tempfile::tempdir().unwrap();
     let daemon = UnixDatagram::bind(socket(dir.path())).unwrap();
-    let audit = start(to(Target::Syslog(socket(dir.path())), dir.path()));
+    let audit = start(to(Destination::Syslog(socket(dir.path())), dir.path()));
     write(&audit, 1_000).await;
     for line in lines(dir.path()) {
         let mut message = Vec::with_capacity(4_096);
@@ -130,7 +130,7 @@ async fn syslog_gets_one_message_per_record() {
 async fn retention_waits_for_the_receiver_only_if_configured() {
     for holds_retention in [true, false] {
         let dir = tempfile::tempdir().unwrap();
-        let forward = Some(Forward { target: Target::Unix(socket(dir.path())), holds_retention });
+        let forward = Some(Forward { destination: Destination::Unix(socket(dir.path())), holds_retention });
         let audit = start(Options { forward, keep_segments: Some(1), ..options(dir.path()) });
         write(&audit, 3_000).await;
         // Retention runs between two writes.
@@ -195,17 +195,17 @@ async fn a_damaged_record_does_not_hold_up_later_ones() {
 #[test]
 fn only_receivers_on_this_machine_can_be_named() {
     for (text, expected) in [
-        ("stdout", Ok(Target::Stdout)),
-        ("syslog", Ok(Target::Syslog("/dev/log".into()))),
-        ("syslog:///run/x", Ok(Target::Syslog("/run/x".into()))),
-        ("unix:///run/x", Ok(Target::Unix("/run/x".into()))),
-        ("tcp://[::1]:5170", Ok(Target::Tcp("[::1]:5170".parse().unwrap()))),
-        ("tcp://192.0.2.1:5170", Err(InvalidTarget::Remote)),
-        ("tcp://127.0.0.1:0", Err(InvalidTarget::Form)),
-        ("udp://127.0.0.1:514", Err(InvalidTarget::Form)),
-        ("unix://run/x", Err(InvalidTarget::Path)),
-        (&format!("unix:///{}", "x".repeat(107)), Err(InvalidTarget::Path)),
+        ("stdout", Ok(Destination::Stdout)),
+        ("syslog", Ok(Destination::Syslog("/dev/log".into()))),
+        ("syslog:///run/x", Ok(Destination::Syslog("/run/x".into()))),
+        ("unix:///run/x", Ok(Destination::Unix("/run/x".into()))),
+        ("tcp://[::1]:5170", Ok(Destination::Tcp("[::1]:5170".parse().unwrap()))),
+        ("tcp://192.0.2.1:5170", Err(InvalidDestination::Remote)),
+        ("tcp://127.0.0.1:0", Err(InvalidDestination::Form)),
+        ("udp://127.0.0.1:514", Err(InvalidDestination::Form)),
+        ("unix://run/x", Err(InvalidDestination::Path)),
+        (&format!("unix:///{}", "x".repeat(107)), Err(InvalidDestination::Path)),
     ] {
-        assert_eq!(text.parse::<Target>(), expected, "{text}");
+        assert_eq!(text.parse::<Destination>(), expected, "{text}");
     }
 }

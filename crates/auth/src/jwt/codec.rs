@@ -36,9 +36,19 @@ pub(crate) struct Times {
     pub(crate) expires_s: i64,
 }
 
+impl Times {
+    fn later_by(self, seconds: i64) -> Self {
+        Self {
+            issued_s: self.issued_s.saturating_add(seconds),
+            begins_s: self.begins_s.saturating_add(seconds),
+            expires_s: self.expires_s.saturating_add(seconds),
+        }
+    }
+}
+
 /// A well-formed token whose signature has not been checked.
-pub(super) struct Unverified<'a> {
-    pub(super) access_key_id: AccessKeyId,
+pub(crate) struct Unverified<'a> {
+    pub(crate) access_key_id: AccessKeyId,
     /// The signed bytes: header and claims as received.
     pub(super) message: &'a [u8],
     pub(super) signature: [u8; SIGNATURE_BYTES],
@@ -66,7 +76,7 @@ pub(super) fn sign(
 }
 
 /// Splits a token and checks its header.
-pub(super) fn parse(token: &str) -> Result<Unverified<'_>, Error> {
+pub(crate) fn parse(token: &str) -> Result<Unverified<'_>, Error> {
     if token.len() > TOKEN_BYTES_MAX {
         return Err(Error::TooLong);
     }
@@ -105,7 +115,8 @@ impl Unverified<'_> {
             return Err(Error::WrongAudience { token: Box::new(audience), here: Box::new(here.clone()) });
         }
         let stamp = claims.get("stamp").and_then(Value::as_str);
-        Ok(stamp.map_or(times, |stamp| super::stamp::apply(stamp, times)))
+        let behind_s = stamp.and_then(|stamp| super::stamp::behind_s(stamp, times.issued_s));
+        Ok(times.later_by(behind_s.unwrap_or(0)))
     }
 }
 

@@ -15,7 +15,6 @@ use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 
 use super::CORRECTION_S_MAX;
-use super::codec::Times;
 
 /// Each process has its own key. After a change of leader, the client gets a new stamp.
 static KEY: LazyLock<hmac::Key> = LazyLock::new(|| {
@@ -30,16 +29,11 @@ pub fn stamp(now_ms: i64) -> String {
     URL_SAFE_NO_PAD.encode([&time, hmac::sign(&KEY, &time).as_ref()].concat())
 }
 
-/// Moves a token's times forward to those of its stamp. A stamp of another process changes nothing.
-pub(super) fn apply(stamp: &str, times: Times) -> Times {
-    let behind_s = time_s(stamp).map(|time_s| time_s.saturating_sub(times.issued_s));
-    let Some(behind_s @ 1..=CORRECTION_S_MAX) = behind_s else { return times };
-
-    Times {
-        issued_s: times.issued_s.saturating_add(behind_s),
-        begins_s: times.begins_s.saturating_add(behind_s),
-        expires_s: times.expires_s.saturating_add(behind_s),
-    }
+/// How far a token's `issued_s` is behind its stamp. `None` if the stamp corrects nothing: it is
+/// another process's, is not later, or is too much later.
+pub(super) fn behind_s(stamp: &str, issued_s: i64) -> Option<i64> {
+    let behind_s = time_s(stamp)?.saturating_sub(issued_s);
+    (1..=CORRECTION_S_MAX).contains(&behind_s).then_some(behind_s)
 }
 
 /// The time of a stamp, if this process issued it.

@@ -266,9 +266,9 @@ fn the_access_key_id_can_be_read_from_a_forged_token() {
     let fixture = Fixture::new();
     let (_, other_secret) = credential::generate().unwrap();
     let forged = Signer::new(fixture.kid, &other_secret).sign(&fixture.here, NOW_MS);
-    assert_eq!(super::unverified_key_id(&format!("Bearer {}", forged.expose())), Some(fixture.kid));
+    assert_eq!(crate::unverified_key_id(&format!("Bearer {}", forged.expose())), Some(fixture.kid));
     for header in ["", "Bearer x.y.z", "Bearer insecure:acme"] {
-        assert_eq!(super::unverified_key_id(header), None, "{header}");
+        assert_eq!(crate::unverified_key_id(header), None, "{header}");
     }
 }
 

@@ -4,6 +4,7 @@
 
 mod create;
 mod export;
+pub mod fetch;
 pub mod list;
 pub mod names;
 pub mod restrictions;
@@ -113,7 +114,7 @@ impl Change {
         let work = async |region: &RegionName| {
             // The earlier roles serve only a note, so failing to read them stops nothing.
             let before = match self {
-                Change::SetRoles(_) => list::stored(session, region, None).await.unwrap_or_default(),
+                Change::SetRoles(_) => fetch::stored(session, region, None).await.unwrap_or_default(),
                 _ => Vec::new(),
             };
             let mut outcomes = Vec::new();

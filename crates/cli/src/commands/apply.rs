@@ -15,6 +15,7 @@ use super::batch::{Batch, Usage};
 use super::precheck::{NewPayload, Precheck};
 use super::print::{self, Done};
 use super::update::{removed_keys, replacement};
+use super::verb::Verb;
 use super::{access, create, history, input, pod, slips};
 use crate::args::{ChangeOptions, DryRun, GlobalArgs, VerifyArgs};
 use crate::credential;
@@ -26,16 +27,6 @@ use crate::session::{Session, Source};
 
 /// Maximum attempts to apply a secret that another client concurrently creates and deletes.
 const ATTEMPTS: usize = 3;
-
-#[derive(Clone, Copy, PartialEq)]
-pub enum Verb {
-    /// Fails if the object exists.
-    Create,
-    /// Updates an existing secret. Pods are immutable.
-    Apply,
-    /// Like `Apply`, and may also change the restrictions of a credential.
-    Replace,
-}
 
 /// Creates or applies every object of the files in each region.
 pub async fn run(

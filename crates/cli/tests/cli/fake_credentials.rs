@@ -156,7 +156,7 @@ impl Tenants for Fake {
     ) -> Result<Response<ListTenantsResponse>, Status> {
         let region = &request.get_ref().region;
         if region == "older" {
-            return Err(pi_proto::status::unknown_method("pi.admin.v1.Tenants"));
+            return Err(pi_proto::methods::unknown_method("pi.admin.v1.Tenants"));
         }
 
         self.admin(&request, region, |stored| {

@@ -3,9 +3,10 @@
 use bytes::Bytes;
 use http::uri::PathAndQuery;
 use http::{HeaderMap, Response};
+use pi_proto::problem::Kind;
 use pi_runtime::shutdown::Shutdown;
 use tokio::time::Instant;
-use tonic::Code;
+use tonic::{Code, Status};
 
 use crate::body::{Body, status_response};
 use crate::headers::REQUEST_ID;
@@ -40,11 +41,31 @@ impl Call<'_> {
         status_response(&match (self.only_reads(), code) {
             (false, _) => refusal::outcome_unknown(code, region.name(), id, cause),
             (true, Code::DeadlineExceeded) => {
-                refusal::deadline(region, "the gateway sent the request to a node and got no response")
+                self.timed_out("the gateway sent the request to a node and got no response")
             }
             // A node that answers its polls is not down.
             (true, _) if region.reachable() && !region.is_leaderless() => refusal::broken_off(cause, true),
-            (true, _) => refusal::unavailable(region, cause),
+            (true, _) => self.unavailable(cause),
         })
+    }
+
+    /// No node served the request, and it cannot have reached the log.
+    pub(super) fn unavailable(&self, cause: &str) -> Status {
+        let kind = if self.region.ignores_nodes() {
+            Kind::GroupIgnored(())
+        } else if self.region.is_leaderless() {
+            Kind::LeaderUnreachable(())
+        } else {
+            Kind::RegionUnreachable(cause.to_owned())
+        };
+        refusal::in_region(self.region.name(), kind)
+    }
+
+    /// The client's deadline passed, and the request cannot have reached the log.
+    pub(super) fn timed_out(&self, cause: &str) -> Status {
+        if self.region.is_leaderless() {
+            return refusal::no_leader(self.region.name());
+        }
+        refusal::in_region(self.region.name(), Kind::RegionTimedOut(cause.to_owned()))
     }
 }

@@ -9,8 +9,8 @@ use pi_types::{Namespace, PodName};
 
 use super::secret::{Cause, Secret};
 use super::{
-    Action, INVALID_IMAGE_NAME, Planner, PodKey, Pull, PullFailure, Pulled, Report, Retries, SecretKey,
-    Timer, Unreported, status,
+    Action, INVALID_IMAGE_NAME, PULLING, Planner, PodKey, Pull, PullFailure, Pulled, Report, Retries,
+    SecretKey, Timer, Unreported, clip,
 };
 
 /// A pod that the region has bound to this machine.
@@ -83,7 +83,7 @@ impl Outbox {
     fn add_event(&mut self, now_ms: u64, kind: EventKind, reason: &str, message: &str) {
         let at_ms = i64::try_from(now_ms).unwrap_or(i64::MAX);
         let reason = reason.to_owned();
-        let message = status::clip(message, POD_EVENT_MESSAGE_BYTES_MAX);
+        let message = clip(message, POD_EVENT_MESSAGE_BYTES_MAX);
         let events = &mut self.new_events;
         if let Some(same) = events.iter_mut().find(|event| event.reason == reason && event.message == message)
         {
@@ -196,8 +196,7 @@ impl Pod {
             self.outbox.add_event(now_ms, EventKind::Warning, "FailedToRetrieveImagePullSecret", &message);
         }
         for (at, image) in self.images.iter().enumerate() {
-            let is_reported =
-                stored.containers.get(at).is_some_and(|container| container.reason == status::PULLING);
+            let is_reported = stored.containers.get(at).is_some_and(|container| container.reason == PULLING);
             if image.step == Step::Pulling && image.last_failure.is_none() && !is_reported {
                 let message = format!("Pulling image \"{}\"", containers[at].image);
                 self.outbox.add_event(now_ms, EventKind::Normal, "Pulling", &message);

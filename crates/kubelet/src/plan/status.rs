@@ -9,21 +9,11 @@ use pi_types::pod::{Condition, ConditionStatus, ContainerStatus, PULL_SECRETS_RE
 
 use super::pod::{Missing, Pod, Step};
 use super::secret::Cause;
-use super::{ERR_IMAGE_PULL, SecretKey};
+use super::{ERR_IMAGE_PULL, PULLING, SecretKey, clip};
 
-/// The reason of a container whose image is being pulled.
-pub(super) const PULLING: &str = "Pulling";
 /// The shares of the status size limit for the condition's message, and for all containers.
 const CONDITION_BYTES_MAX: usize = POD_STATUS_BYTES_MAX / 4;
 const CONTAINERS_BYTES_MAX: usize = POD_STATUS_BYTES_MAX / 2;
-
-/// Shortens a text to `bytes_max` bytes, including the ellipsis.
-pub(crate) fn clip(text: &str, bytes_max: usize) -> String {
-    if text.len() <= bytes_max {
-        return text.to_owned();
-    }
-    format!("{}…", &text[..text.floor_char_boundary(bytes_max.saturating_sub('…'.len_utf8()))])
-}
 
 /// This machine, as messages name it.
 pub(super) struct Machine {

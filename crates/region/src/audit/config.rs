@@ -5,8 +5,8 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::Context as _;
-use pi_audit::forward::{Forward, InvalidTarget};
 use pi_audit::options::SEGMENT_BYTES;
+use pi_audit::{Forward, InvalidDestination};
 use pi_audit::{NameKey, Names, Options, Origin};
 use pi_runtime::config::{Problem, Problems};
 use pi_runtime::files;
@@ -121,11 +121,14 @@ impl Config {
         self.names_key.iter().for_each(|path| problems.absolute("audit.names_key", path));
     }
 
-    fn forward(&self) -> Result<Option<Forward>, InvalidTarget> {
+    fn forward(&self) -> Result<Option<Forward>, InvalidDestination> {
         if self.forward_to.is_empty() {
             return Ok(None);
         }
-        Ok(Some(Forward { target: self.forward_to.parse()?, holds_retention: self.keep_until_forwarded }))
+        Ok(Some(Forward {
+            destination: self.forward_to.parse()?,
+            holds_retention: self.keep_until_forwarded,
+        }))
     }
 
     /// The trail's directory.

@@ -142,7 +142,7 @@ impl Identities {
 
     /// The credential that the token in a header claims, not verified. It proves nothing.
     pub fn shown_key(&self, header: &str) -> Option<AccessKeyId> {
-        jwt::unverified_key_id(header).or_else(|| self.oidc.assigned_key(header))
+        pi_auth::unverified_key_id(header).or_else(|| self.oidc.assigned_key(header))
     }
 
     /// Whether every view taken since authentication certainly has the credential as it was

@@ -24,6 +24,7 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
 
+pub use self::fetch::check_changed_files;
 use super::Core;
 use crate::config::Checked;
 use crate::failure::Violation;

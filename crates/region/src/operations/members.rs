@@ -10,6 +10,7 @@
 //!
 //! [`service`] and [`watch`] act on the results.
 
+pub mod alarm;
 pub mod alarms;
 mod certificates;
 pub mod health;

@@ -20,7 +20,7 @@ use prometheus_client::registry::Registry;
 
 use self::survey::Survey;
 use self::totals::Expiry;
-use super::members::alarms::Name;
+use super::members::alarm::Name;
 use super::members::health::has_stalled_disk;
 use super::{Local, Operations};
 use crate::metrics::Metrics;

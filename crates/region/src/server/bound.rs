@@ -11,7 +11,7 @@ use http::{Extensions, HeaderMap, Request, Response};
 use pi_net::monitor::count::Running;
 use pi_net::trace::{Traced, Traces};
 use pi_proto::metadata::REQUEST_ID;
-use pi_proto::status::unknown_method;
+use pi_proto::methods::unknown_method;
 use pi_raft::NodeId;
 use pi_types::limits::CLIENT_MESSAGE_BYTES_MAX;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};

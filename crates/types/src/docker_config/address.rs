@@ -3,9 +3,8 @@
 //! Choosing a credential and editing a payload both use this definition. Kubernetes' kubelet is
 //! stricter about spellings: see [`super::keyring`].
 
-use super::image::ImageName;
-use super::keyring::{HUB_KEY, index_key};
-use super::{go_url, lint};
+use super::go_url;
+use super::image::{HUB_ALIASES, HUB_KEY, ImageName};
 
 /// The characters that make a host a pattern.
 const WILDCARDS: [char; 3] = ['*', '[', ']'];
@@ -73,7 +72,7 @@ impl Address {
     }
 
     fn new(host: String, path: &str) -> Self {
-        let is_hub = host == "docker.io" || lint::HUB_ALIASES.contains(&host.as_str());
+        let is_hub = host == "docker.io" || HUB_ALIASES.contains(&host.as_str());
         let is_ipv6 = host.starts_with('[') && host.matches(':').count() > 1;
         Self {
             is_pattern: host.contains(WILDCARDS) && !is_ipv6,
@@ -164,4 +163,15 @@ pub fn registry(address: &str) -> Option<String> {
 /// Whether two keys name the same registry, or the same path in it.
 pub fn same_registry(a: &str, b: &str) -> bool {
     a == b || Address::parse(a).is_some_and(|a| Some(a) == Address::parse(b))
+}
+
+/// Normalizes an address for matching. Drops scheme, user and query, and also `/v1` or `/v2` if a
+/// slash follows.
+pub(super) fn index_key(address: &str) -> Option<String> {
+    let url = go_url::parse(go_url::without_scheme(address).unwrap_or(address))?;
+    let path = match url.path.as_str() {
+        path if path.starts_with("/v1/") || path.starts_with("/v2/") => &path[3..],
+        path => path,
+    };
+    Some(if path == "/" { url.host } else { url.host + path })
 }

@@ -8,11 +8,15 @@ use std::fmt;
 use std::str::FromStr;
 
 use super::go_url::without_scheme;
-use super::keyring::HUB_KEY;
 use crate::{Invalid, limits};
 
 /// Docker Hub's host in the names of images.
 const HUB: &str = "docker.io";
+/// The host in Docker Hub's default address.
+pub(super) const HUB_KEY: &str = "index.docker.io";
+/// Docker Hub's API and website hosts, which image names do not use.
+pub(super) const HUB_ALIASES: [&str; 4] =
+    ["registry-1.docker.io", "registry.hub.docker.com", "hub.docker.com", "registry.docker.io"];
 /// Docker Hub's namespace for single-word image names.
 const HUB_LIBRARY: &str = "library";
 

@@ -7,11 +7,10 @@ use std::collections::BTreeMap;
 
 use zeroize::Zeroizing;
 
+use super::address::index_key;
+use super::image::HUB_KEY;
 use super::{expiry, go_url, read, summary};
 use crate::Invalid;
-
-/// The [`index_key`] of Docker Hub's default address.
-pub(super) const HUB_KEY: &str = "index.docker.io";
 
 /// The credentials of several payloads, indexed for lookup by image.
 ///
@@ -122,17 +121,6 @@ pub fn untestable(payload: &[u8]) -> Vec<String> {
         has_only_a_token || (!entry.is_empty() && index_key(&entry.key).is_none())
     });
     untestable.map(|entry| summary::printable(&entry.key)).collect()
-}
-
-/// Normalizes an address for matching. Drops scheme, user and query, and also `/v1` or `/v2` if a
-/// slash follows.
-pub(super) fn index_key(address: &str) -> Option<String> {
-    let url = go_url::parse(go_url::without_scheme(address).unwrap_or(address))?;
-    let path = match url.path.as_str() {
-        path if path.starts_with("/v1/") || path.starts_with("/v2/") => &path[3..],
-        path => path,
-    };
-    Some(if path == "/" { url.host } else { url.host + path })
 }
 
 /// Whether a kubelet uses two keys for the same images.

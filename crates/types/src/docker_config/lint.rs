@@ -6,14 +6,10 @@
 use std::num::NonZeroU16;
 
 use super::go_url::{self, GoUrl};
-use super::image::ImageName;
+use super::image::{HUB_ALIASES, ImageName};
 use super::read::{self, RawEntry};
 use super::{FIELD, IDENTITY_TOKEN_USER, Summary};
 use crate::{DEFAULT_SERVER, Invalid};
-
-/// Docker Hub's API and website hosts, which image names do not use.
-pub(super) const HUB_ALIASES: [&str; 4] =
-    ["registry-1.docker.io", "registry.hub.docker.com", "hub.docker.com", "registry.docker.io"];
 
 /// The characters with which users join several addresses. No image name contains them.
 pub const LIST_SEPARATORS: [char; 2] = [',', ';'];

@@ -9,7 +9,7 @@ use pi_types::RegionName;
 use super::plan::{self, Plan, Step, Survey};
 use super::{in_document, open};
 use crate::args::GlobalArgs;
-use crate::commands::apply::Verb;
+use crate::commands::verb::Verb;
 use crate::failure::{Failure, Result};
 use crate::fanout::labelled;
 use crate::host::Host;

@@ -10,8 +10,8 @@ use pi_client::admin::{self, ApplyCredentialRequest, RestrictedGrant, Tenant, Te
 use pi_types::{RegionName, TenantId};
 
 use crate::commands::api_credential::tenants::{self, NewTenant};
-use crate::commands::api_credential::{declared, list, wire_roles};
-use crate::commands::apply::Verb;
+use crate::commands::api_credential::{declared, fetch, list, wire_roles};
+use crate::commands::verb::Verb;
 use crate::failure::{Failure, Result, Tally};
 use crate::host::Host;
 use crate::manifest::access::{Credential, Declaration, Declared, Quota};
@@ -54,12 +54,12 @@ impl Survey {
         let with_credentials =
             declarations.iter().filter(|it| matches!(it.declared, Declared::Credential(_)));
         let owners = Vec::from_iter(with_credentials.map(|it| Some(it.declared.tenant())));
-        let tenant = list::only_tenant(owners.iter().copied());
+        let tenant = fetch::only_tenant(owners.iter().copied());
 
         let read = async |region: &RegionName| -> Result<Stored> {
             let tenants = tenants::list(session, region).await?;
             let credentials =
-                if owners.is_empty() { Vec::new() } else { list::stored(session, region, tenant).await? };
+                if owners.is_empty() { Vec::new() } else { fetch::stored(session, region, tenant).await? };
             Ok(Stored {
                 credentials: credentials.into_iter().map(|it| (it.access_key_id.clone(), it)).collect(),
                 tenants: tenants.into_iter().map(|it| (it.name.clone(), it)).collect(),

@@ -3,19 +3,18 @@
 use std::collections::BTreeMap;
 
 use pi_auth::Role;
-use pi_client::Client;
 use pi_client::admin::credential::Grant;
-use pi_client::admin::{Credential, ListCredentialsRequest, TenantGrant};
-use pi_types::{RegionName, TenantId};
+use pi_client::admin::{Credential, TenantGrant};
+use pi_types::RegionName;
 use serde_json::{Value, json};
 
+use super::fetch::stored;
 use super::{keep_own_regions, open, restrictions, tenants, wire_role};
 use crate::args::{ApiCredentialListArgs, Format, GlobalArgs};
 use crate::commands::print;
 use crate::failure::Result;
 use crate::host::Host;
 use crate::output::{Table, age, or_none, timestamp};
-use crate::session::{PAGE_SIZE, Session, all_pages};
 
 /// A credential, and the regions that store an identical record of it.
 struct Row {
@@ -57,28 +56,6 @@ pub async fn run(args: &ApiCredentialListArgs, global: &GlobalArgs, host: &mut H
         }
     }
     tally.outcome()
-}
-
-/// Reads a region's credentials: those of `tenant`, or else all that the caller may see.
-pub async fn stored(
-    session: &Session,
-    region: &RegionName,
-    tenant: Option<&TenantId>,
-) -> Result<Vec<Credential>> {
-    all_pages(async |page_token| {
-        let tenant = tenant.map(ToString::to_string).unwrap_or_default();
-        let request =
-            ListCredentialsRequest { region: region.to_string(), tenant, page_size: PAGE_SIZE, page_token };
-        let page = session.read(region, Client::list_credentials, request).await?;
-        Ok((page.credentials, page.next_page_token))
-    })
-    .await
-}
-
-/// The tenant whose credentials a command needs, if there is only one. [`stored`] then reads less.
-pub fn only_tenant<'a>(mut tenants: impl Iterator<Item = Option<&'a TenantId>>) -> Option<&'a TenantId> {
-    let first = tenants.next()??;
-    tenants.all(|other| other == Some(first)).then_some(first)
 }
 
 /// The rows, ordered by access key and regions.

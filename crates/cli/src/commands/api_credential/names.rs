@@ -7,7 +7,8 @@ use pi_auth::AccessKeyId;
 use pi_client::admin::Credential;
 use pi_types::{RegionName, TenantId};
 
-use super::list::{grant, only_tenant, stored, user};
+use super::fetch::{only_tenant, stored};
+use super::list::{grant, user};
 use crate::args::CredentialName;
 use crate::failure::{Failure, Result, Tally};
 use crate::host::Host;

@@ -9,7 +9,7 @@ use pi_client::admin::{ListTenantsRequest, Tenant};
 use pi_client::{Client, reason};
 use pi_types::{RegionName, TenantId};
 
-use super::list::stored;
+use super::fetch::stored;
 use crate::failure::{Failure, Result};
 use crate::host::Host;
 use crate::session::{PAGE_SIZE, Session, all_pages};

@@ -83,18 +83,6 @@ impl Issuer {
         Self::check_audiences(issuers, problems);
     }
 
-    /// Checks that a reload can use the files of each new or changed issuer. A misspelt path would
-    /// otherwise replace an issuer that works. At a start, it only raises an alarm.
-    pub(crate) fn check_changed_files(new: &[Self], current: &[Self]) -> Result<(), Problems> {
-        let mut problems = Problems::default();
-        for issuer in new.iter().filter(|issuer| !current.contains(issuer)) {
-            if let Err(error) = super::fetch::check_files(issuer) {
-                problems.push(Problem::new("issuers", format!("issuer {}: {error:#}", issuer.name)));
-            }
-        }
-        problems.finish()
-    }
-
     fn check_audiences(issuers: &[Self], problems: &mut Problems) {
         const KEY: &str = "issuers.audiences";
         let all = || issuers.iter().flat_map(|issuer| issuer.audiences.iter().map(move |it| (issuer, it)));

@@ -8,6 +8,7 @@ use anyhow::{Context as _, Result, ensure};
 use pi_auth::Token;
 use pi_auth::oidc::{KeySet, keys_url};
 use pi_net::https::{Get, Url};
+use pi_runtime::config::{Problem, Problems};
 use zeroize::Zeroizing;
 
 use super::config::Issuer;
@@ -39,8 +40,20 @@ pub async fn keys(issuer: &Issuer) -> Result<(KeySet, String)> {
     }
 }
 
+/// Checks that a reload can use the files of each new or changed issuer. A misspelt path would
+/// otherwise replace an issuer that works. At a start, it only raises an alarm.
+pub fn check_changed_files(new: &[Issuer], current: &[Issuer]) -> Result<(), Problems> {
+    let mut problems = Problems::default();
+    for issuer in new.iter().filter(|issuer| !current.contains(issuer)) {
+        if let Err(error) = check_files(issuer) {
+            problems.push(Problem::new("issuers", format!("issuer {}: {error:#}", issuer.name)));
+        }
+    }
+    problems.finish()
+}
+
 /// Checks that the issuer's files can be read, without a request. Blocks.
-pub fn check_files(issuer: &Issuer) -> Result<()> {
+fn check_files(issuer: &Issuer) -> Result<()> {
     issuer.keys_file.as_deref().map(read_keys).transpose()?;
     issuer.ca.as_deref().map(read_ca).transpose()?;
     issuer.token_file.as_deref().map(read_token).transpose()?;

@@ -1,6 +1,4 @@
 //! Derives a region's alarms and their remedies, as a pure function of its nodes' statuses.
-//!
-//! A test checks that `docs/reference/alarms.md` has a row for each alarm.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,6 +7,7 @@ use pi_proto::reason;
 use pi_raft::NodeId;
 use pi_transport::PeerError;
 
+use super::alarm::{Name, alarm};
 use super::health::{Health, NodeHealth};
 use super::leadership::Defect;
 use super::{Inspection, PEER_TIMEOUT, certificates, slow};
@@ -18,104 +17,6 @@ use crate::quorum::majority;
 
 /// About ten seconds of a busy region's log. A node that lags more is not keeping up.
 const BEHIND_MAX: u64 = 10_000;
-
-macro_rules! names {
-    ($($(#[$doc:meta])* $name:ident = $text:literal,)*) => {
-        /// The kind of an alarm.
-        #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-        pub enum Name { $($(#[$doc])* $name,)* }
-
-        impl Name {
-            pub const ALL: &[Self] = &[$(Self::$name),*];
-
-            /// The name in the API and in metrics. It must never change.
-            pub const fn as_str(self) -> &'static str {
-                match self { $(Self::$name => $text,)* }
-            }
-        }
-    };
-}
-
-names! {
-    /// Fewer than a majority of the voters answer.
-    NoQuorum = "NO_QUORUM",
-    /// A majority answers, but there is no leader.
-    NoLeader = "NO_LEADER",
-    /// Two nodes have different states at the same log index.
-    StatesDiffer = "STATES_DIFFER",
-    /// All voters are up, but they are fewer than three.
-    NoRedundancy = "NO_REDUNDANCY",
-    /// Neither the inspecting node nor its peers reach a node.
-    NodeSilent = "NODE_SILENT",
-    /// Two nodes run, but one cannot reach the other.
-    LinkDown = "LINK_DOWN",
-    /// A node restarted with a different data directory than it joined with.
-    DataLost = "DATA_LOST",
-    /// A node does not keep up with the log.
-    NodeBehind = "NODE_BEHIND",
-    /// A node joined as a learner and was not promoted.
-    NoVote = "NO_VOTE",
-    /// A node was drained, and not restarted yet.
-    Drained = "DRAINED",
-    /// A node's disk is full, or so many are full that the region refuses new data.
-    DiskFull = "DISK_FULL",
-    /// A node's disk is almost full.
-    DiskLow = "DISK_LOW",
-    /// The certificate of a node, a gateway or a CA expires soon or has expired.
-    CertificateEnds = "CERTIFICATE_ENDS",
-    /// A node refuses accesses because it cannot write its audit trail.
-    AuditFails = "AUDIT_FAILS",
-    /// A node's KMS is unhealthy, or a seed is not open.
-    SealFails = "SEAL_FAILS",
-    /// No node that answers can seal payloads, or none can open them.
-    PayloadsRefused = "PAYLOADS_REFUSED",
-    /// A node could not serve all requests as the leader.
-    UnfitToLead = "UNFIT_TO_LEAD",
-    /// A node cannot get an issuer's keys, and uses the last ones.
-    IssuerUnreachable = "ISSUER_UNREACHABLE",
-    /// A node has no keys of an issuer, and refuses its tokens.
-    IssuerKeysMissing = "ISSUER_KEYS_MISSING",
-    /// The nodes are configured with different issuers.
-    IssuersDiffer = "ISSUERS_DIFFER",
-    /// The nodes' clocks show different times.
-    ClocksDiffer = "CLOCKS_DIFFER",
-    /// The leader refuses writes through the region's own fault.
-    ChangesRefused = "CHANGES_REFUSED",
-    /// A node's scheduled backup fails.
-    BackupFails = "BACKUP_FAILS",
-    /// A node's certificate files cannot be used, so it would not start again.
-    CertificateUnreadable = "CERTIFICATE_UNREADABLE",
-    /// A gateway's seed addresses are outdated, so it may not find the region after a restart.
-    SeedsOutdated = "SEEDS_OUTDATED",
-    /// A node's log disk or audit disk syncs slowly. The alarm is a failure while the disk stalls.
-    SlowDisk = "SLOW_DISK",
-    /// A node's links to other nodes are slow, or some gateways do not reach it.
-    SlowLink = "SLOW_LINK",
-    /// A node is short of CPU.
-    SlowNode = "SLOW_NODE",
-}
-
-impl Name {
-    /// Whether the alarm is not urgent: the region serves requests and all voters work.
-    pub const fn is_warning(self) -> bool {
-        use Name::*;
-        matches!(
-            self,
-            NoRedundancy
-                | NoVote
-                | DiskLow
-                | CertificateEnds
-                | ClocksDiffer
-                | BackupFails
-                | SeedsOutdated
-                | SlowDisk
-                | SlowLink
-                | SlowNode
-                | IssuerUnreachable
-                | IssuersDiffer
-        )
-    }
-}
 
 /// All alarms of a region: first those of the region as a whole, then each node's.
 pub fn alarms(seen: &Inspection, region: &str) -> Vec<Alarm> {
@@ -157,10 +58,6 @@ pub fn alarms(seen: &Inspection, region: &str) -> Vec<Alarm> {
         all.extend(of_fitness(health, id, region));
     }
     all
-}
-
-pub(super) fn alarm(name: Name, node_id: NodeId, text: String, remedy: impl Into<String>) -> Alarm {
-    Alarm { name: name.as_str().to_owned(), node_id, text, remedy: remedy.into(), warning: name.is_warning() }
 }
 
 fn all_voters(health: &Health) -> BTreeSet<NodeId> {

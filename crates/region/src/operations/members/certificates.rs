@@ -7,7 +7,7 @@ use pi_proto::admin::v1::{Alarm, StatusResponse};
 use pi_raft::NodeId;
 
 use super::Inspection;
-use super::alarms::{Name, alarm};
+use super::alarm::{Name, alarm};
 use crate::status::span;
 
 pub fn of_node(status: &StatusResponse, id: NodeId, region: &str, now_ms: i64) -> Option<Alarm> {

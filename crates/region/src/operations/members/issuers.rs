@@ -6,7 +6,7 @@ use pi_proto::admin::v1::{Alarm, IssuerStatus, StatusResponse};
 use pi_raft::NodeId;
 
 use super::Inspection;
-use super::alarms::{Name, alarm};
+use super::alarm::{Name, alarm};
 use crate::status::span;
 
 const MANUAL: &str = "/usr/share/doc/pi-secrets/operating/oidc.md";

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use pi_proto::admin::v1::{Alarm, DiskSpeed};
 use pi_raft::NodeId;
 
-use super::alarms::{Name, alarm};
+use super::alarm::{Name, alarm};
 use super::health::{Gateways, Health, Link, NodeHealth, STALLED_MS, disks, duration};
 
 /// A usual sync or round trip of this duration is slow. `deploy/prometheus/alerts.yml` repeats it.

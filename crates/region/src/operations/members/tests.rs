@@ -11,7 +11,8 @@ use pi_proto::reason;
 use pi_raft::{Member, Members, NodeId, StoreId, Timing};
 use pi_transport::PeerError;
 
-use super::alarms::{Name, alarms};
+use super::alarm::Name;
+use super::alarms::alarms;
 use super::health::Limits;
 use super::leadership::Defect;
 use super::plan::{self, Next, Refusal};

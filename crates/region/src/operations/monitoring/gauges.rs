@@ -18,7 +18,7 @@ use prometheus_client::registry::{Registry, Unit};
 use super::totals::Expiry;
 use super::{CONFIRMED_WITHIN, Monitoring};
 use crate::disk::Disk;
-use crate::operations::members::alarms::Name;
+use crate::operations::members::alarm::Name;
 use crate::operations::members::health;
 
 pub fn measure(monitoring: &Monitoring) -> Result<Registry, String> {

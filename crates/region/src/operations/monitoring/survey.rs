@@ -12,7 +12,8 @@ use pi_transport::PeerError;
 use tokio::time::sleep;
 
 use super::Monitoring;
-use crate::operations::members::alarms::{Name, alarms};
+use crate::operations::members::alarm::Name;
+use crate::operations::members::alarms::alarms;
 
 const POLL_EVERY: Duration = Duration::from_secs(2);
 /// A removed node polls rarely, because the members log each of its requests.

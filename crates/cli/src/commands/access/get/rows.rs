@@ -8,7 +8,7 @@ use pi_types::{RegionName, TenantId};
 use serde_json::{Value, json};
 
 use crate::args::CredentialName;
-use crate::commands::api_credential::{declared, list, names, restrictions, tenants};
+use crate::commands::api_credential::{declared, fetch, list, names, restrictions, tenants};
 use crate::failure::{Failure, Result};
 use crate::manifest::access::{API_VERSION, Declared, Quota};
 use crate::output::or_none;
@@ -77,7 +77,7 @@ impl Type {
     pub async fn rows(self, session: &Session, region: &RegionName, now_ms: i64) -> Result<Vec<Row>> {
         Ok(match self {
             Self::Credential => {
-                let all = list::stored(session, region, None).await?;
+                let all = fetch::stored(session, region, None).await?;
                 all.iter().map(|it| credential(it, &session.cluster_name, now_ms)).collect()
             }
             Self::Quota => tenants::list(session, region).await?.iter().map(quota).collect(),

@@ -16,7 +16,7 @@ const SYSLOG_PRIORITY: u8 = 10 * 8 + 6;
 
 /// A receiver on this machine. Records travel unencrypted.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Target {
+pub enum Destination {
     /// Standard output, one record per line. Delivered once written.
     Stdout,
     /// A syslog datagram socket, one record per message. Delivered once queued on the socket.
@@ -27,9 +27,9 @@ pub enum Target {
     Tcp(SocketAddr),
 }
 
-/// The text is not a valid [`Target`]. Displays what was expected.
+/// The text is not a valid [`Destination`]. Displays what was expected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum InvalidTarget {
+pub enum InvalidDestination {
     /// The syntax is unknown.
     #[error("`stdout`, `syslog`, `syslog:///PATH`, `unix:///PATH` or `tcp://127.0.0.1:PORT`")]
     Form,
@@ -44,13 +44,13 @@ pub enum InvalidTarget {
     Remote,
 }
 
-impl FromStr for Target {
-    type Err = InvalidTarget;
+impl FromStr for Destination {
+    type Err = InvalidDestination;
 
-    fn from_str(text: &str) -> Result<Self, InvalidTarget> {
+    fn from_str(text: &str) -> Result<Self, InvalidDestination> {
         let socket = |path: &str| {
             let valid = path.starts_with('/') && net::SocketAddr::from_pathname(path).is_ok();
-            valid.then(|| PathBuf::from(path)).ok_or(InvalidTarget::Path)
+            valid.then(|| PathBuf::from(path)).ok_or(InvalidDestination::Path)
         };
         match text.split_once("://") {
             None if text == "stdout" => Ok(Self::Stdout),
@@ -58,18 +58,18 @@ impl FromStr for Target {
             Some(("syslog", path)) => socket(path).map(Self::Syslog),
             Some(("unix", path)) => socket(path).map(Self::Unix),
             Some(("tcp", address)) => match address.parse::<SocketAddr>() {
-                Ok(address) if !address.ip().is_loopback() => Err(InvalidTarget::Remote),
+                Ok(address) if !address.ip().is_loopback() => Err(InvalidDestination::Remote),
                 Ok(address) if address.port() != 0 => Ok(Self::Tcp(address)),
-                _ => Err(InvalidTarget::Form),
+                _ => Err(InvalidDestination::Form),
             },
-            _ => Err(InvalidTarget::Form),
+            _ => Err(InvalidDestination::Form),
         }
     }
 }
 
-impl Target {
+impl Destination {
     /// Delivers whole lines, and may block without limit. After an error, some may have arrived.
-    pub(super) fn deliver(&self, lines: &[u8]) -> io::Result<()> {
+    pub(crate) fn deliver(&self, lines: &[u8]) -> io::Result<()> {
         let mut each = lines.split_inclusive(|byte| *byte == b'\n');
         match self {
             Self::Stdout => {

@@ -15,8 +15,8 @@ use serde_json::Value;
 use tokio::time::Instant;
 use zeroize::Zeroizing;
 
+use super::HUB_API;
 use crate::challenge::{self, Challenge};
-use crate::session::HUB_API;
 use crate::{Failure, Peer, Refused, Session, TokenServers, time};
 
 /// Registries whose token server is known to be on another host. A common parent domain would prove
