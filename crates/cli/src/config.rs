@@ -13,12 +13,12 @@ use pi_client::config::is_key_file;
 use pi_client::settings::{Options, Settings, Side};
 use pi_client::{Hidden, KeyFile};
 use pi_runtime::files;
+use pi_runtime::partial::Partial;
 use pi_types::terminal::shell_word;
 
 use crate::args::GlobalArgs;
 use crate::failure::{Failure, Result};
 use crate::host::Host;
-use crate::partial::Partial;
 use crate::typed;
 
 /// Merges the settings of a run. Options override the environment, which overrides the file.

@@ -23,7 +23,7 @@ mod jsonpath;
 pub mod manifest;
 mod object;
 mod output;
-mod partial;
+
 mod session;
 mod typed;
 

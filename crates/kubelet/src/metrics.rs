@@ -75,10 +75,6 @@ impl Monitored for Metrics {
         &self.registry
     }
 
-    fn measure(&self) -> Result<Registry, String> {
-        Ok(Registry::default())
-    }
-
     fn checks(&self) -> Vec<Check> {
         let unacknowledged = "the region does not acknowledge this kubelet's heartbeats; check that a gateway is reachable \
              and that no other kubelet runs for this machine";

@@ -64,7 +64,9 @@ pub trait Monitored: Send + Sync + 'static {
     fn counted(&self) -> &Registry;
 
     /// Collects the metrics that are computed at each scrape. An error is logged.
-    fn measure(&self) -> Result<Registry, String>;
+    fn measure(&self) -> Result<Registry, String> {
+        Ok(Registry::default())
+    }
 
     /// Evaluates the readiness checks.
     fn checks(&self) -> Vec<Check>;

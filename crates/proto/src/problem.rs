@@ -12,7 +12,12 @@ pub use crate::errors::problem::Kind;
 pub use crate::errors::*;
 use crate::reason;
 use crate::status::{self, Details, status};
-pub use text::span;
+
+/// Formats a duration in the largest unit of which it has at least two.
+// Not a re-export: `pi-client` exposes this function, and cargo-semver-checks would miss it.
+pub fn span(ms: i64) -> String {
+    pi_types::duration::span(ms)
+}
 
 impl From<Kind> for Problem {
     fn from(kind: Kind) -> Self {

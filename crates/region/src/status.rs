@@ -4,7 +4,6 @@
 //! **Invariant:** no problem contains a payload, a token or another tenant's data.
 
 use pi_auth::{jwt, oidc};
-pub(crate) use pi_proto::problem::span;
 use pi_proto::problem::{self, Kind, Object, Problem};
 use pi_proto::reason;
 use pi_raft::{NodeId, ProposeError, ReadError};

@@ -30,6 +30,18 @@ pub fn parse(image: &str) -> Option<Reference> {
     })
 }
 
+/// The digest or tag that `image` names. The parser defaults to the tag "latest", which may not
+/// exist in the repository.
+pub fn named_version(image: &str) -> Option<String> {
+    let has_version = image.rsplit('/').next()?.contains([':', '@']);
+    if !has_version {
+        return None;
+    }
+
+    let parsed = parse(image)?;
+    parsed.digest().or(parsed.tag()).map(str::to_owned)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -12,6 +12,7 @@ pub mod config;
 pub mod files;
 pub mod host;
 pub mod notify;
+pub mod partial;
 pub mod permits;
 pub mod process;
 pub mod proxy;

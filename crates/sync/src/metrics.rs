@@ -57,10 +57,6 @@ impl Monitored for Metrics {
         &self.registry
     }
 
-    fn measure(&self) -> Result<Registry, String> {
-        Ok(Registry::default())
-    }
-
     fn checks(&self) -> Vec<Check> {
         let no_region = CheckResult::Unready("cannot read or watch the secrets in the Pi region");
         let no_kubernetes = CheckResult::Unready("cannot list Secrets");

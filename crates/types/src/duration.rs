@@ -1,4 +1,5 @@
-//! Parses durations as kubectl and other Go programs do, such as `1m30s` and `1.5h`.
+//! Parses durations as kubectl and other Go programs do, such as `1m30s` and `1.5h`, and
+//! formats them for messages.
 
 use std::time::Duration;
 
@@ -70,4 +71,14 @@ fn scale(number: &str, unit_ns: u128) -> Result<u128, NotADuration> {
     let fraction = &fraction[..fraction.len().min(FRACTION_DIGITS_MAX)];
     let fraction_ns = value(fraction) * unit_ns / 10_u128.pow(fraction.len() as u32);
     Ok(value(whole).saturating_mul(unit_ns).saturating_add(fraction_ns))
+}
+
+/// Formats a duration in the largest unit of which it has at least two.
+pub fn span(ms: i64) -> String {
+    match ms / 1_000 {
+        seconds @ ..120 => format!("{seconds} s"),
+        seconds @ ..7_200 => format!("{} minutes", seconds / 60),
+        seconds @ ..172_800 => format!("{} hours", seconds / 3_600),
+        seconds => format!("{} days", seconds / 86_400),
+    }
 }

@@ -4,8 +4,8 @@
 use std::time::Duration;
 
 use clap::ValueEnum;
-use rand::Rng;
 use rand::rngs::SmallRng;
+use rand::{Rng, SeedableRng as _};
 
 use crate::blocking::HANGS;
 use crate::damage::{GATEWAY_ROUND_TRIP_MAX, ROUND_TRIP_MAX, STARVED_PERIOD_MAX, SYNC_MAX};
@@ -57,18 +57,21 @@ impl Theme {
     pub fn delays_hand_overs(seed: u64) -> bool {
         seed % 8 == 2
     }
+}
 
-    /// Generates the faults, sorted by start. Brief ones start within `time`.
-    #[must_use]
-    pub fn draw(self, rng: &mut SmallRng, time: Duration, nodes: usize) -> Vec<Fault> {
-        let mut all = match self {
-            Self::Brief => (0..self.regions()).flat_map(|region| draw_brief(rng, region, time)).collect(),
-            Self::Lasting => draw_lasting(rng, nodes),
-            Self::Restored => draw_restored(rng),
-        };
-        all.sort_by_key(|fault| fault.from);
-        all
-    }
+/// A seed's faults, sorted by start, and its generator after these first draws. Brief faults start
+/// within `time`.
+#[must_use]
+pub fn draw(seed: u64, time: Duration) -> (Vec<Fault>, SmallRng) {
+    let mut rng = SmallRng::seed_from_u64(seed);
+    let theme = Theme::of(seed);
+    let mut all = match theme {
+        Theme::Brief => (0..theme.regions()).flat_map(|region| draw_brief(&mut rng, region, time)).collect(),
+        Theme::Lasting => draw_lasting(&mut rng, Theme::nodes(seed)),
+        Theme::Restored => draw_restored(&mut rng),
+    };
+    all.sort_by_key(|fault| fault.from);
+    (all, rng)
 }
 
 /// Selects the node that a fault affects, when it begins.

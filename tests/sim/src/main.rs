@@ -33,8 +33,6 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, anyhow};
 use clap::Parser;
 use parking_lot::Mutex;
-use rand::SeedableRng as _;
-use rand::rngs::SmallRng;
 
 use faults::Theme;
 use planted::Bug;
@@ -237,9 +235,8 @@ fn all(arguments: &Arguments) -> Result<bool> {
     let theme = arguments.theme.or(arguments.planted.map(Bug::theme));
     let is_wanted = |&seed: &u64| {
         let time = Duration::from_secs_f64(arguments.time);
-        let faults = || Theme::of(seed).draw(&mut SmallRng::seed_from_u64(seed), time, Theme::nodes(seed));
         theme.is_none_or(|theme| theme == Theme::of(seed))
-            && arguments.planted.is_none_or(|bug| bug.can_show(&faults()))
+            && arguments.planted.is_none_or(|bug| bug.can_show(&faults::draw(seed, time).0))
     };
     let new = (0..).map(|at| first.wrapping_add(at)).filter(is_wanted).take(arguments.seeds.try_into()?);
     let seeds: Vec<u64> = known.filter(is_wanted).chain(new).collect();

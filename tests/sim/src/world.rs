@@ -26,15 +26,15 @@ use pi_raft::StoreId;
 use pi_raft::store::Store as _;
 use pi_region::config::Raft;
 use pi_types::RegionName;
+use rand::Rng;
 use rand::rngs::SmallRng;
-use rand::{Rng, SeedableRng};
 use serde::{Deserialize, Serialize};
 use turmoil::Sim;
 use xxhash_rust::xxh3::Xxh3;
 
 use crate::damage::Damage;
 use crate::disk::{Disk, End, Trap};
-use crate::faults::{Fault, FaultKind, Pick, Theme};
+use crate::faults::{self, Fault, FaultKind, Pick, Theme};
 use crate::hosts::{self, Machine};
 use crate::invariants::{Invariants, Node, check_states, converged, sealed};
 use crate::network::{COARSE_TICK, machine};
@@ -163,11 +163,10 @@ pub fn run(plan: &Plan) -> Result<Summary> {
     hosts::simulate(plan.seed);
     let keys = own_directory()?;
     hosts::make_keys(keys.path())?;
-    let mut rng = SmallRng::seed_from_u64(plan.seed);
     let theme = Theme::of(plan.seed);
     let nodes = Theme::nodes(plan.seed);
     hosts::set_hands_over(!Theme::delays_hand_overs(plan.seed));
-    let mut faults = theme.draw(&mut rng, plan.time, nodes);
+    let (mut faults, rng) = faults::draw(plan.seed, plan.time);
     faults.truncate(plan.faults_max);
 
     let regions = region_names(theme);

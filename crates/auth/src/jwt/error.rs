@@ -44,7 +44,7 @@ pub enum Error {
     #[error("this credential is disabled: use another one, or ask an operator to enable it")]
     Disabled,
     /// The signature is valid, but the credential has expired.
-    #[error("this credential expired {} ago: ask for a new one", span(*.ago_s))]
+    #[error("this credential expired {} ago: ask for a new one", pi_types::duration::span(.ago_s.saturating_mul(1_000)))]
     CredentialExpired {
         /// Seconds since the expiry.
         ago_s: i64,
@@ -81,13 +81,6 @@ pub enum Error {
         /// Seconds until `iat` or `nbf`, whichever is later.
         ahead_s: i64,
     },
-}
-
-/// A duration in the largest unit of which it has at least two.
-fn span(seconds: i64) -> String {
-    let units = [(86_400, "days"), (3_600, "hours"), (60, "minutes")];
-    let (length, unit) = units.into_iter().find(|(length, _)| seconds >= 2 * length).unwrap_or((1, "s"));
-    format!("{} {unit}", seconds / length)
 }
 
 impl Error {

@@ -303,26 +303,35 @@ fn podman() -> Configuration {
     }
 }
 
+/// The kubelet's configuration with Pi as its only provider, which gets these further fields.
+fn provider_config(source: &Source, fields: impl IntoIterator<Item = (&'static str, Value)>) -> Value {
+    let (hosts, patterns) = source.hosts();
+    let mut provider = json!({
+        "name": PROVIDER,
+        "apiVersion": "credentialprovider.kubelet.k8s.io/v1",
+        "matchImages": hosts.iter().chain(&patterns).collect::<Vec<_>>(),
+        "defaultCacheDuration": "10s",
+    });
+    for (name, value) in fields {
+        provider[name] = value;
+    }
+
+    json!({
+        "apiVersion": "kubelet.config.k8s.io/v1",
+        "kind": "CredentialProviderConfig",
+        "providers": [provider],
+    })
+}
+
 fn kubelet(source: &Source) -> Result<Configuration> {
     let region = source.region_list();
     let namespace = &source.namespace;
-    let (hosts, patterns) = source.hosts();
-    let images: Vec<&String> = hosts.iter().chain(&patterns).collect();
-    let value = json!({
-        "apiVersion": "kubelet.config.k8s.io/v1",
-        "kind": "CredentialProviderConfig",
-        "providers": [{
-            "name": PROVIDER,
-            "apiVersion": "credentialprovider.kubelet.k8s.io/v1",
-            "matchImages": images,
-            "defaultCacheDuration": "10s",
-            "env": [
-                {"name": "PI_CONFIG", "value": NODE_CONFIG},
-                {"name": "PI_REGION", "value": region.as_str()},
-                {"name": "PI_NAMESPACE", "value": namespace.as_str()},
-            ],
-        }],
-    });
+    let env = json!([
+        {"name": "PI_CONFIG", "value": NODE_CONFIG},
+        {"name": "PI_REGION", "value": region.as_str()},
+        {"name": "PI_NAMESPACE", "value": namespace.as_str()},
+    ]);
+    let value = provider_config(source, [("env", env)]);
 
     let notes = vec![
         format!(

@@ -128,9 +128,7 @@ fn parse_image(text: &str, option: &str) -> Result<Image> {
             pi_types::docker_config::ImageName::why_invalid(text)
         ))
     })?;
-    // The parser defaults to the tag "latest", which may not exist in the repository.
-    let has_version = text.rsplit('/').next().is_some_and(|last| last.contains([':', '@']));
-    let version = if has_version { parsed.digest().or(parsed.tag()).map(str::to_owned) } else { None };
+    let version = reference::named_version(text);
     Ok(Image { registry: parsed.registry().to_owned(), repository: parsed.repository().to_owned(), version })
 }
 

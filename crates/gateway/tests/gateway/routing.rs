@@ -16,6 +16,7 @@ use pi_proto::secrets::v1::secrets_client::SecretsClient;
 use pi_proto::secrets::v1::{CreateRequest, GetRequest, WatchRequest};
 use pi_proto::status::decode;
 use pi_runtime::shutdown::Shutdown;
+use tokio::task::JoinSet;
 use tokio::time::timeout;
 use tonic::transport::Channel;
 use tonic::{Code, Request, Status};
@@ -424,64 +425,67 @@ async fn too_many_requests_to_one_region_are_shed_and_the_other_is_served() {
     raw.create(create("us", "a")).await.unwrap();
 }
 
+/// A gateway that allows 12 requests for its region and 2 for a token, and holds 6 of a flood.
+struct Flood {
+    node: Fake,
+    gateway: Gateway,
+    /// The flood's connection.
+    raw: SecretsClient<Channel>,
+    pending: JoinSet<Result<(), Status>>,
+}
+
+impl Flood {
+    /// Sends 20 creates over one connection. Returns when the gateway has refused 14 of them, and
+    /// `at_node` hang at the node.
+    async fn start(token: impl Fn(usize) -> String, at_node: usize) -> Self {
+        let node = Fake::start(1, "eu").await;
+        let limits = [("limits.requests_per_region_max", "12"), ("limits.requests_per_token", "2")];
+        let gateway = Gateway::with(&[&node], &[limits[0], limits[1], LONG_DEADLINE]).await;
+        node.script(std::iter::repeat_n(Act::Hang, at_node));
+        let raw = gateway.raw().await;
+
+        let mut pending = JoinSet::new();
+        for number in 0..20 {
+            let (mut raw, request) = (raw.clone(), with_token(create("eu", "flood"), &token(number)));
+            pending.spawn(async move { raw.create(request).await.map(drop) });
+        }
+
+        for _ in 0..14 {
+            let answer = timeout(HANG_GUARD, pending.join_next()).await.unwrap().unwrap().unwrap();
+            assert_refused(&answer.unwrap_err(), Code::Unavailable, reason::OVERLOADED);
+        }
+        while node.seen().len() < at_node {
+            tokio::time::sleep(Duration::from_millis(5)).await;
+        }
+        Self { node, gateway, raw, pending }
+    }
+}
+
+fn with_token<T>(message: T, token: &str) -> Request<T> {
+    let mut request = Request::new(message);
+    request.metadata_mut().insert("authorization", token.parse().unwrap());
+    request
+}
+
 #[tokio::test]
 async fn a_flood_with_one_token_waits_at_the_gateway_and_other_tokens_are_served() {
-    let node = Fake::start(1, "eu").await;
-    let limits = [("limits.requests_per_region_max", "12"), ("limits.requests_per_token", "2")];
-    let gateway = Gateway::with(&[&node], &[limits[0], limits[1], LONG_DEADLINE]).await;
-    node.script(std::iter::repeat_n(Act::Hang, 2));
-    let raw = gateway.raw().await;
-    let send = |token: &'static str| {
-        let mut raw = raw.clone();
-        let mut request = Request::new(create("eu", token));
-        request.metadata_mut().insert("authorization", token.parse().unwrap());
-        async move { raw.create(request).await }
-    };
+    // Two requests reach the node, and four are queued.
+    let mut flood = Flood::start(|_| "flood".to_owned(), 2).await;
 
-    // Two requests reach the node, four are queued, and the others are refused.
-    let mut flood: tokio::task::JoinSet<_> = (0..20).map(|_| send("flood")).collect();
-    for _ in 0..14 {
-        let answer = timeout(HANG_GUARD, flood.join_next()).await.unwrap().unwrap().unwrap();
-        assert_refused(&answer.unwrap_err(), Code::Unavailable, reason::OVERLOADED);
-    }
-    while node.seen().len() < 2 {
-        tokio::time::sleep(Duration::from_millis(5)).await;
-    }
-
-    send("quiet").await.unwrap();
-    let names: Vec<_> = node.seen().into_iter().map(|seen| seen.name).collect();
+    flood.raw.create(with_token(create("eu", "quiet"), "quiet")).await.unwrap();
+    let names: Vec<_> = flood.node.seen().into_iter().map(|seen| seen.name).collect();
     assert_eq!(names, ["flood", "flood", "quiet"]);
 
     // The token's reads do not wait for its writes.
-    let mut read = Request::new(GetRequest { region: "eu".into(), ..GetRequest::default() });
-    read.metadata_mut().insert("authorization", "flood".parse().unwrap());
-    timeout(HANG_GUARD, raw.clone().get(read)).await.unwrap().unwrap();
-    assert!(flood.try_join_next().is_none());
+    let read = with_token(GetRequest { region: "eu".into(), ..GetRequest::default() }, "flood");
+    timeout(HANG_GUARD, flood.raw.get(read)).await.unwrap().unwrap();
+    assert!(flood.pending.try_join_next().is_none());
 }
 
 #[tokio::test]
 async fn a_flood_with_new_tokens_leaves_room_for_other_connections() {
-    let node = Fake::start(1, "eu").await;
-    let limits = [("limits.requests_per_region_max", "12"), ("limits.requests_per_token", "2")];
-    let gateway = Gateway::with(&[&node], &[limits[0], limits[1], LONG_DEADLINE]).await;
-    node.script(std::iter::repeat_n(Act::Hang, 6));
-    let raw = gateway.raw().await;
-    let send = |number: usize| {
-        let mut raw = raw.clone();
-        let mut request = Request::new(create("eu", "flood"));
-        request.metadata_mut().insert("authorization", number.into());
-        async move { raw.create(request).await }
-    };
-
-    let mut flood: tokio::task::JoinSet<_> = (0..20).map(send).collect();
-    for _ in 0..14 {
-        let answer = timeout(HANG_GUARD, flood.join_next()).await.unwrap().unwrap().unwrap();
-        assert_refused(&answer.unwrap_err(), Code::Unavailable, reason::OVERLOADED);
-    }
-    while node.seen().len() < 6 {
-        tokio::time::sleep(Duration::from_millis(5)).await;
-    }
-    gateway.raw().await.create(create("eu", "quiet")).await.unwrap();
+    let flood = Flood::start(|number| number.to_string(), 6).await;
+    flood.gateway.raw().await.create(create("eu", "quiet")).await.unwrap();
 }
 
 #[tokio::test]

@@ -4,6 +4,7 @@
 
 use std::fmt;
 
+use pi_types::duration::span;
 use pi_types::limits::{VERSION_AGE_MS_MAX, VERSIONS_PER_NAME_MAX};
 
 use super::*;
@@ -575,16 +576,6 @@ fn quorum_at_risk(Quorum { voters, fit, needed, unfit_nodes }: &Quorum, region: 
         "this change could make region {region} lose its quorum: only {fit} of {voters} voters would be \
          healthy, connected and up to date, and {needed} are required. Nothing was changed. {remedy}"
     )
-}
-
-/// Formats a duration in the largest unit of which it has at least two.
-pub fn span(ms: i64) -> String {
-    match ms / 1_000 {
-        seconds @ ..120 => format!("{seconds} s"),
-        seconds @ ..7_200 => format!("{} minutes", seconds / 60),
-        seconds @ ..172_800 => format!("{} hours", seconds / 3_600),
-        seconds => format!("{} days", seconds / 86_400),
-    }
 }
 
 fn join(items: impl IntoIterator<Item: ToString>, separator: &str) -> String {

@@ -10,6 +10,7 @@
 pub mod config;
 mod fetch;
 
+use std::io::Write as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,6 +19,7 @@ use parking_lot::Mutex;
 use pi_auth::oidc::{self, KeySet};
 use pi_proto::admin::v1::IssuerStatus;
 use pi_proto::reason;
+use pi_runtime::partial::Partial;
 use pi_types::Invalid;
 use pi_types::credential::Restrictions;
 use serde::{Deserialize, Serialize};
@@ -260,13 +262,10 @@ impl Followed {
     async fn store(&self, stored: Stored) -> std::io::Result<()> {
         let file = self.file.clone();
         let replace = move || {
-            let partial = file.with_extension("partial");
             file.parent().map(std::fs::create_dir_all).transpose()?;
-            // A crash may have left this file.
-            _ = std::fs::remove_file(&partial);
-            pi_runtime::files::create_private(&partial, &serde_json::to_vec(&stored)?)?;
-            std::fs::rename(&partial, &file)?;
-            pi_runtime::files::sync_parent(&file)
+            let mut partial = Partial::create_at(file.with_extension("partial"), &file)?;
+            partial.file.write_all(&serde_json::to_vec(&stored)?)?;
+            partial.persist()
         };
         tokio::task::spawn_blocking(replace).await?
     }

@@ -8,9 +8,9 @@ use std::time::{Duration, Instant};
 use parking_lot::Mutex;
 use pi_raft::ProposeError;
 use pi_state::Reject;
+use pi_types::duration::span;
 
 use crate::Failure;
-use crate::status::span;
 
 /// How long the alarm lasts after the latest refusal, unless a write succeeds first.
 const ALARM_TTL: Duration = Duration::from_secs(600);

@@ -6,13 +6,13 @@ use std::path::Path;
 use pi_client::admin::BackupRequest;
 use pi_client::{Client, plain};
 use pi_proto::raft::v1::BackupHeader;
+use pi_runtime::partial::Partial;
 use pi_types::RegionName;
 use prost::Message as _;
 
 use crate::failure::{Failure, Result};
 use crate::host::Host;
 use crate::output;
-use crate::partial::Partial;
 use crate::session::Session;
 
 /// The first bytes of every backup file.

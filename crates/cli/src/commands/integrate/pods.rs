@@ -9,7 +9,7 @@ use pi_types::terminal::shell_word;
 use pi_types::{ClusterName, RegionName};
 use serde_json::json;
 
-use super::{Configuration, NODE_CONFIG, PROVIDER, Source};
+use super::{Configuration, NODE_CONFIG, PROVIDER, Source, provider_config};
 use crate::args::{GlobalArgs, IntegrateArgs, KUBELET_FILE, KUBELET_PLUGINS, Puller};
 use crate::failure::{Failure, Result};
 use crate::host::Host;
@@ -98,27 +98,17 @@ impl Pods {
     }
 
     fn provider(&self, source: &Source, regions: &str, file: &Path) -> Result<Configuration> {
-        let (hosts, patterns) = source.hosts();
-        let value = json!({
-            "apiVersion": "kubelet.config.k8s.io/v1",
-            "kind": "CredentialProviderConfig",
-            "providers": [{
-                "name": PROVIDER,
-                "apiVersion": "credentialprovider.kubelet.k8s.io/v1",
-                "matchImages": hosts.iter().chain(&patterns).collect::<Vec<_>>(),
-                "defaultCacheDuration": "10s",
-                "tokenAttributes": {
-                    "serviceAccountTokenAudience": self.audience,
-                    // Pods share no answers, so the audit trail names each of them.
-                    "cacheType": "Token",
-                    "requireServiceAccount": true,
-                },
-                "env": [
-                    {"name": "PI_CONFIG", "value": NODE_CONFIG},
-                    {"name": "PI_REGION", "value": regions},
-                ],
-            }],
+        let token = json!({
+            "serviceAccountTokenAudience": self.audience,
+            // Pods share no answers, so the audit trail names each of them.
+            "cacheType": "Token",
+            "requireServiceAccount": true,
         });
+        let env = json!([
+            {"name": "PI_CONFIG", "value": NODE_CONFIG},
+            {"name": "PI_REGION", "value": regions},
+        ]);
+        let value = provider_config(source, [("tokenAttributes", token), ("env", env)]);
 
         let file = file.to_string_lossy();
         let file = shell_word(&file);

@@ -9,6 +9,7 @@ use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _, fchown};
 use std::path::{Path, PathBuf};
 
 use pi_runtime::files::parent_dir;
+use pi_runtime::partial::Partial;
 use pi_types::document::Node;
 use serde::Serialize as _;
 use serde_json::json;
@@ -22,7 +23,6 @@ use crate::docker_login::{self, DockerConfig};
 use crate::failure::{Failure, Result};
 use crate::host::Host;
 use crate::output;
-use crate::partial::Partial;
 
 const FIELD: &str = "credHelpers";
 /// The longest chain of symbolic links that Linux follows.

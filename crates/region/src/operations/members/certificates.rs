@@ -5,10 +5,10 @@ use std::collections::BTreeMap;
 use pi_net::Expiry;
 use pi_proto::admin::v1::{Alarm, StatusResponse};
 use pi_raft::NodeId;
+use pi_types::duration::span;
 
 use super::Inspection;
 use super::alarm::{Name, alarm};
-use crate::status::span;
 
 pub fn of_node(status: &StatusResponse, id: NodeId, region: &str, now_ms: i64) -> Option<Alarm> {
     // Without TLS, the expiry is 0. An older version reports no time for the warning.

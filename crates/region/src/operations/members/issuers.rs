@@ -4,10 +4,10 @@ use std::collections::BTreeSet;
 
 use pi_proto::admin::v1::{Alarm, IssuerStatus, StatusResponse};
 use pi_raft::NodeId;
+use pi_types::duration::span;
 
 use super::Inspection;
 use super::alarm::{Name, alarm};
-use crate::status::span;
 
 const MANUAL: &str = "/usr/share/doc/pi-secrets/operating/oidc.md";
 

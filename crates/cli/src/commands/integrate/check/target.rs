@@ -33,14 +33,12 @@ impl Target {
 
         let parsed = reference::parse(text)?;
 
-        // The parser defaults to the tag "latest", which may not exist in the repository.
-        let has_version = text.rsplit('/').next().is_some_and(|last| last.contains([':', '@']));
         Some(Self {
             text: text.to_owned(),
             host: spelled_host(parsed.registry()),
             path: parsed.repository().to_owned(),
             repository: Some(parsed.repository().to_owned()),
-            version: if has_version { parsed.digest().or(parsed.tag()).map(str::to_owned) } else { None },
+            version: reference::named_version(text),
         })
     }
 

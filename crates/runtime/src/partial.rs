@@ -1,5 +1,5 @@
-//! Atomic file replacement for configurations and for backups: write a temporary file of mode
-//! 0600 in the same directory, sync it, rename it, then sync the directory.
+//! Atomic file replacement for configurations, backups and cached keys: write a temporary file of
+//! mode 0600 in the same directory, sync it, rename it, then sync the directory.
 
 use std::fs::{File, OpenOptions, remove_file, rename};
 use std::io::{self, Write as _};
@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 
 /// A temporary file that is removed on drop, unless [`Partial::persist`] has renamed it.
 pub struct Partial {
+    /// The temporary file, open for writing.
     pub file: File,
     temporary: PathBuf,
     path: PathBuf,
@@ -18,8 +19,13 @@ impl Partial {
     pub fn create(path: &Path) -> io::Result<Self> {
         let mut name = path.file_name().unwrap_or_default().to_owned();
         name.push(format!(".partial-{}", std::process::id()));
-        let temporary = path.with_file_name(name);
-        // An earlier process with the same pid may have left this file behind.
+        Self::create_at(path.with_file_name(name), path)
+    }
+
+    /// Like [`Self::create`], for a destination with one writer. A fixed name for the temporary
+    /// file keeps crashes from leaving more and more of them.
+    pub fn create_at(temporary: PathBuf, path: &Path) -> io::Result<Self> {
+        // An earlier process may have left this file behind.
         let _ = remove_file(&temporary);
         let file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(&temporary)?;
         Ok(Self { file, temporary, path: path.to_owned() })
@@ -30,7 +36,7 @@ impl Partial {
         (&self.file).flush()?;
         self.file.sync_all()?;
         rename(&self.temporary, &self.path)?;
-        pi_runtime::files::sync_parent(&self.path)
+        crate::files::sync_parent(&self.path)
     }
 }
 
