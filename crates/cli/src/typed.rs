@@ -3,8 +3,9 @@
 //! environment. A command for an operator keeps only the cluster.
 
 use std::ffi::OsString;
-use std::sync::{LazyLock, Mutex, MutexGuard, PoisonError};
+use std::sync::LazyLock;
 
+use parking_lot::{Mutex, MutexGuard};
 use pi_types::terminal::shell_word;
 
 /// An option that gets special treatment in a suggested command.
@@ -68,7 +69,7 @@ struct Connection {
 
 fn typed_connection() -> MutexGuard<'static, Connection> {
     static TYPED: LazyLock<Mutex<Connection>> = LazyLock::new(Mutex::default);
-    TYPED.lock().unwrap_or_else(PoisonError::into_inner)
+    TYPED.lock()
 }
 
 /// Stores the connection options for [`with_connection`]. Returns the command line without secrets,

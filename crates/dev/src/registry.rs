@@ -14,7 +14,6 @@ use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::{Child, ChildStdin, Command, Stdio};
 use std::sync::atomic::{AtomicU32, Ordering};
-use std::sync::{Mutex, PoisonError};
 use std::time::{Instant, SystemTime};
 
 use anyhow::{Context, Result, ensure};
@@ -22,6 +21,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::{Bytes, BytesMut};
 use http::{HeaderMap, HeaderValue, Method, StatusCode, Uri, header};
+use parking_lot::Mutex;
 use pi_auth::pki::CA_CERTIFICATE_FILE;
 use pi_net::{Connector, Paths, Security, ServerAuth};
 use rustix::process::{Pid, Signal, kill_process};
@@ -166,7 +166,7 @@ impl Registry {
     }
 
     fn change_users(&self, change: impl FnOnce(&mut BTreeMap<String, String>)) -> Result<()> {
-        let mut users = self.users.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut users = self.users.lock();
         change(&mut users);
         let text: String = users.iter().map(|(user, hash)| format!("{user}:{hash}\n")).collect();
         let next = self.dir.join("htpasswd.next");

@@ -12,9 +12,9 @@ use std::fs::{File, OpenOptions};
 use std::io::{self, Read as _};
 use std::os::unix::fs::{FileExt as _, MetadataExt as _};
 use std::path::Path;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use anyhow::{Context as _, bail};
+use parking_lot::Mutex;
 use pi_types::Uid;
 use pi_types::limits::KUBELET_INFO_BYTES_MAX;
 
@@ -64,30 +64,26 @@ impl Instance {
             runs.remove(1);
         }
         let this = Self { id, place, file, lock_id, runs: Mutex::new(runs) };
-        this.write(&this.lock_id, &this.runs())?;
+        this.write(&this.lock_id, &this.runs.lock())?;
         Ok(this)
-    }
-
-    fn runs(&self) -> MutexGuard<'_, Vec<Uid>> {
-        self.runs.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// The runs that have certainly ended. The region may still consider one of them active.
     pub fn ended(&self) -> Vec<Uid> {
-        self.runs().iter().filter(|run| **run != self.id).copied().collect()
+        self.runs.lock().iter().filter(|run| **run != self.id).copied().collect()
     }
 
     /// Forgets the earlier runs after the region has accepted this one. A failure is harmless: the
     /// file then names more runs than necessary.
     pub fn registered(&self) -> io::Result<()> {
-        let mut runs = self.runs();
+        let mut runs = self.runs.lock();
         *runs = vec![self.id];
         self.write(&self.lock_id, &runs)
     }
 
     /// Records an orderly end, so that the next run need not wait even on another machine or boot.
     pub fn end(&self) -> io::Result<()> {
-        self.write(ENDED, &self.runs())?;
+        self.write(ENDED, &self.runs.lock())?;
         self.file.sync_all()
     }
 

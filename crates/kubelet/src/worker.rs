@@ -1,9 +1,10 @@
 //! Executes the planner's fetches, pulls and reports, with a limit on how many run concurrently.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::{Mutex, MutexGuard};
 use pi_client::secrets::AccessRequest;
 use pi_client::{CallOptions, reason};
 use pi_types::docker_config::Keyring;
@@ -45,7 +46,7 @@ impl Worker {
 
     /// The payloads that pods need. A running pull keeps those that it began with.
     pub fn secrets(&self) -> MutexGuard<'_, BTreeMap<SecretKey, Arc<Secret>>> {
-        self.secrets.lock().unwrap_or_else(PoisonError::into_inner)
+        self.secrets.lock()
     }
 
     /// Reads a secret on behalf of a pod that names it.
@@ -176,7 +177,7 @@ impl Pulls {
 
     /// Also drops the shares that no pull uses.
     fn share_of(&self, owner: Owner) -> Arc<Semaphore> {
-        let mut shares = self.shares.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut shares = self.shares.lock();
         if !shares.contains_key(&owner) {
             shares.retain(|_, permits| Arc::strong_count(permits) > 1);
         }

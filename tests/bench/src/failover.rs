@@ -1,11 +1,12 @@
 //! Measures how long one client's writes stall when the leader is killed or frozen.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail, ensure};
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
+use parking_lot::{Mutex, MutexGuard};
 use pi_client::{CallOptions, Client, secrets};
 use pi_dev::{Cluster, Role, eventually};
 use pi_types::docker_config::{self, Credential};
@@ -211,7 +212,7 @@ impl Writer {
     }
 
     fn writes(&self) -> MutexGuard<'_, Writes> {
-        self.writes.lock().unwrap_or_else(PoisonError::into_inner)
+        self.writes.lock()
     }
 
     /// Waits for [`WRITES_BETWEEN`] more writes.
@@ -249,7 +250,7 @@ async fn write(client: Client, writes: Arc<Mutex<Writes>>) {
 /// Records the result of a write, and pauses before the next one.
 async fn record(writes: &Mutex<Writes>, result: Result<()>) {
     {
-        let mut writes = writes.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut writes = writes.lock();
         match result {
             Ok(()) => writes.acknowledged.push(Instant::now()),
             Err(error) => writes.failures.push(format!("{error:#}")),

@@ -6,12 +6,13 @@
 //! grows too long to check, its change feed is recorded and a new tenant replaces it.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use futures::future::BoxFuture;
+use parking_lot::{Mutex, MutexGuard};
 use pi_client::{Client, new_request_id};
 use pi_types::RequestId;
 use rand::rngs::SmallRng;
@@ -352,5 +353,5 @@ where
 }
 
 fn lock<T>(shared: &Mutex<T>) -> MutexGuard<'_, T> {
-    shared.lock().unwrap_or_else(PoisonError::into_inner)
+    shared.lock()
 }

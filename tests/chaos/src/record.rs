@@ -4,10 +4,10 @@ use std::fs::File;
 use std::io::{BufWriter, Write};
 use std::path::Path;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Instant;
 
 use anyhow::{Context, Result};
+use parking_lot::{Mutex, MutexGuard};
 
 use crate::history::{Call, CallResult, Fault, Feed, Line, Response};
 
@@ -92,13 +92,13 @@ impl Recorder {
     /// # Errors
     /// The file could not be written.
     pub fn end(self) -> Result<Records> {
-        let (records, mut out) = self.kept.into_inner().unwrap_or_else(PoisonError::into_inner);
+        let (records, mut out) = self.kept.into_inner();
         out.flush().context("the history's file")?;
         Ok(records)
     }
 
     fn lock(&self) -> MutexGuard<'_, (Records, BufWriter<File>)> {
-        self.kept.lock().unwrap_or_else(PoisonError::into_inner)
+        self.kept.lock()
     }
 }
 

@@ -4,9 +4,10 @@
 //! higher. Each direction of a connection is one buffer, so a secret that spans packets is found.
 
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use anyhow::{Context, Result};
+use parking_lot::Mutex;
 use pi_dev::Spec;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
@@ -70,9 +71,9 @@ impl Wiretap {
     /// A copy of the traffic so far.
     #[must_use]
     pub fn passed(&self) -> Vec<Traffic> {
-        let kept = self.kept.lock().unwrap_or_else(PoisonError::into_inner);
+        let kept = self.kept.lock();
         let copy = |passed: &Arc<Mutex<Traffic>>| {
-            let Traffic { link, name, bytes } = &*passed.lock().unwrap_or_else(PoisonError::into_inner);
+            let Traffic { link, name, bytes } = &*passed.lock();
             Traffic { link: *link, name: name.clone(), bytes: bytes.clone() }
         };
         kept.iter().map(copy).collect()
@@ -102,7 +103,7 @@ async fn pass(near: TcpStream, node: SocketAddr, link: Link, kept: Kept) {
     let keep = |way: &str| {
         let name = format!("{link:?} {way} {node}");
         let passed = Arc::new(Mutex::new(Traffic { link, name, bytes: Vec::new() }));
-        kept.lock().unwrap_or_else(PoisonError::into_inner).push(Arc::clone(&passed));
+        kept.lock().push(Arc::clone(&passed));
         passed
     };
     let (there, back) = (keep("to"), keep("from"));
@@ -114,7 +115,7 @@ async fn pass(near: TcpStream, node: SocketAddr, link: Link, kept: Kept) {
 async fn copy(mut from: impl AsyncRead + Unpin, mut to: impl AsyncWrite + Unpin, kept: &Mutex<Traffic>) {
     let mut buffer = vec![0; 64 * 1024];
     while let Ok(read @ 1..) = from.read(&mut buffer).await {
-        kept.lock().unwrap_or_else(PoisonError::into_inner).bytes.extend_from_slice(&buffer[..read]);
+        kept.lock().bytes.extend_from_slice(&buffer[..read]);
         if to.write_all(&buffer[..read]).await.is_err() {
             return;
         }

@@ -1,12 +1,13 @@
 //! The case `overload`: measures the capacity, and then offers a multiple of it.
 
 use std::ops::Range;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use anyhow::{Result, bail, ensure};
 use clap::ValueEnum;
+use parking_lot::{Mutex, MutexGuard};
 use pi_auth::jwt::{Audience, Correction};
 use pi_client::Credential;
 use pi_proto::pods::v1::{CreateRequest, CreateResponse};
@@ -103,7 +104,7 @@ impl Workload {
     }
 
     fn new_tokens(&self) -> MutexGuard<'_, Vec<Credential>> {
-        self.new_tokens.lock().unwrap_or_else(PoisonError::into_inner)
+        self.new_tokens.lock()
     }
 
     /// One request. Consecutive numbers belong to the `tenants` in turn.

@@ -4,12 +4,13 @@
 use std::collections::BTreeMap;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use base64::Engine as _;
 use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
+use parking_lot::Mutex;
 use pi_auth::Token;
 use pi_auth::jwt::{Audience, Signer};
 use pi_client::{CallOptions, Client, Credential, Error, admin, new_request_id, secrets};
@@ -105,7 +106,7 @@ impl CommandLines {
         let thread = std::thread::spawn(move || {
             while !until.load(Ordering::Relaxed) {
                 for line in Self::now() {
-                    *to.lock().unwrap_or_else(PoisonError::into_inner).entry(line).or_default() += 1;
+                    *to.lock().entry(line).or_default() += 1;
                 }
                 std::thread::sleep(Duration::from_millis(3));
             }
@@ -122,11 +123,7 @@ impl CommandLines {
 
     /// Whether a command line with an explicit `--docker-password` was seen.
     fn saw_password_argument(&self) -> bool {
-        self.seen
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .keys()
-            .any(|line| Self::has_password_argument(line))
+        self.seen.lock().keys().any(|line| Self::has_password_argument(line))
     }
 
     fn has_password_argument(line: &[u8]) -> bool {
@@ -138,7 +135,7 @@ impl CommandLines {
     fn stop(self) -> Vec<Vec<u8>> {
         self.stop.store(true, Ordering::Relaxed);
         self.thread.join().expect("it does not panic");
-        let mut seen = self.seen.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut seen = self.seen.lock();
         std::mem::take(&mut *seen).into_keys().filter(|line| !Self::has_password_argument(line)).collect()
     }
 }

@@ -2,9 +2,9 @@
 
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output, Stdio};
-use std::sync::{Mutex, PoisonError};
 
 use anyhow::{Context, Result, bail};
+use parking_lot::Mutex;
 use pi_dev::bin_dir;
 use pi_e2e::{EU, US, shared, tenant};
 use serde_json::{Value, json};
@@ -16,7 +16,7 @@ const PACKAGES: [&str; 4] = ["grpcio", "grpcio-tools", "PyJWT", "cryptography"];
 /// `python`.
 pub fn environment() -> Result<PathBuf> {
     static INSTALLING: Mutex<()> = Mutex::new(());
-    let _alone = INSTALLING.lock().unwrap_or_else(PoisonError::into_inner);
+    let _alone = INSTALLING.lock();
 
     let target = bin_dir()?;
     let target = target.parent().context("the binaries lie in a target directory")?;

@@ -1,8 +1,8 @@
 //! The progress of a pull: logs it, and detects a stall.
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::time::{Instant, sleep};
 
 use crate::pull::Image;
@@ -29,21 +29,17 @@ impl<'a> Progress<'a> {
         Self { image, state: Mutex::new(State { bytes: 0, total: 0, logged_at: now, received_at: now }) }
     }
 
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     pub fn set_total(&self, bytes: u64) {
-        self.state().total = bytes;
+        self.state.lock().total = bytes;
     }
 
     /// Records that a server has responded.
     pub fn touch(&self) {
-        self.state().received_at = Instant::now();
+        self.state.lock().received_at = Instant::now();
     }
 
     pub fn add(&self, bytes: u64) {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         state.bytes += bytes;
         state.received_at = Instant::now();
         if state.logged_at.elapsed() >= LOG_EVERY {
@@ -55,7 +51,7 @@ impl<'a> Progress<'a> {
 
     /// Returns when nothing has arrived for `limit`.
     pub async fn stalled(&self, limit: Duration) {
-        let idle = || self.state().received_at.elapsed();
+        let idle = || self.state.lock().received_at.elapsed();
         while let Some(left) = limit.checked_sub(idle()) {
             sleep(left).await;
         }

@@ -2,11 +2,12 @@
 //! operations use a name concurrently and every answer can be checked.
 
 use std::collections::VecDeque;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use anyhow::Result;
+use parking_lot::{Mutex, MutexGuard};
 use pi_client::Credential;
 use pi_proto::secrets::v1::{DeleteRequest, DeleteResponse, UpdateRequest, UpdateResponse};
 
@@ -151,7 +152,7 @@ impl Traffic {
     }
 
     fn slots(&self) -> MutexGuard<'_, Slots> {
-        self.slots.lock().unwrap_or_else(PoisonError::into_inner)
+        self.slots.lock()
     }
 }
 

@@ -1,10 +1,11 @@
 //! One watch for each tenant of `soak`, and the check that it receives each change exactly once.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
+use parking_lot::{Mutex, MutexGuard};
 use pi_client::secrets::WatchRequest;
 use pi_client::secrets::watch_response::Kind;
 use pi_client::{CallOptions, Client, Credential, Watch};
@@ -125,7 +126,7 @@ async fn follow(
 }
 
 fn lock(ledger: &Mutex<Ledger>) -> MutexGuard<'_, Ledger> {
-    ledger.lock().unwrap_or_else(PoisonError::into_inner)
+    ledger.lock()
 }
 
 #[cfg(test)]
