@@ -19,11 +19,12 @@ use std::time::{Instant, SystemTime};
 use anyhow::{Context, Result, ensure};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
 use http::{HeaderMap, HeaderValue, Method, StatusCode, Uri, header};
 use parking_lot::Mutex;
 use pi_auth::pki::CA_CERTIFICATE_FILE;
-use pi_net::{Connector, Paths, Security, ServerAuth};
+use pi_net::https::{Outbound, Policy, Trust};
+use pi_runtime::proxy::Rules;
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::json;
 
@@ -58,7 +59,7 @@ pub struct Registry {
     /// The directory of the server's certificate and its CA.
     pki: PathBuf,
     address: String,
-    connector: Connector,
+    client: Outbound,
     /// Users and the hashes of their passwords.
     users: Mutex<BTreeMap<String, String>>,
     /// The pusher's password.
@@ -118,10 +119,17 @@ impl Registry {
         let address = format!("127.0.0.1:{}", free_port()?);
         let pki = pki.unwrap_or_else(|| dir.join("pki"));
         let ca = pki::issue_for_registry(&pki)?;
-        let connector = Security::load(Paths { ca: Some(ca), pair: None })?.connector(ServerAuth::Name)?;
+        let client = Outbound::new(&Policy {
+            agent: "pi-dev",
+            connect_timeout: PATIENCE,
+            trust: Trust::Only(&fs::read(ca)?),
+            allows_plain_http: false,
+            proxies: Rules::default(),
+        })?;
+
         let hashes = Mutex::default();
         let password = uuid::Uuid::new_v4().to_string();
-        let mut registry = Self { dir, pki, address, connector, users: hashes, password, process: None };
+        let mut registry = Self { dir, pki, address, client, users: hashes, password, process: None };
         registry.set_password(PUSHER, &registry.password)?;
         for (user, password) in users {
             registry.set_password(user, password)?;
@@ -262,25 +270,12 @@ impl Registry {
     }
 
     async fn send(&self, request: http::request::Builder, body: Bytes) -> Result<Answer> {
-        let stream = self.connector.connect(&self.address).await.context("connecting to the registry")?;
-        let (send, connection) = h2::client::handshake(stream).await?;
-        let connection = tokio::spawn(connection);
-        let (response, mut sent) = send.ready().await?.send_request(request.body(())?, body.is_empty())?;
-        if !body.is_empty() {
-            // h2 buffers the body and sends it as the flow-control window allows.
-            sent.send_data(body, true)?;
-        }
+        // A pooled connection would not survive a restart of the registry.
+        let request = request.header(header::CONNECTION, "close").body(body)?;
+        let response = self.client.execute(request.try_into()?).await.context("calling the registry")?;
 
-        let (parts, mut received) = response.await?.into_parts();
-        let mut body = BytesMut::new();
-        while let Some(data) = received.data().await {
-            let data = data?;
-            received.flow_control().release_capacity(data.len())?;
-            body.extend_from_slice(&data);
-        }
-
-        connection.abort();
-        Ok(Answer { status: parts.status, headers: parts.headers, body: body.freeze() })
+        let (status, headers) = (response.status(), response.headers().clone());
+        Ok(Answer { status, headers, body: response.bytes().await? })
     }
 
     /// All requests since the first start, oldest first, except pushes. A pending request appears
