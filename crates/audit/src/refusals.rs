@@ -58,7 +58,7 @@ impl Refusals {
             return due;
         }
 
-        match self.held.make_room(&refusal.holder, Bounds::of_table(per_second - immediate_max)) {
+        match self.held.make_room(&refusal.holder, Bounds::for_table(per_second - immediate_max)) {
             Room::Free => {}
             Room::Taken((displaced, _), _) => self.count(displaced),
             Room::Full(_) => {
@@ -107,7 +107,7 @@ mod tests {
     /// `caller` is `TENANT/NAMESPACE`.
     fn refuse(refusals: &mut Refusals, now: Instant, caller: &str, times: usize) -> Vec<Body> {
         let (tenant, namespace) = caller.split_once('/').unwrap();
-        let holder = Holder::of_namespace(tenant.parse().unwrap(), namespace.parse().unwrap());
+        let holder = Holder::for_namespace(tenant.parse().unwrap(), namespace.parse().unwrap());
         let refusal = Refusal { holder, principal: Some(caller.to_owned()), outcome: "DENIED".to_owned() };
         (0..times).flat_map(|_| refusals.add(now, 100, refusal.clone(), || body(caller))).collect()
     }

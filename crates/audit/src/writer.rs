@@ -34,8 +34,8 @@ use crate::refusals::{Refusal, Refusals};
 /// Maximum number of records per sync. Bounds the latency of a batch's first record.
 const BATCH_RECORDS_MAX: usize = 4_096;
 /// Minimum interval between syncs under load.
-const PACE: Duration = Duration::from_millis(1);
-/// This many waiting callers within [`PACE`] count as load, even if each gets its own sync.
+const SYNC_INTERVAL: Duration = Duration::from_millis(1);
+/// This many waiting callers in one [`SYNC_INTERVAL`] count as load, even if each gets a sync.
 const MANY_WAITERS: usize = 4;
 /// Maximum number of records kept in memory while the trail is failing.
 const BACKLOG_RECORDS_MAX: usize = 16_384;
@@ -310,12 +310,12 @@ struct Writer<S> {
 impl<S: Sink> Writer<S> {
     fn run(mut self, items: &Queue) {
         let mut batch = Vec::new();
-        let mut pace = Pace::new(Instant::now());
+        let mut schedule = SyncSchedule::new(Instant::now());
         loop {
             let stopped = match items.recv_timeout(self.idle_time()) {
                 Ok(item) => {
-                    let stopped = self.gather(item, pace.next(), &mut batch, items);
-                    pace.sync(Instant::now(), waiting(&batch));
+                    let stopped = self.gather(item, schedule.next(), &mut batch, items);
+                    schedule.sync(Instant::now(), waiting(&batch));
                     stopped
                 }
                 Err(RecvTimeoutError::Timeout) => None,
@@ -601,8 +601,8 @@ impl<S: Sink> Writer<S> {
     }
 }
 
-/// Spaces syncs under load, based on the number of waiting callers in the last [`PACE`].
-struct Pace {
+/// Spaces syncs under load, based on the number of waiting callers in the last [`SYNC_INTERVAL`].
+struct SyncSchedule {
     /// The start of the window in which `waiters` is counted.
     window_start: Instant,
     waiters: usize,
@@ -610,23 +610,23 @@ struct Pace {
     under_load: bool,
 }
 
-impl Pace {
+impl SyncSchedule {
     fn new(now: Instant) -> Self {
         Self { window_start: now, waiters: 0, under_load: false }
     }
 
     /// The earliest time for the next sync. May be in the past.
     fn next(&self) -> Instant {
-        if self.under_load { self.window_start + PACE } else { self.window_start }
+        if self.under_load { self.window_start + SYNC_INTERVAL } else { self.window_start }
     }
 
     /// Counts a sync that starts now.
     fn sync(&mut self, now: Instant, waiters: usize) {
         self.waiters += waiters;
         let lasted = now.saturating_duration_since(self.window_start);
-        if lasted >= PACE {
+        if lasted >= SYNC_INTERVAL {
             // Many callers spread over a long window are not load.
-            self.under_load = lasted < 2 * PACE && self.waiters >= MANY_WAITERS;
+            self.under_load = lasted < 2 * SYNC_INTERVAL && self.waiters >= MANY_WAITERS;
             (self.window_start, self.waiters) = (now, 0);
         }
     }
@@ -655,13 +655,13 @@ mod tests {
     /// Simulates 100 ms of load on a disk that syncs in 50 µs. Returns the number of syncs.
     fn syncs(waiters_per_ms: u32) -> usize {
         let (start, sync_time) = (Instant::now(), Duration::from_micros(50));
-        let each = PACE / waiters_per_ms;
-        let (mut pace, mut now, mut served, mut syncs) = (Pace::new(start), start, 0, 0);
-        while now < start + 100 * PACE {
-            // The next caller starts a sync as soon as the pace allows.
-            now = now.max(start + each * (served + 1)).max(pace.next());
+        let each = SYNC_INTERVAL / waiters_per_ms;
+        let (mut schedule, mut now, mut served, mut syncs) = (SyncSchedule::new(start), start, 0, 0);
+        while now < start + 100 * SYNC_INTERVAL {
+            // The next caller starts a sync as soon as the schedule allows.
+            now = now.max(start + each * (served + 1)).max(schedule.next());
             let arrived = u32::try_from((now - start).as_nanos() / each.as_nanos()).unwrap() - served;
-            pace.sync(now, arrived as usize);
+            schedule.sync(now, arrived as usize);
             (served, syncs, now) = (served + arrived, syncs + 1, now + sync_time);
         }
         syncs

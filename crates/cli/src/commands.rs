@@ -62,7 +62,7 @@ pub async fn run(cli: Cli, host: &mut Host) -> Result {
             apply::run(verb, &files, change, &verify, global, host).await
         }
         Command::Diff { files } => access::diff(&files, global, host).await,
-        Command::Get { resources, read } => match access::Listing::of_words(&resources)? {
+        Command::Get { resources, read } => match access::Listing::from_words(&resources)? {
             Some(listing) => listing.print(&read, global, host).await,
             None => read::get(input::one_kind(&resources)?, read, Style::Kubectl, global, host).await,
         },

@@ -101,10 +101,10 @@ fn namespaces() -> Vec<String> {
 /// Completes the kind (`secrets` or `pods`), or object names once the kind has been typed.
 fn resources(current: &str) -> Vec<String> {
     if let Some((prefix, _)) = current.split_once('/') {
-        let names = Kind::of_word(prefix).map(names).unwrap_or_default();
+        let names = Kind::from_word(prefix).map(names).unwrap_or_default();
         return names.iter().map(|name| format!("{prefix}/{name}")).collect();
     }
-    let kind = typed().iter().skip(1).find_map(|word| Kind::of_word(word.to_str()?));
+    let kind = typed().iter().skip(1).find_map(|word| Kind::from_word(word.to_str()?));
     kind.map_or_else(|| vec!["secrets".to_owned(), "pods".to_owned()], names)
 }
 

@@ -21,7 +21,7 @@ use crate::failure::{Failure, Result};
 use crate::host::Host;
 use crate::object::{self, Kind, Object};
 
-pub use source::Source;
+pub use source::ManifestFile;
 
 /// The annotation in which kubectl stores a copy of the applied object. It is always dropped,
 /// because it would expose a secret's payload and double a pod's size.
@@ -101,7 +101,7 @@ pub(crate) fn syntax_error(text: &str) -> Option<String> {
 
 /// Parses and validates every object in `source`. The error has a line for each problem. Documents
 /// and `List` items are numbered from 1, including empty documents.
-pub fn parse(source: &Source) -> Result<Manifests, String> {
+pub fn parse(source: &ManifestFile) -> Result<Manifests, String> {
     objects(std::slice::from_ref(source), &read_object, &mut Vec::new())
 }
 
@@ -167,7 +167,7 @@ type Read<'a, T> = &'a dyn Fn(&Node, Kind, &str) -> Result<T, String>;
 
 /// Reads the objects of all sources. As in kubectl, some sources may be empty, but not all.
 fn objects<T>(
-    sources: &[Source],
+    sources: &[ManifestFile],
     read: Read<'_, T>,
     yaml_warnings: &mut Vec<String>,
 ) -> Result<Manifests<T>, String> {

@@ -25,7 +25,7 @@ pub enum Kind {
 
 impl Kind {
     /// Parses a resource type from the command line.
-    pub fn of_word(word: &str) -> Option<Kind> {
+    pub fn from_word(word: &str) -> Option<Kind> {
         match word {
             "secret" | "secrets" => Some(Kind::Secret),
             "pod" | "pods" | "po" => Some(Kind::Pod),

@@ -20,7 +20,7 @@ use crate::failure::{Failure, Result};
 use crate::fanout::{self, Targets};
 use crate::host::Host;
 
-pub use change::{Completion, Source};
+pub use change::{Completion, ObjectOrigin};
 pub use objects::Filter;
 
 /// The maximum page size, which minimizes the number of list requests.
@@ -37,7 +37,7 @@ pub struct Session {
     pub targets: Targets,
     /// The cluster name that tokens are signed for.
     pub cluster_name: String,
-    pub source: Source,
+    pub source: ObjectOrigin,
     /// Regions that get [`DOWN_TIMEOUT`].
     down: Vec<String>,
     /// The command line, if it may be shown to the user.
@@ -98,7 +98,7 @@ impl Session {
             settings,
             targets: Targets::default(),
             cluster_name: String::new(),
-            source: Source::CommandLine,
+            source: ObjectOrigin::CommandLine,
             down: Vec::new(),
             typed: None,
             pending: Default::default(),

@@ -16,8 +16,8 @@ use tonic::transport::Channel;
 use tonic::{Code, Response, Status};
 
 use crate::clock::kind;
-use crate::connection::{Connection, Target};
-use crate::gateways::Unreached;
+use crate::connection::{Connection, GatewayAddress};
+use crate::gateways::ConnectFailure;
 use crate::{Client, Credential, Unavailable};
 
 /// How often one attempt sends its request again without a pause: over a new connection after an
@@ -58,7 +58,7 @@ pub(crate) struct Undecided {
     /// The deadline ended the attempt, which therefore says little about the cause.
     pub is_cut_short: bool,
     /// The gateway that the request was sent to.
-    pub target: Option<Target>,
+    pub target: Option<GatewayAddress>,
     pub mismatch: Option<Mismatch>,
 }
 
@@ -86,7 +86,7 @@ pub(crate) struct Attempts {
     /// The failure that errors report.
     pub reported: Undecided,
     /// The gateways that have failed since the last full pause.
-    tried: Vec<Target>,
+    tried: Vec<GatewayAddress>,
     /// Whether the last gateway that answered reaches no node of the region.
     is_reported_down: bool,
 }
@@ -255,7 +255,7 @@ impl Client {
     }
 
     /// The cause that all servers share, or else each server with its own.
-    fn describe(&self, unreached: &[Unreached]) -> String {
+    fn describe(&self, unreached: &[ConnectFailure]) -> String {
         let mut causes: BTreeSet<_> = unreached.iter().map(|failure| failure.error.to_string()).collect();
         if causes.len() <= 1 {
             return causes.pop_first().unwrap_or_default();

@@ -119,7 +119,7 @@ fn connector(authority: Option<Authority>, pair: Option<Pair>) -> Result<Connect
     let security = match authority.ok_or_else(|| Error::invalid(missing))? {
         Authority::None => Ok(Security::Plaintext),
         Authority::File(file) => Security::load(Paths { ca: Some(file), pair }),
-        Authority::Pem(pem) => Security::of_authorities(&pem),
+        Authority::Pem(pem) => Security::from_authorities(&pem),
     };
     let connector = security.and_then(|security| security.connector(ServerAuth::Name));
     connector.map(Connector::reloading).map_err(|error| Error::invalid(causes::text(&error)))

@@ -25,13 +25,13 @@ const UNUSED_MAX: Duration = Duration::from_secs(3);
 
 /// One gateway: an entry of the configured list, and one address of its name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Target {
+pub(crate) struct GatewayAddress {
     pub server: usize,
     pub route: Route,
 }
 
 pub(crate) struct Connection {
-    pub target: Target,
+    pub target: GatewayAddress,
     pub channel: Channel,
     /// The cluster that the gateway's certificate names. One from a public CA names none.
     pub cluster: Option<String>,
@@ -47,7 +47,7 @@ pub(crate) struct Connection {
 
 impl Connection {
     /// Prepares HTTP/2 on a stream that has completed its handshake.
-    pub fn new(target: Target, endpoint: &Endpoint, stream: Stream, has_alternative: bool) -> Self {
+    pub fn new(target: GatewayAddress, endpoint: &Endpoint, stream: Stream, has_alternative: bool) -> Self {
         let cluster = stream.info().peer.as_ref().map(|peer| peer.cluster().to_string());
         let mismatch = Verdict::default();
         let unused = Arc::new(Mutex::new(Some(Observed { stream, mismatch: Arc::clone(&mismatch) })));

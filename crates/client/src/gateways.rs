@@ -17,7 +17,7 @@ use pi_net::race::{HEAD_START, race};
 use tokio::time::{Instant, sleep, timeout};
 use tonic::transport::Endpoint;
 
-use crate::connection::{Connection, Target};
+use crate::connection::{Connection, GatewayAddress};
 
 /// How long a race waits for one candidate.
 const CANDIDATE_TIMEOUT: Duration = Duration::from_secs(2);
@@ -31,7 +31,7 @@ const PROBE_PAUSE_MAX: Duration = Duration::from_secs(1);
 type Dial = Shared<BoxFuture<'static, Result<Arc<Connection>, Arc<io::Error>>>>;
 
 /// Why one of the configured servers gave no connection.
-pub(crate) struct Unreached {
+pub(crate) struct ConnectFailure {
     pub server: usize,
     pub error: Arc<io::Error>,
 }
@@ -39,7 +39,7 @@ pub(crate) struct Unreached {
 /// The rules of one race.
 #[derive(Clone, Copy)]
 struct Search<'a> {
-    except: &'a [Target],
+    except: &'a [GatewayAddress],
     head_start: Duration,
     /// Whether the winner must also answer a probe. An open connection proves nothing by itself.
     probes: bool,
@@ -49,7 +49,7 @@ pub(crate) struct Gateways {
     servers: Vec<Endpoint>,
     pub connector: Connector,
     current: Mutex<Option<Arc<Connection>>>,
-    dials: Mutex<BTreeMap<Target, Dial>>,
+    dials: Mutex<BTreeMap<GatewayAddress, Dial>>,
 }
 
 impl Gateways {
@@ -58,7 +58,7 @@ impl Gateways {
     }
 
     /// The connection in use, or else the winner of a new race.
-    pub async fn connect(&self) -> Result<Arc<Connection>, Vec<Unreached>> {
+    pub async fn connect(&self) -> Result<Arc<Connection>, Vec<ConnectFailure>> {
         let current = self.current.lock().clone();
         match current.filter(|connection| connection.is_usable()) {
             Some(connection) => Ok(connection),
@@ -67,7 +67,7 @@ impl Gateways {
     }
 
     /// Moves to a gateway that is not among `tried`. Returns `false` if none can be reached.
-    pub async fn move_on(&self, tried: &[Target]) -> bool {
+    pub async fn move_on(&self, tried: &[GatewayAddress]) -> bool {
         self.search(Search { except: tried, head_start: Duration::ZERO, probes: false }).await.is_ok()
     }
 
@@ -120,7 +120,7 @@ impl Gateways {
     }
 
     /// Races the servers, and makes the winner the connection in use.
-    async fn search(&self, search: Search<'_>) -> Result<Arc<Connection>, Vec<Unreached>> {
+    async fn search(&self, search: Search<'_>) -> Result<Arc<Connection>, Vec<ConnectFailure>> {
         let mut candidates = Vec::new();
         for server in 0..self.servers.len() {
             candidates.push(self.search_server(server, search));
@@ -138,15 +138,15 @@ impl Gateways {
         &self,
         server: usize,
         search: Search<'_>,
-    ) -> Result<Arc<Connection>, Vec<Unreached>> {
+    ) -> Result<Arc<Connection>, Vec<ConnectFailure>> {
         let routes = self.connector.routes(address(&self.servers[server])).await;
-        let routes = routes.map_err(|error| vec![Unreached { server, error: Arc::new(error) }])?;
+        let routes = routes.map_err(|error| vec![ConnectFailure { server, error: Arc::new(error) }])?;
         self.dials.lock().retain(|target, _| target.server != server || routes.contains(&target.route));
 
         let has_alternative = self.servers.len() > 1 || routes.len() > 1;
         let mut candidates = Vec::new();
         for route in routes {
-            let target = Target { server, route };
+            let target = GatewayAddress { server, route };
             if !search.except.contains(&target) {
                 candidates.push(self.reach(target, has_alternative, search));
             }
@@ -156,11 +156,11 @@ impl Gateways {
 
     async fn reach(
         &self,
-        target: Target,
+        target: GatewayAddress,
         has_alternative: bool,
         search: Search<'_>,
-    ) -> Result<Arc<Connection>, Unreached> {
-        let unreached = |error| Unreached { server: target.server, error };
+    ) -> Result<Arc<Connection>, ConnectFailure> {
+        let unreached = |error| ConnectFailure { server: target.server, error };
         let dialled = timeout(CANDIDATE_TIMEOUT, self.dial(target, has_alternative)).await;
         let connection = dialled.unwrap_or_else(|_| Err(Arc::new(no_answer()))).map_err(unreached)?;
 
@@ -171,7 +171,7 @@ impl Gateways {
     }
 
     /// The connection to `target` that is open or being opened, or else a new one.
-    fn dial(&self, target: Target, has_alternative: bool) -> Dial {
+    fn dial(&self, target: GatewayAddress, has_alternative: bool) -> Dial {
         let mut dials = self.dials.lock();
         if let Some(dial) = dials.get(&target)
             && dial.clone().now_or_never().is_none_or(|ended| ended.is_ok_and(|it| it.is_usable()))

@@ -104,19 +104,20 @@ impl Issued {
     }
 
     pub(crate) fn credential(self, cluster: ClusterName) -> Credential {
-        let source = Source { issued: self, cluster, github: Github::default(), runner: Runner::default() };
+        let source =
+            IssuerTokens { issued: self, cluster, github: Github::default(), runner: Runner::default() };
         Credential::Token(Token::from_source(Arc::new(source)))
     }
 }
 
-struct Source {
+struct IssuerTokens {
     issued: Issued,
     cluster: ClusterName,
     github: Github,
     runner: Runner,
 }
 
-impl TokenSource for Source {
+impl TokenSource for IssuerTokens {
     fn cluster(&self) -> &ClusterName {
         &self.cluster
     }
@@ -161,7 +162,7 @@ impl TokenSource for Source {
     }
 }
 
-impl Source {
+impl IssuerTokens {
     /// The audience to request for one region, or for all. `None` if the settings do not reveal it.
     fn audience(&self, of: Option<&Audience>) -> Option<String> {
         let derived = |name| oidc::audience(&self.cluster, of.map(|of| &of.region), &name);

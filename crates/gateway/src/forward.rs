@@ -3,8 +3,8 @@
 //! Retrying is safe because the region recognises a mutation by its request id. A stream is retried
 //! only before its first message.
 //!
-//! **Invariant:** the answer is "nothing changed" only if no attempt was [`Failure::Broken`]. After
-//! such an attempt, [`Attempt::NotAdmitted`] becomes OUTCOME_UNKNOWN. Only the refusals that
+//! **Invariant:** the answer is "nothing changed" only if no attempt was [`SendError::Broken`].
+//! After such an attempt, [`Attempt::NotAdmitted`] becomes OUTCOME_UNKNOWN. Only the refusals that
 //! [`pi_proto::reason::settles_earlier_attempts`] lists pass unchanged.
 
 mod answer;
@@ -23,7 +23,7 @@ use tonic::Code;
 use self::attempt::{Attempt, CHECK_INTERVAL, attempt};
 pub(crate) use self::call::Call;
 use crate::body::{Body, status_response};
-use crate::frames::Failure;
+use crate::frames::SendError;
 use crate::refusal;
 use crate::region::Region;
 
@@ -81,11 +81,11 @@ pub(crate) async fn forward(call: &Call<'_>, retry_for: Duration) -> Response<Bo
                     None => region.leader.doubt(node.id),
                 }
             }
-            Err(Failure::NotSent(cause)) => {
+            Err(SendError::NotSent(cause)) => {
                 region.leader.doubt(node.id);
                 failures.not_sent = cause;
             }
-            Err(Failure::Broken(cause)) => {
+            Err(SendError::Broken(cause)) => {
                 region.leader.doubt(node.id);
                 tracing::debug!(
                     region = region.name(),

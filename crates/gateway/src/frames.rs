@@ -7,11 +7,11 @@ use bytes::Bytes;
 use http::HeaderMap;
 use http_body::Frame;
 
-pub(crate) type NodeAnswer = Result<http::Response<NodeFrames>, Failure>;
+pub(crate) type NodeAnswer = Result<http::Response<NodeFrames>, SendError>;
 
 /// Why a request has no answer.
 #[derive(Debug)]
-pub(crate) enum Failure {
+pub(crate) enum SendError {
     /// The node cannot have received the request.
     NotSent(String),
     /// The node may have executed the request.

@@ -5,7 +5,7 @@
 //! several allocations per request. It also reports a broken connection as any of four codes, while
 //! retries must distinguish *not sent* from *sent but unanswered*.
 //!
-//! **Invariant:** [`Failure::NotSent`] means that the node cannot have seen the request.
+//! **Invariant:** [`SendError::NotSent`] means that the node cannot have seen the request.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -20,7 +20,7 @@ use pi_net::{Connector, Refused};
 use tokio::sync::Notify;
 
 use crate::config::Nodes;
-use crate::frames::{Failure, NodeAnswer, NodeFrames};
+use crate::frames::{NodeAnswer, NodeFrames, SendError};
 use crate::headers;
 use crate::relay::{self, Relay};
 
@@ -124,7 +124,7 @@ impl Node {
         let open = link.open.lock().clone();
         let connection = match open {
             Some(connection) => connection,
-            None => Box::pin(self.connect_once(link)).await.map_err(Failure::NotSent)?,
+            None => Box::pin(self.connect_once(link)).await.map_err(SendError::NotSent)?,
         };
 
         on_connected();
@@ -221,7 +221,7 @@ impl Connection {
         let broken = |error: h2::Error| match error.reason() {
             // The one reset that promises that nothing was processed (RFC 9113, section 8.7).
             Some(h2::Reason::REFUSED_STREAM) => not_sent(error),
-            _ => Failure::Broken(error.to_string()),
+            _ => SendError::Broken(error.to_string()),
         };
         // A request has at most 256 KiB, so h2 may buffer it and send it as the window allows.
         stream.send_data(body.clone(), true).map_err(broken)?;
@@ -229,8 +229,8 @@ impl Connection {
     }
 }
 
-fn not_sent(error: impl ToString) -> Failure {
-    Failure::NotSent(error.to_string())
+fn not_sent(error: impl ToString) -> SendError {
+    SendError::NotSent(error.to_string())
 }
 
 /// Resolves when a ping remains unanswered.

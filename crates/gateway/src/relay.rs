@@ -6,7 +6,7 @@
 //! The node decides which paths it relays. Other requests, and all requests while the relay is not
 //! open, get their own stream in `node.rs`.
 //!
-//! **Invariant:** a request that fails with [`Failure::NotSent`] was never handed to HTTP/2.
+//! **Invariant:** a request that fails with [`SendError::NotSent`] was never handed to HTTP/2.
 
 use std::collections::{HashMap, HashSet};
 use std::convert::Infallible;
@@ -26,7 +26,7 @@ use prost::Message as _;
 use tokio::sync::{Notify, oneshot};
 
 use crate::body::grpc_response;
-use crate::frames::{Failure, NodeAnswer, NodeFrames};
+use crate::frames::{NodeAnswer, NodeFrames, SendError};
 
 pub(crate) const PATH: PathAndQuery = PathAndQuery::from_static("/pi.raft.v1.Routing/Relay");
 /// Maximum size of a relayed body. A larger one would delay the requests behind it.
@@ -46,7 +46,7 @@ const PATHS_MAX: usize = 256;
 const _: () =
     assert!(BODIES_BYTES_MAX + REQUESTS_MAX * HEAD_BYTES_MAX + 32 * 1024 < CLIENT_MESSAGE_BYTES_MAX);
 
-type Outcome = Result<RelayAnswer, Failure>;
+type Outcome = Result<RelayAnswer, SendError>;
 
 /// The relay over one connection.
 #[derive(Default)]
@@ -94,7 +94,7 @@ impl Relay {
         };
         self.wake.notify_one();
         let outcome = answer.await.unwrap_or_else(|_| {
-            Err(Failure::Broken(
+            Err(SendError::Broken(
                 "the gateway's stream to the node closed before the response arrived".to_owned(),
             ))
         });
@@ -114,10 +114,10 @@ impl Relay {
         tracing::debug!(cause = cause.to_string(), "relay stream closed");
         let State { queue, sent, .. } = std::mem::take(&mut *self.state.lock());
         for (_, waiting) in queue {
-            _ = waiting.send(Err(Failure::NotSent(cause.to_string())));
+            _ = waiting.send(Err(SendError::NotSent(cause.to_string())));
         }
         for waiting in sent.into_values() {
-            _ = waiting.send(Err(Failure::Broken(cause.to_string())));
+            _ = waiting.send(Err(SendError::Broken(cause.to_string())));
         }
     }
 
@@ -200,7 +200,7 @@ fn next_message(received: &mut BytesMut) -> anyhow::Result<Option<Bytes>> {
 /// Converts a relayed answer to an ordinary response.
 fn read(answer: RelayAnswer) -> NodeAnswer {
     let trailers = from_wire(answer.trailers)
-        .ok_or_else(|| Failure::Broken("the node's response has malformed gRPC trailers".to_owned()))?;
+        .ok_or_else(|| SendError::Broken("the node's response has malformed gRPC trailers".to_owned()))?;
     Ok(grpc_response(NodeFrames::Relayed(answer.body, Some(trailers))))
 }
 
@@ -232,7 +232,7 @@ mod tests {
     fn spawn_request(
         relay: &Arc<Relay>,
         bytes: usize,
-    ) -> tokio::task::JoinHandle<Option<Result<HeaderMap, Failure>>> {
+    ) -> tokio::task::JoinHandle<Option<Result<HeaderMap, SendError>>> {
         let relay = Arc::clone(relay);
         tokio::spawn(async move {
             let answer = relay.send(&path(), &HeaderMap::new(), &body(bytes)).await?;

@@ -19,7 +19,7 @@ use crate::region::Region;
 /// earlier, but its late answer still counts.
 pub(crate) const POLL_TIMEOUT: Duration = Duration::from_secs(5);
 /// A node counts as silent if a poll takes this long, and [`ROUND_TRIPS`] times as long as usual.
-const PATIENCE_MIN: Duration = Duration::from_millis(500);
+const SILENCE_TIMEOUT_MIN: Duration = Duration::from_millis(500);
 /// A poll that has to connect first takes three round trips.
 const ROUND_TRIPS: u32 = 4;
 /// How long a node may be silent, or claim an old term's leadership, before its watches are ended.
@@ -76,9 +76,9 @@ impl Report {
     }
 
     /// How long a poll may take before the node counts as silent.
-    fn patience(&self, region: &Region) -> Duration {
+    fn silence_timeout(&self, region: &Region) -> Duration {
         match self.usual_round_trip() {
-            Some(usual) => (usual * ROUND_TRIPS).clamp(PATIENCE_MIN, POLL_TIMEOUT),
+            Some(usual) => (usual * ROUND_TRIPS).clamp(SILENCE_TIMEOUT_MIN, POLL_TIMEOUT),
             None => Duration::from_millis(region.config.nodes.connect_timeout_ms),
         }
     }
@@ -109,7 +109,7 @@ impl View {
                 report.node = node;
             }
             if !std::mem::replace(&mut report.is_pending, true) {
-                report.overdue_at = Some(Instant::now() + report.patience(region));
+                report.overdue_at = Some(Instant::now() + report.silence_timeout(region));
                 polled.push(Arc::clone(&report.node));
             }
         }

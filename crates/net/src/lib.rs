@@ -53,8 +53,8 @@ impl Security {
     }
 
     /// Trusts the authorities of a PEM text.
-    pub fn of_authorities(pem: &[u8]) -> Result<Self, Error> {
-        Material::of_authorities(pem).map(Self::Tls)
+    pub fn from_authorities(pem: &[u8]) -> Result<Self, Error> {
+        Material::from_authorities(pem).map(Self::Tls)
     }
 
     /// Creates the acceptor for a listener.

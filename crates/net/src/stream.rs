@@ -42,7 +42,7 @@ pub struct Stream {
 
 impl Stream {
     pub(crate) fn tls(stream: TlsStream<Io>, remote: Option<SocketAddr>) -> Self {
-        let peer = PeerIdentity::of_connection(stream.get_ref().1).map(Arc::new);
+        let peer = PeerIdentity::from_connection(stream.get_ref().1).map(Arc::new);
         let bytes = BufWriter::with_capacity(WRITE_BUFFER_BYTES, Either::Left(Box::new(stream)));
         Self { bytes, info: ConnectInfo { remote, peer }, _permit: None }
     }

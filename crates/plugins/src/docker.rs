@@ -109,7 +109,7 @@ async fn get(arguments: &Arguments) -> Result<Zeroizing<Vec<u8>>, Fault> {
     hint.record(&outcome);
     let found = outcome?;
 
-    explain::found(&found);
+    explain::login(&found);
     if found.is_expired() {
         warn(format_args!("the password for {} in secret {} has expired", found.entry, found.secret));
     }
@@ -194,7 +194,7 @@ fn server(input: &[u8]) -> Result<(&str, ImageName), Fault> {
     if server.is_empty() {
         return Err(Fault::other(NO_SERVER));
     }
-    Ok((server, ImageName::of_server(server).map_err(Fault::other)?))
+    Ok((server, ImageName::from_server(server).map_err(Fault::other)?))
 }
 
 fn login_of(input: &[u8]) -> Result<docker_config::Credential, Fault> {
@@ -232,7 +232,7 @@ async fn usernames(region: &Region) -> Result<BTreeMap<String, String>, Fault> {
     let registries = region.registries().await?;
 
     // Skips wildcard hosts.
-    let images = registries.iter().filter_map(|registry| ImageName::of_server(registry).ok());
+    let images = registries.iter().filter_map(|registry| ImageName::from_server(registry).ok());
     let names: BTreeSet<String> = images
         .map(|image| if image.is_on_hub() { DEFAULT_SERVER } else { image.host() }.to_owned())
         .collect();

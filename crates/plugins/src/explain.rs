@@ -6,7 +6,7 @@ use pi_client::CallOptions;
 use pi_client::settings::Settings;
 use serde_json::json;
 
-use crate::region::Found;
+use crate::region::ImageLogin;
 use crate::regions::{self, Regions};
 use crate::{Fault, IO_TIMEOUT};
 
@@ -15,9 +15,9 @@ fn is_wanted() -> bool {
 }
 
 /// Explains a credential, without its password.
-pub(crate) fn found(found: &Found) {
+pub(crate) fn login(found: &ImageLogin) {
     if is_wanted() {
-        let Found { region, namespace, secret, entry, reason, expire_time_ms, .. } = found;
+        let ImageLogin { region, namespace, secret, entry, reason, expire_time_ms, .. } = found;
         let explanation = json!({
             "region": region,
             "namespace": namespace,

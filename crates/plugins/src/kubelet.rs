@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 use zeroize::Zeroizing;
 
 use crate::arguments::{Arguments, OPTIONS};
-use crate::region::Found;
+use crate::region::ImageLogin;
 use crate::regions::{Regions, Wait};
 use crate::{Fault, args, end, explain, input, json, run, warn};
 
@@ -101,7 +101,7 @@ async fn answer(args: impl Iterator<Item = String>) -> Result<Zeroizing<Vec<u8>>
 
     let regions = Regions::of(&settings, Wait::Full).await?;
     let found = match regions.find(&image).await.and_then(usable) {
-        Ok(found) => Some(found).inspect(explain::found),
+        Ok(found) => Some(found).inspect(explain::login),
         // The image may be public.
         Err(Fault::NoCredential(why)) => {
             explain::missing(&why, &regions).await;
@@ -115,11 +115,11 @@ async fn answer(args: impl Iterator<Item = String>) -> Result<Zeroizing<Vec<u8>>
 }
 
 /// A response has no field for an identity token.
-fn usable(found: Found) -> Result<Found, Fault> {
+fn usable(found: ImageLogin) -> Result<ImageLogin, Fault> {
     if found.username != IDENTITY_TOKEN_USER {
         return Ok(found);
     }
-    let Found { secret, entry, .. } = found;
+    let ImageLogin { secret, entry, .. } = found;
     let why = format!(
         "secret {secret} has an identity token for {entry}, which kubelets cannot use. Store a username \
          and password instead"
@@ -147,7 +147,7 @@ fn request(input: &[u8]) -> Result<Request, Fault> {
 fn response(
     api_version: String,
     image: &ImageName,
-    found: Option<Found>,
+    found: Option<ImageLogin>,
     cache_max: Duration,
     now: Duration,
 ) -> Response {
@@ -157,7 +157,7 @@ fn response(
     let cache = left.map_or(cache_max, |left| left.min(cache_max));
 
     // The key is the image's host, because the kubelet may not recognize the payload's spelling.
-    let credential = |found: Found| Credential { username: found.username, password: found.password };
+    let credential = |found: ImageLogin| Credential { username: found.username, password: found.password };
     let auth = found.map(|found| (image.host().to_owned(), credential(found)));
     Response {
         api_version,

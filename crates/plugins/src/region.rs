@@ -30,7 +30,7 @@ pub(crate) struct Region {
 }
 
 /// The credential of an image.
-pub(crate) struct Found {
+pub(crate) struct ImageLogin {
     pub(crate) username: String,
     pub(crate) password: Hidden,
     /// Milliseconds since the Unix epoch; `None` if unknown.
@@ -44,7 +44,7 @@ pub(crate) struct Found {
     pub(crate) reason: String,
 }
 
-impl Found {
+impl ImageLogin {
     pub(crate) fn is_expired(&self) -> bool {
         self.expire_time_ms.is_some_and(|time| time <= now_ms())
     }
@@ -83,7 +83,7 @@ impl Region {
     }
 
     /// Finds the credential for an image or a whole registry. The user's own login comes first.
-    pub(crate) async fn find(&self, image: &ImageName) -> Result<Found, Fault> {
+    pub(crate) async fn find(&self, image: &ImageName) -> Result<ImageLogin, Fault> {
         let own = match &self.login_secret {
             Some(secret) => self.own_login(image, secret).await?,
             None => None,
@@ -97,7 +97,7 @@ impl Region {
         }
     }
 
-    async fn own_login(&self, image: &ImageName, secret: &SecretName) -> Result<Option<Found>, Error> {
+    async fn own_login(&self, image: &ImageName, secret: &SecretName) -> Result<Option<ImageLogin>, Error> {
         // A problem of the login secret must not hide the other secrets.
         let unusable = [
             reason::NO_CREDENTIAL_FOR_IMAGE,
@@ -106,7 +106,7 @@ impl Region {
             reason::PAYLOAD_UNREADABLE,
         ];
         match self.search(image, std::slice::from_ref(secret)).await {
-            Ok(found) => Ok(Some(Found {
+            Ok(found) => Ok(Some(ImageLogin {
                 reason: "`docker login` stores its credentials in this secret".to_owned(),
                 ..found
             })),
@@ -116,7 +116,11 @@ impl Region {
     }
 
     /// Lets the region choose among `secrets`, or without any among all of the namespace.
-    pub(crate) async fn search(&self, image: &ImageName, secrets: &[SecretName]) -> Result<Found, Error> {
+    pub(crate) async fn search(
+        &self,
+        image: &ImageName,
+        secrets: &[SecretName],
+    ) -> Result<ImageLogin, Error> {
         let request = secrets::AccessImageRequest {
             region: self.name.clone(),
             namespace: self.namespace.clone(),
@@ -125,7 +129,7 @@ impl Region {
         };
 
         let answer = self.client.access_image(request, self.call_options()).await?;
-        Ok(Found {
+        Ok(ImageLogin {
             username: answer.username,
             password: Hidden::new(answer.password),
             expire_time_ms: Some(answer.expire_time_ms).filter(|time| *time != 0),

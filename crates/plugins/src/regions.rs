@@ -17,7 +17,7 @@ use pi_types::RegionName;
 use pi_types::docker_config::ImageName;
 use tokio::time::{Instant, sleep_until};
 
-use crate::region::{Found, Region};
+use crate::region::{ImageLogin, Region};
 use crate::{Fault, IO_TIMEOUT, warn};
 
 /// The time that a brief lookup gives each region. It suffices for a healthy one, even behind two
@@ -80,7 +80,7 @@ impl Regions {
     }
 
     /// Finds the credential for an image or a whole registry.
-    pub(crate) async fn find(&self, image: &ImageName) -> Result<Found, Fault> {
+    pub(crate) async fn find(&self, image: &ImageName) -> Result<ImageLogin, Fault> {
         let found = self.ask(async |region| region.find(image).await).await?;
         if found.region != self.first().name {
             warn(format_args!(

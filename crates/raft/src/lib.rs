@@ -4,7 +4,7 @@
 //! - [`election`] decides when a node sends heartbeats, campaigns and supports others.
 //! - [`types`] chooses openraft's types.
 //! - [`store`] is the storage contract. [`log`] and [`machine`] adapt it to openraft's traits.
-//! - [`found`] starts a new group on an existing store, offline.
+//! - [`rebootstrap`] starts a new group on an existing store, offline.
 //! - [`codec`] defines the bytes of entries, commands and votes.
 //!
 //! Not here: the disk (`pi-storage`), the network (`pi-transport`), the effect of commands
@@ -14,7 +14,6 @@ pub mod codec;
 mod credentials;
 pub mod election;
 mod fatal;
-pub mod found;
 mod hub;
 pub mod log;
 pub mod machine;
@@ -23,6 +22,7 @@ mod metrics;
 mod options;
 mod proposal;
 mod reads;
+pub mod rebootstrap;
 mod replica;
 mod status;
 pub mod store;

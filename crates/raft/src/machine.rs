@@ -206,7 +206,7 @@ impl Machine {
     }
 
     /// Applies the membership entry that begins a new group.
-    pub(crate) fn found(self, at: LogId, membership: Membership) -> io::Result<()> {
+    pub(crate) fn begin_group(self, at: LogId, membership: Membership) -> io::Result<()> {
         let reader = self.store.reader();
         let mut txn = Txn::begin(&*reader).map_err(io::Error::other)?;
         txn.start_new_group(at.index, membership.nodes().map(|(id, _)| *id)).map_err(io::Error::other)?;

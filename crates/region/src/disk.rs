@@ -29,7 +29,7 @@ use pi_transport::IncomingData;
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch as signal;
 
-use crate::quorum::Strength;
+use crate::quorum::QuorumState;
 
 const MIB: u64 = 1 << 20;
 /// Each part of the reserve grows in steps of this size.
@@ -151,7 +151,7 @@ pub fn full_disks(
             free.iter().filter(|(id, _)| voters.contains(id)).partition(|(_, free)| **free >= needed);
         let with = with.into_iter().map(|(id, _)| *id).collect();
         // If no disk is full, a missing majority has another cause.
-        let is_short = !without.is_empty() && Strength::of(sets, &with).missing > 0;
+        let is_short = !without.is_empty() && QuorumState::of(sets, &with).missing > 0;
         is_short.then(|| without.into_iter().map(|(id, free)| (*id, *free)).collect::<Vec<_>>())
     };
 

@@ -31,7 +31,7 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 
 use self::backup::Backups;
-use self::members::reach::{Gateways, Reports};
+use self::members::reachability::{Gateways, Reports};
 use self::speed::Meters;
 use crate::audit::Recorder;
 use crate::config::Checked;

@@ -6,14 +6,14 @@ use pi_raft::NodeId;
 
 /// How far a region is from losing or regaining its majority.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Strength {
+pub struct QuorumState {
     /// How many more voters, in any combination, may fail without losing the majority.
     pub tolerance: usize,
     /// How many voters must return to restore the majority. 0 if there is one.
     pub missing: usize,
 }
 
-impl Strength {
+impl QuorumState {
     /// Each of the voter sets needs its own majority among the nodes in `up`.
     pub fn of(sets: &[BTreeSet<NodeId>], up: &BTreeSet<NodeId>) -> Self {
         let counts = || sets.iter().map(|set| (set.intersection(up).count(), majority(set.len())));
@@ -53,8 +53,8 @@ mod tests {
         ];
         for (sets, up, (tolerance, missing)) in table {
             let of: Vec<BTreeSet<NodeId>> = sets.iter().map(|set| set.iter().copied().collect()).collect();
-            let found = Strength::of(&of, &up.iter().copied().collect());
-            assert_eq!(found, Strength { tolerance, missing }, "{sets:?}, {up:?} are up");
+            let found = QuorumState::of(&of, &up.iter().copied().collect());
+            assert_eq!(found, QuorumState { tolerance, missing }, "{sets:?}, {up:?} are up");
         }
     }
 }

@@ -32,7 +32,7 @@ use tonic::service::Routes;
 use tonic::transport::Server;
 
 use self::bound::Bound;
-use self::relay::Target;
+use self::relay::Dispatcher;
 use self::routing::RoutingService;
 use crate::config::Checked;
 use crate::core::Core;
@@ -106,7 +106,7 @@ pub(crate) fn routes(
     add!(ReadersServer, unary::readers, operations);
 
     // Routing, like health, has no limit: it must answer while the node is overloaded.
-    let target = Arc::new(Target::new(relayed, bound.clone()));
+    let target = Arc::new(Dispatcher::new(relayed, bound.clone()));
     let shutdown = shutdown.child();
     let routing = RoutingService { core: core.clone(), operations: operations.clone(), target, shutdown };
     let routing = RoutingServer::new(routing).max_decoding_message_size(CLIENT_MESSAGE_BYTES_MAX);

@@ -38,7 +38,7 @@ pub fn status(code: u16) -> String {
 
 /// One request that failed.
 #[derive(Debug)]
-pub struct Failure {
+pub struct RequestError {
     /// The cause.
     pub refused: Refused,
     /// Whether a retry may succeed.
@@ -58,7 +58,7 @@ pub enum Retry {
     After(Duration),
 }
 
-impl From<Refused> for Failure {
+impl From<Refused> for RequestError {
     fn from(refused: Refused) -> Self {
         Self { refused, retry: Retry::Never }
     }
@@ -66,7 +66,7 @@ impl From<Refused> for Failure {
 
 impl Session<'_> {
     /// Explains a response whose status is not a success.
-    pub(crate) fn refusal(&self, response: &Response, peer: Peer) -> Failure {
+    pub(crate) fn refusal(&self, response: &Response, peer: Peer) -> RequestError {
         let code = response.status().as_u16();
         let retry = match code {
             408 | 429 | 500 | 502..=504 => retry_after(response.headers()).map_or(Retry::Soon, Retry::After),
@@ -85,11 +85,11 @@ impl Session<'_> {
             (_, Peer::Registry) | (401 | 403 | 429, Peer::TokenServer) => Refused::Status(code),
             _ => Refused::Unclear(format!("{server} returned {status}")),
         };
-        Failure { refused, retry }
+        RequestError { refused, retry }
     }
 
     /// Explains a request that got no complete response.
-    pub fn failure(&self, error: &reqwest::Error, peer: Peer) -> Failure {
+    pub fn failure(&self, error: &reqwest::Error, peer: Peer) -> RequestError {
         let cause = Cause::of(error);
         let options = self.connections.settings.options;
         let retry = match cause {
@@ -100,7 +100,7 @@ impl Session<'_> {
         };
         let proxy = error.url().and_then(|url| self.connections.proxy(url));
         if let Some((proxy, why)) = proxy.zip(cause.as_fault_of_proxy()) {
-            return Failure { refused: self.proxy_failure(proxy, peer, why), retry };
+            return RequestError { refused: self.proxy_failure(proxy, peer, why), retry };
         }
 
         let server = self.name(peer);
@@ -114,7 +114,7 @@ impl Session<'_> {
             }
             _ => String::new(),
         };
-        Failure { refused: Refused::Failed(cause.describe(&server) + &remedy), retry }
+        RequestError { refused: Refused::Failed(cause.describe(&server) + &remedy), retry }
     }
 
     /// Explains a request that did not get past its proxy.

@@ -1,8 +1,8 @@
 //! A client for container registries: connections, TLS, logins, tokens and error messages.
 //!
 //! The kubelet pulls images with it, and `pi secret verify` calls [`check()`]. [`Connections`]
-//! holds the HTTP clients, [`Session`] makes the requests of one login, and [`Failure`] describes
-//! an error.
+//! holds the HTTP clients, [`Session`] makes the requests of one login, and [`RequestError`]
+//! describes an error.
 //!
 //! **Invariants:**
 //! - A login is sent only to its registry and to the token server that this registry names. No
@@ -19,6 +19,6 @@ mod time;
 
 pub use check::{Checked, Wanted, check};
 pub use connections::{Connections, Options, Settings, TokenServers};
-pub use failure::{Failure, Refused, Retry, status};
+pub use failure::{Refused, RequestError, Retry, status};
 pub use pi_net::https::Cause;
 pub use session::{MANIFESTS, Peer, Session};

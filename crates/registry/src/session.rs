@@ -13,7 +13,7 @@ use reqwest::header::{ACCEPT, AUTHORIZATION, HeaderMap, HeaderValue, LOCATION, R
 use reqwest::{Method, Request, Response, StatusCode, Url};
 use tokio::sync::Mutex;
 
-use crate::{Connections, Failure, Refused, challenge};
+use crate::{Connections, Refused, RequestError, challenge};
 
 /// The `Accept` header for manifests: of an image, or an index of several.
 pub const MANIFESTS: &str = "application/vnd.oci.image.index.v1+json, application/vnd.docker.distribution.manifest.list.v2+json, \
@@ -108,7 +108,7 @@ impl<'a> Session<'a> {
         url: &Url,
         accept: &'static str,
         from: u64,
-    ) -> Result<Response, Failure> {
+    ) -> Result<Response, RequestError> {
         let mut is_repeated = false;
         loop {
             let mut headers = HeaderMap::from_iter([(ACCEPT, HeaderValue::from_static(accept))]);
@@ -138,7 +138,7 @@ impl<'a> Session<'a> {
     }
 
     /// Handles a refused request with the authorization `sent`. Returns whether to repeat it.
-    async fn log_in(&self, response: &Response, sent: Option<HeaderValue>) -> Result<bool, Failure> {
+    async fn log_in(&self, response: &Response, sent: Option<HeaderValue>) -> Result<bool, RequestError> {
         let challenges = match response.status().as_u16() {
             401 if response.headers().contains_key(WWW_AUTHENTICATE) => challenge::of(response.headers()),
             // Some registries hide private images from anonymous requests. They send a challenge
@@ -164,7 +164,7 @@ impl<'a> Session<'a> {
         method: Method,
         mut url: Url,
         mut headers: HeaderMap,
-    ) -> Result<Response, Failure> {
+    ) -> Result<Response, RequestError> {
         for _ in 0..=REDIRECTS_MAX {
             if let Some(socks) =
                 self.connections.proxy(&url).filter(|chosen| chosen.proxy.protocol() == Protocol::Socks5)
@@ -205,7 +205,12 @@ impl<'a> Session<'a> {
     }
 
     /// Reads a whole body of at most `limit` bytes.
-    pub async fn body(&self, mut response: Response, limit: usize, peer: Peer) -> Result<Vec<u8>, Failure> {
+    pub async fn body(
+        &self,
+        mut response: Response,
+        limit: usize,
+        peer: Peer,
+    ) -> Result<Vec<u8>, RequestError> {
         let mut body = Vec::new();
         while let Some(bytes) = response.chunk().await.map_err(|error| self.failure(&error, peer))? {
             if body.len() + bytes.len() > limit {

@@ -41,7 +41,7 @@ const MAGIC: &[u8; 8] = b"PIHIGH01";
 
 /// The vote and the last log entry that this node has acknowledged.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
-pub(crate) struct Mark {
+pub(crate) struct Watermark {
     pub(crate) vote: Option<Vote>,
     pub(crate) last: Option<LogId>,
 }
@@ -51,7 +51,7 @@ struct Slot {
     store: Uuid,
     /// Counts the writes to both slots, so the newer slot has the higher number.
     sequence: u64,
-    mark: Mark,
+    mark: Watermark,
 }
 
 #[derive(Debug)]
@@ -60,7 +60,7 @@ pub(crate) struct HighWater {
     path: PathBuf,
     store: Uuid,
     sequence: u64,
-    recorded: Mark,
+    recorded: Watermark,
     /// The log's acknowledged end, at or ahead of `recorded.last`.
     log_end: Option<LogId>,
     entries_since: u64,
@@ -73,7 +73,7 @@ impl HighWater {
         let path = &layout.high_water;
         let file = OpenOptions::new().write(true).create_new(true).open(path).map_err(at("create", path))?;
         for sequence in [0, 1] {
-            let slot = encode(store, sequence, &Mark::default());
+            let slot = encode(store, sequence, &Watermark::default());
             file.write_all_at(&slot, sequence * SLOT_STRIDE).map_err(at("write", path))?;
         }
         file.set_len(2 * SLOT_STRIDE).and_then(|()| file.sync_all()).map_err(at("sync", path))?;
@@ -112,13 +112,13 @@ impl HighWater {
         Ok(HighWater { file, path, store, sequence, recorded, log_end, entries_since: 0, written_at })
     }
 
-    pub(crate) fn recorded(&self) -> Mark {
+    pub(crate) fn recorded(&self) -> Watermark {
         self.recorded
     }
 
     /// The error for a database that is behind the recorded mark.
-    pub(crate) fn below(&self, found: Mark) -> Error {
-        let describe = |mark: Mark| {
+    pub(crate) fn below(&self, found: Watermark) -> Error {
+        let describe = |mark: Watermark| {
             let vote = mark.vote.map_or_else(|| "none".to_owned(), |vote| vote.to_string());
             format!("Raft vote {vote} and last log entry {}", show(mark.last))
         };
@@ -135,7 +135,7 @@ impl HighWater {
 
     /// Records a vote that the database holds durably.
     pub(crate) fn vote(&mut self, vote: Vote) -> Result<()> {
-        self.write(Mark { vote: Some(vote), last: self.log_end })
+        self.write(Watermark { vote: Some(vote), last: self.log_end })
     }
 
     /// Notes a durable append of `entries` entries up to `last`. Writes the file if it lags too
@@ -144,7 +144,7 @@ impl HighWater {
         self.log_end = Some(last);
         self.entries_since += entries;
         if self.entries_since >= LAG_ENTRIES || self.written_at.elapsed() >= LAG_TIME {
-            self.write(Mark { last: Some(last), ..self.recorded })?;
+            self.write(Watermark { last: Some(last), ..self.recorded })?;
         }
         Ok(())
     }
@@ -153,12 +153,12 @@ impl HighWater {
     pub(crate) fn lower(&mut self, last: Option<LogId>) -> Result<()> {
         self.log_end = last;
         if last.map(|last| last.index) < self.recorded.last.map(|last| last.index) {
-            self.write(Mark { last, ..self.recorded })?;
+            self.write(Watermark { last, ..self.recorded })?;
         }
         Ok(())
     }
 
-    fn write(&mut self, mark: Mark) -> Result<()> {
+    fn write(&mut self, mark: Watermark) -> Result<()> {
         self.sequence += 1;
         let slot = encode(self.store, self.sequence, &mark);
         let offset = (self.sequence % 2) * SLOT_STRIDE;
@@ -175,7 +175,7 @@ impl Drop for HighWater {
     fn drop(&mut self) {
         // An orderly close records the log's end. If that fails, the file lags, which is allowed.
         if self.recorded.last != self.log_end
-            && let Err(error) = self.write(Mark { last: self.log_end, ..self.recorded })
+            && let Err(error) = self.write(Watermark { last: self.log_end, ..self.recorded })
         {
             tracing::warn!(
                 %error,
@@ -185,7 +185,7 @@ impl Drop for HighWater {
     }
 }
 
-fn encode(store: Uuid, sequence: u64, mark: &Mark) -> Vec<u8> {
+fn encode(store: Uuid, sequence: u64, mark: &Watermark) -> Vec<u8> {
     let mut slot = MAGIC.to_vec();
     slot.put_u64(sequence);
     slot.put_u128(store.as_u128());
@@ -222,7 +222,7 @@ fn decode(slot: &[u8; SLOT_BYTES]) -> Option<Slot> {
         (1, term, index) => Some(log_id(term, index)),
         _ => return None,
     };
-    Some(Slot { store, sequence, mark: Mark { vote, last } })
+    Some(Slot { store, sequence, mark: Watermark { vote, last } })
 }
 
 #[cfg(test)]
@@ -244,7 +244,7 @@ mod tests {
         file.vote(Vote::new_committed(3, 2)).unwrap();
         file.appended(log_id(3, 9), 9).unwrap();
         let read = HighWater::open(&layout, store).unwrap();
-        assert_eq!(read.recorded(), Mark { vote: Some(Vote::new_committed(3, 2)), last: None });
+        assert_eq!(read.recorded(), Watermark { vote: Some(Vote::new_committed(3, 2)), last: None });
         file.appended(log_id(3, 9 + LAG_ENTRIES), LAG_ENTRIES).unwrap();
         let read = HighWater::open(&layout, store).unwrap();
         assert_eq!(read.recorded().last, Some(log_id(3, 9 + LAG_ENTRIES)));

@@ -20,10 +20,10 @@ use crate::files::{Layout, is_absent, write_atomically};
 /// The layout of the data directory that this build writes and reads.
 const FORMAT: u32 = 3;
 
-/// Why a new group is founded on a directory.
+/// Why a new group is started on a directory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-pub enum Founding {
+pub enum Rebootstrap {
     /// The region's state comes from a backup.
     Restore,
     /// The region's majority is lost, and this node continues without it.
@@ -43,8 +43,8 @@ pub struct Marker {
     pub store_uuid: Uuid,
     /// The Raft group that the data belongs to; unknown until the node joins one.
     pub group: GroupId,
-    /// Set while a new group is being founded on the data: no node may run on it.
-    pub founding: Option<Founding>,
+    /// Set while a new group is being started on the data: no node may run on it.
+    pub rebootstrap: Option<Rebootstrap>,
 }
 
 /// The owner that the configuration expects in the marker.
@@ -75,7 +75,7 @@ struct MarkerJson {
     node_id: u64,
     store_uuid: String,
     group_id: Option<String>,
-    founding: Option<Founding>,
+    founding: Option<Rebootstrap>,
 }
 
 /// Parsed first, so that a newer format is reported as such and not as an unknown field.
@@ -89,7 +89,14 @@ impl Marker {
     pub fn new(cluster: &ClusterName, region: &RegionName, node_id: u64) -> Self {
         let cluster = cluster.clone();
         let region = region.clone();
-        Self { cluster, region, node_id, store_uuid: Uuid::new_v4(), group: GroupId::UNKNOWN, founding: None }
+        Self {
+            cluster,
+            region,
+            node_id,
+            store_uuid: Uuid::new_v4(),
+            group: GroupId::UNKNOWN,
+            rebootstrap: None,
+        }
     }
 
     /// Reads a directory's marker without locking it, and compares it with the configuration.
@@ -133,18 +140,18 @@ impl Marker {
             node_id: json.node_id,
             store_uuid: field("store_uuid", &json.store_uuid)?,
             group: group?.map_or(GroupId::UNKNOWN, |id| GroupId::from_bytes(id.into_bytes())),
-            founding: json.founding,
+            rebootstrap: json.founding,
         })
     }
 
     /// Refuses a directory on which a restore or a recovery was interrupted.
     pub(crate) fn check_finished(&self, layout: &Layout) -> Result<()> {
-        let (work, remedy) = match self.founding {
+        let (work, remedy) = match self.rebootstrap {
             None => return Ok(()),
-            Some(Founding::Restore) => {
+            Some(Rebootstrap::Restore) => {
                 ("restore", "Delete the data directory's contents, then run the command again")
             }
-            Some(Founding::Recover) => ("recover", "Run the command again"),
+            Some(Rebootstrap::Recover) => ("recover", "Run the command again"),
         };
         Err(Error::Unfinished { path: layout.marker.clone(), work, remedy })
     }
@@ -158,7 +165,7 @@ impl Marker {
             node_id: self.node_id,
             store_uuid: self.store_uuid.to_string(),
             group_id: (self.group != GroupId::UNKNOWN).then(|| self.group.to_string()),
-            founding: self.founding,
+            founding: self.rebootstrap,
         };
         let text = serde_json::to_vec_pretty(&json).expect("strings and numbers always serialize");
         write_atomically(&layout.marker, &text)
@@ -184,7 +191,7 @@ mod tests {
         let mut marker = marker(3);
         marker.write(&Layout::of(dir.path())).unwrap();
         assert_eq!(Marker::check(dir.path(), &expect(3)).unwrap(), marker);
-        (marker.group, marker.founding) = (GroupId::from_bytes([7; 16]), Some(Founding::Recover));
+        (marker.group, marker.rebootstrap) = (GroupId::from_bytes([7; 16]), Some(Rebootstrap::Recover));
         marker.write(&Layout::of(dir.path())).unwrap();
         assert_eq!(Marker::check(dir.path(), &expect(3)).unwrap(), marker);
     }

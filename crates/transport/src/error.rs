@@ -66,7 +66,7 @@ impl Error {
     }
 
     /// Why an incoming stream failed. tonic reports invalid and oversized messages by their code.
-    pub(crate) fn of_stream(what: &'static str, status: &Status) -> Self {
+    pub(crate) fn from_stream(what: &'static str, status: &Status) -> Self {
         match status.code() {
             Code::Internal | Code::OutOfRange | Code::Unimplemented | Code::InvalidArgument => {
                 Self::malformed(what, status.message())

@@ -27,7 +27,7 @@ use crate::append::{self, Flow, Piece, read_answer, split};
 use crate::channel::{Channels, Client, Lease, Purpose};
 use crate::error::CallError;
 use crate::identity::Identity;
-use crate::peer::{Failure, Peer};
+use crate::peer::{NoAnswer, Peer};
 use crate::{convert, send};
 
 /// A node's client for calling its peers. Clones share the connections.
@@ -242,7 +242,7 @@ impl RaftNetworkV2<TypeConfig> for PeerClient {
             biased;
             closed = cancel => Err(StreamingError::Closed(closed)),
             sent = tokio::time::timeout(limit, send::snapshot(&self.peer, self.threads, vote, snapshot)) => {
-                sent.map_err(|_| self.peer.error(RPCTypes::InstallSnapshot, Failure::Timeout(limit)))?
+                sent.map_err(|_| self.peer.error(RPCTypes::InstallSnapshot, NoAnswer::Timeout(limit)))?
             }
         }
     }

@@ -23,7 +23,7 @@ pub(crate) struct Peer {
 }
 
 /// Why a call has no answer.
-pub(crate) enum Failure {
+pub(crate) enum NoAnswer {
     NotSent(Error),
     /// From the peer or from the transport.
     Status(Status),
@@ -53,8 +53,8 @@ impl Peer {
         &self,
         limit: Duration,
         call: impl AsyncFnOnce(Client) -> Result<Response<T>, Status>,
-    ) -> Result<T, Failure> {
-        let lease = self.lease().map_err(Failure::NotSent)?;
+    ) -> Result<T, NoAnswer> {
+        let lease = self.lease().map_err(NoAnswer::NotSent)?;
         let answer = self.within(&lease, limit, call(lease.client())).await?;
         self.channels.succeeded(&lease);
         Ok(answer.into_inner())
@@ -66,36 +66,36 @@ impl Peer {
         lease: &Lease,
         limit: Duration,
         step: impl Future<Output = Result<T, Status>>,
-    ) -> Result<T, Failure> {
+    ) -> Result<T, NoAnswer> {
         let result = tokio::time::timeout(limit, step).await.map_err(|_| self.timed_out(lease, limit))?;
         result.map_err(|status| self.failed(lease, status))
     }
 
-    pub(crate) fn timed_out(&self, lease: &Lease, limit: Duration) -> Failure {
+    pub(crate) fn timed_out(&self, lease: &Lease, limit: Duration) -> NoAnswer {
         self.channels.timed_out(lease);
-        Failure::Timeout(limit)
+        NoAnswer::Timeout(limit)
     }
 
     /// Drops the connection, unless the status came from the peer: it has one of our reasons, or an
     /// older version does not know the method.
-    pub(crate) fn failed(&self, lease: &Lease, status: Status) -> Failure {
+    pub(crate) fn failed(&self, lease: &Lease, status: Status) -> NoAnswer {
         if status.code() == Code::Unimplemented || pi_proto::status::decode(&status).reason.is_some() {
             self.channels.succeeded(lease);
         } else {
             self.channels.failed(lease, &with_causes(&status));
         }
-        Failure::Status(status)
+        NoAnswer::Status(status)
     }
 
     /// openraft retries `Network` and `Timeout` soon, and backs off after `Unreachable`. So a
     /// broken connection is `Network`; a refused connection or request is `Unreachable`.
-    pub(crate) fn error(&self, action: RPCTypes, failure: Failure) -> CallError {
+    pub(crate) fn error(&self, action: RPCTypes, failure: NoAnswer) -> CallError {
         let id = self.channels.identity.node_id;
         let target = self.id;
         let status = match failure {
-            Failure::NotSent(error) => return error.into(),
-            Failure::Timeout(timeout) => return RPCError::Timeout(Timeout { action, id, target, timeout }),
-            Failure::Status(status) => status,
+            NoAnswer::NotSent(error) => return error.into(),
+            NoAnswer::Timeout(timeout) => return RPCError::Timeout(Timeout { action, id, target, timeout }),
+            NoAnswer::Status(status) => status,
         };
         let text = format!("node {target}: {:?}: {}", status.code(), with_causes(&status));
         match status.code() {

@@ -122,7 +122,7 @@ async fn next_frame(stream: &mut Streaming<pb::SnapshotFrame>) -> Result<Option<
         Ok(Ok(Some(pb::SnapshotFrame { frame: Some(frame) }))) => Ok(Some(frame)),
         Ok(Ok(Some(_))) => Err(Error::malformed("snapshot stream", "a frame is empty")),
         Ok(Ok(None)) => Ok(None),
-        Ok(Err(status)) => Err(Error::of_stream("snapshot stream", &status)),
+        Ok(Err(status)) => Err(Error::from_stream("snapshot stream", &status)),
         Err(_) => Err(Error::Stalled(FRAME_TIMEOUT)),
     }
 }

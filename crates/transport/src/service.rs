@@ -180,7 +180,7 @@ struct Appends {
 
 impl Appends {
     async fn next(&mut self) -> Result<Option<Append>, Error> {
-        let broken = |status| Error::of_stream("append stream", &status);
+        let broken = |status| Error::from_stream("append stream", &status);
         let Some(message) = self.messages.message().await.map_err(broken)? else { return Ok(None) };
         let from = match (&self.open, message.peer.as_ref()) {
             (Some(open), None) => open.from,

@@ -216,7 +216,7 @@ enum On {
 
 /// A kind of caller that may perform an action.
 #[derive(Clone, Copy)]
-enum Who {
+enum CallerKind {
     /// Needs no credential.
     Anyone,
     /// A tenant's user with this role, on the tenant's own resources.
@@ -233,8 +233,8 @@ enum Who {
 impl Action {
     /// The table of permissions. Everything that it does not list is denied. A row lists the
     /// least role first.
-    const fn rule(self) -> (On, &'static [Who]) {
-        use {Action::*, Role::*, Who::*};
+    const fn rule(self) -> (On, &'static [CallerKind]) {
+        use {Action::*, CallerKind::*, Role::*};
         match self {
             CreateSecret | UpdateSecret | DeleteSecret | RollbackSecret => (On::Secret, &[User(Writer)]),
             GetSecret => (On::Secret, &[User(MetadataReader)]),
@@ -271,7 +271,7 @@ impl Action {
     /// The least role that allows a tenant's user the action, if any does.
     pub const fn role(self) -> Option<Role> {
         match self.rule() {
-            (_, [Who::User(role), ..]) => Some(*role),
+            (_, [CallerKind::User(role), ..]) => Some(*role),
             _ => None,
         }
     }
@@ -388,15 +388,17 @@ pub fn decide_here(caller: &Caller, action: Action, resource: &Resource<'_>, pod
     for who in allowed {
         return match (who, caller) {
             // The role comes first: without it, the answer does not depend on the resource's owner.
-            (Who::User(role), Caller::Tenant { tenant, roles, .. }) if roles.allow(*role) => {
+            (CallerKind::User(role), Caller::Tenant { tenant, roles, .. }) if roles.allow(*role) => {
                 for_tenant(tenant, action, resource)
             }
-            (Who::Kubelet, Caller::Kubelet { node_name, .. }) => for_kubelet(node_name, resource, pods),
-            (Who::Anyone, _)
-            | (Who::AnyUser, Caller::Tenant { .. })
-            | (Who::Operator, Caller::Operator { .. })
-            | (Who::Gateway, Caller::Gateway { .. })
-            | (Who::Node, Caller::Node { .. }) => Decision::Allow,
+            (CallerKind::Kubelet, Caller::Kubelet { node_name, .. }) => {
+                for_kubelet(node_name, resource, pods)
+            }
+            (CallerKind::Anyone, _)
+            | (CallerKind::AnyUser, Caller::Tenant { .. })
+            | (CallerKind::Operator, Caller::Operator { .. })
+            | (CallerKind::Gateway, Caller::Gateway { .. })
+            | (CallerKind::Node, Caller::Node { .. }) => Decision::Allow,
             _ => continue,
         };
     }

@@ -64,7 +64,7 @@ impl Holder {
     }
 
     /// The holder of data that belongs to a namespace, and not to a caller.
-    pub fn of_namespace(tenant: TenantId, namespace: Namespace) -> Self {
+    pub fn for_namespace(tenant: TenantId, namespace: Namespace) -> Self {
         let namespaces = Some([namespace].into_iter().collect());
         Self {
             group: Group::Tenant(tenant),
@@ -88,7 +88,7 @@ pub struct Bounds {
 
 impl Bounds {
     /// The bounds of a table that one group may fill.
-    pub const fn of_table(places: usize) -> Self {
+    pub const fn for_table(places: usize) -> Self {
         Self { table: places, group: usize::MAX }
     }
 }

@@ -84,7 +84,7 @@ pub enum Pick {
 
 /// How a region begins a new group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Refounding {
+pub enum RebootstrapKind {
     /// From a backup, with the former voters on empty disks.
     Restore,
     /// From the data of one node, to which an operator adds two new ones.
@@ -181,7 +181,7 @@ pub enum FaultKind {
     /// All nodes restart at other addresses, with `raft.moved`.
     MoveAll,
     /// The region begins a new group on its first machine.
-    Refound(Refounding),
+    Rebootstrap(RebootstrapKind),
     /// Of the first three members, only these run.
     RunOnly([bool; 3]),
 }
@@ -229,8 +229,8 @@ impl FaultKind {
             Self::Wipe(_) => "wipe node",
             Self::Move(_) => "move node",
             Self::MoveAll => "move all",
-            Self::Refound(Refounding::Restore) => "restore",
-            Self::Refound(Refounding::Recover) => "recover",
+            Self::Rebootstrap(RebootstrapKind::Restore) => "restore",
+            Self::Rebootstrap(RebootstrapKind::Recover) => "recover",
             Self::RunOnly(_) => "run some",
         }
     }
@@ -364,9 +364,13 @@ fn draw_lasting(rng: &mut SmallRng, nodes: usize) -> Vec<Fault> {
 /// A new group, and then four phases in each of which one node is down. A node is wiped in one of
 /// the last two.
 fn draw_restored(rng: &mut SmallRng) -> Vec<Fault> {
-    let how = if rng.random_bool(0.7) { Refounding::Restore } else { Refounding::Recover };
-    let mut all =
-        vec![Fault { from: Duration::ZERO, to: Duration::ZERO, region: 0, what: FaultKind::Refound(how) }];
+    let how = if rng.random_bool(0.7) { RebootstrapKind::Restore } else { RebootstrapKind::Recover };
+    let mut all = vec![Fault {
+        from: Duration::ZERO,
+        to: Duration::ZERO,
+        region: 0,
+        what: FaultKind::Rebootstrap(how),
+    }];
 
     // The nodes that start empty meet the first one separately, so each misses a part of the log.
     // Then they are most likely alone, and the later one is wiped.

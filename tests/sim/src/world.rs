@@ -4,7 +4,7 @@
 //! the replicas must converge. Faults that last are ended when [`crate::service`] is done.
 
 mod inject;
-mod refound;
+mod rebootstrap;
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr};

@@ -162,14 +162,14 @@ impl Trust {
 /// A trusted issuer with the keys that this node has of it.
 pub struct Issuer {
     trust: Trust,
-    keys: RwLock<Option<Held>>,
+    keys: RwLock<Option<CachedKeys>>,
     fetches: Mutex<Fetches>,
     request_keys: Box<dyn Fn() + Send + Sync>,
     /// Set once the node trusts this issuer no longer: the error for the tokens that it verified.
     retired: OnceLock<Error>,
 }
 
-struct Held {
+struct CachedKeys {
     set: KeySet,
     end_ms: i64,
 }
@@ -208,7 +208,7 @@ impl Issuer {
     /// Sets keys from an earlier time, which prove nothing about others. They are used until
     /// `end_ms`.
     pub fn set_keys(&self, set: KeySet, end_ms: i64) {
-        *self.keys.write() = Some(Held { set, end_ms });
+        *self.keys.write() = Some(CachedKeys { set, end_ms });
     }
 
     /// Reports that a fetch begins. Only one may run at a time.
@@ -257,7 +257,7 @@ impl Issuer {
 
         // Read before the keys, so that the keys are at least as new as this fetch.
         let succeeded = self.fetches.lock().succeeded;
-        let current = |held: &Held| (now_ms < held.end_ms).then(|| held.set.find(id).cloned());
+        let current = |held: &CachedKeys| (now_ms < held.end_ms).then(|| held.set.find(id).cloned());
         let found = self.keys.read().as_ref().and_then(current);
 
         let refusal = match &found {

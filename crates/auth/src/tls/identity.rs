@@ -68,14 +68,14 @@ pub enum IdentityError {
 impl PeerIdentity {
     /// Reads the identity out of a certificate whose chain was verified.
     /// Fails unless it has exactly one `pi://` URI.
-    pub fn of_certificate(certificate: &CertificateDer<'_>) -> Result<Self, IdentityError> {
+    pub fn from_certificate(certificate: &CertificateDer<'_>) -> Result<Self, IdentityError> {
         read_uri(certificate)?.parse()
     }
 
     /// The remote identity after a handshake, if the other side presented one. With a configuration
     /// that requires peers, it is always present and verified.
-    pub fn of_connection(connection: &rustls::CommonState) -> Option<Self> {
-        Self::of_certificate(connection.peer_certificates()?.first()?).ok()
+    pub fn from_connection(connection: &rustls::CommonState) -> Option<Self> {
+        Self::from_certificate(connection.peer_certificates()?.first()?).ok()
     }
 
     /// The peer's cluster.
@@ -306,7 +306,7 @@ mod tests {
             if let Ok(identity) = uri.parse::<PeerIdentity>() {
                 prop_assert_eq!(identity.to_string(), uri);
             }
-            prop_assert!(PeerIdentity::of_certificate(&CertificateDer::from(bytes)).is_err());
+            prop_assert!(PeerIdentity::from_certificate(&CertificateDer::from(bytes)).is_err());
         }
     }
 }

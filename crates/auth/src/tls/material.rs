@@ -121,7 +121,7 @@ impl Material {
     }
 
     /// Takes authorities as PEM text, for clients whose configuration contains them.
-    pub fn of_authorities(pem: &[u8]) -> Result<Arc<Self>, Error> {
+    pub fn from_authorities(pem: &[u8]) -> Result<Arc<Self>, Error> {
         let trust = Some(Trust::new(Path::new("certificate-authority-data"), pem)?);
         Ok(Arc::new(Self {
             current: ArcSwap::from_pointee(Loaded { trust, local: None }),
@@ -242,7 +242,7 @@ impl Local {
         let chain = certificates(path, &files::read_public(path)?)?;
         let (leaf, intermediates) = chain.split_first().expect("`certificates` returns at least one");
         let expiry = check_dates(path, leaf)?;
-        let identity = match PeerIdentity::of_certificate(leaf) {
+        let identity = match PeerIdentity::from_certificate(leaf) {
             Err(IdentityError::None) => None,
             identity => Some(identity.map_err(|error| Error::Identity(path.clone(), error))?),
         };

@@ -122,7 +122,7 @@ async fn handshake_as(
         stream.read_exact(&mut byte).await.map_err(text)?;
         stream.write_all(&byte).await.map_err(text)?;
         stream.shutdown().await.map_err(text)?;
-        Ok(PeerIdentity::of_connection(stream.get_ref().1))
+        Ok(PeerIdentity::from_connection(stream.get_ref().1))
     };
     let connect = async {
         let socket = TcpStream::connect(address).await.unwrap();
@@ -132,7 +132,7 @@ async fn handshake_as(
         stream.read_exact(&mut byte).await.map_err(text)?;
         assert_eq!(stream.get_ref().1.alpn_protocol(), Some(&b"h2"[..]));
         assert_eq!(stream.get_ref().1.protocol_version(), Some(rustls::ProtocolVersion::TLSv1_3));
-        Ok(PeerIdentity::of_connection(stream.get_ref().1))
+        Ok(PeerIdentity::from_connection(stream.get_ref().1))
     };
     let both = async { tokio::join!(serve, connect) };
     let (server, client) = tokio::time::timeout(TIMEOUT, both).await.expect("a handshake hangs");

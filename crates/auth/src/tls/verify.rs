@@ -100,7 +100,7 @@ impl ClientCertVerifier for Verifier<Clients> {
         let trust = self.material.trust().ok_or(CertificateError::UnknownIssuer)?;
         let verified = trust.clients.verify_client_cert(leaf, intermediates, now)?;
         match &self.accepts {
-            Clients::Peers(expected) => expected.check(&PeerIdentity::of_certificate(leaf)?)?,
+            Clients::Peers(expected) => expected.check(&PeerIdentity::from_certificate(leaf)?)?,
             Clients::Scrapers => check_scraper(leaf, self.material.identity().as_ref())?,
         }
         Ok(verified)
@@ -126,7 +126,7 @@ impl ServerCertVerifier for Verifier<ServerAuth> {
             }
             ServerAuth::Peer(expected) => {
                 trust.verify_server_chain(leaf, intermediates, now)?;
-                expected.check(&PeerIdentity::of_certificate(leaf)?)?;
+                expected.check(&PeerIdentity::from_certificate(leaf)?)?;
                 Ok(ServerCertVerified::assertion())
             }
         }
@@ -138,7 +138,7 @@ impl ServerCertVerifier for Verifier<ServerAuth> {
 /// Explains a wrong host name if the server is a node: the user has its address for a gateway's.
 fn if_node(error: Error, leaf: &CertificateDer<'_>) -> Error {
     let is_name = matches!(error, Error::InvalidCertificate(CertificateError::NotValidForNameContext { .. }));
-    match PeerIdentity::of_certificate(leaf) {
+    match PeerIdentity::from_certificate(leaf) {
         Ok(node @ PeerIdentity::Node { .. }) if is_name => {
             IdentityError::Other { wanted: "a gateway".to_owned(), got: node.to_string() }.into()
         }

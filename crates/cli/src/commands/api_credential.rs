@@ -21,7 +21,7 @@ use pi_client::settings::Side;
 use pi_client::{Client, reason};
 use pi_types::RegionName;
 
-use self::names::{Found, Unanswered};
+use self::names::{Resolved, Unanswered};
 pub use self::token::run as token;
 pub use self::whoami::run as whoami;
 use crate::args::{ApiCredentialCommand, GlobalArgs};
@@ -103,7 +103,7 @@ impl Change {
     ///
     /// "Not found" counts as success if another region had the credential, because a credential
     /// need not exist everywhere. A misspelt access key still fails in every region.
-    async fn apply(self, credentials: &[Found], session: &Session, host: &mut Host) -> Result<Tally> {
+    async fn apply(self, credentials: &[Resolved], session: &Session, host: &mut Host) -> Result<Tally> {
         let done = match self {
             Change::SetDisabled { disabled: true, .. } => "disabled",
             Change::SetDisabled { disabled: false, .. } => "enabled",
@@ -118,7 +118,7 @@ impl Change {
                 _ => Vec::new(),
             };
             let mut outcomes = Vec::new();
-            for credential @ Found { key, .. } in credentials {
+            for credential @ Resolved { key, .. } in credentials {
                 let old = before.iter().find(|it| it.access_key_id == key.as_str()).map(roles_of);
                 outcomes.push((credential, old, self.send(session, region, key).await));
             }
@@ -133,7 +133,7 @@ impl Change {
         let mut replaced = BTreeMap::<_, Vec<String>>::new();
         let mut in_manifests = BTreeSet::new();
         let sent = targets.for_each_region(host, work, |host, region, outcomes| {
-            for (Found { key, label }, old, outcome) in outcomes {
+            for (Resolved { key, label }, old, outcome) in outcomes {
                 if outcome.as_ref().is_err_and(|failure| failure.is(reason::CREDENTIAL_NOT_FOUND)) {
                     missing.push((region.clone(), key, label, outcome.map(drop)));
                 } else if let Some(stored) = tally.record(host, targets.label(region), outcome) {

@@ -23,7 +23,7 @@ use crate::failure::{Failure, Result};
 use crate::host::Host;
 use crate::manifest::{self, Content, Document, Header, Manifests, NewSecret};
 use crate::object::{self, Id, Kind};
-use crate::session::{Session, Source};
+use crate::session::{ObjectOrigin, Session};
 
 /// Maximum attempts to apply a secret that another client concurrently creates and deletes.
 const ATTEMPTS: usize = 3;
@@ -81,9 +81,9 @@ pub async fn run(
     // The source decides which command is suggested after an unknown outcome.
     let mut session = Session::open(global, host).await?;
     session.source = match verb {
-        Verb::Apply | Verb::Replace => Source::Applied,
-        Verb::Create if documents.len() == 1 => Source::CommandLine,
-        Verb::Create => Source::Created,
+        Verb::Apply | Verb::Replace => ObjectOrigin::Applied,
+        Verb::Create if documents.len() == 1 => ObjectOrigin::CommandLine,
+        Verb::Create => ObjectOrigin::Created,
     };
 
     let objects =
@@ -234,7 +234,7 @@ async fn write_secret(
                 batch.count(session, region, id, usage).await?;
 
                 let warnings = new_warnings(id, created.warnings).collect();
-                break Done { warnings, ..Done::of_secret(created.secret, "created", dry_run)? };
+                break Done { warnings, ..Done::from_secret(created.secret, "created", dry_run)? };
             }
         }
     };
@@ -293,7 +293,7 @@ async fn update(
     let is_doubtful = removes_login || credential::looks_wrong(&secret.payload);
     let note =
         (is_doubtful && updated.changed && dry_run == DryRun::None).then(|| history::undo_note(region, id));
-    Ok(Done { warnings, note, ..Done::of_secret(updated.secret, verb, dry_run)? })
+    Ok(Done { warnings, note, ..Done::from_secret(updated.secret, verb, dry_run)? })
 }
 
 /// A region's warnings, except those about the payload's fields: [`manifest::read`] has already

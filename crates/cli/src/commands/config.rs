@@ -37,7 +37,7 @@ pub fn run(command: ConfigCommand, global: &GlobalArgs, host: &mut Host) -> Resu
         ConfigCommand::CurrentContext => return host.line(current_context(config)?),
         ConfigCommand::SetCredentials(args) => set_credentials(&mut loaded, &args, global, host)?,
         ConfigCommand::Import { file, allow_exec } => {
-            import(&mut loaded, &path, &file, Consent::of_flag(allow_exec), host)?
+            import(&mut loaded, &path, &file, Consent::from_flag(allow_exec), host)?
         }
         ConfigCommand::SetCluster { name } => set_cluster(config, &name, global)?,
         ConfigCommand::SetContext { name, current, cluster, pull_secrets, login_secret } => {
@@ -342,7 +342,7 @@ fn set_credentials(
         keyless = file.keyless().clone();
         keyless.command = keyless.command.map(|command| command.resolved(path));
         if let (Some(command), None) = (&keyless.command, &args.keyless.exec_command) {
-            Consent::of_flag(args.keyless.allow_exec).check(command, path, &[], host)?;
+            Consent::from_flag(args.keyless.allow_exec).check(command, path, &[], host)?;
         }
     } else if let Some((access_key, secret_key)) = keys {
         user.set_keys(&access_key, secret_key);

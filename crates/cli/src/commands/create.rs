@@ -113,7 +113,7 @@ async fn create(session: &Session, region: &RegionName, secret: &NewSecret, dry_
     let id = session.id(Kind::Secret, secret.name.as_str());
     let created = send(session, region, &id, secret, dry_run).await?;
     let mut done =
-        Done { warnings: created.warnings, ..Done::of_secret(created.secret, "created", dry_run)? };
+        Done { warnings: created.warnings, ..Done::from_secret(created.secret, "created", dry_run)? };
     if dry_run == DryRun::Server {
         let bytes = secret.payload.len();
         let used = created.quota_used;

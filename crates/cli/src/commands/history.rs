@@ -173,7 +173,7 @@ pub async fn roll_back(args: &SecretRollbackArgs, global: &GlobalArgs, host: &mu
         Ok(Done {
             warnings: Vec::from_iter(warning),
             note,
-            ..Done::of_secret(answer.secret, &verb, DryRun::None)?
+            ..Done::from_secret(answer.secret, &verb, DryRun::None)?
         })
     };
 

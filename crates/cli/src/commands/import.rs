@@ -18,7 +18,7 @@ use crate::host::Host;
 use crate::manifest::NewSecret;
 use crate::manifest::import::{self, Candidate};
 use crate::object::{self, Id};
-use crate::session::{Session, Source};
+use crate::session::{ObjectOrigin, Session};
 
 /// What a region has under the name of a secret.
 #[derive(PartialEq)]
@@ -35,7 +35,7 @@ pub async fn run(args: &SecretImportArgs, global: &GlobalArgs, host: &mut Host) 
     }
     let candidates = import::read(&args.files, host)?;
     let mut session = Session::open(global, host).await?;
-    session.source = Source::Applied;
+    session.source = ObjectOrigin::Applied;
     slips::check_empty_options(global, &session, false, host)?;
 
     let total = candidates.len();

@@ -69,7 +69,7 @@ pub fn one_kind(words: &[String]) -> Result<Names> {
 }
 
 fn kind(word: &str) -> Result<Kind> {
-    Kind::of_word(word).ok_or_else(|| {
+    Kind::from_word(word).ok_or_else(|| {
         let instead = match word {
             "node" | "nodes" | "machine" | "machines" => ". For worker machines, use `pi machine list`",
             "region" | "regions" => ". For regions, use `pi region list`",

@@ -55,10 +55,10 @@ pub async fn run(args: &IntegrateArgs, global: &GlobalArgs, host: &mut Host) -> 
     let configuration = match args.puller {
         _ if let Some(file) = &args.pods => pods::configuration(file, args, global, host).await?,
         Puller::Podman if !args.per_registry => podman(),
-        Puller::Kubelet => kubelet(&Source::of(args, global, host).await?)?,
-        Puller::Kubernetes => kubernetes(&Source::of(args, global, host).await?)?,
+        Puller::Kubelet => kubelet(&Inputs::of(args, global, host).await?)?,
+        Puller::Kubernetes => kubernetes(&Inputs::of(args, global, host).await?)?,
         Puller::Docker | Puller::Containerd | Puller::Podman => {
-            per_registry(&Source::of(args, global, host).await?, args.puller)?
+            per_registry(&Inputs::of(args, global, host).await?, args.puller)?
         }
     };
 
@@ -74,7 +74,7 @@ pub async fn run(args: &IntegrateArgs, global: &GlobalArgs, host: &mut Host) -> 
 }
 
 /// The inputs from which a configuration is generated.
-struct Source {
+struct Inputs {
     /// In the order in which a plugin asks them. Empty only for `credHelpers` of named registries.
     regions: Vec<RegionName>,
     namespace: Namespace,
@@ -84,8 +84,8 @@ struct Source {
     registries: Vec<String>,
 }
 
-impl Source {
-    async fn of(args: &IntegrateArgs, global: &GlobalArgs, host: &mut Host) -> Result<Source> {
+impl Inputs {
+    async fn of(args: &IntegrateArgs, global: &GlobalArgs, host: &mut Host) -> Result<Inputs> {
         let merged = config::settings(global, Side::Tenant, host)?;
         let needs_region =
             args.registries.is_empty() || matches!(args.puller, Puller::Kubelet | Puller::Kubernetes);
@@ -102,7 +102,7 @@ impl Source {
             }
         };
 
-        let mut source = Source {
+        let mut inputs = Inputs {
             regions,
             namespace: merged.namespace(),
             secrets: Vec::new(),
@@ -110,7 +110,7 @@ impl Source {
         };
 
         let is_invalid =
-            |registry: &&String| !registry.contains('*') && ImageName::of_server(registry).is_err();
+            |registry: &&String| !registry.contains('*') && ImageName::from_server(registry).is_err();
         if let Some(invalid) = args.registries.iter().find(is_invalid) {
             return Err(Failure::usage(format!(
                 "invalid registry {invalid:?}: expected a host such as registry.example.com or \
@@ -119,9 +119,9 @@ impl Source {
         }
 
         if args.registries.is_empty() {
-            source.read_secrets(&Session::open(global, host).await?, host).await?;
+            inputs.read_secrets(&Session::open(global, host).await?, host).await?;
         }
-        Ok(source)
+        Ok(inputs)
     }
 
     /// Takes the registries from the first region's secrets, and warns of those that a later region
@@ -195,7 +195,7 @@ impl Source {
         let mut hosts = BTreeSet::new();
         let mut patterns = BTreeSet::new();
         for registry in &self.registries {
-            match ImageName::of_server(registry) {
+            match ImageName::from_server(registry) {
                 Ok(name) => _ = hosts.insert(name.host().to_owned()),
                 Err(_) => _ = patterns.insert(host_of(registry).to_owned()),
             }
@@ -218,7 +218,7 @@ fn docker_server_name(registry: &str) -> &str {
     }
 }
 
-/// The entries of `credHelpers` that send a source's registries to Pi.
+/// The entries of `credHelpers` that send the registries of [`Inputs`] to Pi.
 struct Entries {
     /// The registries, as the program spells them.
     keys: Vec<String>,
@@ -227,8 +227,8 @@ struct Entries {
 }
 
 impl Entries {
-    fn of(source: &Source, puller: Puller) -> Entries {
-        let (hosts, patterns) = source.hosts();
+    fn of(inputs: &Inputs, puller: Puller) -> Entries {
+        let (hosts, patterns) = inputs.hosts();
         let (keys, for_all) = match puller {
             Puller::Podman => (Vec::from_iter(hosts), "`pi integrate podman`".to_owned()),
             _ => (
@@ -254,19 +254,19 @@ impl Entries {
             ));
         }
 
-        notes.extend(source.regions_note());
+        notes.extend(inputs.regions_note());
         Entries { keys, notes }
     }
 }
 
 /// The configuration of Docker, nerdctl or Podman that names Pi's helper for each registry.
-fn per_registry(source: &Source, puller: Puller) -> Result<Configuration> {
+fn per_registry(inputs: &Inputs, puller: Puller) -> Result<Configuration> {
     let (file, program) = match puller {
         Puller::Podman => ("~/.config/containers/auth.json", "podman"),
         Puller::Containerd => ("~/.docker/config.json", "nerdctl"),
         _ => ("~/.docker/config.json", "docker"),
     };
-    let Entries { keys, mut notes } = Entries::of(source, puller);
+    let Entries { keys, mut notes } = Entries::of(inputs, puller);
     let install = format!(
         "add this configuration to {file} for each user who runs {program}; --write does that for you. Make \
          sure that docker-credential-pi is in the user's PATH. {}",
@@ -304,8 +304,8 @@ fn podman() -> Configuration {
 }
 
 /// The kubelet's configuration with Pi as its only provider, which gets these further fields.
-fn provider_config(source: &Source, fields: impl IntoIterator<Item = (&'static str, Value)>) -> Value {
-    let (hosts, patterns) = source.hosts();
+fn provider_config(inputs: &Inputs, fields: impl IntoIterator<Item = (&'static str, Value)>) -> Value {
+    let (hosts, patterns) = inputs.hosts();
     let mut provider = json!({
         "name": PROVIDER,
         "apiVersion": "credentialprovider.kubelet.k8s.io/v1",
@@ -323,15 +323,15 @@ fn provider_config(source: &Source, fields: impl IntoIterator<Item = (&'static s
     })
 }
 
-fn kubelet(source: &Source) -> Result<Configuration> {
-    let region = source.region_list();
-    let namespace = &source.namespace;
+fn kubelet(inputs: &Inputs) -> Result<Configuration> {
+    let region = inputs.region_list();
+    let namespace = &inputs.namespace;
     let env = json!([
         {"name": "PI_CONFIG", "value": NODE_CONFIG},
         {"name": "PI_REGION", "value": region.as_str()},
         {"name": "PI_NAMESPACE", "value": namespace.as_str()},
     ]);
-    let value = provider_config(source, [("env", env)]);
+    let value = provider_config(inputs, [("env", env)]);
 
     let notes = vec![
         format!(
@@ -352,8 +352,8 @@ fn kubelet(source: &Source) -> Result<Configuration> {
     Ok(Configuration { text: output::yaml(&value)?, notes })
 }
 
-fn kubernetes(source: &Source) -> Result<Configuration> {
-    let Source { regions, namespace, secrets, .. } = source;
+fn kubernetes(inputs: &Inputs) -> Result<Configuration> {
+    let Inputs { regions, namespace, secrets, .. } = inputs;
     let [region] = regions.as_slice() else {
         return Err(Failure::usage(
             "a Kubernetes cluster can use the secrets of only one region. Specify one with -r REGION",
@@ -396,7 +396,7 @@ fn kubernetes(source: &Source) -> Result<Configuration> {
 mod tests {
     use super::*;
 
-    fn source() -> Source {
+    fn inputs() -> Inputs {
         let registries = [
             "https://index.docker.io/v1/",
             "r.example.com/team",
@@ -404,7 +404,7 @@ mod tests {
             "*.azurecr.io/x",
             "nas:5000",
         ];
-        Source {
+        Inputs {
             regions: vec!["eu".parse().unwrap(), "us".parse().unwrap()],
             namespace: Namespace::default(),
             secrets: Vec::new(),
@@ -414,7 +414,7 @@ mod tests {
 
     #[test]
     fn docker_config_lists_each_host_once_and_notes_wildcards() {
-        let configuration = per_registry(&source(), Puller::Docker).unwrap();
+        let configuration = per_registry(&inputs(), Puller::Docker).unwrap();
         let expected = json!({"credHelpers": {"https://index.docker.io/v1/": "pi", "nas:5000": "pi", "r.example.com": "pi"}});
         assert_eq!(serde_json::from_str::<Value>(&configuration.text).unwrap(), expected);
         assert!(configuration.notes[1].starts_with("*.azurecr.io: "), "{}", configuration.notes[1]);
@@ -422,14 +422,14 @@ mod tests {
 
     #[test]
     fn podman_knows_docker_hub_by_another_key_than_docker() {
-        let configuration = per_registry(&source(), Puller::Podman).unwrap();
+        let configuration = per_registry(&inputs(), Puller::Podman).unwrap();
         let expected = json!({"credHelpers": {"docker.io": "pi", "nas:5000": "pi", "r.example.com": "pi"}});
         assert_eq!(serde_json::from_str::<Value>(&configuration.text).unwrap(), expected);
     }
 
     #[test]
     fn kubelet_config_matches_hosts_and_wildcards() {
-        let configuration = kubelet(&source()).unwrap();
+        let configuration = kubelet(&inputs()).unwrap();
         let value: Value = serde_saphyr::from_str(&configuration.text).unwrap();
         let images = &value["providers"][0]["matchImages"];
         assert_eq!(*images, json!(["docker.io", "nas:5000", "r.example.com", "*.azurecr.io"]));

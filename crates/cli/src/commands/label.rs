@@ -12,7 +12,7 @@ use crate::args::{DryRun, GlobalArgs, LabelArgs};
 use crate::failure::{Failure, Result};
 use crate::host::Host;
 use crate::object::Kind;
-use crate::session::{Session, Source};
+use crate::session::{ObjectOrigin, Session};
 
 /// The requested changes of labels.
 struct Edit {
@@ -46,7 +46,7 @@ pub async fn run(args: &LabelArgs, global: &GlobalArgs, host: &mut Host) -> Resu
 
     edit.check()?;
     let mut session = Session::open(global, host).await?;
-    session.source = Source::Applied;
+    session.source = ObjectOrigin::Applied;
     let change = async |region: &RegionName, name: &String| {
         retry_on_conflict(|| edit.apply(&session, region, name)).await
     };
@@ -90,6 +90,10 @@ impl Edit {
         };
 
         let updated = session.update(region, &id, request).await?;
-        Done::of_secret(updated.secret, if updated.changed { "labeled" } else { "not labeled" }, DryRun::None)
+        Done::from_secret(
+            updated.secret,
+            if updated.changed { "labeled" } else { "not labeled" },
+            DryRun::None,
+        )
     }
 }

@@ -33,7 +33,7 @@ impl Done {
     }
 
     /// Builds the result from the `secret` field of a response.
-    pub fn of_secret(secret: Option<Secret>, verb: &str, dry_run: DryRun) -> Result<Done> {
+    pub fn from_secret(secret: Option<Secret>, verb: &str, dry_run: DryRun) -> Result<Done> {
         Ok(Done::new(object::secret::existing(&required(secret, "secret")?, None), verb, dry_run))
     }
 

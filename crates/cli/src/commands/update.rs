@@ -174,7 +174,7 @@ impl Update<'_> {
             .reduce(|first, second| format!("{first}; {second}"));
         warnings.extend(updated.warnings);
         let verb = if updated.changed { "updated" } else { "unchanged" };
-        Ok(Done { warnings, note, ..Done::of_secret(updated.secret, verb, self.args.dry_run)? })
+        Ok(Done { warnings, note, ..Done::from_secret(updated.secret, verb, self.args.dry_run)? })
     }
 
     /// Refuses a purge that would make a likely slip final, before any region is changed.

@@ -192,7 +192,7 @@ impl Servers {
 }
 
 fn release_of(reported: Option<&str>) -> Option<&str> {
-    reported.map(release::of_server)
+    reported.map(release::from_version)
 }
 
 fn shown(reported: Option<&str>) -> String {

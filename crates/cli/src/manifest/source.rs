@@ -14,24 +14,24 @@ use crate::host::{Host, read_file, unreadable};
 const MANIFEST_BYTES_MAX: u64 = 4 * 1024 * 1024;
 
 /// The text of one file. Has no `Debug`: it holds payloads.
-pub struct Source {
+pub struct ManifestFile {
     /// The file's path, or `standard input`.
     pub name: String,
     /// The decoded content.
     pub text: Text,
 }
 
-impl Source {
+impl ManifestFile {
     /// Decodes UTF-8 or UTF-16 content.
-    fn new(name: String, bytes: &[u8]) -> Result<Source> {
+    fn new(name: String, bytes: &[u8]) -> Result<ManifestFile> {
         let text = text::read(bytes).map_err(|why| Failure::local(format!("{name}: {why}")))?;
-        Ok(Source { name, text })
+        Ok(ManifestFile { name, text })
     }
 }
 
 /// Reads the arguments of `-f`. `-` is stdin. A directory yields its .yaml, .yml and .json files,
 /// sorted by name.
-pub fn collect(paths: &[PathBuf], host: &mut Host) -> Result<Vec<Source>> {
+pub fn collect(paths: &[PathBuf], host: &mut Host) -> Result<Vec<ManifestFile>> {
     let mut sources = Vec::new();
 
     // As in kubectl, `-f a.yaml,b.yaml` names two files, unless a file has that exact name.
@@ -43,7 +43,8 @@ pub fn collect(paths: &[PathBuf], host: &mut Host) -> Result<Vec<Source>> {
     for path in &Vec::from_iter(paths.iter().flat_map(split)) {
         let shown = path.display().to_string();
         if shown == "-" {
-            sources.push(Source::new("standard input".to_owned(), &host.read_stdin(MANIFEST_BYTES_MAX)?)?);
+            sources
+                .push(ManifestFile::new("standard input".to_owned(), &host.read_stdin(MANIFEST_BYTES_MAX)?)?);
         } else if shown.starts_with("http://") || shown.starts_with("https://") {
             return Err(Failure::usage(format!(
                 "-f {shown}: URLs are not supported. If you trust the URL, run `curl -fsS {} | pi … -f -`",
@@ -60,13 +61,13 @@ pub fn collect(paths: &[PathBuf], host: &mut Host) -> Result<Vec<Source>> {
     Ok(sources)
 }
 
-fn read(path: &Path) -> Result<Source> {
+fn read(path: &Path) -> Result<ManifestFile> {
     let shown = path.display().to_string();
     if !path.exists() {
         // Same message as kubectl.
         return Err(Failure::local(format!("the path {shown:?} does not exist")));
     }
-    Source::new(shown, &read_file(path, MANIFEST_BYTES_MAX)?)
+    ManifestFile::new(shown, &read_file(path, MANIFEST_BYTES_MAX)?)
 }
 
 fn manifests_in(directory: &Path) -> Result<Vec<PathBuf>> {
@@ -90,7 +91,7 @@ fn manifests_in(directory: &Path) -> Result<Vec<PathBuf>> {
     Ok(files)
 }
 
-impl Source {
+impl ManifestFile {
     /// Parses the documents as JSON if the text starts with `{` or `[`, and otherwise as YAML.
     /// Errors give a position and never quote a value. YAML's warnings are added to `warnings`.
     pub(super) fn documents(&self, warnings: &mut Vec<String>) -> Result<Vec<Node>, String> {

@@ -8,7 +8,7 @@ const PAYLOAD: &str = r#"{"auths":{"quay.io":{"auth":"Ym9iOnB3"}}}"#;
 const BASE64: &str = "eyJhdXRocyI6eyJxdWF5LmlvIjp7ImF1dGgiOiJZbTlpT25CMyJ9fX0=";
 
 fn documents(text: &str) -> Result<Vec<Document>, String> {
-    match parse(&Source { name: "f.yaml".to_owned(), text: Zeroizing::new(text.to_owned()) })? {
+    match parse(&ManifestFile { name: "f.yaml".to_owned(), text: Zeroizing::new(text.to_owned()) })? {
         Manifests::Objects(documents) => Ok(documents),
         Manifests::Access(_) => panic!("expected secrets or pods"),
     }
@@ -62,7 +62,7 @@ fn values_are_read_as_kubectl_reads_them() {
     let mut rows = 0;
     for row in KUBECTL.lines() {
         let (text, expected) = row.rsplit_once('\t').unwrap();
-        let source = Source { name: "f".to_owned(), text: Zeroizing::new(format!("x: {text}\n")) };
+        let source = ManifestFile { name: "f".to_owned(), text: Zeroizing::new(format!("x: {text}\n")) };
         let read = source.documents(&mut Vec::new()).map(|it| it[0].get("x").unwrap().to_json());
         match (read, expected) {
             (Err(_), "-") => {}
@@ -97,7 +97,7 @@ fn the_documented_scalar_examples_are_correct() {
 #[test]
 fn documents_are_read_as_kubectl_reads_them() {
     let json = |text: &str| {
-        let source = Source { name: "f".to_owned(), text: Zeroizing::new(text.to_owned()) };
+        let source = ManifestFile { name: "f".to_owned(), text: Zeroizing::new(text.to_owned()) };
         let documents = source.documents(&mut Vec::new()).unwrap_or_else(|reason| panic!("{text}: {reason}"));
         documents.iter().map(|it| String::from_utf8(it.to_bytes().to_vec()).unwrap()).collect::<Vec<_>>()
     };

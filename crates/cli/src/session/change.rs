@@ -35,7 +35,7 @@ pub enum Completion {
 }
 
 /// Where a command's objects come from, which decides their [`Completion`].
-pub enum Source {
+pub enum ObjectOrigin {
     /// A single object, from options or from a manifest.
     CommandLine,
     /// `pi apply` or `pi label`, which are idempotent.
@@ -183,8 +183,8 @@ impl Session {
     pub fn completion(&self, Id { kind, namespace, name }: &Id, validate_only: bool) -> Completion {
         match (&self.source, &self.typed) {
             _ if validate_only => Completion::DryRun,
-            (Source::CommandLine, _) => Completion::Typed,
-            (Source::Applied, Some(typed)) => Completion::Repeat(typed.clone()),
+            (ObjectOrigin::CommandLine, _) => Completion::Typed,
+            (ObjectOrigin::Applied, Some(typed)) => Completion::Repeat(typed.clone()),
             _ => Completion::Check(format!("pi {kind} get {name} -n {namespace}")),
         }
     }

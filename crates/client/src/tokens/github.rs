@@ -88,14 +88,14 @@ fn failed(cause: &str) -> String {
 }
 
 /// Why one attempt failed.
-enum Failure {
+enum AttemptError {
     /// A retry would fail the same way.
     Lasting(String),
     /// A retry may succeed, but the server wants none before `retry_after`.
     Passing { cause: String, retry_after: Duration },
 }
 
-impl From<https::Error> for Failure {
+impl From<https::Error> for AttemptError {
     fn from(error: https::Error) -> Self {
         use Cause::{Expired, InvalidCertificate, NotYetValid, PlainHttp, UnknownAuthority, WrongName};
 
@@ -116,7 +116,7 @@ impl From<https::Error> for Failure {
     }
 }
 
-async fn request(url: Url, request_token: Token) -> Result<Token, Failure> {
+async fn request(url: Url, request_token: Token) -> Result<Token, AttemptError> {
     #[derive(Deserialize)]
     struct Answer {
         value: Hidden,
@@ -128,15 +128,15 @@ async fn request(url: Url, request_token: Token) -> Result<Token, Failure> {
     let answer = Zeroizing::new(get.send().await?);
 
     // serde's error could quote the token. A balancer's error page may have the status 200.
-    let answer: Answer = serde_json::from_slice(&answer).map_err(|_| Failure::Passing {
+    let answer: Answer = serde_json::from_slice(&answer).map_err(|_| AttemptError::Passing {
         cause: format!("the response of {server} has no field `value`"),
         retry_after: Duration::ZERO,
     })?;
-    parse(answer.value.expose(), "the response").map_err(|invalid| Failure::Lasting(invalid.to_string()))
+    parse(answer.value.expose(), "the response").map_err(|invalid| AttemptError::Lasting(invalid.to_string()))
 }
 
 /// Returns the first success of any attempt. `timed_out` words the failure if none has ended.
-async fn retry<T, Attempt: Future<Output = Result<T, Failure>>>(
+async fn retry<T, Attempt: Future<Output = Result<T, AttemptError>>>(
     attempt: impl Fn() -> Attempt,
     deadline: Instant,
     timed_out: impl Fn() -> String,
@@ -153,8 +153,8 @@ async fn retry<T, Attempt: Future<Output = Result<T, Failure>>>(
             biased;
             Some(outcome) = open.next() => match outcome {
                 Ok(answer) => return Ok(answer),
-                Err(Failure::Lasting(cause)) => return Err(NoToken::Invalid(failed(&cause))),
-                Err(Failure::Passing { cause, retry_after }) => {
+                Err(AttemptError::Lasting(cause)) => return Err(NoToken::Invalid(failed(&cause))),
+                Err(AttemptError::Passing { cause, retry_after }) => {
                     tracing::debug!(%cause, "token request failed");
                     last_cause = Some(cause);
                     not_before = not_before.max(Instant::now() + retry_after);
@@ -191,8 +191,8 @@ mod tests {
                 let retry_after = Duration::from_secs(if status == 429 { 3 } else { 0 });
                 match status {
                     200 => Ok(()),
-                    401 => Err(Failure::Lasting(status.to_string())),
-                    _ => Err(Failure::Passing { cause: status.to_string(), retry_after }),
+                    401 => Err(AttemptError::Lasting(status.to_string())),
+                    _ => Err(AttemptError::Passing { cause: status.to_string(), retry_after }),
                 }
             }
         };

@@ -38,7 +38,7 @@ const BACKUP: &str = "/pi.admin.v1.Admin/Backup";
 
 /// How an answer gets to the client.
 #[expect(clippy::large_enum_variant, reason = "the large variant is the usual one, and is never stored")]
-pub(super) enum Passing<'a> {
+pub(super) enum Delivery<'a> {
     /// The answer is complete, or is streamed.
     Ready(Response<Body>),
     /// The answer must be buffered first. That is rare, so the future is boxed to keep every
@@ -53,10 +53,10 @@ pub(super) fn pass_on<'a>(
     head: Parts,
     first: Frame<Bytes>,
     mut frames: NodeFrames,
-) -> Passing<'a> {
+) -> Delivery<'a> {
     // A unary answer's trailers have usually arrived with its message.
     let ready = match next_frame(call, &mut frames).now_or_never() {
-        Some(trailers) if trailers.is_trailers() => return Passing::Ready(unary(head, first, trailers)),
+        Some(trailers) if trailers.is_trailers() => return Delivery::Ready(unary(head, first, trailers)),
         second => [Some(first), second],
     };
 
@@ -64,9 +64,9 @@ pub(super) fn pass_on<'a>(
     match call.region.streams.clone().try_acquire_owned() {
         Ok(permit) => {
             let rest = stream(call, node, frames, permit);
-            Passing::Ready(Response::from_parts(head, Body { ready, rest }))
+            Delivery::Ready(Response::from_parts(head, Body { ready, rest }))
         }
-        Err(_) => Passing::Buffering(buffer(call, head, ready, frames).boxed()),
+        Err(_) => Delivery::Buffering(buffer(call, head, ready, frames).boxed()),
     }
 }
 

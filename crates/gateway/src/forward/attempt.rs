@@ -10,10 +10,10 @@ use pi_proto::status::reason_of;
 use tokio::time::{Instant, timeout_at};
 use tonic::{Code, Status};
 
-use super::answer::{Passing, pass_on};
+use super::answer::{Delivery, pass_on};
 use super::call::Call;
 use crate::body::Body;
-use crate::frames::Failure;
+use crate::frames::SendError;
 use crate::headers::{GRPC_TIMEOUT, NotProposed, take_markers};
 use crate::node::Node;
 
@@ -36,11 +36,11 @@ pub(super) enum Attempt {
 }
 
 /// Stops waiting for `node` when another node leads or the region is unreachable.
-pub(super) async fn attempt(call: &Call<'_>, node: &Node) -> Result<Attempt, Failure> {
+pub(super) async fn attempt(call: &Call<'_>, node: &Node) -> Result<Attempt, SendError> {
     // A request that is abandoned while it waits for a connection has changed nothing.
     let is_sent = AtomicBool::new(false);
     let abandon = |cause| {
-        if is_sent.load(Ordering::Relaxed) { Failure::Broken(cause) } else { Failure::NotSent(cause) }
+        if is_sent.load(Ordering::Relaxed) { SendError::Broken(cause) } else { SendError::NotSent(cause) }
     };
 
     let mut answering = std::pin::pin!(send(call, node, &is_sent));
@@ -67,7 +67,7 @@ pub(super) async fn attempt(call: &Call<'_>, node: &Node) -> Result<Attempt, Fai
     }
 }
 
-async fn send(call: &Call<'_>, node: &Node, is_sent: &AtomicBool) -> Result<Attempt, Failure> {
+async fn send(call: &Call<'_>, node: &Node, is_sent: &AtomicBool) -> Result<Attempt, SendError> {
     let mut headers = call.headers.clone();
     if let Some(deadline) = call.client_deadline
         && let Ok(remaining) = HeaderValue::try_from(pi_proto::timeout::format(deadline - Instant::now()))
@@ -78,16 +78,16 @@ async fn send(call: &Call<'_>, node: &Node, is_sent: &AtomicBool) -> Result<Atte
     let on_connected = || is_sent.store(true, Ordering::Relaxed);
     let (mut head, mut frames) = node.send(&call.path, headers, &call.body, on_connected).await?.into_parts();
     if head.status != StatusCode::OK {
-        return Err(Failure::Broken(format!("{}: HTTP status {}", node.address, head.status)));
+        return Err(SendError::Broken(format!("{}: HTTP status {}", node.address, head.status)));
     }
 
     // An answer without a message has its status either in the headers or in the first frame.
     if head.headers.contains_key(Status::GRPC_STATUS) {
-        return Ok(Ending::take(&mut head.headers).classify(Response::from_parts(head, Body::default())));
+        return Ok(Trailers::take(&mut head.headers).classify(Response::from_parts(head, Body::default())));
     }
-    let message = match frames.next().await.map_err(Failure::Broken)?.into_trailers() {
+    let message = match frames.next().await.map_err(SendError::Broken)?.into_trailers() {
         Ok(mut trailers) => {
-            let ending = Ending::take(&mut trailers);
+            let ending = Trailers::take(&mut trailers);
             let body = Body::complete(None, Frame::trailers(trailers));
             return Ok(ending.classify(Response::from_parts(head, body)));
         }
@@ -96,19 +96,19 @@ async fn send(call: &Call<'_>, node: &Node, is_sent: &AtomicBool) -> Result<Atte
 
     // The node has begun to send a message, which goes to the client.
     let buffering = match pass_on(call, node, head, message, frames) {
-        Passing::Ready(answer) => return Ok(Attempt::Answered(answer)),
-        Passing::Buffering(buffering) => buffering,
+        Delivery::Ready(answer) => return Ok(Attempt::Answered(answer)),
+        Delivery::Buffering(buffering) => buffering,
     };
     Ok(Attempt::Answered(buffering.await))
 }
 
 /// The trailers of an answer without a message.
-struct Ending {
+struct Trailers {
     not_proposed: Option<NotProposed>,
     status: Option<Status>,
 }
 
-impl Ending {
+impl Trailers {
     fn take(trailers: &mut HeaderMap) -> Self {
         Self { not_proposed: take_markers(trailers), status: Status::from_header_map(trailers) }
     }

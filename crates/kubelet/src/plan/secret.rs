@@ -56,7 +56,7 @@ impl Cause {
 
 /// What the watch stream last reported about a secret.
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
-enum Seen {
+enum Observed {
     #[default]
     NotYet,
     Absent,
@@ -68,7 +68,7 @@ enum Seen {
 pub(super) struct Secret {
     /// The pods that name the secret.
     pub pods: BTreeSet<PodKey>,
-    seen: Seen,
+    seen: Observed,
     /// Counts the changes of `seen`, to detect outdated fetches.
     changes: u64,
     /// The version in memory, and the value of `changes` for which it is current.
@@ -142,7 +142,7 @@ impl Planner {
 
     pub(super) fn present(&mut self, key: &SecretKey, version: Version) {
         let Some(secret) = self.secrets.get_mut(key) else { return };
-        if secret.seen == Seen::Present(version) {
+        if secret.seen == Observed::Present(version) {
             // A resync repeats the known version. The region is evidently reachable, so end a
             // back-off caused by its outage, and retry a failure that has no timer.
             let was_unreachable = matches!(secret.failure, Some(Cause::Unreachable));
@@ -153,7 +153,7 @@ impl Planner {
             return;
         }
 
-        secret.seen = Seen::Present(version);
+        secret.seen = Observed::Present(version);
         secret.changes += 1;
         secret.retries = None;
         secret.forbidden = 0;
@@ -169,8 +169,8 @@ impl Planner {
 
     pub(super) fn absent(&mut self, key: &SecretKey) {
         let Some(secret) = self.secrets.get_mut(key) else { return };
-        if secret.seen != Seen::Absent {
-            secret.seen = Seen::Absent;
+        if secret.seen != Observed::Absent {
+            secret.seen = Observed::Absent;
             secret.changes += 1;
         }
         self.lose(key);
@@ -184,9 +184,9 @@ impl Planner {
         let is_outdated = at_change != secret.changes;
         match result {
             // The secret was deleted during the fetch. The stream will show if it comes back.
-            _ if is_outdated && secret.seen == Seen::Absent => self.lose(key),
+            _ if is_outdated && secret.seen == Observed::Absent => self.lose(key),
             Ok(version) => {
-                let is_current = !is_outdated || secret.seen == Seen::Present(version);
+                let is_current = !is_outdated || secret.seen == Observed::Present(version);
                 secret.is_new |= !secret.holds(version);
                 secret.held = Some((version, if is_current { secret.changes } else { at_change }));
                 secret.failure = None;

@@ -47,7 +47,7 @@ impl Cause {
     pub fn of(error: &reqwest::Error) -> Self {
         let causes = || std::iter::successors(Some(error as &(dyn Error + 'static)), |error| inner(*error));
         if let Some(tls) = causes().find_map(|error| error.downcast_ref::<rustls::Error>()) {
-            return of_tls(tls);
+            return classify_tls(tls);
         }
         let kinds = causes().filter_map(|error| error.downcast_ref::<io::Error>()).map(io::Error::kind);
         // The innermost IO error is the most precise.
@@ -124,7 +124,7 @@ fn inner<'a>(error: &'a (dyn Error + 'static)) -> Option<&'a (dyn Error + 'stati
     }
 }
 
-fn of_tls(error: &rustls::Error) -> Cause {
+fn classify_tls(error: &rustls::Error) -> Cause {
     use CertificateError as Certificate;
     match error {
         rustls::Error::InvalidMessage(_) => Cause::PlainHttp,

@@ -77,15 +77,15 @@ impl Requests {
         registry.register("requests", help, Family::clone(&counts));
         let help = format!("Request latency by {label}; for streams, the time to the first message");
         registry.register_with_unit("request_duration", help, Unit::Seconds, Family::clone(&durations));
-        Self::of_values(label, counts, durations, values)
+        Self::from_values(label, counts, durations, values)
     }
 
     /// Counts in the same metrics, for a label value that was not known when they were registered.
     pub fn with_value(&self, value: &str) -> Arc<Self> {
-        Self::of_values(self.label, self.counts.clone(), self.durations.clone(), [value.to_owned()])
+        Self::from_values(self.label, self.counts.clone(), self.durations.clone(), [value.to_owned()])
     }
 
-    fn of_values(
+    fn from_values(
         label: &'static str,
         counts: Family<Labels<2>, Counter>,
         durations: Family<Labels<1>, Histogram>,

@@ -50,11 +50,11 @@ pub struct Election {
 #[derive(Clone, Copy, Debug)]
 enum State {
     /// Waits for the leader or candidate of the newest vote. That candidate may be this node.
-    Following(Silence),
+    Following(ElectionTimer),
     /// Saves a new vote. No timeout runs, so that others are not blamed for this node's disk.
     Voting { since: Instant },
     /// Waits for no leader, and supports candidates.
-    GivenUp(Silence, Vacancy),
+    GivenUp(ElectionTimer, Vacancy),
     /// Asks for pre-votes.
     Campaigning(Campaign, Vacancy),
     /// Sends heartbeats.
@@ -65,7 +65,7 @@ enum State {
 
 /// The election timer.
 #[derive(Clone, Copy, Debug)]
-struct Silence {
+struct ElectionTimer {
     length: Duration,
     counted_until: Instant,
 }
@@ -106,7 +106,7 @@ struct Inbox {
     waiting_heartbeats: usize,
 }
 
-impl Silence {
+impl ElectionTimer {
     fn begin(now: Instant) -> Self {
         Self { length: Duration::ZERO, counted_until: now }
     }
@@ -124,7 +124,7 @@ impl Election {
             committed: None,
             majority_heard_at: None,
         };
-        let state = State::Following(Silence::begin(now));
+        let state = State::Following(ElectionTimer::begin(now));
         Self { node_id, state, timeouts: Timeouts::new(timing, now), vote, raft, inbox: Inbox::default() }
     }
 
@@ -226,7 +226,7 @@ impl Election {
     fn tick(&mut self, now: Instant) -> Option<Action> {
         let is_waiting = matches!(self.state, State::Following(_) | State::GivenUp(..));
         if is_waiting && self.raft.role == ServerState::Follower && self.is_only_voter() {
-            self.state = State::Following(Silence::begin(now));
+            self.state = State::Following(ElectionTimer::begin(now));
             return Some(Action::ElectSelf);
         }
 
@@ -237,7 +237,7 @@ impl Election {
         let lost_leader = self.other_leader().map(|_| self.vote);
         match &mut self.state {
             State::Campaigning(campaign, vacancy) if now >= campaign.ends => {
-                self.state = State::GivenUp(Silence::begin(now), *vacancy);
+                self.state = State::GivenUp(ElectionTimer::begin(now), *vacancy);
                 None
             }
             State::Campaigning(campaign, _) if now >= campaign.next_attempt => {
@@ -265,14 +265,14 @@ impl Election {
             silence.length += (now - silence.counted_until).min(interval);
             silence.counted_until = now;
         } else {
-            *silence = Silence::begin(now);
+            *silence = ElectionTimer::begin(now);
         }
         silence.length
     }
 
     fn restart_timer(&mut self, now: Instant) {
         if let State::Following(silence) | State::GivenUp(silence, _) = &mut self.state {
-            *silence = Silence::begin(now);
+            *silence = ElectionTimer::begin(now);
         }
     }
 
@@ -297,7 +297,7 @@ impl Election {
                 let campaign = Campaign { next_attempt: start, pause: RETRY_AFTER, ends: start + CAMPAIGN };
                 State::Campaigning(campaign, Vacancy { campaigns: vacancy.campaigns + 1, ..vacancy })
             }
-            None => State::GivenUp(Silence::begin(now), vacancy),
+            None => State::GivenUp(ElectionTimer::begin(now), vacancy),
         };
     }
 
@@ -309,7 +309,7 @@ impl Election {
         match &mut self.state {
             State::Voting { .. } => {}
             State::Leading(_) | State::HandingOver if !leads => {
-                self.state = State::Following(Silence::begin(now));
+                self.state = State::Following(ElectionTimer::begin(now));
             }
             State::Leading(leadership) => {
                 if has_progressed {
@@ -333,21 +333,21 @@ impl Election {
 
         // The other nodes save a vote next, and probably need as long.
         self.timeouts.delays.record(now - since, now);
-        self.state = State::Following(Silence::begin(now));
+        self.state = State::Following(ElectionTimer::begin(now));
     }
 
     /// A node that has just started waits for no leader, so it supports a running election.
     fn open_inbox(&mut self, now: Instant) {
         self.inbox.is_open = true;
         if let State::Following(_) = self.state {
-            self.state = State::GivenUp(Silence::begin(now), Vacancy::default());
+            self.state = State::GivenUp(ElectionTimer::begin(now), Vacancy::default());
         }
     }
 
     fn close_inbox(&mut self, now: Instant) {
         self.inbox.is_open = false;
         if let State::Campaigning(_, vacancy) = self.state {
-            self.state = State::GivenUp(Silence::begin(now), vacancy);
+            self.state = State::GivenUp(ElectionTimer::begin(now), vacancy);
         }
     }
 
@@ -385,7 +385,7 @@ impl Election {
             self.timeouts.delays.record(now - at, now);
         }
         if let State::Following(_) | State::GivenUp(..) | State::Campaigning(..) = self.state {
-            self.state = State::Following(Silence::begin(now));
+            self.state = State::Following(ElectionTimer::begin(now));
         }
     }
 
@@ -424,7 +424,8 @@ impl Election {
         if let State::GivenUp(_, vacancy) | State::Campaigning(_, vacancy) = self.state
             && term > vacancy.supported_term
         {
-            self.state = State::GivenUp(Silence::begin(now), Vacancy { supported_term: term, ..vacancy });
+            self.state =
+                State::GivenUp(ElectionTimer::begin(now), Vacancy { supported_term: term, ..vacancy });
         }
         Some(Action::GrantPreVote)
     }

@@ -31,7 +31,7 @@ pub struct Config {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub dir: Option<PathBuf>,
     /// How secret names appear in the audit trail: "hashed" (with a key) or "clear".
-    pub names: NamesAre,
+    pub names: NameMode,
     /// File with the key that hashes secret names: 32 bytes as 64 hexadecimal digits, mode 0600.
     /// Default: `audit-names.key` in `data_dir`, created at the first start. Give all nodes of a
     /// region the same key (`pi-region audit names-key FILE`), so that one hash finds a secret's
@@ -65,7 +65,7 @@ pub struct Config {
 /// How secrets are named in the trail.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
-pub enum NamesAre {
+pub enum NameMode {
     /// By a hash under a key.
     Hashed,
     /// By namespace and name.
@@ -78,7 +78,7 @@ impl Default for Config {
         Self {
             enabled: true,
             dir: None,
-            names: NamesAre::Hashed,
+            names: NameMode::Hashed,
             names_key: None,
             segment_bytes: options.segment_bytes,
             segment_hours: options.segment_age.as_secs() / 3_600,
@@ -139,8 +139,8 @@ impl Config {
     /// Returns the naming mode, and reads its key if names are hashed.
     pub fn names(&self, data_dir: &Path) -> anyhow::Result<Names> {
         match self.names {
-            NamesAre::Clear => Ok(Names::Clear),
-            NamesAre::Hashed => {
+            NameMode::Clear => Ok(Names::Clear),
+            NameMode::Hashed => {
                 read_key(&self.key_path(data_dir)).map(Names::Hashed).context("audit.names_key")
             }
         }
@@ -150,7 +150,7 @@ impl Config {
     /// commands that inspect a trail must not write to `data_dir`.
     fn make_missing_key(&self, data_dir: &Path) -> anyhow::Result<()> {
         let path = self.key_path(data_dir);
-        if self.names == NamesAre::Hashed && self.names_key.is_none() && !path.exists() {
+        if self.names == NameMode::Hashed && self.names_key.is_none() && !path.exists() {
             make_key(&path)?;
         }
         Ok(())

@@ -15,7 +15,7 @@ use tonic::metadata::MetadataMap;
 use tonic::{Request, Response, Status};
 
 use super::identity::Identified;
-use super::reach::{Reaching, check_scope};
+use super::scope::{Namespaced, check_scope};
 use super::{Call, Core, Reply};
 use crate::audit::{AuditContext, Notes};
 use crate::failure::RequestInfo;
@@ -48,7 +48,7 @@ impl<T: Into<Failure>> From<T> for NotAdmitted {
 
 impl Core {
     /// Admits a request whose field 1 is `region`, or audits its refusal.
-    pub async fn admit<T: Reaching>(
+    pub async fn admit<T: Namespaced>(
         &self,
         request: &Request<T>,
         region: &str,
@@ -113,7 +113,7 @@ impl Core {
     /// Runs the checks against what this node has applied. On success the call takes `info`.
     fn check(
         &self,
-        request: &Request<impl Reaching>,
+        request: &Request<impl Namespaced>,
         region: &str,
         action: Action,
         arrived: Instant,
@@ -152,7 +152,7 @@ impl Core {
     fn check_caller(
         &self,
         identified: &Identified,
-        request: &Request<impl Reaching>,
+        request: &Request<impl Namespaced>,
         action: Action,
     ) -> Result<RequestId> {
         self.identities.limit_rate(identified)?;

@@ -248,7 +248,7 @@ fn machine_of(caller: &Caller) -> Option<(&NodeName, &RegionName)> {
 }
 
 /// Placeholder names, for permission checks whose result does not depend on the name. The scope
-/// is checked separately, with the real namespace (`reach.rs`).
+/// is checked separately, with the real namespace (`scope.rs`).
 struct Placeholders {
     tenant: TenantId,
     namespace: Namespace,

@@ -69,8 +69,8 @@ impl Queue {
     pub async fn enter(&self, holder: Holder, deadline: Instant) -> Result<Turn, Busy> {
         let mut turn = self.join(holder)?;
         if let Some((_, started)) = &mut turn.waiting {
-            let patience = deadline.saturating_duration_since(Instant::now()) / 2;
-            tokio::time::timeout(patience, started).await.map_err(|_| Busy::Late)?.map_err(|_| Busy::Full)?;
+            let wait_max = deadline.saturating_duration_since(Instant::now()) / 2;
+            tokio::time::timeout(wait_max, started).await.map_err(|_| Busy::Late)?.map_err(|_| Busy::Full)?;
             turn.waiting = None;
         }
         Ok(turn)
@@ -84,7 +84,7 @@ impl Queue {
             // A request that may start is within its share, which no waiting one is.
             let displaced = if may_start {
                 waiting.largest().and_then(|largest| waiting.remove_oldest(&largest))
-            } else if let Room::Taken(sender, _) = waiting.make_room(&holder, Bounds::of_table(0)) {
+            } else if let Room::Taken(sender, _) = waiting.make_room(&holder, Bounds::for_table(0)) {
                 Some(sender)
             } else {
                 None
@@ -160,7 +160,7 @@ mod tests {
     /// `caller` is `TENANT/NAMESPACE`.
     fn holder(caller: &str) -> Holder {
         let (tenant, namespace) = caller.split_once('/').unwrap();
-        Holder::of_namespace(tenant.parse().unwrap(), namespace.parse().unwrap())
+        Holder::for_namespace(tenant.parse().unwrap(), namespace.parse().unwrap())
     }
 
     /// Sends requests until one is refused.

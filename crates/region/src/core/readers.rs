@@ -53,12 +53,12 @@ struct Key {
     /// The secret's tenant and namespace.
     holder: Holder,
     name: SecretName,
-    who: Who,
+    who: ReaderId,
     action: Action,
 }
 
 #[derive(PartialEq, Eq, Hash)]
-enum Who {
+enum ReaderId {
     /// An unsigned token has no access key.
     User(PrincipalName, Option<AccessKeyId>),
     Kubelet(NodeName),
@@ -83,19 +83,19 @@ impl Readers {
         let Some((namespace, name)) = call.info.secret.clone() else { return };
         let Some(tenant) = call.notes.tenant.as_ref().or(call.identified.tenant()).cloned() else { return };
         let who = match &call.identified.caller {
-            Caller::Tenant { name, .. } => Who::User(name.clone(), fetch.access_key),
-            Caller::Kubelet { node_name, .. } => Who::Kubelet(node_name.clone()),
+            Caller::Tenant { name, .. } => ReaderId::User(name.clone(), fetch.access_key),
+            Caller::Kubelet { node_name, .. } => ReaderId::Kubelet(node_name.clone()),
             _ => return,
         };
 
-        let key = Key { holder: Holder::of_namespace(tenant, namespace), name, who, action: call.action };
+        let key = Key { holder: Holder::for_namespace(tenant, namespace), name, who, action: call.action };
         let read = LastRead { uid: fetch.uid, generation, time_ms: now_ms() };
         self.table.lock().insert(key, read);
     }
 
     /// This node's readers of one secret, in no order.
     pub fn list(&self, tenant: &TenantId, namespace: &Namespace, name: &SecretName) -> ListReadersResponse {
-        let holder = Holder::of_namespace(tenant.clone(), namespace.clone());
+        let holder = Holder::for_namespace(tenant.clone(), namespace.clone());
         let table = self.table.lock();
         let rows = table.rows.items(&holder).filter(|(key, _)| key.name == *name);
         ListReadersResponse {
@@ -175,11 +175,11 @@ fn wire(key: &Key, read: &LastRead) -> Reader {
         ..Reader::default()
     };
     match &key.who {
-        Who::User(name, access_key) => {
+        ReaderId::User(name, access_key) => {
             let access_key_id = access_key.map(|id| id.to_string()).unwrap_or_default();
             Reader { principal: name.to_string(), access_key_id, ..reader }
         }
-        Who::Kubelet(machine) => Reader { machine: machine.to_string(), ..reader },
+        ReaderId::Kubelet(machine) => Reader { machine: machine.to_string(), ..reader },
     }
 }
 
@@ -196,9 +196,9 @@ mod tests {
     fn read(readers: &Readers, place: &str, machine: usize, time_ms: usize) {
         let (tenant, namespace) = parse(place);
         let key = Key {
-            holder: Holder::of_namespace(tenant, namespace),
+            holder: Holder::for_namespace(tenant, namespace),
             name: "db".parse().unwrap(),
-            who: Who::Kubelet(format!("m{machine}").parse().unwrap()),
+            who: ReaderId::Kubelet(format!("m{machine}").parse().unwrap()),
             action: Action::AccessSecret,
         };
         let uid = Uid::from_bytes([1; 16]);

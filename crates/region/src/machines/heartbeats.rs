@@ -35,11 +35,11 @@ pub struct Heartbeats(Mutex<State>);
 struct State {
     /// The term and start time of this node's leadership. `None` while it is not the leader.
     leads: Option<(u64, Instant)>,
-    at: HashMap<NodeName, Beat>,
+    at: HashMap<NodeName, LastHeartbeat>,
 }
 
 #[derive(Clone, Copy, Debug)]
-struct Beat {
+struct LastHeartbeat {
     /// The kubelet process that sent the heartbeat.
     instance: Uid,
     at: Instant,
@@ -72,7 +72,7 @@ impl Heartbeats {
         if state.at.get(node).is_some_and(|beat| beat.instance != instance && beat.at.elapsed() < grace) {
             return Err(Taken);
         }
-        state.at.insert(node.clone(), Beat { instance, at: Instant::now() });
+        state.at.insert(node.clone(), LastHeartbeat { instance, at: Instant::now() });
         Ok(())
     }
 
@@ -100,7 +100,7 @@ impl Heartbeats {
         if since.is_some_and(|since| since.elapsed() < grace) {
             return Err(Taken);
         }
-        state.at.insert(node.clone(), Beat { instance, at: Instant::now() });
+        state.at.insert(node.clone(), LastHeartbeat { instance, at: Instant::now() });
         Ok(())
     }
 

@@ -21,7 +21,7 @@ mod leadership;
 pub mod moves;
 mod newcomer;
 pub mod plan;
-pub mod reach;
+pub mod reachability;
 mod refusal;
 mod service;
 mod slow;

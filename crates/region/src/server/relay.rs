@@ -39,17 +39,17 @@ const STARTED_TOGETHER: usize = 32;
 /// The resolution of a request's timeout. A shorter wait is not deducted from it.
 const TIMEOUT_STEP: Duration = Duration::from_millis(1);
 
-type Answering = Pin<Box<dyn Future<Output = RelayAnswer> + Send>>;
+type PendingAnswer = Pin<Box<dyn Future<Output = RelayAnswer> + Send>>;
 /// Resolves when the node stops.
 type Stopping = Pin<Box<dyn Future<Output = ()> + Send>>;
 
 /// Dispatches relayed requests to unary methods, without going through HTTP.
-pub struct Target {
+pub struct Dispatcher {
     methods: HashMap<&'static str, Method>,
     bound: Bound,
 }
 
-impl Target {
+impl Dispatcher {
     /// Leaves out the List methods, whose responses can be large.
     pub fn new(methods: Vec<Method>, bound: Bound) -> Self {
         let small = methods.into_iter().filter(|method| !method.name().starts_with("List"));
@@ -58,7 +58,7 @@ impl Target {
 
     /// Admits a request, and returns its work without starting it. `Err` is an immediate answer.
     /// `extensions` describes the gateway's connection.
-    fn admit(&self, request: RelayRequest, extensions: &Extensions) -> Result<Answering, RelayAnswer> {
+    fn admit(&self, request: RelayRequest, extensions: &Extensions) -> Result<PendingAnswer, RelayAnswer> {
         let RelayRequest { id, path, headers, body } = request;
         let refused = move |status| RelayAnswer { id, trailers: trailers(status), ..RelayAnswer::default() };
         let Some(method) = self.methods.get(&*path) else {
@@ -135,20 +135,24 @@ fn trailers(status: Status) -> Vec<RelayHeader> {
 
 /// The response stream of one relay.
 pub struct Relaying {
-    target: Arc<Target>,
+    target: Arc<Dispatcher>,
     extensions: Extensions,
     /// `None` once no more requests are taken.
     incoming: Option<Streaming<RelayRequests>>,
     /// Admitted, but not started. `limits.requests_max` bounds it.
-    queued: VecDeque<Answering>,
-    running: FuturesUnordered<Answering>,
+    queued: VecDeque<PendingAnswer>,
+    running: FuturesUnordered<PendingAnswer>,
     stopping: Stopping,
     greeted: bool,
 }
 
 impl Relaying {
     /// Takes requests until the gateway ends the stream or the node stops, then answers the rest.
-    pub fn new(target: Arc<Target>, request: Request<Streaming<RelayRequests>>, shutdown: &Shutdown) -> Self {
+    pub fn new(
+        target: Arc<Dispatcher>,
+        request: Request<Streaming<RelayRequests>>,
+        shutdown: &Shutdown,
+    ) -> Self {
         let (_, extensions, incoming) = request.into_parts();
         let running = FuturesUnordered::new();
         let stopping = Box::pin(shutdown.requested());
@@ -263,16 +267,16 @@ mod tests {
         }
     }
 
-    fn target(requests_max: usize) -> Target {
+    fn target(requests_max: usize) -> Dispatcher {
         let identity =
             Identity { cluster: "pi".parse().unwrap(), region: "eu-west1".parse().unwrap(), node_id: 1 };
         let metrics = Arc::new(Metrics::new(&identity, &pi_raft::ReplicaMetrics::default()));
         let limits = Limits { requests_max, ..Limits::default() };
         let bound = Bound::new("eu-west1", &limits, Arc::new(|| Some(1)), metrics, None);
-        Target::new(unary::regions(&Arc::new(Echo)), bound)
+        Dispatcher::new(unary::regions(&Arc::new(Echo)), bound)
     }
 
-    async fn ask(target: &Target, path: &str, body: Bytes) -> RelayAnswer {
+    async fn ask(target: &Dispatcher, path: &str, body: Bytes) -> RelayAnswer {
         let headers = vec![RelayHeader { name: "x".to_owned(), value: "sent along".into() }];
         let request = RelayRequest { id: 7, path: path.to_owned(), headers, body };
         match target.admit(request, &Extensions::new()) {
@@ -313,7 +317,7 @@ mod tests {
     }
 
     /// A relay that takes no further requests.
-    fn relaying(queued: impl IntoIterator<Item = Answering>) -> Relaying {
+    fn relaying(queued: impl IntoIterator<Item = PendingAnswer>) -> Relaying {
         Relaying {
             target: Arc::new(target(1)),
             extensions: Extensions::new(),
@@ -330,7 +334,7 @@ mod tests {
     async fn other_tasks_run_while_a_burst_is_started() {
         const BURST: usize = 4_000;
         let started = Arc::new(AtomicUsize::new(0));
-        let request = |_| -> Answering {
+        let request = |_| -> PendingAnswer {
             let started = Arc::clone(&started);
             Box::pin(async move {
                 started.fetch_add(1, Ordering::Relaxed);
@@ -352,7 +356,7 @@ mod tests {
     #[tokio::test]
     async fn queued_requests_are_answered_before_the_relay_ends() {
         let ready =
-            |id| -> Answering { Box::pin(async move { RelayAnswer { id, ..RelayAnswer::default() } }) };
+            |id| -> PendingAnswer { Box::pin(async move { RelayAnswer { id, ..RelayAnswer::default() } }) };
         let messages: Vec<_> = relaying((0..1_000).map(ready)).map(Result::unwrap).collect().await;
         assert_eq!(messages.iter().map(|message| message.answers.len()).sum::<usize>(), 1_000);
     }
@@ -382,7 +386,7 @@ mod tests {
     /// In one message, 128 responses with a pod manifest each would be 16 MiB.
     #[tokio::test]
     async fn large_responses_are_split_across_relay_messages() {
-        let ready = |id| -> Answering {
+        let ready = |id| -> PendingAnswer {
             let body = Bytes::from(vec![0; POD_MANIFEST_BYTES_MAX]);
             Box::pin(std::future::ready(RelayAnswer { id, body, ..RelayAnswer::default() }))
         };

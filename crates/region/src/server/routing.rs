@@ -9,7 +9,7 @@ use pi_proto::raft::v1::{GetMembersRequest, GetMembersResponse, Node as WireNode
 use pi_runtime::shutdown::Shutdown;
 use tonic::{Request, Response, Streaming};
 
-use super::relay::{Relaying, Target};
+use super::relay::{Dispatcher, Relaying};
 use crate::core::{Core, Reply};
 use crate::failure::RequestInfo;
 use crate::operations::Operations;
@@ -18,7 +18,7 @@ use crate::status::to_status;
 pub struct RoutingService {
     pub core: Arc<Core>,
     pub operations: Arc<Operations>,
-    pub target: Arc<Target>,
+    pub target: Arc<Dispatcher>,
     pub shutdown: Shutdown,
 }
 

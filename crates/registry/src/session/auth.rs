@@ -17,7 +17,7 @@ use zeroize::Zeroizing;
 
 use super::HUB_API;
 use crate::challenge::{self, Challenge};
-use crate::{Failure, Peer, Refused, Session, TokenServers, time};
+use crate::{Peer, Refused, RequestError, Session, TokenServers, time};
 
 /// Registries whose token server is known to be on another host. A common parent domain would prove
 /// nothing, because hosting providers share theirs among strangers.
@@ -57,7 +57,7 @@ struct Token {
 
 impl Session<'_> {
     /// The header for the next request. Renews a token that is about to expire.
-    pub(crate) async fn authorization(&self) -> Result<Option<HeaderValue>, Failure> {
+    pub(crate) async fn authorization(&self) -> Result<Option<HeaderValue>, RequestError> {
         let mut state = self.auth.lock().await;
         if state.renew_at.is_some_and(|at| Instant::now() >= at) {
             self.renew(&mut state).await?;
@@ -70,7 +70,7 @@ impl Session<'_> {
         &self,
         challenges: Vec<Challenge>,
         sent: Option<HeaderValue>,
-    ) -> Result<bool, Failure> {
+    ) -> Result<bool, RequestError> {
         let mut state = self.auth.lock().await;
         if state.header != sent {
             // A concurrent request has logged in meanwhile.
@@ -103,7 +103,10 @@ impl Session<'_> {
 
     /// Answers a bearer challenge of a server other than the registry. The token is requested
     /// without the login, because that server chooses the token server.
-    pub(crate) async fn anonymous_token(&self, response: &Response) -> Result<Option<HeaderValue>, Failure> {
+    pub(crate) async fn anonymous_token(
+        &self,
+        response: &Response,
+    ) -> Result<Option<HeaderValue>, RequestError> {
         if response.status() != StatusCode::UNAUTHORIZED || self.peer(response.url()) == Peer::Registry {
             return Ok(None);
         }
@@ -161,12 +164,17 @@ impl Session<'_> {
     }
 
     /// Gets a token, with the session's login if it has one.
-    async fn renew(&self, state: &mut State) -> Result<(), Failure> {
+    async fn renew(&self, state: &mut State) -> Result<(), RequestError> {
         self.fetch_token(state, self.credential, Peer::TokenServer).await
     }
 
     /// Gets a token if `state` has a token server. Errors name that server as `peer`.
-    async fn fetch_token(&self, state: &mut State, login: Option<&Entry>, peer: Peer) -> Result<(), Failure> {
+    async fn fetch_token(
+        &self,
+        state: &mut State,
+        login: Option<&Entry>,
+        peer: Peer,
+    ) -> Result<(), RequestError> {
         let Some(url) = state.token_url.clone() else { return Ok(()) };
         let login = login.map(basic).transpose()?;
         let headers = HeaderMap::from_iter(login.map(|value| (AUTHORIZATION, value)));

@@ -30,7 +30,7 @@ use pi_types::{RequestId, TenantId};
 
 use super::{Stop, Txn, require};
 use crate::forgotten::Forgotten;
-use crate::keys::request::{self, Request, Target};
+use crate::keys::request::{self, Request, RequestSubject};
 use crate::keys::{REQUESTS, Range, TENANTS};
 use crate::overlay::Pair;
 use crate::{CLOCKS_MAY_GO_BACK, Command, Fatal, Reject, Response};
@@ -238,7 +238,7 @@ impl Txn<'_> {
 }
 
 /// The first answer, unless the request id was used for another target.
-fn replay(first: Request<'_>, target: Target<'_>) -> Option<Response> {
+fn replay(first: Request<'_>, target: RequestSubject<'_>) -> Option<Response> {
     (first.target() == target).then(|| first.replay())
 }
 

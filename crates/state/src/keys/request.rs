@@ -8,7 +8,7 @@ use crate::{Caller, Command, CommandKind, Response};
 
 /// What a request id was used for: method, namespace and name. Reusing the id for another target
 /// is refused. Payloads and labels are not compared, because a retry has another ciphertext.
-pub type Target<'a> = (Method, &'a str, &'a str);
+pub type RequestSubject<'a> = (Method, &'a str, &'a str);
 
 #[derive(Debug, PartialEq, Encode, Decode)]
 pub struct Request<'a> {
@@ -23,11 +23,11 @@ pub struct Request<'a> {
 }
 
 impl<'a> Request<'a> {
-    pub fn new((method, namespace, name): Target<'a>, response: &'a Response) -> Self {
+    pub fn new((method, namespace, name): RequestSubject<'a>, response: &'a Response) -> Self {
         Self { method, namespace: namespace.into(), name: name.into(), response: Cow::Borrowed(response) }
     }
 
-    pub fn target(&self) -> Target<'_> {
+    pub fn target(&self) -> RequestSubject<'_> {
         (self.method, &self.namespace, &self.name)
     }
 
@@ -78,7 +78,7 @@ pub enum Method {
 ///
 /// Commands of nodes and kubelets are safe to repeat, or name the state that they expect. There
 /// can also be as many of them as there are secrets.
-pub fn target(command: &Command) -> Option<Target<'_>> {
+pub fn target(command: &Command) -> Option<RequestSubject<'_>> {
     use CommandKind::*;
     if command.caller == Caller::Node || command.kind.lets_clocks_go_back() {
         return None;

@@ -18,7 +18,7 @@ use super::database::{Database, Durability, key};
 use super::options::LOG;
 use crate::error::Result;
 use crate::failpoint;
-use crate::high_water::{HighWater, Mark};
+use crate::high_water::{HighWater, Watermark};
 use crate::position::{check_follows, check_range, check_vote, log_id, not_in_log, term};
 use crate::record::{CHAIN_START, Stored, check_chain, damaged, decode_log, decode_u64, encode_log, log_key};
 
@@ -77,7 +77,7 @@ impl Log {
         // A log or vote below the high-water mark means that acknowledged data is lost.
         let vote_reaches = recorded.vote.is_none_or(|mark| vote.is_some_and(|vote| vote >= mark));
         if !log_reaches || !vote_reaches {
-            return Err(high_water.below(Mark { vote, last }));
+            return Err(high_water.below(Watermark { vote, last }));
         }
 
         super::compaction::start(&database, first)?;

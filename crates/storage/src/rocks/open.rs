@@ -20,7 +20,7 @@ use crate::error::{Error, Result};
 use crate::failpoint;
 use crate::files::{Layout, at, list, lock, remove_dir, remove_file, sync_dir, write_atomically};
 use crate::high_water::HighWater;
-use crate::marker::{Expect, Founding, Marker};
+use crate::marker::{Expect, Marker, Rebootstrap};
 
 impl RocksStore {
     /// Creates a new node's store in an empty or absent directory. The marker is written last, so a
@@ -57,21 +57,26 @@ impl RocksStore {
         Self::open_locked(&layout, lock, marker, options)
     }
 
-    /// Opens a store offline, to found a new group on its data. No node can open it until
-    /// [`RocksStore::founded`] is called. An interrupted founding may be repeated.
-    pub fn found(data_dir: &Path, expect: &Expect, group: GroupId, founding: Founding) -> Result<Self> {
+    /// Opens a store offline, to start a new group on its data. No node can open it until
+    /// [`RocksStore::finish_rebootstrap`] is called. If interrupted, it may be repeated.
+    pub fn begin_rebootstrap(
+        data_dir: &Path,
+        expect: &Expect,
+        group: GroupId,
+        rebootstrap: Rebootstrap,
+    ) -> Result<Self> {
         let (layout, lock, marker) = claim(data_dir, expect)?;
         // Before any other change: from now on this node and the former group refuse each other.
-        let marker = Marker { group, founding: Some(founding), ..marker };
+        let marker = Marker { group, rebootstrap: Some(rebootstrap), ..marker };
         marker.write(&layout)?;
         Self::open_locked(&layout, lock, marker, Options::default())
     }
 
-    /// Durably finishes [`RocksStore::found`], so that a node may run on the store.
-    pub fn founded(&self) -> Result<()> {
+    /// Durably finishes [`RocksStore::begin_rebootstrap`], so that a node may run on the store.
+    pub fn finish_rebootstrap(&self) -> Result<()> {
         self.database.sync()?;
         let mut marker = self.marker.lock();
-        marker.founding = None;
+        marker.rebootstrap = None;
         marker.write(&self.database.layout)
     }
 

@@ -26,7 +26,7 @@ use batch::Batch;
 pub(crate) use batch::put_synced;
 use manifest::Manifest;
 pub(crate) use manifest::{check_manifest, manifest_path};
-use records::{Found, Records};
+use records::{NextRecord, Records};
 use uuid::Uuid;
 
 use crate::error::{Error, Result};
@@ -177,11 +177,11 @@ fn first_defect(logs: &[Wal]) -> Result<Option<Defect>> {
         let mut is_first = true;
         loop {
             let batch = match records.next()? {
-                Found::Record(record) => Batch::read(record),
-                Found::End => break,
-                Found::Damaged => return Ok(Some(Defect::Damage)),
-                Found::Unreported => return Ok(Some(Defect::Unreported(records.damaged()))),
-                Found::Unwritten => {
+                NextRecord::Record(record) => Batch::read(record),
+                NextRecord::End => break,
+                NextRecord::Damaged => return Ok(Some(Defect::Damage)),
+                NextRecord::Unreported => return Ok(Some(Defect::Unreported(records.damaged()))),
+                NextRecord::Unwritten => {
                     let offset = records.record_end();
                     return Ok(Some(Defect::Hole { log, offset, next, records: Some(records) }));
                 }
@@ -209,7 +209,7 @@ fn later_batch_proves_sync(hole: Option<Records>, later: &[Wal], mut missing: u6
         let mut records = records?;
         loop {
             match records.next()? {
-                Found::Record(record) => {
+                NextRecord::Record(record) => {
                     let Some(batch) = Batch::read(record) else { continue };
                     // `missing` is an estimate if no batch precedes the hole. It cannot exceed the
                     // sequence number of a later batch.
@@ -218,8 +218,8 @@ fn later_batch_proves_sync(hole: Option<Records>, later: &[Wal], mut missing: u6
                         return Ok(true);
                     }
                 }
-                Found::End => break,
-                Found::Unwritten | Found::Damaged | Found::Unreported => records.skip()?,
+                NextRecord::End => break,
+                NextRecord::Unwritten | NextRecord::Damaged | NextRecord::Unreported => records.skip()?,
             }
         }
     }
@@ -263,7 +263,7 @@ mod tests {
         let (mut next, mut synced, mut batches) = (None, None, 0);
         for log in logs(&dir.path().join("db")).unwrap() {
             let mut records = Records::open(&log.path).unwrap();
-            while let Found::Record(record) = records.next().unwrap() {
+            while let NextRecord::Record(record) = records.next().unwrap() {
                 let batch = Batch::read(record).unwrap();
                 assert_eq!(batch.first, next.unwrap_or(batch.first));
                 assert!(

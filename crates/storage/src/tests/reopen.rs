@@ -8,7 +8,7 @@ use pi_raft::types::{GroupId, Vote};
 use super::fixture::{Dir, expect, marker, try_open};
 use crate::conformance::{append, commit, live, pairs, puts, read, send, text};
 use crate::error::Error;
-use crate::marker::{Expect, Founding};
+use crate::marker::{Expect, Rebootstrap};
 use crate::position::log_id;
 use crate::rocks::{Options, RocksStore};
 
@@ -45,14 +45,14 @@ fn the_group_persists_and_an_unfinished_founding_is_refused() {
     assert_eq!(dir.open().group().get(), ours);
 
     let new = GroupId::from_bytes([2; 16]);
-    let found = || RocksStore::found(dir.path(), &expect(), new, Founding::Recover);
-    drop(found().unwrap());
+    let begin = || RocksStore::begin_rebootstrap(dir.path(), &expect(), new, Rebootstrap::Recover);
+    drop(begin().unwrap());
     let refused = try_open(dir.path()).err().unwrap().to_string();
     assert!(
         refused.contains("`pi-region recover` did not finish") && refused.contains("Run the command again"),
         "{refused}"
     );
-    found().unwrap().founded().unwrap();
+    begin().unwrap().finish_rebootstrap().unwrap();
     assert_eq!(dir.open().group().get(), new);
 }
 

@@ -38,7 +38,7 @@ impl Account {
 
 /// What happens to a name that this sync added.
 #[derive(PartialEq, Eq)]
-enum Fate {
+enum Disposition {
     Stays,
     /// The name stays, and leaves the record, because it is that of another sync's copy.
     Released,
@@ -77,10 +77,11 @@ impl Plan<'_> {
         let listed: Vec<&str> = account.pull_secrets.iter().map(String::as_str).collect();
         let is_wanted = |name: &str| is_own(name) && (self.wants(name) || (self.is_selected && self.keep));
         let new = secrets.keys().copied().filter(|name| is_wanted(name) && !listed.contains(name));
-        let kept = listed.iter().copied().filter(|name| !added.contains(name) || fate(name) != Fate::Removed);
+        let kept =
+            listed.iter().copied().filter(|name| !added.contains(name) || fate(name) != Disposition::Removed);
         let wanted: Vec<&str> = kept.chain(new.clone()).collect();
         let own: BTreeSet<&str> =
-            added.iter().copied().filter(|name| fate(name) == Fate::Stays).chain(new).collect();
+            added.iter().copied().filter(|name| fate(name) == Disposition::Stays).chain(new).collect();
         if wanted == listed && own == added && moved.is_empty() {
             return None;
         }
@@ -94,15 +95,15 @@ impl Plan<'_> {
         }))
     }
 
-    fn fate(&self, name: &str, found: Option<&Found>, memory: &Memory) -> Fate {
+    fn fate(&self, name: &str, found: Option<&Found>, memory: &Memory) -> Disposition {
         // Outside its selection, the sync removes only the names of copies that it deleted.
         let is_responsible = self.is_selected || memory.deleted.contains(name);
         match found.map(|found| self.ownership(found)) {
-            _ if !is_responsible => Fate::Stays,
-            Some(Ownership::Own | Ownership::Legacy) => Fate::Stays,
-            None if self.wants(name) => Fate::Stays,
-            Some(Ownership::OtherSync) => Fate::Released,
-            Some(Ownership::User) | None => Fate::Removed,
+            _ if !is_responsible => Disposition::Stays,
+            Some(Ownership::Own | Ownership::Legacy) => Disposition::Stays,
+            None if self.wants(name) => Disposition::Stays,
+            Some(Ownership::OtherSync) => Disposition::Released,
+            Some(Ownership::User) | None => Disposition::Removed,
         }
     }
 }

@@ -11,7 +11,7 @@ use pi_raft::types::{Member, NodeId, StoreId};
 use super::service::{ReportedHead, SecretKey, StatusDetail};
 use crate::channel::Purpose;
 use crate::network::Network;
-use crate::peer::{Failure, Peer, with_causes};
+use crate::peer::{NoAnswer, Peer, with_causes};
 
 const IDENTIFY_TIMEOUT: Duration = Duration::from_secs(2);
 /// Fills the largest packet of a network with jumbo frames.
@@ -49,12 +49,12 @@ impl PeerError {
     }
 }
 
-impl From<Failure> for PeerError {
-    fn from(failure: Failure) -> Self {
+impl From<NoAnswer> for PeerError {
+    fn from(failure: NoAnswer) -> Self {
         let (reason, text) = match failure {
-            Failure::NotSent(error) => (None, error.to_string()),
-            Failure::Status(status) => (pi_proto::status::decode(&status).reason, with_causes(&status)),
-            Failure::Timeout(limit) => (None, format!("no response within {limit:?}")),
+            NoAnswer::NotSent(error) => (None, error.to_string()),
+            NoAnswer::Status(status) => (pi_proto::status::decode(&status).reason, with_causes(&status)),
+            NoAnswer::Timeout(limit) => (None, format!("no response within {limit:?}")),
         };
         Self { reason, text }
     }
@@ -78,7 +78,7 @@ impl Network {
         let peer = self.peer(target, member, Purpose::Probe);
         let request = pb::IdentifyRequest { peer: Some(peer.header()), ..Default::default() };
         let answer = peer.call(IDENTIFY_TIMEOUT, async |mut client| client.identify(request).await).await;
-        let Err(Failure::Status(status)) = answer else { return false };
+        let Err(NoAnswer::Status(status)) = answer else { return false };
 
         let is_cut_off = pi_proto::status::decode(&status).reason.is_none();
         status.code() == tonic::Code::Unimplemented || (is_cut_off && peer.channels.uses_tls())

@@ -41,13 +41,13 @@ impl Closeness {
 }
 
 /// An image, prepared for comparison with many addresses.
-pub(super) struct Target {
+pub(super) struct ParsedImage {
     pub(super) address: Address,
     /// The host as the image names it. `*.docker.io` matches only some names of Docker Hub.
     named_host: String,
 }
 
-impl Target {
+impl ParsedImage {
     pub(super) fn of(image: &ImageName) -> Self {
         let named_host = normal_host(image.host());
         let path = image.as_str()[image.host().len()..].trim_end_matches('/');
@@ -83,10 +83,10 @@ impl Address {
 
     /// Whether a credential for this address can be chosen for `image`.
     pub fn covers(&self, image: &ImageName) -> bool {
-        self.closeness(&Target::of(image)).is_some()
+        self.closeness(&ParsedImage::of(image)).is_some()
     }
 
-    pub(super) fn closeness(&self, target: &Target) -> Option<Closeness> {
+    pub(super) fn closeness(&self, target: &ParsedImage) -> Option<Closeness> {
         let wanted = &target.address;
         if !self.covers_host(if self.is_pattern { &target.named_host } else { &wanted.host }) {
             return None;

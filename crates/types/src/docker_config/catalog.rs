@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::address::{Address, Closeness, Target};
+use super::address::{Address, Closeness, ParsedImage};
 use super::choice::{Age, Rank};
 use super::image::ImageName;
 use super::summary::{self, Summary};
@@ -67,7 +67,7 @@ impl Catalog {
     /// The secrets that can have a credential for `image`, each with the best rank that it can
     /// reach, best first. A search can stop at the first that is below the best offer so far.
     pub fn candidates(&self, image: &ImageName) -> Vec<Rank> {
-        let target = Target::of(image);
+        let target = ParsedImage::of(image);
         let mut closest = BTreeMap::<&Age, Closeness>::new();
         for (address, secrets) in self.near(&target.address) {
             let Some(closeness) = address.closeness(&target) else { continue };

@@ -14,7 +14,7 @@
 
 use std::cmp::Reverse;
 
-use super::address::{Address, Closeness, Target};
+use super::address::{Address, Closeness, ParsedImage};
 use super::image::ImageName;
 use super::read::{self, RawEntry};
 use super::{IDENTITY_TOKEN_USER, expiry, go_url, summary};
@@ -107,7 +107,7 @@ impl Offer {
     /// The best entry of `payload` for `image`. `None` if no entry covers the image, or if the
     /// payload is malformed.
     pub fn of(payload: &[u8], age: &Age, image: &ImageName, now_ms: i64) -> Option<Self> {
-        let target = Target::of(image);
+        let target = ParsedImage::of(image);
         let entries = read::read(payload).ok()?.entries?;
         let offer = |entry: &RawEntry| {
             let closeness = Address::parse(&entry.key)?.closeness(&target)?;

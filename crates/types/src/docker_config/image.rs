@@ -33,7 +33,7 @@ pub struct ImageName {
 impl ImageName {
     /// Parses the server that a client passes to a credential helper. The first component is always
     /// a registry: `nas` is a registry here, but an image in a pod.
-    pub fn of_server(server: &str) -> Result<Self, Invalid> {
+    pub fn from_server(server: &str) -> Result<Self, Invalid> {
         Self::read(without_scheme(server).unwrap_or(server), Kind::Server)
     }
 

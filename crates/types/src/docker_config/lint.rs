@@ -63,7 +63,7 @@ pub(crate) fn check_and_summarize(bytes: &[u8]) -> Result<(Vec<String>, Summary)
         warnings.extend(credential_warnings(entry));
         warnings.extend(key_warning(entry));
     }
-    Ok((warnings, Summary::of_entries(&entries)))
+    Ok((warnings, Summary::from_entries(&entries)))
 }
 
 fn credential_warnings(entry: &RawEntry) -> Vec<String> {
@@ -151,10 +151,11 @@ fn impossible(url: &GoUrl) -> Option<&'static str> {
     }
 
     // A pattern is valid if a host that it stands for is.
-    let is_ipv6 = host.starts_with('[') && ImageName::of_server(host).is_ok();
+    let is_ipv6 = host.starts_with('[') && ImageName::from_server(host).is_ok();
     let host = if is_ipv6 { host.clone() } else { example_of(host) };
     let port = host.rsplit_once(':').map(|(_, port)| port).filter(|port| !port.ends_with(']'));
-    if ImageName::of_server(&host).is_err() || port.is_some_and(|port| port.parse::<NonZeroU16>().is_err()) {
+    if ImageName::from_server(&host).is_err() || port.is_some_and(|port| port.parse::<NonZeroU16>().is_err())
+    {
         return Some(
             "its host or port is invalid. Write them as in an image name, such as \"quay.io\" or \
              \"registry.example.com:5000\"",
@@ -167,7 +168,7 @@ fn impossible(url: &GoUrl) -> Option<&'static str> {
         );
     }
 
-    let is_invalid = path.contains("//") || ImageName::of_server(&format!("{host}{path}")).is_err();
+    let is_invalid = path.contains("//") || ImageName::from_server(&format!("{host}{path}")).is_err();
     is_invalid.then_some(
         "its path is not the start of a repository name. A path needs no wildcard: \"quay.io/team\" covers \
          all images below it",

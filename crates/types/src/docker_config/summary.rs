@@ -53,10 +53,12 @@ impl Summary {
 
     /// Summarizes a validated payload. A malformed one gives an empty summary.
     pub fn of(payload: &[u8]) -> Self {
-        Self::of_entries(&read::read(payload).ok().and_then(|document| document.entries).unwrap_or_default())
+        Self::from_entries(
+            &read::read(payload).ok().and_then(|document| document.entries).unwrap_or_default(),
+        )
     }
 
-    pub(super) fn of_entries(entries: &[RawEntry]) -> Self {
+    pub(super) fn from_entries(entries: &[RawEntry]) -> Self {
         let entries = || entries.iter().filter_map(|entry| Some((&entry.key, entry.login()?.1)));
         let mut registries = Vec::new();
         for name in entries().filter_map(|(key, _)| shown(key)) {
@@ -104,7 +106,7 @@ pub(super) fn shown(key: &str) -> Option<String> {
         return None;
     }
     let name = registry(key)?;
-    let is_ipv6 = name.starts_with('[') && ImageName::of_server(&name).is_ok();
+    let is_ipv6 = name.starts_with('[') && ImageName::from_server(&name).is_ok();
     // A pattern may have classes, such as `r[12].example.com`.
     let is_safe = is_ipv6 || is_address(&name.replace(['[', ']'], ""));
     (is_safe && name.len() <= NAME_BYTES_MAX).then_some(name)

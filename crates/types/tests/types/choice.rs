@@ -195,7 +195,7 @@ proptest! {
         server in "(a|ab)(\\.io)?(:443|:1)?(/[ab]{1,2}){0,2}",
     ) {
         let secrets: Vec<_> = keys.iter().map(|key| (key.as_str(), "u")).collect();
-        let image = ImageName::of_server(&server).unwrap();
+        let image = ImageName::from_server(&server).unwrap();
         let candidates = catalog(&secrets).candidates(&image);
         for offer in offers(&secrets, &image) {
             let is_its_bound = |it: &Rank| it.secret() == offer.rank.secret() && *it >= offer.rank;

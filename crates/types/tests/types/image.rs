@@ -45,8 +45,8 @@ fn an_image_has_one_name_however_it_is_spelled() {
         }
     }
     assert_eq!(read(&format!("r.example.com/app:1@{digest}")).as_deref(), Some("r.example.com/app"));
-    assert_eq!(ImageName::of_server("nas:5000").unwrap().to_string(), "nas:5000/");
-    assert_eq!(ImageName::of_server("r.example.com/team/app").unwrap().as_str(), "r.example.com/team/app");
+    assert_eq!(ImageName::from_server("nas:5000").unwrap().to_string(), "nas:5000/");
+    assert_eq!(ImageName::from_server("r.example.com/team/app").unwrap().as_str(), "r.example.com/team/app");
 }
 
 #[test]
@@ -159,7 +159,7 @@ proptest! {
     fn image_parsing_never_panics_and_names_round_trip(
         text in prop_oneof![any::<String>(), "(https?://)?[a-z0-9.:\\[\\]-]{0,12}(/[a-z0-9._:@-]{0,6}){0,3}"],
     ) {
-        for image in [text.parse::<ImageName>(), ImageName::of_server(&text)].into_iter().flatten() {
+        for image in [text.parse::<ImageName>(), ImageName::from_server(&text)].into_iter().flatten() {
             prop_assert_eq!(image.as_str().parse::<ImageName>(), Ok(image.clone()));
             prop_assert!(image.as_str().starts_with(image.host()));
         }

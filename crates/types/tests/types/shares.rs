@@ -4,7 +4,7 @@ use pi_types::shares::{Bounds, Holder, Reached, Room, Shares};
 use proptest::prelude::*;
 
 fn holder(tenant: &str, namespace: &str) -> Holder {
-    Holder::of_namespace(tenant.parse().unwrap(), namespace.parse().unwrap())
+    Holder::for_namespace(tenant.parse().unwrap(), namespace.parse().unwrap())
 }
 
 /// Takes places until one is refused, and returns their number.
@@ -18,7 +18,7 @@ fn fill(shares: &mut Shares<()>, holder: &Holder, bounds: Bounds) -> usize {
 #[test]
 fn a_caller_that_is_alone_fills_the_table_and_others_get_equal_parts() {
     let (dev, prod, zeta) = (holder("acme", "dev"), holder("acme", "prod"), holder("zeta", "dev"));
-    let (mut shares, bounds) = (Shares::default(), Bounds::of_table(64));
+    let (mut shares, bounds) = (Shares::default(), Bounds::for_table(64));
     assert_eq!(fill(&mut shares, &dev, bounds), 64);
     assert_eq!(fill(&mut shares, &prod, bounds), 32);
     assert_eq!(fill(&mut shares, &zeta, bounds), 32, "two members give a tenant no larger share");
@@ -37,7 +37,7 @@ fn a_tenant_at_its_own_bound_takes_nothing_from_another() {
 
 #[test]
 fn the_place_that_was_renewed_longest_ago_is_taken_first() {
-    let (dev, bounds) = (holder("acme", "dev"), Bounds::of_table(3));
+    let (dev, bounds) = (holder("acme", "dev"), Bounds::for_table(3));
     let mut shares = Shares::default();
     let [first, second, _] = ["a", "b", "c"].map(|item| shares.insert(&dev, item));
     shares.renew(&dev, first, "d").unwrap();

@@ -163,7 +163,7 @@ fn manifest(input: &[u8]) -> String {
         Ok(text) => text,
         Err(why) => return gist(&why.to_string()),
     };
-    let source = pi_cli::manifest::Source { name: "f".to_owned(), text };
+    let source = pi_cli::manifest::ManifestFile { name: "f".to_owned(), text };
     match pi_cli::manifest::parse(&source) {
         Ok(Manifests::Objects(secrets)) => format!("{} secrets", secrets.len().min(9)),
         Ok(Manifests::Access(all)) => {
@@ -177,7 +177,7 @@ fn manifest(input: &[u8]) -> String {
 /// An export that meant something else than its source would change who may log in.
 fn assert_reads_back(declared: &Declared) {
     let text = declared.to_yaml().expect("every object can be written");
-    let source = pi_cli::manifest::Source { name: "f".to_owned(), text: text.clone().into() };
+    let source = pi_cli::manifest::ManifestFile { name: "f".to_owned(), text: text.clone().into() };
     match pi_cli::manifest::parse(&source) {
         Ok(Manifests::Access(all)) => assert_eq!(&all[0].declared, declared, "{text}"),
         Ok(Manifests::Objects(_)) => panic!("the kind has changed: {text}"),

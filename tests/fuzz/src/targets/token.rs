@@ -100,7 +100,7 @@ fn peer_identity(input: &[u8]) -> String {
 }
 
 fn certificate(input: &[u8]) -> String {
-    match PeerIdentity::of_certificate(&input.into()) {
+    match PeerIdentity::from_certificate(&input.into()) {
         Ok(_) => "an identity".to_owned(),
         Err(error) => format!("{error:?}"),
     }

@@ -126,7 +126,7 @@ impl World<'_> {
             FaultKind::Wipe(node) => return self.orders.is_idle() && self.wipe(region, which(node)),
             FaultKind::Move(node) => return self.orders.is_idle() && self.relocate(region, &[which(node)]),
             FaultKind::MoveAll => return self.orders.is_idle() && self.relocate(region, &members),
-            FaultKind::Refound(how) => self.refound(region, how),
+            FaultKind::Rebootstrap(how) => self.rebootstrap(region, how),
         }
         true
     }
@@ -190,7 +190,7 @@ impl World<'_> {
             | FaultKind::Transfer
             | FaultKind::RotateKey
             | FaultKind::Replace(_)
-            | FaultKind::Refound(_) => {}
+            | FaultKind::Rebootstrap(_) => {}
         }
     }
 

@@ -31,16 +31,16 @@ type Merged = (Row, Vec<String>);
 
 impl Listing {
     /// Parses `TYPE [NAME…]` or `TYPE/NAME…`. `None` if the type is not one of this file's.
-    pub fn of_words(words: &[String]) -> Result<Option<Self>> {
+    pub fn from_words(words: &[String]) -> Result<Option<Self>> {
         let first = words.first().and_then(|word| word.split(['/', ',']).next());
-        let Some(of) = first.and_then(Type::of_word) else { return Ok(None) };
+        let Some(of) = first.and_then(Type::from_word) else { return Ok(None) };
 
         let name = |word: &String| match word.split_once('/') {
-            Some((kind, name)) if Type::of_word(kind) == Some(of) => Some(name.to_owned()),
+            Some((kind, name)) if Type::from_word(kind) == Some(of) => Some(name.to_owned()),
             _ => None,
         };
         let names = match words.split_first() {
-            Some((kind, names)) if Type::of_word(kind).is_some() => Some(names.to_vec()),
+            Some((kind, names)) if Type::from_word(kind).is_some() => Some(names.to_vec()),
             _ => words.iter().map(name).collect(),
         };
         let names = names

@@ -18,7 +18,7 @@ use crate::session::Session;
 const CANDIDATES_MAX: usize = 10;
 
 /// A credential of the command line.
-pub struct Found {
+pub struct Resolved {
     pub key: AccessKeyId,
     /// What the output calls it: the access key if the user gave one, or else its full name.
     pub label: String,
@@ -41,17 +41,17 @@ pub async fn resolve(
     unanswered: Unanswered,
     session: &mut Session,
     host: &mut Host,
-) -> Result<(Vec<Found>, Tally)> {
+) -> Result<(Vec<Resolved>, Tally)> {
     let needs_lookup = names.iter().any(|name| !matches!(name, CredentialName::AccessKey(_)));
     let (answers, tally) =
         if needs_lookup { look_up(names, unanswered, session, host).await? } else { Default::default() };
 
     let find = |name: &CredentialName| match name {
-        CredentialName::AccessKey(key) => Ok(Found { key: *key, label: key.to_string() }),
+        CredentialName::AccessKey(key) => Ok(Resolved { key: *key, label: key.to_string() }),
         _ => {
             let credential = only(name, &answers, session)?;
             let invalid = |why| Failure::local(format!("the region returned an invalid access key: {why}"));
-            Ok(Found {
+            Ok(Resolved {
                 key: credential.access_key_id.parse().map_err(invalid)?,
                 label: full_name(credential),
             })

@@ -46,8 +46,8 @@ pub async fn run(region: &RegionName, path: &Path, session: &Session, host: &mut
     }
 
     // The file is read only now, because another backup may have finished during the download.
-    let old = start_of(path).ok().and_then(|start| Source::of(&start));
-    if let Some((old, new)) = old.zip(Source::of(&start)).filter(|(old, new)| old != new) {
+    let old = start_of(path).ok().and_then(|start| BackupOrigin::of(&start));
+    if let Some((old, new)) = old.zip(BackupOrigin::of(&start)).filter(|(old, new)| old != new) {
         let is_namesake = (&old.cluster, &old.region) == (&new.cluster, &new.region);
         let which =
             if is_namesake { " (another installation, or from before a restore or recovery)" } else { "" };
@@ -95,13 +95,13 @@ fn start_of(path: &Path) -> io::Result<Vec<u8>> {
 
 /// Whose data a backup holds.
 #[derive(PartialEq)]
-struct Source {
+struct BackupOrigin {
     cluster: String,
     region: String,
     group: Vec<u8>,
 }
 
-impl Source {
+impl BackupOrigin {
     /// Reads the header, which follows the magic, its own length (4 bytes) and its hash (8 bytes).
     fn of(start: &[u8]) -> Option<Self> {
         let (length, rest) = start.strip_prefix(BACKUP_MAGIC)?.split_first_chunk()?;

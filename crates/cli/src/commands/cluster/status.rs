@@ -93,7 +93,7 @@ fn text(name: &RegionName, region: &InspectRegionResponse, now_ms: i64) -> Strin
         .column("CERTIFICATE", reported(certificate))
         .column("AUDIT", reported(|status| status.audit.clone().unwrap_or_default().state))
         .column("SEAL", reported(|status| status.seal.clone().unwrap_or_default().state))
-        .column("VERSION", reported(|status| release::of_node(status).to_owned()))
+        .column("VERSION", reported(|status| release::from_status(status).to_owned()))
         .column("ADDRESS", |node| node.member.clone().unwrap_or_default().raft_address);
     let mut text = format!("Region {name}: leader {leader}, term {}; {survives}\n", region.term);
     text += &table.render();
@@ -112,7 +112,7 @@ fn text(name: &RegionName, region: &InspectRegionResponse, now_ms: i64) -> Strin
 /// The next step of an unfinished upgrade. It is no alarm, because the region is healthy meanwhile.
 fn upgrade_note(name: &RegionName, region: &InspectRegionResponse) -> Option<String> {
     let statuses: Vec<_> = region.nodes.iter().flat_map(|node| &node.status).collect();
-    let releases: BTreeSet<_> = statuses.iter().map(|status| release::of_node(status)).collect();
+    let releases: BTreeSet<_> = statuses.iter().map(|status| release::from_status(status)).collect();
     if releases.len() > 1 {
         return Some(format!(
             "note: the nodes of {name} run different versions ({}). To continue the upgrade, see \
@@ -184,7 +184,7 @@ fn node_value(region: &InspectRegionResponse, node: NodeReport) -> Value {
     };
 
     value["role"] = json!(status.role);
-    value["version"] = json!(release::of_node(&status));
+    value["version"] = json!(release::from_status(&status));
     value["reportedVersion"] = json!(status.version);
     value["logFormat"] = json!(status.log_format);
     value["regionLogFormat"] = json!(status.region_log_format);

@@ -19,7 +19,7 @@ pub enum Consent {
 }
 
 impl Consent {
-    pub const fn of_flag(allow_exec: bool) -> Self {
+    pub const fn from_flag(allow_exec: bool) -> Self {
         if allow_exec { Self::Given } else { Self::Needed }
     }
 

@@ -21,7 +21,7 @@ use serde::Serialize;
 use serde_json::json;
 
 pub(super) use self::docker::{helper_of, parse, read_text};
-use self::target::Target;
+use self::target::PullSource;
 use crate::args::{IntegrateArgs, Puller};
 use crate::failure::{Failure, Result, Tally};
 use crate::host::Host;
@@ -84,8 +84,8 @@ pub async fn run(args: &IntegrateArgs, host: &mut Host) -> Result {
     Tally { failed, ..Tally::default() }.outcome()
 }
 
-fn target(text: &str) -> Result<Target> {
-    Target::parse(text).ok_or_else(|| {
+fn target(text: &str) -> Result<PullSource> {
+    PullSource::parse(text).ok_or_else(|| {
         Failure::usage(format!(
             "{text:?} is neither a registry nor an image: {}. Examples: registry.example.com, \
              registry.example.com/team/app:v1",

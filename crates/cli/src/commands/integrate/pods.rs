@@ -9,7 +9,7 @@ use pi_types::terminal::shell_word;
 use pi_types::{ClusterName, RegionName};
 use serde_json::json;
 
-use super::{Configuration, NODE_CONFIG, PROVIDER, Source, provider_config};
+use super::{Configuration, Inputs, NODE_CONFIG, PROVIDER, provider_config};
 use crate::args::{GlobalArgs, IntegrateArgs, KUBELET_FILE, KUBELET_PLUGINS, Puller};
 use crate::failure::{Failure, Result};
 use crate::host::Host;
@@ -47,8 +47,8 @@ pub(super) async fn configuration(
         named => named.to_vec(),
     };
 
-    let source = Source::of(&IntegrateArgs { registries, ..args.clone() }, &global, host).await?;
-    pods.provider(&source, &global.region.join(","), file)
+    let inputs = Inputs::of(&IntegrateArgs { registries, ..args.clone() }, &global, host).await?;
+    pods.provider(&inputs, &global.region.join(","), file)
 }
 
 /// The registries of the secrets in all namespaces.
@@ -97,7 +97,7 @@ impl Pods {
         }
     }
 
-    fn provider(&self, source: &Source, regions: &str, file: &Path) -> Result<Configuration> {
+    fn provider(&self, inputs: &Inputs, regions: &str, file: &Path) -> Result<Configuration> {
         let token = json!({
             "serviceAccountTokenAudience": self.audience,
             // Pods share no answers, so the audit trail names each of them.
@@ -108,7 +108,7 @@ impl Pods {
             {"name": "PI_CONFIG", "value": NODE_CONFIG},
             {"name": "PI_REGION", "value": regions},
         ]);
-        let value = provider_config(source, [("tokenAttributes", token), ("env", env)]);
+        let value = provider_config(inputs, [("tokenAttributes", token), ("env", env)]);
 
         let file = file.to_string_lossy();
         let file = shell_word(&file);

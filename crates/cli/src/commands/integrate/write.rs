@@ -17,7 +17,7 @@ use serde_json::ser::{PrettyFormatter, Serializer};
 use zeroize::Zeroizing;
 
 use super::check::{helper_in_path, helper_of, parse, read_text};
-use super::{Entries, HELPER, Source, how_to_verify};
+use super::{Entries, HELPER, Inputs, how_to_verify};
 use crate::args::{GlobalArgs, IntegrateArgs, Puller};
 use crate::docker_login::{self, DockerConfig};
 use crate::failure::{Failure, Result};
@@ -31,7 +31,7 @@ const LINKS_MAX: usize = 40;
 /// Adds the entries, and reports the file.
 pub(super) async fn run(args: &IntegrateArgs, global: &GlobalArgs, host: &mut Host) -> Result {
     let path = file_of(args.puller, host)?;
-    let Entries { keys, mut notes } = Entries::of(&Source::of(args, global, host).await?, args.puller);
+    let Entries { keys, mut notes } = Entries::of(&Inputs::of(args, global, host).await?, args.puller);
     if keys.is_empty() {
         return Err(Failure::local(format!("no entry to write. {}", notes.join(". "))));
     }

@@ -23,7 +23,7 @@ use crate::object::Id;
 use crate::session::required;
 
 /// The login that gets the new password.
-struct Target {
+struct ChosenLogin {
     /// The user's options, completed from the stored login.
     options: CredentialArgs,
     /// The registry's address for messages.
@@ -33,7 +33,7 @@ struct Target {
 impl Update<'_> {
     /// Takes registry, username and email from the stored secret if the options leave them out.
     pub(super) async fn fill_in(&mut self, options: &mut CredentialArgs, host: &mut Host) -> Result {
-        let mut agreed: Option<Target> = None;
+        let mut agreed: Option<ChosenLogin> = None;
         let mut denied = Vec::new();
         let mut emails = BTreeSet::new();
         let mut authors = BTreeSet::new();
@@ -99,7 +99,7 @@ impl Update<'_> {
     }
 
     /// Finds the stored login that the options mean.
-    fn target(&self, region: &RegionName, logins: &Logins) -> Result<Target> {
+    fn target(&self, region: &RegionName, logins: &Logins) -> Result<ChosenLogin> {
         let mut options = self.args.credential.clone();
         let name = &self.id.name;
         let all = || logins.iter().map(|login| login.shown()).collect::<Vec<_>>().join(", ");
@@ -133,7 +133,7 @@ impl Update<'_> {
             options.docker_username = Some(login.username);
             options.docker_email = options.docker_email.or(login.email.map(str::to_owned));
         }
-        Ok(Target { options, shown })
+        Ok(ChosenLogin { options, shown })
     }
 
     /// Refuses if another credential made the last change of the secret's registries.

@@ -37,7 +37,10 @@ impl Update<'_> {
 
         let note =
             format!("kept the stored token, which expires {}", output::end(stored.expire_time_ms, now_ms));
-        Ok(Some(Done { note: Some(note), ..Done::of_secret(Some(stored), "unchanged", self.args.dry_run)? }))
+        Ok(Some(Done {
+            note: Some(note),
+            ..Done::from_secret(Some(stored), "unchanged", self.args.dry_run)?
+        }))
     }
 
     fn only_renews(&self) -> bool {

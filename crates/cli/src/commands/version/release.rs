@@ -14,7 +14,7 @@ const SECOND_LOG_FORMAT: u32 = 7;
 
 /// The release of a server that sent `version` in `ListRegions` or `GetRegion`. Release 0.1.0 has
 /// no such field, so a server that sends "0.1.0" in it runs 0.2.0.
-pub fn of_server(version: &str) -> &str {
+pub fn from_version(version: &str) -> &str {
     match version {
         "" => FIRST,
         AMBIGUOUS => SECOND,
@@ -23,7 +23,7 @@ pub fn of_server(version: &str) -> &str {
 }
 
 /// The release of the node that sent `status`.
-pub fn of_node(status: &StatusResponse) -> &str {
+pub fn from_status(status: &StatusResponse) -> &str {
     if status.version == AMBIGUOUS && status.log_format >= SECOND_LOG_FORMAT {
         SECOND
     } else {

@@ -3,7 +3,7 @@
 use zeroize::Zeroizing;
 
 use super::*;
-use crate::manifest::{Manifests, Source, parse};
+use crate::manifest::{ManifestFile, Manifests, parse};
 
 const CI: &str = "\
 apiVersion: secrets.pi/v1
@@ -19,7 +19,7 @@ spec:
 const LIMITS: &str = "apiVersion: secrets.pi/v1\nkind: Quota\nmetadata: {name: acme}\nspec: {secrets: 50}\n";
 
 fn declared(text: &str) -> Result<Vec<Declared>, String> {
-    match parse(&Source { name: "f".to_owned(), text: Zeroizing::new(text.to_owned()) })? {
+    match parse(&ManifestFile { name: "f".to_owned(), text: Zeroizing::new(text.to_owned()) })? {
         Manifests::Access(all) => Ok(all.into_iter().map(|it| it.declared).collect()),
         Manifests::Objects(_) => panic!("expected credentials or quotas"),
     }

@@ -6,7 +6,7 @@
 
 use std::io;
 
-use pi_registry::{Failure, MANIFESTS, Peer, Refused, Retry, Session};
+use pi_registry::{MANIFESTS, Peer, Refused, RequestError, Retry, Session};
 use reqwest::header::{CONTENT_RANGE, HeaderMap};
 use reqwest::{Method, Response, StatusCode, Url};
 use tokio::io::AsyncWriteExt as _;
@@ -94,7 +94,13 @@ impl Download<'_> {
     }
 
     /// Requests a blob of `size` bytes from offset `from`, and appends the bytes that are new.
-    async fn resume(&self, url: &Url, from: u64, size: u64, received: &mut Received) -> Result<(), Failure> {
+    async fn resume(
+        &self,
+        url: &Url,
+        from: u64,
+        size: u64,
+        received: &mut Received,
+    ) -> Result<(), RequestError> {
         let mut response = self.get(url, "*/*", from).await?;
         let is_part = response.status() == StatusCode::PARTIAL_CONTENT;
         // The offset of the response's next byte. A server that ignores the range begins at 0.
@@ -120,16 +126,16 @@ impl Download<'_> {
         }
 
         let refused = Refused::failed("a downloaded layer is smaller than the manifest declares");
-        if received.bytes == size { Ok(()) } else { Err(Failure { refused, retry }) }
+        if received.bytes == size { Ok(()) } else { Err(RequestError { refused, retry }) }
     }
 
-    async fn get(&self, url: &Url, accept: &'static str, from: u64) -> Result<Response, Failure> {
+    async fn get(&self, url: &Url, accept: &'static str, from: u64) -> Result<Response, RequestError> {
         self.session.request(Method::GET, url, accept, from).await.inspect(|_| self.progress.touch())
     }
 
     async fn retry<T, F>(&self, request: impl Fn() -> F) -> Result<T, Refused>
     where
-        F: Future<Output = Result<T, Failure>>,
+        F: Future<Output = Result<T, RequestError>>,
     {
         let mut retries = Retries::new();
         loop {

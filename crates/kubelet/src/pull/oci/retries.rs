@@ -4,7 +4,7 @@
 
 use std::time::Duration;
 
-use pi_registry::{Failure, Refused, Retry};
+use pi_registry::{Refused, RequestError, Retry};
 use pi_runtime::backoff::{Backoff, Delays};
 use rand::SeedableRng as _;
 use rand::rngs::SmallRng;
@@ -29,7 +29,7 @@ impl Retries {
     }
 
     /// Waits until the request may be repeated, or returns the failure if it must not be.
-    pub async fn pause(&mut self, failure: Failure, is_reached: bool) -> Result<(), Refused> {
+    pub async fn pause(&mut self, failure: RequestError, is_reached: bool) -> Result<(), Refused> {
         self.failed += 1;
         let pause = match failure.retry {
             Retry::Never => None,

@@ -13,15 +13,15 @@ use anyhow::{Context as _, bail, ensure};
 use jiff::Timestamp;
 use pi_raft::store::Store as _;
 use pi_raft::types::{LogId, Membership};
-use pi_raft::{Member, NodeId, found};
-use pi_storage::marker::{Founding, Marker};
+use pi_raft::{Member, NodeId, rebootstrap};
+use pi_storage::marker::{Marker, Rebootstrap};
 use pi_storage::rocks::{Options, RocksStore};
 use serde::{Deserialize, Serialize};
 
 use super::check_owner;
 use super::restore::new_group;
 use crate::config::Checked;
-use crate::quorum::Strength;
+use crate::quorum::QuorumState;
 
 /// A summary of a surviving node's log.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -81,12 +81,12 @@ pub fn recover(config: &Checked, others: &[Survivor], mode: Mode) -> anyhow::Res
     let marker = Marker::check(&config.plain.data_dir, &config.expected_marker())?;
 
     // An interrupted recovery has already passed the checks, so only finish it.
-    if marker.founding == Some(Founding::Recover) {
+    if marker.rebootstrap == Some(Rebootstrap::Recover) {
         ensure!(
             mode == Mode::AcceptLoss,
             "an earlier recovery on this node was interrupted; rerun `pi-region recover` with --accept-loss"
         );
-        return found_alone(config, &Membership::default());
+        return rebootstrap_alone(config, &Membership::default());
     }
 
     check_owner(&config.plain.data_dir)?;
@@ -101,7 +101,7 @@ pub fn recover(config: &Checked, others: &[Survivor], mode: Mode) -> anyhow::Res
         me.last_written()
     );
     if mode == Mode::AcceptLoss {
-        return Ok(found + &found_alone(config, &members)?);
+        return Ok(found + &rebootstrap_alone(config, &members)?);
     }
 
     // A dry run prints the line that the operator passes to the chosen node.
@@ -124,7 +124,7 @@ fn read_survivor(config: &Checked) -> anyhow::Result<(Survivor, Membership)> {
         .with_context(|| {
             format!("cannot open data_dir {} (the node must be stopped)", config.plain.data_dir.display())
         })?;
-    let survey = found::survey(&store).context("cannot read the Raft log")?;
+    let survey = rebootstrap::survey(&store).context("cannot read the Raft log")?;
     let LogId { leader_id, index } =
         survey.last.context("cannot recover from this node: its Raft log is empty")?;
 
@@ -162,7 +162,7 @@ fn check_survivors(me: &Survivor, others: &[Survivor]) -> anyhow::Result<()> {
     // A majority can continue by itself, without losing writes.
     let left: BTreeSet<_> = others.iter().chain([me]).map(|survivor| survivor.node).collect();
     ensure!(
-        Strength::of(&me.voters, &left).missing > 0,
+        QuorumState::of(&me.voters, &left).missing > 0,
         "recovery is not needed, and nothing is lost: the surviving nodes {left:?} are a majority of the \
          voters {:?}.\n\
          1. If node addresses have changed, list the new ones in `raft.moved` on each node \
@@ -187,18 +187,22 @@ fn check_survivors(me: &Survivor, others: &[Survivor]) -> anyhow::Result<()> {
     )
 }
 
-fn found_alone(config: &Checked, members: &Membership) -> anyhow::Result<String> {
+fn rebootstrap_alone(config: &Checked, members: &Membership) -> anyhow::Result<String> {
     super::check_new_group(config, members)?;
 
-    // The directory is marked as founding until the new group is complete.
-    let store =
-        RocksStore::found(&config.plain.data_dir, &config.expected_marker(), new_group(), Founding::Recover)?;
+    // The marker keeps nodes off the directory until the new group is complete.
+    let store = RocksStore::begin_rebootstrap(
+        &config.plain.data_dir,
+        &config.expected_marker(),
+        new_group(),
+        Rebootstrap::Recover,
+    )?;
     let own = Member { store: store.id(), ..config.member.clone() };
     let store = Arc::new(store);
-    let founded =
-        found::found(store.clone(), config.identity.node_id, [(config.identity.node_id, own)].into())
+    let group =
+        rebootstrap::run(store.clone(), config.identity.node_id, [(config.identity.node_id, own)].into())
             .context("cannot create the region's new Raft group")?;
-    store.founded()?;
+    store.finish_rebootstrap()?;
 
     Ok(format!(
         "recovered: node {} is now the region's only member, at Raft log entry {}\n\
@@ -209,7 +213,7 @@ fn found_alone(config: &Checked, members: &Membership) -> anyhow::Result<String>
          3. Add them as new nodes: `pi cluster add-node`\n\
          4. The lost writes may include revocations and purges. Review the credentials: `pi credential \
          list`\n",
-        config.identity.node_id, founded.at.index
+        config.identity.node_id, group.at.index
     ))
 }
 

@@ -12,9 +12,9 @@ use std::sync::Arc;
 use anyhow::{Context as _, bail, ensure};
 use pi_raft::store::Store as _;
 use pi_raft::types::Membership;
-use pi_raft::{GroupId, Member, NodeId, StoreId, found};
+use pi_raft::{GroupId, Member, NodeId, StoreId, rebootstrap};
 use pi_runtime::time::now_ms;
-use pi_storage::marker::Founding;
+use pi_storage::marker::Rebootstrap;
 use pi_storage::rocks::RocksStore;
 use uuid::Uuid;
 
@@ -80,15 +80,19 @@ pub fn restore(config: &Checked, path: &Path, options: Options) -> anyhow::Resul
     let store = StoreId::from_bytes(marker.store_uuid.into_bytes());
     members.insert(config.identity.node_id, Member { store, ..config.member.clone() });
 
-    // The directory is marked as founding until the new group is complete.
+    // The marker keeps nodes off the directory until the new group is complete.
     config.format_data_dir(&marker)?;
-    let store =
-        RocksStore::found(&config.plain.data_dir, &config.expected_marker(), new_group(), Founding::Restore)?;
+    let store = RocksStore::begin_rebootstrap(
+        &config.plain.data_dir,
+        &config.expected_marker(),
+        new_group(),
+        Rebootstrap::Restore,
+    )?;
     fill(&store, path)?;
     let store = Arc::new(store);
-    found::found(store.clone(), config.identity.node_id, members.clone())
+    rebootstrap::run(store.clone(), config.identity.node_id, members.clone())
         .context("cannot create the region's new Raft group")?;
-    store.founded()?;
+    store.finish_rebootstrap()?;
 
     let others: Vec<_> = members.keys().filter(|id| **id != config.identity.node_id).collect();
     let next = match &others[..] {

@@ -127,7 +127,7 @@ pub fn waiting(seeds: &Seeds) -> u64 {
 }
 
 /// A pass without progress: its time, the active seed, and the number of payloads left.
-struct Stuck {
+struct StalledPass {
     since: Instant,
     active: SeedId,
     left: u64,
@@ -136,7 +136,7 @@ struct Stuck {
     blocker: Option<VersionId>,
 }
 
-impl Stuck {
+impl StalledPass {
     fn is_repaired(&self, state: &dyn Read) -> Result<bool> {
         let Some(VersionId { place, uid, generation }) = &self.blocker else { return Ok(false) };
         let current = query::get(state, &place.tenant, &place.namespace, &place.name)?;
@@ -145,7 +145,7 @@ impl Stuck {
 }
 
 /// Retires unused seeds and runs one pass. Returns the pause until the next step.
-async fn step(node: &Keys, stuck: &mut Option<Stuck>) -> Result<Duration> {
+async fn step(node: &Keys, stuck: &mut Option<StalledPass>) -> Result<Duration> {
     if !node.core.leads() {
         return Ok(CHECK_EVERY);
     }
@@ -191,7 +191,7 @@ async fn step(node: &Keys, stuck: &mut Option<Stuck>) -> Result<Duration> {
             );
         }
         if pass.resealed == 0 && pass.unreadable > 0 {
-            *stuck = Some(Stuck { since: Instant::now(), active, left, blocker: pass.blocker });
+            *stuck = Some(StalledPass { since: Instant::now(), active, left, blocker: pass.blocker });
             return Ok(CHECK_EVERY);
         }
         return Ok(Duration::ZERO);

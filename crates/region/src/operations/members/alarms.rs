@@ -21,10 +21,10 @@ const BEHIND_MAX: u64 = 10_000;
 /// All alarms of a region: first those of the region as a whole, then each node's.
 pub fn alarms(seen: &Inspection, region: &str) -> Vec<Alarm> {
     let health = &seen.health();
-    let mut all = of_region(seen, health, region);
-    all.extend(of_changes(seen, health));
-    all.extend(of_seeds(seen, region));
-    all.extend(certificates::of_gateways(seen));
+    let mut all = check_region(seen, health, region);
+    all.extend(check_changes(seen, health));
+    all.extend(check_seeds(seen, region));
+    all.extend(certificates::check_gateways(seen));
     all.extend(super::issuers::alarms(seen));
 
     let has_majority = health.voters_missing() == 0;
@@ -34,7 +34,7 @@ pub fn alarms(seen: &Inspection, region: &str) -> Vec<Alarm> {
         if let (Err(silence), None) = (&node.status, &node.brief) {
             // If this node's own store has changed, every peer refuses it with the same text.
             let id = silence.node_with_other_store().unwrap_or(id);
-            let alarm = of_unreachable(silence, id, region, has_majority);
+            let alarm = unreachable_alarm(silence, id, region, has_majority);
             if !all.iter().any(|other| other.name == alarm.name && other.node_id == id) {
                 all.push(alarm);
             }
@@ -50,12 +50,12 @@ pub fn alarms(seen: &Inspection, region: &str) -> Vec<Alarm> {
             all.push(alarm(Name::NoVote, id, text, remedy));
         }
         if let Ok(status) = &node.status {
-            all.extend(of_disk(status.disk_free_bytes, seen.limits.room, id, region));
-            all.extend(of_status(status, id, &health.nodes[&id], region));
-            all.extend(certificates::of_node(status, id, region, seen.now_ms));
+            all.extend(check_disk(status.disk_free_bytes, seen.limits.room, id, region));
+            all.extend(check_status(status, id, &health.nodes[&id], region));
+            all.extend(certificates::check_node(status, id, region, seen.now_ms));
         }
         all.extend(slow::alarms(health, id, region));
-        all.extend(of_fitness(health, id, region));
+        all.extend(check_fitness(health, id, region));
     }
     all
 }
@@ -65,7 +65,7 @@ fn all_voters(health: &Health) -> BTreeSet<NodeId> {
 }
 
 /// The alarm of a region that has too few voters, or no leader.
-fn of_majority(health: &Health, region: &str) -> Option<Alarm> {
+fn check_majority(health: &Health, region: &str) -> Option<Alarm> {
     let voters = all_voters(health);
     let count = voters.len();
     let is_up = |id: &NodeId| health.nodes.contains_key(id);
@@ -121,8 +121,8 @@ fn of_majority(health: &Health, region: &str) -> Option<Alarm> {
     (down.is_empty() && (1..3).contains(&count)).then(|| alarm(Name::NoRedundancy, 0, text, remedy))
 }
 
-fn of_region(seen: &Inspection, health: &Health, region: &str) -> Vec<Alarm> {
-    let mut all = Vec::from_iter(of_majority(health, region));
+fn check_region(seen: &Inspection, health: &Health, region: &str) -> Vec<Alarm> {
+    let mut all = Vec::from_iter(check_majority(health, region));
     let mut raise = |name, text: String, remedy: &str| all.push(alarm(name, 0, text, remedy));
 
     let free = seen.answering().map(|(id, status)| (id, status.disk_free_bytes)).collect();
@@ -174,7 +174,7 @@ fn of_region(seen: &Inspection, health: &Health, region: &str) -> Vec<Alarm> {
     all
 }
 
-fn of_changes(seen: &Inspection, health: &Health) -> Option<Alarm> {
+fn check_changes(seen: &Inspection, health: &Health) -> Option<Alarm> {
     let cause = &seen.status(health.leader?.0)?.changes_refused;
     let remedy = "fix the cause of the failed writes (/usr/share/doc/pi-secrets/reference/alarms.md); the \
          alarm clears after the next successful write";
@@ -182,7 +182,7 @@ fn of_changes(seen: &Inspection, health: &Health) -> Option<Alarm> {
         .then(|| alarm(Name::ChangesRefused, 0, format!("recent writes failed: {cause}"), remedy))
 }
 
-fn of_seeds(seen: &Inspection, region: &str) -> Vec<Alarm> {
+fn check_seeds(seen: &Inspection, region: &str) -> Vec<Alarm> {
     let reports: BTreeSet<_> = seen.answering().flat_map(|(_, status)| &status.outdated_seeds).collect();
     let members: Vec<_> = seen.members.nodes.values().map(|member| &member.client_address).collect();
     let of_gateway = |report| {
@@ -228,7 +228,7 @@ fn states_differ(seen: &Inspection) -> Option<(NodeId, NodeId, u64)> {
     None
 }
 
-fn of_unreachable(silence: &PeerError, id: NodeId, region: &str, has_majority: bool) -> Alarm {
+fn unreachable_alarm(silence: &PeerError, id: NodeId, region: &str, has_majority: bool) -> Alarm {
     let replace = format!("`pi cluster replace-node {id} -r {region}`");
     let start = "start the node (`systemctl start pi-region`)";
     let (name, remedy) = match silence.reason.as_deref() {
@@ -268,7 +268,7 @@ fn of_unreachable(silence: &PeerError, id: NodeId, region: &str, has_majority: b
     alarm(name, id, text, remedy)
 }
 
-fn of_disk(free: u64, room: Levels, id: NodeId, region: &str) -> Option<Alarm> {
+fn check_disk(free: u64, room: Levels, id: NodeId, region: &str) -> Option<Alarm> {
     let free_mib = free >> 20;
     let (name, text) = if free < room.recovered() {
         let needed = room.recovered() >> 20;
@@ -293,7 +293,7 @@ fn of_disk(free: u64, room: Levels, id: NodeId, region: &str) -> Option<Alarm> {
 
 /// Raises `UNFIT_TO_LEAD`. A drain is intended, and an issuer is rarely the node's fault. They have
 /// their own alarms.
-fn of_fitness(health: &Health, id: NodeId, region: &str) -> Option<Alarm> {
+fn check_fitness(health: &Health, id: NodeId, region: &str) -> Option<Alarm> {
     let has_own_alarm = |defect: Defect| defect == Defect::Drained || defect.is_about_keys();
     if health.defects(id).into_iter().all(has_own_alarm) {
         return None;
@@ -311,7 +311,7 @@ fn of_fitness(health: &Health, id: NodeId, region: &str) -> Option<Alarm> {
     Some(alarm(Name::UnfitToLead, id, text, remedy))
 }
 
-fn of_status(status: &StatusResponse, id: NodeId, health: &NodeHealth, region: &str) -> Vec<Alarm> {
+fn check_status(status: &StatusResponse, id: NodeId, health: &NodeHealth, region: &str) -> Vec<Alarm> {
     let mut all = Vec::new();
     let mut raise = |name, text: String, remedy: &str| all.push(alarm(name, id, text, remedy));
 

@@ -13,12 +13,12 @@ const MANUAL: &str = "/usr/share/doc/pi-secrets/operating/oidc.md";
 
 pub fn alarms(seen: &Inspection) -> Vec<Alarm> {
     let of_nodes = seen.answering().flat_map(|(id, status)| {
-        status.issuers.iter().filter_map(move |issuer| of_keys(issuer, id, seen.now_ms))
+        status.issuers.iter().filter_map(move |issuer| check_keys(issuer, id, seen.now_ms))
     });
-    of_settings(seen).into_iter().chain(of_nodes).collect()
+    check_settings(seen).into_iter().chain(of_nodes).collect()
 }
 
-fn of_keys(issuer: &IssuerStatus, id: NodeId, now_ms: i64) -> Option<Alarm> {
+fn check_keys(issuer: &IssuerStatus, id: NodeId, now_ms: i64) -> Option<Alarm> {
     let IssuerStatus { name, failure, keys_end_ms, .. } = issuer;
     if failure.is_empty() {
         return None;
@@ -42,7 +42,7 @@ fn of_keys(issuer: &IssuerStatus, id: NodeId, now_ms: i64) -> Option<Alarm> {
     ))
 }
 
-fn of_settings(seen: &Inspection) -> Option<Alarm> {
+fn check_settings(seen: &Inspection) -> Option<Alarm> {
     let settings = |status: &StatusResponse| -> BTreeSet<String> {
         status.issuers.iter().map(|issuer| format!("{} = {}", issuer.name, issuer.settings)).collect()
     };

@@ -15,7 +15,7 @@ use std::time::{Duration, Instant};
 use futures::future::join_all;
 use pi_raft::{Change, Member, NodeId};
 
-use super::reach::Unreached;
+use super::reachability::ProbeError;
 use super::watch::log_once;
 use crate::operations::Operations;
 
@@ -74,8 +74,8 @@ impl Operations {
     /// is accepted, because a firewall may block other nodes but not gateways.
     pub async fn check_client_address(&self, id: NodeId, address: &str) -> Result<(), String> {
         match self.reaches(id, address).await {
-            Ok(()) | Err(Unreached::TimedOut) => Ok(()),
-            Err(Unreached::WrongAddress(why)) => Err(format!(
+            Ok(()) | Err(ProbeError::TimedOut) => Ok(()),
+            Err(ProbeError::WrongAddress(why)) => Err(format!(
                 "cannot reach node {id} at its client address {address}: {why}. Fix client_address in its \
                  configuration"
             )),

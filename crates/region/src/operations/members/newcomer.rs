@@ -14,7 +14,7 @@ const UNREPORTED_FORMAT: u32 = 5;
 
 /// The node that a change of members may add.
 #[derive(Clone, Copy, Default)]
-pub struct Newcomer<'a> {
+pub struct JoiningNode<'a> {
     pub id: NodeId,
     pub address: &'a str,
     pub replaces: Option<NodeId>,
@@ -23,8 +23,8 @@ pub struct Newcomer<'a> {
 impl Operations {
     /// Checks that the node's id was reserved, that it answers with its own certificate, and that
     /// its data directory is empty.
-    pub(super) async fn check_newcomer(&self, call: &Call, new: Newcomer<'_>) -> Result<Member> {
-        let Newcomer { id, address, replaces } = new;
+    pub(super) async fn check_newcomer(&self, call: &Call, new: JoiningNode<'_>) -> Result<Member> {
+        let JoiningNode { id, address, replaces } = new;
         let region = self.core.region();
         if !is_reachable(address) {
             let why = "must be the new node's Raft address, as a host:port that the other nodes can reach";

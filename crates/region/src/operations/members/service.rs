@@ -24,7 +24,7 @@ use serde_json::json;
 use tonic::Request;
 
 use super::alarms::alarms;
-use super::newcomer::Newcomer;
+use super::newcomer::JoiningNode;
 use super::plan::{Next, Refusal};
 use super::{Inspected, Inspection, PEER_TIMEOUT, plan};
 use crate::address::is_reachable;
@@ -162,7 +162,7 @@ impl Operations {
         call.detail(json!({ "node": id, "address": request.raft_address, "replaces": replaces }));
 
         let plan = |seen: &Inspection| plan::add(seen, id, replaces);
-        let new = Newcomer { id, address: &request.raft_address, replaces };
+        let new = JoiningNode { id, address: &request.raft_address, replaces };
         let change = self.step(call, request.validate_only, plan, new).await?;
         Ok(AddNodeResponse { change: Some(change) })
     }
@@ -185,7 +185,7 @@ impl Operations {
         }
 
         let plan = |seen: &Inspection| plan::remove(seen, request.node_id);
-        let change = self.step(call, request.validate_only, plan, Newcomer::default()).await?;
+        let change = self.step(call, request.validate_only, plan, JoiningNode::default()).await?;
         Ok(RemoveNodeResponse { change: Some(change) })
     }
 
@@ -195,7 +195,7 @@ impl Operations {
         call: &mut Call,
         validate_only: bool,
         plan: impl Fn(&Inspection) -> Result<Next, Refusal>,
-        new: Newcomer<'_>,
+        new: JoiningNode<'_>,
     ) -> Result<MemberChange> {
         loop {
             // Confirms this node's leadership and the caller's permission.
@@ -238,7 +238,7 @@ impl Operations {
     }
 
     /// The Raft membership change for a step, if it needs one.
-    async fn change_of(&self, call: &Call, next: Next, new: Newcomer<'_>) -> Result<Option<Change>> {
+    async fn change_of(&self, call: &Call, next: Next, new: JoiningNode<'_>) -> Result<Option<Change>> {
         Ok(Some(match next {
             Next::Join => Change::Join(new.id, self.check_newcomer(call, new).await?),
             Next::Promote { instead_of } => Change::Promote { node: new.id, instead_of },

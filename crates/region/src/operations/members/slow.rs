@@ -21,15 +21,15 @@ pub(super) fn alarms(health: &Health, id: NodeId, region: &str) -> Vec<Alarm> {
     let node = &health.nodes[&id];
     let disks = disks(&node.speed).into_iter();
 
-    let mut all: Vec<_> = disks.filter_map(|(name, disk)| of_disk(node, id, name, disk, region)).collect();
-    all.extend(of_dead_links(health, id));
-    all.extend(of_slow_links(health, id, region));
-    all.extend(of_gateways(node, id));
-    all.extend(of_processor(node, id, region));
+    let mut all: Vec<_> = disks.filter_map(|(name, disk)| check_disk(node, id, name, disk, region)).collect();
+    all.extend(check_dead_links(health, id));
+    all.extend(check_slow_links(health, id, region));
+    all.extend(check_gateways(node, id));
+    all.extend(check_processor(node, id, region));
     all
 }
 
-fn of_disk(node: &NodeHealth, id: NodeId, name: &str, disk: DiskSpeed, region: &str) -> Option<Alarm> {
+fn check_disk(node: &NodeHealth, id: NodeId, name: &str, disk: DiskSpeed, region: &str) -> Option<Alarm> {
     let is_stalled = node.without_cpu(disk.latest_ms) >= STALLED_MS;
     if !is_stalled && node.without_cpu(disk.usual_ms) < SLOW_MS {
         return None;
@@ -78,7 +78,7 @@ fn bad_links<T>(
     Some(BadLinks { is_worst_end: peer_counts.iter().all(|count| *count < by_peer.len()), by_peer })
 }
 
-fn of_dead_links(health: &Health, id: NodeId) -> Option<Alarm> {
+fn check_dead_links(health: &Health, id: NodeId) -> Option<Alarm> {
     let links = bad_links(health, id, |a, b| {
         let (one, other) = (&health.nodes[&a], &health.nodes[&b]);
         let is_cpu_to_blame = one.without_cpu(other.without_cpu(STALLED_MS)) == 0;
@@ -100,7 +100,7 @@ fn of_dead_links(health: &Health, id: NodeId) -> Option<Alarm> {
     Some(alarm(Name::LinkDown, id, text, remedy))
 }
 
-fn of_slow_links(health: &Health, id: NodeId, region: &str) -> Option<Alarm> {
+fn check_slow_links(health: &Health, id: NodeId, region: &str) -> Option<Alarm> {
     let links = bad_links(health, id, |a, b| match health.link(a, b) {
         Link::Up { round_trip_ms, network_ms } if network_ms >= SLOW_MS => Some(round_trip_ms),
         _ => None,
@@ -123,7 +123,7 @@ fn of_slow_links(health: &Health, id: NodeId, region: &str) -> Option<Alarm> {
 }
 
 /// If most gateways do not reach the node, it is unfit to lead instead.
-fn of_gateways(node: &NodeHealth, id: NodeId) -> Option<Alarm> {
+fn check_gateways(node: &NodeHealth, id: NodeId) -> Option<Alarm> {
     let Gateways { reaching, missing, .. } = node.gateways;
     if missing == 0 || missing > reaching || node.is_starved() {
         return None;
@@ -138,7 +138,7 @@ fn of_gateways(node: &NodeHealth, id: NodeId) -> Option<Alarm> {
     Some(alarm(Name::SlowLink, id, text, remedy))
 }
 
-fn of_processor(node: &NodeHealth, id: NodeId, region: &str) -> Option<Alarm> {
+fn check_processor(node: &NodeHealth, id: NodeId, region: &str) -> Option<Alarm> {
     if !node.is_starved() {
         return None;
     }

@@ -12,7 +12,7 @@ use pi_raft::NodeId;
 
 use super::health::{CAUGHT_UP, Health, Link, vote_ms};
 use super::refusal::Refusal;
-use crate::quorum::Strength;
+use crate::quorum::QuorumState;
 
 /// A longer round trip cannot be relied on: a new connection needs three within 2 s.
 const ROUND_TRIP_MAX_MS: u64 = 600;
@@ -24,7 +24,7 @@ type Nodes = BTreeSet<NodeId>;
 /// Nodes that can all vote for each other.
 struct Group {
     nodes: Nodes,
-    strength: Strength,
+    strength: QuorumState,
 }
 
 /// How sure it must be that an election succeeds.
@@ -71,7 +71,7 @@ impl Health {
 
     /// How many voters do not answer, but would have to for a majority.
     pub fn voters_missing(&self) -> usize {
-        Strength::of(&self.voter_sets(), &self.nodes.keys().copied().collect()).missing
+        QuorumState::of(&self.voter_sets(), &self.nodes.keys().copied().collect()).missing
     }
 
     /// How many more voters, in any combination, may fail.
@@ -117,7 +117,7 @@ impl Health {
     fn strongest_group(&self, sets: &[Nodes], nodes: Nodes, margin: Margin) -> Group {
         let mut pairs = nodes.iter().flat_map(|a| nodes.range(a + 1..).map(move |b| [*a, *b]));
         let Some(apart) = pairs.find(|[a, b]| !self.can_vote(*a, *b, margin)) else {
-            return Group { strength: Strength::of(sets, &nodes), nodes };
+            return Group { strength: QuorumState::of(sets, &nodes), nodes };
         };
 
         // At most one of the two can stay.
@@ -140,7 +140,7 @@ impl Health {
             let is_reached = self.link(self.me, id) != Link::Down && !unrecorded.contains(&id);
             is_reached && node.can.stores && node.behind <= CAUGHT_UP
         });
-        let can_commit = Strength::of(&after, &storing).missing == 0;
+        let can_commit = QuorumState::of(&after, &storing).missing == 0;
 
         let is_safe = missing == 0 || (missing <= missing_before && can_commit);
         if !is_safe {

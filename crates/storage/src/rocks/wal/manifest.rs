@@ -8,7 +8,7 @@ use std::os::unix::ffi::OsStrExt as _;
 use std::path::{Path, PathBuf};
 
 use super::decode::Decoder;
-use super::records::{Found, Records};
+use super::records::{NextRecord, Records};
 use crate::error::{Error, Result};
 use crate::files::at;
 
@@ -50,9 +50,9 @@ pub(crate) fn check_manifest(db: &Path) -> Result<()> {
     let mut records = Records::open(&path)?;
     loop {
         match records.next()? {
-            Found::Record(_) => {}
-            Found::Unreported => return Err(records.damaged()),
-            Found::End | Found::Unwritten | Found::Damaged => return Ok(()),
+            NextRecord::Record(_) => {}
+            NextRecord::Unreported => return Err(records.damaged()),
+            NextRecord::End | NextRecord::Unwritten | NextRecord::Damaged => return Ok(()),
         }
     }
 }
@@ -70,7 +70,7 @@ impl Manifest {
         let mut records = Records::open(&path)?;
         // The default column family exists without a record that adds it.
         let mut manifest = Manifest { logs: [(0, 0)].into(), ..Manifest::default() };
-        while let Found::Record(record) = records.next()? {
+        while let NextRecord::Record(record) = records.next()? {
             let why = "the RocksDB manifest has a record that this release does not support";
             manifest.apply(record).ok_or_else(|| Error::corrupt(path.display(), why))?;
         }

@@ -36,7 +36,7 @@ mod kind {
 
 /// The result of reading the next record.
 #[derive(Debug)]
-pub(super) enum Found<'a> {
+pub(super) enum NextRecord<'a> {
     /// A record's content.
     Record(&'a [u8]),
     /// The end of the file, after a complete record.
@@ -49,7 +49,7 @@ pub(super) enum Found<'a> {
     Unreported,
 }
 
-/// The result of parsing a fragment. The failures correspond to those of [`Found`].
+/// The result of parsing a fragment. The failures correspond to those of [`NextRecord`].
 enum Fragment {
     Intact {
         kind: u8,
@@ -106,7 +106,7 @@ impl Records {
     }
 
     /// Reads the next record. After a defect, call [`Records::skip`] before reading on.
-    pub(super) fn next(&mut self) -> Result<Found<'_>> {
+    pub(super) fn next(&mut self) -> Result<NextRecord<'_>> {
         self.record.clear();
         let mut in_record = false;
         loop {
@@ -114,18 +114,18 @@ impl Records {
                 self.read_block()?;
             }
             if BLOCK_BYTES - self.read < HEADER_BYTES || self.read == self.block.len() {
-                return Ok(if in_record { Found::Unwritten } else { Found::End });
+                return Ok(if in_record { NextRecord::Unwritten } else { NextRecord::End });
             }
             let (kind, content) = match self.fragment(self.read) {
                 Fragment::Intact { kind, content } => (kind, content),
-                Fragment::Unwritten => return Ok(Found::Unwritten),
+                Fragment::Unwritten => return Ok(NextRecord::Unwritten),
                 // Intact fragments follow, so the length is corrupt and the file is not truncated.
                 Fragment::TooLong if self.next_intact(self.read + 1).is_some() => {
-                    return Ok(Found::Unreported);
+                    return Ok(NextRecord::Unreported);
                 }
-                Fragment::TooLong => return Ok(Found::Unwritten),
-                Fragment::Damaged => return Ok(Found::Damaged),
-                Fragment::Unreported => return Ok(Found::Unreported),
+                Fragment::TooLong => return Ok(NextRecord::Unwritten),
+                Fragment::Damaged => return Ok(NextRecord::Damaged),
+                Fragment::Unreported => return Ok(NextRecord::Unreported),
             };
             self.read = content.end;
             let part = if is_recycled(kind) { kind - kind::RECYCLED } else { kind };
@@ -133,7 +133,7 @@ impl Records {
                 (kind::WHOLE | kind::FIRST, false) | (kind::MIDDLE | kind::LAST, true) => {
                     self.record.extend_from_slice(&self.block[content]);
                 }
-                (kind::WHOLE..=kind::LAST, _) | (_, true) => return Ok(Found::Damaged),
+                (kind::WHOLE..=kind::LAST, _) | (_, true) => return Ok(NextRecord::Damaged),
                 (_, false) => {}
             }
             in_record = matches!(part, kind::FIRST | kind::MIDDLE);
@@ -141,7 +141,7 @@ impl Records {
                 self.record_end = self.next_block - BLOCK_BYTES as u64 + self.read as u64;
             }
             if matches!(part, kind::WHOLE | kind::LAST) {
-                return Ok(Found::Record(&self.record));
+                return Ok(NextRecord::Record(&self.record));
             }
         }
     }

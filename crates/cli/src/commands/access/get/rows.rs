@@ -35,7 +35,7 @@ pub struct Row {
 }
 
 impl Type {
-    pub fn of_word(word: &str) -> Option<Self> {
+    pub fn from_word(word: &str) -> Option<Self> {
         let singular = word.strip_suffix('s').unwrap_or(word);
         [Self::Credential, Self::Quota, Self::Tenant, Self::Issuer]
             .into_iter()

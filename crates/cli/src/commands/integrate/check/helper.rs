@@ -12,7 +12,7 @@ use super::docker::Docker;
 use super::login::Login;
 use super::plugin::Plugin;
 use super::podman::Podman;
-use super::{Check, Target, helper_in_path};
+use super::{Check, PullSource, helper_in_path};
 use crate::args::Puller;
 use crate::host::Host;
 
@@ -23,7 +23,7 @@ enum Program {
 }
 
 /// Checks the targets, or without any the registries that the program is configured for.
-pub async fn run(puller: Puller, mut targets: Vec<Target>, host: &Host) -> Vec<Check> {
+pub async fn run(puller: Puller, mut targets: Vec<PullSource>, host: &Host) -> Vec<Check> {
     let helper = helper_in_path(HELPER, host);
     let program = match puller {
         Puller::Podman => Podman::load(host).map(Program::Podman),
@@ -62,7 +62,7 @@ impl Program {
 
 /// One target for each registry that the program should get from Pi. Adds a failed check for each
 /// registry that cannot be tried.
-async fn configured_targets(program: &Program, helper: &Path, checks: &mut Vec<Check>) -> Vec<Target> {
+async fn configured_targets(program: &Program, helper: &Path, checks: &mut Vec<Check>) -> Vec<PullSource> {
     let (mut registries, asks_for_every_registry) = match program {
         Program::Docker(docker) => (docker.registries(), docker.asks_for_every_registry()),
         Program::Podman(podman) => (podman.registries(), podman.asks_for_every_registry()),
@@ -78,9 +78,9 @@ async fn configured_targets(program: &Program, helper: &Path, checks: &mut Vec<C
     }
 
     // Several spellings of one host get a single row.
-    let mut targets: Vec<Target> = Vec::new();
+    let mut targets: Vec<PullSource> = Vec::new();
     for registry in registries {
-        match Target::registry(&registry) {
+        match PullSource::registry(&registry) {
             Some(target) if targets.iter().any(|known| known.host == target.host) => {}
             Some(target) => targets.push(target),
             None => {
@@ -117,9 +117,9 @@ async fn list(helper: &Path, checks: &mut Vec<Check>) -> Result<Vec<String>, Str
 async fn login(
     program: &Program,
     helper: &Path,
-    target: &Target,
+    target: &PullSource,
     host: &Host,
-) -> Result<(Login, Target), String> {
+) -> Result<(Login, PullSource), String> {
     let (server, pulled) = match program {
         Program::Docker(docker) => (docker.server_name(&target.host)?, target.clone()),
         Program::Podman(podman) => {

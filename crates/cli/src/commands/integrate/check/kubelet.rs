@@ -12,7 +12,7 @@ use super::super::PROVIDER;
 use super::login::Login;
 use super::plugin::{Environment, Explanation, Plugin, executable};
 use super::providers::{self, Provider};
-use super::{Check, Target, pods};
+use super::{Check, PullSource, pods};
 use crate::args::IntegrateArgs;
 use crate::host::Host;
 
@@ -35,7 +35,7 @@ enum Response {
 }
 
 /// Checks the targets, or without any every entry of `matchImages` of each of Pi's providers.
-pub async fn run(args: &IntegrateArgs, targets: Vec<Target>, host: &Host) -> Vec<Check> {
+pub async fn run(args: &IntegrateArgs, targets: Vec<PullSource>, host: &Host) -> Vec<Check> {
     let file = args.file.display().to_string();
     let program = |name: &str| {
         executable(name, std::slice::from_ref(&args.bin_dir), &args.bin_dir.display().to_string())
@@ -89,7 +89,7 @@ fn is_pi(provider: &Provider) -> bool {
 }
 
 /// The kubelet asks every provider that matches, and tries all their logins. One must work.
-async fn check_named(installed: &[Installed], target: &Target, host: &Host) -> Check {
+async fn check_named(installed: &[Installed], target: &PullSource, host: &Host) -> Check {
     let mut first_failure = None;
     for one in installed.iter().filter(|one| one.matches(target)) {
         let check = one.check(target, host).await;
@@ -120,7 +120,7 @@ impl Installed {
         Self { provider, plugin, pods }
     }
 
-    fn matches(&self, target: &Target) -> bool {
+    fn matches(&self, target: &PullSource) -> bool {
         self.provider.match_images.iter().any(|pattern| matches_image_pattern(pattern, &target.image()))
     }
 
@@ -153,7 +153,7 @@ impl Installed {
 
     /// `None` if only an image can tell whether a secret matches.
     async fn check_pattern(&self, pattern: &str, host: &Host) -> Option<Check> {
-        let sample = Target::under(&pattern.replace('*', ANY_LABEL));
+        let sample = PullSource::under(&pattern.replace('*', ANY_LABEL));
         let Some(sample) = sample.filter(|sample| matches_image_pattern(pattern, &sample.image())) else {
             let why = "invalid matchImages pattern: no image can match it. Write the registry as it \
                  appears in image names, without a scheme. For Docker Hub, use docker.io";
@@ -171,7 +171,8 @@ impl Installed {
         };
 
         // The secrets may be for single hosts of the pattern.
-        let mut stored = explanation.registries?.into_iter().filter_map(|registry| Target::under(&registry));
+        let mut stored =
+            explanation.registries?.into_iter().filter_map(|registry| PullSource::under(&registry));
         Some(match stored.find(|target| matches_image_pattern(pattern, &target.image())) {
             Some(target) => self.check(&target, host).await,
             None => Check::failed(
@@ -182,7 +183,7 @@ impl Installed {
         })
     }
 
-    async fn check(&self, target: &Target, host: &Host) -> Check {
+    async fn check(&self, target: &PullSource, host: &Host) -> Check {
         if let Some(setup) = &self.pods {
             return Check::new(&target.text, setup.as_ref().map(|_| pods::UNTESTED));
         }
@@ -201,7 +202,7 @@ impl Installed {
     }
 
     /// Sends the kubelet's request, and reads the response as the kubelet does.
-    async fn ask(&self, target: &Target) -> Result<Response, String> {
+    async fn ask(&self, target: &PullSource) -> Result<Response, String> {
         #[derive(Deserialize)]
         #[serde(rename_all = "camelCase")]
         struct Body {

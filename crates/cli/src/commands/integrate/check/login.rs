@@ -10,7 +10,7 @@ use pi_types::docker_config::{self, Credential, IDENTITY_TOKEN_USER, Keyring};
 use pi_types::terminal::shell_word;
 
 use super::plugin::Explanation;
-use super::{Check, FILE_BYTES_MAX, Target, files_in};
+use super::{Check, FILE_BYTES_MAX, PullSource, files_in};
 use crate::host::{Host, read_file};
 use crate::output;
 
@@ -38,7 +38,7 @@ impl Login {
     }
 
     /// Whether the path of the login's entry contains the image.
-    pub fn covers(&self, image: &Target) -> bool {
+    pub fn covers(&self, image: &PullSource) -> bool {
         let entry = docker_config::registry(&self.explanation.entry).unwrap_or_default();
         let Some((_, path)) = entry.split_once('/') else { return true };
         let rest = image.repository.as_deref().and_then(|repository| repository.strip_prefix(path));
@@ -46,7 +46,7 @@ impl Login {
     }
 
     /// The row for `target`, which the program pulls with this login.
-    pub async fn check(&self, target: &Target, host: &Host) -> Check {
+    pub async fn check(&self, target: &PullSource, host: &Host) -> Check {
         let Explanation { secret, reason, .. } = &self.explanation;
         let verdict = self.verdict(target, host).await;
         let (Ok(remark) | Err(remark)) = &verdict;
@@ -63,7 +63,7 @@ impl Login {
     }
 
     /// A remark, which may be empty, or why the pull would fail.
-    async fn verdict(&self, target: &Target, host: &Host) -> Result<String, String> {
+    async fn verdict(&self, target: &PullSource, host: &Host) -> Result<String, String> {
         // These problems are visible without contacting the registry.
         let now_ms = host.now_ms();
         if let Some(expired_ms) = self.explanation.expire_time_ms.filter(|expiry_ms| *expiry_ms <= now_ms) {
@@ -124,7 +124,7 @@ impl Login {
 
     async fn try_at(
         &self,
-        target: &Target,
+        target: &PullSource,
         wanted: Wanted<'_>,
         insecure: Vec<String>,
         host: &Host,
@@ -163,7 +163,7 @@ impl Login {
         tokio::time::timeout(REGISTRY_TIMEOUT, checked).await.map_err(late)?
     }
 
-    fn how_to_update(&self, target: &Target) -> String {
+    fn how_to_update(&self, target: &PullSource) -> String {
         let Explanation { secret, namespace, region, entry, .. } = &self.explanation;
         if secret.is_empty() {
             return format!("To find the secret for {}: `pi secret list -A`", target.host);

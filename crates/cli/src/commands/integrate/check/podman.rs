@@ -11,7 +11,7 @@ use serde::Deserialize;
 use super::super::{HELPER, host_of};
 use super::docker::{assigned_to_pi, helper_of, misspelled, parse, read_text};
 use super::plugin::Plugin;
-use super::{Target, helper_in_path};
+use super::{PullSource, helper_in_path};
 use crate::docker_login::DockerConfig;
 use crate::host::Host;
 
@@ -121,7 +121,7 @@ impl Podman {
     }
 
     /// What Podman pulls instead of `target`: a `[[registry]]` table can block or redirect it.
-    pub fn redirect(&self, target: &Target) -> Result<Target, String> {
+    pub fn redirect(&self, target: &PullSource) -> Result<PullSource, String> {
         let name = target.name();
         let covers = |prefix: &str| match prefix.strip_prefix('*') {
             Some(domain) => target.host.split(':').next().is_some_and(|host| host.ends_with(domain)),
@@ -145,7 +145,7 @@ impl Podman {
     }
 
     /// The name that Podman sends to Pi's helper for `target`. Fails if Podman does not ask it.
-    pub async fn server_name(&self, target: &Target, host: &Host) -> Result<String, String> {
+    pub async fn server_name(&self, target: &PullSource, host: &Host) -> Result<String, String> {
         let key = &target.host;
 
         // Podman uses the first source that has a login, so none before Pi may have one.
@@ -186,7 +186,7 @@ impl Podman {
 
 impl AuthFile {
     /// Fails if the file has a login that Podman would use for `target`.
-    fn require_no_login(&self, target: &Target) -> Result<(), String> {
+    fn require_no_login(&self, target: &PullSource) -> Result<(), String> {
         let name = target.name();
         let is_parent = |key: &str| name.strip_prefix(key).is_some_and(|rest| rest.starts_with('/'));
         let is_host = |key: &str| {

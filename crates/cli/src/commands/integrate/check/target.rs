@@ -10,7 +10,7 @@ const HUB: &str = "docker.io";
 
 /// What one row of the check is about.
 #[derive(Clone, Debug)]
-pub struct Target {
+pub struct PullSource {
     /// The row's title.
     pub text: String,
     /// With its port. Programs compare it as text, so it is not normalized, except for Docker Hub.
@@ -23,7 +23,7 @@ pub struct Target {
     pub version: Option<String>,
 }
 
-impl Target {
+impl PullSource {
     /// Parses an argument. A single word and a URL are registries; other texts are images.
     pub fn parse(text: &str) -> Option<Self> {
         let is_registry = text.contains("://") || text.ends_with('/') || !text.contains('/');
@@ -44,7 +44,7 @@ impl Target {
 
     /// The images below an address, such as `https://r.example.com/team`.
     pub fn under(address: &str) -> Option<Self> {
-        ImageName::of_server(address).ok()?;
+        ImageName::from_server(address).ok()?;
         let host = host_of(address);
         let (_, path) = address.split_once("://").map_or(address, |(_, rest)| rest).split_at(host.len());
         let path = path.trim_matches('/');
@@ -107,9 +107,9 @@ mod tests {
             ("alpine:3.20", "docker.io/library/alpine", true),
             ("team/app", "docker.io/team/app", true),
         ] {
-            let target = Target::parse(text).unwrap();
+            let target = PullSource::parse(text).unwrap();
             assert_eq!((target.image().as_str(), target.repository.is_some()), (image, is_image), "{text}");
         }
-        assert!(Target::parse("*.example.com").is_none() && Target::parse("a b").is_none());
+        assert!(PullSource::parse("*.example.com").is_none() && PullSource::parse("a b").is_none());
     }
 }

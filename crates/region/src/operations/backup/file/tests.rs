@@ -2,7 +2,7 @@
 
 use pi_raft::store::Store as _;
 use pi_raft::types::{LogId, Member};
-use pi_raft::{StoreId, found};
+use pi_raft::{StoreId, rebootstrap};
 use pi_storage::memory::MemoryStore;
 
 use super::*;
@@ -17,7 +17,7 @@ fn store() -> std::sync::Arc<MemoryStore> {
     let record = pi_raft::store::LogRecord { index: 0, term: 1, bytes: codec::encode_entry(&entry) };
     store.append(&[record]).unwrap();
     let member = Member { store: StoreId::from_bytes([3; 16]), ..Member::default() };
-    found::found(store.clone(), 1, [(1, member)].into()).unwrap();
+    rebootstrap::run(store.clone(), 1, [(1, member)].into()).unwrap();
     store
 }
 

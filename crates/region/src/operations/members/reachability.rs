@@ -108,7 +108,7 @@ impl<T: Clone + Ord> Reports<T> {
 
 /// Why a node was not found at its client address.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Unreached {
+pub enum ProbeError {
     /// The port is closed, the name does not resolve, or a different server answers.
     #[error("{0}")]
     WrongAddress(String),
@@ -119,7 +119,7 @@ pub enum Unreached {
 
 impl Operations {
     /// Connects to a client address, and checks by the certificate that node `id` answers.
-    pub async fn reaches(&self, id: NodeId, address: &str) -> Result<(), Unreached> {
+    pub async fn reaches(&self, id: NodeId, address: &str) -> Result<(), ProbeError> {
         let cluster = &self.core.identity().cluster;
         let region = self.core.region();
         let security = &self.local.security;
@@ -127,11 +127,11 @@ impl Operations {
             Security::Plaintext => ServerAuth::Name,
             _ => ServerAuth::Peer(Expected::node(cluster, region, id)),
         };
-        let wrong_address = |why: String| Unreached::WrongAddress(why);
+        let wrong_address = |why: String| ProbeError::WrongAddress(why);
         let connector = security.connector(expected).map_err(|error| wrong_address(error.to_string()))?;
         match tokio::time::timeout(CONNECT_TIMEOUT, connector.connect(address)).await {
             Ok(connected) => connected.map(drop).map_err(|error| wrong_address(error.to_string())),
-            Err(_) => Err(Unreached::TimedOut),
+            Err(_) => Err(ProbeError::TimedOut),
         }
     }
 

@@ -1,4 +1,4 @@
-//! Founds a new Raft group on an existing store, offline: after a restore from a backup, or after
+//! Starts a new Raft group on an existing store, offline: after a restore from a backup, or after
 //! the permanent loss of a majority.
 //!
 //! 1. The rest of the log is applied, committed or not, because no quorum is left to overrule it.
@@ -8,7 +8,7 @@
 //!    give them different revisions.
 //!
 //! The caller must first assign the store to the new group, which locks out the former nodes. No
-//! node may run on the store until founding has finished.
+//! node may run on the store until this has finished.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -24,9 +24,9 @@ use crate::types::{Entry, EntryPayload, LogId, Member, Membership, NodeId, Store
 /// Maximum bytes per read of the log.
 const READ_BYTES_MAX: usize = 4 * 1024 * 1024;
 
-/// The result of [`found`].
+/// The result of [`run`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Founded {
+pub struct NewGroup {
     /// The position of the new membership entry, which is the last entry.
     pub at: LogId,
 }
@@ -69,14 +69,14 @@ pub fn survey(store: &dyn Store) -> io::Result<Survey> {
     Ok(survey)
 }
 
-/// Founds a group of `members`. `node_id` is the store's own node and must be one of them. Another
+/// Starts a group of `members`. `node_id` is the store's own node and must be one of them. Another
 /// member whose store is unknown starts as a learner ([`crate::Members::awaits_voters`]). Fails if
 /// the store is empty.
-pub fn found(
+pub fn run(
     store: Arc<dyn Store>,
     node_id: NodeId,
     members: BTreeMap<NodeId, Member>,
-) -> io::Result<Founded> {
+) -> io::Result<NewGroup> {
     let mut machine = Machine::open(Arc::clone(&store), FatalSignal::default(), Threads::Inline)?;
     let from = store.applied()?.0;
 
@@ -107,9 +107,9 @@ pub fn found(
 
     let entry = Entry { log_id: at, payload: EntryPayload::Membership(membership.clone()) };
     store.append(&[LogRecord { index: at.index, term, bytes: codec::encode_entry(&entry) }])?;
-    machine.found(at, membership)?;
+    machine.begin_group(at, membership)?;
     store.purge(at)?;
-    Ok(Founded { at })
+    Ok(NewGroup { at })
 }
 
 /// Visits the entries after the applied position.

@@ -1,6 +1,6 @@
 //! Checks the namespace of a request against the scope of the caller's credential.
 //!
-//! Admission takes only requests that implement [`Reaching`], so a new method does not compile
+//! Admission takes only requests that implement [`Namespaced`], so a new method does not compile
 //! until it is listed here.
 
 use pi_proto::admin::v1 as admin;
@@ -16,13 +16,13 @@ use crate::validate::validated;
 use crate::{Failure, Result};
 
 /// A request that can tell which namespace it acts in.
-pub trait Reaching {
+pub trait Namespaced {
     /// `None` if it acts in no namespace, or lists or watches all that the caller may see.
     fn namespace(&self) -> Result<Option<Namespace>>;
 }
 
 /// Refuses a request for a namespace that the caller's credential does not cover.
-pub fn check_scope(caller: &Caller, request: &impl Reaching) -> Result<()> {
+pub fn check_scope(caller: &Caller, request: &impl Namespaced) -> Result<()> {
     if caller.namespaces().is_none() {
         return Ok(());
     }
@@ -38,9 +38,9 @@ fn named(text: &str) -> Result<Option<Namespace>> {
     validated(|fields| Some(fields.optional(text)))
 }
 
-macro_rules! reaching {
+macro_rules! namespaced {
     (|$binding:pat_param| $namespace:expr => $($request:ty),*) => {
-        $(impl Reaching for $request {
+        $(impl Namespaced for $request {
             fn namespace(&self) -> Result<Option<Namespace>> {
                 let $binding = self;
                 $namespace
@@ -50,17 +50,17 @@ macro_rules! reaching {
 }
 
 // An empty namespace means the default one.
-reaching!(|request| named(&request.namespace).map(|named| Some(named.unwrap_or_default())) =>
+namespaced!(|request| named(&request.namespace).map(|named| Some(named.unwrap_or_default())) =>
     secrets::CreateRequest, secrets::GetRequest, secrets::AccessRequest, secrets::AccessImageRequest,
     secrets::UpdateRequest, secrets::DeleteRequest, pods::GetRequest, pods::DeleteRequest,
     secrets::ListVersionsRequest, secrets::RollbackRequest, secrets::ListReadersRequest);
 
 // An empty namespace means all of them, and `listing` leaves out those beyond the scope.
-reaching!(|request| named(&request.namespace) =>
+namespaced!(|request| named(&request.namespace) =>
     secrets::ListRequest, secrets::WatchRequest, pods::ListRequest, pods::WatchRequest);
 
 // These are about the region, a machine or credentials. Only kubelets report on pods.
-reaching!(|_| Ok(None) =>
+namespaced!(|_| Ok(None) =>
     regions::GetRegionRequest,
     nodes::RegisterRequest, nodes::HeartbeatRequest, nodes::WatchRequest, nodes::ReportPodRequest,
     nodes::ListRequest, nodes::DeleteRequest,
@@ -74,7 +74,7 @@ reaching!(|_| Ok(None) =>
 
 /// The manifest may name the namespace. Validating it takes too long for admission, so this reads
 /// only that field. The handler checks the namespace again, also if this could not read it.
-impl Reaching for pods::CreateRequest {
+impl Namespaced for pods::CreateRequest {
     fn namespace(&self) -> Result<Option<Namespace>> {
         #[derive(Deserialize)]
         struct Manifest {
@@ -93,7 +93,7 @@ impl Reaching for pods::CreateRequest {
     }
 }
 
-impl Reaching for Namespace {
+impl Namespaced for Namespace {
     fn namespace(&self) -> Result<Option<Namespace>> {
         Ok(Some(self.clone()))
     }
