@@ -1,5 +1,10 @@
-//! Produces the `authorization` metadata of each attempt: a fixed token, or one signed for the
-//! region that is called. [`Signer`] caches and renews signed tokens.
+//! Produces the `authorization` metadata of each attempt. A caller has one of three things:
+//!
+//! - A fixed token, which is the same for every region.
+//! - A secret key. Its [`Signer`] signs a token for each region, and caches it.
+//! - A [`TokenSource`], which gets each region's token from an issuer and may have to wait.
+//!
+//! [`Credential`] is released and cannot gain a variant, so a source is wrapped in a [`Token`].
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,8 +23,9 @@ const HEADER_WAIT: Duration = Duration::from_secs(10);
 /// Authenticates the caller. Has no `Debug` because it holds a key.
 #[derive(Clone)]
 pub enum Credential {
-    /// A fixed token for every region, such as an unsigned development token. Or an issuer's
-    /// tokens, which a client gets from [`Token::source`].
+    /// A fixed token for every region, such as an unsigned development token.
+    ///
+    /// If [`Token::source`] is set, the token only stands for that source of an issuer's tokens.
     Token(Token),
     /// An API credential. It signs a token for each region and renews it after three minutes.
     Signer {
@@ -31,17 +37,19 @@ pub enum Credential {
 }
 
 impl Credential {
-    /// The audience to sign for. `None` for a fixed token and for public calls, which lack a
-    /// region.
+    /// The audience that a token for `region` needs, if it needs one.
     pub(crate) fn audience(&self, region: &str) -> Result<Option<Audience>, Error> {
-        let cluster = match self {
-            Self::Signer { cluster, .. } => Some(cluster),
-            Self::Token(token) => token.source().map(TokenSource::cluster),
-        };
-        let Some(cluster) = cluster else { return Ok(None) };
+        // A public call names no region.
         if region.is_empty() {
             return Ok(None);
         }
+
+        let cluster = match (self, self.source()) {
+            (Self::Signer { cluster, .. }, _) => cluster,
+            (Self::Token(_), Some(source)) => source.cluster(),
+            // A fixed token is the same everywhere.
+            (Self::Token(_), None) => return Ok(None),
+        };
 
         let region =
             region.parse().map_err(|invalid| Error::invalid(format!("region {region:?}: {invalid}")))?;
@@ -53,10 +61,13 @@ impl Credential {
         if let Self::Token(token) = self { token.source() } else { None }
     }
 
-    /// The `authorization` value, marked sensitive. A signer returns `None` for a public call.
+    /// The `authorization` value, marked sensitive, if it is available without waiting.
     pub(crate) fn authorization(&self, audience: Option<&Audience>) -> Option<HeaderValue> {
         match self {
-            Self::Token(token) => token.source().is_none().then(|| pi_auth::bearer(token)),
+            // The caller must await a source's token itself.
+            Self::Token(token) if token.source().is_some() => None,
+            Self::Token(token) => Some(pi_auth::bearer(token)),
+            // A public call has no audience, and needs no token.
             Self::Signer { signer, .. } => audience.map(|audience| signer.authorization(audience, now_ms())),
         }
     }
@@ -83,7 +94,9 @@ impl Credential {
         if let Self::Signer { signer, .. } = self {
             signer.forget();
         }
-        self.source().into_iter().for_each(TokenSource::forget);
+        if let Some(source) = self.source() {
+            source.forget();
+        }
     }
 }
 
@@ -93,6 +106,8 @@ fn wait_for_token(source: &dyn TokenSource, audience: &Audience) -> Option<Token
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().ok()?;
         let token =
             runtime.block_on(async { tokio::time::timeout(HEADER_WAIT, source.token(audience)).await });
+
+        // Dropping the runtime would wait for its blocking tasks, beyond the time limit.
         runtime.shutdown_background();
         token.ok()?.ok()
     };

@@ -1,7 +1,7 @@
 //! Keeps a flood at the gateway, where a refusal costs much less than at a node.
 //!
 //! A node divides its time between tenants, but must answer every request that reaches it. So each
-//! caller has a *window*: the number of its requests that may be at the nodes. Its other requests
+//! caller has a *window*: the number of its requests that may be in flight. Its other requests
 //! queue, and are refused if the queue is too long or too slow. `docs/adr/0021` has the figures.
 //!
 //! A caller is a token. The gateway cannot verify the access key or the tenant that a token names,
@@ -20,13 +20,13 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::{Instant, timeout_at};
 use tonic::Code;
 
-/// A window can grow by one request for each such part of the caller's fastest answer. A distant
-/// region then still gets 2,000 requests per second, the default rate limit of a credential.
-const TIME_PER_REQUEST: Duration = Duration::from_micros(500);
-/// A window shrinks when an answer takes more than this multiple of the fastest one.
+/// The target interval between a caller's requests: 2,000 per second, the default rate limit of a
+/// credential. To keep that rate, a window needs one request for each such interval of the latency.
+const REQUEST_INTERVAL: Duration = Duration::from_micros(500);
+/// A node counts as congested if an answer takes more than this multiple of the lowest latency.
 const CONGESTED_ABOVE: u32 = 2;
-/// How long a request that exceeded a node's limit keeps its place in the window, if others are
-/// queued. Otherwise the node would spend its time on refusing them.
+/// How long a request that exceeded a node's limit keeps its permit, if others are queued.
+/// Otherwise the node would spend its time on refusing them.
 const PAUSE_AT_LIMIT: Duration = Duration::from_millis(20);
 
 /// The callers that have open requests to one region.
@@ -39,21 +39,28 @@ pub(crate) struct Callers {
 }
 
 struct Caller {
-    /// The requests in the window and in the queue.
+    /// The requests in flight and in the queue.
     requests: usize,
+    /// How many requests may be in flight.
     window: usize,
-    /// A permit for each free place in the window.
-    places: Arc<Semaphore>,
-    /// The duration of the fastest success.
-    fastest: Duration,
+    /// Each request in flight holds one of `window` permits. The queue is that of this semaphore.
+    permits: Arc<Semaphore>,
+    /// The duration of the fastest success, which is the latency without congestion.
+    latency_min: Duration,
+}
+
+impl Caller {
+    fn has_queue(&self) -> bool {
+        self.requests > self.window
+    }
 }
 
 /// A request that counts as its caller's until it is dropped.
-pub(crate) struct Turn<'a> {
+pub(crate) struct Admitted<'a> {
     callers: &'a Callers,
     key: u64,
-    /// The place in the window, and when the request got it.
-    place: Option<(OwnedSemaphorePermit, Instant)>,
+    /// The permit of the window, and when the request got it.
+    permit: Option<(OwnedSemaphorePermit, Instant)>,
 }
 
 impl Callers {
@@ -63,55 +70,65 @@ impl Callers {
 
     /// Waits until a request may be sent. `None` means that it is refused.
     ///
-    /// `room` is the number of further requests that the region's limit allows. A caller cannot
-    /// queue beyond it, so a flood leaves half of the limit to the other callers. A request waits
-    /// for at most half of its time, so that a node gets no request that is about to expire.
-    pub(crate) async fn turn(&self, caller: impl Hash, room: usize, deadline: Instant) -> Option<Turn<'_>> {
+    /// `spare` is the number of further requests that the region's limit allows.
+    pub(crate) async fn admit(
+        &self,
+        caller: impl Hash,
+        spare: usize,
+        deadline: Instant,
+    ) -> Option<Admitted<'_>> {
         let key = self.hasher.hash_one(caller);
-        let places = self.enter(key, room)?;
-        let mut turn = Turn { callers: self, key, place: None };
+        let permits = self.enter(key, spare)?;
+
+        // Created before the wait, so that a cancelled request is no longer counted.
+        let mut admitted = Admitted { callers: self, key, permit: None };
         if self.window_min == 0 {
-            return Some(turn);
+            return Some(admitted);
         }
 
-        let place = match Arc::clone(&places).try_acquire_owned() {
-            Ok(place) => place,
+        let permit = match Arc::clone(&permits).try_acquire_owned() {
+            Ok(permit) => permit,
             Err(_) => {
+                // Half of the time is kept, so that a node gets no request that is about to expire.
                 let give_up_at = deadline - deadline.saturating_duration_since(Instant::now()) / 2;
                 // Boxed, because it is rare and would enlarge every request's future.
-                Box::pin(timeout_at(give_up_at, places.acquire_owned())).await.ok()?.ok()?
+                Box::pin(timeout_at(give_up_at, permits.acquire_owned())).await.ok()?.ok()?
             }
         };
-        turn.place = Some((place, Instant::now()));
-        Some(turn)
+        admitted.permit = Some((permit, Instant::now()));
+        Some(admitted)
     }
 
-    /// Counts a request of a caller that has no window, such as a connection. As in [`Self::turn`],
-    /// it is refused if the caller has more requests than the region has `room` for.
-    pub(crate) fn count(&self, caller: impl Hash, room: usize) -> Option<Turn<'_>> {
+    /// Like [`Self::admit`] for a caller that has no window, such as a connection. Never waits.
+    pub(crate) fn count(&self, caller: impl Hash, spare: usize) -> Option<Admitted<'_>> {
         let key = self.hasher.hash_one(caller);
-        self.enter(key, room)?;
-        Some(Turn { callers: self, key, place: None })
+        self.enter(key, spare)?;
+        Some(Admitted { callers: self, key, permit: None })
     }
 
-    fn enter(&self, key: u64, room: usize) -> Option<Arc<Semaphore>> {
+    /// Counts a request and returns its caller's permits, unless the caller has too many requests.
+    fn enter(&self, key: u64, spare: usize) -> Option<Arc<Semaphore>> {
         let mut open = self.open.lock();
         let caller = open.entry(key).or_insert_with(|| Caller {
             requests: 0,
             window: self.window_min,
-            places: Arc::new(Semaphore::new(self.window_min)),
-            fastest: Duration::MAX,
+            permits: Arc::new(Semaphore::new(self.window_min)),
+            latency_min: Duration::MAX,
         });
-        if self.window_min > 0 && caller.requests >= self.window_min.max(room) {
+
+        // A caller may have as many requests as the region has spare, so a flood leaves half of the
+        // region's limit to the others. The initial window is always allowed.
+        if self.window_min > 0 && caller.requests >= self.window_min.max(spare) {
             return None;
         }
+
         caller.requests += 1;
-        Some(Arc::clone(&caller.places))
+        Some(Arc::clone(&caller.permits))
     }
 }
 
-impl Turn<'_> {
-    /// Passes the place on to the caller's next request. `code` is that of this request's answer.
+impl Admitted<'_> {
+    /// Passes the permit on to the caller's next request. `code` is that of this request's answer.
     pub(crate) async fn end(mut self, code: Code) {
         match code {
             Code::Ok => self.resize_window(),
@@ -122,37 +139,42 @@ impl Turn<'_> {
 
     fn has_queue(&self) -> bool {
         let open = self.callers.open.lock();
-        self.place.is_some() && open.get(&self.key).is_some_and(|caller| caller.requests > caller.window)
+        self.permit.is_some() && open.get(&self.key).is_some_and(Caller::has_queue)
     }
 
-    /// Grows the window while answers stay about as fast as the fastest, as they do if distance or
-    /// disks cause the delay. Slower answers show that requests queue at the node.
+    /// Moves the window one step towards the size that this request's latency calls for.
     fn resize_window(&mut self) {
-        let Some((place, sent_at)) = self.place.take() else { return };
+        let Some((permit, sent_at)) = self.permit.take() else { return };
         let mut open = self.callers.open.lock();
         let Some(caller) = open.get_mut(&self.key) else { return };
 
-        let took = sent_at.elapsed();
-        caller.fastest = caller.fastest.min(took);
+        let latency = sent_at.elapsed();
+        caller.latency_min = caller.latency_min.min(latency);
+
+        // A steady latency comes from distance or disks, and a larger window hides it. A rising one
+        // shows that requests queue at the node, where more of them would only add to the delay.
+        let is_congested = latency > caller.latency_min * CONGESTED_ABOVE;
         let mut wanted = self.callers.window_min;
-        if took <= caller.fastest * CONGESTED_ABOVE {
-            wanted += caller.fastest.div_duration_f64(TIME_PER_REQUEST) as usize;
+        if !is_congested {
+            wanted += caller.latency_min.div_duration_f64(REQUEST_INTERVAL) as usize;
         }
 
+        // A window grows only while it is the bottleneck, so an idle caller saves up no burst.
         if wanted < caller.window {
-            place.forget();
+            permit.forget();
             caller.window -= 1;
-        } else if wanted > caller.window && caller.requests > caller.window {
-            caller.places.add_permits(1);
+        } else if wanted > caller.window && caller.has_queue() {
+            caller.permits.add_permits(1);
             caller.window += 1;
         }
     }
 }
 
-impl Drop for Turn<'_> {
+impl Drop for Admitted<'_> {
     fn drop(&mut self) {
         let mut open = self.callers.open.lock();
         let Some(caller) = open.get_mut(&self.key) else { return };
+
         caller.requests -= 1;
         if caller.requests == 0 {
             open.remove(&self.key);
@@ -172,12 +194,16 @@ mod tests {
 
     const TIMEOUT: Duration = Duration::from_secs(10);
 
-    fn request<'a>(callers: &'a Callers, token: &'a str, room: usize) -> BoxFuture<'a, Option<Turn<'a>>> {
-        callers.turn(token.as_bytes(), room, Instant::now() + TIMEOUT).boxed()
+    fn request<'a>(
+        callers: &'a Callers,
+        token: &'a str,
+        spare: usize,
+    ) -> BoxFuture<'a, Option<Admitted<'a>>> {
+        callers.admit(token.as_bytes(), spare, Instant::now() + TIMEOUT).boxed()
     }
 
-    /// Takes all free places of a caller's window.
-    fn fill<'a>(callers: &'a Callers, token: &'a str) -> Vec<Turn<'a>> {
+    /// Takes all free permits of a caller's window.
+    fn fill<'a>(callers: &'a Callers, token: &'a str) -> Vec<Admitted<'a>> {
         std::iter::from_fn(|| request(callers, token, 1_000).now_or_never().flatten()).collect()
     }
 
@@ -205,14 +231,14 @@ mod tests {
         let mut queued = Vec::new();
         loop {
             let mut next = request(&callers, "flood", 100 - sent.len() - queued.len());
-            if let Poll::Ready(turn) = poll!(&mut next) {
-                assert!(turn.is_none());
+            if let Poll::Ready(admitted) = poll!(&mut next) {
+                assert!(admitted.is_none());
                 break;
             }
             queued.push(next);
         }
         assert_eq!(sent.len() + queued.len(), 50);
-        assert!(request(&callers, "quiet", 0).await.is_some(), "a window needs no room for a queue");
+        assert!(request(&callers, "quiet", 0).await.is_some(), "only a queue needs spare capacity");
     }
 
     #[tokio::test(start_paused = true)]
@@ -238,8 +264,8 @@ mod tests {
         for ms in rounds_ms {
             let sent = fill();
             advance(Duration::from_millis(*ms)).await;
-            for turn in sent {
-                turn.end(Code::Ok).await;
+            for admitted in sent {
+                admitted.end(Code::Ok).await;
             }
         }
         fill().len()

@@ -1,9 +1,11 @@
 //! Decides which Raft group of a region the gateway follows (`docs/adr/0014`).
 //!
-//! A restore or a recovery creates a group whose id begins with the time, so a greater id usually
-//! means a later group. A region that was formed again, or restored by a machine whose clock is
-//! behind, has a smaller id. So has an earlier group that still runs. The difference is the disks:
-//! the later group answers at an address where the followed group answered before.
+//! A restore or a recovery creates a new group, while nodes of the old one may still answer. The
+//! gateway must follow the later group. Its id begins with the time, so it is usually the greater.
+//!
+//! The later group has the smaller id if the region was formed again, or restored on a machine
+//! whose clock is behind. It is then recognized by its address, where the followed group answered
+//! before. An earlier group cannot appear there, because its data on that machine was replaced.
 //!
 //! **Invariant:** the gateway never returns to a group that it has left.
 
@@ -18,6 +20,7 @@ pub(crate) struct Groups {
     followed: Bytes,
     /// The addresses at which a node of the followed group has answered.
     addresses: BTreeSet<String>,
+    /// The groups that were followed before.
     left: BTreeSet<Bytes>,
 }
 
@@ -39,29 +42,54 @@ impl Groups {
         answers: impl Iterator<Item = (&'a str, &'a GetMembersResponse)> + Clone,
         is_lost: bool,
     ) {
+        // One answer proves that the followed group still runs, however long it was silent.
         let is_lost = is_lost && !answers.clone().any(|(_, answer)| self.follows(answer));
-        let succeeds = |(address, answer): &(&str, &GetMembersResponse)| {
-            let took_over = is_lost && answer.leader_id != 0 && self.addresses.contains(*address);
-            (answer.group > self.followed || took_over) && !self.left.contains(&answer.group)
-        };
 
-        if let Some(next) = answers.clone().filter(succeeds).map(|(_, answer)| answer.group.clone()).max() {
-            if !self.followed.is_empty() {
-                tracing::warn!(
-                    region,
-                    "the region was restored or re-created; the gateway now sends requests to the region's \
-                     new Raft cluster"
-                );
-            }
-            self.left.insert(std::mem::replace(&mut self.followed, next));
-            self.addresses.clear();
+        // Of several successors, the one with the greatest id is most likely the latest.
+        let successors =
+            answers.clone().filter(|(address, answer)| self.is_successor(address, answer, is_lost));
+        if let Some(next) = successors.map(|(_, answer)| answer.group.clone()).max() {
+            self.switch_to(next, region);
         }
 
+        // A successor with a smaller id is recognized by these addresses.
         for (address, answer) in answers {
             if self.follows(answer) && !self.addresses.contains(address) {
                 self.addresses.insert(address.to_owned());
             }
         }
+    }
+
+    /// Whether the group that answers at `address` replaces the followed one.
+    fn is_successor(&self, address: &str, answer: &GetMembersResponse, is_lost: bool) -> bool {
+        // A group that was replaced has outdated data, even if its nodes still run.
+        if self.left.contains(&answer.group) {
+            return false;
+        }
+
+        // Ids begin with the time of the restore or recovery.
+        if answer.group > self.followed {
+            return true;
+        }
+
+        // A smaller id may be that of an earlier group. It is a later one only if it works, and
+        // runs where the followed group ran before it disappeared.
+        let has_leader = answer.leader_id != 0;
+        is_lost && has_leader && self.addresses.contains(address)
+    }
+
+    fn switch_to(&mut self, group: Bytes, region: &str) {
+        // Finding the first group is no event.
+        if !self.followed.is_empty() {
+            tracing::warn!(
+                region,
+                "the region was restored or re-created; the gateway now sends requests to the region's \
+                 new Raft cluster"
+            );
+        }
+
+        self.left.insert(std::mem::replace(&mut self.followed, group));
+        self.addresses.clear();
     }
 }
 

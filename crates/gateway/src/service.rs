@@ -155,10 +155,10 @@ impl Gateway {
         let traced = self.traces.as_ref().map(begin);
         let running = region.counts.get_or_init(|| self.counts.with_value(name)).begin(name);
         // A queued request keeps its permit, so a flood must leave large ones to others too.
-        let large_room =
+        let large_spare =
             large_permit.as_ref().map_or(usize::MAX, |_| self.large_requests.available_permits());
         let retry_for = Duration::from_millis(nodes.unavailable_after_ms);
-        let answer = forward_in_turn(&call, connection, large_room, retry_for).await;
+        let answer = admit_and_forward(&call, connection, large_spare, retry_for).await;
         let code = code_of(&answer);
         running.end(code);
         if let Some(traced) = traced {
@@ -233,19 +233,19 @@ impl Gateway {
 }
 
 /// Forwards a request within the limits of its region, its token and its connection. The token
-/// cannot queue more than `room_max` requests.
-async fn forward_in_turn(
+/// cannot queue more than `spare_max` requests.
+async fn admit_and_forward(
     call: &Call<'_>,
     connection: Connection,
-    room_max: usize,
+    spare_max: usize,
     retry_for: Duration,
 ) -> Response<Body> {
     let region = call.region;
     let Ok(_permit) = region.requests.try_acquire() else { return region.region_full.response() };
 
     let token = call.headers.get(AUTHORIZATION).map(HeaderValue::as_bytes).unwrap_or_default();
-    let room = room_max.min(region.requests.available_permits());
-    let Some(turn) = region.callers.turn((token, call.only_reads()), room, call.deadline).await else {
+    let spare = spare_max.min(region.requests.available_permits());
+    let Some(admitted) = region.callers.admit((token, call.only_reads()), spare, call.deadline).await else {
         // Without a leader, a queue is a symptom and not the cause.
         if region.is_leaderless() {
             return status_response(&refusal::no_leader(region.name()));
@@ -260,7 +260,7 @@ async fn forward_in_turn(
 
     let answer = forward(call, retry_for).await;
     drop(sent);
-    turn.end(code_of(&answer)).await;
+    admitted.end(code_of(&answer)).await;
     answer
 }
 
